@@ -12,18 +12,18 @@ pub fn spec() -> ChildSpec {
 }
 
 #[derive(Debug)]
-pub struct AbsentActor {
+pub struct ReplicaPlaceholderActor {
     env: ActorEnv<Self>,
     reason: String,
 }
 
-impl AbsentActor {
+impl ReplicaPlaceholderActor {
     pub fn new(env: ActorEnv<Self>, reason: String) -> Self {
         Self { env, reason }
     }
 }
 
-impl Actor for AbsentActor {
+impl Actor for ReplicaPlaceholderActor {
     type Context = Context<Self>;
 
     fn started(&mut self, context: &mut Self::Context) {

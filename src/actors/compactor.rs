@@ -40,14 +40,14 @@ fn spec() -> ChildSpec {
 #[derive(Debug)]
 pub(crate) struct Compactor {
     pub actor: ActorRef<CompactorActor>,
-    shared: Arc<SharedState>,
+    shared: Arc<SharedCompactorState>,
 }
 
 impl Compactor {
     /// Adds the actor below `root`. Call this before the partitions are added, so that it starts before them and stops
     /// after them.
     pub fn spawn(root: &Supervisor) -> Self {
-        let shared = Arc::<SharedState>::default();
+        let shared = Arc::<SharedCompactorState>::default();
         let actor_state = Arc::clone(&shared);
         let actor = root.child(spec(), ActorThread::Control, move |_, env| {
             CompactorActor::new(env, Arc::clone(&actor_state))
@@ -64,7 +64,7 @@ impl Compactor {
 
 /// State that outlives an incarnation of the actor, because an active compaction run does too.
 #[derive(Debug, Default)]
-struct SharedState {
+struct SharedCompactorState {
     /// A compaction thread holds this lock until it has stopped writing. A new incarnation waits for the same lock, so
     /// its runs never overlap with a run of an earlier incarnation.
     fence: Arc<tokio::sync::Mutex<()>>,
@@ -103,7 +103,7 @@ struct PassPanicked {
 
 pub(crate) struct CompactorActor {
     env: ActorEnv<Self>,
-    shared: Arc<SharedState>,
+    shared: Arc<SharedCompactorState>,
     recorder: Arc<Recorder>,
     /// The queued runs. Each entry holds a permit, so [`PASSES_MAX`] limits the length.
     queue: VecDeque<QueuePass>,
@@ -113,7 +113,7 @@ pub(crate) struct CompactorActor {
 }
 
 impl CompactorActor {
-    fn new(env: ActorEnv<Self>, shared: Arc<SharedState>) -> Self {
+    fn new(env: ActorEnv<Self>, shared: Arc<SharedCompactorState>) -> Self {
         let recorder = Arc::clone(shared.recorder.get_or_init(|| env.recorder().below("passes")));
         Self {
             env,
@@ -144,7 +144,7 @@ impl CompactorActor {
         // of a deleted partition, and closing those can block.
         let Some(request) = self.queue.pop_front() else { return };
         // The thread gets the request only once it exists, so that the reply is still here if it cannot be started.
-        let (sender, receiver) = sync_channel::<PassThread>(1);
+        let (sender, receiver) = sync_channel::<CompactionThread>(1);
         let started = std::thread::Builder::new().name("duramen-compact".into()).spawn(move || {
             if let Ok(pass) = receiver.recv() {
                 pass.run();
@@ -155,7 +155,7 @@ impl CompactorActor {
             return;
         }
         self.last_cancel = Some(Arc::clone(&request.task.cancel));
-        let pass = PassThread {
+        let pass = CompactionThread {
             request,
             fence,
             actor: self.env.addr(context),
@@ -246,15 +246,15 @@ impl Handler<PassPanicked> for CompactorActor {
 }
 
 /// The state that a compaction thread owns.
-struct PassThread {
+struct CompactionThread {
     request: QueuePass,
     fence: OwnedMutexGuard<()>,
     actor: InstanceAddr<CompactorActor>,
-    shared: Arc<SharedState>,
+    shared: Arc<SharedCompactorState>,
     recorder: Arc<Recorder>,
 }
 
-impl PassThread {
+impl CompactionThread {
     /// Runs the compaction and sends its outcome. Blocks.
     fn run(self) {
         let Self { request: QueuePass { task, reply }, fence, actor, shared, recorder } = self;

@@ -56,7 +56,7 @@ const BALLAST_AFTER: Duration = Duration::from_millis(100);
 
 /// The state of a partition at its last reminder.
 #[derive(Debug, Clone, Copy, Default)]
-struct Reminded {
+struct LastReminder {
     round: u64,
     flushes: Option<(u64, Term)>,
     bytes: u64,
@@ -76,7 +76,7 @@ pub struct HousekeepingActor {
     round: u64,
     /// The state of each partition at its last reminder. A partition whose flush count and term are unchanged has
     /// nothing to do, so idle partitions cost nothing.
-    reminded: BTreeMap<ActorPath, Reminded>,
+    reminded: BTreeMap<ActorPath, LastReminder>,
     /// The readers that were logged as stuck, by partition and reader id.
     reported: BTreeSet<(ActorPath, u64)>,
 }
@@ -115,7 +115,7 @@ impl HousekeepingActor {
     }
 
     /// Returns the logs to remind in this round.
-    fn due(&mut self, partitions: &[WatchedPartition]) -> Vec<(ActorRef<LogActor>, Reminded)> {
+    fn due(&mut self, partitions: &[WatchedPartition]) -> Vec<(ActorRef<LogActor>, LastReminder)> {
         self.round += 1;
         // On a full disk, no write arrives that would make a log due, so logs must not wait for their turn.
         let is_short = self.space.is_short();
@@ -126,7 +126,7 @@ impl HousekeepingActor {
             let published = handle.published();
             let (view, cold) = (published.view(), published.history());
             let unneeded = published.needed_from().max(published.deleted_before());
-            let now = Reminded {
+            let now = LastReminder {
                 unneeded,
                 round: self.round,
                 flushes: Some((published.flushes(), published.term())),
@@ -172,14 +172,14 @@ impl HousekeepingActor {
         let turns = actix::fut::wrap_stream::<_, Self>(futures_util::stream::iter(due));
         let mut next = tokio::time::Instant::now();
         let reminding = turns.then(move |(log, now), actor, _| {
-            actor.tell(&log, now);
+            actor.send_reminder(&log, now);
             next += apart;
             tokio::time::sleep_until(next).into_actor(actor)
         });
         context.spawn(reminding.finish());
     }
 
-    fn tell(&mut self, log: &ActorRef<LogActor>, now: Reminded) {
+    fn send_reminder(&mut self, log: &ActorRef<LogActor>, now: LastReminder) {
         match log.tell(RunRetention) {
             Ok(()) => _ = self.reminded.insert(log.path().clone(), now),
             Err(refused) => {

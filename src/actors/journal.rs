@@ -81,15 +81,15 @@ impl JournalActor {
         }
     }
 
-    fn look_interval(&self) -> Duration {
+    fn check_interval(&self) -> Duration {
         (self.age_max / LOOKS_PER_AGE).min(LOOK_INTERVAL_MAX)
     }
 
     /// Erases expired journal files. Touches neither the disk nor any log until a file has expired.
-    fn look_at_ages(&mut self, context: &mut Context<Self>) {
+    fn erase_expired_files(&mut self, context: &mut Context<Self>) {
         let Some(journal) = self.io_pool.journal().cloned() else { return };
         // A file is first seen up to one interval late, and is erased one interval after its logs were told to sync.
-        let age = self.age_max.saturating_sub(2 * self.look_interval());
+        let age = self.age_max.saturating_sub(2 * self.check_interval());
         if !journal.expire(self.env.clock().monotonic(), age) || self.is_erasing {
             return;
         }
@@ -100,23 +100,23 @@ impl JournalActor {
             (journal.erase_expired(), journal.holders_of_expired())
         });
         context.spawn(erasing.into_actor(self).map(|ended, actor, _| match ended {
-            Ok((outcome, holders)) => actor.erased(outcome, holders),
+            Ok((outcome, holders)) => actor.on_erased(outcome, holders),
             Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
             Err(_) => {} // the node is shutting down
         }));
     }
 
-    fn erased(&mut self, outcome: Result<(), LogError>, holders: Vec<LogKey>) {
+    fn on_erased(&mut self, outcome: Result<(), LogError>, holders: Vec<LogKey>) {
         self.is_erasing = false;
         let had_failed = std::mem::replace(&mut self.has_erasing_failed, outcome.is_err());
         if let (Err(error), false) = (outcome, had_failed) {
             warn!(self.env.logger(), "old files of the journal are not erased; trying again";
                 "error" => with_causes(&error));
         }
-        self.tell_to_sync(holders);
+        self.request_syncs(holders);
     }
 
-    fn tell_to_sync(&self, mut logs: Vec<LogKey>) {
+    fn request_syncs(&self, mut logs: Vec<LogKey>) {
         logs.sort_unstable();
         for log in (self.find)(&logs) {
             if let Err(refused) = log.tell(SyncSegment) {
@@ -125,7 +125,7 @@ impl JournalActor {
         }
     }
 
-    fn log_trouble(&mut self) {
+    fn log_problem(&mut self) {
         let Some(trouble) = self.io_pool.journal().and_then(|it| it.status().trouble) else {
             return;
         };
@@ -140,7 +140,7 @@ impl Actor for JournalActor {
     type Context = Context<Self>;
 
     fn started(&mut self, context: &mut Self::Context) {
-        context.run_interval(self.look_interval(), Self::look_at_ages);
+        context.run_interval(self.check_interval(), Self::erase_expired_files);
     }
 }
 
@@ -166,8 +166,8 @@ impl Handler<SyncsDue> for JournalActor {
     type Result = ();
 
     fn handle(&mut self, SyncsDue { logs }: SyncsDue, _: &mut Self::Context) {
-        self.log_trouble();
-        self.tell_to_sync(logs);
+        self.log_problem();
+        self.request_syncs(logs);
     }
 }
 

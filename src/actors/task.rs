@@ -31,45 +31,45 @@ pub fn spec(name: &'static str, drain: Duration) -> ChildSpec {
 }
 
 /// Becomes true when the front end must accept no more connections and let the open ones finish.
-pub type Draining = watch::Receiver<bool>;
+pub type DrainSignal = watch::Receiver<bool>;
 /// A running front end. It completes when it has drained, or with the reason why it cannot continue.
-pub type Serving = Pin<Box<dyn Future<Output = Result<(), String>>>>;
+pub type ServeFuture = Pin<Box<dyn Future<Output = Result<(), String>>>>;
 
 /// Starts a front end, again at each restart.
 #[derive(Clone)]
-pub struct Serve {
-    serve: Arc<dyn Fn(Draining) -> Serving + Send + Sync>,
+pub struct TaskFactory {
+    serve: Arc<dyn Fn(DrainSignal) -> ServeFuture + Send + Sync>,
     at_failure: Disposition,
 }
 
-impl Serve {
+impl TaskFactory {
     /// Wraps the function that serves. It is called on the actor's thread.
-    pub fn new(serve: impl Fn(Draining) -> Serving + Send + Sync + 'static) -> Self {
+    pub fn new(serve: impl Fn(DrainSignal) -> ServeFuture + Send + Sync + 'static) -> Self {
         Self { serve: Arc::new(serve), at_failure: Disposition::RebuildActor }
     }
 
     /// As [`Serve::new`], but a failure is not retried: the actor is quarantined until an operator acts.
-    pub fn or_out_of_service(serve: impl Fn(Draining) -> Serving + Send + Sync + 'static) -> Self {
+    pub fn or_out_of_service(serve: impl Fn(DrainSignal) -> ServeFuture + Send + Sync + 'static) -> Self {
         Self { serve: Arc::new(serve), at_failure: Disposition::Quarantine }
     }
 }
 
-impl fmt::Debug for Serve {
+impl fmt::Debug for TaskFactory {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Serve")
+        f.write_str("TaskFactory")
     }
 }
 
 #[derive(Debug)]
 pub struct TaskActor {
     env: ActorEnv<Self>,
-    serve: Serve,
+    serve: TaskFactory,
     drain: watch::Sender<bool>,
     finished: bool,
 }
 
 impl TaskActor {
-    pub fn new(env: ActorEnv<Self>, serve: Serve) -> Self {
+    pub fn new(env: ActorEnv<Self>, serve: TaskFactory) -> Self {
         Self { env, serve, drain: watch::channel(false).0, finished: false }
     }
 }
@@ -119,9 +119,9 @@ pub fn recorder() -> Option<Arc<Recorder>> {
 /// A step of a task. Taps and crash reports show it as a message to the task, and its completion as the response.
 #[derive(Debug)]
 #[must_use = "a step that is dropped stays without an answer"]
-pub struct Step(Option<(Arc<Recorder>, Receipt)>);
+pub struct TaskStep(Option<(Arc<Recorder>, Receipt)>);
 
-impl Step {
+impl TaskStep {
     /// Begins a step. `show` is called only while the task is being observed. Outside a task's own future, nothing is
     /// recorded.
     ///

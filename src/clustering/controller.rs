@@ -9,7 +9,7 @@
 //! ```
 
 use crate::actors::controller::{
-    Control, ControllerActor, FormationActor, FormationHost, FormationOptions, MaintenanceOptions,
+    ControllerHandle, ControllerActor, FormationActor, FormationHost, FormationOptions, MaintenanceOptions,
     formation_spec, spec,
 };
 use duramen_supervision::{ActorThread, Supervisor};
@@ -22,7 +22,7 @@ pub use spawn_controller as controller_below;
 /// Formation then starts group 0 through `home`.
 pub fn spawn_controller(
     supervisor: &Supervisor,
-    control: &Control,
+    control: &ControllerHandle,
     home: Arc<dyn FormationHost>,
     formation: FormationOptions,
     maintenance: MaintenanceOptions,

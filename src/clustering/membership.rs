@@ -1,6 +1,6 @@
 //! Adds gossip to the tree. It has its own supervisor below the root, so that its crashes can never stop the node.
 
-use crate::actors::membership::{self, Me, MembershipActor, MembershipOptions, Pace};
+use crate::actors::membership::{self, LocalNodeInfo, MembershipActor, MembershipOptions, GossipIntervals};
 use duramen_api::presence::PresenceBoard;
 use duramen_metadata::cluster::{Catalogue, PROTOCOL};
 use duramen_observe::metrics::Metrics;
@@ -20,7 +20,7 @@ pub(crate) fn spawn_membership(
     settings: &Settings,
     metrics: Arc<Metrics>,
     board: PresenceBoard,
-    me: Me,
+    me: LocalNodeInfo,
     catalogue: watch::Receiver<Arc<Catalogue>>,
 ) -> ActorRef<MembershipActor> {
     let gossip = &settings.gossip;
@@ -31,7 +31,7 @@ pub(crate) fn spawn_membership(
         key: gossip.key.as_ref().map(|key| key.bytes()),
         multicast: gossip.multicast,
         multicast_rounds: gossip.multicast_rounds,
-        pace: Pace::of(gossip.addr),
+        pace: GossipIntervals::of(gossip.addr),
         connections_max: gossip.connections_max as usize,
         message_bytes_max: usize::try_from(gossip.message_bytes_max.bytes()).unwrap_or(usize::MAX),
         message_timeout: gossip.message_timeout,
@@ -57,8 +57,8 @@ pub(crate) fn advertised_rpc(settings: &Settings, rpc_addr: SocketAddr) -> Strin
 }
 
 /// Returns the information that this node gossips about itself.
-pub(crate) fn me(settings: &Settings, data_dir: &DataDir, rpc_addr: SocketAddr) -> Me {
-    Me {
+pub(crate) fn me(settings: &Settings, data_dir: &DataDir, rpc_addr: SocketAddr) -> LocalNodeInfo {
+    LocalNodeInfo {
         uuid: data_dir.node_id().to_owned(),
         name: settings.node.shown_name(),
         rpc_addr: advertised_rpc(settings, rpc_addr),

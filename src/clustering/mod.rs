@@ -13,10 +13,10 @@ pub mod peers;
 pub(crate) mod usage;
 
 use crate::actors::controller::{
-    Control, ControlParts, Formation, FormationHost, FormationOptions, MaintenanceOptions,
+    ControllerHandle, ControllerDependencies, ControllerStartMode, FormationHost, FormationOptions, MaintenanceOptions,
     ReplicaControl,
 };
-use crate::actors::membership::Me;
+use crate::actors::membership::LocalNodeInfo;
 use crate::actors::raft::Transfer;
 use crate::actors::replicator::{OutboxLimits, Peers, PeersParts, ReplicatorOptions};
 use crate::partition::groups::Groups;
@@ -75,7 +75,7 @@ impl Cluster {
         let presence = PresenceBoard::default();
         let meter = Arc::<OnceLock<UsageMeter>>::default();
         let acts: Arc<dyn ReplicaControl> = Arc::new(Acts(Arc::clone(groups), Arc::clone(&meter)));
-        let control = Control::new(ControlParts {
+        let control = ControllerHandle::new(ControllerDependencies {
             leadership: Arc::clone(leadership),
             presence: presence.clone(),
             calls: Arc::new(Calls::new(context.tls.clone(), peer_proof(settings))),
@@ -149,16 +149,16 @@ pub(crate) fn peer_proof(settings: &Settings) -> PeerProof {
     settings.gossip.key.as_ref().map_or_else(PeerProof::default, |key| PeerProof::of(&key.bytes()))
 }
 
-fn formation(settings: &Settings, me: &Me) -> FormationOptions {
+fn formation(settings: &Settings, me: &LocalNodeInfo) -> FormationOptions {
     let (joins, cluster_id) = (settings.gossip.joins(), uuid::Uuid::new_v4().to_string());
     let usual = FormationOptions::new(node_self(settings, me), joins, Vec::new(), cluster_id);
     FormationOptions { founders: settings.cluster.founders.clone(), ..usual }
 }
 
 /// Builds the node's catalogue entry from its gossiped information, its gossip address and its version.
-fn node_self(settings: &Settings, me: &Me) -> NodeReport {
+fn node_self(settings: &Settings, me: &LocalNodeInfo) -> NodeReport {
     let gossip = &settings.gossip;
-    let Me { uuid, name, rpc_addr, protocol_max, labels, known: _ } = me.clone();
+    let LocalNodeInfo { uuid, name, rpc_addr, protocol_max, labels, known: _ } = me.clone();
     NodeReport {
         uuid,
         name,
@@ -291,7 +291,7 @@ impl FormationHost for ClusterHome {
         self.replicators.addresses.set_listed(listed);
     }
 
-    fn plant(&self, me: ReplicaId, birth: Formation) -> PartitionHandle {
+    fn plant(&self, me: ReplicaId, birth: ControllerStartMode) -> PartitionHandle {
         let mut group = self.group.lock();
         if let Some(started) = &*group {
             return started.handle.clone();
@@ -301,8 +301,8 @@ impl FormationHost for ClusterHome {
             place: None,
             me,
             founders: match birth {
-                Formation::Found => vec![me],
-                Formation::Join | Formation::Known => Vec::new(), // they are in the group's log
+                ControllerStartMode::Found => vec![me],
+                ControllerStartMode::Join | ControllerStartMode::Known => Vec::new(), // they are in the group's log
             },
             settings: TopicSettings::default(),
         };

@@ -3,7 +3,7 @@
 use crate::actors::raft::{PeerFound, PeerLost};
 use crate::actors::replicator::{PeerEvents, Peers, PeersParts};
 use crate::partition::groups::Groups;
-use crate::tree::task::{Step, blocking};
+use crate::tree::task::{TaskStep, blocking};
 use duramen_api::addresses::{Addresses, NodeLocation};
 use duramen_model::NodeId;
 use duramen_ops::data_dir::write_whole;
@@ -115,7 +115,7 @@ pub async fn follow_members(
                 saved.clone_from(&members);
             }
             let others: BTreeSet<NodeId> = members.into_keys().filter(|node| *node != me).collect();
-            let step = Step::named("FollowMembers");
+            let step = TaskStep::named("FollowMembers");
             let followed = peers.set(&others, &parent, &place, &parts).await;
             step.end(followed.is_ok());
             match followed {

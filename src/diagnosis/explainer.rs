@@ -1,6 +1,6 @@
 //! Provides the observer with control of the node's log levels, and with explanations of why something is waiting.
 
-use crate::actors::log::{Excess, IoPool};
+use crate::actors::log::{SizeLimitExcess, IoPool};
 use crate::actors::tiering::StoreAccess;
 use crate::backup::node::LastBackup;
 use crate::clustering::advertise::is_loopback;
@@ -102,7 +102,7 @@ impl NodeExplainer {
         facts.collect()
     }
 
-    fn excess(&self) -> BTreeMap<String, Excess> {
+    fn excess(&self) -> BTreeMap<String, SizeLimitExcess> {
         let all = self.partitions.all().into_iter();
         all.filter_map(|(_, _, local)| Some((local.plan.name(), local.started()?.plan.excess()?)))
             .collect()

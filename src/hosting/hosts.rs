@@ -5,7 +5,7 @@
 
 use crate::actors::task::recorder;
 use crate::replicas::topics::NodeTopics;
-use crate::tree::task::{self, Step};
+use crate::tree::task::{self, TaskStep};
 use arc_swap::ArcSwap;
 use duramen_api::control::{ControlError, until_complete};
 use duramen_api::partition::Partition;
@@ -196,7 +196,7 @@ impl<S: Service> Hosts<S> {
         let names = names.iter().map(|name| (*name).to_owned()).chain(numbered);
         let mut names = names.filter_map(|name| TopicName::new(&name).ok());
         let Some(name) = names.find(|name| !catalogue.topics.contains_key(name)) else { return };
-        let step = Step::begin("CreateTopic", || format!("CreateTopic({name})"));
+        let step = TaskStep::begin("CreateTopic", || format!("CreateTopic({name})"));
         let created =
             self.create_topic(name, partitions, catalogue.shared_replication_factor(), None).await;
         step.end(created.is_ok());

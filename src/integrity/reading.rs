@@ -44,11 +44,11 @@ impl Checker {
         count: &'a dyn Fn(u64),
     ) -> LocalBoxFuture<'a, Result<(), String>> {
         Box::pin(async move {
-            let step = task::Step::begin("CheckFile", || {
+            let step = task::TaskStep::begin("CheckFile", || {
                 format!("CheckFile({}, {})", target.name(), file.name)
             });
             let started = target.local.as_ref().and_then(|local| local.started());
-            let _running = started.map(|started| started.plan.begin(Work::Check));
+            let _running = started.map(|started| started.plan.begin_background_work(Work::Check));
             let checked = self.check_with_retries(target, file, rate, count).await;
             step.end(checked.is_ok());
             checked

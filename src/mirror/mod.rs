@@ -11,7 +11,7 @@ mod holes;
 
 pub(crate) use control::MirrorControl;
 
-use crate::actors::task::{self as task_actor, Serve, TaskActor};
+use crate::actors::task::{self as task_actor, TaskFactory, TaskActor};
 use crate::log::{Log, ResetTo};
 use crate::replicas::files::{self, Mark};
 use crate::replicas::partition::{PartitionContext, PartitionPlan, log_options};
@@ -197,7 +197,7 @@ impl Mirror {
         let settings = Arc::clone(&self.context.settings);
         let name = self.plan.topic.to_string();
         let mirror = Arc::new(self);
-        let serve = Serve::or_out_of_service(move |draining| {
+        let serve = TaskFactory::or_out_of_service(move |draining| {
             let run = Arc::clone(&mirror).run();
             until_stopped(draining, async { Err(run.await) })
         });

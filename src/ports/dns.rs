@@ -93,7 +93,7 @@ async fn watch(
             continue;
         }
         seen = now;
-        let (step, loaded) = (task::Step::named("LoadRecords"), read(&path));
+        let (step, loaded) = (task::TaskStep::named("LoadRecords"), read(&path));
         step.end(loaded.is_ok());
         match loaded {
             Ok(changed) => {

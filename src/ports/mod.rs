@@ -16,7 +16,7 @@ mod reports;
 pub use context::FrontendContext;
 pub(crate) use context::RequestedFaults;
 
-use crate::actors::task::{self as task_actor, Serve, TaskActor};
+use crate::actors::task::{self as task_actor, TaskFactory, TaskActor};
 use crate::replicas::shards::Shards;
 use crate::tree::{CLOSE_GRACE, NodeError};
 use duramen_frontends::backend::Backend;
@@ -81,7 +81,7 @@ pub struct Socket {
     build: Box<Build>,
 }
 
-type Build = dyn FnOnce(&FrontendContext, NodeBackend) -> Serve;
+type Build = dyn FnOnce(&FrontendContext, NodeBackend) -> TaskFactory;
 
 impl Socket {
     /// Wraps a listener. `build` creates the front end once, and each start of its actor calls `serve` with a clone of
@@ -100,7 +100,7 @@ impl Socket {
         let bound = vec![Arc::downgrade(&socket)];
         let build = move |context: &FrontendContext, backend| {
             let frontend = build(context, backend);
-            Serve::new(move |draining| {
+            TaskFactory::new(move |draining| {
                 let frontend = frontend.clone();
                 let serve = move |socket, drain| serve(frontend, socket, drain);
                 serve_until(draining, Arc::clone(&socket), serve)
@@ -219,10 +219,10 @@ impl slog::KV for Ports {
 
 /// Runs a front end in its actor, and drains it when the actor is told to stop.
 fn serve_until<F: Future<Output = io::Result<()>> + 'static>(
-    mut draining: task_actor::Draining,
+    mut draining: task_actor::DrainSignal,
     bound: Arc<BoundSocket>,
     serve: impl FnOnce(TcpListener, Drain) -> F + 'static,
-) -> task_actor::Serving {
+) -> task_actor::ServeFuture {
     Box::pin(async move {
         let mut stopping = draining.clone();
         let (switch, drain) = Drain::channel();

@@ -1,8 +1,8 @@
 //! Adds plugins to the supervision tree: one actor for each configured plugin, and one in each partition that uses any.
 
 use super::partition::{PartitionContext, PartitionPlan, admission, batch_limits};
-use crate::actors::plugins::{Chain, PluginQueue, Plugins, Program};
-use crate::actors::task::{self as task_actor, Serve, TaskActor};
+use crate::actors::plugins::{Chain, PluginQueue, Plugins, PluginProgram};
+use crate::actors::task::{self as task_actor, TaskFactory, TaskActor};
 use crate::partition::handle::PartitionHandle;
 use crate::tree::task::until_stopped;
 use crate::tree::{CLOSE_GRACE, supervisor};
@@ -25,19 +25,19 @@ pub(crate) fn spawn(root: &Supervisor, settings: &Settings, logger: &Logger) -> 
     let mut spec = supervisor("plugins", Strategy::OneForOne, Exhausted::Quarantine, settings);
     (spec.order, spec.intensity.restarts_max) = (Order::Together, wanted.restarts_max);
     let parent = root.supervisor(spec);
-    let add = |name: &str, serve: Serve| {
-        let _ = parent.child(Program::spec(name), ActorThread::Control, move |_, env| {
+    let add = |name: &str, serve: TaskFactory| {
+        let _ = parent.child(PluginProgram::spec(name), ActorThread::Control, move |_, env| {
             TaskActor::new(env, serve.clone())
         });
     };
     for (name, command) in &wanted.programs.0 {
-        let program = Program {
+        let program = PluginProgram {
             plugin: plugins.add(name, bytes_max),
             command: command.words(),
             start_timeout: wanted.start_timeout,
             logger: logger.new(o!("actor" => parent.path().child(name))),
         };
-        add(name, Serve::new(move |draining| Box::pin(program.clone().run(draining))));
+        add(name, TaskFactory::new(move |draining| Box::pin(program.clone().run(draining))));
     }
     for (name, address) in &wanted.servers.0 {
         let (plugin, address) = (plugins.add(name, bytes_max), address.to_string());
@@ -45,7 +45,7 @@ pub(crate) fn spawn(root: &Supervisor, settings: &Settings, logger: &Logger) -> 
             let _attachment = plugin.attach(address, None)?;
             std::future::pending().await
         };
-        add(name, Serve::new(move |draining| until_stopped(draining, attach.clone()())));
+        add(name, TaskFactory::new(move |draining| until_stopped(draining, attach.clone()())));
     }
     Arc::new(plugins)
 }
@@ -83,7 +83,7 @@ pub(crate) fn guard(
     }
     partition.pass_through(Arc::clone(&queue));
     let partition = partition.clone();
-    let serve = Serve::new(move |draining| {
+    let serve = TaskFactory::new(move |draining| {
         until_stopped(draining, Arc::clone(&queue).serve(partition.clone()).map(Ok))
     });
     let spec = task_actor::spec("transform", CLOSE_GRACE);

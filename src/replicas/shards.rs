@@ -2,7 +2,7 @@
 
 use super::Registry;
 use super::partition::PartitionPlan;
-use crate::actors::task::{self as task_actor, Serve, TaskActor};
+use crate::actors::task::{self as task_actor, TaskFactory, TaskActor};
 use crate::tree::task::until_stopped;
 use crate::tree::{CLOSE_GRACE, supervisor};
 use duramen_api::observe::ShardReport;
@@ -78,7 +78,7 @@ impl Shards {
     /// Adds the actor that lends the shard's runtime to connections. The watchdog sees only actors.
     fn add_actor(&self, parent: &Supervisor, number: usize, thread: ActorThread) {
         let (pool, hang_after) = (Arc::clone(&self.view.pool), self.hang_after);
-        let serve = Serve::new(move |draining| {
+        let serve = TaskFactory::new(move |draining| {
             let lent = pool.lend(number);
             until_stopped(draining, async move {
                 let _lent = lent;

@@ -3,7 +3,7 @@
 use super::files::{self, Mark};
 use super::partition::{Partition, PartitionContext, PartitionPlan};
 use super::{LocalReplica, ReplicaSlot};
-use crate::actors::absent::{self, AbsentActor};
+use crate::actors::absent::{self, ReplicaPlaceholderActor};
 use crate::tree::supervisor;
 use duramen_supervision::{ActorPath, ActorThread, Exhausted, Strategy, Supervisor};
 use slog::warn;
@@ -54,7 +54,7 @@ fn spawn_absent(
     let path = parent.path().child(&plan.name());
     if let Ok(supervisor) = parent.try_supervisor(spec.named(plan.name())) {
         let _ = supervisor.child(absent::spec(), ActorThread::Control, move |_, env| {
-            AbsentActor::new(env, reason.clone())
+            ReplicaPlaceholderActor::new(env, reason.clone())
         });
     }
     path

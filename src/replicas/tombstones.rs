@@ -2,7 +2,7 @@
 
 use super::partition::Partition;
 use super::topics::NodeTopics;
-use crate::actors::task::Step;
+use crate::actors::task::TaskStep;
 use crate::history::runner::HistoryContext;
 use crate::history::{Event, ExpiryLimit};
 use crate::replicas::group_health::name_of;
@@ -89,7 +89,7 @@ async fn answer(
     if asking.is_empty() {
         return;
     }
-    let step = Step::begin("AskReplicas", || format!("AskReplicas({name})"));
+    let step = TaskStep::begin("AskReplicas", || format!("AskReplicas({name})"));
     let reports = compaction.everywhere(name, topic, false).await;
     step.end(true);
     for (number, replica, replicas) in asking {

@@ -55,7 +55,7 @@ impl AuditCopy {
             let copied = match self.control.node() {
                 // While the policy is unknown, access control may be off, in which case the topic must not be created.
                 Some(me) if !self.gate.is_open() && self.gate.waits_for().is_none() => {
-                    let step = task::Step::named("CopyAudit");
+                    let step = task::TaskStep::named("CopyAudit");
                     let copied = self.copy(me, &mut tail).await;
                     step.end(copied.is_ok());
                     copied

@@ -179,7 +179,7 @@ impl Certificates {
             Ok(Reloaded::Changed) => None,
             Err(problem) => Some(problem),
         };
-        task::Step::named("LoadCertificates").end(problem.is_none());
+        task::TaskStep::named("LoadCertificates").end(problem.is_none());
         if let Some(problem) = problem {
             self.failures.one();
             error!(self.logger, "certificates have changed and cannot be used; those \

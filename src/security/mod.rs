@@ -210,7 +210,7 @@ impl Access {
             let stamps = self.stamps();
             // The catalogue also changes for other reasons, which need no action here.
             if known != Some((state, generation, stamps)) {
-                let step = task::Step::named("LoadPolicy");
+                let step = task::TaskStep::named("LoadPolicy");
                 // Read the keys in the first iteration too, because the files may have changed since startup.
                 if known.is_none_or(|(_, _, before)| before != stamps) {
                     // Warn here rather than in `new`, so that each warning is logged once.

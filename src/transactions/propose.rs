@@ -1,6 +1,6 @@
 //! Proposes transactional batches and markers, and reports a partition's transactions and producers.
 
-use crate::actors::raft::{Body, Claim, ListProducers};
+use crate::actors::raft::{ProposalBody, Claim, ListProducers};
 use crate::log::batch::validate_transactional;
 use crate::partition::handle::check::{check_request, invalid};
 use crate::partition::handle::{PartitionHandle, RETRY_AFTER};
@@ -24,7 +24,7 @@ impl PartitionHandle {
                 "a transactional batch goes alone in its request: send one request for each";
             return Err(ProduceError::Invalid { message: message.into() }.into());
         }
-        self.propose(Body::Transactional(batch, claim), bytes)
+        self.propose(ProposalBody::Transactional(batch, claim), bytes)
     }
 
     pub(crate) fn end_transaction(&self, marker: Marker) -> Result<PendingAck, ProduceError> {
@@ -36,7 +36,7 @@ impl PartitionHandle {
                 ),
             })?;
         let bytes = batch.len_bytes();
-        Ok(self.propose(Body::Marker(batch), bytes)?)
+        Ok(self.propose(ProposalBody::Marker(batch), bytes)?)
     }
 
     pub(crate) fn is_open(&self, producer_id: i64, epoch: i16) -> bool {

@@ -1,7 +1,7 @@
 //! The raft actor's handling of transactions. It publishes them for readers, prunes and saves the producer table, and
 //! accepts markers even when the disk is full.
 
-use crate::actors::raft::{AppendRefused, ListProducers, RaftActor};
+use crate::actors::raft::{AppendRejection, ListProducers, RaftActor};
 use crate::log::producers::ProducerTable;
 use actix::prelude::*;
 use duramen_api::partition::ProduceError;
@@ -32,7 +32,7 @@ impl RaftActor {
 
     /// Restarts the actor after a log reset may have failed, because only recovery can tell which table matches the
     /// log.
-    pub(crate) fn restart_for_table(&self, refusal: &AppendRefused, context: &mut Context<Self>) {
+    pub(crate) fn restart_for_table(&self, refusal: &AppendRejection, context: &mut Context<Self>) {
         let reason = format!("the leader's snapshot was not stored: {}", refusal.reason);
         self.env.fail(reason, Disposition::RebuildActor);
         context.stop();
@@ -65,8 +65,8 @@ impl RaftActor {
     /// Rejects the pending proposals while the disk is full. A leader still stores markers, using the disk's reserve,
     /// because an open transaction blocks retention and the disk would stay full.
     pub(crate) fn propose_while_full(&mut self, full: &ProduceError, context: &mut Context<Self>) {
-        let answers = self.proposals.refuse_pending_records(full);
-        self.record_answers(answers);
+        let answers = self.proposals.reject_pending_records(full);
+        self.record_outcomes(answers);
         if self.proposals.is_empty() {
             return;
         }

@@ -5,7 +5,7 @@ use super::coordinator::{Coordinator, NodeTransactions, PARTITIONS};
 use super::markers::Unmarked;
 use crate::diagnosis::explain::StuckTransactionMarker;
 use crate::hosting::hosts::Place;
-use crate::tree::task::{self, Step};
+use crate::tree::task::{self, TaskStep};
 use duramen_api::partition::PartitionApi;
 use duramen_api::transactions::{Filter, Participant, Phase, Scope, TransactionsApi};
 use duramen_model::LogThrottle;
@@ -102,7 +102,7 @@ impl NodeTransactions {
                 all.oldest = all.oldest.max(summary.oldest);
                 for delivery in overdue {
                     if running.len() < FINISHING_MAX && running.insert(Arc::clone(&delivery.id)) {
-                        Step::named("FinishOverdue").end(true);
+                        TaskStep::named("FinishOverdue").end(true);
                         tasks.spawn(self.clone().finish_while_leading(
                             shard,
                             host.clone(),

@@ -2,12 +2,12 @@
 //! task that keeps crashing is taken out of service, unless it was added through [`Supervisor::vital`].
 
 use super::CLOSE_GRACE;
-use crate::actors::task::{self as task_actor, Draining, Serve, Serving, TaskActor};
+use crate::actors::task::{self as task_actor, DrainSignal, TaskFactory, ServeFuture, TaskActor};
 use duramen_supervision::{ActorThread, Supervisor, TreeError};
 use futures_util::FutureExt;
 use std::future::Future;
 
-pub(crate) use crate::actors::task::{Step, blocking};
+pub(crate) use crate::actors::task::{TaskStep, blocking};
 
 /// Adds a task below `root`, on the control thread. `work` is called at each start.
 pub(crate) fn spawn<F: Future<Output = ()> + 'static>(
@@ -35,7 +35,7 @@ pub(crate) fn try_spawn<F: Future<Output = ()> + 'static>(
     place: ActorThread,
     work: impl Fn() -> F + Send + Sync + 'static,
 ) -> Result<(), TreeError> {
-    let work = move || -> Serving { Box::pin(work().map(Ok)) };
+    let work = move || -> ServeFuture { Box::pin(work().map(Ok)) };
     try_spawn_boxed(parent, name, place, Box::new(work))
 }
 
@@ -44,18 +44,18 @@ fn try_spawn_boxed(
     parent: &Supervisor,
     name: String,
     place: ActorThread,
-    work: Box<dyn Fn() -> Serving + Send + Sync>,
+    work: Box<dyn Fn() -> ServeFuture + Send + Sync>,
 ) -> Result<(), TreeError> {
-    let serve = Serve::new(move |draining| until_stopped(draining, work()));
+    let serve = TaskFactory::new(move |draining| until_stopped(draining, work()));
     let spec = task_actor::spec("", CLOSE_GRACE).named(name);
     parent.try_child(spec, place, move |_, env| TaskActor::new(env, serve.clone())).map(drop)
 }
 
 /// Runs `work` until it completes or the node stops.
 pub(crate) fn until_stopped(
-    mut draining: Draining,
+    mut draining: DrainSignal,
     work: impl Future<Output = Result<(), String>> + 'static,
-) -> Serving {
+) -> ServeFuture {
     Box::pin(async move {
         tokio::select! {
             ended = work => ended,

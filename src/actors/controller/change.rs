@@ -2,7 +2,7 @@
 //! through this module.
 
 use super::calls::{PeerCalls, ReplicaControl};
-use super::confirmations::Confirmations;
+use super::confirmations::ConfirmationBatcher;
 use crate::partition::handle::PartitionHandle;
 use bytes::Bytes;
 use duramen_api::control::{
@@ -37,16 +37,16 @@ const LOOK_AT_START: (Duration, u32) = (Duration::from_millis(1), 100);
 /// The delay before retrying a change that no leader could make.
 const RETRY_AFTER: Duration = Duration::from_millis(250);
 
-type Applied = Result<Outcome, Rejection>;
+type CommandApplyResult = Result<Outcome, Rejection>;
 
 /// A handle for reading and changing the catalogue. It is cheap to clone, and can be used on any thread that has a
 /// tokio runtime.
 #[derive(Clone)]
-pub struct Control(Arc<ControlState>);
+pub struct ControllerHandle(Arc<ControllerHandleState>);
 
 /// The dependencies of a [`Control`].
 #[derive(Debug)]
-pub struct ControlParts {
+pub struct ControllerDependencies {
     /// The known leaders of all Raft groups.
     pub leadership: Arc<Leadership>,
     /// The nodes that gossip sees.
@@ -60,8 +60,8 @@ pub struct ControlParts {
     pub logger: Logger,
 }
 
-struct ControlState {
-    parts: ControlParts,
+struct ControllerHandleState {
+    parts: ControllerDependencies,
     /// This node's id and its replica of group 0, once that exists.
     replica: watch::Sender<Option<(NodeId, PartitionHandle)>>,
     /// The catalogue including the topics that are being restored. Clients see `catalogue`, which omits them.
@@ -70,7 +70,7 @@ struct ControlState {
     users: Mutex<Arc<Users>>,
     /// The offset after the last applied record.
     applied: watch::Sender<Offset>,
-    outcomes: Mutex<BTreeMap<Offset, Applied>>,
+    outcomes: Mutex<BTreeMap<Offset, CommandApplyResult>>,
     /// Whether this node has applied everything that was committed when it started.
     is_current: AtomicBool,
     /// Whether a member reported that this node was removed.
@@ -78,14 +78,14 @@ struct ControlState {
     /// The reason why applying records has stopped, or `None` while it continues.
     halted: Mutex<Option<String>>,
     under_way: Semaphore,
-    confirmations: Confirmations,
+    confirmations: ConfirmationBatcher,
     joining: Mutex<Option<Joining>>,
 }
 
-impl fmt::Debug for Control {
+impl fmt::Debug for ControllerHandle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let applied = *self.0.applied.borrow();
-        write!(f, "Control(node {:?}, applied {applied})", self.node())
+        write!(f, "ControllerHandle(node {:?}, applied {applied})", self.node())
     }
 }
 
@@ -93,10 +93,10 @@ pub(super) fn unavailable(message: impl Into<String>) -> ControlError {
     ControlError::Unavailable { message: message.into(), retry_after: RETRY_AFTER }
 }
 
-impl Control {
+impl ControllerHandle {
     /// Creates the handle of a node that is not a member yet. Its catalogue is empty.
-    pub fn new(parts: ControlParts) -> Self {
-        Self(Arc::new(ControlState {
+    pub fn new(parts: ControllerDependencies) -> Self {
+        Self(Arc::new(ControllerHandleState {
             parts,
             replica: watch::channel(None).0,
             with_restoring: watch::channel(Arc::default()).0,
@@ -108,7 +108,7 @@ impl Control {
             is_removed: AtomicBool::new(false),
             halted: Mutex::default(),
             under_way: Semaphore::new(UNDER_WAY_MAX),
-            confirmations: Confirmations::default(),
+            confirmations: ConfirmationBatcher::default(),
             joining: Mutex::default(),
         }))
     }
@@ -119,7 +119,7 @@ impl Control {
     }
 
     /// Sets the state of the attempt to join a cluster; `None` if there is none.
-    pub(super) fn joins(&self, joining: Option<Joining>) {
+    pub(super) fn set_join_state(&self, joining: Option<Joining>) {
         *self.0.joining.lock() = joining;
     }
 
@@ -129,7 +129,7 @@ impl Control {
         let (quick, quick_looks) = LOOK_AT_START;
         for look in 0_u32.. {
             let pause = if look < quick_looks { quick } else { LOOK_EVERY };
-            match self.caught_up().await {
+            match self.try_catch_up().await {
                 Ok(()) => {
                     self.0.is_current.store(true, Ordering::Release);
                     self.0.with_restoring.send_modify(|_| {});
@@ -143,13 +143,13 @@ impl Control {
     }
 
     /// Makes one attempt to catch up. Fails with [`ControlError::Unavailable`] if there is no leader.
-    async fn caught_up(&self) -> Result<(), ControlError> {
+    async fn try_catch_up(&self) -> Result<(), ControlError> {
         let end = self.group().await.read_index().await;
         let end = end.map_err(|error| unavailable(with_causes(&error)))?;
-        self.applied_to(end).await
+        self.wait_for_applied_offset(end).await
     }
 
-    pub fn parts(&self) -> &ControlParts {
+    pub fn dependencies(&self) -> &ControllerDependencies {
         &self.0.parts
     }
 
@@ -163,7 +163,7 @@ impl Control {
     }
 
     /// Whether this node leads group 0.
-    pub fn leads(&self) -> bool {
+    pub fn is_leader(&self) -> bool {
         let known = self.0.parts.leadership.of(GroupId::CONTROLLER);
         known.is_some_and(|known| known.led_here.is_some())
     }
@@ -174,7 +174,7 @@ impl Control {
     }
 
     /// Publishes the applied state. The outcomes go first, because callers read them when `applied` changes.
-    pub(super) fn publish(&self, replay: &Replay, outcomes: Vec<(Offset, Applied)>) {
+    pub(super) fn publish(&self, replay: &Replay, outcomes: Vec<(Offset, CommandApplyResult)>) {
         let mut kept = self.0.outcomes.lock();
         kept.extend(outcomes);
         while kept.len() > OUTCOMES_MAX {
@@ -190,7 +190,7 @@ impl Control {
             if has_other_users {
                 *self.0.users.lock() = Arc::new(replay.users().clone());
             }
-            self.show(has_other_users, |known| {
+            self.update_catalogue(has_other_users, |known| {
                 Some(self.with_own_removal(catalogue))
                     .filter(|new| **new != *known)
                     .map(Cow::into_owned)
@@ -201,7 +201,7 @@ impl Control {
     }
 
     /// Applies `change` to the current catalogue, and publishes the result if there is one.
-    fn show(&self, has_other_users: bool, change: impl FnOnce(&Catalogue) -> Option<Catalogue>) {
+    fn update_catalogue(&self, has_other_users: bool, change: impl FnOnce(&Catalogue) -> Option<Catalogue>) {
         let is_news = self
             .0
             .with_restoring
@@ -281,7 +281,7 @@ impl Control {
             commands.iter().try_for_each(|command| catalogue.check_protocol(command))?;
         }
         let protocol = catalogue.protocol;
-        let absent = self.absent();
+        let absent = self.absent_nodes();
         let records = commands.into_iter().map(|command| {
             CatalogueRecord::command(command, absent.clone(), by.clone(), protocol).encode()
         });
@@ -292,7 +292,7 @@ impl Control {
     pub(super) async fn commit(&self, records: Vec<Bytes>) -> Result<Vec<Answer>, ControlError> {
         let count = records.len() as u64;
         let ack = self.propose(records)?.await.map_err(not_proposed)?;
-        self.applied_to(ack.base_offset.plus(count)).await?;
+        self.wait_for_applied_offset(ack.base_offset.plus(count)).await?;
         let outcomes = self.0.outcomes.lock();
         (0..count)
             .map(|place| {
@@ -311,7 +311,7 @@ impl Control {
 
     /// Returns the members that gossip sees as dead or departed, whose disk has stalled, or that have been unreachable
     /// since they joined.
-    fn absent(&self) -> Vec<NodeId> {
+    fn absent_nodes(&self) -> Vec<NodeId> {
         let presence = self.0.parts.presence.now();
         let gone = presence.values().filter(|p| matches!(p.seen, Seen::Dead | Seen::Left));
         let there: Vec<_> = presence
@@ -324,12 +324,12 @@ impl Control {
         let unwell = self.0.parts.leadership.conditions().unwell();
         let stalled = unwell.iter().filter(|(_, condition)| condition.is_disk_stalled);
         let gone = gone.chain(stalled.map(|(node, _)| *node));
-        gone.chain(self.never_answered()).take(UNDER_WAY_MAX).collect()
+        gone.chain(self.never_replicated_nodes()).take(UNDER_WAY_MAX).collect()
     }
 
     /// Returns the nodes that belong in group 0 but have stored none of its entries, including those that are not yet
     /// learners. Gossip may still see such a node, for example if its `--peer-addr` is wrong.
-    fn never_answered(&self) -> Vec<NodeId> {
+    fn never_replicated_nodes(&self) -> Vec<NodeId> {
         let known = self.0.parts.leadership.of(GroupId::CONTROLLER);
         let Some(members) = known.and_then(|known| known.led_here) else { return Vec::new() };
         let progress = self.status().map(|status| status.replicas).unwrap_or_default();
@@ -340,7 +340,7 @@ impl Control {
         nodes.filter(|node| !answered.contains(node)).collect()
     }
 
-    pub(super) async fn applied_to(&self, end: Offset) -> Result<(), ControlError> {
+    pub(super) async fn wait_for_applied_offset(&self, end: Offset) -> Result<(), ControlError> {
         let mut applied = self.0.applied.subscribe();
         let is_over = |applied: &Offset| *applied >= end || self.0.halted.lock().is_some();
         let applied = applied.wait_for(is_over).await.map(|applied| *applied);
@@ -373,7 +373,7 @@ fn not_proposed(error: ProduceError) -> ControlError {
     }
 }
 
-impl ControlApi for Control {
+impl ControlApi for ControllerHandle {
     fn catalogue(&self) -> Arc<Catalogue> {
         self.0.catalogue.borrow().clone()
     }
@@ -435,7 +435,7 @@ impl ControlApi for Control {
 
     fn confirm(&self) -> Answering<()> {
         let control = self.clone();
-        Box::pin(self.0.confirmations.join(async move { control.caught_up().await }))
+        Box::pin(self.0.confirmations.join(async move { control.try_catch_up().await }))
     }
 
     fn change_here(&self, command: Bytes) -> Answering<Answered<Bytes>> {
@@ -450,7 +450,7 @@ impl ControlApi for Control {
 
     fn told_of_removal(&self) {
         self.0.is_removed.store(true, Ordering::Release);
-        self.show(false, |known| match self.with_own_removal(known) {
+        self.update_catalogue(false, |known| match self.with_own_removal(known) {
             Cow::Borrowed(_) => None,
             Cow::Owned(updated) => Some(updated),
         });

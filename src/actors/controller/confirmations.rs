@@ -7,29 +7,29 @@ use futures_util::future::{Shared, WeakShared};
 use parking_lot::Mutex;
 use std::sync::Arc;
 
-type Round = Shared<Answering<()>>;
+type ConfirmationRound = Shared<Answering<()>>;
 
 /// Runs one confirmation at a time. A caller never joins a round that has begun, because that round may miss a
 /// change which was committed just before the call.
 ///
 /// The callers poll the rounds. There is no background task, so a round is dropped with its last caller.
 #[derive(Clone, Default)]
-pub(super) struct Confirmations(Arc<Mutex<Rounds>>);
+pub(super) struct ConfirmationBatcher(Arc<Mutex<ConfirmationRounds>>);
 
 #[derive(Default)]
-struct Rounds {
+struct ConfirmationRounds {
     running: Option<WeakShared<Answering<()>>>,
     /// The round that begins when the running round has completed.
     next: Option<WeakShared<Answering<()>>>,
 }
 
-impl Confirmations {
+impl ConfirmationBatcher {
     /// Returns the result of a confirmation that begins after this call. `confirm` is dropped unpolled if another
     /// caller has already queued one.
     pub fn join(
         &self,
         confirm: impl Future<Output = Result<(), ControlError>> + Send + 'static,
-    ) -> Round {
+    ) -> ConfirmationRound {
         let mut rounds = self.0.lock();
         if let Some(next) = rounds.next.as_ref().and_then(WeakShared::upgrade) {
             return next;
@@ -65,7 +65,7 @@ mod tests {
     struct Controller(Arc<Mutex<Vec<oneshot::Sender<()>>>>);
 
     impl Controller {
-        fn call(&self, confirmations: &Confirmations) -> Round {
+        fn call(&self, confirmations: &ConfirmationBatcher) -> ConfirmationRound {
             let begun = Arc::clone(&self.0);
             confirmations.join(async move {
                 let (complete, completed) = oneshot::channel();
@@ -81,13 +81,13 @@ mod tests {
         }
     }
 
-    fn poll(round: &Round) -> Option<Result<(), ControlError>> {
+    fn poll(round: &ConfirmationRound) -> Option<Result<(), ControlError>> {
         round.clone().now_or_never()
     }
 
     #[test]
     fn callers_share_the_next_round_and_never_the_running_one() {
-        let confirmations = Confirmations::default();
+        let confirmations = ConfirmationBatcher::default();
         let controller = Controller::default();
         let early = controller.call(&confirmations);
         assert_eq!(poll(&early), None);
@@ -104,7 +104,7 @@ mod tests {
 
     #[test]
     fn a_round_that_fails_or_is_abandoned_does_not_affect_the_next() {
-        let confirmations = Confirmations::default();
+        let confirmations = ConfirmationBatcher::default();
         let controller = Controller::default();
         drop(controller.call(&confirmations));
         let first = controller.call(&confirmations);

@@ -1,6 +1,6 @@
 //! Reads the committed records of group 0 in order, and publishes the resulting catalogue.
 
-use super::change::Control;
+use super::change::ControllerHandle;
 use crate::partition::handle::PartitionHandle;
 use duramen_api::partition::{PartitionApi, ReadError};
 use duramen_metadata::cluster::{Folded, Replay, ReplayError};
@@ -20,7 +20,7 @@ const RECOVERED_LOOK: Duration = Duration::from_millis(1);
 const SNAPSHOT_AGAIN_AFTER: u64 = 100;
 
 /// Applies committed records to the catalogue. Returns only if a record cannot be replayed.
-pub(super) async fn follow(control: Control) -> ReplayError {
+pub(super) async fn follow(control: ControllerHandle) -> ReplayError {
     let handle = control.group().await;
     let mut committed = handle.watch();
     wait_readable(&handle).await;
@@ -38,7 +38,7 @@ pub(super) async fn follow(control: Control) -> ReplayError {
         match handle.read_records(replay.next(), RECORDS_MAX, BYTES_MAX).await {
             Ok(records) if records.is_empty() => tokio::time::sleep(RETRY_AFTER).await,
             Ok(records) => {
-                if let Err(error) = fold(&control, &mut replay, records) {
+                if let Err(error) = apply_records(&control, &mut replay, records) {
                     return error;
                 }
                 if let Some(written_at) = replay.written_at() {
@@ -60,7 +60,7 @@ pub(super) async fn follow(control: Control) -> ReplayError {
         let is_new = replay.next() >= snapshot_asked.plus(SNAPSHOT_AGAIN_AFTER);
         if replay.next() >= end
             && is_new
-            && control.leads()
+            && control.is_leader()
             && let Some(record) = replay.snapshot_due()
         {
             snapshot_asked = replay.next();
@@ -69,8 +69,8 @@ pub(super) async fn follow(control: Control) -> ReplayError {
     }
 }
 
-fn fold(
-    control: &Control,
+fn apply_records(
+    control: &ControllerHandle,
     replay: &mut Replay,
     records: Vec<(Offset, Record)>,
 ) -> Result<(), ReplayError> {

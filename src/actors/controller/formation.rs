@@ -1,7 +1,7 @@
 //! Cluster formation: a node founds a cluster, joins one, or is already a member. Afterwards, this module keeps the
 //! node's entry in the catalogue up to date.
 
-use super::change::Control;
+use super::change::ControllerHandle;
 use crate::partition::handle::PartitionHandle;
 use duramen_api::control::{Answered, ControlApi, ControlError, Joined, Joining, NodeJoinRequest};
 use duramen_api::presence::{Presence, Seen};
@@ -39,7 +39,7 @@ pub trait FormationHost: Send + Sync + fmt::Debug {
 
     /// Starts this node's replica of group 0, or returns it if it is already running. A replica with existing files
     /// resumes from them, regardless of `formation`.
-    fn plant(&self, me: ReplicaId, formation: Formation) -> PartitionHandle;
+    fn plant(&self, me: ReplicaId, formation: ControllerStartMode) -> PartitionHandle;
 
     /// Returns the changes to make to a newly founded cluster before other nodes can join it. They are repeated after a
     /// crash.
@@ -50,7 +50,7 @@ pub trait FormationHost: Send + Sync + fmt::Debug {
 
 /// The way in which a replica of group 0 starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Formation {
+pub enum ControllerStartMode {
     /// As the only voter of a new cluster.
     Found,
     /// Without a vote, until the group's leader adds it as a member.
@@ -124,7 +124,7 @@ impl FormationError {
 /// Makes the node a member, however long that takes, and then keeps its entry in the catalogue up to date. Returns only
 /// if the node cannot become a member.
 pub async fn form(
-    control: Control,
+    control: ControllerHandle,
     host: Arc<dyn FormationHost>,
     options: FormationOptions,
     clock: Arc<dyn Clock>,
@@ -145,7 +145,7 @@ pub async fn form(
 }
 
 struct FormationTask {
-    control: Control,
+    control: ControllerHandle,
     host: Arc<dyn FormationHost>,
     options: FormationOptions,
     clock: Arc<dyn Clock>,
@@ -157,16 +157,16 @@ struct FormationTask {
 impl FormationTask {
     async fn become_member(&mut self) -> Result<(), FormationError> {
         let Some((_, node)) = self.host.cluster() else {
-            return if self.options.joins { self.join().await } else { self.found().await };
+            return if self.options.joins { self.join().await } else { self.found_cluster().await };
         };
-        let handle = self.host.plant(ReplicaId::new(node, 1), Formation::Known);
+        let handle = self.host.plant(ReplicaId::new(node, 1), ControllerStartMode::Known);
         self.control.open(node, handle);
         Ok(())
     }
 
-    async fn found(&mut self) -> Result<(), FormationError> {
+    async fn found_cluster(&mut self) -> Result<(), FormationError> {
         let me = ReplicaId::FIRST;
-        let handle = self.host.plant(me, Formation::Found);
+        let handle = self.host.plant(me, ControllerStartMode::Found);
         self.control.open(me.node(), handle);
         let mut backoff = self.options.backoff();
         // After a crash between founding the cluster and saving that, the cluster is already in the catalogue.
@@ -174,7 +174,7 @@ impl FormationTask {
             let (cluster_id, node) = (self.options.cluster_id.clone(), self.options.me.clone());
             match self.control.change(Command::Found { cluster_id, node }).await {
                 Ok(_) | Err(ControlError::Rejected(_)) => {}
-                Err(error) => self.waits_for(&format!("its own first record ({error})")),
+                Err(error) => self.log_waiting(&format!("its own first record ({error})")),
             }
             if !self.control.catalogue().is_founded() {
                 tokio::time::sleep(backoff.next_pause()).await;
@@ -188,7 +188,7 @@ impl FormationTask {
         }
         for command in self.host.first_changes() {
             while let Err(error) = self.control.change(command.clone()).await {
-                self.waits_for(&format!("its first changes ({error})"));
+                self.log_waiting(&format!("its first changes ({error})"));
                 tokio::time::sleep(self.options.pause_max).await;
             }
         }
@@ -201,11 +201,11 @@ impl FormationTask {
     /// Joins a cluster. The membership is saved last, and until then the replica of group 0 receives no messages from
     /// peers. A node that is killed in between repeats its request, and gets the same id.
     async fn join(&mut self) -> Result<(), FormationError> {
-        let Some(Joined { cluster_id, node, members }) = self.be_joined().await else {
-            return self.found().await;
+        let Some(Joined { cluster_id, node, members }) = self.join_until_accepted().await else {
+            return self.found_cluster().await;
         };
         self.host.meet(&members);
-        let handle = self.host.plant(ReplicaId::new(node, 1), Formation::Join);
+        let handle = self.host.plant(ReplicaId::new(node, 1), ControllerStartMode::Join);
         self.save_membership(&cluster_id, node).await;
         self.control.open(node, handle);
         info!(self.logger, "joined"; "cluster" => cluster_id, "node" => %node,
@@ -216,16 +216,16 @@ impl FormationTask {
     /// Retries until the membership is saved, because the disk may be full for a while.
     async fn save_membership(&mut self, cluster_id: &str, node: NodeId) {
         while let Err(reason) = self.host.set_cluster(cluster_id, node) {
-            self.waits_for(&format!("its data directory, which cannot be written: {reason}"));
+            self.log_waiting(&format!("its data directory, which cannot be written: {reason}"));
             tokio::time::sleep(self.options.pause_max).await;
         }
     }
 
     /// Sends join requests until a cluster accepts this node. Returns `None` if there is no cluster and this node
     /// should found it.
-    async fn be_joined(&mut self) -> Option<Joined> {
+    async fn join_until_accepted(&mut self) -> Option<Joined> {
         let mut backoff = self.options.backoff();
-        let mut presence = self.control.parts().presence.watch();
+        let mut presence = self.control.dependencies().presence.watch();
         let since = self.clock.monotonic();
         let mut answer = "none yet".to_owned();
         let mut waiting_since = None;
@@ -234,11 +234,11 @@ impl FormationTask {
             let asks = self.candidates();
             let joining =
                 |answer: &str| Joining { asks: asks.clone(), since, answer: answer.into() };
-            self.control.joins(Some(joining(&answer)));
+            self.control.set_join_state(Some(joining(&answer)));
             let mut waits_for = "a member of a cluster: gossip shows none yet".to_owned();
             if let Some(missing) = self.founders_missing() {
                 if missing.is_empty() {
-                    self.control.joins(None);
+                    self.control.set_join_state(None);
                     return None;
                 }
                 waits_for = format!("the other cluster.founders: {}", missing.join(", "));
@@ -249,9 +249,9 @@ impl FormationTask {
             }
             let addrs = if earlier.is_some() { &[] } else { asks.as_slice() };
             for addr in addrs {
-                match self.ask(addr.clone()).await {
+                match self.request_join(addr.clone()).await {
                     Ok(joined) => {
-                        self.control.joins(None);
+                        self.control.set_join_state(None);
                         return Some(joined);
                     }
                     Err(error) => {
@@ -260,8 +260,8 @@ impl FormationTask {
                     }
                 }
             }
-            self.control.joins(Some(joining(&answer)));
-            self.waits_for(&waits_for);
+            self.control.set_join_state(Some(joining(&answer)));
+            self.log_waiting(&waits_for);
             tokio::select! {
                 _ = presence.changed() => {}
                 () = tokio::time::sleep(backoff.next_pause()) => {}
@@ -275,7 +275,7 @@ impl FormationTask {
     /// must be present: if this node has lost its disk, any of them may be the last that knows of the existing cluster.
     fn founders_missing(&self) -> Option<Vec<String>> {
         let (first, others) = self.options.founders.split_first()?;
-        let presence = self.control.parts().presence.now();
+        let presence = self.control.dependencies().presence.now();
         let is_new = presence.values().all(|present| present.cluster_id.is_empty());
         let is_missing = |name: &&String| {
             !presence.values().any(|present| present.name == **name && present.seen == Seen::Alive)
@@ -289,7 +289,7 @@ impl FormationTask {
     fn earlier_founder(&self, waiting_since: &mut Option<Duration>) -> Option<String> {
         let FormationOptions { founders, me, .. } = &self.options;
         let position = founders.iter().position(|name| *name == me.name)?;
-        let presence = self.control.parts().presence.now();
+        let presence = self.control.dependencies().presence.now();
         let name = next_to_join(&founders[..position], &presence)?;
         let now = self.clock.monotonic();
         let waited = now.saturating_sub(*waiting_since.get_or_insert(now));
@@ -297,18 +297,18 @@ impl FormationTask {
     }
 
     /// Whether it is time to log the reason for waiting again.
-    fn is_due(&mut self) -> bool {
+    fn is_log_due(&mut self) -> bool {
         self.last_logged.take(self.clock.monotonic(), self.options.told_every)
     }
 
-    fn waits_for(&mut self, what: &str) {
-        if self.is_due() {
+    fn log_waiting(&mut self, what: &str) {
+        if self.is_log_due() {
             warn!(self.logger, "not a member of a cluster yet"; "waits_for" => what);
         }
     }
 
     fn candidates(&self) -> Vec<String> {
-        let presence = self.control.parts().presence.now();
+        let presence = self.control.dependencies().presence.now();
         let members = presence.values().filter(|present| {
             !present.cluster_id.is_empty()
                 && !present.rpc_addr.is_empty()
@@ -323,12 +323,12 @@ impl FormationTask {
         addrs
     }
 
-    async fn ask(&self, mut addr: String) -> Result<Joined, String> {
+    async fn request_join(&self, mut addr: String) -> Result<Joined, String> {
         for _ in 0..HOPS_MAX {
             // Only a node without a cluster asks to join.
             let asked =
                 NodeJoinRequest { node: self.options.me.clone(), cluster_id: String::new() };
-            let asking = self.control.parts().calls.join(addr, asked);
+            let asking = self.control.dependencies().calls.join(addr, asked);
             match tokio::time::timeout(self.options.call_max, asking).await {
                 Err(_) => return Err("it does not answer".into()),
                 Ok(Err(error)) => return Err(error.to_string()),
@@ -344,9 +344,9 @@ impl FormationTask {
         let mut backoff = self.options.backoff();
         loop {
             let known = catalogue.borrow_and_update().clone();
-            match entry_is(&known, &self.options.me) {
-                EntryState::Removed => {
-                    if self.is_due() {
+            match node_entry_status(&known, &self.options.me) {
+                NodeEntryStatus::Removed => {
+                    if self.is_log_due() {
                         warn!(
                             self.logger,
                             "this node was removed from its cluster: stop it, or \
@@ -354,11 +354,11 @@ impl FormationTask {
                         );
                     }
                 }
-                EntryState::Differs => {
+                NodeEntryStatus::Differs => {
                     match self.control.change(Command::Register(self.options.me.clone())).await {
                         Ok(_) => backoff.reset(),
                         Err(error) => {
-                            if self.is_due() {
+                            if self.is_log_due() {
                                 warn!(self.logger, "the cluster does not know this node's address yet";
                                 "error" => %error);
                             }
@@ -367,7 +367,7 @@ impl FormationTask {
                         }
                     }
                 }
-                EntryState::Matches => {}
+                NodeEntryStatus::Matches => {}
             }
             if catalogue.changed().await.is_err() {
                 std::future::pending::<()>().await;
@@ -389,19 +389,19 @@ fn next_to_join<'a>(earlier: &'a [String], presence: &Presence) -> Option<&'a St
     })
 }
 
-enum EntryState {
+enum NodeEntryStatus {
     /// The entry is up to date, or not known yet.
     Matches,
     Differs,
     Removed,
 }
 
-fn entry_is(catalogue: &Catalogue, me: &NodeReport) -> EntryState {
+fn node_entry_status(catalogue: &Catalogue, me: &NodeReport) -> NodeEntryStatus {
     let Some(node) = catalogue.nodes.values().find(|node| node.uuid == me.uuid) else {
-        return EntryState::Matches;
+        return NodeEntryStatus::Matches;
     };
     if node.state == NodeState::Removed {
-        return EntryState::Removed;
+        return NodeEntryStatus::Removed;
     }
     let is_current = node.name == me.name
         && node.rpc_addr == me.rpc_addr
@@ -413,7 +413,7 @@ fn entry_is(catalogue: &Catalogue, me: &NodeReport) -> EntryState {
             .iter()
             .filter(|(key, _)| ![SLOW_DISK_LABEL, DAMAGED_LABEL].contains(&key.as_str()))
             .eq(&me.labels);
-    if is_current { EntryState::Matches } else { EntryState::Differs }
+    if is_current { NodeEntryStatus::Matches } else { NodeEntryStatus::Differs }
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Background maintenance of the cluster. A node reports the members of every group that it leads. If it leads the
 //! controller, it also plans the placement of replicas, and sets the members of group 0.
 
-use super::change::Control;
+use super::change::ControllerHandle;
 use crate::raft::Membership;
 use duramen_api::control::{ControlApi, ControlError};
 use duramen_api::presence::Seen;
@@ -57,15 +57,15 @@ const USAGE_AGE_MAX: Duration = Duration::from_secs(10);
 
 /// Runs the maintenance loop until the actor stops.
 pub(super) async fn run(
-    control: Control,
+    control: ControllerHandle,
     clock: Arc<dyn Clock>,
     logger: Logger,
     options: MaintenanceOptions,
 ) {
     // There is nothing to do before this node has a replica of group 0.
     let _ = control.group().await;
-    let mut leaders = control.parts().leadership.changes();
-    let mut presence = control.parts().presence.watch();
+    let mut leaders = control.dependencies().leadership.changes();
+    let mut presence = control.dependencies().presence.watch();
     let mut catalogue = control.watch_with_restoring();
     let (silent, upgrade) = (BTreeMap::new(), UpgradeWait::default());
     let mut maintenance = Maintenance {
@@ -83,7 +83,7 @@ pub(super) async fn run(
         leaders.mark_unchanged();
         presence.mark_unchanged();
         catalogue.mark_unchanged();
-        maintenance.look(clock.monotonic(), &options).await;
+        maintenance.run_round(clock.monotonic(), &options).await;
         tokio::time::sleep(options.settle).await;
         tokio::select! {
             _ = leaders.changed() => {}
@@ -95,7 +95,7 @@ pub(super) async fn run(
 }
 
 struct Maintenance {
-    control: Control,
+    control: ControllerHandle,
     logger: Logger,
     /// The members that gossip does not see, each with the time since when, on this node's monotonic clock.
     silent: BTreeMap<NodeId, Duration>,
@@ -111,20 +111,20 @@ struct Maintenance {
 }
 
 impl Maintenance {
-    async fn look(&mut self, now: Duration, options: &MaintenanceOptions) {
+    async fn run_round(&mut self, now: Duration, options: &MaintenanceOptions) {
         let catalogue = self.control.catalogue_with_restoring();
         if !catalogue.is_founded() {
             return;
         }
         self.report(&catalogue).await;
-        if !self.control.leads() {
+        if !self.control.is_leader() {
             self.silent.clear();
             self.upgrade = UpgradeWait::default();
             (self.desired, self.settled) = (None, None);
             self.balancer = Balancer::default();
             return;
         }
-        let sight = self.sight(&catalogue, now, options);
+        let sight = self.assess_liveness(&catalogue, now, options);
         self.set_members(&catalogue);
         let raised =
             self.upgrade.due(catalogue.protocol_to_raise(), now, options.finish_upgrade_after);
@@ -137,7 +137,7 @@ impl Maintenance {
             return;
         }
         self.balance.scope = self.balancer.update(&catalogue, &sight, now);
-        let mut steps = self.steps(&catalogue, &sight, now).await;
+        let mut steps = self.plan_steps(&catalogue, &sight, now).await;
         steps.extend(raised.map(|protocol| Command::RaiseProtocol { protocol }));
         if steps.is_empty() {
             self.settled = Some((catalogue, sight));
@@ -155,7 +155,7 @@ impl Maintenance {
                     }
                 }
             }
-            Ok(Err(error)) => self.not_done("placement", &error),
+            Ok(Err(error)) => self.log_failure("placement", &error),
             Err(_) => warn!(self.logger, "placement was not acknowledged in time"),
         }
     }
@@ -179,7 +179,7 @@ impl Maintenance {
     }
 
     /// Plans the next placement steps. Repairs come first, and never wait for other nodes to report their usage.
-    async fn steps(
+    async fn plan_steps(
         &mut self,
         catalogue: &Catalogue,
         sight: &Liveness,
@@ -195,7 +195,7 @@ impl Maintenance {
             return moves;
         }
         self.measured_at = Some(now);
-        let usage = self.control.parts().acts.usage();
+        let usage = self.control.dependencies().acts.usage();
         if let Ok(Ok(usage)) = tokio::time::timeout(USAGE_WAIT, usage).await {
             self.balance.usage = usage;
         }
@@ -203,19 +203,19 @@ impl Maintenance {
         plan_with(&self.control.catalogue_with_restoring(), sight, &self.balance, STEPS_MAX)
     }
 
-    fn not_done(&self, what: &'static str, error: &ControlError) {
+    fn log_failure(&self, what: &'static str, error: &ControlError) {
         debug!(self.logger, "not done, to be tried again"; "what" => what, "error" => %error);
     }
 
     /// Determines which members are alive. If gossip shows no other member at all, it is ignored, and all members count
     /// as alive.
-    fn sight(
+    fn assess_liveness(
         &mut self,
         catalogue: &Catalogue,
         now: Duration,
         options: &MaintenanceOptions,
     ) -> Liveness {
-        let presence = self.control.parts().presence.now();
+        let presence = self.control.dependencies().presence.now();
         let me = self.control.node();
         let seen: Vec<(NodeId, Seen)> = presence
             .values()
@@ -249,13 +249,13 @@ impl Maintenance {
 
     /// Sets the desired members of group 0 whenever they or the group's term change.
     fn set_members(&mut self, catalogue: &Catalogue) {
-        let known = self.control.parts().leadership.of(GroupId::CONTROLLER);
+        let known = self.control.dependencies().leadership.of(GroupId::CONTROLLER);
         let Some(term) = known.map(|known| known.term) else { return };
         let wanted = (term, controller_group(catalogue));
         if self.desired.as_ref() == Some(&wanted) {
             return;
         }
-        match self.control.parts().acts.desire(GroupId::CONTROLLER, wanted.1.clone()) {
+        match self.control.dependencies().acts.desire(GroupId::CONTROLLER, wanted.1.clone()) {
             Ok(()) => self.desired = Some(wanted),
             Err(reason) => {
                 debug!(self.logger, "group 0 accepts no members now"; "reason" => reason)
@@ -265,20 +265,20 @@ impl Maintenance {
 
     /// Reports the groups that this node leads and whose members differ from the catalogue.
     async fn report(&self, catalogue: &Catalogue) {
-        let led = self.control.parts().leadership.led_here();
+        let led = self.control.dependencies().leadership.led_here();
         // `led` is sorted by group. Looking each group up in the catalogue would take quadratic time.
         let partitions = catalogue.partitions().map(|(group, .., known)| (group, Some(known)));
         let all = std::iter::once((GroupId::CONTROLLER, None)).chain(partitions);
         let news = all.filter_map(|(group, placement)| {
             let (_, known) = &led[led.binary_search_by_key(&group, |(group, _)| *group).ok()?];
-            news_of(catalogue, (group, placement), known.term, known.led_here.as_deref()?)
+            changed_group_report(catalogue, (group, placement), known.term, known.led_here.as_deref()?)
         });
         let groups: Vec<GroupReport> = news.take(REPORTS_MAX).collect();
         if groups.is_empty() {
             return;
         }
         if let Err(error) = self.control.change(Command::GroupsAre { groups }).await {
-            self.not_done("report of groups' members", &error);
+            self.log_failure("report of groups' members", &error);
         }
     }
 }
@@ -302,7 +302,7 @@ impl UpgradeWait {
 
 /// Returns the report about a group, or `None` if it would not change the catalogue. The controller's group has no
 /// placement.
-fn news_of(
+fn changed_group_report(
     catalogue: &Catalogue,
     (group, placement): (GroupId, Option<&Placement>),
     term: Term,
@@ -353,7 +353,7 @@ mod tests {
         };
         let catalogue = Catalogue::default();
         for group in [(GroupId::LOG, Some(&placement)), (GroupId::CONTROLLER, None)] {
-            let voters = |members| Some(news_of(&catalogue, group, Term(1), members)?.voters);
+            let voters = |members| Some(changed_group_report(&catalogue, group, Term(1), members)?.voters);
             assert_eq!(voters(&joint), None);
             assert_eq!(voters(&grown), Some(ids.clone()));
         }

@@ -13,8 +13,8 @@ mod maintenance;
 mod route;
 
 pub use calls::{PeerCalls, ReplicaControl};
-pub use change::{Control, ControlParts};
-pub use formation::{Formation, FormationError, FormationHost, FormationOptions, form};
+pub use change::{ControllerHandle, ControllerDependencies};
+pub use formation::{ControllerStartMode, FormationError, FormationHost, FormationOptions, form};
 pub use maintenance::MaintenanceOptions;
 
 // `node::controller` was released with these names.
@@ -46,12 +46,12 @@ pub fn spec() -> ChildSpec {
 #[derive(Debug)]
 pub struct ControllerActor {
     env: ActorEnv<Self>,
-    control: Control,
+    control: ControllerHandle,
     options: MaintenanceOptions,
 }
 
 impl ControllerActor {
-    pub fn new(env: ActorEnv<Self>, control: Control, options: MaintenanceOptions) -> Self {
+    pub fn new(env: ActorEnv<Self>, control: ControllerHandle, options: MaintenanceOptions) -> Self {
         Self { env, control, options }
     }
 }
@@ -84,7 +84,7 @@ pub fn formation_spec() -> ChildSpec {
 #[derive(Debug)]
 pub struct FormationActor {
     env: ActorEnv<Self>,
-    control: Control,
+    control: ControllerHandle,
     host: Arc<dyn FormationHost>,
     options: FormationOptions,
 }
@@ -92,7 +92,7 @@ pub struct FormationActor {
 impl FormationActor {
     pub fn new(
         env: ActorEnv<Self>,
-        control: Control,
+        control: ControllerHandle,
         host: Arc<dyn FormationHost>,
         options: FormationOptions,
     ) -> Self {

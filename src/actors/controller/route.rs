@@ -1,6 +1,6 @@
 //! Routes a catalogue change to the controller's leader. On the leader, executes the changes that other nodes forward.
 
-use super::change::{Control, LOOK_EVERY, unavailable};
+use super::change::{ControllerHandle, LOOK_EVERY, unavailable};
 use bytes::Bytes;
 use duramen_api::control::{Answered, ControlApi, ControlError, Joined, NodeJoinRequest};
 use duramen_client::wire::notes::two_replicas_warning;
@@ -31,15 +31,15 @@ fn replication_set_by(record: &CatalogueRecord) -> Option<(&str, u32)> {
     }
 }
 
-impl Control {
+impl ControllerHandle {
     pub(super) async fn change_anywhere(
         &self,
         record: CatalogueRecord,
     ) -> Result<Outcome, ControlError> {
         let _permit = self.admit()?;
-        let mut leaders = self.parts().leadership.changes();
+        let mut leaders = self.dependencies().leadership.changes();
         let mut left = CHANGE_MAX;
-        let begun = self.parts().clock.monotonic();
+        let begun = self.dependencies().clock.monotonic();
         let mut reason = "nobody is known to lead the controller".to_owned();
         while !left.is_zero() {
             leaders.mark_unchanged();
@@ -50,10 +50,10 @@ impl Control {
                 Ok(Ok(answer)) => {
                     // Neither Kafka's responses nor gRPC's can carry a warning.
                     if let Some(warning) = two_replicas_warning(replication_set_by(&record)) {
-                        warn!(self.parts().logger, "a topic has two replicas"; "advice" => warning);
+                        warn!(self.dependencies().logger, "a topic has two replicas"; "advice" => warning);
                     }
                     if !self.wait_until_applied(answer.offset.next()).await {
-                        debug!(self.parts().logger, "a change is not applied here yet");
+                        debug!(self.dependencies().logger, "a change is not applied here yet");
                     }
                     return Ok(answer.outcome?);
                 }
@@ -70,7 +70,7 @@ impl Control {
             }
             // Wait until another leader is reported, but check again after a while in any case.
             let _ = tokio::time::timeout(LOOK_EVERY.min(left), leaders.changed()).await;
-            let now = self.parts().clock.monotonic();
+            let now = self.dependencies().clock.monotonic();
             left = CHANGE_MAX.saturating_sub(now.saturating_sub(begun));
         }
         Err(unavailable(format!("{reason}; nothing was changed: look at `duramen cluster status`")))
@@ -79,14 +79,14 @@ impl Control {
     /// Waits until this node has applied the records before `end`. Returns `false` on timeout, or if the disk has
     /// stalled, because nothing is applied then.
     async fn wait_until_applied(&self, end: Offset) -> bool {
-        let mut condition = self.parts().leadership.conditions().watch_own();
+        let mut condition = self.dependencies().leadership.conditions().watch_own();
         let stalled = async {
             // This never fails, because `self` keeps the sender alive.
             let _ = condition.wait_for(|condition| condition.is_disk_stalled).await;
         };
         tokio::select! {
             biased;
-            applied = tokio::time::timeout(CHANGE_MAX, self.applied_to(end)) => matches!(applied, Ok(Ok(()))),
+            applied = tokio::time::timeout(CHANGE_MAX, self.wait_for_applied_offset(end)) => matches!(applied, Ok(Ok(()))),
             () = stalled => false,
         }
     }
@@ -98,7 +98,7 @@ impl Control {
         if !self.catalogue().is_founded() && !founds {
             return Err(unavailable("this node does not know its cluster's catalogue yet"));
         }
-        if self.leads() {
+        if self.is_leader() {
             return self.change_here_once(record).await;
         }
         let me = self.node().ok_or_else(|| {
@@ -127,7 +127,7 @@ impl Control {
             }
         };
         for _ in 0..HOPS_MAX {
-            let calls = &self.parts().calls;
+            let calls = &self.dependencies().calls;
             match calls.change(addr, cluster_id.clone(), me, record.clone()).await? {
                 Answered::AskAt(elsewhere) => addr = elsewhere,
                 Answered::Here(bytes) => {
@@ -166,7 +166,7 @@ impl Control {
         let leader = self.leader().filter(|leader| Some(*leader) != self.node());
         let leader = leader.ok_or_else(|| unavailable("nobody is known to lead the controller"))?;
         // Gossip learns a new address before the catalogue does.
-        let present = self.parts().presence.of(leader).map(|present| present.rpc_addr);
+        let present = self.dependencies().presence.of(leader).map(|present| present.rpc_addr);
         let known = || self.catalogue().nodes.get(&leader).map(|node| node.rpc_addr.clone());
         present.filter(|addr| !addr.is_empty()).or_else(known).ok_or_else(|| {
             unavailable(format!(
@@ -188,7 +188,7 @@ impl Control {
             Ok(record) => record,
             Err(error) => return Err(invalid(error.to_string())),
         };
-        if !self.leads() {
+        if !self.is_leader() {
             return self.leader_addr().map(Answered::AskAt);
         }
         let _permit = self.admit()?;
@@ -204,7 +204,7 @@ impl Control {
         &self,
         asked: NodeJoinRequest,
     ) -> Result<Answered<Joined>, ControlError> {
-        if !self.leads() {
+        if !self.is_leader() {
             return self.leader_addr().map(Answered::AskAt);
         }
         let catalogue = self.catalogue();
@@ -224,12 +224,12 @@ impl Control {
         let answers = answers.unwrap_or_else(|_| Err(unavailable("the controller is slow")))?;
         let outcome = answers.into_iter().next().map(|answer| answer.outcome);
         match outcome.transpose()? {
-            Some(Outcome::Node(node)) => Ok(Answered::Here(self.joined(node))),
+            Some(Outcome::Node(node)) => Ok(Answered::Here(self.join_response(node))),
             _ => Err(unavailable("the node was given no number")),
         }
     }
 
-    fn joined(&self, node: NodeId) -> Joined {
+    fn join_response(&self, node: NodeId) -> Joined {
         let catalogue = self.catalogue();
         let members = catalogue.nodes.iter().filter(|(_, node)| node.state != NodeState::Removed);
         let members =

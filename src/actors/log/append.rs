@@ -2,14 +2,14 @@
 //! the result.
 
 use super::background::Work;
-use super::measured::Measured;
+use super::measured::FlushMeasurement;
 use super::open_log::OpenLog;
-use super::plan::Counted;
+use super::plan::CounterGuard;
 use super::pool::PoolSlot;
 use super::rounds::JOURNAL_BYTES_MAX;
-use super::worker::Stop;
-use super::{Append, Install, bytes_of};
-use crate::actors::raft::{AppendRefused, AppendResult, Flushed, Persisted};
+use super::worker::LogWorkerFailure;
+use super::{Append, SnapshotInstall, bytes_of};
+use crate::actors::raft::{AppendRejection, AppendResult, FlushOutcome, Persisted};
 use crate::diagnosis::explain::SLOW_FLUSH;
 use crate::log::{Appended, Entry, LogError, Synced, Written, producers};
 use crate::raft::HardState;
@@ -23,16 +23,16 @@ use std::time::Duration;
 const LOG_INTERVAL: Duration = Duration::from_secs(1);
 
 /// An append that is not reported yet.
-pub(super) struct Unreported {
+pub(super) struct UnreportedAppend {
     number: u64,
-    measured: Measured,
+    measured: FlushMeasurement,
     /// A guard that includes this append in the node's count of pending appends that could use the journal. That count
     /// decides whether the journal is worth using.
-    counted: Option<Counted>,
+    counted: Option<CounterGuard>,
 }
 
 /// An append whose entries are written, and wait for a round of the journal.
-pub(super) struct Staged(Unreported, Appended);
+pub(super) struct StagedAppend(UnreportedAppend, Appended);
 
 impl OpenLog {
     /// Executes an append and reports the result, unless the append is left in `self.staged` to wait for a journal
@@ -41,9 +41,9 @@ impl OpenLog {
         &mut self,
         job: Append,
         queued_at: Duration,
-        counted: Option<Counted>,
+        counted: Option<CounterGuard>,
         slot: &mut PoolSlot<'_>,
-    ) -> Result<(), Stop> {
+    ) -> Result<(), LogWorkerFailure> {
         let Append { number, hard_state, install, entries, traces } = job;
         let durability = self.durability_of(&entries);
         let is_small = hard_state.is_none() && install.is_none();
@@ -55,8 +55,8 @@ impl OpenLog {
         }
         let fence = self.fence.clone();
         let _fenced = fence.enter()?;
-        let measured = Measured::begin(&self.plan, &entries, traces, queued_at);
-        let append = Unreported { number, measured, counted };
+        let measured = FlushMeasurement::begin(&self.plan, &entries, traces, queued_at);
+        let append = UnreportedAppend { number, measured, counted };
         let reset_to = install.as_ref().map(|install| install.start.index);
         let appended = match self.write(hard_state.as_ref(), install, &entries) {
             Ok(Some(appended)) => appended,
@@ -72,50 +72,50 @@ impl OpenLog {
         let is_staged = wants_journal && self.log.stage(&entries);
         self.plan.published.set_shares_syncs(is_staged);
         if append.measured.has_records() {
-            self.used();
+            self.mark_used();
         }
         if durability < Durability::Fsync {
-            let receipt = Receipt::weaker(self.log.written(), durability);
+            let receipt = DurabilityReceipt::weaker(self.log.written(), durability);
             return self.finish(append, appended, Ok(receipt));
         }
         if is_injected(InjectedBug::FollowerNotSynced) && self.plan.published.leads().is_none() {
-            return self.finish(append, appended, Ok(Receipt { durability }));
+            return self.finish(append, appended, Ok(DurabilityReceipt { durability }));
         }
-        self.waits(Wait::Sync);
+        self.set_wait_reason(Wait::Sync);
         if is_staged {
-            self.staged = Some(Staged(append, appended));
+            self.staged = Some(StagedAppend(append, appended));
             return Ok(());
         }
         slot.may_block();
-        let receipt = self.log.sync().map(Receipt::from);
+        let receipt = self.log.sync().map(DurabilityReceipt::from);
         self.finish(append, appended, receipt)
     }
 
     /// Reports the append that has waited for a round. Blocks only if that round has failed.
-    pub fn finish_staged(&mut self) -> Result<(), Stop> {
-        let Some(Staged(append, appended)) = self.staged.take() else { return Ok(()) };
+    pub fn finish_staged(&mut self) -> Result<(), LogWorkerFailure> {
+        let Some(StagedAppend(append, appended)) = self.staged.take() else { return Ok(()) };
         let fence = self.fence.clone();
         let _fenced = fence.enter()?;
-        let receipt = self.log.sync_staged().map(Receipt::from);
+        let receipt = self.log.sync_staged().map(DurabilityReceipt::from);
         self.finish(append, appended, receipt)
     }
 
     pub fn staged_bytes(&self) -> u64 {
-        self.staged.as_ref().map_or(0, |Staged(_, appended)| appended.bytes)
+        self.staged.as_ref().map_or(0, |StagedAppend(_, appended)| appended.bytes)
     }
 
     /// Writes the hard state, the install and the entries. Returns `None` if there are no entries.
     fn write(
         &mut self,
         hard_state: Option<&HardState>,
-        install: Option<Box<Install>>,
+        install: Option<Box<SnapshotInstall>>,
         entries: &[Entry],
     ) -> Result<Option<Appended>, LogError> {
-        self.waits(Wait::Write);
+        self.set_wait_reason(Wait::Write);
         if let Some(state) = hard_state {
             self.write_hard_state(state)?;
         }
-        if let Some(Install { start, producers, cold, is_copying }) =
+        if let Some(SnapshotInstall { start, producers, cold, is_copying }) =
             install.map(|install| *install)
         {
             let disk = self.plan.disk.as_ref();
@@ -131,7 +131,7 @@ impl OpenLog {
             self.log.truncate_after(RaftIndex(first.index.0 - 1))?;
         }
         let rolls = self.log.fitting(entries) < entries.len();
-        let _running = rolls.then(|| self.plan.begin(Work::NewSegment));
+        let _running = rolls.then(|| self.plan.begin_background_work(Work::NewSegment));
         let appended = self.append_entries(entries)?;
         self.plan.metrics.appended_bytes.add(appended.bytes);
         Ok(Some(appended))
@@ -139,11 +139,11 @@ impl OpenLog {
 
     fn finish(
         &mut self,
-        append: Unreported,
+        append: UnreportedAppend,
         appended: Appended,
-        receipt: Result<Receipt, LogError>,
-    ) -> Result<(), Stop> {
-        let outcome = receipt.map(|Receipt { durability }| {
+        receipt: Result<DurabilityReceipt, LogError>,
+    ) -> Result<(), LogWorkerFailure> {
+        let outcome = receipt.map(|DurabilityReceipt { durability }| {
             if durability == Durability::Interval {
                 self.dirty_since.get_or_insert_with(|| self.plan.clock.monotonic());
             }
@@ -157,9 +157,9 @@ impl OpenLog {
     /// Reports the outcome to the raft actor. Must be called inside the fence.
     fn report(
         &self,
-        Unreported { number, measured, counted }: Unreported,
+        UnreportedAppend { number, measured, counted }: UnreportedAppend,
         outcome: Result<AppendResult, LogError>,
-    ) -> Result<(), Stop> {
+    ) -> Result<(), LogWorkerFailure> {
         // Drop the count before reporting, or this log's next append would look like a concurrent append of another
         // log.
         drop(counted);
@@ -167,10 +167,10 @@ impl OpenLog {
         let outcome = match outcome {
             Ok(kept) => Ok(kept),
             // None of the entries was stored. The raft actor decides how to respond to its clients.
-            Err(error) if error.disposition() == Disposition::TellCaller => Err(refusal(&error)),
+            Err(error) if error.disposition() == Disposition::TellCaller => Err(to_append_rejection(&error)),
             Err(error) => return Err(error.into()),
         };
-        self.worker.reports.to_raft(Persisted(Flushed { number, outcome }));
+        self.worker.reports.to_raft(Persisted(FlushOutcome { number, outcome }));
         Ok(())
     }
 
@@ -185,26 +185,26 @@ impl OpenLog {
     }
 }
 
-fn refusal(error: &LogError) -> AppendRefused {
+fn to_append_rejection(error: &LogError) -> AppendRejection {
     let needed_bytes = match error {
         LogError::DiskFull { needed_bytes, .. } => Some(*needed_bytes),
         _ => None,
     };
-    AppendRefused { reason: with_causes(error), needed_bytes }
+    AppendRejection { reason: with_causes(error), needed_bytes }
 }
 
 /// The durability that the log has confirmed. An [`AppendResult`] with entries can be made only from this.
-struct Receipt {
+struct DurabilityReceipt {
     durability: Durability,
 }
 
-impl From<Synced> for Receipt {
+impl From<Synced> for DurabilityReceipt {
     fn from(_: Synced) -> Self {
         Self { durability: Durability::Fsync }
     }
 }
 
-impl Receipt {
+impl DurabilityReceipt {
     fn weaker(_: Written, durability: Durability) -> Self {
         assert!(durability < Durability::Fsync, "only a synced log can say so");
         Self { durability }

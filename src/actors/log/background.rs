@@ -64,11 +64,11 @@ pub struct SlowFlush {
 
 /// The tracker of background work, shared by all logs of a node.
 #[derive(Debug, Default)]
-pub struct Background(Mutex<State>);
+pub struct Background(Mutex<BackgroundWorkState>);
 
 #[derive(Debug, Default)]
-struct State {
-    busy: [Busy; KINDS.len()],
+struct BackgroundWorkState {
+    busy: [BusyPeriod; KINDS.len()],
     /// The number of slow flushes by kind of work. The last element counts flushes during which no work ran.
     counts: [u64; KINDS.len() + 1],
     slowest: Option<(Instant, SlowFlush)>,
@@ -79,7 +79,7 @@ struct State {
 
 /// The most recent uninterrupted period in which work of one kind ran.
 #[derive(Debug, Default)]
-struct Busy {
+struct BusyPeriod {
     running: usize,
     span: Option<(Instant, Instant)>,
 }
@@ -88,7 +88,7 @@ struct Busy {
 #[derive(Debug)]
 pub struct Running(Arc<Background>, Work);
 
-impl Busy {
+impl BusyPeriod {
     fn extend(&mut self, from: Instant, until: Instant) {
         self.span = Some(match self.span {
             Some((began, ended)) if self.running > 0 || from <= ended => (began, ended.max(until)),
@@ -103,10 +103,10 @@ impl Busy {
     }
 }
 
-impl State {
-    fn slow_flush(&mut self, took: Duration, now: Instant) {
+impl BackgroundWorkState {
+    fn record_slow_flush(&mut self, took: Duration, now: Instant) {
         let from = now.checked_sub(took).unwrap_or(now);
-        let ran = |busy: &Busy| busy.overlap(from, now) >= took / OVERLAP_DIVISOR;
+        let ran = |busy: &BusyPeriod| busy.overlap(from, now) >= took / OVERLAP_DIVISOR;
         let place = self.busy.iter().position(ran);
         self.counts[place.unwrap_or(KINDS.len())] += 1;
         if self.slowest(now).is_none_or(|slowest| slowest.took < took) {
@@ -143,8 +143,8 @@ impl Background {
     }
 
     /// Counts a slow flush that has just completed.
-    pub(super) fn slow_flush(&self, took: Duration) {
-        self.0.lock().slow_flush(took, timers::now());
+    pub(super) fn record_slow_flush(&self, took: Duration) {
+        self.0.lock().record_slow_flush(took, timers::now());
     }
 
     /// Returns the slowest flush of about the last minute, if any was slow.
@@ -175,12 +175,12 @@ mod tests {
         assert!(KINDS.iter().enumerate().all(|(place, (work, ..))| *work as usize == place));
         let start = timers::now();
         let at = |ms| start + Duration::from_millis(ms);
-        let mut state = State::default();
+        let mut state = BackgroundWorkState::default();
         state.busy[Work::Check as usize].extend(at(0), at(2_000));
         state.busy[Work::Checkpoint as usize].extend(at(950), at(1_050));
         let mut behind = |from, until| {
             state.slowest = None;
-            state.slow_flush(at(until) - at(from), at(until));
+            state.record_slow_flush(at(until) - at(from), at(until));
             state.slowest(at(until)).unwrap().behind
         };
         assert_eq!(behind(1_000, 1_100), Some(Work::Checkpoint));
@@ -193,10 +193,10 @@ mod tests {
     #[test]
     fn one_pause_that_holds_up_many_partitions_is_not_repeated_slowness() {
         let start = timers::now();
-        let mut state = State::default();
+        let mut state = BackgroundWorkState::default();
         let mut is_repeated_after = |ended_ms| {
             let now = start + Duration::from_millis(ended_ms);
-            state.slow_flush(Duration::from_millis(160), now);
+            state.record_slow_flush(Duration::from_millis(160), now);
             state.slowest(now).unwrap().is_repeated
         };
         assert_eq!([1_000, 1_001, 1_002, 1_003].map(&mut is_repeated_after), [false; 4]);

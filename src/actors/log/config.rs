@@ -3,9 +3,9 @@
 //! The node stores each new version in the [`LogPlan`]. The log actor adopts it, and passes it on to the open log as a
 //! job. Every append and every housekeeping run therefore uses the version under which the actor scheduled it.
 
-use super::jobs::Job;
+use super::jobs::LogJob;
 use super::open_log::OpenLog;
-use super::worker::Stop;
+use super::worker::LogWorkerFailure;
 use super::{LogActor, LogPlan};
 use crate::history::{Event, Policy};
 use crate::log::LogOptions;
@@ -113,7 +113,7 @@ impl LogActor {
         };
         if let Some(jobs) = &mut self.jobs {
             jobs.set_durability(&self.plan, config.durability);
-            jobs.send_replacing(Job::Configure(config));
+            jobs.send_replacing(LogJob::Configure(config));
         }
         self.is_retention_due = true;
         self.step(event, context);
@@ -122,7 +122,7 @@ impl LogActor {
 
 impl OpenLog {
     /// Switches to another version. Works on a full disk too.
-    pub(super) fn configure(&mut self, config: Arc<LogConfig>) -> Result<(), Stop> {
+    pub(super) fn configure(&mut self, config: Arc<LogConfig>) -> Result<(), LogWorkerFailure> {
         if config.durability != self.config.durability {
             // The journal can vouch for an entry only if all entries before it are durable.
             self.sync_segment()?;

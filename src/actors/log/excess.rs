@@ -4,7 +4,7 @@ use super::plan::LogPlan;
 
 /// A replica that is larger than `retention_bytes` or `local_retention_bytes` allows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Excess {
+pub struct SizeLimitExcess {
     /// The total size of the replica's segments and cold files.
     pub size_bytes: u64,
     /// The lower of the two limits.
@@ -24,7 +24,7 @@ pub struct Excess {
 
 impl LogPlan {
     /// Returns `None` while the replica is within its limits, or is not recovered yet.
-    pub(crate) fn excess(&self) -> Option<Excess> {
+    pub(crate) fn excess(&self) -> Option<SizeLimitExcess> {
         let config = self.config();
         let limit_bytes = config.options.retention_bytes_max?;
         let log = self.published.view()?;
@@ -33,7 +33,7 @@ impl LogPlan {
         let (open_bytes, open_bytes_max) = log.open_segment(config.options.segment_bytes_max);
         let total = config.tier.as_ref().map_or(Some(limit_bytes), |it| it.retention.bytes_max);
         let total_bytes = total.unwrap_or(u64::MAX);
-        (size_bytes > limit_bytes).then_some(Excess {
+        (size_bytes > limit_bytes).then_some(SizeLimitExcess {
             size_bytes,
             limit_bytes,
             is_local_limit: limit_bytes < total_bytes,

@@ -3,7 +3,7 @@
 use super::background::Work;
 use super::jobs;
 use super::open_log::OpenLog;
-use super::worker::Stop;
+use super::worker::LogWorkerFailure;
 use crate::actors::raft::SpaceReturned;
 use duramen_model::Disposition;
 use duramen_observe::Wait;
@@ -33,7 +33,7 @@ pub(super) enum IdleStep {
 
 impl OpenLog {
     /// Returns how long the log may stay parked without a job, or `None` if there is no limit.
-    pub fn idle_for(&self) -> Option<Duration> {
+    pub fn idle_timeout(&self) -> Option<Duration> {
         let sync_in = self.sync_due_in();
         match (self.awaiting_space, &self.in_use) {
             (Some(_), _) => Some(sync_in.unwrap_or(SPACE_POLL).min(SPACE_POLL)),
@@ -45,9 +45,9 @@ impl OpenLog {
     }
 
     /// Does the work that is due once [`OpenLog::idle_for`] has elapsed. Blocks.
-    pub fn idle(&mut self) -> Result<(), Stop> {
+    pub fn run_idle_work(&mut self) -> Result<(), LogWorkerFailure> {
         if let Some((enough, _)) = self.awaiting_space {
-            self.look_for_space(enough);
+            self.poll_free_space(enough);
         } else if self.dirty_since.is_none() {
             self.in_use = match self.in_use.take() {
                 Some((IdleStep::Prepare, counted)) => {
@@ -61,10 +61,10 @@ impl OpenLog {
     }
 
     /// Notes an append of records.
-    pub fn used(&mut self) {
+    pub fn mark_used(&mut self) {
         // Prepared blocks make a sync of the segment quick. A log that uses the journal seldom syncs.
         let step = if self.log.needs_journal() { IdleStep::Rest } else { IdleStep::Prepare };
-        let counted = self.in_use.take().map_or_else(|| self.plan.in_use(), |(_, counted)| counted);
+        let counted = self.in_use.take().map_or_else(|| self.plan.count_in_use(), |(_, counted)| counted);
         self.in_use = Some((step, counted));
     }
 
@@ -75,14 +75,14 @@ impl OpenLog {
     }
 
     /// Prepares blocks for later appends. Returns `true` if there is more to prepare.
-    fn prepare(&mut self) -> Result<bool, Stop> {
+    fn prepare(&mut self) -> Result<bool, LogWorkerFailure> {
         if self.log.view().size_bytes() < PREPARE_FROM_BYTES {
             return Ok(false); // a barely used node should take little space
         }
         let fence = self.fence.clone();
         let _fenced = fence.enter()?;
-        let _running = self.plan.begin(Work::Preparation);
-        self.waits(Wait::Prepare);
+        let _running = self.plan.begin_background_work(Work::Preparation);
+        self.set_wait_reason(Wait::Prepare);
         match self.log.zero_ahead(PREPARE_BYTES) {
             Ok(more) => Ok(more),
             // The preparation is optional: if the disk has no room for it, it is skipped.
@@ -92,9 +92,9 @@ impl OpenLog {
     }
 
     /// Performs the periodic sync for durability `interval`.
-    pub fn sync_late(&mut self) -> Result<(), Stop> {
+    pub fn sync_periodically(&mut self) -> Result<(), LogWorkerFailure> {
         let recorder = Arc::clone(&self.worker.recorder);
-        let _handled = jobs::begin_own("Sync", &recorder);
+        let _handled = jobs::record_internal_work("Sync", &recorder);
         let begun = self.plan.clock.monotonic();
         self.sync_segment()?;
         let took = self.plan.clock.monotonic().saturating_sub(begun);
@@ -103,19 +103,19 @@ impl OpenLog {
     }
 
     /// Syncs entries that were already acknowledged, either with a weaker durability or after a journal round.
-    pub fn sync_segment(&mut self) -> Result<(), Stop> {
+    pub fn sync_segment(&mut self) -> Result<(), LogWorkerFailure> {
         self.dirty_since = None;
         let fence = self.fence.clone();
         let _fenced = fence.enter()?;
         let begun = self.plan.clock.monotonic();
-        let _running = self.plan.begin(Work::SegmentSync);
-        self.waits(Wait::Sync);
+        let _running = self.plan.begin_background_work(Work::SegmentSync);
+        self.set_wait_reason(Wait::Sync);
         self.log.release_copies().inspect_err(|_| self.plan.metrics.flush_failures.one())?;
         self.log_if_slow(begun, 0);
         Ok(())
     }
 
-    fn look_for_space(&mut self, enough: u64) {
+    fn poll_free_space(&mut self, enough: u64) {
         let waited = self.awaiting_space.map(|(_, since)| self.plan.clock.monotonic() - since);
         match self.plan.disk.free_bytes(&self.plan.directory) {
             // The file system does not report its free space: only another write can show it.

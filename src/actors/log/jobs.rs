@@ -1,6 +1,6 @@
 //! The jobs and reports of an open log. Jobs are stamped and recorded like messages between actors.
 
-use super::plan::Counted;
+use super::plan::CounterGuard;
 use super::{Append, LogConfig, timers};
 use crate::actors::raft::LogReady;
 use crate::history::runner::{CopyTask, Session, WrittenFile};
@@ -18,7 +18,7 @@ use tokio::runtime::Handle;
 
 /// A unit of work for the open log.
 #[derive(Debug)]
-pub(crate) enum Job {
+pub(crate) enum LogJob {
     Append(Append),
     Wait(Duration),
     /// Sync the segment, so that the journal can drop its copies.
@@ -78,7 +78,7 @@ impl fmt::Debug for Report {
 mail!(Report);
 mail_named!("Tended", RetentionDone { first_index });
 
-impl Job {
+impl LogJob {
     /// Returns the job's name in the `flush` recorder.
     const fn name(&self) -> &'static str {
         match self {
@@ -111,18 +111,18 @@ impl Job {
 #[derive(Debug)]
 pub(super) struct QueuedJob {
     stamp: Stamp,
-    job: Job,
+    job: LogJob,
     /// Counts the job as waiting.
     posted: Posted,
     /// The deadline of a `Wait` job.
     pub not_before: Option<Instant>,
     /// Counts an append among those that could use the journal.
-    pub counted: Option<Counted>,
+    pub counted: Option<CounterGuard>,
 }
 
 impl QueuedJob {
-    pub fn new(job: Job, mailbox: &Arc<Mailbox>, counted: Option<Counted>) -> Self {
-        let not_before = if let Job::Wait(wait) = job { Some(timers::now() + wait) } else { None };
+    pub fn new(job: LogJob, mailbox: &Arc<Mailbox>, counted: Option<CounterGuard>) -> Self {
+        let not_before = if let LogJob::Wait(wait) = job { Some(timers::now() + wait) } else { None };
         let stamp = Stamp::now(&**mailbox.recorder().clock());
         Self { stamp, job, posted: mailbox.post(), not_before, counted }
     }
@@ -131,14 +131,14 @@ impl QueuedJob {
     ///
     /// # Panics
     /// If a test injected a panic.
-    pub fn begin(self, recorder: &Recorder) -> (Job, Handled<'_>) {
+    pub fn begin(self, recorder: &Recorder) -> (LogJob, Handled<'_>) {
         let Self { stamp, job, posted, .. } = self;
         drop(posted);
         let name = job.name();
         let show = || match &job {
-            Job::Append(append) => format!("{append:?}"),
-            Job::RunRetention(producers, _) => format!("{name}({producers:?})"),
-            Job::Configure(_) | Job::SwitchCold(_) | Job::CopyCold(..) => name.to_owned(),
+            LogJob::Append(append) => format!("{append:?}"),
+            LogJob::RunRetention(producers, _) => format!("{name}({producers:?})"),
+            LogJob::Configure(_) | LogJob::SwitchCold(_) | LogJob::CopyCold(..) => name.to_owned(),
             job => format!("{job:?}"),
         };
         let handled = recorder.begin_work(&stamp, name, job.load(), show);
@@ -151,27 +151,27 @@ impl QueuedJob {
     }
 
     pub fn is_append(&self) -> bool {
-        matches!(self.job, Job::Append(_))
+        matches!(self.job, LogJob::Append(_))
     }
 
     /// Whether client requests may be waiting for this job.
     pub fn is_awaited(&self) -> bool {
-        matches!(self.job, Job::Append(_) | Job::Wait(_))
+        matches!(self.job, LogJob::Append(_) | LogJob::Wait(_))
     }
 
     /// Whether it is of the same kind as `job`.
-    pub fn is_like(&self, job: &Job) -> bool {
+    pub fn is_same_kind(&self, job: &LogJob) -> bool {
         self.job.name() == job.name()
     }
 
     /// Whether this job always blocks on the disk.
     pub fn always_blocks(&self) -> bool {
-        !matches!(self.job, Job::Append(_) | Job::Wait(_) | Job::AwaitSpace { .. })
+        !matches!(self.job, LogJob::Append(_) | LogJob::Wait(_) | LogJob::AwaitSpace { .. })
     }
 }
 
 /// Records work that is done without a job.
-pub(super) fn begin_own<'a>(name: &'static str, recorder: &'a Recorder) -> Handled<'a> {
+pub(super) fn record_internal_work<'a>(name: &'static str, recorder: &'a Recorder) -> Handled<'a> {
     let stamp = Stamp::now(&**recorder.clock());
     recorder.begin(&stamp, name, MailLoad::default(), || name.to_owned())
 }

@@ -8,7 +8,7 @@ use duramen_model::{Durability, with_causes};
 use duramen_observe::TraceContext;
 use std::time::Duration;
 
-pub(super) struct Measured {
+pub(super) struct FlushMeasurement {
     pub since: Duration,
     /// The time at which the append was queued. It may have waited for other work of its log since then.
     queued_at: Duration,
@@ -17,7 +17,7 @@ pub(super) struct Measured {
     traces: Vec<TraceContext>,
 }
 
-impl Measured {
+impl FlushMeasurement {
     pub fn begin(
         plan: &LogPlan,
         entries: &[Entry],
@@ -51,7 +51,7 @@ impl Measured {
                 metrics.flushes().records.observe(records);
                 metrics.appended_records.add(records);
                 if now > queued_at + STALL {
-                    plan.io_pool.background().slow_flush(now - queued_at);
+                    plan.io_pool.background().record_slow_flush(now - queued_at);
                 }
             }
             Err(_) => metrics.flush_failures.one(),

@@ -26,7 +26,7 @@ pub(crate) mod worker;
 
 pub use background::{Background, SlowFlush, Work};
 pub(crate) use config::LogConfig;
-pub use excess::Excess;
+pub use excess::SizeLimitExcess;
 pub use jobs::RetentionDone;
 pub use plan::{LogPlan, SharedLogState};
 pub use pool::IoPool;
@@ -48,13 +48,13 @@ use arc_swap::ArcSwapOption;
 use duramen_model::{Disposition, RaftIndex};
 use duramen_observe::{Mail, MailLoad, TraceContext};
 use duramen_supervision::{ActorEnv, Backoff, ChildSpec, InstanceAddr, Restart, mail, receives};
-use jobs::{Job, Report};
-use queue::Jobs;
+use jobs::{LogJob, Report};
+use queue::LogJobSender;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-use worker::Reports;
+use worker::ReportRecipients;
 
 /// The interval at which a requested compaction run that cannot start yet is reconsidered.
 const REQUEST_POLL: Duration = Duration::from_millis(250);
@@ -83,7 +83,7 @@ pub struct Attach {
 }
 
 /// The attached raft actor. The open log reports to it directly.
-pub(super) type ToRaft = Arc<ArcSwapOption<InstanceAddr<RaftActor>>>;
+pub(super) type AttachedRaftAddr = Arc<ArcSwapOption<InstanceAddr<RaftActor>>>;
 
 /// Makes a hard state and entries durable, in this order. The reply is [`super::raft::Persisted`].
 #[derive(Message)]
@@ -94,7 +94,7 @@ pub struct Append {
     /// The new hard state, which is written first.
     pub hard_state: Option<HardState>,
     /// Resets the log before the entries are written.
-    pub install: Option<Box<Install>>,
+    pub install: Option<Box<SnapshotInstall>>,
     /// Contiguous entries. If the log already has the first index, it is truncated there first.
     pub entries: Vec<Entry>,
     /// The trace spans that the flush belongs to, if any.
@@ -103,7 +103,7 @@ pub struct Append {
 
 /// A new start for the log of a follower that lacks entries which its leader no longer has.
 #[derive(Debug)]
-pub struct Install {
+pub struct SnapshotInstall {
     /// The new start of the log.
     pub start: ResetTo,
     /// The state of idempotent producers at that point, or later.
@@ -155,8 +155,8 @@ pub struct LogActor {
     pub(crate) plan: Arc<LogPlan>,
     /// The version of the configuration that the actor has adopted.
     pub(crate) config: Arc<LogConfig>,
-    jobs: Option<Jobs>,
-    raft: ToRaft,
+    jobs: Option<LogJobSender>,
+    raft: AttachedRaftAddr,
     ready: Option<Box<LogReady>>,
     /// Housekeeping is in progress.
     is_retaining: bool,
@@ -172,9 +172,9 @@ pub struct LogActor {
 impl LogActor {
     /// Creates the actor, and starts opening the log.
     pub fn new(context: &mut Context<Self>, env: ActorEnv<Self>, plan: Arc<LogPlan>) -> Self {
-        let raft = ToRaft::default();
+        let raft = AttachedRaftAddr::default();
         let (log, is_over) = (env.addr(context), Arc::<AtomicBool>::default());
-        let reports = Reports { log, raft: Arc::clone(&raft), is_over: Arc::clone(&is_over) };
+        let reports = ReportRecipients { log, raft: Arc::clone(&raft), is_over: Arc::clone(&is_over) };
         let config = plan.config();
         let history = Runner::new(&plan, &config, &env);
         let jobs = opening::start(Arc::clone(&plan), Arc::clone(&config), &env, reports);
@@ -229,7 +229,7 @@ impl LogActor {
         }
     }
 
-    pub(crate) fn send(&self, job: Job) {
+    pub(crate) fn send(&self, job: LogJob) {
         // The queue is missing only after a failure, when this actor is about to stop.
         if let Some(jobs) = &self.jobs {
             jobs.send(job);
@@ -277,7 +277,7 @@ impl fmt::Debug for Append {
         if let Some(last) = entries.last() {
             write!(f, ", to term {} index {}", last.term.0, last.index.0)?;
         }
-        if let Some(Install { start, .. }) = install.as_deref() {
+        if let Some(SnapshotInstall { start, .. }) = install.as_deref() {
             write!(f, ", anew behind index {}", start.index)?;
         }
         f.write_str(if hard_state.is_some() { ", vote)" } else { ")" })
@@ -308,7 +308,7 @@ impl Handler<Append> for LogActor {
         if let Some(install) = &mut message.install {
             install.is_copying = is_copying;
         }
-        self.send(Job::Append(message));
+        self.send(LogJob::Append(message));
     }
 }
 
@@ -316,7 +316,7 @@ impl Handler<WaitAwhile> for LogActor {
     type Result = ();
 
     fn handle(&mut self, message: WaitAwhile, _: &mut Self::Context) {
-        self.send(Job::Wait(message.wait));
+        self.send(LogJob::Wait(message.wait));
     }
 }
 
@@ -324,7 +324,7 @@ impl Handler<AwaitSpace> for LogActor {
     type Result = ();
 
     fn handle(&mut self, message: AwaitSpace, _: &mut Self::Context) {
-        self.send(Job::AwaitSpace { needed_bytes: message.needed_bytes });
+        self.send(LogJob::AwaitSpace { needed_bytes: message.needed_bytes });
     }
 }
 
@@ -333,7 +333,7 @@ impl Handler<SyncSegment> for LogActor {
 
     fn handle(&mut self, _: SyncSegment, _: &mut Self::Context) {
         if let Some(jobs) = &self.jobs {
-            jobs.send_once(Job::Sync);
+            jobs.send_once(LogJob::Sync);
         }
     }
 }
@@ -353,7 +353,7 @@ impl Handler<SaveAndRetain> for LogActor {
     fn handle(&mut self, message: SaveAndRetain, context: &mut Self::Context) {
         self.adopt_config(context);
         let plan = self.plan_housekeeping(&message.followers, context);
-        self.send(Job::RunRetention(message.producers, plan));
+        self.send(LogJob::RunRetention(message.producers, plan));
     }
 }
 

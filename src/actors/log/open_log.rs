@@ -5,16 +5,16 @@
 //!
 //! Every change of the disk is made inside the fence, so that a hung thread that was replaced can no longer write.
 
-use super::append::Staged;
+use super::append::StagedAppend;
 use super::config::LogConfig;
 use super::idle::IdleStep;
-use super::jobs::{Job, QueuedJob, Report};
-use super::plan::{Counted, LogPlan};
+use super::jobs::{LogJob, QueuedJob, Report};
+use super::plan::{CounterGuard, LogPlan};
 use super::pool::PoolSlot;
-use super::queue::{Next, Queue};
-use super::rounds::InRound;
-use super::saved::{find_producers, read_hard_state};
-use super::worker::{Stop, Worker};
+use super::queue::{NextLogStep, LogJobQueue};
+use super::rounds::JournalRoundWaiter;
+use super::saved::{recover_producers, read_hard_state};
+use super::worker::{LogWorkerFailure, Worker};
 use crate::actors::raft::{LogReady, WaitOver};
 use crate::history::runner::Session;
 use crate::log::{Log, Priority, RESUME_BYTES, Recovered, SpaceWait};
@@ -42,34 +42,34 @@ pub(crate) struct OpenLog {
     pub log: Log,
     pub cold: Arc<Session>,
     /// The append that waits for a round of the journal. No other job begins before it is reported.
-    pub(super) staged: Option<Staged>,
+    pub(super) staged: Option<StagedAppend>,
     /// The time of the oldest unsynced write, if the durability is `interval`.
     pub dirty_since: Option<Duration>,
     /// Set while the disk is full: the free bytes that appends need, and the time at which the wait began.
     pub awaiting_space: Option<(u64, Duration)>,
     /// Set from an append of records until the log has been idle for a while.
-    pub(super) in_use: Option<(IdleStep, Counted)>,
+    pub(super) in_use: Option<(IdleStep, CounterGuard)>,
     /// Throttles log messages about slow flushes.
     pub last_slow_logged: LogThrottle,
-    _open: Counted,
+    _open: CounterGuard,
 }
 
 impl OpenLog {
     /// Resumes a parked log. `is_idle` means that its idle alarm woke it.
     pub(super) fn resume(
         mut self: Box<Self>,
-        queue: &Arc<Queue>,
+        queue: &Arc<LogJobQueue>,
         is_idle: bool,
         slot: &mut PoolSlot<'_>,
     ) {
-        let _at_work = self.plan.thread(); // dropped after everything else that the thread holds
+        let _at_work = self.plan.count_thread(); // dropped after everything else that the thread holds
         Arc::clone(&self.worker).run(move || {
             if self.staged.is_some() {
                 slot.may_block();
                 self.finish_staged()?;
             } else if is_idle {
                 slot.may_block();
-                self.idle()?;
+                self.run_idle_work()?;
             }
             self.run(queue, slot)
         });
@@ -78,33 +78,33 @@ impl OpenLog {
     /// Does the queued jobs, until none is left or an append waits for a round.
     pub(super) fn run(
         mut self: Box<Self>,
-        queue: &Arc<Queue>,
+        queue: &Arc<LogJobQueue>,
         slot: &mut PoolSlot<'_>,
-    ) -> Result<(), Stop> {
+    ) -> Result<(), LogWorkerFailure> {
         while self.staged.is_none() {
             if self.sync_due_in().is_some_and(|wait| wait.is_zero()) {
                 slot.may_block();
-                self.sync_late()?;
+                self.sync_periodically()?;
             }
             match queue.next() {
-                Next::Job(queued, is_overtaken) => self.take(queued, is_overtaken, slot)?,
-                Next::Nothing => {
+                NextLogStep::Job(queued, is_overtaken) => self.execute_job(queued, is_overtaken, slot)?,
+                NextLogStep::Nothing => {
                     self.park(queue);
                     return Ok(());
                 }
-                Next::Close => {
+                NextLogStep::Close => {
                     slot.may_block();
                     self.close();
                     return Ok(());
                 }
             }
         }
-        let (pool, at_work) = (Arc::clone(&self.plan.io_pool), self.plan.thread());
-        pool.join_round(InRound { log: self, queue: Arc::clone(queue), at_work });
+        let (pool, at_work) = (Arc::clone(&self.plan.io_pool), self.plan.count_thread());
+        pool.join_round(JournalRoundWaiter { log: self, queue: Arc::clone(queue), at_work });
         Ok(())
     }
 
-    pub(super) fn park(mut self: Box<Self>, queue: &Arc<Queue>) {
+    pub(super) fn park(mut self: Box<Self>, queue: &Arc<LogJobQueue>) {
         if self.staged.is_some() {
             return queue.park(self, Some(Duration::ZERO));
         }
@@ -113,16 +113,16 @@ impl OpenLog {
             Some((free_bytes, since)) => {
                 self.plan.published.flush_wait().resume(Wait::Space { free_bytes }, since);
             }
-            None => self.waits(Wait::Work),
+            None => self.set_wait_reason(Wait::Work),
         }
-        let idle = self.idle_for();
+        let idle = self.idle_timeout();
         if idle.is_none() {
             self.log.rest();
         }
         queue.park(self, idle);
     }
 
-    pub fn begin(worker: Worker, fence: &mut Option<FencePass>) -> Result<Self, Stop> {
+    pub fn begin(worker: Worker, fence: &mut Option<FencePass>) -> Result<Self, LogWorkerFailure> {
         let plan = Arc::clone(&worker.plan);
         let waits = plan.published.flush_wait();
         let fence = match fence {
@@ -139,22 +139,22 @@ impl OpenLog {
     /// Closes a log whose actor is gone. If that fails, the next start recovers it.
     fn close(self: Box<Self>) {
         let Self { fence, mut log, plan, _open, .. } = *self;
-        let close = || -> Result<(), Stop> {
+        let close = || -> Result<(), LogWorkerFailure> {
             let _fenced = fence.enter()?;
             // Thousands of first checkpoints would fill the reserve, and recovery works without them.
             let has_room = log.space().has_room(Priority::Upkeep);
             let closed = if has_room { log.close() } else { log.sync().map(drop) };
             Ok(closed?)
         };
-        if let Err(Stop { reason, .. }) = close() {
+        if let Err(LogWorkerFailure { reason, .. }) = close() {
             warn!(plan.logger, "a log was not closed; it will be recovered"; "reason" => reason);
         }
     }
 
-    fn recover(worker: Worker, fence: FencePass) -> Result<Self, Stop> {
+    fn recover(worker: Worker, fence: FencePass) -> Result<Self, LogWorkerFailure> {
         let plan = Arc::clone(&worker.plan);
         let config = Arc::clone(&worker.first_config);
-        let open = plan.opened();
+        let open = plan.count_open();
         let fenced = fence.enter()?;
         plan.published.enter(Phase::Recovering { done_bytes: 0, total_bytes: 0 });
         let mut progress = |done_bytes, total_bytes| {
@@ -177,7 +177,7 @@ impl OpenLog {
         log.reconfigure(&config.running_options(), config.early_roll_bytes)?;
         let cold = Session::open(&worker, &fence, &log)?;
         let hard_state = read_hard_state(&plan)?;
-        let producers = find_producers(&plan, &log.view(), &recovered)?;
+        let producers = recover_producers(&plan, &log.view(), &recovered)?;
         drop(fenced);
         info!(plan.logger, "log recovered"; "clean" => recovered.clean,
             "records" => recovered.next_offset.0, "cut_bytes" => recovered.cut_bytes,
@@ -209,18 +209,18 @@ impl OpenLog {
         })
     }
 
-    pub fn waits(&self, wait: Wait) {
+    pub fn set_wait_reason(&self, wait: Wait) {
         self.plan.published.flush_wait().set(wait, &*self.plan.clock);
     }
 
     /// Executes a job. `is_overtaken` means that the next job is an append, which makes the reply to a wait
     /// unnecessary.
-    fn take(
+    fn execute_job(
         &mut self,
         mut queued: QueuedJob,
         is_overtaken: bool,
         slot: &mut PoolSlot<'_>,
-    ) -> Result<(), Stop> {
+    ) -> Result<(), LogWorkerFailure> {
         if queued.always_blocks() {
             slot.may_block();
         }
@@ -228,11 +228,11 @@ impl OpenLog {
         let queued_at = queued.since();
         let (job, _handled) = queued.begin(&recorder);
         match job {
-            Job::Append(append) => self.append(append, queued_at, counted, slot)?,
-            Job::Wait(_) if is_overtaken => {}
-            Job::Wait(_) => self.worker.reports.to_raft(WaitOver),
-            Job::Sync => self.sync_segment()?,
-            Job::AwaitSpace { needed_bytes } => {
+            LogJob::Append(append) => self.append(append, queued_at, counted, slot)?,
+            LogJob::Wait(_) if is_overtaken => {}
+            LogJob::Wait(_) => self.worker.reports.to_raft(WaitOver),
+            LogJob::Sync => self.sync_segment()?,
+            LogJob::AwaitSpace { needed_bytes } => {
                 // Wait for more room than was refused, or the next append would find the disk full again.
                 let free_bytes = match self.plan.shared.priority {
                     Priority::Freeing => needed_bytes + FREEING_RESUME_BYTES,
@@ -242,10 +242,10 @@ impl OpenLog {
                 let wait = SpaceWait::new(self.log.space(), free_bytes);
                 self.plan.published.set_space_wait(wait);
             }
-            Job::Configure(config) => self.configure(config)?,
-            Job::RunRetention(producers, plan) => self.run_retention(producers, &plan)?,
-            Job::SwitchCold(written) => self.switch_cold(&written)?,
-            Job::CopyCold(task, runtime) => drop(runtime.spawn(task.run())),
+            LogJob::Configure(config) => self.configure(config)?,
+            LogJob::RunRetention(producers, plan) => self.run_retention(producers, &plan)?,
+            LogJob::SwitchCold(written) => self.switch_cold(&written)?,
+            LogJob::CopyCold(task, runtime) => drop(runtime.spawn(task.run())),
         }
         Ok(())
     }

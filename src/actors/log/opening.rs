@@ -1,10 +1,10 @@
 //! Opens a log for one incarnation of its actor, as soon as file descriptors and disk space allow it.
 
 use super::open_log::OpenLog;
-use super::plan::{Counted, LogPlan};
+use super::plan::{CounterGuard, LogPlan};
 use super::pool::{IoTask, PoolSlot};
-use super::queue::{self, Jobs, Queue};
-use super::worker::{Reports, Shortage, Worker};
+use super::queue::{self, LogJobSender, LogJobQueue};
+use super::worker::{ReportRecipients, ResourceShortage, Worker};
 use super::{LogActor, LogConfig};
 use crate::partition::published::Phase;
 use duramen_guards::OpenFiles;
@@ -22,16 +22,16 @@ pub(super) fn start(
     plan: Arc<LogPlan>,
     config: Arc<LogConfig>,
     env: &ActorEnv<LogActor>,
-    reports: Reports,
-) -> Jobs {
+    reports: ReportRecipients,
+) -> LogJobSender {
     let recorder = plan.flush_recorder(env.recorder());
     let waits = plan.published.flush_wait();
     recorder.waits_by(waits);
     waits.set(Wait::Recovery, &*plan.clock);
     let (sender, jobs) = queue::channel(&recorder, &plan, config.durability);
-    let (io_pool, at_work) = (Arc::clone(&plan.io_pool), plan.thread());
+    let (io_pool, at_work) = (Arc::clone(&plan.io_pool), plan.count_thread());
     let worker = Worker { plan, first_config: config, env: env.clone(), reports, recorder };
-    let opening = Opening { at_work, worker, jobs, fence: None, shortage: None };
+    let opening = OpenLogTask { at_work, worker, jobs, fence: None, shortage: None };
     if let Err(error) = io_pool.submit(IoTask::Open(Box::new(opening))) {
         // A handler that panics counts as a crash, with backoff: threads may be available later.
         panic!("cannot start a thread that opens the log: {error}");
@@ -40,17 +40,17 @@ pub(super) fn start(
 }
 
 /// A log that should be opened.
-pub(super) struct Opening {
-    at_work: Counted,
+pub(super) struct OpenLogTask {
+    at_work: CounterGuard,
     worker: Worker,
-    jobs: Arc<Queue>,
+    jobs: Arc<LogJobQueue>,
     /// An incarnation obtains its fence token only once, so the token is kept for the next attempt.
     fence: Option<FencePass>,
     /// The resource that the last attempt lacked.
-    shortage: Option<Shortage>,
+    shortage: Option<ResourceShortage>,
 }
 
-impl Opening {
+impl OpenLogTask {
     /// Whether it is opened before other logs.
     pub fn is_urgent(&self) -> bool {
         self.worker.plan.is_urgent
@@ -58,18 +58,18 @@ impl Opening {
 
     /// Whether the last attempt hit the limit of open files.
     pub fn is_short_of_files(&self) -> bool {
-        self.shortage == Some(Shortage::Files)
+        self.shortage == Some(ResourceShortage::Files)
     }
 
     /// Opens the log, does its jobs and parks it. Returns `self` for another attempt if the process has too many files
     /// open, or the disk is full.
     pub fn run(self, files: &OpenFiles, slot: &mut PoolSlot<'_>) -> Option<Self> {
-        if self.jobs.is_over() {
+        if self.jobs.is_closed() {
             return None;
         }
         let plan = Arc::clone(&self.worker.plan);
         // Each attempt may scan a whole segment.
-        if let Some(Shortage::Space(bytes)) = self.shortage
+        if let Some(ResourceShortage::Space(bytes)) = self.shortage
             && plan.disk.free_bytes(&plan.directory).is_ok_and(|free| free < bytes.max(1))
         {
             return Some(self);
@@ -77,7 +77,7 @@ impl Opening {
         let Self { at_work, worker, jobs, mut fence, .. } = self;
         let admitted = files.admit_log(plan.clock.monotonic());
         let (mut shortage, mut reason) =
-            (admitted.is_none().then_some(Shortage::Files), String::new());
+            (admitted.is_none().then_some(ResourceShortage::Files), String::new());
         if shortage.is_none() {
             worker.run(|| match OpenLog::begin(worker.clone(), &mut fence) {
                 Ok(log) => {
@@ -92,8 +92,8 @@ impl Opening {
             });
         }
         let (wait, reason) = match shortage? {
-            Shortage::Files => (Wait::Files, OUT_OF_FILES.into()),
-            Shortage::Space(free_bytes) => {
+            ResourceShortage::Files => (Wait::Files, OUT_OF_FILES.into()),
+            ResourceShortage::Space(free_bytes) => {
                 warn!(plan.logger, "the log is recovered when the disk has room"; "reason" => &reason);
                 (Wait::Space { free_bytes }, reason)
             }

@@ -85,16 +85,16 @@ impl SharedLogState {
 
 /// Counts something, such as an open log, until it is dropped.
 #[derive(Debug)]
-pub(crate) struct Counted(Arc<AtomicUsize>);
+pub(crate) struct CounterGuard(Arc<AtomicUsize>);
 
-impl Counted {
-    pub fn among(count: &Arc<AtomicUsize>) -> Self {
+impl CounterGuard {
+    pub fn increment(count: &Arc<AtomicUsize>) -> Self {
         count.fetch_add(1, Ordering::AcqRel);
         Self(Arc::clone(count))
     }
 }
 
-impl Drop for Counted {
+impl Drop for CounterGuard {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::AcqRel);
     }
@@ -108,23 +108,23 @@ impl LogPlan {
 
     /// Counts a thread as working on the log until the returned guard is dropped. Drop the guard after everything else
     /// that belongs to the log.
-    pub(super) fn thread(&self) -> Counted {
-        Counted::among(&self.shared.threads)
+    pub(super) fn count_thread(&self) -> CounterGuard {
+        CounterGuard::increment(&self.shared.threads)
     }
 
     /// Counts background work as running until the returned value is dropped.
-    pub(crate) fn begin(&self, work: Work) -> Running {
+    pub(crate) fn begin_background_work(&self, work: Work) -> Running {
         self.io_pool.background().begin(work)
     }
 
     /// Counts the log as open until the returned value is dropped.
-    pub(crate) fn opened(&self) -> Counted {
-        Counted::among(&self.shared.open)
+    pub(crate) fn count_open(&self) -> CounterGuard {
+        CounterGuard::increment(&self.shared.open)
     }
 
     /// Counts the log as recently written until the returned value is dropped.
-    pub(super) fn in_use(&self) -> Counted {
-        Counted::among(&self.shared.in_use)
+    pub(super) fn count_in_use(&self) -> CounterGuard {
+        CounterGuard::increment(&self.shared.in_use)
     }
 
     /// True when the log is open, and has nothing to do until its next job.

@@ -3,11 +3,11 @@
 //! [`Scheduler`] decides what each of them does.
 
 use super::background::Background;
-use super::opening::Opening;
-use super::queue::Queue;
-use super::rounds::{InRound, JournalHost, Rounds};
-use super::scheduler::{Action, AfterSleep, Counted, LINGER, Rank, Scheduler, Work};
-use super::timers::{self, Alarm, Timers};
+use super::opening::OpenLogTask;
+use super::queue::LogJobQueue;
+use super::rounds::{JournalRoundWaiter, JournalHost, JournalRounds};
+use super::scheduler::{SchedulerAction, WakeupAction, RunningEpoch, LINGER, IoTaskPriority, Scheduler, PoolWorkItem};
+use super::timers::{self, AlarmTarget, Timers};
 use crate::log::journal::Journal;
 use duramen_guards::OpenFiles;
 use parking_lot::{Mutex, MutexGuard};
@@ -16,7 +16,7 @@ use std::io;
 use std::sync::Arc;
 use std::thread::Thread;
 
-type PoolState = Scheduler<IoTask, InRound, Thread>;
+type PoolState = Scheduler<IoTask, JournalRoundWaiter, Thread>;
 
 /// The thread pool for the disk work of logs. There is one per node.
 #[derive(Default)]
@@ -25,26 +25,26 @@ pub struct IoPool {
     files: Arc<OpenFiles>,
     background: Arc<Background>,
     pub(super) timers: Arc<Timers>,
-    pub(super) rounds: Rounds,
+    pub(super) rounds: JournalRounds,
 }
 
 /// A task for one of the threads.
 pub(super) enum IoTask {
-    Open(Box<Opening>),
+    Open(Box<OpenLogTask>),
     /// Do the jobs of a parked log, or close it.
     Run {
-        queue: Arc<Queue>,
-        rank: Rank,
+        queue: Arc<LogJobQueue>,
+        rank: IoTaskPriority,
     },
 }
 
 impl IoTask {
-    fn rank(&self) -> Rank {
+    fn rank(&self) -> IoTaskPriority {
         match self {
-            Self::Open(opening) if opening.is_urgent() => Rank::Controller,
-            Self::Run { queue, .. } if queue.is_urgent => Rank::Controller,
+            Self::Open(opening) if opening.is_urgent() => IoTaskPriority::Controller,
+            Self::Run { queue, .. } if queue.is_urgent => IoTaskPriority::Controller,
             Self::Run { rank, .. } => *rank,
-            Self::Open(_) => Rank::Other,
+            Self::Open(_) => IoTaskPriority::Other,
         }
     }
 }
@@ -52,7 +52,7 @@ impl IoTask {
 /// A thread's place in the pool.
 pub(super) struct PoolSlot<'a> {
     pool: &'a Arc<IoPool>,
-    counted: Counted,
+    counted: RunningEpoch,
 }
 
 impl PoolSlot<'_> {
@@ -84,7 +84,7 @@ impl IoPool {
     /// Creates a pool that opens logs only while the process may open more files.
     pub fn new(files: Arc<OpenFiles>, journal: Arc<Journal>) -> Self {
         let (state, background, timers) = Default::default();
-        Self { state, files, background, timers, rounds: Rounds::of(journal) }
+        Self { state, files, background, timers, rounds: JournalRounds::of(journal) }
     }
 
     /// The background work on the node's disk.
@@ -115,7 +115,7 @@ impl IoPool {
     /// Returns the number of logs that are waiting for file descriptors.
     pub fn short_of_files(&self) -> usize {
         let is_short = |task: &&IoTask| matches!(task, IoTask::Open(it) if it.is_short_of_files());
-        self.state.lock().put_off_tasks().filter(is_short).count()
+        self.state.lock().deferred_tasks().filter(is_short).count()
     }
 
     /// Returns the current number of threads.
@@ -135,7 +135,7 @@ impl IoPool {
     }
 
     /// Lets a log wait for the journal's next round. Only a thread of the pool calls this.
-    pub(super) fn join_round(&self, log: InRound) {
+    pub(super) fn join_round(&self, log: JournalRoundWaiter) {
         self.state.lock().join_round(log, timers::now);
     }
 
@@ -151,24 +151,24 @@ impl IoPool {
     fn act(
         self: &Arc<Self>,
         mut state: MutexGuard<'_, PoolState>,
-        action: Action<Thread>,
+        action: SchedulerAction<Thread>,
     ) -> io::Result<()> {
         match action {
-            Action::Nothing => {}
-            Action::Wake(thread) => {
+            SchedulerAction::Nothing => {}
+            SchedulerAction::Wake(thread) => {
                 drop(state);
                 thread.unpark();
             }
-            Action::Alarm(at) => {
+            SchedulerAction::Alarm(at) => {
                 drop(state);
-                self.timers.set(at, Alarm::Pool(Arc::downgrade(self)));
+                self.timers.set(at, AlarmTarget::Pool(Arc::downgrade(self)));
             }
-            Action::Start(counted) => {
+            SchedulerAction::Start(counted) => {
                 let (pool, thread) = (Arc::clone(self), std::thread::Builder::new());
                 if let Err(error) = thread.name("duramen-logs".into()).spawn(|| pool.work(counted))
                 {
                     let (action, has_thread) =
-                        (state.not_started(timers::now()), state.threads() > 0);
+                        (state.on_spawn_failed(timers::now()), state.threads() > 0);
                     return self.act(state, action).and(if has_thread {
                         Ok(())
                     } else {
@@ -180,29 +180,29 @@ impl IoPool {
         Ok(())
     }
 
-    fn work(self: Arc<Self>, counted: Counted) {
+    fn work(self: Arc<Self>, counted: RunningEpoch) {
         let mut slot = PoolSlot { pool: &self, counted };
         while let Some(work) = self.next(&mut slot.counted) {
             match work {
-                Work::Task(IoTask::Open(opening)) => {
+                PoolWorkItem::Task(IoTask::Open(opening)) => {
                     slot.may_block();
                     if let Some(short) = opening.run(&self.files, &mut slot) {
                         let task = IoTask::Open(Box::new(short));
-                        self.state.lock().put_off(task.rank(), task, timers::now());
+                        self.state.lock().defer(task.rank(), task, timers::now());
                     }
                 }
-                Work::Task(IoTask::Run { queue, rank }) => queue.run(rank, &mut slot),
-                Work::Round(logs) => {
+                PoolWorkItem::Task(IoTask::Run { queue, rank }) => queue.run(rank, &mut slot),
+                PoolWorkItem::Round(logs) => {
                     self.rounds.sync(&logs, &self.background);
                     self.state.lock().round_ended();
-                    logs.into_iter().for_each(InRound::finish);
+                    logs.into_iter().for_each(JournalRoundWaiter::finish);
                 }
             }
         }
     }
 
     /// Waits for the next unit of work. Returns `None` if the thread should exit.
-    fn next(self: &Arc<Self>, counted: &mut Counted) -> Option<Work<IoTask, InRound>> {
+    fn next(self: &Arc<Self>, counted: &mut RunningEpoch) -> Option<PoolWorkItem<IoTask, JournalRoundWaiter>> {
         let mut state = self.state.lock();
         loop {
             let mut now = timers::now();
@@ -215,10 +215,10 @@ impl IoPool {
             loop {
                 MutexGuard::unlocked(&mut state, || std::thread::park_timeout(until - now));
                 now = timers::now();
-                match state.woke(counted, |idle| idle.id() == me, until <= now) {
-                    AfterSleep::Sleep => {}
-                    AfterSleep::Work => break,
-                    AfterSleep::End => return None,
+                match state.on_wakeup(counted, |idle| idle.id() == me, until <= now) {
+                    WakeupAction::Sleep => {}
+                    WakeupAction::Work => break,
+                    WakeupAction::End => return None,
                 }
             }
         }

@@ -1,11 +1,11 @@
 //! The queue between a log actor and the pool. It also holds the open log while no thread works on it.
 
-use super::jobs::{Job, QueuedJob};
+use super::jobs::{LogJob, QueuedJob};
 use super::open_log::OpenLog;
 use super::plan::LogPlan;
 use super::pool::{IoPool, IoTask, PoolSlot};
-use super::scheduler::Rank;
-use super::timers::{self, Alarm};
+use super::scheduler::IoTaskPriority;
+use super::timers::{self, AlarmTarget};
 use duramen_model::Durability;
 use duramen_observe::{Mailbox, Recorder};
 use parking_lot::{Mutex, MutexGuard};
@@ -16,22 +16,22 @@ use std::time::{Duration, Instant};
 
 /// The sending end of the queue. Bounded by construction: one job of each kind is in progress at a time.
 #[derive(Debug)]
-pub(super) struct Jobs {
-    queue: Arc<Queue>,
+pub(super) struct LogJobSender {
+    queue: Arc<LogJobQueue>,
     mailbox: Arc<Mailbox>,
     /// Whether the log's appends could use the journal.
     may_share_syncs: bool,
 }
 
-pub(super) struct Queue {
-    state: Mutex<State>,
+pub(super) struct LogJobQueue {
+    state: Mutex<LogJobQueueState>,
     io_pool: Arc<IoPool>,
     /// Whether the pool does its jobs before those of other logs.
     pub is_urgent: bool,
 }
 
 #[derive(Default)]
-struct State {
+struct LogJobQueueState {
     jobs: VecDeque<QueuedJob>,
     /// The actor is gone.
     is_over: bool,
@@ -50,7 +50,7 @@ struct State {
     clippy::large_enum_variant,
     reason = "it is never stored, and a box would cost each append an allocation"
 )]
-pub(super) enum Next {
+pub(super) enum NextLogStep {
     /// A job, and whether an append follows it, which makes the reply to a wait unnecessary.
     Job(QueuedJob, bool),
     Nothing,
@@ -58,10 +58,10 @@ pub(super) enum Next {
     Close,
 }
 
-impl fmt::Debug for Queue {
+impl fmt::Debug for LogJobQueue {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let state = self.state.lock();
-        write!(f, "Queue({} jobs, idle: {})", state.jobs.len(), state.parked.is_some())
+        write!(f, "LogJobQueue({} jobs, idle: {})", state.jobs.len(), state.parked.is_some())
     }
 }
 
@@ -70,16 +70,16 @@ pub(super) fn channel(
     recorder: &Arc<Recorder>,
     plan: &LogPlan,
     durability: Durability,
-) -> (Jobs, Arc<Queue>) {
+) -> (LogJobSender, Arc<LogJobQueue>) {
     let (io_pool, is_urgent) = (Arc::clone(&plan.io_pool), plan.is_urgent);
-    let queue = Arc::new(Queue { state: Mutex::default(), io_pool, is_urgent });
+    let queue = Arc::new(LogJobQueue { state: Mutex::default(), io_pool, is_urgent });
     let mailbox = Mailbox::of_new_life(recorder);
-    let mut jobs = Jobs { queue: Arc::clone(&queue), mailbox, may_share_syncs: false };
+    let mut jobs = LogJobSender { queue: Arc::clone(&queue), mailbox, may_share_syncs: false };
     jobs.set_durability(plan, durability);
     (jobs, queue)
 }
 
-impl State {
+impl LogJobQueueState {
     /// Returns the deadline of a pending wait that no other job has overtaken.
     fn waits_until(&self) -> Option<Instant> {
         let only = self.jobs.front().filter(|_| self.jobs.len() == 1 && !self.is_over)?;
@@ -91,26 +91,26 @@ impl State {
     }
 }
 
-impl Queue {
-    pub fn next(&self) -> Next {
+impl LogJobQueue {
+    pub fn next(&self) -> NextLogStep {
         let mut state = self.state.lock();
         let job = if state.has_job() { state.jobs.pop_front() } else { None };
         match job {
-            Some(job) => Next::Job(job, state.jobs.front().is_some_and(QueuedJob::is_append)),
-            None if state.is_over => Next::Close,
-            None => Next::Nothing,
+            Some(job) => NextLogStep::Job(job, state.jobs.front().is_some_and(QueuedJob::is_append)),
+            None if state.is_over => NextLogStep::Close,
+            None => NextLogStep::Nothing,
         }
     }
 
     /// True when the actor is gone.
-    pub fn is_over(&self) -> bool {
+    pub fn is_closed(&self) -> bool {
         self.state.lock().is_over
     }
 
     /// Resumes the parked log, unless a task of another rank has already done all its work.
-    pub fn run(self: Arc<Self>, rank: Rank, slot: &mut PoolSlot<'_>) {
+    pub fn run(self: Arc<Self>, rank: IoTaskPriority, slot: &mut PoolSlot<'_>) {
         let mut state = self.state.lock();
-        state.is_called[usize::from(rank == Rank::Other)] = false;
+        state.is_called[usize::from(rank == IoTaskPriority::Other)] = false;
         let has_work = !state.jobs.is_empty() || state.is_over;
         let is_idle = !has_work && state.idle_until.is_some_and(|until| until <= timers::now());
         match state.parked.take_if(|_| has_work || is_idle) {
@@ -147,15 +147,15 @@ impl Queue {
     /// Gives the pool a task for the parked log if it has work, or else sets an alarm.
     fn schedule(
         self: &Arc<Self>,
-        mut state: MutexGuard<'_, State>,
+        mut state: MutexGuard<'_, LogJobQueueState>,
         is_due: bool,
     ) -> std::io::Result<()> {
         let Some(log) = &state.parked else { return Ok(()) };
         let waits_until = state.waits_until();
         if is_due || state.is_over || !state.jobs.is_empty() && waits_until.is_none() {
             let is_awaited = log.staged.is_some() || state.jobs.iter().any(QueuedJob::is_awaited);
-            let rank = if is_awaited { Rank::Awaited } else { Rank::Other };
-            if std::mem::replace(&mut state.is_called[usize::from(rank == Rank::Other)], true) {
+            let rank = if is_awaited { IoTaskPriority::Awaited } else { IoTaskPriority::Other };
+            if std::mem::replace(&mut state.is_called[usize::from(rank == IoTaskPriority::Other)], true) {
                 return Ok(());
             }
             drop(state);
@@ -165,33 +165,33 @@ impl Queue {
         if let Some(until) = until.filter(|until| state.alarm_at.is_none_or(|at| *until < at)) {
             state.alarm_at = Some(until);
             drop(state);
-            self.io_pool.timers.set(until, Alarm::Log(Arc::downgrade(self)));
+            self.io_pool.timers.set(until, AlarmTarget::Log(Arc::downgrade(self)));
         }
         Ok(())
     }
 }
 
-impl Jobs {
+impl LogJobSender {
     /// Sets the durability of the appends that are queued from now on.
     pub fn set_durability(&mut self, plan: &LogPlan, durability: Durability) {
         self.may_share_syncs = plan.shared.journal_key.is_some() && durability == Durability::Fsync;
     }
 
     /// Queues a job, replacing the last queued job if that is of the same kind.
-    pub fn send_replacing(&self, job: Job) {
-        let replaced = self.queue.state.lock().jobs.pop_back_if(|last| last.is_like(&job));
+    pub fn send_replacing(&self, job: LogJob) {
+        let replaced = self.queue.state.lock().jobs.pop_back_if(|last| last.is_same_kind(&job));
         drop(replaced);
         self.send(job);
     }
 
     /// Queues a job, unless one of its kind is queued.
-    pub fn send_once(&self, job: Job) {
-        if !self.queue.state.lock().jobs.iter().any(|queued| queued.is_like(&job)) {
+    pub fn send_once(&self, job: LogJob) {
+        if !self.queue.state.lock().jobs.iter().any(|queued| queued.is_same_kind(&job)) {
             self.send(job);
         }
     }
 
-    pub fn send(&self, job: Job) {
+    pub fn send(&self, job: LogJob) {
         let is_counted = self.may_share_syncs && job.has_records();
         let counted = is_counted.then(|| self.queue.io_pool.rounds.count_append());
         let queued = QueuedJob::new(job, &self.mailbox, counted);
@@ -205,7 +205,7 @@ impl Jobs {
     }
 }
 
-impl Drop for Jobs {
+impl Drop for LogJobSender {
     fn drop(&mut self) {
         let mut state = self.queue.state.lock();
         state.is_over = true;

@@ -3,7 +3,7 @@
 use super::background::Work;
 use super::jobs::{Report, RetentionDone};
 use super::open_log::OpenLog;
-use super::worker::Stop;
+use super::worker::LogWorkerFailure;
 use crate::history::{Housekeeping, Housekept, Removal};
 use crate::log::cold::ColdList;
 use crate::log::producers::ProducerTable;
@@ -21,11 +21,11 @@ impl OpenLog {
         &mut self,
         producers: Option<(RaftIndex, ProducerTable)>,
         plan: &Housekeeping,
-    ) -> Result<(), Stop> {
+    ) -> Result<(), LogWorkerFailure> {
         let fence = self.fence.clone();
         let _fenced = fence.enter()?;
-        let _running = self.plan.begin(Work::Checkpoint);
-        self.waits(Wait::Tend);
+        let _running = self.plan.begin_background_work(Work::Checkpoint);
+        self.set_wait_reason(Wait::Tend);
         // Save the producer table first, because it cannot be rebuilt from records that retention has removed.
         let mut is_table_unsaved = false;
         if let Some((upto, table)) = producers {

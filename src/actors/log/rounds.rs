@@ -2,8 +2,8 @@
 
 use super::background::{Background, Work};
 use super::open_log::OpenLog;
-use super::plan::Counted;
-use super::queue::Queue;
+use super::plan::CounterGuard;
+use super::queue::LogJobQueue;
 use super::timers;
 use crate::actors::journal::{JournalActor, RoundPanicked, SyncsDue};
 use crate::log::journal::Journal;
@@ -30,7 +30,7 @@ pub(crate) struct JournalHost {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Rounds {
+pub(super) struct JournalRounds {
     pub journal: Option<Arc<Journal>>,
     pub host: ArcSwapOption<JournalHost>,
     /// The number of queued or running appends, across all logs, that could use the journal.
@@ -40,7 +40,7 @@ pub(super) struct Rounds {
     has_panicked: AtomicBool,
 }
 
-impl Rounds {
+impl JournalRounds {
     pub fn of(journal: Arc<Journal>) -> Self {
         Self { journal: Some(journal), ..Self::default() }
     }
@@ -51,8 +51,8 @@ impl Rounds {
     }
 
     /// Counts an append that could use the journal, until the result is dropped.
-    pub fn count_append(&self) -> Counted {
-        Counted::among(&self.appends)
+    pub fn count_append(&self) -> CounterGuard {
+        CounterGuard::increment(&self.appends)
     }
 
     /// Whether a counted append should use the journal. A single busy partition never does.
@@ -69,7 +69,7 @@ impl Rounds {
     }
 
     /// Writes and syncs the round that these logs wait for. Blocks.
-    pub fn sync(&self, logs: &[InRound], background: &Background) {
+    pub fn sync(&self, logs: &[JournalRoundWaiter], background: &Background) {
         let (Some(journal), host) = (&self.journal, self.host.load_full()) else { return };
         let bytes = logs.iter().map(|waiting| waiting.log.staged_bytes()).sum();
         let load = MailLoad { items: logs.len() as u32, bytes };
@@ -94,7 +94,7 @@ impl Rounds {
     }
 
     /// Makes the journal actor crash with the panic of a round. If the actor is down, the panic is only logged.
-    fn report_panic(&self, exit: ExitReason, logs: &[InRound]) {
+    fn report_panic(&self, exit: ExitReason, logs: &[JournalRoundWaiter]) {
         self.has_panicked.store(true, Ordering::SeqCst);
         if let Some(host) = self.host.load_full() {
             host.actor.complete(RoundPanicked { exit });
@@ -106,14 +106,14 @@ impl Rounds {
 }
 
 /// A log whose append is waiting for the journal's next round, which syncs the appends of several logs together.
-pub(super) struct InRound {
+pub(super) struct JournalRoundWaiter {
     pub log: Box<OpenLog>,
-    pub queue: Arc<Queue>,
+    pub queue: Arc<LogJobQueue>,
     /// Dropped after the log.
-    pub at_work: Counted,
+    pub at_work: CounterGuard,
 }
 
-impl InRound {
+impl JournalRoundWaiter {
     /// Reports the append if the round has made it durable. Otherwise the log gets a thread to sync its segment.
     pub fn finish(self) {
         let Self { mut log, queue, at_work } = self;

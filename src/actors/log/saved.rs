@@ -1,7 +1,7 @@
 //! Reads the state that a replica saves beside its log: its vote, and the table of producers.
 
 use super::plan::LogPlan;
-use super::worker::Stop;
+use super::worker::LogWorkerFailure;
 use crate::actors::raft::ProducersFound;
 use crate::log::batch::{BatchKind, producer_batches};
 use crate::log::producers;
@@ -15,11 +15,11 @@ const CATCH_UP_ENTRIES: u64 = 4096;
 const CATCH_UP_BYTES: u64 = 4 << 20;
 
 /// Recovers the state of idempotent producers from the saved table and the batches in the entries after it.
-pub(super) fn find_producers(
+pub(super) fn recover_producers(
     plan: &LogPlan,
     view: &LogView,
     recovered: &Recovered,
-) -> Result<ProducersFound, Stop> {
+) -> Result<ProducersFound, LogWorkerFailure> {
     let (first, last) = (recovered.first_index, recovered.last_index);
     let (upto, table) = producers::load_matching(plan.disk.as_ref(), &plan.directory, first, last)?;
     plan.published.transactions().saved_upto(view.end_of(upto).unwrap_or_default());
@@ -54,14 +54,14 @@ pub(super) fn find_producers(
         Some(error) if has_transactions => {
             let reason =
                 format!("the outcome of transactions cannot be read: {}", with_causes(&error));
-            Err(Stop { reason, disposition: Disposition::Quarantine, shortage: None })
+            Err(LogWorkerFailure { reason, disposition: Disposition::Quarantine, shortage: None })
         }
         _ => Ok(ProducersFound { upto, table, behind }),
     }
 }
 
 /// Reads the vote file; `None` if there never was one.
-pub(super) fn read_hard_state(plan: &LogPlan) -> Result<Option<HardState>, Stop> {
+pub(super) fn read_hard_state(plan: &LogPlan) -> Result<Option<HardState>, LogWorkerFailure> {
     let path = plan.directory.join(HARD_STATE_FILE);
     match stable::read(plan.disk.as_ref(), &path, HARD_STATE_MAGIC, HARD_STATE_VERSION) {
         Err(LogError::FileMissing { .. }) => Ok(None),
@@ -69,7 +69,7 @@ pub(super) fn read_hard_state(plan: &LogPlan) -> Result<Option<HardState>, Stop>
         Ok((version, bytes)) => {
             HardState::decode(version, plan.me, &bytes).map(Some).map_err(|error| {
                 let reason = format!("{}: {error}", path.display());
-                Stop { reason, disposition: error.disposition(), shortage: None }
+                LogWorkerFailure { reason, disposition: error.disposition(), shortage: None }
             })
         }
     }

@@ -20,7 +20,7 @@ const ROUND_LOGS_ENOUGH: usize = 256;
 
 /// The order in which tasks are done.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Rank {
+pub(super) enum IoTaskPriority {
     /// The whole cluster waits for the controller's log.
     Controller,
     /// A raft actor is waiting for the task. This lets open partitions elect leaders while others are still being
@@ -35,7 +35,7 @@ pub(super) struct Scheduler<T, L, W> {
     /// One queue per [`Rank`], with each task's arrival time.
     tasks: [VecDeque<(Instant, T)>; 3],
     /// The logs that could not be opened. They are retried at `retry_at`.
-    put_off: Vec<(Rank, T)>,
+    put_off: Vec<(IoTaskPriority, T)>,
     retry_at: Option<Instant>,
     /// The logs that wait for the journal's next round. The first has waited since `round_since`.
     round: Vec<L>,
@@ -53,27 +53,27 @@ pub(super) struct Scheduler<T, L, W> {
 
 /// The epoch in which a thread counts as running.
 #[derive(Debug)]
-pub(super) struct Counted(Option<u64>);
+pub(super) struct RunningEpoch(Option<u64>);
 
-pub(super) enum Work<T, L> {
+pub(super) enum PoolWorkItem<T, L> {
     Task(T),
     Round(Vec<L>),
 }
 
 /// The action that the caller must take so that a thread picks up the waiting work.
 #[must_use]
-pub(super) enum Action<W> {
+pub(super) enum SchedulerAction<W> {
     Nothing,
     Wake(W),
     /// Start a thread, or call [`Scheduler::not_started`].
-    Start(Counted),
+    Start(RunningEpoch),
     /// Call [`Scheduler::alarm`] at this time.
     Alarm(Instant),
 }
 
 /// The next step of a thread that has woken up.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum AfterSleep {
+pub(super) enum WakeupAction {
     Sleep,
     Work,
     End,
@@ -97,7 +97,7 @@ impl<T, L, W> Default for Scheduler<T, L, W> {
     }
 }
 
-impl Counted {
+impl RunningEpoch {
     pub fn is_running(&self) -> bool {
         self.0.is_some()
     }
@@ -112,17 +112,17 @@ impl<T, L, W> Scheduler<T, L, W> {
         self.tasks.iter().map(VecDeque::len).sum()
     }
 
-    pub fn put_off_tasks(&self) -> impl Iterator<Item = &T> {
+    pub fn deferred_tasks(&self) -> impl Iterator<Item = &T> {
         self.put_off.iter().map(|(_, task)| task)
     }
 
-    pub fn submit(&mut self, rank: Rank, task: T, now: Instant) -> Action<W> {
+    pub fn submit(&mut self, rank: IoTaskPriority, task: T, now: Instant) -> SchedulerAction<W> {
         self.tasks[rank as usize].push_back((now, task));
         self.dispatch(now)
     }
 
     /// Takes back a task from a thread, to be retried after [`LINGER`].
-    pub fn put_off(&mut self, rank: Rank, task: T, now: Instant) {
+    pub fn defer(&mut self, rank: IoTaskPriority, task: T, now: Instant) {
         self.put_off.push((rank, task));
         self.retry_at.get_or_insert(now + LINGER);
         self.check();
@@ -141,13 +141,13 @@ impl<T, L, W> Scheduler<T, L, W> {
     }
 
     /// Records that a thread may block on the disk.
-    pub fn may_block(&mut self, thread: &mut Counted, now: Instant) -> Action<W> {
+    pub fn may_block(&mut self, thread: &mut RunningEpoch, now: Instant) -> SchedulerAction<W> {
         self.leave(thread);
         self.dispatch(now)
     }
 
     /// Adds a thread if work has waited too long for the running threads.
-    pub fn alarm(&mut self, now: Instant) -> Action<W> {
+    pub fn alarm(&mut self, now: Instant) -> SchedulerAction<W> {
         self.has_alarm = false;
         if self.waiting_since().is_some_and(|since| since + WAIT_MAX <= now) {
             (self.running, self.epoch) = (0, self.epoch + 1);
@@ -156,7 +156,7 @@ impl<T, L, W> Scheduler<T, L, W> {
     }
 
     /// Records that the thread of an [`Action::Start`] could not be spawned. No other method may be called in between.
-    pub fn not_started(&mut self, now: Instant) -> Action<W> {
+    pub fn on_spawn_failed(&mut self, now: Instant) -> SchedulerAction<W> {
         (self.threads, self.running) = (self.threads - 1, 0);
         let action = self.set_alarm(now);
         self.check();
@@ -166,10 +166,10 @@ impl<T, L, W> Scheduler<T, L, W> {
     /// Returns the next work for a thread. If there is none, the thread counts as asleep.
     pub fn next(
         &mut self,
-        thread: &mut Counted,
+        thread: &mut RunningEpoch,
         waker: impl FnOnce() -> W,
         now: Instant,
-    ) -> Option<(Work<T, L>, Action<W>)> {
+    ) -> Option<(PoolWorkItem<T, L>, SchedulerAction<W>)> {
         if thread.0.replace(self.epoch) != Some(self.epoch) {
             self.running += 1;
         }
@@ -179,7 +179,7 @@ impl<T, L, W> Scheduler<T, L, W> {
             self.check();
             return None;
         };
-        if matches!(work, Work::Round(_)) && self.waiting() > 0 {
+        if matches!(work, PoolWorkItem::Round(_)) && self.waiting() > 0 {
             self.leave(thread);
         }
         Some((work, self.dispatch(now)))
@@ -187,31 +187,31 @@ impl<T, L, W> Scheduler<T, L, W> {
 
     /// Handles the wakeup, possibly spurious, of a thread that counts as asleep. `has_lingered` means that it slept for
     /// [`LINGER`].
-    pub fn woke(
+    pub fn on_wakeup(
         &mut self,
-        thread: &mut Counted,
+        thread: &mut RunningEpoch,
         is_mine: impl FnMut(&W) -> bool,
         has_lingered: bool,
-    ) -> AfterSleep {
+    ) -> WakeupAction {
         let next = match self.idle.iter().rposition(is_mine) {
             None => {
                 // Waking the thread has already removed it from `idle` and counted it in `running`.
                 thread.0 = (self.running > 0).then_some(self.epoch);
-                AfterSleep::Work
+                WakeupAction::Work
             }
-            Some(_) if !has_lingered => AfterSleep::Sleep,
+            Some(_) if !has_lingered => WakeupAction::Sleep,
             Some(place) => {
                 self.idle.remove(place);
                 let is_spare = self.put_off.is_empty() && self.waiting_since().is_none();
                 self.threads -= usize::from(is_spare);
-                if is_spare { AfterSleep::End } else { AfterSleep::Work }
+                if is_spare { WakeupAction::End } else { WakeupAction::Work }
             }
         };
         self.check();
         next
     }
 
-    fn leave(&mut self, thread: &mut Counted) {
+    fn leave(&mut self, thread: &mut RunningEpoch) {
         if thread.0.take() == Some(self.epoch) {
             self.running = self.running.saturating_sub(1);
         }
@@ -223,46 +223,46 @@ impl<T, L, W> Scheduler<T, L, W> {
         oldest.chain(self.round_since.filter(|_| !self.is_round_running)).min()
     }
 
-    fn take(&mut self, now: Instant) -> Option<Work<T, L>> {
+    fn take(&mut self, now: Instant) -> Option<PoolWorkItem<T, L>> {
         if let Some(due) = self.retry_at.take_if(|at| *at <= now) {
             for (rank, task) in self.put_off.drain(..) {
                 self.tasks[rank as usize].push_back((due, task));
             }
         }
         let is_late = self.round_since.is_some_and(|since| now > since + WAIT_MAX);
-        let is_next = self.waiting() == self.tasks[Rank::Other as usize].len();
+        let is_next = self.waiting() == self.tasks[IoTaskPriority::Other as usize].len();
         if !self.is_round_running
             && !self.round.is_empty()
             && (is_next || self.round.len() >= ROUND_LOGS_ENOUGH || is_late)
         {
             (self.is_round_running, self.round_since) = (true, None);
-            return Some(Work::Round(std::mem::take(&mut self.round)));
+            return Some(PoolWorkItem::Round(std::mem::take(&mut self.round)));
         }
-        self.tasks.iter_mut().find_map(VecDeque::pop_front).map(|(_, task)| Work::Task(task))
+        self.tasks.iter_mut().find_map(VecDeque::pop_front).map(|(_, task)| PoolWorkItem::Task(task))
     }
 
-    fn dispatch(&mut self, now: Instant) -> Action<W> {
+    fn dispatch(&mut self, now: Instant) -> SchedulerAction<W> {
         let action = if self.waiting_since().is_none() {
-            Action::Nothing
+            SchedulerAction::Nothing
         } else if self.running > 0 {
             self.set_alarm(now)
         } else if let Some(thread) = self.idle.pop() {
             self.running = 1;
-            Action::Wake(thread)
+            SchedulerAction::Wake(thread)
         } else if self.threads < THREADS_MAX {
             (self.threads, self.running) = (self.threads + 1, 1);
-            Action::Start(Counted(Some(self.epoch)))
+            SchedulerAction::Start(RunningEpoch(Some(self.epoch)))
         } else {
-            Action::Nothing
+            SchedulerAction::Nothing
         };
         self.check();
         action
     }
 
-    fn set_alarm(&mut self, now: Instant) -> Action<W> {
+    fn set_alarm(&mut self, now: Instant) -> SchedulerAction<W> {
         match self.waiting_since().filter(|_| !std::mem::replace(&mut self.has_alarm, true)) {
-            Some(since) => Action::Alarm((since + WAIT_MAX).max(now + WAIT_MAX / 2)),
-            None => Action::Nothing,
+            Some(since) => SchedulerAction::Alarm((since + WAIT_MAX).max(now + WAIT_MAX / 2)),
+            None => SchedulerAction::Nothing,
         }
     }
 

@@ -5,7 +5,7 @@ use duramen_model::Chance;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-enum Doing {
+enum ThreadActivity {
     Asking,
     Task(u32),
     Round(Vec<u32>),
@@ -14,9 +14,9 @@ enum Doing {
     Hung,
 }
 
-struct World {
+struct PoolModel {
     pool: Scheduler<u32, u32, usize>,
-    threads: BTreeMap<usize, (Counted, Doing)>,
+    threads: BTreeMap<usize, (RunningEpoch, ThreadActivity)>,
     started: usize,
     alarm: Option<Instant>,
     open: BTreeSet<u32>,
@@ -26,7 +26,7 @@ struct World {
     chance: Chance,
 }
 
-impl World {
+impl PoolModel {
     fn new(seed: u64) -> Self {
         Self {
             pool: Scheduler::default(),
@@ -45,23 +45,23 @@ impl World {
         self.has_faults && self.chance.below(one_in) == 0
     }
 
-    fn act(&mut self, action: Action<usize>) {
+    fn act(&mut self, action: SchedulerAction<usize>) {
         match action {
             // A woken thread finds out by itself.
-            Action::Nothing | Action::Wake(_) => {}
-            Action::Start(_) if self.fault(5) => {
-                let next = self.pool.not_started(self.now);
+            SchedulerAction::Nothing | SchedulerAction::Wake(_) => {}
+            SchedulerAction::Start(_) if self.fault(5) => {
+                let next = self.pool.on_spawn_failed(self.now);
                 self.act(next);
             }
-            Action::Start(counted) => {
+            SchedulerAction::Start(counted) => {
                 self.started += 1;
-                self.threads.insert(self.started, (counted, Doing::Asking));
+                self.threads.insert(self.started, (counted, ThreadActivity::Asking));
             }
-            Action::Alarm(at) => assert_eq!(self.alarm.replace(at), None, "one alarm at a time"),
+            SchedulerAction::Alarm(at) => assert_eq!(self.alarm.replace(at), None, "one alarm at a time"),
         }
     }
 
-    fn submit(&mut self, rank: Rank, task: u32) {
+    fn submit(&mut self, rank: IoTaskPriority, task: u32) {
         self.open.insert(task);
         let action = self.pool.submit(rank, task, self.now);
         self.act(action);
@@ -83,54 +83,54 @@ impl World {
         assert_eq!(self.pool.threads(), self.threads.len());
     }
 
-    fn advance(&mut self, id: usize, counted: &mut Counted, doing: Doing) -> Option<Doing> {
+    fn advance(&mut self, id: usize, counted: &mut RunningEpoch, doing: ThreadActivity) -> Option<ThreadActivity> {
         Some(match doing {
-            Doing::Asking => {
+            ThreadActivity::Asking => {
                 let Some((work, action)) = self.pool.next(counted, || id, self.now) else {
-                    return Some(Doing::Asleep(self.now + LINGER));
+                    return Some(ThreadActivity::Asleep(self.now + LINGER));
                 };
                 self.act(action);
                 match work {
-                    Work::Task(task) => Doing::Task(task),
-                    Work::Round(logs) => Doing::Round(logs),
+                    PoolWorkItem::Task(task) => ThreadActivity::Task(task),
+                    PoolWorkItem::Round(logs) => ThreadActivity::Round(logs),
                 }
             }
-            Doing::Task(task) => self.work_on(task, counted),
-            Doing::Round(logs) => {
-                assert!(!self.threads.values().any(|(_, it)| matches!(it, Doing::Round(_))));
+            ThreadActivity::Task(task) => self.work_on(task, counted),
+            ThreadActivity::Round(logs) => {
+                assert!(!self.threads.values().any(|(_, it)| matches!(it, ThreadActivity::Round(_))));
                 assert!(logs.iter().all(|log| self.open.remove(log)), "no log is in two rounds");
                 self.pool.round_ended();
-                Doing::Asking
+                ThreadActivity::Asking
             }
-            Doing::Asleep(until) => {
-                match self.pool.woke(counted, |it| *it == id, until <= self.now) {
-                    AfterSleep::Sleep => Doing::Asleep(until),
-                    AfterSleep::Work => Doing::Asking,
-                    AfterSleep::End => return None,
+            ThreadActivity::Asleep(until) => {
+                match self.pool.on_wakeup(counted, |it| *it == id, until <= self.now) {
+                    WakeupAction::Sleep => ThreadActivity::Asleep(until),
+                    WakeupAction::Work => ThreadActivity::Asking,
+                    WakeupAction::End => return None,
                 }
             }
-            Doing::Hung => Doing::Hung,
+            ThreadActivity::Hung => ThreadActivity::Hung,
         })
     }
 
-    fn work_on(&mut self, task: u32, counted: &mut Counted) -> Doing {
+    fn work_on(&mut self, task: u32, counted: &mut RunningEpoch) -> ThreadActivity {
         if self.chance.below(4) == 0 {
             let action = self.pool.may_block(counted, self.now);
             self.act(action);
-            return Doing::Task(task);
+            return ThreadActivity::Task(task);
         }
         if self.fault(20) {
-            self.pool.put_off(Rank::Other, task, self.now);
+            self.pool.defer(IoTaskPriority::Other, task, self.now);
         } else if self.chance.coin() {
             self.pool.join_round(task, || self.now);
         } else {
             assert!(self.open.remove(&task), "no task is done twice");
             if self.hung < THREADS_MAX / 4 && self.fault(30) {
                 self.hung += 1;
-                return Doing::Hung;
+                return ThreadActivity::Hung;
             }
         }
-        Doing::Asking
+        ThreadActivity::Asking
     }
 }
 
@@ -138,16 +138,16 @@ impl World {
 fn no_task_is_left_without_a_thread_and_no_idle_thread_stays() {
     let mut hung = 0;
     for seed in 0..200 {
-        let mut world = World::new(seed);
+        let mut world = PoolModel::new(seed);
         let steps_between = 1 + world.chance.below(40);
         for task in 0..200 {
             let rank =
-                [Rank::Controller, Rank::Awaited, Rank::Other][world.chance.below(3) as usize];
+                [IoTaskPriority::Controller, IoTaskPriority::Awaited, IoTaskPriority::Other][world.chance.below(3) as usize];
             world.submit(rank, task);
             (0..world.chance.below(steps_between)).for_each(|_| world.step());
         }
         world.has_faults = false;
-        let is_at_rest = |world: &World| world.open.is_empty() && world.threads.len() == world.hung;
+        let is_at_rest = |world: &PoolModel| world.open.is_empty() && world.threads.len() == world.hung;
         let has_settled = (0..50_000).any(|_| {
             world.step();
             is_at_rest(&world)
@@ -161,13 +161,13 @@ fn no_task_is_left_without_a_thread_and_no_idle_thread_stays() {
 #[test]
 fn votes_of_partitions_do_not_overtake_the_controllers_log() {
     let (mut pool, now) = (Scheduler::<_, (), ()>::default(), super::timers::now());
-    let Action::Start(mut thread) = pool.submit(Rank::Other, "open", now) else { panic!() };
-    let _ = pool.submit(Rank::Awaited, "first vote", now);
-    let _ = pool.submit(Rank::Controller, "controller", now);
-    let _ = pool.submit(Rank::Awaited, "second vote", now);
+    let SchedulerAction::Start(mut thread) = pool.submit(IoTaskPriority::Other, "open", now) else { panic!() };
+    let _ = pool.submit(IoTaskPriority::Awaited, "first vote", now);
+    let _ = pool.submit(IoTaskPriority::Controller, "controller", now);
+    let _ = pool.submit(IoTaskPriority::Awaited, "second vote", now);
     let next = || match pool.next(&mut thread, || (), now)?.0 {
-        Work::Task(task) => Some(task),
-        Work::Round(_) => None,
+        PoolWorkItem::Task(task) => Some(task),
+        PoolWorkItem::Round(_) => None,
     };
     let done: Vec<_> = std::iter::from_fn(next).collect();
     assert_eq!(done, ["controller", "first vote", "second vote", "open"]);

@@ -2,7 +2,7 @@
 //! wait for more proposals lasts a millisecond at most.
 
 use super::pool::IoPool;
-use super::queue::Queue;
+use super::queue::LogJobQueue;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -18,22 +18,22 @@ pub(super) fn now() -> Instant {
 }
 
 /// The recipient of an alarm.
-pub(super) enum Alarm {
-    Log(Weak<Queue>),
+pub(super) enum AlarmTarget {
+    Log(Weak<LogJobQueue>),
     Pool(Weak<IoPool>),
 }
 
 /// The timer of all logs. Its thread runs only while alarms are set.
 #[derive(Default)]
 pub(super) struct Timers {
-    state: Mutex<State>,
+    state: Mutex<LogTimerState>,
     changed: Condvar,
 }
 
 #[derive(Default)]
-struct State {
+struct LogTimerState {
     /// The pending alarms. A log sets an alarm only if it has no earlier one, which bounds their number.
-    alarms: BTreeMap<(Instant, u64), Alarm>,
+    alarms: BTreeMap<(Instant, u64), AlarmTarget>,
     count: u64,
     has_thread: bool,
     /// The time at which the thread wakes without being notified.
@@ -43,7 +43,7 @@ struct State {
 
 impl Timers {
     /// Sets an alarm. If no thread can be started, the next call tries again.
-    pub fn set(self: &Arc<Self>, at: Instant, alarm: Alarm) {
+    pub fn set(self: &Arc<Self>, at: Instant, alarm: AlarmTarget) {
         let mut state = self.state.lock();
         state.count += 1;
         let key = (at, state.count);
@@ -72,7 +72,7 @@ impl Timers {
             match next {
                 Some(at) if at <= now => {
                     let alarm = state.alarms.pop_first().map(|(_, alarm)| alarm);
-                    MutexGuard::unlocked(&mut state, || alarm.iter().for_each(|it| it.ring(at)));
+                    MutexGuard::unlocked(&mut state, || alarm.iter().for_each(|it| it.fire(at)));
                 }
                 _ => {
                     let until = next.unwrap_or(now + LINGER);
@@ -86,8 +86,8 @@ impl Timers {
     }
 }
 
-impl Alarm {
-    fn ring(&self, at: Instant) {
+impl AlarmTarget {
+    fn fire(&self, at: Instant) {
         match self {
             Self::Log(queue) => queue.upgrade().into_iter().for_each(|queue| queue.alarm(at)),
             Self::Pool(pool) => pool.upgrade().into_iter().for_each(|pool| pool.alarm()),

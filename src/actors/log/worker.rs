@@ -2,7 +2,7 @@
 
 use super::jobs::Report;
 use super::plan::LogPlan;
-use super::{LogActor, LogConfig, ToRaft};
+use super::{LogActor, LogConfig, AttachedRaftAddr};
 use crate::actors::raft::RaftActor;
 use crate::log::LogError;
 use duramen_model::{Disposition, with_causes};
@@ -14,37 +14,37 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 impl Worker {
     /// Runs work for the log actor, and reports to the actor if it fails.
-    pub fn run(&self, work: impl FnOnce() -> Result<(), Stop>) {
+    pub fn run(&self, work: impl FnOnce() -> Result<(), LogWorkerFailure>) {
         let _scope = duramen_observe::enter(Scope::of_actor(self.recorder.path()));
         let ended = duramen_supervision::contain(work).unwrap_or_else(|exit| {
             let reason = format!("thread of the pool {exit}");
             // The report below carries only text, so the panic's location and backtrace are noted here.
             self.env.worker_died("thread of the pool", exit);
-            Err(Stop { reason, disposition: Disposition::RebuildActor, shortage: None })
+            Err(LogWorkerFailure { reason, disposition: Disposition::RebuildActor, shortage: None })
         });
-        if let Err(Stop { reason, disposition, .. }) = ended {
+        if let Err(LogWorkerFailure { reason, disposition, .. }) = ended {
             self.reports.log.complete(Report::Failed { reason, disposition });
         }
     }
 }
 
 /// The failure that stopped a log's work on a thread.
-pub(crate) struct Stop {
+pub(crate) struct LogWorkerFailure {
     pub reason: String,
     pub disposition: Disposition,
-    pub shortage: Option<Shortage>,
+    pub shortage: Option<ResourceShortage>,
 }
 
 /// A temporary lack of a resource.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Shortage {
+pub(crate) enum ResourceShortage {
     /// The process is at its limit of open files.
     Files,
     /// The disk has less than this many free bytes.
     Space(u64),
 }
 
-impl From<LogError> for Stop {
+impl From<LogError> for LogWorkerFailure {
     fn from(error: LogError) -> Self {
         let disposition = match error.disposition() {
             // No caller waits for a response here, so the log itself cannot continue.
@@ -53,18 +53,18 @@ impl From<LogError> for Stop {
         };
         let shortage = match error {
             LogError::DiskFull { needed_bytes, reserve_bytes, .. } => {
-                Some(Shortage::Space(needed_bytes.saturating_add(reserve_bytes)))
+                Some(ResourceShortage::Space(needed_bytes.saturating_add(reserve_bytes)))
             }
             LogError::WriteFailed { ref source, .. } if source.kind() == ErrorKind::StorageFull => {
-                Some(Shortage::Space(1))
+                Some(ResourceShortage::Space(1))
             }
-            _ => error.is_out_of_files().then_some(Shortage::Files),
+            _ => error.is_out_of_files().then_some(ResourceShortage::Files),
         };
         Self { reason: with_causes(&error), disposition, shortage }
     }
 }
 
-impl From<FenceError> for Stop {
+impl From<FenceError> for LogWorkerFailure {
     fn from(error: FenceError) -> Self {
         let disposition = Disposition::RebuildActor;
         Self { reason: error.to_string(), disposition, shortage: None }
@@ -78,21 +78,21 @@ pub(crate) struct Worker {
     /// The version of the configuration with which this incarnation opens the log.
     pub first_config: Arc<LogConfig>,
     pub env: ActorEnv<LogActor>,
-    pub reports: Reports,
+    pub reports: ReportRecipients,
     pub recorder: Arc<Recorder>,
 }
 
 /// The recipients of a thread's reports: completed writes go to the raft actor, and everything else to the log actor.
 #[derive(Clone)]
-pub(crate) struct Reports {
+pub(crate) struct ReportRecipients {
     pub log: InstanceAddr<LogActor>,
-    pub raft: ToRaft,
+    pub raft: AttachedRaftAddr,
     pub is_over: Arc<AtomicBool>,
 }
 
-impl Reports {
+impl ReportRecipients {
     /// Whether the log actor has stopped.
-    pub fn is_over(&self) -> bool {
+    pub fn is_actor_stopped(&self) -> bool {
         self.is_over.load(Ordering::SeqCst)
     }
 

@@ -12,19 +12,19 @@ pub const BYTES_MAX: usize = 160;
 
 /// A node that has announced itself.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Found {
+pub struct DiscoveredNode {
     /// The identity of its data directory.
     pub uuid: String,
     pub gossip_addr: SocketAddr,
 }
 
 /// Formats the announcement of a node that is searching for peers.
-pub fn announcement(found: &Found) -> String {
+pub fn announcement(found: &DiscoveredNode) -> String {
     format!("{GREETING} {} {}", found.gossip_addr, found.uuid)
 }
 
 /// Parses an announcement. Returns `None` if it is invalid, or names an address other than its sender's.
-pub fn heard(bytes: &[u8], from: SocketAddr) -> Option<Found> {
+pub fn parse_announcement(bytes: &[u8], from: SocketAddr) -> Option<DiscoveredNode> {
     let text = std::str::from_utf8(bytes).ok().filter(|text| text.len() < BYTES_MAX)?;
     let mut parts = text.split(' ');
     let (greeting, address, uuid) = (parts.next()?, parts.next()?, parts.next()?);
@@ -32,7 +32,7 @@ pub fn heard(bytes: &[u8], from: SocketAddr) -> Option<Found> {
     let is_uuid = (1..=64).contains(&uuid.len()) && uuid.bytes().all(|b| b.is_ascii_graphic());
     let is_sound = greeting == GREETING && is_uuid && parts.next().is_none();
     (is_sound && gossip_addr.ip() == from.ip() && gossip_addr.port() != 0)
-        .then(|| Found { uuid: uuid.to_owned(), gossip_addr })
+        .then(|| DiscoveredNode { uuid: uuid.to_owned(), gossip_addr })
 }
 
 /// Opens a socket that sends to and receives from the multicast group, on the interface of `gossip_addr`.
@@ -65,16 +65,16 @@ mod tests {
 
     #[test]
     fn an_announcement_is_read_back_and_cannot_name_another_host() {
-        let found = Found { uuid: "8d3c".into(), gossip_addr: "10.0.0.7:8401".parse().unwrap() };
+        let found = DiscoveredNode { uuid: "8d3c".into(), gossip_addr: "10.0.0.7:8401".parse().unwrap() };
         let text = announcement(&found);
-        assert_eq!(heard(text.as_bytes(), "10.0.0.7:9".parse().unwrap()), Some(found));
-        assert_eq!(heard(text.as_bytes(), "10.0.0.8:9".parse().unwrap()), None);
+        assert_eq!(parse_announcement(text.as_bytes(), "10.0.0.7:9".parse().unwrap()), Some(found));
+        assert_eq!(parse_announcement(text.as_bytes(), "10.0.0.8:9".parse().unwrap()), None);
         let from = "10.0.0.7:9".parse().unwrap();
         let long = format!("{GREETING} 10.0.0.7:8401 {}", "x".repeat(200));
         for wrong in ["", "duramen/1", "duramen/2 10.0.0.7:8401 x", "duramen/1 a:1 x", &long] {
-            assert_eq!(heard(wrong.as_bytes(), from), None, "{wrong}");
+            assert_eq!(parse_announcement(wrong.as_bytes(), from), None, "{wrong}");
         }
-        assert_eq!(heard(b"duramen/1 10.0.0.7:8401 x y", from), None);
-        assert_eq!(heard(b"\xff\xff", from), None);
+        assert_eq!(parse_announcement(b"duramen/1 10.0.0.7:8401 x y", from), None);
+        assert_eq!(parse_announcement(b"\xff\xff", from), None);
     }
 }

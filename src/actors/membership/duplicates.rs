@@ -21,7 +21,7 @@ const REPEAT_AFTER: u32 = 60;
 
 /// A node that gossip has reported at two addresses.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Conflict {
+pub struct AddressConflict {
     pub uuid: String,
     /// The two addresses, sorted.
     pub gossip_addrs: [SocketAddr; 2],
@@ -29,15 +29,15 @@ pub struct Conflict {
 
 /// The results of probing a conflict.
 #[derive(Debug, Default)]
-struct Rounds {
+struct ConflictProbeCounts {
     answered: u32,
     missed_in_a_row: u32,
 }
 
 /// Probes the conflicts with a pause between rounds, and logs and publishes the duplicates.
 pub async fn watch(gossip: Arc<Gossip>, board: PresenceBoard, pause: Duration, logger: Logger) {
-    let mut conflicts: BTreeMap<Conflict, Rounds> = BTreeMap::new();
-    let duplicate = |Conflict { uuid, gossip_addrs }: &Conflict| {
+    let mut conflicts: BTreeMap<AddressConflict, ConflictProbeCounts> = BTreeMap::new();
+    let duplicate = |AddressConflict { uuid, gossip_addrs }: &AddressConflict| {
         let name = board.now().get(uuid).map(|present| present.name.clone());
         let name = name.unwrap_or_else(|| uuid.escape_debug().to_string());
         Duplicate { name, gossip_addrs: *gossip_addrs }
@@ -49,7 +49,7 @@ pub async fn watch(gossip: Arc<Gossip>, board: PresenceBoard, pause: Duration, l
                 conflicts.entry(conflict).or_default();
             }
         }
-        let answers = join_all(conflicts.keys().map(|one| both_answer(&gossip, one))).await;
+        let answers = join_all(conflicts.keys().map(|one| both_respond(&gossip, one))).await;
         for ((conflict, rounds), is_answered) in conflicts.iter_mut().zip(answers) {
             if !is_answered {
                 rounds.missed_in_a_row += 1;
@@ -59,7 +59,7 @@ pub async fn watch(gossip: Arc<Gossip>, board: PresenceBoard, pause: Duration, l
                 error!(logger, "{}", duplicate(conflict); "advice" => Duplicate::ADVICE);
                 notify_duplicate(&gossip, conflict).await;
             }
-            *rounds = Rounds { answered: rounds.answered.saturating_add(1), missed_in_a_row: 0 };
+            *rounds = ConflictProbeCounts { answered: rounds.answered.saturating_add(1), missed_in_a_row: 0 };
         }
         conflicts.retain(|conflict, rounds| {
             let is_over = rounds.missed_in_a_row >= MISSES_MAX;
@@ -73,16 +73,16 @@ pub async fn watch(gossip: Arc<Gossip>, board: PresenceBoard, pause: Duration, l
     }
 }
 
-async fn both_answer(
+async fn both_respond(
     gossip: &Gossip,
-    Conflict { uuid, gossip_addrs: [one, other] }: &Conflict,
+    AddressConflict { uuid, gossip_addrs: [one, other] }: &AddressConflict,
 ) -> bool {
-    join(gossip.answers(uuid, *one), gossip.answers(uuid, *other)).await == (true, true)
+    join(gossip.responds_to_probe(uuid, *one), gossip.responds_to_probe(uuid, *other)).await == (true, true)
 }
 
 /// If this node is one of the two copies, notifies the other copy, because other nodes do not pass on the second
 /// address.
-async fn notify_duplicate(gossip: &Gossip, conflict: &Conflict) {
+async fn notify_duplicate(gossip: &Gossip, conflict: &AddressConflict) {
     let me = gossip.addr();
     let duplicate = match conflict.gossip_addrs {
         [one, other] if one == me => other,
@@ -90,5 +90,5 @@ async fn notify_duplicate(gossip: &Gossip, conflict: &Conflict) {
         _ => return,
     };
     // A failure is retried the next time that the duplicate is logged.
-    let _ = gossip.reach(&duplicate.to_string()).await;
+    let _ = gossip.sync_with(&duplicate.to_string()).await;
 }

@@ -6,10 +6,10 @@
 //! so [`super::panics`] counts them.
 
 use super::MembershipOptions;
-use super::duplicates::{CONFLICTS_MAX, Conflict};
-use super::gate::{Gate, Id, TooMany, label};
-use super::meta::Meta;
-use super::transport::{Gated, GatedOptions};
+use super::duplicates::{CONFLICTS_MAX, AddressConflict};
+use super::gate::{GossipFilter, GossipNodeId, TooManyNodes, label};
+use super::meta::GossipMetadata;
+use super::transport::{FilteredTransport, FilteredTransportOptions};
 use futures_util::FutureExt;
 use memberlist::Memberlist;
 use memberlist::delegate::{
@@ -37,7 +37,7 @@ const LEAVE_WITHIN: Duration = Duration::from_millis(500);
 
 /// The timing of gossip, which determines how soon a node notices that another one is gone.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Pace {
+pub struct GossipIntervals {
     /// The time between two probes, each of one node.
     pub probe: Duration,
     /// The timeout of a probe.
@@ -48,7 +48,7 @@ pub struct Pace {
     pub look: Duration,
 }
 
-impl Pace {
+impl GossipIntervals {
     /// Returns the timing for `addr`. Probes are more frequent on the loopback interface.
     pub fn of(addr: SocketAddr) -> Self {
         let ms = Duration::from_millis;
@@ -57,66 +57,66 @@ impl Pace {
     }
 }
 
-type Node = NodeState<Id, SocketAddr>;
-type Void = VoidDelegate<Id, SocketAddr>;
+type GossipNodeState = NodeState<GossipNodeId, SocketAddr>;
+type NoopDelegate = VoidDelegate<GossipNodeId, SocketAddr>;
 type Delegates =
-    CompositeDelegate<Id, SocketAddr, Callbacks, Callbacks, Callbacks, Callbacks, Callbacks, Void>;
-type List = Memberlist<Gated, Delegates>;
+    CompositeDelegate<GossipNodeId, SocketAddr, Callbacks, Callbacks, Callbacks, Callbacks, Callbacks, NoopDelegate>;
+type GossipMemberlist = Memberlist<FilteredTransport, Delegates>;
 
 /// The callbacks for memberlist, which calls them on its own tasks.
 #[derive(Clone)]
-struct Callbacks(Arc<Shared>);
+struct Callbacks(Arc<SharedGossipState>);
 
-struct Shared {
+struct SharedGossipState {
     uuid: String,
-    gate: Arc<Gate>,
+    gate: Arc<GossipFilter>,
     /// This node's report about itself, encoded.
     meta: Mutex<Vec<u8>>,
     /// The newest generation of this node that others know, perhaps from before this start.
     generation_heard: AtomicU64,
     /// The conflicts reported since they were last taken.
-    conflicts: Mutex<BTreeSet<Conflict>>,
+    conflicts: Mutex<BTreeSet<AddressConflict>>,
     /// Called when anything has changed.
     noticed: Box<dyn Fn() + Send + Sync>,
 }
 
 impl AliveDelegate for Callbacks {
-    type Error = TooMany;
-    type Id = Id;
+    type Error = TooManyNodes;
+    type Id = GossipNodeId;
     type Address = SocketAddr;
 
-    async fn notify_alive(&self, peer: Arc<Node>) -> Result<(), TooMany> {
+    async fn notify_alive(&self, peer: Arc<GossipNodeState>) -> Result<(), TooManyNodes> {
         self.0.gate.admit(peer.id(), *peer.address())
     }
 }
 
 impl ConflictDelegate for Callbacks {
-    type Id = Id;
+    type Id = GossipNodeId;
     type Address = SocketAddr;
 
-    async fn notify_conflict(&self, known: Arc<Node>, other: Arc<Node>) {
+    async fn notify_conflict(&self, known: Arc<GossipNodeState>, other: Arc<GossipNodeState>) {
         let mut gossip_addrs = [*known.address(), *other.address()];
         gossip_addrs.sort_unstable();
         let mut conflicts = self.0.conflicts.lock();
         if conflicts.len() < CONFLICTS_MAX {
-            conflicts.insert(Conflict { uuid: known.id().to_string(), gossip_addrs });
+            conflicts.insert(AddressConflict { uuid: known.id().to_string(), gossip_addrs });
         }
     }
 }
 
 impl EventDelegate for Callbacks {
-    type Id = Id;
+    type Id = GossipNodeId;
     type Address = SocketAddr;
 
-    async fn notify_join(&self, _: Arc<Node>) {
+    async fn notify_join(&self, _: Arc<GossipNodeState>) {
         (self.0.noticed)();
     }
 
-    async fn notify_leave(&self, _: Arc<Node>) {
+    async fn notify_leave(&self, _: Arc<GossipNodeState>) {
         (self.0.noticed)();
     }
 
-    async fn notify_update(&self, _: Arc<Node>) {
+    async fn notify_update(&self, _: Arc<GossipNodeState>) {
         (self.0.noticed)();
     }
 }
@@ -130,14 +130,14 @@ impl NodeDelegate for Callbacks {
 
 impl MergeDelegate for Callbacks {
     type Error = Infallible;
-    type Id = Id;
+    type Id = GossipNodeId;
     type Address = SocketAddr;
 
     /// Records the newest generation of this node that peers know. This start must appear newer than that, even if the
     /// clock was set back.
-    async fn notify_merge(&self, peers: Arc<[Node]>) -> Result<(), Infallible> {
+    async fn notify_merge(&self, peers: Arc<[GossipNodeState]>) -> Result<(), Infallible> {
         for peer in peers.iter().filter(|peer| peer.id().as_str() == self.0.uuid) {
-            if let Ok(meta) = Meta::decode_checked(peer.meta().as_bytes()) {
+            if let Ok(meta) = GossipMetadata::decode_checked(peer.meta().as_bytes()) {
                 self.0.generation_heard.fetch_max(meta.generation, Ordering::Relaxed);
             }
         }
@@ -147,7 +147,7 @@ impl MergeDelegate for Callbacks {
 
 /// A node as gossip knows it.
 #[derive(Debug, Clone)]
-pub struct Sighting {
+pub struct GossipMember {
     /// The identity of its data directory.
     pub uuid: String,
     pub gossip_addr: SocketAddr,
@@ -159,8 +159,8 @@ pub struct Sighting {
 
 /// A running gossip instance. It shuts down when dropped.
 pub struct Gossip {
-    list: List,
-    shared: Arc<Shared>,
+    list: GossipMemberlist,
+    shared: Arc<SharedGossipState>,
 }
 
 impl Gossip {
@@ -168,13 +168,13 @@ impl Gossip {
     pub async fn start(
         options: &MembershipOptions,
         uuid: String,
-        gate: Gate,
+        gate: GossipFilter,
         meta: Vec<u8>,
         noticed: Box<dyn Fn() + Send + Sync>,
     ) -> Result<Self, String> {
-        let id = Id::new(&uuid).map_err(|error| error.to_string())?;
+        let id = GossipNodeId::new(&uuid).map_err(|error| error.to_string())?;
         let gate = Arc::new(gate);
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(SharedGossipState {
             uuid,
             gate: Arc::clone(&gate),
             meta: Mutex::new(meta),
@@ -183,14 +183,14 @@ impl Gossip {
             noticed,
         });
         let callbacks = Callbacks(Arc::clone(&shared));
-        let delegates = CompositeDelegate::<Id, SocketAddr>::new()
+        let delegates = CompositeDelegate::<GossipNodeId, SocketAddr>::new()
             .with_alive_delegate(callbacks.clone())
             .with_conflict_delegate(callbacks.clone())
             .with_event_delegate(callbacks.clone())
             .with_merge_delegate(callbacks.clone())
             .with_node_delegate(callbacks);
-        let transport = GatedOptions::new(id, options, gate);
-        let list = List::with_delegate(delegates, transport, settings(options)).await;
+        let transport = FilteredTransportOptions::new(id, options, gate);
+        let list = GossipMemberlist::with_delegate(delegates, transport, settings(options)).await;
         list.map(|list| Self { list, shared }).map_err(|error| error.to_string())
     }
 
@@ -200,28 +200,28 @@ impl Gossip {
     }
 
     /// The newest generation of this node that others have reported; 0 for none.
-    pub fn generation_heard(&self) -> u64 {
+    pub fn reported_generation(&self) -> u64 {
         self.shared.generation_heard.load(Ordering::Relaxed)
     }
 
     /// The nodes that were reported at a second address since the last call.
-    pub fn take_conflicts(&self) -> BTreeSet<Conflict> {
+    pub fn take_conflicts(&self) -> BTreeSet<AddressConflict> {
         std::mem::take(&mut self.shared.conflicts.lock())
     }
 
     /// Whether the node `uuid`, and not some other node, responds to a probe at this address.
-    pub async fn answers(&self, uuid: &str, address: SocketAddr) -> bool {
-        let Ok(id) = Id::new(uuid) else { return false };
+    pub async fn responds_to_probe(&self, uuid: &str, address: SocketAddr) -> bool {
+        let Ok(id) = GossipNodeId::new(uuid) else { return false };
         let is_me = uuid == self.shared.uuid && address == self.addr();
         is_me || self.list.ping(memberlist::proto::Node::new(id, address)).await.is_ok()
     }
 
     /// All nodes that are known, including this one.
-    pub async fn survey(&self) -> Vec<Sighting> {
+    pub async fn known_members(&self) -> Vec<GossipMember> {
         // memberlist lists the nodes online and the nodes known, but does not give the state of a single one.
-        let online: BTreeSet<Id> =
+        let online: BTreeSet<GossipNodeId> =
             self.list.online_members().await.iter().map(|node| node.id().clone()).collect();
-        let of = |node: &Arc<Node>| Sighting {
+        let of = |node: &Arc<GossipNodeState>| GossipMember {
             uuid: node.id().to_string(),
             gossip_addr: *node.address(),
             meta: node.meta().as_bytes().to_vec(),
@@ -231,7 +231,7 @@ impl Gossip {
     }
 
     /// Exchanges all state with the node at an address. Host names are resolved.
-    pub async fn reach(&self, address: &str) -> Result<(), String> {
+    pub async fn sync_with(&self, address: &str) -> Result<(), String> {
         let reached = async {
             let found = tokio::net::lookup_host(address).await.map_err(|e| e.to_string())?;
             let mut error = "the name has no address".to_owned();
@@ -248,7 +248,7 @@ impl Gossip {
     }
 
     /// Sends this node's new report about itself to others.
-    pub async fn tell(&self, meta: Vec<u8>) -> Result<(), String> {
+    pub async fn broadcast_metadata(&self, meta: Vec<u8>) -> Result<(), String> {
         *self.shared.meta.lock() = meta;
         self.list.update_node(SEND_WITHIN).await.map_err(|error| error.to_string())
     }
@@ -256,13 +256,13 @@ impl Gossip {
     /// Announces that this node leaves, together with its last report. Takes at most a second.
     pub async fn leave(&self, last: Vec<u8>) -> Result<(), String> {
         // If no other node is alive, memberlist does not wait and reports no error.
-        let announced = tokio::time::timeout(LEAVE_WITHIN, self.tell(last)).await;
+        let announced = tokio::time::timeout(LEAVE_WITHIN, self.broadcast_metadata(last)).await;
         let left = self.list.leave(LEAVE_WITHIN).await.map_err(|error| error.to_string());
         left.and(announced.unwrap_or_else(|late| Err(late.to_string())))
     }
 
     /// Closes the ports.
-    pub async fn end(&self) -> Result<(), String> {
+    pub async fn shut_down(&self) -> Result<(), String> {
         self.list.shutdown().await.map_err(|error| error.to_string())
     }
 }
@@ -284,7 +284,7 @@ impl Drop for Gossip {
 }
 
 fn settings(options: &MembershipOptions) -> memberlist::Options {
-    let Pace { probe, probe_timeout, gossip, .. } = options.pace;
+    let GossipIntervals { probe, probe_timeout, gossip, .. } = options.pace;
     let mut settings = memberlist::Options::lan()
         .with_probe_interval(probe)
         .with_probe_timeout(probe_timeout)

@@ -11,7 +11,7 @@ const TEXT_BYTES_MAX: usize = 255;
 
 /// A node's report about itself. Unknown fields are skipped, because a newer node may report more.
 #[derive(Clone, PartialEq, prost::Message)]
-pub struct Meta {
+pub struct GossipMetadata {
     /// Its cluster; empty if it is not a member of one.
     #[prost(string, tag = "1")]
     pub cluster_id: String,
@@ -42,7 +42,7 @@ pub struct Meta {
 
 /// The reason why a node's report about itself is ignored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum MetaError {
+pub enum GossipMetadataError {
     /// The bytes are not a report, or have a newer format.
     #[error("it is in no format that this program knows")]
     Format,
@@ -54,14 +54,14 @@ pub enum MetaError {
     Text(&'static str),
 }
 
-impl Meta {
+impl GossipMetadata {
     /// Whether the node is in another cluster. One that is in no cluster yet is not foreign.
     pub fn is_foreign_to(&self, own: &str) -> bool {
         !own.is_empty() && !self.cluster_id.is_empty() && self.cluster_id != own
     }
 
     /// Returns the log message about a node of another cluster.
-    pub fn foreign(&self, own: &str) -> String {
+    pub fn foreign_cluster_message(&self, own: &str) -> String {
         let Self { name, cluster_id, .. } = self;
         format!(
             "{name} is a node of another cluster ({cluster_id}), this one is of {own}: start it \
@@ -91,9 +91,9 @@ impl Meta {
     ///
     /// # Errors
     /// Returns the reason why the report must be ignored.
-    pub fn decode_checked(bytes: &[u8]) -> Result<Self, MetaError> {
-        let Some((&FORMAT, rest)) = bytes.split_first() else { return Err(MetaError::Format) };
-        let meta: Self = prost::Message::decode(rest).map_err(|_| MetaError::Unreadable)?;
+    pub fn decode_checked(bytes: &[u8]) -> Result<Self, GossipMetadataError> {
+        let Some((&FORMAT, rest)) = bytes.split_first() else { return Err(GossipMetadataError::Format) };
+        let meta: Self = prost::Message::decode(rest).map_err(|_| GossipMetadataError::Unreadable)?;
         // These texts reach the terminals, logs and data directories of other nodes.
         let is_sound =
             |text: &str| text.len() <= TEXT_BYTES_MAX && text.bytes().all(|b| b.is_ascii_graphic());
@@ -104,15 +104,15 @@ impl Meta {
         ];
         for (what, text, may_be_empty) in texts {
             if !is_sound(text) || text.is_empty() && !may_be_empty {
-                return Err(MetaError::Text(what));
+                return Err(GossipMetadataError::Text(what));
             }
         }
         if !meta.labels.iter().all(|(name, value)| is_sound(name) && is_sound(value)) {
-            return Err(MetaError::Text("labels"));
+            return Err(GossipMetadataError::Text("labels"));
         }
         let port = meta.rpc_addr.rsplit_once(':').map(|(_, port)| port.parse::<u16>());
         if !matches!(port, Some(Ok(_))) {
-            return Err(MetaError::Text("address"));
+            return Err(GossipMetadataError::Text("address"));
         }
         Ok(meta)
     }
@@ -127,8 +127,8 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn meta() -> Meta {
-        Meta {
+    fn meta() -> GossipMetadata {
+        GossipMetadata {
             cluster_id: "c0ffee".into(),
             node: 3,
             name: "n3".into(),
@@ -143,32 +143,32 @@ mod tests {
 
     #[test]
     fn a_report_is_read_back_and_labels_that_do_not_fit_are_dropped() {
-        assert_eq!(Meta::decode_checked(&meta().encode_bounded()), Ok(meta()));
+        assert_eq!(GossipMetadata::decode_checked(&meta().encode_bounded()), Ok(meta()));
         let labels = (0..8).map(|i| (format!("{i:032}"), "v".repeat(32))).collect();
-        let crowded = Meta { labels, ..meta() };
+        let crowded = GossipMetadata { labels, ..meta() };
         let bytes = crowded.encode_bounded();
         assert!(bytes.len() <= META_BYTES_MAX);
-        let bare = Meta { labels: BTreeMap::new(), ..meta() };
-        assert_eq!(Meta::decode_checked(&bytes), Ok(bare));
+        let bare = GossipMetadata { labels: BTreeMap::new(), ..meta() };
+        assert_eq!(GossipMetadata::decode_checked(&bytes), Ok(bare));
     }
 
     #[test]
     fn a_report_that_no_node_would_send_is_refused() {
-        let of = |meta: Meta| Meta::decode_checked(&meta.encode_bounded());
-        assert_eq!(Meta::decode_checked(&[]), Err(MetaError::Format));
-        assert_eq!(Meta::decode_checked(b"\x02abc"), Err(MetaError::Format));
-        assert_eq!(Meta::decode_checked(b"\x01\xff\xff"), Err(MetaError::Unreadable));
-        let name = |name: &str| of(Meta { name: name.into(), ..meta() });
-        assert_eq!(name("\u{1b}[2J"), Err(MetaError::Text("name")));
-        assert_eq!(name(""), Err(MetaError::Text("name")));
-        let rpc_addr = |text: &str| of(Meta { rpc_addr: text.into(), ..meta() });
-        assert_eq!(rpc_addr("nowhere"), Err(MetaError::Text("address")));
+        let of = |meta: GossipMetadata| GossipMetadata::decode_checked(&meta.encode_bounded());
+        assert_eq!(GossipMetadata::decode_checked(&[]), Err(GossipMetadataError::Format));
+        assert_eq!(GossipMetadata::decode_checked(b"\x02abc"), Err(GossipMetadataError::Format));
+        assert_eq!(GossipMetadata::decode_checked(b"\x01\xff\xff"), Err(GossipMetadataError::Unreadable));
+        let name = |name: &str| of(GossipMetadata { name: name.into(), ..meta() });
+        assert_eq!(name("\u{1b}[2J"), Err(GossipMetadataError::Text("name")));
+        assert_eq!(name(""), Err(GossipMetadataError::Text("name")));
+        let rpc_addr = |text: &str| of(GossipMetadata { rpc_addr: text.into(), ..meta() });
+        assert_eq!(rpc_addr("nowhere"), Err(GossipMetadataError::Text("address")));
     }
 
     proptest! {
         #[test]
         fn no_bytes_make_the_reader_panic(bytes in prop::collection::vec(any::<u8>(), 0..600)) {
-            let _ = Meta::decode_checked(&bytes);
+            let _ = GossipMetadata::decode_checked(&bytes);
         }
     }
 }

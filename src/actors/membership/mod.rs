@@ -22,15 +22,15 @@ mod transport;
 mod tests;
 
 use actix::prelude::*;
-use discovery::Found;
+use discovery::DiscoveredNode;
 use duramen_api::presence::{PresenceBoard, Seen};
 use duramen_metadata::cluster::{Catalogue, NodeState};
 use duramen_supervision::{ActorEnv, Backoff, ChildSpec, Restart, mail, receives};
-use gate::Gate;
+use gate::GossipFilter;
 use gossip::Gossip;
-pub use gossip::Pace;
-use meta::Meta;
-pub use options::{Me, MembershipOptions};
+pub use gossip::GossipIntervals;
+use meta::GossipMetadata;
+pub use options::{LocalNodeInfo, MembershipOptions};
 pub use panics::count as panics_counted;
 use slog::{debug, info, warn};
 use std::collections::BTreeSet;
@@ -64,7 +64,7 @@ struct Noticed;
 /// Another node announces itself in the local network.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-struct Announced(Found);
+struct Announced(DiscoveredNode);
 
 mail!(Noticed, Announced);
 receives!(MembershipActor: Noticed, Announced);
@@ -73,26 +73,26 @@ receives!(MembershipActor: Noticed, Announced);
 pub struct MembershipActor {
     env: ActorEnv<Self>,
     options: Arc<MembershipOptions>,
-    me: Me,
+    me: LocalNodeInfo,
     board: PresenceBoard,
     catalogue: watch::Receiver<Arc<Catalogue>>,
     gossip: Option<Arc<Gossip>>,
     /// The last report of this node about itself.
-    own_meta: Meta,
+    own_meta: GossipMetadata,
     is_noticed: Arc<AtomicBool>,
     /// Whether no other node is seen. Read by the task that announces this node.
     is_alone: Arc<AtomicBool>,
-    found: Vec<Found>,
-    attempt: Attempt,
+    found: Vec<DiscoveredNode>,
+    attempt: ContactAttempts,
     /// The nodes whose ignored reports have already been logged.
     ignored: BTreeSet<String>,
     panics_before: u64,
-    ending: Ending,
+    ending: LeavePhase,
 }
 
 /// The attempts to reach other nodes, or to start gossip.
 #[derive(Debug, Default)]
-struct Attempt {
+struct ContactAttempts {
     is_under_way: bool,
     /// The earliest time of the next attempt, on the tree's clock.
     not_before: Duration,
@@ -103,7 +103,7 @@ struct Attempt {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Ending {
+enum LeavePhase {
     Not,
     Leaving,
     Gone,
@@ -114,18 +114,18 @@ impl MembershipActor {
     pub fn new(
         env: ActorEnv<Self>,
         options: Arc<MembershipOptions>,
-        me: Me,
+        me: LocalNodeInfo,
         board: PresenceBoard,
         catalogue: watch::Receiver<Arc<Catalogue>>,
     ) -> Self {
-        panics::watch();
-        let own_meta = Meta {
+        panics::install_counting_hook();
+        let own_meta = GossipMetadata {
             generation: env.clock().wall().0.unsigned_abs(),
             name: me.name.clone(),
             rpc_addr: me.rpc_addr.clone(),
             protocol_max: me.protocol_max,
             labels: me.labels.clone(),
-            ..Meta::default()
+            ..GossipMetadata::default()
         };
         Self {
             env,
@@ -137,11 +137,11 @@ impl MembershipActor {
             is_noticed: Arc::default(),
             is_alone: Arc::new(AtomicBool::new(true)),
             found: Vec::new(),
-            attempt: Attempt::default(),
+            attempt: ContactAttempts::default(),
             ignored: BTreeSet::new(),
             panics_before: (options.panics)(),
             options,
-            ending: Ending::Not,
+            ending: LeavePhase::Not,
         }
     }
 
@@ -150,7 +150,7 @@ impl MembershipActor {
     }
 
     /// Returns the callback for changes, which coalesces any number of changes into one message.
-    fn noticing(&self, context: &Context<Self>) -> Box<dyn Fn() + Send + Sync> {
+    fn change_callback(&self, context: &Context<Self>) -> Box<dyn Fn() + Send + Sync> {
         let (to_me, is_noticed) = (self.env.addr(context), Arc::clone(&self.is_noticed));
         Box::new(move || {
             if !is_noticed.swap(true, Ordering::AcqRel) {
@@ -160,8 +160,8 @@ impl MembershipActor {
     }
 
     /// Updates this node's report about itself. Returns `true` if it has changed.
-    fn renew(&mut self) -> bool {
-        let heard = self.gossip.as_ref().map_or(0, |gossip| gossip.generation_heard());
+    fn update_own_metadata(&mut self) -> bool {
+        let heard = self.gossip.as_ref().map_or(0, |gossip| gossip.reported_generation());
         let catalogue = self.catalogue.borrow_and_update().clone();
         let mine = catalogue
             .nodes
@@ -185,16 +185,16 @@ impl MembershipActor {
         is_news
     }
 
-    fn begin(&mut self, context: &mut Context<Self>) {
-        self.renew();
+    fn start_gossip(&mut self, context: &mut Context<Self>) {
+        self.update_own_metadata();
         self.attempt.is_under_way = true;
         let (options, uuid) = (Arc::clone(&self.options), self.me.uuid.clone());
-        let (meta, noticed) = (self.own_meta.encode_bounded(), self.noticing(context));
+        let (meta, noticed) = (self.own_meta.encode_bounded(), self.change_callback(context));
         let (clock, logger) = (Arc::clone(self.env.clock()), self.env.logger().clone());
-        let gate = Gate::new(&options, self.catalogue.clone(), clock, logger);
+        let gate = GossipFilter::new(&options, self.catalogue.clone(), clock, logger);
         let starting = async move { Gossip::start(&options, uuid, gate, meta, noticed).await };
         context.spawn(starting.into_actor(self).map(|started, actor, context| match started {
-            Ok(gossip) => actor.began(gossip, context),
+            Ok(gossip) => actor.on_gossip_started(gossip, context),
             Err(error) => {
                 let (addr, logger) = (actor.options.addr, actor.env.logger());
                 if actor.attempt.failures == 0 {
@@ -203,17 +203,17 @@ impl MembershipActor {
                 } else {
                     debug!(logger, "still cannot gossip"; "addr" => %addr, "error" => error);
                 }
-                actor.attempted(false);
+                actor.finish_attempt(false);
             }
         }));
     }
 
-    fn began(&mut self, gossip: Gossip, context: &mut Context<Self>) {
+    fn on_gossip_started(&mut self, gossip: Gossip, context: &mut Context<Self>) {
         info!(self.env.logger(), "gossips"; "addr" => %gossip.addr(),
             "encrypted" => self.options.key.is_some());
         let gossip = Arc::new(gossip);
         self.gossip = Some(Arc::clone(&gossip));
-        self.attempted(true);
+        self.finish_attempt(true);
         self.attempt.not_before = Duration::ZERO;
         if let Some(group) = self.options.multicast {
             self.discover(group, gossip.addr(), context);
@@ -221,42 +221,42 @@ impl MembershipActor {
         let (board, logger) = (self.board.clone(), self.env.logger().clone());
         let watching = duplicates::watch(gossip, board, self.options.pace.look, logger);
         context.spawn(watching.into_actor(self));
-        self.survey(context);
+        self.poll_members(context);
     }
 
     /// Sends this node's report if it has changed, and reads those of others.
     fn refresh(&mut self, context: &mut Context<Self>) {
         self.is_noticed.store(false, Ordering::Release);
-        let is_here = self.gossip.is_some() && self.ending == Ending::Not;
-        let is_news = is_here && self.renew();
+        let is_here = self.gossip.is_some() && self.ending == LeavePhase::Not;
+        let is_news = is_here && self.update_own_metadata();
         if is_news && let Some(gossip) = self.gossip.clone() {
             let meta = self.own_meta.encode_bounded();
-            let sending = async move { gossip.tell(meta).await };
+            let sending = async move { gossip.broadcast_metadata(meta).await };
             context.spawn(sending.into_actor(self).map(|sent, actor, context| {
                 if let Err(error) = sent {
                     // Other nodes get the change with the next full exchange.
                     debug!(actor.env.logger(), "a change was not sent at once"; "error" => error);
                 }
-                actor.survey(context);
+                actor.poll_members(context);
             }));
         }
-        self.survey(context);
+        self.poll_members(context);
     }
 
     fn leave(&mut self, gossip: Arc<Gossip>, context: &mut Context<Self>) {
-        self.ending = Ending::Leaving;
+        self.ending = LeavePhase::Leaving;
         self.own_meta.leaves = true;
         self.own_meta.version += 1;
         let last = self.own_meta.encode_bounded();
         let leaving = async move {
             let left = gossip.leave(last).await;
-            left.and(gossip.end().await)
+            left.and(gossip.shut_down().await)
         };
         context.spawn(leaving.into_actor(self).map(|left, actor, context| {
             if let Err(error) = left {
                 debug!(actor.env.logger(), "could not announce leaving"; "error" => error);
             }
-            (actor.ending, actor.gossip) = (Ending::Gone, None);
+            (actor.ending, actor.gossip) = (LeavePhase::Gone, None);
             context.stop();
         }));
     }
@@ -266,7 +266,7 @@ impl Actor for MembershipActor {
     type Context = Context<Self>;
 
     fn started(&mut self, context: &mut Self::Context) {
-        let (mut catalogue, noticed) = (self.catalogue.clone(), self.noticing(context));
+        let (mut catalogue, noticed) = (self.catalogue.clone(), self.change_callback(context));
         let changes = async move {
             while catalogue.changed().await.is_ok() {
                 noticed();
@@ -274,17 +274,17 @@ impl Actor for MembershipActor {
         };
         context.spawn(changes.into_actor(self));
         context.run_later(BEGIN_AFTER, |actor, context| {
-            actor.begin(context);
-            context.run_interval(actor.options.pace.look, Self::look);
+            actor.start_gossip(context);
+            context.run_interval(actor.options.pace.look, Self::contact_missing_nodes);
         });
     }
 
     /// Announces that this node leaves. The actor stops when that is done.
     fn stopping(&mut self, context: &mut Self::Context) -> Running {
         match (self.ending, self.gossip.clone()) {
-            (Ending::Not, Some(gossip)) => self.leave(gossip, context),
-            (Ending::Leaving, _) => {}
-            (Ending::Not, None) | (Ending::Gone, _) => return Running::Stop,
+            (LeavePhase::Not, Some(gossip)) => self.leave(gossip, context),
+            (LeavePhase::Leaving, _) => {}
+            (LeavePhase::Not, None) | (LeavePhase::Gone, _) => return Running::Stop,
         }
         Running::Continue
     }
@@ -313,6 +313,6 @@ impl Handler<Announced> for MembershipActor {
                 "gossip_addr" => %found.gossip_addr);
             self.found.push(found);
         }
-        self.look(context);
+        self.contact_missing_nodes(context);
     }
 }

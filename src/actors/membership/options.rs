@@ -1,6 +1,6 @@
 //! The options of the membership actor.
 
-use super::Pace;
+use super::GossipIntervals;
 use duramen_model::NodeId;
 use duramen_observe::metrics::Metrics;
 use std::collections::BTreeMap;
@@ -24,7 +24,7 @@ pub struct MembershipOptions {
     /// The multicast group for gossip rounds. With `None`, rounds are sent to individual nodes.
     pub multicast_rounds: Option<SocketAddr>,
     /// The timing of gossip.
-    pub pace: Pace,
+    pub pace: GossipIntervals,
     /// The maximum number of connections being read, and separately of those being responded to.
     pub connections_max: usize,
     /// The maximum size of a message on a connection, in bytes.
@@ -48,7 +48,7 @@ impl std::fmt::Debug for MembershipOptions {
 /// The part of a node's report about itself that does not change while it runs. Its node id and cluster id come from
 /// the catalogue.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Me {
+pub struct LocalNodeInfo {
     /// The identity of its data directory.
     pub uuid: String,
     pub name: String,

@@ -12,7 +12,7 @@ pub fn count() -> u64 {
 }
 
 /// Installs the counting panic hook, once per process. Every panic is still passed to the previous hook.
-pub fn watch() {
+pub fn install_counting_hook() {
     static WATCHED: Once = Once::new();
     WATCHED.call_once(|| {
         let before = std::panic::take_hook();

@@ -16,12 +16,12 @@ use tokio::time::Instant;
 const ERROR_PAUSE: Duration = Duration::from_millis(100);
 
 /// This node's socket in the multicast group.
-pub struct Rounds {
+pub struct MulticastSocket {
     socket: UdpSocket,
     group: SocketAddr,
 }
 
-impl Rounds {
+impl MulticastSocket {
     /// Joins the group on the interface of `gossip_addr`.
     pub fn open(group: SocketAddr, gossip_addr: SocketAddr) -> io::Result<Self> {
         let socket = discovery::open(group, gossip_addr).map_err(|error| {

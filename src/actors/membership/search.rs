@@ -1,7 +1,7 @@
 //! Searches for the nodes that gossip does not see, with backoff.
 
-use super::discovery::Found;
-use super::{Announced, Attempt, Ending, MembershipActor, discovery};
+use super::discovery::DiscoveredNode;
+use super::{Announced, ContactAttempts, LeavePhase, MembershipActor, discovery};
 use actix::prelude::*;
 use duramen_api::presence::Seen;
 use duramen_guards::RetryPolicy;
@@ -37,7 +37,7 @@ impl MembershipActor {
                 return;
             }
         };
-        let me = Found { uuid: self.me.uuid.clone(), gossip_addr };
+        let me = DiscoveredNode { uuid: self.me.uuid.clone(), gossip_addr };
         let (to_me, is_alone) = (self.env.me().clone(), Arc::clone(&self.is_alone));
         let looking = async move {
             let mut every = tokio::time::interval(ANNOUNCE_EVERY);
@@ -52,7 +52,7 @@ impl MembershipActor {
                     },
                     heard = socket.recv_from(&mut buffer) => {
                         let found = heard.ok()
-                            .and_then(|(len, from)| discovery::heard(&buffer[..len], from))
+                            .and_then(|(len, from)| discovery::parse_announcement(&buffer[..len], from))
                             .filter(|found| found.uuid != me.uuid);
                         // A full mailbox refuses the message, and counts that.
                         if let Some(Err(refused)) = found.map(|found| to_me.tell(Announced(found)))
@@ -68,7 +68,7 @@ impl MembershipActor {
     }
 
     /// Returns the addresses to try, without duplicates.
-    fn missing(&self) -> Vec<String> {
+    fn missing_addresses(&self) -> Vec<String> {
         let presence = self.board.now();
         let is_here = |uuid: &str| presence.get(uuid).is_some_and(|p| p.seen == Seen::Alive);
         let catalogue = self.catalogue.borrow().clone();
@@ -97,19 +97,19 @@ impl MembershipActor {
     }
 
     /// Starts gossip if it is not running, and tries to reach missing nodes.
-    pub(super) fn look(&mut self, context: &mut Context<Self>) {
+    pub(super) fn contact_missing_nodes(&mut self, context: &mut Context<Self>) {
         if (self.options.panics)() != self.panics_before {
             // The library's own state may be wrong after a panic, so this node cannot even leave properly.
             self.env.fail("gossip has panicked within its library", Disposition::RebuildActor);
-            self.ending = Ending::Gone;
+            self.ending = LeavePhase::Gone;
             return context.stop();
         }
         let is_too_soon = self.attempt.is_under_way || self.now() < self.attempt.not_before;
-        if is_too_soon || self.ending != Ending::Not {
+        if is_too_soon || self.ending != LeavePhase::Not {
             return;
         }
-        let Some(gossip) = self.gossip.clone() else { return self.begin(context) };
-        let missing = self.missing();
+        let Some(gossip) = self.gossip.clone() else { return self.start_gossip(context) };
+        let missing = self.missing_addresses();
         if missing.is_empty() {
             return;
         }
@@ -120,7 +120,7 @@ impl MembershipActor {
         let reaching = async move {
             let tried = turn.into_iter().map(|address| {
                 let gossip = Arc::clone(&gossip);
-                async move { (gossip.reach(&address).await, address) }
+                async move { (gossip.sync_with(&address).await, address) }
             });
             futures_util::future::join_all(tried).await
         };
@@ -133,7 +133,7 @@ impl MembershipActor {
                 let address = found.gossip_addr.to_string();
                 !tried.iter().any(|(_, tried)| *tried == address)
             });
-            actor.attempted(is_reached);
+            actor.finish_attempt(is_reached);
             actor.refresh(context);
         }));
     }
@@ -153,7 +153,7 @@ impl MembershipActor {
         }
     }
 
-    pub(super) fn attempted(&mut self, is_done: bool) {
+    pub(super) fn finish_attempt(&mut self, is_done: bool) {
         let look = self.options.pace.look;
         let failures = if is_done { 0 } else { self.attempt.failures.saturating_add(1) };
         let policy = RetryPolicy::doubling(look, PAUSE_MAX.max(look));
@@ -163,6 +163,6 @@ impl MembershipActor {
         let salt = crc32c::crc32c_append(count as u32, self.me.uuid.as_bytes());
         let wait = pause.mul_f64(0.75 + f64::from(salt % 512) / 1024.0);
         let not_before = self.now() + wait;
-        self.attempt = Attempt { is_under_way: false, not_before, failures, count };
+        self.attempt = ContactAttempts { is_under_way: false, not_before, failures, count };
     }
 }

@@ -1,8 +1,8 @@
 //! Publishes the nodes that gossip sees, with their reports.
 
-use super::gossip::Sighting;
-use super::meta::Meta;
-use super::{Ending, MembershipActor};
+use super::gossip::GossipMember;
+use super::meta::GossipMetadata;
+use super::{LeavePhase, MembershipActor};
 use actix::prelude::*;
 use duramen_api::presence::{Presence, Present, ReportVersion, Seen, view};
 use duramen_model::NodeId;
@@ -15,27 +15,27 @@ const PRESENT_MAX: usize = 1024;
 
 impl MembershipActor {
     /// Reads which nodes gossip sees, and their reports.
-    pub(super) fn survey(&mut self, context: &mut Context<Self>) {
+    pub(super) fn poll_members(&mut self, context: &mut Context<Self>) {
         // Skip this while leaving, because the other nodes then appear to be leaving too.
-        let gossip = self.gossip.clone().filter(|_| self.ending == Ending::Not);
+        let gossip = self.gossip.clone().filter(|_| self.ending == LeavePhase::Not);
         let Some(gossip) = gossip else { return };
-        let surveying = async move { gossip.survey().await };
+        let surveying = async move { gossip.known_members().await };
         context.spawn(surveying.into_actor(self).map(|sightings, actor, context| {
-            actor.learn(sightings);
-            actor.look(context);
+            actor.update_presence(sightings);
+            actor.contact_missing_nodes(context);
         }));
     }
 
-    fn learn(&mut self, sightings: Vec<Sighting>) {
+    fn update_presence(&mut self, sightings: Vec<GossipMember>) {
         let (now, known) = (self.now(), self.board.now());
         let mut presence = Presence::new();
         let own = self.own_meta.cluster_id.clone();
         for sighting in sightings {
-            match Meta::decode_checked(&sighting.meta) {
-                Ok(meta) if meta.is_foreign_to(&own) => self.ignore(&sighting, meta.foreign(&own)),
+            match GossipMetadata::decode_checked(&sighting.meta) {
+                Ok(meta) if meta.is_foreign_to(&own) => self.ignore(&sighting, meta.foreign_cluster_message(&own)),
                 Ok(meta) => {
                     let old = known.get(&sighting.uuid);
-                    let present = present(sighting, meta, old, now);
+                    let present = updated_presence(sighting, meta, old, now);
                     presence.insert(present.uuid.clone(), present);
                 }
                 Err(why) => self.ignore(&sighting, why),
@@ -53,7 +53,7 @@ impl MembershipActor {
         self.board.tell(presence);
     }
 
-    fn ignore(&mut self, sighting: &Sighting, why: impl std::fmt::Display) {
+    fn ignore(&mut self, sighting: &GossipMember, why: impl std::fmt::Display) {
         if self.ignored.len() < PRESENT_MAX && self.ignored.insert(sighting.uuid.clone()) {
             warn!(self.env.logger(), "a node's gossip about itself is ignored";
                 "gossip_addr" => %sighting.gossip_addr, "bytes" => sighting.meta.len(),
@@ -83,7 +83,7 @@ impl MembershipActor {
 }
 
 /// Returns the new state of a node, given its previous state.
-fn present(sighting: Sighting, meta: Meta, old: Option<&Present>, now: Duration) -> Present {
+fn updated_presence(sighting: GossipMember, meta: GossipMetadata, old: Option<&Present>, now: Duration) -> Present {
     let seen = match (sighting.is_alive, meta.leaves) {
         (true, _) => Seen::Alive,
         (false, true) => Seen::Left,

@@ -45,9 +45,9 @@ impl LoggedMessages {
 
 /// The machine's clock, with the wall time set back to long ago.
 #[derive(Debug)]
-struct SetBack(SystemClock);
+struct BackdatedClock(SystemClock);
 
-impl Clock for SetBack {
+impl Clock for BackdatedClock {
     fn wall(&self) -> Timestamp {
         Timestamp(1_000)
     }
@@ -58,14 +58,14 @@ impl Clock for SetBack {
 }
 
 #[derive(Clone)]
-struct Plan {
+struct GossipNodeSpec {
     known: Option<(String, NodeId)>,
     uuid: &'static str,
     options: MembershipOptions,
     clock: fn() -> Arc<dyn Clock>,
 }
 
-fn plan(uuid: &'static str, join: &[String]) -> Plan {
+fn plan(uuid: &'static str, join: &[String]) -> GossipNodeSpec {
     let ms = Duration::from_millis;
     let options = MembershipOptions {
         addr: "127.0.0.1:0".parse().unwrap(),
@@ -74,14 +74,14 @@ fn plan(uuid: &'static str, join: &[String]) -> Plan {
         key: None,
         multicast: None,
         multicast_rounds: None,
-        pace: Pace { probe: ms(100), probe_timeout: ms(50), gossip: ms(20), look: ms(50) },
+        pace: GossipIntervals { probe: ms(100), probe_timeout: ms(50), gossip: ms(20), look: ms(50) },
         connections_max: 32,
         message_bytes_max: 1 << 20,
         message_timeout: Duration::from_secs(5),
         metrics: Arc::default(),
         panics: || 0,
     };
-    Plan { known: None, uuid, options, clock: || Arc::new(SystemClock::new()) }
+    GossipNodeSpec { known: None, uuid, options, clock: || Arc::new(SystemClock::new()) }
 }
 
 fn node(uuid: &str, gossip_addr: String) -> Node {
@@ -97,7 +97,7 @@ fn node(uuid: &str, gossip_addr: String) -> Node {
     }
 }
 
-struct Running {
+struct RunningGossipNode {
     uuid: &'static str,
     board: PresenceBoard,
     catalogue: watch::Sender<Arc<Catalogue>>,
@@ -107,7 +107,7 @@ struct Running {
     thread: Option<JoinHandle<()>>,
 }
 
-fn start(plan: Plan) -> Running {
+fn start(plan: GossipNodeSpec) -> RunningGossipNode {
     let (board, lines) = (PresenceBoard::default(), LoggedMessages::default());
     let (catalogue, watched) = watch::channel(Arc::default());
     let (end, ended) = oneshot::channel();
@@ -125,7 +125,7 @@ fn start(plan: Plan) -> Running {
         let root =
             Supervisor::new(spec, Environment { clock, seed: 7, logger, hub, crashes: None });
         let options = Arc::new(plan.options);
-        let me = Me {
+        let me = LocalNodeInfo {
             uuid: uuid.into(),
             name: uuid.into(),
             rpc_addr: "127.0.0.1:8400".into(),
@@ -143,10 +143,10 @@ fn start(plan: Plan) -> Running {
         }
     };
     let thread = std::thread::spawn(move || actix_rt::System::new().block_on(life));
-    Running { uuid, board, catalogue, lines, end: Some(end), thread: Some(thread) }
+    RunningGossipNode { uuid, board, catalogue, lines, end: Some(end), thread: Some(thread) }
 }
 
-impl Running {
+impl RunningGossipNode {
     async fn addr(&self) -> String {
         until(&format!("{} gossips", self.uuid), || self.board.now().contains_key(self.uuid)).await;
         self.board.now()[self.uuid].gossip_addr.clone()
@@ -212,14 +212,14 @@ async fn six_nodes_learn_of_each_other_from_one_miss_two_and_see_them_come_back(
         assert_ne!(after[*uuid].gossip_addr, before[*uuid].gossip_addr, "{uuid}");
     }
     assert_ne!(view(&before), view(&after), "a restart shows in the view");
-    nodes.into_iter().for_each(Running::kill);
+    nodes.into_iter().for_each(RunningGossipNode::kill);
 }
 
 #[tokio::test]
 async fn a_member_without_its_catalogue_is_found_by_what_its_directory_says_of_it() {
     let other = start(plan("a", &[]));
     let known = Some(("c0ffee".to_owned(), NodeId(7)));
-    let member = start(Plan { known, ..plan("b", &[other.addr().await]) });
+    let member = start(GossipNodeSpec { known, ..plan("b", &[other.addr().await]) });
     let beginning = Catalogue { cluster_id: "c0ffee".into(), ..Catalogue::default() };
     member.catalogue.send_replace(Arc::new(beginning));
     let listed = || other.board.now().get("b").map(|b| (b.cluster_id.clone(), b.node));
@@ -286,7 +286,7 @@ async fn a_node_without_the_key_cannot_join() {
     two.sees_alive(&["a", "b"]).await;
     assert_eq!(other.seen(Seen::Alive), ["x"]);
     assert_eq!(none.seen(Seen::Alive), ["y"]);
-    [one, two, other, none].into_iter().for_each(Running::kill);
+    [one, two, other, none].into_iter().for_each(RunningGossipNode::kill);
 }
 
 #[tokio::test]
@@ -305,7 +305,7 @@ async fn a_member_of_the_catalogue_is_looked_for_and_reports_its_number() {
     until("b is seen as number 2", || one.board.of(NodeId(2)).is_some_and(|p| p.uuid == "b")).await;
     let present = one.board.of(NodeId(2)).unwrap();
     assert_eq!((present.cluster_id.as_str(), present.labels["rack"].as_str()), ("c0ffee", "a"));
-    [one, two].into_iter().for_each(Running::kill);
+    [one, two].into_iter().for_each(RunningGossipNode::kill);
 }
 
 #[tokio::test]
@@ -324,7 +324,7 @@ async fn a_port_that_is_taken_is_tried_again_until_it_is_free() {
 
 #[tokio::test]
 async fn a_node_that_ends_while_it_suspects_a_peer_releases_its_port() {
-    let slowly = |mut plan: Plan| {
+    let slowly = |mut plan: GossipNodeSpec| {
         plan.options.pace.probe = Duration::from_millis(500);
         plan
     };
@@ -350,13 +350,13 @@ async fn a_start_is_newer_than_the_last_one_although_the_clock_was_set_back() {
     let before = one.board.now()["b"].told;
     two.kill();
     until("b is missed", || one.seen(Seen::Dead) == ["b"]).await;
-    let again = start(Plan { clock: || Arc::new(SetBack(SystemClock::new())), ..plan("b", &join) });
+    let again = start(GossipNodeSpec { clock: || Arc::new(BackdatedClock(SystemClock::new())), ..plan("b", &join) });
     let is_newer = || {
         let presence = one.board.now();
         presence["b"].seen == Seen::Alive && presence["b"].told.generation > before.generation
     };
     until("b is newer than before", is_newer).await;
-    [one, again].into_iter().for_each(Running::kill);
+    [one, again].into_iter().for_each(RunningGossipNode::kill);
 }
 
 #[tokio::test]
@@ -374,7 +374,7 @@ async fn a_panic_within_the_library_begins_gossip_anew() {
         presence["b"].seen == Seen::Alive && presence["b"].told.generation > before
     };
     until("b is back", is_back).await;
-    [one, two].into_iter().for_each(Running::kill);
+    [one, two].into_iter().for_each(RunningGossipNode::kill);
 }
 
 #[tokio::test]
@@ -394,7 +394,7 @@ async fn two_nodes_without_an_address_find_each_other_by_multicast() {
     two.sees_alive(&["a", "b"]).await;
     other.addr().await;
     assert_eq!(other.seen(Seen::Alive), ["x"], "it does not look for nodes");
-    [one, two, other].into_iter().for_each(Running::kill);
+    [one, two, other].into_iter().for_each(RunningGossipNode::kill);
 }
 
 #[tokio::test]
@@ -420,7 +420,7 @@ async fn news_travels_by_multicast_alone_and_only_to_nodes_with_the_key() {
     assert_eq!(stranger.seen(Seen::Alive), ["x"]);
     two.kill();
     one.sees_alive(&["a", "l"]).await;
-    [one, listener, stranger].into_iter().for_each(Running::kill);
+    [one, listener, stranger].into_iter().for_each(RunningGossipNode::kill);
 }
 
 #[tokio::test]
@@ -434,7 +434,7 @@ async fn new_nodes_that_see_only_each_other_keep_looking_for_their_cluster() {
     drop(taken);
     let late = start(late);
     late.sees_alive(&["a", "b", "c"]).await;
-    [one, two, late].into_iter().for_each(Running::kill);
+    [one, two, late].into_iter().for_each(RunningGossipNode::kill);
 }
 
 /// Whether one socket hears another on the loopback interface.

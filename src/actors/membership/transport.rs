@@ -5,8 +5,8 @@
 //! harms no real node: it sends its message within milliseconds, however many other connections are idle.
 
 use super::MembershipOptions;
-use super::gate::{Channel, Gate, Id};
-use super::rounds::Rounds;
+use super::gate::{GossipChannel, GossipFilter, GossipNodeId};
+use super::rounds::MulticastSocket;
 use duramen_observe::metrics::GossipRefused;
 use futures_util::future::OptionFuture;
 use memberlist::agnostic::tokio::TokioRuntime;
@@ -35,20 +35,20 @@ const READ_BYTES: usize = 8 << 10;
 
 type Resolver = SocketAddrResolver<TokioRuntime>;
 type Layer = Tcp<TokioRuntime>;
-type Inner = NetTransport<Id, Resolver, Layer, TokioRuntime>;
+type Inner = NetTransport<GossipNodeId, Resolver, Layer, TokioRuntime>;
 type InnerStream = TcpStream<TokioRuntime>;
-type Failure = NetTransportError<Resolver>;
+type GossipTransportError = NetTransportError<Resolver>;
 
 /// The options of the gated transport: the sockets to open, and the gate.
-pub struct GatedOptions {
-    net: NetTransportOptions<Id, Resolver, Layer>,
+pub struct FilteredTransportOptions {
+    net: NetTransportOptions<GossipNodeId, Resolver, Layer>,
     rounds: Option<SocketAddr>,
-    gate: Arc<Gate>,
+    gate: Arc<GossipFilter>,
 }
 
-impl GatedOptions {
+impl FilteredTransportOptions {
     /// Creates the options for the node `id`.
-    pub fn new(id: Id, options: &MembershipOptions, gate: Arc<Gate>) -> Self {
+    pub fn new(id: GossipNodeId, options: &MembershipOptions, gate: Arc<GossipFilter>) -> Self {
         let mut net = NetTransportOptions::new(id).with_packet_buffer_size(PACKETS_WAITING_MAX);
         net.add_bind_address(options.addr);
         if let Some(advertise) = options.advertise {
@@ -58,41 +58,41 @@ impl GatedOptions {
     }
 }
 
-pub struct Gated {
+pub struct FilteredTransport {
     inner: Inner,
-    rounds: Option<Arc<Rounds>>,
-    gate: Arc<Gate>,
+    rounds: Option<Arc<MulticastSocket>>,
+    gate: Arc<GossipFilter>,
     packets: PacketSubscriber<SocketAddr, Instant>,
-    streams: StreamSubscriber<SocketAddr, GatedStream>,
+    streams: StreamSubscriber<SocketAddr, FilteredStream>,
 }
 
-async fn pass_packets(
-    gate: Arc<Gate>,
+async fn forward_packets(
+    gate: Arc<GossipFilter>,
     come: PacketSubscriber<SocketAddr, Instant>,
-    rounds: Option<Arc<Rounds>>,
+    rounds: Option<Arc<MulticastSocket>>,
     go: PacketProducer<SocketAddr, Instant>,
 ) {
     loop {
-        let round = OptionFuture::from(rounds.as_deref().map(Rounds::receive));
+        let round = OptionFuture::from(rounds.as_deref().map(MulticastSocket::receive));
         let (packet, channel) = tokio::select! {
-            Some(packet) = round => (packet, Channel::Round),
+            Some(packet) = round => (packet, GossipChannel::Round),
             come = come.recv() => match come {
-                Ok(packet) => (packet, Channel::Packet),
+                Ok(packet) => (packet, GossipChannel::Packet),
                 Err(_) => return,
             },
         };
         let from = *packet.from();
-        if gate.takes_packet(from, packet.payload(), channel).await && go.try_send(packet).is_err()
+        if gate.accepts_packet(from, packet.payload(), channel).await && go.try_send(packet).is_err()
         {
-            gate.refuse(GossipRefused::Rate, from);
+            gate.record_rejection(GossipRefused::Rate, from);
         }
     }
 }
 
-async fn pass_streams(
-    gate: Arc<Gate>,
+async fn forward_streams(
+    gate: Arc<GossipFilter>,
     come: StreamSubscriber<SocketAddr, InnerStream>,
-    go: StreamProducer<SocketAddr, GatedStream>,
+    go: StreamProducer<SocketAddr, FilteredStream>,
 ) {
     let answering = Arc::new(Semaphore::new(gate.connections_max));
     let mut reading = JoinSet::new();
@@ -105,8 +105,8 @@ async fn pass_streams(
             },
             Some(_) = reading.join_next(), if !reading.is_empty() => continue,
         };
-        if !gate.takes_connection(from.ip()) {
-            gate.refuse(GossipRefused::Rate, from);
+        if !gate.accepts_connection(from.ip()) {
+            gate.record_rejection(GossipRefused::Rate, from);
             continue;
         }
         by_age.retain(|(one, _)| !one.is_finished());
@@ -114,16 +114,16 @@ async fn pass_streams(
             && let Some((oldest, its)) = by_age.pop_front()
         {
             oldest.abort();
-            gate.refuse(GossipRefused::Crowded, its);
+            gate.record_rejection(GossipRefused::Crowded, its);
         }
         let (gate, answering, go) = (Arc::clone(&gate), Arc::clone(&answering), go.clone());
         let one = reading.spawn(async move {
-            let mut stream = GatedStream::new(stream);
+            let mut stream = FilteredStream::new(stream);
             let read = tokio::time::timeout(gate.message_timeout, stream.reader.fill(&gate));
-            let read = read.await.unwrap_or(Err(Unread::Refused(GossipRefused::Late)));
+            let read = read.await.unwrap_or(Err(GossipReadError::Refused(GossipRefused::Late)));
             let permit = read.and_then(|()| {
                 let permit = answering.try_acquire_owned();
-                permit.map_err(|_| Unread::Refused(GossipRefused::Crowded))
+                permit.map_err(|_| GossipReadError::Refused(GossipRefused::Crowded))
             });
             match permit {
                 Ok(permit) => {
@@ -131,42 +131,42 @@ async fn pass_streams(
                     // An error means that gossip has shut down.
                     drop(go.send(from, stream).await);
                 }
-                Err(Unread::Refused(why)) => gate.refuse(why, from),
-                Err(Unread::Lost(_)) => gate.refuse(GossipRefused::Unreadable, from),
+                Err(GossipReadError::Refused(why)) => gate.record_rejection(why, from),
+                Err(GossipReadError::Lost(_)) => gate.record_rejection(GossipRefused::Unreadable, from),
             }
         });
         by_age.push_back((one, from));
     }
 }
 
-impl Transport for Gated {
-    type Error = Failure;
-    type Id = Id;
+impl Transport for FilteredTransport {
+    type Error = GossipTransportError;
+    type Id = GossipNodeId;
     type Address = SocketAddr;
     type ResolvedAddress = SocketAddr;
     type Resolver = Resolver;
-    type Connection = GatedStream;
+    type Connection = FilteredStream;
     type Runtime = TokioRuntime;
-    type Options = GatedOptions;
+    type Options = FilteredTransportOptions;
 
     #[allow(clippy::disallowed_methods, reason = "ends with the transport of one gossip actor")]
-    async fn new(GatedOptions { net, rounds, gate }: GatedOptions) -> Result<Self, Failure> {
+    async fn new(FilteredTransportOptions { net, rounds, gate }: FilteredTransportOptions) -> Result<Self, GossipTransportError> {
         let inner = Inner::new(net).await?;
-        let rounds = rounds.map(|group| Rounds::open(group, *inner.advertise_address()));
+        let rounds = rounds.map(|group| MulticastSocket::open(group, *inner.advertise_address()));
         let rounds = rounds.transpose()?.map(Arc::new);
         let (packets_in, packets) = packet_stream::<Self>(PACKETS_WAITING_MAX);
         let (streams_in, streams) = promised_stream::<Self>();
         // Both tasks exit with the inner transport.
-        tokio::spawn(pass_packets(Arc::clone(&gate), inner.packet(), rounds.clone(), packets_in));
-        tokio::spawn(pass_streams(Arc::clone(&gate), inner.stream(), streams_in));
+        tokio::spawn(forward_packets(Arc::clone(&gate), inner.packet(), rounds.clone(), packets_in));
+        tokio::spawn(forward_streams(Arc::clone(&gate), inner.stream(), streams_in));
         Ok(Self { inner, rounds, gate, packets, streams })
     }
 
-    async fn resolve(&self, addr: &SocketAddr) -> Result<SocketAddr, Failure> {
+    async fn resolve(&self, addr: &SocketAddr) -> Result<SocketAddr, GossipTransportError> {
         self.inner.resolve(addr).await
     }
 
-    fn local_id(&self) -> &Id {
+    fn local_id(&self) -> &GossipNodeId {
         self.inner.local_id()
     }
 
@@ -186,18 +186,18 @@ impl Transport for Gated {
         self.inner.header_overhead()
     }
 
-    fn blocked_address(&self, addr: &SocketAddr) -> Result<(), Failure> {
+    fn blocked_address(&self, addr: &SocketAddr) -> Result<(), GossipTransportError> {
         self.inner.blocked_address(addr)
     }
 
     /// An incoming connection was read before it was passed on. One that this node opened is read now.
-    async fn read(&self, _: &SocketAddr, reader: &mut Reader) -> Result<usize, Failure> {
+    async fn read(&self, _: &SocketAddr, reader: &mut Reader) -> Result<usize, GossipTransportError> {
         match reader.fill(&self.gate).await {
             Ok(()) => Ok(0),
-            Err(Unread::Lost(error)) => Err(error.into()),
-            Err(Unread::Refused(why)) => {
+            Err(GossipReadError::Lost(error)) => Err(error.into()),
+            Err(GossipReadError::Refused(why)) => {
                 let why = format!("the answer is not accepted ({})", why.name());
-                Err(Failure::Custom(why.into()))
+                Err(GossipTransportError::Custom(why.into()))
             }
         }
     }
@@ -206,28 +206,28 @@ impl Transport for Gated {
         &self,
         addr: &SocketAddr,
         packet: Payload,
-    ) -> Result<(usize, Instant), Failure> {
+    ) -> Result<(usize, Instant), GossipTransportError> {
         if let Some(rounds) = &self.rounds
-            && self.gate.look_through(packet.as_slice(), Channel::Round).await.is_ok()
+            && self.gate.validate_bytes(packet.as_slice(), GossipChannel::Round).await.is_ok()
         {
             return Ok((rounds.send(packet.as_slice()).await?, Instant::now()));
         }
-        if !self.gate.may_answer(*addr, packet.as_slice().len()) {
+        if !self.gate.may_respond(*addr, packet.as_slice().len()) {
             // Treat the packet as lost, which gossip must tolerate anyway.
             return Ok((0, Instant::now()));
         }
         self.inner.send_to(addr, packet).await
     }
 
-    async fn open(&self, addr: &SocketAddr, deadline: Instant) -> Result<GatedStream, Failure> {
-        self.inner.open(addr, deadline).await.map(GatedStream::new)
+    async fn open(&self, addr: &SocketAddr, deadline: Instant) -> Result<FilteredStream, GossipTransportError> {
+        self.inner.open(addr, deadline).await.map(FilteredStream::new)
     }
 
     fn packet(&self) -> PacketSubscriber<SocketAddr, Instant> {
         self.packets.clone()
     }
 
-    fn stream(&self) -> StreamSubscriber<SocketAddr, GatedStream> {
+    fn stream(&self) -> StreamSubscriber<SocketAddr, FilteredStream> {
         self.streams.clone()
     }
 
@@ -243,30 +243,30 @@ impl Transport for Gated {
         self.inner.stream_secure()
     }
 
-    async fn shutdown(&self) -> Result<(), Failure> {
+    async fn shutdown(&self) -> Result<(), GossipTransportError> {
         self.inner.shutdown().await
     }
 }
 
 /// The reason why no message was read.
-enum Unread {
+enum GossipReadError {
     Refused(GossipRefused),
     Lost(io::Error),
 }
 
-impl From<GossipRefused> for Unread {
+impl From<GossipRefused> for GossipReadError {
     fn from(why: GossipRefused) -> Self {
         Self::Refused(why)
     }
 }
 
 /// A connection: it receives one message, and sends one or none.
-pub struct GatedStream {
+pub struct FilteredStream {
     reader: Reader,
     writer: Writer,
 }
 
-impl GatedStream {
+impl FilteredStream {
     fn new(stream: InnerStream) -> Self {
         let (reader, writer) = stream.split();
         let reader = Reader { inner: reader, message: Bytes::new(), is_filled: false };
@@ -282,7 +282,7 @@ pub struct Reader {
 }
 
 impl Reader {
-    async fn fill(&mut self, gate: &Gate) -> Result<(), Unread> {
+    async fn fill(&mut self, gate: &GossipFilter) -> Result<(), GossipReadError> {
         if self.is_filled {
             return Ok(());
         }
@@ -292,46 +292,46 @@ impl Reader {
                 Some(len) if bytes.len() >= len => break len,
                 _ => {}
             }
-            match self.inner.read(&mut buffer).await.map_err(Unread::Lost)? {
-                0 => return Err(Unread::Lost(io::ErrorKind::UnexpectedEof.into())),
+            match self.inner.read(&mut buffer).await.map_err(GossipReadError::Lost)? {
+                0 => return Err(GossipReadError::Lost(io::ErrorKind::UnexpectedEof.into())),
                 count => bytes.extend_from_slice(&buffer[..count]),
             }
         };
         bytes.truncate(len);
-        gate.look_through(&bytes, Channel::Stream).await?;
+        gate.validate_bytes(&bytes, GossipChannel::Stream).await?;
         (self.message, self.is_filled) = (bytes.freeze(), true);
         Ok(())
     }
 
-    fn peeked(&self, buffer: &mut [u8]) -> usize {
+    fn copy_buffered(&self, buffer: &mut [u8]) -> usize {
         let count = buffer.len().min(self.message.len());
         buffer[..count].copy_from_slice(&self.message[..count]);
         count
     }
 
-    fn whole(count: usize, buffer: &[u8]) -> io::Result<()> {
+    fn check_complete(count: usize, buffer: &[u8]) -> io::Result<()> {
         if count == buffer.len() { Ok(()) } else { Err(io::ErrorKind::UnexpectedEof.into()) }
     }
 }
 
 impl ProtoReader for Reader {
     async fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let count = self.peeked(buffer);
+        let count = self.copy_buffered(buffer);
         self.message.advance(count);
         Ok(count)
     }
 
     async fn read_exact(&mut self, buffer: &mut [u8]) -> io::Result<()> {
         let count = self.read(buffer).await?;
-        Self::whole(count, buffer)
+        Self::check_complete(count, buffer)
     }
 
     async fn peek(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        Ok(self.peeked(buffer))
+        Ok(self.copy_buffered(buffer))
     }
 
     async fn peek_exact(&mut self, buffer: &mut [u8]) -> io::Result<()> {
-        Self::whole(self.peeked(buffer), buffer)
+        Self::check_complete(self.copy_buffered(buffer), buffer)
     }
 }
 
@@ -358,7 +358,7 @@ impl ProtoWriter for Writer {
     }
 }
 
-impl Connection for GatedStream {
+impl Connection for FilteredStream {
     type Reader = Reader;
     type Writer = Writer;
 

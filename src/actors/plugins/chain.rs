@@ -1,7 +1,7 @@
 //! Takes the records of one request through the plugins of its topic, in their order.
 
 use super::{Plugin, Plugins};
-use crate::actors::raft::{Body, Claim};
+use crate::actors::raft::{ProposalBody, Claim};
 use crate::log::batch::{self, BatchBuilder, BatchError, BatchLimits, ValidBatches};
 use crate::partition::handle::invalid;
 use duramen_api::partition::ProduceError;
@@ -54,23 +54,23 @@ pub struct Failure {
 
 impl Chain {
     /// Runs the plugins on a request, and returns the body to store. Batches that no plugin changes keep their bytes.
-    pub(super) async fn apply(&self, body: Body, arrived: Instant) -> Result<Body, ProduceError> {
+    pub(super) async fn apply(&self, body: ProposalBody, arrived: Instant) -> Result<ProposalBody, ProduceError> {
         if self.names.is_empty() {
             return Ok(body);
         }
         let mut claim = Claim::default();
-        let (batches, as_body): (_, fn(ValidBatches, Claim) -> Body) = match body {
-            Body::Records(mut records) => {
+        let (batches, as_body): (_, fn(ValidBatches, Claim) -> ProposalBody) = match body {
+            ProposalBody::Records(mut records) => {
                 self.transform(&mut records, arrived).await?;
-                return Ok(Body::Records(records));
+                return Ok(ProposalBody::Records(records));
             }
-            Body::Batches(batches) => (batches, |batches, _| Body::Batches(batches)),
-            Body::Resumed(batches) => (batches, |batches, _| Body::Resumed(batches)),
-            Body::Transactional(batch, claimed) => {
+            ProposalBody::Batches(batches) => (batches, |batches, _| ProposalBody::Batches(batches)),
+            ProposalBody::Resumed(batches) => (batches, |batches, _| ProposalBody::Resumed(batches)),
+            ProposalBody::Transactional(batch, claimed) => {
                 claim = claimed;
-                (batch, Body::Transactional)
+                (batch, ProposalBody::Transactional)
             }
-            unchanged @ (Body::Copied(_) | Body::Marker(_)) => return Ok(unchanged),
+            unchanged @ (ProposalBody::Copied(_) | ProposalBody::Marker(_)) => return Ok(unchanged),
         };
         if batches.record_count() > RECORDS_MAX {
             let message = format!(
@@ -97,7 +97,7 @@ impl Chain {
     ) -> Result<bool, ProduceError> {
         let mut is_changed = false;
         for name in &self.names {
-            let verdict = self.verdict(name, records, arrived).await;
+            let verdict = self.call_plugin(name, records, arrived).await;
             if let Ok(plugin) = self.plugins.get(name) {
                 count(plugin, &verdict);
             }
@@ -118,7 +118,7 @@ impl Chain {
         Ok(is_changed)
     }
 
-    async fn verdict(
+    async fn call_plugin(
         &self,
         name: &str,
         records: &[Record],
@@ -133,7 +133,7 @@ impl Chain {
         let start_wait = if self.skips { Duration::ZERO } else { self.deadline };
         let began = Instant::now();
         let verdict =
-            async { self.plugins.get(name)?.ask(start_wait, self.deadline, call).await }.await;
+            async { self.plugins.get(name)?.call(start_wait, self.deadline, call).await }.await;
         match &verdict {
             Ok(_) => self.failures().remove(name),
             Err(error) => {

@@ -6,7 +6,7 @@ mod program;
 mod queue;
 
 pub use chain::Chain;
-pub use program::Program;
+pub use program::PluginProgram;
 pub use queue::PluginQueue;
 
 use duramen_api::plugins::{PluginError, PluginRequest, PluginStatus, PluginsApi};
@@ -27,14 +27,14 @@ const START_WAIT: Duration = Duration::from_secs(3);
 pub struct Plugin {
     name: String,
     answer_bytes_max: usize,
-    server: watch::Sender<Option<Server>>,
+    server: watch::Sender<Option<PluginEndpoint>>,
     accepted: Counter,
     rejected: Counter,
     unavailable: Counter,
 }
 
 #[derive(Debug)]
-struct Server {
+struct PluginEndpoint {
     connection: PluginConnection,
     address: String,
     pid: Option<u32>,
@@ -57,12 +57,12 @@ impl Plugin {
     /// The address is not valid.
     pub fn attach(&self, address: String, pid: Option<u32>) -> Result<Attachment<'_>, String> {
         let connection = PluginConnection::to(&address, self.answer_bytes_max)?;
-        self.server.send_replace(Some(Server { connection, address, pid }));
+        self.server.send_replace(Some(PluginEndpoint { connection, address, pid }));
         Ok(Attachment(self))
     }
 
     /// Makes one call within `deadline`, of which it waits at most `start_wait` for the plugin to run.
-    async fn ask<T, F: Future<Output = Result<T, String>>>(
+    async fn call<T, F: Future<Output = Result<T, String>>>(
         &self,
         start_wait: Duration,
         deadline: Duration,
@@ -157,6 +157,6 @@ impl PluginsApi for Plugins {
                 PluginRequest::Docs => connection.docs().await,
             }
         };
-        Box::pin(async move { self.get(&name)?.ask(START_WAIT, self.call_deadline, call).await })
+        Box::pin(async move { self.get(&name)?.call(START_WAIT, self.call_deadline, call).await })
     }
 }

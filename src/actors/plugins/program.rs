@@ -4,7 +4,7 @@
 //! the node, which still needs the plugin while it drains. Its standard input is a pipe that closes when the node dies.
 
 use super::Plugin;
-use crate::actors::task::{self as task_actor, Draining};
+use crate::actors::task::{self as task_actor, DrainSignal};
 use duramen_supervision::ChildSpec;
 use futures_util::{Stream, StreamExt, stream};
 use rustix::process::{Pid, Signal, kill_process_group};
@@ -25,7 +25,7 @@ const LINE_BYTES_MAX: u64 = 4096;
 
 /// The configuration for running a plugin's process.
 #[derive(Debug, Clone)]
-pub struct Program {
+pub struct PluginProgram {
     /// The plugin that the process serves.
     pub plugin: Arc<Plugin>,
     /// The program and its arguments.
@@ -58,7 +58,7 @@ impl Drop for ProcessGroup {
     }
 }
 
-impl Program {
+impl PluginProgram {
     /// Restart policy of a plugin: always, as for a front end.
     pub fn spec(name: &str) -> ChildSpec {
         task_actor::spec("", 2 * STOP_GRACE).named(name.to_owned())
@@ -68,7 +68,7 @@ impl Program {
     ///
     /// # Errors
     /// Fails if the process does not start, or exits by itself.
-    pub async fn run(self, mut draining: Draining) -> Result<(), String> {
+    pub async fn run(self, mut draining: DrainSignal) -> Result<(), String> {
         let mut child = self.spawn()?;
         let (group, pid, input) = (ProcessGroup::of(&child), child.id(), child.stdin.take());
         let mut output =

@@ -1,7 +1,7 @@
 //! The requests of a partition that wait for its plugins. They reach the raft actor in the order of their arrival.
 
 use super::chain::{Chain, PAUSE};
-use crate::actors::raft::Body;
+use crate::actors::raft::ProposalBody;
 use crate::partition::handle::PartitionHandle;
 use arc_swap::ArcSwapOption;
 use duramen_api::partition::{AckSender, PendingAck, ProduceError};
@@ -26,7 +26,7 @@ pub struct PluginQueue {
 }
 
 struct Request {
-    body: Body,
+    body: ProposalBody,
     arrived: Instant,
     answer: AckSender,
     _bytes: OwnedSemaphorePermit,
@@ -68,14 +68,14 @@ impl PluginQueue {
     }
 
     /// See [`Chain::trouble`].
-    pub(crate) fn trouble(&self) -> Option<String> {
+    pub(crate) fn recent_failure(&self) -> Option<String> {
         self.replacement.load().as_deref().unwrap_or(&self.chain).trouble()
     }
 
     /// Queues a request. Returns `None` while the actor is not running.
     pub(crate) fn push(
         &self,
-        body: Body,
+        body: ProposalBody,
         bytes: usize,
     ) -> Option<Result<PendingAck, ProduceError>> {
         let requests = self.requests.load_full().filter(|requests| !requests.is_closed())?;

@@ -1,6 +1,6 @@
 //! Responses that store nothing, and so must wait until a majority has confirmed the leader.
 
-use super::reads::ReadAnswer;
+use super::reads::ReadIndexSender;
 use super::{RaftActor, ReadIndex};
 use actix::prelude::*;
 use duramen_api::partition::ProduceError;
@@ -12,7 +12,7 @@ const PATIENCE_ELECTIONS: usize = 4;
 
 impl RaftActor {
     /// Sends the high watermark to `answer` once it covers everything that any leader has acknowledged so far.
-    fn confirm(&mut self, answer: ReadAnswer) {
+    fn confirm(&mut self, answer: ReadIndexSender) {
         let is_trusted =
             is_injected(InjectedBug::LeaderNotConfirmed) && self.plan.published.leads().is_some();
         if self.is_alone() || is_trusted {
@@ -21,7 +21,7 @@ impl RaftActor {
             return;
         }
         let patience = self.plan.options.election_ticks * PATIENCE_ELECTIONS;
-        let Some(read) = self.reads.take(answer, patience) else { return };
+        let Some(read) = self.reads.enqueue(answer, patience) else { return };
         self.wake();
         if let Some(raft) = &mut self.raft {
             raft.read_index(read);
@@ -30,11 +30,11 @@ impl RaftActor {
     }
 
     /// Responds to reads whose entry is committed on this replica.
-    pub(super) fn answer_reads(&mut self) {
+    pub(super) fn respond_to_reads(&mut self) {
         if self.reads.is_empty() {
             return;
         }
-        self.reads.answer(self.applied, self.plan.published.high_watermark());
+        self.reads.respond_to_committed(self.applied, self.plan.published.high_watermark());
     }
 
     /// Rejects the batches that were found out of sequence. That error is fatal for most producers, and a leader that

@@ -3,7 +3,7 @@
 
 use super::messages::Pump;
 use super::replica::PublishedRole;
-use super::tail::Tail;
+use super::tail::TailCache;
 use super::{
     Committed, FromPeer, ListProducers, LogReady, PeerFound, PeerLost, Persisted, Propose,
     RaftActor, ReadIndex, RetentionDue, SpaceReturned, TargetMembersChanged, Transfer, WaitOver,
@@ -29,14 +29,14 @@ impl actix::Handler<Propose> for RaftActor {
     type Result = ();
 
     fn handle(&mut self, message: Propose, context: &mut Self::Context) {
-        self.proposals.take(message);
-        self.proposed(context);
+        self.proposals.enqueue(message);
+        self.on_proposal_queued(context);
     }
 }
 
 impl RaftActor {
     /// Reacts to a newly queued proposal.
-    pub(super) fn proposed(&mut self, context: &mut actix::Context<Self>) {
+    pub(super) fn on_proposal_queued(&mut self, context: &mut actix::Context<Self>) {
         // The log checks for room only a few times a second, and a client may already have seen the space come free.
         if self.full.is_some() && self.plan.published.has_awaited_space() {
             self.resume_after_full_disk(context);
@@ -51,8 +51,8 @@ impl RaftActor {
         {
             let (message, retry_after) = (reason.clone(), LOOK_FOR_FILES_AFTER);
             let answers =
-                self.proposals.refuse_pending(&ProduceError::Restarting { message, retry_after });
-            return self.record_answers(answers);
+                self.proposals.reject_pending(&ProduceError::Restarting { message, retry_after });
+            return self.record_outcomes(answers);
         }
         // Draining the rest of the mailbox first saves no sync when the journal already shares one sync among many
         // partitions.
@@ -74,14 +74,14 @@ impl actix::Handler<Pump> for RaftActor {
 
 impl RaftActor {
     pub(super) fn pump_now(&mut self, context: &mut actix::Context<Self>) {
-        let conditions = self.proposals.conditions();
+        let conditions = self.proposals.conditional_count();
         let result = self.pump();
         // Some conditional writes were deferred for an entry that was never created.
-        if self.appending.is_none() && (1..conditions).contains(&self.proposals.conditions()) {
+        if self.appending.is_none() && (1..conditions).contains(&self.proposals.conditional_count()) {
             self.queue_pump(context);
         }
         self.reject_out_of_sequence(context);
-        self.plan.published.raft_wait().set(self.waits(), &**self.env.clock());
+        self.plan.published.raft_wait().set(self.wait_reason(), &**self.env.clock());
         self.finish_handling(result, context);
     }
 }
@@ -117,7 +117,7 @@ impl actix::Handler<LogReady> for RaftActor {
         self.sequences = Sequences::recovered(producers);
         self.last_persisted = terms.last();
         self.hard_state.clone_from(&hard_state);
-        *self.tail.borrow_mut() = Tail::new(self.plan.options.tail_bytes_max, self.last_persisted);
+        *self.tail.borrow_mut() = TailCache::new(self.plan.options.tail_bytes_max, self.last_persisted);
         self.view = Some(view);
         let result = self.start_raft(Recovered { hard_state, terms });
         if let Some(raft) = &self.raft {
@@ -127,9 +127,9 @@ impl actix::Handler<LogReady> for RaftActor {
             self.plan.published.set_committed_index(self.applied);
             self.apply_producers(commit.min(self.last_persisted));
         }
-        self.recovered(next_offset);
+        self.publish_recovered(next_offset);
         self.finish_handling(result, context);
-        self.plan.published.raft_wait().set(self.waits(), &**self.env.clock());
+        self.plan.published.raft_wait().set(self.wait_reason(), &**self.env.clock());
         if !self.proposals.is_empty() {
             self.queue_pump(context);
         }
@@ -142,17 +142,17 @@ impl actix::Handler<Persisted> for RaftActor {
     fn handle(&mut self, Persisted(flushed): Persisted, context: &mut Self::Context) {
         let result = match flushed.outcome {
             Ok(kept) => {
-                self.persisted(flushed.number, kept);
+                self.on_append_persisted(flushed.number, kept);
                 Ok(())
             }
             Err(refusal) if self.is_table_ahead() => {
                 return self.restart_for_table(&refusal, context);
             }
-            Err(refusal) => self.refuse(refusal),
+            Err(refusal) => self.on_append_rejected(refusal),
         };
         self.finish_handling(result, context);
         if self.proposals.is_empty() {
-            self.plan.published.raft_wait().set(self.waits(), &**self.env.clock());
+            self.plan.published.raft_wait().set(self.wait_reason(), &**self.env.clock());
         } else {
             self.queue_pump(context);
         }
@@ -196,7 +196,7 @@ impl actix::Handler<RetentionDue> for RaftActor {
 
     fn handle(&mut self, RetentionDue: RetentionDue, _: &mut Self::Context) {
         let producers = self.table_to_save();
-        self.tell_log(SaveAndRetain { producers, followers: self.followers.clone() });
+        self.send_to_log(SaveAndRetain { producers, followers: self.followers.clone() });
     }
 }
 

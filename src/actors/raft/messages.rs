@@ -19,7 +19,7 @@ use std::sync::Arc;
 use tokio::sync::oneshot;
 
 /// The validated content of an append request.
-pub enum Body {
+pub enum ProposalBody {
     /// Records that share a batch with those of other producers.
     Records(Vec<Record>),
     /// Whole batches, kept as they are.
@@ -39,7 +39,7 @@ pub enum Body {
 #[rtype(result = "()")]
 pub struct Propose {
     /// The records to append.
-    pub body: Body,
+    pub body: ProposalBody,
     /// The approximate size of `body` in bytes.
     pub bytes: usize,
     /// The channel for the response.
@@ -60,12 +60,12 @@ pub(crate) struct Precondition {
     pub key: KeyHash,
     pub condition: Condition,
     /// Notified if the condition is not met. Dropped if the response goes through the [`Propose`] instead.
-    pub unmet: oneshot::Sender<ConditionUnmet>,
+    pub unmet: oneshot::Sender<UnmetPrecondition>,
 }
 
 /// The condition of a write was not found to hold. Leadership has not been confirmed by a majority for this result.
 #[derive(Debug)]
-pub(crate) struct ConditionUnmet {
+pub(crate) struct UnmetPrecondition {
     /// The state of the key, or `None` if there is no index.
     pub found: Option<Lookup>,
     pub term: Term,
@@ -154,19 +154,19 @@ pub struct LogReady {
 /// From the log actor: an [`super::super::log::Append`] is done, or was refused.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub struct Persisted(pub Flushed);
+pub struct Persisted(pub FlushOutcome);
 
 /// The outcome of one [`super::super::log::Append`].
 #[derive(Debug)]
-pub struct Flushed {
+pub struct FlushOutcome {
     pub number: u64,
     /// The positions of the entries, or the reason why none of them was stored.
-    pub outcome: Result<AppendResult, AppendRefused>,
+    pub outcome: Result<AppendResult, AppendRejection>,
 }
 
 /// The reason why nothing of an append was stored.
 #[derive(Debug)]
-pub struct AppendRefused {
+pub struct AppendRejection {
     /// The human-readable reason.
     pub reason: String,
     /// Set if the disk was full: the bytes that the append needed.
@@ -253,7 +253,7 @@ impl Mail for Persisted {
     }
 }
 
-impl Body {
+impl ProposalBody {
     fn records(&self) -> u32 {
         match self {
             Self::Records(records) => records.len() as u32,
@@ -267,7 +267,7 @@ impl Body {
 }
 
 /// Shows payloads by count, length and checksum. User bytes are never printed.
-impl fmt::Debug for Body {
+impl fmt::Debug for ProposalBody {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (mut bytes, mut crc) = (0, 0);
         let mut take = |part: &[u8]| {
@@ -308,7 +308,7 @@ mod tests {
     #[test]
     fn a_payload_is_shown_by_count_length_and_checksum_only() {
         let record = Record::of_value(b"a secret".to_vec(), Timestamp(1));
-        let shown = format!("{:?}", Body::Records(vec![record.clone(), record]));
+        let shown = format!("{:?}", ProposalBody::Records(vec![record.clone(), record]));
         assert_eq!(shown, "2 records, 16B, crc32c d7d767e6");
     }
 }

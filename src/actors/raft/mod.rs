@@ -30,17 +30,17 @@ mod writes;
 pub use crate::transactions::sequences::{Claim, ProducersFound};
 use messages::Pump;
 pub use messages::{
-    AppendRefused, AppendResult, Body, Flushed, FromPeer, ListProducers, LogReady, PeerFound,
+    AppendRejection, AppendResult, ProposalBody, FlushOutcome, FromPeer, ListProducers, LogReady, PeerFound,
     PeerLost, Persisted, Propose, ReadIndex, RetentionDue, SpaceReturned, TargetMembersChanged,
     Transfer, WaitOver,
 };
 pub(crate) use messages::{
-    Committed, ConditionUnmet, ConditionsChanged, IndexChanged, Precondition, ProposeIf,
+    Committed, UnmetPrecondition, ConditionsChanged, IndexChanged, Precondition, ProposeIf,
 };
 pub(crate) use plan::EntryLimits;
 pub use plan::{RaftOptions, RaftPlan};
 
-use super::log::{Append, Attach, AwaitSpace, Install, LogActor, WaitAwhile};
+use super::log::{Append, Attach, AwaitSpace, SnapshotInstall, LogActor, WaitAwhile};
 use super::partition::ProduceError;
 use crate::history::Followers;
 use crate::log::{Entry, EntryPayload, LogView, Placed, ResetTo};
@@ -55,17 +55,17 @@ use duramen_api::leadership::ElectionPermit;
 use duramen_model::{Disposition, Durability, RaftIndex, ReplicaId, Term};
 use duramen_observe::{Mail, Wait};
 use duramen_supervision::{ActorEnv, ActorRef, ChildSpec, Receives};
-use proposals::{Answers, Gathered, Proposals};
-use reads::Reads;
+use proposals::{ProposalOutcomes, GatheredEntry, Proposals};
+use reads::PendingReadQueue;
 use replica::PublishedRole;
 use slog::{debug, info, warn};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use std::sync::Arc;
-use tail::Tail;
+use tail::TailCache;
 use tokio::time::Instant;
-use writes::Writes;
+use writes::BufferedWrites;
 
 /// Restart policy of the raft actor: always, and only together with its log (the partition's
 /// supervisor is one-for-all). A Raft core must never run on storage that was not recovered with it.
@@ -82,7 +82,7 @@ struct PersistedEntry {
 
 /// The append in flight.
 #[derive(Debug)]
-pub(crate) struct Appending {
+pub(crate) struct InFlightAppend {
     number: u64,
     hard_state: Option<Box<HardState>>,
     /// Set if it resets the log: the entry after which the log starts.
@@ -96,7 +96,7 @@ pub struct RaftActor {
     pub(crate) plan: Arc<RaftPlan>,
     pub(crate) raft: Option<PartitionRaft>,
     pub(crate) view: Option<Arc<LogView>>,
-    tail: Rc<RefCell<Tail>>,
+    tail: Rc<RefCell<TailCache>>,
     /// Payloads of entries that the state machine was given and has not returned yet.
     staged: BTreeMap<(RaftIndex, Term), EntryPayload>,
     pub(crate) proposals: Proposals,
@@ -105,10 +105,10 @@ pub struct RaftActor {
     pub(crate) sequences: Sequences,
     /// The newest entry committed and in the log.
     applied: RaftIndex,
-    reads: Reads,
-    pub(crate) writes: Writes,
-    pub(crate) appending: Option<Appending>,
-    resets: resets::Resets,
+    reads: PendingReadQueue,
+    pub(crate) writes: BufferedWrites,
+    pub(crate) appending: Option<InFlightAppend>,
+    resets: resets::PendingLogResets,
     /// The newest hard state known to be on disk.
     hard_state: Option<HardState>,
     /// The newest entry known to be in the log.
@@ -132,7 +132,7 @@ pub struct RaftActor {
     election_permit: Option<(ElectionPermit, u64)>,
     /// The group is idle, so this replica does not tick.
     is_quiet: bool,
-    hand_over: Option<Box<send::HeldHandOver>>,
+    hand_over: Option<Box<send::DeferredHandOver>>,
     hand_over_attempts: sick_node::HandOverAttempts,
     /// The progress of followers, tracked only while the replica has or creates cold files.
     followers: Followers,
@@ -149,7 +149,7 @@ impl RaftActor {
         published.enter(Phase::Recovering { done_bytes: 0, total_bytes: 0 });
         published.raft_wait().set(Wait::Recovery, &**env.clock());
         env.recorder().waits_by(published.raft_wait());
-        let tail = Tail::new(plan.options.tail_bytes_max, RaftIndex(0));
+        let tail = TailCache::new(plan.options.tail_bytes_max, RaftIndex(0));
         Self {
             proposals: Proposals::new(&plan),
             env,
@@ -163,14 +163,14 @@ impl RaftActor {
             persisted_entries: VecDeque::new(),
             sequences: Sequences::default(),
             applied: RaftIndex(0),
-            reads: Reads::default(),
-            writes: Writes::default(),
+            reads: PendingReadQueue::default(),
+            writes: BufferedWrites::default(),
             appending: None,
             hard_state: None,
             last_persisted: RaftIndex(0),
             full: None,
             needs_rebuild: false,
-            resets: resets::Resets::default(),
+            resets: resets::PendingLogResets::default(),
             published_role: PublishedRole::default(),
             ticking: None,
             ticked: None,
@@ -197,7 +197,7 @@ impl RaftActor {
     }
 
     /// Returns the reason why the next entry is waiting.
-    fn waits(&self) -> Wait {
+    fn wait_reason(&self) -> Wait {
         match () {
             () if self.raft.is_none() && self.full.is_none() => Wait::Recovery,
             () if self.appending.is_some() => Wait::Flush,
@@ -213,14 +213,14 @@ impl RaftActor {
             return Ok(());
         }
         if raft.role() != Role::Leader {
-            let answers = self.proposals.refuse_pending(&self.not_leader());
-            self.record_answers(answers);
+            let answers = self.proposals.reject_pending(&self.not_leader());
+            self.record_outcomes(answers);
             return Ok(());
         }
         if raft.is_handing_over() {
             return Ok(()); // a leader is elected soon, or this one continues
         }
-        if self.proposals.begins_numbered() && !self.sequences.is_complete() {
+        if self.proposals.is_next_idempotent() && !self.sequences.is_complete() {
             return Ok(()); // until an entry of its own term is committed
         }
         if self.waits_for_index() {
@@ -231,7 +231,7 @@ impl RaftActor {
             Verdict::Wait => {
                 if !self.wait_asked {
                     self.wait_asked = true;
-                    self.tell_log(WaitAwhile { wait: self.proposals.wait_max() });
+                    self.send_to_log(WaitAwhile { wait: self.proposals.wait_max() });
                 }
                 return Ok(());
             }
@@ -239,15 +239,15 @@ impl RaftActor {
             Verdict::Go => (self.wait_asked, self.waited) = (false, false),
         }
         self.wake();
-        self.judge_conditions();
+        self.evaluate_conditions();
         let (gathered, answers) = self.proposals.gather(&mut self.sequences);
-        self.record_answers(answers);
-        let Some(Gathered { payload, requesters, handle }) = gathered else { return Ok(()) };
+        self.record_outcomes(answers);
+        let Some(GatheredEntry { payload, requesters, handle }) = gathered else { return Ok(()) };
         let Some(raft) = &mut self.raft else { return Ok(()) };
         let term = raft.term();
         let index = raft.propose(handle)?;
         self.staged.insert((index, term), payload);
-        self.proposals.proposed(index, requesters);
+        self.proposals.add_in_flight(index, requesters);
         self.drive();
         Ok(())
     }
@@ -270,7 +270,7 @@ impl RaftActor {
     fn carry_out(&mut self, effects: Effects) {
         let Effects { number, hard_state, install, entries, committed, messages, reads, .. } =
             effects;
-        let install = install.map(|start| self.begin_anew(start));
+        let install = install.map(|start| self.reset_log(start));
         if let Some(first) = entries.first() {
             self.forget_from(first.index);
         }
@@ -281,9 +281,9 @@ impl RaftActor {
             self.commit(index);
         }
         for ready in reads {
-            self.reads.confirmed(ready);
+            self.reads.record_confirmation(ready);
         }
-        self.answer_reads();
+        self.respond_to_reads();
         // A step that writes nothing is persisted as soon as those before it are.
         if self.appending.is_none()
             && self.writes.is_empty()
@@ -294,7 +294,7 @@ impl RaftActor {
     }
 
     /// Resets the log to where the leader's log starts.
-    fn begin_anew(&mut self, start: LogStart) -> Install {
+    fn reset_log(&mut self, start: LogStart) -> SnapshotInstall {
         let LogStart { index, term, state, .. } = start;
         self.resets.begin(index, std::mem::take(&mut self.sequences));
         self.forget_from(RaftIndex(0));
@@ -304,7 +304,7 @@ impl RaftActor {
         self.sequences.begin_anew(index, producers.clone());
         info!(self.env.logger(), "the log is reset to where the leader's log begins";
             "index" => index.0, "term" => term.0, "offset" => offset.0);
-        Install { start: ResetTo { index, term, offset }, producers, cold, is_copying: false }
+        SnapshotInstall { start: ResetTo { index, term, offset }, producers, cold, is_copying: false }
     }
 
     /// Joins an entry of the state machine with the payload that was staged for it.
@@ -336,16 +336,16 @@ impl RaftActor {
         if self.appending.is_some() || self.writes.is_empty() {
             return;
         }
-        let Writes { number, hard_state, install, entries, .. } = std::mem::take(&mut self.writes);
+        let BufferedWrites { number, hard_state, install, entries, .. } = std::mem::take(&mut self.writes);
         if let Some(first) = entries.first() {
             // The log is truncated there first, so what it has from there on is lost even if the append fails.
             self.last_persisted = self.last_persisted.min(RaftIndex(first.index.0 - 1));
         }
         let installed = install.as_ref().map(|install| install.start.index);
-        self.appending = Some(Appending { number, hard_state: hard_state.clone(), installed });
+        self.appending = Some(InFlightAppend { number, hard_state: hard_state.clone(), installed });
         let traces = self.proposals.spans();
         let hard_state = hard_state.map(|state| *state);
-        self.tell_log(Append { number, hard_state, install, entries, traces });
+        self.send_to_log(Append { number, hard_state, install, entries, traces });
     }
 
     /// Publishes all entries up to `index` and then acknowledges them, so that every acknowledged record can be read.
@@ -360,8 +360,8 @@ impl RaftActor {
                 break;
             };
             self.plan.published.commit(placed.base.plus(u64::from(placed.records)));
-            let answers = self.proposals.committed(placed, durability);
-            self.record_answers(answers);
+            let answers = self.proposals.acknowledge_committed(placed, durability);
+            self.record_outcomes(answers);
             reached = Some(placed.index);
         }
         // Entries that were in the log at the start are not in `persisted_entries`.
@@ -372,18 +372,18 @@ impl RaftActor {
         }
     }
 
-    pub(crate) fn record_answers(&self, answers: Answers) {
+    pub(crate) fn record_outcomes(&self, answers: ProposalOutcomes) {
         self.env.recorder().answered(self.env.clock().monotonic(), answers);
     }
 
     /// Handles a completed append.
-    fn persisted(&mut self, number: u64, kept: AppendResult) {
+    fn on_append_persisted(&mut self, number: u64, kept: AppendResult) {
         let AppendResult { durability, entries } = kept;
         self.proposals.tracing.persisted();
         // A later step may have replaced some of these entries, or all.
         let replaced = self.writes.first().unwrap_or(RaftIndex(u64::MAX));
         let Some(appending) = self.appending.take() else { return };
-        let Appending { number: appended, hard_state, installed } = appending;
+        let InFlightAppend { number: appended, hard_state, installed } = appending;
         assert_eq!(number, appended, "one append is in flight at a time");
         if let Some(last) = entries.last().map(|placed| placed.index).or(installed) {
             self.last_persisted = last;
@@ -392,7 +392,7 @@ impl RaftActor {
             // No step reports a snapshot's entries as committed, and no further entry may follow.
             self.applied = self.applied.max(index);
             self.plan.published.set_committed_index(self.applied);
-            self.answer_reads();
+            self.respond_to_reads();
         }
         self.resets.persisted(installed, &entries);
         let staying = entries.into_iter().filter(|placed| placed.index < replaced);
@@ -403,15 +403,15 @@ impl RaftActor {
         // Later steps that had nothing to write are as durable as this one.
         let number = if self.writes.is_empty() { self.writes.number.max(number) } else { number };
         raft.persisted(number);
-        self.settle();
+        self.trim_tail();
         self.drive();
     }
 
     /// Handles a refusal of the append in flight, of which the log stored nothing. If this replica is alone in its
     /// group, the producers learn that their records are not stored. Otherwise other replicas may store them, so the
     /// outcome is unknown.
-    fn refuse(&mut self, refusal: AppendRefused) -> Result<(), RaftError> {
-        let AppendRefused { reason, needed_bytes } = refusal;
+    fn on_append_rejected(&mut self, refusal: AppendRejection) -> Result<(), RaftError> {
+        let AppendRejection { reason, needed_bytes } = refusal;
         let refused = match needed_bytes {
             Some(_) => ProduceError::DiskFull { message: reason.clone() },
             None => ProduceError::TooLarge { message: reason.clone() },
@@ -426,8 +426,8 @@ impl RaftActor {
                 ),
             },
         };
-        let answers = self.proposals.give_up_in_flight(&in_flight);
-        self.record_answers(answers);
+        let answers = self.proposals.fail_in_flight(&in_flight);
+        self.record_outcomes(answers);
         self.persisted_entries.clear();
         self.sequences = self.resets.undo().unwrap_or_else(|| std::mem::take(&mut self.sequences));
         self.sequences.forget_under_way();
@@ -437,14 +437,14 @@ impl RaftActor {
             warn!(self.env.logger(), "an append was refused"; "reason" => reason);
             return self.rebuild_raft();
         };
-        let answers = self.proposals.refuse_pending(&refused);
-        self.record_answers(answers);
+        let answers = self.proposals.reject_pending(&refused);
+        self.record_outcomes(answers);
         if self.full.is_none() {
             warn!(self.env.logger(), "the partition rejects writes"; "reason" => &reason);
         }
         self.plan.published.enter(Phase::Full { reason: reason.clone() });
         self.full = Some(reason);
-        self.tell_log(AwaitSpace { needed_bytes });
+        self.send_to_log(AwaitSpace { needed_bytes });
         // With other members, one of them can lead, and this replica goes on as a follower without the entries.
         self.needs_rebuild = self.is_alone();
         if self.needs_rebuild { Ok(()) } else { self.rebuild_raft() }
@@ -452,7 +452,7 @@ impl RaftActor {
 
     /// Sends a message to the log actor. The two actors restart together, so a refusal means that both are about to
     /// stop.
-    fn tell_log<M: Mail>(&self, message: M)
+    fn send_to_log<M: Mail>(&self, message: M)
     where
         LogActor: Receives<M>,
     {
@@ -482,7 +482,7 @@ impl RaftActor {
 impl Drop for RaftActor {
     /// Records the requests that will never get a response.
     fn drop(&mut self) {
-        self.record_answers(self.proposals.unanswered());
+        self.record_outcomes(self.proposals.outstanding_receipts());
         let RaftPlan { leadership, group, me, .. } = &*self.plan;
         // An actor on a hung thread may be dropped long after its successor has become the leader.
         if leadership.of(*group).is_some_and(|known| known.term <= self.published_role.term) {
@@ -495,6 +495,6 @@ impl Actor for RaftActor {
     type Context = Context<Self>;
 
     fn started(&mut self, context: &mut Self::Context) {
-        self.tell_log(Attach { to: self.env.addr(context) });
+        self.send_to_log(Attach { to: self.env.addr(context) });
     }
 }

@@ -14,49 +14,49 @@ const READS_MAX: usize = 1_024;
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 
 /// The channel for the response to a read.
-pub(super) type ReadAnswer = oneshot::Sender<Result<Offset, ReadError>>;
+pub(super) type ReadIndexSender = oneshot::Sender<Result<Offset, ReadError>>;
 
 /// The reads that wait for a confirmation. A confirmation is valid for every read that arrived before it was requested.
 #[derive(Debug, Default)]
-pub(super) struct Reads {
+pub(super) struct PendingReadQueue {
     /// The waiting reads, keyed by the id of the first confirmation requested for each.
-    waiting: BTreeMap<u64, Waiting>,
+    waiting: BTreeMap<u64, PendingLinearizableRead>,
     /// The id of the confirmation that was requested last.
     last: u64,
 }
 
 #[derive(Debug)]
-struct Waiting {
-    answer: ReadAnswer,
+struct PendingLinearizableRead {
+    answer: ReadIndexSender,
     /// The ticks left until the read times out.
     patience: usize,
     /// The entry that must be applied before the read; `None` until the leader has confirmed.
     at: Option<RaftIndex>,
 }
 
-impl Reads {
+impl PendingReadQueue {
     /// Adds a read. Returns the id of the confirmation to request, or `None` if the read was rejected.
-    pub fn take(&mut self, answer: ReadAnswer, patience_ticks: usize) -> Option<u64> {
+    pub fn enqueue(&mut self, answer: ReadIndexSender, patience_ticks: usize) -> Option<u64> {
         if self.waiting.len() >= READS_MAX {
-            refuse(answer, "too many linearizable reads wait on this partition");
+            reject_read(answer, "too many linearizable reads wait on this partition");
             return None;
         }
         self.last += 1;
-        self.waiting.insert(self.last, Waiting { answer, patience: patience_ticks, at: None });
+        self.waiting.insert(self.last, PendingLinearizableRead { answer, patience: patience_ticks, at: None });
         Some(self.last)
     }
 
     /// Records a confirmation.
-    pub fn confirmed(&mut self, ReadReady { read, index }: ReadReady) {
+    pub fn record_confirmation(&mut self, ReadReady { read, index }: ReadReady) {
         for (_, waiting) in self.waiting.range_mut(..=read) {
             waiting.at.get_or_insert(index);
         }
     }
 
     /// Sends the high watermark to the reads whose entry is committed on this replica.
-    pub fn answer(&mut self, committed: RaftIndex, high_watermark: Offset) {
+    pub fn respond_to_committed(&mut self, committed: RaftIndex, high_watermark: Offset) {
         let is_ready =
-            |_: &u64, waiting: &mut Waiting| waiting.at.is_some_and(|at| at <= committed);
+            |_: &u64, waiting: &mut PendingLinearizableRead| waiting.at.is_some_and(|at| at <= committed);
         for (_, waiting) in self.waiting.extract_if(.., is_ready) {
             // The reader may be gone, which is not an error.
             let _ = waiting.answer.send(Ok(high_watermark));
@@ -68,7 +68,7 @@ impl Reads {
     /// request still counts, because the round trip may take longer than a tick.
     pub fn tick(&mut self) -> Option<u64> {
         for (_, waiting) in self.waiting.extract_if(.., |_, waiting| waiting.patience == 0) {
-            refuse(waiting.answer, "no leader confirmed in time that it still leads");
+            reject_read(waiting.answer, "no leader confirmed in time that it still leads");
         }
         let mut is_open = false;
         for waiting in self.waiting.values_mut() {
@@ -85,7 +85,7 @@ impl Reads {
     }
 }
 
-fn refuse(answer: ReadAnswer, reason: &str) {
+fn reject_read(answer: ReadIndexSender, reason: &str) {
     let message = format!(
         "{reason}; ask again when a majority is there (a read of records also works without --consistency linearizable, and one of keys with --stale)"
     );
@@ -97,49 +97,49 @@ mod tests {
     use super::*;
 
     fn asked(
-        reads: &mut Reads,
+        reads: &mut PendingReadQueue,
         patience: usize,
     ) -> (u64, oneshot::Receiver<Result<Offset, ReadError>>) {
         let (answer, receiver) = oneshot::channel();
-        (reads.take(answer, patience).expect("there is room"), receiver)
+        (reads.enqueue(answer, patience).expect("there is room"), receiver)
     }
 
     #[test]
     fn a_read_is_answered_once_its_entry_is_committed_here() {
-        let mut reads = Reads::default();
+        let mut reads = PendingReadQueue::default();
         let (number, mut answer) = asked(&mut reads, 5);
-        reads.answer(RaftIndex(100), Offset(7));
+        reads.respond_to_committed(RaftIndex(100), Offset(7));
         assert!(answer.try_recv().is_err(), "no leader has confirmed it");
-        reads.confirmed(ReadReady { read: number, index: RaftIndex(101) });
-        reads.answer(RaftIndex(100), Offset(7));
+        reads.record_confirmation(ReadReady { read: number, index: RaftIndex(101) });
+        reads.respond_to_committed(RaftIndex(100), Offset(7));
         assert!(answer.try_recv().is_err(), "not applied here yet");
-        reads.answer(RaftIndex(101), Offset(8));
+        reads.respond_to_committed(RaftIndex(101), Offset(8));
         assert_eq!(answer.try_recv().expect("answered"), Ok(Offset(8)));
         assert!(reads.is_empty());
     }
 
     #[test]
     fn a_late_confirmation_counts_for_the_reads_that_came_before_it_was_requested() {
-        let mut reads = Reads::default();
+        let mut reads = PendingReadQueue::default();
         let (first, mut early) = asked(&mut reads, 9);
         let again = reads.tick().expect("asked again");
         let (_, mut late) = asked(&mut reads, 9);
         assert!(again > first);
         // Another confirmation is requested at each tick, although the round trip takes longer.
         let newest = reads.tick().expect("asked again");
-        reads.confirmed(ReadReady { read: again, index: RaftIndex(3) });
-        reads.answer(RaftIndex(3), Offset(2));
+        reads.record_confirmation(ReadReady { read: again, index: RaftIndex(3) });
+        reads.respond_to_committed(RaftIndex(3), Offset(2));
         assert_eq!(early.try_recv().expect("answered"), Ok(Offset(2)));
         assert!(late.try_recv().is_err(), "what was committed before it came may be too little");
-        reads.confirmed(ReadReady { read: newest, index: RaftIndex(4) });
-        reads.answer(RaftIndex(4), Offset(3));
+        reads.record_confirmation(ReadReady { read: newest, index: RaftIndex(4) });
+        reads.respond_to_committed(RaftIndex(4), Offset(3));
         assert_eq!(late.try_recv().expect("answered"), Ok(Offset(3)));
         assert!(reads.is_empty());
     }
 
     #[test]
     fn an_unconfirmed_read_is_repeated_and_given_up_in_the_end() {
-        let mut reads = Reads::default();
+        let mut reads = PendingReadQueue::default();
         let (number, mut answer) = asked(&mut reads, 2);
         assert!(reads.tick().is_some_and(|again| again > number));
         assert!(reads.tick().is_some());

@@ -1,6 +1,6 @@
 //! The role of a replica in its group, and how it is published.
 
-use super::{Answers, RaftActor};
+use super::{ProposalOutcomes, RaftActor};
 use crate::partition::published::{Phase, ReplicaView};
 use crate::raft::{Membership, PartitionRaft, Role};
 use duramen_api::partition::{LeaderHint, ProduceError, ReplicaProgress, ReplicaRole};
@@ -43,7 +43,7 @@ impl RaftActor {
     }
 
     /// Publishes what is known to be committed after the recovery.
-    pub(super) fn recovered(&mut self, next_offset: Offset) {
+    pub(super) fn publish_recovered(&mut self, next_offset: Offset) {
         let end = match (&self.raft, &self.view) {
             _ if self.is_alone() => Some(next_offset),
             (Some(raft), Some(view)) => view.end_of(raft.commit()).or(Some(view.start())),
@@ -141,17 +141,17 @@ impl RaftActor {
                 stored: send them again with the same producer id, or read the log's end before"
                 .into(),
         };
-        let mut answers: Answers = self.proposals.give_up_in_flight(&open);
-        answers.extend(self.proposals.refuse_pending(&self.not_leader()));
+        let mut answers: ProposalOutcomes = self.proposals.fail_in_flight(&open);
+        answers.extend(self.proposals.reject_pending(&self.not_leader()));
         self.sequences.forget_under_way();
-        self.record_answers(answers);
+        self.record_outcomes(answers);
     }
 
     /// Drops entries from memory that are in the log and that no active peer needs.
-    pub(super) fn settle(&mut self) {
+    pub(super) fn trim_tail(&mut self) {
         let Some(raft) = &self.raft else { return };
         let needed = raft.first_needed().unwrap_or(self.last_persisted.next());
-        self.tail.borrow_mut().settle(self.last_persisted, needed);
+        self.tail.borrow_mut().evict_persisted(self.last_persisted, needed);
     }
 }
 

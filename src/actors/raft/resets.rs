@@ -9,25 +9,25 @@ use duramen_model::RaftIndex;
 use std::collections::VecDeque;
 
 #[derive(Debug, Default)]
-pub(super) struct Resets {
+pub(super) struct PendingLogResets {
     /// The terms of the log before the newest snapshot was received.
     offered: TermRuns,
     /// The resets that are not on disk yet, oldest first. There is more than one only if snapshots arrive during an
     /// append.
-    unpersisted: VecDeque<Reset>,
+    unpersisted: VecDeque<UnpersistedReset>,
     /// The terms of the log that a refused append has left in place.
     restored: Option<TermRuns>,
 }
 
 #[derive(Debug)]
-struct Reset {
+struct UnpersistedReset {
     /// The entry after which the new log starts.
     index: RaftIndex,
     old_terms: TermRuns,
     old_sequences: Sequences,
 }
 
-impl Resets {
+impl PendingLogResets {
     /// Saves the log's current terms. Must be called before the state machine gets a snapshot.
     pub fn offer(&mut self, terms: TermRuns) {
         self.offered = terms;
@@ -36,7 +36,7 @@ impl Resets {
     /// Records that the state machine has accepted the offered snapshot.
     pub fn begin(&mut self, index: RaftIndex, old_sequences: Sequences) {
         let old_terms = std::mem::take(&mut self.offered);
-        self.unpersisted.push_back(Reset { index, old_terms, old_sequences });
+        self.unpersisted.push_back(UnpersistedReset { index, old_terms, old_sequences });
     }
 
     /// Records a completed append, which reset the log to `installed` and then added `entries`.

@@ -12,7 +12,7 @@ const SETTLE_TICKS_MAX: u64 = 2;
 /// The message that starts the successor's election, while it is held back. Sending it at once would give an unknown
 /// outcome to the producers of entries that this leader has not yet seen committed.
 #[derive(Debug)]
-pub(super) struct HeldHandOver {
+pub(super) struct DeferredHandOver {
     message: PeerMessage,
     since_tick: u64,
 }
@@ -22,7 +22,7 @@ impl RaftActor {
         for message in messages {
             if message.kind == PeerKind::TimeoutNow {
                 let since_tick = self.hand_over.as_ref().map_or(self.ticks, |held| held.since_tick);
-                self.hand_over = Some(Box::new(HeldHandOver { message, since_tick }));
+                self.hand_over = Some(Box::new(DeferredHandOver { message, since_tick }));
             } else {
                 self.post(message);
             }
@@ -31,7 +31,7 @@ impl RaftActor {
 
     /// Sends the [`HeldHandOver`], if it is time.
     pub(super) fn release_hand_over(&mut self) {
-        let is_due = |held: &mut Box<HeldHandOver>| {
+        let is_due = |held: &mut Box<DeferredHandOver>| {
             !self.proposals.has_in_flight() || self.ticks >= held.since_tick + SETTLE_TICKS_MAX
         };
         if let Some(held) = self.hand_over.take_if(is_due) {
@@ -48,7 +48,7 @@ impl RaftActor {
 
     fn post(&mut self, message: PeerMessage) {
         let to = message.to;
-        if self.fill(message).is_some_and(|outgoing| !self.plan.post.post_one(outgoing))
+        if self.attach_payloads(message).is_some_and(|outgoing| !self.plan.post.post_one(outgoing))
             && let Some(raft) = &mut self.raft
         {
             raft.unreachable(to);
@@ -56,7 +56,7 @@ impl RaftActor {
     }
 
     /// Adds the payloads of a message's entries, as far as they are in memory.
-    fn fill(&self, mut message: PeerMessage) -> Option<Outgoing> {
+    fn attach_payloads(&self, mut message: PeerMessage) -> Option<Outgoing> {
         if let Some(snapshot) = &mut message.snapshot {
             let view = self.view.as_ref()?;
             // Retention may have removed this entry since. Then the leader makes another snapshot.
@@ -67,7 +67,7 @@ impl RaftActor {
         let tail = self.tail.borrow();
         let mut is_whole = true;
         for entry in &mut message.entries {
-            is_whole &= tail.fill(entry);
+            is_whole &= tail.attach_payload(entry);
         }
         let log = if is_whole { None } else { self.view.clone() };
         Some(Outgoing { message, log })

@@ -31,14 +31,14 @@ pub(super) struct HandOverAttempts {
 
 /// Another member of the group, as its leader sees it.
 #[derive(Debug)]
-struct Peer {
+struct PeerHealth {
     progress: ReplicaProgress,
     condition: Arc<NodeCondition>,
 }
 
 /// A group whose leader is on a sick node.
 #[derive(Debug)]
-struct SickGroup<'a> {
+struct UnhealthyLeaderGroup<'a> {
     group: GroupId,
     leader: ReplicaId,
     condition: &'a NodeCondition,
@@ -47,10 +47,10 @@ struct SickGroup<'a> {
     /// The replicas in order of preference.
     wanted: &'a [ReplicaId],
     /// The members that respond.
-    peers: Vec<Peer>,
+    peers: Vec<PeerHealth>,
 }
 
-impl SickGroup<'_> {
+impl UnhealthyLeaderGroup<'_> {
     /// Returns the voter that should lead instead; `None` if the group would work no better with another leader.
     fn successor(&self) -> Option<ReplicaId> {
         // When all disks stall, the nodes notice it at slightly different times. All are delayed by then.
@@ -64,7 +64,7 @@ impl SickGroup<'_> {
         if !self.members.has_majority(can_vote) {
             return None;
         }
-        let is_near = |peer: &Peer| peer.progress.matched.0 + SUCCESSOR_LAG_MAX >= self.last.0;
+        let is_near = |peer: &PeerHealth| peer.progress.matched.0 + SUCCESSOR_LAG_MAX >= self.last.0;
         let candidates = working().filter(|peer| {
             self.members.voters.contains(&peer.progress.replica)
                 && peer.condition.handicap() < self.condition.handicap()
@@ -82,7 +82,7 @@ impl SickGroup<'_> {
 
     /// Whether a peer can store this group's entries. The controller keeps writing into the reserve of a full disk,
     /// because it is needed to free that disk.
-    fn can_write(&self, peer: &Peer) -> bool {
+    fn can_write(&self, peer: &PeerHealth) -> bool {
         let condition = &peer.condition;
         !condition.is_disk_stalled
             && !condition.failed_replicas.contains(&self.group)
@@ -146,11 +146,11 @@ impl RaftActor {
         };
         let peers = raft.progress().into_iter().filter(responds);
         let peers =
-            peers.map(|progress| Peer { progress, condition: self.condition_of(progress.replica) });
+            peers.map(|progress| PeerHealth { progress, condition: self.condition_of(progress.replica) });
         let condition = self.plan.leadership.conditions().own();
         let members = raft.membership();
         let wanted = self.plan.wanted.load();
-        let group = SickGroup {
+        let group = UnhealthyLeaderGroup {
             group: self.plan.group,
             leader: self.plan.me,
             condition: &condition,
@@ -211,7 +211,7 @@ mod tests {
         NodeCondition { ports_out_of_service: ["kafka".to_owned()].into(), ..well() }
     }
 
-    fn peer(node: u32, condition: NodeCondition, matched: u64) -> Peer {
+    fn peer(node: u32, condition: NodeCondition, matched: u64) -> PeerHealth {
         let progress = ReplicaProgress {
             replica: replica(node),
             is_learner: false,
@@ -219,11 +219,11 @@ mod tests {
             is_active: true,
             needs_snapshot: false,
         };
-        Peer { progress, condition: Arc::new(condition) }
+        PeerHealth { progress, condition: Arc::new(condition) }
     }
 
     /// Node 1 leads a group on the nodes from 1 to `voters`.
-    fn successor(voters: u32, condition: &NodeCondition, peers: Vec<Peer>) -> Option<u32> {
+    fn successor(voters: u32, condition: &NodeCondition, peers: Vec<PeerHealth>) -> Option<u32> {
         successor_in(GroupId::LOG, voters, condition, peers)
     }
 
@@ -231,12 +231,12 @@ mod tests {
         group: GroupId,
         voters: u32,
         condition: &NodeCondition,
-        peers: Vec<Peer>,
+        peers: Vec<PeerHealth>,
     ) -> Option<u32> {
         let wanted: Vec<_> = (1..=voters).map(replica).collect();
         let members =
             Membership { voters: wanted.iter().copied().collect(), ..Membership::default() };
-        let group = SickGroup {
+        let group = UnhealthyLeaderGroup {
             group,
             leader: replica(1),
             condition,

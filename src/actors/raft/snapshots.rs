@@ -46,7 +46,7 @@ impl RaftActor {
         }
         let is_copied = self.plan.published.history().state().has_copied(&list);
         let source = ColdSource { node: message.from.node(), group: self.plan.group, list };
-        self.tell_log(HistoryEvent(Event::Offered(Arc::new(source))));
+        self.send_to_log(HistoryEvent(Event::Offered(Arc::new(source))));
         Ok(is_copied)
     }
 

@@ -1,7 +1,7 @@
 //! Builds the state machine from what is on disk: at the start, and after a refused append.
 
-use super::tail::{Sizes, Tail};
-use super::writes::Writes;
+use super::tail::{EntrySizeLookup, TailCache};
+use super::writes::BufferedWrites;
 use super::{RaftActor, RaftPlan};
 use crate::raft::{PartitionRaft, RaftConfig, RaftError, Recovered, Role};
 use duramen_api::conditions::Handicap;
@@ -16,9 +16,9 @@ impl RaftActor {
         let mut terms = self.resets.take_restored().or(terms).unwrap_or_default();
         terms.truncate_after(self.last_persisted);
         self.needs_rebuild = false;
-        self.writes = Writes::default();
+        self.writes = BufferedWrites::default();
         self.staged.clear();
-        *self.tail.borrow_mut() = Tail::new(self.plan.options.tail_bytes_max, self.last_persisted);
+        *self.tail.borrow_mut() = TailCache::new(self.plan.options.tail_bytes_max, self.last_persisted);
         // The vote file's commit index is only a lower bound. Retention keeps removing applied entries, and a state
         // machine that considered them uncommitted would neither find them nor send a snapshot instead.
         let mut hard_state = self.hard_state.clone();
@@ -40,7 +40,7 @@ impl RaftActor {
             inflight_max: options.inflight_max,
             seed: options.seed ^ group.raw() ^ me.raw().rotate_left(17) ^ self.env.generation(),
         };
-        let sizes = Rc::new(Sizes::new(Rc::clone(&self.tail), view));
+        let sizes = Rc::new(EntrySizeLookup::new(Rc::clone(&self.tail), view));
         let logger = quiet(self.env.logger());
         // The first founder of a new group stands for election at once.
         // Otherwise each new group would lose an election timeout.

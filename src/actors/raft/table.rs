@@ -12,7 +12,7 @@ impl RaftActor {
     /// the index behind for ever.
     pub(super) fn waits_for_index(&self) -> bool {
         let published = &self.plan.published;
-        let Some(table) = published.table().filter(|_| self.proposals.conditions() > 0) else {
+        let Some(table) = published.table().filter(|_| self.proposals.conditional_count() > 0) else {
             return false;
         };
         table
@@ -27,16 +27,16 @@ impl RaftActor {
             || is_injected(InjectedBug::IgnoreProposalsInFlight) && self.sequences.is_complete()
     }
 
-    pub(super) fn judge_conditions(&mut self) {
-        let Some(raft) = self.raft.as_ref().filter(|_| self.proposals.conditions() > 0) else {
+    pub(super) fn evaluate_conditions(&mut self) {
+        let Some(raft) = self.raft.as_ref().filter(|_| self.proposals.conditional_count() > 0) else {
             return;
         };
         let published = &self.plan.published;
         let table = published.table().filter(|_| self.is_all_committed());
         let (end, start) = (published.high_watermark(), published.deleted_before());
         let look_up = |key| table?.look_up(key, end, start);
-        let answers = self.proposals.judge_conditions(look_up, &self.sequences, raft.term());
-        self.record_answers(answers);
+        let answers = self.proposals.evaluate_conditions(look_up, &self.sequences, raft.term());
+        self.record_outcomes(answers);
     }
 }
 
@@ -44,8 +44,8 @@ impl actix::Handler<ProposeIf> for RaftActor {
     type Result = ();
 
     fn handle(&mut self, message: ProposeIf, context: &mut Self::Context) {
-        self.proposals.take_conditional(message);
-        self.proposed(context);
+        self.proposals.enqueue_conditional(message);
+        self.on_proposal_queued(context);
     }
 }
 
@@ -53,7 +53,7 @@ impl actix::Handler<IndexChanged> for RaftActor {
     type Result = ();
 
     fn handle(&mut self, _: IndexChanged, context: &mut Self::Context) {
-        if self.proposals.conditions() > 0 {
+        if self.proposals.conditional_count() > 0 {
             self.pump_now(context);
         }
     }

@@ -13,8 +13,8 @@ use std::sync::Arc;
 
 /// Contiguous entries. None is dropped before it is in the log.
 #[derive(Debug)]
-pub struct Tail {
-    entries: VecDeque<Newest>,
+pub struct TailCache {
+    entries: VecDeque<TailEntry>,
     bytes: u64,
     /// Beyond this size, entries that are in the log are dropped.
     bytes_max: u64,
@@ -23,14 +23,14 @@ pub struct Tail {
 }
 
 #[derive(Debug)]
-struct Newest {
+struct TailEntry {
     index: RaftIndex,
     term: Term,
     payload: EntryPayload,
     bytes: u64,
 }
 
-impl Tail {
+impl TailCache {
     /// Creates an empty tail. `persisted` is the newest entry in the log.
     pub fn new(bytes_max: u64, persisted: RaftIndex) -> Self {
         Self { entries: VecDeque::new(), bytes: 0, bytes_max, persisted }
@@ -44,7 +44,7 @@ impl Tail {
         }
         let bytes = payload.len_bytes();
         self.bytes += bytes;
-        self.entries.push_back(Newest { index, term, payload, bytes });
+        self.entries.push_back(TailEntry { index, term, payload, bytes });
     }
 
     /// Forgets entries from `index` on.
@@ -61,7 +61,7 @@ impl Tail {
     }
 
     /// Drops entries up to `upto`, which are in the log, if they are below `needed` or take too much memory.
-    pub fn settle(&mut self, upto: RaftIndex, needed: RaftIndex) {
+    pub fn evict_persisted(&mut self, upto: RaftIndex, needed: RaftIndex) {
         self.persisted = self.persisted.max(upto);
         while let Some(first) = self.entries.front() {
             let is_spare = first.index < needed || self.bytes > self.bytes_max;
@@ -78,15 +78,15 @@ impl Tail {
         self.entries.shrink_to_fit();
     }
 
-    fn place(&self, index: RaftIndex) -> Option<usize> {
+    fn position_of(&self, index: RaftIndex) -> Option<usize> {
         let first = self.entries.front()?.index;
         let place = index.0.checked_sub(first.0)?;
         usize::try_from(place).ok().filter(|place| *place < self.entries.len())
     }
 
     /// Adds the payload to a message's entry if it is in memory. Returns `false` if it must be read from the log.
-    pub fn fill(&self, entry: &mut PeerEntry) -> bool {
-        let Some(newest) = self.place(entry.index).and_then(|place| self.entries.get(place)) else {
+    pub fn attach_payload(&self, entry: &mut PeerEntry) -> bool {
+        let Some(newest) = self.position_of(entry.index).and_then(|place| self.entries.get(place)) else {
             return false;
         };
         if newest.term != entry.term {
@@ -97,7 +97,7 @@ impl Tail {
     }
 
     fn fit(&self, low: RaftIndex, high: RaftIndex, bytes_max: u64) -> Option<u64> {
-        let place = self.place(low)?;
+        let place = self.position_of(low)?;
         let mut left = bytes_max;
         let entries = self.entries.range(place..).take_while(|entry| entry.index < high);
         let fitting = entries.take_while(|entry| {
@@ -125,24 +125,24 @@ fn to_peer(payload: &EntryPayload) -> PeerPayload {
 }
 
 /// Provides the sizes of entries, from memory if possible, and otherwise from the log's index.
-pub struct Sizes {
-    tail: Rc<RefCell<Tail>>,
+pub struct EntrySizeLookup {
+    tail: Rc<RefCell<TailCache>>,
     log: Arc<LogView>,
 }
 
-impl Sizes {
-    pub fn new(tail: Rc<RefCell<Tail>>, log: Arc<LogView>) -> Self {
+impl EntrySizeLookup {
+    pub fn new(tail: Rc<RefCell<TailCache>>, log: Arc<LogView>) -> Self {
         Self { tail, log }
     }
 }
 
-impl fmt::Debug for Sizes {
+impl fmt::Debug for EntrySizeLookup {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Sizes")
+        f.write_str("EntrySizeLookup")
     }
 }
 
-impl EntrySizes for Sizes {
+impl EntrySizes for EntrySizeLookup {
     fn fit(&self, low: RaftIndex, high: RaftIndex, bytes_max: u64) -> u64 {
         let tail = self.tail.borrow();
         tail.fit(low, high, bytes_max).unwrap_or_else(|| {
@@ -160,28 +160,28 @@ mod tests {
         EntryPayload::Internal(Bytes::from(vec![1; bytes]))
     }
 
-    fn filled(tail: &Tail, index: u64, term: u64) -> Option<u64> {
+    fn filled(tail: &TailCache, index: u64, term: u64) -> Option<u64> {
         let payload = PeerPayload::Stored;
         let mut entry = PeerEntry { term: Term(term), index: RaftIndex(index), payload };
-        tail.fill(&mut entry).then(|| entry.payload.len_bytes())
+        tail.attach_payload(&mut entry).then(|| entry.payload.len_bytes())
     }
 
     #[test]
     fn what_is_not_in_the_log_stays_however_large() {
-        let mut tail = Tail::new(10, RaftIndex(4));
+        let mut tail = TailCache::new(10, RaftIndex(4));
         for index in 5..9 {
             tail.push(RaftIndex(index), Term(1), internal(8));
         }
-        tail.settle(RaftIndex(6), RaftIndex(0));
+        tail.evict_persisted(RaftIndex(6), RaftIndex(0));
         assert_eq!(filled(&tail, 6, 1), None, "in the log, and over the limit");
         assert_eq!((filled(&tail, 7, 1), filled(&tail, 8, 1)), (Some(8), Some(8)));
-        tail.settle(RaftIndex(8), RaftIndex(9));
+        tail.evict_persisted(RaftIndex(8), RaftIndex(9));
         assert_eq!(filled(&tail, 8, 1), None, "every peer has it");
     }
 
     #[test]
     fn an_entry_that_was_replaced_is_not_sent_in_its_place() {
-        let mut tail = Tail::new(1000, RaftIndex(0));
+        let mut tail = TailCache::new(1000, RaftIndex(0));
         for index in 1..4 {
             tail.push(RaftIndex(index), Term(1), internal(2));
         }
@@ -194,7 +194,7 @@ mod tests {
 
     #[test]
     fn messages_keep_to_their_bytes_and_carry_at_least_one_entry() {
-        let mut tail = Tail::new(1000, RaftIndex(0));
+        let mut tail = TailCache::new(1000, RaftIndex(0));
         for index in 1..6 {
             tail.push(RaftIndex(index), Term(1), internal(10));
         }

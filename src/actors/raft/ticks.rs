@@ -42,7 +42,7 @@ impl RaftActor {
     fn tick(&mut self, context: &mut Context<Self>) {
         let now = Instant::now();
         let RaftOptions { tick, election_ticks, .. } = self.plan.options;
-        if is_made_up(self.ticked, now, tick) {
+        if is_catch_up_tick(self.ticked, now, tick) {
             return;
         }
         if self.ticked.replace(now).is_some_and(|last| now > last + tick + tick / 2) {
@@ -50,7 +50,7 @@ impl RaftActor {
         }
         self.ticks += 1;
         self.hand_over_if_full();
-        let goes_on = self.ticks_with_full_disk() && self.take_founding_turn() && self.may_stand();
+        let goes_on = self.ticks_with_full_disk() && self.take_founding_turn() && self.may_campaign();
         let Some(raft) = &mut self.raft else { return };
         match (goes_on, self.plan.leadership.is_starved()) {
             (true, false) => raft.tick(),
@@ -72,7 +72,7 @@ impl RaftActor {
         {
             self.publish_progress();
         }
-        self.grow_quiet();
+        self.quiesce_if_idle();
         self.update_ticking(context);
         if !self.proposals.is_empty() {
             self.queue_pump(context); // a leadership transfer may have failed
@@ -104,7 +104,7 @@ impl RaftActor {
 
     /// Whether this replica may tick. It pauses just before an election
     /// while too many other replicas of this node stand for one.
-    fn may_stand(&mut self) -> bool {
+    fn may_campaign(&mut self) -> bool {
         let patience = 2 * self.plan.options.election_ticks as u64;
         self.election_permit.take_if(|(_, since)| self.ticks.saturating_sub(*since) > patience);
         let is_about_to = self.election_permit.is_none()
@@ -125,7 +125,7 @@ impl RaftActor {
     /// Every message wakes its receiver. A lost connection wakes the replicas whose leader is on that node, and the
     /// leaders that it leaves without a majority. A new connection wakes a leader if its follower on that node lacks
     /// entries or is the preferred leader.
-    fn grow_quiet(&mut self) {
+    fn quiesce_if_idle(&mut self) {
         let Some(raft) = &self.raft else { return };
         let is_away = |replica: ReplicaId| !self.plan.post.reaches(replica.node());
         let is_there = |replica| replica == self.plan.me || !is_away(replica);
@@ -193,7 +193,7 @@ impl RaftActor {
 /// Whether a tick only makes up for a missed one. After this thread has paused, the timer fires for all missed ticks at
 /// once, before the messages that arrived meanwhile are handled. A leader would mistake its own pause for silence of
 /// its followers, and a follower for silence of its leader.
-fn is_made_up(last: Option<Instant>, now: Instant, tick: Duration) -> bool {
+fn is_catch_up_tick(last: Option<Instant>, now: Instant, tick: Duration) -> bool {
     last.is_some_and(|last| now.duration_since(last) < tick / 2)
 }
 
@@ -208,7 +208,7 @@ mod tests {
         let mut last = None;
         let mut counted = Vec::new();
         for at in fired {
-            if !is_made_up(last, began + at, tick) {
+            if !is_catch_up_tick(last, began + at, tick) {
                 last = Some(began + at);
                 counted.push(at.as_millis());
             }

@@ -1,7 +1,7 @@
 //! The trace spans of a sampled proposal within this actor: `queue` until it becomes part of an entry, `append` until
 //! its entry is in the log, and `commit` until it is acknowledged.
 
-use super::proposals::InFlight;
+use super::proposals::InFlightEntry;
 use duramen_model::Offset;
 use duramen_observe::{TraceContext, Tracer, current};
 use std::sync::Arc;
@@ -12,7 +12,7 @@ const TRACES_PER_FLUSH_MAX: usize = 16;
 
 /// A sampled proposal that waits.
 #[derive(Debug, Clone, Copy)]
-pub struct Queued {
+pub struct QueueSpan {
     /// The front end's span.
     request: TraceContext,
     since: Duration,
@@ -20,7 +20,7 @@ pub struct Queued {
 
 /// A sampled proposal that is part of an entry.
 #[derive(Debug, Clone, Copy)]
-pub struct Appending {
+pub struct AppendSpan {
     request: TraceContext,
     /// The span of the append, which is the parent of the flush's span.
     append: TraceContext,
@@ -28,29 +28,29 @@ pub struct Appending {
 }
 
 #[derive(Debug)]
-pub struct Tracing {
+pub struct ProposalTracer {
     tracer: Arc<Tracer>,
     /// The time at which the entries now being committed were reported as written.
     persisted_at: Duration,
 }
 
-impl Tracing {
+impl ProposalTracer {
     pub fn new(tracer: Arc<Tracer>) -> Self {
         Self { tracer, persisted_at: Duration::ZERO }
     }
 
     /// Starts the `queue` span of the current message, if it is sampled.
-    pub fn queued(&self) -> Option<Queued> {
+    pub fn queued(&self) -> Option<QueueSpan> {
         let request = current().call.trace?;
-        Some(Queued { request, since: self.tracer.now() })
+        Some(QueueSpan { request, since: self.tracer.now() })
     }
 
     /// Records that the proposal has become part of an entry.
-    pub fn gathered(&self, Queued { request, since }: Queued) -> Appending {
+    pub fn gathered(&self, QueueSpan { request, since }: QueueSpan) -> AppendSpan {
         let now = self.tracer.now();
         let place = self.tracer.below(request);
         self.tracer.internal("queue", place, request.span_id, (since, now), Vec::new(), None);
-        Appending { request, append: self.tracer.below(request), since: now }
+        AppendSpan { request, append: self.tracer.below(request), since: now }
     }
 
     /// Records that the log has reported the entry as written.
@@ -61,8 +61,8 @@ impl Tracing {
     }
 
     /// Records that the proposal is committed and is being acknowledged.
-    pub fn committed(&self, appending: Appending, base: Offset, records: u32) {
-        let Appending { request, append, since } = appending;
+    pub fn committed(&self, appending: AppendSpan, base: Offset, records: u32) {
+        let AppendSpan { request, append, since } = appending;
         let now = self.tracer.now();
         let persisted_at = self.persisted_at.clamp(since, now);
         let attributes = vec![("duramen.records", u64::from(records).into())];
@@ -74,15 +74,15 @@ impl Tracing {
     }
 
     /// Records that the proposal has failed.
-    pub fn refused(&self, appending: Appending, reason: &str) {
-        let Appending { request, append, since } = appending;
+    pub fn record_failure(&self, appending: AppendSpan, reason: &str) {
+        let AppendSpan { request, append, since } = appending;
         let (span, error) = ((since, self.tracer.now()), Some(reason.to_owned().into()));
         self.tracer.internal("append", append, request.span_id, span, Vec::new(), error);
     }
 }
 
 /// The parent spans for the flush of these entries.
-pub fn of_requesters<'a>(entries: impl IntoIterator<Item = &'a InFlight>) -> Vec<TraceContext> {
+pub fn parent_spans<'a>(entries: impl IntoIterator<Item = &'a InFlightEntry>) -> Vec<TraceContext> {
     let requesters = entries.into_iter().flat_map(|entry| &entry.requesters);
     let traced =
         requesters.filter_map(|requester| requester.traced.map(|appending| appending.append));

@@ -1,18 +1,18 @@
 //! Collects a replica's writes while an append is in flight, so that one flush covers them all. Does no I/O.
 
-use crate::actors::log::Install;
+use crate::actors::log::SnapshotInstall;
 use crate::log::Entry;
 use crate::raft::HardState;
 use duramen_model::RaftIndex;
 
 #[derive(Debug, Default)]
-pub struct Writes {
+pub struct BufferedWrites {
     /// The newest step that is included.
     pub number: u64,
     /// The newest hard state, written first. Boxed because it is rarely set.
     pub hard_state: Option<Box<HardState>>,
     /// Resets the log before the entries are written.
-    pub install: Option<Box<Install>>,
+    pub install: Option<Box<SnapshotInstall>>,
     /// Contiguous. If the log already has the first index, it is truncated there first.
     pub entries: Vec<Entry>,
     /// The highest commit index that the hard state may carry. It is written first, and after a crash the log may
@@ -20,13 +20,13 @@ pub struct Writes {
     commit_max: Option<RaftIndex>,
 }
 
-impl Writes {
+impl BufferedWrites {
     /// Adds the writes of one more step.
     pub fn add(
         &mut self,
         number: u64,
         hard_state: Option<HardState>,
-        install: Option<Install>,
+        install: Option<SnapshotInstall>,
         entries: Vec<Entry>,
     ) {
         self.number = number;
@@ -76,7 +76,7 @@ mod tests {
             .collect()
     }
 
-    fn shown(writes: &Writes) -> Vec<(u64, u64)> {
+    fn shown(writes: &BufferedWrites) -> Vec<(u64, u64)> {
         writes.entries.iter().map(|entry| (entry.index.0, entry.term.0)).collect()
     }
 
@@ -85,22 +85,22 @@ mod tests {
         Some(HardState { term: Term(term), commit: RaftIndex(commit), ..state })
     }
 
-    fn stored_commit(writes: &Writes) -> u64 {
+    fn stored_commit(writes: &BufferedWrites) -> u64 {
         writes.hard_state.as_ref().expect("a vote").commit.0
     }
 
     #[test]
     fn a_vote_does_not_count_entries_as_committed_that_are_replaced_after_it_is_written() {
-        let mut together = Writes::default();
+        let mut together = BufferedWrites::default();
         together.add(1, vote(3, 7), None, entries(3, 5..8));
         assert_eq!(stored_commit(&together), 4);
 
-        let mut later = Writes::default();
+        let mut later = BufferedWrites::default();
         later.add(1, None, None, entries(3, 5..8));
         later.add(2, vote(4, 7), None, Vec::new());
         assert_eq!(stored_commit(&later), 4);
 
-        let mut alone = Writes::default();
+        let mut alone = BufferedWrites::default();
         alone.add(1, vote(4, 7), None, Vec::new());
         assert_eq!(stored_commit(&alone), 7);
     }
@@ -112,8 +112,8 @@ mod tests {
             term: Term(3),
             offset: duramen_model::Offset(80),
         };
-        let mut writes = Writes::default();
-        let install = Install {
+        let mut writes = BufferedWrites::default();
+        let install = SnapshotInstall {
             start,
             producers: Default::default(),
             cold: Default::default(),
@@ -126,7 +126,7 @@ mod tests {
 
     #[test]
     fn a_later_step_replaces_what_it_conflicts_with() {
-        let mut writes = Writes::default();
+        let mut writes = BufferedWrites::default();
         writes.add(1, None, None, entries(1, 5..8));
         writes.add(2, None, None, entries(2, 6..7));
         assert_eq!(shown(&writes), [(5, 1), (6, 2)]);

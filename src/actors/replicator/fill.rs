@@ -9,7 +9,7 @@ use tokio::task::JoinHandle;
 
 /// A message that the connection has taken from the outbox.
 #[derive(Debug)]
-pub(super) struct Held {
+pub(super) struct DequeuedMessage {
     pub outgoing: Outgoing,
     /// The bytes that it is counted with in the outbox.
     pub counted_bytes: u64,
@@ -17,7 +17,7 @@ pub(super) struct Held {
 
 /// A message that is dropped, because its entries cannot be read.
 #[derive(Debug)]
-pub(super) struct Unread {
+pub(super) struct UnreadableMessage {
     pub group: GroupId,
     pub counted_bytes: u64,
     pub reason: String,
@@ -26,33 +26,33 @@ pub(super) struct Unread {
 /// The messages that wait for the disk, including the one whose entries are being read. Appends of a group stay in
 /// order, so later appends wait as well. All other messages may overtake.
 #[derive(Debug, Default)]
-pub(super) struct Filling {
-    waiting: VecDeque<Held>,
+pub(super) struct PayloadLoader {
+    waiting: VecDeque<DequeuedMessage>,
     /// The number of appends per group that are waiting or being read.
     groups: BTreeMap<GroupId, usize>,
-    reading: Option<Reading>,
+    reading: Option<PayloadReadTask>,
 }
 
 #[derive(Debug)]
-struct Reading {
+struct PayloadReadTask {
     group: GroupId,
     counted_bytes: u64,
     /// The connection that this read was for is lost. The next read still waits for it, so that a hung disk does not
     /// fill the blocking pool.
     is_stale: bool,
-    task: JoinHandle<Result<Held, String>>,
+    task: JoinHandle<Result<DequeuedMessage, String>>,
 }
 
-fn is_stored(held: &Held) -> bool {
+fn is_stored(held: &DequeuedMessage) -> bool {
     let mut entries = held.outgoing.message.entries.iter();
     entries.any(|entry| entry.payload == PeerPayload::Stored)
 }
 
-impl Filling {
+impl PayloadLoader {
     /// Returns the waiting append that `new` repeats. A leader repeats an unacknowledged append after each heartbeat.
     /// With many groups, the repetitions would arrive faster than they are read, and a follower would never catch up.
-    pub fn repeated_by(&mut self, new: &Held) -> Option<&mut Held> {
-        let place = |held: &Held| {
+    pub fn repeated_by(&mut self, new: &DequeuedMessage) -> Option<&mut DequeuedMessage> {
+        let place = |held: &DequeuedMessage| {
             let message = &held.outgoing.message;
             (message.group, message.to, message.term, message.index)
         };
@@ -63,7 +63,7 @@ impl Filling {
     }
 
     /// Returns the message if it can be sent at once, and otherwise queues it.
-    pub fn sort(&mut self, held: Held) -> Option<Held> {
+    pub fn pass_or_enqueue(&mut self, held: DequeuedMessage) -> Option<DequeuedMessage> {
         let (group, kind) = (held.outgoing.message.group, held.outgoing.message.kind);
         let waits =
             is_stored(&held) || kind == PeerKind::Append && self.groups.contains_key(&group);
@@ -76,7 +76,7 @@ impl Filling {
     }
 
     /// Waits for the next complete message. Cancel safe.
-    pub async fn next(&mut self) -> Result<Held, Unread> {
+    pub async fn next(&mut self) -> Result<DequeuedMessage, UnreadableMessage> {
         loop {
             let Some(reading) = &mut self.reading else {
                 let Some(held) = self.waiting.pop_front() else {
@@ -84,11 +84,11 @@ impl Filling {
                 };
                 let (group, counted_bytes) = (held.outgoing.message.group, held.counted_bytes);
                 if !is_stored(&held) {
-                    self.leave(group);
+                    self.decrement_group(group);
                     return Ok(held);
                 }
-                let task = tokio::task::spawn_blocking(move || fill(held));
-                self.reading = Some(Reading { group, counted_bytes, is_stale: false, task });
+                let task = tokio::task::spawn_blocking(move || load_payloads(held));
+                self.reading = Some(PayloadReadTask { group, counted_bytes, is_stale: false, task });
                 continue;
             };
             let outcome = (&mut reading.task).await;
@@ -98,13 +98,13 @@ impl Filling {
             if is_stale {
                 continue;
             }
-            self.leave(group);
+            self.decrement_group(group);
             let read = outcome.unwrap_or_else(|error| Err(format!("the read was lost: {error}")));
-            return read.map_err(|reason| Unread { group, counted_bytes, reason });
+            return read.map_err(|reason| UnreadableMessage { group, counted_bytes, reason });
         }
     }
 
-    fn leave(&mut self, group: GroupId) {
+    fn decrement_group(&mut self, group: GroupId) {
         if let Some(count) = self.groups.get_mut(&group) {
             *count -= 1;
             if *count == 0 {
@@ -124,7 +124,7 @@ impl Filling {
 }
 
 /// Reads the entries that the message only refers to. Blocks.
-fn fill(mut held: Held) -> Result<Held, String> {
+fn load_payloads(mut held: DequeuedMessage) -> Result<DequeuedMessage, String> {
     let Outgoing { message, log } = &mut held.outgoing;
     let log = log.as_deref().ok_or("it points at a log and brings none")?;
     for entry in &mut message.entries {
@@ -154,19 +154,19 @@ mod tests {
     use super::*;
     use duramen_model::{NodeId, PeerMessage, RaftIndex, ReplicaId, Term};
 
-    fn append_after(index: u64) -> Held {
+    fn append_after(index: u64) -> DequeuedMessage {
         let (one, two) = (ReplicaId::new(NodeId(1), 1), ReplicaId::new(NodeId(2), 2));
         let mut message = PeerMessage::new(GroupId::LOG, PeerKind::Append, one, two, Term(1));
         message.index = RaftIndex(index);
         let (term, index) = (Term(1), RaftIndex(index + 1));
         message.entries.push(PeerEntry { term, index, payload: PeerPayload::Stored });
-        Held { outgoing: Outgoing { message, log: None }, counted_bytes: 0 }
+        DequeuedMessage { outgoing: Outgoing { message, log: None }, counted_bytes: 0 }
     }
 
     #[test]
     fn only_an_append_at_the_same_place_repeats_one_that_waits() {
-        let mut filling = Filling::default();
-        assert!(filling.sort(append_after(5)).is_none());
+        let mut filling = PayloadLoader::default();
+        assert!(filling.pass_or_enqueue(append_after(5)).is_none());
         assert!(filling.repeated_by(&append_after(5)).is_some());
         assert!(filling.repeated_by(&append_after(6)).is_none());
     }

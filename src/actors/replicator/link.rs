@@ -2,7 +2,7 @@
 //!
 //! A frame holds all messages that are queued when it can be sent, so the heartbeats of a thousand groups share one.
 
-use super::fill::{Filling, Held, Unread};
+use super::fill::{PayloadLoader, DequeuedMessage, UnreadableMessage};
 use super::outbox::Outbox;
 use super::{Connected, ConnectionLost, PeersParts, ReplicatorActor};
 use duramen_api::addresses::NodeLocation;
@@ -28,7 +28,7 @@ use tokio::time::{Instant, sleep};
 /// The minimum interval between log messages about dropped messages.
 const LOG_INTERVAL: Duration = Duration::from_secs(1);
 
-pub(super) struct Link {
+pub(super) struct PeerLink {
     pub peer: NodeId,
     pub parts: Arc<PeersParts>,
     pub outbox: Arc<Outbox>,
@@ -38,7 +38,7 @@ pub(super) struct Link {
 }
 
 /// The reason why an exchange with the peer has stopped.
-enum Ended {
+enum DisconnectReason {
     /// The peer has another address now, or is no member any more.
     Moved,
     /// The peer rejects this node.
@@ -49,7 +49,7 @@ enum Ended {
     Broken(String),
 }
 
-impl From<ClientError> for Ended {
+impl From<ClientError> for DisconnectReason {
     fn from(error: ClientError) -> Self {
         match error {
             ClientError::Refused(refusal) => match Denial::of(&refusal) {
@@ -65,9 +65,9 @@ impl From<ClientError> for Ended {
 /// The data that an exchange sends next.
 #[derive(Default)]
 struct SendQueue {
-    ready: VecDeque<Held>,
+    ready: VecDeque<DequeuedMessage>,
     ready_bytes: u64,
-    leads: Leads,
+    leads: ReportedLeaderships,
     /// Whether the node's leaders or its condition may have changed.
     leads_due: bool,
     /// The condition of this node, as last reported to the peer.
@@ -77,11 +77,11 @@ struct SendQueue {
 
 /// The groups that this node leads, as last reported to the peer.
 #[derive(Default)]
-struct Leads(BTreeMap<GroupId, (Term, ReplicaId)>);
+struct ReportedLeaderships(BTreeMap<GroupId, (Term, ReplicaId)>);
 
-impl Leads {
+impl ReportedLeaderships {
     /// Returns the leadership changes since the last report.
-    fn news(&mut self, leadership: &Leadership) -> Vec<pb::Leads> {
+    fn take_changes(&mut self, leadership: &Leadership) -> Vec<pb::Leads> {
         let here = leadership.led_here().into_iter();
         let here = here.filter_map(|(group, known)| Some((group, (known.term, known.leader?))));
         let now: BTreeMap<_, _> = here.collect();
@@ -111,12 +111,12 @@ fn condition_to_pb(condition: &NodeCondition) -> pb::NodeCondition {
 }
 
 /// The backoff between connection attempts, which doubles each time, with jitter.
-struct Waits {
+struct ReconnectBackoff {
     attempts: u32,
     chance: Chance,
 }
 
-impl Waits {
+impl ReconnectBackoff {
     fn next(&mut self, parts: &PeersParts) -> Duration {
         let backoff = parts.options.backoff;
         let doubled =
@@ -127,13 +127,13 @@ impl Waits {
     }
 }
 
-impl Link {
+impl PeerLink {
     /// Runs until it is dropped.
     pub async fn run(self) {
         let parts = Arc::clone(&self.parts);
-        let mut filling = Filling::default();
+        let mut filling = PayloadLoader::default();
         let seed = parts.seed ^ u64::from(self.peer.0) << 32;
-        let mut waits = Waits { attempts: 0, chance: Chance::new(seed) };
+        let mut waits = ReconnectBackoff { attempts: 0, chance: Chance::new(seed) };
         let mut changes = parts.addresses.changes();
         // Drops messages from before a restart of the actor.
         self.outbox.close();
@@ -154,13 +154,13 @@ impl Link {
                 waits.attempts = 0;
             }
             let (reason, wait) = match ended {
-                Ended::Moved => ("its address changed".to_owned(), Duration::ZERO),
-                Ended::Rejected(reason) => (reason, parts.options.backoff.max),
-                Ended::Removed(reason) => {
+                DisconnectReason::Moved => ("its address changed".to_owned(), Duration::ZERO),
+                DisconnectReason::Rejected(reason) => (reason, parts.options.backoff.max),
+                DisconnectReason::Removed(reason) => {
                     parts.addresses.told_of_removal();
                     (reason, parts.options.backoff.max)
                 }
-                Ended::Broken(reason) => (reason, waits.next(&parts)),
+                DisconnectReason::Broken(reason) => (reason, waits.next(&parts)),
             };
             self.actor.complete(ConnectionLost { address: place.rpc_addr.clone(), reason });
             let mut pause = pin!(sleep(wait));
@@ -183,9 +183,9 @@ impl Link {
     async fn connect(
         &self,
         place: &NodeLocation,
-        filling: &mut Filling,
+        filling: &mut PayloadLoader,
         taken: &mut u64,
-    ) -> Result<std::convert::Infallible, Ended> {
+    ) -> Result<std::convert::Infallible, DisconnectReason> {
         let peer = self.peer;
         let PeersParts { me, options, addresses, tls, .. } = &*self.parts;
         let tls = tls.as_ref().map(|tls| {
@@ -221,11 +221,11 @@ impl Link {
     async fn exchange(
         &self,
         place: &NodeLocation,
-        filling: &mut Filling,
+        filling: &mut PayloadLoader,
         frames: mpsc::Sender<pb::PeerFrame>,
         mut notices: Notices,
         taken: &mut u64,
-    ) -> Result<std::convert::Infallible, Ended> {
+    ) -> Result<std::convert::Infallible, DisconnectReason> {
         let PeersParts { options, addresses, leadership, .. } = &*self.parts;
         let mut queue = SendQueue { leads_due: true, ..SendQueue::default() };
         let mut drop_log = DropLog { last_logged: None, unlogged: 0 };
@@ -239,7 +239,7 @@ impl Link {
             tokio::select! {
                 notice = notices.next() => {
                     let Some(count) = notice? else {
-                        return Err(Ended::Broken("the peer ended the exchange".into()));
+                        return Err(DisconnectReason::Broken("the peer ended the exchange".into()));
                     };
                     *taken = count.min(sent);
                     silence.as_mut().reset(Instant::now() + options.silence_max);
@@ -247,12 +247,12 @@ impl Link {
                 () = self.outbox.filled(), if !has_work => {
                     // Lets other actors run first, so that their messages join the same frame.
                     tokio::task::yield_now().await;
-                    self.take(&mut queue, filling);
+                    self.drain_outbox(&mut queue, filling);
                 }
                 filled = filling.next(), if queue.ready_bytes < options.frame_bytes => {
                     match filled {
                         Ok(held) => queue.push(held),
-                        Err(unread) => self.drop_unread(unread, &mut drop_log),
+                        Err(unread) => self.drop_unreadable(unread, &mut drop_log),
                     }
                 }
                 permit = frames.reserve(), if has_work => {
@@ -262,13 +262,13 @@ impl Link {
                         if let Ok(notice) = last.await {
                             notice?;
                         }
-                        return Err(Ended::Broken("the peer ended the exchange".into()));
+                        return Err(DisconnectReason::Broken("the peer ended the exchange".into()));
                     };
-                    self.take(&mut queue, filling);
+                    self.drain_outbox(&mut queue, filling);
                     if sent == *taken {
                         silence.as_mut().reset(Instant::now() + options.silence_max);
                     }
-                    if let Some(frame) = self.frame(&mut queue, &notices, &mut drop_log) {
+                    if let Some(frame) = self.build_frame(&mut queue, &notices, &mut drop_log) {
                         sent += 1;
                         permit.send(frame);
                     }
@@ -277,33 +277,33 @@ impl Link {
                 changed = condition.changed() => queue.leads_due |= changed.is_ok(),
                 () = changes.next() => {
                     if !addresses.of(self.peer).is_some_and(|now| now.is_same_place(place)) {
-                        return Err(Ended::Moved);
+                        return Err(DisconnectReason::Moved);
                     }
                 }
                 () = &mut silence, if sent > *taken => {
                     let silent = options.silence_max;
-                    return Err(Ended::Broken(format!("it took no frame within {silent:?}")));
+                    return Err(DisconnectReason::Broken(format!("it took no frame within {silent:?}")));
                 }
             }
         }
     }
 
     /// Takes all messages and notices from the outbox.
-    fn take(&self, queue: &mut SendQueue, filling: &mut Filling) {
+    fn drain_outbox(&self, queue: &mut SendQueue, filling: &mut PayloadLoader) {
         queue.commits.append(&mut self.outbox.take_commits());
         for outgoing in self.outbox.take() {
             let counted_bytes = wire_bytes(&outgoing.message);
-            let held = Held { outgoing, counted_bytes };
+            let held = DequeuedMessage { outgoing, counted_bytes };
             if let Some(older) = filling.repeated_by(&held) {
                 self.outbox.gone(1, std::mem::replace(older, held).counted_bytes);
-            } else if let Some(held) = filling.sort(held) {
+            } else if let Some(held) = filling.pass_or_enqueue(held) {
                 queue.push(held);
             }
         }
     }
 
     /// Builds the next frame from as many messages as fit, but at least one.
-    fn frame(
+    fn build_frame(
         &self,
         queue: &mut SendQueue,
         peer: &Notices,
@@ -312,7 +312,7 @@ impl Link {
         let counters = &self.outbox.counters;
         let mut frame = pb::PeerFrame::default();
         if std::mem::take(&mut queue.leads_due) {
-            frame.leads = queue.leads.news(&self.parts.leadership);
+            frame.leads = queue.leads.take_changes(&self.parts.leadership);
             let condition = self.parts.leadership.conditions().own();
             if condition != queue.condition {
                 frame.condition = Some(condition_to_pb(&condition));
@@ -357,7 +357,7 @@ impl Link {
         Some(frame)
     }
 
-    fn drop_unread(&self, unread: Unread, drop_log: &mut DropLog) {
+    fn drop_unreadable(&self, unread: UnreadableMessage, drop_log: &mut DropLog) {
         self.outbox.gone(1, unread.counted_bytes);
         self.outbox.counters.dropped.one();
         drop_log.log(self, unread.group, &unread.reason);
@@ -365,7 +365,7 @@ impl Link {
 }
 
 impl SendQueue {
-    fn push(&mut self, held: Held) {
+    fn push(&mut self, held: DequeuedMessage) {
         self.ready_bytes += wire_bytes(&held.outgoing.message);
         self.ready.push_back(held);
     }
@@ -378,7 +378,7 @@ struct DropLog {
 }
 
 impl DropLog {
-    fn log(&mut self, link: &Link, group: GroupId, reason: &str) {
+    fn log(&mut self, link: &PeerLink, group: GroupId, reason: &str) {
         self.unlogged += 1;
         let now = link.clock.monotonic();
         if self.last_logged.is_none_or(|last| now.saturating_sub(last) >= LOG_INTERVAL) {

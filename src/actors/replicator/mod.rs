@@ -23,7 +23,7 @@ use duramen_client::wire::peer::PeerProof;
 use duramen_model::{CommitNotice, NodeId, PeerMessage};
 use duramen_observe::{Mail, MailLoad};
 use duramen_supervision::{ActorEnv, Backoff, ChildSpec, Restart, mail, receives};
-use link::Link;
+use link::PeerLink;
 use slog::{debug, info, warn};
 use std::fmt;
 use std::sync::Arc;
@@ -166,7 +166,7 @@ impl Actor for ReplicatorActor {
     type Context = Context<Self>;
 
     fn started(&mut self, context: &mut Self::Context) {
-        let link = Link {
+        let link = PeerLink {
             peer: self.peer,
             parts: Arc::clone(&self.parts),
             outbox: Arc::clone(&self.outbox),

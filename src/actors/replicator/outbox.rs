@@ -37,13 +37,13 @@ pub struct PeerCounters {
 #[derive(Debug)]
 pub struct Outbox {
     limits: OutboxLimits,
-    state: Mutex<Waiting>,
+    state: Mutex<OutboxState>,
     filled: Notify,
     pub counters: PeerCounters,
 }
 
 #[derive(Debug, Default)]
-struct Waiting {
+struct OutboxState {
     /// There is a connection, or one is being made. Otherwise messages are refused, as they would be sent too late.
     open: bool,
     /// The peer has accepted the connection.
@@ -53,18 +53,18 @@ struct Waiting {
     commits: BTreeMap<GroupId, CommitNotice>,
     commits_due: Option<Instant>,
     /// All messages that are not sent yet: before the queue, in it, and in the connection.
-    load: Load,
+    load: OutboxUsage,
     /// Grows each time the outbox is emptied. A reservation from an earlier era no longer counts.
     era: u64,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-struct Load {
+struct OutboxUsage {
     messages: usize,
     bytes: u64,
 }
 
-impl Load {
+impl OutboxUsage {
     fn of(outgoing: &Outgoing) -> Self {
         Self { messages: 1, bytes: wire_bytes(&outgoing.message) }
     }
@@ -85,13 +85,13 @@ impl Load {
 #[derive(Debug)]
 pub struct OutboxReservation {
     outbox: Arc<Outbox>,
-    load: Load,
+    load: OutboxUsage,
     era: u64,
 }
 
 impl Drop for OutboxReservation {
     fn drop(&mut self) {
-        let mut waiting = self.outbox.waiting();
+        let mut waiting = self.outbox.lock_state();
         if waiting.era == self.era {
             waiting.load = waiting.load.minus(self.load);
         }
@@ -110,23 +110,23 @@ impl Outbox {
         Arc::new(Self { limits, state, filled, counters })
     }
 
-    fn waiting(&self) -> MutexGuard<'_, Waiting> {
+    fn lock_state(&self) -> MutexGuard<'_, OutboxState> {
         self.state.lock()
     }
 
     /// Counts `wanted` as waiting, if there is room. If there is too little, the oldest heartbeats are dropped first.
-    fn admit(&self, waiting: &mut Waiting, wanted: Load) -> bool {
+    fn admit(&self, waiting: &mut OutboxState, wanted: OutboxUsage) -> bool {
         let OutboxLimits { messages_max, bytes_max } = self.limits;
-        let fits = |load: Load| {
+        let fits = |load: OutboxUsage| {
             load.messages + wanted.messages <= messages_max
                 && (load.messages == 0 || load.bytes + wanted.bytes <= bytes_max)
         };
         if waiting.open && !fits(waiting.load) {
-            let Waiting { queue, load, .. } = waiting;
+            let OutboxState { queue, load, .. } = waiting;
             queue.retain(|outgoing| {
                 let goes = is_heartbeat(outgoing) && !fits(*load);
                 if goes {
-                    *load = load.minus(Load::of(outgoing));
+                    *load = load.minus(OutboxUsage::of(outgoing));
                     self.counters.dropped.one();
                 }
                 !goes
@@ -142,16 +142,16 @@ impl Outbox {
 
     /// Reserves room for all of these messages, or for none.
     pub fn room(self: &Arc<Self>, messages: &[Outgoing]) -> Option<OutboxReservation> {
-        let load = messages.iter().map(Load::of).fold(Load::default(), Load::plus);
-        let mut waiting = self.waiting();
+        let load = messages.iter().map(OutboxUsage::of).fold(OutboxUsage::default(), OutboxUsage::plus);
+        let mut waiting = self.lock_state();
         let era = self.admit(&mut waiting, load).then_some(waiting.era)?;
         Some(OutboxReservation { outbox: Arc::clone(self), load, era })
     }
 
     /// Queues a message, if there is room.
     pub(super) fn push(&self, outgoing: Outgoing) -> bool {
-        let mut waiting = self.waiting();
-        if !self.admit(&mut waiting, Load::of(&outgoing)) {
+        let mut waiting = self.lock_state();
+        if !self.admit(&mut waiting, OutboxUsage::of(&outgoing)) {
             return false;
         }
         if outgoing.message.kind == PeerKind::Append {
@@ -169,7 +169,7 @@ impl Outbox {
 
     /// Keeps a notice for the next frame.
     pub(super) fn announce(&self, notice: CommitNotice) {
-        let mut waiting = self.waiting();
+        let mut waiting = self.lock_state();
         if !waiting.open {
             return;
         }
@@ -183,16 +183,16 @@ impl Outbox {
 
     /// Takes all notices.
     pub(super) fn take_commits(&self) -> BTreeMap<GroupId, CommitNotice> {
-        let mut waiting = self.waiting();
+        let mut waiting = self.lock_state();
         waiting.commits_due = None;
         std::mem::take(&mut waiting.commits)
     }
 
     /// Queues messages for which room was reserved.
     pub fn put(&self, messages: Vec<Outgoing>, room: OutboxReservation) {
-        let mut waiting = self.waiting();
+        let mut waiting = self.lock_state();
         if room.era == waiting.era {
-            let load = messages.iter().map(Load::of).fold(Load::default(), Load::plus);
+            let load = messages.iter().map(OutboxUsage::of).fold(OutboxUsage::default(), OutboxUsage::plus);
             // These messages now take the room that is released below.
             waiting.load = waiting.load.plus(load);
             waiting.queue.extend(messages);
@@ -206,20 +206,20 @@ impl Outbox {
 
     /// Takes all messages from the queue. They count as waiting until [`Outbox::gone`].
     pub fn take(&self) -> VecDeque<Outgoing> {
-        std::mem::take(&mut self.waiting().queue)
+        std::mem::take(&mut self.lock_state().queue)
     }
 
     /// Stops counting messages that were taken, once they are sent or dropped. `bytes` is their size when they were
     /// queued.
     pub fn gone(&self, messages: usize, bytes: u64) {
-        let mut waiting = self.waiting();
-        waiting.load = waiting.load.minus(Load { messages, bytes });
+        let mut waiting = self.lock_state();
+        waiting.load = waiting.load.minus(OutboxUsage { messages, bytes });
     }
 
     /// Waits until something is in the queue, or notices are due.
     pub async fn filled(&self) {
         loop {
-            let due = match &*self.waiting() {
+            let due = match &*self.lock_state() {
                 waiting if waiting.queue.is_empty() => waiting.commits_due,
                 _ => return,
             };
@@ -233,15 +233,15 @@ impl Outbox {
 
     /// Accepts messages from now on.
     pub fn open(&self) {
-        self.waiting().open = true;
+        self.lock_state().open = true;
     }
 
     /// Accepts no messages from now on, and drops those that wait.
     pub fn close(&self) {
-        let mut waiting = self.waiting();
+        let mut waiting = self.lock_state();
         let dropped = waiting.load.messages as u64;
         let era = waiting.era + 1;
-        let before = std::mem::replace(&mut *waiting, Waiting { era, ..Waiting::default() });
+        let before = std::mem::replace(&mut *waiting, OutboxState { era, ..OutboxState::default() });
         drop(waiting);
         self.counters.dropped.add(dropped);
         drop(before);
@@ -249,22 +249,22 @@ impl Outbox {
 
     /// Records that the peer has accepted the connection.
     pub fn connected(&self) {
-        self.waiting().connected = true;
+        self.lock_state().connected = true;
     }
 
     /// Whether there is a connection that the peer has accepted.
     pub fn is_connected(&self) -> bool {
-        self.waiting().connected
+        self.lock_state().connected
     }
 
     /// Whether it accepts messages.
     pub fn is_open(&self) -> bool {
-        self.waiting().open
+        self.lock_state().open
     }
 
     /// Returns the number and total size of the waiting messages.
     pub fn depth(&self) -> (usize, u64) {
-        let waiting = self.waiting();
+        let waiting = self.lock_state();
         (waiting.load.messages, waiting.load.bytes)
     }
 }
@@ -320,7 +320,7 @@ mod tests {
         let outbox = open(100, 4000);
         assert!(put(&outbox, vec![message(PeerKind::Append, 9000)]));
         assert!(!put(&outbox, vec![message(PeerKind::Append, 1)]));
-        let bytes: u64 = outbox.take().iter().map(|o| Load::of(o).bytes).sum();
+        let bytes: u64 = outbox.take().iter().map(|o| OutboxUsage::of(o).bytes).sum();
         outbox.gone(1, bytes);
         assert_eq!(outbox.depth(), (0, 0));
         assert!(put(&outbox, vec![message(PeerKind::Append, 1)]));

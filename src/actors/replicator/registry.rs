@@ -45,19 +45,19 @@ pub struct PeersParts {
 /// The replicators of a node. Can be shared and called from any thread.
 #[derive(Default)]
 pub struct Peers {
-    peers: RwLock<BTreeMap<NodeId, Peer>>,
+    peers: RwLock<BTreeMap<NodeId, ReplicatorHandle>>,
     /// For tests: nodes to which all messages are dropped, as if the network lost them.
     cut: RwLock<BTreeSet<NodeId>>,
 }
 
 #[derive(Clone)]
-struct Peer {
+struct ReplicatorHandle {
     actor: ActorRef<ReplicatorActor>,
     outbox: Arc<Outbox>,
 }
 
 impl Peers {
-    fn of(&self, node: NodeId) -> Option<Peer> {
+    fn of(&self, node: NodeId) -> Option<ReplicatorHandle> {
         self.peers.read().get(&node).cloned()
     }
 
@@ -134,7 +134,7 @@ impl Peers {
         let actor = above.try_child(spec, thread.clone(), move |_, env| {
             ReplicatorActor::new(env, node, Arc::clone(&parts), Arc::clone(&to_actor))
         })?;
-        let peer = Peer { actor, outbox };
+        let peer = ReplicatorHandle { actor, outbox };
         self.peers.write().insert(node, peer);
         Ok(())
     }
@@ -142,7 +142,7 @@ impl Peers {
     /// Adds the metrics of each peer to a snapshot.
     pub fn read(&self, snapshot: &mut Snapshot) {
         let peers = self.peers.read().clone();
-        for (node, Peer { outbox, .. }) in peers {
+        for (node, ReplicatorHandle { outbox, .. }) in peers {
             let node = node.label();
             let label = [node.as_str()];
             let counters = &outbox.counters;

@@ -1,7 +1,7 @@
 //! The tiering resources that a node's replicas share: the reference to the actor, the concurrency limits, and the
 //! cache.
 
-use super::activities::Activities;
+use super::activities::ActiveStoreRequests;
 use super::{TieringActor, UPLOADS_MAX};
 use crate::tiering::Cache;
 use duramen_supervision::ActorRef;
@@ -15,7 +15,7 @@ const UPKEEP_MAX: usize = 8;
 #[derive(Debug)]
 pub(crate) struct StoreAccess {
     pub cache: Cache,
-    pub activities: Activities,
+    pub activities: ActiveStoreRequests,
     /// Set after the partitions are built, because the actor needs their registry, and before any actor runs.
     actor: OnceLock<ActorRef<TieringActor>>,
     upkeep: Arc<Semaphore>,
@@ -26,7 +26,7 @@ impl Default for StoreAccess {
     fn default() -> Self {
         Self {
             cache: Cache::default(),
-            activities: Activities::default(),
+            activities: ActiveStoreRequests::default(),
             actor: OnceLock::new(),
             upkeep: Arc::new(Semaphore::new(UPKEEP_MAX)),
             uploads: Arc::new(Semaphore::new(UPLOADS_MAX)),
@@ -44,7 +44,7 @@ impl StoreAccess {
     }
 
     /// Waits for a permit for a replica's turn at the store. Permits are granted in the order of the requests.
-    pub fn room(
+    pub fn acquire_permit(
         &self,
         may_upload: bool,
     ) -> impl Future<Output = Option<OwnedSemaphorePermit>> + use<> {

@@ -9,7 +9,7 @@ const SHOWN_MAX: usize = 4;
 
 /// Descriptions of the requests in progress, the oldest first.
 #[derive(Debug, Default)]
-pub(crate) struct Activities {
+pub(crate) struct ActiveStoreRequests {
     next_id: AtomicU64,
     descriptions: Mutex<BTreeMap<u64, String>>,
 }
@@ -17,11 +17,11 @@ pub(crate) struct Activities {
 /// Keeps a request listed until it is dropped.
 #[derive(Debug)]
 pub(crate) struct ActivityGuard<'a> {
-    activities: &'a Activities,
+    activities: &'a ActiveStoreRequests,
     id: u64,
 }
 
-impl Activities {
+impl ActiveStoreRequests {
     pub fn begin(&self, description: String) -> ActivityGuard<'_> {
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
         self.descriptions.lock().insert(id, description);

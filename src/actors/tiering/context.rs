@@ -1,7 +1,7 @@
 //! The dependencies of the tiering actor, and its background work.
 
 use super::StoreAccess;
-use super::marking::Candidate;
+use super::marking::ProposedMarkerId;
 use crate::history::runner::Holds;
 use crate::partition::handle::PartitionHandle;
 use duramen_api::control::ControlApi;
@@ -18,10 +18,10 @@ pub(super) const LONG_REQUEST_MAX: Duration = Duration::from_secs(300);
 pub(super) const REQUEST_MAX: Duration = Duration::from_secs(30);
 
 #[derive(Clone)]
-pub(crate) struct Tiering {
+pub(crate) struct TieringContext {
     pub store: Store,
     pub is_directory: bool,
-    pub candidate: Arc<Candidate>,
+    pub candidate: Arc<ProposedMarkerId>,
     pub access: Arc<StoreAccess>,
     /// Lists the replicas that run on this node.
     pub replicas: Arc<dyn Fn() -> Vec<PartitionHandle> + Send + Sync>,
@@ -31,7 +31,7 @@ pub(crate) struct Tiering {
     pub logger: Logger,
 }
 
-impl Tiering {
+impl TieringContext {
     /// Waits until requests to the store may be made, and returns the cluster's id. Returns `None` if the node stops.
     pub(super) async fn wait_for_cluster(&self) -> Option<String> {
         let mut catalogues = self.control.watch();

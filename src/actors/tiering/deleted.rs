@@ -1,7 +1,7 @@
 //! Deletes the objects of deleted topics, a week after the controller's leader has first found them.
 
-use super::context::{LONG_REQUEST_MAX, REQUEST_MAX, Tiering, request};
-use crate::actors::task::Step;
+use super::context::{LONG_REQUEST_MAX, REQUEST_MAX, TieringContext, request};
+use crate::actors::task::TaskStep;
 use bytes::Bytes;
 use duramen_metadata::cluster::Catalogue;
 use duramen_model::Timestamp;
@@ -17,7 +17,7 @@ const SEARCH_INTERVAL: Duration = Duration::from_secs(3600);
 /// The interval at which a node checks whether it leads the controller.
 const LOOK_INTERVAL: Duration = Duration::from_secs(60);
 
-impl Tiering {
+impl TieringContext {
     pub(super) async fn remove_deleted_topics(&self, cluster: &str) {
         let mut due = Instant::now();
         loop {
@@ -37,7 +37,7 @@ impl Tiering {
                 )
                 .await
             };
-            let step = Step::named("SweepDeletedTopics");
+            let step = TaskStep::named("SweepDeletedTopics");
             let swept = swept.await;
             step.end(swept.is_ok());
             match swept {

@@ -1,7 +1,7 @@
 //! Fetches the parts of objects that readers wait for.
 
-use super::context::{REQUEST_MAX, Tiering, request};
-use crate::actors::task::Step;
+use super::context::{REQUEST_MAX, TieringContext, request};
+use crate::actors::task::TaskStep;
 use crate::history::Event;
 use crate::log::LogError;
 use crate::log::cold::ColdIndex;
@@ -24,18 +24,18 @@ const ROOM_INTERVAL: Duration = Duration::from_millis(10);
 /// The interval at which unused parts are dropped.
 const IDLE_INTERVAL: Duration = Duration::from_secs(30);
 
-enum Failure {
+enum ObjectLoadError {
     Store(String),
     Damage(String),
 }
 
-impl From<LogError> for Failure {
+impl From<LogError> for ObjectLoadError {
     fn from(error: LogError) -> Self {
         Self::Damage(with_causes(&error))
     }
 }
 
-impl Tiering {
+impl TieringContext {
     pub(super) async fn serve_loads(&self, cluster: &str) {
         self.access.cache.restart();
         let mut running = FuturesUnordered::new();
@@ -57,7 +57,7 @@ impl Tiering {
     async fn load(&self, cluster: &str, load: Load, index: Option<Arc<ColdIndex>>) {
         let key = format!("{}/{}", partition_prefix(cluster, load.group), load.object.name());
         let description = format!("LoadObject({key}, from {})", load.from);
-        let step = Step::begin("LoadObject", || description.clone());
+        let step = TaskStep::begin("LoadObject", || description.clone());
         let activity = self.access.activities.begin(description);
         let outcome = self.fetch(&key, &load, index).await;
         drop(activity);
@@ -67,8 +67,8 @@ impl Tiering {
         }
         let outcome = outcome.map_err(|failure| match failure {
             // This includes a missing object: the next listing shows whether retention has removed it.
-            Failure::Store(why) => Tier::not_now(&why),
-            Failure::Damage(message) => ReadError::Corrupt { message },
+            ObjectLoadError::Store(why) => Tier::not_now(&why),
+            ObjectLoadError::Damage(message) => ReadError::Corrupt { message },
         });
         self.access.cache.end(&load, outcome);
     }
@@ -78,42 +78,42 @@ impl Tiering {
         key: &str,
         load: &Load,
         index: Option<Arc<ColdIndex>>,
-    ) -> Result<Piece, Failure> {
+    ) -> Result<Piece, ObjectLoadError> {
         let index = match index {
             Some(index) => index,
-            None => Arc::new(self.index(key, load.object).await?),
+            None => Arc::new(self.fetch_index(key, load.object).await?),
         };
         let part = index.part(load.offset(&index), PART_BYTES);
-        let reader = index.reader(&part, self.range(key, part.bytes.clone()).await?);
+        let reader = index.reader(&part, self.fetch_range(key, part.bytes.clone()).await?);
         Ok(Piece { index, part, reader })
     }
 
-    async fn index(&self, key: &str, object: Object) -> Result<ColdIndex, Failure> {
+    async fn fetch_index(&self, key: &str, object: Object) -> Result<ColdIndex, ObjectLoadError> {
         let header = match object.bytes < ColdIndex::HEADER.end {
             true => Bytes::new(),
-            false => self.range(key, ColdIndex::HEADER).await?,
+            false => self.fetch_range(key, ColdIndex::HEADER).await?,
         };
         let (file, table) = ColdIndex::header(key, &header, object.bytes)?;
         if Object::of(&file) != Some(object) {
-            return Err(Failure::Damage(format!("the object {key} has the content of another")));
+            return Err(ObjectLoadError::Damage(format!("the object {key} has the content of another")));
         }
-        Ok(ColdIndex::new(key, file, &self.range(key, table).await?)?)
+        Ok(ColdIndex::new(key, file, &self.fetch_range(key, table).await?)?)
     }
 
-    async fn range(&self, key: &str, range: Range<u64>) -> Result<Bytes, Failure> {
+    async fn fetch_range(&self, key: &str, range: Range<u64>) -> Result<Bytes, ObjectLoadError> {
         request(REQUEST_MAX, Box::pin(self.store.get_range(key, range)))
             .await
-            .map_err(Failure::Store)
+            .map_err(ObjectLoadError::Store)
     }
 }
 
-fn report(published: &Published, load: &Load, outcome: &Result<Piece, Failure>) {
+fn report(published: &Published, load: &Load, outcome: &Result<Piece, ObjectLoadError>) {
     if let Some((tier, Piece { part, .. })) = published.tier().zip(outcome.as_ref().ok()) {
         tier.downloaded_bytes.fetch_add(part.bytes.end - part.bytes.start, Ordering::Relaxed);
     }
     published.report_of_store(match outcome {
         Ok(_) => Event::ObjectLoaded(None),
-        Err(Failure::Store(why)) => Event::ObjectLoaded(Some(why.clone())),
-        Err(Failure::Damage(why)) => Event::ObjectRead(load.from, Some(why.clone())),
+        Err(ObjectLoadError::Store(why)) => Event::ObjectLoaded(Some(why.clone())),
+        Err(ObjectLoadError::Damage(why)) => Event::ObjectRead(load.from, Some(why.clone())),
     });
 }

@@ -3,7 +3,7 @@
 //!
 //! The marker is stored before the catalogue learns its id. So a store that lacks it is never the right one.
 
-use super::context::{LONG_REQUEST_MAX, REQUEST_MAX, Tiering, request};
+use super::context::{LONG_REQUEST_MAX, REQUEST_MAX, TieringContext, request};
 use crate::tiering::{Listing, Marker, TierState, list_objects};
 use bytes::Bytes;
 use duramen_api::control::until_catalogue;
@@ -22,15 +22,15 @@ const RETRIES: RetryPolicy = RetryPolicy::doubling(LOOK_INTERVAL, Duration::from
 
 /// The id that this node proposes for the marker. Locked while it does so.
 #[derive(Debug)]
-pub(crate) struct Candidate(tokio::sync::Mutex<String>);
+pub(crate) struct ProposedMarkerId(tokio::sync::Mutex<String>);
 
-impl Default for Candidate {
+impl Default for ProposedMarkerId {
     fn default() -> Self {
         Self(uuid::Uuid::new_v4().to_string().into())
     }
 }
 
-impl Tiering {
+impl TieringContext {
     /// Waits until the catalogue has a marker or is current. A catalogue from before the node's start may lack a marker
     /// that exists.
     pub(super) async fn until_marker_is_known(&self) {
@@ -47,7 +47,7 @@ impl Tiering {
         }
         let id = match catalogue.store_marker() {
             Some(id) => id.to_owned(),
-            None => self.mark(cluster).await?,
+            None => self.write_marker(cluster).await?,
         };
         let marker = Marker::new(cluster, &id);
         match request(REQUEST_MAX, Box::pin(marker.is_in(&self.store))).await? {
@@ -107,7 +107,7 @@ impl Tiering {
     }
 
     /// Stores a marker, unless another node does so first. Returns the id of the marker that won.
-    async fn mark(&self, cluster: &str) -> Result<String, String> {
+    async fn write_marker(&self, cluster: &str) -> Result<String, String> {
         let own = self.candidate.0.lock().await;
         let kept = || self.control.catalogue().store_marker().map(str::to_owned);
         let unanswered = || "the controller has not confirmed the store's marker".to_owned();

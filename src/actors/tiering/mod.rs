@@ -13,9 +13,9 @@ mod marking;
 mod requests;
 
 pub(crate) use access::StoreAccess;
-pub(crate) use context::Tiering;
+pub(crate) use context::TieringContext;
 
-use super::task::{self, Step, with_recorder};
+use super::task::{self, TaskStep, with_recorder};
 use crate::partition::published::Published;
 use crate::tiering::{StoreAnswer, StoreRequest};
 use actix::prelude::*;
@@ -70,12 +70,12 @@ impl fmt::Debug for CallStore {
 
 pub(crate) struct TieringActor {
     env: ActorEnv<Self>,
-    state: Rc<GenerationState>,
+    state: Rc<TieringActorState>,
 }
 
 /// The state that the futures of one incarnation share.
-struct GenerationState {
-    tiering: Tiering,
+struct TieringActorState {
+    tiering: TieringContext,
     /// Set once requests may be made. `None` inside means that the node is stopping.
     cluster_id: OnceCell<Option<String>>,
     /// Limits concurrent uploads. The replicas' turns do so too, but a log actor that stops gives up its turn while its
@@ -84,10 +84,10 @@ struct GenerationState {
 }
 
 impl TieringActor {
-    pub fn new(env: ActorEnv<Self>, tiering: Tiering) -> Self {
+    pub fn new(env: ActorEnv<Self>, tiering: TieringContext) -> Self {
         // An abandoned thread still holds the entries of its requests.
         tiering.access.activities.clear();
-        let state = GenerationState {
+        let state = TieringActorState {
             tiering,
             cluster_id: OnceCell::new(),
             uploads: Semaphore::new(UPLOADS_MAX),
@@ -96,7 +96,7 @@ impl TieringActor {
     }
 }
 
-impl GenerationState {
+impl TieringActorState {
     async fn cluster_id(&self) -> Option<&str> {
         self.cluster_id.get_or_init(|| self.tiering.wait_for_cluster()).await.as_deref()
     }
@@ -136,7 +136,7 @@ impl Handler<CallStore> for TieringActor {
     fn handle(&mut self, message: CallStore, context: &mut Self::Context) {
         let description = format!("{message:?}");
         let CallStore { request, replica, reply } = message;
-        let step = Step::of_current_message(self.env.recorder());
+        let step = TaskStep::of_current_message(self.env.recorder());
         let state = Rc::clone(&self.state);
         let work = async move {
             let activity = state.tiering.access.activities.begin(description);

@@ -1,6 +1,6 @@
 //! Carries out the replicas' requests to the store.
 
-use super::context::{LONG_REQUEST_MAX, REQUEST_MAX, Tiering, request};
+use super::context::{LONG_REQUEST_MAX, REQUEST_MAX, TieringContext, request};
 use crate::actors::task::blocking;
 use crate::partition::published::Published;
 use crate::tiering::{
@@ -19,7 +19,7 @@ use tokio::time::timeout;
 /// The timeout for a confirmation by the controller or by a majority.
 const CONFIRM_MAX: Duration = Duration::from_secs(2);
 
-impl Tiering {
+impl TieringContext {
     pub(super) async fn execute(
         &self,
         cluster: &str,
@@ -27,20 +27,20 @@ impl Tiering {
         published: &Arc<Published>,
     ) -> StoreAnswer {
         let Some(tier) = published.tier() else { return StoreAnswer::Unanswered };
-        let work = Work { node: self, cluster, published, tier };
-        work.make(request).await.unwrap_or_else(StoreAnswer::Failed)
+        let work = StoreRequestExecutor { node: self, cluster, published, tier };
+        work.execute(request).await.unwrap_or_else(StoreAnswer::Failed)
     }
 }
 
-struct Work<'w> {
-    node: &'w Tiering,
+struct StoreRequestExecutor<'w> {
+    node: &'w TieringContext,
     cluster: &'w str,
     published: &'w Arc<Published>,
     tier: &'w Tier,
 }
 
-impl Work<'_> {
-    async fn make(&self, asked: StoreRequest) -> Result<StoreAnswer, String> {
+impl StoreRequestExecutor<'_> {
+    async fn execute(&self, asked: StoreRequest) -> Result<StoreAnswer, String> {
         Ok(match asked {
             StoreRequest::Check => {
                 self.node.check_store(self.cluster).await?;
@@ -51,7 +51,7 @@ impl Work<'_> {
             }
             StoreRequest::Confirm => StoreAnswer::Confirmed(self.has_current_settings().await),
             // A backup may have begun since these were decided.
-            StoreRequest::StartAt(_) | StoreRequest::Delete(_) if self.is_too_late(&asked) => {
+            StoreRequest::StartAt(_) | StoreRequest::Delete(_) if self.conflicts_with_backup(&asked) => {
                 StoreAnswer::Unanswered
             }
             StoreRequest::StartAt(start) => {
@@ -69,7 +69,7 @@ impl Work<'_> {
     }
 
     /// Whether the request would remove records that a backup holds.
-    fn is_too_late(&self, asked: &StoreRequest) -> bool {
+    fn conflicts_with_backup(&self, asked: &StoreRequest) -> bool {
         let removes = !matches!(asked, StoreRequest::StartAt(at) if Some(*at) <= self.tier.start());
         removes && self.node.holds.is_held()
     }

@@ -104,7 +104,7 @@ impl Alerter {
         let mut stops = PlannedStops::default();
         loop {
             tokio::time::sleep(self.settings.interval).await;
-            let step = task::Step::named("JudgeAlerts");
+            let step = task::TaskStep::named("JudgeAlerts");
             stops.observe(self.explainer.groups.view.stopped(), self.clock.monotonic());
             let mut alerts = Alerts::clone(&self.metrics.alerts.load());
             let mut changed = alerts.update(self.diagnose_partitions(&mut watches, &stops), self.clock.wall());

@@ -10,7 +10,7 @@ use crate::metrics::NodeMetrics;
 use crate::partition::handle::PartitionHandle;
 use crate::partition::published::Phase;
 use crate::replicas::partition::PartitionContext;
-use crate::tree::task::{self, Step};
+use crate::tree::task::{self, TaskStep};
 use duramen_api::conditions::{Handicap, NodeCondition, NodeConditions};
 use duramen_api::control::ControlApi;
 use duramen_api::partition::PartitionState;
@@ -131,7 +131,7 @@ impl ConditionMonitor {
         if current == *announced {
             return;
         }
-        let step = Step::named("AnnounceConditions");
+        let step = TaskStep::named("AnnounceConditions");
         for (_, replica) in self.context.groups.all() {
             // A replica that rejects the message is busy or restarting, and ticks in either case.
             let _ = replica.raft.tell(ConditionsChanged);

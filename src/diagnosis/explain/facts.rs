@@ -76,7 +76,7 @@ pub struct ClusterObservations {
     /// The replicas on this node that are damaged.
     pub damage: Vec<DamagedReplicaInfo>,
     /// The replicas that exceed their size limit, by partition name.
-    pub excess: BTreeMap<String, crate::actors::log::Excess>,
+    pub excess: BTreeMap<String, crate::actors::log::SizeLimitExcess>,
     /// The out-of-service partitions that prevent a journal file from being erased.
     pub journal_holders: Vec<String>,
 }

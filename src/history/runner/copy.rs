@@ -52,7 +52,7 @@ impl CopyTask {
     }
 
     async fn copy(&self) {
-        let _running = self.session.worker.plan.begin(Work::Copy);
+        let _running = self.session.worker.plan.begin_background_work(Work::Copy);
         let outcome = match self.copy_missing().await {
             Ok(()) => CopyOutcome::Copied(Arc::clone(&self.source)),
             Err(Interrupted::Unwanted) => CopyOutcome::Cancelled,

@@ -2,7 +2,7 @@
 
 use super::WrittenFile;
 use crate::actors::log::open_log::OpenLog;
-use crate::actors::log::worker::Stop;
+use crate::actors::log::worker::LogWorkerFailure;
 use crate::history::{Event, Removal};
 use crate::log::cold::{Change, ColdList};
 use crate::log::{Local, LogError, Removed, ResetTo};
@@ -13,9 +13,9 @@ use std::sync::Arc;
 
 impl OpenLog {
     /// Lists the file that a compaction run has written, unless a backup has begun.
-    pub(crate) fn switch_cold(&self, written: &WrittenFile) -> Result<(), Stop> {
+    pub(crate) fn switch_cold(&self, written: &WrittenFile) -> Result<(), LogWorkerFailure> {
         let _fenced = self.fence.enter()?;
-        self.waits(Wait::Tend);
+        self.set_wait_reason(Wait::Tend);
         let change = written.change.lock().take_if(|_| !self.cold.is_held());
         let start = self.log.view().start();
         match change.map_or(Ok(false), |change| self.cold.store.switch(change, start)) {

@@ -3,7 +3,7 @@
 use super::pass::PassTask;
 use super::{CopyTask, Session, WrittenFile, calls};
 use crate::actors::compactor::{CancelPass, CompactorActor};
-use crate::actors::log::jobs::Job;
+use crate::actors::log::jobs::LogJob;
 use crate::actors::log::{LogActor, LogConfig, LogPlan};
 use crate::actors::tiering::StoreAccess;
 use crate::history::{
@@ -132,7 +132,7 @@ impl LogActor {
     pub(crate) fn cold_file_written(&mut self, written: WrittenFile) {
         // Dropping `written` tells the compaction run that the file is not listed.
         if self.history.state.may_list() {
-            self.send(Job::SwitchCold(written));
+            self.send(LogJob::SwitchCold(written));
             // Saves the table of producers, and releases the segments that the file covers.
             self.run_retention();
         }
@@ -247,7 +247,7 @@ impl LogActor {
         match self.begin_work().zip(self.plan.shared.history.peers()) {
             Some(((session, cancel), peers)) => {
                 let task = CopyTask { session, cancel, peers, source };
-                self.send(Job::CopyCold(Box::new(task), Handle::current()));
+                self.send(LogJob::CopyCold(Box::new(task), Handle::current()));
             }
             None => {
                 let ended = Event::CopyEnded(CopyOutcome::Cancelled);
@@ -286,7 +286,7 @@ impl LogActor {
     }
 
     fn await_turn(&mut self, may_upload: bool, context: &mut Context<Self>) {
-        let Some(room) = self.store_access().map(|access| access.room(may_upload)) else { return };
+        let Some(room) = self.store_access().map(|access| access.acquire_permit(may_upload)) else { return };
         context.spawn(room.into_actor(self).map(move |room, actor, context| {
             actor.history.room.extend(room);
             actor.step(Event::StoreTurn { may_upload }, context);

@@ -81,7 +81,7 @@ impl PassTask {
 
     fn run_inside(&self) -> PassOutcome {
         let (plan, before) = (&self.session.worker.plan, self.extent());
-        let (begun, _running) = (plan.clock.monotonic(), plan.begin(Work::Compaction));
+        let (begun, _running) = (plan.clock.monotonic(), plan.begin_background_work(Work::Compaction));
         let outcome = if self.is_wanted() { self.steps() } else { Ok(false) };
         let has_changed = self.extent() != before;
         match if self.is_wanted() { outcome } else { Ok(false) } {

@@ -1,7 +1,7 @@
 //! The context that one incarnation of an open log gives to the compaction runs and copies that work on its directory.
 
 use super::{HistoryContext, HistoryEvent, PublishedHistory};
-use crate::actors::log::plan::{Counted, LogPlan};
+use crate::actors::log::plan::{CounterGuard, LogPlan};
 use crate::actors::log::worker::Worker;
 use crate::history::{Event, Trouble};
 use crate::log::cold::ColdStore;
@@ -69,14 +69,14 @@ impl Session {
 
     /// Whether the log actor has stopped.
     pub(super) fn is_over(&self) -> bool {
-        self.worker.reports.is_over()
+        self.worker.reports.is_actor_stopped()
     }
 
     /// Permits writing to the replica's directory, or returns `None` if this incarnation has stopped. The log counts as
     /// open meanwhile, so that the directory is neither deleted nor given to a replica with another fence.
-    pub(super) fn enter(&self) -> Option<(FenceGuard<'_>, Counted)> {
+    pub(super) fn enter(&self) -> Option<(FenceGuard<'_>, CounterGuard)> {
         // Count first, because the log is closed only after its actor has stopped.
-        let open = self.worker.plan.opened();
+        let open = self.worker.plan.count_open();
         let fenced = self.fence.enter().ok().filter(|_| !self.is_over())?;
         Some((fenced, open))
     }

@@ -1,7 +1,7 @@
 //! Starts the replicated services. Each service has one function here.
 
 use super::Base;
-use crate::actors::tiering::{self, Tiering, TieringActor};
+use crate::actors::tiering::{self, TieringContext, TieringActor};
 use crate::backup::node::{NodeBackups, NodeRestores};
 use crate::hosting::directory::NodeDirectory;
 use crate::hosting::groups::NodeGroups;
@@ -52,7 +52,7 @@ impl Base {
             let all = partitions.all().into_iter();
             all.filter_map(|(_, _, local)| Some(local.started()?.handle.clone())).collect()
         };
-        let context = Tiering {
+        let context = TieringContext {
             store,
             is_directory: self.settings.store.url.as_ref().is_some_and(Location::is_directory),
             candidate: Arc::default(),

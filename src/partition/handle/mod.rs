@@ -15,7 +15,7 @@ pub(crate) use check::invalid;
 
 use super::published::{Phase, Published};
 use crate::actors::plugins::PluginQueue;
-use crate::actors::raft::{Body, Claim, Propose, RaftActor, ReadIndex};
+use crate::actors::raft::{ProposalBody, Claim, Propose, RaftActor, ReadIndex};
 use crate::diagnosis::explain::{GroupFacts, OverloadFacts, PartitionFacts};
 use crate::diagnosis::service_failures::ServiceFailures;
 use crate::log::batch::{self, BatchBuilder, BatchLimits, Compression, ValidBatches};
@@ -137,7 +137,7 @@ impl PartitionHandle {
         let bytes = raw.len();
         check_request(&self.inner.limits, bytes)?;
         let whole = batch::receive(raw, &self.inner.limits).map_err(invalid)?;
-        Ok(self.propose(Body::Copied(whole), bytes)?)
+        Ok(self.propose(ProposalBody::Copied(whole), bytes)?)
     }
 
     /// Like [`PartitionApi::propose_records`], for one large record, which is compressed.
@@ -150,7 +150,7 @@ impl PartitionHandle {
         builder.push(record).map_err(invalid)?;
         let batch = builder.finish().expect("it holds a record");
         let bytes = batch.len_bytes();
-        Ok(self.propose(Body::Batches(batch), bytes)?)
+        Ok(self.propose(ProposalBody::Batches(batch), bytes)?)
     }
 
     /// Routes all later appends through this plugin queue. A partition gets at most one.
@@ -188,22 +188,22 @@ impl PartitionHandle {
             record.timestamp = *now.get_or_insert_with(|| self.inner.clock.wall());
         }
         let bytes = check_records(&self.inner.limits, &records)?;
-        self.propose(Body::Records(records), bytes)
+        self.propose(ProposalBody::Records(records), bytes)
     }
 
     fn propose_raw(
         &self,
         raw: Bytes,
-        as_body: fn(ValidBatches) -> Body,
+        as_body: fn(ValidBatches) -> ProposalBody,
     ) -> Result<PendingAck, AppendError> {
         let bytes = raw.len();
         self.propose(as_body(check_batches(&self.inner.limits, raw)?), bytes)
     }
 
-    pub(crate) fn propose(&self, body: Body, bytes: usize) -> Result<PendingAck, AppendError> {
+    pub(crate) fn propose(&self, body: ProposalBody, bytes: usize) -> Result<PendingAck, AppendError> {
         let inner = &*self.inner;
         self.check_writable()?;
-        if let Some(plugins) = inner.plugins.get().filter(|_| !matches!(body, Body::Marker(_))) {
+        if let Some(plugins) = inner.plugins.get().filter(|_| !matches!(body, ProposalBody::Marker(_))) {
             let pushed = plugins.push(body, bytes).unwrap_or_else(|| {
                 // The actors of a partition stop together, and the raft actor's refusal says why.
                 drop(self.admit(bytes)?);
@@ -223,16 +223,16 @@ impl PartitionHandle {
     /// sent to the producer.
     pub(crate) fn propose_transformed(
         &self,
-        body: Body,
+        body: ProposalBody,
         answer: AckSender,
     ) -> Result<(), ProduceError> {
         let (bytes, raw) = match &body {
-            Body::Records(records) => (check_records(&self.inner.limits, records), Bytes::new()),
-            Body::Batches(all)
-            | Body::Resumed(all)
-            | Body::Copied(all)
-            | Body::Transactional(all, _)
-            | Body::Marker(all) => {
+            ProposalBody::Records(records) => (check_records(&self.inner.limits, records), Bytes::new()),
+            ProposalBody::Batches(all)
+            | ProposalBody::Resumed(all)
+            | ProposalBody::Copied(all)
+            | ProposalBody::Transactional(all, _)
+            | ProposalBody::Marker(all) => {
                 let bytes = all.len_bytes();
                 (check_request(&self.inner.limits, bytes).map(|()| bytes), all.bytes().clone())
             }
@@ -292,7 +292,7 @@ impl PartitionHandle {
             in_flight: raft.in_flight(),
             in_flight_max: raft.admission().messages_max,
             overload: overload.lock().streak,
-            plugins: self.inner.plugins.get().and_then(|plugins| plugins.trouble()),
+            plugins: self.inner.plugins.get().and_then(|plugins| plugins.recent_failure()),
             compaction: self.compaction(),
             key_index: published.table().map(|table| table.status()),
             tiering: self.tiering(),
@@ -309,8 +309,8 @@ impl PartitionApi for PartitionHandle {
     fn propose_append(&self, request: AppendRequest) -> Result<PendingAck, AppendError> {
         match request {
             AppendRequest::Records(records) => self.propose_decoded(records),
-            AppendRequest::Batches(raw) => self.propose_raw(raw, Body::Batches),
-            AppendRequest::Resumed(raw) => self.propose_raw(raw, Body::Resumed),
+            AppendRequest::Batches(raw) => self.propose_raw(raw, ProposalBody::Batches),
+            AppendRequest::Resumed(raw) => self.propose_raw(raw, ProposalBody::Resumed),
             AppendRequest::Transactional { raw, number, may_resume } => {
                 self.propose_claimed(raw, Claim { number, may_resume })
             }

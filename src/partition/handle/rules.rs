@@ -2,7 +2,7 @@
 
 use super::PartitionHandle;
 use super::check::{encoded_bytes_max, invalid};
-use crate::actors::raft::Body;
+use crate::actors::raft::ProposalBody;
 use crate::log::batch::{
     self, BatchBuilder, BatchError, BatchLimits, RecordShape, Unpacked, ValidBatches,
 };
@@ -33,7 +33,7 @@ impl PartitionHandle {
         self.inner.rules.load().as_deref().copied()
     }
 
-    pub(super) fn by_rules(&self, body: Body) -> Result<Body, AppendError> {
+    pub(super) fn by_rules(&self, body: ProposalBody) -> Result<ProposalBody, AppendError> {
         let Some(rules) = self.rules() else { return Ok(body) };
         if let Some(placement) = self.placement() {
             check_placement(placement, &body)?;
@@ -94,33 +94,33 @@ impl PartitionHandle {
 /// Applies the rules to a request that arrives at `now`, and returns the body to store.
 fn apply(
     rules: &RecordRules,
-    body: Body,
+    body: ProposalBody,
     limits: BatchLimits,
     now: Timestamp,
-) -> Result<Body, AppendError> {
+) -> Result<ProposalBody, AppendError> {
     match body {
-        Body::Records(records) => {
+        ProposalBody::Records(records) => {
             check_size(rules, records.iter().map(encoded_bytes_max))?;
             if let Some(shape) = records.iter().map(RecordShape::of).find(|it| !fits(rules, *it)) {
                 return Err(misshapen(rules, shape).into());
             }
             if rules.is_append_time {
                 let batches = into_batches(records, limits, now).map_err(invalid)?;
-                return Ok(Body::Batches(batches.with_append_time(now)));
+                return Ok(ProposalBody::Batches(batches.with_append_time(now)));
             }
             records.iter().try_for_each(|record| check_time(rules, record.timestamp, now))?;
-            Ok(Body::Records(records))
+            Ok(ProposalBody::Records(records))
         }
-        Body::Batches(batches) => to_batches(rules, batches, limits, now).map(Body::Batches),
-        Body::Resumed(batches) => to_batches(rules, batches, limits, now).map(Body::Resumed),
-        Body::Transactional(..) if rules.value_bytes.is_some() => {
+        ProposalBody::Batches(batches) => to_batches(rules, batches, limits, now).map(ProposalBody::Batches),
+        ProposalBody::Resumed(batches) => to_batches(rules, batches, limits, now).map(ProposalBody::Resumed),
+        ProposalBody::Transactional(..) if rules.value_bytes.is_some() => {
             let message = "a topic with record_bytes has no transactions: produce without one";
             Err(ProduceError::Invalid { message: message.into() }.into())
         }
-        Body::Transactional(batch, claim) => {
-            to_batches(rules, batch, limits, now).map(|batch| Body::Transactional(batch, claim))
+        ProposalBody::Transactional(batch, claim) => {
+            to_batches(rules, batch, limits, now).map(|batch| ProposalBody::Transactional(batch, claim))
         }
-        exempt @ (Body::Copied(_) | Body::Marker(_)) => Ok(exempt),
+        exempt @ (ProposalBody::Copied(_) | ProposalBody::Marker(_)) => Ok(exempt),
     }
 }
 
@@ -150,15 +150,15 @@ fn to_batches(
     Ok(batches)
 }
 
-fn check_placement(placement: Placement, body: &Body) -> Result<(), ProduceError> {
+fn check_placement(placement: Placement, body: &ProposalBody) -> Result<(), ProduceError> {
     let other = match body {
-        Body::Records(records) => {
+        ProposalBody::Records(records) => {
             records.iter().find_map(|it| placement.elsewhere(it.key.as_deref()?))
         }
-        Body::Batches(batches) | Body::Resumed(batches) | Body::Transactional(batches, _) => {
+        ProposalBody::Batches(batches) | ProposalBody::Resumed(batches) | ProposalBody::Transactional(batches, _) => {
             misplaced(placement, batches.bytes()).map_err(invalid)?.first().map(|(_, other)| *other)
         }
-        Body::Copied(_) | Body::Marker(_) => None,
+        ProposalBody::Copied(_) | ProposalBody::Marker(_) => None,
     };
     let Some(other) = other else { return Ok(()) };
     let message = format!(

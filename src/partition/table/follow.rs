@@ -2,7 +2,7 @@
 
 use super::index::{Part, keyed_records};
 use super::{IndexState, Table};
-use crate::actors::task::Step;
+use crate::actors::task::TaskStep;
 use crate::partition::handle::PartitionHandle;
 use duramen_api::partition::{Isolation, PartitionApi, ReadError};
 use duramen_guards::Backoff;
@@ -116,7 +116,7 @@ async fn step(
     let from = end_of(part);
     let mut end = from;
     if from < settled.high_watermark {
-        let step = Step::begin("IndexKeys", || format!("IndexKeys({part:?}, from {from})"));
+        let step = TaskStep::begin("IndexKeys", || format!("IndexKeys({part:?}, from {from})"));
         let read = read(table, partition, generation, (part, isolation), from).await;
         step.end(read.is_ok());
         end = read?;

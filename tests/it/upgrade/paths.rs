@@ -15,7 +15,7 @@ use duramen::actors::control::{
     Joining as _,
 };
 use duramen::actors::controller::{
-    Control as _, ControlParts as _, DutyOptions as _, Formation as _, FormationOptions as _,
+    ControllerHandle as _, ControllerDependencies as _, DutyOptions as _, ControllerStartMode as _, FormationOptions as _,
     GroupActs as _, Home as _, PeerCalls as _,
 };
 use duramen::actors::explain::{

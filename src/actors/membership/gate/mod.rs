@@ -28,7 +28,7 @@ use tokio::sync::watch;
 /// Keeps other programs' gossip apart, even without a key.
 pub const LABEL: &str = "duramen";
 /// A node's identity, of at most 64 bytes. With longer ids, memberlist would build packets that cannot hold them.
-pub type Id = NodeId<64>;
+pub type GossipNodeId = NodeId<64>;
 
 /// The maximum number of nodes that gossip tracks. Beyond that, only members in the catalogue are admitted.
 const NODES_MAX: usize = 1024;
@@ -51,7 +51,7 @@ const REQUESTERS_MAX: usize = 1024;
 
 /// How a message arrived.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Channel {
+pub enum GossipChannel {
     /// By UDP.
     Packet,
     /// By multicast, which carries only news about nodes and gets no response.
@@ -60,7 +60,7 @@ pub enum Channel {
     Stream,
 }
 
-pub struct Gate {
+pub struct GossipFilter {
     /// The maximum size of a message on a connection.
     pub message_bytes_max: usize,
     /// The timeout for reading a message on a connection.
@@ -73,25 +73,25 @@ pub struct Gate {
     clock: Arc<dyn Clock>,
     metrics: Arc<Metrics>,
     logger: Logger,
-    state: Mutex<State>,
+    state: Mutex<GossipFilterState>,
 }
 
-struct State {
+struct GossipFilterState {
     packets: [TokenBucket; 2],
     connections: [TokenBucket; 2],
     lines: TokenBucket,
     unlogged: u64,
     /// The last two addresses of each node. A node that runs twice sends from both.
-    nodes: BTreeMap<Id, [SocketAddr; 2]>,
+    nodes: BTreeMap<GossipNodeId, [SocketAddr; 2]>,
     requesters: BTreeMap<SocketAddr, usize>,
 }
 
 /// Gossip knows too many nodes to admit another one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("{NODES_MAX} nodes are known, and the catalogue does not have this one")]
-pub struct TooMany;
+pub struct TooManyNodes;
 
-impl Gate {
+impl GossipFilter {
     /// Creates the gate for one run of gossip.
     pub fn new(
         options: &MembershipOptions,
@@ -106,7 +106,7 @@ impl Gate {
         }
         let now = clock.monotonic();
         let pair = |options| [TokenBucket::new(options, now), TokenBucket::new(options, now)];
-        let state = State {
+        let state = GossipFilterState {
             packets: pair(PACKETS),
             connections: pair(CONNECTIONS),
             lines: TokenBucket::new(LINES, now),
@@ -128,12 +128,12 @@ impl Gate {
         }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, GossipFilterState> {
         self.state.lock()
     }
 
     /// Counts a refusal and logs it. During a flood, only one per second is logged.
-    pub fn refuse(&self, why: GossipRefused, from: impl fmt::Display) {
+    pub fn record_rejection(&self, why: GossipRefused, from: impl fmt::Display) {
         self.metrics.gossip_refused(why).one();
         let now = self.clock.monotonic();
         let mut state = self.state();
@@ -149,22 +149,22 @@ impl Gate {
     }
 
     /// Whether a packet is passed on. Refused packets are counted.
-    pub async fn takes_packet(&self, from: SocketAddr, payload: &Bytes, channel: Channel) -> bool {
+    pub async fn accepts_packet(&self, from: SocketAddr, payload: &Bytes, channel: GossipChannel) -> bool {
         let checked = if payload.len() > PACKET_BYTES_MAX {
             Err(GossipRefused::Size)
-        } else if !self.has_turn(from) {
+        } else if !self.is_within_packet_rate(from) {
             Err(GossipRefused::Rate)
         } else {
-            self.look_through(payload, channel).await
+            self.validate_bytes(payload, channel).await
         };
         match checked {
-            Ok(()) => self.has_asked(from, payload.len()),
-            Err(why) => self.refuse(why, from),
+            Ok(()) => self.record_request(from, payload.len()),
+            Err(why) => self.record_rejection(why, from),
         }
         checked.is_ok()
     }
 
-    fn has_turn(&self, from: SocketAddr) -> bool {
+    fn is_within_packet_rate(&self, from: SocketAddr) -> bool {
         let now = self.clock.monotonic();
         let mut state = self.state();
         let is_known = state.nodes.values().flatten().any(|known| *known == from);
@@ -172,14 +172,14 @@ impl Gate {
     }
 
     /// Whether a connection from this address is within the rate limit.
-    pub fn takes_connection(&self, from: IpAddr) -> bool {
+    pub fn accepts_connection(&self, from: IpAddr) -> bool {
         let now = self.clock.monotonic();
         let mut state = self.state();
         let is_known = state.nodes.values().flatten().any(|known| known.ip() == from);
         state.connections[usize::from(is_known)].allow(now)
     }
 
-    fn has_asked(&self, from: SocketAddr, len: usize) {
+    fn record_request(&self, from: SocketAddr, len: usize) {
         if !self.is_open {
             return;
         }
@@ -192,7 +192,7 @@ impl Gate {
     }
 
     /// Whether a response of `len` bytes may be sent to this address.
-    pub fn may_answer(&self, to: SocketAddr, len: usize) -> bool {
+    pub fn may_respond(&self, to: SocketAddr, len: usize) -> bool {
         if !self.is_open {
             return true;
         }
@@ -206,7 +206,7 @@ impl Gate {
             return true;
         }
         drop(state);
-        self.refuse(GossipRefused::Answer, to);
+        self.record_rejection(GossipRefused::Answer, to);
         false
     }
 
@@ -214,7 +214,7 @@ impl Gate {
     ///
     /// # Errors
     /// Fails if there is no room for another node.
-    pub fn admit(&self, id: &Id, address: SocketAddr) -> Result<(), TooMany> {
+    pub fn admit(&self, id: &GossipNodeId, address: SocketAddr) -> Result<(), TooManyNodes> {
         let mut state = self.state();
         if let Some(known) = state.nodes.get_mut(id) {
             if known[0] != address {
@@ -231,8 +231,8 @@ impl Gate {
         };
         if state.nodes.len() >= NODES_MAX && !is_member() {
             drop(state);
-            self.refuse(GossipRefused::Nodes, address);
-            return Err(TooMany);
+            self.record_rejection(GossipRefused::Nodes, address);
+            return Err(TooManyNodes);
         }
         state.nodes.insert(id.clone(), [address; 2]);
         Ok(())
@@ -242,47 +242,47 @@ impl Gate {
     ///
     /// # Errors
     /// Returns the reason why the message is refused.
-    pub async fn look_through(&self, bytes: &[u8], channel: Channel) -> Result<(), GossipRefused> {
+    pub async fn validate_bytes(&self, bytes: &[u8], channel: GossipChannel) -> Result<(), GossipRefused> {
         let plain = self.decoder.decode::<TokioRuntime>(BytesMut::from(bytes)).await;
         let plain = plain.map_err(|_| GossipRefused::Unreadable)?;
-        let messages = MessagesDecoder::<Id, SocketAddr, Bytes>::new(plain);
+        let messages = MessagesDecoder::<GossipNodeId, SocketAddr, Bytes>::new(plain);
         let messages = messages.map_err(|_| GossipRefused::Unreadable)?;
         if messages.num_msgs() == 0 {
             return Err(GossipRefused::Unreadable);
         }
         for message in messages.iter() {
-            look_at(&message.map_err(|_| GossipRefused::Unreadable)?, channel)?;
+            validate_message(&message.map_err(|_| GossipRefused::Unreadable)?, channel)?;
         }
         Ok(())
     }
 }
 
-type Seen<'a> = MessageRef<
+type GossipMessageRef<'a> = MessageRef<
     'a,
-    <Id as memberlist::proto::Data>::Ref<'a>,
+    <GossipNodeId as memberlist::proto::Data>::Ref<'a>,
     <SocketAddr as memberlist::proto::Data>::Ref<'a>,
 >;
 
 /// Checks that a duramen node would send such a message over this channel.
-fn look_at(message: &Seen<'_>, channel: Channel) -> Result<(), GossipRefused> {
+fn validate_message(message: &GossipMessageRef<'_>, channel: GossipChannel) -> Result<(), GossipRefused> {
     let is_sound = match (message, channel) {
-        (MessageRef::Ping(_) | MessageRef::Ack(_), Channel::Packet | Channel::Stream)
-        | (MessageRef::IndirectPing(_) | MessageRef::Nack(_), Channel::Packet)
-        | (MessageRef::ErrorResponse(_), Channel::Stream) => true,
-        (MessageRef::Suspect(said), Channel::Packet | Channel::Round) => {
+        (MessageRef::Ping(_) | MessageRef::Ack(_), GossipChannel::Packet | GossipChannel::Stream)
+        | (MessageRef::IndirectPing(_) | MessageRef::Nack(_), GossipChannel::Packet)
+        | (MessageRef::ErrorResponse(_), GossipChannel::Stream) => true,
+        (MessageRef::Suspect(said), GossipChannel::Packet | GossipChannel::Round) => {
             said.incarnation() <= ACCUSED_MAX
         }
-        (MessageRef::Dead(said), Channel::Packet | Channel::Round) => {
+        (MessageRef::Dead(said), GossipChannel::Packet | GossipChannel::Round) => {
             said.incarnation() <= ACCUSED_MAX
         }
-        (MessageRef::Alive(said), Channel::Packet | Channel::Round) => {
+        (MessageRef::Alive(said), GossipChannel::Packet | GossipChannel::Round) => {
             said.incarnation() <= ALIVE_MAX
         }
-        (MessageRef::PushPull(said), Channel::Stream) => {
+        (MessageRef::PushPull(said), GossipChannel::Stream) => {
             said.states().len() <= 2 * NODES_MAX
                 && said
                     .states()
-                    .iter::<PushNodeState<Id, SocketAddr>>()
+                    .iter::<PushNodeState<GossipNodeId, SocketAddr>>()
                     .all(|state| state.is_ok_and(|state| state.incarnation() <= ALIVE_MAX))
         }
         _ => false,
@@ -304,7 +304,7 @@ impl From<FrameError> for GossipRefused {
     }
 }
 
-impl Gate {
+impl GossipFilter {
     /// Like [`frame::len`], with this gate's size limit.
     ///
     /// # Errors
@@ -314,9 +314,9 @@ impl Gate {
     }
 }
 
-impl fmt::Debug for Gate {
+impl fmt::Debug for GossipFilter {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Gate").field("is_open", &self.is_open).finish_non_exhaustive()
+        f.debug_struct("GossipFilter").field("is_open", &self.is_open).finish_non_exhaustive()
     }
 }
 

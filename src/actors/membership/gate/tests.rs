@@ -11,13 +11,13 @@ use proptest::prelude::*;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 const KEY: [u8; 32] = [7; 32];
-type GossipMessage = Message<Id, SocketAddr>;
+type GossipMessage = Message<GossipNodeId, SocketAddr>;
 
 /// A clock that moves only when a test sets it.
 #[derive(Debug, Default)]
-struct Stopped(AtomicU64);
+struct ManualGossipClock(AtomicU64);
 
-impl Clock for Stopped {
+impl Clock for ManualGossipClock {
     fn wall(&self) -> Timestamp {
         Timestamp(0)
     }
@@ -27,7 +27,7 @@ impl Clock for Stopped {
     }
 }
 
-fn gate(key: Option<[u8; 32]>, clock: Arc<dyn Clock>, catalogue: Catalogue) -> Gate {
+fn gate(key: Option<[u8; 32]>, clock: Arc<dyn Clock>, catalogue: Catalogue) -> GossipFilter {
     let options = MembershipOptions {
         addr: at(1),
         advertise: None,
@@ -35,7 +35,7 @@ fn gate(key: Option<[u8; 32]>, clock: Arc<dyn Clock>, catalogue: Catalogue) -> G
         key,
         multicast: None,
         multicast_rounds: None,
-        pace: super::super::Pace::of(at(1)),
+        pace: super::super::GossipIntervals::of(at(1)),
         connections_max: 4,
         message_bytes_max: 1 << 20,
         message_timeout: Duration::from_secs(1),
@@ -44,10 +44,10 @@ fn gate(key: Option<[u8; 32]>, clock: Arc<dyn Clock>, catalogue: Catalogue) -> G
     };
     // The sender may be dropped: the receiver keeps the last value.
     let (_, catalogue) = watch::channel(Arc::new(catalogue));
-    Gate::new(&options, catalogue, clock, Logger::root(slog::Discard, slog::o!()))
+    GossipFilter::new(&options, catalogue, clock, Logger::root(slog::Discard, slog::o!()))
 }
 
-fn plain_gate(key: Option<[u8; 32]>) -> Gate {
+fn plain_gate(key: Option<[u8; 32]>) -> GossipFilter {
     gate(key, Arc::new(SystemClock::new()), Catalogue::default())
 }
 
@@ -55,11 +55,11 @@ fn at(port: u16) -> SocketAddr {
     ([127, 0, 0, 1], port).into()
 }
 
-fn id(text: &str) -> Id {
-    Id::new(text).unwrap()
+fn id(text: &str) -> GossipNodeId {
+    GossipNodeId::new(text).unwrap()
 }
 
-fn node(text: &str, port: u16) -> Node<Id, SocketAddr> {
+fn node(text: &str, port: u16) -> Node<GossipNodeId, SocketAddr> {
     Node::new(id(text), at(port))
 }
 
@@ -77,17 +77,17 @@ fn encoded(said: Vec<GossipMessage>, key: Option<[u8; 32]>, label: &str) -> Byte
     encoder.encode().next().unwrap().unwrap().into_bytes()
 }
 
-async fn judged(gate: &Gate, said: GossipMessage, channel: Channel) -> Result<(), GossipRefused> {
-    gate.look_through(&encoded(vec![said], None, LABEL), channel).await
+async fn judged(gate: &GossipFilter, said: GossipMessage, channel: GossipChannel) -> Result<(), GossipRefused> {
+    gate.validate_bytes(&encoded(vec![said], None, LABEL), channel).await
 }
 
 #[tokio::test]
 async fn only_what_is_encrypted_with_the_key_and_bears_our_label_goes_on() {
     let (closed, open) = (plain_gate(Some(KEY)), plain_gate(None));
     let good = encoded(vec![ping()], Some(KEY), LABEL);
-    assert_eq!(closed.look_through(&good, Channel::Packet).await, Ok(()));
+    assert_eq!(closed.validate_bytes(&good, GossipChannel::Packet).await, Ok(()));
     let clear = encoded(vec![ping(), ping()], None, LABEL);
-    assert_eq!(open.look_through(&clear, Channel::Packet).await, Ok(()));
+    assert_eq!(open.validate_bytes(&clear, GossipChannel::Packet).await, Ok(()));
     let unreadable = Err(GossipRefused::Unreadable);
     for wrong in [
         encoded(vec![ping()], Some([8; 32]), LABEL),
@@ -97,12 +97,12 @@ async fn only_what_is_encrypted_with_the_key_and_bears_our_label_goes_on() {
         good.slice(..12),
         Bytes::from_static(b"GET / HTTP/1.1"),
     ] {
-        assert_eq!(closed.look_through(&wrong, Channel::Packet).await, unreadable);
+        assert_eq!(closed.validate_bytes(&wrong, GossipChannel::Packet).await, unreadable);
     }
     let mut flipped = clear.to_vec();
     *flipped.last_mut().unwrap() ^= 1;
-    assert_eq!(open.look_through(&flipped, Channel::Packet).await, unreadable, "the checksum");
-    assert_eq!(open.look_through(&good, Channel::Packet).await, unreadable, "there is no key");
+    assert_eq!(open.validate_bytes(&flipped, GossipChannel::Packet).await, unreadable, "the checksum");
+    assert_eq!(open.validate_bytes(&good, GossipChannel::Packet).await, unreadable, "there is no key");
 }
 
 #[tokio::test]
@@ -113,22 +113,22 @@ async fn what_no_node_says_stays_outside() {
     let dead = |age| -> GossipMessage { Dead::new(age, id("b"), id("a")).into() };
     let alive = |age| -> GossipMessage { Alive::new(age, node("b", 2)).into() };
     for of in [suspect, dead, alive] as [fn(u32) -> GossipMessage; 3] {
-        assert_eq!(judged(&gate, of(7), Channel::Packet).await, Ok(()));
-        assert_eq!(judged(&gate, of(u32::MAX), Channel::Packet).await, refused);
-        assert_eq!(judged(&gate, of(7), Channel::Stream).await, refused, "it comes in packets");
+        assert_eq!(judged(&gate, of(7), GossipChannel::Packet).await, Ok(()));
+        assert_eq!(judged(&gate, of(u32::MAX), GossipChannel::Packet).await, refused);
+        assert_eq!(judged(&gate, of(7), GossipChannel::Stream).await, refused, "it comes in packets");
     }
     let everything = |age| -> GossipMessage {
         let state = memberlist::proto::PushNodeState::new(age, id("b"), at(2), Condition::Alive);
         PushPull::new(true, std::iter::once(state)).into()
     };
-    assert_eq!(judged(&gate, everything(7), Channel::Stream).await, Ok(()));
-    assert_eq!(judged(&gate, everything(u32::MAX), Channel::Stream).await, refused);
-    assert_eq!(judged(&gate, everything(7), Channel::Packet).await, refused);
+    assert_eq!(judged(&gate, everything(7), GossipChannel::Stream).await, Ok(()));
+    assert_eq!(judged(&gate, everything(u32::MAX), GossipChannel::Stream).await, refused);
+    assert_eq!(judged(&gate, everything(7), GossipChannel::Packet).await, refused);
     let user = GossipMessage::user_data(Bytes::from_static(b"x"));
-    assert_eq!(judged(&gate, user, Channel::Packet).await, refused);
+    assert_eq!(judged(&gate, user, GossipChannel::Packet).await, refused);
     // A node refutes the highest accusation that is accepted with one more, which must be accepted too.
-    assert_eq!(judged(&gate, dead(ACCUSED_MAX), Channel::Packet).await, Ok(()));
-    assert_eq!(judged(&gate, alive(ACCUSED_MAX + 1), Channel::Packet).await, Ok(()));
+    assert_eq!(judged(&gate, dead(ACCUSED_MAX), GossipChannel::Packet).await, Ok(()));
+    assert_eq!(judged(&gate, alive(ACCUSED_MAX + 1), GossipChannel::Packet).await, Ok(()));
 }
 
 #[tokio::test]
@@ -138,29 +138,29 @@ async fn nothing_is_decompressed() {
     let mut bomb = vec![12, 7];
     bomb.extend_from_slice(LABEL.as_bytes());
     bomb.extend_from_slice(&[14, 0, 0x1a, 255, 255, 255, 255, 0, 0, 0, 8, 0, 0, 0, 0, 0, 0, 0, 0]);
-    assert_eq!(gate.look_through(&bomb, Channel::Packet).await, Err(GossipRefused::Unreadable));
+    assert_eq!(gate.validate_bytes(&bomb, GossipChannel::Packet).await, Err(GossipRefused::Unreadable));
     assert_eq!(gate.frame_len(&bomb), Err(GossipRefused::Unreadable));
 }
 
 #[tokio::test]
 async fn strangers_cannot_use_up_what_a_node_that_is_known_may_send() {
-    let clock = Arc::new(Stopped::default());
+    let clock = Arc::new(ManualGossipClock::default());
     let gate = gate(Some(KEY), clock.clone(), Catalogue::default());
     gate.admit(&id("b"), at(2)).unwrap();
     let good = encoded(vec![ping()], Some(KEY), LABEL);
     for _ in 0..PACKETS.capacity {
-        gate.takes_packet(at(9), &Bytes::from_static(b"x"), Channel::Packet).await;
+        gate.accepts_packet(at(9), &Bytes::from_static(b"x"), GossipChannel::Packet).await;
     }
-    assert!(!gate.takes_packet(at(9), &good, Channel::Packet).await, "too many in a moment");
-    assert!(gate.takes_packet(at(2), &good, Channel::Packet).await);
+    assert!(!gate.accepts_packet(at(9), &good, GossipChannel::Packet).await, "too many in a moment");
+    assert!(gate.accepts_packet(at(2), &good, GossipChannel::Packet).await);
     assert_eq!(gate.metrics.gossip_refused(GossipRefused::Rate).get(), 1);
     clock.0.store(1000, Ordering::Relaxed);
     assert!(
-        gate.takes_packet(at(9), &good, Channel::Packet).await,
+        gate.accepts_packet(at(9), &good, GossipChannel::Packet).await,
         "a second later it has its turn"
     );
     let long = Bytes::from(vec![0; PACKET_BYTES_MAX + 1]);
-    assert!(!gate.takes_packet(at(2), &long, Channel::Packet).await);
+    assert!(!gate.accepts_packet(at(2), &long, GossipChannel::Packet).await);
     assert_eq!(gate.metrics.gossip_refused(GossipRefused::Size).get(), 1);
 }
 
@@ -169,15 +169,15 @@ async fn without_a_key_an_answer_to_a_stranger_is_three_times_its_question_at_mo
     let gate = plain_gate(None);
     let question = encoded(vec![ping()], None, LABEL);
     let most = 3 * question.len();
-    assert!(!gate.may_answer(at(9), 1), "it has not asked");
-    assert!(gate.takes_packet(at(9), &question, Channel::Packet).await);
-    assert!(!gate.may_answer(at(8), 1), "somebody else has asked");
-    assert!(!gate.may_answer(at(9), most + 1));
-    assert!(gate.may_answer(at(9), most));
-    assert!(!gate.may_answer(at(9), 1), "it has been answered");
+    assert!(!gate.may_respond(at(9), 1), "it has not asked");
+    assert!(gate.accepts_packet(at(9), &question, GossipChannel::Packet).await);
+    assert!(!gate.may_respond(at(8), 1), "somebody else has asked");
+    assert!(!gate.may_respond(at(9), most + 1));
+    assert!(gate.may_respond(at(9), most));
+    assert!(!gate.may_respond(at(9), 1), "it has been answered");
     gate.admit(&id("b"), at(9)).unwrap();
-    assert!(gate.may_answer(at(9), 1400), "it is a node now");
-    assert!(plain_gate(Some(KEY)).may_answer(at(9), 1400), "a sender with the key is no stranger");
+    assert!(gate.may_respond(at(9), 1400), "it is a node now");
+    assert!(plain_gate(Some(KEY)).may_respond(at(9), 1400), "a sender with the key is no stranger");
 }
 
 #[test]
@@ -198,7 +198,7 @@ fn gossip_knows_a_thousand_nodes_and_those_of_the_catalogue() {
     for number in 0..NODES_MAX {
         gate.admit(&id(&format!("stranger-{number}")), at(9)).unwrap();
     }
-    assert_eq!(gate.admit(&id("one-more"), at(9)), Err(TooMany));
+    assert_eq!(gate.admit(&id("one-more"), at(9)), Err(TooManyNodes));
     assert_eq!(gate.admit(&id("stranger-7"), at(8)), Ok(()), "it is known");
     assert_eq!(gate.admit(&id("member"), at(7)), Ok(()));
     assert_eq!(gate.metrics.gossip_refused(GossipRefused::Nodes).get(), 1);
@@ -248,8 +248,8 @@ proptest! {
         checked_again(&mut packet);
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         let gate = plain_gate(None);
-        for channel in [Channel::Packet, Channel::Stream] {
-            let _ = runtime.block_on(gate.look_through(&packet, channel));
+        for channel in [GossipChannel::Packet, GossipChannel::Stream] {
+            let _ = runtime.block_on(gate.validate_bytes(&packet, channel));
         }
     }
 }

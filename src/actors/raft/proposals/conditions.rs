@@ -1,8 +1,8 @@
 //! Conditional writes to a table. Conditions are evaluated only while every entry is committed and indexed. The writes
 //! that pass go first in the next entry, at most one per key, so no record can come between a condition and its write.
 
-use super::{Answers, Pending, Proposals};
-use crate::actors::raft::messages::{ConditionUnmet, Precondition, ProposeIf};
+use super::{ProposalOutcomes, PendingProposal, Proposals};
+use crate::actors::raft::messages::{UnmetPrecondition, Precondition, ProposeIf};
 use crate::log::producers::Verdict;
 use crate::partition::table::{KeyHash, Lookup};
 use crate::transactions::sequences::Sequences;
@@ -12,25 +12,25 @@ use std::collections::HashSet;
 
 impl Proposals {
     /// Queues a conditional write.
-    pub fn take_conditional(&mut self, ProposeIf { propose, precondition }: ProposeIf) {
+    pub fn enqueue_conditional(&mut self, ProposeIf { propose, precondition }: ProposeIf) {
         let pending = self.pending_of(propose);
         self.conditional.push_back((pending, precondition));
     }
 
     /// Returns the number of conditional writes that await evaluation.
-    pub fn conditions(&self) -> usize {
+    pub fn conditional_count(&self) -> usize {
         self.conditional.len()
     }
 
     /// Evaluates the waiting conditions. Queues the writes that pass ahead of all other proposals, as many as fit in
     /// one entry, and responds to those that fail. [`Proposals::gather`] must be called next.
-    pub fn judge_conditions(
+    pub fn evaluate_conditions(
         &mut self,
         look_up: impl Fn(KeyHash) -> Option<Lookup>,
         sequences: &Sequences,
         term: Term,
-    ) -> Answers {
-        let (mut answers, mut passed, mut bytes) = (Answers::new(), Vec::new(), 0);
+    ) -> ProposalOutcomes {
+        let (mut answers, mut passed, mut bytes) = (ProposalOutcomes::new(), Vec::new(), 0);
         let mut written = HashSet::new();
         let entry_bytes_max = self.plan.entry_limits().entry_bytes_max;
         for (pending, precondition) in std::mem::take(&mut self.conditional) {
@@ -48,7 +48,7 @@ impl Proposals {
                     self.pending_bytes -= pending.bytes;
                     answers.push((pending.asked.receipt, Answer::Refused));
                     // The client may be gone, which is not an error.
-                    let _ = precondition.unmet.send(ConditionUnmet { found, term });
+                    let _ = precondition.unmet.send(UnmetPrecondition { found, term });
                     continue;
                 }
                 written.insert(key);
@@ -61,7 +61,7 @@ impl Proposals {
     }
 }
 
-fn is_stored(pending: &Pending, sequences: &Sequences) -> bool {
-    let verdict = pending.numbered().map(|batch| sequences.committed().check(&batch.facts));
+fn is_stored(pending: &PendingProposal, sequences: &Sequences) -> bool {
+    let verdict = pending.producer_batch().map(|batch| sequences.committed().check(&batch.facts));
     matches!(verdict, Some(Verdict::Duplicate { .. }))
 }

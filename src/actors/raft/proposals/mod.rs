@@ -3,8 +3,8 @@
 
 mod conditions;
 
-use super::messages::{Body, Precondition, Propose};
-use super::traces::{Appending, Queued, Tracing};
+use super::messages::{ProposalBody, Precondition, Propose};
+use super::traces::{AppendSpan, QueueSpan, ProposalTracer};
 use super::{EntryLimits, RaftPlan};
 use crate::log::batch::{BatchBuilder, BatchFacts, ProducerBatch, ValidBatches};
 use crate::log::{EntryPayload, Placed};
@@ -23,8 +23,8 @@ use std::time::Duration;
 
 /// A proposal that waits to become part of an entry.
 #[derive(Debug)]
-struct Pending {
-    body: Body,
+struct PendingProposal {
+    body: ProposalBody,
     bytes: usize,
     asked: PendingRequester,
 }
@@ -34,44 +34,44 @@ struct Pending {
 struct PendingRequester {
     answer: AckSender,
     receipt: Receipt,
-    traced: Option<Queued>,
+    traced: Option<QueueSpan>,
     permit: Permit,
 }
 
 impl PendingRequester {
     /// Converts this into the requester of `records` records at the beginning of an entry.
-    fn part(
+    fn into_in_flight(
         self,
-        tracing: &Tracing,
+        tracing: &ProposalTracer,
         records: u32,
         timestamp: Timestamp,
         numbered: Option<ProducerBatch>,
-    ) -> Requester {
+    ) -> InFlightProposal {
         let Self { answer, receipt, traced, permit: _permit } = self;
         let traced = traced.map(|queued| tracing.gathered(queued));
-        Requester { answer, receipt, traced, relative: 0, records, timestamp, numbered, _permit }
+        InFlightProposal { answer, receipt, traced, relative: 0, records, timestamp, numbered, _permit }
     }
 }
 
-impl Pending {
+impl PendingProposal {
     /// Returns the producer information of an idempotent batch or a marker, which is always alone in its request.
-    fn numbered(&self) -> Option<ProducerBatch> {
+    fn producer_batch(&self) -> Option<ProducerBatch> {
         match &self.body {
-            Body::Records(_) | Body::Copied(_) => None,
-            Body::Batches(whole)
-            | Body::Resumed(whole)
-            | Body::Transactional(whole, _)
-            | Body::Marker(whole) => whole.producer_batches().next(),
+            ProposalBody::Records(_) | ProposalBody::Copied(_) => None,
+            ProposalBody::Batches(whole)
+            | ProposalBody::Resumed(whole)
+            | ProposalBody::Transactional(whole, _)
+            | ProposalBody::Marker(whole) => whole.producer_batches().next(),
         }
     }
 }
 
 /// A proposal that is part of an entry.
 #[derive(Debug)]
-pub(crate) struct Requester {
+pub(crate) struct InFlightProposal {
     answer: AckSender,
     pub receipt: Receipt,
-    pub traced: Option<Appending>,
+    pub traced: Option<AppendSpan>,
     /// Offset of its first record within the entry.
     relative: u32,
     records: u32,
@@ -83,37 +83,37 @@ pub(crate) struct Requester {
 
 /// The contents of the next entry.
 #[derive(Debug)]
-pub(super) struct Gathered {
+pub(super) struct GatheredEntry {
     pub payload: EntryPayload,
-    pub requesters: Vec<Requester>,
+    pub requesters: Vec<InFlightProposal>,
     pub handle: Handle,
 }
 
 /// An entry that is not committed yet, and the proposals in it.
 #[derive(Debug)]
-pub(crate) struct InFlight {
+pub(crate) struct InFlightEntry {
     pub index: RaftIndex,
-    pub requesters: Vec<Requester>,
+    pub requesters: Vec<InFlightProposal>,
 }
 
 /// The outcomes of proposals, for the recorder.
-pub(super) type Answers = Vec<(Receipt, Answer)>;
+pub(super) type ProposalOutcomes = Vec<(Receipt, Answer)>;
 
 #[derive(Debug)]
 pub(crate) struct Proposals {
     plan: Arc<RaftPlan>,
     gather: Gather,
     builder: BatchBuilder,
-    pending: VecDeque<Pending>,
+    pending: VecDeque<PendingProposal>,
     /// The conditional writes, which join `pending` when their condition holds.
-    conditional: VecDeque<(Pending, Precondition)>,
+    conditional: VecDeque<(PendingProposal, Precondition)>,
     /// The total size of `pending` and `conditional`.
     pending_bytes: usize,
-    in_flight: VecDeque<InFlight>,
+    in_flight: VecDeque<InFlightEntry>,
     /// Idempotent batches that were rejected, but whose responses have not been sent yet.
     out_of_sequence: Vec<(AckSender, AppendError)>,
     metrics: Arc<LogMetrics>,
-    pub tracing: Tracing,
+    pub tracing: ProposalTracer,
 }
 
 impl Proposals {
@@ -129,22 +129,22 @@ impl Proposals {
             in_flight: VecDeque::new(),
             out_of_sequence: Vec::new(),
             metrics: Arc::clone(&plan.metrics),
-            tracing: Tracing::new(Arc::clone(&plan.instruments.tracer)),
+            tracing: ProposalTracer::new(Arc::clone(&plan.instruments.tracer)),
         }
     }
 
     /// Queues a proposal for a later entry.
-    pub fn take(&mut self, propose: Propose) {
+    pub fn enqueue(&mut self, propose: Propose) {
         let pending = self.pending_of(propose);
         self.pending.push_back(pending);
     }
 
-    fn pending_of(&mut self, propose: Propose) -> Pending {
+    fn pending_of(&mut self, propose: Propose) -> PendingProposal {
         let Propose { body, bytes, answer, permit } = propose;
         self.pending_bytes += bytes;
         let (receipt, traced) = (Receipt::of_current(), self.tracing.queued());
         let asked = PendingRequester { answer, receipt, traced, permit };
-        Pending { body, bytes, asked }
+        PendingProposal { body, bytes, asked }
     }
 
     /// Whether nothing waits to become part of an entry.
@@ -153,8 +153,8 @@ impl Proposals {
     }
 
     /// Whether the next proposal is from an idempotent producer.
-    pub fn begins_numbered(&self) -> bool {
-        self.pending.front().is_some_and(|next| next.numbered().is_some())
+    pub fn is_next_idempotent(&self) -> bool {
+        self.pending.front().is_some_and(|next| next.producer_batch().is_some())
     }
 
     /// Whether no proposal awaits a response.
@@ -182,15 +182,15 @@ impl Proposals {
     /// Makes an entry of queued proposals, up to its maximum size. Records of several
     /// producers share a batch; whole batches stay as they are. Idempotent batches
     /// that are repeated or out of sequence are left out. `None` if nothing is left.
-    pub(super) fn gather(&mut self, sequences: &mut Sequences) -> (Option<Gathered>, Answers) {
-        let mut answers = Answers::new();
+    pub(super) fn gather(&mut self, sequences: &mut Sequences) -> (Option<GatheredEntry>, ProposalOutcomes) {
+        let mut answers = ProposalOutcomes::new();
         let mut batches = Vec::new();
         let mut requesters = Vec::with_capacity(self.pending.len());
         let mut bytes = 0;
         let mut relative = 0u32;
         let limits = self.plan.entry_limits();
         while let Some(next) = self.pending.front() {
-            let numbered = next.numbered();
+            let numbered = next.producer_batch();
             let is_over = bytes > 0 && bytes + next.bytes > limits.entry_bytes_max;
             if is_over || numbered.is_some() && !sequences.is_complete() {
                 break;
@@ -203,7 +203,7 @@ impl Proposals {
                 continue;
             }
             let pending = match numbered {
-                Some(facts) => match self.judge(pending, facts, sequences, &mut requesters) {
+                Some(facts) => match self.check_sequence(pending, facts, sequences, &mut requesters) {
                     Ok(pending) => pending,
                     Err(answered) => {
                         answers.extend(answered);
@@ -212,10 +212,10 @@ impl Proposals {
                 },
                 None => pending,
             };
-            let Pending { body, bytes: size, asked } = pending;
+            let PendingProposal { body, bytes: size, asked } = pending;
             bytes += size;
             let (records, timestamp) = match body {
-                Body::Records(records) => {
+                ProposalBody::Records(records) => {
                     let mut newest = Timestamp(i64::MIN);
                     for record in &records {
                         newest = newest.max(record.timestamp);
@@ -223,19 +223,19 @@ impl Proposals {
                     }
                     (records.len() as u32, newest)
                 }
-                Body::Batches(whole)
-                | Body::Resumed(whole)
-                | Body::Copied(whole)
-                | Body::Transactional(whole, _)
-                | Body::Marker(whole) => {
+                ProposalBody::Batches(whole)
+                | ProposalBody::Resumed(whole)
+                | ProposalBody::Copied(whole)
+                | ProposalBody::Transactional(whole, _)
+                | ProposalBody::Marker(whole) => {
                     batches.extend(self.builder.finish());
                     let facts = (whole.record_count(), whole.max_timestamp());
                     batches.push(whole);
                     facts
                 }
             };
-            let requester = asked.part(&self.tracing, records, timestamp, numbered);
-            requesters.push(Requester { relative, ..requester });
+            let requester = asked.into_in_flight(&self.tracing, records, timestamp, numbered);
+            requesters.push(InFlightProposal { relative, ..requester });
             relative += records;
         }
         batches.extend(self.builder.finish());
@@ -244,21 +244,21 @@ impl Proposals {
             bytes: batches.iter().map(|batch| batch.len_bytes() as u64).sum(),
         };
         let payload = EntryPayload::Data(batches);
-        ((relative > 0).then_some(Gathered { payload, requesters, handle }), answers)
+        ((relative > 0).then_some(GatheredEntry { payload, requesters, handle }), answers)
     }
 
     /// Returns an idempotent batch if it must be stored, and otherwise its outcome. There is no outcome yet if the same
     /// batch is already in flight, in which case both requests get their response together.
-    fn judge(
+    fn check_sequence(
         &mut self,
-        pending: Pending,
+        pending: PendingProposal,
         batch: ProducerBatch,
         sequences: &mut Sequences,
-        next: &mut Vec<Requester>,
-    ) -> Result<Pending, Option<(Receipt, Answer)>> {
+        next: &mut Vec<InFlightProposal>,
+    ) -> Result<PendingProposal, Option<(Receipt, Answer)>> {
         let claim = match pending.body {
-            Body::Resumed(_) => Claim { number: None, may_resume: true },
-            Body::Transactional(_, claim) => claim,
+            ProposalBody::Resumed(_) => Claim { number: None, may_resume: true },
+            ProposalBody::Transactional(_, claim) => claim,
             _ => Claim::default(),
         };
         let judged = sequences.judge(&batch, claim);
@@ -266,12 +266,12 @@ impl Proposals {
             return Ok(pending);
         }
         let BatchFacts { record_count: records, max_timestamp: timestamp, .. } = batch.facts;
-        let requester = pending.asked.part(&self.tracing, records, timestamp, Some(batch));
+        let requester = pending.asked.into_in_flight(&self.tracing, records, timestamp, Some(batch));
         match judged {
             Judged::Refused(error) => {
                 self.metrics.producer_refused.one();
                 if let Some(appending) = requester.traced {
-                    self.tracing.refused(appending, &error.to_string());
+                    self.tracing.record_failure(appending, &error.to_string());
                 }
                 self.out_of_sequence.push((requester.answer, error));
                 Err(Some((requester.receipt, Answer::Refused)))
@@ -292,7 +292,7 @@ impl Proposals {
             Judged::New | Judged::UnderWay => {
                 self.metrics.producer_duplicates.one();
                 let waiting = self.in_flight.iter_mut().map(|entry| &mut entry.requesters);
-                let is_it = |requester: &Requester| {
+                let is_it = |requester: &InFlightProposal| {
                     requester.numbered.is_some_and(|other| stands_for(&other, &batch))
                 };
                 let (requesters, place) = waiting
@@ -301,8 +301,8 @@ impl Proposals {
                         requesters.iter().position(is_it).map(|place| (requesters, place))
                     })
                     .expect("somebody waits for each batch that is under way");
-                let Requester { relative, timestamp, .. } = requesters[place];
-                requesters.push(Requester { relative, timestamp, ..requester });
+                let InFlightProposal { relative, timestamp, .. } = requesters[place];
+                requesters.push(InFlightProposal { relative, timestamp, ..requester });
                 Err(None)
             }
         }
@@ -314,19 +314,19 @@ impl Proposals {
     }
 
     /// Returns an error if a proposal does not fit into a segment, even in an entry of its own.
-    fn exceeds_segment(&self, pending: &Pending, limits: EntryLimits) -> Option<ProduceError> {
+    fn exceeds_segment(&self, pending: &PendingProposal, limits: EntryLimits) -> Option<ProduceError> {
         let options = &self.plan.options;
         if pending.bytes <= limits.entry_bytes_max {
             return None;
         }
         let bytes = match &pending.body {
-            Body::Batches(whole)
-            | Body::Copied(whole)
-            | Body::Resumed(whole)
-            | Body::Transactional(whole, _)
-            | Body::Marker(whole) => whole.len_bytes(),
+            ProposalBody::Batches(whole)
+            | ProposalBody::Copied(whole)
+            | ProposalBody::Resumed(whole)
+            | ProposalBody::Transactional(whole, _)
+            | ProposalBody::Marker(whole) => whole.len_bytes(),
             // `pending.bytes` is only an estimate for these.
-            Body::Records(records) => {
+            ProposalBody::Records(records) => {
                 let (mut builder, mut batches) =
                     (BatchBuilder::new().with_limits(options.limits), Vec::new());
                 records.iter().for_each(|record| push(&mut builder, record, &mut batches));
@@ -343,22 +343,22 @@ impl Proposals {
     }
 
     /// Records the index that the entry got.
-    pub(super) fn proposed(&mut self, index: RaftIndex, requesters: Vec<Requester>) {
-        self.in_flight.push_back(InFlight { index, requesters });
+    pub(super) fn add_in_flight(&mut self, index: RaftIndex, requesters: Vec<InFlightProposal>) {
+        self.in_flight.push_back(InFlightEntry { index, requesters });
     }
 
     /// The parent spans for the next flush.
     pub fn spans(&self) -> Vec<TraceContext> {
-        super::traces::of_requesters(&self.in_flight)
+        super::traces::parent_spans(&self.in_flight)
     }
 
     /// Acknowledges the proposals of a committed entry.
-    pub fn committed(&mut self, placed: Placed, durability: Durability) -> Answers {
+    pub fn acknowledge_committed(&mut self, placed: Placed, durability: Durability) -> ProposalOutcomes {
         let Some(entry) = self.in_flight.pop_front_if(|entry| entry.index == placed.index) else {
-            return Answers::new();
+            return ProposalOutcomes::new();
         };
         let Placed { base, .. } = placed;
-        let mut answers = Answers::with_capacity(entry.requesters.len());
+        let mut answers = ProposalOutcomes::with_capacity(entry.requesters.len());
         for requester in entry.requesters {
             if let Some(appending) = requester.traced {
                 self.tracing.committed(appending, base, requester.records);
@@ -375,12 +375,12 @@ impl Proposals {
     }
 
     /// Fails all proposals whose entries are not committed with this error.
-    pub fn give_up_in_flight(&mut self, error: &ProduceError) -> Answers {
+    pub fn fail_in_flight(&mut self, error: &ProduceError) -> ProposalOutcomes {
         let answer = if error.is_definite() { Answer::Refused } else { Answer::Unknown };
-        let mut answers = Answers::new();
+        let mut answers = ProposalOutcomes::new();
         for requester in self.in_flight.drain(..).flat_map(|entry| entry.requesters) {
             if let Some(appending) = requester.traced {
-                self.tracing.refused(appending, &error.to_string());
+                self.tracing.record_failure(appending, &error.to_string());
             }
             answers.push((requester.receipt, answer));
             requester.answer.send(Err(error.clone()));
@@ -389,20 +389,20 @@ impl Proposals {
     }
 
     /// Fails all proposals that are not part of an entry yet with this error, except for markers.
-    pub fn refuse_pending_records(&mut self, error: &ProduceError) -> Answers {
-        let is_marker = |pending: &Pending| matches!(pending.body, Body::Marker(_));
+    pub fn reject_pending_records(&mut self, error: &ProduceError) -> ProposalOutcomes {
+        let is_marker = |pending: &PendingProposal| matches!(pending.body, ProposalBody::Marker(_));
         let (markers, records) = self.pending.drain(..).partition(is_marker);
         self.pending = records;
-        let answers = self.refuse_pending(error);
+        let answers = self.reject_pending(error);
         self.pending = markers;
         self.pending_bytes = self.pending.iter().map(|pending| pending.bytes).sum();
         answers
     }
 
     /// Fails all proposals that are not part of an entry yet with this error.
-    pub fn refuse_pending(&mut self, error: &ProduceError) -> Answers {
+    pub fn reject_pending(&mut self, error: &ProduceError) -> ProposalOutcomes {
         self.pending_bytes = 0;
-        let mut answers = Answers::with_capacity(self.pending.len());
+        let mut answers = ProposalOutcomes::with_capacity(self.pending.len());
         let conditional = self.conditional.drain(..).map(|(pending, _)| pending);
         for pending in self.pending.drain(..).chain(conditional) {
             answers.push((pending.asked.receipt, Answer::Refused));
@@ -412,7 +412,7 @@ impl Proposals {
     }
 
     /// Returns the receipts of all proposals that still await a response.
-    pub fn unanswered(&self) -> Answers {
+    pub fn outstanding_receipts(&self) -> ProposalOutcomes {
         let pending = self.pending.iter().chain(self.conditional.iter().map(|(it, _)| it));
         let pending = pending.map(|pending| pending.asked.receipt);
         let requesters = self.in_flight.iter().flat_map(|entry| &entry.requesters);

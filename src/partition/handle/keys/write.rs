@@ -1,7 +1,7 @@
 //! Writes by key. The raft actor evaluates a write's condition, and the write waits here while that is not possible.
 
 use super::{IN_TRANSACTION, PartitionHandle, RETRY_AFTER, WAIT_MAX};
-use crate::actors::raft::{Body, ConditionUnmet, IndexChanged, Precondition, Propose, ProposeIf};
+use crate::actors::raft::{ProposalBody, UnmetPrecondition, IndexChanged, Precondition, Propose, ProposeIf};
 use crate::log::batch::BatchBuilder;
 use crate::partition::handle::check::{check_request, invalid};
 use crate::partition::table::{KeyHash, Lookup, Table};
@@ -26,20 +26,20 @@ impl PartitionHandle {
         let bytes = batch.len_bytes();
         check_request(&self.inner.limits, bytes)?;
         let Some(condition) = condition else {
-            return Ok(Written::Stored(self.propose(Body::Resumed(batch), bytes)?.await?));
+            return Ok(Written::Stored(self.propose(ProposalBody::Resumed(batch), bytes)?.await?));
         };
         let table = self.table_for_conditions()?;
         let (key, until) =
             (KeyHash::of(record.key.as_deref().unwrap_or_default()), Instant::now() + WAIT_MAX);
         loop {
             self.check_writable()?;
-            let body = self.by_rules(Body::Resumed(batch.clone()))?;
+            let body = self.by_rules(ProposalBody::Resumed(batch.clone()))?;
             let ((answer, pending), (unmet, judged)) = (PendingAck::channel(), oneshot::channel());
             let propose = Propose { body, bytes, answer, permit: self.admit(bytes)? };
             self.tell(ProposeIf { propose, precondition: Precondition { key, condition, unmet } })?;
             match judged.await {
                 Err(_) => return Ok(Written::Stored(pending.await?)),
-                Ok(ConditionUnmet { found: Some(Lookup::Known(current)), term }) => {
+                Ok(UnmetPrecondition { found: Some(Lookup::Known(current)), term }) => {
                     let confirmed = confirm_leadership(self, term).await;
                     confirmed.map_err(|_| not_now("no majority has confirmed this leader"))?;
                     return Ok(Written::Conflict(current));
