@@ -1,7 +1,7 @@
 //! The node's settings, crash reports and registered services as JSON, for the HTTP port.
 
 use arc_swap::ArcSwapOption;
-use duramen_admin::http::{Report, Reports};
+use duramen_admin::http::{NodeReportKind, NodeReportSource};
 use duramen_api::directory::{DirectoryApi, Registration};
 use duramen_model::with_causes;
 use duramen_ops::crash::{self, CrashFileError};
@@ -43,14 +43,14 @@ impl NodeReports {
     }
 }
 
-impl Reports for NodeReports {
-    fn json(&self, report: Report) -> io::Result<String> {
+impl NodeReportSource for NodeReports {
+    fn json(&self, report: NodeReportKind) -> io::Result<String> {
         let crashes = crash::directory(&self.settings.data_dir);
         let value = match report {
-            Report::Settings => json!({"settings": self.settings()}),
-            Report::Services => json!({"services": self.services()}),
-            Report::Crashes => json!({"crashes": crash::list(&crashes).map_err(unread)?}),
-            Report::Crash(name) => return crash::read(&crashes, &name).map_err(unread),
+            NodeReportKind::Settings => json!({"settings": self.settings()}),
+            NodeReportKind::Services => json!({"services": self.services()}),
+            NodeReportKind::Crashes => json!({"crashes": crash::list(&crashes).map_err(unread)?}),
+            NodeReportKind::Crash(name) => return crash::read(&crashes, &name).map_err(unread),
         };
         Ok(value.to_string())
     }

@@ -8,7 +8,7 @@ use std::fmt;
 /// A node's side of a backup. Callable from any thread; the port has already checked the client's permissions.
 pub trait BackupApi: Send + Sync + fmt::Debug {
     /// Prevents the node from removing or compacting records until the returned value is dropped.
-    fn hold(&self) -> Box<dyn HeldNode>;
+    fn hold(&self) -> Box<dyn BackupHoldHandle>;
 
     /// Returns the age of the state captured by the last backup, or `None` if this node knows of no backup.
     fn age_ms(&self) -> Option<u64>;
@@ -21,7 +21,7 @@ pub trait BackupApi: Send + Sync + fmt::Debug {
 }
 
 /// A node that retains its records for the duration of one backup.
-pub trait HeldNode: Send {
+pub trait BackupHoldHandle: Send {
     /// Performs one step of the backup. An error releases the hold.
     fn step(&mut self, step: pb::HoldRequest) -> BoxFuture<'_, Result<pb::HoldResponse, Refusal>>;
 }

@@ -18,14 +18,14 @@ pub async fn register(
     asked: pb::RegisterServiceRequest,
 ) -> Result<pb::RegisterServiceResponse, Refusal> {
     let pb::RegisterServiceRequest { name, address, ttl_ms } = asked;
-    let (name, address) = (name_in(&name)?, address_in(&address)?);
+    let (name, address) = (parse_service_name(&name)?, parse_service_address(&address)?);
     let ttl = Duration::from_millis(ttl_ms);
     if !TTL.contains(&ttl) {
         let (least, most) = (TTL.start(), TTL.end());
         let message = format!("{ttl:?} is no time to live: give {least:?} to {most:?}");
         return Err(Refusal::invalid(message));
     }
-    ask(directory, DirectoryRequest::Register { service: name.clone(), address, ttl }).await?;
+    send_directory_request(directory, DirectoryRequest::Register { service: name.clone(), address, ttl }).await?;
     Ok(pb::RegisterServiceResponse { dns_name: format!("{name}.service.duramen.") })
 }
 
@@ -34,9 +34,9 @@ pub async fn deregister(
     directory: Option<&dyn DirectoryApi>,
     asked: pb::DeregisterServiceRequest,
 ) -> Result<pb::ServiceRegistrations, Refusal> {
-    let service = name_in(&asked.name)?;
-    let address = asked.address.as_deref().map(address_in).transpose()?;
-    ask(directory, DirectoryRequest::Deregister { service, address }).await
+    let service = parse_service_name(&asked.name)?;
+    let address = asked.address.as_deref().map(parse_service_address).transpose()?;
+    send_directory_request(directory, DirectoryRequest::Deregister { service, address }).await
 }
 
 /// Returns the registrations of one service, or of all services if the name is empty.
@@ -44,16 +44,16 @@ pub async fn list(
     directory: Option<&dyn DirectoryApi>,
     asked: pb::ListServicesRequest,
 ) -> Result<pb::ServiceRegistrations, Refusal> {
-    let service = (!asked.name.is_empty()).then(|| name_in(&asked.name)).transpose()?;
-    ask(directory, DirectoryRequest::List { service }).await
+    let service = (!asked.name.is_empty()).then(|| parse_service_name(&asked.name)).transpose()?;
+    send_directory_request(directory, DirectoryRequest::List { service }).await
 }
 
-async fn ask(
+async fn send_directory_request(
     directory: Option<&dyn DirectoryApi>,
     request: DirectoryRequest,
 ) -> Result<pb::ServiceRegistrations, Refusal> {
     let none = || Refusal::not_now("this node is a mirror, which registers no services");
-    let found = directory.ok_or_else(none)?.ask(request).await.map_err(refusal)?;
+    let found = directory.ok_or_else(none)?.ask(request).await.map_err(to_rejection)?;
     let shown = |Registration { service, address, left }| pb::ServiceRegistration {
         name: service,
         address,
@@ -62,7 +62,7 @@ async fn ask(
     Ok(pb::ServiceRegistrations { services: found.into_iter().map(shown).collect() })
 }
 
-fn name_in(text: &str) -> Result<String, Refusal> {
+fn parse_service_name(text: &str) -> Result<String, Refusal> {
     let name = text.to_ascii_lowercase();
     if !is_name(&name) {
         let needed = "1 to 63 letters, digits and hyphens, with no hyphen at the ends";
@@ -71,14 +71,14 @@ fn name_in(text: &str) -> Result<String, Refusal> {
     Ok(name)
 }
 
-fn address_in(text: &str) -> Result<SocketAddr, Refusal> {
+fn parse_service_address(text: &str) -> Result<SocketAddr, Refusal> {
     text.parse().map_err(|_| {
         let needed = "an IP address and a port, as in 10.0.0.7:8080";
         Refusal::invalid(format!("{text:?} is no address of a service: give {needed}"))
     })
 }
 
-fn refusal(error: DirectoryError) -> Refusal {
+fn to_rejection(error: DirectoryError) -> Refusal {
     match error {
         DirectoryError::Elsewhere(ref leader, _) => {
             Refusal::elsewhere(leader.clone(), error.to_string())

@@ -58,7 +58,7 @@ pub fn plugin(status: PluginStatus) -> pb::PluginStatus {
 
 /// Converts the supervision tree of a node.
 pub fn tree(report: TreeReport, shards: &ShardsReport, node: &NodeInfo) -> pb::TreeResponse {
-    let place = |part: PartReport| place(shards.actors.get(&part.path).copied(), part);
+    let place = |part: PartReport| component_to_pb(shards.actors.get(&part.path).copied(), part);
     pb::TreeResponse {
         node_id: node.node_id.clone(),
         node_name: node.name.clone(),
@@ -88,7 +88,7 @@ fn shard((shard, report): (u32, &ShardReport)) -> pb::ShardThread {
     }
 }
 
-fn place(shard: Option<u32>, place: PartReport) -> pb::Place {
+fn component_to_pb(shard: Option<u32>, place: PartReport) -> pb::Place {
     let (reason, since_ms) = match place.quarantine {
         Some((reason, since)) => (reason, Some(since.0)),
         None => (String::new(), None),
@@ -171,7 +171,7 @@ pub fn explanation(found: Explanation) -> pb::Explanation {
 }
 
 /// Converts the result of an action on an actor.
-pub fn acted(acted: Acted) -> pb::CommandResponse {
+pub fn action_result_to_pb(acted: Acted) -> pb::CommandResponse {
     let affected = acted.affected.into_iter();
     pb::CommandResponse {
         path: acted.path,

@@ -22,7 +22,7 @@ pub(crate) async fn change(
     time: Duration,
 ) -> Result<(), ControlError> {
     let what = change.to_string();
-    in_force(control, auth, what, control.change_users(auth.on_behalf(), change), time).await
+    audit_and_await_change(control, auth, what, control.change_users(auth.on_behalf(), change), time).await
 }
 
 /// Changes a quota on a client's behalf within `time`.
@@ -35,11 +35,11 @@ pub(crate) async fn change_quota(
     // An invalid name or rate enters neither the controller's log nor the audit log.
     change.check()?;
     let what = change.to_string();
-    in_force(control, auth, what, control.change_quota(auth.on_behalf(), change), time).await
+    audit_and_await_change(control, auth, what, control.change_quota(auth.on_behalf(), change), time).await
 }
 
 /// Audits a change, and waits until it takes effect on this node.
-async fn in_force(
+async fn audit_and_await_change(
     control: &dyn ControlApi,
     auth: &AuthContext,
     what: String,
@@ -56,7 +56,7 @@ async fn in_force(
 }
 
 /// Returns the users and quotas, once the controller's leader has confirmed within `time` that this node is up to date.
-pub(crate) async fn confirmed(
+pub(crate) async fn read_confirmed_users(
     control: &dyn ControlApi,
     time: Duration,
 ) -> Result<Arc<Users>, ControlError> {

@@ -18,7 +18,7 @@ use crate::transactions::coordinator::NodeTransactions;
 use crate::transactions::pause::Pause;
 use crate::tree::task::blocking;
 use bytes::Bytes;
-use duramen_admin::backup::{BackupApi, HeldNode};
+use duramen_admin::backup::{BackupApi, BackupHoldHandle};
 use duramen_api::confirm::confirm_leadership;
 use duramen_api::partition::PartitionApi;
 use duramen_api::schemas;
@@ -230,7 +230,7 @@ async fn cut_of(
 }
 
 impl BackupApi for NodeBackups {
-    fn hold(&self) -> Box<dyn HeldNode> {
+    fn hold(&self) -> Box<dyn BackupHoldHandle> {
         Box::new(BackupHoldSession { node: self.clone(), _records: self.0.holds.take(), pause: None })
     }
 
@@ -285,7 +285,7 @@ impl BackupHoldSession {
     }
 }
 
-impl HeldNode for BackupHoldSession {
+impl BackupHoldHandle for BackupHoldSession {
     fn step(&mut self, asked: pb::HoldRequest) -> BoxFuture<'_, Result<pb::HoldResponse, Refusal>> {
         Box::pin(async move {
             let step = pb::HoldStep::try_from(asked.step);

@@ -16,7 +16,7 @@ use crate::replicas::partition::PartitionContext;
 use crate::replicas::topics::NodeTopics;
 use crate::transactions::coordinator::NodeTransactions;
 use crate::tree::{CLOSE_GRACE, supervisor};
-use duramen_admin::grpc::Backups;
+use duramen_admin::grpc::BackupBackends;
 use duramen_admin::schemas::SchemaRegistry;
 use duramen_api::control::ControlApi;
 use duramen_api::directory::DirectoryApi;
@@ -161,13 +161,13 @@ impl Base {
         topics: &NodeTopics,
         transactions: &NodeTransactions,
         metrics: &NodeMetrics,
-    ) -> Option<Backups> {
+    ) -> Option<BackupBackends> {
         let (context, last) = (&self.partition_context, Arc::clone(&metrics.backup));
         let logger = self.named("node/backups");
         let node = NodeBackups::new(context, topics.clone(), transactions.clone(), last, logger);
         let control = Arc::clone(&topics.groups.view.control);
         let restores = Arc::new(NodeRestores { uploads: Arc::clone(&context.uploads), control });
-        topics.read_only.is_none().then(|| Backups { api: Arc::new(node), restores, drain: None })
+        topics.read_only.is_none().then(|| BackupBackends { api: Arc::new(node), restores, drain: None })
     }
 
     /// Starts the schema registry. Returns `None` on a mirror.

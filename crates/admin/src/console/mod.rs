@@ -31,7 +31,7 @@ pub fn file(request: &Request<impl http_body::Body>) -> Option<Response> {
         return None;
     }
     let name = match request.uri().path() {
-        "/" if is_for(request.headers()) => "index.html",
+        "/" if is_browser_navigation(request.headers()) => "index.html",
         path => path.strip_prefix("/console/").filter(|name| *name != "index.html")?,
     };
     let content = match name {
@@ -56,7 +56,7 @@ pub fn file(request: &Request<impl http_body::Body>) -> Option<Response> {
 }
 
 /// Returns whether the headers come from a browser that navigates to a page. Programs accept `*/*` or JSON instead.
-fn is_for(headers: &HeaderMap) -> bool {
+fn is_browser_navigation(headers: &HeaderMap) -> bool {
     let accepted = headers.get_all(header::ACCEPT).iter().filter_map(|value| value.to_str().ok());
     accepted.flat_map(|value| value.split(',')).any(|kind| {
         let kind = kind.split(';').next().unwrap_or_default();
@@ -73,13 +73,13 @@ mod tests {
         let is_for = |accept: &str| {
             let mut headers = HeaderMap::new();
             headers.insert(header::ACCEPT, accept.parse().unwrap());
-            super::is_for(&headers)
+            super::is_browser_navigation(&headers)
         };
         assert!(is_for("text/html,application/xhtml+xml,application/xml;q=0.9,*/*;q=0.8"));
         assert!(is_for("application/json, Text/HTML;q=0.5"));
         for program in ["*/*", "application/json", "text/*", "text/plain"] {
             assert!(!is_for(program), "{program}");
         }
-        assert!(!super::is_for(&HeaderMap::new()));
+        assert!(!super::is_browser_navigation(&HeaderMap::new()));
     }
 }

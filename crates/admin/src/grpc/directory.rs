@@ -12,7 +12,7 @@ use tonic::{Response, Status};
 
 /// Runs a service directory request if the client is authorized. Other nodes also forward their HTTP clients' requests
 /// here.
-pub async fn permitted<T>(
+pub async fn run_if_authorized<T>(
     (auth, metadata): (&AuthContext, &MetadataMap),
     action: Action,
     wait_max: Duration,

@@ -7,7 +7,7 @@ mod observe;
 mod schemas;
 mod transactions;
 
-pub use admin::{AdminService, Backups};
+pub use admin::{AdminService, BackupBackends};
 
 use admin::RestoresService;
 use duramen_api::groups::GroupsApi;
@@ -40,7 +40,7 @@ impl AdminServices for GrpcServices {
         let restores =
             RestoresService { admin: self.admin.clone(), groups: Arc::clone(&self.groups) };
         let mut services = vec![
-            BoxedService::new(AdminServer::new(self.admin.clone().draining(drain))),
+            BoxedService::new(AdminServer::new(self.admin.clone().with_drain(drain))),
             BoxedService::new(RestoresServer::new(restores)),
             BoxedService::new(SchemasServer::new(SchemasService::of(&self.admin))),
         ];

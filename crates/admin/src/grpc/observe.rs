@@ -49,7 +49,7 @@ pub struct ObserveService {
 }
 
 impl ObserveService {
-    async fn ask_plugin(&self, name: String, request: PluginRequest) -> Answer<pb::PluginText> {
+    async fn request_plugin(&self, name: String, request: PluginRequest) -> Answer<pb::PluginText> {
         let answer = self.observer.plugins().ask(name, request).await;
         let text = answer.map_err(|error| match error {
             PluginError::Unknown(_) => Refusal::not_found(error.to_string()),
@@ -66,7 +66,7 @@ impl ObserveService {
 }
 
 /// Returns `text` unchanged, or an error if it is too long.
-pub(super) fn checked(text: String, what: &str) -> Result<String, Refusal> {
+pub(super) fn check_text_length(text: String, what: &str) -> Result<String, Refusal> {
     if text.len() > TEXT_BYTES_MAX {
         let bytes = text.len();
         let message = format!(
@@ -80,7 +80,7 @@ pub(super) fn checked(text: String, what: &str) -> Result<String, Refusal> {
 
 /// Without access control, an unauthenticated client may act on the node only from the node's own machine.
 /// With access control, the policy has already decided. A call without a connection comes from this process.
-pub(super) fn from_this_machine(extensions: &Extensions) -> Result<(), Refusal> {
+pub(super) fn check_local_caller(extensions: &Extensions) -> Result<(), Refusal> {
     match extensions.get::<Client>() {
         _ if AuthContext::of(extensions).is_judged() => Ok(()),
         Some(Client { peer, caller, .. })
@@ -93,7 +93,7 @@ pub(super) fn from_this_machine(extensions: &Extensions) -> Result<(), Refusal> 
 }
 
 fn pattern(text: String) -> Result<Pattern, Refusal> {
-    Pattern::new(&checked(text, "pattern")?)
+    Pattern::new(&check_text_length(text, "pattern")?)
         .ok_or_else(|| Refusal::invalid("the pattern is empty: give a path, or ** for all"))
 }
 
@@ -109,7 +109,7 @@ fn filter(request: pb::TapRequest) -> Result<TapFilter, Refusal> {
     };
     Ok(TapFilter {
         pattern: pattern(request.pattern)?,
-        messages: names.map(|name| checked(name, "type")).collect::<Result<_, _>>()?,
+        messages: names.map(|name| check_text_length(name, "type")).collect::<Result<_, _>>()?,
         slower_than: Duration::from_micros(request.slower_than_us),
         sample: request.sample,
         queue_len: queue_len as usize,
@@ -151,7 +151,7 @@ impl pb::observe_server::Observe for ObserveService {
     }
 
     async fn command(&self, request: Request<pb::CommandRequest>) -> Answer<pb::CommandResponse> {
-        from_this_machine(request.extensions())?;
+        check_local_caller(request.extensions())?;
         let time = deadline::at_most(self.wait_max, request.metadata());
         let auth = AuthContext::of(request.extensions());
         let pb::CommandRequest { action, path, reason } = request.into_inner();
@@ -163,13 +163,13 @@ impl pb::observe_server::Observe for ObserveService {
                 return Err(Refusal::invalid(format!("action {action} is unknown")).into());
             }
         };
-        let (path, reason) = (checked(path, "path")?, checked(reason, "reason")?);
+        let (path, reason) = (check_text_length(path, "path")?, check_text_length(reason, "reason")?);
         let what = format!("{action:?} {path}");
         let acting =
             self.observer.act(action, path, reason).map(|acted| acted.map_err(Refusal::from));
         let acted = deadline::within(time, acting, Refusal::action_deadline).await;
         auth.acted(what, acted.as_ref().map_or_else(|no| no.message().into(), |_| "done".into()));
-        Ok(Response::new(words::acted(acted?)))
+        Ok(Response::new(words::action_result_to_pb(acted?)))
     }
 
     async fn get_log_levels(&self, _: Request<pb::GetLogLevelsRequest>) -> Answer<pb::LogLevels> {
@@ -181,9 +181,9 @@ impl pb::observe_server::Observe for ObserveService {
         &self,
         request: Request<pb::SetLogLevelsRequest>,
     ) -> Answer<pb::LogLevels> {
-        from_this_machine(request.extensions())?;
+        check_local_caller(request.extensions())?;
         let auth = AuthContext::of(request.extensions());
-        let spec = checked(request.into_inner().spec, "specification")?;
+        let spec = check_text_length(request.into_inner().spec, "specification")?;
         auth.acted(format!("log levels {spec}"), "asked for".into());
         let levels = self.observer.set_log_levels(&spec).map_err(Refusal::from)?;
         Ok(Response::new(words::log_levels(levels)))
@@ -212,16 +212,16 @@ impl pb::observe_server::Observe for ObserveService {
     }
 
     async fn call_plugin(&self, request: Request<pb::CallPluginRequest>) -> Answer<pb::PluginText> {
-        from_this_machine(request.extensions())?;
+        check_local_caller(request.extensions())?;
         let auth = AuthContext::of(request.extensions());
         let pb::CallPluginRequest { name, arguments } = request.into_inner();
-        let name = checked(name, "name")?;
+        let name = check_text_length(name, "name")?;
         auth.acted(format!("call of plugin {name}"), "asked for".into());
-        self.ask_plugin(name, PluginRequest::Do(arguments)).await
+        self.request_plugin(name, PluginRequest::Do(arguments)).await
     }
 
     async fn plugin_docs(&self, request: Request<pb::PluginDocsRequest>) -> Answer<pb::PluginText> {
-        self.ask_plugin(checked(request.into_inner().name, "name")?, PluginRequest::Docs).await
+        self.request_plugin(check_text_length(request.into_inner().name, "name")?, PluginRequest::Docs).await
     }
 
     async fn list_dns_faults(&self, _: Request<pb::ListDnsFaultsRequest>) -> Answer<pb::DnsFaults> {
@@ -229,7 +229,7 @@ impl pb::observe_server::Observe for ObserveService {
     }
 
     async fn add_dns_fault(&self, request: Request<pb::DnsFault>) -> Answer<pb::DnsFaults> {
-        from_this_machine(request.extensions())?;
+        check_local_caller(request.extensions())?;
         let auth = AuthContext::of(request.extensions());
         let fault = words::dns_fault(&request.into_inner()).map_err(Refusal::invalid)?;
         let faults = self.dns_faults()?;
@@ -242,7 +242,7 @@ impl pb::observe_server::Observe for ObserveService {
         &self,
         request: Request<pb::ClearDnsFaultsRequest>,
     ) -> Answer<pb::DnsFaults> {
-        from_this_machine(request.extensions())?;
+        check_local_caller(request.extensions())?;
         let faults = self.dns_faults()?;
         faults.clear();
         AuthContext::of(request.extensions()).acted("no DNS faults".into(), "done".into());
@@ -351,15 +351,15 @@ mod tests {
     #[test]
     fn only_callers_on_the_nodes_machine_may_act() {
         for own in ["127.0.0.1:1", "127.9.9.9:1", "[::1]:1", "[::ffff:127.0.0.1]:1"] {
-            assert_eq!(from_this_machine(&call_of(own)), Ok(()), "{own}");
+            assert_eq!(check_local_caller(&call_of(own)), Ok(()), "{own}");
         }
-        assert_eq!(from_this_machine(&Extensions::new()), Ok(()), "within the process");
+        assert_eq!(check_local_caller(&Extensions::new()), Ok(()), "within the process");
         for strange in ["192.0.2.1:1", "[2001:db8::1]:1", "[::ffff:192.0.2.1]:1", "0.0.0.0:1"] {
-            let status = Status::from(from_this_machine(&call_of(strange)).unwrap_err());
+            let status = Status::from(check_local_caller(&call_of(strange)).unwrap_err());
             assert_eq!(status.code(), Code::PermissionDenied, "{strange}");
             assert!(status.message().contains("do it there"), "{}", status.message());
         }
         let proved = Caller { proof: Proof::Certificate, ..Caller::nobody() };
-        assert_eq!(from_this_machine(&call_of_caller("192.0.2.1:1", proved)), Ok(()));
+        assert_eq!(check_local_caller(&call_of_caller("192.0.2.1:1", proved)), Ok(()));
     }
 }

@@ -28,7 +28,7 @@ impl pb::schemas_server::Schemas for SchemasService {
         let (auth, metadata) = (AuthContext::of(request.extensions()), request.metadata());
         let (time, is_forwarded) =
             (deadline::at_most(self.wait_max, metadata), metadata.contains_key(FORWARDED));
-        let client = schemas::Client { auth, time, is_forwarded };
+        let client = schemas::RegistryCaller { auth, time, is_forwarded };
         Ok(Response::new(
             schemas::serve(self.registry.as_deref(), &client, request.into_inner()).await?,
         ))

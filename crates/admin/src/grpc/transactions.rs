@@ -1,7 +1,7 @@
 //! `duramen.v1.Transactions` for operators: lists and aborts transactions.
 
 use super::AdminService;
-use super::observe::from_this_machine;
+use super::observe::check_local_caller;
 use duramen_api::control::ControlApi;
 use duramen_api::transactions::{Filter, Scope, TransactionError, TransactionsApi};
 use duramen_client::wire::pb::duramen::v1 as pb;
@@ -90,7 +90,7 @@ impl pb::transactions_server::Transactions for TransactionsService {
         let auth = AuthContext::of(request.extensions());
         let scope = scope(&auth, request.get_ref().forwarded, Action::Admin)?;
         if scope == Scope::Cluster && !self.anyone_may_act {
-            from_this_machine(request.extensions())?;
+            check_local_caller(request.extensions())?;
         }
         let pb::AbortTransactionRequest { id, number, .. } = request.into_inner();
         let aborting =

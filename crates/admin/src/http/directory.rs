@@ -1,6 +1,6 @@
 //! `/v1/services`: registers or deregisters a service address. Any node accepts these requests.
 
-use super::App;
+use super::AdminHttpState;
 use crate::directory;
 use axum::Json;
 use axum::body::Body;
@@ -19,7 +19,7 @@ use std::sync::Arc;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Registration {
+pub struct RegisterServiceBody {
     name: String,
     address: String,
     ttl_ms: u64,
@@ -27,20 +27,20 @@ pub struct Registration {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Deregistration {
+pub struct DeregisterServiceBody {
     name: String,
     address: Option<String>,
 }
 
 /// Serves `POST /v1/services`.
 pub(super) async fn register(
-    State(app): State<Arc<App>>,
+    State(app): State<Arc<AdminHttpState>>,
     Extension(auth): Extension<AuthContext>,
     body: Body,
 ) -> Result<Json<Value>, HttpError> {
     let body = body::read(body, &app.limits).await?;
     let client = auth.pass(false).check_for("", Action::Produce, DIRECTORY_TOPIC)?;
-    let Registration { name, address, ttl_ms } =
+    let RegisterServiceBody { name, address, ttl_ms } =
         serde_json::from_slice(&body).map_err(|error| HttpError::malformed(&error))?;
     let asked = pb::RegisterServiceRequest { name, address, ttl_ms };
     let here = directory::register(app.directory.as_deref(), asked.clone()).await;
@@ -59,13 +59,13 @@ pub(super) async fn register(
 
 /// Serves `DELETE /v1/services`.
 pub(super) async fn deregister(
-    State(app): State<Arc<App>>,
+    State(app): State<Arc<AdminHttpState>>,
     Extension(auth): Extension<AuthContext>,
     body: Body,
 ) -> Result<Json<pb::ServiceRegistrations>, HttpError> {
     let body = body::read(body, &app.limits).await?;
     let client = auth.pass(false).check_for("", Action::Produce, DIRECTORY_TOPIC)?;
-    let Deregistration { name, address } =
+    let DeregisterServiceBody { name, address } =
         serde_json::from_slice(&body).map_err(|error| HttpError::malformed(&error))?;
     let asked = pb::DeregisterServiceRequest { name, address };
     let here = directory::deregister(app.directory.as_deref(), asked.clone()).await;

@@ -1,6 +1,6 @@
 //! `/v1/faults`: lists, adds and removes the faults injected into Kafka requests on this node.
 
-use super::App;
+use super::AdminHttpState;
 use axum::Json;
 use axum::body::Body;
 use axum::extract::{Extension, State};
@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct NewFault {
+pub struct AddFaultBody {
     request: String,
     /// The name or numeric code of a Kafka error.
     error: Option<Value>,
@@ -27,18 +27,18 @@ pub struct NewFault {
 }
 
 /// Serves `GET /v1/faults`.
-pub(super) async fn list(State(app): State<Arc<App>>) -> Result<Json<pb::KafkaFaults>, HttpError> {
+pub(super) async fn list(State(app): State<Arc<AdminHttpState>>) -> Result<Json<pb::KafkaFaults>, HttpError> {
     Ok(Json(app.backend.kafka_faults.list()?))
 }
 
 /// Serves `POST /v1/faults`.
 pub(super) async fn add(
-    State(app): State<Arc<App>>,
+    State(app): State<Arc<AdminHttpState>>,
     Extension(auth): Extension<AuthContext>,
     body: Body,
 ) -> Result<Json<pb::KafkaFaults>, HttpError> {
     let body = body::read(body, &app.limits).await?;
-    let NewFault { request, error, delay_ms, lose_answer, disconnect, times, topic, client_id } =
+    let AddFaultBody { request, error, delay_ms, lose_answer, disconnect, times, topic, client_id } =
         serde_json::from_slice(&body).map_err(|error| HttpError::malformed(&error))?;
     let fault = pb::KafkaFault {
         request,
@@ -56,7 +56,7 @@ pub(super) async fn add(
 
 /// Serves `DELETE /v1/faults`.
 pub(super) async fn clear(
-    State(app): State<Arc<App>>,
+    State(app): State<Arc<AdminHttpState>>,
     Extension(auth): Extension<AuthContext>,
 ) -> Result<Json<pb::KafkaFaults>, HttpError> {
     Ok(Json(app.backend.kafka_faults.clear(&auth)?))

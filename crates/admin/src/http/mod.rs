@@ -7,7 +7,7 @@ mod observe;
 mod reports;
 mod schemas;
 
-pub use reports::{Report, Reports};
+pub use reports::{NodeReportKind, NodeReportSource};
 
 use crate::console;
 use crate::schemas::SchemaRegistry;
@@ -28,21 +28,21 @@ pub struct HttpRoutes {
     /// The schema registry, if the node has one.
     pub schemas: Option<Arc<SchemaRegistry>>,
     /// Reports on settings, crashes and registered services. `None` if the port does not expose them.
-    pub reports: Option<Arc<dyn Reports>>,
+    pub reports: Option<Arc<dyn NodeReportSource>>,
 }
 
 /// The state that the handlers share.
-struct App {
+struct AdminHttpState {
     backend: Backend,
     limits: HttpLimits,
     directory: Option<Arc<dyn DirectoryApi>>,
     schemas: Option<Arc<SchemaRegistry>>,
-    reports: Option<Arc<dyn Reports>>,
+    reports: Option<Arc<dyn NodeReportSource>>,
 }
 
 impl AdminRoutes for HttpRoutes {
     fn router(&self, backend: &Backend, limits: &HttpLimits) -> Router {
-        let app = App {
+        let app = AdminHttpState {
             backend: backend.clone(),
             limits: limits.clone(),
             directory: self.directory.clone(),
@@ -76,9 +76,9 @@ mod tests {
     fn described_bodies_have_the_fields_that_the_handlers_read() {
         let description = description();
         for (schema, fields) in [
-            ("Registration", fields_of::<directory::Registration>()),
-            ("Deregistration", fields_of::<directory::Deregistration>()),
-            ("NewFault", fields_of::<faults::NewFault>()),
+            ("Registration", fields_of::<directory::RegisterServiceBody>()),
+            ("Deregistration", fields_of::<directory::DeregisterServiceBody>()),
+            ("NewFault", fields_of::<faults::AddFaultBody>()),
         ] {
             let described = description["components"]["schemas"][schema]["properties"].as_object();
             let described: BTreeSet<&str> = described.unwrap().keys().map(String::as_str).collect();

@@ -1,7 +1,7 @@
 //! `/observe/tree`, `/observe/explain` and `/observe/alerts`: the node's internal state as read-only JSON. The control
 //! thread serves this port, so it responds even while a shard hangs.
 
-use super::App;
+use super::AdminHttpState;
 use crate::observe as words;
 use axum::Json;
 use axum::extract::rejection::QueryRejection;
@@ -31,10 +31,10 @@ pub struct ExplainQuery {
 
 /// Serves `/observe/tree[?pattern=GLOB]`.
 pub(super) async fn tree(
-    State(app): State<Arc<App>>,
+    State(app): State<Arc<AdminHttpState>>,
     query: Result<Query<TreeQuery>, QueryRejection>,
 ) -> Result<Json<pb::TreeResponse>, HttpError> {
-    let Query(TreeQuery { pattern }) = query.map_err(odd_query)?;
+    let Query(TreeQuery { pattern }) = query.map_err(invalid_query_error)?;
     let pattern = pattern
         .map(|text| Pattern::new(&text).ok_or_else(|| HttpError::invalid("the pattern is empty")));
     let pattern = pattern.transpose()?;
@@ -44,10 +44,10 @@ pub(super) async fn tree(
 
 /// Serves `/observe/explain[?partition=NAME|actor=PATH]`.
 pub(super) async fn explain(
-    State(app): State<Arc<App>>,
+    State(app): State<Arc<AdminHttpState>>,
     query: Result<Query<ExplainQuery>, QueryRejection>,
 ) -> Result<Json<pb::Explanation>, HttpError> {
-    let Query(ExplainQuery { partition, actor }) = query.map_err(odd_query)?;
+    let Query(ExplainQuery { partition, actor }) = query.map_err(invalid_query_error)?;
     let subject = match (partition, actor) {
         (None, None) => Subject::Node,
         (Some(name), None) => Subject::Partition(name),
@@ -61,18 +61,18 @@ pub(super) async fn explain(
 
 /// Serves `/observe/alerts`.
 pub(super) async fn alerts(
-    State(app): State<Arc<App>>,
+    State(app): State<Arc<AdminHttpState>>,
 ) -> Result<Json<pb::AlertsResponse>, HttpError> {
     Ok(Json(words::alerts(observer(&app)?)))
 }
 
-fn observer(app: &App) -> Result<&dyn ObserveApi, HttpError> {
+fn observer(app: &AdminHttpState) -> Result<&dyn ObserveApi, HttpError> {
     app.backend.observer.as_deref().ok_or_else(|| {
         let message = "this port does not show the inside of the node";
         HttpError::new(StatusCode::NOT_FOUND, "no_such_path", message)
     })
 }
 
-fn odd_query(rejection: QueryRejection) -> HttpError {
+fn invalid_query_error(rejection: QueryRejection) -> HttpError {
     HttpError { noted: Noted::Nothing, ..HttpError::query(&rejection) }
 }

@@ -1,6 +1,6 @@
 //! The JSON reports below `/observe/` that only the HTTP port offers: settings, crash reports and registered services.
 
-use super::App;
+use super::AdminHttpState;
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use duramen_frontends::http::error::{HttpError, Noted, no_such_path};
@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 /// A report that a client can request.
 #[derive(Debug)]
-pub enum Report {
+pub enum NodeReportKind {
     /// All settings with their origin, without secrets.
     Settings,
     /// The list of crash reports.
@@ -22,21 +22,21 @@ pub enum Report {
 }
 
 /// Generates reports about the node.
-pub trait Reports: Send + Sync {
+pub trait NodeReportSource: Send + Sync {
     /// Returns a report as JSON. May block.
     ///
     /// # Errors
     /// There is no such report (`NotFound`), or it cannot be read.
-    fn json(&self, report: Report) -> io::Result<String>;
+    fn json(&self, report: NodeReportKind) -> io::Result<String>;
 }
 
 /// Serves `/observe/settings`, `/observe/crashes[/NAME]` and `/observe/services`.
-pub(super) async fn serve(State(app): State<Arc<App>>, uri: Uri) -> Response {
+pub(super) async fn serve(State(app): State<Arc<AdminHttpState>>, uri: Uri) -> Response {
     let report = match uri.path() {
-        "/observe/settings" => Some(Report::Settings),
-        "/observe/crashes" => Some(Report::Crashes),
-        "/observe/services" => Some(Report::Services),
-        path => path.strip_prefix("/observe/crashes/").map(|name| Report::Crash(name.into())),
+        "/observe/settings" => Some(NodeReportKind::Settings),
+        "/observe/crashes" => Some(NodeReportKind::Crashes),
+        "/observe/services" => Some(NodeReportKind::Services),
+        path => path.strip_prefix("/observe/crashes/").map(|name| NodeReportKind::Crash(name.into())),
     };
     let Some((report, reports)) = report.zip(app.reports.clone()) else {
         return no_such_path(&uri);

@@ -1,7 +1,7 @@
 //! `CreateAcls`, `DescribeAcls` and `DeleteAcls`. These requests manage only the ACLs of the cluster's policy that are
 //! expressed in Kafka's terms. Other ACLs have no exact Kafka equivalent, so they are neither listed nor deleted.
 
-use super::operators::{refused, until_confirmed};
+use super::operators::{cluster_error_to_kafka, until_confirmed};
 use duramen_api::control::ControlError;
 use duramen_frontends::kafka::admin::{Code, KafkaError, OK, Session, code_and_text};
 use duramen_metadata::access::{ANYONE, Acl, Effect, Named, Operation, Policy, Resource, Rule};
@@ -49,7 +49,7 @@ fn invalid(message: &str) -> KafkaError {
 }
 
 /// Converts a Kafka ACL to its stored form. Fails if the ACL cannot be enforced.
-fn rule_of(asked: &AclCreation) -> Result<Rule, KafkaError> {
+fn acl_from_creation(asked: &AclCreation) -> Result<Rule, KafkaError> {
     let resource = Resource::ALL.into_iter().find(|one| number_of(*one) == asked.resource_type);
     let resource = resource.ok_or_else(|| {
         invalid("rules are about topics, groups, transactional ids and the cluster")
@@ -155,14 +155,14 @@ async fn change_policy(session: &Session, change: AccessChange) -> Result<(), Co
     Ok(())
 }
 
-async fn find_rules(session: &Session, filter: Filter) -> Result<Vec<Binding>, KafkaError> {
+async fn find_acls(session: &Session, filter: Filter) -> Result<Vec<Binding>, KafkaError> {
     session.may_describe_cluster()?;
     check_filter(&filter)?;
     until_confirmed(session).await?;
     Ok(select(&session.app.control.catalogue().access.policy, &[filter]).1.concat())
 }
 
-async fn delete_rules(
+async fn delete_matching_acls(
     session: &Session,
     filters: &[Filter],
 ) -> Result<Vec<Vec<Binding>>, KafkaError> {
@@ -175,7 +175,7 @@ async fn delete_rules(
         }
         match change_policy(session, AccessChange::Remove(rules)).await {
             Err(ControlError::Rejected(no)) if no.kind == RejectionKind::NotFound => {}
-            changed => return changed.map(|()| found).map_err(|error| refused(&error)),
+            changed => return changed.map(|()| found).map_err(|error| cluster_error_to_kafka(&error)),
         }
     }
     Err((Code::RequestTimedOut, "other clients keep changing these rules: ask again".into()))
@@ -184,12 +184,12 @@ async fn delete_rules(
 /// Atomically adds all valid ACLs of a request.
 pub async fn create(session: &mut Session, asked: CreateAclsRequest) -> CreateAclsResponse {
     let allowed = session.may_administer();
-    let rules = asked.creations.iter().map(|one| allowed.clone().and_then(|()| rule_of(one)));
+    let rules = asked.creations.iter().map(|one| allowed.clone().and_then(|()| acl_from_creation(one)));
     let rules: Vec<_> = rules.collect();
     let more = Policy { rules: rules.iter().flatten().cloned().collect(), ..Policy::default() };
     let added = match more.check() {
         Ok(()) if more.is_empty() => Ok(()),
-        Ok(()) => change_policy(session, AccessChange::Add(more)).await.map_err(|no| refused(&no)),
+        Ok(()) => change_policy(session, AccessChange::Add(more)).await.map_err(|no| cluster_error_to_kafka(&no)),
         Err(error) => Err((Code::InvalidRequest, error.to_string())),
     };
     let results = rules.into_iter().map(|rule| {
@@ -209,7 +209,7 @@ pub async fn describe(session: &mut Session, asked: DescribeAclsRequest) -> Desc
         .with_host_filter(asked.host_filter)
         .with_operation(asked.operation)
         .with_permission_type(asked.permission_type);
-    let found = find_rules(session, filter).await;
+    let found = find_acls(session, filter).await;
     let (code, message) = code_and_text(&found);
     let mut resources: Vec<DescribeAclsResource> = Vec::new();
     for binding in found.unwrap_or_default() {
@@ -239,7 +239,7 @@ pub async fn describe(session: &mut Session, asked: DescribeAclsRequest) -> Desc
 
 /// Atomically deletes the ACLs that the filters match.
 pub async fn delete(session: &mut Session, asked: DeleteAclsRequest) -> DeleteAclsResponse {
-    let deleted = delete_rules(session, &asked.filters).await;
+    let deleted = delete_matching_acls(session, &asked.filters).await;
     let failure = code_and_text(&deleted);
     let mut deleted = deleted.unwrap_or_default().into_iter();
     let results = asked.filters.iter().map(|filter| {
@@ -273,7 +273,7 @@ mod tests {
                     .with_host("*".into())
                     .with_operation(digit(40, 16))
                     .with_permission_type(digit(640, 4));
-                let Ok(rule) = rule_of(&asked) else { continue };
+                let Ok(rule) = acl_from_creation(&asked) else { continue };
                 let read: Policy = rule.to_string().parse().unwrap();
                 let back = binding_of(read.rules.first().unwrap()).unwrap();
                 let back = AclCreation::default()

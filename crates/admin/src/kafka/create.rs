@@ -1,8 +1,8 @@
 //! Requests that create topics and partitions. Any node accepts them.
 
-use super::configs::{Edit, TopicConfigs};
+use super::configs::{ConfigEdit, TopicConfigs};
 use super::topics::{
-    Deadline, NAMED_TWICE, deadline_of, may_change, refused, together, until_current,
+    Deadline, NAMED_TWICE, deadline_of, check_may_change, topic_error_to_kafka, run_concurrently, until_current,
 };
 use duramen_api::control::ControlError;
 use duramen_frontends::kafka::admin::{Code, KafkaError, Session, code_and_text};
@@ -29,7 +29,7 @@ use uuid::Uuid;
 const DEFAULT: i32 = -1;
 
 /// The partitions and replicas that a client requests.
-struct Layout {
+struct RequestedTopicLayout {
     partitions: u32,
     replicas: u32,
     /// The nodes of each partition, if the client assigns replicas explicitly.
@@ -37,7 +37,7 @@ struct Layout {
 }
 
 /// A topic that was created, or that would be created without `validate_only`.
-struct Created {
+struct NewTopicSummary {
     partitions: u32,
     /// The replication factor, capped at the number of active nodes.
     replicas: usize,
@@ -56,8 +56,8 @@ fn nodes_of(brokers: &[BrokerId]) -> Result<Vec<NodeId>, KafkaError> {
     brokers.iter().map(node).collect()
 }
 
-impl Layout {
-    fn counted(
+impl RequestedTopicLayout {
+    fn from_counts(
         asked: &CreatableTopic,
         (partitions, replicas): (u32, u32),
     ) -> Result<Self, KafkaError> {
@@ -80,7 +80,7 @@ impl Layout {
         Ok(Self { partitions, replicas, nodes: None })
     }
 
-    fn named(asked: &CreatableTopic, catalogue: &Catalogue) -> Result<Self, KafkaError> {
+    fn from_assignments(asked: &CreatableTopic, catalogue: &Catalogue) -> Result<Self, KafkaError> {
         if asked.num_partitions != DEFAULT || i32::from(asked.replication_factor) != DEFAULT {
             let message = "the request names replicas and also counts them: give -1 as the number \
                            of partitions and as the replication factor";
@@ -103,13 +103,13 @@ impl Layout {
 
 /// Returns the explicit replica assignment, or `None` if the cluster has only one node. A single node thus avoids a
 /// command that requires a finished upgrade.
-fn if_choice(nodes: Option<Vec<Vec<NodeId>>>, catalogue: &Catalogue) -> Option<Vec<Vec<NodeId>>> {
+fn assignment_if_multi_node(nodes: Option<Vec<Vec<NodeId>>>, catalogue: &Catalogue) -> Option<Vec<Vec<NodeId>>> {
     nodes.filter(|_| catalogue.active_nodes().nth(1).is_some())
 }
 
 async fn until_current_within(session: &Session, deadline: Deadline) -> Result<(), KafkaError> {
     let late = |_| (Code::RequestTimedOut, "this node does not know all topics yet".to_owned());
-    tokio::time::timeout(deadline.left(), until_current(session)).await.map_err(late)?
+    tokio::time::timeout(deadline.time_remaining(), until_current(session)).await.map_err(late)?
 }
 
 async fn create_one(
@@ -117,8 +117,8 @@ async fn create_one(
     asked: &CreatableTopic,
     is_trial: bool,
     deadline: Deadline,
-) -> Result<Created, KafkaError> {
-    let name = may_change(session, Action::Create, &asked.name)?;
+) -> Result<NewTopicSummary, KafkaError> {
+    let name = check_may_change(session, Action::Create, &asked.name)?;
     until_current_within(session, deadline).await?;
     let (catalogue, limits) = (session.app.control.catalogue_with_restoring(), &session.app.limits);
     let unused = catalogue.check_not_restoring(&name, RejectionKind::Exists);
@@ -126,35 +126,35 @@ async fn create_one(
     if catalogue.topics.contains_key(&name) {
         return Err((Code::TopicAlreadyExists, format!("the topic {name} exists already")));
     }
-    let Layout { partitions, replicas, nodes } = match asked.assignments.is_empty() {
-        true => Layout::counted(asked, (limits.partitions, limits.replication_factor))?,
-        false => Layout::named(asked, &catalogue)?,
+    let RequestedTopicLayout { partitions, replicas, nodes } = match asked.assignments.is_empty() {
+        true => RequestedTopicLayout::from_counts(asked, (limits.partitions, limits.replication_factor))?,
+        false => RequestedTopicLayout::from_assignments(asked, &catalogue)?,
     };
-    let edits = asked.configs.iter().map(|c| (&*c.name, Edit::Set(c.value.as_deref())));
+    let edits = asked.configs.iter().map(|c| (&*c.name, ConfigEdit::Set(c.value.as_deref())));
     let none = TopicSettings::default();
     let settings =
         configs_with(session, &none, replicas as usize).create(&edits.collect::<Vec<_>>())?;
     catalogue.check_room(partitions).map_err(|no| (Code::InvalidPartitions, no.message))?;
-    let created = Created {
+    let created = NewTopicSummary {
         partitions,
         replicas: catalogue.active_nodes().count().min(replicas as usize),
         settings: none.changed(&settings, catalogue.protocol),
     };
-    let command = match if_choice(nodes, &catalogue) {
+    let command = match assignment_if_multi_node(nodes, &catalogue) {
         Some(nodes) => Command::CreateTopicOn { name, nodes, settings },
         None => Command::CreateTopic { name, partitions, replication_factor: replicas, settings },
     };
     drop(catalogue);
-    place(session, command, is_trial, deadline).await.map(|()| created)
+    place_partitions(session, command, is_trial, deadline).await.map(|()| created)
 }
 
-async fn enlarge(
+async fn add_topic_partitions(
     session: &Session,
     asked: &CreatePartitionsTopic,
     is_trial: bool,
     deadline: Deadline,
 ) -> Result<(), KafkaError> {
-    let name = may_change(session, Action::Alter, &asked.name)?;
+    let name = check_may_change(session, Action::Alter, &asked.name)?;
     until_current_within(session, deadline).await?;
     let catalogue = session.app.control.catalogue();
     let unknown = (Code::UnknownTopicOrPartition, format!("there is no topic {name}"));
@@ -174,7 +174,7 @@ async fn enlarge(
     }
     let room = catalogue.check_room(partitions - has);
     room.map_err(|no| (Code::InvalidPartitions, no.message))?;
-    let command = match if_choice(nodes, &catalogue) {
+    let command = match assignment_if_multi_node(nodes, &catalogue) {
         Some(nodes) => Command::AddPartitionsOn { name, partitions, nodes },
         None => Command::AlterTopic {
             name,
@@ -184,11 +184,11 @@ async fn enlarge(
         },
     };
     drop(catalogue);
-    place(session, command, is_trial, deadline).await
+    place_partitions(session, command, is_trial, deadline).await
 }
 
 /// Executes a command that adds partitions and has passed all of this node's local checks.
-async fn place(
+async fn place_partitions(
     session: &Session,
     command: Command,
     is_trial: bool,
@@ -201,11 +201,11 @@ async fn place(
     }
     let names_nodes =
         matches!(command, Command::CreateTopicOn { .. } | Command::AddPartitionsOn { .. });
-    session.change_within(command, deadline.left()).await.map_err(|error| match error {
+    session.change_within(command, deadline.time_remaining()).await.map_err(|error| match error {
         ControlError::Rejected(no) if names_nodes && no.kind == RejectionKind::Invalid => {
             wrong_assignment(no.message)
         }
-        error => refused(&error),
+        error => topic_error_to_kafka(&error),
     })
 }
 
@@ -222,7 +222,7 @@ fn configs_with<'s>(
 fn describe_new(
     session: &Session,
     name: &str,
-    new: &Created,
+    new: &NewTopicSummary,
     is_trial: bool,
 ) -> CreatableTopicResult {
     let catalogue = session.app.control.catalogue();
@@ -255,7 +255,7 @@ async fn until_all_usable(session: &Session, topics: Vec<&Named>, deadline: Dead
             }
         }
     };
-    let _ = tokio::time::timeout(deadline.left() / 2, usable).await;
+    let _ = tokio::time::timeout(deadline.time_remaining() / 2, usable).await;
 }
 
 /// Returns the first entry for each topic, and whether it is the only one. Clients expect one result for each name.
@@ -282,7 +282,7 @@ pub async fn create_topics(
             }
         });
     }
-    let outcomes = together(creations).await;
+    let outcomes = run_concurrently(creations).await;
     let (mut answers, mut made) = (Vec::with_capacity(topics.len()), Vec::new());
     for ((topic, _), outcome) in topics.into_iter().zip(outcomes) {
         let (code, message) = code_and_text(&outcome);
@@ -310,12 +310,12 @@ pub async fn create_partitions(
     for (topic, is_only) in topics.iter().copied() {
         changes.push(async move {
             match is_only {
-                true => enlarge(session, topic, is_trial, deadline).await,
+                true => add_topic_partitions(session, topic, is_trial, deadline).await,
                 false => Err((Code::InvalidRequest, NAMED_TWICE.into())),
             }
         });
     }
-    let outcomes = together(changes).await;
+    let outcomes = run_concurrently(changes).await;
     let (mut results, mut made) = (Vec::with_capacity(topics.len()), Vec::new());
     for ((topic, _), outcome) in topics.into_iter().zip(outcomes) {
         let (code, message) = code_and_text(&outcome);

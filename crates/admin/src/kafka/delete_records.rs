@@ -1,6 +1,6 @@
 //! `DeleteRecords`: deletes the first records of partitions. Only a partition's leader accepts it.
 
-use super::topics::may_change;
+use super::topics::check_may_change;
 use duramen_api::partition::{Partition, PartitionApi};
 use duramen_api::topics::Found;
 use duramen_frontends::cluster::wait_until;
@@ -23,7 +23,7 @@ use std::collections::BTreeMap;
 const HIGH_WATERMARK: i64 = -1;
 
 /// Deletes records, one topic after the other.
-pub async fn answer(session: &mut Session, asked: DeleteRecordsRequest) -> DeleteRecordsResponse {
+pub async fn handle_delete_records(session: &mut Session, asked: DeleteRecordsRequest) -> DeleteRecordsResponse {
     let mut topics = Vec::with_capacity(asked.topics.len());
     for topic in asked.topics {
         let partitions = delete_in(session, &topic).await;
@@ -46,13 +46,13 @@ pub async fn answer(session: &mut Session, asked: DeleteRecordsRequest) -> Delet
 
 /// Deletes records from one topic, and returns the new start offset of each requested partition.
 async fn delete_in(session: &Session, asked: &DeleteRecordsTopic) -> Vec<Result<Offset, Code>> {
-    let topic = match may_change(session, Action::Delete, &asked.name) {
+    let topic = match check_may_change(session, Action::Delete, &asked.name) {
         Ok(topic) => topic,
         Err((code, _)) => return vec![Err(code); asked.partitions.len()],
     };
     let mut found = Vec::with_capacity(asked.partitions.len());
     for partition in &asked.partitions {
-        found.push(first_to_stay(session, &topic, partition).await);
+        found.push(resolve_delete_offset(session, &topic, partition).await);
     }
     let before: BTreeMap<u32, Offset> =
         found.iter().flatten().map(|(n, at, _)| (*n, *at)).collect();
@@ -68,7 +68,7 @@ async fn delete_in(session: &Session, asked: &DeleteRecordsTopic) -> Vec<Result<
 }
 
 /// Resolves the partition, and the offset before which its records are to be deleted.
-async fn first_to_stay(
+async fn resolve_delete_offset(
     session: &Session,
     topic: &TopicName,
     asked: &DeleteRecordsPartition,

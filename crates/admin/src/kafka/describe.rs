@@ -1,9 +1,9 @@
 //! The requests that describe and alter configs, and `DescribeCluster`.
 
-use super::configs::{Config, Edit, Edits, TopicConfigs};
+use super::configs::{KafkaConfigEntry, ConfigEdit, ConfigEdits, TopicConfigs};
 use super::group_settings::{alter_group, configs_of_group, configured_groups};
 use super::operators::configs_of_node;
-use super::topics::{may_change, until_current};
+use super::topics::{check_may_change, until_current};
 use duramen_frontends::kafka::admin::{
     Code, KafkaError, Session, code_and_text, of_control, of_denied,
 };
@@ -57,7 +57,7 @@ fn with_configs<R>(
 }
 
 /// All settings of a topic.
-pub fn configs_of(session: &Session, topic: &str) -> Result<Vec<Config>, KafkaError> {
+pub fn configs_of(session: &Session, topic: &str) -> Result<Vec<KafkaConfigEntry>, KafkaError> {
     with_configs(session, topic, |configs| configs.describe())
 }
 
@@ -65,7 +65,7 @@ async fn configs_of_resource(
     session: &Session,
     kind: i8,
     name: &str,
-) -> Result<Vec<Config>, KafkaError> {
+) -> Result<Vec<KafkaConfigEntry>, KafkaError> {
     let (object, denied) = match kind {
         GROUP => return configs_of_group(session, name).await,
         TOPIC => (name, Code::TopicAuthorizationFailed),
@@ -108,7 +108,7 @@ async fn alter(
     session: &Session,
     kind: i8,
     name: &str,
-    edits: &Edits<'_>,
+    edits: &ConfigEdits<'_>,
     (is_whole, is_trial): (bool, bool),
 ) -> Result<(), KafkaError> {
     if kind == GROUP {
@@ -118,7 +118,7 @@ async fn alter(
         let message = "a node's settings are in its own configuration: duramen config show";
         return Err((Code::InvalidRequest, message.into()));
     }
-    let topic: TopicName = may_change(session, Action::Alter, name)?;
+    let topic: TopicName = check_may_change(session, Action::Alter, name)?;
     until_current(session).await?;
     let settings = with_configs(session, name, |configs| configs.alter(edits, is_whole))??;
     if is_trial {
@@ -152,12 +152,12 @@ pub async fn describe_configs(
         });
         let (code, message) = code_and_text(&found);
         let wanted = resource.configuration_keys.filter(|keys| !keys.is_empty());
-        let is_wanted = |config: &Config| {
+        let is_wanted = |config: &KafkaConfigEntry| {
             wanted.as_ref().is_none_or(|keys| keys.iter().any(|key| **key == *config.name))
         };
         let configs = found.unwrap_or_default().into_iter().filter(is_wanted);
         let configs =
-            configs.map(|config| described(config, resource.resource_type, asked.include_synonyms));
+            configs.map(|config| config_to_result(config, resource.resource_type, asked.include_synonyms));
         DescribeConfigsResult::default()
             .with_error_code(code)
             .with_error_message(message)
@@ -168,7 +168,7 @@ pub async fn describe_configs(
     DescribeConfigsResponse::default().with_results(results.collect())
 }
 
-fn described(config: Config, kind: i8, with_synonyms: bool) -> DescribeConfigsResourceResult {
+fn config_to_result(config: KafkaConfigEntry, kind: i8, with_synonyms: bool) -> DescribeConfigsResourceResult {
     let of_group = (kind == GROUP && config.is_own).then_some(SOURCE_GROUP);
     let synonyms = config.synonyms().filter(|_| with_synonyms).map(|(name, value, source)| {
         DescribeConfigsSynonym::default()
@@ -225,10 +225,10 @@ pub async fn incremental_alter_configs(
         let (kind, name) = (resource.resource_type, &resource.resource_name);
         let edits = resource.configs.iter().map(|config| {
             let edit = match (config.config_operation, config.value.as_deref()) {
-                (SET, value @ Some(_)) => Edit::Set(value),
-                (DELETE, _) => Edit::Set(None),
-                (APPEND, Some(items)) => Edit::Append(items),
-                (SUBTRACT, Some(items)) => Edit::Subtract(items),
+                (SET, value @ Some(_)) => ConfigEdit::Set(value),
+                (DELETE, _) => ConfigEdit::Set(None),
+                (APPEND, Some(items)) => ConfigEdit::Append(items),
+                (SUBTRACT, Some(items)) => ConfigEdit::Subtract(items),
                 _ => return None,
             };
             Some((&*config.name, edit))
@@ -258,7 +258,7 @@ pub async fn alter_configs(
     let mut responses = Vec::with_capacity(asked.resources.len());
     for resource in asked.resources {
         let (kind, name) = (resource.resource_type, &resource.resource_name);
-        let edits = resource.configs.iter().map(|c| (&*c.name, Edit::Set(c.value.as_deref())));
+        let edits = resource.configs.iter().map(|c| (&*c.name, ConfigEdit::Set(c.value.as_deref())));
         let edits: Vec<_> = edits.collect();
         let altered = alter(session, kind, name, &edits, (true, asked.validate_only)).await;
         let (code, message) = code_and_text(&altered);

@@ -1,7 +1,7 @@
 //! Group settings as a resource of Kafka's config requests. Any node accepts the requests; the coordinator stores the
 //! settings.
 
-use crate::kafka::configs::{Config, ConfigType, Edit, Edits};
+use crate::kafka::configs::{KafkaConfigEntry, ConfigType, ConfigEdit, ConfigEdits};
 use duramen_api::groups::share::{
     RelayError, Relayed, RelayedAnswer, SHARE_SETTINGS, ShareSettings,
 };
@@ -14,7 +14,7 @@ use duramen_model::TopicName;
 /// The limit on the number of changes in one request, and on the bytes in each name and value.
 const EDITS_MAX: usize = 256;
 
-fn refusal(error: RelayError) -> KafkaError {
+fn to_kafka_error(error: RelayError) -> KafkaError {
     let code = match error {
         RelayError::InvalidSetting(_) => Code::InvalidConfig,
         RelayError::Unavailable => Code::RequestTimedOut,
@@ -28,17 +28,17 @@ async fn group_settings(
     session: &Session,
     group: &str,
 ) -> Result<(ShareSettings, Vec<TopicName>), KafkaError> {
-    match session.relay(group, Relayed::Settings).await.0.map_err(refusal)? {
+    match session.relay(group, Relayed::Settings).await.0.map_err(to_kafka_error)? {
         RelayedAnswer::Settings(settings, topics) => Ok((settings, topics)),
         _ => Err(unexpected()),
     }
 }
 
 /// All settings of a group, which need not exist.
-pub async fn configs_of_group(session: &Session, group: &str) -> Result<Vec<Config>, KafkaError> {
+pub async fn configs_of_group(session: &Session, group: &str) -> Result<Vec<KafkaConfigEntry>, KafkaError> {
     session.check_group(Action::Describe, group)?;
     let (ShareSettings(own), _) = group_settings(session, group).await?;
-    let configs = SHARE_SETTINGS.iter().map(|setting| Config {
+    let configs = SHARE_SETTINGS.iter().map(|setting| KafkaConfigEntry {
         name: setting.name,
         value: own.get(setting.name).map_or(setting.default, String::as_str).into(),
         is_own: own.contains_key(setting.name),
@@ -57,7 +57,7 @@ pub async fn configs_of_group(session: &Session, group: &str) -> Result<Vec<Conf
 pub async fn alter_group(
     session: &Session,
     group: &str,
-    edits: &Edits<'_>,
+    edits: &ConfigEdits<'_>,
     (is_whole, is_trial): (bool, bool),
 ) -> Result<(), KafkaError> {
     if session.is_stranger() {
@@ -74,10 +74,10 @@ pub async fn alter_group(
         topics.iter().try_for_each(|topic| by.check_consume(Some(topic))).map_err(denied)?;
     }
     let edits = edits.iter().enumerate().map(|(index, (name, edit))| match edit {
-        Edit::Set(value) if index.max(name.len()).max(value.map_or(0, str::len)) < EDITS_MAX => {
+        ConfigEdit::Set(value) if index.max(name.len()).max(value.map_or(0, str::len)) < EDITS_MAX => {
             Ok(((*name).to_owned(), value.map(str::to_owned)))
         }
-        Edit::Set(_) => Err((Code::InvalidConfig, "no setting of a group is so long".into())),
+        ConfigEdit::Set(_) => Err((Code::InvalidConfig, "no setting of a group is so long".into())),
         _ => Err((Code::InvalidConfig, "no setting of a group is a list".into())),
     });
     let edits: Vec<_> = edits.collect::<Result<_, KafkaError>>()?;
@@ -88,7 +88,7 @@ pub async fn alter_group(
             .auth
             .changed(what, done.as_ref().map_or_else(ToString::to_string, |_| "done".into()));
     }
-    done.map(drop).map_err(refusal)
+    done.map(drop).map_err(to_kafka_error)
 }
 
 /// Returns the groups that have settings and are visible to the client.

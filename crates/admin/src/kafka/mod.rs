@@ -37,7 +37,7 @@ pub fn serve<'s>(session: &'s mut Session, request: Request, api: &'static Api) 
         ApiKey::AlterUserScramCredentials => typed!(users::alter),
         ApiKey::CreateTopics => typed!(create::create_topics),
         ApiKey::DeleteTopics => typed!(topics::delete_topics),
-        ApiKey::DeleteRecords => typed!(delete_records::answer),
+        ApiKey::DeleteRecords => typed!(delete_records::handle_delete_records),
         ApiKey::CreatePartitions => typed!(create::create_partitions),
         ApiKey::DescribeConfigs => typed!(describe::describe_configs),
         ApiKey::AlterConfigs => typed!(describe::alter_configs),

@@ -27,13 +27,13 @@ const TOGETHER_MAX: usize = 8;
 pub struct Deadline(Instant);
 
 impl Deadline {
-    pub fn left(self) -> Duration {
+    pub fn time_remaining(self) -> Duration {
         self.0.saturating_duration_since(Instant::now())
     }
 }
 
 /// Runs changes concurrently, so that they share the controller's disk syncs. Returns their outcomes in order.
-pub async fn together<F: Future>(changes: Vec<F>) -> Vec<F::Output> {
+pub async fn run_concurrently<F: Future>(changes: Vec<F>) -> Vec<F::Output> {
     let mut outcomes = Vec::with_capacity(changes.len());
     let mut changes = changes.into_iter();
     while changes.len() > 0 {
@@ -42,13 +42,13 @@ pub async fn together<F: Future>(changes: Vec<F>) -> Vec<F::Output> {
     outcomes
 }
 
-pub fn refused(error: &ControlError) -> KafkaError {
+pub fn topic_error_to_kafka(error: &ControlError) -> KafkaError {
     (of_control(error), error.to_string())
 }
 
 /// Checks that the client may change a topic. Without access control only this machine's clients may, unless the
 /// node's settings say otherwise.
-pub fn may_change(session: &Session, action: Action, topic: &str) -> Result<TopicName, KafkaError> {
+pub fn check_may_change(session: &Session, action: Action, topic: &str) -> Result<TopicName, KafkaError> {
     if session.is_stranger() {
         let message = "topics can be changed from the node's own machine, or with a certificate";
         return Err((Code::ClusterAuthorizationFailed, message.into()));
@@ -99,7 +99,7 @@ async fn delete_one(
             name.ok_or_else(|| unknown(Code::UnknownTopicId))?.to_string()
         }
     };
-    let topic = may_change(session, Action::Delete, &name)?;
+    let topic = check_may_change(session, Action::Delete, &name)?;
     let number = session.app.control.catalogue().topics.get(name.as_str()).map(|known| known.id.0);
     let id = number.map_or(Uuid::nil(), |number| Uuid::from_bytes(session.app.id_of(number)));
     if !asked.topic_id.is_nil() && asked.topic_id != id {
@@ -107,8 +107,8 @@ async fn delete_one(
         return Err((Code::InvalidRequest, message.into()));
     }
     let deleted =
-        session.change_within(Command::DeleteTopic { name: topic }, deadline.left()).await;
-    deleted.map(|()| (name, id)).map_err(|error| refused(&error))
+        session.change_within(Command::DeleteTopic { name: topic }, deadline.time_remaining()).await;
+    deleted.map(|()| (name, id)).map_err(|error| topic_error_to_kafka(&error))
 }
 
 /// Deletes topics with all their records.
@@ -121,7 +121,7 @@ pub async fn delete_topics(
     let topics: Vec<_> = asked.topics.into_iter().chain(named).collect();
     let deadline = deadline_of(session, asked.timeout_ms);
     let deletions = topics.iter().map(|topic| delete_one(session, topic, deadline)).collect();
-    let outcomes = together(deletions).await;
+    let outcomes = run_concurrently(deletions).await;
     let mut responses = Vec::with_capacity(topics.len());
     for (topic, deleted) in topics.into_iter().zip(outcomes) {
         let (code, message) = code_and_text(&deleted);

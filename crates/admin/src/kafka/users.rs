@@ -22,7 +22,7 @@ use std::collections::BTreeMap;
 use tokio::time::Instant;
 
 /// The requested changes for one user: for each mechanism, either new keys or `None` to remove the keys.
-type Wanted<'r> = Vec<(i8, Option<&'r ScramCredentialUpsertion>)>;
+type ScramCredentialChanges<'r> = Vec<(i8, Option<&'r ScramCredentialUpsertion>)>;
 
 /// Returns Kafka's numeric code for a SCRAM mechanism.
 fn number(mechanism: Scram) -> i8 {
@@ -32,7 +32,7 @@ fn number(mechanism: Scram) -> i8 {
     }
 }
 
-fn refused(error: ControlError) -> KafkaError {
+fn user_error_to_kafka(error: ControlError) -> KafkaError {
     let code = match &error {
         ControlError::Rejected(no) if no.kind == RejectionKind::NotFound => Code::ResourceNotFound,
         ControlError::Rejected(no) if no.kind == RejectionKind::Denied => {
@@ -45,7 +45,7 @@ fn refused(error: ControlError) -> KafkaError {
 
 /// Checks that the client may manage users. Without access control, only clients on this machine may, unless the node's
 /// settings say otherwise.
-fn may_manage_users(session: &Session) -> Result<(), KafkaError> {
+fn check_may_manage_users(session: &Session) -> Result<(), KafkaError> {
     let is_stranger = session.auth.caller().proof == Proof::None && !session.route.is_here;
     if is_stranger && !session.auth.is_judged() && !session.app.limits.anyone_may_act {
         let message = "users can be managed from the node's own machine, or with a certificate";
@@ -62,11 +62,11 @@ pub async fn describe(
     session: &mut Session,
     asked: DescribeUserScramCredentialsRequest,
 ) -> DescribeUserScramCredentialsResponse {
-    let all = match may_manage_users(session) {
+    let all = match check_may_manage_users(session) {
         Ok(()) => {
             let confirmed =
-                users::confirmed(&*session.app.control, session.app.limits.request_deadline);
-            confirmed.await.map_err(refused)
+                users::read_confirmed_users(&*session.app.control, session.app.limits.request_deadline);
+            confirmed.await.map_err(user_error_to_kafka)
         }
         Err(refusal) => Err(refusal),
     };
@@ -114,14 +114,14 @@ pub async fn alter(
     session: &mut Session,
     asked: AlterUserScramCredentialsRequest,
 ) -> AlterUserScramCredentialsResponse {
-    let mut by_user = BTreeMap::<&str, Wanted<'_>>::new();
+    let mut by_user = BTreeMap::<&str, ScramCredentialChanges<'_>>::new();
     for deletion in &asked.deletions {
         by_user.entry(&deletion.name).or_default().push((deletion.mechanism, None));
     }
     for upsertion in &asked.upsertions {
         by_user.entry(&upsertion.name).or_default().push((upsertion.mechanism, Some(upsertion)));
     }
-    let mut allowed = may_manage_users(session);
+    let mut allowed = check_may_manage_users(session);
     if allowed.is_ok() && by_user.len() > USERS_MAX {
         allowed = Err((Code::InvalidRequest, format!("a request names at most {USERS_MAX} users")));
     }
@@ -132,7 +132,7 @@ pub async fn alter(
         let outcome = match allowed.clone().and_then(|()| change(name, &wanted)) {
             Ok(change) => users::change(&*session.app.control, &session.auth, change, left)
                 .await
-                .map_err(refused),
+                .map_err(user_error_to_kafka),
             Err(refusal) => Err(refusal),
         };
         let (code, text) = code_and_text(&outcome);
@@ -143,7 +143,7 @@ pub async fn alter(
     AlterUserScramCredentialsResponse::default().with_results(results)
 }
 
-fn change(name: &str, wanted: &Wanted<'_>) -> Result<UserChange, KafkaError> {
+fn change(name: &str, wanted: &ScramCredentialChanges<'_>) -> Result<UserChange, KafkaError> {
     let unacceptable = |message| (Code::UnacceptableCredential, message);
     check_user_name(name).map_err(|rejection| unacceptable(rejection.message))?;
     let (mut remove, mut set) = (Vec::new(), Vec::new());

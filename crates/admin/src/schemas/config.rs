@@ -1,9 +1,9 @@
 //! The compatibility level and the mode, either of one subject or global.
 
-use super::error::ApiError;
+use super::error::RegistryApiError;
 use super::register::is_blank;
-use super::request::{Setting, Subject};
-use super::work::{Answer, Outcome, Work};
+use super::request::{RegistrySettingKind, SubjectName};
+use super::work::{RegistryResult, RegistryOutcome, RegistryRequestContext};
 use duramen_api::schemas::{Config, Counter, Edit, GLOBAL, Mode};
 use duramen_metadata::access::Action;
 use serde::de::DeserializeOwned;
@@ -11,22 +11,22 @@ use serde_json::{Map, Value, json};
 use std::sync::Arc;
 
 /// Parses the name of a level or mode, ignoring case.
-fn named<T: DeserializeOwned>(name: Option<Value>) -> Option<T> {
+fn parse_variant_name<T: DeserializeOwned>(name: Option<Value>) -> Option<T> {
     serde_json::from_value(name?.as_str()?.to_ascii_uppercase().into()).ok()
 }
 
-impl Work<'_> {
-    pub fn setting(&self, setting: Setting, subject: &str) -> Answer<Value> {
+impl RegistryRequestContext<'_> {
+    pub fn setting(&self, setting: RegistrySettingKind, subject: &str) -> RegistryResult<Value> {
         if subject != GLOBAL {
-            self.check_sees(subject)?;
+            self.check_may_read_subject(subject)?;
         }
         self.value_of(setting, subject, self.request.query.default_to_global)
     }
 
-    fn value_of(&self, setting: Setting, subject: &str, inherits: bool) -> Answer<Value> {
+    fn value_of(&self, setting: RegistrySettingKind, subject: &str, inherits: bool) -> RegistryResult<Value> {
         let (own, inherits) = (self.registry.config(subject), inherits || subject == GLOBAL);
         let (code, what) = match setting {
-            Setting::Level if inherits || own.level.is_some() => {
+            RegistrySettingKind::Level if inherits || own.level.is_some() => {
                 let mut value = json!({"compatibilityLevel": self.registry.level(subject)});
                 let normalize =
                     if inherits { self.registry.normalize(subject) } else { own.normalize };
@@ -35,62 +35,62 @@ impl Work<'_> {
                 }
                 return Ok(value);
             }
-            Setting::Level if own.normalize.is_some() => {
+            RegistrySettingKind::Level if own.normalize.is_some() => {
                 return Ok(json!({"normalize": own.normalize}));
             }
-            Setting::Mode if inherits || own.mode.is_some() => {
+            RegistrySettingKind::Mode if inherits || own.mode.is_some() => {
                 return Ok(json!({"mode": self.registry.mode(subject)}));
             }
-            Setting::Level => (40408, "compatibility"),
-            Setting::Mode => (40409, "mode"),
+            RegistrySettingKind::Level => (40408, "compatibility"),
+            RegistrySettingKind::Mode => (40409, "mode"),
         };
-        Err(ApiError::new(
+        Err(RegistryApiError::new(
             code,
             format!("Subject '{subject}' does not have subject-level {what} configured"),
         ))
     }
 
-    fn check_change(&self, setting: Setting, subject: &str) -> Answer<()> {
+    fn check_change(&self, setting: RegistrySettingKind, subject: &str) -> RegistryResult<()> {
         match setting {
-            Setting::Level => {
+            RegistrySettingKind::Level => {
                 self.check(Action::Alter, subject).and_then(|()| self.check_writable(subject))
             }
-            Setting::Mode => self.check(Action::Admin, subject),
+            RegistrySettingKind::Mode => self.check(Action::Admin, subject),
         }
     }
 
-    pub fn set(&self, setting: Setting, subject: &Subject) -> Answer {
+    pub fn set(&self, setting: RegistrySettingKind, subject: &SubjectName) -> RegistryResult {
         self.check_change(setting, subject)?;
         let (mut body, mut config): (Map<String, Value>, _) =
             (self.request.body()?, self.registry.config(subject));
         if config == Config::default() {
-            self.check_room(0)?;
+            self.check_capacity(0)?;
         }
         let normalize = body.remove("normalize");
         let given = match setting {
-            Setting::Level => body.remove("compatibility").or(body.remove("compatibilityLevel")),
-            Setting::Mode => body.remove("mode"),
+            RegistrySettingKind::Level => body.remove("compatibility").or(body.remove("compatibilityLevel")),
+            RegistrySettingKind::Mode => body.remove("mode"),
         };
         if let Some((name, _)) = body.iter().find(|(_, value)| !is_blank(value)) {
-            return Err(ApiError::unsupported(42205, &format!("the setting {name:.100}")));
+            return Err(RegistryApiError::unsupported(42205, &format!("the setting {name:.100}")));
         }
         let mut answer = match setting {
-            Setting::Level if given.is_none() && normalize.is_some() => json!({}),
-            Setting::Level => {
+            RegistrySettingKind::Level if given.is_none() && normalize.is_some() => json!({}),
+            RegistrySettingKind::Level => {
                 let levels = "the levels are NONE, BACKWARD, FORWARD and FULL, the last three also with _TRANSITIVE";
-                json!({"compatibility": config.level.insert(named(given).ok_or_else(|| ApiError::new(42203, levels))?)})
+                json!({"compatibility": config.level.insert(parse_variant_name(given).ok_or_else(|| RegistryApiError::new(42203, levels))?)})
             }
-            Setting::Mode => json!({"mode": config.mode.insert(self.mode(named(given), subject)?)}),
+            RegistrySettingKind::Mode => json!({"mode": config.mode.insert(self.mode(parse_variant_name(given), subject)?)}),
         };
-        if let (Setting::Level, Some(normalize)) = (setting, normalize.filter(|it| !it.is_null())) {
+        if let (RegistrySettingKind::Level, Some(normalize)) = (setting, normalize.filter(|it| !it.is_null())) {
             // Confluent's registry also accepts the string "true".
             let flag = normalize.as_bool().or_else(|| normalize.as_str()?.parse().ok());
             config.normalize =
-                Some(flag.ok_or_else(|| ApiError::new(422, "normalize is true or false"))?);
+                Some(flag.ok_or_else(|| RegistryApiError::new(422, "normalize is true or false"))?);
             answer["normalize"] = json!(config.normalize);
         }
-        let mut outcome = changed(subject, config, format!("set {answer}"), answer);
-        if let (Setting::Mode, GLOBAL, Some(id)) =
+        let mut outcome = config_change_outcome(subject, config, format!("set {answer}"), answer);
+        if let (RegistrySettingKind::Mode, GLOBAL, Some(id)) =
             (setting, &**subject, self.request.query.reserved_ids)
         {
             let counter = self.registry.counter();
@@ -101,41 +101,41 @@ impl Work<'_> {
         Ok(outcome)
     }
 
-    fn mode(&self, mode: Option<Mode>, subject: &str) -> Answer<Mode> {
+    fn mode(&self, mode: Option<Mode>, subject: &str) -> RegistryResult<Mode> {
         let modes = "the modes are READWRITE, READONLY, READONLY_OVERRIDE and IMPORT";
-        let mode = mode.ok_or_else(|| ApiError::new(42204, modes))?;
+        let mode = mode.ok_or_else(|| RegistryApiError::new(42204, modes))?;
         let is_live = |subject: &str| self.live(subject).next().is_some();
         let has_schemas = is_live(subject)
             || subject == GLOBAL && self.registry.subjects("").any(|it| is_live(it));
         let begins = mode == Mode::Import && self.registry.mode(subject) != Mode::Import;
         if begins && has_schemas && !self.request.query.force {
-            return Err(ApiError::not_permitted(
+            return Err(RegistryApiError::not_permitted(
                 "Cannot import since found existing subjects; force=true permits it",
             ));
         }
         Ok(mode)
     }
 
-    pub fn unset(&self, setting: Setting, subject: &Subject) -> Answer {
+    pub fn unset(&self, setting: RegistrySettingKind, subject: &SubjectName) -> RegistryResult {
         self.check_change(setting, subject)?;
         let old =
-            self.value_of(setting, subject, false).map_err(|_| ApiError::no_subject(subject))?;
+            self.value_of(setting, subject, false).map_err(|_| RegistryApiError::no_subject(subject))?;
         let config = match setting {
-            Setting::Level => {
+            RegistrySettingKind::Level => {
                 Config { level: None, normalize: None, ..self.registry.config(subject) }
             }
-            Setting::Mode => Config { mode: None, ..self.registry.config(subject) },
+            RegistrySettingKind::Mode => Config { mode: None, ..self.registry.config(subject) },
         };
-        Ok(changed(subject, config, format!("remove {old}"), old))
+        Ok(config_change_outcome(subject, config, format!("remove {old}"), old))
     }
 }
 
-fn changed(subject: &Subject, config: Config, what: String, answer: Value) -> Outcome {
+fn config_change_outcome(subject: &SubjectName, config: Config, what: String, answer: Value) -> RegistryOutcome {
     let edits =
         vec![Edit::Config(Arc::clone(subject), Some(config).filter(|it| *it != Config::default()))];
     let change = match &**subject {
         GLOBAL => format!("{what} for all subjects"),
         subject => format!("{what} for the subject {subject}"),
     };
-    Outcome { edits, change, ..answer.into() }
+    RegistryOutcome { edits, change, ..answer.into() }
 }

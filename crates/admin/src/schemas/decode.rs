@@ -1,8 +1,8 @@
 //! `POST /v1/schemas/decode`: converts keys and values to JSON, for clients without Avro and Protobuf, such as the console.
 
 use super::ANSWER_BYTES_MAX;
-use super::error::ApiError;
-use super::work::{Answer, Work, too_much};
+use super::error::RegistryApiError;
+use super::work::{RegistryResult, RegistryRequestContext, response_too_large};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use duramen_schemas::{Budget, Decoded, Decoder, Error};
@@ -13,11 +13,11 @@ const VALUES_MAX: usize = 5_000;
 /// up to its limits.
 const FAILURES_MAX: usize = 20;
 
-impl Work<'_> {
-    pub fn decode(&self) -> Answer<Value> {
+impl RegistryRequestContext<'_> {
+    pub fn decode(&self) -> RegistryResult<Value> {
         let values: Vec<String> = self.request.body()?;
         if values.len() > VALUES_MAX {
-            return Err(ApiError::new(
+            return Err(RegistryApiError::new(
                 422,
                 format!("at most {VALUES_MAX} values are decoded at once"),
             ));
@@ -28,16 +28,16 @@ impl Work<'_> {
         let decode = |value: &String| {
             let value = STANDARD
                 .decode(value)
-                .map_err(|_| ApiError::new(400, "each value must be in base64"))?;
+                .map_err(|_| RegistryApiError::new(400, "each value must be in base64"))?;
             if (self.is_abandoned)() {
-                return Err(ApiError::new(50002, "the request's time is over"));
+                return Err(RegistryApiError::new(50002, "the request's time is over"));
             }
             if failures >= FAILURES_MAX {
                 return Ok(json!({"error": "too many values before it could not be decoded"}));
             }
             let fetch = |id| {
                 let parsed = self.stored(id).and_then(|stored| {
-                    self.check_sees_id(id)?;
+                    self.check_may_read_id(id)?;
                     self.parse_for_records(stored, budget)
                 });
                 has_schema.extend(parsed.is_ok().then_some(id));
@@ -48,7 +48,7 @@ impl Work<'_> {
                 Some(Decoded { id, json: Ok(json) }) => {
                     bytes += json.len();
                     if bytes > ANSWER_BYTES_MAX {
-                        return Err(too_much());
+                        return Err(response_too_large());
                     }
                     json!({"id": id, "json": json})
                 }

@@ -1,19 +1,19 @@
 //! Deletes schema versions. A soft deletion hides a version, but keeps its schema for the records that refer to it.
 //! Only a soft-deleted version can be deleted permanently.
 
-use super::error::ApiError;
-use super::request::{Subject, Which};
-use super::work::{Answer, Outcome, Work};
+use super::error::RegistryApiError;
+use super::request::{SubjectName, VersionSelector};
+use super::work::{RegistryResult, RegistryOutcome, RegistryRequestContext};
 use duramen_api::schemas::{Edit, Version};
 use duramen_metadata::access::Action;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-impl Work<'_> {
-    pub fn delete_subject(&self, subject: &Subject) -> Answer {
+impl RegistryRequestContext<'_> {
+    pub fn delete_subject(&self, subject: &SubjectName) -> RegistryResult {
         self.check(Action::Delete, subject)?;
-        self.find(subject, Which::Latest, true)?;
+        self.find(subject, VersionSelector::Latest, true)?;
         let live: Vec<_> = self.live(subject).collect();
         let versions = match (self.request.query.permanent, live.is_empty()) {
             (true, true) => self.registry.versions(subject).collect(),
@@ -22,48 +22,48 @@ impl Work<'_> {
                 let message = format!(
                     "Subject '{subject}' was not deleted first before being permanently deleted"
                 );
-                return Err(ApiError::new(40405, message));
+                return Err(RegistryApiError::new(40405, message));
             }
             (false, true) => {
                 let message = format!(
                     "Subject '{subject}' was soft deleted. Set permanent=true to delete permanently"
                 );
-                return Err(ApiError::new(40404, message));
+                return Err(RegistryApiError::new(40404, message));
             }
         };
         let numbers = json!(Vec::from_iter(versions.iter().map(|(number, _)| number)));
         let mut edits = self.remove(subject, &versions.into_iter().collect())?;
         edits.push(Edit::Config(Arc::clone(subject), None));
-        Ok(Outcome {
+        Ok(RegistryOutcome {
             edits,
-            change: format!("{} the subject {subject}", self.deletion()),
+            change: format!("{} the subject {subject}", self.deletion_verb()),
             ..numbers.into()
         })
     }
 
-    pub fn delete_version(&self, subject: &Subject, which: Which) -> Answer {
+    pub fn delete_version(&self, subject: &SubjectName, which: VersionSelector) -> RegistryResult {
         self.check(Action::Delete, subject)?;
         let is_permanent = self.request.query.permanent;
         let (number, version) =
-            self.find(subject, which, is_permanent || which != Which::Latest)?;
+            self.find(subject, which, is_permanent || which != VersionSelector::Latest)?;
         let (code, state) = match (is_permanent, version.deleted) {
             (true, false) => (40407, "was not deleted first before being permanently deleted"),
             (false, true) => (40406, "was soft deleted. Set permanent=true to delete permanently"),
             _ => {
                 let edits = self.remove(subject, &[(number, version)].into())?;
                 let change =
-                    format!("{} version {number} of the subject {subject}", self.deletion());
-                return Ok(Outcome { edits, change, ..json!(number).into() });
+                    format!("{} version {number} of the subject {subject}", self.deletion_verb());
+                return Ok(RegistryOutcome { edits, change, ..json!(number).into() });
             }
         };
-        Err(ApiError::new(code, format!("Subject '{subject}' Version {number} {state}")))
+        Err(RegistryApiError::new(code, format!("Subject '{subject}' Version {number} {state}")))
     }
 
-    fn deletion(&self) -> &'static str {
+    fn deletion_verb(&self) -> &'static str {
         if self.request.query.permanent { "permanently delete" } else { "delete" }
     }
 
-    fn remove(&self, subject: &Subject, versions: &BTreeMap<i32, Version>) -> Answer<Vec<Edit>> {
+    fn remove(&self, subject: &SubjectName, versions: &BTreeMap<i32, Version>) -> RegistryResult<Vec<Edit>> {
         self.check_writable(subject)?;
         let is_permanent = self.request.query.permanent;
         // Whether a version that is not removed here still has the schema.
@@ -78,9 +78,9 @@ impl Work<'_> {
             if let Some(id) = self.registry.referrers(subject, *number).find(|id| stays(*id)) {
                 let message = format!(
                     "schema {id} refers to version {number} of {subject}: {} that first",
-                    self.deletion()
+                    self.deletion_verb()
                 );
-                return Err(ApiError::new(42206, message));
+                return Err(RegistryApiError::new(42206, message));
             }
             let hidden = (!is_permanent).then_some(Version { deleted: true, ..*version });
             edits.push(Edit::Version(Arc::clone(subject), *number, hidden));

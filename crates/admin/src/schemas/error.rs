@@ -6,12 +6,12 @@ use duramen_frontends::refusal::Refusal;
 use duramen_metadata::access::Denied;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum ApiError {
+pub enum RegistryApiError {
     Coded { code: u32, message: String },
     Denied(Denied),
 }
 
-impl ApiError {
+impl RegistryApiError {
     pub fn new(code: u32, message: impl Into<String>) -> Self {
         Self::Coded { code, message: message.into() }
     }
@@ -44,23 +44,23 @@ impl ApiError {
     }
 }
 
-impl From<Denied> for ApiError {
+impl From<Denied> for RegistryApiError {
     fn from(denied: Denied) -> Self {
         Self::Denied(denied)
     }
 }
 
-impl From<duramen_schemas::Error> for ApiError {
+impl From<duramen_schemas::Error> for RegistryApiError {
     fn from(error: duramen_schemas::Error) -> Self {
         Self::new(42201, format!("Invalid schema: {error}"))
     }
 }
 
-impl From<ApiError> for Result<pb::SchemaResponse, Refusal> {
-    fn from(error: ApiError) -> Self {
+impl From<RegistryApiError> for Result<pb::SchemaResponse, Refusal> {
+    fn from(error: RegistryApiError) -> Self {
         match error {
-            ApiError::Denied(denied) => Err(denied.into()),
-            ApiError::Coded { code, message } => Ok(pb::SchemaResponse {
+            RegistryApiError::Denied(denied) => Err(denied.into()),
+            RegistryApiError::Coded { code, message } => Ok(pb::SchemaResponse {
                 status: if code < 1_000 { code } else { code / 100 },
                 body: error_body(code, &message),
                 change: String::new(),

@@ -1,11 +1,11 @@
 //! Stores a schema under the id that another registry gave it. Records name that id, so the schema is stored even if
 //! it cannot be parsed.
 
-use super::error::ApiError;
+use super::error::RegistryApiError;
 use super::indexes::{AMBIGUITY_CONFLICT, would_lose_ambiguity};
-use super::register::Candidate;
-use super::request::Subject;
-use super::work::{Answer, Work};
+use super::register::CandidateSchema;
+use super::request::SubjectName;
+use super::work::{RegistryResult, RegistryRequestContext};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use duramen_api::schemas::{Counter, Stored, Version};
@@ -26,17 +26,17 @@ pub fn stored_verbatim(definition: Definition) -> Stored {
     Stored { definition, digest }
 }
 
-impl Work<'_> {
-    pub fn import(&self, subject: &Subject, id: u32, number: i32, candidate: Candidate) -> Answer {
+impl RegistryRequestContext<'_> {
+    pub fn import(&self, subject: &SubjectName, id: u32, number: i32, candidate: CandidateSchema) -> RegistryResult {
         let budget = &mut Budget::default();
         let known = self.registry.schema(id);
         if known.is_some_and(|known| !self.is_same_schema(known, &candidate, budget)) {
-            return Err(ApiError::not_permitted(format!(
+            return Err(RegistryApiError::not_permitted(format!(
                 "the id {id} belongs to another schema here"
             )));
         }
         if known.is_some_and(|known| would_lose_ambiguity(&candidate.stored, known)) {
-            return Err(ApiError::not_permitted(format!(
+            return Err(RegistryApiError::not_permitted(format!(
                 "the id {id} is in use here: {AMBIGUITY_CONFLICT}"
             )));
         }
@@ -45,7 +45,7 @@ impl Work<'_> {
             response["parseError"] = error.message().into();
         }
         match self.registry.version(subject, number) {
-            Some(Version { id: other, .. }) if other != id => Err(ApiError::not_permitted(
+            Some(Version { id: other, .. }) if other != id => Err(RegistryApiError::not_permitted(
                 format!("version {number} of {subject} has the id {other} here"),
             )),
             Some(version) if !version.deleted || candidate.is_deleted => Ok(response.into()),

@@ -5,7 +5,7 @@
 //! gets a new id, its digest gets a suffix. The suffix distinguishes the id from an old one, and prevents a leader of
 //! an earlier release from assigning it to the other spelling.
 
-use super::work::{Answer, Work};
+use super::work::{RegistryResult, RegistryRequestContext};
 use duramen_api::schemas::Stored;
 use duramen_schemas::{Budget, Schema};
 use std::sync::Arc;
@@ -58,9 +58,9 @@ pub fn avoids_ambiguous_id(requested: &Schema, stored: &Stored, known: &Schema) 
     is_ambiguous(stored, known) && !requested.has_message_after_map()
 }
 
-impl Work<'_> {
+impl RegistryRequestContext<'_> {
     /// Parses the schema of an id for use with that id's records.
-    pub fn parse_for_records(&self, stored: &Stored, budget: &mut Budget) -> Answer<Schema> {
+    pub fn parse_for_records(&self, stored: &Stored, budget: &mut Budget) -> RegistryResult<Schema> {
         let mut schema = self.parse(&stored.definition, budget)?;
         if is_ambiguous(stored, &schema) {
             schema.mark_indexes_ambiguous();

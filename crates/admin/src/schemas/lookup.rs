@@ -3,11 +3,11 @@
 //! Stored digests never change, and every release computes the same ones. They serve as an index. Whether two
 //! spellings are the same schema is decided by [`Schema::lookup_form`], which is not stored.
 
-use super::error::ApiError;
+use super::error::RegistryApiError;
 use super::indexes;
-use super::register::Candidate;
-use super::request::Operation;
-use super::work::{Answer, Work};
+use super::register::CandidateSchema;
+use super::request::RegistryOperation;
+use super::work::{RegistryResult, RegistryRequestContext};
 use duramen_api::schemas::{Stored, Version};
 use duramen_schemas::{Budget, Definition, Format, Schema};
 use std::collections::BTreeSet;
@@ -29,11 +29,11 @@ impl SearchResult {
         }
     }
 
-    pub fn into_result(self) -> Answer<(i32, Version)> {
+    pub fn into_result(self) -> RegistryResult<(i32, Version)> {
         match self {
             Self::Found(number, version) => Ok((number, version)),
-            Self::Absent => Err(ApiError::new(40403, "Schema not found")),
-            Self::GaveUpAt(number) => Err(ApiError::new(
+            Self::Absent => Err(RegistryApiError::new(40403, "Schema not found")),
+            Self::GaveUpAt(number) => Err(RegistryApiError::new(
                 40403,
                 format!(
                     "Schema not found. The subject is too large to search version {number} and older ones for \
@@ -44,10 +44,10 @@ impl SearchResult {
     }
 }
 
-impl Work<'_> {
+impl RegistryRequestContext<'_> {
     /// Returns whether the request's query or its subject's settings ask for Confluent's normalization.
     pub fn normalizes(&self) -> bool {
-        use Operation::{Check, Lookup, Register};
+        use RegistryOperation::{Check, Lookup, Register};
         let (Lookup(subject) | Register(subject) | Check(subject, _)) = &self.request.operation
         else {
             return false;
@@ -59,7 +59,7 @@ impl Work<'_> {
     pub fn is_same_schema(
         &self,
         stored: &Stored,
-        candidate: &Candidate,
+        candidate: &CandidateSchema,
         budget: &mut Budget,
     ) -> bool {
         if stored.definition == candidate.stored.definition {
@@ -78,7 +78,7 @@ impl Work<'_> {
     }
 
     /// Returns the ids that the candidate has in any subject.
-    pub fn ids_of(&self, candidate: &Candidate) -> BTreeSet<u32> {
+    pub fn ids_of(&self, candidate: &CandidateSchema) -> BTreeSet<u32> {
         let budget = &mut Budget::default();
         let mut ids = BTreeSet::new();
         let digests = indexes::digests_like(&candidate.stored);
@@ -92,7 +92,7 @@ impl Work<'_> {
     }
 
     /// Checks the rules for new schemas, unless the candidate has an id already, as after an import.
-    pub fn check_if_new(&self, subject: &str, candidate: &Candidate) -> Answer<()> {
+    pub fn check_if_new(&self, subject: &str, candidate: &CandidateSchema) -> RegistryResult<()> {
         let Some(Err(error)) = candidate.parsed().map(Schema::check_new) else { return Ok(()) };
         let is_known = !self.ids_of(candidate).is_empty()
             || self.search(subject, candidate, false).version().is_some();
@@ -101,7 +101,7 @@ impl Work<'_> {
 
     /// Finds the latest version with the candidate's digest, or else the latest with another spelling of it. This
     /// order keeps the ids of spellings that an earlier release registered as separate versions.
-    pub fn search(&self, subject: &str, candidate: &Candidate, with_deleted: bool) -> SearchResult {
+    pub fn search(&self, subject: &str, candidate: &CandidateSchema, with_deleted: bool) -> SearchResult {
         let newest_first = || {
             let versions = self.registry.versions(subject).rev();
             versions.filter(|(_, version)| with_deleted || !version.deleted)
@@ -148,7 +148,7 @@ impl Work<'_> {
     pub fn search_ambiguous(
         &self,
         subject: &str,
-        candidate: &Candidate,
+        candidate: &CandidateSchema,
         with_deleted: bool,
     ) -> Option<(i32, Version)> {
         let budget = &mut Budget::for_search();

@@ -25,15 +25,15 @@ use duramen_frontends::net::authenticator::AuthContext;
 use duramen_frontends::peers::links::{CallError, NodeLinks};
 use duramen_frontends::refusal::Refusal;
 use duramen_schemas::limits::STACK_BYTES;
-use error::ApiError;
+use error::RegistryApiError;
 use pb::schemas_client::SchemasClient;
-use request::{Operation, Request};
+use request::{RegistryOperation, Request};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Mutex, Semaphore, oneshot};
 use tokio::time::{Instant, sleep, timeout_at};
 use tonic::Code;
-use work::{Outcome, Work};
+use work::{RegistryOutcome, RegistryRequestContext};
 
 /// The maximum time that a request waits for a leader. Attempts are `RETRY_AFTER` apart.
 const LEADER_WAIT_MAX: Duration = Duration::from_secs(5);
@@ -44,7 +44,7 @@ const WORKERS_MAX: usize = 2;
 const ANSWER_BYTES_MAX: usize = 48 << 20;
 
 /// The sender of a request.
-pub(crate) struct Client {
+pub(crate) struct RegistryCaller {
     pub auth: AuthContext,
     /// The time that the client waits for a response.
     pub time: Duration,
@@ -65,12 +65,12 @@ pub struct SchemaRegistry {
 }
 
 /// The reason why an attempt produced no response.
-enum Miss {
+enum RegistryAttemptError {
     Store(SchemasError),
     Refused(Refusal),
 }
 
-impl From<SchemasError> for Miss {
+impl From<SchemasError> for RegistryAttemptError {
     fn from(error: SchemasError) -> Self {
         Self::Store(error)
     }
@@ -79,7 +79,7 @@ impl From<SchemasError> for Miss {
 /// Serves a request. `registry` is `None` on a mirror.
 pub(crate) async fn serve(
     registry: Option<&SchemaRegistry>,
-    client: &Client,
+    client: &RegistryCaller,
     asked: pb::SchemaRequest,
 ) -> Result<pb::SchemaResponse, Refusal> {
     let request = Request::parse(&asked);
@@ -87,13 +87,13 @@ pub(crate) async fn serve(
     let (registry, request) = match (registry, request) {
         (Some(registry), Ok(request)) => (registry, Arc::new(request)),
         (None, _) => {
-            return ApiError::not_permitted("a mirror has no schemas: ask its source").into();
+            return RegistryApiError::not_permitted("a mirror has no schemas: ask its source").into();
         }
         (_, Err(error)) => return error.into(),
     };
     let deadline = Instant::now() + client.time;
     let answered =
-        timeout_at(deadline, registry.until_answered(client, &request, &asked, deadline));
+        timeout_at(deadline, registry.serve_with_retries(client, &request, &asked, deadline));
     let mut answer = answered.await.unwrap_or_else(|_| Err(Refusal::registry_silent()))?;
     // The node with the client's connection writes the audit entry, because it knows the client's address.
     if !answer.change.is_empty() && !client.auth.is_relayed() {
@@ -109,9 +109,9 @@ impl SchemaRegistry {
         Self { api, links, parsers, decoders, readers, writer: Mutex::new(()) }
     }
 
-    async fn until_answered(
+    async fn serve_with_retries(
         &self,
-        client: &Client,
+        client: &RegistryCaller,
         request: &Arc<Request>,
         asked: &pb::SchemaRequest,
         deadline: Instant,
@@ -120,19 +120,19 @@ impl SchemaRegistry {
         // A retried deletion would fail, or delete the next version.
         let is_repeatable = asked.method != "DELETE";
         loop {
-            let attempt = match self.here(client, request).await {
-                Err(Miss::Store(SchemasError::Elsewhere(leader))) if !client.is_forwarded => {
+            let attempt = match self.serve_locally(client, request).await {
+                Err(RegistryAttemptError::Store(SchemasError::Elsewhere(leader))) if !client.is_forwarded => {
                     self.forward(&leader.rpc_addr, client, asked.clone(), deadline).await
                 }
                 attempt => attempt,
             };
             match attempt {
                 Ok(answer) => return Ok(answer),
-                Err(Miss::Refused(refusal)) => return Err(refusal),
-                Err(Miss::Store(SchemasError::NotNow(why))) => {
-                    return ApiError::not_permitted(why).into();
+                Err(RegistryAttemptError::Refused(refusal)) => return Err(refusal),
+                Err(RegistryAttemptError::Store(SchemasError::NotNow(why))) => {
+                    return RegistryApiError::not_permitted(why).into();
                 }
-                Err(Miss::Store(SchemasError::Unknown)) if !is_repeatable => {
+                Err(RegistryAttemptError::Store(SchemasError::Unknown)) if !is_repeatable => {
                     return Err(Refusal::registry_silent());
                 }
                 Err(_) if client.is_forwarded || Instant::now() >= give_up_at => {
@@ -145,19 +145,19 @@ impl SchemaRegistry {
         }
     }
 
-    async fn here(
+    async fn serve_locally(
         &self,
-        client: &Client,
+        client: &RegistryCaller,
         request: &Arc<Request>,
-    ) -> Result<pb::SchemaResponse, Miss> {
+    ) -> Result<pb::SchemaResponse, RegistryAttemptError> {
         let mut writing = None;
         loop {
             let read = tokio::time::timeout(LEADER_WAIT_MAX, self.api.read()).await;
             let snapshot = read.unwrap_or(Err(SchemasError::NoLeader))?;
-            let Outcome { body, edits, change } = match self.work(&snapshot, client, request).await
+            let RegistryOutcome { body, edits, change } = match self.execute_on_snapshot(&snapshot, client, request).await
             {
                 Ok(outcome) => outcome,
-                Err(error) => return Result::from(error).map_err(Miss::Refused),
+                Err(error) => return Result::from(error).map_err(RegistryAttemptError::Refused),
             };
             if !edits.is_empty() && writing.is_none() {
                 writing = Some(self.writer.lock().await);
@@ -168,13 +168,13 @@ impl SchemaRegistry {
         }
     }
 
-    async fn work(
+    async fn execute_on_snapshot(
         &self,
         snapshot: &Arc<Registry>,
-        client: &Client,
+        client: &RegistryCaller,
         request: &Arc<Request>,
-    ) -> Result<Outcome, ApiError> {
-        use Operation::{Check, Decode, Lookup, Register, Restore};
+    ) -> Result<RegistryOutcome, RegistryApiError> {
+        use RegistryOperation::{Check, Decode, Lookup, Register, Restore};
         let parses = request.query.is_serialized
             || request.query.check_indexes
             || matches!(request.operation, Register(_) | Lookup(_) | Check(..) | Decode | Restore);
@@ -191,7 +191,7 @@ impl SchemaRegistry {
         let work = move || {
             let _permit = permit;
             let is_abandoned = &|| done.is_closed();
-            let work = Work {
+            let work = RegistryRequestContext {
                 registry: &registry,
                 auth: &auth,
                 request: &request,
@@ -207,22 +207,22 @@ impl SchemaRegistry {
             let thread = std::thread::Builder::new().name("schemas".into()).stack_size(STACK_BYTES);
             thread
                 .spawn(work)
-                .map_err(|error| ApiError::new(50001, format!("cannot start a thread: {error}")))?;
+                .map_err(|error| RegistryApiError::new(50001, format!("cannot start a thread: {error}")))?;
         } else {
             tokio::task::spawn_blocking(work);
         }
         outcome.await.unwrap_or_else(|_| {
-            Err(ApiError::new(50001, "the request has failed: the node's log has the reason"))
+            Err(RegistryApiError::new(50001, "the request has failed: the node's log has the reason"))
         })
     }
 
     async fn forward(
         &self,
         address: &str,
-        client: &Client,
+        client: &RegistryCaller,
         asked: pb::SchemaRequest,
         deadline: Instant,
-    ) -> Result<pb::SchemaResponse, Miss> {
+    ) -> Result<pb::SchemaResponse, RegistryAttemptError> {
         let time = deadline.saturating_duration_since(Instant::now());
         let answer =
             self.links.call(address, time, client.auth.name(), asked, |to, request| async {
@@ -236,7 +236,7 @@ impl SchemaRegistry {
             error if error.code().is_none_or(|code| code == Code::Unavailable) => {
                 SchemasError::NoLeader.into()
             }
-            error => Miss::Refused(error.into()),
+            error => RegistryAttemptError::Refused(error.into()),
         })
     }
 }

@@ -1,8 +1,8 @@
 //! Authorization in the schema registry. ACLs name a subject as if it were a topic. `admin` permits everything.
 
-use super::error::ApiError;
-use super::request::{Operation, Setting};
-use super::work::Work;
+use super::error::RegistryApiError;
+use super::request::{RegistryOperation, RegistrySettingKind};
+use super::work::RegistryRequestContext;
 use duramen_api::schemas::GLOBAL;
 use duramen_frontends::net::authenticator::AuthContext;
 use duramen_metadata::access::{ANYONE, Action, Denied};
@@ -22,10 +22,10 @@ fn is_admin(auth: &AuthContext) -> Result<bool, Denied> {
 
 /// Checks that the client has the required permission for at least one subject. This runs on the node that receives the
 /// request, which may have its own access settings. `operation` is `None` for an invalid request.
-pub fn admit(auth: &AuthContext, operation: Option<&Operation>) -> Result<(), Denied> {
-    use Operation::{DeleteSubject, DeleteVersion, Register, Restore, Set, Unset};
+pub fn admit(auth: &AuthContext, operation: Option<&RegistryOperation>) -> Result<(), Denied> {
+    use RegistryOperation::{DeleteSubject, DeleteVersion, Register, Restore, Set, Unset};
     let actions: &[Action] = match operation {
-        Some(Set(Setting::Level, subject) | Unset(Setting::Level, subject))
+        Some(Set(RegistrySettingKind::Level, subject) | Unset(RegistrySettingKind::Level, subject))
             if &**subject != GLOBAL =>
         {
             &[Action::Alter]
@@ -52,8 +52,8 @@ pub fn admit(auth: &AuthContext, operation: Option<&Operation>) -> Result<(), De
     }
 }
 
-impl Work<'_> {
-    pub fn check(&self, action: Action, subject: &str) -> Result<(), ApiError> {
+impl RegistryRequestContext<'_> {
+    pub fn check(&self, action: Action, subject: &str) -> Result<(), RegistryApiError> {
         if subject == GLOBAL || action == Action::Admin {
             return Ok(self.auth.check(Action::Admin, ANYONE)?);
         }
@@ -61,27 +61,27 @@ impl Work<'_> {
     }
 
     /// Whether the client may read all versions of a subject.
-    pub fn sees(&self, subject: &str) -> Result<bool, ApiError> {
+    pub fn may_read_subject(&self, subject: &str) -> Result<bool, RegistryApiError> {
         Ok(self.auth.sees(&object(subject))? || is_admin(self.auth)?)
     }
 
-    pub fn check_sees(&self, subject: &str) -> Result<(), ApiError> {
-        if self.sees(subject)? { Ok(()) } else { self.check(Action::Describe, subject) }
+    pub fn check_may_read_subject(&self, subject: &str) -> Result<(), RegistryApiError> {
+        if self.may_read_subject(subject)? { Ok(()) } else { self.check(Action::Describe, subject) }
     }
 
     /// Checks that the client may read a version. A client that may read a schema may also read the schemas that it
     /// references.
-    pub fn check_sees_version(&self, subject: &str, number: i32) -> Result<(), ApiError> {
-        if self.sees(subject)?
-            || self.sees_any(self.registry.referrers(subject, number).collect())?
+    pub fn check_may_read_version(&self, subject: &str, number: i32) -> Result<(), RegistryApiError> {
+        if self.may_read_subject(subject)?
+            || self.may_read_any_id(self.registry.referrers(subject, number).collect())?
         {
             return Ok(());
         }
         self.check(Action::Describe, subject)
     }
 
-    pub fn check_sees_id(&self, id: u32) -> Result<(), ApiError> {
-        if self.sees_any(vec![id])? {
+    pub fn check_may_read_id(&self, id: u32) -> Result<(), RegistryApiError> {
+        if self.may_read_any_id(vec![id])? {
             return Ok(());
         }
         // The error must not reveal the subjects' names, which the client may not be allowed to know.
@@ -99,11 +99,11 @@ impl Work<'_> {
         })?)
     }
 
-    fn sees_any(&self, mut open: Vec<u32>) -> Result<bool, ApiError> {
+    fn may_read_any_id(&self, mut open: Vec<u32>) -> Result<bool, RegistryApiError> {
         let mut seen = BTreeSet::from_iter(open.iter().copied());
         while let Some(id) = open.pop() {
             for (subject, number) in self.registry.uses(id) {
-                if self.sees(subject)? {
+                if self.may_read_subject(subject)? {
                     return Ok(true);
                 }
                 open.extend(self.registry.referrers(subject, number).filter(|id| seen.insert(*id)));

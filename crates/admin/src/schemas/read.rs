@@ -2,8 +2,8 @@
 
 use super::ANSWER_BYTES_MAX;
 use super::indexes::is_ambiguous;
-use super::request::{Subject, Which};
-use super::work::{Answer, Work, too_much};
+use super::request::{SubjectName, VersionSelector};
+use super::work::{RegistryResult, RegistryRequestContext, response_too_large};
 use duramen_api::schemas::Version;
 use duramen_schemas::{Budget, Format};
 use serde_json::{Value, json};
@@ -11,8 +11,8 @@ use serde_json::{Value, json};
 /// The maximum number of schemas in one response, as in Confluent's registry.
 const LISTED_MAX: usize = 1_000;
 
-impl Work<'_> {
-    fn definition(&self, id: u32, budget: &mut Budget) -> Answer<Value> {
+impl RegistryRequestContext<'_> {
+    fn definition(&self, id: u32, budget: &mut Budget) -> RegistryResult<Value> {
         let query = &self.request.query;
         let stored = self.stored(id)?;
         let mut shown = json!(stored.definition);
@@ -29,12 +29,12 @@ impl Work<'_> {
         Ok(shown)
     }
 
-    pub fn shown(
+    pub fn version_to_json(
         &self,
         subject: &str,
         (number, version): (i32, Version),
         budget: &mut Budget,
-    ) -> Answer<Value> {
+    ) -> RegistryResult<Value> {
         let mut shown = self.definition(version.id, budget)?;
         (shown["subject"], shown["version"], shown["id"]) =
             (subject.into(), number.into(), version.id.into());
@@ -44,9 +44,9 @@ impl Work<'_> {
         Ok(shown)
     }
 
-    pub fn by_id(&self, id: u32) -> Answer<Value> {
+    pub fn by_id(&self, id: u32) -> RegistryResult<Value> {
         self.stored(id)?;
-        self.check_sees_id(id)?;
+        self.check_may_read_id(id)?;
         let mut shown = self.definition(id, &mut Budget::default())?;
         if self.request.query.fetch_max_id {
             shown["maxId"] = self.registry.counter().last_id.into();
@@ -57,80 +57,80 @@ impl Work<'_> {
         Ok(shown)
     }
 
-    fn uses(&self, id: u32) -> Answer<Vec<(&str, i32)>> {
+    fn uses(&self, id: u32) -> RegistryResult<Vec<(&str, i32)>> {
         self.stored(id)?;
-        self.check_sees_id(id)?;
+        self.check_may_read_id(id)?;
         let mut shown = Vec::new();
         for (subject, number) in self.registry.uses(id) {
-            if self.request.query.shows(self.is_deleted(subject, number)) && self.sees(subject)? {
+            if self.request.query.shows(self.is_deleted(subject, number)) && self.may_read_subject(subject)? {
                 shown.push((&**subject, number));
             }
         }
         Ok(shown)
     }
 
-    pub fn subjects_of(&self, id: u32) -> Answer<Value> {
+    pub fn subjects_of(&self, id: u32) -> RegistryResult<Value> {
         let mut subjects: Vec<_> = self.uses(id)?.into_iter().map(|(subject, _)| subject).collect();
         subjects.dedup();
         Ok(self.request.query.page(subjects.into_iter()).collect())
     }
 
-    pub fn versions_of(&self, id: u32) -> Answer<Value> {
+    pub fn versions_of(&self, id: u32) -> RegistryResult<Value> {
         let page = self.request.query.page(self.uses(id)?.into_iter());
         Ok(page.map(|(subject, number)| json!({"subject": subject, "version": number})).collect())
     }
 
-    fn visible(&self) -> Answer<Vec<&Subject>> {
+    fn visible(&self) -> RegistryResult<Vec<&SubjectName>> {
         let mut visible = Vec::new();
         for subject in self.registry.subjects(&self.request.query.prefix) {
-            visible.extend(self.sees(subject)?.then_some(subject));
+            visible.extend(self.may_read_subject(subject)?.then_some(subject));
         }
         Ok(visible)
     }
 
-    pub fn subjects(&self) -> Answer<Value> {
+    pub fn subjects(&self) -> RegistryResult<Value> {
         let query = &self.request.query;
         let shown =
             self.visible()?.into_iter().filter(|it| query.shows(self.live(it).next().is_none()));
         Ok(query.page(shown).map(|subject| &**subject).collect())
     }
 
-    fn listed(&self, subject: &str) -> impl DoubleEndedIterator<Item = (i32, Version)> {
+    fn listed_versions(&self, subject: &str) -> impl DoubleEndedIterator<Item = (i32, Version)> {
         self.registry
             .versions(subject)
             .filter(|(_, version)| self.request.query.shows(version.deleted))
     }
 
-    pub fn schemas(&self) -> Answer<Value> {
+    pub fn schemas(&self) -> RegistryResult<Value> {
         let (query, budget) = (&self.request.query, &mut Budget::default());
         let all = self.visible()?.into_iter().flat_map(|subject| {
-            let latest = self.listed(subject).next_back().filter(|_| query.latest_only);
+            let latest = self.listed_versions(subject).next_back().filter(|_| query.latest_only);
             let versions =
-                self.listed(subject).take(if query.latest_only { 0 } else { usize::MAX });
+                self.listed_versions(subject).take(if query.latest_only { 0 } else { usize::MAX });
             versions.chain(latest).map(move |version| (subject, version))
         });
         let mut bytes = 0;
-        let show = |(subject, version): (&Subject, (i32, Version))| {
+        let show = |(subject, version): (&SubjectName, (i32, Version))| {
             bytes += self.stored(version.1.id)?.bytes();
             if bytes > ANSWER_BYTES_MAX {
-                Err(too_much())
+                Err(response_too_large())
             } else {
-                self.shown(subject, version, budget)
+                self.version_to_json(subject, version, budget)
             }
         };
         query.page(all).take(LISTED_MAX).map(show).collect()
     }
 
-    pub fn overview(&self) -> Answer<Value> {
+    pub fn overview(&self) -> RegistryResult<Value> {
         let mut rows = Vec::new();
         for subject in self.visible()? {
-            let Some((number, latest)) = self.listed(subject).next_back() else { continue };
+            let Some((number, latest)) = self.listed_versions(subject).next_back() else { continue };
             rows.push(json!({
                 "subject": &**subject,
                 "version": number,
                 "id": latest.id,
                 "schemaType": self.stored(latest.id)?.definition.format,
-                "versions": self.listed(subject).count(),
+                "versions": self.listed_versions(subject).count(),
                 "compatibilityLevel": self.registry.level(subject),
                 "deleted": self.live(subject).next().is_none(),
             }));
@@ -138,21 +138,21 @@ impl Work<'_> {
         Ok(self.request.query.page(rows.into_iter()).collect())
     }
 
-    pub fn versions(&self, subject: &str) -> Answer<Value> {
+    pub fn versions(&self, subject: &str) -> RegistryResult<Value> {
         let query = &self.request.query;
-        self.check_sees(subject)?;
-        self.find(subject, Which::Latest, query.deleted || query.deleted_only)?;
-        Ok(query.page(self.listed(subject)).map(|(number, _)| number).collect())
+        self.check_may_read_subject(subject)?;
+        self.find(subject, VersionSelector::Latest, query.deleted || query.deleted_only)?;
+        Ok(query.page(self.listed_versions(subject)).map(|(number, _)| number).collect())
     }
 
-    pub fn version(&self, subject: &str, which: Which) -> Answer<Value> {
+    pub fn version(&self, subject: &str, which: VersionSelector) -> RegistryResult<Value> {
         let found = self.find(subject, which, self.request.query.deleted);
-        self.check_sees_version(subject, found.as_ref().map_or(0, |(number, _)| *number))?;
-        self.shown(subject, found?, &mut Budget::default())
+        self.check_may_read_version(subject, found.as_ref().map_or(0, |(number, _)| *number))?;
+        self.version_to_json(subject, found?, &mut Budget::default())
     }
 
-    pub fn referrers(&self, subject: &str, which: Which) -> Answer<Value> {
-        self.check_sees(subject)?;
+    pub fn referrers(&self, subject: &str, which: VersionSelector) -> RegistryResult<Value> {
+        self.check_may_read_subject(subject)?;
         let (number, _) = self.find(subject, which, true)?;
         let ids = self.registry.referrers(subject, number).filter(|id| self.is_live(*id));
         Ok(self.request.query.page(ids).collect())

@@ -1,11 +1,11 @@
 //! The requests that carry a schema: lookup, compatibility check and registration.
 
-use super::error::ApiError;
+use super::error::RegistryApiError;
 use super::import::stored_verbatim;
 use super::indexes::{marked_digest, would_lose_ambiguity};
 use super::lookup::SearchResult;
-use super::request::{Subject, Which, named_subject};
-use super::work::{Answer, Outcome, VERSIONS_MAX, Work};
+use super::request::{SubjectName, VersionSelector, named_subject};
+use super::work::{RegistryResult, RegistryOutcome, VERSIONS_MAX, RegistryRequestContext};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use duramen_api::schemas::{Counter, Edit, Mode, Stored, Version};
@@ -28,7 +28,7 @@ const REFERENCE_NAME_BYTES_MAX: usize = 1024;
 /// The body of a request. Clients send additional fields, and null or -1 for unset ones.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Body {
+struct SchemaRequestBody {
     schema: Option<String>,
     schema_type: Option<String>,
     references: Option<Vec<Reference>>,
@@ -47,9 +47,9 @@ struct Body {
 }
 
 /// A request's schema.
-pub struct Candidate {
+pub struct CandidateSchema {
     /// The parsed schema. This is an error only for a schema that is being imported, or that an import has stored.
-    pub schema: Answer<Schema>,
+    pub schema: RegistryResult<Schema>,
     pub stored: Stored,
     pub id: Option<u32>,
     version: Option<i32>,
@@ -57,15 +57,15 @@ pub struct Candidate {
     pub is_deleted: bool,
 }
 
-impl Candidate {
+impl CandidateSchema {
     /// Returns the schema, if it could be parsed.
     pub fn parsed(&self) -> Option<&Schema> {
         self.schema.as_ref().ok()
     }
 
     /// Returns the schema, or why it could not be parsed.
-    fn require_parsed(&self) -> Answer<&Schema> {
-        self.schema.as_ref().map_err(ApiError::clone)
+    fn require_parsed(&self) -> RegistryResult<&Schema> {
+        self.schema.as_ref().map_err(RegistryApiError::clone)
     }
 }
 
@@ -78,30 +78,30 @@ pub fn is_blank(value: &Value) -> bool {
     }
 }
 
-impl Work<'_> {
-    fn candidate(&self, budget: &mut Budget) -> Answer<Candidate> {
-        let body: Body = self.request.body()?;
+impl RegistryRequestContext<'_> {
+    fn candidate(&self, budget: &mut Budget) -> RegistryResult<CandidateSchema> {
+        let body: SchemaRequestBody = self.request.body()?;
         if !is_blank(&body.rule_set) {
-            return Err(ApiError::unsupported(42210, "rule sets"));
+            return Err(RegistryApiError::unsupported(42210, "rule sets"));
         }
         if !is_blank(&body.metadata) || !is_blank(&body.schema_tags_to_add) {
-            return Err(ApiError::unsupported(42201, "metadata and tags"));
+            return Err(RegistryApiError::unsupported(42201, "metadata and tags"));
         }
         let format = match body.schema_type.filter(|name| !name.is_empty()) {
             Some(name) => Format::ALL.into_iter().find(|format| format.to_string() == name),
             None => Some(Format::Avro),
         };
         let format =
-            format.ok_or_else(|| ApiError::new(42201, "schemaType is AVRO, JSON or PROTOBUF"))?;
+            format.ok_or_else(|| RegistryApiError::new(42201, "schemaType is AVRO, JSON or PROTOBUF"))?;
         let text = body.schema.filter(|text| !text.trim().is_empty());
-        let text = text.ok_or_else(|| ApiError::new(42201, "Invalid schema: it is empty"))?;
+        let text = text.ok_or_else(|| RegistryApiError::new(42201, "Invalid schema: it is empty"))?;
         let references = body.references.unwrap_or_default();
         let is_long = |it: &Reference| it.name.len() > REFERENCE_NAME_BYTES_MAX;
         if text.len() > SCHEMA_BYTES_MAX
             || references.len() > IMPORTS_MAX
             || references.iter().any(is_long)
         {
-            return Err(ApiError::new(
+            return Err(RegistryApiError::new(
                 42209,
                 format!(
                     "a schema has at most {SCHEMA_BYTES_MAX} bytes and {IMPORTS_MAX} references, whose names \
@@ -112,7 +112,7 @@ impl Work<'_> {
         let id = body.id.filter(|id| *id > 0).map(i32::unsigned_abs);
         let references = references.into_iter().map(|it| self.resolve(it, id.is_some()));
         let mut definition =
-            Definition { format, text, references: references.collect::<Answer<_>>()? };
+            Definition { format, text, references: references.collect::<RegistryResult<_>>()? };
         let mut schema = self.parse(&definition, budget);
         // With `normalize.schemas`, Java's serializer writes out map entry messages, but skips them in message indexes.
         // The subject's setting is ignored here, because it says nothing about how the client numbers messages.
@@ -141,7 +141,7 @@ impl Work<'_> {
                 stored
             }
         };
-        Ok(Candidate {
+        Ok(CandidateSchema {
             schema,
             stored,
             id,
@@ -151,14 +151,14 @@ impl Work<'_> {
     }
 
     /// Checks a reference, and replaces the version -1 by the latest.
-    fn resolve(&self, reference: Reference, is_imported: bool) -> Answer<Reference> {
+    fn resolve(&self, reference: Reference, is_imported: bool) -> RegistryResult<Reference> {
         let Reference { name, subject, version } = reference;
         let (subject, which) = (
             named_subject(&subject)?,
-            if version == -1 { Which::Latest } else { Which::Number(version) },
+            if version == -1 { VersionSelector::Latest } else { VersionSelector::Number(version) },
         );
         let found = self.find(&subject, which, is_imported || self.request.query.deleted);
-        self.check_sees_version(&subject, found.as_ref().map_or(0, |(number, _)| *number))?;
+        self.check_may_read_version(&subject, found.as_ref().map_or(0, |(number, _)| *number))?;
         // Other registries hold schemas whose references were deleted.
         if found.is_err() && is_imported && self.request.query.force && version > 0 {
             return Ok(Reference { name, subject: subject.to_string(), version });
@@ -166,14 +166,14 @@ impl Work<'_> {
         let missing = format!(
             "Invalid schema: it refers to version {version} of {subject}, which does not exist"
         );
-        let (version, _) = found.map_err(|_| ApiError::new(42201, missing))?;
+        let (version, _) = found.map_err(|_| RegistryApiError::new(42201, missing))?;
         Ok(Reference { name, subject: subject.to_string(), version })
     }
 
-    pub fn lookup(&self, subject: &str) -> Answer<Value> {
+    pub fn lookup(&self, subject: &str) -> RegistryResult<Value> {
         let (budget, with_deleted) = (&mut Budget::default(), self.request.query.deleted);
-        if let Err(missing) = self.find(subject, Which::Latest, with_deleted) {
-            return self.check_sees(subject).and(Err(missing));
+        if let Err(missing) = self.find(subject, VersionSelector::Latest, with_deleted) {
+            return self.check_may_read_subject(subject).and(Err(missing));
         }
         let candidate = self.candidate(budget)?;
         let mut search = self.search(subject, &candidate, with_deleted);
@@ -183,27 +183,27 @@ impl Work<'_> {
         {
             search = SearchResult::Found(number, version);
         }
-        self.check_sees_version(subject, search.version().map_or(0, |(number, _)| number))?;
-        self.shown(subject, search.into_result()?, budget)
+        self.check_may_read_version(subject, search.version().map_or(0, |(number, _)| number))?;
+        self.version_to_json(subject, search.into_result()?, budget)
     }
 
-    pub fn check_compatibility(&self, subject: &str, which: Option<Which>) -> Answer<Value> {
-        self.check_sees(subject)?;
+    pub fn check_compatibility(&self, subject: &str, which: Option<VersionSelector>) -> RegistryResult<Value> {
+        self.check_may_read_subject(subject)?;
         let budget = &mut Budget::default();
         let candidate = self.candidate(budget)?;
         let earlier = match which {
-            Some(Which::Number(number)) => {
+            Some(VersionSelector::Number(number)) => {
                 vec![
-                    self.find(subject, Which::Number(number), false)
-                        .map_err(|_| ApiError::no_version(number))?,
+                    self.find(subject, VersionSelector::Number(number), false)
+                        .map_err(|_| RegistryApiError::no_version(number))?,
                 ]
             }
-            Some(Which::Latest) => self.live(subject).next_back().into_iter().collect(),
+            Some(VersionSelector::Latest) => self.live(subject).next_back().into_iter().collect(),
             // Registering the schema would return its existing id, so there is nothing to check.
             None if self.search(subject, &candidate, false).version().is_some() => Vec::new(),
-            None => self.binding(subject),
+            None => self.versions_to_check(subject),
         };
-        let obstacles = self.obstacles(subject, &candidate, &earlier, budget)?;
+        let obstacles = self.find_incompatibilities(subject, &candidate, &earlier, budget)?;
         Ok(match self.request.query.verbose {
             true => json!({"is_compatible": obstacles.is_empty(), "messages": obstacles}),
             false => json!({"is_compatible": obstacles.is_empty()}),
@@ -211,18 +211,18 @@ impl Work<'_> {
     }
 
     /// Returns the versions that a new version must be compatible with, latest first.
-    fn binding(&self, subject: &str) -> Vec<(i32, Version)> {
+    fn versions_to_check(&self, subject: &str) -> Vec<(i32, Version)> {
         let count = if self.registry.level(subject).is_transitive() { usize::MAX } else { 1 };
         self.live(subject).rev().take(count).collect()
     }
 
-    fn obstacles(
+    fn find_incompatibilities(
         &self,
         subject: &str,
-        new: &Candidate,
+        new: &CandidateSchema,
         earlier: &[(i32, Version)],
         budget: &mut Budget,
-    ) -> Answer<Vec<String>> {
+    ) -> RegistryResult<Vec<String>> {
         self.check_if_new(subject, new)?;
         let (level, mut found) = (self.registry.level(subject), Vec::new());
         for (number, version) in
@@ -260,7 +260,7 @@ impl Work<'_> {
         Ok(found)
     }
 
-    pub fn register(&self, subject: &Subject) -> Answer {
+    pub fn register(&self, subject: &SubjectName) -> RegistryResult {
         let budget = &mut Budget::default();
         let candidate = self.candidate(budget)?;
         let is_meant = |(number, version): &(i32, Version)| {
@@ -275,7 +275,7 @@ impl Work<'_> {
             .and_then(|id| self.registry.schema(id))
             .is_some_and(|known| would_lose_ambiguity(&candidate.stored, known));
         if !loses_ambiguity && let Some((number, version)) = existing.filter(is_meant) {
-            self.check_sees_version(subject, number)?;
+            self.check_may_read_version(subject, number)?;
             return Ok(json!({"id": version.id, "version": number}).into());
         }
         self.check(if candidate.id.is_some() { Action::Admin } else { Action::Produce }, subject)?;
@@ -284,19 +284,19 @@ impl Work<'_> {
         let next =
             last.checked_add(1).filter(|_| self.registry.versions(subject).count() < VERSIONS_MAX);
         let full =
-            || ApiError::not_permitted(format!("a subject has at most {VERSIONS_MAX} versions"));
+            || RegistryApiError::not_permitted(format!("a subject has at most {VERSIONS_MAX} versions"));
         let next = next.ok_or_else(full)?;
         match (self.registry.mode(subject), candidate.id) {
             (Mode::Import, Some(id)) => {
                 self.import(subject, id, candidate.version.unwrap_or(next), candidate)
             }
-            (Mode::Import, None) => Err(ApiError::not_permitted(format!(
+            (Mode::Import, None) => Err(RegistryApiError::not_permitted(format!(
                 "Subject {subject} is in import mode, which takes only schemas with an id"
             ))),
             (_, Some(_)) => {
-                Err(ApiError::not_permitted(format!("Subject {subject} is not in import mode")))
+                Err(RegistryApiError::not_permitted(format!("Subject {subject} is not in import mode")))
             }
-            _ if candidate.version.is_some_and(|version| version != next) => Err(ApiError::new(
+            _ if candidate.version.is_some_and(|version| version != next) => Err(RegistryApiError::new(
                 42201,
                 format!("Invalid schema: the subject's next version is {next}"),
             )),
@@ -306,14 +306,14 @@ impl Work<'_> {
 
     fn add(
         &self,
-        subject: &Subject,
+        subject: &SubjectName,
         number: i32,
-        candidate: Candidate,
+        candidate: CandidateSchema,
         budget: &mut Budget,
-    ) -> Answer {
-        let obstacles = self.obstacles(subject, &candidate, &self.binding(subject), budget)?;
+    ) -> RegistryResult {
+        let obstacles = self.find_incompatibilities(subject, &candidate, &self.versions_to_check(subject), budget)?;
         if !obstacles.is_empty() {
-            return Err(ApiError::new(
+            return Err(RegistryApiError::new(
                 409,
                 format!(
                     "Schema being registered is incompatible with an earlier schema for subject \"{subject}\" ({}): {}",
@@ -333,7 +333,7 @@ impl Work<'_> {
             if is_injected(InjectedBug::ReuseSchemaIds) { 0 } else { restores - counter.restores };
         let id = gaps.saturating_mul(RESTORE_GAP).saturating_add(u64::from(counter.last_id) + 1);
         if id > ID_MAX {
-            return Err(ApiError::not_permitted(format!("all ids up to {ID_MAX} have been given")));
+            return Err(RegistryApiError::not_permitted(format!("all ids up to {ID_MAX} have been given")));
         }
         self.store(
             subject,
@@ -346,21 +346,21 @@ impl Work<'_> {
 
     pub fn store(
         &self,
-        subject: &Subject,
+        subject: &SubjectName,
         number: i32,
         version: Version,
         stored: Stored,
         counter: Counter,
-    ) -> Answer {
+    ) -> RegistryResult {
         let id = version.id;
         let is_new = self.registry.schema(id).is_none();
-        self.check_room(if is_new { stored.bytes() } else { 0 })?;
+        self.check_capacity(if is_new { stored.bytes() } else { 0 })?;
         let mut edits = vec![Edit::Version(Arc::clone(subject), number, Some(version))];
         if is_new {
             edits.extend([Edit::Schema(id, Some(Arc::new(stored))), Edit::Counter(counter)]);
         }
         let change =
             format!("register version {number} of the subject {subject}, with the id {id}");
-        Ok(Outcome { edits, change, ..json!({"id": id, "version": number}).into() })
+        Ok(RegistryOutcome { edits, change, ..json!({"id": id, "version": number}).into() })
     }
 }

@@ -1,6 +1,6 @@
 //! Reads the method, path and query of a request to the registry.
 
-use super::error::ApiError;
+use super::error::RegistryApiError;
 use bytes::Bytes;
 use duramen_api::schemas::GLOBAL;
 use duramen_client::wire::pb::duramen::v1 as pb;
@@ -15,22 +15,22 @@ const TARGET_BYTES_MAX: usize = 8 << 10;
 const SUBJECT_BYTES_MAX: usize = 255;
 const DEFAULT_CONTEXT: &str = ":.:";
 
-pub type Subject = Arc<str>;
+pub type SubjectName = Arc<str>;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Which {
+pub enum VersionSelector {
     Latest,
     Number(i32),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Setting {
+pub enum RegistrySettingKind {
     Level,
     Mode,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Operation {
+pub enum RegistryOperation {
     Types,
     Contexts,
     Schemas,
@@ -39,20 +39,20 @@ pub enum Operation {
     SubjectsOfId(u32),
     VersionsOfId(u32),
     Subjects,
-    Versions(Subject),
-    Version(Subject, Which),
-    Text(Subject, Which),
-    Referrers(Subject, Which),
-    Lookup(Subject),
-    Register(Subject),
+    Versions(SubjectName),
+    Version(SubjectName, VersionSelector),
+    Text(SubjectName, VersionSelector),
+    Referrers(SubjectName, VersionSelector),
+    Lookup(SubjectName),
+    Register(SubjectName),
     /// Checks compatibility. Without a version, the subject's compatibility level selects the versions to check
     /// against.
-    Check(Subject, Option<Which>),
-    DeleteSubject(Subject),
-    DeleteVersion(Subject, Which),
-    Get(Setting, Subject),
-    Set(Setting, Subject),
-    Unset(Setting, Subject),
+    Check(SubjectName, Option<VersionSelector>),
+    DeleteSubject(SubjectName),
+    DeleteVersion(SubjectName, VersionSelector),
+    Get(RegistrySettingKind, SubjectName),
+    Set(RegistrySettingKind, SubjectName),
+    Unset(RegistrySettingKind, SubjectName),
     /// An extension to Confluent's API: lists each subject with its latest version, without the schema text.
     Overview,
     /// An extension to Confluent's API: converts keys and values to JSON.
@@ -86,7 +86,7 @@ pub struct Query {
 
 #[derive(Debug)]
 pub struct Request {
-    pub operation: Operation,
+    pub operation: RegistryOperation,
     pub query: Query,
     body: Bytes,
 }
@@ -94,32 +94,32 @@ pub struct Request {
 impl Request {
     pub fn parse(
         pb::SchemaRequest { method, target, body }: &pb::SchemaRequest,
-    ) -> Result<Self, ApiError> {
+    ) -> Result<Self, RegistryApiError> {
         if body.len() > BODY_BYTES_MAX || target.len() > TARGET_BYTES_MAX {
             let message = format!("a request to the registry has at most {BODY_BYTES_MAX} bytes");
-            return Err(ApiError::new(42209, message));
+            return Err(RegistryApiError::new(42209, message));
         }
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
         let parts: Vec<_> = path.trim_matches('/').split('/').collect();
         let Some(operation) = operation(method, &parts)? else {
             let is_other = |other: &&str| matches!(self::operation(other, &parts), Ok(Some(_)));
             return Err(match ["GET", "POST"].iter().any(is_other) {
-                true => ApiError::unsupported(405, "this method for this path"),
-                false => ApiError::unsupported(404, "this path"),
+                true => RegistryApiError::unsupported(405, "this method for this path"),
+                false => RegistryApiError::unsupported(404, "this path"),
             });
         };
         Ok(Self { operation, query: Query::parse(query)?, body: body.clone() })
     }
 
-    pub fn body<T: DeserializeOwned>(&self) -> Result<T, ApiError> {
+    pub fn body<T: DeserializeOwned>(&self) -> Result<T, RegistryApiError> {
         let invalid =
-            |error| ApiError::new(400, format!("the request's body is invalid: {error:.400}"));
+            |error| RegistryApiError::new(400, format!("the request's body is invalid: {error:.400}"));
         serde_json::from_slice(&self.body).map_err(|error| invalid(error.to_string()))
     }
 }
 
-fn operation(method: &str, parts: &[&str]) -> Result<Option<Operation>, ApiError> {
-    use Operation::*;
+fn operation(method: &str, parts: &[&str]) -> Result<Option<RegistryOperation>, RegistryApiError> {
+    use RegistryOperation::*;
     Ok(Some(match (method, parts) {
         ("GET", ["schemas", "types"]) => Types,
         ("GET", ["contexts"]) => Contexts,
@@ -133,18 +133,18 @@ fn operation(method: &str, parts: &[&str]) -> Result<Option<Operation>, ApiError
         ("DELETE", ["subjects", name]) => DeleteSubject(subject(name)?),
         ("GET", ["subjects", name, "versions"]) => Versions(subject(name)?),
         ("POST", ["subjects", name, "versions"]) => Register(subject(name)?),
-        ("GET", ["subjects", name, "versions", at]) => Version(subject(name)?, which(at)?),
-        ("DELETE", ["subjects", name, "versions", at]) => DeleteVersion(subject(name)?, which(at)?),
-        ("GET", ["subjects", name, "versions", at, "schema"]) => Text(subject(name)?, which(at)?),
+        ("GET", ["subjects", name, "versions", at]) => Version(subject(name)?, parse_version_selector(at)?),
+        ("DELETE", ["subjects", name, "versions", at]) => DeleteVersion(subject(name)?, parse_version_selector(at)?),
+        ("GET", ["subjects", name, "versions", at, "schema"]) => Text(subject(name)?, parse_version_selector(at)?),
         ("GET", ["subjects", name, "versions", at, "referencedby"]) => {
-            Referrers(subject(name)?, which(at)?)
+            Referrers(subject(name)?, parse_version_selector(at)?)
         }
         ("POST", ["compatibility", "subjects", name, "versions"]) => Check(subject(name)?, None),
         ("POST", ["compatibility", "subjects", name, "versions", at]) => {
-            Check(subject(name)?, Some(which(at)?))
+            Check(subject(name)?, Some(parse_version_selector(at)?))
         }
         ("GET" | "PUT" | "DELETE", [root @ ("config" | "mode"), rest @ ..]) if rest.len() <= 1 => {
-            let setting = if *root == "mode" { Setting::Mode } else { Setting::Level };
+            let setting = if *root == "mode" { RegistrySettingKind::Mode } else { RegistrySettingKind::Level };
             let of = rest.first().map_or(Ok(GLOBAL.into()), |name| subject_or_global(name))?;
             match method {
                 "GET" => Get(setting, of),
@@ -159,24 +159,24 @@ fn operation(method: &str, parts: &[&str]) -> Result<Option<Operation>, ApiError
     }))
 }
 
-fn id(text: &str) -> Result<u32, ApiError> {
-    text.parse().map_err(|_| ApiError::new(40403, "Schema not found: an id is a whole number"))
+fn id(text: &str) -> Result<u32, RegistryApiError> {
+    text.parse().map_err(|_| RegistryApiError::new(40403, "Schema not found: an id is a whole number"))
 }
 
-fn which(text: &str) -> Result<Which, ApiError> {
+fn parse_version_selector(text: &str) -> Result<VersionSelector, RegistryApiError> {
     match (text, text.parse()) {
-        ("latest" | "-1", _) => Ok(Which::Latest),
-        (_, Ok(number @ 1..)) => Ok(Which::Number(number)),
-        _ => Err(ApiError::new(42202, "a version is a number from 1 to 2147483647, or \"latest\"")),
+        ("latest" | "-1", _) => Ok(VersionSelector::Latest),
+        (_, Ok(number @ 1..)) => Ok(VersionSelector::Number(number)),
+        _ => Err(RegistryApiError::new(42202, "a version is a number from 1 to 2147483647, or \"latest\"")),
     }
 }
 
-fn subject(part: &str) -> Result<Subject, ApiError> {
+fn subject(part: &str) -> Result<SubjectName, RegistryApiError> {
     named_subject(&percent_decode_str(part).decode_utf8().unwrap_or_default())
 }
 
 /// Parses a subject name. The default context maps to the global settings.
-fn subject_or_global(part: &str) -> Result<Subject, ApiError> {
+fn subject_or_global(part: &str) -> Result<SubjectName, RegistryApiError> {
     if percent_decode_str(part).eq(DEFAULT_CONTEXT.bytes()) {
         return Ok(GLOBAL.into());
     }
@@ -184,34 +184,34 @@ fn subject_or_global(part: &str) -> Result<Subject, ApiError> {
 }
 
 /// Removes the default context from the start of a name, and rejects any other context.
-fn without_context(name: &str) -> Result<&str, ApiError> {
+fn without_context(name: &str) -> Result<&str, RegistryApiError> {
     let name = name.strip_prefix(DEFAULT_CONTEXT).unwrap_or(name);
     if name.starts_with(":.") {
-        return Err(ApiError::unsupported(42208, "contexts"));
+        return Err(RegistryApiError::unsupported(42208, "contexts"));
     }
     Ok(name)
 }
 
 /// Checks the name of a subject.
-pub fn named_subject(name: &str) -> Result<Subject, ApiError> {
+pub fn named_subject(name: &str) -> Result<SubjectName, RegistryApiError> {
     let name = without_context(name)?;
     if !(1..=SUBJECT_BYTES_MAX).contains(&name.len()) || name.contains(char::is_control) {
         let message = format!(
             "a subject has 1 to {SUBJECT_BYTES_MAX} bytes of UTF-8, without control characters"
         );
-        return Err(ApiError::new(42208, message));
+        return Err(RegistryApiError::new(42208, message));
     }
     Ok(name.into())
 }
 
 impl Query {
-    fn parse(text: &str) -> Result<Self, ApiError> {
+    fn parse(text: &str) -> Result<Self, RegistryApiError> {
         let mut query = Self::default();
         for (name, value) in text.split('&').map(|pair| pair.split_once('=').unwrap_or((pair, "")))
         {
             let value =
                 percent_decode_str(&value.replace('+', " ")).decode_utf8_lossy().into_owned();
-            let wrong = || ApiError::unsupported(422, &format!("the parameter {name}={value}"));
+            let wrong = || RegistryApiError::unsupported(422, &format!("the parameter {name}={value}"));
             // Python's client writes `True`.
             let flag = || value.to_ascii_lowercase().parse::<bool>().map_err(|_| wrong());
             let count =

@@ -3,11 +3,11 @@
 //! Records name their schema by its id, so a schema keeps its id or is not added. Version numbers and references may
 //! change, because the cluster's own subjects take precedence.
 
-use super::error::ApiError;
+use super::error::RegistryApiError;
 use super::import::stored_verbatim;
 use super::indexes::{AMBIGUITY_CONFLICT, with_mark_of, would_lose_ambiguity};
-use super::request::{Subject, named_subject};
-use super::work::{Answer, Outcome, VERSIONS_MAX, Work};
+use super::request::{SubjectName, named_subject};
+use super::work::{RegistryResult, RegistryOutcome, VERSIONS_MAX, RegistryRequestContext};
 use duramen_api::schemas::{
     BackupVersion, Config, Counter, Edit, GLOBAL, Registry, RestoreRequest, RestoreResponse,
     Stored, Version,
@@ -22,12 +22,12 @@ use std::sync::Arc;
 const ID_MAX: u32 = i32::MAX as u32;
 
 /// A subject and a version number in the backup.
-type BackupKey = (String, i32);
+type BackupVersionKey = (String, i32);
 
 /// The registry changes that one restore request makes.
 struct RestorePlan<'r> {
     request: &'r RestoreRequest,
-    versions: BTreeMap<BackupKey, &'r BackupVersion>,
+    versions: BTreeMap<BackupVersionKey, &'r BackupVersion>,
     /// The registry before the request.
     before: &'r Registry,
     /// The ids that earlier restores skipped for the backup's cluster.
@@ -36,13 +36,13 @@ struct RestorePlan<'r> {
     after: Registry,
     edits: Vec<Edit>,
     /// Maps each version of the backup to its subject and version number in `after`.
-    places: BTreeMap<BackupKey, (Subject, i32)>,
-    changed_subjects: BTreeSet<Subject>,
+    places: BTreeMap<BackupVersionKey, (SubjectName, i32)>,
+    changed_subjects: BTreeSet<SubjectName>,
     response: RestoreResponse,
 }
 
-impl Work<'_> {
-    pub fn restore(&self) -> Answer {
+impl RegistryRequestContext<'_> {
+    pub fn restore(&self) -> RegistryResult {
         self.check(Action::Admin, GLOBAL)?;
         let request: RestoreRequest = self.request.body()?;
         let mut plan = RestorePlan::new(&request, self.registry)?;
@@ -59,29 +59,29 @@ impl Work<'_> {
         for subject in &plan.changed_subjects {
             self.check_writable(subject)?;
             if plan.after.versions(subject).count() > VERSIONS_MAX {
-                return Err(ApiError::not_permitted(format!(
+                return Err(RegistryApiError::not_permitted(format!(
                     "the subject {subject} would have more than {VERSIONS_MAX} versions"
                 )));
             }
         }
         plan.raise_counter();
-        Work { registry: &plan.after, ..*self }.check_room(0)?;
+        RegistryRequestContext { registry: &plan.after, ..*self }.check_capacity(0)?;
         let subjects: Vec<&str> = plan.changed_subjects.iter().map(|name| &**name).collect();
         let change = format!(
             "restore versions of the subjects {:.1000} from a backup of the cluster {:.100}",
             subjects.join(", "),
             request.cluster_id
         );
-        Ok(Outcome { edits: plan.edits, change, ..response.into() })
+        Ok(RegistryOutcome { edits: plan.edits, change, ..response.into() })
     }
 }
 
 impl<'r> RestorePlan<'r> {
-    fn new(request: &'r RestoreRequest, registry: &'r Registry) -> Answer<Self> {
+    fn new(request: &'r RestoreRequest, registry: &'r Registry) -> RegistryResult<Self> {
         let is_valid =
             |it: &BackupVersion| (1..=request.last_id).contains(&it.id) && it.number >= 1;
         if request.last_id > ID_MAX || !request.versions.iter().all(is_valid) {
-            return Err(ApiError::new(
+            return Err(RegistryApiError::new(
                 422,
                 "the backup has an id or a version that is out of range",
             ));
@@ -108,7 +108,7 @@ impl<'r> RestorePlan<'r> {
         self.edits.push(edit);
     }
 
-    fn add(&mut self, version: &BackupVersion) -> Answer<()> {
+    fn add(&mut self, version: &BackupVersion) -> RegistryResult<()> {
         let subject = named_subject(&version.new_subject)?;
         match self.add_schema(version) {
             Ok(()) => {
@@ -215,7 +215,7 @@ impl<'r> RestorePlan<'r> {
     }
 
     /// Ensures that the subject has a version with the schema, and returns its number.
-    fn add_version(&mut self, subject: &Subject, version: &BackupVersion) -> Answer<i32> {
+    fn add_version(&mut self, subject: &SubjectName, version: &BackupVersion) -> RegistryResult<i32> {
         let id = version.id;
         let is_new_subject = self.before.versions(subject).next().is_none();
         let occupant = self.after.version(subject, version.number);
@@ -232,7 +232,7 @@ impl<'r> RestorePlan<'r> {
             version.number
         } else {
             let last = self.after.versions(subject).next_back().map_or(0, |(number, _)| number);
-            let full = || ApiError::not_permitted(format!("{subject} has no free version number"));
+            let full = || RegistryApiError::not_permitted(format!("{subject} has no free version number"));
             last.checked_add(1).ok_or_else(full)?
         };
         // A soft-deleted version keeps its id resolvable, but is never the latest and is ignored by compatibility

@@ -1,8 +1,8 @@
 //! Executes one request against a snapshot of the registry. This is pure computation, but it may take a second.
 
 use super::ANSWER_BYTES_MAX;
-use super::error::ApiError;
-use super::request::{Operation, Request, Which};
+use super::error::RegistryApiError;
+use super::request::{RegistryOperation, Request, VersionSelector};
 use duramen_api::schemas::{Edit, Mode, Registry, Stored, Version};
 use duramen_frontends::net::authenticator::AuthContext;
 use duramen_schemas::{Budget, Definition, Format, Reference, Schema};
@@ -16,7 +16,7 @@ const BYTES_MAX: usize = 256 << 20;
 /// The number of parsed bytes that count as one step of the budget.
 const BYTES_PER_STEP: usize = 8;
 
-pub struct Work<'w> {
+pub struct RegistryRequestContext<'w> {
     pub registry: &'w Registry,
     pub auth: &'w AuthContext,
     pub request: &'w Request,
@@ -28,25 +28,25 @@ pub struct Work<'w> {
 
 /// The result of a request. Its response is valid only once the edits are stored.
 #[derive(Debug, Default)]
-pub struct Outcome {
+pub struct RegistryOutcome {
     pub body: String,
     pub edits: Vec<Edit>,
     /// A description of the edits for the audit log.
     pub change: String,
 }
 
-pub type Answer<T = Outcome> = Result<T, ApiError>;
+pub type RegistryResult<T = RegistryOutcome> = Result<T, RegistryApiError>;
 
-impl From<Value> for Outcome {
+impl From<Value> for RegistryOutcome {
     fn from(body: Value) -> Self {
         Self { body: body.to_string(), ..Self::default() }
     }
 }
 
-impl Work<'_> {
-    pub fn run(&self) -> Answer {
-        use Operation::*;
-        let outcome: Outcome = match &self.request.operation {
+impl RegistryRequestContext<'_> {
+    pub fn run(&self) -> RegistryResult {
+        use RegistryOperation::*;
+        let outcome: RegistryOutcome = match &self.request.operation {
             Types => json!(Format::ALL).into(),
             Contexts => json!(["."]).into(),
             Schemas => self.schemas()?.into(),
@@ -71,11 +71,11 @@ impl Work<'_> {
             Decode => self.decode()?.into(),
             Restore => self.restore()?,
         };
-        if outcome.body.len() > ANSWER_BYTES_MAX { Err(too_much()) } else { Ok(outcome) }
+        if outcome.body.len() > ANSWER_BYTES_MAX { Err(response_too_large()) } else { Ok(outcome) }
     }
 
-    pub fn stored(&self, id: u32) -> Answer<&Stored> {
-        self.registry.schema(id).ok_or_else(|| ApiError::no_schema(id))
+    pub fn stored(&self, id: u32) -> RegistryResult<&Stored> {
+        self.registry.schema(id).ok_or_else(|| RegistryApiError::no_schema(id))
     }
 
     /// The versions of a subject that are not deleted.
@@ -92,54 +92,54 @@ impl Work<'_> {
         self.registry.version(subject, number).is_none_or(|version| version.deleted)
     }
 
-    pub fn find(&self, subject: &str, which: Which, with_deleted: bool) -> Answer<(i32, Version)> {
+    pub fn find(&self, subject: &str, which: VersionSelector, with_deleted: bool) -> RegistryResult<(i32, Version)> {
         let counts = |version: &Version| with_deleted || !version.deleted;
         let latest = self.registry.versions(subject).rfind(|(_, version)| counts(version));
-        let latest = latest.ok_or_else(|| ApiError::no_subject(subject))?;
-        let Which::Number(number) = which else { return Ok(latest) };
+        let latest = latest.ok_or_else(|| RegistryApiError::no_subject(subject))?;
+        let VersionSelector::Number(number) = which else { return Ok(latest) };
         let version = self.registry.version(subject, number).filter(counts);
-        Ok((number, version.ok_or_else(|| ApiError::no_version(number))?))
+        Ok((number, version.ok_or_else(|| RegistryApiError::no_version(number))?))
     }
 
     /// Parses a schema whose references are known to exist.
-    pub fn parse(&self, definition: &Definition, budget: &mut Budget) -> Answer<Schema> {
+    pub fn parse(&self, definition: &Definition, budget: &mut Budget) -> RegistryResult<Schema> {
         let imports =
             duramen_schemas::imports(definition, &mut |Reference { subject, version, .. }| {
-                let (_, version) = self.find(subject, Which::Number(*version), true)?;
-                Ok::<_, ApiError>(self.stored(version.id)?.definition.clone())
+                let (_, version) = self.find(subject, VersionSelector::Number(*version), true)?;
+                Ok::<_, RegistryApiError>(self.stored(version.id)?.definition.clone())
             })?;
         let bytes = definition.text.len() + imports.iter().map(|it| it.text.len()).sum::<usize>();
         budget.spend(bytes / BYTES_PER_STEP + 100)?;
         Ok(Schema::parse(definition.format, &definition.text, &imports)?)
     }
 
-    pub fn check_writable(&self, subject: &str) -> Answer<()> {
+    pub fn check_writable(&self, subject: &str) -> RegistryResult<()> {
         if !matches!(self.registry.mode(subject), Mode::ReadOnly | Mode::ReadOnlyOverride) {
             return Ok(());
         }
-        Err(ApiError::not_permitted(format!("Subject {subject} is in read-only mode")))
+        Err(RegistryApiError::not_permitted(format!("Subject {subject} is in read-only mode")))
     }
 
     /// Checks that the registry has room for one more entry and for `more_bytes`.
-    pub fn check_room(&self, more_bytes: usize) -> Answer<()> {
+    pub fn check_capacity(&self, more_bytes: usize) -> RegistryResult<()> {
         let (entries, bytes) = self.registry.size();
         if entries < ENTRIES_MAX && bytes + more_bytes <= BYTES_MAX {
             return Ok(());
         }
-        Err(ApiError::not_permitted(format!(
+        Err(RegistryApiError::not_permitted(format!(
             "the registry holds at most {ENTRIES_MAX} versions and settings, and {BYTES_MAX} bytes of schemas: \
              make room with `duramen schema delete SUBJECT --permanent`"
         )))
     }
 }
 
-pub fn too_much() -> ApiError {
-    ApiError::new(
+pub fn response_too_large() -> RegistryApiError {
+    RegistryApiError::new(
         422,
         format!("the answer has more than {ANSWER_BYTES_MAX} bytes: ask for less at once"),
     )
 }
 
-fn text_of(shown: &Value) -> Outcome {
-    Outcome { body: shown["schema"].as_str().unwrap_or_default().into(), ..Outcome::default() }
+fn text_of(shown: &Value) -> RegistryOutcome {
+    RegistryOutcome { body: shown["schema"].as_str().unwrap_or_default().into(), ..RegistryOutcome::default() }
 }

@@ -1,7 +1,7 @@
 //! Reads and checks the arguments of `duramen.v1.Admin`: the client, topics, settings and policies.
 
-use super::SettingToStore;
-use crate::grpc::observe::checked;
+use super::SettingNormalizer;
+use crate::grpc::observe::check_text_length;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_frontends::net::authenticator::AuthContext;
 use duramen_frontends::refusal::Refusal;
@@ -21,7 +21,7 @@ pub(super) fn topic_name(name: &str) -> Result<TopicName, Refusal> {
 
 pub(super) fn settings(
     settings: Option<pb::TopicSettings>,
-    to_store: SettingToStore,
+    to_store: SettingNormalizer,
 ) -> Result<TopicSettings, Refusal> {
     let values = settings.unwrap_or_default().values;
     if values.contains_key(INTERNAL) {
@@ -34,7 +34,7 @@ pub(super) fn settings(
         return Err(Refusal::invalid(format!("at most {SETTINGS_MAX} settings are accepted")));
     }
     let values = values.into_iter().map(|(key, value)| {
-        let (key, value) = (checked(key, "key")?, checked(value, "value")?);
+        let (key, value) = (check_text_length(key, "key")?, check_text_length(value, "value")?);
         let value = to_store(&key, &value).map_err(Refusal::invalid)?;
         Ok((key, value))
     });
@@ -42,7 +42,7 @@ pub(super) fn settings(
 }
 
 /// Rejects the deletion of an internal topic, which belongs to one of the cluster's own services.
-pub(super) fn not_internal(catalogue: &Catalogue, name: &TopicName) -> Result<(), Refusal> {
+pub(super) fn check_not_internal(catalogue: &Catalogue, name: &TopicName) -> Result<(), Refusal> {
     match catalogue.topics.get(name).and_then(Topic::internal) {
         Some(service) => Err(Refusal::invalid(format!(
             "{name} is an internal topic, in which the nodes keep the state of their {service}"
@@ -84,15 +84,15 @@ pub(super) fn find_topic<'c>(
 }
 
 /// The client that sent a request, and the request metadata, which carries the deadline.
-pub(super) struct Requester {
+pub(super) struct AdminCaller {
     pub auth: AuthContext,
     pub metadata: MetadataMap,
 }
 
 /// Splits a request into its client and its message.
-pub(super) fn parts<T>(request: Request<T>) -> (Requester, T) {
+pub(super) fn split_request<T>(request: Request<T>) -> (AdminCaller, T) {
     let (metadata, extensions, asked) = request.into_parts();
-    (Requester { auth: AuthContext::of(&extensions), metadata }, asked)
+    (AdminCaller { auth: AuthContext::of(&extensions), metadata }, asked)
 }
 
 pub(super) fn policy(text: &str) -> Result<Policy, Refusal> {
@@ -109,7 +109,7 @@ pub(super) fn new_policy(text: &str) -> Result<Policy, Refusal> {
 
 /// Tests whether a subject may use a group or a transactional id. The ACLs of other subjects matter too, because they
 /// reserve the name.
-pub(super) fn test_named(
+pub(super) fn test_resource_access(
     auth: &AuthContext,
     policy: &Policy,
     subject: &str,

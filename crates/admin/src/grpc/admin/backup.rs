@@ -1,9 +1,9 @@
 //! The backup RPCs, with their permission checks, hold timeout and audit log entries.
 
 use super::AdminService;
-use super::arguments::{Requester, topic_name};
-use crate::backup::{BackupApi, HeldNode, RestoreApi};
-use crate::grpc::observe::checked;
+use super::arguments::{AdminCaller, topic_name};
+use crate::backup::{BackupApi, BackupHoldHandle, RestoreApi};
+use crate::grpc::observe::check_text_length;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_frontends::grpc::{Answer, Answers};
 use duramen_frontends::net::authenticator::AuthContext;
@@ -26,7 +26,7 @@ const ACT: &str = "back up all records, rules and users";
 
 /// Serves backups and restores.
 #[derive(Debug, Clone)]
-pub struct Backups {
+pub struct BackupBackends {
     pub api: Arc<dyn BackupApi>,
     pub restores: Arc<dyn RestoreApi>,
     /// Releases holds when the port closes. Set by the port.
@@ -35,21 +35,21 @@ pub struct Backups {
 
 impl AdminService {
     /// Returns this service, configured to release its holds when `drain` begins.
-    pub(in crate::grpc) fn draining(mut self, drain: &Drain) -> Self {
+    pub(in crate::grpc) fn with_drain(mut self, drain: &Drain) -> Self {
         if let Some(backups) = &mut self.backups {
             backups.drain = Some(drain.clone());
         }
         self
     }
 
-    pub(super) fn backups(&self) -> Result<&Backups, Refusal> {
+    pub(super) fn backups(&self) -> Result<&BackupBackends, Refusal> {
         let missing = || Refusal::not_now("a mirror has no backups: back up its source");
         self.backups.as_ref().ok_or_else(missing)
     }
 }
 
 /// Checks that the client may read everything that a backup contains.
-fn may_back_up(auth: &AuthContext, catalogue: &Catalogue) -> Result<(), Refusal> {
+fn check_may_back_up(auth: &AuthContext, catalogue: &Catalogue) -> Result<(), Refusal> {
     auth.check(Action::Admin, ANYONE)?;
     Ok(catalogue.topics.keys().try_for_each(|topic| auth.check(Action::Consume, topic.as_str()))?)
 }
@@ -59,10 +59,10 @@ pub(super) async fn hold(
     admin: &AdminService,
     request: Request<Streaming<pb::HoldRequest>>,
 ) -> Answer<Answers<pb::HoldResponse>> {
-    let (Requester { auth, .. }, steps) = admin.acting(request)?;
-    let Backups { api, drain, .. } = admin.backups()?.clone();
+    let (AdminCaller { auth, .. }, steps) = admin.split_mutating_request(request)?;
+    let BackupBackends { api, drain, .. } = admin.backups()?.clone();
     let catalogue = admin.view.whole_catalogue().await.map_err(Refusal::from)?;
-    may_back_up(&auth, &catalogue)?;
+    check_may_back_up(&auth, &catalogue)?;
     if catalogue.protocol < TIERING_SINCE {
         let why = "no backup can be made before the upgrade is finished: upgrade all nodes, then \
                    type `duramen cluster finish-upgrade`";
@@ -98,7 +98,7 @@ pub(super) async fn hold(
 struct HoldCall {
     admin: AdminService,
     auth: AuthContext,
-    node: Box<dyn HeldNode>,
+    node: Box<dyn BackupHoldHandle>,
     steps: Streaming<pb::HoldRequest>,
     answers: mpsc::Sender<Result<pb::HoldResponse, Status>>,
 }
@@ -113,10 +113,10 @@ impl HoldCall {
             let step = step.ok().flatten().ok_or_else(gone)?;
             self.auth.check(Action::Admin, ANYONE)?;
             let is_last = step.step() == pb::HoldStep::Finish;
-            let backup = is_last.then(|| checked(step.backup.clone(), "backup")).transpose()?;
+            let backup = is_last.then(|| check_text_length(step.backup.clone(), "backup")).transpose()?;
             let answer = self.node.step(step).await?;
             if !answer.catalogue.is_empty() {
-                may_back_up(&self.auth, &self.admin.view.control.catalogue())?;
+                check_may_back_up(&self.auth, &self.admin.view.control.catalogue())?;
             }
             let sent = timeout(SILENCE_MAX, self.answers.send(Ok(answer))).await;
             match backup {
@@ -131,7 +131,7 @@ pub(super) fn read_cut(
     admin: &AdminService,
     request: Request<pb::ReadCutRequest>,
 ) -> Answer<Answers<pb::FetchResponse>> {
-    let (Requester { auth, .. }, asked) = admin.acting(request)?;
+    let (AdminCaller { auth, .. }, asked) = admin.split_mutating_request(request)?;
     let name = topic_name(&asked.topic)?;
     auth.check(Action::Consume, name.as_str()).map_err(Refusal::from)?;
     let api = Arc::clone(&admin.backups()?.api);

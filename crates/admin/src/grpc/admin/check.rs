@@ -19,7 +19,7 @@ impl AdminService {
         &self,
         request: Request<pb::CheckReplicasRequest>,
     ) -> Result<pb::ReplicaChecks, Refusal> {
-        let (by, asked) = self.acting(request)?;
+        let (by, asked) = self.split_mutating_request(request)?;
         let catalogue = match topic_name(&asked.topic) {
             Ok(name) if asked.topic != CONTROLLER => self.view.catalogue_with(&name).await?,
             _ => self.view.whole_catalogue().await?,
@@ -48,7 +48,7 @@ impl AdminService {
     ) -> Result<Vec<pb::ReplicaCheck>, Refusal> {
         let integrity = self.integrity.as_ref();
         let integrity = integrity.ok_or_else(|| Refusal::not_now("this node checks no files"))?;
-        let mut all = listed(catalogue, &groups);
+        let mut all = replica_check_rows(catalogue, &groups);
         let nodes: BTreeSet<u32> = all.iter().map(|one| one.node).collect();
         let ask = |node: &u32| integrity.at(NodeId(*node), groups.clone(), starts(NodeId(*node)));
         let answers = join_all(nodes.iter().map(ask)).await;
@@ -97,7 +97,7 @@ fn groups_of(
 }
 
 /// Returns one row for each replica of `groups`, filled in from the catalogue only.
-fn listed(catalogue: &Catalogue, groups: &RangeInclusive<u64>) -> Vec<pb::ReplicaCheck> {
+fn replica_check_rows(catalogue: &Catalogue, groups: &RangeInclusive<u64>) -> Vec<pb::ReplicaCheck> {
     let row = |group: GroupId, name: &str, id: ReplicaId, state: &str| pb::ReplicaCheck {
         name: name.into(),
         group: group.raw(),

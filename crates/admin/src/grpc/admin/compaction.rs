@@ -18,7 +18,7 @@ impl AdminService {
         let catalogue = self.view.catalogue_with(name).await?;
         let topic = find_topic(&catalogue, name)?;
         if start {
-            check_has_passes(name, topic, catalogue.protocol)?;
+            check_supports_compaction(name, topic, catalogue.protocol)?;
         }
         let compaction = self.compaction.as_ref();
         let compaction =
@@ -27,7 +27,7 @@ impl AdminService {
     }
 }
 
-fn check_has_passes(name: &TopicName, topic: &Topic, protocol: u32) -> Result<(), Refusal> {
+fn check_supports_compaction(name: &TopicName, topic: &Topic, protocol: u32) -> Result<(), Refusal> {
     if protocol < COLD_FILES_SINCE {
         return Err(Refusal::not_now(
             "no topic is compacted before the upgrade is finished: upgrade all nodes, then type \

@@ -1,7 +1,7 @@
 //! `TransferLeader`: moves the leadership of a partition, and responds once it has moved.
 
 use super::AdminService;
-use super::arguments::{Requester, find_topic, topic_name};
+use super::arguments::{AdminCaller, find_topic, topic_name};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_frontends::grpc::deadline;
 use duramen_frontends::refusal::Refusal;
@@ -16,7 +16,7 @@ impl AdminService {
     /// Transfers leadership and returns the new leader.
     pub(super) async fn move_leader(
         &self,
-        by: &Requester,
+        by: &AdminCaller,
         request: pb::TransferLeaderRequest,
     ) -> Result<NodeId, Refusal> {
         let name = topic_name(&request.topic)?;

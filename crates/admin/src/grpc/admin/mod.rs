@@ -12,15 +12,15 @@ mod restores;
 mod topics;
 mod users;
 
-pub use backup::Backups;
+pub use backup::BackupBackends;
 pub(super) use restores::RestoresService;
 
 use super::directory;
-use super::observe::{checked, from_this_machine};
+use super::observe::{check_text_length, check_local_caller};
 use crate::directory as services;
 use arguments::{
-    Requester, check_internal_change, check_not_locked_out, new_policy, not_internal, parts,
-    policy, settings, test_named, topic_name,
+    AdminCaller, check_internal_change, check_not_locked_out, new_policy, check_not_internal, split_request,
+    policy, settings, test_resource_access, topic_name,
 };
 use duramen_api::control::ControlError;
 use duramen_api::directory::DirectoryApi;
@@ -43,7 +43,7 @@ use tonic::{Request, Response, Streaming};
 /// The maximum time that a response waits for an access control change to take effect on this node.
 const IN_FORCE_MAX: Duration = Duration::from_secs(2);
 
-type SettingToStore = fn(&str, &str) -> Result<String, String>;
+type SettingNormalizer = fn(&str, &str) -> Result<String, String>;
 
 /// Serves `duramen.v1.Admin`.
 #[derive(Debug, Clone)]
@@ -61,7 +61,7 @@ pub struct AdminService {
     /// The replication factor of a new topic, if the client does not specify one.
     pub replication_default: u32,
     /// Checks the name and value of a topic's setting, and returns the value as it is stored.
-    pub setting_to_store: SettingToStore,
+    pub setting_to_store: SettingNormalizer,
     /// The service directory, or `None` if this node does not register services.
     pub directory: Option<Arc<dyn DirectoryApi>>,
     /// The schema registry, which is served by a separate gRPC service. `None` on a mirror.
@@ -73,21 +73,21 @@ pub struct AdminService {
     /// Checks files for damage. `None` if the node does not check files.
     pub integrity: Option<Arc<dyn IntegrityApi>>,
     /// Serves backups and restores. `None` on a mirror.
-    pub backups: Option<Backups>,
+    pub backups: Option<BackupBackends>,
 }
 
 impl AdminService {
     /// Splits a mutating request into its client and its message, after checking that the client may make changes from
     /// its address.
-    fn acting<T>(&self, request: Request<T>) -> Result<(Requester, T), Refusal> {
+    fn split_mutating_request<T>(&self, request: Request<T>) -> Result<(AdminCaller, T), Refusal> {
         if !self.anyone_may_act {
-            from_this_machine(request.extensions())?;
+            check_local_caller(request.extensions())?;
         }
-        Ok(parts(request))
+        Ok(split_request(request))
     }
 
     /// Changes the catalogue, and records the caller in the audit log.
-    async fn change(&self, by: &Requester, command: Command) -> Result<Outcome, Refusal> {
+    async fn change(&self, by: &AdminCaller, command: Command) -> Result<Outcome, Refusal> {
         // Responses describe the catalogue after the change, and a node with a stalled disk cannot apply the change.
         if self.view.leadership.conditions().is_own_disk_stalled()
             && self.view.control.leader() != self.view.control.node()
@@ -102,7 +102,7 @@ impl AdminService {
     }
 
     /// Checks the partition limit before the command is appended to the controller's log.
-    fn check_room(&self, more: u32) -> Result<(), Refusal> {
+    fn check_partition_limit(&self, more: u32) -> Result<(), Refusal> {
         let checked = self.view.control.catalogue().check_room(more);
         checked.map_err(|rejection| ControlError::Rejected(rejection).into())
     }
@@ -134,12 +134,12 @@ impl pb::admin_server::Admin for AdminService {
         &self,
         request: Request<pb::CreateTopicRequest>,
     ) -> Answer<pb::TopicDescription> {
-        let (by, asked) = self.acting(request)?;
+        let (by, asked) = self.split_mutating_request(request)?;
         let name = topic_name(&asked.name)?;
         by.auth.check(Action::Create, name.as_str()).map_err(Refusal::from)?;
         let or = |asked: u32, default: u32| if asked == 0 { default } else { asked };
         let partitions = or(asked.partitions, 1);
-        self.check_room(partitions)?;
+        self.check_partition_limit(partitions)?;
         let command = Command::CreateTopic {
             name: name.clone(),
             partitions,
@@ -154,7 +154,7 @@ impl pb::admin_server::Admin for AdminService {
         &self,
         request: Request<pb::AlterTopicRequest>,
     ) -> Answer<pb::TopicDescription> {
-        let (by, asked) = self.acting(request)?;
+        let (by, asked) = self.split_mutating_request(request)?;
         let name = topic_name(&asked.name)?;
         by.auth.check(Action::Alter, name.as_str()).map_err(Refusal::from)?;
         let given = |asked: u32| (asked != 0).then_some(asked);
@@ -164,7 +164,7 @@ impl pb::admin_server::Admin for AdminService {
         if let Some(more) =
             has.and_then(|has| asked.partitions.checked_sub(has)).filter(|more| *more > 0)
         {
-            self.check_room(more)?;
+            self.check_partition_limit(more)?;
         }
         let command = Command::AlterTopic {
             name: name.clone(),
@@ -180,11 +180,11 @@ impl pb::admin_server::Admin for AdminService {
         &self,
         request: Request<pb::DeleteTopicRequest>,
     ) -> Answer<pb::DeleteTopicResponse> {
-        let (by, asked) = self.acting(request)?;
+        let (by, asked) = self.split_mutating_request(request)?;
         let name = topic_name(&asked.name)?;
         by.auth.check(Action::Delete, name.as_str()).map_err(Refusal::from)?;
         let catalogue = self.view.whole_catalogue().await.map_err(Refusal::from)?;
-        not_internal(&catalogue, &name)?;
+        check_not_internal(&catalogue, &name)?;
         self.change(&by, Command::DeleteTopic { name }).await?;
         Ok(Response::new(pb::DeleteTopicResponse {}))
     }
@@ -193,7 +193,7 @@ impl pb::admin_server::Admin for AdminService {
         &self,
         request: Request<pb::DescribeTopicRequest>,
     ) -> Answer<pb::TopicDescription> {
-        let (by, asked) = parts(request);
+        let (by, asked) = split_request(request);
         let name = topic_name(&asked.name)?;
         by.auth.check(Action::Describe, name.as_str()).map_err(Refusal::from)?;
         Ok(Response::new(self.describe(&name).await?))
@@ -218,7 +218,7 @@ impl pb::admin_server::Admin for AdminService {
         &self,
         request: Request<pb::CompactTopicRequest>,
     ) -> Answer<pb::TopicCompaction> {
-        let (by, asked) = self.acting(request)?;
+        let (by, asked) = self.split_mutating_request(request)?;
         let name = topic_name(&asked.name)?;
         by.auth.check(Action::Alter, name.as_str()).map_err(Refusal::from)?;
         let started = self.compaction_of(&name, true).await?;
@@ -230,7 +230,7 @@ impl pb::admin_server::Admin for AdminService {
         &self,
         request: Request<pb::DescribeCompactionRequest>,
     ) -> Answer<pb::TopicCompaction> {
-        let (by, asked) = parts(request);
+        let (by, asked) = split_request(request);
         let name = topic_name(&asked.name)?;
         // A client that may start compaction runs already gets this report from that call, and needs it to wait for the
         // runs to complete.
@@ -253,7 +253,7 @@ impl pb::admin_server::Admin for AdminService {
         &self,
         request: Request<pb::LeaveNodeRequest>,
     ) -> Answer<pb::NodeActionResponse> {
-        let (by, asked) = self.acting(request)?;
+        let (by, asked) = self.split_mutating_request(request)?;
         let (node, name) = self.member(asked.node, self.view.control.node()).await?;
         self.change(&by, Command::Leave { node }).await?;
         let mut warnings = Vec::new();
@@ -273,7 +273,7 @@ impl pb::admin_server::Admin for AdminService {
         &self,
         request: Request<pb::ReplaceNodeRequest>,
     ) -> Answer<pb::NodeActionResponse> {
-        let (by, asked) = self.acting(request)?;
+        let (by, asked) = self.split_mutating_request(request)?;
         let (dead, name) = self.member(asked.dead, None).await?;
         let replacement = match asked.replacement {
             none if none.is_empty() => None,
@@ -289,7 +289,7 @@ impl pb::admin_server::Admin for AdminService {
             ))
             .into());
         }
-        let lost = self.lost_without(dead);
+        let lost = self.groups_losing_majority(dead);
         self.change(&by, Command::Leave { node: dead }).await?;
         let mut warnings = Vec::new();
         if !lost.is_empty() {
@@ -313,9 +313,9 @@ impl pb::admin_server::Admin for AdminService {
         &self,
         request: Request<pb::RemoveNodeRequest>,
     ) -> Answer<pb::NodeActionResponse> {
-        let (by, asked) = self.acting(request)?;
+        let (by, asked) = self.split_mutating_request(request)?;
         let (node, name) = self.member(asked.node, None).await?;
-        let lost = self.lost_without(node);
+        let lost = self.groups_losing_majority(node);
         let mut warnings = Vec::new();
         if !lost.is_empty() {
             let which = named(&lost);
@@ -345,7 +345,7 @@ impl pb::admin_server::Admin for AdminService {
         &self,
         request: Request<pb::TransferLeaderRequest>,
     ) -> Answer<pb::TransferLeaderResponse> {
-        let (by, asked) = self.acting(request)?;
+        let (by, asked) = self.split_mutating_request(request)?;
         let leader = self.move_leader(&by, asked).await?;
         Ok(Response::new(pb::TransferLeaderResponse { leader: leader.0 }))
     }
@@ -368,7 +368,7 @@ impl pb::admin_server::Admin for AdminService {
         &self,
         request: Request<pb::FinishUpgradeRequest>,
     ) -> Answer<pb::FinishUpgradeResponse> {
-        let (by, _) = self.acting(request)?;
+        let (by, _) = self.split_mutating_request(request)?;
         let catalogue = self.view.whole_catalogue().await.map_err(Refusal::from)?;
         if let Some(protocol) = catalogue.protocol_to_raise() {
             self.change(&by, Command::RaiseProtocol { protocol }).await?;
@@ -389,7 +389,7 @@ impl pb::admin_server::Admin for AdminService {
         request: Request<pb::ChangeAccessRequest>,
     ) -> Answer<pb::AccessState> {
         use pb::change_access_request::Change;
-        let (by, asked) = self.acting(request)?;
+        let (by, asked) = self.split_mutating_request(request)?;
         let change = match asked.change {
             Some(Change::Add(text)) => AccessChange::Add(new_policy(&text)?),
             Some(Change::Remove(text)) => AccessChange::Remove(policy(&text)?),
@@ -413,17 +413,17 @@ impl pb::admin_server::Admin for AdminService {
         &self,
         request: Request<pb::TestAccessRequest>,
     ) -> Answer<pb::TestAccessResponse> {
-        let (by, pb::TestAccessRequest { subject, action, object }) = parts(request);
-        let subject = checked(subject, "subject")?;
+        let (by, pb::TestAccessRequest { subject, action, object }) = split_request(request);
+        let subject = check_text_length(subject, "subject")?;
         let action: Action = action.parse().map_err(|()| {
             let known = Action::ALL.map(Action::name).join(", ");
             Refusal::invalid(format!("there is no such action; there are {known}"))
         })?;
-        let object = if object.is_empty() { ANYONE.to_owned() } else { checked(object, "object")? };
+        let object = if object.is_empty() { ANYONE.to_owned() } else { check_text_length(object, "object")? };
         let catalogue = self.view.whole_catalogue().await.map_err(Refusal::from)?;
         if let Some(named) = Named::split(&object) {
             let policy = &catalogue.access.policy;
-            return Ok(Response::new(test_named(&by.auth, policy, &subject, action, named)?));
+            return Ok(Response::new(test_resource_access(&by.auth, policy, &subject, action, named)?));
         }
         let speaking = catalogue.access.policy.speaking(&subject, action, &object);
         let is_taken = speaking.iter().any(|rule| rule.effect == Effect::Deny);
@@ -482,27 +482,27 @@ impl pb::admin_server::Admin for AdminService {
         &self,
         request: Request<pb::RegisterServiceRequest>,
     ) -> Answer<pb::RegisterServiceResponse> {
-        let (Requester { auth, metadata }, asked) = self.acting(request)?;
+        let (AdminCaller { auth, metadata }, asked) = self.split_mutating_request(request)?;
         let answer = services::register(self.directory.as_deref(), asked);
-        directory::permitted((&auth, &metadata), Action::Produce, self.wait_max, answer).await
+        directory::run_if_authorized((&auth, &metadata), Action::Produce, self.wait_max, answer).await
     }
 
     async fn deregister_service(
         &self,
         request: Request<pb::DeregisterServiceRequest>,
     ) -> Answer<pb::ServiceRegistrations> {
-        let (Requester { auth, metadata }, asked) = self.acting(request)?;
+        let (AdminCaller { auth, metadata }, asked) = self.split_mutating_request(request)?;
         let answer = services::deregister(self.directory.as_deref(), asked);
-        directory::permitted((&auth, &metadata), Action::Produce, self.wait_max, answer).await
+        directory::run_if_authorized((&auth, &metadata), Action::Produce, self.wait_max, answer).await
     }
 
     async fn list_services(
         &self,
         request: Request<pb::ListServicesRequest>,
     ) -> Answer<pb::ServiceRegistrations> {
-        let (Requester { auth, metadata }, asked) = self.acting(request)?;
+        let (AdminCaller { auth, metadata }, asked) = self.split_mutating_request(request)?;
         let answer = services::list(self.directory.as_deref(), asked);
-        directory::permitted((&auth, &metadata), Action::Describe, self.wait_max, answer).await
+        directory::run_if_authorized((&auth, &metadata), Action::Describe, self.wait_max, answer).await
     }
 }
 

@@ -1,8 +1,8 @@
 //! Helpers for the RPCs about nodes and leaders: looking up a member, and determining the impact of losing it.
 
 use super::AdminService;
-use super::arguments::Requester;
-use crate::grpc::observe::checked;
+use super::arguments::AdminCaller;
+use crate::grpc::observe::check_text_length;
 use duramen_frontends::cluster::named;
 use duramen_frontends::refusal::Refusal;
 use duramen_metadata::cluster::{
@@ -18,7 +18,7 @@ impl AdminService {
         asked: String,
         empty: Option<NodeId>,
     ) -> Result<(NodeId, String), Refusal> {
-        let asked = checked(asked, "node")?;
+        let asked = check_text_length(asked, "node")?;
         // With an incomplete catalogue, `n3` could be mistaken for id 3 although another node has that name.
         let catalogue = self.view.whole_catalogue().await?;
         let found = match (asked.is_empty(), empty) {
@@ -40,7 +40,7 @@ impl AdminService {
     }
 
     /// The names of the groups that would lose their majority without `node`.
-    pub(super) fn lost_without(&self, node: NodeId) -> Vec<String> {
+    pub(super) fn groups_losing_majority(&self, node: NodeId) -> Vec<String> {
         let catalogue = self.view.control.catalogue();
         let alive = self.view.alive(&catalogue);
         let lost = lost_without(&catalogue, node, &alive);
@@ -54,7 +54,7 @@ impl AdminService {
     /// Adds a replica on `to` for each partition that has one on `from` and none on `to`.
     pub(super) async fn add_replicas(
         &self,
-        by: &Requester,
+        by: &AdminCaller,
         from: NodeId,
         to: NodeId,
     ) -> Result<usize, Refusal> {

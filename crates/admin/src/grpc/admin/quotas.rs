@@ -1,7 +1,7 @@
 //! The quota RPCs of `duramen.v1.Admin`. Permissions have already been checked against the method table.
 
 use super::AdminService;
-use super::arguments::Requester;
+use super::arguments::AdminCaller;
 use crate::users;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_frontends::grpc::{Answer, deadline};
@@ -13,7 +13,7 @@ pub(super) async fn set(
     admin: &AdminService,
     request: Request<pb::SetQuotaRequest>,
 ) -> Answer<pb::UserQuota> {
-    let (by, asked) = admin.acting(request)?;
+    let (by, asked) = admin.split_mutating_request(request)?;
     let user = user_of(asked.user, asked.is_default)?;
     let [write, read] =
         [asked.write_bytes_per_second, asked.read_bytes_per_second].map(|rate| match rate {
@@ -26,14 +26,14 @@ pub(super) async fn set(
     }
     change(admin, &by, QuotaChange::Alter { user: user.clone(), write, read }).await?;
     let rates = admin.view.control.users().quotas().stored(user.as_deref());
-    Ok(Response::new(described(user, rates)))
+    Ok(Response::new(quota_to_pb(user, rates)))
 }
 
 pub(super) async fn delete(
     admin: &AdminService,
     request: Request<pb::DeleteQuotaRequest>,
 ) -> Answer<pb::DeleteQuotaResponse> {
-    let (by, asked) = admin.acting(request)?;
+    let (by, asked) = admin.split_mutating_request(request)?;
     let user = user_of(asked.user, asked.is_default)?;
     change(admin, &by, QuotaChange::Delete { user }).await?;
     Ok(Response::new(pb::DeleteQuotaResponse {}))
@@ -44,14 +44,14 @@ pub(super) async fn list(
     request: Request<pb::ListQuotasRequest>,
 ) -> Answer<pb::ListQuotasResponse> {
     let time = deadline::at_most(admin.wait_max, request.metadata());
-    let users = users::confirmed(&*admin.view.control, time).await.map_err(Refusal::from)?;
+    let users = users::read_confirmed_users(&*admin.view.control, time).await.map_err(Refusal::from)?;
     let all = users.quotas();
-    let default = (!all.default.is_empty()).then(|| described(None, all.default));
-    let named = all.by_name.iter().map(|(user, rates)| described(Some(user.clone()), *rates));
+    let default = (!all.default.is_empty()).then(|| quota_to_pb(None, all.default));
+    let named = all.by_name.iter().map(|(user, rates)| quota_to_pb(Some(user.clone()), *rates));
     Ok(Response::new(pb::ListQuotasResponse { quotas: default.into_iter().chain(named).collect() }))
 }
 
-async fn change(admin: &AdminService, by: &Requester, change: QuotaChange) -> Result<(), Refusal> {
+async fn change(admin: &AdminService, by: &AdminCaller, change: QuotaChange) -> Result<(), Refusal> {
     let time = deadline::at_most(admin.wait_max, &by.metadata);
     Ok(users::change_quota(&*admin.view.control, &by.auth, change, time).await?)
 }
@@ -65,7 +65,7 @@ fn user_of(user: String, is_default: bool) -> Result<Option<String>, Refusal> {
     Ok((!is_default).then_some(user))
 }
 
-fn described(user: Option<String>, rates: ByteRates) -> pb::UserQuota {
+fn quota_to_pb(user: Option<String>, rates: ByteRates) -> pb::UserQuota {
     pb::UserQuota {
         is_default: user.is_none(),
         user: user.unwrap_or_default(),

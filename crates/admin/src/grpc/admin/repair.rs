@@ -22,7 +22,7 @@ const WITHOUT_SOURCE: &str = "restore the topic from a backup (`duramen backup l
 
 /// The decision on a repair request.
 #[derive(Debug, PartialEq, Eq)]
-enum Decision {
+enum RepairDecision {
     Drop,
     /// An earlier request has already dropped the replica.
     Dropped,
@@ -36,7 +36,7 @@ impl AdminService {
         &self,
         request: Request<pb::RepairReplicaRequest>,
     ) -> Result<pb::RepairReplicaResponse, Refusal> {
-        let (by, asked) = self.acting(request)?;
+        let (by, asked) = self.split_mutating_request(request)?;
         let group = GroupId::from_raw(asked.group);
         let replica =
             ReplicaId::from_raw(u64::from(asked.node) << 32 | u64::from(asked.incarnation));
@@ -51,25 +51,25 @@ impl AdminService {
         let (name, node) = (catalogue.name_of(group), catalogue.node_name(replica.node()));
         let what = format!("repair {name} on {node}");
         let refusal = match self.decide(group, replica).await? {
-            Decision::Drop => {
+            RepairDecision::Drop => {
                 self.change(&by, Command::DropReplica { group: group.raw(), replica }).await?;
                 by.auth.acted(what, "begun".into());
                 return Ok(pb::RepairReplicaResponse {});
             }
-            Decision::Dropped => return Ok(pb::RepairReplicaResponse {}),
-            Decision::Wait => Refusal::not_now(
+            RepairDecision::Dropped => return Ok(pb::RepairReplicaResponse {}),
+            RepairDecision::Wait => Refusal::not_now(
                 "no intact replica has all committed records yet; try again when one has caught up",
             ),
-            Decision::Refuse(why) => Refusal::not_now(why),
+            RepairDecision::Refuse(why) => Refusal::not_now(why),
         };
         by.auth.acted(what, refusal.message().to_owned());
         Err(refusal)
     }
 
-    async fn decide(&self, group: GroupId, replica: ReplicaId) -> Result<Decision, Refusal> {
+    async fn decide(&self, group: GroupId, replica: ReplicaId) -> Result<RepairDecision, Refusal> {
         if group == GroupId::CONTROLLER {
             let node = self.view.control.catalogue().node_argument(replica.node());
-            return Ok(Decision::Refuse(controller_advice(&node)));
+            return Ok(RepairDecision::Refuse(controller_advice(&node)));
         }
         // The target offset is fixed at the first poll, because under load a follower is always slightly behind.
         let mut committed = None;
@@ -78,11 +78,11 @@ impl AdminService {
             let all = self.checks_of(&catalogue, group.raw()..=group.raw(), &|_| false).await?;
             let highest = all.iter().map(|one| one.high_watermark).max().unwrap_or(0);
             match decision(&catalogue, &all, replica, *committed.get_or_insert(highest)) {
-                Decision::Wait => tokio::time::sleep(LOOK_INTERVAL).await,
+                RepairDecision::Wait => tokio::time::sleep(LOOK_INTERVAL).await,
                 decided => return Ok(decided),
             }
         }
-        Ok(Decision::Wait)
+        Ok(RepairDecision::Wait)
     }
 }
 
@@ -100,25 +100,25 @@ fn decision(
     all: &[pb::ReplicaCheck],
     replica: ReplicaId,
     committed: u64,
-) -> Decision {
+) -> RepairDecision {
     let is_it = |one: &&pb::ReplicaCheck| {
         (one.node, one.incarnation) == (replica.node().0, replica.incarnation())
     };
     let Some(target) = all.iter().find(is_it).filter(|one| one.state != "leaving") else {
-        return Decision::Dropped;
+        return RepairDecision::Dropped;
     };
     let others: Vec<_> = all.iter().filter(|one| !is_it(one)).collect();
     if others.is_empty() {
-        return Decision::Refuse(format!("it is the only replica; {WITHOUT_SOURCE}"));
+        return RepairDecision::Refuse(format!("it is the only replica; {WITHOUT_SOURCE}"));
     }
     if let Some(other) = others.iter().find(|one| one.state != "member") {
         let (node, state) = (catalogue.node_name(NodeId(other.node)), &other.state);
-        return Decision::Refuse(format!(
+        return RepairDecision::Refuse(format!(
             "the replica on {node} is still {state}; try again later"
         ));
     }
     if !target.error.is_empty() {
-        return Decision::Refuse(format!(
+        return RepairDecision::Refuse(format!(
             "{}; start that node, or replace it with `duramen node replace {}`",
             target.error,
             catalogue.node_argument(replica.node())
@@ -131,7 +131,7 @@ fn decision(
     if serving.len() * 2 <= others.len() || serving_now * 2 <= others.len() + votes {
         let down =
             all.iter().filter(|one| !one.serving).map(|one| catalogue.node_name(NodeId(one.node)));
-        return Decision::Refuse(format!(
+        return RepairDecision::Refuse(format!(
             "the other replicas are not a living majority (not in service: {}); bring them \
              back first; if they are gone for good: docs/runbooks.md, \"A majority is lost\"",
             down.collect::<Vec<_>>().join(", ")
@@ -139,11 +139,11 @@ fn decision(
     }
     let mut intact = serving.iter().filter(|one| one.damage.is_empty()).peekable();
     if intact.peek().is_none() {
-        return Decision::Refuse(format!(
+        return RepairDecision::Refuse(format!(
             "all other replicas that are in service are damaged too; {WITHOUT_SOURCE}"
         ));
     }
-    if intact.any(|one| one.high_watermark >= committed) { Decision::Drop } else { Decision::Wait }
+    if intact.any(|one| one.high_watermark >= committed) { RepairDecision::Drop } else { RepairDecision::Wait }
 }
 
 #[cfg(test)]
@@ -152,7 +152,7 @@ mod tests {
 
     /// `replicas` has one letter for each node: intact, damaged, quarantined, unreachable, behind, joining or leaving.
     /// The first node is the one to repair.
-    fn decide(replicas: &str) -> Decision {
+    fn decide(replicas: &str) -> RepairDecision {
         let replica = |(node, letter): (u32, char)| pb::ReplicaCheck {
             node,
             incarnation: node,
@@ -175,7 +175,7 @@ mod tests {
     #[test]
     fn a_replica_is_dropped_only_if_a_majority_and_an_intact_copy_stay() {
         for replicas in ["dii", "qii", "ddi", "dbi", "di", "qiiiu", "jii"] {
-            assert_eq!(decide(replicas), Decision::Drop, "{replicas}");
+            assert_eq!(decide(replicas), RepairDecision::Drop, "{replicas}");
         }
         for (replicas, why) in [
             ("d", "only replica; restore"),
@@ -190,12 +190,12 @@ mod tests {
         ] {
             let decided = decide(replicas);
             assert!(
-                matches!(&decided, Decision::Refuse(it) if it.contains(why)),
+                matches!(&decided, RepairDecision::Refuse(it) if it.contains(why)),
                 "{replicas}: {decided:?}"
             );
         }
-        assert_eq!(decide("ddb"), Decision::Wait);
-        assert_eq!(decide("lii"), Decision::Dropped);
-        assert_eq!(decide(""), Decision::Dropped);
+        assert_eq!(decide("ddb"), RepairDecision::Wait);
+        assert_eq!(decide("lii"), RepairDecision::Dropped);
+        assert_eq!(decide(""), RepairDecision::Dropped);
     }
 }

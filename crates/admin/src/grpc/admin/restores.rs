@@ -34,7 +34,7 @@ fn done() -> Answer<pb::RestoreStepDone> {
     Ok(Response::new(pb::RestoreStepDone {}))
 }
 
-fn described(
+fn describe_restoring_topic(
     catalogue: &Catalogue,
     alive: &BTreeSet<NodeId>,
     name: &TopicName,
@@ -60,7 +60,7 @@ impl pb::restores_server::Restores for RestoresService {
         &self,
         request: Request<pb::DescribeRestoreRequest>,
     ) -> Answer<pb::RestoreState> {
-        let (_, asked) = self.admin.acting(request)?;
+        let (_, asked) = self.admin.split_mutating_request(request)?;
         self.admin.backups()?;
         let control = &self.admin.view.control;
         if !is_confirmed(control.confirm()).await || !control.catalogue().is_founded() {
@@ -71,7 +71,7 @@ impl pb::restores_server::Restores for RestoresService {
         let found = asked.topics.iter().filter_map(|name| catalogue.topics.get_key_value(&**name));
         Ok(Response::new(pb::RestoreState {
             rpc_addrs: catalogue.active_nodes().map(|(_, node)| node.rpc_addr.clone()).collect(),
-            topics: found.map(|(name, topic)| described(&catalogue, &alive, name, topic)).collect(),
+            topics: found.map(|(name, topic)| describe_restoring_topic(&catalogue, &alive, name, topic)).collect(),
         }))
     }
 
@@ -79,7 +79,7 @@ impl pb::restores_server::Restores for RestoresService {
         &self,
         request: Request<pb::BeginRestoreRequest>,
     ) -> Answer<pb::RestoreStepDone> {
-        let (by, asked) = self.admin.acting(request)?;
+        let (by, asked) = self.admin.split_mutating_request(request)?;
         let pb::BeginRestoreRequest { origin, partitions, replication_factor, .. } = asked;
         let (name, term) = (topic_name(&asked.topic)?, Term(asked.term));
         let settings = TopicSettings(asked.settings.into_iter().collect());
@@ -102,7 +102,7 @@ impl pb::restores_server::Restores for RestoresService {
         &self,
         request: Request<pb::FillPartitionRequest>,
     ) -> Answer<pb::FillPartitionResponse> {
-        let (by, asked) = self.admin.acting(request)?;
+        let (by, asked) = self.admin.split_mutating_request(request)?;
         let (topic, partition) = (TopicId(asked.topic_id), asked.partition);
         let start = Offset(asked.deleted_before);
         let missing = self.admin.backups()?.restores.seal(asked).await?;
@@ -123,7 +123,7 @@ impl pb::restores_server::Restores for RestoresService {
         &self,
         request: Request<pb::UploadPartRequest>,
     ) -> Answer<pb::RestoreStepDone> {
-        let (_, asked) = self.admin.acting(request)?;
+        let (_, asked) = self.admin.split_mutating_request(request)?;
         self.admin.backups()?.restores.upload(asked).await?;
         done()
     }
@@ -132,7 +132,7 @@ impl pb::restores_server::Restores for RestoresService {
         &self,
         request: Request<pb::RestorePositionsRequest>,
     ) -> Answer<pb::RestoreStepDone> {
-        let (by, asked) = self.admin.acting(request)?;
+        let (by, asked) = self.admin.split_mutating_request(request)?;
         let catalogue = self.admin.view.control.catalogue_with_restoring();
         let found = catalogue.restoring().find(|(_, topic, _)| topic.id.0 == asked.topic_id);
         let (name, topic, _) = found
@@ -163,7 +163,7 @@ impl pb::restores_server::Restores for RestoresService {
         &self,
         request: Request<pb::FinishRestoreRequest>,
     ) -> Answer<pb::RestoreStepDone> {
-        let (by, asked) = self.admin.acting(request)?;
+        let (by, asked) = self.admin.split_mutating_request(request)?;
         let topics: Vec<_> = asked.topic_ids.into_iter().map(TopicId).collect();
         if !(1..=PARTITIONS_MAX as usize).contains(&topics.len()) {
             return Err(Refusal::invalid(format!("name 1 to {PARTITIONS_MAX} topics")).into());

@@ -22,18 +22,18 @@ use tokio::sync::watch;
 use tonic::Code;
 
 #[derive(Debug)]
-struct NoProblems;
+struct AlwaysHealthy;
 
-impl HealthApi for NoProblems {
+impl HealthApi for AlwaysHealthy {
     fn problems(&self) -> Vec<pb::NodeProblem> {
         Vec::new()
     }
 }
 
 #[derive(Debug)]
-struct InMemory(watch::Sender<Arc<Catalogue>>);
+struct InMemoryControl(watch::Sender<Arc<Catalogue>>);
 
-impl InMemory {
+impl InMemoryControl {
     fn apply(&self, command: &Command) -> Result<Outcome, ControlError> {
         let mut catalogue = Catalogue::clone(&self.0.borrow());
         let outcome = catalogue.apply(command)?;
@@ -42,7 +42,7 @@ impl InMemory {
     }
 }
 
-impl ControlApi for InMemory {
+impl ControlApi for InMemoryControl {
     fn catalogue(&self) -> Arc<Catalogue> {
         self.0.borrow().clone()
     }
@@ -74,9 +74,9 @@ impl ControlApi for InMemory {
 }
 
 #[derive(Debug, Default)]
-struct Recorded(Mutex<Vec<(GroupId, Option<ReplicaId>)>>);
+struct TransferRecorder(Mutex<Vec<(GroupId, Option<ReplicaId>)>>);
 
-impl ReplicaControl for Recorded {
+impl ReplicaControl for TransferRecorder {
     fn desire(&self, _: GroupId, _: Vec<ReplicaId>) -> Result<(), String> {
         unreachable!("the controller's own affair")
     }
@@ -89,9 +89,9 @@ impl ReplicaControl for Recorded {
 
 /// The nodes without a connection to this one.
 #[derive(Debug, Default)]
-struct Missed(Mutex<BTreeSet<NodeId>>);
+struct UnreachableNodeSet(Mutex<BTreeSet<NodeId>>);
 
-impl Connections for Missed {
+impl Connections for UnreachableNodeSet {
     fn reaches(&self, node: NodeId) -> bool {
         !self.misses(node)
     }
@@ -116,15 +116,15 @@ fn node_self(number: u32) -> NodeReport {
 
 struct Cluster {
     service: AdminService,
-    control: Arc<InMemory>,
-    acts: Arc<Recorded>,
-    missed: Arc<Missed>,
+    control: Arc<InMemoryControl>,
+    acts: Arc<TransferRecorder>,
+    missed: Arc<UnreachableNodeSet>,
 }
 
 impl Cluster {
     /// Creates three nodes with the given gossip states, each with a replica of `log`. Requests go to node 1.
     fn of(seen: [Seen; 3]) -> Self {
-        let control = Arc::new(InMemory(watch::channel(Arc::default()).0));
+        let control = Arc::new(InMemoryControl(watch::channel(Arc::default()).0));
         let presence = PresenceBoard::default();
         let mut board = Presence::new();
         let found = Command::Found { cluster_id: "c1".into(), node: node_self(1) };
@@ -164,14 +164,14 @@ impl Cluster {
         let leadership = Arc::new(Leadership::default());
         leadership.learn(GroupId::LOG, Term(1), Some(ReplicaId::FIRST));
         leadership.learn(GroupId::CONTROLLER, Term(1), Some(ReplicaId::FIRST));
-        let acts = Arc::new(Recorded::default());
+        let acts = Arc::new(TransferRecorder::default());
         let gate = duramen_metadata::access::Gate::default();
-        let missed = Arc::new(Missed::default());
+        let missed = Arc::new(UnreachableNodeSet::default());
         let peers = missed.clone() as _;
         let view = ClusterView { control: control.clone() as _, leadership, presence, peers, gate };
         let service = AdminService {
             transactions: None,
-            health: Arc::new(NoProblems),
+            health: Arc::new(AlwaysHealthy),
             view,
             acts: acts.clone() as _,
             anyone_may_act: false,

@@ -1,7 +1,7 @@
 //! Builds the topic descriptions in the responses of `duramen.v1.Admin`.
 
 use super::AdminService;
-use super::arguments::{Requester, find_topic};
+use super::arguments::{AdminCaller, find_topic};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_frontends::grpc::deadline;
 use duramen_frontends::refusal::Refusal;
@@ -29,7 +29,7 @@ impl AdminService {
     /// leaders, so this function waits for them on its behalf.
     pub(super) async fn describe_new(
         &self,
-        by: &Requester,
+        by: &AdminCaller,
         name: &TopicName,
     ) -> Result<pb::TopicDescription, Refusal> {
         let mut topic = match self.describe(name).await {

@@ -16,7 +16,7 @@ pub(super) async fn set(
     admin: &AdminService,
     request: Request<pb::SetUserRequest>,
 ) -> Answer<pb::SetUserResponse> {
-    let (by, pb::SetUserRequest { name, password }) = admin.acting(request)?;
+    let (by, pb::SetUserRequest { name, password }) = admin.split_mutating_request(request)?;
     check_name(&name)?;
     check_password(&password)?;
     let keys = by.auth.keys_of_new(password).await.map_err(Refusal::from)?;
@@ -30,7 +30,7 @@ pub(super) async fn delete(
     admin: &AdminService,
     request: Request<pb::DeleteUserRequest>,
 ) -> Answer<pb::DeleteUserResponse> {
-    let (by, pb::DeleteUserRequest { name }) = admin.acting(request)?;
+    let (by, pb::DeleteUserRequest { name }) = admin.split_mutating_request(request)?;
     check_name(&name)?;
     let (change, time) =
         (UserChange::Delete { name }, deadline::at_most(admin.wait_max, &by.metadata));
@@ -43,7 +43,7 @@ pub(super) async fn list(
     request: Request<pb::ListUsersRequest>,
 ) -> Answer<pb::ListUsersResponse> {
     let time = deadline::at_most(admin.wait_max, request.metadata());
-    let all = users::confirmed(&*admin.view.control, time).await.map_err(Refusal::from)?;
+    let all = users::read_confirmed_users(&*admin.view.control, time).await.map_err(Refusal::from)?;
     let users = all.by_name.iter().map(|(name, user)| pb::UserDescription {
         name: name.clone(),
         mechanisms: user.keys.iter().map(|keys| keys.mechanism.name().into()).collect(),

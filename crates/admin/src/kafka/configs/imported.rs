@@ -1,7 +1,7 @@
 //! The settings of a topic that is copied from Apache Kafka.
 
 use super::{
-    CLEANUP_POLICY, DURABILITY, Edit, SOURCE_TOPIC, TopicConfigs, TopicDefaults, names, tiering,
+    CLEANUP_POLICY, DURABILITY, ConfigEdit, SOURCE_TOPIC, TopicConfigs, TopicDefaults, names, tiering,
 };
 use duramen_metadata::cluster::{PROTOCOL, TopicSettings, has_no_effect, kafka_settings};
 
@@ -68,7 +68,7 @@ pub fn imported_settings(
     let mut edits = Vec::new();
     let mut settings = TopicSettings::default();
     for (name, value) in carried {
-        edits.push((name, Edit::Set(Some(value))));
+        edits.push((name, ConfigEdit::Set(Some(value))));
         match configs.create(&edits) {
             Ok(accepted) => settings = accepted,
             Err((_, why)) if name == CLEANUP_POLICY => return Err(why),

@@ -32,7 +32,7 @@ const UNLIMITED_BYTES: (&str, &str) = ("retention_bytes", "1073741824GiB");
 
 /// One setting as clients see it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Config {
+pub struct KafkaConfigEntry {
     pub name: &'static str,
     pub value: String,
     /// Whether the setting is set on this topic rather than inherited.
@@ -44,7 +44,7 @@ pub struct Config {
     pub of_broker: Option<(&'static str, String)>,
 }
 
-impl Config {
+impl KafkaConfigEntry {
     /// Returns Kafka's config source code: the topic or a default.
     pub fn source(&self) -> i8 {
         if self.is_own { SOURCE_TOPIC } else { SOURCE_DEFAULT }
@@ -66,7 +66,7 @@ impl Config {
 
 /// A change of one setting.
 #[derive(Debug, Clone, Copy)]
-pub enum Edit<'v> {
+pub enum ConfigEdit<'v> {
     /// Sets the value. `None` resets the setting to its default.
     Set(Option<&'v str>),
     /// Adds items to a list.
@@ -76,9 +76,9 @@ pub enum Edit<'v> {
 }
 
 /// Changes, each with the name of its setting.
-pub type Edits<'v> = [(&'v str, Edit<'v>)];
+pub type ConfigEdits<'v> = [(&'v str, ConfigEdit<'v>)];
 /// Values, keyed by Kafka's setting names.
-type Values = BTreeMap<&'static str, String>;
+type KafkaConfigValues = BTreeMap<&'static str, String>;
 
 /// The settings of one topic, with the context needed to interpret them.
 #[derive(Debug, Clone, Copy)]
@@ -94,28 +94,28 @@ pub struct TopicConfigs<'t> {
 
 impl TopicConfigs<'_> {
     /// Returns all settings, including inherited ones.
-    pub fn describe(&self) -> Vec<Config> {
-        let own = self.own();
+    pub fn describe(&self) -> Vec<KafkaConfigEntry> {
+        let own = self.topic_overrides();
         let configs = names().filter_map(|name| {
             let value = own.get(name).cloned().or_else(|| self.default_of(name))?;
             let (kind, default) = types::type_and_default(name);
             let (is_own, of_broker) = (own.contains_key(name), default.zip(self.default_of(name)));
-            Some(Config { name, value, is_own, is_fixed: false, kind, of_broker })
+            Some(KafkaConfigEntry { name, value, is_own, is_fixed: false, kind, of_broker })
         });
         configs.collect()
     }
 
     /// Returns the settings to store for a new topic. During an unfinished upgrade, values that cannot be stored yet
     /// are omitted if the topic behaves the same without them, because applications create their topics at startup.
-    pub fn create(&self, edits: &Edits<'_>) -> Result<TopicSettings, KafkaError> {
-        self.store(&self.edit(Values::new(), edits)?)
+    pub fn create(&self, edits: &ConfigEdits<'_>) -> Result<TopicSettings, KafkaError> {
+        self.settings_to_store(&self.edit(KafkaConfigValues::new(), edits)?)
     }
 
     /// Returns the changes to apply to the catalogue. With `is_whole`, settings that `edits` does not name are reset to
     /// their defaults, except those that Kafka clients cannot see, such as plugins.
-    pub fn alter(&self, edits: &Edits<'_>, is_whole: bool) -> Result<TopicSettings, KafkaError> {
-        let wanted = self.edit(if is_whole { Values::new() } else { self.own() }, edits)?;
-        let after = self.store(&wanted)?;
+    pub fn alter(&self, edits: &ConfigEdits<'_>, is_whole: bool) -> Result<TopicSettings, KafkaError> {
+        let wanted = self.edit(if is_whole { KafkaConfigValues::new() } else { self.topic_overrides() }, edits)?;
+        let after = self.settings_to_store(&wanted)?;
         let is_named = |name: &str| edits.iter().any(|(named, _)| *named == name);
         let shown = TopicConfigs { stored: &after, ..*self }.describe();
         let is_shown = |name: &str, value: &str| {
@@ -139,7 +139,7 @@ impl TopicConfigs<'_> {
     }
 
     /// Returns the values that are set on this topic rather than inherited.
-    fn own(&self) -> Values {
+    fn topic_overrides(&self) -> KafkaConfigValues {
         let value_of = |name: &'static str| match name {
             CLEANUP_POLICY if self.stored.looks_compacted() => Some(COMPACT.to_owned()),
             CLEANUP_POLICY => {
@@ -166,7 +166,7 @@ impl TopicConfigs<'_> {
         }
     }
 
-    fn edit(&self, mut values: Values, edits: &Edits<'_>) -> Result<Values, KafkaError> {
+    fn edit(&self, mut values: KafkaConfigValues, edits: &ConfigEdits<'_>) -> Result<KafkaConfigValues, KafkaError> {
         for (name, edit) in edits {
             let Some(name) = names().find(|known| known == name) else {
                 let name: String = name.chars().take(80).collect();
@@ -178,11 +178,11 @@ impl TopicConfigs<'_> {
             let is_list = name == CLEANUP_POLICY || name.ends_with(".throttled.replicas");
             let now = values.remove(name).or_else(|| self.default_of(name)).unwrap_or_default();
             let value = match *edit {
-                Edit::Set(None) => continue,
-                Edit::Set(Some(value)) if is_list => list(value, ""),
-                Edit::Set(Some(value)) => scalar(value),
-                Edit::Append(more) if is_list => list(&format!("{now},{more}"), ""),
-                Edit::Subtract(less) if is_list => list(&now, less),
+                ConfigEdit::Set(None) => continue,
+                ConfigEdit::Set(Some(value)) if is_list => list(value, ""),
+                ConfigEdit::Set(Some(value)) => scalar(value),
+                ConfigEdit::Append(more) if is_list => list(&format!("{now},{more}"), ""),
+                ConfigEdit::Subtract(less) if is_list => list(&now, less),
                 _ => return Err(invalid(format!("{name} is not a list: set its value"))),
             };
             if name == CLEANUP_POLICY {
@@ -201,8 +201,8 @@ impl TopicConfigs<'_> {
     }
 
     /// Returns the settings to store so that clients read back `wanted`. Unchanged values keep their stored form.
-    fn store(&self, wanted: &Values) -> Result<TopicSettings, KafkaError> {
-        let (own, mut after) = (self.own(), self.stored.clone());
+    fn settings_to_store(&self, wanted: &KafkaConfigValues) -> Result<TopicSettings, KafkaError> {
+        let (own, mut after) = (self.topic_overrides(), self.stored.clone());
         for name in names().filter(|name| own.get(name) != wanted.get(name)) {
             after.0.retain(|key, _| key != name && key != key_of(name));
             let Some(value) = wanted.get(name) else { continue };
@@ -213,7 +213,7 @@ impl TopicConfigs<'_> {
                 after.0.insert(key_of(name).into(), value.into());
             }
         }
-        self.tier(wanted, &mut after)?;
+        self.apply_tiering_settings(wanted, &mut after)?;
         let policy = wanted.get(CLEANUP_POLICY);
         if policy.is_some() && !after.looks_compacted() {
             after.0.entry(CLEANUP.into()).or_insert_with(|| CLEANUP_KEEP.into());

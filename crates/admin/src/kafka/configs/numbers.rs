@@ -6,9 +6,9 @@ use duramen_metadata::cluster::{TopicSettings, UNLIMITED};
 use std::time::Duration;
 
 /// Units, the largest first, and how many milliseconds or bytes each has.
-type Units = [(&'static str, u64); 5];
-const AGES: Units = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1000), ("ms", 1)];
-const SIZES: Units =
+type UnitTable = [(&'static str, u64); 5];
+const AGES: UnitTable = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1000), ("ms", 1)];
+const SIZES: UnitTable =
     [("TiB", 1 << 40), ("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10), ("B", 1)];
 /// The longest time that a node accepts: 100 years.
 const AGE_MS_MAX: u64 = 36_500 * 86_400_000;
@@ -19,8 +19,8 @@ const NO_LIMIT: &str = "-1";
 /// Stores a Kafka value as its native equivalent. Also stores the original number if it cannot be recovered from the
 /// native value.
 pub fn write(settings: &mut TopicSettings, name: &str, given: &str, defaults: &TopicDefaults) {
-    let effect = effect(name, given, defaults);
-    if effect.as_ref().and_then(|effect| shown(name, effect)).as_deref() != Some(given) {
+    let effect = to_native_value(name, given, defaults);
+    if effect.as_ref().and_then(|effect| to_kafka_value(name, effect)).as_deref() != Some(given) {
         settings.0.insert(name.into(), given.into());
     }
     settings.0.extend(effect.map(|effect| (key_of(name).to_owned(), effect)));
@@ -29,9 +29,9 @@ pub fn write(settings: &mut TopicSettings, name: &str, given: &str, defaults: &T
 /// Returns the Kafka value that is set on the topic. The client's original number is reported only until the native
 /// value is changed by other means.
 pub fn read(settings: &TopicSettings, name: &str, defaults: &TopicDefaults) -> Option<String> {
-    let now = settings.0.get(key_of(name)).and_then(|effect| shown(name, effect));
+    let now = settings.0.get(key_of(name)).and_then(|effect| to_kafka_value(name, effect));
     let given = settings.0.get(name).filter(|given| {
-        effect(name, given, defaults).and_then(|effect| shown(name, &effect)) == now
+        to_native_value(name, given, defaults).and_then(|effect| to_kafka_value(name, &effect)) == now
     });
     given.cloned().or(now)
 }
@@ -48,7 +48,7 @@ pub fn inherited(name: &str, defaults: &TopicDefaults) -> String {
 }
 
 /// Converts a Kafka value to a native value. Returns `None` if the node's default applies.
-pub fn effect(name: &str, given: &str, defaults: &TopicDefaults) -> Option<String> {
+pub fn to_native_value(name: &str, given: &str, defaults: &TopicDefaults) -> Option<String> {
     let number = given.parse::<u64>().ok();
     if let Some((unlimited, from)) = unlimited(name)
         && number.is_none_or(|number| number >= from)
@@ -66,7 +66,7 @@ pub fn effect(name: &str, given: &str, defaults: &TopicDefaults) -> Option<Strin
 }
 
 /// Converts a native value to a Kafka value.
-pub fn shown(name: &str, effect: &str) -> Option<String> {
+pub fn to_kafka_value(name: &str, effect: &str) -> Option<String> {
     let number = number(effect)?;
     let is_unlimited = unlimited(name).is_some_and(|(_, from)| number >= from);
     Some(if is_unlimited { NO_LIMIT.into() } else { number.to_string() })
@@ -90,7 +90,7 @@ fn millis(age: Duration) -> u64 {
 
 /// Formats a number in the largest unit in which it is an integer that fits the catalogue. Rounds up if there is no
 /// such unit.
-fn quantity(number: u64, units: &Units) -> String {
+fn quantity(number: u64, units: &UnitTable) -> String {
     let fits = |unit: u64| number.div_ceil(unit) <= u64::from(u32::MAX);
     let whole = units.iter().find(|(_, unit)| number.is_multiple_of(*unit) && fits(*unit));
     let (name, unit) =

@@ -9,7 +9,7 @@ const LONG_MAX: &str = "9223372036854775807";
 const OLD: u32 = CLEANUP_SINCE - 1;
 
 /// A topic in a real catalogue.
-struct Subject {
+struct TopicConfigFixture {
     catalogue: Catalogue,
     defaults: TopicDefaults,
 }
@@ -19,19 +19,19 @@ fn name() -> TopicName {
 }
 
 /// `a=1 b+x c-y d`: sets a, appends to b, subtracts from c, and resets d.
-fn edits(text: &str) -> Vec<(&str, Edit<'_>)> {
+fn edits(text: &str) -> Vec<(&str, ConfigEdit<'_>)> {
     let edits = text.split_whitespace().map(|word| match word.find(['=', '+', '-']) {
         Some(at) => match (&word[..at], &word[at..=at], &word[at + 1..]) {
-            (name, "=", value) => (name, Edit::Set(Some(value))),
-            (name, "+", value) => (name, Edit::Append(value)),
-            (name, _, value) => (name, Edit::Subtract(value)),
+            (name, "=", value) => (name, ConfigEdit::Set(Some(value))),
+            (name, "+", value) => (name, ConfigEdit::Append(value)),
+            (name, _, value) => (name, ConfigEdit::Subtract(value)),
         },
-        None => (word, Edit::Set(None)),
+        None => (word, ConfigEdit::Set(None)),
     });
     edits.collect()
 }
 
-impl Subject {
+impl TopicConfigFixture {
     fn create(protocol: u32, text: &str) -> Result<Self, Code> {
         let node = NodeReport {
             uuid: "u".into(),
@@ -107,7 +107,7 @@ impl Subject {
     }
 
     fn own(&self) -> String {
-        let own = self.configs().own().into_iter();
+        let own = self.configs().topic_overrides().into_iter();
         own.map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(" ")
     }
 
@@ -131,14 +131,14 @@ fn numbers_read_back_as_given_and_have_the_nearest_effect() {
         ("segment.bytes", LONG_MAX, "64GiB"),
     ] {
         let given = format!("{name}={value}");
-        let topic = Subject::new(&given);
+        let topic = TopicConfigFixture::new(&given);
         assert_eq!((topic.own(), &*topic.stored().0[key_of(name)]), (given, effect));
     }
 }
 
 #[test]
 fn a_change_under_our_name_replaces_the_clients_number() {
-    let mut topic = Subject::new(&format!("retention.ms={LONG_MAX} retention.bytes=5000000001"));
+    let mut topic = TopicConfigFixture::new(&format!("retention.ms={LONG_MAX} retention.bytes=5000000001"));
     topic.set_natively(&[("retention_age", "1.5h"), ("retention_bytes", "")]);
     assert_eq!(topic.own(), "retention.ms=5400000");
     topic.set_natively(&UNLIMITED);
@@ -156,8 +156,8 @@ fn after_any_changes_clients_read_what_they_set_and_only_delete_expires() {
     ];
     for seed in 0..100 {
         let mut chance = Chance::new(seed);
-        let mut topic = Subject::upgraded(["", "cleanup.policy=compact"][seed as usize % 2]);
-        let mut model = topic.configs().own();
+        let mut topic = TopicConfigFixture::upgraded(["", "cleanup.policy=compact"][seed as usize % 2]);
+        let mut model = topic.configs().topic_overrides();
         for _ in 0..20 {
             let (name, values) = choices[chance.below(5) as usize];
             let value = values.get(chance.below(values.len() as u64 + 1) as usize);
@@ -166,7 +166,7 @@ fn after_any_changes_clients_read_what_they_set_and_only_delete_expires() {
             model.extend(value.map(|value| (name, (*value).to_owned())));
             let edit = value.map_or(name.into(), |value| format!("{name}={value}"));
             topic.alter(&edit, is_whole).unwrap();
-            assert_eq!(topic.configs().own(), model, "seed {seed}");
+            assert_eq!(topic.configs().topic_overrides(), model, "seed {seed}");
             let deletes = model.get(CLEANUP_POLICY).is_none_or(|policy| policy.contains(DELETE));
             let has_limit = model.get("retention.ms").is_none_or(|ms| ms == "1000");
             assert_eq!(topic.expires(), deletes && has_limit, "seed {seed}");
@@ -178,8 +178,8 @@ fn after_any_changes_clients_read_what_they_set_and_only_delete_expires() {
 fn only_remote_storage_enable_gives_the_local_limits_an_effect_and_it_stays_on() {
     const ON: &str = "remote.storage.enable=true";
     let protocol = duramen_model::TIERING_SINCE;
-    assert_eq!(Subject::create(protocol - 1, ON).err(), Some(Code::PolicyViolation));
-    let mut topic = Subject::create(protocol, "local.retention.ms=5000").unwrap();
+    assert_eq!(TopicConfigFixture::create(protocol - 1, ON).err(), Some(Code::PolicyViolation));
+    let mut topic = TopicConfigFixture::create(protocol, "local.retention.ms=5000").unwrap();
     assert!(!topic.stored().is_tiered());
     topic.defaults.has_store = false;
     assert_eq!(topic.alter(ON, false), Err(Code::InvalidConfig));
@@ -211,7 +211,7 @@ fn only_remote_storage_enable_gives_the_local_limits_an_effect_and_it_stays_on()
 
 #[test]
 fn lists_are_appended_to_and_subtracted_from() {
-    let mut topic = Subject::new("");
+    let mut topic = TopicConfigFixture::new("");
     for (edit, policy, expires) in [
         ("cleanup.policy+compact", "delete,compact", true),
         ("cleanup.policy+compact", "delete,compact", true),
@@ -236,13 +236,13 @@ fn what_kafka_rejects_is_rejected() {
         "min.cleanable.dirty.ratio=2",
         "durability=maybe",
     ] {
-        assert_eq!(Subject::new("").alter(wrong, false), Err(Code::InvalidConfig), "{wrong}");
+        assert_eq!(TopicConfigFixture::new("").alter(wrong, false), Err(Code::InvalidConfig), "{wrong}");
     }
 }
 
 #[test]
 fn replacing_all_settings_keeps_those_that_clients_do_not_see() {
-    let mut topic = Subject::new("durability=os retention.ms=1000 preallocate=TRUE");
+    let mut topic = TopicConfigFixture::new("durability=os retention.ms=1000 preallocate=TRUE");
     topic.set_natively(&[("plugins", "schema")]);
     topic.alter("", true).unwrap();
     assert_eq!(topic.stored().0.keys().collect::<Vec<_>>(), ["plugins"]);
@@ -250,7 +250,7 @@ fn replacing_all_settings_keeps_those_that_clients_do_not_see() {
 
 #[test]
 fn a_topic_that_was_compact_before_the_upgrade_never_gets_that_cleanup_unasked() {
-    let mut topic = Subject::upgraded("cleanup.policy=compact");
+    let mut topic = TopicConfigFixture::upgraded("cleanup.policy=compact");
     topic.alter(&topic.all(), true).unwrap();
     assert!(topic.stored().looks_compacted());
     topic.alter("cleanup.policy=compact retention.ms=1000", false).unwrap();
@@ -260,8 +260,8 @@ fn a_topic_that_was_compact_before_the_upgrade_never_gets_that_cleanup_unasked()
 #[test]
 fn a_compact_that_was_stored_without_effect_gets_none_by_the_upgrade_or_by_writing_it_back() {
     for policy in [COMPACT, "compact,delete", "delete,compact"] {
-        let mut topic = Subject::new(&format!("cleanup.policy={policy}"));
-        let compacts = |topic: &Subject| {
+        let mut topic = TopicConfigFixture::new(&format!("cleanup.policy={policy}"));
+        let compacts = |topic: &TopicConfigFixture| {
             topic.stored().for_replica(topic.catalogue.protocol).compaction().is_some()
         };
         let (before, protocol) = ((topic.all(), topic.expires()), duramen_model::COLD_FILES_SINCE);
@@ -287,7 +287,7 @@ fn before_the_upgrade_is_finished_a_new_topic_behaves_as_asked_or_is_rejected() 
         ("retention.ms=1000 cleanup.policy=compact,delete flush.ms=5", true),
         ("retention.ms=-1 retention.bytes=-1 cleanup.policy=delete", false),
     ] {
-        let mut topic = Subject::create(OLD, text).unwrap();
+        let mut topic = TopicConfigFixture::create(OLD, text).unwrap();
         assert_eq!(topic.expires(), expires, "{text}");
         assert_eq!(topic.stored().looks_compacted(), !text.contains(DELETE), "{text}");
         let before = topic.all();
@@ -299,13 +299,13 @@ fn before_the_upgrade_is_finished_a_new_topic_behaves_as_asked_or_is_rejected() 
         "message.timestamp.type=LogAppendTime",
         "message.timestamp.after.max.ms=1",
     ] {
-        assert_eq!(Subject::create(OLD, text).err(), Some(Code::PolicyViolation), "{text}");
+        assert_eq!(TopicConfigFixture::create(OLD, text).err(), Some(Code::PolicyViolation), "{text}");
     }
 }
 
 #[test]
 fn before_the_upgrade_is_finished_a_change_reads_back_or_is_rejected() {
-    let mut topic = Subject::create(OLD, "cleanup.policy=compact").unwrap();
+    let mut topic = TopicConfigFixture::create(OLD, "cleanup.policy=compact").unwrap();
     for text in ["retention.ms=1000", "cleanup.policy+delete"] {
         assert_eq!(topic.alter(text, false), Err(Code::PolicyViolation), "{text}");
     }

@@ -1,7 +1,7 @@
 //! Maps Kafka's three tiered storage settings to the two native settings that take effect.
 
-use super::numbers::{effect, shown};
-use super::{KafkaError, TopicConfigs, TopicDefaults, Values, invalid};
+use super::numbers::{to_native_value, to_kafka_value};
+use super::{KafkaError, TopicConfigs, TopicDefaults, KafkaConfigValues, invalid};
 use duramen_metadata::cluster::{
     LOCAL_RENAMED, LOCAL_RETENTION, NO_STORE, REMOTE_STORAGE, TopicSettings, UNLIMITED,
 };
@@ -25,10 +25,10 @@ pub fn read(settings: &TopicSettings, name: &str, defaults: &TopicDefaults) -> O
     if !settings.is_tiered() {
         return given.cloned();
     }
-    let limit = |effect: &String| shown(total_of(name), effect).filter(|number| number != "-1");
+    let limit = |effect: &String| to_kafka_value(total_of(name), effect).filter(|number| number != "-1");
     let now = settings.0.get(*ours).and_then(limit);
     let given = given
-        .filter(|given| effect(total_of(name), given, defaults).as_ref().and_then(limit) == now);
+        .filter(|given| to_native_value(total_of(name), given, defaults).as_ref().and_then(limit) == now);
     given.cloned().or(now)
 }
 
@@ -39,16 +39,16 @@ fn total_of(local: &str) -> &str {
 
 impl TopicConfigs<'_> {
     /// Applies the tiered storage settings in `wanted` to the native settings in `after`.
-    pub(super) fn tier(
+    pub(super) fn apply_tiering_settings(
         &self,
-        wanted: &Values,
+        wanted: &KafkaConfigValues,
         after: &mut TopicSettings,
     ) -> Result<(), KafkaError> {
         if wanted.get(REMOTE_STORAGE).is_none_or(|enable| enable != "true") {
             after.0.retain(|key, _| LOCAL_RENAMED.iter().all(|(_, ours)| ours != key));
             return Ok(());
         }
-        let (own, is_new) = (self.own(), !self.stored.is_tiered());
+        let (own, is_new) = (self.topic_overrides(), !self.stored.is_tiered());
         if is_new && !self.defaults.has_store {
             return Err(invalid(format!("{REMOTE_STORAGE}: {NO_STORE}")));
         }
@@ -62,7 +62,7 @@ impl TopicConfigs<'_> {
             if is_changed(name) {
                 after.0.remove(ours);
                 let limit = given.filter(|given| !given.starts_with('-'));
-                let limit = limit.and_then(|given| effect(total, given, self.defaults));
+                let limit = limit.and_then(|given| to_native_value(total, given, self.defaults));
                 after.0.extend(limit.map(|limit| (ours.to_owned(), limit)));
             }
         }

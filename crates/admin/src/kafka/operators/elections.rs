@@ -23,15 +23,15 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 /// The first version with an error for the whole request.
 const ERROR_SINCE: i16 = 1;
 
-type Failure = (Code, &'static str);
+type ElectionFailure = (Code, &'static str);
 
-const UNKNOWN: Failure = (Code::UnknownTopicOrPartition, "there is no such partition");
-const NOT_NEEDED: Failure = (Code::ElectionNotNeeded, "the partition has the leader that it needs");
-const UNCLEAN: Failure = (
+const UNKNOWN: ElectionFailure = (Code::UnknownTopicOrPartition, "there is no such partition");
+const NOT_NEEDED: ElectionFailure = (Code::ElectionNotNeeded, "the partition has the leader that it needs");
+const UNCLEAN: ElectionFailure = (
     Code::EligibleLeadersNotAvailable,
     "only a majority of the replicas elects a leader: see `duramen cluster status`",
 );
-const UNAVAILABLE: Failure = (
+const UNAVAILABLE: ElectionFailure = (
     Code::PreferredLeaderNotAvailable,
     "the preferred replica is down, sick or behind; it will lead once it is well and has caught up",
 );
@@ -51,7 +51,7 @@ fn preferred(catalogue: &Catalogue, topic: &str, partition: i32) -> Option<Repli
     placement.staying().next().map(|replica| replica.id)
 }
 
-fn result(partition: i32, failure: Option<Failure>) -> PartitionResult {
+fn result(partition: i32, failure: Option<ElectionFailure>) -> PartitionResult {
     PartitionResult::default()
         .with_partition_id(partition)
         .with_error_code(failure.map_or(OK, |(code, _)| code.code()))
@@ -71,7 +71,7 @@ pub async fn elect_leaders(
         denied => denied,
     };
     if let Err((code, message)) = allowed {
-        return refusal(asked, (code, message.into()), session.version);
+        return rejection_response(asked, (code, message.into()), session.version);
     }
     let (catalogue, topics) = (session.app.control.catalogue(), &session.app.topics);
     let leader = |topic: &str, partition: i32| Some(topics.leader(topic, partition as u32)?.node);
@@ -133,7 +133,7 @@ pub async fn elect_leaders(
     ElectLeadersResponse::default().with_replica_election_results(results)
 }
 
-fn refusal(
+fn rejection_response(
     asked: ElectLeadersRequest,
     (code, message): (Code, StrBytes),
     version: i16,

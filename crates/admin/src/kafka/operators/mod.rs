@@ -20,7 +20,7 @@ use duramen_api::control::ControlError;
 use duramen_frontends::kafka::admin::{Code, KafkaError, Session, of_control};
 
 /// Converts the failure of a cluster-level operation to a Kafka error.
-pub fn refused(error: &ControlError) -> KafkaError {
+pub fn cluster_error_to_kafka(error: &ControlError) -> KafkaError {
     let code = match of_control(error) {
         Code::TopicAuthorizationFailed => Code::ClusterAuthorizationFailed,
         code => code,
@@ -32,7 +32,7 @@ pub fn refused(error: &ControlError) -> KafkaError {
 pub async fn until_confirmed(session: &Session) -> Result<(), KafkaError> {
     let time = session.app.limits.request_deadline;
     match tokio::time::timeout(time, session.app.control.confirm()).await {
-        Ok(confirmed) => confirmed.map_err(|error| refused(&error)),
+        Ok(confirmed) => confirmed.map_err(|error| cluster_error_to_kafka(&error)),
         Err(_) => {
             let message = "the controller does not answer: see `duramen cluster status`";
             Err((Code::RequestTimedOut, message.into()))

@@ -1,7 +1,7 @@
 //! This node's settings under the names that Kafka's brokers have for them.
 
 use crate::kafka::configs::ConfigType::{self, Boolean, Int, List, Text};
-use crate::kafka::configs::{Config, TopicConfigs};
+use crate::kafka::configs::{KafkaConfigEntry, TopicConfigs};
 use duramen_api::groups::{
     MEMBERS_MAX, POSITION_TEXT_BYTES_MAX, POSITIONS_RETENTION, SESSION_TIMEOUT_MAX,
     SESSION_TIMEOUT_MIN,
@@ -12,10 +12,10 @@ use duramen_metadata::cluster::TopicSettings;
 use std::time::Duration;
 
 /// The name, type and value of a setting.
-type Setting = (&'static str, ConfigType, String);
+type BrokerConfigEntry = (&'static str, ConfigType, String);
 
 /// Returns this node's settings. `name` must be empty or this node's id, because a node knows only its own settings.
-pub fn configs_of_node(session: &Session, name: &str) -> Result<Vec<Config>, KafkaError> {
+pub fn configs_of_node(session: &Session, name: &str) -> Result<Vec<KafkaConfigEntry>, KafkaError> {
     let (id, limits) = (session.own_id(), &session.app.limits);
     if !name.is_empty() && name.parse::<i32>() != Ok(id) {
         let message = format!("this is node {id}: ask each node by its number for its settings");
@@ -35,10 +35,10 @@ pub fn configs_of_node(session: &Session, name: &str) -> Result<Vec<Config>, Kaf
         Some((name, of_topics.kind, value))
     });
     let all = of_node(session).into_iter().chain(of_coordinators(session)).chain(defaults);
-    Ok(all.map(|(name, kind, value)| Config::of_node(name, kind, value)).collect())
+    Ok(all.map(|(name, kind, value)| KafkaConfigEntry::of_node(name, kind, value)).collect())
 }
 
-fn of_node(session: &Session) -> Vec<Setting> {
+fn of_node(session: &Session) -> Vec<BrokerConfigEntry> {
     let (id, limits) = (session.own_id(), &session.app.limits);
     let scheme = if limits.has_tls { "SSL" } else { "PLAINTEXT" };
     let mut all = vec![
@@ -64,7 +64,7 @@ fn of_node(session: &Session) -> Vec<Setting> {
     all
 }
 
-fn of_coordinators(session: &Session) -> Vec<Setting> {
+fn of_coordinators(session: &Session) -> Vec<BrokerConfigEntry> {
     let limits = &session.app.limits;
     let ms = |name: &'static str, time: Duration| (name, Int, time.as_millis().to_string());
     vec![

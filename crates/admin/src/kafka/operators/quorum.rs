@@ -67,7 +67,7 @@ async fn quorum(
         .with_observers(members.learners.iter().map(state).collect()))
 }
 
-fn described(node: &NodeAt) -> Node {
+fn to_quorum_node(node: &NodeAt) -> Node {
     let listener = split(&node.rpc_addr).map(|(host, port)| {
         Listener::default().with_name("GRPC".into()).with_host(host.into()).with_port(port as u16)
     });
@@ -87,7 +87,7 @@ pub async fn describe_quorum(
             let topic = TopicData::default().with_partitions(vec![partition]);
             response.topics.push(topic.with_topic_name(asked.topics[0].topic_name.clone()));
             if has_nodes {
-                response.nodes = session.app.topics.nodes().iter().map(described).collect();
+                response.nodes = session.app.topics.nodes().iter().map(to_quorum_node).collect();
             }
         }
         Err((code, message)) => {

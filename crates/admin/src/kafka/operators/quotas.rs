@@ -1,7 +1,7 @@
 //! `DescribeClientQuotas` and `AlterClientQuotas`: the byte rates of users and of the default user, which `duramen
 //! quota` also manages. If the default user has no rate, the setting `quota.bytes_per_second` is reported instead.
 
-use super::refused;
+use super::cluster_error_to_kafka;
 use crate::users;
 use duramen_api::control::ControlError;
 use duramen_frontends::kafka::admin::{Code, KafkaError, Session, code_and_text};
@@ -40,10 +40,10 @@ pub async fn describe_quotas(
 ) -> DescribeClientQuotasResponse {
     let limits = &session.app.limits;
     let entries = match session.may_describe_cluster().and_then(|()| check_filter(&asked)) {
-        Ok(()) => users::confirmed(&*session.app.control, limits.request_deadline)
+        Ok(()) => users::read_confirmed_users(&*session.app.control, limits.request_deadline)
             .await
             .map(|users| entries(users.quotas(), limits.quota_bytes, &asked))
-            .map_err(|error| refused(&error)),
+            .map_err(|error| cluster_error_to_kafka(&error)),
         Err(refusal) => Err(refusal),
     };
     let (code, message) = code_and_text(&entries);
@@ -125,12 +125,12 @@ pub async fn alter_quotas(
             (Ok(change), Some(trial)) => {
                 let stores = control.catalogue().check_stores_quotas();
                 let tried = stores.and_then(|()| trial.apply(&change));
-                tried.map(drop).map_err(|rejection| refused(&ControlError::Rejected(rejection)))
+                tried.map(drop).map_err(|rejection| cluster_error_to_kafka(&ControlError::Rejected(rejection)))
             }
             (Ok(change), None) => {
                 let left = until.saturating_duration_since(Instant::now());
                 let changed = users::change_quota(control, &session.auth, change, left).await;
-                changed.map_err(|error| refused(&error))
+                changed.map_err(|error| cluster_error_to_kafka(&error))
             }
         };
         let entity = entry.entity.into_iter().map(|part| {

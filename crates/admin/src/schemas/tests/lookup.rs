@@ -1,6 +1,6 @@
 //! Looking up and registering other spellings of a schema.
 
-use super::{Api, record};
+use super::{RegistryFixture, record};
 use duramen_api::schemas::{Edit, Stored, Version};
 use serde_json::{Value, json};
 use std::sync::Arc;
@@ -21,7 +21,7 @@ fn written_out() -> Value {
     holder(&format!(r#""type":{PLACE}"#))
 }
 
-impl Api {
+impl RegistryFixture {
     /// Adds a version as a release has stored it.
     fn load(&mut self, subject: &str, number: i32, id: u32, mut body: Value, digest: &str) {
         body["digest"] = digest.into();
@@ -37,7 +37,7 @@ impl Api {
 
 #[test]
 fn an_avro_schema_is_found_with_its_references_written_out() {
-    let mut api = Api::default();
+    let mut api = RegistryFixture::default();
     for subject in ["place", "copy"] {
         api.register(subject, &json!({"schema": PLACE})).unwrap();
     }
@@ -55,7 +55,7 @@ fn an_avro_schema_is_found_with_its_references_written_out() {
 
 #[test]
 fn normalize_holds_for_a_request_a_subject_or_all() {
-    let mut api = Api::default();
+    let mut api = RegistryFixture::default();
     api.register("a", &holder(r#""type":"double","default":0"#)).unwrap();
     let respelled = holder(r#""type":"double","default":0.0"#);
     assert_eq!(api.look_up("a", &respelled), Err(40403));
@@ -74,7 +74,7 @@ fn normalize_holds_for_a_request_a_subject_or_all() {
 
 #[test]
 fn a_lookup_says_so_if_it_did_not_search_all_versions() {
-    let mut api = Api::default();
+    let mut api = RegistryFixture::default();
     api.load("a", 1, 1, json!({"schema": r#"{"type":"int","doc":"d"}"#}), "first");
     let wanted = json!({"schema": r#""int""#});
     assert_eq!(api.look_up("a", &wanted), Ok(1));
@@ -89,7 +89,7 @@ fn a_lookup_says_so_if_it_did_not_search_all_versions() {
 
 #[test]
 fn a_name_with_a_hyphen_can_be_imported_and_found_but_not_registered_anew() {
-    let mut api = Api::default();
+    let mut api = RegistryFixture::default();
     assert_eq!(api.register("a", &record("reply-to")), Err(42201));
     assert_eq!(
         api.send("POST /compatibility/subjects/a/versions", &record("reply-to")),
@@ -119,7 +119,7 @@ fn released() -> [(&'static str, i32, Value, &'static str); 4] {
 
 #[test]
 fn what_a_release_stored_keeps_its_ids() {
-    let mut api = Api::default();
+    let mut api = RegistryFixture::default();
     for (id, (subject, number, body, digest)) in (1..).zip(released()) {
         api.load(subject, number, id, body, digest);
     }
@@ -138,7 +138,7 @@ fn what_a_release_stored_keeps_its_ids() {
 /// In a cluster of mixed versions, a node of the last release finds schemas only by these digests.
 #[test]
 fn new_schemas_get_the_digests_of_the_last_release() {
-    let mut api = Api::default();
+    let mut api = RegistryFixture::default();
     for (subject, number, body, digest) in released() {
         let subject = if number == 1 { subject } else { "separate" };
         let id = api.register(subject, &body).unwrap();

@@ -3,16 +3,16 @@
 mod lookup;
 mod protobuf;
 
-use super::error::ApiError;
+use super::error::RegistryApiError;
 use super::request::Request;
-use super::work::Work;
+use super::work::RegistryRequestContext;
 use duramen_api::schemas::Registry;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_frontends::net::authenticator::AuthContext;
 use serde_json::{Value, json};
 
 #[derive(Default)]
-struct Api {
+struct RegistryFixture {
     registry: Registry,
     restores: u64,
 }
@@ -27,7 +27,7 @@ fn record(fields: &str) -> Value {
     json!({"schema": json!({"type": "record", "name": "R", "fields": fields}).to_string()})
 }
 
-impl Api {
+impl RegistryFixture {
     /// Sends a request, and returns the response or the error code.
     fn send(&mut self, line: &str, body: &Value) -> Result<Value, u32> {
         let (method, target) = line.split_once(' ').unwrap();
@@ -38,7 +38,7 @@ impl Api {
         };
         let (auth, restores) = (AuthContext::of(&http::Extensions::new()), self.restores);
         let worked = Request::parse(&asked).and_then(|request| {
-            Work {
+            RegistryRequestContext {
                 registry: &self.registry,
                 auth: &auth,
                 request: &request,
@@ -57,7 +57,7 @@ impl Api {
                 outcome.edits.into_iter().for_each(|edit| self.registry.apply(edit));
                 Ok(serde_json::from_str(&outcome.body).unwrap())
             }
-            Err(ApiError::Coded { code, .. }) => Err(code),
+            Err(RegistryApiError::Coded { code, .. }) => Err(code),
             Err(denied) => panic!("{denied:?}"),
         }
     }
@@ -84,7 +84,7 @@ impl Api {
 
 #[test]
 fn a_schema_has_one_id_and_each_subject_its_versions() {
-    let mut api = Api::default();
+    let mut api = RegistryFixture::default();
     let ids = [("a", "x"), ("a", "x y?"), ("b%2Fc", "x y?"), ("a", "x")]
         .map(|(to, it)| api.register(to, &record(it)));
     assert_eq!(ids, [Ok(1), Ok(2), Ok(2), Ok(1)]);
@@ -120,7 +120,7 @@ fn a_schema_has_one_id_and_each_subject_its_versions() {
 
 #[test]
 fn what_is_not_supported_is_rejected() {
-    let mut api = Api::default();
+    let mut api = RegistryFixture::default();
     api.expect(&[
         ("GET /associations/resources/-/orders", json!(404)),
         ("PUT /subjects", json!(405)),
@@ -147,7 +147,7 @@ fn what_is_not_supported_is_rejected() {
 
 #[test]
 fn unknown_parameters_are_ignored_but_another_context_is_not() {
-    let mut api = Api::default();
+    let mut api = RegistryFixture::default();
     api.register("a", &json!({"schema": "\"int\""})).unwrap();
     let schema = json!({"schemaType": "AVRO", "schema": "\"int\""});
     api.expect(&[
@@ -166,7 +166,7 @@ fn unknown_parameters_are_ignored_but_another_context_is_not() {
 
 #[test]
 fn the_settings_of_the_default_context_are_the_global_ones() {
-    let mut api = Api::default();
+    let mut api = RegistryFixture::default();
     api.send("PUT /config/:.:", &json!({"compatibility": "FULL"})).unwrap();
     api.send("PUT /mode/%3A.%3A", &json!({"mode": "READONLY"})).unwrap();
     api.expect(&[
@@ -197,7 +197,7 @@ fn each_level_checks_its_direction_and_its_versions() {
         "FULL_TRANSITIVE",
     ] {
         for (fields, fits) in new.into_iter().chain([("b", "-- ++")]) {
-            let mut api = Api::default();
+            let mut api = RegistryFixture::default();
             api.send("PUT /config", &json!({"compatibility": "none"})).unwrap();
             for fields in ["a", "a? b"] {
                 api.register("s", &record(fields)).unwrap();
@@ -226,7 +226,7 @@ fn each_level_checks_its_direction_and_its_versions() {
 
 #[test]
 fn a_deletion_is_soft_first_and_spares_what_is_referred_to() {
-    let mut api = Api::default();
+    let mut api = RegistryFixture::default();
     let referring =
         json!({"schema": r#"["R"]"#, "references": [{"name": "R", "subject": "a", "version": -1}]});
     assert_eq!(api.register("b", &referring), Err(42201));
@@ -257,7 +257,7 @@ fn a_deletion_is_soft_first_and_spares_what_is_referred_to() {
 
 #[test]
 fn modes_decide_what_is_accepted_and_a_restore_leaves_out_ids() {
-    let mut api = Api::default();
+    let mut api = RegistryFixture::default();
     let with_id = |fields, id: i32, version: i32| json!({"schema": record(fields)["schema"], "id": id, "version": version});
     let mode = |mode| json!({"mode": mode});
     assert_eq!(

@@ -1,6 +1,6 @@
 //! Which spellings of a Protobuf schema share an id, and which message their records name.
 
-use super::Api;
+use super::RegistryFixture;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use duramen_api::schemas::{
@@ -22,7 +22,7 @@ fn event(parts: &[&str]) -> Value {
     json!({"schemaType": "PROTOBUF", "schema": schema})
 }
 
-impl Api {
+impl RegistryFixture {
     /// Returns a registry in which f550718c has registered `MAP` and `NESTED` as id 1 of the subject `s`.
     fn with_released_event() -> Self {
         let mut stored = event(&[MAP, NESTED]);
@@ -50,7 +50,7 @@ impl Api {
 
 #[test]
 fn spellings_with_other_indexes_get_other_ids() {
-    let mut api = Api::default();
+    let mut api = RegistryFixture::default();
     let short = event(&[MAP, NESTED]);
     let spelled = event(&[SPELLED_MAP, NESTED]);
     for subject in ["s", "s", "t"] {
@@ -68,7 +68,7 @@ fn spellings_with_other_indexes_get_other_ids() {
 
 #[test]
 fn normalizing_drops_the_map_entries_from_the_stored_text() {
-    let mut api = Api::default();
+    let mut api = RegistryFixture::default();
     let spelled = event(&[SPELLED_MAP, NESTED]);
     api.send("POST /subjects/s/versions?normalize=true", &spelled).unwrap();
     let stored = api.send("GET /schemas/ids/1", &Value::Null).unwrap();
@@ -79,7 +79,7 @@ fn normalizing_drops_the_map_entries_from_the_stored_text() {
 
 #[test]
 fn an_id_of_an_earlier_release_is_kept_and_reported_as_ambiguous() {
-    let mut api = Api::with_released_event();
+    let mut api = RegistryFixture::with_released_event();
     let short = event(&[MAP, NESTED]);
     let spelled = event(&[SPELLED_MAP, NESTED]);
     assert_eq!(api.look_up("s", &short), Ok(1));
@@ -99,7 +99,7 @@ fn an_id_of_an_earlier_release_is_kept_and_reported_as_ambiguous() {
 
 #[test]
 fn an_import_keeps_the_text_and_the_ambiguity_of_an_id() {
-    let mut api = Api::with_released_event();
+    let mut api = RegistryFixture::with_released_event();
     api.send("PUT /mode?force=true", &json!({"mode": "IMPORT"})).unwrap();
     let mut import = |id: u32, map: &str, is_ambiguous: bool| {
         let mut body = event(&[map, NESTED]);
@@ -120,7 +120,7 @@ fn an_import_keeps_the_text_and_the_ambiguity_of_an_id() {
 
 #[test]
 fn a_lookup_finds_a_moved_oneof_and_with_normalize_any_order_of_fields() {
-    let mut api = Api::default();
+    let mut api = RegistryFixture::default();
     let [total, tender, note] =
         ["int64 total = 1;", "oneof tender { string card = 2; }", "string note = 3;"];
     assert_eq!(api.register("s", &event(&[total, tender, note])), Ok(1));
@@ -132,7 +132,7 @@ fn a_lookup_finds_a_moved_oneof_and_with_normalize_any_order_of_fields() {
 
 #[test]
 fn the_setting_normalize_never_changes_the_indexes_of_a_clients_schema() {
-    let mut api = Api::default();
+    let mut api = RegistryFixture::default();
     api.send("PUT /config/s", &json!({"normalize": true})).unwrap();
     assert_eq!(api.register("s", &event(&[MAP, NESTED])), Ok(1));
     assert_eq!(api.register("s", &event(&[SPELLED_MAP, NESTED])), Ok(2));
@@ -149,7 +149,7 @@ fn an_ambiguous_id_of_a_backup_conflicts_with_the_same_text_under_a_new_id() {
         is_deleted: false,
         is_required: true,
         level: None,
-        schema: Api::with_released_event().registry.schema(1).unwrap().clone(),
+        schema: RegistryFixture::with_released_event().registry.schema(1).unwrap().clone(),
     };
     let request = json!(RestoreRequest {
         cluster_id: "other".into(),
@@ -158,12 +158,12 @@ fn an_ambiguous_id_of_a_backup_conflicts_with_the_same_text_under_a_new_id() {
         is_dry_run: true,
         versions: vec![version],
     });
-    let conflicts = |mut api: Api| {
+    let conflicts = |mut api: RegistryFixture| {
         let response = api.send(&format!("POST {RESTORE_PATH}"), &request).unwrap();
         serde_json::from_value::<RestoreResponse>(response).unwrap().conflicts
     };
-    assert!(conflicts(Api::with_released_event()).is_empty());
-    let mut api = Api::default();
+    assert!(conflicts(RegistryFixture::with_released_event()).is_empty());
+    let mut api = RegistryFixture::default();
     assert_eq!(api.register("s", &event(&[MAP, NESTED])), Ok(1));
     assert!(conflicts(api)[&1].contains("two spellings of a map"));
 }
