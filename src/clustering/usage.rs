@@ -3,7 +3,7 @@
 
 use crate::replicas::Registry;
 use duramen_api::control::ControlApi;
-use duramen_api::ends::{EndsApi, Extent};
+use duramen_api::ends::{EndOffsetsApi, PartitionExtent};
 use duramen_api::groups::TopicPartition;
 use duramen_api::partition::PartitionApi;
 use duramen_metadata::cluster::Usage;
@@ -20,7 +20,7 @@ const RECORD_BYTES: u64 = 1024;
 #[derive(Debug, Clone)]
 pub(crate) struct UsageMeter {
     pub control: Weak<dyn ControlApi>,
-    pub ends: Weak<dyn EndsApi>,
+    pub ends: Weak<dyn EndOffsetsApi>,
     pub partitions: Registry,
     pub clock: Arc<dyn Clock>,
 }
@@ -55,6 +55,6 @@ impl UsageMeter {
     }
 }
 
-fn records(extent: &Extent) -> u64 {
+fn records(extent: &PartitionExtent) -> u64 {
     extent.end.0.saturating_sub(extent.start.map_or(0, |start| start.0))
 }

@@ -6,7 +6,7 @@ use super::leader_wait::LeaderWait;
 use crate::replicas::topics::NodeTopics;
 use crate::tree::task;
 use duramen_api::directory::{
-    DIRECTORY_TOPIC, DirectoryAnswer, DirectoryApi, DirectoryError, DirectoryRequest, Registration,
+    DIRECTORY_TOPIC, DirectoryResult, DirectoryApi, DirectoryError, DirectoryRequest, Registration,
 };
 use duramen_api::topics::TopicsApi;
 use duramen_model::{Clock, GroupId, TopicId, TopicName};
@@ -80,7 +80,7 @@ impl NodeDirectory {
 
     /// Waits until a leader is known, and passes the request to the local replica. Fails with the leader's address if
     /// another node leads.
-    async fn ask_leader(&self, request: DirectoryRequest) -> DirectoryAnswer {
+    async fn ask_leader(&self, request: DirectoryRequest) -> DirectoryResult {
         if self.topic().is_none() {
             if matches!(request, DirectoryRequest::Register { .. }) {
                 self.create().await?;
@@ -117,7 +117,7 @@ impl DirectoryApi for NodeDirectory {
     fn ask(
         &self,
         request: DirectoryRequest,
-    ) -> Pin<Box<dyn Future<Output = DirectoryAnswer> + Send>> {
+    ) -> Pin<Box<dyn Future<Output = DirectoryResult> + Send>> {
         let directory = self.clone();
         Box::pin(async move {
             let asked = directory.ask_leader(request);

@@ -4,7 +4,7 @@ use super::hosts::{Hosts, NotCreated, Place};
 use crate::replicas::topics::NodeTopics;
 use crate::tree::task;
 use duramen_api::control::ControlError;
-use duramen_api::schemas::{Answering, Edit, Registry, SERVICE, SchemasApi, SchemasError};
+use duramen_api::schemas::{SchemasFuture, RegistryEdit, Registry, SERVICE, SchemasApi, SchemasError};
 use duramen_api::topics::TopicsApi;
 use duramen_model::TERM_STEP;
 use duramen_model::{Clock, SCHEMAS_SINCE, TopicId, TopicName};
@@ -78,7 +78,7 @@ impl NodeSchemas {
         }
     }
 
-    async fn store(self, seen: Arc<Registry>, edits: Vec<Edit>) -> Result<bool, SchemasError> {
+    async fn store(self, seen: Arc<Registry>, edits: Vec<RegistryEdit>) -> Result<bool, SchemasError> {
         let Some(topic) = self.topic() else { return self.create().await.map(|()| false) };
         match self.host(&topic)?.ask(Request::Write(seen, edits)).await {
             Ok(answer) => Ok(matches!(answer, Answer::Written)),
@@ -113,11 +113,11 @@ impl NodeSchemas {
 }
 
 impl SchemasApi for NodeSchemas {
-    fn read(&self) -> Answering<Arc<Registry>> {
+    fn read(&self) -> SchemasFuture<Arc<Registry>> {
         Box::pin(self.clone().snapshot())
     }
 
-    fn write(&self, seen: Arc<Registry>, edits: Vec<Edit>) -> Answering<bool> {
+    fn write(&self, seen: Arc<Registry>, edits: Vec<RegistryEdit>) -> SchemasFuture<bool> {
         Box::pin(self.clone().store(seen, edits))
     }
 

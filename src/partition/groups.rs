@@ -1,6 +1,6 @@
 //! The replicas of this node by group, to deliver messages from peers.
 
-pub use duramen_api::replicas::Undelivered;
+pub use duramen_api::replicas::PeerDeliveryError;
 
 use crate::actors::raft::{Committed, FromPeer, RaftActor, TargetMembersChanged};
 use arc_swap::ArcSwap;
@@ -71,13 +71,13 @@ impl Groups {
     ///
     /// # Errors
     /// Returns the reason why the message was not delivered. It is then lost, as any message between peers may be.
-    pub fn deliver(&self, message: PeerMessage) -> Result<(), Undelivered> {
+    pub fn deliver(&self, message: PeerMessage) -> Result<(), PeerDeliveryError> {
         let replicas = self.replicas.read();
-        let local = replicas.get(&message.group).ok_or(Undelivered::NoReplica)?;
+        let local = replicas.get(&message.group).ok_or(PeerDeliveryError::NoReplica)?;
         if local.replica != message.to {
-            return Err(Undelivered::OtherReplica(local.replica));
+            return Err(PeerDeliveryError::OtherReplica(local.replica));
         }
-        local.raft.tell(FromPeer(message)).map_err(|_| Undelivered::Refused)
+        local.raft.tell(FromPeer(message)).map_err(|_| PeerDeliveryError::Refused)
     }
 
     /// Delivers a commit notice. If it is lost, the next heartbeat carries the commit index.

@@ -4,7 +4,7 @@
 use super::topics::NodeTopics;
 use duramen_api::control::ControlApi;
 use duramen_api::current_topic::partition_by_id;
-use duramen_api::ends::{EndsApi, Extent, PendingEnds, PendingExtents, Sought, TIMES_MAX};
+use duramen_api::ends::{EndOffsetsApi, PartitionExtent, EndOffsetsFuture, PartitionExtentsFuture, ExtentQuery, TIMES_MAX};
 use duramen_api::groups::TopicPartition;
 use duramen_api::partition::{Partition, PartitionApi};
 use duramen_api::topics::{Found, Topics};
@@ -34,7 +34,7 @@ pub(crate) struct NodeEnds {
 }
 
 /// The partitions that another node leads, each with its index in the original request.
-type Asked = Vec<(usize, Sought)>;
+type Asked = Vec<(usize, ExtentQuery)>;
 
 impl NodeEnds {
     pub fn new(topics: NodeTopics, links: NodeLinks) -> Self {
@@ -56,14 +56,14 @@ impl NodeEnds {
     }
 
     /// Returns the offsets that the local replica knows, whether it leads or not.
-    fn extent_here(&self, at: &TopicPartition) -> Option<Extent> {
+    fn extent_here(&self, at: &TopicPartition) -> Option<PartitionExtent> {
         let replica = self.replica(at)?;
         replica.readable().ok()?;
         // Read in this order, so that an append in between is not mistaken for an open transaction.
         let high_watermark = replica.high_watermark();
         let end = replica.stable_offset();
         let failing = replica.tiering().filter(|status| status.state.is_trouble());
-        Some(Extent {
+        Some(PartitionExtent {
             start: replica.known_start().ok(),
             end,
             time: None,
@@ -81,8 +81,8 @@ impl NodeEnds {
 
     /// Returns the offsets of the partitions that this node leads. Records are read one at a time, so only one batch is
     /// in memory.
-    async fn led_here(&self, sought: &[Sought]) -> Vec<Option<Extent>> {
-        let led = |(at, _): &Sought| self.extent_here(at).filter(|extent| extent.is_led);
+    async fn led_here(&self, sought: &[ExtentQuery]) -> Vec<Option<PartitionExtent>> {
+        let led = |(at, _): &ExtentQuery| self.extent_here(at).filter(|extent| extent.is_led);
         let mut extents: Vec<_> = sought.iter().map(led).collect();
         let (until, mut reads) = (Instant::now() + READING_MAX, 0);
         for ((at, offset), extent) in sought.iter().zip(&mut extents) {
@@ -100,7 +100,7 @@ impl NodeEnds {
     }
 
     /// Queries another node. Returns `None` if it does not respond.
-    async fn ask(&self, node: NodeId, asked: &Asked) -> Option<Vec<Option<Extent>>> {
+    async fn ask(&self, node: NodeId, asked: &Asked) -> Option<Vec<Option<PartitionExtent>>> {
         let address = self.topics.address_of(node);
         let mut extents = Vec::with_capacity(asked.len());
         for some in asked.chunks(ENDS_MAX) {
@@ -110,7 +110,7 @@ impl NodeEnds {
         Some(extents)
     }
 
-    async fn call(&self, address: &str, asked: &[(usize, Sought)]) -> Option<pb::EndsResponse> {
+    async fn call(&self, address: &str, asked: &[(usize, ExtentQuery)]) -> Option<pb::EndsResponse> {
         let cluster_id = self.control.catalogue().cluster_id.clone();
         let partitions = asked.iter().map(|(_, (at, offset))| pb::PartitionName {
             topic: at.topic.to_string(),
@@ -126,10 +126,10 @@ impl NodeEnds {
     }
 }
 
-fn extent_in(answer: &pb::EndsResponse, index: usize) -> Option<Extent> {
+fn extent_in(answer: &pb::EndsResponse, index: usize) -> Option<PartitionExtent> {
     let offset = |all: &[i64]| u64::try_from(*all.get(index)?).ok().map(Offset);
     let time = answer.times_ms.get(index).copied().filter(|ms| *ms >= 0).map(Timestamp);
-    Some(Extent {
+    Some(PartitionExtent {
         start: offset(&answer.starts),
         end: offset(&answer.ends)?,
         time,
@@ -139,23 +139,23 @@ fn extent_in(answer: &pb::EndsResponse, index: usize) -> Option<Extent> {
     })
 }
 
-impl EndsApi for NodeEnds {
+impl EndOffsetsApi for NodeEnds {
     fn here(&self, partitions: &[TopicPartition]) -> Vec<Option<Offset>> {
         let led = |at| self.extent_here(at).filter(|extent| extent.is_led);
         partitions.iter().map(|at| led(at).map(|extent| extent.end)).collect()
     }
 
-    fn ends(&self, partitions: Vec<TopicPartition>) -> PendingEnds {
+    fn ends(&self, partitions: Vec<TopicPartition>) -> EndOffsetsFuture {
         let extents = self.extents(partitions.into_iter().map(|at| (at, None)).collect());
         Box::pin(async move { extents.await.into_iter().map(|one| Some(one?.end)).collect() })
     }
 
-    fn extents_here(&self, sought: Vec<Sought>) -> PendingExtents {
+    fn extents_here(&self, sought: Vec<ExtentQuery>) -> PartitionExtentsFuture {
         let node = self.clone();
         Box::pin(async move { node.led_here(&sought).await })
     }
 
-    fn extents(&self, sought: Vec<Sought>) -> PendingExtents {
+    fn extents(&self, sought: Vec<ExtentQuery>) -> PartitionExtentsFuture {
         let node = self.clone();
         Box::pin(async move {
             let mut extents = node.led_here(&sought).await;
@@ -178,7 +178,7 @@ impl EndsApi for NodeEnds {
                 for (told, (position, _)) in answer.unwrap_or_default().into_iter().zip(asked) {
                     let Some(told) = told else { continue };
                     let start = told.start.or(extents[*position].and_then(|own| own.start));
-                    extents[*position] = Some(Extent { start, ..told });
+                    extents[*position] = Some(PartitionExtent { start, ..told });
                 }
             }
             extents

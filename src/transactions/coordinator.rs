@@ -10,7 +10,7 @@ use duramen_api::groups::GroupsApi;
 use duramen_api::leadership::ELECTION_WAIT_MAX;
 use duramen_api::topics::TopicsApi;
 use duramen_api::transactions::{
-    Answering, Described, Enlist, Filter, Granted, Marking, Participant, Requester, Scope,
+    TransactionFuture, TransactionDescription, EnlistParticipants, TransactionFilter, TransactionGrant, WriteMarkersFuture, Participant, TransactionCaller, CoordinatorScope,
     TransactionError, TransactionRequest, TransactionsApi,
 };
 use duramen_frontends::peers::OtherNode;
@@ -166,8 +166,8 @@ impl NodeTransactions {
         &self,
         id: &str,
         request: TransactionRequest,
-        by: Requester,
-    ) -> Result<Granted, TransactionError> {
+        by: TransactionCaller,
+    ) -> Result<TransactionGrant, TransactionError> {
         let shard = self.shard_of(id)?;
         // The first iteration may only finish the previous transaction.
         for _ in 0..2 {
@@ -195,8 +195,8 @@ impl NodeTransactions {
     async fn enlist_once(
         &self,
         id: &str,
-        enlist: Enlist,
-        by: Requester,
+        enlist: EnlistParticipants,
+        by: TransactionCaller,
     ) -> Result<u32, TransactionError> {
         match self.elsewhere(self.shard_of(id)?)? {
             Some(node) => self.other(node).enlist(id.into(), enlist, by).await,
@@ -209,19 +209,19 @@ impl NodeTransactions {
     async fn list_shard(
         &self,
         shard: Coordinator,
-        filter: &Filter,
-        scope: Scope,
-    ) -> Result<Vec<Described>, TransactionError> {
+        filter: &TransactionFilter,
+        scope: CoordinatorScope,
+    ) -> Result<Vec<TransactionDescription>, TransactionError> {
         let is_needed = filter.id.is_some() || filter.coordinator.is_some();
         let until = Instant::now() + ELECTION_MAX;
         let mut wait = LeaderWait::new(&self.0.topics);
         loop {
             let listed = match (self.elsewhere(shard), scope) {
-                (Ok(Some(_)), Scope::Here) if is_needed => {
+                (Ok(Some(_)), CoordinatorScope::Here) if is_needed => {
                     return Err(TransactionError::NotCoordinator);
                 }
-                (Ok(Some(_)), Scope::Here) => Ok(Vec::new()),
-                (Ok(Some(node)), Scope::Cluster) => self.other(node).list(shard.1, filter).await,
+                (Ok(Some(_)), CoordinatorScope::Here) => Ok(Vec::new()),
+                (Ok(Some(node)), CoordinatorScope::Cluster) => self.other(node).list(shard.1, filter).await,
                 (Ok(None), _) => match self.ask_host(shard, Request::List(filter.clone())).await {
                     Ok((_, Answer::Listed(listed))) => Ok(listed),
                     _ => Err(TransactionError::Loading),
@@ -237,9 +237,9 @@ impl NodeTransactions {
 
     async fn listed(
         self,
-        filter: Filter,
-        scope: Scope,
-    ) -> Result<Vec<Described>, TransactionError> {
+        filter: TransactionFilter,
+        scope: CoordinatorScope,
+    ) -> Result<Vec<TransactionDescription>, TransactionError> {
         let Some(topic) = self.confirmed_topic().await? else { return Ok(Vec::new()) };
         let only = filter.coordinator.or(filter.id.as_deref().map(partition_of));
         let shards = (0..PARTITIONS).filter(|shard| only.is_none_or(|only| only == *shard));
@@ -256,7 +256,7 @@ fn partition_of(id: &str) -> u32 {
 }
 
 impl TransactionsApi for NodeTransactions {
-    fn coordinator(&self, id: &str) -> Answering<NodeId> {
+    fn coordinator(&self, id: &str) -> TransactionFuture<NodeId> {
         let (this, partition) = (self.clone(), partition_of(id));
         Box::pin(async move {
             let until = Instant::now() + ELECTION_MAX;
@@ -276,7 +276,7 @@ impl TransactionsApi for NodeTransactions {
         })
     }
 
-    fn ask(&self, id: &str, request: TransactionRequest, by: Requester) -> Answering<Granted> {
+    fn ask(&self, id: &str, request: TransactionRequest, by: TransactionCaller) -> TransactionFuture<TransactionGrant> {
         let (this, id) = (self.clone(), id.to_owned());
         Box::pin(async move {
             let answer = this.ask_here(&id, request, by).await;
@@ -289,7 +289,7 @@ impl TransactionsApi for NodeTransactions {
         })
     }
 
-    fn enlist(&self, id: &str, enlist: Enlist, by: Requester) -> Answering<u32> {
+    fn enlist(&self, id: &str, enlist: EnlistParticipants, by: TransactionCaller) -> TransactionFuture<u32> {
         let (this, id) = (self.clone(), id.to_owned());
         Box::pin(async move {
             // A produce response cannot redirect the producer to another coordinator, so this node follows a leader
@@ -309,23 +309,23 @@ impl TransactionsApi for NodeTransactions {
         })
     }
 
-    fn mark_here(&self, marker: Marker, participants: Vec<Participant>) -> Marking {
+    fn mark_here(&self, marker: Marker, participants: Vec<Participant>) -> WriteMarkersFuture {
         let this = self.clone();
         Box::pin(async move { this.mark_all_here(marker, &participants).await })
     }
 
-    fn list(&self, filter: Filter, scope: Scope) -> Answering<Vec<Described>> {
+    fn list(&self, filter: TransactionFilter, scope: CoordinatorScope) -> TransactionFuture<Vec<TransactionDescription>> {
         Box::pin(self.clone().listed(filter, scope))
     }
 
-    fn abort(&self, id: &str, number: Option<u32>, scope: Scope) -> Answering<()> {
+    fn abort(&self, id: &str, number: Option<u32>, scope: CoordinatorScope) -> TransactionFuture<()> {
         let (this, id) = (self.clone(), id.to_owned());
         Box::pin(async move {
             let topic = this.confirmed_topic().await?.ok_or(TransactionError::UnknownId)?;
             let request = TransactionRequest::Abort(number);
             match this.elsewhere((topic, partition_of(&id)))? {
-                Some(node) if scope == Scope::Cluster => this.other(node).abort(id, number).await,
-                _ => this.ask(&id, request, Requester::default()).await.map(drop),
+                Some(node) if scope == CoordinatorScope::Cluster => this.other(node).abort(id, number).await,
+                _ => this.ask(&id, request, TransactionCaller::default()).await.map(drop),
             }
         })
     }

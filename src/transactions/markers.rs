@@ -3,7 +3,7 @@
 use super::coordinator::NodeTransactions;
 use crate::log::batch::Marker;
 use duramen_api::partition::PartitionApi;
-use duramen_api::transactions::{Participant, PositionsRequest};
+use duramen_api::transactions::{Participant, TxnOffsetsRequest};
 use duramen_frontends::peers::CALL_MAX;
 use duramen_guards::RetryPolicy;
 use duramen_model::{GroupId, NodeId, TRANSACTIONS_SINCE};
@@ -104,7 +104,7 @@ impl NodeTransactions {
                 stored.await.map(drop).map_err(|error| error.to_string())
             }
             Participant::Group(group) => {
-                let request = PositionsRequest::Mark(marker);
+                let request = TxnOffsetsRequest::Mark(marker);
                 let stored = self.0.groups.ask_transactional(group, request, None);
                 stored.await.map(drop).map_err(|error| error.to_string())
             }

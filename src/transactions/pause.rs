@@ -5,7 +5,7 @@ use super::coordinator::{Coordinator, NodeTransactions, PARTITIONS};
 use crate::diagnosis::explain::StuckTransactionMarker;
 use duramen_api::confirm::confirm_leadership;
 use duramen_api::partition::PartitionApi;
-use duramen_api::transactions::{Described, Filter, Phase};
+use duramen_api::transactions::{TransactionDescription, TransactionFilter, TransactionPhase};
 use duramen_model::escape::one_line;
 use duramen_model::{Term, TopicId, TopicName};
 use duramen_services::transactions::{Answer, Request};
@@ -82,8 +82,8 @@ impl NodeTransactions {
     /// Returns a description of each stuck commit.
     async fn stuck_at(&self, shard: Coordinator) -> Vec<String> {
         let until = Instant::now() + PAUSE_MAX;
-        let filter = Filter { phases: vec![Phase::Committing], ..Filter::default() };
-        let key = |one: &Described| (one.id.clone(), one.producer.id, one.number);
+        let filter = TransactionFilter { phases: vec![TransactionPhase::Committing], ..TransactionFilter::default() };
+        let key = |one: &TransactionDescription| (one.id.clone(), one.producer.id, one.number);
         let mut watched: Option<BTreeSet<_>> = None;
         loop {
             let listed =
@@ -98,7 +98,7 @@ impl NodeTransactions {
                 return failing;
             }
             if Instant::now() >= until {
-                let late = |one: &Described| {
+                let late = |one: &TransactionDescription| {
                     format!(
                         "the commit of transaction {} takes more than two seconds",
                         one_line(&one.id)
@@ -111,7 +111,7 @@ impl NodeTransactions {
     }
 
     /// Returns the reason why a commit cannot finish, if its markers keep failing.
-    fn failing(&self, commit: &Described) -> Option<String> {
+    fn failing(&self, commit: &TransactionDescription) -> Option<String> {
         let failures = self.0.metrics.failures.lock();
         let StuckTransactionMarker { id, participant, error, .. } = failures.get(commit.id.as_str())?;
         Some(format!(
@@ -123,7 +123,7 @@ impl NodeTransactions {
     /// respond.
     async fn until_marked(&self, topic: TopicId, partition: u32) -> bool {
         let filter =
-            Filter { phases: vec![Phase::Committing], limit: Some(1), ..Filter::default() };
+            TransactionFilter { phases: vec![TransactionPhase::Committing], limit: Some(1), ..TransactionFilter::default() };
         loop {
             match self.ask_host((topic, partition), Request::List(filter.clone())).await {
                 Ok((_, Answer::Listed(listed))) if listed.is_empty() => return true,

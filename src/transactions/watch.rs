@@ -7,7 +7,7 @@ use crate::diagnosis::explain::StuckTransactionMarker;
 use crate::hosting::hosts::Place;
 use crate::tree::task::{self, TaskStep};
 use duramen_api::partition::PartitionApi;
-use duramen_api::transactions::{Filter, Participant, Phase, Scope, TransactionsApi};
+use duramen_api::transactions::{TransactionFilter, Participant, TransactionPhase, CoordinatorScope, TransactionsApi};
 use duramen_model::LogThrottle;
 use duramen_model::escape::one_line;
 use duramen_services::host::ServiceHandle;
@@ -178,8 +178,8 @@ impl NodeTransactions {
             producers.retain(|producer| !names.contains_key(producer));
             if !producers.is_empty() {
                 let filter =
-                    Filter { producers, phases: Phase::UNFINISHED.into(), ..Filter::default() };
-                for one in self.list(filter, Scope::Cluster).await.unwrap_or_default() {
+                    TransactionFilter { producers, phases: TransactionPhase::UNFINISHED.into(), ..TransactionFilter::default() };
+                for one in self.list(filter, CoordinatorScope::Cluster).await.unwrap_or_default() {
                     let (id, client) = (one_line(&one.id).into(), one_line(&one.client));
                     names.insert(one.producer.id, (id, format!("{client} at {}", one.host)));
                 }

@@ -6,10 +6,10 @@ use std::task::{Context, Poll, Waker};
 /// The set of partitions that have changed, identified by the slot numbers that their reader assigned. Any thread may
 /// mark a slot, and a single task takes the marks.
 #[derive(Debug, Default)]
-pub struct ChangeSet(Mutex<Marked>);
+pub struct ChangeSet(Mutex<ChangeSetState>);
 
 #[derive(Debug, Default)]
-struct Marked {
+struct ChangeSetState {
     slots: Vec<u32>,
     waker: Option<Waker>,
 }

@@ -17,7 +17,7 @@ const CATALOGUE_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// The reason why leadership could not be confirmed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Unconfirmed {
+pub enum ConfirmLeadershipError {
     /// The replica does not lead in that term.
     NotLeader,
     /// The replica has not stepped down, but no majority has responded yet.
@@ -32,15 +32,15 @@ pub enum Unconfirmed {
 pub async fn confirm_leadership<P: PartitionApi>(
     partition: &P,
     term: Term,
-) -> Result<Offset, Unconfirmed> {
+) -> Result<Offset, ConfirmLeadershipError> {
     let mut read = pin!(partition.read_index());
     loop {
         let end = tokio::time::timeout(LOOK_INTERVAL, &mut read).await;
         if partition.leads() != Some(term) {
-            return Err(Unconfirmed::NotLeader);
+            return Err(ConfirmLeadershipError::NotLeader);
         }
         if let Ok(end) = end {
-            return end.map_err(|_| Unconfirmed::NotYet);
+            return end.map_err(|_| ConfirmLeadershipError::NotYet);
         }
     }
 }
@@ -62,7 +62,7 @@ pub async fn catch_up_to<P: PartitionApi>(partition: &P, offset: Offset) -> Resu
 ///
 /// # Errors
 /// [`TopicError::NotKnownYet`].
-pub async fn learn_of(topics: &Topics, topic: &str, partition: u32) -> Result<(), TopicError> {
+pub async fn catch_up_if_unknown(topics: &Topics, topic: &str, partition: u32) -> Result<(), TopicError> {
     if topics.may_lack(topic, partition) && !is_confirmed(topics.confirm_catalogue()).await {
         return Err(TopicError::NotKnownYet { topic: topic.into() });
     }

@@ -4,7 +4,7 @@
 //! partition's leader does not reveal that, because the only replica of a deleted topic confirms itself. Such
 //! responses therefore need a [`CurrentTopic`], which only a confirmation of the catalogue creates.
 
-use super::confirm::{is_confirmed, learn_of};
+use super::confirm::{is_confirmed, catch_up_if_unknown};
 use super::keys::KeyedTopic;
 use super::topics::{Found, TopicError, Topics};
 use duramen_metadata::injected::{InjectedBug, is_injected};
@@ -67,11 +67,11 @@ impl CurrentTopic {
     pub async fn confirm(topics: &Topics, name: &str) -> Result<Self, ResolveError> {
         TopicName::new(name).map_err(TopicError::from)?;
         if is_injected(InjectedBug::CatalogueNotConfirmed) {
-            learn_of(topics, name, 0).await?;
+            catch_up_if_unknown(topics, name, 0).await?;
         } else if !is_confirmed(topics.confirm_catalogue()).await {
             return Err(ResolveError::Unconfirmed { topic: name.into() });
         }
-        Ok(Self(listed(topics, name)?))
+        Ok(Self(look_up_keyed_topic(topics, name)?))
     }
 
     /// Resolves the name of a request that another node has forwarded. That node has confirmed `id` after the request
@@ -103,8 +103,8 @@ impl TopicToRead {
     /// # Errors
     /// The topic does not exist, or this node cannot tell.
     pub async fn stale(topics: &Topics, name: &str, partition: u32) -> Result<Self, ResolveError> {
-        learn_of(topics, name, partition).await?;
-        match listed(topics, name) {
+        catch_up_if_unknown(topics, name, partition).await?;
+        match look_up_keyed_topic(topics, name) {
             Err(TopicError::NotKnownYet { topic }) if !topics.is_current() => {
                 Err(ResolveError::NotCaughtUp { topic })
             }
@@ -121,7 +121,7 @@ impl TopicToRead {
     }
 }
 
-fn listed(topics: &Topics, name: &str) -> Result<KeyedTopic, TopicError> {
+fn look_up_keyed_topic(topics: &Topics, name: &str) -> Result<KeyedTopic, TopicError> {
     match topics.keyed(name) {
         Some(topic) => Ok(topic),
         None => {

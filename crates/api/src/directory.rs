@@ -48,7 +48,7 @@ pub struct Registration {
 }
 
 /// The response to a [`DirectoryRequest`].
-pub type DirectoryAnswer = Result<Vec<Registration>, DirectoryError>;
+pub type DirectoryResult = Result<Vec<Registration>, DirectoryError>;
 
 /// Registers and finds services. Callable from any thread.
 pub trait DirectoryApi: fmt::Debug + Send + Sync {
@@ -56,7 +56,7 @@ pub trait DirectoryApi: fmt::Debug + Send + Sync {
     fn ask(
         &self,
         request: DirectoryRequest,
-    ) -> Pin<Box<dyn Future<Output = DirectoryAnswer> + Send>>;
+    ) -> Pin<Box<dyn Future<Output = DirectoryResult> + Send>>;
 
     /// Returns the addresses of a service, or `None` if this node has no copy of the registrations.
     fn find(&self, service: &str) -> Option<Vec<SocketAddr>>;

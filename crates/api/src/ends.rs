@@ -11,20 +11,20 @@ pub const TIMES_MAX: usize = 100;
 
 // The name in earlier releases.
 #[doc(hidden)]
-pub use PendingEnds as Ending;
+pub use EndOffsetsFuture as Ending;
 
 /// A future for the end offsets of partitions, in request order.
-pub type PendingEnds = Pin<Box<dyn Future<Output = Vec<Option<Offset>>> + Send>>;
+pub type EndOffsetsFuture = Pin<Box<dyn Future<Output = Vec<Option<Offset>>> + Send>>;
 
 /// A future for the extents of partitions, in request order. An entry is `None` if its extent is unknown.
-pub type PendingExtents = Pin<Box<dyn Future<Output = Vec<Option<Extent>>> + Send>>;
+pub type PartitionExtentsFuture = Pin<Box<dyn Future<Output = Vec<Option<PartitionExtent>>> + Send>>;
 
 /// A partition, and the offset of a record whose timestamp is wanted.
-pub type Sought = (TopicPartition, Option<Offset>);
+pub type ExtentQuery = (TopicPartition, Option<Offset>);
 
 /// The range of offsets that a partition holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Extent {
+pub struct PartitionExtent {
     /// The oldest readable offset. Nodes of older releases do not report it.
     pub start: Option<Offset>,
     /// The stable offset. If a timestamp was requested and no record exists from the requested offset to the end, this
@@ -40,9 +40,9 @@ pub struct Extent {
     pub unreadable_before: Option<Offset>,
 }
 
-impl Extent {
+impl PartitionExtent {
     /// Creates the extent for a leader that reports only the end offset.
-    pub fn to(end: Offset) -> Self {
+    pub fn from_end_offset(end: Offset) -> Self {
         Self {
             start: None,
             end,
@@ -60,23 +60,23 @@ impl Extent {
 }
 
 /// Looks up the end offsets of partitions. Callable from any thread.
-pub trait EndsApi: Send + Sync + fmt::Debug {
+pub trait EndOffsetsApi: Send + Sync + fmt::Debug {
     /// One past the newest committed record of each partition that this node leads; `None` for the others.
     fn here(&self, partitions: &[TopicPartition]) -> Vec<Option<Offset>>;
 
     /// Returns the end offset of each partition from its leader, or `None` where the leader is unreachable.
-    fn ends(&self, partitions: Vec<TopicPartition>) -> PendingEnds;
+    fn ends(&self, partitions: Vec<TopicPartition>) -> EndOffsetsFuture;
 
     /// Like [`EndsApi::here`], but also returns the start offsets and the timestamps of at most [`TIMES_MAX`] records.
-    fn extents_here(&self, sought: Vec<Sought>) -> PendingExtents {
+    fn extents_here(&self, sought: Vec<ExtentQuery>) -> PartitionExtentsFuture {
         let partitions: Vec<_> = sought.into_iter().map(|(at, _)| at).collect();
-        Box::pin(std::future::ready(only(self.here(&partitions))))
+        Box::pin(std::future::ready(extents_from_ends(self.here(&partitions))))
     }
 
     /// Returns the extent of each partition from its leader, as [`EndsApi::ends`] does for end offsets.
-    fn extents(&self, sought: Vec<Sought>) -> PendingExtents {
+    fn extents(&self, sought: Vec<ExtentQuery>) -> PartitionExtentsFuture {
         let ends = self.ends(sought.into_iter().map(|(at, _)| at).collect());
-        Box::pin(async move { only(ends.await) })
+        Box::pin(async move { extents_from_ends(ends.await) })
     }
 
     /// Returns the number of partitions of a topic, or 0 if the topic is unknown.
@@ -90,6 +90,6 @@ pub trait EndsApi: Send + Sync + fmt::Debug {
     }
 }
 
-fn only(ends: Vec<Option<Offset>>) -> Vec<Option<Extent>> {
-    ends.into_iter().map(|end| end.map(Extent::to)).collect()
+fn extents_from_ends(ends: Vec<Option<Offset>>) -> Vec<Option<PartitionExtent>> {
+    ends.into_iter().map(|end| end.map(PartitionExtent::from_end_offset)).collect()
 }

@@ -102,7 +102,7 @@ impl Leadership {
     }
 
     /// Records whether a group has a leader and, if not, the time since which it has had none.
-    fn is_led(&self, group: GroupId, is_led: bool) {
+    fn set_has_leader(&self, group: GroupId, is_led: bool) {
         let mut leaderless = self.leaderless.lock();
         if is_led {
             leaderless.remove(&group);
@@ -141,7 +141,7 @@ impl Leadership {
         (self.clock.monotonic().as_millis() as u64) < self.starved_until_ms.load(Ordering::Relaxed)
     }
 
-    fn known(&self) -> MutexGuard<'_, BTreeMap<GroupId, KnownLeader>> {
+    fn lock_leaders(&self) -> MutexGuard<'_, BTreeMap<GroupId, KnownLeader>> {
         self.known.lock()
     }
 
@@ -160,18 +160,18 @@ impl Leadership {
         // A replica that has lost contact with its leader counts as leaderless, although requests are still sent to
         // that leader.
         if self.of(group).is_none_or(|known| known.term <= term) {
-            self.is_led(group, leader.is_some());
+            self.set_has_leader(group, leader.is_some());
         }
     }
 
     /// Records that a replica of this node leads the group, with these members.
     pub fn leads_here(&self, group: GroupId, term: Term, me: ReplicaId, members: Arc<Membership>) {
         self.put(group, KnownLeader { term, leader: Some(me), led_here: Some(members) });
-        self.is_led(group, true);
+        self.set_has_leader(group, true);
     }
 
     fn put(&self, group: GroupId, new: KnownLeader) {
-        let mut known = self.known();
+        let mut known = self.lock_leaders();
         let is_news = known.get(&group).is_none_or(|old| {
             let says_more = new.leader.is_some() || old.leader.is_none();
             new.term > old.term || new.term == old.term && says_more && new != *old
@@ -190,13 +190,13 @@ impl Leadership {
 
     /// Records that the replica of this node stepped down or stopped. If it was the known leader, there is none now.
     pub fn leads_no_more(&self, group: GroupId, me: ReplicaId) {
-        let mut known = self.known();
+        let mut known = self.lock_leaders();
         let led = |known: &&mut KnownLeader| known.leader == Some(me);
         let Some(entry) = known.get_mut(&group).filter(led) else {
             return;
         };
         (entry.leader, entry.led_here) = (None, None);
-        self.is_led(group, false);
+        self.set_has_leader(group, false);
         drop(known);
         self.changes.send_modify(|count| *count += 1);
     }
@@ -205,26 +205,26 @@ impl Leadership {
     /// that the replica failed to persist. No other replica has heard of that term, and keeping it would hide their
     /// leader.
     pub fn starts_at(&self, group: GroupId, term: Term) {
-        if let Some(known) = self.known().get_mut(&group).filter(|known| known.leader.is_none()) {
+        if let Some(known) = self.lock_leaders().get_mut(&group).filter(|known| known.leader.is_none()) {
             known.term = known.term.min(term);
         }
     }
 
     /// Forgets a group that is gone.
     pub fn forget(&self, group: GroupId) {
-        self.known().remove(&group);
+        self.lock_leaders().remove(&group);
         self.elections.lock().remove(&group);
-        self.is_led(group, true);
+        self.set_has_leader(group, true);
     }
 
     /// Returns the known leadership state of a group.
     pub fn of(&self, group: GroupId) -> Option<KnownLeader> {
-        self.known().get(&group).cloned()
+        self.lock_leaders().get(&group).cloned()
     }
 
     /// All groups that replicas of this node lead, in ascending order.
     pub fn led_here(&self) -> Vec<(GroupId, KnownLeader)> {
-        let known = self.known();
+        let known = self.lock_leaders();
         let here = known.iter().filter(|(_, known)| known.led_here.is_some());
         here.map(|(group, known)| (*group, known.clone())).collect()
     }

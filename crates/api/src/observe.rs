@@ -193,7 +193,7 @@ pub trait Explainer: Send + Sync + 'static {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ObserveError {
     /// Nothing in the tree has this path.
-    #[error("there is no {path} in the tree{}", mean(nearest))]
+    #[error("there is no {path} in the tree{}", did_you_mean(nearest))]
     UnknownPlace {
         /// The requested path.
         path: String,
@@ -231,7 +231,7 @@ pub enum ObserveError {
     Ended,
 }
 
-fn mean(nearest: &Option<String>) -> String {
+fn did_you_mean(nearest: &Option<String>) -> String {
     nearest.as_ref().map(|nearest| format!("; did you mean {nearest}?")).unwrap_or_default()
 }
 

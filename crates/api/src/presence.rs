@@ -71,7 +71,7 @@ pub type Presence = BTreeMap<String, Present>;
 /// Returns a checksum of the nodes that are alive or suspect, and of the versions of their reports. Two nodes with the
 /// same view compute the same checksum. It detects accidental differences, but offers no protection against an
 /// attacker.
-pub fn view(presence: &Presence) -> u32 {
+pub fn presence_checksum(presence: &Presence) -> u32 {
     let mut sum = 0;
     let there = presence.values().filter(|present| present.seen <= Seen::Suspect);
     for Present { uuid, told: claim, .. } in there {
@@ -222,7 +222,7 @@ mod tests {
             let seen = |view: &BTreeMap<String, ReportVersion>| -> Presence {
                 view.iter().map(|(uuid, claim)| present(uuid, *claim, Seen::Alive)).collect()
             };
-            prop_assert_eq!(view(&seen(&left)) == view(&seen(&right)), left == right);
+            prop_assert_eq!(presence_checksum(&seen(&left)) == presence_checksum(&seen(&right)), left == right);
         }
     }
 
@@ -232,8 +232,8 @@ mod tests {
         let both =
             |seen| Presence::from([present("a", claim, Seen::Alive), present("b", claim, seen)]);
         let alone = Presence::from([present("a", claim, Seen::Alive)]);
-        assert_ne!(view(&both(Seen::Alive)), view(&alone));
-        assert_eq!(view(&both(Seen::Dead)), view(&alone));
-        assert_eq!(view(&both(Seen::Left)), view(&alone));
+        assert_ne!(presence_checksum(&both(Seen::Alive)), presence_checksum(&alone));
+        assert_eq!(presence_checksum(&both(Seen::Dead)), presence_checksum(&alone));
+        assert_eq!(presence_checksum(&both(Seen::Left)), presence_checksum(&alone));
     }
 }

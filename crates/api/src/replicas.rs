@@ -11,13 +11,13 @@ use std::fmt;
 pub use ReplicaControl as GroupActs;
 
 /// Receives messages from other nodes.
-pub trait Inbox: Send + Sync + fmt::Debug {
+pub trait PeerMessageInbox: Send + Sync + fmt::Debug {
     /// Delivers a message to the replica that it is addressed to. Never waits.
     ///
     /// # Errors
     /// Returns the reason why the message was not delivered. The message is then lost, as any message between peers may
     /// be.
-    fn deliver(&self, message: PeerMessage) -> Result<(), Undelivered>;
+    fn deliver(&self, message: PeerMessage) -> Result<(), PeerDeliveryError>;
 
     /// Delivers a commit notice. If it is lost, the next heartbeat carries the same information.
     fn deliver_commit(&self, notice: CommitNotice) {
@@ -27,7 +27,7 @@ pub trait Inbox: Send + Sync + fmt::Debug {
 
 /// The reason why a peer's message was not delivered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Undelivered {
+pub enum PeerDeliveryError {
     /// There is no replica of the group on this node.
     NoReplica,
     /// This node has a replica of the group, but not the one addressed.

@@ -2,7 +2,7 @@
 //! the id, tracks the participants of the id's transaction, and decides the outcome. Markers carry the outcome to the
 //! participants.
 
-use super::groups::{CommitPositions, GROUP_ID_BYTES_MAX, GroupError, TopicPartition};
+use super::groups::{CommitOffsets, GROUP_ID_BYTES_MAX, GroupError, TopicPartition};
 use duramen_model::batch::Marker;
 use duramen_model::{NodeId, Timestamp, TopicId};
 use std::fmt;
@@ -23,38 +23,38 @@ pub const TIMEOUT_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 pub const IDLE_MAX: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 
 /// A pending response from a coordinator.
-pub type Answering<T> = Pin<Box<dyn Future<Output = Result<T, TransactionError>> + Send>>;
+pub type TransactionFuture<T> = Pin<Box<dyn Future<Output = Result<T, TransactionError>> + Send>>;
 
 /// A future for the result of writing markers. For each participant it yields `None` on success, or the reason for the
 /// failure.
-pub type Marking = Pin<Box<dyn Future<Output = Vec<Option<String>>> + Send>>;
+pub type WriteMarkersFuture = Pin<Box<dyn Future<Output = Vec<Option<String>>> + Send>>;
 
 /// The interface through which front ends use transactions. Callable from any thread.
 pub trait TransactionsApi: Send + Sync + fmt::Debug {
     /// The node that coordinates an id, whether the id exists or not.
-    fn coordinator(&self, id: &str) -> Answering<NodeId>;
+    fn coordinator(&self, id: &str) -> TransactionFuture<NodeId>;
 
     /// Sends a request to the coordinator of an id, which must be this node. If the request ends a transaction, the
     /// response arrives once all its markers are committed.
-    fn ask(&self, id: &str, request: TransactionRequest, by: Requester) -> Answering<Granted>;
+    fn ask(&self, id: &str, request: TransactionRequest, by: TransactionCaller) -> TransactionFuture<TransactionGrant>;
 
     /// Enlists participants at the coordinator, on whichever node it runs. Returns the transaction's number.
-    fn enlist(&self, id: &str, enlist: Enlist, by: Requester) -> Answering<u32>;
+    fn enlist(&self, id: &str, enlist: EnlistParticipants, by: TransactionCaller) -> TransactionFuture<u32>;
 
     /// Stores a marker in participants that this node leads.
-    fn mark_here(&self, marker: Marker, participants: Vec<Participant>) -> Marking;
+    fn mark_here(&self, marker: Marker, participants: Vec<Participant>) -> WriteMarkersFuture;
 
     /// Lists the transactional ids that match `filter`, in order.
-    fn list(&self, filter: Filter, scope: Scope) -> Answering<Vec<Described>>;
+    fn list(&self, filter: TransactionFilter, scope: CoordinatorScope) -> TransactionFuture<Vec<TransactionDescription>>;
 
     /// Aborts the open transaction of an id on behalf of an operator. If `number` is given, only that transaction is
     /// aborted.
-    fn abort(&self, id: &str, number: Option<u32>, scope: Scope) -> Answering<()>;
+    fn abort(&self, id: &str, number: Option<u32>, scope: CoordinatorScope) -> TransactionFuture<()>;
 }
 
 /// The set of coordinators that a request goes to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Scope {
+pub enum CoordinatorScope {
     /// The coordinators on this node.
     Here,
     /// The coordinators on all nodes.
@@ -63,7 +63,7 @@ pub enum Scope {
 
 /// A producer's id and epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Producer {
+pub struct ProducerIdAndEpoch {
     pub id: i64,
     pub epoch: i16,
 }
@@ -79,7 +79,7 @@ pub enum Participant {
 
 /// The client that makes a request.
 #[derive(Debug, Clone, Default)]
-pub struct Requester {
+pub struct TransactionCaller {
     /// The client's authenticated name. Empty while access control is off.
     pub subject: String,
     /// Whether an ACL grants the id to the client, in which case the id may have had another owner.
@@ -97,18 +97,18 @@ pub enum TransactionRequest {
         /// The time after which a transaction is aborted.
         timeout: Duration,
         /// The client's current producer, if the client only wants a new epoch.
-        current: Option<Producer>,
+        current: Option<ProducerIdAndEpoch>,
     },
-    Enlist(Enlist),
-    End(End),
+    Enlist(EnlistParticipants),
+    End(EndTransaction),
     /// Aborts the open transaction, as its timeout would. If a number is given, only that transaction is aborted.
     Abort(Option<u32>),
 }
 
 /// Participants of a producer's transaction.
 #[derive(Debug, Clone)]
-pub struct Enlist {
-    pub producer: Producer,
+pub struct EnlistParticipants {
+    pub producer: ProducerIdAndEpoch,
     pub participants: Vec<Participant>,
     /// Whether to add the participants, opening a transaction if none is open. If `false`, they must already have been
     /// added.
@@ -117,15 +117,15 @@ pub struct Enlist {
 
 /// A request to end a transaction.
 #[derive(Debug, Clone, Copy)]
-pub struct End {
-    pub producer: Producer,
+pub struct EndTransaction {
+    pub producer: ProducerIdAndEpoch,
     pub is_commit: bool,
-    pub guard: EndGuard,
+    pub guard: EndTransactionGuard,
 }
 
 /// The mechanism that prevents a delayed request from ending a later transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum EndGuard {
+pub enum EndTransactionGuard {
     /// The producer gets a new epoch each time a transaction ends.
     NewEpoch,
     /// The request ends only the transaction with this number, which is the last transaction that its connection was
@@ -140,16 +140,16 @@ pub enum EndGuard {
 
 /// The response to a [`TransactionRequest`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Granted {
+pub struct TransactionGrant {
     /// The id's producer from now on.
-    pub producer: Producer,
+    pub producer: ProducerIdAndEpoch,
     /// The number of the open transaction, or of the last one.
     pub number: u32,
 }
 
 /// The state of a transactional id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Phase {
+pub enum TransactionPhase {
     /// The id's producer has not begun a transaction yet.
     Empty,
     Open,
@@ -160,7 +160,7 @@ pub enum Phase {
     Aborted,
 }
 
-impl Phase {
+impl TransactionPhase {
     /// All phases, in the order of their stored numbers.
     pub const ALL: [Self; 6] =
         [Self::Empty, Self::Open, Self::Committing, Self::Aborting, Self::Committed, Self::Aborted];
@@ -186,9 +186,9 @@ impl Phase {
 
 /// Selects transactional ids. An empty field selects all.
 #[derive(Debug, Clone, Default)]
-pub struct Filter {
+pub struct TransactionFilter {
     pub id: Option<String>,
-    pub phases: Vec<Phase>,
+    pub phases: Vec<TransactionPhase>,
     /// Producer ids to match against the current producer, or against the producer of the last transaction.
     pub producers: Vec<i64>,
     /// The maximum number of ids to list.
@@ -199,10 +199,10 @@ pub struct Filter {
 
 /// A transactional id, and its open or last transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Described {
+pub struct TransactionDescription {
     pub id: String,
-    pub phase: Phase,
-    pub producer: Producer,
+    pub phase: TransactionPhase,
+    pub producer: ProducerIdAndEpoch,
     /// The number of transactions that the producer id has begun, which is 0 before the first.
     pub number: u32,
     pub timeout: Duration,
@@ -219,13 +219,13 @@ pub struct Described {
 
 /// A transaction's request to a consumer group.
 #[derive(Debug, Clone)]
-pub enum PositionsRequest {
+pub enum TxnOffsetsRequest {
     /// Stores offsets that take effect when the transaction commits.
     Commit {
         producer_id: i64,
         /// The transaction that the group is enlisted in.
         number: u32,
-        commit: CommitPositions,
+        commit: CommitOffsets,
     },
     /// Ends a transaction.
     Mark(Marker),
@@ -233,7 +233,7 @@ pub enum PositionsRequest {
     Pending,
 }
 
-impl PositionsRequest {
+impl TxnOffsetsRequest {
     /// Returns the response of groups that do not support transactions.
     pub(super) fn without_transactions(&self) -> Result<Vec<TopicPartition>, GroupError> {
         let why = "these groups take part in no transactions";

@@ -4,7 +4,7 @@ use crate::support::admin::About;
 use crate::support::table::{align, dash, time_ms};
 use crate::{Class, Failure, block_on};
 use clap::{Args, Subcommand};
-use duramen_api::transactions::Phase;
+use duramen_api::transactions::TransactionPhase;
 use duramen_client::Client;
 use duramen_client::wire::pb::duramen::v1::{
     AbortTransactionRequest, ListTransactionsRequest, Transaction, TransactionList,
@@ -53,7 +53,7 @@ pub fn run(args: TransactionArgs) -> Result<(), Failure> {
     block_on(async {
         match args.verb {
             Verb::List { all, about } => {
-                let states = Phase::UNFINISHED.iter().filter(|_| !all);
+                let states = TransactionPhase::UNFINISHED.iter().filter(|_| !all);
                 let states = states.map(|phase| phase.name().to_owned()).collect();
                 let request = ListTransactionsRequest { states, ..Default::default() };
                 about.shape.print(&list(&about, request).await?, |listed| table(listed, all))
@@ -72,7 +72,7 @@ async fn list(about: &About, request: ListTransactionsRequest) -> Result<Transac
 
 async fn find(about: &About, id: String) -> Result<Transaction, Failure> {
     // When all states are listed explicitly, an unknown id yields an empty list.
-    let states = Phase::ALL.map(|phase| phase.name().to_owned()).into();
+    let states = TransactionPhase::ALL.map(|phase| phase.name().to_owned()).into();
     let request = ListTransactionsRequest { id: Some(id.clone()), states, ..Default::default() };
     list(about, request).await?.transactions.pop().ok_or_else(|| {
         Failure::new(Class::BadInput, format!("there is no transactional id {id:?}"))
@@ -84,7 +84,7 @@ async fn find(about: &About, id: String) -> Result<Transaction, Failure> {
 /// next transaction.
 async fn abort(about: &About, id: String) -> Result<(), Failure> {
     let mut found = find(about, id.clone()).await?;
-    if ![Phase::Open, Phase::Aborting].iter().any(|phase| phase.name() == found.state) {
+    if ![TransactionPhase::Open, TransactionPhase::Aborting].iter().any(|phase| phase.name() == found.state) {
         let error = format!("{id:?} has no open transaction: its state is {}", found.state);
         return Err(Failure::new(Class::BadInput, error)
             .advice("`duramen transaction list` shows the unfinished ones"));
@@ -93,7 +93,7 @@ async fn abort(about: &About, id: String) -> Result<(), Failure> {
     let abort =
         async |client: &Client| client.transactions().abort_transaction(request.clone()).await;
     about.asked_of_cluster(async |cluster| cluster.ask_any(PATIENCE, abort).await).await?;
-    found.state = Phase::Aborted.name().into();
+    found.state = TransactionPhase::Aborted.name().into();
     about.shape.print(&found, |one| format!("aborted the transaction of {}\n", one_line(&one.id)))
 }
 

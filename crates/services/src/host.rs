@@ -8,7 +8,7 @@
 
 use super::fold::{Change, LiveRecords, Moment, Service, Step, Ticket};
 use bytes::Bytes;
-use duramen_api::confirm::{Unconfirmed, confirm_leadership};
+use duramen_api::confirm::{ConfirmLeadershipError, confirm_leadership};
 use duramen_api::partition::{Partition, PartitionApi, ProduceError, ReadError};
 use duramen_api::readers::Reader;
 use duramen_model::{Clock, Offset, Record, Term};
@@ -243,8 +243,8 @@ impl<S: Service> Replica<S> {
         loop {
             match confirm_leadership(&self.partition, term).await {
                 Ok(end) => return end <= self.live.next(),
-                Err(Unconfirmed::NotLeader) => return false,
-                Err(Unconfirmed::NotYet) => tokio::time::sleep(RETRY_AFTER).await,
+                Err(ConfirmLeadershipError::NotLeader) => return false,
+                Err(ConfirmLeadershipError::NotYet) => tokio::time::sleep(RETRY_AFTER).await,
             }
         }
     }

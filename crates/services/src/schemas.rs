@@ -3,7 +3,7 @@
 
 use super::fold::{Change, Moment, Service, Step, Ticket};
 use bytes::Bytes;
-use duramen_api::schemas::{Edit, Registry};
+use duramen_api::schemas::{RegistryEdit, Registry};
 use duramen_metadata::injected::{InjectedBug, is_injected};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -14,7 +14,7 @@ use std::time::Duration;
 pub enum Request {
     Read,
     /// Applies the edits if this snapshot is still the current registry.
-    Write(Arc<Registry>, Vec<Edit>),
+    Write(Arc<Registry>, Vec<RegistryEdit>),
 }
 
 #[derive(Debug)]
@@ -75,34 +75,34 @@ impl Service for Schemas {
     }
 }
 
-fn change_of(edit: &Edit) -> Change {
+fn change_of(edit: &RegistryEdit) -> Change {
     fn json(value: impl Serialize) -> Bytes {
         serde_json::to_vec(&value).expect("its keys are texts").into()
     }
     let (key, value) = match edit {
-        Edit::Schema(id, stored) => (format!("schema/{id}"), stored.as_deref().map(json)),
-        Edit::Version(subject, number, version) => {
+        RegistryEdit::Schema(id, stored) => (format!("schema/{id}"), stored.as_deref().map(json)),
+        RegistryEdit::Version(subject, number, version) => {
             (format!("version/{number}/{subject}"), version.map(json))
         }
-        Edit::Config(subject, config) => (format!("config/{subject}"), config.map(json)),
-        Edit::Counter(counter) => ("counter/".into(), Some(json(counter))),
+        RegistryEdit::Config(subject, config) => (format!("config/{subject}"), config.map(json)),
+        RegistryEdit::Counter(counter) => ("counter/".into(), Some(json(counter))),
     };
     Change { key: key.into(), value }
 }
 
 /// Reads a record of the registry's topic. `None` for a record that this version does not know.
-pub fn edit_of(key: &[u8], value: Option<&[u8]>) -> Option<Edit> {
+pub fn edit_of(key: &[u8], value: Option<&[u8]>) -> Option<RegistryEdit> {
     fn read<T: DeserializeOwned>(value: Option<&[u8]>) -> Option<Option<T>> {
         value.map(serde_json::from_slice).transpose().ok()
     }
     Some(match str::from_utf8(key).ok()?.split_once('/')? {
-        ("schema", id) => Edit::Schema(id.parse().ok()?, read(value)?),
+        ("schema", id) => RegistryEdit::Schema(id.parse().ok()?, read(value)?),
         ("version", rest) => {
             let (number, subject) = rest.split_once('/')?;
-            Edit::Version(subject.into(), number.parse().ok()?, read(value)?)
+            RegistryEdit::Version(subject.into(), number.parse().ok()?, read(value)?)
         }
-        ("config", subject) => Edit::Config(subject.into(), read(value)?),
-        ("counter", _) => Edit::Counter(read(value)??),
+        ("config", subject) => RegistryEdit::Config(subject.into(), read(value)?),
+        ("counter", _) => RegistryEdit::Counter(read(value)??),
         _ => return None,
     })
 }
@@ -110,7 +110,7 @@ pub fn edit_of(key: &[u8], value: Option<&[u8]>) -> Option<Edit> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use duramen_api::schemas::{Counter, Mode, Version};
+    use duramen_api::schemas::{SchemaIdCounter, Mode, SubjectVersion};
     use duramen_model::Timestamp;
     use duramen_model::schema::Level;
 
@@ -136,7 +136,7 @@ mod tests {
             service.apply(key.as_bytes(), Some(value.as_bytes()));
         }
         let registry = Arc::clone(&service.0);
-        assert_eq!(registry.version("a/b", 2), Some(Version { id: 7, deleted: true }));
+        assert_eq!(registry.version("a/b", 2), Some(SubjectVersion { id: 7, deleted: true }));
         assert_eq!(
             (registry.level("a"), registry.mode("a")),
             (Level::FullTransitive, Mode::ReadOnlyOverride)
@@ -154,7 +154,7 @@ mod tests {
         let mut service = Schemas::default();
         let seen = Arc::clone(&service.0);
         let mut write = |last_id| {
-            let edits = vec![Edit::Counter(Counter { last_id, restores: 0 })];
+            let edits = vec![RegistryEdit::Counter(SchemaIdCounter { last_id, restores: 0 })];
             service.handle(Ticket(1), Request::Write(Arc::clone(&seen), edits), NOW).changes.len()
         };
         assert_eq!((write(1), write(2)), (1, 0));

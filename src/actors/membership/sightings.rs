@@ -4,7 +4,7 @@ use super::gossip::GossipMember;
 use super::meta::GossipMetadata;
 use super::{LeavePhase, MembershipActor};
 use actix::prelude::*;
-use duramen_api::presence::{Presence, Present, ReportVersion, Seen, view};
+use duramen_api::presence::{Presence, Present, ReportVersion, Seen, presence_checksum};
 use duramen_model::NodeId;
 use slog::{info, warn};
 use std::sync::atomic::Ordering;
@@ -77,7 +77,7 @@ impl MembershipActor {
             let node = present.node.map_or_else(|| "none".into(), |node| node.to_string());
             info!(self.env.logger(), "{what}"; "name" => &present.name, "node" => node,
                 "uuid" => &present.uuid, "gossip_addr" => &present.gossip_addr,
-                "rpc_addr" => &present.rpc_addr, "view" => format!("{:08x}", view(presence)));
+                "rpc_addr" => &present.rpc_addr, "view" => format!("{:08x}", presence_checksum(presence)));
         }
     }
 }

@@ -5,7 +5,7 @@
 mod skip;
 
 use super::*;
-use duramen_api::presence::view;
+use duramen_api::presence::presence_checksum;
 use duramen_metadata::cluster::Node;
 use duramen_model::{Clock, NodeId, SystemClock, Timestamp};
 use duramen_observe::{Hub, HubLimits};
@@ -204,14 +204,14 @@ async fn six_nodes_learn_of_each_other_from_one_miss_two_and_see_them_come_back(
     for node in &nodes {
         node.sees_alive(&ALL).await;
     }
-    let views = || nodes.iter().map(|node| view(&node.board.now())).collect::<BTreeSet<u32>>();
+    let views = || nodes.iter().map(|node| presence_checksum(&node.board.now())).collect::<BTreeSet<u32>>();
     until("all have the same view", || views().len() == 1).await;
     let after = nodes[0].board.now();
     for uuid in &ALL[4..] {
         assert!(after[*uuid].told.generation > before[*uuid].told.generation, "{uuid}");
         assert_ne!(after[*uuid].gossip_addr, before[*uuid].gossip_addr, "{uuid}");
     }
-    assert_ne!(view(&before), view(&after), "a restart shows in the view");
+    assert_ne!(presence_checksum(&before), presence_checksum(&after), "a restart shows in the view");
     nodes.into_iter().for_each(RunningGossipNode::kill);
 }
 

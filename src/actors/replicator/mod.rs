@@ -10,13 +10,13 @@ mod link;
 mod outbox;
 mod registry;
 
-pub use duramen_api::replicas::Inbox;
+pub use duramen_api::replicas::PeerMessageInbox;
 #[doc(hidden)]
 pub use outbox::OutboxReservation as Room;
 pub use outbox::{Outbox, OutboxLimits, OutboxReservation, PeerCounters};
 pub use registry::{PeerEvents, Peers, PeersParts};
 
-use crate::partition::groups::{Groups, Undelivered};
+use crate::partition::groups::{Groups, PeerDeliveryError};
 use crate::partition::peers::Outgoing;
 use actix::prelude::*;
 use duramen_client::wire::peer::PeerProof;
@@ -45,8 +45,8 @@ pub fn spec() -> ChildSpec {
     }
 }
 
-impl Inbox for Groups {
-    fn deliver(&self, message: PeerMessage) -> Result<(), Undelivered> {
+impl PeerMessageInbox for Groups {
+    fn deliver(&self, message: PeerMessage) -> Result<(), PeerDeliveryError> {
         Groups::deliver(self, message)
     }
 

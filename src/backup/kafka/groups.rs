@@ -4,7 +4,7 @@ use super::brokers::{SourceBrokers, SourceTopicListing, kafka_name};
 use super::earlier::EarlierCopies;
 use super::error::check;
 use super::{KafkaError, KafkaFault};
-use duramen_api::groups::{GROUP_ID_BYTES_MAX, POSITION_TEXT_BYTES_MAX, Position, TopicPartition};
+use duramen_api::groups::{GROUP_ID_BYTES_MAX, POSITION_TEXT_BYTES_MAX, CommittedOffset, TopicPartition};
 use duramen_model::escape::one_line;
 use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::list_groups_response::ListedGroup;
@@ -26,7 +26,7 @@ const DESCRIBE_OPERATION: i32 = 1 << 8;
 
 #[derive(Default)]
 pub(super) struct SourceGroupOffsets {
-    pub positions: BTreeMap<(String, TopicPartition), Position>,
+    pub positions: BTreeMap<(String, TopicPartition), CommittedOffset>,
     /// The groups that have committed offsets for the selected topics and still have members.
     pub busy: BTreeSet<String>,
     pub not_copied: BTreeSet<String>,
@@ -169,7 +169,7 @@ impl SourceGroupOffsets {
                     self.not_copied.insert(format!("metadata of more than {POSITION_TEXT_BYTES_MAX} bytes in positions of the group {shown}"));
                 }
                 let position =
-                    Position { offset: one.committed_offset, leader_epoch: -1, text: text.into() };
+                    CommittedOffset { offset: one.committed_offset, leader_epoch: -1, text: text.into() };
                 self.positions.insert(
                     (name.into(), TopicPartition { topic: own.clone(), partition }),
                     position,

@@ -6,7 +6,7 @@ use super::earlier::EarlierCopies;
 use super::error::check;
 use super::groups::SourceGroupOffsets;
 use super::{KafkaError, KafkaFault};
-use duramen_api::groups::{Position, TopicPartition};
+use duramen_api::groups::{CommittedOffset, TopicPartition};
 use duramen_model::escape::one_line;
 use duramen_model::{Offset, TopicName};
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
@@ -21,7 +21,7 @@ pub const SCHEMAS_TOPIC: &str = "_schemas";
 
 pub(super) struct SourceSnapshot {
     pub topics: BTreeMap<TopicName, SourceTopic>,
-    pub positions: BTreeMap<(String, TopicPartition), Position>,
+    pub positions: BTreeMap<(String, TopicPartition), CommittedOffset>,
     pub ends: BTreeMap<TopicName, Vec<SourceOffsetBounds>>,
     pub busy_groups: BTreeSet<String>,
     pub not_copied: Vec<String>,
@@ -118,7 +118,7 @@ impl SourceSnapshot {
                 was.end, now.end
             ));
         }
-        let offset = |of: &Self, key| of.positions.get(key).map(|it: &Position| it.offset);
+        let offset = |of: &Self, key| of.positions.get(key).map(|it: &CommittedOffset| it.offset);
         let mut keys = self.positions.keys().chain(after.positions.keys());
         match keys.find(|key| offset(self, *key) != offset(after, *key)) {
             Some((group, at)) => fail_as_changed(format!(

@@ -3,10 +3,10 @@
 
 use crate::hosting::groups::stuck_group::{LastActivity, StuckAlert};
 use arc_swap::ArcSwap;
-use duramen_api::ends::EndsApi;
-use duramen_api::groups::share::{PROTOCOL_TYPE, ShareAnswer, ShareGroup, ShareRequest};
-use duramen_api::groups::{DescribedGroup, GroupAnswer, GroupState, GroupsApi, ListedGroup};
-use duramen_api::lag::{self, Finding, History, HistoryApi, Kind, LOOK_INTERVAL, Progress, Times};
+use duramen_api::ends::EndOffsetsApi;
+use duramen_api::groups::share::{PROTOCOL_TYPE, ShareGroupResponse, ShareGroup, ShareRequest};
+use duramen_api::groups::{DescribedGroup, GroupResponse, GroupState, GroupsApi, ListedGroup};
+use duramen_api::lag::{self, GroupDiagnosis, GroupLagHistory, LagHistoryApi, GroupDiagnosisKind, LOOK_INTERVAL, GroupPartitionProgress, OffsetTimestampCache};
 use duramen_model::{Clock, Timestamp, TopicName};
 use duramen_observe::alerts::Condition;
 use duramen_observe::metrics::catalogue as of;
@@ -40,7 +40,7 @@ struct Gathered {
     series: Vec<Series>,
     /// The number of groups that lack metric series because of the limit.
     omitted: usize,
-    histories: BTreeMap<String, History>,
+    histories: BTreeMap<String, GroupLagHistory>,
     /// Whether some groups have no history because of the limits.
     is_full: bool,
     /// The active alerts, by group name.
@@ -77,15 +77,15 @@ impl GroupMetrics {
     }
 
     /// Gathers the metrics for as long as the node runs.
-    pub async fn run(&self, groups: &dyn GroupsApi, ends: &dyn EndsApi) {
-        let mut times = Times::default();
+    pub async fn run(&self, groups: &dyn GroupsApi, ends: &dyn EndOffsetsApi) {
+        let mut times = OffsetTimestampCache::default();
         loop {
             tokio::time::sleep(LOOK_INTERVAL).await;
             self.gather(groups, ends, &mut times).await;
         }
     }
 
-    async fn gather(&self, groups: &dyn GroupsApi, ends: &dyn EndsApi, times: &mut Times) {
+    async fn gather(&self, groups: &dyn GroupsApi, ends: &dyn EndOffsetsApi, times: &mut OffsetTimestampCache) {
         let listed = groups.list_loaded().await.unwrap_or_default();
         let before = self.latest.load_full();
         let mut gathered = Gathered::default();
@@ -121,7 +121,7 @@ impl GroupMetrics {
             match description {
                 Description::Share(group) => {
                     gathered.add_share_series(&name, &group, &partitions, now.1);
-                    let findings = lag::share::findings(&group, &partitions);
+                    let findings = lag::share::diagnose_share_group(&group, &partitions);
                     gathered.raise(&before, &name, &group.group, findings, now.0);
                 }
                 Description::Consumer(group) => {
@@ -185,13 +185,13 @@ impl GroupMetrics {
     }
 }
 
-impl HistoryApi for GroupMetrics {
-    fn history(&self, group: &str) -> History {
+impl LagHistoryApi for GroupMetrics {
+    fn history(&self, group: &str) -> GroupLagHistory {
         let latest = self.latest.load();
         match latest.histories.get(group) {
             Some(history) => history.clone(),
-            None if latest.is_full => History::skipped(),
-            None => History::default(),
+            None if latest.is_full => GroupLagHistory::skipped(),
+            None => GroupLagHistory::default(),
         }
     }
 
@@ -201,14 +201,14 @@ impl HistoryApi for GroupMetrics {
 }
 
 impl Gathered {
-    fn add_series(&mut self, group: &str, partitions: &[Progress], wall: Timestamp) {
+    fn add_series(&mut self, group: &str, partitions: &[GroupPartitionProgress], wall: Timestamp) {
         let topics = partitions.chunk_by(|a, b| a.at.topic == b.at.topic).filter_map(|same| {
             let unread = lag::unread(same)?;
             let is_read = same.iter().all(|one| one.unread() == Some(0));
             Some(Series {
                 group: group.into(),
                 topic: same[0].at.topic.clone(),
-                lag: same.iter().filter_map(Progress::lag).reduce(u64::saturating_add),
+                lag: same.iter().filter_map(GroupPartitionProgress::lag).reduce(u64::saturating_add),
                 unread,
                 oldest: lag::oldest(same, wall).or(is_read.then_some(Duration::ZERO)),
                 deliveries: None,
@@ -221,7 +221,7 @@ impl Gathered {
         &mut self,
         name: &str,
         group: &ShareGroup,
-        measured: &[Progress],
+        measured: &[GroupPartitionProgress],
         wall: Timestamp,
     ) {
         let all: Vec<_> = group.partitions.iter().zip(measured).collect();
@@ -252,16 +252,16 @@ impl Gathered {
         before: &Self,
         name: String,
         group: &DescribedGroup,
-        partitions: &[Progress],
+        partitions: &[GroupPartitionProgress],
         now: (Duration, Timestamp),
     ) {
         let mut history = before.histories.get(&name).cloned().unwrap_or_default();
         history.observe(group, partitions, now.0);
-        let mut findings = lag::findings(group, partitions, &history, now);
+        let mut findings = lag::diagnose_group(group, partitions, &history, now);
         // Caches and broadcast listeners read without ever committing, and the coordinator sees only commits.
         let commits = partitions.iter().any(|one| one.committed().is_some());
         findings.retain(|one| {
-            one.kind != Kind::Stuck
+            one.kind != GroupDiagnosisKind::Stuck
                 || commits && !history.may_wait_at_the_end(&one.member, partitions, now.0)
         });
         self.raise(before, &name, group, findings, now.0);
@@ -274,7 +274,7 @@ impl Gathered {
         before: &Self,
         name: &str,
         group: &DescribedGroup,
-        findings: Vec<Finding>,
+        findings: Vec<GroupDiagnosis>,
         now: Duration,
     ) {
         let activity =
@@ -313,19 +313,19 @@ fn choose(mut listed: Vec<ListedGroup>, before: &Gathered) -> Vec<ListedGroup> {
 /// longer exists.
 async fn describe(
     groups: &dyn GroupsApi,
-    ends: &dyn EndsApi,
+    ends: &dyn EndOffsetsApi,
     listed: &ListedGroup,
-) -> Option<(Description, Vec<Progress>)> {
+) -> Option<(Description, Vec<GroupPartitionProgress>)> {
     let name = &listed.group;
     if listed.protocol_type == PROTOCOL_TYPE
-        && let Ok(ShareAnswer::Described(group)) =
+        && let Ok(ShareGroupResponse::Described(group)) =
             groups.ask_share(name, ShareRequest::DescribeHint, None).await
     {
         let partitions = lag::share::progress_of(&group);
         return Some((Description::Share(group), partitions));
     }
-    let Ok(GroupAnswer::Described(group)) = groups.describe_hint(name).await else { return None };
-    let Ok(GroupAnswer::Positions(offsets)) = groups.positions_hint(name).await else {
+    let Ok(GroupResponse::Described(group)) = groups.describe_hint(name).await else { return None };
+    let Ok(GroupResponse::Positions(offsets)) = groups.positions_hint(name).await else {
         return None;
     };
     let partitions = lag::progress_of(&group, offsets, ends);
@@ -336,9 +336,9 @@ async fn describe(
 mod tests {
     use super::*;
     use crate::hosting::groups::stuck_group::ALERT_AFTER;
-    use duramen_api::ends::{Extent, PendingEnds};
+    use duramen_api::ends::{PartitionExtent, EndOffsetsFuture};
     use duramen_api::groups::{
-        Answering, CallerPermissions, DescribedMember, GroupRequest, Position, TopicPartition,
+        GroupFuture, CallerPermissions, DescribedMember, GroupRequest, CommittedOffset, TopicPartition,
         consumer,
     };
     use duramen_model::{ManualClock, NodeId, Offset};
@@ -383,17 +383,17 @@ mod tests {
             group: &str,
             request: GroupRequest,
             _: CallerPermissions,
-        ) -> Answering<GroupAnswer> {
+        ) -> GroupFuture<GroupResponse> {
             if request == GroupRequest::Describe {
-                return Box::pin(ready(Ok(GroupAnswer::Described(described()))));
+                return Box::pin(ready(Ok(GroupResponse::Described(described()))));
             }
-            let position = Position { offset: 1, leader_epoch: -1, text: String::new() };
+            let position = CommittedOffset { offset: 1, leader_epoch: -1, text: String::new() };
             let all = [at("a", 0), at("a", 1), at(group, 0)];
             let positions = all.map(|at| (at, Some(position.clone())));
-            Box::pin(ready(Ok(GroupAnswer::Positions(positions.into()))))
+            Box::pin(ready(Ok(GroupResponse::Positions(positions.into()))))
         }
 
-        fn list(&self) -> Answering<Vec<ListedGroup>> {
+        fn list(&self) -> GroupFuture<Vec<ListedGroup>> {
             let group = |number| ListedGroup {
                 group: format!("g{number:04}"),
                 protocol_type: "consumer".into(),
@@ -413,12 +413,12 @@ mod tests {
     #[derive(Debug, Default)]
     struct Ends(AtomicUsize);
 
-    impl EndsApi for Ends {
+    impl EndOffsetsApi for Ends {
         fn here(&self, partitions: &[TopicPartition]) -> Vec<Option<Offset>> {
             vec![Some(Offset(5)); partitions.len()]
         }
 
-        fn ends(&self, partitions: Vec<TopicPartition>) -> PendingEnds {
+        fn ends(&self, partitions: Vec<TopicPartition>) -> EndOffsetsFuture {
             self.0.fetch_add(1, Ordering::Relaxed);
             Box::pin(ready(self.here(&partitions)))
         }
@@ -426,7 +426,7 @@ mod tests {
 
     async fn gather(groups: &Fake, ends: &Ends) -> Arc<Gathered> {
         let metrics = GroupMetrics::new(Arc::new(ManualClock::at(Timestamp(0))));
-        metrics.gather(groups, ends, &mut Times::default()).await;
+        metrics.gather(groups, ends, &mut OffsetTimestampCache::default()).await;
         metrics.latest.load_full()
     }
 
@@ -452,7 +452,7 @@ mod tests {
         let clock = Arc::new(ManualClock::at(Timestamp(0)));
         let (metrics, mut alerts) = (GroupMetrics::new(clock.clone()), Vec::new());
         for groups in [1, 1, 1, 0, 1] {
-            metrics.gather(&Fake(groups), &Ends::default(), &mut Times::default()).await;
+            metrics.gather(&Fake(groups), &Ends::default(), &mut OffsetTimestampCache::default()).await;
             alerts.push(metrics.conditions().len());
             clock.advance(ALERT_AFTER / 2);
         }
@@ -465,10 +465,10 @@ mod tests {
         let mut before = Gathered::default();
         let mut raised = Vec::new();
         for (minute, end) in (0..).zip([5, 5, 5, 6, 6]) {
-            let extent = Some(Extent { start: Some(Offset(0)), ..Extent::to(Offset(end)) });
+            let extent = Some(PartitionExtent { start: Some(Offset(0)), ..PartitionExtent::from_end_offset(Offset(end)) });
             let mut partitions = lag::progress_of(&described(), Vec::new(), &Ends::default());
             partitions[0].extent = extent;
-            partitions.push(Progress { position: offset_elsewhere, ..Progress::new(at("a", 1)) });
+            partitions.push(GroupPartitionProgress { position: offset_elsewhere, ..GroupPartitionProgress::new(at("a", 1)) });
             let mut gathered = Gathered::default();
             let now = (ALERT_AFTER * minute, Timestamp(0));
             gathered.watch(&before, "g".into(), &described(), &partitions, now);

@@ -9,16 +9,16 @@ use super::hosts::{Hosts, Place};
 use crate::hosting::groups::metrics::GroupMetrics;
 use crate::replicas::topics::NodeTopics;
 use crate::tree::task;
-use duramen_api::ends::EndsApi;
-use duramen_api::groups::assigned::{ConsumerAnswering, ConsumerError, ConsumerRequest, GroupType};
-use duramen_api::groups::share::{Relayed, Relaying, ShareAnswering, ShareRequest};
+use duramen_api::ends::EndOffsetsApi;
+use duramen_api::groups::assigned::{ConsumerResponseFuture, ConsumerError, ConsumerRequest, GroupType};
+use duramen_api::groups::share::{RelayedShareRequest, ShareRelayFuture, ShareResponseFuture, ShareRequest};
 use duramen_api::groups::{
-    Answering, CallerPermissions, GroupAnswer, GroupError, GroupRequest, GroupsApi, ListedGroup,
-    RestoredPositions, TopicPartition,
+    GroupFuture, CallerPermissions, GroupResponse, GroupError, GroupRequest, GroupsApi, ListedGroup,
+    RestoredGroupOffsets, TopicPartition,
 };
 use duramen_api::partition::{LeaderHint, PartitionApi};
 use duramen_api::topics::TopicsApi;
-use duramen_api::transactions::PositionsRequest;
+use duramen_api::transactions::TxnOffsetsRequest;
 use duramen_frontends::peers::links::NodeLinks;
 use duramen_metadata::access::{Action, Named};
 use duramen_metadata::cluster::{Catalogue, INTERNAL_SINCE, Topic};
@@ -115,7 +115,7 @@ impl NodeGroups {
     }
 
     /// Runs the coordinators below `root`. `ends` provides the end offsets for their lag metrics.
-    pub fn spawn(&self, root: &Supervisor, place: Place, ends: Arc<dyn EndsApi>) {
+    pub fn spawn(&self, root: &Supervisor, place: Place, ends: Arc<dyn EndOffsetsApi>) {
         let groups = self.clone();
         task::spawn(root, "coordinator", move || {
             let (groups, place, ends) = (groups.clone(), place.clone(), Arc::clone(&ends));
@@ -300,7 +300,7 @@ impl NodeGroups {
         request: GroupRequest,
         by: CallerPermissions,
         confirmation: Confirmation,
-    ) -> Answering<GroupAnswer> {
+    ) -> GroupFuture<GroupResponse> {
         let (this, group, control) = (self.clone(), group.to_owned(), self.0.topics.control());
         // Confirm the catalogue, because the topic may just have been recreated. If the controller is unavailable, that
         // cannot have happened, so consumers proceed anyway.
@@ -326,7 +326,7 @@ impl GroupsApi for NodeGroups {
         group: &str,
         request: GroupRequest,
         by: CallerPermissions,
-    ) -> Answering<GroupAnswer> {
+    ) -> GroupFuture<GroupResponse> {
         let action = match request {
             GroupRequest::Fetch(_) | GroupRequest::Describe => Action::Describe,
             GroupRequest::Delete | GroupRequest::DeletePositions(_) => Action::Delete,
@@ -342,10 +342,10 @@ impl GroupsApi for NodeGroups {
     fn ask_transactional(
         &self,
         group: &str,
-        request: PositionsRequest,
+        request: TxnOffsetsRequest,
         by: CallerPermissions,
-    ) -> Answering<Vec<TopicPartition>> {
-        let reads = matches!(request, PositionsRequest::Pending);
+    ) -> GroupFuture<Vec<TopicPartition>> {
+        let reads = matches!(request, TxnOffsetsRequest::Pending);
         let action = if reads { Action::Describe } else { Action::Consume };
         let permitted =
             by.as_ref().map_or(Ok(()), |by| by.check_named(action, Named::Group, group));
@@ -360,7 +360,7 @@ impl GroupsApi for NodeGroups {
         })
     }
 
-    fn restore(&self, group: &str, positions: RestoredPositions) -> Answering<()> {
+    fn restore(&self, group: &str, positions: RestoredGroupOffsets) -> GroupFuture<()> {
         let (coordinator, request) =
             (self.host_of(group), Request::Restore(group.into(), positions));
         Box::pin(async move {
@@ -372,11 +372,11 @@ impl GroupsApi for NodeGroups {
         })
     }
 
-    fn positions_hint(&self, group: &str) -> Answering<GroupAnswer> {
+    fn positions_hint(&self, group: &str) -> GroupFuture<GroupResponse> {
         self.ask_coordinator(group, GroupRequest::Fetch(None), None, Confirmation::Skipped)
     }
 
-    fn describe_hint(&self, group: &str) -> Answering<GroupAnswer> {
+    fn describe_hint(&self, group: &str) -> GroupFuture<GroupResponse> {
         self.ask_coordinator(group, GroupRequest::Describe, None, Confirmation::Skipped)
     }
 
@@ -385,7 +385,7 @@ impl GroupsApi for NodeGroups {
         group: &str,
         request: ConsumerRequest,
         by: CallerPermissions,
-    ) -> ConsumerAnswering {
+    ) -> ConsumerResponseFuture {
         let is_heartbeat = matches!(request, ConsumerRequest::Heartbeat(_));
         let action = if is_heartbeat { Action::Consume } else { Action::Describe };
         let permitted =
@@ -412,24 +412,24 @@ impl GroupsApi for NodeGroups {
         group: &str,
         request: ShareRequest,
         by: CallerPermissions,
-    ) -> ShareAnswering {
+    ) -> ShareResponseFuture {
         Box::pin(self.clone().share(group.into(), request, by))
     }
 
-    fn relay(&self, group: &str, request: Relayed) -> Relaying {
+    fn relay(&self, group: &str, request: RelayedShareRequest) -> ShareRelayFuture {
         Box::pin(self.clone().relayed(group.into(), request))
     }
 
-    fn relay_here(&self, group: &str, request: Relayed) -> Relaying {
+    fn relay_here(&self, group: &str, request: RelayedShareRequest) -> ShareRelayFuture {
         Box::pin(self.clone().relayed_here(group.into(), request))
     }
 
-    fn list(&self) -> Answering<Vec<ListedGroup>> {
+    fn list(&self) -> GroupFuture<Vec<ListedGroup>> {
         let listed = self.list_with_types();
         Box::pin(async move { Ok(without_types(listed.await?)) })
     }
 
-    fn list_with_types(&self) -> Answering<Vec<(ListedGroup, GroupType)>> {
+    fn list_with_types(&self) -> GroupFuture<Vec<(ListedGroup, GroupType)>> {
         let groups = self.clone();
         Box::pin(async move {
             let until = Instant::now() + LOADING_MAX;
@@ -443,7 +443,7 @@ impl GroupsApi for NodeGroups {
         })
     }
 
-    fn list_loaded(&self) -> Answering<Vec<ListedGroup>> {
+    fn list_loaded(&self) -> GroupFuture<Vec<ListedGroup>> {
         let groups = self.clone();
         Box::pin(async move { Ok(without_types(groups.listed(Confirmation::Skipped).await.0)) })
     }

@@ -2,7 +2,7 @@
 
 use super::{Confirmation, Inner, NodeGroups};
 use duramen_api::groups::share::{
-    RelayError, Relayed, RelayedAnswer, ShareAnswer, ShareError, ShareRequest,
+    RelayError, RelayedShareRequest, RelayedShareResponse, ShareGroupResponse, ShareError, ShareRequest,
 };
 use duramen_api::groups::{CallerPermissions, GroupError, GroupsApi};
 use duramen_api::topics::TopicsApi;
@@ -25,7 +25,7 @@ impl NodeGroups {
         group: String,
         request: ShareRequest,
         by: CallerPermissions,
-    ) -> Result<ShareAnswer, ShareError> {
+    ) -> Result<ShareGroupResponse, ShareError> {
         let (action, confirmation) = match request {
             ShareRequest::Describe => (Action::Describe, Confirmation::Needed),
             ShareRequest::DescribeHint => (Action::Describe, Confirmation::Skipped),
@@ -47,12 +47,12 @@ impl NodeGroups {
     pub(super) async fn relayed(
         self,
         group: String,
-        request: Relayed,
-    ) -> Result<RelayedAnswer, RelayError> {
+        request: RelayedShareRequest,
+    ) -> Result<RelayedShareResponse, RelayError> {
         if self.is_before_shares() {
             return Err(RelayError::not_upgraded());
         }
-        if request == Relayed::Configured(None) {
+        if request == RelayedShareRequest::Configured(None) {
             return self.configured().await;
         }
         let coordinator = self.coordinator(&group);
@@ -63,8 +63,8 @@ impl NodeGroups {
         &self,
         node: Option<NodeId>,
         group: String,
-        request: Relayed,
-    ) -> Result<RelayedAnswer, RelayError> {
+        request: RelayedShareRequest,
+    ) -> Result<RelayedShareResponse, RelayError> {
         let Inner { topics, links, .. } = &*self.0;
         let node = node.ok_or_else(|| self.never().unwrap_or(GroupError::Loading))?;
         if topics.control().node() == Some(node) {
@@ -74,7 +74,7 @@ impl NodeGroups {
     }
 
     /// Collects the names of the groups that have settings from all coordinators.
-    async fn configured(&self) -> Result<RelayedAnswer, RelayError> {
+    async fn configured(&self) -> Result<RelayedShareResponse, RelayError> {
         let catalogue = self.0.topics.control().catalogue();
         let partitions = self.topic(&catalogue).into_iter().flat_map(|(name, topic)| {
             (0..topic.partitions.len() as u32).map(move |partition| (name, partition))
@@ -83,25 +83,25 @@ impl NodeGroups {
             .map(|(name, partition)| {
                 let leader =
                     self.0.topics.leader(name.as_str(), partition).map(|leader| leader.node);
-                self.relayed_to(leader, String::new(), Relayed::Configured(Some(partition)))
+                self.relayed_to(leader, String::new(), RelayedShareRequest::Configured(Some(partition)))
             })
             .collect();
         let mut all = Vec::new();
         for answer in try_join_all(asked).await? {
-            let RelayedAnswer::Names(names) = answer else { return Err(RelayError::Unavailable) };
+            let RelayedShareResponse::Names(names) = answer else { return Err(RelayError::Unavailable) };
             all.extend(names);
         }
         all.sort_unstable();
-        Ok(RelayedAnswer::Names(all))
+        Ok(RelayedShareResponse::Names(all))
     }
 
     pub(super) async fn relayed_here(
         self,
         group: String,
-        request: Relayed,
-    ) -> Result<RelayedAnswer, RelayError> {
+        request: RelayedShareRequest,
+    ) -> Result<RelayedShareResponse, RelayError> {
         let coordinator = match request {
-            Relayed::Configured(Some(partition)) => {
+            RelayedShareRequest::Configured(Some(partition)) => {
                 let catalogue = self.0.topics.control().catalogue();
                 let host =
                     self.topic(&catalogue).and_then(|(_, it)| self.0.hosts.get(it.id, partition));

@@ -1,7 +1,7 @@
 //! Decides when the `stuck_group` alert is raised and cleared. This module does no I/O.
 
 use duramen_api::groups::MemberExit;
-use duramen_api::lag::{self, Finding, Kind};
+use duramen_api::lag::{self, GroupDiagnosis, GroupDiagnosisKind};
 use duramen_observe::alerts::{Condition, Culprit, STUCK_GROUP};
 use std::time::Duration;
 
@@ -35,16 +35,16 @@ impl StuckAlert {
         before: Option<&Self>,
         name: &str,
         activity: LastActivity,
-        findings: Vec<Finding>,
+        findings: Vec<GroupDiagnosis>,
         now: Duration,
     ) -> Option<Self> {
         findings.into_iter().find_map(|finding| {
             let stuck_since = match (finding.kind, before) {
-                (Kind::Stuck, _) if before.is_some() || finding.since >= Some(ALERT_AFTER) => {
+                (GroupDiagnosisKind::Stuck, _) if before.is_some() || finding.since >= Some(ALERT_AFTER) => {
                     now.saturating_sub(finding.since.unwrap_or_default())
                 }
                 // A hung client eventually drops out of its group while its records still wait, so keep the alert.
-                (Kind::NoMembers, Some(before))
+                (GroupDiagnosisKind::NoMembers, Some(before))
                     if !finding.partitions.is_empty() && !before.was_closed(activity, now) =>
                 {
                     before.stuck_since
@@ -58,7 +58,7 @@ impl StuckAlert {
                 advice: format!("duramen explain group {}", lag::quoted(name)),
                 culprits: vec![Culprit::Group(name.into())],
             };
-            Some(Self { condition, stuck_since, has_dropped_out: finding.kind == Kind::NoMembers })
+            Some(Self { condition, stuck_since, has_dropped_out: finding.kind == GroupDiagnosisKind::NoMembers })
         })
     }
 
@@ -83,8 +83,8 @@ mod tests {
 
     const LEFT: MemberExit = MemberExit::Left { poll_interval: Duration::from_secs(300) };
 
-    fn finding(kind: Kind, since: Option<Duration>) -> Vec<Finding> {
-        vec![Finding {
+    fn finding(kind: GroupDiagnosisKind, since: Option<Duration>) -> Vec<GroupDiagnosis> {
+        vec![GroupDiagnosis {
             kind,
             severity: Severity::Error,
             sentence: String::new(),
@@ -98,12 +98,12 @@ mod tests {
     /// Returns whether the alert is active at the first check after the member's exit, and an hour later.
     fn is_active_after(exit: MemberExit, stuck_seconds: u64, commit_seconds: u64) -> [bool; 2] {
         let stuck_for = Duration::from_secs(stuck_seconds);
-        let stuck = finding(Kind::Stuck, Some(stuck_for));
+        let stuck = finding(GroupDiagnosisKind::Stuck, Some(stuck_for));
         let mut alert = StuckAlert::next(None, "g", LastActivity::default(), stuck, stuck_for);
         assert!(alert.is_some());
         [5, 3_600].map(|seconds| {
             let now = stuck_for + Duration::from_secs(seconds);
-            let empty = finding(Kind::NoMembers, None);
+            let empty = finding(GroupDiagnosisKind::NoMembers, None);
             let commit_age = Some(Duration::from_secs(commit_seconds + seconds));
             let activity = LastActivity { exit: Some(exit), commit_age };
             alert = StuckAlert::next(alert.as_ref(), "g", activity, empty, now);

@@ -18,9 +18,9 @@ use duramen_api::confirm::is_confirmed;
 use duramen_api::control::{ControlError, until_complete};
 use duramen_api::partition::{LeaderHint, PartitionApi};
 use duramen_api::queue::{
-    Answering, Delivery, Dequeue, Enqueued, ListCursor, ListRequest, MessageId, MessageRef,
-    Namespace, NewMessage, Offer, OfferRequest, QueueApi, QueueError, QueueStatus, SERVICE, Settle,
-    Sweep,
+    QueueFuture, Delivery, LeaseMessagesRequest, EnqueueOutcome, ListCursor, ListRequest, MessageId, MessageRef,
+    Namespace, NewMessage, ShardDeliveryPreview, DeliveryPreviewRequest, QueueApi, QueueError, QueueStatus, SERVICE, SettleMessageRequest,
+    QueueSweepKind,
 };
 use duramen_api::topics::TopicsApi;
 use duramen_frontends::route::Route;
@@ -258,7 +258,7 @@ impl QueueApi for NodeQueues {
         name: TopicName,
         shards: u32,
         by: Option<OnBehalf>,
-    ) -> Answering<Namespace> {
+    ) -> QueueFuture<Namespace> {
         let queues = self.clone();
         Box::pin(async move {
             let created = tokio::time::timeout(CREATION_MAX, queues.create(name, shards, by));
@@ -271,7 +271,7 @@ impl QueueApi for NodeQueues {
         name: TopicName,
         shards: u32,
         by: Option<OnBehalf>,
-    ) -> Answering<Namespace> {
+    ) -> QueueFuture<Namespace> {
         let queues = self.clone();
         Box::pin(async move {
             let command = Command::ResizeNamespace { name: name.clone(), shards };
@@ -281,7 +281,7 @@ impl QueueApi for NodeQueues {
         })
     }
 
-    fn delete_namespace(&self, name: TopicName, by: Option<OnBehalf>) -> Answering<()> {
+    fn delete_namespace(&self, name: TopicName, by: Option<OnBehalf>) -> QueueFuture<()> {
         let queues = self.clone();
         Box::pin(async move {
             queues.namespace(name.as_str())?;
@@ -290,7 +290,7 @@ impl QueueApi for NodeQueues {
         })
     }
 
-    fn catch_up(&self) -> Answering<()> {
+    fn catch_up(&self) -> QueueFuture<()> {
         let queues = self.clone();
         Box::pin(async move {
             let is_confirmed = is_confirmed(queues.topics.control().confirm()).await;
@@ -347,7 +347,7 @@ impl QueueApi for NodeQueues {
         namespace: &Namespace,
         shard: u32,
         messages: Vec<NewMessage>,
-    ) -> Answering<Vec<Enqueued>> {
+    ) -> QueueFuture<Vec<EnqueueOutcome>> {
         let (queues, at) = (self.clone(), (TopicId(namespace.id), shard));
         let shards = namespace.shards;
         let is_served = || {
@@ -372,8 +372,8 @@ impl QueueApi for NodeQueues {
         &self,
         namespace: &Namespace,
         shard: u32,
-        dequeue: Dequeue,
-    ) -> Answering<Vec<Delivery>> {
+        dequeue: LeaseMessagesRequest,
+    ) -> QueueFuture<Vec<Delivery>> {
         let (queues, at) = (self.clone(), (TopicId(namespace.id), shard));
         let (name, generation) = (namespace.name.clone(), namespace.shards.generation);
         Box::pin(async move {
@@ -390,7 +390,7 @@ impl QueueApi for NodeQueues {
         })
     }
 
-    fn offer(&self, namespace: &Namespace, shard: u32, look: OfferRequest) -> Answering<Offer> {
+    fn offer(&self, namespace: &Namespace, shard: u32, look: DeliveryPreviewRequest) -> QueueFuture<ShardDeliveryPreview> {
         let (queues, at) = (self.clone(), (TopicId(namespace.id), shard));
         Box::pin(async move {
             match queues.ask(at, Request::Look(look)).await? {
@@ -406,7 +406,7 @@ impl QueueApi for NodeQueues {
         shard: u32,
         queue: String,
         limit: usize,
-    ) -> Answering<Vec<Delivery>> {
+    ) -> QueueFuture<Vec<Delivery>> {
         let (queues, at) = (self.clone(), (TopicId(namespace.id), shard));
         Box::pin(async move {
             match queues.ask(at, Request::Peek(queue, limit)).await? {
@@ -420,8 +420,8 @@ impl QueueApi for NodeQueues {
         &self,
         namespace: &Namespace,
         shard: u32,
-        messages: Vec<Settle>,
-    ) -> Answering<Vec<bool>> {
+        messages: Vec<SettleMessageRequest>,
+    ) -> QueueFuture<Vec<bool>> {
         let (queues, at) = (self.clone(), (TopicId(namespace.id), shard));
         Box::pin(async move {
             let has_results = messages.iter().any(|message| message.produce.is_some());
@@ -437,7 +437,7 @@ impl QueueApi for NodeQueues {
         })
     }
 
-    fn queues(&self, namespace: &Namespace, shard: u32) -> Answering<Vec<QueueStatus>> {
+    fn queues(&self, namespace: &Namespace, shard: u32) -> QueueFuture<Vec<QueueStatus>> {
         let (queues, at) = (self.clone(), (TopicId(namespace.id), shard));
         Box::pin(async move {
             match queues.ask(at, Request::Queues).await? {
@@ -452,8 +452,8 @@ impl QueueApi for NodeQueues {
         namespace: &Namespace,
         shard: u32,
         queue: String,
-        sweep: Sweep,
-    ) -> Answering<usize> {
+        sweep: QueueSweepKind,
+    ) -> QueueFuture<usize> {
         let (queues, at) = (self.clone(), (TopicId(namespace.id), shard));
         Box::pin(async move {
             let (mut swept, mut next) = (0, Some(SweepCursor::default()));
@@ -466,7 +466,7 @@ impl QueueApi for NodeQueues {
         })
     }
 
-    fn message(&self, message: MessageRef) -> Answering<(Delivery, String)> {
+    fn message(&self, message: MessageRef) -> QueueFuture<(Delivery, String)> {
         let (queues, at) = (self.clone(), shard_of(message.id));
         Box::pin(async move {
             let Answer::Shown(shown) = queues.ask(at, Request::Show(message)).await? else {
@@ -478,7 +478,7 @@ impl QueueApi for NodeQueues {
         })
     }
 
-    fn sweep_message(&self, message: MessageRef, sweep: Sweep) -> Answering<()> {
+    fn sweep_message(&self, message: MessageRef, sweep: QueueSweepKind) -> QueueFuture<()> {
         let (queues, at) = (self.clone(), shard_of(message.id));
         Box::pin(async move {
             match queues.ask(at, Request::SweepMessage(message, sweep)).await? {
@@ -493,7 +493,7 @@ impl QueueApi for NodeQueues {
         namespace: &Namespace,
         shard: u32,
         list: ListRequest,
-    ) -> Answering<(Vec<Delivery>, Option<ListCursor>)> {
+    ) -> QueueFuture<(Vec<Delivery>, Option<ListCursor>)> {
         let (queues, at) = (self.clone(), (TopicId(namespace.id), shard));
         Box::pin(async move {
             match queues.ask(at, Request::List(list)).await? {

@@ -15,7 +15,7 @@ use crate::replicas::{tombstones, topic_settings};
 use crate::transactions::coordinator::NodeTransactions;
 use crate::tree::supervisor;
 use duramen_admin::grpc::AdminService;
-use duramen_api::ends::EndsApi;
+use duramen_api::ends::EndOffsetsApi;
 use duramen_api::readiness::NodeInfo;
 use duramen_api::topics::Topics;
 use duramen_frontends::grpc::{PeerParts, PeerService};
@@ -38,8 +38,8 @@ impl Base {
 
     /// Creates the API for partitions' end offsets. The controller uses it too, to find the partitions that are cheap
     /// to move.
-    pub(super) fn ends(&self, cluster: &Cluster, topics: &NodeTopics) -> Arc<dyn EndsApi> {
-        let ends: Arc<dyn EndsApi> = Arc::new(NodeEnds::new(topics.clone(), self.links.clone()));
+    pub(super) fn ends(&self, cluster: &Cluster, topics: &NodeTopics) -> Arc<dyn EndOffsetsApi> {
+        let ends: Arc<dyn EndOffsetsApi> = Arc::new(NodeEnds::new(topics.clone(), self.links.clone()));
         cluster.meter.get_or_init(|| UsageMeter {
             control: Arc::downgrade(&cluster.control),
             ends: Arc::downgrade(&ends),

@@ -20,7 +20,7 @@ use duramen_admin::grpc::BackupBackends;
 use duramen_admin::schemas::SchemaRegistry;
 use duramen_api::control::ControlApi;
 use duramen_api::directory::DirectoryApi;
-use duramen_api::ends::EndsApi;
+use duramen_api::ends::EndOffsetsApi;
 use duramen_api::queue::QueueApi;
 use duramen_frontends::grpc::GroupParts;
 use duramen_model::with_causes;
@@ -109,7 +109,7 @@ impl Base {
     pub(super) fn consumer_groups(
         &self,
         topics: &NodeTopics,
-        ends: Arc<dyn EndsApi>,
+        ends: Arc<dyn EndOffsetsApi>,
         metrics: &NodeMetrics,
     ) -> GroupParts {
         let (clock, actor_logger) = (Arc::clone(&self.clock), self.named("node/coordinator"));

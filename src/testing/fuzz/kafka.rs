@@ -7,7 +7,7 @@ use duramen_api::conditions::NodeCondition;
 use duramen_api::control::{
     Answered, Answering, ControlApi, ControlError, Joined, NodeJoinRequest,
 };
-use duramen_api::groups::{self, GroupAnswer, GroupError, GroupRequest, GroupsApi, ListedGroup};
+use duramen_api::groups::{self, GroupResponse, GroupError, GroupRequest, GroupsApi, ListedGroup};
 use duramen_api::keys::KeyedTopic;
 use duramen_api::partition::{
     Ack, Chunk, LeaderHint, Partition, PartitionApi, PartitionStatus, PendingAck, ProduceError,
@@ -301,11 +301,11 @@ impl GroupsApi for IdleServices {
         _: &str,
         _: GroupRequest,
         _: groups::CallerPermissions,
-    ) -> groups::Answering<GroupAnswer> {
+    ) -> groups::GroupFuture<GroupResponse> {
         Box::pin(std::future::ready(Err(GroupError::NotCoordinator)))
     }
 
-    fn list(&self) -> groups::Answering<Vec<ListedGroup>> {
+    fn list(&self) -> groups::GroupFuture<Vec<ListedGroup>> {
         Box::pin(std::future::ready(Ok(Vec::new())))
     }
 

@@ -7,7 +7,7 @@ use super::peer_nodes::{Controller, N1};
 use super::topics::MemoryTopics;
 use bytes::{Bytes, BytesMut};
 use duramen::api::groups::{
-    Answering, CallerPermissions, GroupAnswer, GroupError, GroupRequest, GroupsApi, ListedGroup,
+    GroupFuture, CallerPermissions, GroupResponse, GroupError, GroupRequest, GroupsApi, ListedGroup,
 };
 use duramen::api::partition::{PartitionApi, ProduceError, SequenceFault};
 use duramen::frontends::backend::Backend;
@@ -44,11 +44,11 @@ use tokio::net::TcpStream;
 struct NoGroups(AtomicU32);
 
 impl GroupsApi for NoGroups {
-    fn ask(&self, _: &str, _: GroupRequest, _: CallerPermissions) -> Answering<GroupAnswer> {
+    fn ask(&self, _: &str, _: GroupRequest, _: CallerPermissions) -> GroupFuture<GroupResponse> {
         Box::pin(std::future::ready(Err(GroupError::NotCoordinator)))
     }
 
-    fn list(&self) -> Answering<Vec<ListedGroup>> {
+    fn list(&self) -> GroupFuture<Vec<ListedGroup>> {
         Box::pin(std::future::ready(Ok(Vec::new())))
     }
 

@@ -4,12 +4,12 @@
 use super::limits::rpc_limits;
 use super::server::Server;
 use bytes::Bytes;
-use duramen::actors::replicator::{Inbox, PeerEvents, Peers, PeersParts, ReplicatorOptions};
+use duramen::actors::replicator::{PeerMessageInbox, PeerEvents, Peers, PeersParts, ReplicatorOptions};
 use duramen::api::addresses::{Addresses, LocalIdentity};
 use duramen::api::control::{
     Answered, Answering, ControlApi, ControlError, Joined, NodeJoinRequest,
 };
-use duramen::api::ends::{EndsApi, PendingEnds};
+use duramen::api::ends::{EndOffsetsApi, EndOffsetsFuture};
 use duramen::api::groups::TopicPartition;
 use duramen::api::leadership::Leadership;
 use duramen::api::presence::PresenceBoard;
@@ -24,7 +24,7 @@ use duramen::model::{
 use duramen::node::peers::spawn_replicators;
 use duramen::observe::metrics::Snapshot;
 use duramen::observe::{Hub, HubLimits};
-use duramen::partition::groups::Undelivered;
+use duramen::partition::groups::PeerDeliveryError;
 use duramen::partition::peers::{Outgoing, PeerPost};
 use duramen::supervision::{
     ActorThread, Environment, Exhausted, Strategy, Supervisor, SupervisorSpec, TreeHandle,
@@ -134,8 +134,8 @@ pub fn identity(node: NodeId) -> LocalIdentity {
 #[derive(Debug, Default)]
 pub struct Arrived(pub Mutex<Vec<PeerMessage>>, pub Mutex<Vec<CommitNotice>>);
 
-impl Inbox for Arrived {
-    fn deliver(&self, message: PeerMessage) -> Result<(), Undelivered> {
+impl PeerMessageInbox for Arrived {
+    fn deliver(&self, message: PeerMessage) -> Result<(), PeerDeliveryError> {
         self.0.lock().unwrap().push(message);
         Ok(())
     }
@@ -177,12 +177,12 @@ impl Unreachable {
 #[derive(Debug)]
 struct Nowhere;
 
-impl EndsApi for Nowhere {
+impl EndOffsetsApi for Nowhere {
     fn here(&self, partitions: &[TopicPartition]) -> Vec<Option<Offset>> {
         vec![None; partitions.len()]
     }
 
-    fn ends(&self, partitions: Vec<TopicPartition>) -> PendingEnds {
+    fn ends(&self, partitions: Vec<TopicPartition>) -> EndOffsetsFuture {
         Box::pin(ready(self.here(&partitions)))
     }
 }
@@ -207,7 +207,7 @@ impl Receiver {
         let node = me.node;
         let peer = PeerService::new(PeerParts {
             me: Arc::new(OnceLock::from(me)),
-            inbox: Arc::clone(&arrived) as Arc<dyn Inbox>,
+            inbox: Arc::clone(&arrived) as Arc<dyn PeerMessageInbox>,
             leadership: Arc::clone(&leadership),
             addresses: Arc::new(Addresses::new(Arc::clone(&control), PresenceBoard::default())),
             control,

@@ -23,7 +23,7 @@ use duramen::actors::explain::{
     Subject as _,
 };
 use duramen::actors::gather::GatherOptions as _;
-use duramen::actors::groups::{Groups as _, Here as _, Undelivered as _, Wanted as _};
+use duramen::actors::groups::{Groups as _, Here as _, PeerDeliveryError as _, Wanted as _};
 use duramen::actors::handle::PartitionHandle as _;
 use duramen::actors::leadership::{Known as _, Leadership as _, Standing as _};
 use duramen::actors::log::{Crew as _, Lives as _, LogActor as _, LogPlan as _};
@@ -82,7 +82,7 @@ use duramen::api::presence::{
 use duramen::api::readers::{
     Gone as _, Reader as _, ReaderStatus as _, ReaderWait as _, Readers as _,
 };
-use duramen::api::replicas::{GroupActs as _, Undelivered as _};
+use duramen::api::replicas::{GroupActs as _, PeerDeliveryError as _};
 use duramen::api::topics::LocalReplicas as _;
 use duramen::cluster::{
     Access as _, AccessChange as _, Catalogue as _, Command as _, GroupMembers as _,

@@ -3,7 +3,7 @@
 use super::AdminService;
 use super::observe::check_local_caller;
 use duramen_api::control::ControlApi;
-use duramen_api::transactions::{Filter, Scope, TransactionError, TransactionsApi};
+use duramen_api::transactions::{TransactionFilter, CoordinatorScope, TransactionError, TransactionsApi};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_frontends::grpc::{Answer, deadline};
 use duramen_frontends::net::authenticator::{AuthContext, Needed};
@@ -38,14 +38,14 @@ impl TransactionsService {
 
 /// Authorizes the caller and returns the request's scope. The caller is either a node, which has already authorized its
 /// client, or a client, which needs permission for `action`.
-fn scope(auth: &AuthContext, is_from_node: bool, action: Action) -> Result<Scope, Refusal> {
+fn scope(auth: &AuthContext, is_from_node: bool, action: Action) -> Result<CoordinatorScope, Refusal> {
     if is_from_node {
         auth.has(Needed::Node)?;
-        return Ok(Scope::Here);
+        return Ok(CoordinatorScope::Here);
     }
     auth.is_client()?;
     auth.has(Needed::Whole(action))?;
-    Ok(Scope::Cluster)
+    Ok(CoordinatorScope::Cluster)
 }
 
 #[tonic::async_trait]
@@ -66,9 +66,9 @@ impl pb::transactions_server::Transactions for TransactionsService {
         let phases = phases.ok_or_else(|| {
             Refusal::invalid("the states are empty, open, committing, aborting, committed, aborted")
         })?;
-        let must_exist = scope == Scope::Cluster && id.is_some() && states.is_empty();
+        let must_exist = scope == CoordinatorScope::Cluster && id.is_some() && states.is_empty();
         let limit = Some(LISTED_MAX + 1);
-        let filter = Filter { id, phases, producers: producer_ids, limit, coordinator };
+        let filter = TransactionFilter { id, phases, producers: producer_ids, limit, coordinator };
         let listing = async { Ok::<_, Refusal>(self.transactions.list(filter, scope).await?) };
         let mut found = deadline::within(time, listing, Refusal::read_deadline).await?;
         if must_exist && found.is_empty() {
@@ -76,7 +76,7 @@ impl pb::transactions_server::Transactions for TransactionsService {
         }
         let more = found.len() > LISTED_MAX;
         // A calling node gets one extra entry, so that it can tell that the list is truncated.
-        found.truncate(LISTED_MAX + usize::from(scope == Scope::Here));
+        found.truncate(LISTED_MAX + usize::from(scope == CoordinatorScope::Here));
         let catalogue = self.control.catalogue();
         let transactions = found.into_iter().map(|one| described_to_pb(one, &catalogue)).collect();
         Ok(Response::new(pb::TransactionList { transactions, more }))
@@ -89,14 +89,14 @@ impl pb::transactions_server::Transactions for TransactionsService {
         let time = deadline::at_most(self.wait_max, request.metadata());
         let auth = AuthContext::of(request.extensions());
         let scope = scope(&auth, request.get_ref().forwarded, Action::Admin)?;
-        if scope == Scope::Cluster && !self.anyone_may_act {
+        if scope == CoordinatorScope::Cluster && !self.anyone_may_act {
             check_local_caller(request.extensions())?;
         }
         let pb::AbortTransactionRequest { id, number, .. } = request.into_inner();
         let aborting =
             async { Ok::<_, Refusal>(self.transactions.abort(&id, number, scope).await?) };
         let aborted = deadline::within(time, aborting, Refusal::action_deadline).await;
-        if scope == Scope::Cluster {
+        if scope == CoordinatorScope::Cluster {
             duramen_frontends::transactions::audit_abort(&auth, &id, aborted.as_ref().err());
         }
         aborted?;

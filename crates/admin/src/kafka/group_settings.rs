@@ -3,7 +3,7 @@
 
 use crate::kafka::configs::{KafkaConfigEntry, ConfigType, ConfigEdit, ConfigEdits};
 use duramen_api::groups::share::{
-    RelayError, Relayed, RelayedAnswer, SHARE_SETTINGS, ShareSettings,
+    RelayError, RelayedShareRequest, RelayedShareResponse, SHARE_SETTINGS, ShareSettings,
 };
 use duramen_frontends::kafka::admin::{
     Code, Connection, KafkaError, Session, share_refusal, unexpected,
@@ -28,8 +28,8 @@ async fn group_settings(
     session: &Session,
     group: &str,
 ) -> Result<(ShareSettings, Vec<TopicName>), KafkaError> {
-    match session.relay(group, Relayed::Settings).await.0.map_err(to_kafka_error)? {
-        RelayedAnswer::Settings(settings, topics) => Ok((settings, topics)),
+    match session.relay(group, RelayedShareRequest::Settings).await.0.map_err(to_kafka_error)? {
+        RelayedShareResponse::Settings(settings, topics) => Ok((settings, topics)),
         _ => Err(unexpected()),
     }
 }
@@ -82,7 +82,7 @@ pub async fn alter_group(
     });
     let edits: Vec<_> = edits.collect::<Result<_, KafkaError>>()?;
     let what = format!("change settings of the group {group:?}: {edits:?}");
-    let (done, _) = session.relay(group, Relayed::Configure { edits, is_whole, is_trial }).await;
+    let (done, _) = session.relay(group, RelayedShareRequest::Configure { edits, is_whole, is_trial }).await;
     if !is_trial {
         session
             .auth
@@ -93,8 +93,8 @@ pub async fn alter_group(
 
 /// Returns the groups that have settings and are visible to the client.
 pub async fn configured_groups(session: &Session) -> Result<Vec<String>, Code> {
-    let mut names = match session.relay("", Relayed::Configured(None)).await.0 {
-        Ok(RelayedAnswer::Names(names)) => names,
+    let mut names = match session.relay("", RelayedShareRequest::Configured(None)).await.0 {
+        Ok(RelayedShareResponse::Names(names)) => names,
         Err(RelayError::Unavailable) => return Err(Code::RequestTimedOut),
         _ => Vec::new(),
     };

@@ -4,7 +4,7 @@ use super::error::RegistryApiError;
 use super::register::is_blank;
 use super::request::{RegistrySettingKind, SubjectName};
 use super::work::{RegistryResult, RegistryOutcome, RegistryRequestContext};
-use duramen_api::schemas::{Config, Counter, Edit, GLOBAL, Mode};
+use duramen_api::schemas::{Config, SchemaIdCounter, RegistryEdit, GLOBAL, Mode};
 use duramen_metadata::access::Action;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
@@ -96,7 +96,7 @@ impl RegistryRequestContext<'_> {
             let counter = self.registry.counter();
             outcome
                 .edits
-                .push(Edit::Counter(Counter { last_id: counter.last_id.max(id), ..counter }));
+                .push(RegistryEdit::Counter(SchemaIdCounter { last_id: counter.last_id.max(id), ..counter }));
         }
         Ok(outcome)
     }
@@ -132,7 +132,7 @@ impl RegistryRequestContext<'_> {
 
 fn config_change_outcome(subject: &SubjectName, config: Config, what: String, answer: Value) -> RegistryOutcome {
     let edits =
-        vec![Edit::Config(Arc::clone(subject), Some(config).filter(|it| *it != Config::default()))];
+        vec![RegistryEdit::Config(Arc::clone(subject), Some(config).filter(|it| *it != Config::default()))];
     let change = match &**subject {
         GLOBAL => format!("{what} for all subjects"),
         subject => format!("{what} for the subject {subject}"),

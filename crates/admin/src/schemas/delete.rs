@@ -4,7 +4,7 @@
 use super::error::RegistryApiError;
 use super::request::{SubjectName, VersionSelector};
 use super::work::{RegistryResult, RegistryOutcome, RegistryRequestContext};
-use duramen_api::schemas::{Edit, Version};
+use duramen_api::schemas::{RegistryEdit, SubjectVersion};
 use duramen_metadata::access::Action;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,7 +33,7 @@ impl RegistryRequestContext<'_> {
         };
         let numbers = json!(Vec::from_iter(versions.iter().map(|(number, _)| number)));
         let mut edits = self.remove(subject, &versions.into_iter().collect())?;
-        edits.push(Edit::Config(Arc::clone(subject), None));
+        edits.push(RegistryEdit::Config(Arc::clone(subject), None));
         Ok(RegistryOutcome {
             edits,
             change: format!("{} the subject {subject}", self.deletion_verb()),
@@ -63,7 +63,7 @@ impl RegistryRequestContext<'_> {
         if self.request.query.permanent { "permanently delete" } else { "delete" }
     }
 
-    fn remove(&self, subject: &SubjectName, versions: &BTreeMap<i32, Version>) -> RegistryResult<Vec<Edit>> {
+    fn remove(&self, subject: &SubjectName, versions: &BTreeMap<i32, SubjectVersion>) -> RegistryResult<Vec<RegistryEdit>> {
         self.check_writable(subject)?;
         let is_permanent = self.request.query.permanent;
         // Whether a version that is not removed here still has the schema.
@@ -82,13 +82,13 @@ impl RegistryRequestContext<'_> {
                 );
                 return Err(RegistryApiError::new(42206, message));
             }
-            let hidden = (!is_permanent).then_some(Version { deleted: true, ..*version });
-            edits.push(Edit::Version(Arc::clone(subject), *number, hidden));
+            let hidden = (!is_permanent).then_some(SubjectVersion { deleted: true, ..*version });
+            edits.push(RegistryEdit::Version(Arc::clone(subject), *number, hidden));
         }
         let ids = BTreeSet::from_iter(
             versions.values().map(|version| version.id).filter(|_| is_permanent),
         );
-        edits.extend(ids.into_iter().filter(|id| !stays(*id)).map(|id| Edit::Schema(id, None)));
+        edits.extend(ids.into_iter().filter(|id| !stays(*id)).map(|id| RegistryEdit::Schema(id, None)));
         Ok(edits)
     }
 }

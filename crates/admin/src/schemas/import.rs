@@ -8,14 +8,14 @@ use super::request::SubjectName;
 use super::work::{RegistryResult, RegistryRequestContext};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use duramen_api::schemas::{Counter, Stored, Version};
+use duramen_api::schemas::{SchemaIdCounter, StoredSchema, SubjectVersion};
 use duramen_schemas::{Budget, Definition, Format};
 use ring::digest::{SHA256, digest};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
 /// Computes a digest for a schema without parsing it as a schema. White space in JSON does not affect the digest.
-pub fn stored_verbatim(definition: Definition) -> Stored {
+pub fn stored_verbatim(definition: Definition) -> StoredSchema {
     let text = match serde_json::from_str::<Value>(&definition.text) {
         Ok(json) if definition.format != Format::Protobuf => json.to_string(),
         _ => definition.text.trim().to_owned(),
@@ -23,7 +23,7 @@ pub fn stored_verbatim(definition: Definition) -> Stored {
     let references = BTreeSet::from_iter(&definition.references);
     let identity = json!(["verbatim", definition.format, text, references]).to_string();
     let digest = STANDARD.encode(digest(&SHA256, identity.as_bytes())).into();
-    Stored { definition, digest }
+    StoredSchema { definition, digest }
 }
 
 impl RegistryRequestContext<'_> {
@@ -45,15 +45,15 @@ impl RegistryRequestContext<'_> {
             response["parseError"] = error.message().into();
         }
         match self.registry.version(subject, number) {
-            Some(Version { id: other, .. }) if other != id => Err(RegistryApiError::not_permitted(
+            Some(SubjectVersion { id: other, .. }) if other != id => Err(RegistryApiError::not_permitted(
                 format!("version {number} of {subject} has the id {other} here"),
             )),
             Some(version) if !version.deleted || candidate.is_deleted => Ok(response.into()),
             // The version is new, or it was soft-deleted only here.
             _ => {
                 let counter = self.registry.counter();
-                let counter = Counter { last_id: counter.last_id.max(id), ..counter };
-                let version = Version { id, deleted: candidate.is_deleted };
+                let counter = SchemaIdCounter { last_id: counter.last_id.max(id), ..counter };
+                let version = SubjectVersion { id, deleted: candidate.is_deleted };
                 let mut outcome =
                     self.store(subject, number, version, candidate.stored, counter)?;
                 outcome.body = response.to_string();

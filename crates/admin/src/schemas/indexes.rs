@@ -6,7 +6,7 @@
 //! an earlier release from assigning it to the other spelling.
 
 use super::work::{RegistryResult, RegistryRequestContext};
-use duramen_api::schemas::Stored;
+use duramen_api::schemas::StoredSchema;
 use duramen_schemas::{Budget, Schema};
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ pub fn marked_digest(hash: Arc<str>, schema: &Schema) -> Arc<str> {
 }
 
 /// Appends the suffix to the new digest of `copy` if the digest of `original` has it.
-pub fn with_mark_of(original: &Stored, mut copy: Stored) -> Stored {
+pub fn with_mark_of(original: &StoredSchema, mut copy: StoredSchema) -> StoredSchema {
     if original.digest.ends_with(SUFFIX) {
         copy.digest = format!("{}{SUFFIX}", copy.digest).into();
     }
@@ -27,24 +27,24 @@ pub fn with_mark_of(original: &Stored, mut copy: Stored) -> Stored {
 }
 
 /// Returns the hash of the normal form, which is the whole digest in earlier releases.
-pub fn hash_of(stored: &Stored) -> &str {
+pub fn hash_of(stored: &StoredSchema) -> &str {
     stored.digest.strip_suffix(SUFFIX).unwrap_or(&stored.digest)
 }
 
 /// Returns all digests that schemas with the same normal form can have.
-pub fn digests_like(stored: &Stored) -> [Arc<str>; 2] {
+pub fn digests_like(stored: &StoredSchema) -> [Arc<str>; 2] {
     let hash = hash_of(stored);
     [hash.into(), format!("{hash}{SUFFIX}").into()]
 }
 
 /// Returns whether the id of `stored` has ambiguous message indexes. `schema` is the parsed form of `stored`.
-pub fn is_ambiguous(stored: &Stored, schema: &Schema) -> bool {
+pub fn is_ambiguous(stored: &StoredSchema, schema: &Schema) -> bool {
     !stored.digest.ends_with(SUFFIX) && schema.has_message_after_map()
 }
 
 /// Returns whether `copy`, from a backup or another registry, has ambiguous indexes while the same schema here does
 /// not. Its records would then silently be decoded with one of the two numberings.
-pub fn would_lose_ambiguity(copy: &Stored, here: &Stored) -> bool {
+pub fn would_lose_ambiguity(copy: &StoredSchema, here: &StoredSchema) -> bool {
     here.digest.ends_with(SUFFIX) && !copy.digest.ends_with(SUFFIX)
 }
 
@@ -54,13 +54,13 @@ pub const AMBIGUITY_CONFLICT: &str = "an earlier release gave it to two spelling
 
 /// Returns whether `requested` needs its own id although it is a spelling of `stored`, whose parsed form is `known`.
 /// Users move away from an ambiguous id by declaring the nested messages before the maps.
-pub fn avoids_ambiguous_id(requested: &Schema, stored: &Stored, known: &Schema) -> bool {
+pub fn avoids_ambiguous_id(requested: &Schema, stored: &StoredSchema, known: &Schema) -> bool {
     is_ambiguous(stored, known) && !requested.has_message_after_map()
 }
 
 impl RegistryRequestContext<'_> {
     /// Parses the schema of an id for use with that id's records.
-    pub fn parse_for_records(&self, stored: &Stored, budget: &mut Budget) -> RegistryResult<Schema> {
+    pub fn parse_for_records(&self, stored: &StoredSchema, budget: &mut Budget) -> RegistryResult<Schema> {
         let mut schema = self.parse(&stored.definition, budget)?;
         if is_ambiguous(stored, &schema) {
             schema.mark_indexes_ambiguous();

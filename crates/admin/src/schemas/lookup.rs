@@ -8,28 +8,28 @@ use super::indexes;
 use super::register::CandidateSchema;
 use super::request::RegistryOperation;
 use super::work::{RegistryResult, RegistryRequestContext};
-use duramen_api::schemas::{Stored, Version};
+use duramen_api::schemas::{StoredSchema, SubjectVersion};
 use duramen_schemas::{Budget, Definition, Format, Schema};
 use std::collections::BTreeSet;
 
 /// The result of searching a subject for a schema.
 #[derive(Clone, Copy)]
 pub enum SearchResult {
-    Found(i32, Version),
+    Found(i32, SubjectVersion),
     Absent,
     /// The budget ran out at this version. This version and older ones were compared only by their digests.
     GaveUpAt(i32),
 }
 
 impl SearchResult {
-    pub fn version(self) -> Option<(i32, Version)> {
+    pub fn version(self) -> Option<(i32, SubjectVersion)> {
         match self {
             Self::Found(number, version) => Some((number, version)),
             Self::Absent | Self::GaveUpAt(_) => None,
         }
     }
 
-    pub fn into_result(self) -> RegistryResult<(i32, Version)> {
+    pub fn into_result(self) -> RegistryResult<(i32, SubjectVersion)> {
         match self {
             Self::Found(number, version) => Ok((number, version)),
             Self::Absent => Err(RegistryApiError::new(40403, "Schema not found")),
@@ -58,7 +58,7 @@ impl RegistryRequestContext<'_> {
     /// Returns whether the candidate may share the id of `stored`.
     pub fn is_same_schema(
         &self,
-        stored: &Stored,
+        stored: &StoredSchema,
         candidate: &CandidateSchema,
         budget: &mut Budget,
     ) -> bool {
@@ -150,7 +150,7 @@ impl RegistryRequestContext<'_> {
         subject: &str,
         candidate: &CandidateSchema,
         with_deleted: bool,
-    ) -> Option<(i32, Version)> {
+    ) -> Option<(i32, SubjectVersion)> {
         let budget = &mut Budget::for_search();
         let hash = indexes::hash_of(&candidate.stored);
         self.registry.versions(subject).rfind(|(_, version)| {

@@ -4,7 +4,7 @@ use super::ANSWER_BYTES_MAX;
 use super::indexes::is_ambiguous;
 use super::request::{SubjectName, VersionSelector};
 use super::work::{RegistryResult, RegistryRequestContext, response_too_large};
-use duramen_api::schemas::Version;
+use duramen_api::schemas::SubjectVersion;
 use duramen_schemas::{Budget, Format};
 use serde_json::{Value, json};
 
@@ -32,7 +32,7 @@ impl RegistryRequestContext<'_> {
     pub fn version_to_json(
         &self,
         subject: &str,
-        (number, version): (i32, Version),
+        (number, version): (i32, SubjectVersion),
         budget: &mut Budget,
     ) -> RegistryResult<Value> {
         let mut shown = self.definition(version.id, budget)?;
@@ -95,7 +95,7 @@ impl RegistryRequestContext<'_> {
         Ok(query.page(shown).map(|subject| &**subject).collect())
     }
 
-    fn listed_versions(&self, subject: &str) -> impl DoubleEndedIterator<Item = (i32, Version)> {
+    fn listed_versions(&self, subject: &str) -> impl DoubleEndedIterator<Item = (i32, SubjectVersion)> {
         self.registry
             .versions(subject)
             .filter(|(_, version)| self.request.query.shows(version.deleted))
@@ -110,7 +110,7 @@ impl RegistryRequestContext<'_> {
             versions.chain(latest).map(move |version| (subject, version))
         });
         let mut bytes = 0;
-        let show = |(subject, version): (&SubjectName, (i32, Version))| {
+        let show = |(subject, version): (&SubjectName, (i32, SubjectVersion))| {
             bytes += self.stored(version.1.id)?.bytes();
             if bytes > ANSWER_BYTES_MAX {
                 Err(response_too_large())

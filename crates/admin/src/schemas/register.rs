@@ -8,7 +8,7 @@ use super::request::{SubjectName, VersionSelector, named_subject};
 use super::work::{RegistryResult, RegistryOutcome, VERSIONS_MAX, RegistryRequestContext};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use duramen_api::schemas::{Counter, Edit, Mode, Stored, Version};
+use duramen_api::schemas::{SchemaIdCounter, RegistryEdit, Mode, StoredSchema, SubjectVersion};
 use duramen_metadata::access::Action;
 use duramen_metadata::injected::{InjectedBug, is_injected};
 use duramen_schemas::limits::{IMPORTS_MAX, OBSTACLES_MAX, SCHEMA_BYTES_MAX};
@@ -50,7 +50,7 @@ struct SchemaRequestBody {
 pub struct CandidateSchema {
     /// The parsed schema. This is an error only for a schema that is being imported, or that an import has stored.
     pub schema: RegistryResult<Schema>,
-    pub stored: Stored,
+    pub stored: StoredSchema,
     pub id: Option<u32>,
     version: Option<i32>,
     /// Whether an imported version is soft-deleted in its source.
@@ -131,7 +131,7 @@ impl RegistryRequestContext<'_> {
                 let digest =
                     if body.ambiguous_indexes { hash } else { marked_digest(hash, schema) };
                 let text = std::mem::take(&mut schema.text);
-                Stored { definition: Definition { text, ..definition }, digest }
+                StoredSchema { definition: Definition { text, ..definition }, digest }
             }
             Err(error) => {
                 let stored = stored_verbatim(definition);
@@ -211,7 +211,7 @@ impl RegistryRequestContext<'_> {
     }
 
     /// Returns the versions that a new version must be compatible with, latest first.
-    fn versions_to_check(&self, subject: &str) -> Vec<(i32, Version)> {
+    fn versions_to_check(&self, subject: &str) -> Vec<(i32, SubjectVersion)> {
         let count = if self.registry.level(subject).is_transitive() { usize::MAX } else { 1 };
         self.live(subject).rev().take(count).collect()
     }
@@ -220,7 +220,7 @@ impl RegistryRequestContext<'_> {
         &self,
         subject: &str,
         new: &CandidateSchema,
-        earlier: &[(i32, Version)],
+        earlier: &[(i32, SubjectVersion)],
         budget: &mut Budget,
     ) -> RegistryResult<Vec<String>> {
         self.check_if_new(subject, new)?;
@@ -263,7 +263,7 @@ impl RegistryRequestContext<'_> {
     pub fn register(&self, subject: &SubjectName) -> RegistryResult {
         let budget = &mut Budget::default();
         let candidate = self.candidate(budget)?;
-        let is_meant = |(number, version): &(i32, Version)| {
+        let is_meant = |(number, version): &(i32, SubjectVersion)| {
             candidate.id.is_none_or(|id| id == version.id)
                 && candidate.version.is_none_or(|it| it == *number)
         };
@@ -325,7 +325,7 @@ impl RegistryRequestContext<'_> {
         let counter = self.registry.counter();
         let known_id = self.ids_of(&candidate).first().copied();
         if let Some(id) = known_id {
-            let version = Version { id, deleted: false };
+            let version = SubjectVersion { id, deleted: false };
             return self.store(subject, number, version, candidate.stored, counter);
         }
         let restores = counter.restores.max(self.restores);
@@ -338,9 +338,9 @@ impl RegistryRequestContext<'_> {
         self.store(
             subject,
             number,
-            Version { id: id as u32, deleted: false },
+            SubjectVersion { id: id as u32, deleted: false },
             candidate.stored,
-            Counter { last_id: id as u32, restores },
+            SchemaIdCounter { last_id: id as u32, restores },
         )
     }
 
@@ -348,16 +348,16 @@ impl RegistryRequestContext<'_> {
         &self,
         subject: &SubjectName,
         number: i32,
-        version: Version,
-        stored: Stored,
-        counter: Counter,
+        version: SubjectVersion,
+        stored: StoredSchema,
+        counter: SchemaIdCounter,
     ) -> RegistryResult {
         let id = version.id;
         let is_new = self.registry.schema(id).is_none();
         self.check_capacity(if is_new { stored.bytes() } else { 0 })?;
-        let mut edits = vec![Edit::Version(Arc::clone(subject), number, Some(version))];
+        let mut edits = vec![RegistryEdit::Version(Arc::clone(subject), number, Some(version))];
         if is_new {
-            edits.extend([Edit::Schema(id, Some(Arc::new(stored))), Edit::Counter(counter)]);
+            edits.extend([RegistryEdit::Schema(id, Some(Arc::new(stored))), RegistryEdit::Counter(counter)]);
         }
         let change =
             format!("register version {number} of the subject {subject}, with the id {id}");

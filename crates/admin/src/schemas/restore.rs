@@ -9,8 +9,8 @@ use super::indexes::{AMBIGUITY_CONFLICT, with_mark_of, would_lose_ambiguity};
 use super::request::{SubjectName, named_subject};
 use super::work::{RegistryResult, RegistryOutcome, VERSIONS_MAX, RegistryRequestContext};
 use duramen_api::schemas::{
-    BackupVersion, Config, Counter, Edit, GLOBAL, Registry, RestoreRequest, RestoreResponse,
-    Stored, Version,
+    BackupVersion, Config, SchemaIdCounter, RegistryEdit, GLOBAL, Registry, RestoreRequest, RestoreResponse,
+    StoredSchema, SubjectVersion,
 };
 use duramen_metadata::access::Action;
 use duramen_schemas::{Definition, Error, Import, Reference, Schema};
@@ -34,7 +34,7 @@ struct RestorePlan<'r> {
     reservations: Vec<RangeInclusive<u32>>,
     /// The registry with `edits` applied.
     after: Registry,
-    edits: Vec<Edit>,
+    edits: Vec<RegistryEdit>,
     /// Maps each version of the backup to its subject and version number in `after`.
     places: BTreeMap<BackupVersionKey, (SubjectName, i32)>,
     changed_subjects: BTreeSet<SubjectName>,
@@ -103,7 +103,7 @@ impl<'r> RestorePlan<'r> {
         })
     }
 
-    fn apply(&mut self, edit: Edit) {
+    fn apply(&mut self, edit: RegistryEdit) {
         self.after.apply(edit.clone());
         self.edits.push(edit);
     }
@@ -157,7 +157,7 @@ impl<'r> RestorePlan<'r> {
             let stored = stored_verbatim(Definition { references, ..original.clone() });
             with_mark_of(&version.schema, stored)
         };
-        self.apply(Edit::Schema(id, Some(Arc::new(stored))));
+        self.apply(RegistryEdit::Schema(id, Some(Arc::new(stored))));
         self.response.new_ids.insert(id);
         Ok(())
     }
@@ -192,7 +192,7 @@ impl<'r> RestorePlan<'r> {
     /// Returns whether `id` refers to the backup's schema here. Comparing digests is not enough, because they cover
     /// only the names of references.
     fn is_same_schema(&self, id: u32, version: &BackupVersion) -> bool {
-        let Some(Stored { definition: here, .. }) = self.after.schema(id) else { return false };
+        let Some(StoredSchema { definition: here, .. }) = self.after.schema(id) else { return false };
         let backup = &version.schema.definition;
         if here.format != backup.format {
             return false;
@@ -238,11 +238,11 @@ impl<'r> RestorePlan<'r> {
         // A soft-deleted version keeps its id resolvable, but is never the latest and is ignored by compatibility
         // checks.
         let deleted = version.is_deleted || !is_copied;
-        self.apply(Edit::Version(Arc::clone(subject), number, Some(Version { id, deleted })));
+        self.apply(RegistryEdit::Version(Arc::clone(subject), number, Some(SubjectVersion { id, deleted })));
         let config = self.after.config(subject);
         if is_new_subject && config.level.is_none() && version.level.is_some() {
             let config = Config { level: version.level, ..config };
-            self.apply(Edit::Config(Arc::clone(subject), Some(config)));
+            self.apply(RegistryEdit::Config(Arc::clone(subject), Some(config)));
         }
         self.changed_subjects.insert(Arc::clone(subject));
         Ok(number)
@@ -267,8 +267,8 @@ impl<'r> RestorePlan<'r> {
         let last_id = self.request.last_id;
         if last_id > counter.last_id {
             let skipped = counter.last_id + 1..=last_id;
-            self.apply(Edit::Counter(Counter { last_id, ..counter }));
-            self.apply(Edit::reservation(&self.request.cluster_id, &skipped));
+            self.apply(RegistryEdit::Counter(SchemaIdCounter { last_id, ..counter }));
+            self.apply(RegistryEdit::reservation(&self.request.cluster_id, &skipped));
         }
     }
 }
@@ -276,7 +276,7 @@ impl<'r> RestorePlan<'r> {
 /// Returns the transitive references of a schema, or `None` if one is missing or a limit is exceeded.
 fn imports_of<'s>(
     definition: &Definition,
-    find: impl Fn(&str, i32) -> Option<&'s Stored>,
+    find: impl Fn(&str, i32) -> Option<&'s StoredSchema>,
 ) -> Option<Vec<Import>> {
     let imports = duramen_schemas::imports(definition, &mut |reference| {
         let stored = find(&reference.subject, reference.version);

@@ -3,7 +3,7 @@
 use super::ANSWER_BYTES_MAX;
 use super::error::RegistryApiError;
 use super::request::{RegistryOperation, Request, VersionSelector};
-use duramen_api::schemas::{Edit, Mode, Registry, Stored, Version};
+use duramen_api::schemas::{RegistryEdit, Mode, Registry, StoredSchema, SubjectVersion};
 use duramen_frontends::net::authenticator::AuthContext;
 use duramen_schemas::{Budget, Definition, Format, Reference, Schema};
 use serde_json::{Value, json};
@@ -30,7 +30,7 @@ pub struct RegistryRequestContext<'w> {
 #[derive(Debug, Default)]
 pub struct RegistryOutcome {
     pub body: String,
-    pub edits: Vec<Edit>,
+    pub edits: Vec<RegistryEdit>,
     /// A description of the edits for the audit log.
     pub change: String,
 }
@@ -74,12 +74,12 @@ impl RegistryRequestContext<'_> {
         if outcome.body.len() > ANSWER_BYTES_MAX { Err(response_too_large()) } else { Ok(outcome) }
     }
 
-    pub fn stored(&self, id: u32) -> RegistryResult<&Stored> {
+    pub fn stored(&self, id: u32) -> RegistryResult<&StoredSchema> {
         self.registry.schema(id).ok_or_else(|| RegistryApiError::no_schema(id))
     }
 
     /// The versions of a subject that are not deleted.
-    pub fn live(&self, subject: &str) -> impl DoubleEndedIterator<Item = (i32, Version)> {
+    pub fn live(&self, subject: &str) -> impl DoubleEndedIterator<Item = (i32, SubjectVersion)> {
         self.registry.versions(subject).filter(|(_, version)| !version.deleted)
     }
 
@@ -92,8 +92,8 @@ impl RegistryRequestContext<'_> {
         self.registry.version(subject, number).is_none_or(|version| version.deleted)
     }
 
-    pub fn find(&self, subject: &str, which: VersionSelector, with_deleted: bool) -> RegistryResult<(i32, Version)> {
-        let counts = |version: &Version| with_deleted || !version.deleted;
+    pub fn find(&self, subject: &str, which: VersionSelector, with_deleted: bool) -> RegistryResult<(i32, SubjectVersion)> {
+        let counts = |version: &SubjectVersion| with_deleted || !version.deleted;
         let latest = self.registry.versions(subject).rfind(|(_, version)| counts(version));
         let latest = latest.ok_or_else(|| RegistryApiError::no_subject(subject))?;
         let VersionSelector::Number(number) = which else { return Ok(latest) };

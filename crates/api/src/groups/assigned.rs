@@ -2,8 +2,8 @@
 //! heartbeats. Committed offsets work as in classic groups, with the member epoch in place of the generation.
 
 use super::{
-    Answering, DescribedGroup, GroupAnswer, GroupError, GroupState, ListedGroup, MEMBERS_MAX,
-    Membership,
+    GroupFuture, DescribedGroup, GroupResponse, GroupError, GroupState, ListedGroup, MEMBERS_MAX,
+    GroupMemberIdentity,
 };
 use duramen_model::{TopicId, TopicName};
 use std::collections::BTreeSet;
@@ -26,11 +26,11 @@ pub const SUBSCRIPTION_BYTES_MAX: usize = 512 << 10;
 pub const SUBSCRIPTIONS_BYTES_MAX: usize = 32 << 20;
 
 /// A pending response to a `ConsumerRequest`.
-pub type ConsumerAnswering =
-    Pin<Box<dyn Future<Output = Result<ConsumerAnswer, ConsumerError>> + Send>>;
+pub type ConsumerResponseFuture =
+    Pin<Box<dyn Future<Output = Result<ConsumerResponse, ConsumerError>> + Send>>;
 
 /// A set of partitions, each given as a topic id and a partition index.
-pub type Partitions = BTreeSet<(TopicId, u32)>;
+pub type TopicIdPartitionSet = BTreeSet<(TopicId, u32)>;
 
 /// The protocol that the members of a group use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -70,17 +70,17 @@ impl GroupType {
 #[derive(Debug, Clone)]
 pub enum ConsumerRequest {
     /// Joins, stays in or leaves the group. Returns [`ConsumerAnswer::Assigned`].
-    Heartbeat(Box<Heartbeat>),
+    Heartbeat(Box<ConsumerHeartbeat>),
     /// Checks that a member may commit with this epoch. The check always succeeds in a classic group. Returns
     /// [`ConsumerAnswer::Checked`].
-    CheckEpoch(Membership),
+    CheckEpoch(GroupMemberIdentity),
     /// Describes a group of either type. Returns [`ConsumerAnswer::Described`].
     Describe,
 }
 
 /// A member's heartbeat. `None` means unchanged, except for the instance id.
 #[derive(Debug, Clone, Default)]
-pub struct Heartbeat {
+pub struct ConsumerHeartbeat {
     /// The member id that the client chose. If it is empty when the member joins, the coordinator generates an id.
     pub member: String,
     /// The epoch from the last response, or [`JOINS`], [`LEAVES`] or [`PAUSES`].
@@ -101,7 +101,7 @@ pub struct Heartbeat {
     /// The name of the member's preferred assignor.
     pub assignor: Option<String>,
     /// The partitions that the member owns, excluding those of topics that the front end does not know.
-    pub owned: Option<Partitions>,
+    pub owned: Option<TopicIdPartitionSet>,
     /// The id of the newest topic that the front end knew when it translated `owned`.
     pub newest_topic: u32,
 }
@@ -109,8 +109,8 @@ pub struct Heartbeat {
 /// The response to a [`ConsumerRequest`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum ConsumerAnswer {
-    Assigned(Assigned),
+pub enum ConsumerResponse {
+    Assigned(HeartbeatAssignment),
     Checked,
     /// The group's description and, unless the group is classic, the details specific to its type.
     Described(Box<(DescribedGroup, Option<ConsumerGroup>)>),
@@ -118,7 +118,7 @@ pub enum ConsumerAnswer {
 
 /// The response to a heartbeat.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Assigned {
+pub struct HeartbeatAssignment {
     /// The member's id.
     pub member: String,
     /// The epoch for the member's next requests.
@@ -127,7 +127,7 @@ pub struct Assigned {
     pub interval: Duration,
     /// The member's full assignment, or `None` if it is unchanged. The member revokes all other partitions, and reports
     /// the result as `owned`.
-    pub partitions: Option<Partitions>,
+    pub partitions: Option<TopicIdPartitionSet>,
 }
 
 /// The details specific to a group of type [`GroupType::Consumer`].
@@ -202,25 +202,25 @@ pub enum ConsumerError {
 
 /// Marks every listed group as classic, for implementations that have only classic groups.
 pub(super) fn all_classic(
-    listed: Answering<Vec<ListedGroup>>,
-) -> Answering<Vec<(ListedGroup, GroupType)>> {
+    listed: GroupFuture<Vec<ListedGroup>>,
+) -> GroupFuture<Vec<(ListedGroup, GroupType)>> {
     let typed = |group| (group, GroupType::Classic);
     Box::pin(async move { Ok(listed.await?.into_iter().map(typed).collect()) })
 }
 
 /// Handles a request for implementations that have only classic groups.
-pub(super) fn of_classic(
+pub(super) fn handle_as_classic(
     request: &ConsumerRequest,
-    describe: impl FnOnce() -> Answering<GroupAnswer>,
-) -> ConsumerAnswering {
+    describe: impl FnOnce() -> GroupFuture<GroupResponse>,
+) -> ConsumerResponseFuture {
     let described = match request {
         ConsumerRequest::Heartbeat(_) => return Box::pin(ready(Err(ConsumerError::Classic))),
-        ConsumerRequest::CheckEpoch(_) => return Box::pin(ready(Ok(ConsumerAnswer::Checked))),
+        ConsumerRequest::CheckEpoch(_) => return Box::pin(ready(Ok(ConsumerResponse::Checked))),
         ConsumerRequest::Describe => describe(),
     };
     Box::pin(async move {
         match described.await? {
-            GroupAnswer::Described(group) => Ok(ConsumerAnswer::Described(Box::new((group, None)))),
+            GroupResponse::Described(group) => Ok(ConsumerResponse::Described(Box::new((group, None)))),
             _ => Err(GroupError::Loading.into()),
         }
     })

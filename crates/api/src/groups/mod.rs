@@ -9,12 +9,12 @@ pub mod consumer;
 mod denial;
 pub mod share;
 
-use super::transactions::PositionsRequest;
-use assigned::{ConsumerAnswering, ConsumerRequest, GroupType};
+use super::transactions::TxnOffsetsRequest;
+use assigned::{ConsumerResponseFuture, ConsumerRequest, GroupType};
 use duramen_metadata::access::{Action, Named};
 use duramen_model::released_texts::{GROUP_HAS_MEMBERS, NO_GROUP};
 use duramen_model::{NodeId, Payload, Timestamp, TopicId, TopicName};
-use share::{RelayError, Relayed, Relaying, ShareAnswering, ShareRequest};
+use share::{RelayError, RelayedShareRequest, ShareRelayFuture, ShareResponseFuture, ShareRequest};
 use std::collections::BTreeSet;
 use std::fmt;
 use std::pin::Pin;
@@ -52,7 +52,7 @@ pub const SESSION_TIMEOUT_MAX: Duration = Duration::from_secs(30 * 60);
 pub const POSITIONS_RETENTION: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 
 /// A pending response from a group.
-pub type Answering<T> = Pin<Box<dyn Future<Output = Result<T, GroupError>> + Send>>;
+pub type GroupFuture<T> = Pin<Box<dyn Future<Output = Result<T, GroupError>> + Send>>;
 
 /// The interface through which front ends use consumer groups. Callable from any thread.
 pub trait GroupsApi: Send + Sync + fmt::Debug {
@@ -62,14 +62,14 @@ pub trait GroupsApi: Send + Sync + fmt::Debug {
         group: &str,
         request: GroupRequest,
         by: CallerPermissions,
-    ) -> Answering<GroupAnswer>;
+    ) -> GroupFuture<GroupResponse>;
 
     /// Lists the groups that this node coordinates. Fails with [`GroupError::Loading`] while the list may be
     /// incomplete.
-    fn list(&self) -> Answering<Vec<ListedGroup>>;
+    fn list(&self) -> GroupFuture<Vec<ListedGroup>>;
 
     /// Like `list`, but also returns the type of each group.
-    fn list_with_types(&self) -> Answering<Vec<(ListedGroup, GroupType)>> {
+    fn list_with_types(&self) -> GroupFuture<Vec<(ListedGroup, GroupType)>> {
         assigned::all_classic(self.list())
     }
 
@@ -79,24 +79,24 @@ pub trait GroupsApi: Send + Sync + fmt::Debug {
         group: &str,
         request: ConsumerRequest,
         by: CallerPermissions,
-    ) -> ConsumerAnswering {
-        assigned::of_classic(&request, || self.ask(group, GroupRequest::Describe, by))
+    ) -> ConsumerResponseFuture {
+        assigned::handle_as_classic(&request, || self.ask(group, GroupRequest::Describe, by))
     }
 
     /// Like [`GroupsApi::list`], but omits groups whose coordinator is still loading or being elected. Intended for
     /// metrics, because a coordinator that has just lost leadership may still respond.
-    fn list_loaded(&self) -> Answering<Vec<ListedGroup>> {
+    fn list_loaded(&self) -> GroupFuture<Vec<ListedGroup>> {
         self.list()
     }
 
     /// Returns all committed offsets of a group. Like [`GroupsApi::list_loaded`], it may be stale and is intended for
     /// metrics.
-    fn positions_hint(&self, group: &str) -> Answering<GroupAnswer> {
+    fn positions_hint(&self, group: &str) -> GroupFuture<GroupResponse> {
         self.ask(group, GroupRequest::Fetch(None), None)
     }
 
     /// Describes a group and its members. Like [`GroupsApi::list_loaded`], it may be stale and is intended for metrics.
-    fn describe_hint(&self, group: &str) -> Answering<GroupAnswer> {
+    fn describe_hint(&self, group: &str) -> GroupFuture<GroupResponse> {
         self.ask(group, GroupRequest::Describe, None)
     }
 
@@ -105,30 +105,30 @@ pub trait GroupsApi: Send + Sync + fmt::Debug {
     fn ask_transactional(
         &self,
         _group: &str,
-        request: PositionsRequest,
+        request: TxnOffsetsRequest,
         _by: CallerPermissions,
-    ) -> Answering<Vec<TopicPartition>> {
+    ) -> GroupFuture<Vec<TopicPartition>> {
         Box::pin(std::future::ready(request.without_transactions()))
     }
 
     /// Sends a request to a share group that this node coordinates. The default implementation has no share groups.
-    fn ask_share(&self, _group: &str, _: ShareRequest, _by: CallerPermissions) -> ShareAnswering {
+    fn ask_share(&self, _group: &str, _: ShareRequest, _by: CallerPermissions) -> ShareResponseFuture {
         Box::pin(std::future::ready(Err(GroupError::UnknownGroup.into())))
     }
 
     /// Sends a request to a share group, whichever node coordinates it. Does not retry.
-    fn relay(&self, group: &str, request: Relayed) -> Relaying {
+    fn relay(&self, group: &str, request: RelayedShareRequest) -> ShareRelayFuture {
         self.relay_here(group, request)
     }
 
     /// Handles a request that another node has relayed, without forwarding it again.
-    fn relay_here(&self, _group: &str, _: Relayed) -> Relaying {
+    fn relay_here(&self, _group: &str, _: RelayedShareRequest) -> ShareRelayFuture {
         Box::pin(std::future::ready(Err(RelayError::UnknownGroup)))
     }
 
     /// Restores the committed offsets of a group that this node coordinates, for a topic that is being restored. This
     /// works even while the group has members. Offsets that the group has already committed in that topic are kept.
-    fn restore(&self, _group: &str, _: RestoredPositions) -> Answering<()> {
+    fn restore(&self, _group: &str, _: RestoredGroupOffsets) -> GroupFuture<()> {
         Box::pin(std::future::ready(Err(GroupError::UnknownGroup)))
     }
 
@@ -188,11 +188,11 @@ pub enum GroupRequest {
     /// Requests the member's assignment. The leader's request carries all assignments. Returns [`GroupAnswer::Synced`].
     Sync(SyncGroup),
     /// Keeps a member's session alive. Returns [`GroupAnswer::Done`].
-    Heartbeat(Membership),
+    Heartbeat(GroupMemberIdentity),
     /// Removes members. Returns [`GroupAnswer::Left`].
     Leave(Vec<LeavingMember>),
     /// Commits offsets. Returns [`GroupAnswer::Done`].
-    Commit(CommitPositions),
+    Commit(CommitOffsets),
     /// Reads the committed offsets of these partitions, or all of the group's offsets for `None`. Returns
     /// [`GroupAnswer::Positions`].
     Fetch(Option<Vec<TopicPartition>>),
@@ -206,7 +206,7 @@ pub enum GroupRequest {
 
 /// A member in a generation of its group.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Membership {
+pub struct GroupMemberIdentity {
     /// The generation that the member last joined.
     pub generation: i32,
     /// The member id that the coordinator assigned.
@@ -233,7 +233,7 @@ pub struct JoinGroup {
     /// The group's protocol type, such as `consumer`. It must be the same for all members.
     pub protocol_type: String,
     /// The assignment protocols that the member supports, in order of preference.
-    pub protocols: Vec<Protocol>,
+    pub protocols: Vec<AssignmentProtocol>,
     /// Whether a new member first only receives an id, and must repeat the request with that id to join. This prevents
     /// a client that stops waiting from leaving a member behind.
     pub needs_id_first: bool,
@@ -245,7 +245,7 @@ pub struct JoinGroup {
 
 /// A protocol for assigning partitions to members.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Protocol {
+pub struct AssignmentProtocol {
     /// The protocol's name, such as `range`.
     pub name: String,
     /// The member's metadata for the group leader. Only clients read it.
@@ -256,7 +256,7 @@ pub struct Protocol {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SyncGroup {
     /// The member.
-    pub by: Membership,
+    pub by: GroupMemberIdentity,
     /// The protocol type that the client expects, if it sent one.
     pub protocol_type: Option<String>,
     /// The assignment protocol that the client used, if it sent one.
@@ -278,23 +278,23 @@ pub struct LeavingMember {
 
 /// A request to commit offsets.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct CommitPositions {
+pub struct CommitOffsets {
     /// The committing member. Standalone consumers and operators pass `None`, which is allowed while the group has no
     /// members.
-    pub by: Option<Membership>,
+    pub by: Option<GroupMemberIdentity>,
     /// The offsets to commit.
-    pub positions: Vec<(TopicPartition, Position)>,
+    pub positions: Vec<(TopicPartition, CommittedOffset)>,
 }
 
 /// The committed offsets of a group in one topic, from a backup.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct RestoredPositions {
+pub struct RestoredGroupOffsets {
     /// The topic's new name and id.
     pub topic: (TopicName, TopicId),
     /// Whether the offsets belong to a share group. If so, each is the offset of the first record that was not settled.
     pub is_share: bool,
     /// The partition indexes with their committed offsets.
-    pub positions: Vec<(u32, Position)>,
+    pub positions: Vec<(u32, CommittedOffset)>,
     /// The settings of a share group, which must be valid. They are applied only if nothing is known about the group
     /// yet.
     pub settings: share::ShareSettings,
@@ -310,7 +310,7 @@ pub struct TopicPartition {
 
 /// A group's committed offset in a partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Position {
+pub struct CommittedOffset {
     /// The next record to read. Kept as the client gave it: some clients store -1 or -2 for “the end” or “the start”.
     pub offset: i64,
     /// The leader epoch of the last record that was read, or -1 if the client did not send it.
@@ -321,15 +321,15 @@ pub struct Position {
 
 /// The response to a [`GroupRequest`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum GroupAnswer {
+pub enum GroupResponse {
     /// A generation has begun, with this member in it.
-    Joined(Joined),
+    Joined(JoinGroupOutcome),
     /// The member's assignment.
-    Synced(Synced),
+    Synced(SyncGroupOutcome),
     /// The result for each leaving member, in request order.
     Left(Vec<Result<(), GroupError>>),
     /// The committed offset of each partition, or `None` where the group has none.
-    Positions(Vec<(TopicPartition, Option<Position>)>),
+    Positions(Vec<(TopicPartition, Option<CommittedOffset>)>),
     /// The group and its members.
     Described(DescribedGroup),
     /// The committed offsets were deleted, except in these topics, which members read.
@@ -339,7 +339,7 @@ pub enum GroupAnswer {
 
 /// The response to a successful join.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Joined {
+pub struct JoinGroupOutcome {
     /// The member's id.
     pub member: String,
     /// The generation.
@@ -370,7 +370,7 @@ pub struct JoinedMember {
 
 /// A member's assignment.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Synced {
+pub struct SyncGroupOutcome {
     /// The group's protocol type.
     pub protocol_type: String,
     /// The protocol that the leader assigned with.

@@ -1,9 +1,9 @@
 //! Diagnoses a consumer group from its current state and its history.
 
-use super::history::{History, REBALANCE_USUAL, REBALANCES_KEPT, Trail};
-use super::pace::{Pace, trend};
-use super::wording::{named, place, places, rate, start_consumers, time};
-use super::{Progress, oldest, unread};
+use super::history::{GroupLagHistory, REBALANCE_USUAL, REBALANCES_KEPT, OffsetSampleSeries};
+use super::pace::{ReadAndArrivalRates, trend};
+use super::wording::{join_names, format_partition, format_partitions, rate, start_consumers_advice, time};
+use super::{GroupPartitionProgress, oldest, unread};
 use crate::groups::{DescribedGroup, GroupState};
 use duramen_model::Timestamp;
 use std::collections::BTreeMap;
@@ -22,7 +22,7 @@ const PARTITIONS_MAX: usize = 100;
 /// The kind of a diagnosis. Diagnoses of equal severity are shown in the order of these variants.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
-pub enum Kind {
+pub enum GroupDiagnosisKind {
     /// A member commits nothing although records are waiting.
     Stuck,
     /// A partition has no reachable leader.
@@ -54,7 +54,7 @@ pub enum Kind {
     Fine,
 }
 
-impl Kind {
+impl GroupDiagnosisKind {
     /// Returns the name used in API responses.
     pub const fn name(self) -> &'static str {
         match self {
@@ -105,8 +105,8 @@ impl Severity {
 
 /// A diagnosis of a consumer group.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Finding {
-    pub kind: Kind,
+pub struct GroupDiagnosis {
+    pub kind: GroupDiagnosisKind,
     pub severity: Severity,
     /// A human-readable description. It contains names that clients chose.
     pub sentence: String,
@@ -120,14 +120,14 @@ pub struct Finding {
     pub partitions: Vec<String>,
 }
 
-impl Finding {
+impl GroupDiagnosis {
     pub(super) fn new(
-        kind: Kind,
+        kind: GroupDiagnosisKind,
         severity: Severity,
         sentence: String,
-        about: &[&Progress],
+        about: &[&GroupPartitionProgress],
     ) -> Self {
-        let partitions = about.iter().copied().take(PARTITIONS_MAX).map(place).collect();
+        let partitions = about.iter().copied().take(PARTITIONS_MAX).map(format_partition).collect();
         let (advice, member) = (String::new(), String::new());
         Self { kind, severity, sentence, since: None, advice, member, partitions }
     }
@@ -137,84 +137,84 @@ impl Finding {
     }
 
     /// Reports the partitions that the group cannot read because the object store fails, if there are any.
-    pub(super) fn store_failing<'p>(all: impl IntoIterator<Item = &'p Progress>) -> Option<Self> {
+    pub(super) fn store_failing<'p>(all: impl IntoIterator<Item = &'p GroupPartitionProgress>) -> Option<Self> {
         let waiting: Vec<_> = all.into_iter().filter(|one| one.waits_for_store()).collect();
-        let advice = format!("duramen explain partition {}", place(waiting.first()?));
+        let advice = format!("duramen explain partition {}", format_partition(waiting.first()?));
         let sentence = format!(
             "its next records in {} are in the object store, which fails",
-            places(&waiting)
+            format_partitions(&waiting)
         );
-        Some(Self::new(Kind::StoreFailing, Severity::Warning, sentence, &waiting).advice(advice))
+        Some(Self::new(GroupDiagnosisKind::StoreFailing, Severity::Warning, sentence, &waiting).advice(advice))
     }
 
     /// Returns the diagnosis for a group without a backlog. `verb` says what its members do with records.
-    pub(super) fn caught_up<'p>(verb: &str, all: impl IntoIterator<Item = &'p Progress>) -> Self {
+    pub(super) fn caught_up<'p>(verb: &str, all: impl IntoIterator<Item = &'p GroupPartitionProgress>) -> Self {
         let sentence = format!("its members have {verb} everything");
         let waiting: Vec<_> = all.into_iter().filter(|one| one.waits_for_transaction()).collect();
         if waiting.is_empty() {
-            return Self::new(Kind::Fine, Severity::Ok, sentence, &[]);
+            return Self::new(GroupDiagnosisKind::Fine, Severity::Ok, sentence, &[]);
         }
         let sentence = format!(
             "its members have {verb} the records before an open transaction in {}; later ones wait \
              for it to end",
-            places(&waiting)
+            format_partitions(&waiting)
         );
-        Self::new(Kind::Fine, Severity::Ok, sentence, &waiting).advice("duramen transaction list")
+        Self::new(GroupDiagnosisKind::Fine, Severity::Ok, sentence, &waiting).advice("duramen transaction list")
     }
 }
 
 /// Returns the diagnoses of a group, most serious first. The list is never empty, and mentions only the given
 /// partitions. The last sample in `history` must be the one taken of these partitions at `now`.
-pub fn findings(
+pub fn diagnose_group(
     group: &DescribedGroup,
-    partitions: &[Progress],
-    history: &History,
+    partitions: &[GroupPartitionProgress],
+    history: &GroupLagHistory,
     (now, wall): (Duration, Timestamp),
-) -> Vec<Finding> {
-    let case = Case { group, partitions, history, now, wall };
-    let mut found = case.of_members();
-    found.extend(case.of_partitions());
-    found.extend(case.of_reading());
-    found.extend(Finding::store_failing(partitions));
+) -> Vec<GroupDiagnosis> {
+    let case = GroupDiagnosisInput { group, partitions, history, now, wall };
+    let mut found = case.diagnose_members();
+    found.extend(case.diagnose_partitions());
+    found.extend(case.diagnose_consumption());
+    found.extend(GroupDiagnosis::store_failing(partitions));
     if found.is_empty() && unread(partitions) == Some(0) {
-        found.push(Finding::caught_up("read", partitions));
+        found.push(GroupDiagnosis::caught_up("read", partitions));
     } else if found.is_empty() {
-        let sentence = format!("it keeps up; {}", case.left(&case.with(|_| true)));
-        found.push(Finding::new(Kind::Fine, Severity::Ok, sentence, &[]));
+        let sentence = format!("it keeps up; {}", case.describe_unread(&case.partitions_where(|_| true)));
+        found.push(GroupDiagnosis::new(GroupDiagnosisKind::Fine, Severity::Ok, sentence, &[]));
     }
     found.sort_by_key(|one| (one.severity, one.kind));
     found
 }
 
 /// The inputs for diagnosing a group.
-struct Case<'a> {
+struct GroupDiagnosisInput<'a> {
     group: &'a DescribedGroup,
-    partitions: &'a [Progress],
-    history: &'a History,
+    partitions: &'a [GroupPartitionProgress],
+    history: &'a GroupLagHistory,
     now: Duration,
     wall: Timestamp,
 }
 
 /// The combined figures of the members that have the same trend.
 #[derive(Default)]
-struct Trend<'a> {
-    partitions: Vec<&'a Progress>,
-    pace: Pace,
+struct MemberLagTrend<'a> {
+    partitions: Vec<&'a GroupPartitionProgress>,
+    pace: ReadAndArrivalRates,
     /// The time until the last of these members has caught up, in seconds.
     needs: f64,
 }
 
-impl<'a> Case<'a> {
-    fn with(&self, is: impl Fn(&Progress) -> bool) -> Vec<&'a Progress> {
+impl<'a> GroupDiagnosisInput<'a> {
+    fn partitions_where(&self, is: impl Fn(&GroupPartitionProgress) -> bool) -> Vec<&'a GroupPartitionProgress> {
         self.partitions.iter().filter(|one| is(one)).collect()
     }
 
-    fn trail(&self, one: &Progress) -> Option<&'a Trail> {
+    fn samples_of(&self, one: &GroupPartitionProgress) -> Option<&'a OffsetSampleSeries> {
         self.history.trails.get(&one.at)
     }
 
     /// Describes the unread records of these partitions in a sentence.
-    fn left(&self, of: &[&Progress]) -> String {
+    fn describe_unread(&self, of: &[&GroupPartitionProgress]) -> String {
         let age = oldest(of.iter().copied(), self.wall).map(time);
         match (unread(of.iter().copied()), age) {
             (None, _) => "how much is unread is not known".into(),
@@ -227,13 +227,13 @@ impl<'a> Case<'a> {
 
     /// Returns whether consumers with manually assigned partitions commit offsets under the group's name.
     fn is_read_without_members(&self) -> bool {
-        let mut trails = self.partitions.iter().filter_map(|one| self.trail(one));
+        let mut trails = self.partitions.iter().filter_map(|one| self.samples_of(one));
         self.group.state == GroupState::Empty
             && self.history.rebalances.is_empty()
             && trails.any(|trail| trail.advances(self.now))
     }
 
-    fn of_members(&self) -> Vec<Finding> {
+    fn diagnose_members(&self) -> Vec<GroupDiagnosis> {
         let (group, mut found) = (self.group, Vec::new());
         if group.state == GroupState::Empty {
             found.push(self.no_members());
@@ -246,28 +246,28 @@ impl<'a> Case<'a> {
                 sentence += &format!("; the last reason: {}", group.rebalanced_because);
             }
             found.push(
-                Finding::new(Kind::KeepsRebalancing, Severity::Warning, sentence, &[]).advice(
+                GroupDiagnosis::new(GroupDiagnosisKind::KeepsRebalancing, Severity::Warning, sentence, &[]).advice(
                     "look for members that restart, or that need longer than max.poll.interval.ms",
                 ),
             );
         }
         if let Some(since) = group.rebalances_for {
             let awaited: Vec<_> = group.members.iter().filter(|one| one.is_awaited).collect();
-            let sentence = match named(awaited.iter().map(|one| one.member.clone())) {
+            let sentence = match join_names(awaited.iter().map(|one| one.member.clone())) {
                 _ if awaited.is_empty() => "its members are getting their partitions".into(),
                 awaited => format!("it rebalances, and waits for {awaited}"),
             };
             let severity = if since < REBALANCE_USUAL { Severity::Info } else { Severity::Warning };
-            let finding = Finding::new(Kind::Rebalancing, severity, sentence, &[])
+            let finding = GroupDiagnosis::new(GroupDiagnosisKind::Rebalancing, severity, sentence, &[])
                 .advice("wait: members that do not answer are removed");
-            found.push(Finding { since: Some(since), ..finding });
+            found.push(GroupDiagnosis { since: Some(since), ..finding });
         }
         let silent = group.members.iter().filter(|one| one.silent_for >= SILENCE_MIN);
         for one in silent.take(SAME_KIND_MAX) {
             let sentence = format!("member {} at {} sends no heartbeats", one.member, one.host);
-            let finding = Finding::new(Kind::SilentMember, Severity::Warning, sentence, &[])
+            let finding = GroupDiagnosis::new(GroupDiagnosisKind::SilentMember, Severity::Warning, sentence, &[])
                 .advice("look at this client; if it stays silent, others get its partitions");
-            found.push(Finding {
+            found.push(GroupDiagnosis {
                 since: Some(one.silent_for),
                 member: one.member.clone(),
                 ..finding
@@ -276,72 +276,72 @@ impl<'a> Case<'a> {
         found
     }
 
-    fn no_members(&self) -> Finding {
-        let waiting = self.with(Progress::has_unread);
+    fn no_members(&self) -> GroupDiagnosis {
+        let waiting = self.partitions_where(GroupPartitionProgress::has_unread);
         if self.is_read_without_members() {
-            let left = self.left(&self.with(|_| true));
+            let left = self.describe_unread(&self.partitions_where(|_| true));
             let sentence = format!("it has no members, but its positions advance; {left}");
-            return Finding::new(Kind::NoMembers, Severity::Info, sentence, &[]);
+            return GroupDiagnosis::new(GroupDiagnosisKind::NoMembers, Severity::Info, sentence, &[]);
         }
         let (severity, sentence) = match waiting[..] {
             [] => (Severity::Info, "it has no members".into()),
-            _ => (Severity::Warning, format!("it has no members; {}", self.left(&waiting))),
+            _ => (Severity::Warning, format!("it has no members; {}", self.describe_unread(&waiting))),
         };
         let example = waiting.first().copied().or(self.partitions.first());
         let topic = example.map_or("TOPIC", |one| one.at.topic.as_str());
-        Finding::new(Kind::NoMembers, severity, sentence, &waiting).advice(start_consumers(topic))
+        GroupDiagnosis::new(GroupDiagnosisKind::NoMembers, severity, sentence, &waiting).advice(start_consumers_advice(topic))
     }
 
-    fn of_partitions(&self) -> Vec<Finding> {
+    fn diagnose_partitions(&self) -> Vec<GroupDiagnosis> {
         let mut found = Vec::new();
-        let leaderless = self.with(|one| !one.is_led());
+        let leaderless = self.partitions_where(|one| !one.has_leader());
         if let Some(first) = leaderless.first() {
-            let sentence = format!("no leader answers for {}", places(&leaderless));
-            let finding = Finding::new(Kind::NoLeader, Severity::Warning, sentence, &leaderless);
-            found.push(finding.advice(format!("duramen explain partition {}", place(first))));
+            let sentence = format!("no leader answers for {}", format_partitions(&leaderless));
+            let finding = GroupDiagnosis::new(GroupDiagnosisKind::NoLeader, Severity::Warning, sentence, &leaderless);
+            found.push(finding.advice(format!("duramen explain partition {}", format_partition(first))));
         }
         let is_stable = self.group.state == GroupState::Stable;
-        let unassigned = self.with(|one| is_stable && one.member.is_none() && one.has_unread());
+        let unassigned = self.partitions_where(|one| is_stable && one.member.is_none() && one.has_unread());
         if !unassigned.is_empty() {
-            let (at, left) = (places(&unassigned), self.left(&unassigned));
+            let (at, left) = (format_partitions(&unassigned), self.describe_unread(&unassigned));
             let sentence = format!("no member reads {at}; {left}");
-            let finding = Finding::new(Kind::Unassigned, Severity::Warning, sentence, &unassigned);
+            let finding = GroupDiagnosis::new(GroupDiagnosisKind::Unassigned, Severity::Warning, sentence, &unassigned);
             found.push(finding.advice("let a member subscribe to this topic"));
         }
         let new =
-            self.with(|one| one.is_led() && one.committed().is_none() && one.unread() != Some(0));
+            self.partitions_where(|one| one.has_leader() && one.committed().is_none() && one.unread() != Some(0));
         if !new.is_empty() {
-            let (at, left) = (places(&new), self.left(&new));
+            let (at, left) = (format_partitions(&new), self.describe_unread(&new));
             let sentence =
                 format!("it has no position in {at}, so all records there count: {left}");
-            found.push(Finding::new(Kind::NoPosition, Severity::Info, sentence, &new));
+            found.push(GroupDiagnosis::new(GroupDiagnosisKind::NoPosition, Severity::Info, sentence, &new));
         }
         if self.partitions.is_empty() && is_stable {
             let sentence = "it reads no partitions, or none that you may consume".into();
-            found.push(Finding::new(Kind::NoPosition, Severity::Info, sentence, &[]));
+            found.push(GroupDiagnosis::new(GroupDiagnosisKind::NoPosition, Severity::Info, sentence, &[]));
         }
         found
     }
 
     /// Diagnoses each member across all its partitions, because clients often work through one partition while the
     /// others wait.
-    fn of_reading(&self) -> Vec<Finding> {
+    fn diagnose_consumption(&self) -> Vec<GroupDiagnosis> {
         let (mut members, is_memberless) = (BTreeMap::new(), self.is_read_without_members());
         for one in self.partitions.iter().filter(|one| one.member.is_some() || is_memberless) {
             // No member is to blame for records that the node cannot read.
-            if let Some(trail) = self.trail(one)
+            if let Some(trail) = self.samples_of(one)
                 && !one.waits_for_store()
             {
                 let id = one.member.as_deref().unwrap_or_default();
                 members.entry(id).or_insert_with(Vec::new).push((one, trail));
             }
         }
-        let (mut found, mut trends) = (Vec::new(), BTreeMap::<Kind, Trend<'_>>::new());
+        let (mut found, mut trends) = (Vec::new(), BTreeMap::<GroupDiagnosisKind, MemberLagTrend<'_>>::new());
         for (id, mut own) in members {
             let commits = own.iter().any(|(one, _)| one.committed().is_some());
             let is_busy = own.iter().any(|(_, trail)| trail.is_busy(self.now));
             let stands =
-                |(_, trail): &mut (&Progress, &Trail)| !is_busy && trail.is_overdue(self.now);
+                |(_, trail): &mut (&GroupPartitionProgress, &OffsetSampleSeries)| !is_busy && trail.is_overdue(self.now);
             let mut standing: Vec<_> = own.extract_if(.., stands).collect();
             // A member that began at the end has nothing to commit in a partition until a record arrives there.
             standing.retain(|(one, trail)| {
@@ -351,10 +351,10 @@ impl<'a> Case<'a> {
                 found.push(self.stuck(id, &standing, commits));
             }
             if own.iter().any(|(one, trail)| one.has_unread() && !trail.keeps_up(self.now)) {
-                let (partitions, trails): (Vec<&Progress>, Vec<&Trail>) = own.into_iter().unzip();
+                let (partitions, trails): (Vec<&GroupPartitionProgress>, Vec<&OffsetSampleSeries>) = own.into_iter().unzip();
                 // Rates from a time without a backlog say nothing about records that wait now.
                 let trend = trend(&trails).filter(|_| is_busy);
-                let (kind, pace) = trend.unwrap_or((Kind::Observing, Pace::default()));
+                let (kind, pace) = trend.unwrap_or((GroupDiagnosisKind::Observing, ReadAndArrivalRates::default()));
                 let left = unread(partitions.iter().copied()).unwrap_or(0) as f64;
                 let same = trends.entry(kind).or_default();
                 same.partitions.extend(partitions);
@@ -367,12 +367,12 @@ impl<'a> Case<'a> {
         found
     }
 
-    fn stuck(&self, id: &str, standing: &[(&Progress, &Trail)], commits: bool) -> Finding {
-        let partitions: Vec<&Progress> = standing.iter().map(|(one, _)| *one).collect();
+    fn stuck(&self, id: &str, standing: &[(&GroupPartitionProgress, &OffsetSampleSeries)], commits: bool) -> GroupDiagnosis {
+        let partitions: Vec<&GroupPartitionProgress> = standing.iter().map(|(one, _)| *one).collect();
         let since = standing.iter().map(|(_, trail)| trail.waited(self.now)).max();
         let member = self.group.members.iter().find(|one| one.member == id);
         let host = member.map_or("", |one| &one.host);
-        let (at, left) = (places(&partitions), self.left(&partitions));
+        let (at, left) = (format_partitions(&partitions), self.describe_unread(&partitions));
         let (what, advice) = if commits {
             ("has stopped advancing", "look at this client: it hangs, or fails at one record")
         } else {
@@ -381,23 +381,23 @@ impl<'a> Case<'a> {
             ("has never committed", advice)
         };
         let sentence = format!("member {id} at {host} {what} in {at}; {left}");
-        let finding = Finding::new(Kind::Stuck, Severity::Error, sentence, &partitions);
-        Finding { since, member: id.into(), ..finding.advice(advice) }
+        let finding = GroupDiagnosis::new(GroupDiagnosisKind::Stuck, Severity::Error, sentence, &partitions);
+        GroupDiagnosis { since, member: id.into(), ..finding.advice(advice) }
     }
 
-    fn trend(&self, kind: Kind, Trend { partitions, pace, needs }: &Trend<'_>) -> Finding {
+    fn trend(&self, kind: GroupDiagnosisKind, MemberLagTrend { partitions, pace, needs }: &MemberLagTrend<'_>) -> GroupDiagnosis {
         const MORE: &str = "make the members faster, or add members and partitions for them";
-        let (at, left) = (places(partitions), self.left(partitions));
+        let (at, left) = (format_partitions(partitions), self.describe_unread(partitions));
         let rates =
             format!("it reads {} records/s, and {} arrive", rate(pace.read), rate(pace.arriving));
         let (severity, sentence, advice) = match kind {
-            Kind::FallingBehind => (
+            GroupDiagnosisKind::FallingBehind => (
                 Severity::Warning,
                 format!("it is slower than its producers in {at}: {rates}"),
                 MORE,
             ),
-            Kind::Behind => (Severity::Warning, format!("it stays behind in {at}: {rates}"), MORE),
-            Kind::CatchingUp => {
+            GroupDiagnosisKind::Behind => (Severity::Warning, format!("it stays behind in {at}: {rates}"), MORE),
+            GroupDiagnosisKind::CatchingUp => {
                 let needs =
                     time(Duration::try_from_secs_f64(needs.ceil()).unwrap_or(Duration::MAX));
                 (Severity::Info, format!("it catches up in {at} in about {needs}: {rates}"), "")
@@ -412,6 +412,6 @@ impl<'a> Case<'a> {
                 (Severity::Info, sentence, "ask again in half a minute")
             }
         };
-        Finding::new(kind, severity, format!("{sentence}; {left}"), partitions).advice(advice)
+        GroupDiagnosis::new(kind, severity, format!("{sentence}; {left}"), partitions).advice(advice)
     }
 }

@@ -1,6 +1,6 @@
 //! The recent history of a group: periodic samples of its committed offsets and end offsets, and its rebalances.
 
-use super::Progress;
+use super::GroupPartitionProgress;
 use crate::groups::{DescribedGroup, GroupState, TopicPartition};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -24,18 +24,18 @@ pub(super) const REBALANCES_KEPT: Duration = Duration::from_secs(180);
 
 /// The recent observations of a group.
 #[derive(Debug, Clone, Default)]
-pub struct History {
+pub struct GroupLagHistory {
     /// The node has no room for this group's history.
     pub(super) is_skipped: bool,
     generation: Option<i32>,
     /// The time of each sample that found a new generation, and the number of generations since the previous sample.
     pub(super) rebalances: VecDeque<(Duration, u32)>,
-    pub(super) trails: BTreeMap<TopicPartition, Trail>,
+    pub(super) trails: BTreeMap<TopicPartition, OffsetSampleSeries>,
 }
 
 /// A sample of a group's offsets in one partition.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Look {
+pub(super) struct OffsetSample {
     pub at: Duration,
     /// The committed offset. If there is none, this is the log's start offset at the first sample, so that retention
     /// does not count as progress.
@@ -45,9 +45,9 @@ pub(super) struct Look {
 
 /// An uninterrupted series of samples of a group in one partition.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Trail {
+pub(super) struct OffsetSampleSeries {
     /// The samples, oldest first.
-    pub looks: VecDeque<Look>,
+    pub looks: VecDeque<OffsetSample>,
     member: Option<String>,
     /// The time since which records have been waiting for this member without a commit.
     waits: Option<Duration>,
@@ -57,7 +57,7 @@ pub(super) struct Trail {
     usual_wait: Duration,
 }
 
-impl History {
+impl GroupLagHistory {
     /// Returns the history of a group that is not sampled because the node has too many groups.
     pub fn skipped() -> Self {
         Self { is_skipped: true, ..Self::default() }
@@ -68,7 +68,7 @@ impl History {
     pub fn may_wait_at_the_end(
         &self,
         member: &str,
-        partitions: &[Progress],
+        partitions: &[GroupPartitionProgress],
         now: Duration,
     ) -> bool {
         partitions.iter().filter(|one| one.member.as_deref() == Some(member)).all(|one| {
@@ -79,7 +79,7 @@ impl History {
 
     /// Adds a sample. Discards the history of partitions that are not in `partitions` or have no leader, since no
     /// member can read them.
-    pub fn observe(&mut self, group: &DescribedGroup, partitions: &[Progress], now: Duration) {
+    pub fn observe(&mut self, group: &DescribedGroup, partitions: &[GroupPartitionProgress], now: Duration) {
         let generation = group.generation;
         if let Some(before) = self.generation.replace(generation).filter(|old| *old < generation) {
             self.rebalances.push_back((now, generation.abs_diff(before)));
@@ -91,15 +91,15 @@ impl History {
         if is_paused && group.rebalances_for.is_some_and(|since| since >= REBALANCE_USUAL) {
             return;
         }
-        for one in partitions.iter().filter(|one| one.is_led()) {
+        for one in partitions.iter().filter(|one| one.has_leader()) {
             let (Some(extent), Some(next)) = (one.extent, one.next()) else { continue };
             let mut trail = before.remove(&one.at).unwrap_or_default();
             let last = trail.looks.back().copied();
             let read = one.committed().or(last.map(|last| last.read)).unwrap_or(next);
-            let look = Look { at: now, read, end: extent.end.0 };
+            let look = OffsetSample { at: now, read, end: extent.end.0 };
             // The committed offset was reset, or the topic was recreated.
             if last.is_some_and(|last| look.read < last.read || look.end < last.end) {
-                trail = Trail::default();
+                trail = OffsetSampleSeries::default();
             }
             trail.add(look, one);
             self.trails.insert(one.at.clone(), trail);
@@ -107,8 +107,8 @@ impl History {
     }
 }
 
-impl Trail {
-    fn add(&mut self, look: Look, progress: &Progress) {
+impl OffsetSampleSeries {
+    fn add(&mut self, look: OffsetSample, progress: &GroupPartitionProgress) {
         let has_moved = self.looks.back().is_some_and(|last| last.read < look.read);
         if self.member != progress.member {
             self.member.clone_from(&progress.member);
@@ -132,46 +132,46 @@ impl Trail {
         self.waits.map_or(Duration::ZERO, |since| now.saturating_sub(since))
     }
 
-    fn patience(&self) -> Duration {
+    fn overdue_threshold(&self) -> Duration {
         (self.usual_wait * PATIENCE_FACTOR).clamp(PATIENCE_MIN, PATIENCE_MAX)
     }
 
     /// Whether a commit should have come by now.
     pub fn is_overdue(&self, now: Duration) -> bool {
-        self.waited(now) >= self.patience()
+        self.waited(now) >= self.overdue_threshold()
     }
 
     /// Like `is_overdue`, but only for the records that were seen to arrive.
     pub fn is_overdue_for_new(&self, now: Duration) -> bool {
-        self.new_wait.is_some_and(|since| since + self.patience() <= now)
+        self.new_wait.is_some_and(|since| since + self.overdue_threshold() <= now)
     }
 
     /// Returns the samples before and after each commit.
-    fn commits(&self) -> impl Iterator<Item = (&Look, &Look)> {
+    fn commits(&self) -> impl Iterator<Item = (&OffsetSample, &OffsetSample)> {
         let pairs = self.looks.iter().zip(self.looks.iter().skip(1));
         pairs.filter(|(before, after)| before.read < after.read)
     }
 
     /// Returns whether the committed offset has advanced recently.
     pub fn advances(&self, now: Duration) -> bool {
-        self.commits().any(|(_, after)| after.at + self.patience() > now)
+        self.commits().any(|(_, after)| after.at + self.overdue_threshold() > now)
     }
 
-    fn has_backlog(&self, then: &Look) -> bool {
+    fn has_backlog(&self, then: &OffsetSample) -> bool {
         self.looks.iter().any(|look| look.at + BACKLOG_AGE <= then.at && look.end > then.read)
     }
 
     /// Returns whether the member has recently worked on a backlog in this partition, which may delay its other
     /// partitions.
     pub fn is_busy(&self, now: Duration) -> bool {
-        let mut recent = self.commits().filter(|(_, after)| after.at + self.patience() > now);
+        let mut recent = self.commits().filter(|(_, after)| after.at + self.overdue_threshold() > now);
         recent.any(|(before, _)| self.has_backlog(before))
     }
 
     /// Returns whether every record that existed a short while ago has been read, and the last commit left no backlog.
     pub fn keeps_up(&self, now: Duration) -> bool {
         let Some(last) = self.looks.back() else { return false };
-        let while_ago = now.saturating_sub(self.patience() * 2 / 3);
+        let while_ago = now.saturating_sub(self.overdue_threshold() * 2 / 3);
         self.looks.iter().any(|look| look.at >= while_ago && look.end <= last.read)
             && self.commits().last().is_none_or(|(_, after)| !self.has_backlog(after))
     }

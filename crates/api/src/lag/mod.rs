@@ -16,19 +16,19 @@ pub mod share;
 mod tests;
 mod wording;
 
-pub use findings::{Finding, Kind, Severity, findings};
-pub use history::{History, LOOK_INTERVAL};
-pub use progress::{Progress, Times, measure, oldest, progress_of, unread};
-pub use wording::{quoted, start_consumers};
+pub use findings::{GroupDiagnosis, GroupDiagnosisKind, Severity, diagnose_group};
+pub use history::{GroupLagHistory, LOOK_INTERVAL};
+pub use progress::{GroupPartitionProgress, OffsetTimestampCache, measure, oldest, progress_of, unread};
+pub use wording::{quoted, start_consumers_advice};
 
 use duramen_model::Timestamp;
 use std::fmt;
 use std::time::Duration;
 
 /// Access to the histories of the groups that a node coordinates. Callable from any thread.
-pub trait HistoryApi: Send + Sync + fmt::Debug {
+pub trait LagHistoryApi: Send + Sync + fmt::Debug {
     /// The history of a group, which is empty if the node has not seen it yet.
-    fn history(&self, group: &str) -> History;
+    fn history(&self, group: &str) -> GroupLagHistory;
 
     /// Returns the time of the clock that histories use, and the wall-clock time.
     fn now(&self) -> (Duration, Timestamp);

@@ -1,7 +1,7 @@
 //! Compares how fast a member reads with how fast records arrive.
 
-use super::Kind;
-use super::history::{LOOK_INTERVAL, Look, Trail};
+use super::GroupDiagnosisKind;
+use super::history::{LOOK_INTERVAL, OffsetSample, OffsetSampleSeries};
 use std::time::Duration;
 
 /// The minimum time span over which rates are measured.
@@ -11,44 +11,44 @@ const SPAN_USUAL: Duration = Duration::from_secs(30);
 
 /// The rates at which records are read and arrive, in records per second.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Pace {
+pub(super) struct ReadAndArrivalRates {
     pub read: f64,
     pub arriving: f64,
 }
 
 /// The trend in the partitions of one member; `None` if too few of its commits were seen.
-pub(super) fn trend(trails: &[&Trail]) -> Option<(Kind, Pace)> {
+pub(super) fn trend(trails: &[&OffsetSampleSeries]) -> Option<(GroupDiagnosisKind, ReadAndArrivalRates)> {
     // Measure from commit to commit, because between commits the committed offset says nothing about how much was read.
     let sums = sums(trails);
     let commits = sums.windows(2).filter(|pair| pair[0].read > pair[1].read);
-    let commits: Vec<Look> = commits.map(|pair| pair[0]).collect();
+    let commits: Vec<OffsetSample> = commits.map(|pair| pair[0]).collect();
     let (last, first) = (commits.first()?, commits.last()?);
     let whole = last.at.saturating_sub(first.at);
     if whole < SPAN_MIN {
         return None;
     }
-    let mut pace = Pace::default();
+    let mut pace = ReadAndArrivalRates::default();
     // Use the shortest span that shows a difference, because it is the first to reveal a change of trend.
     for from in commits.iter().filter(|from| from.at + whole.min(SPAN_USUAL) <= last.at) {
         let span = last.at.saturating_sub(from.at).as_secs_f64();
         let rate = |to: u64, from: u64| to.saturating_sub(from) as f64 / span;
-        pace = Pace { read: rate(last.read, from.read), arriving: rate(last.end, from.end) };
+        pace = ReadAndArrivalRates { read: rate(last.read, from.read), arriving: rate(last.end, from.end) };
         // A commit is observed up to one sampling interval late.
         let error = pace.read * LOOK_INTERVAL.as_secs_f64() / span;
         if pace.arriving > pace.read + error {
-            return Some((Kind::FallingBehind, pace));
+            return Some((GroupDiagnosisKind::FallingBehind, pace));
         }
         if pace.arriving < pace.read - error {
-            return Some((Kind::CatchingUp, pace));
+            return Some((GroupDiagnosisKind::CatchingUp, pace));
         }
     }
-    Some((Kind::Behind, pace))
+    Some((GroupDiagnosisKind::Behind, pace))
 }
 
 /// Sums the committed offsets and the end offsets of each sample that all trails have. Returns the newest sum first.
-fn sums(trails: &[&Trail]) -> Vec<Look> {
+fn sums(trails: &[&OffsetSampleSeries]) -> Vec<OffsetSample> {
     let shared = trails.iter().map(|trail| trail.looks.len()).min().unwrap_or(0);
-    let mut sums = vec![Look { at: Duration::ZERO, read: 0, end: 0 }; shared];
+    let mut sums = vec![OffsetSample { at: Duration::ZERO, read: 0, end: 0 }; shared];
     for trail in trails {
         for (sum, look) in sums.iter_mut().zip(trail.looks.iter().rev()) {
             sum.at = look.at;

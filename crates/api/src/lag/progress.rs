@@ -1,7 +1,7 @@
 //! A snapshot of a group's progress in each partition.
 
-use crate::ends::{EndsApi, Extent, TIMES_MAX};
-use crate::groups::{DescribedGroup, Position, TopicPartition, consumer};
+use crate::ends::{EndOffsetsApi, PartitionExtent, TIMES_MAX};
+use crate::groups::{DescribedGroup, CommittedOffset, TopicPartition, consumer};
 use duramen_model::{Offset, Timestamp, TopicId, TopicName};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -17,19 +17,19 @@ const NEAR_END_MAX: usize = 4 * TIMES_MAX;
 
 /// A group's progress in one partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Progress {
+pub struct GroupPartitionProgress {
     pub at: TopicPartition,
     /// The committed offset, exactly as the client stored it.
     pub position: Option<i64>,
     /// The id of the member that reads the partition.
     pub member: Option<String>,
     /// The offsets that the partition holds, if known.
-    pub extent: Option<Extent>,
+    pub extent: Option<PartitionExtent>,
     /// The timestamp of the first unread record, if it was read.
     pub oldest: Option<Timestamp>,
 }
 
-impl Progress {
+impl GroupPartitionProgress {
     /// Creates the progress of a partition about which nothing is known yet.
     pub fn new(at: TopicPartition) -> Self {
         Self { at, position: None, member: None, extent: None, oldest: None }
@@ -73,7 +73,7 @@ impl Progress {
         self.unread().is_some_and(|unread| unread > 0)
     }
 
-    pub(super) fn is_led(&self) -> bool {
+    pub(super) fn has_leader(&self) -> bool {
         self.extent.is_some_and(|extent| extent.is_led)
     }
 
@@ -92,18 +92,18 @@ impl Progress {
 
     /// Returns the first unread record, if there is one and the partition's leader is reachable.
     fn first_unread(&self) -> Option<(TopicPartition, Offset)> {
-        let next = self.next().filter(|_| self.has_unread() && self.is_led())?;
+        let next = self.next().filter(|_| self.has_unread() && self.has_leader())?;
         Some((self.at.clone(), Offset(next)))
     }
 }
 
 /// Sums the unread records of the partitions whose count is known. Returns `None` if no count is known.
-pub fn unread<'p>(all: impl IntoIterator<Item = &'p Progress>) -> Option<u64> {
-    all.into_iter().filter_map(Progress::unread).reduce(u64::saturating_add)
+pub fn unread<'p>(all: impl IntoIterator<Item = &'p GroupPartitionProgress>) -> Option<u64> {
+    all.into_iter().filter_map(GroupPartitionProgress::unread).reduce(u64::saturating_add)
 }
 
 /// The greatest known age of an unread record.
-pub fn oldest<'p>(all: impl IntoIterator<Item = &'p Progress>, now: Timestamp) -> Option<Duration> {
+pub fn oldest<'p>(all: impl IntoIterator<Item = &'p GroupPartitionProgress>, now: Timestamp) -> Option<Duration> {
     all.into_iter().filter_map(|one| one.age(now)).max()
 }
 
@@ -111,11 +111,11 @@ pub fn oldest<'p>(all: impl IntoIterator<Item = &'p Progress>, now: Timestamp) -
 /// sorted and not yet measured.
 pub fn progress_of(
     group: &DescribedGroup,
-    positions: Vec<(TopicPartition, Option<Position>)>,
-    ends: &dyn EndsApi,
-) -> Vec<Progress> {
-    fn entry(all: &mut BTreeMap<TopicPartition, Progress>, at: TopicPartition) -> &mut Progress {
-        all.entry(at).or_insert_with_key(|at| Progress::new(at.clone()))
+    positions: Vec<(TopicPartition, Option<CommittedOffset>)>,
+    ends: &dyn EndOffsetsApi,
+) -> Vec<GroupPartitionProgress> {
+    fn entry(all: &mut BTreeMap<TopicPartition, GroupPartitionProgress>, at: TopicPartition) -> &mut GroupPartitionProgress {
+        all.entry(at).or_insert_with_key(|at| GroupPartitionProgress::new(at.clone()))
     }
     let (mut all, mut topics) = (BTreeMap::new(), BTreeSet::<TopicName>::new());
     for (at, position) in positions {
@@ -135,18 +135,18 @@ pub fn progress_of(
         (0..ends.partitions(topic)).map(at)
     });
     let others: Vec<_> = others.filter(|at| !all.contains_key(at)).take(UNTOUCHED_MAX).collect();
-    all.extend(others.into_iter().map(|at| (at.clone(), Progress::new(at))));
+    all.extend(others.into_iter().map(|at| (at.clone(), GroupPartitionProgress::new(at))));
     all.into_values().collect()
 }
 
 /// A cache of what the last [`measure`] found at each committed offset. An offset that has not moved is not read again,
 /// unless its topic was recreated.
 #[derive(Debug, Default)]
-pub struct Times(HashMap<(TopicPartition, Offset), (Ahead, Option<TopicId>)>);
+pub struct OffsetTimestampCache(HashMap<(TopicPartition, Offset), (ContentAtOffset, Option<TopicId>)>);
 
 /// The content of a partition at a committed offset.
 #[derive(Debug, Clone, Copy)]
-enum Ahead {
+enum ContentAtOffset {
     /// A record with this timestamp.
     Record(Timestamp),
     /// Only transaction markers and aborted records, up to this end offset.
@@ -159,7 +159,7 @@ enum Ahead {
 /// Reads the timestamps of [`TIMES_MAX`] records in the partitions with the most unread records, and more in partitions
 /// where only markers may remain. If no record follows the committed offset, that offset is reported as the partition's
 /// end.
-pub async fn measure(api: &dyn EndsApi, groups: &mut [Vec<Progress>], times: &mut Times) {
+pub async fn measure(api: &dyn EndOffsetsApi, groups: &mut [Vec<GroupPartitionProgress>], times: &mut OffsetTimestampCache) {
     let asked: BTreeSet<_> = groups.iter().flatten().map(|one| one.at.clone()).collect();
     let sought: Vec<_> = asked.iter().map(|at| (at.clone(), None)).collect();
     let extents = if sought.is_empty() { Vec::new() } else { api.extents(sought).await };
@@ -168,11 +168,11 @@ pub async fn measure(api: &dyn EndsApi, groups: &mut [Vec<Progress>], times: &mu
     let (before, mut missing) = (std::mem::take(&mut times.0), BTreeSet::new());
     for one in groups.iter_mut().flatten() {
         one.extent = extents.get(&one.at).copied().flatten();
-        let (Some(first), Some(Extent { end, .. })) = (one.first_unread(), one.extent) else {
+        let (Some(first), Some(PartitionExtent { end, .. })) = (one.first_unread(), one.extent) else {
             continue;
         };
-        let still_holds = |(ahead, id): &&(Ahead, _)| {
-            *id == id_of(&first.0) && !matches!(ahead, Ahead::Hole(until) if *until < end)
+        let still_holds = |(ahead, id): &&(ContentAtOffset, _)| {
+            *id == id_of(&first.0) && !matches!(ahead, ContentAtOffset::Hole(until) if *until < end)
         };
         if let Some(known) = before.get(&first).filter(still_holds) {
             times.0.insert(first, *known);
@@ -187,8 +187,8 @@ pub async fn measure(api: &dyn EndsApi, groups: &mut [Vec<Progress>], times: &mu
         let sought = some.iter().map(|(_, (at, next), _)| (at.clone(), Some(*next))).collect();
         for ((_, first, end), extent) in some.iter().zip(api.extents(sought).await) {
             let ahead = match extent {
-                Some(Extent { time: Some(time), .. }) => Ahead::Record(time),
-                Some(told) if told.is_led && told.end == first.1 => Ahead::Hole(*end),
+                Some(PartitionExtent { time: Some(time), .. }) => ContentAtOffset::Record(time),
+                Some(told) if told.is_led && told.end == first.1 => ContentAtOffset::Hole(*end),
                 _ => continue,
             };
             times.0.insert(first.clone(), (ahead, id_of(&first.0)));
@@ -198,8 +198,8 @@ pub async fn measure(api: &dyn EndsApi, groups: &mut [Vec<Progress>], times: &mu
         one.oldest = None;
         let Some(first) = one.first_unread() else { continue };
         match (times.0.get(&first), &mut one.extent) {
-            (Some((Ahead::Record(time), _)), _) => one.oldest = Some(*time),
-            (Some((Ahead::Hole(_), _)), Some(extent)) => extent.end = first.1,
+            (Some((ContentAtOffset::Record(time), _)), _) => one.oldest = Some(*time),
+            (Some((ContentAtOffset::Hole(_), _)), Some(extent)) => extent.end = first.1,
             _ => {}
         }
     }

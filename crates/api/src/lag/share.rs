@@ -1,10 +1,10 @@
 //! Measures how far a share group lags behind, and diagnoses why. The coordinator knows the ages of the group's locks,
 //! so no history is needed.
 
-use super::Progress;
-use super::findings::{Finding, Kind, Severity};
-use super::wording::{named, place, places, quoted, start_consumers, time};
-use crate::groups::share::{ShareGroup, SharePartition, Terms, Unsettled};
+use super::GroupPartitionProgress;
+use super::findings::{GroupDiagnosis, GroupDiagnosisKind, Severity};
+use super::wording::{join_names, format_partition, format_partitions, quoted, start_consumers_advice, time};
+use crate::groups::share::{ShareGroup, SharePartition, ShareGroupConfig, UnsettledRecordRange};
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
@@ -22,17 +22,17 @@ const MISSED_MIN: u32 = 3;
 const SAME_KIND_MAX: usize = 10;
 
 /// Returns a group's partitions as input for [`super::measure`], each at its start offset.
-pub fn progress_of(group: &ShareGroup) -> Vec<Progress> {
-    let progress = |one: &SharePartition| Progress {
+pub fn progress_of(group: &ShareGroup) -> Vec<GroupPartitionProgress> {
+    let progress = |one: &SharePartition| GroupPartitionProgress {
         position: one.start().map(u64::cast_signed),
-        ..Progress::new(one.at.clone())
+        ..GroupPartitionProgress::new(one.at.clone())
     };
     group.partitions.iter().map(progress).collect()
 }
 
 /// Returns the number of unsettled records in a measured partition, or `None` before the first fetch or if the end
 /// offset is unknown.
-pub fn unsettled(one: &SharePartition, measured: &Progress, terms: &Terms) -> Option<u64> {
+pub fn unsettled(one: &SharePartition, measured: &GroupPartitionProgress, terms: &ShareGroupConfig) -> Option<u64> {
     one.lag_in(measured.extent?, terms)
 }
 
@@ -50,19 +50,19 @@ fn records(count: u64) -> String {
 
 /// Returns the diagnoses of a group, most serious first. The list is never empty. `measured` must be in the order of
 /// the group's partitions.
-pub fn findings(group: &ShareGroup, measured: &[Progress]) -> Vec<Finding> {
-    let case = Case { group, all: group.partitions.iter().zip(measured).collect() };
-    let mut found = case.of_waiting();
-    found.extend(Finding::store_failing(measured));
-    found.extend(case.coming_back().take(SAME_KIND_MAX));
-    found.extend(case.of_members());
+pub fn diagnose_share_group(group: &ShareGroup, measured: &[GroupPartitionProgress]) -> Vec<GroupDiagnosis> {
+    let case = ShareDiagnosisInput { group, all: group.partitions.iter().zip(measured).collect() };
+    let mut found = case.diagnose_backlog();
+    found.extend(GroupDiagnosis::store_failing(measured));
+    found.extend(case.diagnose_redeliveries().take(SAME_KIND_MAX));
+    found.extend(case.diagnose_members());
     found.extend(case.dropped().take(SAME_KIND_MAX));
-    if found.iter().all(|one| one.severity == Severity::Info && one.kind == Kind::Dropped) {
+    if found.iter().all(|one| one.severity == Severity::Info && one.kind == GroupDiagnosisKind::Dropped) {
         let fine = match case.waiting(|_| true).1 {
-            0 => Finding::caught_up("settled", measured),
+            0 => GroupDiagnosis::caught_up("settled", measured),
             count => {
                 let sentence = format!("its members work; {} to settle", records(count));
-                Finding::new(Kind::Fine, Severity::Ok, sentence, &[])
+                GroupDiagnosis::new(GroupDiagnosisKind::Fine, Severity::Ok, sentence, &[])
             }
         };
         found.insert(0, fine);
@@ -72,14 +72,14 @@ pub fn findings(group: &ShareGroup, measured: &[Progress]) -> Vec<Finding> {
     found
 }
 
-struct Case<'a> {
+struct ShareDiagnosisInput<'a> {
     group: &'a ShareGroup,
-    all: Vec<(&'a SharePartition, &'a Progress)>,
+    all: Vec<(&'a SharePartition, &'a GroupPartitionProgress)>,
 }
 
-impl<'a> Case<'a> {
+impl<'a> ShareDiagnosisInput<'a> {
     /// Returns the partitions that match `is` and have unsettled records, and the total number of those records.
-    fn waiting(&self, is: impl Fn(&SharePartition) -> bool) -> (Vec<&'a Progress>, u64) {
+    fn waiting(&self, is: impl Fn(&SharePartition) -> bool) -> (Vec<&'a GroupPartitionProgress>, u64) {
         let counted = self.all.iter().filter(|(one, _)| is(one)).filter_map(|(one, measured)| {
             Some((
                 *measured,
@@ -90,7 +90,7 @@ impl<'a> Case<'a> {
         (partitions, counts.into_iter().sum())
     }
 
-    fn of_waiting(&self) -> Vec<Finding> {
+    fn diagnose_backlog(&self) -> Vec<GroupDiagnosis> {
         let mut found = Vec::new();
         let (unread, count) = self.waiting(|one| !one.is_subscribed);
         if self.group.members.is_empty() {
@@ -103,73 +103,73 @@ impl<'a> Case<'a> {
                 }
             };
             found.push(
-                Finding::new(Kind::NoMembers, severity, sentence, &unread)
-                    .advice(start_consumers(topic)),
+                GroupDiagnosis::new(GroupDiagnosisKind::NoMembers, severity, sentence, &unread)
+                    .advice(start_consumers_advice(topic)),
             );
         } else if count > 0 {
             let sentence =
-                format!("no member reads {}; {} to settle", places(&unread), records(count));
-            let finding = Finding::new(Kind::Unassigned, Severity::Warning, sentence, &unread);
+                format!("no member reads {}; {} to settle", format_partitions(&unread), records(count));
+            let finding = GroupDiagnosis::new(GroupDiagnosisKind::Unassigned, Severity::Warning, sentence, &unread);
             found.push(finding.advice("let a member subscribe to this topic"));
         }
-        let leaderless: Vec<_> = self.all.iter().map(|it| it.1).filter(|it| !it.is_led()).collect();
+        let leaderless: Vec<_> = self.all.iter().map(|it| it.1).filter(|it| !it.has_leader()).collect();
         if let Some(first) = leaderless.first() {
-            let sentence = format!("no leader answers for {}", places(&leaderless));
-            let finding = Finding::new(Kind::NoLeader, Severity::Warning, sentence, &leaderless);
-            found.push(finding.advice(format!("duramen explain partition {}", place(first))));
+            let sentence = format!("no leader answers for {}", format_partitions(&leaderless));
+            let finding = GroupDiagnosis::new(GroupDiagnosisKind::NoLeader, Severity::Warning, sentence, &leaderless);
+            found.push(finding.advice(format!("duramen explain partition {}", format_partition(first))));
         }
         found.extend(self.unfetched());
         let (mut standing, count) = self.waiting(|one| one.is_subscribed);
-        standing.retain(|one| one.is_led() && !one.waits_for_store());
+        standing.retain(|one| one.has_leader() && !one.waits_for_store());
         // Busy members work through one partition while the others wait.
         let idle = self.all.iter().filter(|(one, _)| standing.iter().any(|it| it.at == one.at));
         let since = idle.map(|(one, _)| one.idle_for).min();
         if since > Some(STUCK_MIN.max(self.group.terms.lock)) {
-            let (at, left) = (places(&standing), records(count));
+            let (at, left) = (format_partitions(&standing), records(count));
             let sentence = format!("its members settle nothing in {at}; {left} to settle");
-            let finding = Finding::new(Kind::Stuck, Severity::Error, sentence, &standing);
+            let finding = GroupDiagnosis::new(GroupDiagnosisKind::Stuck, Severity::Error, sentence, &standing);
             let advice = "look at these clients: they hang, or do not acknowledge";
-            found.push(Finding { since, ..finding.advice(advice) });
+            found.push(GroupDiagnosis { since, ..finding.advice(advice) });
         }
         found
     }
 
     /// Reports the partitions from which no member has fetched yet.
-    fn unfetched(&self) -> Option<Finding> {
+    fn unfetched(&self) -> Option<GroupDiagnosis> {
         let all = self.all.iter().filter(|(one, measured)| {
-            one.next.is_none() && measured.is_led() && !measured.waits_for_store()
+            one.next.is_none() && measured.has_leader() && !measured.waits_for_store()
         });
         let (idle, at): (Vec<_>, Vec<_>) = all.map(|(one, it)| (one.idle_for, *it)).unzip();
         let severity =
             if *idle.iter().max()? > STUCK_MIN { Severity::Warning } else { Severity::Info };
-        let sentence = format!("no member has fetched from {} yet", places(&at));
-        let finding = Finding::new(Kind::NoPosition, severity, sentence, &at);
+        let sentence = format!("no member has fetched from {} yet", format_partitions(&at));
+        let finding = GroupDiagnosis::new(GroupDiagnosisKind::NoPosition, severity, sentence, &at);
         Some(finding.advice("let a member poll: the group begins at its first fetch"))
     }
 
     /// Reports, for each partition, the records with the highest delivery count.
-    fn coming_back(&self) -> impl Iterator<Item = Finding> {
+    fn diagnose_redeliveries(&self) -> impl Iterator<Item = GroupDiagnosis> {
         let limit = self.group.terms.deliveries_max;
         self.all.iter().filter_map(move |(one, measured)| {
             let worst = one.unsettled.iter().rev().max_by_key(|run| run.deliveries)?;
-            let Unsettled { offsets: at, deliveries, lock } = worst;
+            let UnsettledRecordRange { offsets: at, deliveries, lock } = worst;
             let (what, keep) =
                 if worst.count() == 1 { ("record", "keeps") } else { ("records", "keep") };
             let sentence = format!(
                 "{what} {} of {} {keep} coming back: delivery {deliveries} of {limit}",
                 offsets(at),
-                place(measured)
+                format_partition(measured)
             );
-            let finding = Finding::new(Kind::ComesBack, Severity::Warning, sentence, &[measured]);
+            let finding = GroupDiagnosis::new(GroupDiagnosisKind::ComesBack, Severity::Warning, sentence, &[measured]);
             let member = lock.as_ref().map(|(member, _)| member.clone()).unwrap_or_default();
-            let advice = format!("a member fails at it, or is too slow: {}", show(one, at.start));
+            let advice = format!("a member fails at it, or is too slow: {}", print_record_command(one, at.start));
             (*deliveries >= COMES_BACK_FROM.min(limit))
-                .then(|| Finding { member, ..finding.advice(advice) })
+                .then(|| GroupDiagnosis { member, ..finding.advice(advice) })
         })
     }
 
-    fn of_members(&self) -> Vec<Finding> {
-        let mut holders: BTreeMap<&str, (u64, Duration, Vec<&Progress>)> = BTreeMap::new();
+    fn diagnose_members(&self) -> Vec<GroupDiagnosis> {
+        let mut holders: BTreeMap<&str, (u64, Duration, Vec<&GroupPartitionProgress>)> = BTreeMap::new();
         for (one, measured) in &self.all {
             for run in &one.unsettled {
                 let Some((member, held)) = &run.lock else { continue };
@@ -189,41 +189,41 @@ impl<'a> Case<'a> {
         let holding = holders.into_iter().take(SAME_KIND_MAX).map(|(id, (count, held, at))| {
             let (count, lock) = (records(count), time(self.group.terms.lock));
             let sentence =
-                format!("{} holds {count} of {}; a lock lasts {lock}", who(id), places(&at));
-            let finding = Finding::new(Kind::HoldsLocks, Severity::Warning, sentence, &at)
+                format!("{} holds {count} of {}; a lock lasts {lock}", who(id), format_partitions(&at));
+            let finding = GroupDiagnosis::new(GroupDiagnosisKind::HoldsLocks, Severity::Warning, sentence, &at)
                 .advice("look at this client; if it is only slow, lower its max.poll.records");
-            Finding { since: Some(held), member: id.into(), ..finding }
+            GroupDiagnosis { since: Some(held), member: id.into(), ..finding }
         });
         let silent =
             members.iter().filter(|it| it.silent_for >= MISSED_MIN * self.group.terms.heartbeat);
         let silent = silent.take(SAME_KIND_MAX).map(|one| {
             let sentence = format!("{} sends no heartbeats", who(&one.member));
-            let finding = Finding::new(Kind::SilentMember, Severity::Warning, sentence, &[])
+            let finding = GroupDiagnosis::new(GroupDiagnosisKind::SilentMember, Severity::Warning, sentence, &[])
                 .advice("look at this client; others get its records when their locks end");
-            Finding { since: Some(one.silent_for), member: one.member.clone(), ..finding }
+            GroupDiagnosis { since: Some(one.silent_for), member: one.member.clone(), ..finding }
         });
         holding.chain(silent).collect()
     }
 
-    fn dropped(&self) -> impl Iterator<Item = Finding> {
+    fn dropped(&self) -> impl Iterator<Item = GroupDiagnosis> {
         self.all.iter().filter_map(|(one, measured)| {
             let last = one.last_dropped.last()?;
             let sentence = format!(
                 "{} of {} dropped at the limit of deliveries, the last at offset {}",
                 records(one.dropped),
-                place(measured),
-                named(one.last_dropped.iter().rev().map(offsets))
+                format_partition(measured),
+                join_names(one.last_dropped.iter().rev().map(offsets))
             );
             let is_recent = one.dropped_ago.is_some_and(|ago| ago < DROPPED_RECENT);
             let severity = if is_recent { Severity::Warning } else { Severity::Info };
-            let finding = Finding::new(Kind::Dropped, severity, sentence, &[measured]);
-            Some(finding.advice(show(one, last.start)))
+            let finding = GroupDiagnosis::new(GroupDiagnosisKind::Dropped, severity, sentence, &[measured]);
+            Some(finding.advice(print_record_command(one, last.start)))
         })
     }
 }
 
 /// Returns the command line that prints a record.
-fn show(one: &SharePartition, offset: u64) -> String {
+fn print_record_command(one: &SharePartition, offset: u64) -> String {
     let (topic, partition) = (quoted(one.at.topic.as_str()), one.at.partition);
     format!("duramen consume {topic} --partition {partition} -o {offset} -n 1")
 }

@@ -1,18 +1,18 @@
 //! Tests that simulate a few minutes of a group, second by second.
 
 use super::*;
-use crate::ends::Extent;
+use crate::ends::PartitionExtent;
 use crate::groups::{DescribedGroup, DescribedMember, GroupState, TopicPartition};
 use duramen_model::{Offset, Payload, TopicName};
 
-struct World {
+struct SimulatedGroup {
     group: DescribedGroup,
-    partitions: Vec<Progress>,
-    history: History,
+    partitions: Vec<GroupPartitionProgress>,
+    history: GroupLagHistory,
     second: u64,
 }
 
-impl World {
+impl SimulatedGroup {
     /// Creates a group whose member `m` reads partitions with these committed offsets and end offsets.
     fn of(partitions: &[(Option<i64>, u64)]) -> Self {
         let member = DescribedMember {
@@ -35,16 +35,16 @@ impl World {
             last_exit: None,
             members: vec![member],
         };
-        let partitions = (0..).zip(partitions).map(|(partition, &(position, end))| Progress {
+        let partitions = (0..).zip(partitions).map(|(partition, &(position, end))| GroupPartitionProgress {
             position,
             member: Some("m".into()),
-            extent: Some(Extent { start: Some(Offset(0)), ..Extent::to(Offset(end)) }),
-            ..Progress::new(TopicPartition { topic: TopicName::new("t").unwrap(), partition })
+            extent: Some(PartitionExtent { start: Some(Offset(0)), ..PartitionExtent::from_end_offset(Offset(end)) }),
+            ..GroupPartitionProgress::new(TopicPartition { topic: TopicName::new("t").unwrap(), partition })
         });
-        Self { group, partitions: partitions.collect(), history: History::default(), second: 0 }
+        Self { group, partitions: partitions.collect(), history: GroupLagHistory::default(), second: 0 }
     }
 
-    fn extent(&mut self, partition: usize) -> &mut Extent {
+    fn extent(&mut self, partition: usize) -> &mut PartitionExtent {
         self.partitions[partition].extent.as_mut().unwrap()
     }
 
@@ -73,10 +73,10 @@ impl World {
         self.run(seconds, 0, 0, 1)
     }
 
-    fn findings(&self) -> Vec<Finding> {
+    fn findings(&self) -> Vec<GroupDiagnosis> {
         let (mut history, now) = (self.history.clone(), Duration::from_secs(self.second));
         history.observe(&self.group, &self.partitions, now);
-        findings(&self.group, &self.partitions, &history, (now, Timestamp(600_000)))
+        diagnose_group(&self.group, &self.partitions, &history, (now, Timestamp(600_000)))
     }
 
     fn sentence(&self) -> String {
@@ -86,7 +86,7 @@ impl World {
 
 #[test]
 fn a_member_that_never_commits_is_first_observed_and_then_stuck() {
-    let mut world = World::of(&[(None, 28_000), (None, 0)]);
+    let mut world = SimulatedGroup::of(&[(None, 28_000), (None, 0)]);
     world.partitions[0].oldest = Some(Timestamp(0));
     assert_eq!(world.idle(40), ["observing", "stuck"]);
     let [stuck, named] = &world.findings()[..] else { panic!("{:?}", world.findings()) };
@@ -95,12 +95,12 @@ fn a_member_that_never_commits_is_first_observed_and_then_stuck() {
         "member m at 10.0.0.1 has never committed in t/0; 28000 records are unread, the oldest 10 min old"
     );
     assert_eq!((stuck.since, &*stuck.member), (Some(Duration::from_secs(40)), "m"));
-    assert_eq!((named.kind, &named.partitions[..]), (Kind::NoPosition, &["t/0".to_owned()][..]));
+    assert_eq!((named.kind, &named.partitions[..]), (GroupDiagnosisKind::NoPosition, &["t/0".to_owned()][..]));
 }
 
 #[test]
 fn a_member_that_stops_is_stuck_also_while_retention_shortens_the_log() {
-    let mut world = World::of(&[(Some(0), 0)]);
+    let mut world = SimulatedGroup::of(&[(Some(0), 0)]);
     assert_eq!(world.run(60, 100, 200, 5), ["fine"]);
     assert_eq!(world.run(40, 100, 0, 5), ["fine", "observing", "stuck"]);
     world.extent(0).start = Some(Offset(9_000));
@@ -113,12 +113,12 @@ fn a_member_that_stops_is_stuck_also_while_retention_shortens_the_log() {
 #[test]
 fn rare_commits_and_a_record_after_a_long_pause_are_no_alarm() {
     for every in [1, 3, 5, 7, 15] {
-        assert_eq!(World::of(&[(Some(0), 0)]).run(600, 100, 200, every), ["fine"], "{every}");
+        assert_eq!(SimulatedGroup::of(&[(Some(0), 0)]).run(600, 100, 200, every), ["fine"], "{every}");
     }
-    let mut world = World::of(&[(Some(0), 0)]);
+    let mut world = SimulatedGroup::of(&[(Some(0), 0)]);
     world.run(70, 100, 200, 60);
     assert_eq!(world.run(600, 100, 200, 60), ["fine"], "once its habit is known");
-    let mut world = World::of(&[(Some(7), 7)]);
+    let mut world = SimulatedGroup::of(&[(Some(7), 7)]);
     assert_eq!(world.idle(3_600), ["fine"]);
     world.extent(0).end.0 += 1;
     assert_eq!(world.run(60, 0, 1, 5), ["fine"]);
@@ -126,7 +126,7 @@ fn rare_commits_and_a_record_after_a_long_pause_are_no_alarm() {
 
 #[test]
 fn a_backlog_grows_stays_or_shrinks() {
-    let mut world = World::of(&[(Some(0), 1_000)]);
+    let mut world = SimulatedGroup::of(&[(Some(0), 1_000)]);
     assert_eq!(world.run(60, 100, 20, 5), ["observing", "falling_behind"]);
     assert!(world.sentence().contains("in t/0: it reads 20 records/s, and 100 arrive; 5800 rec"));
     assert_eq!(world.run(180, 100, 100, 5), ["falling_behind", "behind"]);
@@ -137,7 +137,7 @@ fn a_backlog_grows_stays_or_shrinks() {
 
 #[test]
 fn a_partition_may_wait_while_its_member_works_through_another_but_not_longer() {
-    let mut world = World::of(&[(Some(0), 10_000), (Some(0), 500)]);
+    let mut world = SimulatedGroup::of(&[(Some(0), 10_000), (Some(0), 500)]);
     assert_eq!(world.run(100, 0, 100, 5), ["observing", "catching_up"]);
     assert_eq!(world.run(60, 10, 100, 5).last(), Some(&"stuck"));
     assert_eq!(world.findings()[0].partitions, ["t/1"]);
@@ -145,7 +145,7 @@ fn a_partition_may_wait_while_its_member_works_through_another_but_not_longer() 
 
 #[test]
 fn a_member_that_began_at_the_end_is_stuck_only_where_records_arrive() {
-    let mut world = World::of(&[(Some(0), 0), (None, 500)]);
+    let mut world = SimulatedGroup::of(&[(Some(0), 0), (None, 500)]);
     assert_eq!(world.run(120, 10, 100, 5), ["observing", "no_position"]);
     world.extent(1).end.0 += 1;
     assert_eq!(world.run(10, 10, 100, 5), ["no_position"], "it needs time to commit this one");
@@ -154,7 +154,7 @@ fn a_member_that_began_at_the_end_is_stuck_only_where_records_arrive() {
 
 #[test]
 fn a_failing_store_is_no_fault_of_the_member_that_waits_for_it() {
-    let mut world = World::of(&[(Some(3), 9)]);
+    let mut world = SimulatedGroup::of(&[(Some(3), 9)]);
     world.extent(0).unreadable_before = Some(Offset(5));
     assert_eq!(world.idle(120), ["store_failing"]);
     world.extent(0).unreadable_before = Some(Offset(3));
@@ -163,7 +163,7 @@ fn a_failing_store_is_no_fault_of_the_member_that_waits_for_it() {
 
 #[test]
 fn records_behind_an_open_transaction_are_not_called_read() {
-    let mut world = World::of(&[(Some(3), 3)]);
+    let mut world = SimulatedGroup::of(&[(Some(3), 3)]);
     world.extent(0).uncommitted_end = Some(Offset(9));
     assert!(world.sentence().contains("before an open transaction in t/0"), "{}", world.sentence());
     world.partitions[0].position = Some(9);
@@ -172,16 +172,16 @@ fn records_behind_an_open_transaction_are_not_called_read() {
 
 #[test]
 fn the_advice_for_a_group_without_members_names_a_topic_with_a_backlog() {
-    let mut world = World::of(&[(Some(3), 3), (Some(0), 3)]);
+    let mut world = SimulatedGroup::of(&[(Some(3), 3), (Some(0), 3)]);
     world.group.state = GroupState::Empty;
     world.partitions[1].at.topic = TopicName::new("u").unwrap();
-    let found = world.findings().into_iter().find(|one| one.kind == Kind::NoMembers).unwrap();
+    let found = world.findings().into_iter().find(|one| one.kind == GroupDiagnosisKind::NoMembers).unwrap();
     assert!(found.advice.contains("duramen consume u`"), "{}", found.advice);
 }
 
 #[test]
 fn a_partition_without_a_leader_is_not_fine_and_no_fault_of_its_member() {
-    let mut world = World::of(&[(Some(0), 0), (Some(0), 9), (Some(0), 9)]);
+    let mut world = SimulatedGroup::of(&[(Some(0), 0), (Some(0), 9), (Some(0), 9)]);
     world.extent(1).is_led = false;
     world.partitions[2].extent = None;
     assert_eq!(world.idle(120), ["no_leader"]);
@@ -193,7 +193,7 @@ fn a_partition_without_a_leader_is_not_fine_and_no_fault_of_its_member() {
 
 #[test]
 fn a_group_keeps_rebalancing_until_it_has_been_calm_for_a_while() {
-    let mut world = World::of(&[(Some(0), 0)]);
+    let mut world = SimulatedGroup::of(&[(Some(0), 0)]);
     for _ in 0..4 {
         assert_eq!(world.idle(20), ["fine"]);
         world.group.generation += 2;
@@ -207,7 +207,7 @@ fn a_group_keeps_rebalancing_until_it_has_been_calm_for_a_while() {
 
 #[test]
 fn a_group_without_members_needs_a_look_unless_its_positions_advance() {
-    let mut world = World::of(&[(Some(0), 9)]);
+    let mut world = SimulatedGroup::of(&[(Some(0), 9)]);
     (world.group.state, world.partitions[0].member) = (GroupState::Empty, None);
     assert_eq!(world.idle(60), ["no_members"]);
     assert_eq!(world.findings()[0].severity, Severity::Warning);
@@ -223,23 +223,23 @@ fn a_name_in_advice_is_one_word() {
 
 /// Partitions whose last record is at this offset, with one marker after it.
 #[derive(Debug)]
-struct Marked(u64);
+struct EndsWithMarker(u64);
 
-impl crate::ends::EndsApi for Marked {
+impl crate::ends::EndOffsetsApi for EndsWithMarker {
     fn here(&self, _: &[TopicPartition]) -> Vec<Option<Offset>> {
         Vec::new()
     }
 
-    fn ends(&self, _: Vec<TopicPartition>) -> crate::ends::PendingEnds {
+    fn ends(&self, _: Vec<TopicPartition>) -> crate::ends::EndOffsetsFuture {
         Box::pin(std::future::ready(Vec::new()))
     }
 
-    fn extents(&self, sought: Vec<crate::ends::Sought>) -> crate::ends::PendingExtents {
+    fn extents(&self, sought: Vec<crate::ends::ExtentQuery>) -> crate::ends::PartitionExtentsFuture {
         let extent = |(_, offset): (_, Option<Offset>)| match offset {
-            Some(offset) if offset.0 > self.0 => Some(Extent::to(offset)),
-            _ => Some(Extent {
+            Some(offset) if offset.0 > self.0 => Some(PartitionExtent::from_end_offset(offset)),
+            _ => Some(PartitionExtent {
                 time: offset.map(|_| Timestamp(1)),
-                ..Extent::to(Offset(self.0 + 2))
+                ..PartitionExtent::from_end_offset(Offset(self.0 + 2))
             }),
         };
         Box::pin(std::future::ready(sought.into_iter().map(extent).collect()))
@@ -248,10 +248,10 @@ impl crate::ends::EndsApi for Marked {
 
 #[tokio::test]
 async fn a_group_with_only_markers_left_has_no_lag_until_another_record_comes() {
-    let mut groups = [World::of(&[(Some(9), 0); 300]).partitions];
-    let mut times = Times::default();
+    let mut groups = [SimulatedGroup::of(&[(Some(9), 0); 300]).partitions];
+    let mut times = OffsetTimestampCache::default();
     for (last_record, expected) in [(8, 0), (8, 0), (10, 3 * 300)] {
-        measure(&Marked(last_record), &mut groups, &mut times).await;
+        measure(&EndsWithMarker(last_record), &mut groups, &mut times).await;
         assert_eq!(unread(&groups[0]), Some(expected));
     }
 }

@@ -1,6 +1,6 @@
 //! Formatting helpers for the sentences of diagnoses.
 
-use super::Progress;
+use super::GroupPartitionProgress;
 use std::time::Duration;
 
 /// The maximum number of list items that a sentence names.
@@ -18,21 +18,21 @@ pub fn quoted(name: &str) -> String {
 
 /// Returns the advice for a group without members. It deliberately suggests no command with `--group`, because that
 /// would commit the backlog, and the group's real consumers would never receive it.
-pub fn start_consumers(topic: &str) -> String {
+pub fn start_consumers_advice(topic: &str) -> String {
     format!(
         "start its consumers; `duramen consume {topic}` shows the records, and moves no position"
     )
 }
 
-pub(super) fn place(one: &Progress) -> String {
+pub(super) fn format_partition(one: &GroupPartitionProgress) -> String {
     format!("{}/{}", one.at.topic, one.at.partition)
 }
 
-pub(super) fn places(all: &[&Progress]) -> String {
-    named(all.iter().copied().map(place))
+pub(super) fn format_partitions(all: &[&GroupPartitionProgress]) -> String {
+    join_names(all.iter().copied().map(format_partition))
 }
 
-pub(super) fn named(names: impl ExactSizeIterator<Item = String>) -> String {
+pub(super) fn join_names(names: impl ExactSizeIterator<Item = String>) -> String {
     let more = names.len().saturating_sub(NAMED_MAX);
     let shown = names.take(NAMED_MAX).collect::<Vec<_>>().join(", ");
     if more == 0 { shown } else { format!("{shown} and {more} more") }

@@ -18,7 +18,7 @@ use std::time::Duration;
 
 // The name in earlier releases.
 #[doc(hidden)]
-pub use OfferRequest as Look;
+pub use DeliveryPreviewRequest as Look;
 
 /// The service name that marks the internal topics of namespaces.
 pub const SERVICE: &str = duramen_metadata::cluster::QUEUE_SERVICE;
@@ -50,7 +50,7 @@ pub const LEASE_ENDED: &str =
     "the lease ended: the worker stopped, or took too long and did not extend it";
 
 /// A pending response from the work queue.
-pub type Answering<T> = Pin<Box<dyn Future<Output = Result<T, QueueError>> + Send>>;
+pub type QueueFuture<T> = Pin<Box<dyn Future<Output = Result<T, QueueError>> + Send>>;
 
 /// The interface through which front ends use the work queue. Callable from any thread.
 pub trait QueueApi: Send + Sync + fmt::Debug {
@@ -61,7 +61,7 @@ pub trait QueueApi: Send + Sync + fmt::Debug {
         name: TopicName,
         shards: u32,
         by: Option<OnBehalf>,
-    ) -> Answering<Namespace>;
+    ) -> QueueFuture<Namespace>;
 
     /// Adds shards to a namespace or drains its last ones, on behalf of a client.
     fn resize_namespace(
@@ -69,14 +69,14 @@ pub trait QueueApi: Send + Sync + fmt::Debug {
         name: TopicName,
         shards: u32,
         by: Option<OnBehalf>,
-    ) -> Answering<Namespace>;
+    ) -> QueueFuture<Namespace>;
 
     /// Deletes a namespace with all its messages, on behalf of a client.
-    fn delete_namespace(&self, name: TopicName, by: Option<OnBehalf>) -> Answering<()>;
+    fn delete_namespace(&self, name: TopicName, by: Option<OnBehalf>) -> QueueFuture<()>;
 
     /// Resolves once this node knows all namespaces, shards and topics that existed before the call. Only then does a
     /// failed lookup prove that something does not exist.
-    fn catch_up(&self) -> Answering<()>;
+    fn catch_up(&self) -> QueueFuture<()>;
 
     /// All namespaces.
     ///
@@ -109,7 +109,7 @@ pub trait QueueApi: Send + Sync + fmt::Debug {
     }
 
     /// Returns an offer of the messages that a shard would deliver next. Waits while there are none.
-    fn offer(&self, namespace: &Namespace, shard: u32, look: OfferRequest) -> Answering<Offer>;
+    fn offer(&self, namespace: &Namespace, shard: u32, look: DeliveryPreviewRequest) -> QueueFuture<ShardDeliveryPreview>;
 
     /// Stores messages, and returns one entry per message in the same order. After [`QueueError::NotNow`] or
     /// [`QueueError::Full`], nothing was stored, so the caller may try another shard.
@@ -118,15 +118,15 @@ pub trait QueueApi: Send + Sync + fmt::Debug {
         namespace: &Namespace,
         shard: u32,
         messages: Vec<NewMessage>,
-    ) -> Answering<Vec<Enqueued>>;
+    ) -> QueueFuture<Vec<EnqueueOutcome>>;
 
     /// Leases messages. If none is ready, waits for one, or until the namespace is resized.
     fn dequeue(
         &self,
         namespace: &Namespace,
         shard: u32,
-        dequeue: Dequeue,
-    ) -> Answering<Vec<Delivery>>;
+        dequeue: LeaseMessagesRequest,
+    ) -> QueueFuture<Vec<Delivery>>;
 
     /// Acknowledges or returns leased messages, or extends their leases. Returns for each message whether the request
     /// had an effect.
@@ -134,11 +134,11 @@ pub trait QueueApi: Send + Sync + fmt::Debug {
         &self,
         namespace: &Namespace,
         shard: u32,
-        messages: Vec<Settle>,
-    ) -> Answering<Vec<bool>>;
+        messages: Vec<SettleMessageRequest>,
+    ) -> QueueFuture<Vec<bool>>;
 
     /// The queues of a shard that are not empty.
-    fn queues(&self, namespace: &Namespace, shard: u32) -> Answering<Vec<QueueStatus>>;
+    fn queues(&self, namespace: &Namespace, shard: u32) -> QueueFuture<Vec<QueueStatus>>;
 
     /// Returns the next messages of a queue without leasing them.
     fn peek(
@@ -147,7 +147,7 @@ pub trait QueueApi: Send + Sync + fmt::Debug {
         shard: u32,
         queue: String,
         limit: usize,
-    ) -> Answering<Vec<Delivery>>;
+    ) -> QueueFuture<Vec<Delivery>>;
 
     /// Removes the waiting messages of a queue, or moves the messages of a dead-letter queue back to their original
     /// queue. Returns the number of affected messages.
@@ -156,14 +156,14 @@ pub trait QueueApi: Send + Sync + fmt::Debug {
         namespace: &Namespace,
         shard: u32,
         queue: String,
-        sweep: Sweep,
-    ) -> Answering<usize>;
+        sweep: QueueSweepKind,
+    ) -> QueueFuture<usize>;
 
     /// Returns one message and its current queue, without leasing the message.
-    fn message(&self, message: MessageRef) -> Answering<(Delivery, String)>;
+    fn message(&self, message: MessageRef) -> QueueFuture<(Delivery, String)>;
 
     /// Removes one message, or moves one dead letter back to its original queue.
-    fn sweep_message(&self, message: MessageRef, sweep: Sweep) -> Answering<()>;
+    fn sweep_message(&self, message: MessageRef, sweep: QueueSweepKind) -> QueueFuture<()>;
 
     /// Lists delayed or leased messages. Also returns a cursor if there may be more.
     fn list(
@@ -171,7 +171,7 @@ pub trait QueueApi: Send + Sync + fmt::Debug {
         namespace: &Namespace,
         shard: u32,
         list: ListRequest,
-    ) -> Answering<(Vec<Delivery>, Option<ListCursor>)>;
+    ) -> QueueFuture<(Vec<Delivery>, Option<ListCursor>)>;
 }
 
 /// A namespace.
@@ -213,7 +213,7 @@ pub struct NewMessage {
 
 /// The outcome of enqueueing a [`NewMessage`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Enqueued {
+pub struct EnqueueOutcome {
     /// The message's id, or the id of the existing message with the same unique key.
     pub id: MessageId,
     /// Whether the message was added.
@@ -222,7 +222,7 @@ pub struct Enqueued {
 
 /// A request to lease messages.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Dequeue {
+pub struct LeaseMessagesRequest {
     /// The queue to lease from.
     pub queue: String,
     /// The maximum number of messages.
@@ -235,7 +235,7 @@ pub struct Dequeue {
 
 /// A request for an [`Offer`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct OfferRequest {
+pub struct DeliveryPreviewRequest {
     /// The queue to inspect.
     pub queue: String,
     /// The maximum number of messages to offer.
@@ -248,7 +248,7 @@ pub struct OfferRequest {
 
 /// The messages that a shard would deliver next from a queue. They are not leased.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Offer {
+pub struct ShardDeliveryPreview {
     /// The rank of each message. Lower ranks are delivered first.
     pub ranks: Vec<i64>,
     /// The fairness key that all ready messages share. If this is `None`, several keys take turns and the ranks are
@@ -275,12 +275,12 @@ pub struct MessageStatus {
     pub lease_ends: Option<Timestamp>,
     pub delay_ends: Option<Timestamp>,
     /// The last failure. It is boxed because most messages have none.
-    pub failure: Option<Box<Failure>>,
+    pub failure: Option<Box<DeliveryFailure>>,
 }
 
 /// The last failed delivery of a message.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Failure {
+pub struct DeliveryFailure {
     /// The number of deliveries up to that failure.
     pub attempts: u32,
     /// The error that the worker reported, or [`LEASE_ENDED`]. May be empty for a dead letter.
@@ -319,24 +319,24 @@ pub struct ListCursor {
 
 /// A worker's request to settle a leased message.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Settle {
+pub struct SettleMessageRequest {
     /// The message.
     pub id: MessageId,
     /// The attempt number that the worker received, or `None` to match any attempt. If the message has been redelivered
     /// since, only [`Verdict::Done`] takes effect.
     pub attempt: Option<u16>,
     /// The action to apply to the message.
-    pub verdict: Verdict,
+    pub verdict: SettleAction,
     /// A record to append to a topic, for use with [`Verdict::Done`]. It is appended exactly once, and only if this
     /// request completes the message.
-    pub produce: Option<ToProduce>,
+    pub produce: Option<JobResultRecord>,
     /// The reason why the work failed, for use with [`Verdict::Return`]. May be empty.
     pub error: String,
 }
 
 /// A record with the result of a message, to be appended to a topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ToProduce {
+pub struct JobResultRecord {
     /// The topic's id.
     pub topic: u32,
     /// The partition.
@@ -351,7 +351,7 @@ pub struct ToProduce {
 
 /// See [`Settle`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Verdict {
+pub enum SettleAction {
     /// The work is done, and the message is removed.
     Done,
     /// The work failed. The message may be redelivered after this delay.
@@ -364,7 +364,7 @@ pub enum Verdict {
 
 /// See [`QueueApi::sweep`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Sweep {
+pub enum QueueSweepKind {
     /// Removes the messages.
     Purge,
     /// Moves the messages from the dead-letter queue back to their original queue.

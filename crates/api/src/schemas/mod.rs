@@ -5,7 +5,7 @@
 mod registry;
 mod restore;
 
-pub use registry::{Config, Counter, Edit, GLOBAL, Mode, Registry, Stored, Version};
+pub use registry::{Config, SchemaIdCounter, RegistryEdit, GLOBAL, Mode, Registry, StoredSchema, SubjectVersion};
 pub use restore::{BackupVersion, RESTORE_PATH, RestoreRequest, RestoreResponse};
 
 use super::partition::LeaderHint;
@@ -17,16 +17,16 @@ use std::sync::Arc;
 pub const SERVICE: &str = "schemas";
 
 /// A pending response from the registry.
-pub type Answering<T> = Pin<Box<dyn Future<Output = Result<T, SchemasError>> + Send>>;
+pub type SchemasFuture<T> = Pin<Box<dyn Future<Output = Result<T, SchemasError>> + Send>>;
 
 /// Reads and writes the schema registry. Callable from any thread. The caller must apply a timeout.
 pub trait SchemasApi: fmt::Debug + Send + Sync {
     /// Returns a snapshot that includes everything stored before the call, and nothing uncommitted.
-    fn read(&self) -> Answering<Arc<Registry>>;
+    fn read(&self) -> SchemasFuture<Arc<Registry>>;
 
     /// Stores all edits, unless the registry has changed since the snapshot `seen`. Returns whether the edits were
     /// stored.
-    fn write(&self, seen: Arc<Registry>, edits: Vec<Edit>) -> Answering<bool>;
+    fn write(&self, seen: Arc<Registry>, edits: Vec<RegistryEdit>) -> SchemasFuture<bool>;
 
     /// Returns the number of times that this cluster and the clusters it descends from were restored or recovered.
     fn restores(&self) -> u64;

@@ -10,7 +10,7 @@ pub const GLOBAL: &str = "";
 
 /// A schema that has an id.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Stored {
+pub struct StoredSchema {
     /// The schema as it was registered.
     #[serde(flatten)]
     pub definition: Definition,
@@ -20,7 +20,7 @@ pub struct Stored {
 
 /// A version of a subject.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Version {
+pub struct SubjectVersion {
     /// The id of the version's schema.
     pub id: u32,
     /// Whether the version is soft-deleted. Its schema can then still be found by id.
@@ -57,7 +57,7 @@ pub struct Config {
 
 /// The state of the schema id allocator.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Counter {
+pub struct SchemaIdCounter {
     /// The highest id so far.
     pub last_id: u32,
     /// The value of [`super::SchemasApi::restores`] when the registry last allocated an id.
@@ -66,24 +66,24 @@ pub struct Counter {
 
 /// The new state of one entry of the registry. `None` removes the entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Edit {
+pub enum RegistryEdit {
     /// Sets the schema of an id.
-    Schema(u32, Option<Arc<Stored>>),
+    Schema(u32, Option<Arc<StoredSchema>>),
     /// Sets a version of a subject.
-    Version(Arc<str>, i32, Option<Version>),
+    Version(Arc<str>, i32, Option<SubjectVersion>),
     /// Sets the configuration of a subject, or of [`GLOBAL`].
     Config(Arc<str>, Option<Config>),
     /// Sets the id counter.
-    Counter(Counter),
+    Counter(SchemaIdCounter),
 }
 
 /// All schemas, subjects and settings.
 #[derive(Debug, Clone, Default)]
 pub struct Registry {
-    schemas: BTreeMap<u32, Arc<Stored>>,
-    versions: BTreeMap<(Arc<str>, i32), Version>,
+    schemas: BTreeMap<u32, Arc<StoredSchema>>,
+    versions: BTreeMap<(Arc<str>, i32), SubjectVersion>,
     configs: BTreeMap<Arc<str>, Config>,
-    counter: Counter,
+    counter: SchemaIdCounter,
     by_digest: BTreeSet<(Arc<str>, u32)>,
     /// Each id with the subjects and versions that have it.
     uses: BTreeSet<(u32, Arc<str>, i32)>,
@@ -92,7 +92,7 @@ pub struct Registry {
     bytes: usize,
 }
 
-impl Stored {
+impl StoredSchema {
     /// Returns the number of bytes that this schema contributes to the registry's size.
     pub fn bytes(&self) -> usize {
         let references = self.definition.references.iter();
@@ -103,26 +103,26 @@ impl Stored {
 
 impl Registry {
     /// Applies an edit. Edits of different entries may be applied in any order.
-    pub fn apply(&mut self, edit: Edit) {
+    pub fn apply(&mut self, edit: RegistryEdit) {
         match edit {
-            Edit::Schema(id, stored) => self.set_schema(id, stored),
-            Edit::Version(subject, number, version) => {
+            RegistryEdit::Schema(id, stored) => self.set_schema(id, stored),
+            RegistryEdit::Version(subject, number, version) => {
                 if let Some(old) = self.versions.remove(&(Arc::clone(&subject), number)) {
                     self.uses.remove(&(old.id, Arc::clone(&subject), number));
                 }
                 self.uses.extend(version.map(|new| (new.id, Arc::clone(&subject), number)));
                 self.versions.extend(version.map(|new| ((subject, number), new)));
             }
-            Edit::Config(subject, config) => {
+            RegistryEdit::Config(subject, config) => {
                 self.configs.remove(&subject);
                 self.configs.extend(config.map(|config| (subject, config)));
             }
-            Edit::Counter(counter) => self.counter = counter,
+            RegistryEdit::Counter(counter) => self.counter = counter,
         }
     }
 
-    fn set_schema(&mut self, id: u32, stored: Option<Arc<Stored>>) {
-        let referred = |of: &Stored| {
+    fn set_schema(&mut self, id: u32, stored: Option<Arc<StoredSchema>>) {
+        let referred = |of: &StoredSchema| {
             Vec::from_iter(
                 of.definition
                     .references
@@ -146,7 +146,7 @@ impl Registry {
     }
 
     /// The schema of an id.
-    pub fn schema(&self, id: u32) -> Option<&Stored> {
+    pub fn schema(&self, id: u32) -> Option<&StoredSchema> {
         self.schemas.get(&id).map(|stored| &**stored)
     }
 
@@ -156,7 +156,7 @@ impl Registry {
     }
 
     /// Returns a version of a subject, even if it is soft-deleted.
-    pub fn version(&self, subject: &str, number: i32) -> Option<Version> {
+    pub fn version(&self, subject: &str, number: i32) -> Option<SubjectVersion> {
         self.versions.get(&(subject.into(), number)).copied()
     }
 
@@ -164,7 +164,7 @@ impl Registry {
     pub fn versions(
         &self,
         subject: &str,
-    ) -> impl DoubleEndedIterator<Item = (i32, Version)> + use<'_> {
+    ) -> impl DoubleEndedIterator<Item = (i32, SubjectVersion)> + use<'_> {
         let range = (subject.into(), i32::MIN)..=(subject.into(), i32::MAX);
         self.versions.range(range).map(|((_, number), version)| (*number, *version))
     }
@@ -224,7 +224,7 @@ impl Registry {
     }
 
     /// The counter of ids.
-    pub fn counter(&self) -> Counter {
+    pub fn counter(&self) -> SchemaIdCounter {
         self.counter
     }
 

@@ -1,6 +1,6 @@
 //! The request that brings the schemas of restored topics into a running cluster, and the ids that it reserves.
 
-use super::{Config, Edit, Registry, Stored};
+use super::{Config, RegistryEdit, Registry, StoredSchema};
 use duramen_model::schema::Level;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -46,7 +46,7 @@ pub struct BackupVersion {
     /// The subject's own compatibility level.
     pub level: Option<Level>,
     /// The version's schema.
-    pub schema: Stored,
+    pub schema: StoredSchema,
 }
 
 /// The result of a [`RestoreRequest`]. It leaves out the ids that already have the backup's schema.
@@ -58,7 +58,7 @@ pub struct RestoreResponse {
     pub conflicts: BTreeMap<u32, String>,
 }
 
-impl Edit {
+impl RegistryEdit {
     /// Records that the counter skips these ids because they belong to another cluster. Without it, a later restore
     /// could not tell them from ids whose schemas were deleted permanently.
     pub fn reservation(cluster_id: &str, ids: &RangeInclusive<u32>) -> Self {

@@ -5,7 +5,7 @@ pub(crate) mod shares;
 
 use crate::net::authenticator::AuthContext;
 use duramen_api::groups::assigned::{
-    ConsumerAnswer, ConsumerError, ConsumerGroup, ConsumerRequest, GroupType,
+    ConsumerResponse, ConsumerError, ConsumerGroup, ConsumerRequest, GroupType,
 };
 use duramen_api::groups::{
     CallerPermissions, DescribedGroup, GroupError, GroupsApi, ListedGroup, Permissions,
@@ -42,7 +42,7 @@ pub async fn describe(
     by: CallerPermissions,
 ) -> Result<(DescribedGroup, Option<ConsumerGroup>), GroupError> {
     match groups.ask_consumer(group, ConsumerRequest::Describe, by).await {
-        Ok(ConsumerAnswer::Described(described)) => Ok(*described),
+        Ok(ConsumerResponse::Described(described)) => Ok(*described),
         Err(ConsumerError::Group(error)) => Err(error),
         _ => Err(GroupError::Loading),
     }

@@ -3,7 +3,7 @@
 use crate::peers::links::OWN;
 use crate::peers::{CALL_MAX, OtherNode};
 use duramen_api::groups::GroupsApi;
-use duramen_api::groups::share::{RelayError, Relayed, RelayedAnswer};
+use duramen_api::groups::share::{RelayError, RelayedShareRequest, RelayedShareResponse};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::wire::peer::FRAME_BYTES_MAX;
 use pb::peer_client::PeerClient;
@@ -11,9 +11,9 @@ use tonic::Status;
 
 impl OtherNode<'_> {
     /// Sends the request without retries, because the caller must know whether a request was repeated.
-    pub async fn share(&self, group: String, asked: &Relayed) -> Result<RelayedAnswer, RelayError> {
+    pub async fn share(&self, group: String, asked: &RelayedShareRequest) -> Result<RelayedShareResponse, RelayError> {
         let time = match asked {
-            Relayed::Wait(wait) => CALL_MAX + wait.at_most,
+            RelayedShareRequest::Wait(wait) => CALL_MAX + wait.at_most,
             _ => CALL_MAX,
         };
         let json =

@@ -11,7 +11,7 @@ use crate::net::drain::Drain;
 use crate::peers::links::is_forwarded;
 use crate::refusal::{self, Refusal};
 use crate::route::{Route, ToAppend};
-use duramen_api::confirm::learn_of;
+use duramen_api::confirm::catch_up_if_unknown;
 use duramen_api::current_topic::partition_by_id;
 use duramen_api::partition::{
     Ack, Partition, PartitionApi, PartitionStatus, PendingAck, ProduceError, ReplicaProgress,
@@ -52,7 +52,7 @@ impl DuramenLog {
         let route = &self.proposer.route;
         let partition = match pb::Consistency::try_from(request.consistency) {
             Ok(pb::Consistency::Committed) => {
-                learn_of(&route.topics, &request.topic, request.partition).await?;
+                catch_up_if_unknown(&route.topics, &request.topic, request.partition).await?;
                 route.readable(&request.topic, request.partition, pass.auth())?
             }
             Ok(pb::Consistency::Linearizable) => {
@@ -141,7 +141,7 @@ impl pb::log_server::Log for DuramenLog {
         let topic = request.into_inner().topic;
         auth.check(Action::Describe, &topic).map_err(Refusal::from)?;
         let topics = &self.proposer.route.topics;
-        learn_of(topics, &topic, 0).await.map_err(Refusal::from)?;
+        catch_up_if_unknown(topics, &topic, 0).await.map_err(Refusal::from)?;
         let here = topics.here(&topic).map_err(Refusal::from)?;
         let partitions = here.into_iter().map(|(id, status)| {
             let leader = topics.leader(&topic, id).map(refusal::to_pb);
@@ -175,7 +175,7 @@ impl pb::log_server::Log for DuramenLog {
         let mut is_current = wait_until(|| topics.is_current()).await;
         let may_use = |name: &str| AuthContext::TOPIC_USES.iter().any(|it| auth.may(*it, name));
         if let Some(name) = asked.iter().find(|name| topics.may_lack(name, 0) && may_use(name)) {
-            is_current = learn_of(topics, name, 0).await.is_ok();
+            is_current = catch_up_if_unknown(topics, name, 0).await.is_ok();
         }
         let mut view = topics.cluster();
         let all = std::mem::take(&mut view.topics);
@@ -311,7 +311,7 @@ impl Proposer {
             return None;
         }
         let (topics, topic) = (topics.clone(), topic.clone());
-        Some(Box::pin(async move { Ok(learn_of(&topics, &topic, partition).await?) }))
+        Some(Box::pin(async move { Ok(catch_up_if_unknown(&topics, &topic, partition).await?) }))
     }
 
     fn try_propose(

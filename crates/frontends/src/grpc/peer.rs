@@ -13,11 +13,11 @@ use crate::transactions::peer_service;
 use duramen_api::addresses::{AddressChanges, Addresses, LocalIdentity, MemberState};
 use duramen_api::conditions::NodeCondition;
 use duramen_api::control::{Answered, ControlApi, ControlError, Joined, NodeJoinRequest};
-use duramen_api::ends::EndsApi;
+use duramen_api::ends::EndOffsetsApi;
 use duramen_api::groups::GroupsApi;
 use duramen_api::groups::TopicPartition;
 use duramen_api::leadership::Leadership;
-use duramen_api::replicas::Inbox;
+use duramen_api::replicas::PeerMessageInbox;
 use duramen_api::transactions::TransactionsApi;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::wire::peer::{
@@ -71,7 +71,7 @@ pub struct PeerParts {
     /// This node's identity, set once it is a member.
     pub me: Arc<OnceLock<LocalIdentity>>,
     /// Delivers messages to replicas.
-    pub inbox: Arc<dyn Inbox>,
+    pub inbox: Arc<dyn PeerMessageInbox>,
     /// Learns from peers which replicas lead.
     pub leadership: Arc<Leadership>,
     /// The members and their addresses.
@@ -79,7 +79,7 @@ pub struct PeerParts {
     /// The API for reading and changing the catalogue.
     pub control: Arc<dyn ControlApi>,
     /// Provides the end offsets of the partitions that this node leads.
-    pub ends: Arc<dyn EndsApi>,
+    pub ends: Arc<dyn EndOffsetsApi>,
     /// The cold files and the compaction of this node's replicas.
     pub compaction: Option<Arc<dyn CompactionApi>>,
     /// Checks the integrity of the replicas' files.

@@ -5,7 +5,7 @@ use crate::net::authenticator::AuthContext;
 use crate::peers::links::{forwarded_topic_id, is_forwarded, on_behalf_of};
 use crate::queue::{QueueClient, QueueRoute, shard_asked};
 use crate::refusal::Refusal;
-use duramen_api::queue::Sweep;
+use duramen_api::queue::QueueSweepKind;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_observe::Call;
 use tokio::sync::mpsc;
@@ -125,7 +125,7 @@ impl pb::queue_server::Queue for QueueService {
         request: Request<pb::SweepQueueRequest>,
     ) -> Answer<pb::SweepQueueResponse> {
         let purge =
-            async |asked, client: &mut QueueClient| self.0.sweep(asked, Sweep::Purge, client).await;
+            async |asked, client: &mut QueueClient| self.0.sweep(asked, QueueSweepKind::Purge, client).await;
         self.answer(request, purge).await
     }
 
@@ -134,7 +134,7 @@ impl pb::queue_server::Queue for QueueService {
         request: Request<pb::SweepQueueRequest>,
     ) -> Answer<pb::SweepQueueResponse> {
         let redrive = async |asked, client: &mut QueueClient| {
-            self.0.sweep(asked, Sweep::Redrive, client).await
+            self.0.sweep(asked, QueueSweepKind::Redrive, client).await
         };
         self.answer(request, redrive).await
     }
@@ -151,7 +151,7 @@ impl pb::queue_server::Queue for QueueService {
         request: Request<pb::MessageRequest>,
     ) -> Answer<pb::SweepQueueResponse> {
         let redrive = async |asked, client: &mut QueueClient| {
-            self.0.sweep_message(asked, Sweep::Redrive, client).await
+            self.0.sweep_message(asked, QueueSweepKind::Redrive, client).await
         };
         self.answer(request, redrive).await
     }
@@ -161,7 +161,7 @@ impl pb::queue_server::Queue for QueueService {
         request: Request<pb::MessageRequest>,
     ) -> Answer<pb::SweepQueueResponse> {
         let delete = async |asked, client: &mut QueueClient| {
-            self.0.sweep_message(asked, Sweep::Purge, client).await
+            self.0.sweep_message(asked, QueueSweepKind::Purge, client).await
         };
         self.answer(request, delete).await
     }

@@ -12,7 +12,7 @@ use axum::body::Body;
 use axum::extract::rejection::QueryRejection;
 use axum::extract::{Extension, Path, Query, State};
 use axum::response::{IntoResponse, Response};
-use duramen_api::confirm::learn_of;
+use duramen_api::confirm::catch_up_if_unknown;
 use duramen_api::partition::{Ack, Page, Partition, PartitionApi, ProduceError, until_stable};
 use duramen_metadata::access::Action;
 use duramen_model::{Offset, Timestamp};
@@ -144,7 +144,7 @@ pub async fn append(
     // Check the query before reading the body, so that a request to an unknown partition fails early.
     let Query(AppendTo { partition, forward }) = query.map_err(|error| HttpError::query(&error))?;
     let number = if let Partitioning::Number(number) = partition { Some(number) } else { None };
-    learn_of(&app.route.topics, &topic, number.unwrap_or_default()).await?;
+    catch_up_if_unknown(&app.route.topics, &topic, number.unwrap_or_default()).await?;
     app.route.topics.partition(&topic, number.unwrap_or_default())?;
     let limits = &app.limits;
     let body = body::read(body, limits).await?;
@@ -190,7 +190,7 @@ pub async fn read(
     let limits = &app.limits;
     let partition = &match consistency {
         None | Some("committed") => {
-            learn_of(&app.route.topics, &topic, asked).await?;
+            catch_up_if_unknown(&app.route.topics, &topic, asked).await?;
             app.route.readable(&topic, asked, &auth)?
         }
         Some("linearizable") => {

@@ -3,7 +3,7 @@
 use super::errors::{Code, of_denied, of_read, of_topic};
 use super::metadata::epoch;
 use super::session::Session;
-use duramen_api::confirm::{Unconfirmed, confirm_leadership};
+use duramen_api::confirm::{ConfirmLeadershipError, confirm_leadership};
 use duramen_api::partition::{Partition, PartitionApi};
 use duramen_api::topics::Found;
 use duramen_metadata::access::Action;
@@ -55,12 +55,12 @@ pub fn check_leads(here: &Partition, known_epoch: i32) -> Result<(), Code> {
 }
 
 /// Returns a partition's end offset once a majority has confirmed that this replica leads. Waits at most `time`.
-pub async fn confirmed_end(here: &Partition, time: Duration) -> Result<Offset, Unconfirmed> {
+pub async fn confirmed_end(here: &Partition, time: Duration) -> Result<Offset, ConfirmLeadershipError> {
     let Some(term) = here.leads() else {
         // Succeeds for a partition that is out of service and has no other replica.
         let end = tokio::time::timeout(time, here.read_index()).await.ok().and_then(Result::ok);
-        return end.filter(|_| !here.is_follower()).ok_or(Unconfirmed::NotLeader);
+        return end.filter(|_| !here.is_follower()).ok_or(ConfirmLeadershipError::NotLeader);
     };
     let end = tokio::time::timeout(time, confirm_leadership(here, term)).await;
-    end.unwrap_or(Err(Unconfirmed::NotYet))
+    end.unwrap_or(Err(ConfirmLeadershipError::NotYet))
 }

@@ -6,7 +6,7 @@ use super::fetch::isolation_of;
 use super::leader::confirmed_end;
 use super::metadata::epoch;
 use super::session::Session;
-use duramen_api::confirm::Unconfirmed;
+use duramen_api::confirm::ConfirmLeadershipError;
 use duramen_api::partition::{Isolation, Partition, PartitionApi, ReadError};
 use duramen_model::batch::{self, BatchLimits};
 use duramen_model::{Offset, Timestamp};
@@ -133,8 +133,8 @@ impl Session {
             // A new leader does not immediately know what its predecessor acknowledged, and an old leader does not
             // immediately know that it was replaced.
             let end = confirmed_end(&here, time).await.map_err(|why| match why {
-                Unconfirmed::NotLeader => Code::NotLeaderOrFollower,
-                Unconfirmed::NotYet => Code::OffsetNotAvailable,
+                ConfirmLeadershipError::NotLeader => Code::NotLeaderOrFollower,
+                ConfirmLeadershipError::NotYet => Code::OffsetNotAvailable,
             })?;
             let is_committed_only = isolation != Isolation::Everything;
             let end = if is_committed_only { end.min(here.stable_offset()) } else { end };

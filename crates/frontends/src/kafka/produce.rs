@@ -22,7 +22,7 @@ use bytes::Bytes;
 use duramen_api::append::{AppendError, AppendRequest};
 use duramen_api::partition::{Ack, PartitionApi, PendingAck, ProduceError};
 use duramen_api::topics::Found;
-use duramen_api::transactions::{Enlist, TransactionError};
+use duramen_api::transactions::{EnlistParticipants, TransactionError};
 use duramen_metadata::access::Action;
 use duramen_metadata::cluster::Flow;
 use duramen_observe::metrics::Outcome;
@@ -254,7 +254,7 @@ impl Session {
             }
         }
         let Some(producer) = first.filter(|_| !waiting.is_empty()) else { return };
-        let enlisting = self.enlist(id, Enlist { producer, participants, adds });
+        let enlisting = self.enlist(id, EnlistParticipants { producer, participants, adds });
         let late = |_| Err((Code::NotEnoughReplicas, TransactionError::Loading.to_string()));
         let enlisted = tokio::time::timeout_at(until, enlisting).await.unwrap_or_else(late);
         for (part, is_new) in waiting {

@@ -20,7 +20,7 @@ use crate::net::drain::Drain;
 use crate::net::handshake::HANDSHAKE_MAX;
 use crate::net::listener::Admitted;
 use duramen_api::control::ControlApi;
-use duramen_api::ends::EndsApi;
+use duramen_api::ends::EndOffsetsApi;
 use duramen_api::groups::GroupsApi;
 use duramen_api::transactions::TransactionsApi;
 use duramen_metadata::access::Denied;
@@ -57,7 +57,7 @@ pub struct KafkaFrontend {
     /// Consumer groups.
     pub groups: Arc<dyn GroupsApi>,
     /// Provides the end offsets of partitions. If `None`, the lag of share groups is unknown.
-    pub ends: Option<Arc<dyn EndsApi>>,
+    pub ends: Option<Arc<dyn EndOffsetsApi>>,
     /// The transaction coordinator, if the node has one.
     pub transactions: Option<Arc<dyn TransactionsApi>>,
     /// The limits for clients.

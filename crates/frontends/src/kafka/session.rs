@@ -24,7 +24,7 @@ use crate::net::quota::Quotas;
 use crate::net::request_body::RequestBudget;
 use arc_swap::ArcSwapOption;
 use duramen_api::control::ControlApi;
-use duramen_api::ends::EndsApi;
+use duramen_api::ends::EndOffsetsApi;
 use duramen_api::groups::{CallerPermissions, GroupsApi};
 use duramen_api::topics::{TopicError, Topics};
 use duramen_api::transactions::TransactionsApi;
@@ -94,7 +94,7 @@ pub struct App {
     /// Consumer groups.
     pub groups: Arc<dyn GroupsApi>,
     /// Provides the end offsets of partitions, for the lag of share groups.
-    pub ends: Option<Arc<dyn EndsApi>>,
+    pub ends: Option<Arc<dyn EndOffsetsApi>>,
     pub shares: ShareSessions,
     pub transactions: Option<Arc<dyn TransactionsApi>>,
     pub late_ends: LateEnds,

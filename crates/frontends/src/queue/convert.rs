@@ -2,8 +2,8 @@
 
 use crate::refusal::Refusal;
 use duramen_api::queue::{
-    Delivery, Failure, MESSAGES_MAX, MessageId, MessageStatus, NAME_BYTES_MAX, Namespace,
-    NewMessage, QueueStatus, REQUEST_BYTES_MAX, SHARDS_MAX, Settle, TIME_MAX, Verdict,
+    Delivery, DeliveryFailure, MESSAGES_MAX, MessageId, MessageStatus, NAME_BYTES_MAX, Namespace,
+    NewMessage, QueueStatus, REQUEST_BYTES_MAX, SHARDS_MAX, SettleMessageRequest, TIME_MAX, SettleAction,
 };
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::Payload;
@@ -118,7 +118,7 @@ pub fn delivered(delivery: Delivery) -> pb::DeliveredMessage {
     }
 }
 
-fn wire_failure(Failure { attempts, error, time, .. }: Failure) -> pb::MessageFailure {
+fn wire_failure(DeliveryFailure { attempts, error, time, .. }: DeliveryFailure) -> pb::MessageFailure {
     pb::MessageFailure { attempts, error, time_ms: time.0 }
 }
 
@@ -128,13 +128,13 @@ pub fn message_id(text: &str) -> Result<MessageId, Refusal> {
     })
 }
 
-pub fn verdict(message: &pb::SettledMessage) -> Result<Settle, Refusal> {
+pub fn verdict(message: &pb::SettledMessage) -> Result<SettleMessageRequest, Refusal> {
     let id = message_id(&message.id)?;
     let verdict = match message.verdict {
-        Some(PbVerdict::Done(true)) => Verdict::Done,
-        Some(PbVerdict::ReturnAfterMs(delay)) => Verdict::Return(time("delay", delay)?),
-        Some(PbVerdict::ExtendMs(lease)) => Verdict::Extend(time("lease", lease)?),
-        Some(PbVerdict::Release(true)) => Verdict::Release,
+        Some(PbVerdict::Done(true)) => SettleAction::Done,
+        Some(PbVerdict::ReturnAfterMs(delay)) => SettleAction::Return(time("delay", delay)?),
+        Some(PbVerdict::ExtendMs(lease)) => SettleAction::Extend(time("lease", lease)?),
+        Some(PbVerdict::Release(true)) => SettleAction::Release,
         Some(PbVerdict::Done(false) | PbVerdict::Release(false)) | None => {
             return Err(Refusal::invalid(
                 "each message needs done, return_after_ms, extend_ms or release",
@@ -142,11 +142,11 @@ pub fn verdict(message: &pb::SettledMessage) -> Result<Settle, Refusal> {
         }
     };
     let error = message.error.clone();
-    if !error.is_empty() && !matches!(verdict, Verdict::Return(_)) {
+    if !error.is_empty() && !matches!(verdict, SettleAction::Return(_)) {
         return Err(Refusal::invalid("only a message that is returned can have an error"));
     }
     let attempt = u16::try_from(message.attempt).unwrap_or(u16::MAX);
-    Ok(Settle { id, attempt: (attempt > 0).then_some(attempt), verdict, produce: None, error })
+    Ok(SettleMessageRequest { id, attempt: (attempt > 0).then_some(attempt), verdict, produce: None, error })
 }
 
 pub fn shard_count(shards: u32) -> Result<u32, Refusal> {

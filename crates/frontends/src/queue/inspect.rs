@@ -4,7 +4,7 @@ use super::convert::{delivered, limit, message_id};
 use super::shard::Scope;
 use super::{QueueClient, QueueRoute};
 use crate::refusal::Refusal;
-use duramen_api::queue::{ListCursor, ListRequest, MessageRef, QueueError, Sweep};
+use duramen_api::queue::{ListCursor, ListRequest, MessageRef, QueueError, QueueSweepKind};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_metadata::access::Action;
 use duramen_model::DetailedReason;
@@ -33,14 +33,14 @@ impl QueueRoute {
     pub async fn sweep_message(
         &self,
         request: pb::MessageRequest,
-        sweep: Sweep,
+        sweep: QueueSweepKind,
         client: &mut QueueClient,
     ) -> Result<pb::SweepQueueResponse, Refusal> {
         let (scope, message) = self.find_message(&request, client).await?;
         let id = message.id;
         let swept = self.sweep_found(&scope, message, request, sweep).await;
         // Deleting a single message is not audited, because it is how programs routinely cancel jobs.
-        if sweep == Sweep::Redrive {
+        if sweep == QueueSweepKind::Redrive {
             client.audit(format!("redrive the message {id}"), &swept);
         }
         swept
@@ -51,12 +51,12 @@ impl QueueRoute {
         scope: &Scope,
         message: MessageRef,
         request: pb::MessageRequest,
-        sweep: Sweep,
+        sweep: QueueSweepKind,
     ) -> Result<pb::SweepQueueResponse, Refusal> {
         if let Some(link) = self.link(scope, message.id.partition())? {
             let answer = link.ask(request, async |to, ask| match sweep {
-                Sweep::Purge => to.delete_message(ask).await,
-                Sweep::Redrive => to.redrive_message(ask).await,
+                QueueSweepKind::Purge => to.delete_message(ask).await,
+                QueueSweepKind::Redrive => to.redrive_message(ask).await,
             });
             return answer.await;
         }

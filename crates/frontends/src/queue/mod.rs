@@ -26,7 +26,7 @@ use bytes::Bytes;
 use convert::{checked, shard_count, size, time, too_many, verdict, warnings, wire_namespace};
 use duramen_api::current_topic::ResolveError;
 use duramen_api::queue::{
-    MESSAGES_MAX, Namespace, QueueApi, QueueError, REQUEST_BYTES_MAX, Settle, Sweep, ToProduce,
+    MESSAGES_MAX, Namespace, QueueApi, QueueError, REQUEST_BYTES_MAX, SettleMessageRequest, QueueSweepKind, JobResultRecord,
 };
 use duramen_client::partition_of_key;
 use duramen_client::wire::pb::duramen::v1 as pb;
@@ -267,7 +267,7 @@ impl QueueRoute {
             )));
         }
         let mut settled = vec![false; request.messages.len()];
-        let mut by_shard: BTreeMap<u32, (Vec<usize>, Vec<Settle>)> = BTreeMap::new();
+        let mut by_shard: BTreeMap<u32, (Vec<usize>, Vec<SettleMessageRequest>)> = BTreeMap::new();
         for (place, message) in request.messages.iter().enumerate() {
             let mut settle = verdict(message)?;
             if let Some(produce) = &message.produce {
@@ -308,7 +308,7 @@ impl QueueRoute {
         &self,
         produce: &pb::ProducedResult,
         client: &mut QueueClient,
-    ) -> Result<ToProduce, Refusal> {
+    ) -> Result<JobResultRecord, Refusal> {
         let pb::ProducedResult { topic, partition, key, value } = produce;
         let name = client.pass.check_for(&client.on_behalf_of, Action::Produce, topic)?;
         let target = self.confirmed(|| self.queue.target(topic)).await?;
@@ -324,7 +324,7 @@ impl QueueRoute {
             )));
         }
         let payload = |bytes: &Option<Bytes>| bytes.clone().map(Payload);
-        Ok(ToProduce {
+        Ok(JobResultRecord {
             topic: number,
             partition,
             key: payload(key),
@@ -363,7 +363,7 @@ impl QueueRoute {
     pub async fn sweep(
         &self,
         request: pb::SweepQueueRequest,
-        sweep: Sweep,
+        sweep: QueueSweepKind,
         client: &mut QueueClient,
     ) -> Result<pb::SweepQueueResponse, Refusal> {
         let scope = self.find(&request.namespace, Action::Consume, client).await?;
@@ -375,7 +375,7 @@ impl QueueRoute {
             Ok(pb::SweepQueueResponse { messages })
         };
         let swept = swept.await;
-        let verb = if sweep == Sweep::Purge { "purge" } else { "redrive" };
+        let verb = if sweep == QueueSweepKind::Purge { "purge" } else { "redrive" };
         let queue = format!("{}/{}", scope.namespace.name, request.queue);
         client.audit(format!("{verb} the queue {queue:?}"), &swept);
         swept

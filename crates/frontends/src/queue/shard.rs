@@ -5,7 +5,7 @@ use super::convert::{delivered, limit, new_message, wire_status};
 use super::links::ShardLink;
 use crate::refusal::Refusal;
 use duramen_api::queue::{
-    Delivery, Dequeue, LEASE_DEFAULT, Namespace, Offer, OfferRequest, Settle, Sweep,
+    Delivery, LeaseMessagesRequest, LEASE_DEFAULT, Namespace, ShardDeliveryPreview, DeliveryPreviewRequest, SettleMessageRequest, QueueSweepKind,
 };
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_observe::{Attribute, TraceContext};
@@ -111,7 +111,7 @@ impl QueueRoute {
             millis => Duration::from_millis(millis),
         };
         let (limit, wait) = (limit(request.limit), self.wait(request.wait_ms));
-        let dequeue = Dequeue { queue: request.queue, limit, wait, lease };
+        let dequeue = LeaseMessagesRequest { queue: request.queue, limit, wait, lease };
         let deliveries = tokio::select! {
             deliveries = self.queue.dequeue(&scope.namespace, shard, dequeue) => deliveries?,
             () = self.drain.clone().begun(), if !wait.is_zero() => Vec::new(),
@@ -148,8 +148,8 @@ impl QueueRoute {
         }
         let (limit, wait) = (limit(request.limit), self.wait(request.wait_ms));
         let look =
-            OfferRequest { queue: request.queue, limit, wait, workers: request.workers as usize };
-        let Offer { ranks, fairness_key } = tokio::select! {
+            DeliveryPreviewRequest { queue: request.queue, limit, wait, workers: request.workers as usize };
+        let ShardDeliveryPreview { ranks, fairness_key } = tokio::select! {
             offer = self.queue.offer(&scope.namespace, shard, look) => offer?,
             () = self.drain.clone().begun() => return Err(Refusal::draining()),
         };
@@ -161,7 +161,7 @@ impl QueueRoute {
         &self,
         scope: &Scope,
         shard: u32,
-        messages: Vec<Settle>,
+        messages: Vec<SettleMessageRequest>,
         as_asked: &(dyn Fn() -> Vec<pb::SettledMessage> + Sync),
     ) -> Result<pb::SettleResponse, Refusal> {
         if let Some(link) = self.link(scope, shard)? {
@@ -203,12 +203,12 @@ impl QueueRoute {
         scope: &Scope,
         shard: u32,
         request: pb::SweepQueueRequest,
-        sweep: Sweep,
+        sweep: QueueSweepKind,
     ) -> Result<u64, Refusal> {
         if let Some(link) = self.link(scope, shard)? {
             let answer = link.ask(request, async |to, ask| match sweep {
-                Sweep::Purge => to.purge_queue(ask).await,
-                Sweep::Redrive => to.redrive_queue(ask).await,
+                QueueSweepKind::Purge => to.purge_queue(ask).await,
+                QueueSweepKind::Redrive => to.redrive_queue(ask).await,
             });
             return Ok(answer.await?.messages);
         }

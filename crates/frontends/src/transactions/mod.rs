@@ -7,7 +7,7 @@ pub(crate) mod peer_service;
 use crate::net::authenticator::AuthContext;
 use crate::refusal::Refusal;
 use duramen_api::transactions::{
-    Described, ID_BYTES_MAX, Participant, Phase, Producer, TransactionError as Error,
+    TransactionDescription, ID_BYTES_MAX, Participant, TransactionPhase, ProducerIdAndEpoch, TransactionError as Error,
 };
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_metadata::cluster::Catalogue;
@@ -63,11 +63,11 @@ pub fn participant_from_pb(named: pb::Participant) -> Participant {
 }
 
 /// Returns the phase with this name.
-pub fn phase_named(name: &str) -> Option<Phase> {
-    Phase::ALL.into_iter().find(|phase| phase.name() == name)
+pub fn phase_named(name: &str) -> Option<TransactionPhase> {
+    TransactionPhase::ALL.into_iter().find(|phase| phase.name() == name)
 }
 
-pub fn described_to_pb(described: Described, catalogue: &Catalogue) -> pb::Transaction {
+pub fn described_to_pb(described: TransactionDescription, catalogue: &Catalogue) -> pb::Transaction {
     let (mut partitions, mut groups) = (Vec::<pb::TransactionPartition>::new(), Vec::new());
     for participant in described.participants {
         match participant {
@@ -99,14 +99,14 @@ pub fn described_to_pb(described: Described, catalogue: &Catalogue) -> pb::Trans
 }
 
 /// Decodes a transaction's description. Returns `None` if a newer node has sent a value that this one does not know.
-pub fn described_from_pb(sent: pb::Transaction) -> Option<Described> {
+pub fn described_from_pb(sent: pb::Transaction) -> Option<TransactionDescription> {
     let partitions = sent.partitions.iter();
     let partitions =
         partitions.map(|at| Participant::Partition(TopicId(at.topic_id), at.partition));
-    Some(Described {
+    Some(TransactionDescription {
         id: sent.id,
         phase: phase_named(&sent.state)?,
-        producer: Producer { id: sent.producer_id, epoch: sent.epoch.try_into().ok()? },
+        producer: ProducerIdAndEpoch { id: sent.producer_id, epoch: sent.epoch.try_into().ok()? },
         number: sent.number,
         timeout: Duration::from_millis(sent.timeout_ms),
         began: sent.began_ms.map(Timestamp).zip(sent.age_ms.map(Duration::from_millis)),

@@ -4,7 +4,7 @@ use crate::peers::links::{CallError, OWN};
 use crate::peers::{CALL_MAX, OtherNode};
 use crate::transactions::{described_from_pb, enlisted_from_pb, participant_to_pb};
 use duramen_api::transactions::{
-    Described, Enlist, Filter, Participant, Requester, TransactionError,
+    TransactionDescription, EnlistParticipants, TransactionFilter, Participant, TransactionCaller, TransactionError,
 };
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::wire::peer::FRAME_BYTES_MAX;
@@ -17,8 +17,8 @@ impl OtherNode<'_> {
     pub async fn enlist(
         &self,
         id: String,
-        Enlist { producer, participants, adds }: Enlist,
-        by: Requester,
+        EnlistParticipants { producer, participants, adds }: EnlistParticipants,
+        by: TransactionCaller,
     ) -> Result<u32, TransactionError> {
         let request = pb::EnlistRequest {
             cluster_id: self.cluster_id.clone(),
@@ -66,8 +66,8 @@ impl OtherNode<'_> {
     pub async fn list(
         &self,
         partition: u32,
-        filter: &Filter,
-    ) -> Result<Vec<Described>, TransactionError> {
+        filter: &TransactionFilter,
+    ) -> Result<Vec<TransactionDescription>, TransactionError> {
         let request = pb::ListTransactionsRequest {
             id: filter.id.clone(),
             states: filter.phases.iter().map(|phase| phase.name().to_owned()).collect(),

@@ -2,7 +2,7 @@
 
 use crate::grpc::{Answer, PeerParts};
 use crate::transactions::{enlisted_to_pb, participant_from_pb};
-use duramen_api::transactions::{Enlist, Producer, Requester, TransactionRequest, TransactionsApi};
+use duramen_api::transactions::{EnlistParticipants, ProducerIdAndEpoch, TransactionCaller, TransactionRequest, TransactionsApi};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::batch::Marker;
 use tonic::{Response, Status};
@@ -21,13 +21,13 @@ fn epoch(sent: i32) -> Result<i16, Status> {
 /// Handles `Peer.Enlist`.
 pub async fn enlist(parts: &PeerParts, asked: pb::EnlistRequest) -> Answer<pb::EnlistResponse> {
     let transactions = of_cluster(parts, &asked.cluster_id)?;
-    let enlist = Enlist {
-        producer: Producer { id: asked.producer_id, epoch: epoch(asked.epoch)? },
+    let enlist = EnlistParticipants {
+        producer: ProducerIdAndEpoch { id: asked.producer_id, epoch: epoch(asked.epoch)? },
         participants: asked.participants.into_iter().map(participant_from_pb).collect(),
         adds: asked.adds,
     };
     let by =
-        Requester { subject: asked.subject, is_granted: asked.granted, ..Requester::default() };
+        TransactionCaller { subject: asked.subject, is_granted: asked.granted, ..TransactionCaller::default() };
     let granted = transactions.ask(&asked.id, TransactionRequest::Enlist(enlist), by).await;
     Ok(Response::new(enlisted_to_pb(granted.map(|granted| granted.number))))
 }

@@ -5,7 +5,7 @@
 use super::fold::{Change, Moment, Service, Step, Ticket};
 use bytes::Bytes;
 use duramen_api::directory::{
-    ADDRESSES_MAX, DirectoryAnswer, DirectoryError, DirectoryRequest, Registration,
+    ADDRESSES_MAX, DirectoryResult, DirectoryError, DirectoryRequest, Registration,
 };
 use duramen_model::Timestamp;
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
@@ -74,7 +74,7 @@ fn value(until: Timestamp) -> Bytes {
 
 impl Service for Directory {
     type Request = DirectoryRequest;
-    type Answer = DirectoryAnswer;
+    type Answer = DirectoryResult;
     type Key = Box<[u8]>;
 
     fn describe(request: &DirectoryRequest) -> Option<(&'static str, &str)> {
@@ -108,7 +108,7 @@ impl Service for Directory {
         ticket: Ticket,
         asked: DirectoryRequest,
         now: Moment,
-    ) -> Step<DirectoryAnswer> {
+    ) -> Step<DirectoryResult> {
         let mut changes = Vec::new();
         let answer = match asked {
             DirectoryRequest::Register { service, address, ttl } => {
@@ -144,7 +144,7 @@ impl Service for Directory {
         (!self.known.read().is_empty()).then(|| self.looked_at + LOOK_EVERY)
     }
 
-    fn tick(&mut self, now: Moment) -> Step<DirectoryAnswer> {
+    fn tick(&mut self, now: Moment) -> Step<DirectoryResult> {
         self.looked_at = now.monotonic;
         let ended =
             self.known.write().extract_if(.., |_, until| *until <= now.wall).collect::<Vec<_>>();
@@ -176,7 +176,7 @@ mod tests {
         let (known, copied) = (Registrations::default(), Registrations::default());
         let (mut leader, mut follower) =
             (Directory::new(known.clone()), Directory::new(copied.clone()));
-        let mut follow = |step: Step<DirectoryAnswer>| {
+        let mut follow = |step: Step<DirectoryResult>| {
             for Change { key, value } in step.changes {
                 follower.apply(&key, value.as_deref());
             }

@@ -9,8 +9,8 @@ use super::turn::GroupStep;
 use bytes::Bytes;
 use duramen_api::groups::assigned::GroupType;
 use duramen_api::groups::{
-    DescribedGroup, DescribedMember, GroupAnswer, GroupError, GroupState, LeavingMember,
-    ListedGroup, MemberExit, Membership, TopicPartition,
+    DescribedGroup, DescribedMember, GroupResponse, GroupError, GroupState, LeavingMember,
+    ListedGroup, MemberExit, GroupMemberIdentity, TopicPartition,
 };
 use duramen_model::Timestamp;
 use std::collections::BTreeMap;
@@ -139,7 +139,7 @@ impl Group {
     }
 
     /// Like [`Group::check`], but also requires the current generation.
-    pub fn check_generation(&self, by: &Membership) -> Result<(), GroupError> {
+    pub fn check_generation(&self, by: &GroupMemberIdentity) -> Result<(), GroupError> {
         self.check(&by.member, by.instance.as_deref())?;
         if by.generation == self.generation { Ok(()) } else { Err(GroupError::IllegalGeneration) }
     }
@@ -154,14 +154,14 @@ impl Group {
 
     pub fn heartbeat(
         &mut self,
-        by: &Membership,
+        by: &GroupMemberIdentity,
         turn: &GroupStep,
-    ) -> Result<GroupAnswer, GroupError> {
+    ) -> Result<GroupResponse, GroupError> {
         self.check_generation(by)?;
         self.renew(&by.member, turn);
         match self.phase {
             Phase::Preparing { .. } => Err(GroupError::RebalanceInProgress),
-            Phase::Empty | Phase::Completing | Phase::Stable => Ok(GroupAnswer::Done),
+            Phase::Empty | Phase::Completing | Phase::Stable => Ok(GroupResponse::Done),
         }
     }
 
@@ -172,7 +172,7 @@ impl Group {
         }
     }
 
-    pub fn leave(&mut self, members: Vec<LeavingMember>, turn: &mut GroupStep) -> GroupAnswer {
+    pub fn leave(&mut self, members: Vec<LeavingMember>, turn: &mut GroupStep) -> GroupResponse {
         let mut cause = None;
         let mut left = Vec::with_capacity(members.len());
         for LeavingMember { member, instance, reason } in members {
@@ -196,7 +196,7 @@ impl Group {
             left.push(has_left);
         }
         self.after_removal(cause, turn);
-        GroupAnswer::Left(left)
+        GroupResponse::Left(left)
     }
 
     /// Resolves the member that leaves. Returns `None` if it had only been given an id, which is now discarded.

@@ -5,7 +5,7 @@ use super::group::{Group, Phase, because};
 use super::member::{Member, Waits, bytes_of};
 use super::turn::GroupStep;
 use crate::fold::Ticket;
-use duramen_api::groups::{GROUP_BYTES_MAX, GroupAnswer, GroupError, JoinGroup, MEMBERS_MAX};
+use duramen_api::groups::{GROUP_BYTES_MAX, GroupResponse, GroupError, JoinGroup, MEMBERS_MAX};
 
 /// The maximum number of characters of the client's name at the start of a member id.
 const ID_CLIENT_CHARS_MAX: usize = 100;
@@ -17,7 +17,7 @@ impl Group {
         ticket: Ticket,
         join: JoinGroup,
         turn: &mut GroupStep,
-    ) -> Result<Option<GroupAnswer>, GroupError> {
+    ) -> Result<Option<GroupResponse>, GroupError> {
         self.become_classic()?;
         self.check_fit(&join)?;
         let id = join.member.clone();
@@ -39,7 +39,7 @@ impl Group {
         };
         if is_repeated {
             self.renew(&id, turn);
-            return Ok(Some(GroupAnswer::Joined(self.joined(&id))));
+            return Ok(Some(GroupResponse::Joined(self.joined(&id))));
         }
         let earlier = self.members.remove(&id);
         self.enter(id, earlier, ticket, join, turn);
@@ -70,7 +70,7 @@ impl Group {
         ticket: Ticket,
         join: JoinGroup,
         turn: &mut GroupStep,
-    ) -> Result<Option<GroupAnswer>, GroupError> {
+    ) -> Result<Option<GroupResponse>, GroupError> {
         let name = join.instance.as_ref().unwrap_or(&join.client);
         let name: String = name.chars().take(ID_CLIENT_CHARS_MAX).collect();
         let random = uuid::Builder::from_random_bytes(turn.fresh.to_be_bytes()).into_uuid();
@@ -98,7 +98,7 @@ impl Group {
         ticket: Ticket,
         join: JoinGroup,
         turn: &mut GroupStep,
-    ) -> Option<GroupAnswer> {
+    ) -> Option<GroupResponse> {
         let mut earlier = self.members.remove(old)?;
         if let Some(waits) = earlier.waits.take() {
             turn.answer(waits.ticket(), Err(GroupError::FencedInstance));
@@ -133,7 +133,7 @@ impl Group {
             old.clone_into(&mut joined.leader);
             joined.members.clear();
         }
-        Some(GroupAnswer::Joined(joined))
+        Some(GroupResponse::Joined(joined))
     }
 
     /// Puts the member into the next generation.

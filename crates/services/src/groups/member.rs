@@ -3,7 +3,7 @@
 use super::super::fold::Ticket;
 use super::permission::Owner;
 use duramen_api::groups::{
-    GROUP_BYTES_MAX, GroupError, JoinGroup, MEMBER_TEXT_BYTES_MAX, PROTOCOLS_MAX, Protocol,
+    GROUP_BYTES_MAX, GroupError, JoinGroup, MEMBER_TEXT_BYTES_MAX, PROTOCOLS_MAX, AssignmentProtocol,
     SESSION_TIMEOUT_MAX, SESSION_TIMEOUT_MIN, consumer,
 };
 use duramen_model::{Payload, TopicName};
@@ -17,7 +17,7 @@ pub(super) struct Member {
     pub host: String,
     pub session_timeout: Duration,
     pub rebalance_timeout: Duration,
-    pub protocols: Vec<Protocol>,
+    pub protocols: Vec<AssignmentProtocol>,
     /// The subscription parsed from `protocols`. Meaningful only in a group of consumers.
     pub subscription: Subscription,
     /// The client that the member joined as. `None` if it joined at an earlier coordinator, or without access control.
@@ -41,7 +41,7 @@ pub(super) struct Subscription {
 }
 
 impl Subscription {
-    pub fn of(protocols: &[Protocol]) -> Self {
+    pub fn of(protocols: &[AssignmentProtocol]) -> Self {
         let (mut topics, mut is_whole) = (Vec::new(), true);
         for protocol in protocols {
             is_whole &= consumer::read_topics(&protocol.metadata, &mut topics);
@@ -128,7 +128,7 @@ impl Member {
 }
 
 /// Returns the total size of the protocols' names and metadata.
-pub(super) fn bytes_of(protocols: &[Protocol]) -> usize {
+pub(super) fn bytes_of(protocols: &[AssignmentProtocol]) -> usize {
     protocols.iter().map(|protocol| protocol.name.len() + protocol.metadata.len()).sum()
 }
 

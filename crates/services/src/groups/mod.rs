@@ -43,15 +43,15 @@ pub use turn::Options;
 use super::fold::{Moment, Service, Step, Ticket};
 use bytes::Bytes;
 use cleanup::Cleanup;
-use duramen_api::groups::assigned::{ConsumerAnswer, ConsumerError, ConsumerRequest, GroupType};
+use duramen_api::groups::assigned::{ConsumerResponse, ConsumerError, ConsumerRequest, GroupType};
 use duramen_api::groups::share::{
-    RelayError, Relayed, RelayedAnswer, ShareAnswer, ShareError, ShareRequest,
+    RelayError, RelayedShareRequest, RelayedShareResponse, ShareGroupResponse, ShareError, ShareRequest,
 };
 use duramen_api::groups::{
-    CallerPermissions, GROUP_ID_BYTES_MAX, GROUPS_MAX, GroupAnswer, GroupError, GroupRequest,
-    ListedGroup, RestoredPositions, TopicPartition,
+    CallerPermissions, GROUP_ID_BYTES_MAX, GROUPS_MAX, GroupResponse, GroupError, GroupRequest,
+    ListedGroup, RestoredGroupOffsets, TopicPartition,
 };
-use duramen_api::transactions::PositionsRequest;
+use duramen_api::transactions::TxnOffsetsRequest;
 use duramen_model::Chance;
 use duramen_observe::metrics::Counter;
 use group::Group;
@@ -92,11 +92,11 @@ pub enum Request {
     /// A client's request to the named share group.
     Share(String, ShareRequest, CallerPermissions),
     /// A request that any node relays to the named share group.
-    Relayed(String, Relayed),
+    Relayed(String, RelayedShareRequest),
     /// A transaction's request to the named group.
-    Transactional(String, PositionsRequest, CallerPermissions),
+    Transactional(String, TxnOffsetsRequest, CallerPermissions),
     /// Restores committed offsets into the named group. The response is an [`Answer::Group`].
-    Restore(String, RestoredPositions),
+    Restore(String, RestoredGroupOffsets),
     /// Lists all groups of this partition.
     List,
     /// Checks all groups against this node's catalogue, which the controller has just confirmed.
@@ -107,13 +107,13 @@ pub enum Request {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Answer {
     /// The response to [`Request::Group`].
-    Group(Result<GroupAnswer, GroupError>),
+    Group(Result<GroupResponse, GroupError>),
     /// The response to [`Request::Consumer`].
-    Consumer(Result<ConsumerAnswer, ConsumerError>),
+    Consumer(Result<ConsumerResponse, ConsumerError>),
     /// The response to [`Request::Share`].
-    Share(Result<ShareAnswer, ShareError>),
+    Share(Result<ShareGroupResponse, ShareError>),
     /// The response to [`Request::Relayed`].
-    Relayed(Result<RelayedAnswer, RelayError>),
+    Relayed(Result<RelayedShareResponse, RelayError>),
     /// The response to [`Request::Transactional`].
     Transactional(Result<Vec<TopicPartition>, GroupError>),
     /// The response to [`Request::List`].
@@ -257,7 +257,7 @@ fn ask(
     request: GroupRequest,
     by: &CallerPermissions,
     turn: &mut GroupStep,
-) -> Result<Option<GroupAnswer>, GroupError> {
+) -> Result<Option<GroupResponse>, GroupError> {
     if group.is_unreadable {
         return Err(GroupError::Newer);
     }
@@ -276,7 +276,7 @@ fn ask(
         GroupRequest::Commit(commit) => group.commit(commit, turn),
         GroupRequest::Fetch(partitions) => Ok(group.fetch(partitions)),
         GroupRequest::Describe if group.is_nothing() => Err(GroupError::UnknownGroup),
-        GroupRequest::Describe => Ok(GroupAnswer::Described(group.described(turn.now.monotonic))),
+        GroupRequest::Describe => Ok(GroupResponse::Described(group.described(turn.now.monotonic))),
         GroupRequest::Delete => pending.delete_group(group, by, turn),
         GroupRequest::DeletePositions(partitions) => {
             pending.delete_positions(group, partitions, turn)
@@ -408,7 +408,7 @@ impl Service for Groups {
             }
             Request::Restore(group, positions) => {
                 let answer = self.restore(&group, positions, &mut turn);
-                turn.answer(ticket, answer.map(|()| GroupAnswer::Done));
+                turn.answer(ticket, answer.map(|()| GroupResponse::Done));
             }
             Request::List => {
                 let listed = self.groups.values().map(Group::listed);
@@ -455,8 +455,8 @@ impl Service for Groups {
     /// confirmation.
     fn is_hint(answer: &Answer) -> bool {
         match answer {
-            Answer::Relayed(Ok(RelayedAnswer::Woken)) => true,
-            Answer::Relayed(Ok(RelayedAnswer::Exchanged(exchanged))) => exchanged
+            Answer::Relayed(Ok(RelayedShareResponse::Woken)) => true,
+            Answer::Relayed(Ok(RelayedShareResponse::Exchanged(exchanged))) => exchanged
                 .partitions
                 .iter()
                 .all(|one| one.acked.is_none() && one.acquired.is_empty()),

@@ -4,7 +4,7 @@ use super::Request;
 use duramen_api::groups::GroupRequest;
 use duramen_api::groups::assigned::ConsumerRequest;
 use duramen_api::groups::share::ShareRequest;
-use duramen_api::transactions::PositionsRequest;
+use duramen_api::transactions::TxnOffsetsRequest;
 
 impl Request {
     /// See [`Service::describe`](crate::fold::Service::describe).
@@ -25,9 +25,9 @@ impl Request {
             },
             Self::Relayed(group, _) => ("ShareDeliveries", group),
             Self::Transactional(group, request, _) => match request {
-                PositionsRequest::Commit { .. } => ("CommitInTransaction", group),
-                PositionsRequest::Mark(_) => ("MarkPositions", group),
-                PositionsRequest::Pending => ("PendingPositions", group),
+                TxnOffsetsRequest::Commit { .. } => ("CommitInTransaction", group),
+                TxnOffsetsRequest::Mark(_) => ("MarkPositions", group),
+                TxnOffsetsRequest::Pending => ("PendingPositions", group),
             },
             Self::Restore(group, _) => ("RestorePositions", group),
             Self::CleanUp => ("CleanUp", ""),

@@ -9,10 +9,10 @@ use super::turn::GroupStep;
 use super::{Groups, stored};
 use bytes::{Buf, BufMut, Bytes};
 use duramen_api::groups::{
-    CallerPermissions, CommitPositions, GROUP_ID_BYTES_MAX, GROUPS_MAX, GroupAnswer, GroupError,
+    CallerPermissions, CommitOffsets, GROUP_ID_BYTES_MAX, GROUPS_MAX, GroupResponse, GroupError,
     GroupRequest, TopicPartition,
 };
-use duramen_api::transactions::PositionsRequest;
+use duramen_api::transactions::TxnOffsetsRequest;
 use duramen_model::batch::Marker;
 use duramen_model::{Timestamp, TopicName};
 use std::collections::{BTreeMap, BTreeSet};
@@ -127,7 +127,7 @@ impl Pending {
         group: &mut Group,
         by: &CallerPermissions,
         turn: &mut GroupStep,
-    ) -> Result<GroupAnswer, GroupError> {
+    ) -> Result<GroupResponse, GroupError> {
         let held = self.partitions(&group.id);
         if let Some(client) = by {
             check_all(held.iter().map(|at| &at.topic), &**client)?;
@@ -136,7 +136,7 @@ impl Pending {
             group.delete(turn)?;
         }
         self.remove_positions(&group.id, |_| true, turn);
-        Ok(GroupAnswer::Done)
+        Ok(GroupResponse::Done)
     }
 
     /// Deletes a group's committed offsets, and the matching pending offsets of open transactions.
@@ -145,7 +145,7 @@ impl Pending {
         group: &mut Group,
         partitions: Vec<TopicPartition>,
         turn: &mut GroupStep,
-    ) -> Result<GroupAnswer, GroupError> {
+    ) -> Result<GroupResponse, GroupError> {
         if group.is_nothing() && self.partitions(&group.id).is_empty() {
             return Err(GroupError::UnknownGroup);
         }
@@ -154,7 +154,7 @@ impl Pending {
             partitions.into_iter().partition(|at| read.contains(&at.topic));
         group.remove_positions(|at, _| removed.contains(at), turn);
         self.remove_positions(&group.id, |at| removed.contains(at), turn);
-        Ok(GroupAnswer::Kept(kept.into_iter().map(|at| at.topic).collect()))
+        Ok(GroupResponse::Kept(kept.into_iter().map(|at| at.topic).collect()))
     }
 
     /// Removes pending offsets. Their transactions stay open.
@@ -212,7 +212,7 @@ impl Groups {
     pub(super) fn ask_transactional(
         &mut self,
         id: &str,
-        request: PositionsRequest,
+        request: TxnOffsetsRequest,
         by: &CallerPermissions,
         turn: &mut GroupStep,
     ) -> Result<Vec<TopicPartition>, GroupError> {
@@ -226,14 +226,14 @@ impl Groups {
             return Err(GroupError::Newer);
         }
         let done = match request {
-            PositionsRequest::Pending => {
+            TxnOffsetsRequest::Pending => {
                 return Ok(self.pending.partitions(id));
             }
-            PositionsRequest::Commit { .. } if self.shares.has(id) => Err(GroupError::UnknownGroup),
-            PositionsRequest::Commit { producer_id, number, commit } => {
+            TxnOffsetsRequest::Commit { .. } if self.shares.has(id) => Err(GroupError::UnknownGroup),
+            TxnOffsetsRequest::Commit { producer_id, number, commit } => {
                 self.hold((id.into(), producer_id), number, commit, by, turn)
             }
-            PositionsRequest::Mark(marker) => {
+            TxnOffsetsRequest::Mark(marker) => {
                 self.mark((id.into(), marker.producer_id), marker, turn);
                 Ok(())
             }
@@ -246,7 +246,7 @@ impl Groups {
         &mut self,
         key: Key,
         number: u32,
-        commit: CommitPositions,
+        commit: CommitOffsets,
         by: &CallerPermissions,
         turn: &mut GroupStep,
     ) -> Result<(), GroupError> {

@@ -6,8 +6,8 @@ use super::stored;
 use super::turn::GroupStep;
 use duramen_api::groups::assigned::ConsumerError;
 use duramen_api::groups::{
-    COMMIT_BYTES_MAX, CommitPositions, GroupAnswer, GroupError, POSITION_TEXT_BYTES_MAX,
-    POSITIONS_MAX, Position, TopicPartition, consumer,
+    COMMIT_BYTES_MAX, CommitOffsets, GroupResponse, GroupError, POSITION_TEXT_BYTES_MAX,
+    POSITIONS_MAX, CommittedOffset, TopicPartition, consumer,
 };
 use duramen_model::{Timestamp, TopicId, TopicName};
 use std::collections::BTreeSet;
@@ -18,7 +18,7 @@ const RENEWED_AFTER_MS: i64 = 60 * 60 * 1_000;
 /// A stored committed offset.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Committed {
-    pub position: Position,
+    pub position: CommittedOffset,
     pub at: Timestamp,
     /// The id of the topic. If the record has none, this is `None` until [`Group::reconcile`] runs.
     pub topic: Option<TopicId>,
@@ -29,9 +29,9 @@ pub(super) struct Committed {
 impl Group {
     pub fn commit(
         &mut self,
-        commit: CommitPositions,
+        commit: CommitOffsets,
         turn: &mut GroupStep,
-    ) -> Result<GroupAnswer, GroupError> {
+    ) -> Result<GroupResponse, GroupError> {
         self.check_committer(&commit, turn)?;
         let has_members = self.has_members();
         self.check_room(&commit.positions)?;
@@ -50,10 +50,10 @@ impl Group {
             turn.change(key, Some(stored::position(&committed)));
             self.positions.insert(partition, committed);
         }
-        Ok(GroupAnswer::Done)
+        Ok(GroupResponse::Done)
     }
 
-    pub fn check_room(&self, positions: &[(TopicPartition, Position)]) -> Result<(), GroupError> {
+    pub fn check_room(&self, positions: &[(TopicPartition, CommittedOffset)]) -> Result<(), GroupError> {
         if positions.iter().any(|(_, position)| position.text.len() > POSITION_TEXT_BYTES_MAX) {
             return Err(GroupError::PositionTextTooLong);
         }
@@ -73,7 +73,7 @@ impl Group {
     /// Checks the member that commits, in a group of either type. A commit without one needs a group without members.
     pub fn check_committer(
         &mut self,
-        commit: &CommitPositions,
+        commit: &CommitOffsets,
         turn: &GroupStep,
     ) -> Result<(), GroupError> {
         let Some(by) = &commit.by else {
@@ -93,7 +93,7 @@ impl Group {
         Ok(())
     }
 
-    pub fn fetch(&self, partitions: Option<Vec<TopicPartition>>) -> GroupAnswer {
+    pub fn fetch(&self, partitions: Option<Vec<TopicPartition>>) -> GroupResponse {
         let position = |partition: &TopicPartition| {
             self.positions.get(partition).map(|committed| committed.position.clone())
         };
@@ -102,15 +102,15 @@ impl Group {
             let position = position(&partition);
             (partition, position)
         });
-        GroupAnswer::Positions(found.collect())
+        GroupResponse::Positions(found.collect())
     }
 
     /// Deletes all records of a group without members.
-    pub fn delete(&mut self, turn: &mut GroupStep) -> Result<GroupAnswer, GroupError> {
+    pub fn delete(&mut self, turn: &mut GroupStep) -> Result<GroupResponse, GroupError> {
         self.check_empty()?;
         self.remove_positions(|_, _| true, turn);
         self.remove_record(turn);
-        Ok(GroupAnswer::Done)
+        Ok(GroupResponse::Done)
     }
 
     /// The topics that members read; `None` if that is not known.

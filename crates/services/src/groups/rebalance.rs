@@ -5,8 +5,8 @@ use super::member::{Member, Waits};
 use super::turn::GroupStep;
 use crate::fold::Ticket;
 use duramen_api::groups::{
-    GROUP_BYTES_MAX, GroupAnswer, GroupError, Joined, JoinedMember, MemberExit,
-    SESSION_TIMEOUT_MIN, SyncGroup, Synced,
+    GROUP_BYTES_MAX, GroupResponse, GroupError, JoinGroupOutcome, JoinedMember, MemberExit,
+    SESSION_TIMEOUT_MIN, SyncGroup, SyncGroupOutcome,
 };
 use duramen_model::Payload;
 use std::collections::{BTreeMap, HashMap};
@@ -92,7 +92,7 @@ impl Group {
             }
         }
         for (id, ticket) in waiting {
-            turn.answer(ticket, Ok(GroupAnswer::Joined(self.joined(&id))));
+            turn.answer(ticket, Ok(GroupResponse::Joined(self.joined(&id))));
         }
     }
 
@@ -128,14 +128,14 @@ impl Group {
     }
 
     /// Builds a member's join response for the current generation. Only the leader gets the list of members.
-    pub fn joined(&self, id: &str) -> Joined {
+    pub fn joined(&self, id: &str) -> JoinGroupOutcome {
         let listed = if id == self.leader { Some(&self.members) } else { None };
         let members = listed.into_iter().flatten().map(|(id, member)| JoinedMember {
             member: id.clone(),
             instance: member.instance.clone(),
             metadata: member.metadata(&self.protocol),
         });
-        Joined {
+        JoinGroupOutcome {
             member: id.to_owned(),
             generation: self.generation,
             protocol_type: self.protocol_type.clone(),
@@ -152,7 +152,7 @@ impl Group {
         ticket: Ticket,
         sync: SyncGroup,
         turn: &mut GroupStep,
-    ) -> Result<Option<GroupAnswer>, GroupError> {
+    ) -> Result<Option<GroupResponse>, GroupError> {
         let SyncGroup { by, protocol_type, protocol, assignments } = sync;
         self.check_generation(&by)?;
         if protocol_type.is_some_and(|named| named != self.protocol_type)
@@ -171,7 +171,7 @@ impl Group {
             Phase::Preparing { .. } => Err(GroupError::RebalanceInProgress),
             Phase::Stable => {
                 member.has_synced = true;
-                Ok(Some(GroupAnswer::Synced(self.synced(&by.member))))
+                Ok(Some(GroupResponse::Synced(self.synced(&by.member))))
             }
             Phase::Completing => {
                 member.has_synced = true;
@@ -212,13 +212,13 @@ impl Group {
             }
         }
         for (id, ticket) in waiting {
-            turn.answer(ticket, Ok(GroupAnswer::Synced(self.synced(&id))));
+            turn.answer(ticket, Ok(GroupResponse::Synced(self.synced(&id))));
         }
     }
 
-    fn synced(&self, id: &str) -> Synced {
+    fn synced(&self, id: &str) -> SyncGroupOutcome {
         let member = self.members.get(id);
-        Synced {
+        SyncGroupOutcome {
             protocol_type: self.protocol_type.clone(),
             protocol: self.protocol.clone(),
             assignment: member.map(|member| member.assignment.clone()).unwrap_or_default(),

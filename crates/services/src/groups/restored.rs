@@ -59,14 +59,14 @@ pub fn correction(
 mod tests {
     use super::super::positions::Committed;
     use super::*;
-    use duramen_api::groups::Position;
+    use duramen_api::groups::CommittedOffset;
 
     #[test]
     fn pending_positions_go_and_others_are_lowered_or_renewed() {
         let at = TopicPartition { topic: TopicName::new("orders").unwrap(), partition: 0 };
         let (key, now) = (stored::position_key("g", &at), Timestamp(RENEWED_AFTER_MS));
         let value = |offset, at, topic| {
-            let position = Position { offset, leader_epoch: -1, text: "text".into() };
+            let position = CommittedOffset { offset, leader_epoch: -1, text: "text".into() };
             let topic = Some(TopicId(topic));
             stored::position(&Committed { position, at, topic, stores_topic: true })
         };

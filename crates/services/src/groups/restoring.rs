@@ -7,7 +7,7 @@ use super::turn::GroupStep;
 use super::{Groups, share};
 use crate::fold::Change;
 use duramen_api::groups::{
-    GROUP_ID_BYTES_MAX, GROUPS_MAX, GroupError, Position, RestoredPositions, TopicPartition,
+    GROUP_ID_BYTES_MAX, GROUPS_MAX, GroupError, CommittedOffset, RestoredGroupOffsets, TopicPartition,
 };
 use duramen_model::{Timestamp, TopicId};
 
@@ -25,7 +25,7 @@ pub struct StoredPosition {
     pub at: TopicPartition,
     /// The id of the topic. Older records have none.
     pub topic: Option<TopicId>,
-    pub position: Position,
+    pub position: CommittedOffset,
 }
 
 impl StoredPosition {
@@ -53,7 +53,7 @@ impl Groups {
     pub(super) fn restore(
         &mut self,
         id: &str,
-        restored: RestoredPositions,
+        restored: RestoredGroupOffsets,
         turn: &mut GroupStep,
     ) -> Result<(), GroupError> {
         let (name, number) = &restored.topic;
@@ -86,14 +86,14 @@ impl Groups {
 impl Group {
     fn restore_positions(
         &mut self,
-        RestoredPositions { topic: (name, number), positions, .. }: RestoredPositions,
+        RestoredGroupOffsets { topic: (name, number), positions, .. }: RestoredGroupOffsets,
         turn: &mut GroupStep,
     ) -> Result<(), GroupError> {
         if self.is_unreadable {
             return Err(GroupError::Newer);
         }
         self.reconcile(turn);
-        let is_new = |(at, _): &(TopicPartition, Position)| {
+        let is_new = |(at, _): &(TopicPartition, CommittedOffset)| {
             self.positions
                 .get(at)
                 .is_none_or(|known| known.topic != Some(number) || !known.stores_topic)

@@ -5,7 +5,7 @@ use super::group::Group;
 use super::member::{Member, Subscription};
 use super::positions::Committed;
 use bytes::{Buf, BufMut, Bytes, TryGetError};
-use duramen_api::groups::{MEMBERS_MAX, PROTOCOLS_MAX, Position, Protocol, TopicPartition};
+use duramen_api::groups::{MEMBERS_MAX, PROTOCOLS_MAX, CommittedOffset, AssignmentProtocol, TopicPartition};
 use duramen_model::{Payload, Timestamp, TopicId, TopicName};
 use std::string::FromUtf8Error;
 use std::time::Duration;
@@ -100,7 +100,7 @@ pub(super) fn read_position(value: &[u8]) -> Result<Committed, Unreadable> {
     let mut reader = Reader::new(Bytes::copy_from_slice(value), version)?;
     let (offset, leader_epoch) = (reader.0.try_get_i64()?, reader.0.try_get_i32()?);
     let at = Timestamp(reader.0.try_get_i64()?);
-    let position = Position { offset, leader_epoch, text: reader.text()? };
+    let position = CommittedOffset { offset, leader_epoch, text: reader.text()? };
     let topic = stores_topic.then(|| reader.0.try_get_u32().map(TopicId)).transpose()?;
     reader.end(Committed { position, at, topic, stores_topic })
 }
@@ -191,7 +191,7 @@ impl Reader {
         let rebalance_timeout = Duration::from_millis(self.0.try_get_u64()?);
         let mut protocols = Vec::new();
         for _ in 0..self.count(PROTOCOLS_MAX)? {
-            protocols.push(Protocol { name: self.text()?, metadata: Payload(self.bytes()?) });
+            protocols.push(AssignmentProtocol { name: self.text()?, metadata: Payload(self.bytes()?) });
         }
         let assignment = Payload(self.bytes()?);
         let (expires, waits, has_synced) = (Duration::ZERO, None, true);

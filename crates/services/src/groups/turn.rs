@@ -5,7 +5,7 @@ use super::{Answer, TopicList, Topics};
 use crate::fold::{Change, Moment, Step, Ticket};
 use bytes::Bytes;
 use duramen_api::groups::POSITIONS_RETENTION;
-use duramen_api::groups::{GroupAnswer, GroupError};
+use duramen_api::groups::{GroupResponse, GroupError};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -57,7 +57,7 @@ pub(super) struct GroupStep {
 }
 
 impl GroupStep {
-    pub fn answer(&mut self, ticket: Ticket, answer: Result<GroupAnswer, GroupError>) {
+    pub fn answer(&mut self, ticket: Ticket, answer: Result<GroupResponse, GroupError>) {
         self.step.answers.push((ticket, Answer::Group(answer)));
     }
 

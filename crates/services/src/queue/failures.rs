@@ -1,7 +1,7 @@
 //! The last delivery failure of each message. A message without a failure has no entry.
 
 use super::stored::StoredFailure;
-use duramen_api::queue::{ERROR_BYTES_MAX, Failure, LEASE_ENDED};
+use duramen_api::queue::{ERROR_BYTES_MAX, DeliveryFailure, LEASE_ENDED};
 use duramen_model::Timestamp;
 use std::collections::HashMap;
 
@@ -69,9 +69,9 @@ impl StoredFailure {
     }
 
     /// Converts the failure to the form that clients see.
-    pub fn shown(&self, is_dead: bool) -> Failure {
+    pub fn shown(&self, is_dead: bool) -> DeliveryFailure {
         let (attempts, time) = (self.attempts, Timestamp(self.at / 1_000));
-        Failure { attempts, error: self.text().to_owned(), time, is_dead }
+        DeliveryFailure { attempts, error: self.text().to_owned(), time, is_dead }
     }
 }
 

@@ -37,7 +37,7 @@ use super::fold::{Change, Moment, Service, Step, Ticket};
 use bytes::{BufMut, Bytes, BytesMut};
 use changes::{SEAL, note, removal, room, stored};
 use duramen_api::queue::{
-    Dequeue, Enqueued, HELD_MAX, MessageId, NewMessage, Offer, OfferRequest, QueueError,
+    LeaseMessagesRequest, EnqueueOutcome, HELD_MAX, MessageId, NewMessage, ShardDeliveryPreview, DeliveryPreviewRequest, QueueError,
     QueueStatus, Xid,
 };
 use duramen_model::{Chance, Timestamp};
@@ -131,7 +131,7 @@ impl QueueShard {
         messages: Vec<NewMessage>,
         now: i64,
         step: &mut Step<Answer>,
-    ) -> Result<Vec<Enqueued>, QueueError> {
+    ) -> Result<Vec<EnqueueOutcome>, QueueError> {
         if self.messages.len() + messages.len() > HELD_MAX {
             return Err(QueueError::Full);
         }
@@ -143,7 +143,7 @@ impl QueueShard {
         let enqueued = messages.into_iter().zip(first..).map(|(message, ready)| {
             let same = self.messages.find_unique(&message.queue, &message.unique_key);
             if let Some(same) = same {
-                return Enqueued { id: self.id(self.messages.get(same).id), is_new: false };
+                return EnqueueOutcome { id: self.id(self.messages.get(same).id), is_new: false };
             }
             let id = self.next_id(now);
             let stored = stored(message, now, ready);
@@ -158,7 +158,7 @@ impl QueueShard {
                 self.recent.add(id, stored.clone());
             }
             step.changes.push(Change { key, value: Some(stored) });
-            Enqueued { id: self.id(id), is_new: true }
+            EnqueueOutcome { id: self.id(id), is_new: true }
         });
         let enqueued = enqueued.collect();
         queues.iter().for_each(|queue| self.serve(queue, now, step));
@@ -353,7 +353,7 @@ impl Service for QueueShard {
                 Answer::Enqueued(self.enqueue(messages, now, &mut step))
             }
             Request::Seal(generation) => Answer::Sealed(self.seal(generation, &mut step)),
-            Request::Look(OfferRequest { queue, limit, wait, workers }) => {
+            Request::Look(DeliveryPreviewRequest { queue, limit, wait, workers }) => {
                 let offer = self.messages.offer(&queue, limit, now);
                 if offer.ranks.is_empty() && !wait.is_zero() {
                     let until = moment.monotonic + wait;
@@ -362,7 +362,7 @@ impl Service for QueueShard {
                 }
                 Answer::Offered(offer)
             }
-            Request::Dequeue(Dequeue { queue, limit, wait, lease }) => {
+            Request::Dequeue(LeaseMessagesRequest { queue, limit, wait, lease }) => {
                 let leased = self.lease(&queue, (limit, lease), now, &mut step);
                 if leased.is_empty() && !wait.is_zero() {
                     let until = moment.monotonic + wait;
@@ -415,7 +415,7 @@ impl Service for QueueShard {
         let ended = self.polls.ended(moment.monotonic).into_iter();
         step.answers.extend(ended.map(|ticket| (ticket, Answer::Leased(Vec::new()))));
         let ended = self.looks.ended(moment.monotonic).into_iter();
-        step.answers.extend(ended.map(|ticket| (ticket, Answer::Offered(Offer::default()))));
+        step.answers.extend(ended.map(|ticket| (ticket, Answer::Offered(ShardDeliveryPreview::default()))));
         step
     }
 

@@ -12,7 +12,7 @@ use super::changes::removal;
 use super::stored::{StoredMessage, StoredNumbers, StoredResult};
 use crate::fold::Change;
 use bytes::{BufMut, Bytes, BytesMut};
-use duramen_api::queue::{MessageId, RESULT_BYTES_MAX, ToProduce, Xid};
+use duramen_api::queue::{MessageId, RESULT_BYTES_MAX, JobResultRecord, Xid};
 use duramen_model::Timestamp;
 use prost::Message;
 use std::collections::{BTreeMap, HashMap};
@@ -45,7 +45,7 @@ pub struct Outgoing {
     /// The id of the message that produced the result.
     pub id: MessageId,
     /// The record to append, and its destination.
-    pub produce: ToProduce,
+    pub produce: JobResultRecord,
     /// The time at which the message was finished.
     pub at: Timestamp,
     /// The epoch, counted across all producers that the shard has used for the partition.
@@ -113,7 +113,7 @@ impl Outbox {
     }
 
     /// Adds a result, and the changes that store it.
-    pub fn add(&mut self, id: Xid, produce: &ToProduce, at: Timestamp, changes: &mut Vec<Change>) {
+    pub fn add(&mut self, id: Xid, produce: &JobResultRecord, at: Timestamp, changes: &mut Vec<Change>) {
         let target = (produce.topic, produce.partition);
         let numbers = self.numbers(target);
         let result = StoredResult {
@@ -190,7 +190,7 @@ impl Outbox {
     pub fn next(&self, target: Target, shard: u32) -> Vec<Outgoing> {
         let StoredNumbers { epoch, first, .. } = self.numbers(target);
         let next = self.waiting(target).take(UNDER_WAY_MAX).map(|(id, result)| {
-            let produce = ToProduce {
+            let produce = JobResultRecord {
                 topic: result.topic,
                 partition: result.partition,
                 key: result.key.clone().map(Into::into),

@@ -4,8 +4,8 @@ use super::stored::{Head, StoredMessage};
 use super::{Outgoing, Progress, SweepCursor, Target};
 use bytes::Bytes;
 use duramen_api::queue::{
-    Delivery, Dequeue, Enqueued, ListCursor, ListRequest, MessageId, MessageRef, MessageStatus,
-    NewMessage, Offer, OfferRequest, QueueError, QueueStatus, Settle, Sweep, Xid,
+    Delivery, LeaseMessagesRequest, EnqueueOutcome, ListCursor, ListRequest, MessageId, MessageRef, MessageStatus,
+    NewMessage, ShardDeliveryPreview, DeliveryPreviewRequest, QueueError, QueueStatus, SettleMessageRequest, QueueSweepKind, Xid,
 };
 use duramen_model::{Payload, Timestamp};
 use prost::Message;
@@ -22,11 +22,11 @@ pub enum Request {
     Seal(u64),
     /// Reports what a queue would deliver next. The response is [`Answer::Offered`], sent at the latest when the wait
     /// times out.
-    Look(OfferRequest),
+    Look(DeliveryPreviewRequest),
     /// Leases messages. The response is [`Answer::Leased`], sent at the latest when the wait times out.
-    Dequeue(Dequeue),
+    Dequeue(LeaseMessagesRequest),
     /// Applies workers' verdicts on leased messages. The response is [`Answer::Settled`].
-    Settle(Vec<Settle>),
+    Settle(Vec<SettleMessageRequest>),
     /// Releases messages that were leased but could not be delivered. The response is [`Answer::Noted`].
     Undelivered(Vec<Xid>),
     /// Lists the shard's queues. The response is [`Answer::Queues`].
@@ -38,20 +38,20 @@ pub enum Request {
     /// Returns the next messages of a queue without leasing them. The response is [`Answer::Peeked`].
     Peek(String, usize),
     /// Performs one step of a purge or redrive. The response is [`Answer::Swept`].
-    Sweep(String, Sweep, SweepCursor),
+    Sweep(String, QueueSweepKind, SweepCursor),
     /// Looks up one message. The response is [`Answer::Shown`].
     Show(MessageRef),
     /// Returns one page of a listing. The response is [`Answer::Listed`].
     List(ListRequest),
     /// Removes or redrives one message. The response is [`Answer::MessageSwept`].
-    SweepMessage(MessageRef, Sweep),
+    SweepMessage(MessageRef, QueueSweepKind),
 }
 
 /// The response to a [`Request`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Answer {
     /// One entry for each message.
-    Enqueued(Result<Vec<Enqueued>, QueueError>),
+    Enqueued(Result<Vec<EnqueueOutcome>, QueueError>),
     /// The leased messages. Empty if none became ready in time.
     Leased(Vec<Leased>),
     /// Whether each verdict had any effect.
@@ -65,7 +65,7 @@ pub enum Answer {
     /// Whether the shard was empty.
     Sealed(bool),
     /// The ranks of the messages that would be delivered next.
-    Offered(Offer),
+    Offered(ShardDeliveryPreview),
     /// The change is stored.
     Noted,
     /// The next messages, which have not been leased.

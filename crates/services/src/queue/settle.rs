@@ -5,14 +5,14 @@ use super::failures::shortened;
 use super::stored::{Event, Note, StoredFailure, StoredState as State};
 use super::{Answer, QueueShard, after};
 use crate::fold::Step;
-use duramen_api::queue::{QueueError, Settle, Verdict, Xid};
+use duramen_api::queue::{QueueError, SettleMessageRequest, SettleAction, Xid};
 use duramen_model::Timestamp;
 use std::collections::HashSet;
 
 impl QueueShard {
     pub(super) fn settle(
         &mut self,
-        settled: &[Settle],
+        settled: &[SettleMessageRequest],
         now: i64,
         step: &mut Step<Answer>,
     ) -> Result<Vec<bool>, QueueError> {
@@ -22,13 +22,13 @@ impl QueueShard {
         let with_error = settled.iter().filter(|settle| !settle.error.is_empty());
         let room = self.messages.failures.room(with_error.count());
         let (mut returned, mut errors, mut released) = (Vec::new(), Vec::new(), Vec::new());
-        let done = settled.iter().map(|Settle { id, attempt, verdict, produce, error }| {
+        let done = settled.iter().map(|SettleMessageRequest { id, attempt, verdict, produce, error }| {
             let Some(at) = self.messages.find(id.xid) else { return false };
             let message = self.messages.get(at);
             let is_held = message.state == State::Leased
                 && attempt.is_none_or(|attempt| attempt == message.attempts);
             match verdict {
-                Verdict::Done => {
+                SettleAction::Done => {
                     self.messages.remove(at);
                     match produce {
                         None => step.changes.push(removal(id.xid)),
@@ -39,18 +39,18 @@ impl QueueShard {
                     }
                 }
                 _ if !is_held => return false,
-                Verdict::Release => released.push(id.xid),
-                Verdict::Return(delay) if delay.is_zero() => {
+                SettleAction::Release => released.push(id.xid),
+                SettleAction::Return(delay) if delay.is_zero() => {
                     returned.push(id.xid);
                     errors.push(shortened(error, room));
                 }
-                Verdict::Return(delay) => {
+                SettleAction::Return(delay) => {
                     let errors = vec![shortened(error, room)];
                     let note = Note { at: after(now, *delay), ..return_note(now, errors) };
                     self.return_message(at, &note, 0);
                     add(note, [id.xid], step);
                 }
-                Verdict::Extend(lease) => {
+                SettleAction::Extend(lease) => {
                     let until = after(now, *lease);
                     self.messages.set(at, State::Leased, until);
                     note(Event::Extended, until, [id.xid], "", step);

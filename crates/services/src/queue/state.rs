@@ -9,7 +9,7 @@ use super::lane::{Lane, Ranked, Turns};
 use super::size::Size;
 use super::stored::{Head, StoredFailure, StoredState as State};
 use super::unique::UniqueKeys;
-use duramen_api::queue::{ANSWER_BYTES_MAX, DEAD_SUFFIX, MessageStatus, Offer, Xid};
+use duramen_api::queue::{ANSWER_BYTES_MAX, DEAD_SUFFIX, MessageStatus, ShardDeliveryPreview, Xid};
 use duramen_model::Timestamp;
 use hashbrown::HashTable;
 use slab::Slab;
@@ -286,8 +286,8 @@ impl Messages {
     }
 
     /// Returns what a queue would deliver next. No lane loses its turn.
-    pub fn offer(&mut self, queue: &str, limit: usize, now: i64) -> Offer {
-        let mut offer = Offer::default();
+    pub fn offer(&mut self, queue: &str, limit: usize, now: i64) -> ShardDeliveryPreview {
+        let mut offer = ShardDeliveryPreview::default();
         let Some(queue) = self.by_name.get(queue) else { return offer };
         let (queue, mut from) = (&mut self.queues[*queue as usize], 0);
         while let Some((position, number)) = queue.turns.first_from(from) {
@@ -303,7 +303,7 @@ impl Messages {
                 offer.fairness_key = Some(lane.key.to_string());
             } else {
                 let ready = queue.counts[State::Ready as usize];
-                return Offer { ranks: vec![0; ready.min(limit)], fairness_key: None };
+                return ShardDeliveryPreview { ranks: vec![0; ready.min(limit)], fairness_key: None };
             }
         }
         offer

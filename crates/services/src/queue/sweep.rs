@@ -4,7 +4,7 @@ use super::changes::{note, removal, seal};
 use super::stored::{Event, StoredState as State};
 use super::{Answer, QueueShard, STEP_MESSAGES_MAX};
 use crate::fold::Step;
-use duramen_api::queue::{DEAD_SUFFIX, MessageRef, QueueError, Sweep};
+use duramen_api::queue::{DEAD_SUFFIX, MessageRef, QueueError, QueueSweepKind};
 use duramen_model::released_texts::{HAS_LEASED_MESSAGE, MESSAGE};
 
 /// The maximum number of slab indexes that one step scans. The messages of all queues are interleaved.
@@ -34,7 +34,7 @@ impl QueueShard {
     pub(super) fn sweep(
         &mut self,
         queue: &str,
-        (sweep, cursor): (Sweep, SweepCursor),
+        (sweep, cursor): (QueueSweepKind, SweepCursor),
         now: i64,
         step: &mut Step<Answer>,
     ) -> Answer {
@@ -46,12 +46,12 @@ impl QueueShard {
             place = *last as usize + 1;
         }
         match (sweep, queue.strip_suffix(DEAD_SUFFIX)) {
-            (Sweep::Purge, _) => {
+            (QueueSweepKind::Purge, _) => {
                 let removed = waiting.iter().map(|at| removal(self.messages.remove(*at)));
                 step.changes.extend(removed);
             }
-            (Sweep::Redrive, None) => return Answer::Swept(0, None),
-            (Sweep::Redrive, Some(source)) => self.redrive(&waiting, source, now, step),
+            (QueueSweepKind::Redrive, None) => return Answer::Swept(0, None),
+            (QueueSweepKind::Redrive, Some(source)) => self.redrive(&waiting, source, now, step),
         }
         let has_more = place < end && self.messages.has_queue(queue);
         Answer::Swept(waiting.len(), has_more.then_some(SweepCursor { leader: self.own, place }))
@@ -60,26 +60,26 @@ impl QueueShard {
     /// Removes one message, or redrives one dead letter.
     pub(super) fn sweep_message(
         &mut self,
-        (message, sweep): (&MessageRef, Sweep),
+        (message, sweep): (&MessageRef, QueueSweepKind),
         now: i64,
         step: &mut Step<Answer>,
     ) -> Result<(), QueueError> {
         let (at, id) = (self.place_of(message)?, message.id);
         let queue = self.messages.queue_of(at);
         match (sweep, queue.strip_suffix(DEAD_SUFFIX)) {
-            (Sweep::Purge, _) => step.changes.push(removal(self.messages.remove(at))),
-            (Sweep::Redrive, None) => {
+            (QueueSweepKind::Purge, _) => step.changes.push(removal(self.messages.remove(at))),
+            (QueueSweepKind::Redrive, None) => {
                 return Err(QueueError::NotNow(format!(
                     "{MESSAGE}{id} is no dead letter: it is in the queue {queue:?}"
                 )));
             }
-            (Sweep::Redrive, Some(_)) if self.messages.get(at).state == State::Leased => {
+            (QueueSweepKind::Redrive, Some(_)) if self.messages.get(at).state == State::Leased => {
                 return Err(QueueError::NotNow(format!(
                     "a worker of {queue:?}{HAS_LEASED_MESSAGE}{id}: wait until the lease ends, or end it with \
                      `duramen queue nack {id}`"
                 )));
             }
-            (Sweep::Redrive, Some(source)) => self.redrive(&[at], source, now, step),
+            (QueueSweepKind::Redrive, Some(source)) => self.redrive(&[at], source, now, step),
         }
         Ok(())
     }

@@ -5,8 +5,8 @@ use super::{Delivery, stored};
 use crate::fold::Change;
 use duramen_api::groups::GROUP_ID_BYTES_MAX;
 use duramen_api::transactions::{
-    Described, End, EndGuard, Enlist, GROUPS_MAX, PARTITIONS_MAX, Participant, Phase, Producer,
-    Requester, TIMEOUT_MAX, TransactionError,
+    TransactionDescription, EndTransaction, EndTransactionGuard, EnlistParticipants, GROUPS_MAX, PARTITIONS_MAX, Participant, TransactionPhase, ProducerIdAndEpoch,
+    TransactionCaller, TIMEOUT_MAX, TransactionError,
 };
 use duramen_metadata::injected::{InjectedBug, is_injected};
 use duramen_model::Timestamp;
@@ -24,15 +24,15 @@ const CLIENT_CHARS_MAX: usize = 255;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Entry {
-    pub producer: Producer,
+    pub producer: ProducerIdAndEpoch,
     /// The client's producer before its epoch was raised. Until the client opens a transaction, it may not know about
     /// the new epoch.
-    pub previous: Option<Producer>,
+    pub previous: Option<ProducerIdAndEpoch>,
     /// The producer in the markers of the open or last transaction.
-    pub marked_as: Producer,
+    pub marked_as: ProducerIdAndEpoch,
     /// The number of the open or last transaction, counted for each producer id.
     pub number: u32,
-    pub phase: Phase,
+    pub phase: TransactionPhase,
     /// Whether the transaction is being aborted for a new producer, which then starts in [`Phase::Empty`].
     pub is_replaced: bool,
     pub timeout: Duration,
@@ -68,13 +68,13 @@ pub(super) fn check_timeout(timeout: Duration) -> Result<(), TransactionError> {
 
 impl Entry {
     pub fn new(producer_id: i64) -> Self {
-        let producer = Producer { id: producer_id, epoch: 0 };
+        let producer = ProducerIdAndEpoch { id: producer_id, epoch: 0 };
         Self {
             producer,
             previous: None,
             marked_as: producer,
             number: 0,
-            phase: Phase::Empty,
+            phase: TransactionPhase::Empty,
             is_replaced: false,
             timeout: Duration::ZERO,
             began: Timestamp(0),
@@ -88,7 +88,7 @@ impl Entry {
         }
     }
 
-    pub fn check_owner(&self, by: &Requester) -> Result<(), TransactionError> {
+    pub fn check_owner(&self, by: &TransactionCaller) -> Result<(), TransactionError> {
         let is_free = by.is_granted || by.subject.is_empty() || self.owner.is_empty();
         if is_free || self.owner == by.subject { Ok(()) } else { Err(TransactionError::NotOwner) }
     }
@@ -98,9 +98,9 @@ impl Entry {
     pub fn init(
         &mut self,
         timeout: Duration,
-        current: Option<Producer>,
+        current: Option<ProducerIdAndEpoch>,
         is_new: bool,
-        by: &Requester,
+        by: &TransactionCaller,
         fresh: i64,
     ) -> Outcome {
         match current {
@@ -111,18 +111,18 @@ impl Entry {
             _ if self.phase.is_ending() => return Ok(Effect::Blocked),
             _ => self.raise(fresh),
         }
-        self.is_replaced = self.phase == Phase::Open;
-        self.phase = if self.is_replaced { Phase::Aborting } else { Phase::Empty };
+        self.is_replaced = self.phase == TransactionPhase::Open;
+        self.phase = if self.is_replaced { TransactionPhase::Aborting } else { TransactionPhase::Empty };
         (self.previous, self.timeout) = (current, timeout);
         self.client = by.client.chars().take(CLIENT_CHARS_MAX).collect();
         self.host.clone_from(&by.host);
         Ok(Effect::Changed)
     }
 
-    pub fn enlist(&mut self, enlist: Enlist, now: Timestamp) -> Outcome {
-        let Enlist { producer, participants, adds } = enlist;
+    pub fn enlist(&mut self, enlist: EnlistParticipants, now: Timestamp) -> Outcome {
+        let EnlistParticipants { producer, participants, adds } = enlist;
         self.check_producer(producer)?;
-        let is_open = self.phase == Phase::Open;
+        let is_open = self.phase == TransactionPhase::Open;
         if is_open && participants.iter().all(|one| self.participants.contains(one)) {
             return Ok(Effect::Repeated);
         }
@@ -142,22 +142,22 @@ impl Entry {
                 return Err(TransactionError::UnknownProducer);
             }
             (self.number, self.marked_as, self.previous) = (last + 1, producer, None);
-            (self.phase, self.began) = (Phase::Open, now);
+            (self.phase, self.began) = (TransactionPhase::Open, now);
         }
         self.participants = all;
         Ok(Effect::Changed)
     }
 
-    pub fn end(&mut self, end: End, fresh: i64) -> Outcome {
-        let End { producer, is_commit, guard } = end;
+    pub fn end(&mut self, end: EndTransaction, fresh: i64) -> Outcome {
+        let EndTransaction { producer, is_commit, guard } = end;
         let outcome = match self.phase {
-            Phase::Committing | Phase::Committed => Some(true),
-            Phase::Aborting | Phase::Aborted => Some(false),
-            Phase::Empty | Phase::Open => None,
+            TransactionPhase::Committing | TransactionPhase::Committed => Some(true),
+            TransactionPhase::Aborting | TransactionPhase::Aborted => Some(false),
+            TransactionPhase::Empty | TransactionPhase::Open => None,
         };
         if Some(producer) == self.previous {
             // A client that gets no new epoch must learn from the abort that its epoch has been fenced.
-            let may_repeat = is_commit || guard == EndGuard::NewEpoch;
+            let may_repeat = is_commit || guard == EndTransactionGuard::NewEpoch;
             return match outcome {
                 Some(true) if !is_commit => Err(TransactionError::NotOpen),
                 Some(outcome) if outcome == is_commit && may_repeat => Ok(Effect::Repeated),
@@ -165,17 +165,17 @@ impl Entry {
             };
         }
         self.check_producer(producer)?;
-        let keeps_epoch = guard != EndGuard::NewEpoch;
+        let keeps_epoch = guard != EndTransactionGuard::NewEpoch;
         match self.phase {
-            Phase::Open if self.may_be_late(guard) && !is_injected(InjectedBug::AcceptLateEnds) => {
+            TransactionPhase::Open if self.may_be_late(guard) && !is_injected(InjectedBug::AcceptLateEnds) => {
                 return Err(TransactionError::Unconfirmed(self.number));
             }
-            Phase::Open => {}
+            TransactionPhase::Open => {}
             _ if keeps_epoch && outcome == Some(is_commit) => return Ok(Effect::Repeated),
             _ if keeps_epoch => return Err(TransactionError::NotOpen),
-            Phase::Committing | Phase::Aborting => return Ok(Effect::Blocked),
+            TransactionPhase::Committing | TransactionPhase::Aborting => return Ok(Effect::Blocked),
             // This epoch's transaction was aborted, so the commit must not be treated as that of an empty transaction.
-            Phase::Aborted if is_commit && self.previous.is_none() => {
+            TransactionPhase::Aborted if is_commit && self.previous.is_none() => {
                 return Err(TransactionError::NotOpen);
             }
             _ => {}
@@ -183,21 +183,21 @@ impl Entry {
         if !keeps_epoch {
             self.raise(fresh);
         }
-        self.phase = match (self.phase == Phase::Open, is_commit) {
-            (true, true) => Phase::Committing,
-            (true, false) => Phase::Aborting,
-            (false, true) => Phase::Committed,
-            (false, false) => Phase::Aborted,
+        self.phase = match (self.phase == TransactionPhase::Open, is_commit) {
+            (true, true) => TransactionPhase::Committing,
+            (true, false) => TransactionPhase::Aborting,
+            (false, true) => TransactionPhase::Committed,
+            (false, false) => TransactionPhase::Aborted,
         };
         Ok(Effect::Changed)
     }
 
     /// Whether a request to end the open transaction may be meant for an earlier one.
-    fn may_be_late(&self, guard: EndGuard) -> bool {
+    fn may_be_late(&self, guard: EndTransactionGuard) -> bool {
         match guard {
-            EndGuard::NewEpoch | EndGuard::Off => false,
-            EndGuard::Number(number) => number != self.number,
-            EndGuard::NumberOrTime(number, at) => number != self.number && at <= self.open_since,
+            EndTransactionGuard::NewEpoch | EndTransactionGuard::Off => false,
+            EndTransactionGuard::Number(number) => number != self.number,
+            EndTransactionGuard::NumberOrTime(number, at) => number != self.number && at <= self.open_since,
         }
     }
 
@@ -207,12 +207,12 @@ impl Entry {
             _ if number.is_some_and(|number| number != self.number) => {
                 Err(TransactionError::NotOpen)
             }
-            Phase::Open => {
+            TransactionPhase::Open => {
                 self.raise(fresh);
-                self.phase = Phase::Aborting;
+                self.phase = TransactionPhase::Aborting;
                 Ok(Effect::Changed)
             }
-            Phase::Aborting => Ok(Effect::Repeated),
+            TransactionPhase::Aborting => Ok(Effect::Repeated),
             _ => Err(TransactionError::NotOpen),
         }
     }
@@ -222,9 +222,9 @@ impl Entry {
         let is_its = self.marker() == Some(marker);
         if is_its {
             self.phase = match marker.is_commit {
-                true => Phase::Committed,
-                false if self.is_replaced => Phase::Empty,
-                false => Phase::Aborted,
+                true => TransactionPhase::Committed,
+                false if self.is_replaced => TransactionPhase::Empty,
+                false => TransactionPhase::Aborted,
             };
             self.is_replaced = false;
             self.participants.clear();
@@ -232,7 +232,7 @@ impl Entry {
         is_its
     }
 
-    fn check_producer(&self, producer: Producer) -> Result<(), TransactionError> {
+    fn check_producer(&self, producer: ProducerIdAndEpoch) -> Result<(), TransactionError> {
         let known = [Some(self.producer), self.previous, Some(self.marked_as)];
         match known.iter().flatten().any(|known| known.id == producer.id) {
             true if producer == self.producer || is_injected(InjectedBug::IgnoreEpochs) => Ok(()),
@@ -243,19 +243,19 @@ impl Entry {
 
     /// Raises the epoch, also in the markers of an open transaction. The highest epoch is reserved for such markers.
     fn raise(&mut self, fresh: i64) {
-        let raised = Producer { epoch: self.producer.epoch.saturating_add(1), ..self.producer };
-        if self.phase == Phase::Open {
+        let raised = ProducerIdAndEpoch { epoch: self.producer.epoch.saturating_add(1), ..self.producer };
+        if self.phase == TransactionPhase::Open {
             self.marked_as = raised;
         }
         let has_high_number = self.marked_as.id == raised.id && self.number >= NUMBER_RENEWED_FROM;
         let is_used_up = raised.epoch == i16::MAX || has_high_number;
         self.previous = Some(self.producer);
-        self.producer = if is_used_up { Producer { id: fresh, epoch: 0 } } else { raised };
+        self.producer = if is_used_up { ProducerIdAndEpoch { id: fresh, epoch: 0 } } else { raised };
     }
 
     fn marker(&self) -> Option<Marker> {
-        let (Producer { id: producer_id, epoch }, number) = (self.marked_as, self.number);
-        let is_commit = self.phase == Phase::Committing;
+        let (ProducerIdAndEpoch { id: producer_id, epoch }, number) = (self.marked_as, self.number);
+        let is_commit = self.phase == TransactionPhase::Committing;
         self.phase.is_ending().then_some(Marker { producer_id, epoch, number, is_commit })
     }
 
@@ -278,14 +278,14 @@ impl Entry {
         Duration::from_millis(u64::try_from(now.0.saturating_sub(self.began.0)).unwrap_or(0))
     }
 
-    pub fn described(&self, id: &str, now: Timestamp) -> Described {
-        Described {
+    pub fn described(&self, id: &str, now: Timestamp) -> TransactionDescription {
+        TransactionDescription {
             id: id.into(),
             phase: self.phase,
             producer: if self.phase.is_ending() { self.marked_as } else { self.producer },
             number: self.number,
             timeout: self.timeout,
-            began: Phase::UNFINISHED.contains(&self.phase).then(|| (self.began, self.age(now))),
+            began: TransactionPhase::UNFINISHED.contains(&self.phase).then(|| (self.began, self.age(now))),
             participants: self.participants.iter().cloned().collect(),
             owner: self.owner.clone(),
             client: self.client.clone(),

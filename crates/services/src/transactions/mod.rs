@@ -21,7 +21,7 @@ pub use stored::reencode;
 use super::fold::{Change, Moment, Service, Step, Ticket};
 use bytes::Bytes;
 use duramen_api::transactions::{
-    Described, Filter, Granted, ID_BYTES_MAX, IDLE_MAX, IDS_MAX, Participant, Phase, Requester,
+    TransactionDescription, TransactionFilter, TransactionGrant, ID_BYTES_MAX, IDLE_MAX, IDS_MAX, Participant, TransactionPhase, TransactionCaller,
     TransactionError, TransactionRequest,
 };
 use duramen_metadata::injected::{InjectedBug, is_injected};
@@ -55,10 +55,10 @@ const TICK_BYTES_MAX: usize = 1 << 20;
 #[derive(Debug, Clone)]
 pub enum Request {
     /// A request about one transactional id.
-    Id(String, TransactionRequest, Requester),
+    Id(String, TransactionRequest, TransactionCaller),
     /// Reports that all participants have stored this marker.
     Marked(Arc<str>, Marker),
-    List(Filter),
+    List(TransactionFilter),
     /// Polls for overdue markers and for metrics.
     Poll,
 }
@@ -67,11 +67,11 @@ pub enum Request {
 #[derive(Debug)]
 pub enum Answer {
     /// The response for the client. It may be sent once the markers, if any, are delivered.
-    Granted(Granted, Option<Delivery>),
+    Granted(TransactionGrant, Option<Delivery>),
     /// The request can be retried once these markers are delivered.
     After(Delivery),
     Refused(TransactionError),
-    Listed(Vec<Described>),
+    Listed(Vec<TransactionDescription>),
     Polled(Vec<Delivery>, Summary),
     /// The response to [`Request::Marked`].
     Noted,
@@ -133,7 +133,7 @@ impl Transactions {
         &mut self,
         id: &str,
         request: TransactionRequest,
-        by: &Requester,
+        by: &TransactionCaller,
         now: Moment,
         changes: &mut Vec<Change>,
     ) -> Result<Answer, TransactionError> {
@@ -142,7 +142,7 @@ impl Transactions {
         let entry = self.entries.get_mut(&id).ok_or(TransactionError::UnknownId)?;
         entry.check_owner(by)?;
         let (was_open, is_init) =
-            (entry.phase == Phase::Open, matches!(request, TransactionRequest::Init { .. }));
+            (entry.phase == TransactionPhase::Open, matches!(request, TransactionRequest::Init { .. }));
         let effect = match request {
             TransactionRequest::Init { timeout, current } => {
                 entry.init(timeout, current, is_new, by, fresh)
@@ -151,7 +151,7 @@ impl Transactions {
             TransactionRequest::End(end) => entry.end(end, fresh),
             TransactionRequest::Abort(number) => entry.abort(number, fresh),
         }?;
-        let granted = Granted { producer: entry.producer, number: entry.number };
+        let granted = TransactionGrant { producer: entry.producer, number: entry.number };
         let answer = match (effect, entry.delivery(&id)) {
             (Effect::Blocked, Some(delivery)) => Answer::After(delivery),
             (_, delivery) => Answer::Granted(granted, delivery),
@@ -161,13 +161,13 @@ impl Transactions {
                 entry.owner.clone_from(&by.subject);
             }
             match entry.phase {
-                Phase::Committing => self.outcomes.committed.add(1),
-                Phase::Aborting if is_init => self.outcomes.fenced.add(1),
-                Phase::Aborting => self.outcomes.aborted.add(1),
+                TransactionPhase::Committing => self.outcomes.committed.add(1),
+                TransactionPhase::Aborting if is_init => self.outcomes.fenced.add(1),
+                TransactionPhase::Aborting => self.outcomes.aborted.add(1),
                 _ => {}
             }
             // Further participants do not move the deadline.
-            let keeps_timer = was_open && entry.phase == Phase::Open;
+            let keeps_timer = was_open && entry.phase == TransactionPhase::Open;
             changes.push(entry.change(&id, now.wall));
             if !keeps_timer {
                 self.plan(&id, now, OVERDUE_AFTER);
@@ -214,12 +214,12 @@ impl Transactions {
     /// Sets the timers of an id for the phase that it has entered.
     fn plan(&mut self, id: &Arc<str>, now: Moment, overdue_after: Duration) {
         let Some(entry) = self.entries.get_mut(id) else { return };
-        if entry.phase == Phase::Open {
+        if entry.phase == TransactionPhase::Open {
             entry.open_since = now.monotonic;
         }
         let left = entry.timeout.saturating_sub(entry.age(now.wall));
-        let due = (entry.phase == Phase::Open).then(|| now.monotonic + left);
-        if Phase::UNFINISHED.contains(&entry.phase) {
+        let due = (entry.phase == TransactionPhase::Open).then(|| now.monotonic + left);
+        if TransactionPhase::UNFINISHED.contains(&entry.phase) {
             self.unfinished.insert(Arc::clone(id), now.monotonic + overdue_after);
         }
         self.set_timer(id, due);
@@ -240,7 +240,7 @@ impl Transactions {
         }
     }
 
-    fn list(&self, filter: &Filter, now: Timestamp) -> Vec<Described> {
+    fn list(&self, filter: &TransactionFilter, now: Timestamp) -> Vec<TransactionDescription> {
         let only = filter.id.as_deref().map_or(Bound::Unbounded, Bound::Included);
         let found = self.entries.range::<str, _>((only, only)).filter(|(_, entry)| {
             let is_its = |id: &i64| [entry.producer.id, entry.marked_as.id].contains(id);
@@ -272,7 +272,7 @@ impl Transactions {
         let expired = self.entries.iter().filter(|(_, entry)| {
             entry.changed <= oldest
                 && entry.wakes.is_none()
-                && !Phase::UNFINISHED.contains(&entry.phase)
+                && !TransactionPhase::UNFINISHED.contains(&entry.phase)
         });
         let expired: Vec<_> =
             expired.take(TICK_CHANGES_MAX).map(|(id, _)| Arc::clone(id)).collect();
@@ -329,7 +329,7 @@ impl Service for Transactions {
         if is_injected(InjectedBug::ForgetTransactions) {
             return;
         }
-        let all = self.entries.iter().filter(|(_, entry)| Phase::UNFINISHED.contains(&entry.phase));
+        let all = self.entries.iter().filter(|(_, entry)| TransactionPhase::UNFINISHED.contains(&entry.phase));
         let ids: Vec<_> = all.map(|(id, _)| Arc::clone(id)).collect();
         ids.iter().for_each(|id| self.plan(id, now, Duration::ZERO));
     }
@@ -364,7 +364,7 @@ impl Service for Transactions {
         {
             let fresh = self.fresh_producer_id();
             let Some(entry) = self.entries.get_mut(&id) else { continue };
-            if entry.phase == Phase::Open && entry.abort(None, fresh).is_ok() {
+            if entry.phase == TransactionPhase::Open && entry.abort(None, fresh).is_ok() {
                 self.outcomes.timed_out.add(1);
             }
             let change = entry.change(&id, now.wall);

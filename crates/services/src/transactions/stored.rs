@@ -3,7 +3,7 @@
 
 use super::entry::Entry;
 use bytes::{Buf, BufMut, Bytes};
-use duramen_api::transactions::{Participant, Phase, Producer};
+use duramen_api::transactions::{Participant, TransactionPhase, ProducerIdAndEpoch};
 use duramen_model::{Timestamp, TopicId};
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ const ID: u8 = 1;
 const VERSION: u8 = 1;
 const PARTITION: u8 = 1;
 const GROUP: u8 = 2;
-const NO_PRODUCER: Producer = Producer { id: -1, epoch: -1 };
+const NO_PRODUCER: ProducerIdAndEpoch = ProducerIdAndEpoch { id: -1, epoch: -1 };
 
 pub(super) fn key(id: &str) -> Bytes {
     [&[ID], id.as_bytes()].concat().into()
@@ -59,7 +59,7 @@ pub(super) fn read(value: &[u8]) -> Option<Entry> {
     };
     let rest = &mut rest;
     let mut entry = Entry {
-        phase: *Phase::ALL.get(usize::from(*phase))?,
+        phase: *TransactionPhase::ALL.get(usize::from(*phase))?,
         is_replaced: *is_replaced == 1,
         producer: producer(rest)?,
         previous: Some(producer(rest)?).filter(|previous| *previous != NO_PRODUCER),
@@ -96,8 +96,8 @@ fn put_text(value: &mut Vec<u8>, text: &str) {
     value.put_slice(text.as_bytes());
 }
 
-fn producer(rest: &mut &[u8]) -> Option<Producer> {
-    Some(Producer { id: rest.try_get_i64().ok()?, epoch: rest.try_get_i16().ok()? })
+fn producer(rest: &mut &[u8]) -> Option<ProducerIdAndEpoch> {
+    Some(ProducerIdAndEpoch { id: rest.try_get_i64().ok()?, epoch: rest.try_get_i16().ok()? })
 }
 
 fn text(rest: &mut &[u8]) -> Option<String> {

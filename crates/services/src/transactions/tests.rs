@@ -2,12 +2,12 @@
 
 use super::*;
 use TransactionError::{Fenced, NotOpen, Unconfirmed, UnknownProducer};
-use duramen_api::transactions::{End, EndGuard, Enlist, PARTITIONS_MAX, Producer, TIMEOUT_MAX};
+use duramen_api::transactions::{EndTransaction, EndTransactionGuard, EnlistParticipants, PARTITIONS_MAX, ProducerIdAndEpoch, TIMEOUT_MAX};
 use duramen_model::TopicId;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-type Asked = Result<Granted, TransactionError>;
+type Asked = Result<TransactionGrant, TransactionError>;
 
 struct World {
     service: Transactions,
@@ -54,7 +54,7 @@ impl World {
     }
 
     /// Sends a request and delivers its markers, as the node does.
-    fn ask_as(&mut self, id: &str, request: TransactionRequest, by: &Requester) -> Asked {
+    fn ask_as(&mut self, id: &str, request: TransactionRequest, by: &TransactionCaller) -> Asked {
         loop {
             match self.send(Request::Id(id.into(), request.clone(), by.clone())) {
                 Answer::Granted(granted, delivery) => {
@@ -69,11 +69,11 @@ impl World {
     }
 
     fn ask(&mut self, request: TransactionRequest) -> Asked {
-        self.ask_as("a", request, &Requester::default())
+        self.ask_as("a", request, &TransactionCaller::default())
     }
 
     /// A new producer with an open transaction.
-    fn begin(&mut self) -> Producer {
+    fn begin(&mut self) -> ProducerIdAndEpoch {
         let producer = self.ask(init(None)).unwrap().producer;
         self.ask(enlist(producer, 0, true)).unwrap();
         producer
@@ -112,7 +112,7 @@ impl World {
     }
 }
 
-fn init(current: Option<Producer>) -> TransactionRequest {
+fn init(current: Option<ProducerIdAndEpoch>) -> TransactionRequest {
     TransactionRequest::Init { timeout: TIMEOUT, current }
 }
 
@@ -120,27 +120,27 @@ fn partition(number: u32) -> Participant {
     Participant::Partition(TopicId(1), number)
 }
 
-fn enlist(producer: Producer, number: u32, adds: bool) -> TransactionRequest {
-    TransactionRequest::Enlist(Enlist { producer, participants: vec![partition(number)], adds })
+fn enlist(producer: ProducerIdAndEpoch, number: u32, adds: bool) -> TransactionRequest {
+    TransactionRequest::Enlist(EnlistParticipants { producer, participants: vec![partition(number)], adds })
 }
 
-fn end(producer: Producer, is_commit: bool, guard: EndGuard) -> TransactionRequest {
-    TransactionRequest::End(End { producer, is_commit, guard })
+fn end(producer: ProducerIdAndEpoch, is_commit: bool, guard: EndTransactionGuard) -> TransactionRequest {
+    TransactionRequest::End(EndTransaction { producer, is_commit, guard })
 }
 
 #[test]
 fn a_transaction_costs_the_coordinator_two_appends_and_its_end_can_be_repeated() {
     let mut world = World::new(1);
     let first = world.begin();
-    let next = world.ask(end(first, true, EndGuard::NewEpoch)).unwrap();
+    let next = world.ask(end(first, true, EndTransactionGuard::NewEpoch)).unwrap();
     assert_eq!((next.producer.epoch, world.appends), (1, 3), "one is for the producer");
     world.fail_over();
-    assert_eq!(world.ask(end(first, true, EndGuard::NewEpoch)), Ok(next));
-    assert_eq!(world.ask(end(first, true, EndGuard::Number(0))), Ok(next), "as Flink resumes");
-    assert_eq!(world.ask(end(first, false, EndGuard::NewEpoch)), Err(NotOpen));
+    assert_eq!(world.ask(end(first, true, EndTransactionGuard::NewEpoch)), Ok(next));
+    assert_eq!(world.ask(end(first, true, EndTransactionGuard::Number(0))), Ok(next), "as Flink resumes");
+    assert_eq!(world.ask(end(first, false, EndTransactionGuard::NewEpoch)), Err(NotOpen));
     assert_eq!(world.markers(), [(1, 1, true); 2], "the new coordinator delivers them again");
     assert_eq!(world.ask(enlist(next.producer, 0, true)).unwrap().number, 2);
-    assert_eq!(world.ask(end(first, true, EndGuard::NewEpoch)), Err(Fenced), "it is late");
+    assert_eq!(world.ask(end(first, true, EndTransactionGuard::NewEpoch)), Err(Fenced), "it is late");
 }
 
 #[test]
@@ -148,7 +148,7 @@ fn a_time_counts_only_if_the_coordinator_knows_that_the_transaction_was_open_the
     let (mut world, second) = (World::new(1), Duration::from_secs(1));
     world.pass(second);
     let producer = world.begin();
-    let end_at = |time| end(producer, true, EndGuard::NumberOrTime(0, time));
+    let end_at = |time| end(producer, true, EndTransactionGuard::NumberOrTime(0, time));
     assert_eq!(world.ask(end_at(second)), Err(Unconfirmed(1)));
     world.pass(2 * second);
     world.ask(enlist(producer, 1, true)).unwrap();
@@ -165,14 +165,14 @@ fn an_older_client_ends_only_the_transaction_that_its_connection_was_used_in() {
     let mut world = World::new(1);
     let producer = world.begin();
     assert_eq!(world.ask(enlist(producer, 1, false)), Err(NotOpen), "it was not added");
-    assert_eq!(world.ask(end(producer, false, EndGuard::Number(1))).unwrap().producer, producer);
+    assert_eq!(world.ask(end(producer, false, EndTransactionGuard::Number(1))).unwrap().producer, producer);
     assert_eq!(world.ask(enlist(producer, 0, false)), Err(NotOpen), "a late batch");
-    for guard in [EndGuard::Number(1), EndGuard::NewEpoch] {
+    for guard in [EndTransactionGuard::Number(1), EndTransactionGuard::NewEpoch] {
         assert_eq!(world.ask(end(producer, true, guard)), Err(NotOpen), "it is aborted");
     }
     world.ask(enlist(producer, 0, true)).unwrap();
-    assert_eq!(world.ask(end(producer, false, EndGuard::Number(1))), Err(Unconfirmed(2)));
-    world.ask(end(producer, true, EndGuard::Number(2))).unwrap();
+    assert_eq!(world.ask(end(producer, false, EndTransactionGuard::Number(1))), Err(Unconfirmed(2)));
+    world.ask(end(producer, true, EndTransactionGuard::Number(2))).unwrap();
     assert_eq!(world.markers(), [(0, 1, false), (0, 2, true)]);
 }
 
@@ -181,13 +181,13 @@ fn a_new_producer_aborts_and_fences_and_a_retry_is_recognised() {
     let mut world = World::new(1);
     let old = world.begin();
     let new = world.ask(init(None)).unwrap().producer;
-    assert_eq!((world.markers(), world.entry().phase), (vec![(1, 1, false)], Phase::Empty));
-    for request in [enlist(old, 0, true), end(old, true, EndGuard::Number(1)), init(Some(old))] {
+    assert_eq!((world.markers(), world.entry().phase), (vec![(1, 1, false)], TransactionPhase::Empty));
+    for request in [enlist(old, 0, true), end(old, true, EndTransactionGuard::Number(1)), init(Some(old))] {
         assert_eq!(world.ask(request), Err(Fenced));
     }
     let raised = world.ask(init(Some(new))).unwrap();
     assert_eq!((raised.producer.epoch, world.ask(init(Some(new)))), (2, Ok(raised)));
-    assert_eq!(world.ask(enlist(Producer { id: 7, epoch: 2 }, 0, true)), Err(UnknownProducer));
+    assert_eq!(world.ask(enlist(ProducerIdAndEpoch { id: 7, epoch: 2 }, 0, true)), Err(UnknownProducer));
 }
 
 #[test]
@@ -201,8 +201,8 @@ fn a_timeout_counts_from_the_first_participant_across_a_failover() {
     assert_eq!(world.markers(), []);
     world.pass(Duration::from_millis(1));
     assert_eq!((world.markers(), world.delivered[0].1.len()), (vec![(1, 1, false)], 2));
-    assert_eq!(world.ask(end(producer, true, EndGuard::NewEpoch)), Err(Fenced));
-    assert_eq!(world.ask(end(producer, false, EndGuard::Number(1))), Err(Fenced));
+    assert_eq!(world.ask(end(producer, true, EndTransactionGuard::NewEpoch)), Err(Fenced));
+    assert_eq!(world.ask(end(producer, false, EndTransactionGuard::Number(1))), Err(Fenced));
     assert_eq!(world.ask(init(Some(producer))).unwrap().producer.epoch, 1, "it recovers");
 }
 
@@ -210,13 +210,13 @@ fn a_timeout_counts_from_the_first_participant_across_a_failover() {
 fn used_up_epochs_and_numbers_give_a_new_producer_id() {
     for (epoch, number) in [(i16::MAX - 1, 5), (3, 1 << 30)] {
         let mut world = World::new(1);
-        let old = Producer { epoch, ..world.begin() };
+        let old = ProducerIdAndEpoch { epoch, ..world.begin() };
         let entry = world.entry();
         (entry.producer, entry.marked_as, entry.number) = (old, old, number);
-        let new = world.ask(end(old, true, EndGuard::NewEpoch)).unwrap().producer;
+        let new = world.ask(end(old, true, EndTransactionGuard::NewEpoch)).unwrap().producer;
         assert_eq!(world.markers(), [(epoch + 1, number, true)]);
         assert!(world.delivered[0].0.producer_id == old.id && new.id != old.id && new.epoch == 0);
-        assert_eq!(world.ask(end(old, true, EndGuard::NewEpoch)).unwrap().producer, new);
+        assert_eq!(world.ask(end(old, true, EndTransactionGuard::NewEpoch)).unwrap().producer, new);
         assert_eq!(world.ask(enlist(new, 0, true)).unwrap().number, 1);
     }
 }
@@ -224,13 +224,13 @@ fn used_up_epochs_and_numbers_give_a_new_producer_id() {
 #[test]
 fn an_id_belongs_to_its_first_subject_unless_a_rule_gives_it_to_another() {
     let mut world = World::new(1);
-    let by = |name: &str| Requester { subject: name.into(), ..Requester::default() };
+    let by = |name: &str| TransactionCaller { subject: name.into(), ..TransactionCaller::default() };
     let producer = world.ask_as("a", init(None), &by("alice")).unwrap().producer;
-    for request in [init(None), enlist(producer, 0, true), end(producer, false, EndGuard::NewEpoch)]
+    for request in [init(None), enlist(producer, 0, true), end(producer, false, EndTransactionGuard::NewEpoch)]
     {
         assert_eq!(world.ask_as("a", request, &by("bob")), Err(TransactionError::NotOwner));
     }
-    world.ask_as("a", init(None), &Requester { is_granted: true, ..by("bob") }).unwrap();
+    world.ask_as("a", init(None), &TransactionCaller { is_granted: true, ..by("bob") }).unwrap();
 }
 
 #[test]
@@ -239,12 +239,12 @@ fn what_is_beyond_a_limit_is_refused_and_stores_nothing() {
     let long = TransactionRequest::Init { timeout: 2 * TIMEOUT_MAX, current: None };
     assert_eq!(world.ask(long), Err(TransactionError::InvalidTimeout));
     let id = "x".repeat(ID_BYTES_MAX + 1);
-    assert!(world.ask_as(&id, init(None), &Requester::default()).is_err());
+    assert!(world.ask_as(&id, init(None), &TransactionCaller::default()).is_err());
     assert!(world.log.is_empty() && world.service.entries.is_empty());
     let producer = world.begin();
     let many = (0..=PARTITIONS_MAX as u32).map(partition).collect();
     for participants in [many, vec![Participant::Group(String::new())]] {
-        let request = TransactionRequest::Enlist(Enlist { producer, participants, adds: true });
+        let request = TransactionRequest::Enlist(EnlistParticipants { producer, participants, adds: true });
         assert!(world.ask(request).is_err());
     }
     assert_eq!((world.appends, world.entry().participants.len()), (2, 1));
@@ -254,7 +254,7 @@ fn what_is_beyond_a_limit_is_refused_and_stores_nothing() {
 fn idle_ids_expire_in_steps_and_leave_nothing() {
     let mut world = World::new(1);
     for number in 0..2 * TICK_CHANGES_MAX + 1 {
-        world.ask_as(&number.to_string(), init(None), &Requester::default()).unwrap();
+        world.ask_as(&number.to_string(), init(None), &TransactionCaller::default()).unwrap();
     }
     world.pass(IDLE_MAX / 2);
     let producer = world.begin();
@@ -306,7 +306,7 @@ struct History {
 /// A client of the single transactional id. It retries a request until it gets a response.
 #[derive(Default, Clone, Copy)]
 struct Client {
-    producer: Option<Producer>,
+    producer: Option<ProducerIdAndEpoch>,
     open: Option<u32>,
     ends_with: Option<bool>,
 }
@@ -317,7 +317,7 @@ fn ask_unreliably(
     chance: &mut Chance,
     asked: TransactionRequest,
 ) -> Option<Asked> {
-    let request = Request::Id("a".into(), asked.clone(), Requester::default());
+    let request = Request::Id("a".into(), asked.clone(), TransactionCaller::default());
     match chance.below(12) {
         0 => drop(world.service.handle(Ticket(1), request, world.moment())),
         1 => drop(world.send(request)),
@@ -346,7 +346,7 @@ impl Client {
         let Some((number, is_commit)) = self.open.zip(self.ends_with) else {
             let at = chance.below(4) as u32;
             match ask_unreliably(world, chance, enlist(producer, at, true)) {
-                Some(Ok(Granted { number, .. })) => {
+                Some(Ok(TransactionGrant { number, .. })) => {
                     assert_eq!(*self.open.get_or_insert(number), number, "it is torn");
                     seen.enlisted.entry((producer.id, number)).or_default().insert(partition(at));
                 }
@@ -356,7 +356,7 @@ impl Client {
             }
             return;
         };
-        let guard = if raises { EndGuard::NewEpoch } else { EndGuard::Number(number) };
+        let guard = if raises { EndTransactionGuard::NewEpoch } else { EndTransactionGuard::Number(number) };
         let request = end(producer, is_commit, guard);
         seen.sent.push(request.clone());
         let answer = ask_unreliably(world, chance, request);

@@ -4,7 +4,7 @@ use super::AdminService;
 use super::arguments::topic_name;
 use duramen_api::confirm::is_confirmed;
 use duramen_api::groups::share::ShareSettings;
-use duramen_api::groups::{GroupError, GroupsApi, Position, RestoredPositions};
+use duramen_api::groups::{GroupError, GroupsApi, CommittedOffset, RestoredGroupOffsets};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_frontends::cluster::CATALOGUE_BEHIND;
 use duramen_frontends::grpc::{Answer, deadline};
@@ -141,13 +141,13 @@ impl pb::restores_server::Restores for RestoresService {
             return Err(Refusal::invalid(format!("{name} has no such partition")).into());
         }
         let positions = asked.positions.into_iter().map(|it| {
-            (it.partition, Position { offset: it.offset, leader_epoch: -1, text: it.text })
+            (it.partition, CommittedOffset { offset: it.offset, leader_epoch: -1, text: it.text })
         });
         let (topic, is_share) = ((name.clone(), topic.id), asked.is_share_group);
         let settings = ShareSettings(asked.share_settings.into_iter().collect());
-        settings.terms().map_err(Refusal::invalid)?;
+        settings.to_config().map_err(Refusal::invalid)?;
         let restored =
-            RestoredPositions { topic, is_share, positions: positions.collect(), settings };
+            RestoredGroupOffsets { topic, is_share, positions: positions.collect(), settings };
         let stored = async {
             self.groups.restore(&asked.group, restored).await.map_err(|error| match error {
                 GroupError::InconsistentProtocol => Refusal::invalid(OTHER_TYPE),

@@ -1,7 +1,7 @@
 //! Looking up and registering other spellings of a schema.
 
 use super::{RegistryFixture, record};
-use duramen_api::schemas::{Edit, Stored, Version};
+use duramen_api::schemas::{RegistryEdit, StoredSchema, SubjectVersion};
 use serde_json::{Value, json};
 use std::sync::Arc;
 
@@ -25,12 +25,12 @@ impl RegistryFixture {
     /// Adds a version as a release has stored it.
     fn load(&mut self, subject: &str, number: i32, id: u32, mut body: Value, digest: &str) {
         body["digest"] = digest.into();
-        let stored: Stored = serde_json::from_value(body).unwrap();
-        self.registry.apply(Edit::Schema(id, Some(Arc::new(stored))));
-        self.registry.apply(Edit::Version(
+        let stored: StoredSchema = serde_json::from_value(body).unwrap();
+        self.registry.apply(RegistryEdit::Schema(id, Some(Arc::new(stored))));
+        self.registry.apply(RegistryEdit::Version(
             subject.into(),
             number,
-            Some(Version { id, deleted: false }),
+            Some(SubjectVersion { id, deleted: false }),
         ));
     }
 }

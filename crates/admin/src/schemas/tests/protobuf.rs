@@ -4,7 +4,7 @@ use super::RegistryFixture;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use duramen_api::schemas::{
-    BackupVersion, Counter, Edit, RESTORE_PATH, RestoreRequest, RestoreResponse, Version,
+    BackupVersion, SchemaIdCounter, RegistryEdit, RESTORE_PATH, RestoreRequest, RestoreResponse, SubjectVersion,
 };
 use serde_json::{Value, json};
 use std::sync::Arc;
@@ -29,9 +29,9 @@ impl RegistryFixture {
         stored["digest"] = RELEASED_DIGEST.into();
         let mut api = Self::default();
         api.registry
-            .apply(Edit::Schema(1, Some(Arc::new(serde_json::from_value(stored).unwrap()))));
-        api.registry.apply(Edit::Version("s".into(), 1, Some(Version { id: 1, deleted: false })));
-        api.registry.apply(Edit::Counter(Counter { last_id: 1, restores: 0 }));
+            .apply(RegistryEdit::Schema(1, Some(Arc::new(serde_json::from_value(stored).unwrap()))));
+        api.registry.apply(RegistryEdit::Version("s".into(), 1, Some(SubjectVersion { id: 1, deleted: false })));
+        api.registry.apply(RegistryEdit::Counter(SchemaIdCounter { last_id: 1, restores: 0 }));
         api
     }
 

@@ -6,14 +6,14 @@ mod relayed;
 mod settings;
 
 pub use relayed::{
-    Ack, AckError, AckKind, Acquired, Exchange, Exchanged, Fetcher, Offer, Offsets,
-    PartitionExchange, PartitionOutcome, RelayError, Relayed, RelayedAnswer, Relaying, Wait,
+    ShareAcknowledgement, AckError, ShareAckKind, AcquiredRecordRange, AckAndAcquireRequest, AckAndAcquireResponse, ShareFetchId, AvailableOffsets, ShareOffsetRange,
+    PartitionAckAndAcquire, PartitionAcquireOutcome, RelayError, RelayedShareRequest, RelayedShareResponse, ShareRelayFuture, ShareWaitRequest,
 };
-pub use settings::{Begin, SHARE_SETTINGS, ShareSetting, ShareSettings, Terms};
+pub use settings::{ShareOffsetReset, SHARE_SETTINGS, ShareSetting, ShareSettings, ShareGroupConfig};
 
-use super::assigned::{Assigned, TopicPartitions};
+use super::assigned::{HeartbeatAssignment, TopicPartitions};
 use super::{DescribedGroup, GroupError, TopicPartition};
-use crate::ends::Extent;
+use crate::ends::PartitionExtent;
 use duramen_model::{TopicId, TopicName};
 use std::ops::Range;
 use std::pin::Pin;
@@ -27,7 +27,7 @@ pub const PARTITIONS_MAX: usize = 10_000;
 pub const TOPICS_MAX: usize = 1_000;
 
 /// A pending response to a `ShareRequest`.
-pub type ShareAnswering = Pin<Box<dyn Future<Output = Result<ShareAnswer, ShareError>> + Send>>;
+pub type ShareResponseFuture = Pin<Box<dyn Future<Output = Result<ShareGroupResponse, ShareError>> + Send>>;
 
 /// A request that clients send directly to a share group's coordinator.
 #[derive(Debug, Clone)]
@@ -59,8 +59,8 @@ pub struct ShareHeartbeat {
 /// The response to a [`ShareRequest`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum ShareAnswer {
-    Assigned(Assigned),
+pub enum ShareGroupResponse {
+    Assigned(HeartbeatAssignment),
     Described(Box<ShareGroup>),
     /// The topics that the group had read.
     Forgotten(Vec<TopicName>),
@@ -77,7 +77,7 @@ pub struct ShareGroup {
     /// The partitions that the group has read or that its members subscribe to, ordered by topic name and partition
     /// index.
     pub partitions: Vec<SharePartition>,
-    pub terms: Terms,
+    pub terms: ShareGroupConfig,
 }
 
 /// The details specific to a member of a share group.
@@ -99,7 +99,7 @@ pub struct SharePartition {
     /// The first offset that was never delivered; `None` until the first fetch.
     pub next: Option<u64>,
     /// The records before `next` that are not settled, in order.
-    pub unsettled: Vec<Unsettled>,
+    pub unsettled: Vec<UnsettledRecordRange>,
     /// The number of redeliveries.
     pub redelivered: u64,
     /// The number of records dropped at the delivery limit.
@@ -120,11 +120,11 @@ impl SharePartition {
 
     /// Returns the number of locked records.
     pub fn in_flight(&self) -> u64 {
-        self.unsettled.iter().filter(|one| one.lock.is_some()).map(Unsettled::count).sum()
+        self.unsettled.iter().filter(|one| one.lock.is_some()).map(UnsettledRecordRange::count).sum()
     }
 
     /// Returns the lag in a partition with this extent, up to the end that the group's isolation level sees.
-    pub fn lag_in(&self, extent: Extent, terms: &Terms) -> Option<u64> {
+    pub fn lag_in(&self, extent: PartitionExtent, terms: &ShareGroupConfig) -> Option<u64> {
         self.lag(extent.start.map_or(0, |start| start.0)..extent.end_for(terms.reads_committed).0)
     }
 
@@ -132,7 +132,7 @@ impl SharePartition {
     /// `next` are included in the count.
     pub fn lag(&self, held: Range<u64>) -> Option<u64> {
         let kept =
-            |one: &Unsettled| one.offsets.end.saturating_sub(one.offsets.start.max(held.start));
+            |one: &UnsettledRecordRange| one.offsets.end.saturating_sub(one.offsets.start.max(held.start));
         let unsettled: u64 = self.unsettled.iter().map(kept).sum();
         Some(held.end.saturating_sub(self.next?.max(held.start)) + unsettled)
     }
@@ -140,7 +140,7 @@ impl SharePartition {
 
 /// Consecutive records that were delivered, and are neither accepted, rejected nor dropped.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Unsettled {
+pub struct UnsettledRecordRange {
     pub offsets: Range<u64>,
     /// The delivery count of each record.
     pub deliveries: u16,
@@ -149,7 +149,7 @@ pub struct Unsettled {
     pub lock: Option<(String, Duration)>,
 }
 
-impl Unsettled {
+impl UnsettledRecordRange {
     pub fn count(&self) -> u64 {
         self.offsets.end - self.offsets.start
     }

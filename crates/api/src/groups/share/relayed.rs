@@ -2,7 +2,7 @@
 //! permissions. Between nodes these types travel as JSON in `Peer.Share`, so their field names are part of the cluster
 //! protocol.
 
-use super::{ShareSettings, Terms};
+use super::{ShareSettings, ShareGroupConfig};
 use crate::groups::GroupError;
 use duramen_model::{TopicId, TopicName};
 use serde::{Deserialize, Serialize};
@@ -11,18 +11,18 @@ use std::pin::Pin;
 use std::time::Duration;
 
 /// A pending response to a `Relayed` request.
-pub type Relaying = Pin<Box<dyn Future<Output = Result<RelayedAnswer, RelayError>> + Send>>;
-pub type Offsets = Range<u64>;
+pub type ShareRelayFuture = Pin<Box<dyn Future<Output = Result<RelayedShareResponse, RelayError>> + Send>>;
+pub type ShareOffsetRange = Range<u64>;
 
 /// A request that is relayed to the coordinator. All of these requests are safe to retry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Relayed {
+pub enum RelayedShareRequest {
     /// Acknowledges and acquires records. Returns [`RelayedAnswer::Exchanged`].
-    Exchange(Exchange),
+    Exchange(AckAndAcquireRequest),
     /// Waits for records to deliver. Returns [`RelayedAnswer::Woken`].
-    Wait(Wait),
+    Wait(ShareWaitRequest),
     /// Releases the locks of a session that has ended.
-    Close(Fetcher),
+    Close(ShareFetchId),
     /// Reads the group's settings. Returns [`RelayedAnswer::Settings`].
     Settings,
     /// Sets the given settings, or resets them to their defaults. With `is_whole`, all other settings are reset too.
@@ -34,7 +34,7 @@ pub enum Relayed {
 
 /// Identifies one request of a member.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Fetcher {
+pub struct ShareFetchId {
     pub member: String,
     /// The stamp of the request that opened the member's session on the relaying node.
     pub session: u64,
@@ -46,38 +46,38 @@ pub struct Fetcher {
 
 /// A request that settles records and then locks further records.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Exchange {
-    pub by: Fetcher,
+pub struct AckAndAcquireRequest {
+    pub by: ShareFetchId,
     /// The maximum number of records to lock, across all partitions.
     pub records_max: u32,
     /// The partitions, in the order in which records are taken from them.
-    pub partitions: Vec<PartitionExchange>,
+    pub partitions: Vec<PartitionAckAndAcquire>,
 }
 
 /// One partition of an [`Exchange`]. Its fields are applied in declaration order.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PartitionExchange {
+pub struct PartitionAckAndAcquire {
     pub name: TopicName,
     pub topic: TopicId,
     pub partition: u32,
     /// The acknowledgements, in offset order. They are applied atomically.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub acks: Vec<Ack>,
+    pub acks: Vec<ShareAcknowledgement>,
     /// Offsets at which the partition has no record that could be delivered.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub holes: Vec<Offsets>,
+    pub holes: Vec<ShareOffsetRange>,
     /// Records that this request locked at or after this offset were not sent, and do not count as delivered.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unsent_from: Option<u64>,
     /// The remainder of a batch. Those of its records that were never delivered are locked too.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub rest_of_batch: Option<Offsets>,
+    pub rest_of_batch: Option<ShareOffsetRange>,
     /// The offsets that the partition holds. If this is `None`, no further records are locked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub offer: Option<Offer>,
+    pub offer: Option<AvailableOffsets>,
 }
 
-impl PartitionExchange {
+impl PartitionAckAndAcquire {
     /// Creates an exchange that changes nothing.
     pub fn new(name: TopicName, topic: TopicId, partition: u32) -> Self {
         let (acks, holes) = (Vec::new(), Vec::new());
@@ -88,7 +88,7 @@ impl PartitionExchange {
 
 /// The offsets that a partition holds, as reported by its leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Offer {
+pub struct AvailableOffsets {
     /// The leader's term.
     pub term: u64,
     pub start: u64,
@@ -104,19 +104,19 @@ pub struct Offer {
     pub readable_from: Option<u64>,
 }
 
-impl Offer {
+impl AvailableOffsets {
     /// Returns the end offset for a group with the isolation level in `terms`.
-    pub const fn end_for(&self, terms: &Terms) -> u64 {
+    pub const fn end_for(&self, terms: &ShareGroupConfig) -> u64 {
         if terms.reads_committed { self.stable } else { self.end }
     }
 }
 
 /// A member's acknowledgement of a range of records.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Ack(pub Offsets, pub AckKind);
+pub struct ShareAcknowledgement(pub ShareOffsetRange, pub ShareAckKind);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum AckKind {
+pub enum ShareAckKind {
     /// There are no records at these offsets.
     Gap,
     Accept,
@@ -130,8 +130,8 @@ pub enum AckKind {
 
 /// Waits until one of these partitions may have a record to deliver.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Wait {
-    pub by: Fetcher,
+pub struct ShareWaitRequest {
+    pub by: ShareFetchId,
     /// The topic id, index and end offset of each partition.
     pub partitions: Vec<(TopicId, u32, u64)>,
     pub at_most: Duration,
@@ -139,8 +139,8 @@ pub struct Wait {
 
 /// The response to a [`Relayed`] request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum RelayedAnswer {
-    Exchanged(Exchanged),
+pub enum RelayedShareResponse {
+    Exchanged(AckAndAcquireResponse),
     Woken,
     /// The group's settings and the topics that it reads.
     Settings(ShareSettings, Vec<TopicName>),
@@ -149,20 +149,20 @@ pub enum RelayedAnswer {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Exchanged {
-    pub terms: Terms,
+pub struct AckAndAcquireResponse {
+    pub terms: ShareGroupConfig,
     /// The outcome for each partition, in request order.
-    pub partitions: Vec<PartitionOutcome>,
+    pub partitions: Vec<PartitionAcquireOutcome>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PartitionOutcome {
+pub struct PartitionAcquireOutcome {
     /// Whether the acknowledgements were applied, or `None` if there were none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub acked: Option<Result<(), AckError>>,
     /// All records that this request has locked so far.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub acquired: Vec<Acquired>,
+    pub acquired: Vec<AcquiredRecordRange>,
     /// Whether the group starts at a timestamp in this partition, and therefore needs [`Offer::begin`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub needs_begin: bool,
@@ -176,7 +176,7 @@ pub struct PartitionOutcome {
 
 /// A range of acquired records, and their delivery count.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Acquired(pub Offsets, pub u16);
+pub struct AcquiredRecordRange(pub ShareOffsetRange, pub u16);
 
 /// The reason why acknowledgements were not applied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]

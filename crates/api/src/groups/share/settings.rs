@@ -46,7 +46,7 @@ pub struct ShareSettings(pub BTreeMap<String, String>);
 
 /// The point at which a group starts in a partition that it has not read yet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Begin {
+pub enum ShareOffsetReset {
     Latest,
     Earliest,
     /// The group starts at the first record that is younger than this duration.
@@ -55,8 +55,8 @@ pub enum Begin {
 
 /// The parsed settings of a share group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Terms {
-    pub begin: Begin,
+pub struct ShareGroupConfig {
+    pub begin: ShareOffsetReset,
     pub deliveries_max: u16,
     pub heartbeat: Duration,
     pub reads_committed: bool,
@@ -67,10 +67,10 @@ pub struct Terms {
     pub session_timeout: Duration,
 }
 
-impl Default for Terms {
+impl Default for ShareGroupConfig {
     fn default() -> Self {
         Self {
-            begin: Begin::Latest,
+            begin: ShareOffsetReset::Latest,
             deliveries_max: 5,
             heartbeat: Duration::from_secs(5),
             reads_committed: false,
@@ -87,16 +87,16 @@ impl ShareSettings {
     ///
     /// # Errors
     /// Returns a message that names the invalid setting and its valid values.
-    pub fn terms(&self) -> Result<Terms, String> {
+    pub fn to_config(&self) -> Result<ShareGroupConfig, String> {
         let is_known = |name: &&String| SHARE_SETTINGS.iter().any(|known| known.name == **name);
         if let Some(name) = self.0.keys().find(|name| !is_known(name)) {
             let all = SHARE_SETTINGS.each_ref().map(|known| known.name).join(", ");
             return Err(format!("{name:.64} would have no effect here; groups have: {all}"));
         }
         let millis = |of| self.number(of).map(|number| Duration::from_millis(number.into()));
-        let terms = Terms {
-            begin: begin(self.text(&BEGIN)).ok_or_else(|| {
-                wrong(&BEGIN, "latest, earliest, or by_duration: with a duration such as PT1H")
+        let terms = ShareGroupConfig {
+            begin: parse_offset_reset(self.text(&BEGIN)).ok_or_else(|| {
+                invalid_value_message(&BEGIN, "latest, earliest, or by_duration: with a duration such as PT1H")
             })?,
             deliveries_max: self.number(&DELIVERIES)? as u16,
             heartbeat: millis(&HEARTBEAT)?,
@@ -107,7 +107,7 @@ impl ShareSettings {
             session_timeout: millis(&SESSION)?,
         };
         if terms.session_timeout <= terms.heartbeat {
-            return Err(wrong(&SESSION, &format!("greater than {}", HEARTBEAT.name)));
+            return Err(invalid_value_message(&SESSION, &format!("greater than {}", HEARTBEAT.name)));
         }
         Ok(terms)
     }
@@ -121,24 +121,24 @@ impl ShareSettings {
     fn number(&self, of: &ShareSetting) -> Result<u32, String> {
         let bounds = of.bounds.clone().unwrap_or(0..=0);
         let number = self.text(of).parse().ok().filter(|number| bounds.contains(number));
-        number.ok_or_else(|| wrong(of, &format!("from {} to {}", bounds.start(), bounds.end())))
+        number.ok_or_else(|| invalid_value_message(of, &format!("from {} to {}", bounds.start(), bounds.end())))
     }
 
     fn choice(&self, of: &ShareSetting, yes: &str, no: &str) -> Result<bool, String> {
         let is = |word: &str| self.text(of).eq_ignore_ascii_case(word);
-        if is(yes) || is(no) { Ok(is(yes)) } else { Err(wrong(of, &format!("{yes} or {no}"))) }
+        if is(yes) || is(no) { Ok(is(yes)) } else { Err(invalid_value_message(of, &format!("{yes} or {no}"))) }
     }
 }
 
-fn wrong(of: &ShareSetting, expected: &str) -> String {
+fn invalid_value_message(of: &ShareSetting, expected: &str) -> String {
     format!("{} must be {expected}", of.name)
 }
 
-fn begin(text: &str) -> Option<Begin> {
+fn parse_offset_reset(text: &str) -> Option<ShareOffsetReset> {
     match text {
-        "latest" => Some(Begin::Latest),
-        "earliest" => Some(Begin::Earliest),
-        _ => iso_duration(text.strip_prefix("by_duration:")?).map(Begin::Ago),
+        "latest" => Some(ShareOffsetReset::Latest),
+        "earliest" => Some(ShareOffsetReset::Earliest),
+        _ => iso_duration(text.strip_prefix("by_duration:")?).map(ShareOffsetReset::Ago),
     }
 }
 
@@ -169,13 +169,13 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn terms(name: &str, value: &str) -> Result<Terms, String> {
-        ShareSettings([(name.into(), value.into())].into()).terms()
+    fn terms(name: &str, value: &str) -> Result<ShareGroupConfig, String> {
+        ShareSettings([(name.into(), value.into())].into()).to_config()
     }
 
     #[test]
     fn the_defaults_that_clients_see_are_those_in_effect() {
-        assert_eq!(ShareSettings::default().terms(), Ok(Terms::default()));
+        assert_eq!(ShareSettings::default().to_config(), Ok(ShareGroupConfig::default()));
     }
 
     #[test]
@@ -199,7 +199,7 @@ mod tests {
         fn a_duration_is_the_sum_of_its_parts(d in 0..99_u64, h in 0..99_u64, s in 0..999_u64) {
             let read = terms(BEGIN.name, &format!("by_duration:P{d}DT{h}H{s}.5S")).unwrap().begin;
             let expected = Duration::from_millis(((d * 24 + h) * 3_600 + s) * 1_000 + 500);
-            prop_assert_eq!(read, Begin::Ago(expected));
+            prop_assert_eq!(read, ShareOffsetReset::Ago(expected));
         }
 
         #[test]

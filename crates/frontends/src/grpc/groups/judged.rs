@@ -1,7 +1,7 @@
 //! Converts a group's lag and its diagnoses to protobuf messages.
 
 use duramen_api::groups::DescribedGroup;
-use duramen_api::lag::{self, Finding, HistoryApi, Progress};
+use duramen_api::lag::{self, GroupDiagnosis, LagHistoryApi, GroupPartitionProgress};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::Timestamp;
 use std::time::Duration;
@@ -20,15 +20,15 @@ impl Judged {
     pub fn of(
         name: &str,
         group: &DescribedGroup,
-        partitions: &[Progress],
-        histories: &dyn HistoryApi,
+        partitions: &[GroupPartitionProgress],
+        histories: &dyn LagHistoryApi,
     ) -> Self {
         let mut history = histories.history(name);
         let (now, wall) = histories.now();
         history.observe(group, partitions, now);
-        let findings = lag::findings(group, partitions, &history, (now, wall));
+        let findings = lag::diagnose_group(group, partitions, &history, (now, wall));
         Self {
-            lag: partitions.iter().filter_map(Progress::lag).reduce(u64::saturating_add),
+            lag: partitions.iter().filter_map(GroupPartitionProgress::lag).reduce(u64::saturating_add),
             unread: lag::unread(partitions),
             oldest_unread_ms: lag::oldest(partitions, wall).map(millis),
             findings: findings.into_iter().map(finding).collect(),
@@ -36,7 +36,7 @@ impl Judged {
     }
 }
 
-pub fn partition(progress: &Progress, wall: Timestamp) -> pb::GroupPartition {
+pub fn partition(progress: &GroupPartitionProgress, wall: Timestamp) -> pb::GroupPartition {
     pb::GroupPartition {
         topic: progress.at.topic.to_string(),
         partition: progress.at.partition,
@@ -50,8 +50,8 @@ pub fn partition(progress: &Progress, wall: Timestamp) -> pb::GroupPartition {
     }
 }
 
-pub fn finding(finding: Finding) -> pb::GroupFinding {
-    let Finding { kind, severity, sentence, since, advice, member, partitions } = finding;
+pub fn finding(finding: GroupDiagnosis) -> pb::GroupFinding {
+    let GroupDiagnosis { kind, severity, sentence, since, advice, member, partitions } = finding;
     let (kind, severity) = (kind.name().into(), severity.name().into());
     let since_ms = since.map(millis);
     pb::GroupFinding { kind, severity, sentence, since_ms, advice, member, partitions }

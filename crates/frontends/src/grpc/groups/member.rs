@@ -6,10 +6,10 @@ use crate::cluster::named;
 use crate::groups::asker;
 use crate::net::authenticator::StreamPass;
 use crate::refusal::Refusal;
-use duramen_api::confirm::learn_of;
+use duramen_api::confirm::catch_up_if_unknown;
 use duramen_api::groups::{
-    CommitPositions, GroupAnswer, GroupError, GroupRequest, JoinGroup, Joined, LeavingMember,
-    Membership, Protocol, SyncGroup, TopicPartition, consumer,
+    CommitOffsets, GroupResponse, GroupError, GroupRequest, JoinGroup, JoinGroupOutcome, LeavingMember,
+    GroupMemberIdentity, AssignmentProtocol, SyncGroup, TopicPartition, consumer,
 };
 use duramen_api::topics::TopicError;
 use duramen_client::wire::pb::duramen::v1 as pb;
@@ -155,7 +155,7 @@ impl Member {
         for topic in &asked.topics {
             // Check the permission first, so that unauthorized clients cannot learn which topics exist.
             self.pass.check(Action::Consume, topic)?;
-            learn_of(&self.service.topics, topic, 0).await.map_err(Refusal::from)?;
+            catch_up_if_unknown(&self.service.topics, topic, 0).await.map_err(Refusal::from)?;
             match self.service.topics.partition(topic, 0) {
                 Ok(_) => self.topics.extend(TopicName::new(topic)),
                 // The topic existed when the member first joined.
@@ -178,7 +178,7 @@ impl Member {
     }
 
     /// Sends a request to which the group responds immediately.
-    async fn ask(&self, request: GroupRequest) -> Result<Result<GroupAnswer, GroupError>, End> {
+    async fn ask(&self, request: GroupRequest) -> Result<Result<GroupResponse, GroupError>, End> {
         let by = asker(self.pass.auth());
         self.unless_moved(self.service.parts.groups.ask(&self.asked.group, request, by).await)
     }
@@ -187,7 +187,7 @@ impl Member {
     async fn await_others(
         &mut self,
         request: GroupRequest,
-    ) -> Result<Result<GroupAnswer, GroupError>, End> {
+    ) -> Result<Result<GroupResponse, GroupError>, End> {
         let by = asker(self.pass.auth());
         let mut answering = self.service.parts.groups.ask(&self.asked.group, request, by);
         loop {
@@ -205,8 +205,8 @@ impl Member {
 
     fn unless_moved(
         &self,
-        answer: Result<GroupAnswer, GroupError>,
-    ) -> Result<Result<GroupAnswer, GroupError>, End> {
+        answer: Result<GroupResponse, GroupError>,
+    ) -> Result<Result<GroupResponse, GroupError>, End> {
         match answer {
             Err(
                 error @ (GroupError::NotCoordinator
@@ -231,7 +231,7 @@ impl Member {
     }
 
     /// Joins the group's next generation.
-    async fn join(&mut self) -> Result<Joined, End> {
+    async fn join(&mut self) -> Result<JoinGroupOutcome, End> {
         let or = |asked: u32, default| match asked {
             0 => default,
             millis => Duration::from_millis(millis.into()),
@@ -247,13 +247,13 @@ impl Member {
                 session_timeout: or(self.asked.session_timeout_ms, SESSION_TIMEOUT_DEFAULT),
                 rebalance_timeout: or(self.asked.rebalance_timeout_ms, REBALANCE_TIMEOUT_DEFAULT),
                 protocol_type: consumer::PROTOCOL_TYPE.into(),
-                protocols: vec![Protocol { name: range::NAME.into(), metadata }],
+                protocols: vec![AssignmentProtocol { name: range::NAME.into(), metadata }],
                 needs_id_first: true,
                 may_skip_assignment: false,
                 reason: None,
             };
             match self.await_others(GroupRequest::Join(Box::new(join))).await? {
-                Ok(GroupAnswer::Joined(joined)) => {
+                Ok(GroupResponse::Joined(joined)) => {
                     self.id.clone_from(&joined.member);
                     self.generation = joined.generation;
                     return Ok(joined);
@@ -271,7 +271,7 @@ impl Member {
 
     /// Returns the member's partitions, or `None` if it must rejoin. The group leader first computes the assignment for
     /// all members.
-    async fn sync(&mut self, joined: Joined) -> Result<Option<Vec<TopicPartition>>, End> {
+    async fn sync(&mut self, joined: JoinGroupOutcome) -> Result<Option<Vec<TopicPartition>>, End> {
         let is_leader = joined.leader == joined.member;
         let topics = if is_leader { range::all_topics(&joined.members) } else { Vec::new() };
         self.counted = self.count(topics.into_iter());
@@ -285,7 +285,7 @@ impl Member {
         let by = self.membership();
         let sync = SyncGroup { by, protocol_type, protocol, assignments };
         match self.await_others(GroupRequest::Sync(sync)).await? {
-            Ok(GroupAnswer::Synced(synced)) => Ok(Some(consumer::partitions(&synced.assignment))),
+            Ok(GroupResponse::Synced(synced)) => Ok(Some(consumer::partitions(&synced.assignment))),
             Err(GroupError::InconsistentProtocol) => {
                 Err(Refusal::from(GroupError::InconsistentProtocol).into())
             }
@@ -305,8 +305,8 @@ impl Member {
         counted.collect()
     }
 
-    fn membership(&self) -> Membership {
-        Membership { generation: self.generation, member: self.id.clone(), instance: None }
+    fn membership(&self) -> GroupMemberIdentity {
+        GroupMemberIdentity { generation: self.generation, member: self.id.clone(), instance: None }
     }
 
     async fn with_positions(
@@ -314,7 +314,7 @@ impl Member {
         partitions: Vec<TopicPartition>,
     ) -> Result<Vec<pb::PartitionPosition>, End> {
         let found = match self.ask(GroupRequest::Fetch(Some(partitions))).await? {
-            Ok(GroupAnswer::Positions(found)) => found,
+            Ok(GroupResponse::Positions(found)) => found,
             answer => {
                 let error = answer.err().unwrap_or(GroupError::Loading);
                 return Err(Refusal::from(error).into());
@@ -380,7 +380,7 @@ impl Member {
                 Err(refusal) => invalid.push(refusal.message().to_owned()),
             }
         }
-        let commit = CommitPositions { by: Some(self.membership()), positions };
+        let commit = CommitOffsets { by: Some(self.membership()), positions };
         let answer = self.ask(GroupRequest::Commit(commit)).await?;
         let error = answer.map_or_else(|error| error.to_string(), |_| named(&invalid));
         self.tell(Event::Committed(Committed { error })).await

@@ -12,14 +12,14 @@ use crate::groups::{asker, describe, visible};
 use crate::net::authenticator::AuthContext;
 use crate::net::drain::Drain;
 use crate::refusal::Refusal;
-use duramen_api::confirm::learn_of;
-use duramen_api::ends::EndsApi;
+use duramen_api::confirm::catch_up_if_unknown;
+use duramen_api::ends::EndOffsetsApi;
 use duramen_api::groups::assigned::GroupType;
 use duramen_api::groups::{
-    CommitPositions, DescribedGroup, DescribedMember, GroupAnswer, GroupError, GroupRequest,
-    GroupsApi, ListedGroup, Position, TopicPartition,
+    CommitOffsets, DescribedGroup, DescribedMember, GroupResponse, GroupError, GroupRequest,
+    GroupsApi, ListedGroup, CommittedOffset, TopicPartition,
 };
-use duramen_api::lag::{self, HistoryApi, Progress, Times};
+use duramen_api::lag::{self, LagHistoryApi, GroupPartitionProgress, OffsetTimestampCache};
 use duramen_api::partition::LeaderHint;
 use duramen_api::topics::Topics;
 use duramen_client::wire::pb::duramen::v1 as pb;
@@ -45,9 +45,9 @@ pub struct GroupParts {
     /// The group coordinator.
     pub groups: Arc<dyn GroupsApi>,
     /// Provides the end offsets of partitions.
-    pub ends: Arc<dyn EndsApi>,
+    pub ends: Arc<dyn EndOffsetsApi>,
     /// The recent history of the groups.
-    pub histories: Arc<dyn HistoryApi>,
+    pub histories: Arc<dyn LagHistoryApi>,
 }
 
 #[derive(Debug, Clone)]
@@ -66,7 +66,7 @@ impl GroupsService {
         group: &str,
         request: GroupRequest,
         auth: &AuthContext,
-    ) -> Result<GroupAnswer, Refusal> {
+    ) -> Result<GroupResponse, Refusal> {
         let answer = self.parts.groups.ask(group, request, asker(auth)).await;
         answer.map_err(|error| self.refusal(group, error))
     }
@@ -97,8 +97,8 @@ impl GroupsService {
         group: &str,
         described: &DescribedGroup,
         auth: &AuthContext,
-    ) -> Result<Vec<Progress>, Refusal> {
-        let GroupAnswer::Positions(positions) =
+    ) -> Result<Vec<GroupPartitionProgress>, Refusal> {
+        let GroupResponse::Positions(positions) =
             self.ask(group, GroupRequest::Fetch(None), auth).await?
         else {
             return Err(GroupError::Loading.into());
@@ -128,7 +128,7 @@ impl GroupsService {
             None => (GroupType::Classic, described.state),
         };
         let mut all = [self.partitions(&group, &described, auth).await?];
-        lag::measure(&**ends, &mut all, &mut Times::default()).await;
+        lag::measure(&**ends, &mut all, &mut OffsetTimestampCache::default()).await;
         let ([all], (_, wall)) = (all, histories.now());
         let Judged { lag, unread, oldest_unread_ms, findings } =
             Judged::of(&group, &described, &all, &**histories);
@@ -166,9 +166,9 @@ impl GroupsService {
         &self,
         group: &str,
         auth: &AuthContext,
-    ) -> Option<(DescribedGroup, Vec<Progress>)> {
+    ) -> Option<(DescribedGroup, Vec<GroupPartitionProgress>)> {
         // A hint suffices here, because the coordinator confirms its leadership when the committed offsets are fetched.
-        let Ok(GroupAnswer::Described(described)) = self.parts.groups.describe_hint(group).await
+        let Ok(GroupResponse::Described(described)) = self.parts.groups.describe_hint(group).await
         else {
             return None;
         };
@@ -198,7 +198,7 @@ impl GroupsService {
             partitions.push(own.unwrap_or_default());
         }
         auth.check_policy_known()?;
-        lag::measure(&*self.parts.ends, &mut partitions, &mut Times::default()).await;
+        lag::measure(&*self.parts.ends, &mut partitions, &mut OffsetTimestampCache::default()).await;
         let all = groups.into_iter().zip(described).zip(partitions);
         let summaries = all.map(|(((listed, kind), described), partitions)| {
             let ListedGroup { group, protocol_type, state, members, .. } = listed;
@@ -226,7 +226,7 @@ impl GroupsService {
     fn checked(
         &self,
         wanted: pb::PartitionPosition,
-    ) -> Result<(TopicPartition, Position), Refusal> {
+    ) -> Result<(TopicPartition, CommittedOffset), Refusal> {
         let pb::PartitionPosition { topic, partition, offset } = wanted;
         self.topics.partition(&topic, partition)?;
         let topic = TopicName::new(&topic).map_err(|error| Refusal::invalid(error.to_string()))?;
@@ -234,7 +234,7 @@ impl GroupsService {
         let offset = offset.ok_or_else(|| {
             Refusal::invalid(format!("the position in {topic}/{partition} has no valid offset"))
         })?;
-        let position = Position { offset, leader_epoch: -1, text: String::new() };
+        let position = CommittedOffset { offset, leader_epoch: -1, text: String::new() };
         Ok((TopicPartition { topic, partition }, position))
     }
 }
@@ -296,11 +296,11 @@ impl pb::groups_server::Groups for GroupsService {
         let mut positions = Vec::new();
         for one in wanted {
             auth.check(Action::Consume, &one.topic).map_err(Refusal::from)?;
-            learn_of(&self.topics, &one.topic, one.partition).await.map_err(Refusal::from)?;
+            catch_up_if_unknown(&self.topics, &one.topic, one.partition).await.map_err(Refusal::from)?;
             positions.push(self.checked(one)?);
         }
         let commit =
-            GroupRequest::Commit(CommitPositions { by: None, positions: positions.clone() });
+            GroupRequest::Commit(CommitOffsets { by: None, positions: positions.clone() });
         let committing = async {
             match self.parts.groups.ask(&group, commit, asker(&auth)).await {
                 // The caller is an operator and cannot rejoin like a member, so report that the group is not empty.

@@ -7,10 +7,10 @@ use crate::net::authenticator::AuthContext;
 use crate::refusal::Refusal;
 use duramen_api::groups::assigned::GroupType;
 use duramen_api::groups::share::{
-    ShareAnswer, ShareError, ShareGroup, SharePartition, ShareRequest, Terms,
+    ShareGroupResponse, ShareError, ShareGroup, SharePartition, ShareRequest, ShareGroupConfig,
 };
-use duramen_api::groups::{GroupError, Position, TopicPartition};
-use duramen_api::lag::{self, Progress, Times, share};
+use duramen_api::groups::{GroupError, CommittedOffset, TopicPartition};
+use duramen_api::lag::{self, GroupPartitionProgress, OffsetTimestampCache, share};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_metadata::access::Action;
 use duramen_model::{NodeId, Timestamp};
@@ -25,7 +25,7 @@ impl GroupsService {
         group: &str,
         request: ShareRequest,
         auth: &AuthContext,
-    ) -> Result<ShareAnswer, Refusal> {
+    ) -> Result<ShareGroupResponse, Refusal> {
         let answer = self.parts.groups.ask_share(group, request, asker(auth)).await;
         answer.map_err(|error| match error {
             ShareError::Group(error) => self.refusal(group, error),
@@ -40,7 +40,7 @@ impl GroupsService {
         group: &str,
         auth: &AuthContext,
     ) -> Result<ShareGroup, Refusal> {
-        let ShareAnswer::Described(mut found) =
+        let ShareGroupResponse::Described(mut found) =
             self.ask_share(group, ShareRequest::Describe, auth).await?
         else {
             return Err(GroupError::Loading.into());
@@ -57,7 +57,7 @@ impl GroupsService {
     ) -> Vec<pb::GroupDescription> {
         let mut measured: Vec<_> =
             groups.iter().map(|(_, group)| share::progress_of(group)).collect();
-        lag::measure(&*self.parts.ends, &mut measured, &mut Times::default()).await;
+        lag::measure(&*self.parts.ends, &mut measured, &mut OffsetTimestampCache::default()).await;
         let (_, wall) = self.parts.histories.now();
         let all = groups.into_iter().zip(measured).map(|((name, group), measured)| {
             let coordinator = self.parts.groups.coordinator(&name).map_or(0, |NodeId(node)| node);
@@ -70,7 +70,7 @@ impl GroupsService {
     pub(super) async fn set_starts(
         &self,
         group: &str,
-        positions: Vec<(TopicPartition, Position)>,
+        positions: Vec<(TopicPartition, CommittedOffset)>,
         auth: &AuthContext,
     ) -> Result<(), Refusal> {
         let starts = positions.into_iter().map(|(at, it)| (at, it.offset.cast_unsigned()));
@@ -78,8 +78,8 @@ impl GroupsService {
     }
 }
 
-fn description(share: ShareGroup, measured: &[Progress], wall: Timestamp) -> pb::GroupDescription {
-    let findings = share::findings(&share, measured).into_iter().map(judged::finding).collect();
+fn description(share: ShareGroup, measured: &[GroupPartitionProgress], wall: Timestamp) -> pb::GroupDescription {
+    let findings = share::diagnose_share_group(&share, measured).into_iter().map(judged::finding).collect();
     let ShareGroup { group, partitions, terms, .. } = share;
     let partitions =
         partitions.iter().zip(measured).map(|(one, it)| partition(one, it, &terms, wall));
@@ -104,8 +104,8 @@ fn description(share: ShareGroup, measured: &[Progress], wall: Timestamp) -> pb:
 
 fn partition(
     one: &SharePartition,
-    measured: &Progress,
-    terms: &Terms,
+    measured: &GroupPartitionProgress,
+    terms: &ShareGroupConfig,
     wall: Timestamp,
 ) -> pb::GroupPartition {
     let lag = share::unsettled(one, measured, terms);

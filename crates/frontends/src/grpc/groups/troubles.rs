@@ -3,7 +3,7 @@
 
 use crate::cluster::named;
 use duramen_api::groups::{DescribedGroup, GroupState};
-use duramen_api::lag::start_consumers;
+use duramen_api::lag::start_consumers_advice;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use std::time::Duration;
 
@@ -26,7 +26,7 @@ pub fn of(group: &DescribedGroup, partitions: &[pb::GroupPartition]) -> Vec<pb::
     if group.state == GroupState::Empty {
         let example = partitions.iter().find(|at| at.unread.or(at.lag) > Some(0));
         let topic = example.or(partitions.first()).map_or("TOPIC", |at| &at.topic);
-        add("no_members", "it has no members".into(), None, start_consumers(topic));
+        add("no_members", "it has no members".into(), None, start_consumers_advice(topic));
     }
     if let Some(since) = group.rebalances_for {
         let awaited = group.members.iter().filter(|member| member.is_awaited);

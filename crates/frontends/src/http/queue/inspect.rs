@@ -9,7 +9,7 @@ use super::namespaces::WhichNamespace;
 use crate::http::error::HttpError;
 use axum::Json;
 use axum::response::{IntoResponse, Response};
-use duramen_api::queue::Sweep;
+use duramen_api::queue::QueueSweepKind;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -123,14 +123,14 @@ pub struct WhichQueue {
 }
 
 pub async fn purge(call: QueueCall) -> Answer {
-    sweep_queue(call, Sweep::Purge).await
+    sweep_queue(call, QueueSweepKind::Purge).await
 }
 
 pub async fn redrive(call: QueueCall) -> Answer {
-    sweep_queue(call, Sweep::Redrive).await
+    sweep_queue(call, QueueSweepKind::Redrive).await
 }
 
-async fn sweep_queue(QueueCall { route, mut client, body }: QueueCall, sweep: Sweep) -> Answer {
+async fn sweep_queue(QueueCall { route, mut client, body }: QueueCall, sweep: QueueSweepKind) -> Answer {
     let WhichQueue { namespace, topic } = call::object(&body)?;
     let request = pb::SweepQueueRequest { namespace: namespace.into(), queue: topic };
     Ok(swept(in_time(&route, route.sweep(request, sweep, &mut client)).await?))
@@ -169,14 +169,14 @@ pub async fn get_message(QueueCall { route, mut client, body }: QueueCall) -> An
 }
 
 pub async fn delete_message(call: QueueCall) -> Answer {
-    sweep_message(call, Sweep::Purge).await
+    sweep_message(call, QueueSweepKind::Purge).await
 }
 
 pub async fn redrive_message(call: QueueCall) -> Answer {
-    sweep_message(call, Sweep::Redrive).await
+    sweep_message(call, QueueSweepKind::Redrive).await
 }
 
-async fn sweep_message(QueueCall { route, mut client, body }: QueueCall, sweep: Sweep) -> Answer {
+async fn sweep_message(QueueCall { route, mut client, body }: QueueCall, sweep: QueueSweepKind) -> Answer {
     let request = message_request(&body)?;
     Ok(swept(in_time(&route, route.sweep_message(request, sweep, &mut client)).await?))
 }

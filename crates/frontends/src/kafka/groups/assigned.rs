@@ -3,10 +3,10 @@
 use super::{Connection, OK, client_host, code, text};
 use crate::kafka::session::{App, Session};
 use duramen_api::groups::assigned::{
-    Assigned, ConsumerAnswer, ConsumerError, ConsumerGroup, ConsumerMember, ConsumerRequest,
-    GroupType, Heartbeat, Partitions, TopicPartitions,
+    HeartbeatAssignment, ConsumerResponse, ConsumerError, ConsumerGroup, ConsumerMember, ConsumerRequest,
+    GroupType, ConsumerHeartbeat, TopicIdPartitionSet, TopicPartitions,
 };
-use duramen_api::groups::{DescribedGroup, DescribedMember, GroupError, Membership};
+use duramen_api::groups::{DescribedGroup, DescribedMember, GroupError, GroupMemberIdentity};
 use duramen_model::{TopicId, TopicName};
 use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::{
@@ -30,7 +30,7 @@ pub async fn consumer_heartbeat(
     // Drop invalid names, which cannot match any topic. Clients learn of the error from `Metadata`.
     let valid =
         |names: Vec<Name>| names.iter().filter_map(|name| TopicName::new(name).ok()).collect();
-    let beat = Heartbeat {
+    let beat = ConsumerHeartbeat {
         member: asked.member_id.to_string(),
         epoch: asked.member_epoch,
         instance: text(asked.instance_id),
@@ -49,7 +49,7 @@ pub async fn consumer_heartbeat(
     let request = ConsumerRequest::Heartbeat(Box::new(beat));
     let response = ConsumerGroupHeartbeatResponse::default();
     match from.groups().ask_consumer(&asked.group_id, request, from.asker()).await {
-        Ok(ConsumerAnswer::Assigned(Assigned { member, epoch, interval, partitions })) => response
+        Ok(ConsumerResponse::Assigned(HeartbeatAssignment { member, epoch, interval, partitions })) => response
             .with_member_id(Some(member.into()))
             .with_member_epoch(epoch)
             .with_heartbeat_interval_ms(i32::try_from(interval.as_millis()).unwrap_or(i32::MAX))
@@ -62,8 +62,8 @@ pub async fn consumer_heartbeat(
 }
 
 /// Returns the partitions that a member reports owning, without topics that this node does not know.
-fn owned(app: &App, topics: &[asked::TopicPartitions]) -> Partitions {
-    let mut owned = Partitions::new();
+fn owned(app: &App, topics: &[asked::TopicPartitions]) -> TopicIdPartitionSet {
+    let mut owned = TopicIdPartitionSet::new();
     for topic in topics {
         let Some((_, number)) = app.named(topic.topic_id.into_bytes()) else { continue };
         let partitions = topic.partitions.iter().filter_map(|index| u32::try_from(*index).ok());
@@ -72,7 +72,7 @@ fn owned(app: &App, topics: &[asked::TopicPartitions]) -> Partitions {
     owned
 }
 
-fn assignment(app: &App, partitions: &Partitions) -> told::Assignment {
+fn assignment(app: &App, partitions: &TopicIdPartitionSet) -> told::Assignment {
     let all: Vec<_> = partitions.iter().collect();
     let topics = all.chunk_by(|a, b| a.0 == b.0).map(|same| {
         told::TopicPartitions::default()
@@ -172,7 +172,7 @@ fn described_member(
 pub(super) async fn check_epoch<C: Connection>(
     from: &mut C,
     group: &str,
-    by: Membership,
+    by: GroupMemberIdentity,
 ) -> Result<(), Code> {
     let checking = from.groups().ask_consumer(group, ConsumerRequest::CheckEpoch(by), from.asker());
     checking.await.map(drop).map_err(|error| consumer_code(&error))

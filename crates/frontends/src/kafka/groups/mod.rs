@@ -12,8 +12,8 @@ pub use positions::{commit, delete_positions, fetch, position};
 
 use bytes::Bytes;
 use duramen_api::groups::{
-    Answering, CallerPermissions, GroupAnswer, GroupError, GroupRequest, GroupsApi, JoinGroup,
-    Joined, LeavingMember, Membership, Protocol, SyncGroup,
+    GroupFuture, CallerPermissions, GroupResponse, GroupError, GroupRequest, GroupsApi, JoinGroup,
+    JoinGroupOutcome, LeavingMember, GroupMemberIdentity, AssignmentProtocol, SyncGroup,
 };
 use duramen_model::{NodeId, Payload};
 use kafka_protocol::error::ResponseError as Code;
@@ -73,7 +73,7 @@ pub trait Connection {
     fn check_partition(&self, topic: &str, partition: u32) -> Result<(), Code>;
 
     /// Sends a request to a group on the client's behalf.
-    fn ask(&self, group: &str, request: GroupRequest) -> Answering<GroupAnswer> {
+    fn ask(&self, group: &str, request: GroupRequest) -> GroupFuture<GroupResponse> {
         self.groups().ask(group, request, self.asker())
     }
 }
@@ -134,7 +134,7 @@ pub fn coordinators_response(
 pub async fn join<C: Connection>(from: &mut C, asked: JoinGroupRequest) -> JoinGroupResponse {
     let version = from.version();
     let session_timeout = millis(asked.session_timeout_ms);
-    let protocols = asked.protocols.into_iter().map(|protocol| Protocol {
+    let protocols = asked.protocols.into_iter().map(|protocol| AssignmentProtocol {
         name: protocol.name.to_string(),
         metadata: kept(&protocol.metadata),
     });
@@ -156,7 +156,7 @@ pub async fn join<C: Connection>(from: &mut C, asked: JoinGroupRequest) -> JoinG
     };
     let answer = from.ask(&asked.group_id, GroupRequest::Join(Box::new(join)));
     let answer = match answer.await {
-        Ok(GroupAnswer::Joined(joined)) => return joined_response(joined),
+        Ok(GroupResponse::Joined(joined)) => return joined_response(joined),
         answer => answer,
     };
     let member = match &answer {
@@ -170,7 +170,7 @@ pub async fn join<C: Connection>(from: &mut C, asked: JoinGroupRequest) -> JoinG
         .with_member_id(member)
 }
 
-fn joined_response(joined: Joined) -> JoinGroupResponse {
+fn joined_response(joined: JoinGroupOutcome) -> JoinGroupResponse {
     let members = joined.members.into_iter().map(|member| {
         JoinGroupResponseMember::default()
             .with_member_id(member.member.into())
@@ -200,7 +200,7 @@ pub async fn sync<C: Connection>(from: &mut C, asked: SyncGroupRequest) -> SyncG
     };
     let response = SyncGroupResponse::default();
     match from.ask(&asked.group_id, GroupRequest::Sync(sync)).await {
-        Ok(GroupAnswer::Synced(synced)) => response
+        Ok(GroupResponse::Synced(synced)) => response
             .with_protocol_type(Some(synced.protocol_type.into()))
             .with_protocol_name(Some(synced.protocol.into()))
             .with_assignment(synced.assignment.0),
@@ -230,7 +230,7 @@ pub async fn leave<C: Connection>(from: &mut C, asked: LeaveGroupRequest) -> Lea
     };
     let response = LeaveGroupResponse::default();
     match from.ask(&asked.group_id, GroupRequest::Leave(members)).await {
-        Ok(GroupAnswer::Left(left)) if has_members => {
+        Ok(GroupResponse::Left(left)) if has_members => {
             let members = asked.members.into_iter().zip(left).map(|(member, left)| {
                 MemberResponse::default()
                     .with_member_id(member.member_id)
@@ -239,7 +239,7 @@ pub async fn leave<C: Connection>(from: &mut C, asked: LeaveGroupRequest) -> Lea
             });
             response.with_members(members.collect())
         }
-        Ok(GroupAnswer::Left(left)) => {
+        Ok(GroupResponse::Left(left)) => {
             let error = left.into_iter().find_map(Result::err);
             response.with_error_code(error.map_or(OK, |error| code(&error).code()))
         }
@@ -247,8 +247,8 @@ pub async fn leave<C: Connection>(from: &mut C, asked: LeaveGroupRequest) -> Lea
     }
 }
 
-fn membership(generation: i32, member: &StrBytes, instance: Option<StrBytes>) -> Membership {
-    Membership { generation, member: member.to_string(), instance: text(instance) }
+fn membership(generation: i32, member: &StrBytes, instance: Option<StrBytes>) -> GroupMemberIdentity {
+    GroupMemberIdentity { generation, member: member.to_string(), instance: text(instance) }
 }
 
 fn text(text: Option<StrBytes>) -> Option<String> {
@@ -270,12 +270,12 @@ fn kept(bytes: &Bytes) -> Payload {
 }
 
 /// Returns the error code for a request whose response only reports success or failure.
-fn done(answer: &Result<GroupAnswer, GroupError>) -> i16 {
+fn done(answer: &Result<GroupResponse, GroupError>) -> i16 {
     answer.as_ref().map_or_else(|error| code(error).code(), |_| OK)
 }
 
 /// Returns the error code for a result that is not the expected response.
-fn refused(answer: &Result<GroupAnswer, GroupError>) -> Code {
+fn refused(answer: &Result<GroupResponse, GroupError>) -> Code {
     answer.as_ref().map_or_else(code, |_| Code::UnknownServerError)
 }
 

@@ -3,10 +3,10 @@
 use super::assigned::check_epoch;
 use super::{Connection, OK, done, membership, refused};
 use duramen_api::groups::{
-    CommitPositions, GroupAnswer, GroupError, GroupRequest, POSITION_TEXT_BYTES_MAX, Position,
+    CommitOffsets, GroupResponse, GroupError, GroupRequest, POSITION_TEXT_BYTES_MAX, CommittedOffset,
     TopicPartition,
 };
-use duramen_api::transactions::PositionsRequest;
+use duramen_api::transactions::TxnOffsetsRequest;
 use duramen_metadata::injected::{InjectedBug, is_injected};
 use duramen_model::TopicName;
 use kafka_protocol::error::ResponseError as Code;
@@ -35,7 +35,7 @@ const FETCH_HAS_GROUPS: i16 = 8;
 /// From this version on, a commit may come from a member that has an epoch.
 const COMMIT_HAS_EPOCH: i16 = 9;
 /// The value that tells clients that there is no committed offset.
-const NO_POSITION: Position = Position { offset: -1, leader_epoch: -1, text: String::new() };
+const NO_POSITION: CommittedOffset = CommittedOffset { offset: -1, leader_epoch: -1, text: String::new() };
 
 /// Commits offsets. Each offset that the client may not commit gets its own error, and the others are stored.
 pub async fn commit<C: Connection>(
@@ -65,7 +65,7 @@ pub async fn commit<C: Connection>(
         topics.push(answer.with_name(topic.name));
     }
     if !positions.is_empty() {
-        let commit = CommitPositions { by: (generation >= 0).then(|| by.clone()), positions };
+        let commit = CommitOffsets { by: (generation >= 0).then(|| by.clone()), positions };
         let mut code = done(&from.ask(&asked.group_id, GroupRequest::Commit(commit)).await);
         // A stale member epoch has its own error code, after which clients stay in their group.
         if code == Code::IllegalGeneration.code() && from.version() >= COMMIT_HAS_EPOCH {
@@ -83,7 +83,7 @@ pub fn position<C: Connection>(
     from: &C,
     topic: &str,
     committed: OffsetCommitRequestPartition,
-) -> Result<(TopicPartition, Position), Code> {
+) -> Result<(TopicPartition, CommittedOffset), Code> {
     let at = readable(from, topic, committed.partition_index)?;
     from.check_partition(topic, at.partition)?;
     let text = committed.committed_metadata.unwrap_or_default();
@@ -91,7 +91,7 @@ pub fn position<C: Connection>(
         return Err(Code::OffsetMetadataTooLarge);
     }
     let (offset, leader_epoch) = (committed.committed_offset, committed.committed_leader_epoch);
-    Ok((at, Position { offset, leader_epoch, text: text.to_string() }))
+    Ok((at, CommittedOffset { offset, leader_epoch, text: text.to_string() }))
 }
 
 /// Checks that the client may read a topic, and that the name and partition index are well-formed.
@@ -109,7 +109,7 @@ fn is_undecided(code: Code) -> bool {
 }
 
 /// A topic with the index, error code and committed offset of each partition.
-type Fetched = (Name, Vec<(i32, i16, Position)>);
+type Fetched = (Name, Vec<(i32, i16, CommittedOffset)>);
 
 /// Builds the topics of a response. It is a macro because `kafka-protocol` has distinct types for the two response
 /// layouts.
@@ -175,7 +175,7 @@ async fn fetch_stable<C: Connection>(
     if !is_stable || is_injected(InjectedBug::IgnoreRequireStable) {
         return fetch_group(from, group, topics).await;
     }
-    let asked = from.groups().ask_transactional(group, PositionsRequest::Pending, from.asker());
+    let asked = from.groups().ask_transactional(group, TxnOffsetsRequest::Pending, from.asker());
     let pending = match asked.await {
         Ok(pending) => pending,
         Err(error) => return (super::code(&error).code(), Vec::new()),
@@ -234,16 +234,16 @@ async fn fetch_group<C: Connection>(
 
 /// Extracts the committed offsets from a group's response.
 fn positions(
-    answer: Result<GroupAnswer, GroupError>,
-) -> Result<BTreeMap<TopicPartition, Position>, Code> {
-    let Ok(GroupAnswer::Positions(found)) = answer else { return Err(refused(&answer)) };
+    answer: Result<GroupResponse, GroupError>,
+) -> Result<BTreeMap<TopicPartition, CommittedOffset>, Code> {
+    let Ok(GroupResponse::Positions(found)) = answer else { return Err(refused(&answer)) };
     Ok(found.into_iter().filter_map(|(at, position)| Some((at, position?))).collect())
 }
 
 /// Groups committed offsets by topic, omitting topics that the client may not consume.
 fn by_topic<C: Connection>(
     from: &C,
-    found: BTreeMap<TopicPartition, Position>,
+    found: BTreeMap<TopicPartition, CommittedOffset>,
 ) -> Result<Vec<Fetched>, Code> {
     let mut topics: BTreeMap<TopicName, Vec<_>> = BTreeMap::new();
     for (TopicPartition { topic, partition }, position) in found {
@@ -281,7 +281,7 @@ pub async fn delete_positions<C: Connection>(
         topics.push(answer.with_name(topic.name));
     }
     let kept = match from.ask(&asked.group_id, GroupRequest::DeletePositions(deleted)).await {
-        Ok(GroupAnswer::Kept(kept)) => kept,
+        Ok(GroupResponse::Kept(kept)) => kept,
         answer => return response.with_error_code(refused(&answer).code()),
     };
     let read = topics.iter_mut().filter(|topic| kept.contains(topic.name.as_str()));

@@ -2,8 +2,8 @@
 
 use super::*;
 use duramen_api::groups::{
-    CommitPositions, DescribedGroup, DescribedMember, GroupState, JoinedMember, ListedGroup,
-    Position, Synced, TopicPartition,
+    CommitOffsets, DescribedGroup, DescribedMember, GroupState, JoinedMember, ListedGroup,
+    CommittedOffset, SyncGroupOutcome, TopicPartition,
 };
 use duramen_model::TopicName;
 use kafka_protocol::messages::{
@@ -21,7 +21,7 @@ use std::ops::RangeInclusive;
 /// A fake that returns a fixed response to every request, and records the last request.
 #[derive(Debug)]
 struct Fake {
-    answer: Result<GroupAnswer, GroupError>,
+    answer: Result<GroupResponse, GroupError>,
     asked: Mutex<Option<(String, GroupRequest)>>,
     version: i16,
 }
@@ -32,12 +32,12 @@ impl GroupsApi for Fake {
         group: &str,
         request: GroupRequest,
         _: CallerPermissions,
-    ) -> Answering<GroupAnswer> {
+    ) -> GroupFuture<GroupResponse> {
         *self.asked.lock() = Some((group.into(), request));
         Box::pin(ready(self.answer.clone()))
     }
 
-    fn list(&self) -> Answering<Vec<ListedGroup>> {
+    fn list(&self) -> GroupFuture<Vec<ListedGroup>> {
         let group = |name: &str, state| ListedGroup {
             last_commit: None,
             group: name.into(),
@@ -98,7 +98,7 @@ impl Connection for Fake {
     }
 }
 
-fn fake(version: i16, answer: Result<GroupAnswer, GroupError>) -> Fake {
+fn fake(version: i16, answer: Result<GroupResponse, GroupError>) -> Fake {
     Fake { answer, asked: Mutex::new(None), version }
 }
 
@@ -150,7 +150,7 @@ fn the_coordinator_is_found_in_all_versions() {
             false => request.with_key(str("g")),
         }
     };
-    talk!(0..=4, Ok(GroupAnswer::Done), find_coordinator, request, |version, _fake, read| {
+    talk!(0..=4, Ok(GroupResponse::Done), find_coordinator, request, |version, _fake, read| {
         if version < FIND_HAS_KEYS {
             assert_eq!((read.error_code, read.node_id.0, read.port), (0, 7, 9092));
         } else {
@@ -179,7 +179,7 @@ fn joining_works_in_all_versions() {
         instance: Some("i".into()),
         metadata: Payload("x".into()),
     };
-    let joined = |version| Joined {
+    let joined = |version| JoinGroupOutcome {
         member: "m".into(),
         generation: 3,
         protocol_type: "consumer".into(),
@@ -189,7 +189,7 @@ fn joining_works_in_all_versions() {
         skips_assignment: version == 9,
     };
     for version in ALL {
-        let answer = Ok(GroupAnswer::Joined(joined(version)));
+        let answer = Ok(GroupResponse::Joined(joined(version)));
         talk!([version], answer.clone(), join, join_request, |version, fake, read| {
             let GroupRequest::Join(join) = fake.asked() else { panic!("another request") };
             let rebalance = if version == 0 { 6 } else { 60 };
@@ -220,7 +220,7 @@ fn syncing_works_in_all_versions() {
             .with_member_id(str("m"))
             .with_assignments(vec![assignment])
     };
-    let answer = Ok(GroupAnswer::Synced(Synced {
+    let answer = Ok(GroupResponse::Synced(SyncGroupOutcome {
         protocol_type: "consumer".into(),
         protocol: "range".into(),
         assignment: Payload("x".into()),
@@ -243,7 +243,7 @@ fn heartbeats_and_leaving_work_in_all_versions() {
         request.with_generation_id(3).with_member_id(str("m"))
     };
     talk!(0..=4, Err(GroupError::UnknownMember), heartbeat, request, |_version, fake, read| {
-        let by = Membership { generation: 3, member: "m".into(), instance: None };
+        let by = GroupMemberIdentity { generation: 3, member: "m".into(), instance: None };
         assert_eq!((fake.asked(), read.error_code), (GroupRequest::Heartbeat(by), 25));
     });
     let request = |version| {
@@ -254,7 +254,7 @@ fn heartbeats_and_leaving_work_in_all_versions() {
             false => request.with_member_id(str("m")),
         }
     };
-    let left = Ok(GroupAnswer::Left(vec![Err(GroupError::FencedInstance)]));
+    let left = Ok(GroupResponse::Left(vec![Err(GroupError::FencedInstance)]));
     talk!(0..=5, left.clone(), leave, request, |_version, fake, read| {
         let GroupRequest::Leave(members) = fake.asked() else { panic!("another request") };
         assert_eq!(members[0].member, "m");
@@ -282,9 +282,9 @@ fn a_commit_stores_what_it_can_and_says_what_is_wrong_with_the_rest() {
         let request = OffsetCommitRequest::default().with_group_id(str("g").into());
         request.with_generation_id_or_member_epoch(-1).with_topics(topics.clone())
     };
-    for (answer, first) in [(Ok(GroupAnswer::Done), 0), (Err(GroupError::UnknownMember), 25)] {
+    for (answer, first) in [(Ok(GroupResponse::Done), 0), (Err(GroupError::UnknownMember), 25)] {
         talk!(2..=9, answer.clone(), commit, request, |_version, fake, read| {
-            let GroupRequest::Commit(CommitPositions { by: None, positions }) = fake.asked() else {
+            let GroupRequest::Commit(CommitOffsets { by: None, positions }) = fake.asked() else {
                 panic!("another request")
             };
             assert_eq!((positions.len(), positions[0].1.offset), (1, 5));
@@ -295,10 +295,10 @@ fn a_commit_stores_what_it_can_and_says_what_is_wrong_with_the_rest() {
     }
 }
 
-fn positions() -> GroupAnswer {
+fn positions() -> GroupResponse {
     let at = |topic, partition| TopicPartition { topic: TopicName::new(topic).unwrap(), partition };
-    let position = Position { offset: 5, leader_epoch: 2, text: "note".into() };
-    GroupAnswer::Positions(vec![
+    let position = CommittedOffset { offset: 5, leader_epoch: 2, text: "note".into() };
+    GroupResponse::Positions(vec![
         (at("secret", 0), Some(position.clone())),
         (at("t", 0), Some(position)),
         (at("t", 1), None),
@@ -378,13 +378,13 @@ fn groups_are_listed_described_and_deleted_in_all_versions() {
         let types = if version >= 5 { vec![str("classic")] } else { vec![] };
         ListGroupsRequest::default().with_states_filter(states).with_types_filter(types)
     };
-    talk!(0..=5, Ok(GroupAnswer::Done), list_groups, request, |version, _fake, read| {
+    talk!(0..=5, Ok(GroupResponse::Done), list_groups, request, |version, _fake, read| {
         assert_eq!(read.groups.len(), if version >= 4 { 1 } else { 2 });
         assert_eq!(&*read.groups[0].group_id, "a");
         assert_eq!(&*read.groups[0].group_type, if version >= 5 { "classic" } else { "" });
     });
     let newer = |_| ListGroupsRequest::default().with_types_filter(vec![str("consumer")]);
-    talk!(5..=5, Ok(GroupAnswer::Done), list_groups, newer, |_version, _fake, read| {
+    talk!(5..=5, Ok(GroupResponse::Done), list_groups, newer, |_version, _fake, read| {
         assert!(read.groups.is_empty());
     });
     let member = DescribedMember {
@@ -397,7 +397,7 @@ fn groups_are_listed_described_and_deleted_in_all_versions() {
         silent_for: Duration::ZERO,
         is_awaited: false,
     };
-    let group = GroupAnswer::Described(DescribedGroup {
+    let group = GroupResponse::Described(DescribedGroup {
         state: GroupState::Stable,
         protocol_type: "consumer".into(),
         protocol: "range".into(),
@@ -446,7 +446,7 @@ fn positions_are_deleted() {
         let request = OffsetDeleteRequest::default().with_group_id(str("g").into());
         request.with_topics(vec![topic("t"), topic("secret"), topic("read")])
     };
-    let kept = GroupAnswer::Kept([TopicName::new("read").unwrap()].into());
+    let kept = GroupResponse::Kept([TopicName::new("read").unwrap()].into());
     talk!(0..=0, Ok(kept.clone()), delete_positions, request, |_version, fake, read| {
         let GroupRequest::DeletePositions(asked) = fake.asked() else { panic!("another request") };
         assert_eq!(asked.len(), 2);

@@ -25,8 +25,8 @@ use crate::kafka::redirect::Redirects;
 use crate::kafka::session::Session;
 use bytes::Bytes;
 use duramen_api::groups::share::{
-    AckError, Begin, Exchange, Offer, PartitionExchange, PartitionOutcome, RelayError, Relayed,
-    RelayedAnswer, Terms, Wait,
+    AckError, ShareOffsetReset, AckAndAcquireRequest, AvailableOffsets, PartitionAckAndAcquire, PartitionAcquireOutcome, RelayError, RelayedShareRequest,
+    RelayedShareResponse, ShareGroupConfig, ShareWaitRequest,
 };
 use duramen_api::partition::{Isolation, Partition, PartitionApi, ReadError};
 use duramen_metadata::access::Action;
@@ -63,7 +63,7 @@ struct Fetch<'r> {
     visit: Visit,
     parts: Vec<Part>,
     /// The group's settings, as last reported by the coordinator.
-    terms: Terms,
+    terms: ShareGroupConfig,
     is_client_gone: bool,
 }
 
@@ -71,7 +71,7 @@ struct Fetch<'r> {
 pub struct Led {
     pub part: usize,
     pub here: Partition,
-    pub offer: Offer,
+    pub offer: AvailableOffsets,
     changes: watch::Receiver<Offset>,
     /// The first offset on this node's disk, if earlier records are in the object store.
     pub disk_start: Option<u64>,
@@ -114,7 +114,7 @@ impl Session {
     async fn serve_share(
         &mut self,
         mut asked: ShareRequest,
-    ) -> Result<(Terms, Vec<Part>), KafkaError> {
+    ) -> Result<(ShareGroupConfig, Vec<Part>), KafkaError> {
         self.check_group(Action::Consume, &asked.group)?;
         let limits = asked.limits.filter(|it| it.records_max > 0 && asked.epoch != CLOSES);
         if asked.renews && limits.is_some() {
@@ -128,7 +128,7 @@ impl Session {
             group: &asked.group,
             visit,
             parts,
-            terms: Terms::default(),
+            terms: ShareGroupConfig::default(),
             is_client_gone: false,
         };
         self.take_back_unsent().await;
@@ -139,12 +139,12 @@ impl Session {
         let Fetch { visit, mut parts, terms, .. } = fetch;
         let unsent: Vec<_> = parts.iter().filter_map(Part::unsent).collect();
         if !unsent.is_empty() {
-            let exchange = Exchange { by: visit.by.clone(), records_max: 0, partitions: unsent };
+            let exchange = AckAndAcquireRequest { by: visit.by.clone(), records_max: 0, partitions: unsent };
             self.shares.keep_unsent(asked.group.clone(), exchange);
         }
         if asked.epoch == CLOSES {
             // If this fails, the locks simply expire.
-            let _ = self.relay(&asked.group, Relayed::Close(visit.by)).await;
+            let _ = self.relay(&asked.group, RelayedShareRequest::Close(visit.by)).await;
         }
         let has_news =
             |it: &Part| it.fetched.is_err() || it.acked.is_some() || !it.batches.is_empty();
@@ -156,14 +156,14 @@ impl Session {
     pub(in crate::kafka) async fn end_share_sessions(&mut self) {
         self.take_back_unsent().await;
         let ended = self.shares.end().into_iter();
-        let closed = ended.map(async |(group, by)| self.relay(&group, Relayed::Close(by)).await);
+        let closed = ended.map(async |(group, by)| self.relay(&group, RelayedShareRequest::Close(by)).await);
         closed.collect::<FuturesUnordered<_>>().count().await;
     }
 
     /// Releases the unsent records of earlier requests that had lost contact with the coordinator.
     async fn take_back_unsent(&mut self) {
         while let Some((group, exchange)) = self.shares.unsent().front() {
-            let relayed = self.app.groups.relay(group, Relayed::Exchange(exchange.clone()));
+            let relayed = self.app.groups.relay(group, RelayedShareRequest::Exchange(exchange.clone()));
             if relayed.await == Err(RelayError::Unavailable) {
                 return;
             }
@@ -233,12 +233,12 @@ impl Session {
         parts.collect()
     }
 
-    fn share_place(&mut self, (id, index): Place) -> Result<PartitionExchange, Code> {
+    fn share_place(&mut self, (id, index): Place) -> Result<PartitionAckAndAcquire, Code> {
         let (name, number) = self.app.named(id).ok_or(Code::UnknownTopicId)?;
         self.pass.check(Action::Consume, &name).map_err(|denied| of_denied(&denied))?;
         let unknown = Code::UnknownTopicOrPartition;
         let name = TopicName::new(&name).map_err(|_| unknown)?;
-        Ok(PartitionExchange::new(name, TopicId(number), index.try_into().map_err(|_| unknown)?))
+        Ok(PartitionAckAndAcquire::new(name, TopicId(number), index.try_into().map_err(|_| unknown)?))
     }
 
     /// Sends the pending state to the coordinator. Returns the outcome for each partition that had any.
@@ -246,12 +246,12 @@ impl Session {
         &self,
         fetch: &mut Fetch<'_>,
         records_max: u32,
-    ) -> BTreeMap<usize, PartitionOutcome> {
+    ) -> BTreeMap<usize, PartitionAcquireOutcome> {
         let (mut asked, mut partitions) = (Vec::new(), Vec::new());
         for (index, part) in fetch.parts.iter_mut().enumerate() {
             let Some(pending) = &mut part.pending else { continue };
             let nothing =
-                PartitionExchange::new(pending.name.clone(), pending.topic, pending.partition);
+                PartitionAckAndAcquire::new(pending.name.clone(), pending.topic, pending.partition);
             if *pending != nothing {
                 asked.push(index);
                 partitions.push(std::mem::replace(pending, nothing));
@@ -261,9 +261,9 @@ impl Session {
             return BTreeMap::new();
         }
         let contents: Vec<_> = partitions.iter().map(Contents::of).collect();
-        let request = Exchange { by: fetch.visit.by.clone(), records_max, partitions };
-        let (answer, is_repeated) = self.relay(fetch.group, Relayed::Exchange(request)).await;
-        let Ok(RelayedAnswer::Exchanged(exchanged)) = answer else {
+        let request = AckAndAcquireRequest { by: fetch.visit.by.clone(), records_max, partitions };
+        let (answer, is_repeated) = self.relay(fetch.group, RelayedShareRequest::Exchange(request)).await;
+        let Ok(RelayedShareResponse::Exchanged(exchanged)) = answer else {
             let error = answer.err().unwrap_or(RelayError::Unavailable);
             for (index, contents) in asked.into_iter().zip(contents) {
                 fetch.parts[index].fail(&error, contents);
@@ -343,7 +343,7 @@ impl Session {
 
     fn offer(
         &mut self,
-        of: &PartitionExchange,
+        of: &PartitionAckAndAcquire,
         part: usize,
         begin: Option<u64>,
     ) -> Result<Led, Code> {
@@ -362,7 +362,7 @@ impl Session {
         if is_injected(InjectedBug::LockBeforeLoad) {
             disk_start = None;
         }
-        let offer = Offer { term, start, stable, end, begin, readable_from: disk_start };
+        let offer = AvailableOffsets { term, start, stable, end, begin, readable_from: disk_start };
         Ok(Led { part, here, offer, changes, disk_start, load_failure: None })
     }
 
@@ -371,9 +371,9 @@ impl Session {
         &self,
         fetch: &mut Fetch<'_>,
         led: &[Led],
-        outcomes: &BTreeMap<usize, PartitionOutcome>,
+        outcomes: &BTreeMap<usize, PartitionAcquireOutcome>,
     ) -> bool {
-        let Begin::Ago(ago) = fetch.terms.begin else { return false };
+        let ShareOffsetReset::Ago(ago) = fetch.terms.begin else { return false };
         let ago = i64::try_from(ago.as_millis()).unwrap_or(i64::MAX);
         let at = Timestamp(self.app.late_ends.clock.wall().0.saturating_sub(ago).max(0));
         let mut is_needed = false;
@@ -385,7 +385,7 @@ impl Session {
                     // The coordinator must learn the start offset even if the request now completes with records of
                     // other partitions.
                     if let Some(pending) = &mut part.pending {
-                        pending.offer = Some(Offer { begin: part.begin, ..one.offer });
+                        pending.offer = Some(AvailableOffsets { begin: part.begin, ..one.offer });
                     }
                 }
                 Err(error) => fetch.parts[one.part].fetched = Err(read_refusal(&error)),
@@ -401,7 +401,7 @@ impl Session {
         &self,
         fetch: &mut Fetch<'_>,
         led: &[Led],
-        outcomes: &BTreeMap<usize, PartitionOutcome>,
+        outcomes: &BTreeMap<usize, PartitionAcquireOutcome>,
         limits: Limits,
     ) -> bool {
         let isolation = if fetch.terms.reads_committed {
@@ -464,7 +464,7 @@ impl Session {
         &mut self,
         fetch: &Fetch<'_>,
         led: Vec<Led>,
-        outcomes: &BTreeMap<usize, PartitionOutcome>,
+        outcomes: &BTreeMap<usize, PartitionAcquireOutcome>,
         until: Instant,
     ) -> bool {
         // The coordinator would end the wait at once for records that are still in the object store.
@@ -475,7 +475,7 @@ impl Session {
         });
         let (by, at_most) =
             (fetch.visit.by.clone(), until.saturating_duration_since(Instant::now()));
-        let wait = Relayed::Wait(Wait { by, partitions: partitions.collect(), at_most });
+        let wait = RelayedShareRequest::Wait(ShareWaitRequest { by, partitions: partitions.collect(), at_most });
         let asked = self.app.groups.relay(fetch.group, wait);
         let released = async {
             if asked.await.is_err() {
@@ -506,7 +506,7 @@ impl Session {
 fn note_next_deliveries(
     parts: &mut [Part],
     led: &[Led],
-    outcomes: &BTreeMap<usize, PartitionOutcome>,
+    outcomes: &BTreeMap<usize, PartitionAcquireOutcome>,
 ) {
     for one in led {
         let Some(outcome) = outcomes.get(&one.part) else { continue };

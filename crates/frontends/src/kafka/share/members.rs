@@ -5,9 +5,9 @@ use crate::kafka::errors::KafkaError;
 use crate::kafka::groups::{Connection, client_host};
 use crate::kafka::session::Session;
 use duramen_api::groups::DescribedMember;
-use duramen_api::groups::assigned::{Assigned, Partitions};
+use duramen_api::groups::assigned::{HeartbeatAssignment, TopicIdPartitionSet};
 use duramen_api::groups::share::{
-    ShareAnswer, ShareGroup, ShareHeartbeat, ShareMember, ShareRequest,
+    ShareGroupResponse, ShareGroup, ShareHeartbeat, ShareMember, ShareRequest,
 };
 use duramen_model::{TopicId, TopicName};
 use kafka_protocol::messages::{
@@ -36,7 +36,7 @@ pub async fn heartbeat(
     });
     let response = ShareGroupHeartbeatResponse::default();
     let (code, why) = match from.groups().ask_share(&asked.group_id, request, from.asker()).await {
-        Ok(ShareAnswer::Assigned(Assigned { member, epoch, interval, partitions })) => {
+        Ok(ShareGroupResponse::Assigned(HeartbeatAssignment { member, epoch, interval, partitions })) => {
             return response
                 .with_member_id(Some(member.into()))
                 .with_member_epoch(epoch)
@@ -74,7 +74,7 @@ pub async fn describe(
 impl Session {
     pub(super) async fn share_group(&self, id: &str) -> Result<ShareGroup, KafkaError> {
         match self.groups().ask_share(id, ShareRequest::Describe, self.asker()).await {
-            Ok(ShareAnswer::Described(group)) => Ok(*group),
+            Ok(ShareGroupResponse::Described(group)) => Ok(*group),
             Ok(_) => Err(unexpected()),
             Err(error) => Err(refusal(&error)),
         }
@@ -85,7 +85,7 @@ impl Session {
         self.may_consume(Some(topic.as_str())).map_err(|code| (code, code.to_string()))
     }
 
-    fn share_assignment(&self, partitions: &Partitions) -> told::Assignment {
+    fn share_assignment(&self, partitions: &TopicIdPartitionSet) -> told::Assignment {
         let all: Vec<_> = partitions.iter().collect();
         let topics = all.chunk_by(|a, b| a.0 == b.0).map(|same| {
             told::TopicPartitions::default()

@@ -32,7 +32,7 @@ use super::errors::{Code, KafkaError};
 use super::groups::{Connection, code};
 use super::session::Session;
 use duramen_api::groups::GroupError;
-use duramen_api::groups::share::{RelayError, Relayed, RelayedAnswer, ShareError};
+use duramen_api::groups::share::{RelayError, RelayedShareRequest, RelayedShareResponse, ShareError};
 use duramen_metadata::access::{Action, Named};
 use kafka_protocol::messages::ApiKey;
 use std::time::Duration;
@@ -60,8 +60,8 @@ impl Session {
     pub async fn relay(
         &self,
         group: &str,
-        request: Relayed,
-    ) -> (Result<RelayedAnswer, RelayError>, bool) {
+        request: RelayedShareRequest,
+    ) -> (Result<RelayedShareResponse, RelayError>, bool) {
         let until = Instant::now() + ELECTION_MAX.min(self.app.limits.request_deadline);
         let mut is_repeated = false;
         loop {

@@ -7,7 +7,7 @@ use crate::kafka::frame::{Answer, Request};
 use crate::kafka::groups::Connection;
 use crate::kafka::session::Session;
 use duramen_api::groups::TopicPartition;
-use duramen_api::groups::share::{ShareAnswer, ShareGroup, SharePartition, ShareRequest};
+use duramen_api::groups::share::{ShareGroupResponse, ShareGroup, SharePartition, ShareRequest};
 use duramen_model::TopicName;
 use kafka_protocol::messages::{
     AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, DeleteShareGroupOffsetsRequest,
@@ -157,7 +157,7 @@ impl Session {
         group: &str,
         request: ShareRequest,
         what: &str,
-    ) -> Result<ShareAnswer, KafkaError> {
+    ) -> Result<ShareGroupResponse, KafkaError> {
         let answer = self.groups().ask_share(group, request, self.asker()).await;
         let outcome = answer.as_ref().map_or_else(ToString::to_string, |_| "done".into());
         self.auth.changed(format!("{what} of the share group {group:?}"), outcome);
@@ -208,7 +208,7 @@ pub async fn delete_offsets(
     let response = DeleteShareGroupOffsetsResponse::default();
     let done = session.change_share_group(&asked.group_id, request, "delete offsets").await;
     let forgotten: BTreeSet<_> = match done {
-        Ok(ShareAnswer::Forgotten(topics)) => topics.into_iter().collect(),
+        Ok(ShareGroupResponse::Forgotten(topics)) => topics.into_iter().collect(),
         other => {
             let (code, why) = other.err().unwrap_or_else(unexpected);
             return response.with_error_code(code.code()).with_error_message(Some(why.into()));

@@ -6,7 +6,7 @@ use super::request::Place;
 use crate::kafka::errors::{Code, KafkaError, of_read};
 use crate::kafka::redirect::CurrentLeader;
 use bytes::Bytes;
-use duramen_api::groups::share::{Acquired, PartitionExchange, PartitionOutcome, RelayError};
+use duramen_api::groups::share::{AcquiredRecordRange, PartitionAckAndAcquire, PartitionAcquireOutcome, RelayError};
 use duramen_api::partition::ReadError;
 
 /// One partition of a request.
@@ -17,11 +17,11 @@ pub struct Part {
     /// The result of the acknowledgements, or `None` if there are none or they have not been sent yet.
     pub acked: Option<Result<(), KafkaError>>,
     pub batches: Vec<Bytes>,
-    pub acquired: Vec<Acquired>,
+    pub acquired: Vec<AcquiredRecordRange>,
     /// The current leader, set if the client sent the request to the wrong node.
     pub leader: Option<CurrentLeader>,
     /// The data to send in the next exchange, or `None` if the client may not access the partition.
-    pub pending: Option<PartitionExchange>,
+    pub pending: Option<PartitionAckAndAcquire>,
     pub is_fetched: bool,
     pub begin: Option<u64>,
     /// The last known offset at which the group continues in a tiered partition.
@@ -39,7 +39,7 @@ pub struct Contents {
 }
 
 impl Contents {
-    pub fn of(sent: &PartitionExchange) -> Self {
+    pub fn of(sent: &PartitionAckAndAcquire) -> Self {
         let has_offer = sent.offer.is_some();
         let changes_locks = has_offer || sent.unsent_from.is_some() || sent.rest_of_batch.is_some();
         Self { has_acks: !sent.acks.is_empty(), has_offer, changes_locks }
@@ -48,7 +48,7 @@ impl Contents {
 
 impl Part {
     /// Prepares the exchange that follows a read.
-    pub fn note_read(&mut self, found: &mut Found, locked: &[Acquired], may_take_rest: bool) {
+    pub fn note_read(&mut self, found: &mut Found, locked: &[AcquiredRecordRange], may_take_rest: bool) {
         let Some(pending) = &mut self.pending else { return };
         pending.holes = std::mem::take(&mut found.holes);
         pending.unsent_from = found.unsent_from;
@@ -68,12 +68,12 @@ impl Part {
 
     /// Puts the records that were read into the response, with the rest of the last batch if `later` has locked it.
     /// They are sent even if their locks have expired meanwhile, because the delivery has been counted.
-    pub fn deliver(&mut self, found: Found, locked: &[Acquired], later: Option<&PartitionOutcome>) {
-        let end = locked.last().map_or(0, |Acquired(offsets, _)| offsets.end);
+    pub fn deliver(&mut self, found: Found, locked: &[AcquiredRecordRange], later: Option<&PartitionAcquireOutcome>) {
+        let end = locked.last().map_or(0, |AcquiredRecordRange(offsets, _)| offsets.end);
         let rest = later
             .and_then(|outcome| outcome.acquired.last())
-            .filter(|Acquired(offsets, _)| offsets.end > end)
-            .map(|Acquired(offsets, count)| Acquired(offsets.start.max(end)..offsets.end, *count));
+            .filter(|AcquiredRecordRange(offsets, _)| offsets.end > end)
+            .map(|AcquiredRecordRange(offsets, count)| AcquiredRecordRange(offsets.start.max(end)..offsets.end, *count));
         let all: Vec<_> = locked.iter().cloned().chain(rest).collect();
         self.acquired = found.within(&all);
         if !self.acquired.is_empty() {
@@ -82,14 +82,14 @@ impl Part {
     }
 
     /// Returns the exchange that releases any locks the request may hold beyond the records that it sends.
-    pub fn unsent(&self) -> Option<PartitionExchange> {
+    pub fn unsent(&self) -> Option<PartitionAckAndAcquire> {
         if !self.may_hold_unsent {
             return None;
         }
         let of = self.pending.as_ref()?;
-        let sent_end = self.acquired.last().map_or(0, |Acquired(offsets, _)| offsets.end);
-        let nothing = PartitionExchange::new(of.name.clone(), of.topic, of.partition);
-        Some(PartitionExchange { unsent_from: Some(sent_end), ..nothing })
+        let sent_end = self.acquired.last().map_or(0, |AcquiredRecordRange(offsets, _)| offsets.end);
+        let nothing = PartitionAckAndAcquire::new(of.name.clone(), of.topic, of.partition);
+        Some(PartitionAckAndAcquire { unsent_from: Some(sent_end), ..nothing })
     }
 
     /// Records a failed exchange.

@@ -1,7 +1,7 @@
 //! Reads the batches that hold locked records. The coordinator has locked offsets without knowing what they hold.
 
 use bytes::Bytes;
-use duramen_api::groups::share::{Acquired, Offsets};
+use duramen_api::groups::share::{AcquiredRecordRange, ShareOffsetRange};
 use duramen_api::partition::{Isolation, Partition, PartitionApi, ReadError};
 use duramen_metadata::injected::{InjectedBug, is_injected};
 use duramen_model::Offset;
@@ -24,8 +24,8 @@ pub struct Room {
 #[derive(Debug, Default)]
 pub struct Found {
     /// Whole batches, each with its offsets.
-    pub batches: Vec<(Offsets, Bytes)>,
-    pub holes: Vec<Offsets>,
+    pub batches: Vec<(ShareOffsetRange, Bytes)>,
+    pub holes: Vec<ShareOffsetRange>,
     /// The first offset that was not read or did not fit.
     pub unsent_from: Option<u64>,
     pub error: Option<ReadError>,
@@ -39,7 +39,7 @@ impl Found {
     /// Reads what is on the disk or in the cache. It does not wait for the object store, because the locks are expiring.
     pub async fn read(
         here: &Partition,
-        locked: &[Acquired],
+        locked: &[AcquiredRecordRange],
         isolation: Isolation,
         room: &mut Room,
     ) -> Self {
@@ -81,12 +81,12 @@ impl Found {
     }
 
     /// Returns the first range of locked offsets that is not accounted for yet.
-    fn first_wanted(&self, locked: &[Acquired]) -> Option<Offsets> {
+    fn first_wanted(&self, locked: &[AcquiredRecordRange]) -> Option<ShareOffsetRange> {
         let first = locked.get(locked.partition_point(|one| one.0.end <= self.next))?;
         Some(first.0.start.max(self.next)..first.0.end)
     }
 
-    fn bytes_for(&self, wanted: &Offsets) -> usize {
+    fn bytes_for(&self, wanted: &ShareOffsetRange) -> usize {
         let each =
             self.batches.last().map(|(at, bytes)| bytes.len() as u64 / (at.end - at.start) + 1);
         let bytes = each.unwrap_or(0).saturating_mul(wanted.end - wanted.start);
@@ -103,7 +103,7 @@ impl Found {
     }
 
     /// Adds the batches of one read, which ends at `end`. Returns `None` if it stopped at a batch with records.
-    fn take(&mut self, read: &Bytes, end: u64, locked: &[Acquired], room: &mut Room) -> Option<()> {
+    fn take(&mut self, read: &Bytes, end: u64, locked: &[AcquiredRecordRange], room: &mut Room) -> Option<()> {
         for batch in batch::batches(read) {
             let (header, bytes): (BatchHeader, _) = batch.ok()?;
             let offsets = header.base_offset.0..header.next_offset().0;
@@ -129,16 +129,16 @@ impl Found {
 
     /// Returns the remaining offsets of the last batch, provided that the locked records began at a batch boundary. If
     /// they did not, other members are acquiring records too, and have the rest by now.
-    pub fn rest_of_batch(&self, locked: &[Acquired]) -> Option<Offsets> {
-        let (Acquired(last, count), (batch, _)) = (locked.last()?, self.batches.last()?);
+    pub fn rest_of_batch(&self, locked: &[AcquiredRecordRange]) -> Option<ShareOffsetRange> {
+        let (AcquiredRecordRange(last, count), (batch, _)) = (locked.last()?, self.batches.last()?);
         let is_aligned = self.batches.iter().any(|(offsets, _)| offsets.start == last.start);
         (*count == 1 && is_aligned && batch.contains(&last.end)).then_some(last.end..batch.end)
     }
 
     /// Returns the locked offsets that lie within the batches.
-    pub fn within(&self, locked: &[Acquired]) -> Vec<Acquired> {
-        let mut sent: Vec<Acquired> = Vec::new();
-        for Acquired(offsets, count) in locked {
+    pub fn within(&self, locked: &[AcquiredRecordRange]) -> Vec<AcquiredRecordRange> {
+        let mut sent: Vec<AcquiredRecordRange> = Vec::new();
+        for AcquiredRecordRange(offsets, count) in locked {
             let first = self.batches.partition_point(|(batch, _)| batch.end <= offsets.start);
             let batches = self.batches[first..].iter().map(|(batch, _)| batch);
             for batch in batches.take_while(|batch| batch.start < offsets.end) {
@@ -147,7 +147,7 @@ impl Found {
                     Some(last) if last.0.end == both.start && last.1 == *count => {
                         last.0.end = both.end
                     }
-                    _ => sent.push(Acquired(both, *count)),
+                    _ => sent.push(AcquiredRecordRange(both, *count)),
                 }
             }
         }

@@ -2,15 +2,15 @@
 
 use crate::kafka::fields::{Reader, Unanswerable};
 use crate::kafka::topics::TopicUuid;
-use duramen_api::groups::share::{Ack, AckKind};
+use duramen_api::groups::share::{ShareAcknowledgement, ShareAckKind};
 use std::time::Duration;
 
 /// The first version with renewals, and with a choice of how records are counted.
 pub const RENEWS_SINCE: i16 = 2;
 const RECORD_LIMIT: i8 = 1;
 /// The acknowledgement types, indexed by their wire value.
-const KINDS: [AckKind; 5] =
-    [AckKind::Gap, AckKind::Accept, AckKind::Release, AckKind::Reject, AckKind::Renew];
+const KINDS: [ShareAckKind; 5] =
+    [ShareAckKind::Gap, ShareAckKind::Accept, ShareAckKind::Release, ShareAckKind::Reject, ShareAckKind::Renew];
 /// The maximum number of acknowledgements in one request, after equal neighbours are merged.
 const ACKS_MAX: usize = 50_000;
 /// The maximum number of records per fetch. A single request must be able to acknowledge each of them individually.
@@ -19,7 +19,7 @@ const RECORDS_MAX: u32 = 8_000;
 /// A topic id and a partition index.
 pub type Place = (TopicUuid, i32);
 /// A partition's acknowledgements, or the reason they are invalid.
-pub type Acks = Result<Vec<Ack>, &'static str>;
+pub type Acks = Result<Vec<ShareAcknowledgement>, &'static str>;
 
 #[derive(Debug, Default)]
 pub struct ShareRequest {
@@ -99,7 +99,7 @@ fn read_acks(message: &mut Reader, renews: bool, room: &mut usize) -> Result<Ack
 
 /// Adds a batch of acknowledgements: one kind for all its offsets, or one for each.
 fn add(
-    acks: &mut Vec<Ack>,
+    acks: &mut Vec<ShareAcknowledgement>,
     (first, last): (i64, i64),
     kinds: &[u8],
     renews: bool,
@@ -114,12 +114,12 @@ fn add(
     }
     for same in kinds.chunk_by(PartialEq::eq) {
         let kind =
-            KINDS.get(usize::from(same[0])).filter(|kind| renews || **kind != AckKind::Renew);
+            KINDS.get(usize::from(same[0])).filter(|kind| renews || **kind != ShareAckKind::Renew);
         let kind =
             kind.ok_or("an acknowledgement has an unknown type, or renews without IsRenewAck")?;
         *room = room.checked_sub(1).ok_or("a request has at most 50,000 acknowledgements")?;
         let until = if kinds.len() == 1 { end } else { next + same.len() as u64 };
-        acks.push(Ack(next..until, *kind));
+        acks.push(ShareAcknowledgement(next..until, *kind));
         next = until;
     }
     Ok(())
@@ -131,13 +131,13 @@ mod tests {
     use proptest::prelude::*;
 
     fn read(batch: (i64, i64), kinds: &[u8], renews: bool) -> Acks {
-        let (mut acks, mut room) = (vec![Ack(0..2, AckKind::Accept)], ACKS_MAX);
+        let (mut acks, mut room) = (vec![ShareAcknowledgement(0..2, ShareAckKind::Accept)], ACKS_MAX);
         add(&mut acks, batch, kinds, renews, &mut room).map(|()| acks.split_off(1))
     }
 
     #[test]
     fn a_batch_that_breaks_a_rule_is_rejected() {
-        assert_eq!(read((2, i64::MAX), &[4], true), Ok(vec![Ack(2..1 << 63, AckKind::Renew)]));
+        assert_eq!(read((2, i64::MAX), &[4], true), Ok(vec![ShareAcknowledgement(2..1 << 63, ShareAckKind::Renew)]));
         let broken: [((i64, i64), &[u8]); 7] = [
             ((1, 3), &[1]),
             ((-1, 3), &[1]),
@@ -156,7 +156,7 @@ mod tests {
         #[test]
         fn each_offset_keeps_its_kind(first in 2..99_i64, kinds in prop::collection::vec(0..5_u8, 1..40)) {
             let acks = read((first, first + kinds.len() as i64 - 1), &kinds, true).unwrap();
-            let each = acks.into_iter().flat_map(|Ack(offsets, kind)| offsets.map(move |at| (at, kind)));
+            let each = acks.into_iter().flat_map(|ShareAcknowledgement(offsets, kind)| offsets.map(move |at| (at, kind)));
             let expected = (first as u64..).zip(kinds.iter().map(|kind| KINDS[usize::from(*kind)]));
             prop_assert_eq!(each.collect::<Vec<_>>(), expected.collect::<Vec<_>>());
         }

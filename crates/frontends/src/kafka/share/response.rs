@@ -6,7 +6,7 @@ use crate::kafka::errors::{Code, KafkaError, code_and_text, outcome_of};
 use crate::kafka::fields::Writer;
 use crate::kafka::frame::{Answer, Request};
 use crate::kafka::redirect::{CurrentLeader, Redirects};
-use duramen_api::groups::share::Acquired;
+use duramen_api::groups::share::AcquiredRecordRange;
 use std::time::Duration;
 
 /// The top-level fields of a response.
@@ -66,7 +66,7 @@ fn write_partition(answer: &mut Writer, part: &Part, is_fetch: bool) -> i16 {
     if is_fetch {
         answer.blob(&part.batches);
         answer.list(Some(part.acquired.len()));
-        for Acquired(offsets, count) in &part.acquired {
+        for AcquiredRecordRange(offsets, count) in &part.acquired {
             answer.i64(offsets.start.cast_signed());
             answer.i64(offsets.end.cast_signed() - 1);
             answer.i16(count.cast_signed());

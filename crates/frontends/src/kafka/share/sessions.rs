@@ -3,7 +3,7 @@
 
 use super::request::{Place, ShareRequest};
 use crate::kafka::errors::{Code, KafkaError};
-use duramen_api::groups::share::{Exchange, Fetcher, PARTITIONS_MAX};
+use duramen_api::groups::share::{AckAndAcquireRequest, ShareFetchId, PARTITIONS_MAX};
 use duramen_model::{Chance, NodeId, Timestamp};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -64,7 +64,7 @@ pub struct Cursor {
 /// A request that has been validated against its session.
 #[derive(Debug)]
 pub struct Visit {
-    pub by: Fetcher,
+    pub by: ShareFetchId,
     /// The partitions to fetch from, in round-robin order.
     pub places: Vec<Place>,
     pub cursor: Cursor,
@@ -80,7 +80,7 @@ pub struct OpenedSessions {
     /// The connection locks no records before this time, because its client is over a quota.
     paused_until: Option<Instant>,
     /// The exchanges that release unsent records, each with its group, oldest first.
-    unsent: VecDeque<(String, Exchange)>,
+    unsent: VecDeque<(String, AckAndAcquireRequest)>,
 }
 
 impl Table {
@@ -155,7 +155,7 @@ impl OpenedSessions {
         table.ticks = (table.ticks + 1).max(now.0.max(0).cast_unsigned() << COUNTER_BITS);
         let stamp = table.ticks << NODE_BITS | (u64::from(node.0) % (1 << NODE_BITS));
         let mut kept = table.take(&key, asked, stamp)?;
-        let by = Fetcher { member: asked.member.clone(), session: kept.id, stamp };
+        let by = ShareFetchId { member: asked.member.clone(), session: kept.id, stamp };
         if asked.epoch == CLOSES {
             self.own.remove(&key);
             return Ok(Visit { by, places: Vec::new(), cursor: Cursor::default(), key });
@@ -211,11 +211,11 @@ impl OpenedSessions {
         self.paused_until = (!pause.is_zero()).then(|| Instant::now() + pause);
     }
 
-    pub(super) fn unsent(&self) -> &VecDeque<(String, Exchange)> {
+    pub(super) fn unsent(&self) -> &VecDeque<(String, AckAndAcquireRequest)> {
         &self.unsent
     }
 
-    pub(super) fn keep_unsent(&mut self, group: String, exchange: Exchange) {
+    pub(super) fn keep_unsent(&mut self, group: String, exchange: AckAndAcquireRequest) {
         if self.unsent.len() < UNSENT_MAX {
             self.unsent.push_back((group, exchange));
         }
@@ -231,12 +231,12 @@ impl OpenedSessions {
     }
 
     /// Ends this connection's sessions. Returns the group and the lock holder of each.
-    pub(super) fn end(&mut self) -> Vec<(String, Fetcher)> {
+    pub(super) fn end(&mut self) -> Vec<(String, ShareFetchId)> {
         let ended = std::mem::take(&mut self.own).into_iter().filter(|(key, id)| {
             let mut table = self.all.0.lock();
             table.is_open(key, *id) && table.remove(key).is_some()
         });
-        let holder = |((_, group, member), id)| (group, Fetcher { member, session: id, stamp: id });
+        let holder = |((_, group, member), id)| (group, ShareFetchId { member, session: id, stamp: id });
         ended.map(holder).collect()
     }
 }

@@ -7,7 +7,7 @@ use crate::refusal::Refusal;
 use crate::transactions::audit_abort;
 use duramen_api::partition::PartitionApi;
 use duramen_api::topics::Found;
-use duramen_api::transactions::{Described, Filter, Participant, Phase, Scope, TransactionError};
+use duramen_api::transactions::{TransactionDescription, TransactionFilter, Participant, TransactionPhase, CoordinatorScope, TransactionError};
 use duramen_metadata::access::{ANYONE, Action, Denied, Named};
 use kafka_protocol::messages::describe_transactions_response::{self, TopicData};
 use kafka_protocol::messages::write_txn_markers_request::WritableTxnMarker;
@@ -25,14 +25,14 @@ use kafka_protocol::protocol::StrBytes;
 const UNUSED_STATES: [&str; 2] = ["Dead", "PrepareEpochFence"];
 
 impl Session {
-    async fn listed(&self, filter: Filter, scope: Scope) -> Result<Vec<Described>, Code> {
+    async fn listed(&self, filter: TransactionFilter, scope: CoordinatorScope) -> Result<Vec<TransactionDescription>, Code> {
         let Ok(transactions) = self.transactions() else { return Ok(Vec::new()) };
         transactions.list(filter, scope).await.map_err(|error| code(error, true))
     }
 
     /// Returns whether the client may see a transactional id. It may see its own ids, those that an ACL grants it, and
     /// all ids if it may describe the cluster.
-    fn sees_id(&self, described: &Described) -> Result<bool, Code> {
+    fn sees_id(&self, described: &TransactionDescription) -> Result<bool, Code> {
         let (auth, id) = (&self.auth, &described.id);
         let sees = || -> Result<bool, Denied> {
             let is_own = described.owner == auth.name()
@@ -43,12 +43,12 @@ impl Session {
         sees().map_err(|denied| self.denied_as(&denied, Code::TransactionalIdAuthorizationFailed))
     }
 
-    async fn described(&self, id: &str) -> Result<Described, Code> {
+    async fn described(&self, id: &str) -> Result<TransactionDescription, Code> {
         let denied = Code::TransactionalIdAuthorizationFailed;
         let checked = self.auth.check_named(Action::Describe, Named::Transaction, id);
         checked.map_err(|why| self.denied_as(&why, denied))?;
-        let filter = Filter { id: Some(id.into()), ..Filter::default() };
-        let found = self.listed(filter, Scope::Here).await?.pop();
+        let filter = TransactionFilter { id: Some(id.into()), ..TransactionFilter::default() };
+        let found = self.listed(filter, CoordinatorScope::Here).await?.pop();
         let found = found.ok_or(Code::TransactionalIdNotFound)?;
         if self.sees_id(&found)? { Ok(found) } else { Err(denied) }
     }
@@ -60,9 +60,9 @@ impl Session {
         if marker.transaction_result {
             return Err(Code::InvalidRequest);
         }
-        let (producer_id, phases) = (marker.producer_id.0, Phase::UNFINISHED.into());
-        let filter = Filter { producers: vec![producer_id], phases, ..Filter::default() };
-        let found = self.listed(filter, Scope::Cluster).await?.pop();
+        let (producer_id, phases) = (marker.producer_id.0, TransactionPhase::UNFINISHED.into());
+        let filter = TransactionFilter { producers: vec![producer_id], phases, ..TransactionFilter::default() };
+        let found = self.listed(filter, CoordinatorScope::Cluster).await?.pop();
         let partition = u32::try_from(index).map_err(|_| Code::UnknownTopicOrPartition)?;
         let here = match self.app.topics.partition(topic, partition) {
             Ok(Found::Here(here)) if !here.is_follower() => here,
@@ -70,10 +70,10 @@ impl Session {
             Err(_) => return Err(Code::UnknownTopicOrPartition),
         };
         let is_open = here.has_open_transaction(producer_id, marker.producer_epoch);
-        let Described { id, number, .. } =
+        let TransactionDescription { id, number, .. } =
             found.filter(|_| is_open).ok_or(Code::InvalidTxnState)?;
         let aborted: Result<(), TransactionError> =
-            async { self.transactions()?.abort(&id, Some(number), Scope::Cluster).await }.await;
+            async { self.transactions()?.abort(&id, Some(number), CoordinatorScope::Cluster).await }.await;
         audit_abort(&self.auth, &id, aborted.err().map(Refusal::from).as_ref());
         aborted.map_err(|error| code(error, false))
     }
@@ -84,8 +84,8 @@ pub async fn list_transactions(
     session: &mut Session,
     asked: ListTransactionsRequest,
 ) -> ListTransactionsResponse {
-    let phase = |name: &StrBytes| Phase::ALL.into_iter().find(|one| one.kafka_name() == &**name);
-    let phases: Vec<Phase> = asked.state_filters.iter().filter_map(phase).collect();
+    let phase = |name: &StrBytes| TransactionPhase::ALL.into_iter().find(|one| one.kafka_name() == &**name);
+    let phases: Vec<TransactionPhase> = asked.state_filters.iter().filter_map(phase).collect();
     let is_unknown =
         |name: &&StrBytes| phase(name).is_none() && !UNUSED_STATES.contains(&name.as_str());
     let unknown = asked.state_filters.iter().filter(is_unknown).cloned().collect();
@@ -94,7 +94,7 @@ pub async fn list_transactions(
         return response;
     }
     let producers = asked.producer_id_filters.iter().map(|id| id.0).collect();
-    let listed = session.listed(Filter { phases, producers, ..Filter::default() }, Scope::Here);
+    let listed = session.listed(TransactionFilter { phases, producers, ..TransactionFilter::default() }, CoordinatorScope::Here);
     let shown = listed.await.and_then(|all| {
         let mut shown = Vec::new();
         for one in all {

@@ -7,14 +7,14 @@ use crate::kafka::errors::Code;
 use crate::kafka::session::Session;
 use duramen_api::partition::PartitionApi;
 use duramen_api::topics::Found;
-use duramen_api::transactions::{Enlist, Participant, Producer, TransactionError};
+use duramen_api::transactions::{EnlistParticipants, Participant, ProducerIdAndEpoch, TransactionError};
 use duramen_metadata::access::Action;
 use duramen_model::batch::BatchHeader;
 
 /// Returns a batch's producer, if the batch is transactional.
-pub fn transactional_producer(batch: &[u8]) -> Option<Producer> {
+pub fn transactional_producer(batch: &[u8]) -> Option<ProducerIdAndEpoch> {
     let header = BatchHeader::parse(batch).ok().filter(BatchHeader::is_transactional)?;
-    Some(Producer { id: header.producer_id, epoch: header.producer_epoch })
+    Some(ProducerIdAndEpoch { id: header.producer_id, epoch: header.producer_epoch })
 }
 
 impl Session {
@@ -24,7 +24,7 @@ impl Session {
         &self,
         topic: &str,
         index: i32,
-        producer: Producer,
+        producer: ProducerIdAndEpoch,
     ) -> Result<Option<Participant>, Code> {
         let found = u32::try_from(index).ok().map(|index| self.app.topics.partition(topic, index));
         let may = self.auth.may(Action::Produce, topic);
@@ -45,7 +45,7 @@ impl Session {
     pub(in crate::kafka) async fn enlist(
         &mut self,
         id: &str,
-        enlist: Enlist,
+        enlist: EnlistParticipants,
     ) -> Result<Option<u32>, (Code, String)> {
         let by = self.requester(id).map_err(|code| (of_batch(code), code.to_string()))?;
         if enlist.participants.is_empty() {

@@ -17,7 +17,7 @@ use super::errors::{Code, OK, of_topic};
 use super::groups::{self, Connection};
 use super::session::{App, Session};
 use duramen_api::transactions::{
-    End, EndGuard, Enlist, Granted, Participant, Producer, Requester, TransactionError,
+    EndTransaction, EndTransactionGuard, EnlistParticipants, TransactionGrant, Participant, ProducerIdAndEpoch, TransactionCaller, TransactionError,
     TransactionRequest, TransactionsApi,
 };
 use duramen_metadata::access::{Action, Denied, Named};
@@ -49,7 +49,7 @@ const PRODUCERS_MAX: usize = 1024;
 /// How long `FindCoordinator` waits for the election of a group's coordinator.
 const ELECTION_MAX: Duration = Duration::from_secs(2);
 const ELECTION_POLL_INTERVAL: Duration = Duration::from_millis(10);
-const NO_PRODUCER: Producer = Producer { id: -1, epoch: -1 };
+const NO_PRODUCER: ProducerIdAndEpoch = ProducerIdAndEpoch { id: -1, epoch: -1 };
 
 /// The producers that a coordinator has accepted on one connection. Each maps to the number of the last transaction in
 /// which the connection carried a request to the coordinator, or 0 if there was none.
@@ -101,10 +101,10 @@ impl Session {
     }
 
     /// Checks that the client may produce with this id. Its coordinator checks who owns it.
-    fn requester(&self, id: &str) -> Result<Requester, Code> {
+    fn requester(&self, id: &str) -> Result<TransactionCaller, Code> {
         let auth = &self.auth;
         if !auth.is_judged() {
-            return Ok(Requester::default());
+            return Ok(TransactionCaller::default());
         }
         let checked = auth.check(Action::Produce, &auth.some_object(Action::Produce));
         let checked =
@@ -112,7 +112,7 @@ impl Session {
         checked
             .map_err(|denied| self.denied_as(&denied, Code::TransactionalIdAuthorizationFailed))?;
         let is_granted = auth.is_granted(Action::Produce, Named::Transaction, id);
-        Ok(Requester { subject: auth.name().into(), is_granted, ..Requester::default() })
+        Ok(TransactionCaller { subject: auth.name().into(), is_granted, ..TransactionCaller::default() })
     }
 
     /// Checks that the client may add a partition to a transaction, and returns it as a participant.
@@ -159,11 +159,11 @@ impl Session {
         id: &str,
         request: TransactionRequest,
         knows_fenced: bool,
-    ) -> Result<Granted, Code> {
+    ) -> Result<TransactionGrant, Code> {
         let mut by = self.requester(id)?;
         let producer = match &request {
-            TransactionRequest::Enlist(Enlist { producer, .. })
-            | TransactionRequest::End(End { producer, .. }) => *producer,
+            TransactionRequest::Enlist(EnlistParticipants { producer, .. })
+            | TransactionRequest::End(EndTransaction { producer, .. }) => *producer,
             _ => {
                 (by.client, by.host) = (self.client.clone(), self.host());
                 NO_PRODUCER
@@ -173,7 +173,7 @@ impl Session {
         let asked = self.transactions().map_err(|error| code(error, true))?.ask(id, request, by);
         let answer = asked.await;
         match answer {
-            Ok(Granted { number, .. }) if enlists => {
+            Ok(TransactionGrant { number, .. }) if enlists => {
                 *self.producers.number_mut(producer.id) = number
             }
             // A live client retries the request, whereas an abandoned connection does not.
@@ -187,8 +187,8 @@ impl Session {
         answer.map_err(|error| code(error, knows_fenced))
     }
 
-    async fn add(&mut self, id: &str, producer: Producer, participants: Vec<Participant>) -> i16 {
-        let request = TransactionRequest::Enlist(Enlist { producer, participants, adds: true });
+    async fn add(&mut self, id: &str, producer: ProducerIdAndEpoch, participants: Vec<Participant>) -> i16 {
+        let request = TransactionRequest::Enlist(EnlistParticipants { producer, participants, adds: true });
         let added = self.ask_coordinator(id, request, self.version >= KNOWS_FENCED).await;
         added.map_or_else(|code| code.code(), |_| OK)
     }
@@ -273,7 +273,7 @@ pub async fn init(
     asked: &InitProducerIdRequest,
 ) -> InitProducerIdResponse {
     let timeout = Duration::from_millis(u64::try_from(asked.transaction_timeout_ms).unwrap_or(0));
-    let current = Producer { id: asked.producer_id.0, epoch: asked.producer_epoch };
+    let current = ProducerIdAndEpoch { id: asked.producer_id.0, epoch: asked.producer_epoch };
     let granted = if (current.id < 0) == (current.epoch < 0) {
         let request =
             TransactionRequest::Init { timeout, current: (current.id >= 0).then_some(current) };
@@ -286,7 +286,7 @@ pub async fn init(
     response.with_producer_id(producer.id.into()).with_producer_epoch(producer.epoch)
 }
 
-fn outcome(granted: Result<Granted, Code>) -> (i16, Producer) {
+fn outcome(granted: Result<TransactionGrant, Code>) -> (i16, ProducerIdAndEpoch) {
     granted.map_or_else(|code| (code.code(), NO_PRODUCER), |granted| (OK, granted.producer))
 }
 
@@ -297,7 +297,7 @@ pub async fn add_partitions(
 ) -> AddPartitionsToTxnResponse {
     let (id, topics) = (&asked.v3_and_below_transactional_id, asked.v3_and_below_topics);
     let producer =
-        Producer { id: asked.v3_and_below_producer_id.0, epoch: asked.v3_and_below_producer_epoch };
+        ProducerIdAndEpoch { id: asked.v3_and_below_producer_id.0, epoch: asked.v3_and_below_producer_epoch };
     let may_use = session.requester(id).map(drop);
     let mut checked = Vec::new();
     for topic in &topics {
@@ -326,7 +326,7 @@ pub async fn add_group(
     asked: AddOffsetsToTxnRequest,
 ) -> AddOffsetsToTxnResponse {
     let id = &asked.transactional_id;
-    let producer = Producer { id: asked.producer_id.0, epoch: asked.producer_epoch };
+    let producer = ProducerIdAndEpoch { id: asked.producer_id.0, epoch: asked.producer_epoch };
     let code = match session.requester(id).and_then(|_| session.group_participant(&asked.group_id))
     {
         Ok(group) => session.add(id, producer, vec![group]).await,
@@ -337,19 +337,19 @@ pub async fn add_group(
 
 /// Commits or aborts. Success means that every participant has its marker on a majority.
 pub async fn end(session: &mut Session, asked: EndTxnRequest) -> EndTxnResponse {
-    let producer = Producer { id: asked.producer_id.0, epoch: asked.producer_epoch };
+    let producer = ProducerIdAndEpoch { id: asked.producer_id.0, epoch: asked.producer_epoch };
     let number = session.producers.0.get(&producer.id).copied().unwrap_or(0);
     let guard = match session.greeting.at() {
-        _ if session.version >= END_RAISES_EPOCH => EndGuard::NewEpoch,
-        _ if !session.app.limits.rejects_late_ends => EndGuard::Off,
-        Some(at) => EndGuard::NumberOrTime(number, at),
-        None => EndGuard::Number(number),
+        _ if session.version >= END_RAISES_EPOCH => EndTransactionGuard::NewEpoch,
+        _ if !session.app.limits.rejects_late_ends => EndTransactionGuard::Off,
+        Some(at) => EndTransactionGuard::NumberOrTime(number, at),
+        None => EndTransactionGuard::Number(number),
     };
-    let request = TransactionRequest::End(End { producer, is_commit: asked.committed, guard });
+    let request = TransactionRequest::End(EndTransaction { producer, is_commit: asked.committed, guard });
     let knows_fenced = session.version >= KNOWS_FENCED;
     let (code, next) =
         outcome(session.ask_coordinator(&asked.transactional_id, request, knows_fenced).await);
-    let next = if guard == EndGuard::NewEpoch { next } else { NO_PRODUCER };
+    let next = if guard == EndTransactionGuard::NewEpoch { next } else { NO_PRODUCER };
     let response = EndTxnResponse::default().with_error_code(code);
     response.with_producer_id(next.id.into()).with_producer_epoch(next.epoch)
 }

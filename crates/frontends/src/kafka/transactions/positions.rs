@@ -3,8 +3,8 @@
 use crate::kafka::errors::{Code, OK};
 use crate::kafka::groups::{self, Connection};
 use crate::kafka::session::Session;
-use duramen_api::groups::{CommitPositions, Membership, Position, TopicPartition};
-use duramen_api::transactions::{Enlist, PositionsRequest, Producer};
+use duramen_api::groups::{CommitOffsets, GroupMemberIdentity, CommittedOffset, TopicPartition};
+use duramen_api::transactions::{EnlistParticipants, TxnOffsetsRequest, ProducerIdAndEpoch};
 use kafka_protocol::messages::offset_commit_request::OffsetCommitRequestPartition;
 use kafka_protocol::messages::txn_offset_commit_response::{
     TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
@@ -49,26 +49,26 @@ pub async fn commit_positions(
 async fn store(
     session: &mut Session,
     asked: &TxnOffsetCommitRequest,
-    positions: Vec<(TopicPartition, Position)>,
+    positions: Vec<(TopicPartition, CommittedOffset)>,
 ) -> Result<(), Code> {
-    let producer = Producer { id: asked.producer_id.0, epoch: asked.producer_epoch };
+    let producer = ProducerIdAndEpoch { id: asked.producer_id.0, epoch: asked.producer_epoch };
     let participants = vec![session.group_participant(&asked.group_id)?];
-    let enlist = Enlist { producer, participants, adds: session.version >= ADDS_GROUP };
+    let enlist = EnlistParticipants { producer, participants, adds: session.version >= ADDS_GROUP };
     let enlisted = session.enlist(&asked.transactional_id, enlist).await;
     let number = enlisted.map_err(|(code, _)| match code {
         Code::NotEnoughReplicas => Code::CoordinatorLoadInProgress,
         code => code,
     })?;
-    let by = Membership {
+    let by = GroupMemberIdentity {
         generation: asked.generation_id,
         member: asked.member_id.to_string(),
         instance: asked.group_instance_id.as_ref().map(ToString::to_string),
     };
     let names_member = by.generation >= 0 || !by.member.is_empty() || by.instance.is_some();
-    let request = PositionsRequest::Commit {
+    let request = TxnOffsetsRequest::Commit {
         producer_id: producer.id,
         number: number.ok_or(Code::UnknownServerError)?,
-        commit: CommitPositions { by: names_member.then_some(by), positions },
+        commit: CommitOffsets { by: names_member.then_some(by), positions },
     };
     let stored = session.groups().ask_transactional(&asked.group_id, request, session.asker());
     stored.await.map(drop).map_err(|error| groups::code(&error))

@@ -1,6 +1,6 @@
 //! The server-side assignors, which compute each member's target partitions as a pure function.
 
-use duramen_api::groups::assigned::Partitions;
+use duramen_api::groups::assigned::TopicIdPartitionSet;
 use duramen_model::TopicId;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,7 +24,7 @@ pub(super) enum Assignor {
 pub(super) struct Reader<'m> {
     /// The subscribed topics, sorted by id.
     pub topics: &'m [TopicId],
-    pub assigned: &'m Partitions,
+    pub assigned: &'m TopicIdPartitionSet,
 }
 
 impl Assignor {
@@ -40,7 +40,7 @@ impl Assignor {
     }
 
     /// Returns the target assignment of each member. `counts` has the number of partitions of each topic.
-    pub fn assign(self, readers: &[Reader], counts: &BTreeMap<TopicId, u32>) -> Vec<Partitions> {
+    pub fn assign(self, readers: &[Reader], counts: &BTreeMap<TopicId, u32>) -> Vec<TopicIdPartitionSet> {
         let mut subscribers: BTreeMap<TopicId, Vec<usize>> = BTreeMap::new();
         for (number, reader) in readers.iter().enumerate() {
             reader.topics.iter().for_each(|id| subscribers.entry(*id).or_default().push(number));
@@ -58,8 +58,8 @@ impl Assignor {
 /// A topic, its partition count, and the indexes of its subscribers.
 type Subscribed = (TopicId, u32, Vec<usize>);
 
-fn range(readers: usize, topics: Vec<Subscribed>) -> Vec<Partitions> {
-    let mut targets = vec![Partitions::new(); readers];
+fn range(readers: usize, topics: Vec<Subscribed>) -> Vec<TopicIdPartitionSet> {
+    let mut targets = vec![TopicIdPartitionSet::new(); readers];
     for (topic, count, subscribers) in topics {
         let (each, extra) = (count / subscribers.len() as u32, count % subscribers.len() as u32);
         for (rank, reader) in (0..count).zip(subscribers) {
@@ -79,7 +79,7 @@ struct Pool {
     free: Vec<Partition>,
 }
 
-fn uniform(readers: &[Reader], topics: Vec<Subscribed>) -> Vec<Partitions> {
+fn uniform(readers: &[Reader], topics: Vec<Subscribed>) -> Vec<TopicIdPartitionSet> {
     let mut owners = BTreeMap::new();
     for (number, reader) in readers.iter().enumerate() {
         let kept = reader.assigned.iter().filter(|at| reader.topics.binary_search(&at.0).is_ok());
@@ -115,7 +115,7 @@ fn uniform(readers: &[Reader], topics: Vec<Subscribed>) -> Vec<Partitions> {
             break;
         }
     }
-    let mut targets = vec![Partitions::new(); readers.len()];
+    let mut targets = vec![TopicIdPartitionSet::new(); readers.len()];
     for (reader, taken) in pools.into_values().flat_map(|pool| pool.taken) {
         targets[reader].extend(taken);
     }
@@ -169,10 +169,10 @@ mod tests {
     fn assign(
         by: Assignor,
         topics: &[Vec<TopicId>],
-        assigned: &[Partitions],
+        assigned: &[TopicIdPartitionSet],
         counts: &[u32],
-    ) -> Vec<Partitions> {
-        let none = Partitions::new();
+    ) -> Vec<TopicIdPartitionSet> {
+        let none = TopicIdPartitionSet::new();
         let readers = topics.iter().enumerate().map(|(number, topics)| Reader {
             topics,
             assigned: assigned.get(number).unwrap_or(&none),
@@ -184,7 +184,7 @@ mod tests {
     #[test]
     fn range_cuts_topics_of_one_size_alike() {
         let targets = assign(Assignor::Range, &vec![vec![TopicId(0), TopicId(1)]; 3], &[], &[5, 5]);
-        let numbers = |all: &Partitions| all.iter().map(|at| at.1).collect::<Vec<_>>();
+        let numbers = |all: &TopicIdPartitionSet| all.iter().map(|at| at.1).collect::<Vec<_>>();
         let numbers: Vec<_> = targets.iter().map(numbers).collect();
         assert_eq!(numbers, [vec![0, 1, 0, 1], vec![2, 3, 2, 3], vec![4, 4]]);
     }

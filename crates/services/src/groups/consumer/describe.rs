@@ -4,7 +4,7 @@ use super::Consumers;
 use super::member::Member;
 use super::topic_list::TopicList;
 use duramen_api::groups::assigned::{
-    ConsumerGroup, ConsumerMember, PAUSES, Partitions, TopicPartitions,
+    ConsumerGroup, ConsumerMember, PAUSES, TopicIdPartitionSet, TopicPartitions,
 };
 use duramen_api::groups::{DescribedGroup, DescribedMember, GroupState, ListedGroup, consumer};
 use duramen_model::TopicName;
@@ -83,7 +83,7 @@ impl Consumers {
 }
 
 /// Groups partitions by topic, omitting deleted topics.
-fn by_topic(partitions: &Partitions, list: &TopicList) -> Vec<TopicPartitions> {
+fn by_topic(partitions: &TopicIdPartitionSet, list: &TopicList) -> Vec<TopicPartitions> {
     let mut topics: Vec<TopicPartitions> = Vec::new();
     for &(id, partition) in partitions {
         match topics.last_mut() {

@@ -7,9 +7,9 @@ use super::reconcile::Changed;
 use super::subscription::Subscription;
 use crate::groups::member::rebalance_timeout;
 use crate::groups::turn::GroupStep;
-use duramen_api::groups::assigned::{Assigned, ConsumerError, Heartbeat, JOINS, LEAVES, PAUSES};
+use duramen_api::groups::assigned::{HeartbeatAssignment, ConsumerError, ConsumerHeartbeat, JOINS, LEAVES, PAUSES};
 use duramen_api::groups::{
-    GroupAnswer, GroupError, LeavingMember, MEMBER_TEXT_BYTES_MAX, MEMBERS_MAX, Permissions,
+    GroupResponse, GroupError, LeavingMember, MEMBER_TEXT_BYTES_MAX, MEMBERS_MAX, Permissions,
 };
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ const INTERVAL_MAX: Duration = Duration::from_secs(5);
 const UNSETTLED_INTERVAL_MAX: Duration = Duration::from_millis(500);
 
 /// Validates the parts of a heartbeat that do not depend on the group's state.
-pub(super) fn check(beat: &Heartbeat) -> Result<(), ConsumerError> {
+pub(super) fn check(beat: &ConsumerHeartbeat) -> Result<(), ConsumerError> {
     let optional = [&beat.instance, &beat.rack].into_iter().flatten();
     let mut texts = [&beat.member, &beat.client, &beat.host].into_iter().chain(optional);
     if texts.any(|text| text.len() > MEMBER_TEXT_BYTES_MAX) {
@@ -50,10 +50,10 @@ impl Consumers {
     /// Handles a heartbeat that has passed [`check`]. An error leaves all records as they are.
     pub(super) fn heartbeat(
         &mut self,
-        beat: &Heartbeat,
+        beat: &ConsumerHeartbeat,
         client: Option<&dyn Permissions>,
         turn: &mut GroupStep,
-    ) -> Result<Assigned, ConsumerError> {
+    ) -> Result<HeartbeatAssignment, ConsumerError> {
         if let Some(client) = client {
             self.authorize_heartbeat(beat, client)?;
         }
@@ -64,7 +64,7 @@ impl Consumers {
         if beat.epoch < JOINS {
             self.leave(beat, turn);
             let (member, interval) = (beat.member.clone(), Duration::ZERO);
-            return Ok(Assigned { member, epoch: beat.epoch, interval, partitions: None });
+            return Ok(HeartbeatAssignment { member, epoch: beat.epoch, interval, partitions: None });
         }
         if beat.newest_topic < self.newest_topic {
             return Err(GroupError::Loading.into());
@@ -104,7 +104,7 @@ impl Consumers {
     }
 
     /// Returns the id under which the group knows the sender, or `None` if the sender joins for the first time.
-    fn sender(&self, beat: &Heartbeat) -> Result<Option<String>, ConsumerError> {
+    fn sender(&self, beat: &ConsumerHeartbeat) -> Result<Option<String>, ConsumerError> {
         let member = self.members.get(&beat.member);
         let is_same = |member: &Member| beat.instance.is_none() || member.instance == beat.instance;
         let Some(member) = member.filter(|member| is_same(member)) else {
@@ -135,7 +135,7 @@ impl Consumers {
 
     /// Adds a member. If it was already known under the id `before`, it owns no partitions now, and is assigned its
     /// previous ones again.
-    fn join(&mut self, id: &str, before: Option<&str>, beat: &Heartbeat, turn: &mut GroupStep) {
+    fn join(&mut self, id: &str, before: Option<&str>, beat: &ConsumerHeartbeat, turn: &mut GroupStep) {
         let now = turn.now.monotonic;
         let mut member = before.and_then(|id| self.members.remove(id)).unwrap_or_else(|| {
             self.outdate(format!("member {id} joined"), now);
@@ -164,7 +164,7 @@ impl Consumers {
     fn update(
         &mut self,
         id: &str,
-        beat: &Heartbeat,
+        beat: &ConsumerHeartbeat,
         subscription: Option<Subscription>,
         turn: &GroupStep,
     ) -> Changed {
@@ -207,14 +207,14 @@ impl Consumers {
         if is_changed { Changed::Record } else { Changed::Nothing }
     }
 
-    fn answer(&self, id: String, member: &Member, beat: &Heartbeat, turn: &GroupStep) -> Assigned {
+    fn answer(&self, id: String, member: &Member, beat: &ConsumerHeartbeat, turn: &GroupStep) -> HeartbeatAssignment {
         let is_settled = !self.is_outdated && member.is_settled();
         let longest = if is_settled { INTERVAL_MAX } else { UNSETTLED_INTERVAL_MAX };
         // After an error, clients send their full state, and expect the full assignment in return.
         let is_full = beat.names.is_some() || beat.pattern.is_some();
         let is_told = beat.epoch != member.epoch
             || beat.owned.as_ref().is_some_and(|owned| is_full || *owned != member.assigned);
-        Assigned {
+        HeartbeatAssignment {
             member: id,
             epoch: member.epoch,
             interval: (turn.options.session_timeout / HEARTBEATS_PER_SESSION).min(longest),
@@ -222,7 +222,7 @@ impl Consumers {
         }
     }
 
-    fn leave(&mut self, beat: &Heartbeat, turn: &mut GroupStep) {
+    fn leave(&mut self, beat: &ConsumerHeartbeat, turn: &mut GroupStep) {
         if beat.epoch == LEAVES {
             return self.remove(&beat.member, "left", turn);
         }
@@ -239,7 +239,7 @@ impl Consumers {
         &mut self,
         members: Vec<LeavingMember>,
         turn: &mut GroupStep,
-    ) -> GroupAnswer {
+    ) -> GroupResponse {
         let left = members.into_iter().map(|LeavingMember { member, instance, .. }| {
             let found = match &instance {
                 Some(instance) => self.member_of(Some(instance)),
@@ -252,6 +252,6 @@ impl Consumers {
             self.remove(&id, "was removed", turn);
             Ok(())
         });
-        GroupAnswer::Left(left.collect())
+        GroupResponse::Left(left.collect())
     }
 }

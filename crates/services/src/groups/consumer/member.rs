@@ -3,7 +3,7 @@
 use super::assignors::Assignor;
 use super::subscription::Subscription;
 use super::topic_list::Stamp;
-use duramen_api::groups::assigned::Partitions;
+use duramen_api::groups::assigned::TopicIdPartitionSet;
 use duramen_model::TopicId;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -31,15 +31,15 @@ pub(super) struct Member {
     /// Whether the member's client has stopped, and a replacement with the same instance id is expected.
     pub is_paused: bool,
     /// The partitions that the member was told to read.
-    pub assigned: Partitions,
+    pub assigned: TopicIdPartitionSet,
     /// The partitions that the member was told to release, but may still be reading.
-    pub revoking: Partitions,
+    pub revoking: TopicIdPartitionSet,
     /// For each assigned or revoking partition, the epoch since which the member has held it without interruption.
     pub assigned_in: BTreeMap<(TopicId, u32), i32>,
     /// Whether the member's record includes `assigned_in`. If not, a new coordinator uses `commits_from` for every
     /// partition.
     pub stores_epochs: bool,
-    pub target: Partitions,
+    pub target: TopicIdPartitionSet,
     /// The authenticated name of the member's client. `None` without access control, and until a new coordinator hears
     /// from the member.
     pub owner: Option<String>,

@@ -33,8 +33,8 @@ use super::stored::member_key;
 use super::turn::GroupStep;
 use assignors::Assignor;
 use duramen_api::groups::MemberExit;
-use duramen_api::groups::assigned::{ConsumerError, Partitions};
-use duramen_api::groups::{GroupError, GroupState, Membership, Position, TopicPartition};
+use duramen_api::groups::assigned::{ConsumerError, TopicIdPartitionSet};
+use duramen_api::groups::{GroupError, GroupState, GroupMemberIdentity, CommittedOffset, TopicPartition};
 use duramen_model::TopicId;
 use member::Member;
 use std::collections::BTreeMap;
@@ -60,7 +60,7 @@ pub(super) struct Consumers {
     is_record_due: bool,
     members: BTreeMap<String, Member>,
     /// The partitions that are assigned to a member, or being revoked from one.
-    held: Partitions,
+    held: TopicIdPartitionSet,
     assignor: Assignor,
     /// Whether the targets must be recomputed.
     is_outdated: bool,
@@ -86,7 +86,7 @@ impl Consumers {
     }
 
     /// Checks that this member may commit with this epoch.
-    pub fn check_epoch(&self, by: &Membership) -> Result<(), ConsumerError> {
+    pub fn check_epoch(&self, by: &GroupMemberIdentity) -> Result<(), ConsumerError> {
         let member = self.members.get(&by.member).filter(|member| !member.is_paused);
         let member = member.ok_or(GroupError::UnknownMember)?;
         let is_valid = (member.commits_from..=member.epoch).contains(&by.generation);
@@ -96,10 +96,10 @@ impl Consumers {
     /// As [`Consumers::check_epoch`], but an older epoch is valid for partitions that the member has held since then.
     pub fn check_commit(
         &self,
-        by: &Membership,
-        positions: &[(TopicPartition, Position)],
+        by: &GroupMemberIdentity,
+        positions: &[(TopicPartition, CommittedOffset)],
     ) -> Result<(), ConsumerError> {
-        let is_kept = |(at, _): &(TopicPartition, Position)| {
+        let is_kept = |(at, _): &(TopicPartition, CommittedOffset)| {
             let known = self.members.get(&by.member).zip(self.list.number(&at.topic));
             known.is_some_and(|(member, id)| member.holds_since((id, at.partition), by.generation))
         };

@@ -4,7 +4,7 @@ use super::Consumers;
 use super::member::Member;
 use super::topic_list::TopicList;
 use crate::groups::permission::{check_all, check_one, check_own};
-use duramen_api::groups::assigned::{Heartbeat, JOINS};
+use duramen_api::groups::assigned::{ConsumerHeartbeat, JOINS};
 use duramen_api::groups::{GroupError, GroupRequest, Permissions};
 
 impl Consumers {
@@ -12,7 +12,7 @@ impl Consumers {
     /// are checked against all members.
     pub(super) fn authorize_heartbeat(
         &self,
-        beat: &Heartbeat,
+        beat: &ConsumerHeartbeat,
         client: &dyn Permissions,
     ) -> Result<(), GroupError> {
         let list = &*self.list;

@@ -4,7 +4,7 @@ use super::assignors::{Assignor, Reader};
 use super::member::{CONFIRMATION_WAIT, Member};
 use super::{ASSIGN_INTERVAL, Consumers};
 use crate::groups::turn::GroupStep;
-use duramen_api::groups::assigned::Partitions;
+use duramen_api::groups::assigned::TopicIdPartitionSet;
 use duramen_model::TopicId;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -89,7 +89,7 @@ impl Consumers {
     pub(super) fn reconcile(
         &mut self,
         member: &mut Member,
-        owned: Option<&Partitions>,
+        owned: Option<&TopicIdPartitionSet>,
         turn: &mut GroupStep,
     ) -> Changed {
         let (list, now) = (Arc::clone(&self.list), turn.now.monotonic);

@@ -9,10 +9,10 @@ use crate::groups::stored::{Unreadable, group_key};
 use crate::groups::turn::GroupStep;
 use bytes::Bytes;
 use duramen_api::groups::assigned::{
-    Assigned, ConsumerAnswer, ConsumerError, ConsumerRequest, Heartbeat, JOINS,
+    HeartbeatAssignment, ConsumerResponse, ConsumerError, ConsumerRequest, ConsumerHeartbeat, JOINS,
 };
 use duramen_api::groups::{
-    GROUP_ID_BYTES_MAX, GROUPS_MAX, GroupAnswer, GroupError, LeavingMember, Permissions,
+    GROUP_ID_BYTES_MAX, GROUPS_MAX, GroupResponse, GroupError, LeavingMember, Permissions,
 };
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,7 +24,7 @@ impl Groups {
         request: ConsumerRequest,
         client: Option<&dyn Permissions>,
         turn: &mut GroupStep,
-    ) -> Result<ConsumerAnswer, ConsumerError> {
+    ) -> Result<ConsumerResponse, ConsumerError> {
         if id.is_empty() || id.len() > GROUP_ID_BYTES_MAX {
             return Err(GroupError::InvalidGroupId.into());
         }
@@ -57,23 +57,23 @@ impl Group {
         request: ConsumerRequest,
         client: Option<&dyn Permissions>,
         turn: &mut GroupStep,
-    ) -> Result<ConsumerAnswer, ConsumerError> {
+    ) -> Result<ConsumerResponse, ConsumerError> {
         if self.is_unreadable {
             return Err(GroupError::Newer.into());
         }
         self.reconcile(turn);
         match request {
             ConsumerRequest::Heartbeat(beat) => {
-                self.consumer_heartbeat(&beat, client, turn).map(ConsumerAnswer::Assigned)
+                self.consumer_heartbeat(&beat, client, turn).map(ConsumerResponse::Assigned)
             }
             ConsumerRequest::CheckEpoch(by) => {
                 self.consumers.iter().try_for_each(|all| all.check_epoch(&by))?;
-                Ok(ConsumerAnswer::Checked)
+                Ok(ConsumerResponse::Checked)
             }
             ConsumerRequest::Describe if self.is_nothing() => Err(GroupError::UnknownGroup.into()),
             ConsumerRequest::Describe => {
                 let details = self.consumers.as_ref().map(|all| all.details());
-                Ok(ConsumerAnswer::Described(Box::new((
+                Ok(ConsumerResponse::Described(Box::new((
                     self.described(turn.now.monotonic),
                     details,
                 ))))
@@ -83,10 +83,10 @@ impl Group {
 
     fn consumer_heartbeat(
         &mut self,
-        beat: &Heartbeat,
+        beat: &ConsumerHeartbeat,
         client: Option<&dyn Permissions>,
         turn: &mut GroupStep,
-    ) -> Result<Assigned, ConsumerError> {
+    ) -> Result<HeartbeatAssignment, ConsumerError> {
         heartbeat::check(beat)?;
         let answer = match &mut self.consumers {
             Some(consumers) => consumers.heartbeat(beat, client, turn)?,
@@ -125,7 +125,7 @@ impl Group {
         &mut self,
         members: Vec<LeavingMember>,
         turn: &mut GroupStep,
-    ) -> GroupAnswer {
+    ) -> GroupResponse {
         let Some(consumers) = &mut self.consumers else { return self.leave(members, turn) };
         let answer = consumers.expel(members, turn);
         self.store_consumers(turn);

@@ -6,7 +6,7 @@ use super::member::Member;
 use super::subscription::Subscription;
 use crate::groups::stored::{Reader, Unreadable, millis, put, put_len};
 use bytes::{Buf, BufMut, Bytes};
-use duramen_api::groups::assigned::Partitions;
+use duramen_api::groups::assigned::TopicIdPartitionSet;
 use duramen_model::{Timestamp, TopicId, TopicName};
 use std::sync::Arc;
 use std::time::Duration;
@@ -113,8 +113,8 @@ fn optional(reader: &mut Reader) -> Result<Option<String>, Unreadable> {
     Ok(Some(reader.text()?).filter(|text| !text.is_empty()))
 }
 
-fn partitions(reader: &mut Reader) -> Result<Partitions, Unreadable> {
-    let mut all = Partitions::new();
+fn partitions(reader: &mut Reader) -> Result<TopicIdPartitionSet, Unreadable> {
+    let mut all = TopicIdPartitionSet::new();
     for _ in 0..reader.0.try_get_u32()? {
         all.insert((TopicId(reader.0.try_get_u32()?), reader.0.try_get_u32()?));
     }

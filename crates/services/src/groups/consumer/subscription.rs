@@ -7,7 +7,7 @@ use super::topic_list::TopicList;
 use crate::groups::turn::GroupStep;
 use duramen_api::groups::Permissions;
 use duramen_api::groups::assigned::{
-    ConsumerError, Heartbeat, SUBSCRIPTION_BYTES_MAX, SUBSCRIPTIONS_BYTES_MAX,
+    ConsumerError, ConsumerHeartbeat, SUBSCRIPTION_BYTES_MAX, SUBSCRIPTIONS_BYTES_MAX,
 };
 use duramen_model::{TopicId, TopicName};
 use std::collections::{BTreeMap, BTreeSet};
@@ -60,7 +60,7 @@ impl Consumers {
     pub(super) fn resolve(
         &mut self,
         id: Option<&str>,
-        beat: &Heartbeat,
+        beat: &ConsumerHeartbeat,
         client: Option<&dyn Permissions>,
         turn: &GroupStep,
     ) -> Result<Option<Subscription>, ConsumerError> {

@@ -6,10 +6,10 @@ use super::members::Member;
 use super::stored::{self, Part};
 use crate::groups::permission::check_all;
 use crate::groups::turn::GroupStep;
-use duramen_api::groups::RestoredPositions;
+use duramen_api::groups::RestoredGroupOffsets;
 use duramen_api::groups::share::{
     PARTITIONS_MAX, PROTOCOL_TYPE, RelayError, ShareError, ShareGroup, ShareMember, SharePartition,
-    Unsettled,
+    UnsettledRecordRange,
 };
 use duramen_api::groups::{
     DescribedGroup, DescribedMember, GroupError, GroupState, ListedGroup, Permissions,
@@ -87,7 +87,7 @@ impl Share {
                        known: &Deliveries,
                        next: Option<u64>| {
             let ago = |at: Duration| turn.now.monotonic.saturating_sub(at);
-            let unsettled = known.runs.iter().map(|Run { offsets, count, lock, .. }| Unsettled {
+            let unsettled = known.runs.iter().map(|Run { offsets, count, lock, .. }| UnsettledRecordRange {
                 offsets: offsets.clone(),
                 deliveries: *count,
                 lock: lock.as_ref().map(|lock| (lock.by.member.clone(), ago(lock.since))),
@@ -180,7 +180,7 @@ impl Share {
     /// also gets its settings, because with the defaults it would skip the partitions that it had not started to read.
     pub(super) fn restore_starts(
         &mut self,
-        RestoredPositions { topic: (name, number), mut positions, settings, .. }: RestoredPositions,
+        RestoredGroupOffsets { topic: (name, number), mut positions, settings, .. }: RestoredGroupOffsets,
         turn: &mut GroupStep,
     ) -> Result<(), GroupError> {
         positions.retain(|(partition, _)| !self.partitions.contains_key(&(number, *partition)));
@@ -190,7 +190,7 @@ impl Share {
         if self.epoch.is_none() && !positions.is_empty() {
             if self.settings.0.is_empty()
                 && !settings.0.is_empty()
-                && let Ok(terms) = settings.terms()
+                && let Ok(terms) = settings.to_config()
             {
                 turn.change(
                     stored::key(&self.id, Part::Settings),
@@ -262,7 +262,7 @@ impl Share {
                 None => settings.0.remove(&name),
             };
         }
-        let terms = settings.terms().map_err(RelayError::InvalidSetting)?;
+        let terms = settings.to_config().map_err(RelayError::InvalidSetting)?;
         if !is_trial {
             let value = (!settings.0.is_empty()).then(|| stored::settings(&settings));
             turn.change(stored::key(&self.id, Part::Settings), value);

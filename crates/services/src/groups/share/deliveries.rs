@@ -9,7 +9,7 @@
 //!    session ends        waiting ──────────────────────────┘
 //! ```
 
-use duramen_api::groups::share::{Ack, AckError, AckKind, Acquired, Fetcher, Offsets, Terms};
+use duramen_api::groups::share::{ShareAcknowledgement, AckError, ShareAckKind, AcquiredRecordRange, ShareFetchId, ShareOffsetRange, ShareGroupConfig};
 use duramen_model::TopicName;
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,7 +28,7 @@ pub(super) struct Deliveries {
     pub runs: Vec<Run>,
     pub redelivered: u64,
     pub dropped: u64,
-    pub last_dropped: Vec<Offsets>,
+    pub last_dropped: Vec<ShareOffsetRange>,
     /// The time of the last dropped record. This and `active_at` are monotonic, and not stored.
     pub dropped_at: Option<Duration>,
     pub active_at: Duration,
@@ -39,7 +39,7 @@ pub(super) struct Deliveries {
 /// Consecutive records in the same state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Run {
-    pub offsets: Offsets,
+    pub offsets: ShareOffsetRange,
     pub count: u16,
     pub lock: Option<Lock>,
     /// The number of records in the run's first delivery. Not stored, so a new coordinator does not know it.
@@ -48,7 +48,7 @@ pub(super) struct Run {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Lock {
-    pub by: Arc<Fetcher>,
+    pub by: Arc<ShareFetchId>,
     /// The time at which the lock was taken. Lock times are not stored: a new coordinator gives every lock its full
     /// duration.
     pub since: Duration,
@@ -58,18 +58,18 @@ pub(super) struct Lock {
 /// The group's settings and the current time.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct At<'t> {
-    pub terms: &'t Terms,
+    pub terms: &'t ShareGroupConfig,
     pub now: Duration,
 }
 
 impl At<'_> {
-    fn lock(self, by: &Arc<Fetcher>) -> Option<Lock> {
+    fn lock(self, by: &Arc<ShareFetchId>) -> Option<Lock> {
         Some(Lock { by: Arc::clone(by), since: self.now, until: self.now + self.terms.lock })
     }
 }
 
 impl Run {
-    pub fn new(offsets: Offsets, count: u16, lock: Option<Lock>) -> Self {
+    pub fn new(offsets: ShareOffsetRange, count: u16, lock: Option<Lock>) -> Self {
         Self { offsets, count, lock, first_delivery_len: None }
     }
 
@@ -77,14 +77,14 @@ impl Run {
         self.offsets.end - self.offsets.start
     }
 
-    fn is_of_request(&self, by: &Fetcher) -> bool {
+    fn is_of_request(&self, by: &ShareFetchId) -> bool {
         self.lock.as_ref().is_some_and(|lock| *lock.by == *by)
     }
 
     /// Returns how many of these waiting records one fetch may take, if they have failed so often that one of them may
     /// be the cause. As in Kafka, the size of their first delivery is halved with each attempt, and the last attempt
     /// delivers a single record.
-    fn suspect_max(&self, terms: &Terms) -> Option<u64> {
+    fn suspect_max(&self, terms: &ShareGroupConfig) -> Option<u64> {
         let attempts = self.count.checked_sub(terms.deliveries_max.div_ceil(2).max(2))?;
         let is_last = self.count + 1 >= terms.deliveries_max;
         let first_len = self.first_delivery_len.unwrap_or_else(|| self.len());
@@ -109,17 +109,17 @@ impl Deliveries {
     }
 
     /// How many more records may be unsettled.
-    pub fn room(&self, terms: &Terms) -> u64 {
+    pub fn room(&self, terms: &ShareGroupConfig) -> u64 {
         u64::from(terms.locks_max).saturating_sub(self.runs.iter().map(Run::len).sum())
     }
 
     /// Returns whether a fetch would get a record from a partition that ends at `end`.
-    pub fn has_records(&self, end: u64, terms: &Terms) -> bool {
+    pub fn has_records(&self, end: u64, terms: &ShareGroupConfig) -> bool {
         self.next_delivery(end, terms).is_some()
     }
 
     /// Returns the first offset that a fetch would get from a partition that ends at `end`.
-    pub fn next_delivery(&self, end: u64, terms: &Terms) -> Option<u64> {
+    pub fn next_delivery(&self, end: u64, terms: &ShareGroupConfig) -> Option<u64> {
         let first = match self.runs.iter().find(|run| run.lock.is_none()) {
             Some(waiting) => waiting.offsets.start,
             None if self.room(terms) > 0 => self.next,
@@ -147,11 +147,11 @@ impl Deliveries {
     }
 
     /// Splits runs at the bounds of `offsets`, and returns the indexes of the runs within them.
-    fn isolate(&mut self, offsets: &Offsets) -> std::ops::Range<usize> {
+    fn isolate(&mut self, offsets: &ShareOffsetRange) -> std::ops::Range<usize> {
         self.split(offsets.start)..self.split(offsets.end.max(offsets.start))
     }
 
-    fn remove(&mut self, offsets: &Offsets) {
+    fn remove(&mut self, offsets: &ShareOffsetRange) {
         let indexes = self.isolate(offsets);
         self.is_changed |= self.runs.drain(indexes).len() > 0;
     }
@@ -189,29 +189,29 @@ impl Deliveries {
 
     /// Releases the locks that a member holds from an earlier session. Clients do not acknowledge those records at a
     /// new leader, and a failed leader cannot close its sessions.
-    pub fn take_over(&mut self, term: u64, by: &Fetcher, at: At<'_>) {
+    pub fn take_over(&mut self, term: u64, by: &ShareFetchId, at: At<'_>) {
         if term >= self.term {
             self.is_changed |= std::mem::replace(&mut self.term, term) < term;
-            let is_earlier = |it: &Fetcher| it.session != by.session && it.stamp < by.stamp;
+            let is_earlier = |it: &ShareFetchId| it.session != by.session && it.stamp < by.stamp;
             self.release(|lock| lock.by.member == by.member && is_earlier(&lock.by), at);
         }
     }
 
     /// Applies all of these acknowledgements, or none. As in Kafka, offsets before the first unsettled one are ignored.
-    pub fn acknowledge(&mut self, acks: &[Ack], by: &Fetcher, at: At<'_>) -> Result<(), AckError> {
+    pub fn acknowledge(&mut self, acks: &[ShareAcknowledgement], by: &ShareFetchId, at: At<'_>) -> Result<(), AckError> {
         acks.iter().try_for_each(|ack| self.check(ack, by, at.terms))?;
-        for Ack(offsets, kind) in acks {
+        for ShareAcknowledgement(offsets, kind) in acks {
             let indexes = self.isolate(offsets);
             let locks = self.runs[indexes].iter_mut().map(|run| &mut run.lock);
             match kind {
-                AckKind::Release => {
+                ShareAckKind::Release => {
                     locks.for_each(|lock| self.is_changed |= lock.take().is_some());
                     continue;
                 }
-                AckKind::Renew => {
+                ShareAckKind::Renew => {
                     locks.flatten().for_each(|lock| lock.until = at.now + at.terms.lock)
                 }
-                AckKind::Gap | AckKind::Accept | AckKind::Reject => self.remove(offsets),
+                ShareAckKind::Gap | ShareAckKind::Accept | ShareAckKind::Reject => self.remove(offsets),
             }
             self.active_at = at.now;
         }
@@ -219,8 +219,8 @@ impl Deliveries {
         Ok(())
     }
 
-    fn check(&self, Ack(offsets, kind): &Ack, by: &Fetcher, terms: &Terms) -> Result<(), AckError> {
-        if *kind == AckKind::Renew && !terms.may_renew {
+    fn check(&self, ShareAcknowledgement(offsets, kind): &ShareAcknowledgement, by: &ShareFetchId, terms: &ShareGroupConfig) -> Result<(), AckError> {
+        if *kind == ShareAckKind::Renew && !terms.may_renew {
             return Err(AckError::MayNotRenew);
         }
         if offsets.end > self.next {
@@ -228,7 +228,7 @@ impl Deliveries {
         }
         let start = self.runs.first().map_or(self.next, |first| first.offsets.start);
         // A client may report a gap that the node has already detected and settled.
-        let (mut covered, may_be_settled) = (offsets.start.max(start), *kind == AckKind::Gap);
+        let (mut covered, may_be_settled) = (offsets.start.max(start), *kind == ShareAckKind::Gap);
         let first = self.runs.partition_point(|run| run.offsets.end <= offsets.start);
         for run in self.runs[first..].iter().take_while(|run| run.offsets.start < offsets.end) {
             let holder = run.lock.as_ref().map(|lock| &*lock.by);
@@ -242,7 +242,7 @@ impl Deliveries {
     }
 
     /// Skips a range of offsets that has no records, regardless of its length.
-    pub fn pass(&mut self, hole: &Offsets) {
+    pub fn pass(&mut self, hole: &ShareOffsetRange) {
         self.remove(hole);
         if hole.contains(&self.next) {
             (self.next, self.is_changed) = (hole.end, true);
@@ -250,7 +250,7 @@ impl Deliveries {
     }
 
     /// Undoes this request's deliveries, starting at the offset `from`.
-    pub fn take_back(&mut self, from: u64, by: &Fetcher) {
+    pub fn take_back(&mut self, from: u64, by: &ShareFetchId) {
         let first = self.split(from);
         for run in self.runs[first..].iter_mut().filter(|run| run.is_of_request(by)) {
             (run.count, run.lock, self.is_changed) = (run.count.saturating_sub(1), None, true);
@@ -261,26 +261,26 @@ impl Deliveries {
     }
 
     /// Records the size of the ranges that this request delivers for the first time.
-    pub fn note_first_deliveries(&mut self, by: &Fetcher) {
+    pub fn note_first_deliveries(&mut self, by: &ShareFetchId) {
         for run in self.runs.iter_mut().filter(|run| run.count == 1 && run.is_of_request(by)) {
             run.first_delivery_len = Some(run.len());
         }
     }
 
     /// Returns the ranges that this request has locked.
-    pub fn locked_by(&self, by: &Fetcher) -> Vec<Acquired> {
+    pub fn locked_by(&self, by: &ShareFetchId) -> Vec<AcquiredRecordRange> {
         let own = self.runs.iter().filter(|run| run.is_of_request(by));
-        own.map(|run| Acquired(run.offsets.clone(), run.count)).collect()
+        own.map(|run| AcquiredRecordRange(run.offsets.clone(), run.count)).collect()
     }
 
     /// Locks at most `left` records within `readable`, oldest first, and decrements `left`. Records that have failed
     /// repeatedly are delivered on their own, and therefore only if `is_first`.
     pub fn acquire(
         &mut self,
-        readable: Offsets,
+        readable: ShareOffsetRange,
         left: &mut u64,
         mut is_first: bool,
-        by: &Arc<Fetcher>,
+        by: &Arc<ShareFetchId>,
         at: At<'_>,
     ) {
         let end = readable.end;
@@ -308,7 +308,7 @@ impl Deliveries {
     }
 
     /// Locks records that were never delivered, up to `end` and the lock limit. Returns their number.
-    pub fn lock_new(&mut self, end: u64, by: &Arc<Fetcher>, at: At<'_>) -> u64 {
+    pub fn lock_new(&mut self, end: u64, by: &Arc<ShareFetchId>, at: At<'_>) -> u64 {
         let taken = end.saturating_sub(self.next).min(self.room(at.terms));
         if taken > 0 {
             let offsets = self.next..self.next + taken;

@@ -7,8 +7,8 @@ use crate::fold::Ticket;
 use crate::groups::Answer;
 use crate::groups::turn::GroupStep;
 use duramen_api::groups::share::{
-    AckError, Begin, Exchange, Exchanged, Fetcher, Offer, PARTITIONS_MAX, PartitionExchange,
-    PartitionOutcome, RelayedAnswer, Wait,
+    AckError, ShareOffsetReset, AckAndAcquireRequest, AckAndAcquireResponse, ShareFetchId, AvailableOffsets, PARTITIONS_MAX, PartitionAckAndAcquire,
+    PartitionAcquireOutcome, RelayedShareResponse, ShareWaitRequest,
 };
 use duramen_metadata::injected::{InjectedBug, is_injected};
 use duramen_model::TopicId;
@@ -30,12 +30,12 @@ pub(super) struct Waiter {
 
 impl Waiter {
     fn wake(self, turn: &mut GroupStep) {
-        turn.step.answers.push((self.ticket, Answer::Relayed(Ok(RelayedAnswer::Woken))));
+        turn.step.answers.push((self.ticket, Answer::Relayed(Ok(RelayedShareResponse::Woken))));
     }
 }
 
 impl Share {
-    pub(super) fn exchange(&mut self, asked: Exchange, turn: &mut GroupStep) -> Exchanged {
+    pub(super) fn exchange(&mut self, asked: AckAndAcquireRequest, turn: &mut GroupStep) -> AckAndAcquireResponse {
         let (terms, by) = (self.terms, Arc::new(asked.by));
         let at = At { terms: &terms, now: turn.now.monotonic };
         // A retried request gets the records that it has already locked, and no more.
@@ -48,7 +48,7 @@ impl Share {
             // Unsent records are taken back even if the step is full, because their locks did fit into one step.
             if turn.is_full() && one.unsent_from.is_none() {
                 let acked = (!one.acks.is_empty()).then_some(Err(AckError::TooMany));
-                partitions.push(PartitionOutcome { acked, ..Default::default() });
+                partitions.push(PartitionAcquireOutcome { acked, ..Default::default() });
                 continue;
             }
             let key = (one.topic, one.partition);
@@ -57,7 +57,7 @@ impl Share {
             let needs_begin = offer.is_some_and(|offer| !self.begin(&one, offer, turn));
             let Some(known) = self.partitions.get_mut(&key) else {
                 let acked = (!one.acks.is_empty()).then_some(Err(AckError::NotDelivered));
-                partitions.push(PartitionOutcome { acked, needs_begin, ..Default::default() });
+                partitions.push(PartitionAcquireOutcome { acked, needs_begin, ..Default::default() });
                 continue;
             };
             known.release(|lock| lock.until <= at.now, at);
@@ -83,7 +83,7 @@ impl Share {
                 .filter(|offer| offer.readable_from.is_some())
                 .and_then(|offer| known.next_delivery(offer.end_for(&terms), &terms));
             let (acquired, is_full) = (known.locked_by(&by), known.room(&terms) == 0);
-            partitions.push(PartitionOutcome {
+            partitions.push(PartitionAcquireOutcome {
                 acked,
                 acquired,
                 needs_begin,
@@ -92,11 +92,11 @@ impl Share {
             });
             self.store_deliveries(key, turn);
         }
-        Exchanged { terms, partitions }
+        AckAndAcquireResponse { terms, partitions }
     }
 
     /// Begins to read a partition, unless the group does so already. Returns false if that needs [`Offer::begin`].
-    fn begin(&mut self, one: &PartitionExchange, offer: Offer, turn: &GroupStep) -> bool {
+    fn begin(&mut self, one: &PartitionAckAndAcquire, offer: AvailableOffsets, turn: &GroupStep) -> bool {
         let key = (one.topic, one.partition);
         if self.partitions.contains_key(&key)
             || self.partitions.len() >= PARTITIONS_MAX
@@ -105,10 +105,10 @@ impl Share {
             return true;
         }
         let next = match (self.terms.begin, offer.begin) {
-            (Begin::Latest, _) => offer.end,
-            (Begin::Earliest, _) => offer.start,
-            (Begin::Ago(_), Some(found)) => found,
-            (Begin::Ago(_), None) => return false,
+            (ShareOffsetReset::Latest, _) => offer.end,
+            (ShareOffsetReset::Earliest, _) => offer.start,
+            (ShareOffsetReset::Ago(_), Some(found)) => found,
+            (ShareOffsetReset::Ago(_), None) => return false,
         };
         self.partitions.insert(key, Deliveries::new(one.name.clone(), next, turn.now.monotonic));
         true
@@ -130,8 +130,8 @@ impl Share {
 
     /// Responds as soon as records are available, or when the wait times out. A session has at most one waiter, because
     /// an earlier one has lost its caller.
-    pub(super) fn wait(&mut self, ticket: Ticket, wait: Wait, turn: &mut GroupStep) {
-        let Wait { by, partitions, at_most } = wait;
+    pub(super) fn wait(&mut self, ticket: Ticket, wait: ShareWaitRequest, turn: &mut GroupStep) {
+        let ShareWaitRequest { by, partitions, at_most } = wait;
         let names = self.members.get(&by.member).map(|member| &member.names);
         let ends = partitions.into_iter().map(|(topic, partition, end)| ((topic, partition), end));
         let reads = |known: &&Deliveries| names.is_some_and(|names| names.contains(&known.topic));
@@ -147,7 +147,7 @@ impl Share {
     }
 
     /// Releases the locks of a session.
-    pub(super) fn close(&mut self, by: &Fetcher, turn: &mut GroupStep) {
+    pub(super) fn close(&mut self, by: &ShareFetchId, turn: &mut GroupStep) {
         let runs = self.partitions.values_mut().flat_map(|known| &mut known.runs);
         runs.filter_map(|run| run.lock.as_mut())
             .filter(|lock| lock.by.session == by.session && lock.by.member == by.member)

@@ -4,7 +4,7 @@ use super::Share;
 use super::stored::{self, Part};
 use crate::groups::permission::check_all;
 use crate::groups::turn::GroupStep;
-use duramen_api::groups::assigned::{Assigned, JOINS, LEAVES};
+use duramen_api::groups::assigned::{HeartbeatAssignment, JOINS, LEAVES};
 use duramen_api::groups::share::{PARTITIONS_MAX, ShareError, ShareHeartbeat, TOPICS_MAX};
 use duramen_api::groups::{
     GroupError, MEMBER_TEXT_BYTES_MAX, MEMBERS_MAX, MemberExit, Permissions,
@@ -56,7 +56,7 @@ impl Share {
         beat: ShareHeartbeat,
         client: Option<&dyn Permissions>,
         turn: &mut GroupStep,
-    ) -> Result<Assigned, ShareError> {
+    ) -> Result<HeartbeatAssignment, ShareError> {
         check(&beat)?;
         let known = self.members.get(&beat.member);
         if let Some(client) = client {
@@ -80,7 +80,7 @@ impl Share {
             let exit = MemberExit::Left { poll_interval: POLL_INTERVAL_USUAL };
             self.remove_member(&beat.member, exit, turn);
             let interval = Duration::ZERO;
-            return Ok(Assigned { member: beat.member, epoch: LEAVES, interval, partitions: None });
+            return Ok(HeartbeatAssignment { member: beat.member, epoch: LEAVES, interval, partitions: None });
         }
         let is_subscribing = beat.names.is_some();
         (member.client, member.host) = (beat.client, beat.host);
@@ -110,7 +110,7 @@ impl Share {
         }
         let (epoch, interval) = (member.epoch, self.terms.heartbeat);
         self.members.insert(beat.member.clone(), Member { heard_at: turn.now.monotonic, ..member });
-        Ok(Assigned { member: beat.member, epoch, interval, partitions })
+        Ok(HeartbeatAssignment { member: beat.member, epoch, interval, partitions })
     }
 
     /// Raises the group's epoch, which also creates the group.

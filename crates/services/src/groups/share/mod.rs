@@ -27,7 +27,7 @@ use deliveries::Deliveries;
 use duramen_api::groups::ListedGroup;
 use duramen_api::groups::MemberExit;
 use duramen_api::groups::assigned::GroupType;
-use duramen_api::groups::share::{ShareSettings, Terms};
+use duramen_api::groups::share::{ShareSettings, ShareGroupConfig};
 use duramen_model::{Offset, TopicId, TopicName};
 use exchange::Waiter;
 use members::Member;
@@ -52,7 +52,7 @@ struct Share {
     members: BTreeMap<String, Member>,
     partitions: BTreeMap<(TopicId, u32), Deliveries>,
     settings: ShareSettings,
-    terms: Terms,
+    terms: ShareGroupConfig,
     /// The waiting fetches, by session.
     waiters: BTreeMap<u64, Waiter>,
     /// The time since which the group has had members at this coordinator.
@@ -125,7 +125,7 @@ impl Share {
             (Part::Deliveries(topic, at), None) => drop(self.partitions.remove(&(topic, at))),
             (Part::Settings, value) => {
                 let settings = value.map(stored::read_settings).transpose()?.unwrap_or_default();
-                self.terms = settings.terms().map_err(|_| Unreadable)?;
+                self.terms = settings.to_config().map_err(|_| Unreadable)?;
                 self.settings = settings;
             }
         }
@@ -264,7 +264,7 @@ pub(super) fn restored<'k>(
 
 /// Returns the committed offset that is equivalent to a deliveries record.
 pub(super) fn stored_position(key: &[u8], value: &[u8]) -> Option<super::StoredPosition> {
-    use duramen_api::groups::{Position, TopicPartition};
+    use duramen_api::groups::{CommittedOffset, TopicPartition};
     let (group, Part::Deliveries(topic, partition)) = stored::read_key(key)? else { return None };
     let known = stored::read_deliveries(value).ok()?;
     let offset = known.runs.first().map_or(known.next, |run| run.offsets.start).cast_signed();
@@ -273,7 +273,7 @@ pub(super) fn stored_position(key: &[u8], value: &[u8]) -> Option<super::StoredP
         is_share: true,
         at: TopicPartition { topic: known.topic, partition },
         topic: Some(topic),
-        position: Position { offset, leader_epoch: -1, text: String::new() },
+        position: CommittedOffset { offset, leader_epoch: -1, text: String::new() },
     })
 }
 

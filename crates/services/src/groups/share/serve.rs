@@ -5,11 +5,11 @@ use crate::fold::Ticket;
 use crate::groups::Groups;
 use crate::groups::turn::GroupStep;
 use duramen_api::groups::share::{
-    RelayError, Relayed, RelayedAnswer, ShareAnswer, ShareError, ShareRequest,
+    RelayError, RelayedShareRequest, RelayedShareResponse, ShareGroupResponse, ShareError, ShareRequest,
 };
 use duramen_api::groups::{
-    GROUP_ID_BYTES_MAX, GROUPS_MAX, GroupAnswer, GroupError, GroupRequest, Permissions,
-    RestoredPositions,
+    GROUP_ID_BYTES_MAX, GROUPS_MAX, GroupResponse, GroupError, GroupRequest, Permissions,
+    RestoredGroupOffsets,
 };
 
 impl Groups {
@@ -44,7 +44,7 @@ impl Groups {
         request: ShareRequest,
         client: Option<&dyn Permissions>,
         turn: &mut GroupStep,
-    ) -> Result<ShareAnswer, ShareError> {
+    ) -> Result<ShareGroupResponse, ShareError> {
         if !self.shares.has(id) && (self.groups.contains_key(id) || self.pending.has(id)) {
             return Err(ShareError::OtherType);
         }
@@ -52,17 +52,17 @@ impl Groups {
         self.with_share(id, creates, turn, |share, turn| {
             Ok(match request {
                 ShareRequest::Heartbeat(beat) => {
-                    ShareAnswer::Assigned(share.heartbeat(beat, client, turn)?)
+                    ShareGroupResponse::Assigned(share.heartbeat(beat, client, turn)?)
                 }
                 ShareRequest::Describe | ShareRequest::DescribeHint => {
-                    ShareAnswer::Described(Box::new(share.described(turn)?))
+                    ShareGroupResponse::Described(Box::new(share.described(turn)?))
                 }
                 ShareRequest::SetStarts(starts) => {
                     share.set_starts(starts, client, turn)?;
-                    ShareAnswer::Done
+                    ShareGroupResponse::Done
                 }
                 ShareRequest::Forget(topics) => {
-                    ShareAnswer::Forgotten(share.forget(&topics, client, turn)?)
+                    ShareGroupResponse::Forgotten(share.forget(&topics, client, turn)?)
                 }
             })
         })
@@ -71,7 +71,7 @@ impl Groups {
     pub(in crate::groups) fn restore_share(
         &mut self,
         id: &str,
-        restored: RestoredPositions,
+        restored: RestoredGroupOffsets,
         turn: &mut GroupStep,
     ) -> Result<(), GroupError> {
         self.with_share(id, true, turn, |share, turn| share.restore_starts(restored, turn))
@@ -82,37 +82,37 @@ impl Groups {
         &mut self,
         ticket: Ticket,
         id: &str,
-        request: Relayed,
+        request: RelayedShareRequest,
         turn: &mut GroupStep,
-    ) -> Result<Option<RelayedAnswer>, RelayError> {
-        if let Relayed::Configured(_) = request {
+    ) -> Result<Option<RelayedShareResponse>, RelayError> {
+        if let RelayedShareRequest::Configured(_) = request {
             let all = self.shares.all.values().filter(|share| !share.settings.0.is_empty());
-            return Ok(Some(RelayedAnswer::Names(all.map(|it| it.id.to_string()).collect())));
+            return Ok(Some(RelayedShareResponse::Names(all.map(|it| it.id.to_string()).collect())));
         }
-        let creates = matches!(request, Relayed::Configure { .. });
+        let creates = matches!(request, RelayedShareRequest::Configure { .. });
         self.with_share(id, creates, turn, |share, turn| {
             match request {
-                Relayed::Settings => {
-                    return Ok(Some(RelayedAnswer::Settings(
+                RelayedShareRequest::Settings => {
+                    return Ok(Some(RelayedShareResponse::Settings(
                         share.settings.clone(),
                         share.topics(),
                     )));
                 }
-                Relayed::Configure { edits, is_whole, is_trial } => {
+                RelayedShareRequest::Configure { edits, is_whole, is_trial } => {
                     share.configure(edits, (is_whole, is_trial), turn)?;
                 }
                 _ if share.epoch.is_none() => return Err(RelayError::UnknownGroup),
-                Relayed::Exchange(asked) => {
-                    return Ok(Some(RelayedAnswer::Exchanged(share.exchange(asked, turn))));
+                RelayedShareRequest::Exchange(asked) => {
+                    return Ok(Some(RelayedShareResponse::Exchanged(share.exchange(asked, turn))));
                 }
-                Relayed::Wait(wait) => {
+                RelayedShareRequest::Wait(wait) => {
                     share.wait(ticket, wait, turn);
                     return Ok(None);
                 }
-                Relayed::Close(by) => share.close(&by, turn),
-                Relayed::Configured(_) => {}
+                RelayedShareRequest::Close(by) => share.close(&by, turn),
+                RelayedShareRequest::Configured(_) => {}
             }
-            Ok(Some(RelayedAnswer::Done))
+            Ok(Some(RelayedShareResponse::Done))
         })
     }
 
@@ -123,15 +123,15 @@ impl Groups {
         request: GroupRequest,
         client: Option<&dyn Permissions>,
         turn: &mut GroupStep,
-    ) -> Result<GroupAnswer, GroupError> {
+    ) -> Result<GroupResponse, GroupError> {
         match request {
             GroupRequest::Delete => {
                 let deleted = self.with_share(id, false, turn, |it, turn| it.delete(client, turn));
-                deleted.map(|()| GroupAnswer::Done)
+                deleted.map(|()| GroupResponse::Done)
             }
             GroupRequest::Fetch(partitions) => {
                 let partitions = partitions.into_iter().flatten();
-                Ok(GroupAnswer::Positions(partitions.map(|at| (at, None)).collect()))
+                Ok(GroupResponse::Positions(partitions.map(|at| (at, None)).collect()))
             }
             GroupRequest::Join(_) => Err(GroupError::InconsistentProtocol),
             GroupRequest::Sync(_) | GroupRequest::Heartbeat(_) | GroupRequest::Leave(_) => {

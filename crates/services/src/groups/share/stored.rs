@@ -4,7 +4,7 @@ use super::deliveries::{Deliveries, Lock, Run};
 use super::members::Member;
 use crate::groups::stored::{Reader, Unreadable, put, put_len};
 use bytes::{Buf, BufMut, Bytes};
-use duramen_api::groups::share::{Fetcher, Offsets, ShareSettings};
+use duramen_api::groups::share::{ShareFetchId, ShareOffsetRange, ShareSettings};
 use duramen_model::{TopicId, TopicName};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -123,12 +123,12 @@ pub(super) fn read_member(value: &[u8]) -> Result<Member, Unreadable> {
     reader.end(member)
 }
 
-fn put_offsets(value: &mut Vec<u8>, offsets: &Offsets) {
+fn put_offsets(value: &mut Vec<u8>, offsets: &ShareOffsetRange) {
     value.put_u64(offsets.start);
     value.put_u64(offsets.end);
 }
 
-fn offsets(reader: &mut Reader) -> Result<Offsets, Unreadable> {
+fn offsets(reader: &mut Reader) -> Result<ShareOffsetRange, Unreadable> {
     Some(reader.0.try_get_u64()?..reader.0.try_get_u64()?)
         .filter(|it| !it.is_empty())
         .ok_or(Unreadable)
@@ -174,7 +174,7 @@ pub(super) fn read_deliveries(value: &[u8]) -> Result<Deliveries, Unreadable> {
         };
         let member = members.get(index as usize).ok_or(Unreadable)?.clone();
         let (session, stamp) = (reader.0.try_get_u64()?, reader.0.try_get_u64()?);
-        let by = Arc::new(Fetcher { member, session, stamp });
+        let by = Arc::new(ShareFetchId { member, session, stamp });
         let lock = Some(Lock { by, since: Duration::ZERO, until: Duration::ZERO });
         Ok(Run::new(offsets, count, lock))
     })?;
@@ -186,7 +186,7 @@ pub(super) fn read_deliveries(value: &[u8]) -> Result<Deliveries, Unreadable> {
 pub fn reencode_share(value: &[u8]) -> Option<Bytes> {
     let of_deliveries = read_deliveries(value).map(|read| deliveries(&read));
     let of_settings =
-        |_| read_settings(value).inspect(|read| _ = read.terms()).map(|it| settings(&it));
+        |_| read_settings(value).inspect(|read| _ = read.to_config()).map(|it| settings(&it));
     of_deliveries
         .or_else(|_| read_member(value).map(|read| member(&read)))
         .or_else(of_settings)

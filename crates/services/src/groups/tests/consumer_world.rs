@@ -3,7 +3,7 @@
 use super::world::*;
 use crate::groups::{Answer, Request, Topics};
 use duramen_api::groups::assigned::*;
-use duramen_api::groups::{CallerPermissions, Membership};
+use duramen_api::groups::{CallerPermissions, GroupMemberIdentity};
 use duramen_model::TopicName;
 use std::time::Duration;
 
@@ -11,9 +11,9 @@ use std::time::Duration;
 #[derive(Debug, Clone)]
 pub struct Consumer {
     /// The heartbeat with which the client joins.
-    pub join: Heartbeat,
+    pub join: ConsumerHeartbeat,
     pub epoch: i32,
-    pub owned: Partitions,
+    pub owned: TopicIdPartitionSet,
     pub by: CallerPermissions,
 }
 
@@ -26,29 +26,29 @@ impl Consumer {
     pub fn new(id: &str) -> Self {
         let (member, rebalance_timeout) = (id.into(), Some(seconds(60)));
         let join =
-            Heartbeat { member, rebalance_timeout, names: names(&["t"]), ..Default::default() };
-        Self { join, epoch: JOINS, owned: Partitions::new(), by: None }
+            ConsumerHeartbeat { member, rebalance_timeout, names: names(&["t"]), ..Default::default() };
+        Self { join, epoch: JOINS, owned: TopicIdPartitionSet::new(), by: None }
     }
 
-    pub fn with(id: &str, change: impl FnOnce(&mut Heartbeat)) -> Self {
+    pub fn with(id: &str, change: impl FnOnce(&mut ConsumerHeartbeat)) -> Self {
         let mut new = Self::new(id);
         change(&mut new.join);
         new
     }
 
     /// Returns a heartbeat with the client's full state.
-    pub fn full(&self) -> Heartbeat {
-        Heartbeat { epoch: self.epoch, owned: Some(self.owned.clone()), ..self.join.clone() }
+    pub fn full(&self) -> ConsumerHeartbeat {
+        ConsumerHeartbeat { epoch: self.epoch, owned: Some(self.owned.clone()), ..self.join.clone() }
     }
 
     /// A heartbeat that reports no change.
-    pub fn bare(&self) -> Heartbeat {
+    pub fn bare(&self) -> ConsumerHeartbeat {
         let (member, instance) = (self.join.member.clone(), self.join.instance.clone());
-        Heartbeat { member, instance, epoch: self.epoch, ..Default::default() }
+        ConsumerHeartbeat { member, instance, epoch: self.epoch, ..Default::default() }
     }
 
-    pub fn membership(&self) -> Option<Membership> {
-        Some(Membership {
+    pub fn membership(&self) -> Option<GroupMemberIdentity> {
+        Some(GroupMemberIdentity {
             generation: self.epoch,
             member: self.join.member.clone(),
             instance: None,
@@ -59,16 +59,16 @@ impl Consumer {
     pub fn beat(&mut self, world: &mut World) -> Result<(), ConsumerError> {
         let beat = match self.epoch {
             JOINS => self.full(),
-            _ => Heartbeat { owned: Some(self.owned.clone()), ..self.bare() },
+            _ => ConsumerHeartbeat { owned: Some(self.owned.clone()), ..self.bare() },
         };
-        let Assigned { epoch, partitions, .. } = world.heartbeat(beat, &self.by).unwrap()?;
+        let HeartbeatAssignment { epoch, partitions, .. } = world.heartbeat(beat, &self.by).unwrap()?;
         self.epoch = epoch;
         self.owned = partitions.unwrap_or_else(|| self.owned.clone());
         Ok(())
     }
 
     pub fn stop(&mut self, epoch: i32, world: &mut World) -> Result<(), ConsumerError> {
-        (self.epoch, self.owned) = (epoch, Partitions::new());
+        (self.epoch, self.owned) = (epoch, TopicIdPartitionSet::new());
         self.beat(world)
     }
 }
@@ -79,7 +79,7 @@ impl World {
         &mut self,
         request: ConsumerRequest,
         by: &CallerPermissions,
-    ) -> Option<Result<ConsumerAnswer, ConsumerError>> {
+    ) -> Option<Result<ConsumerResponse, ConsumerError>> {
         let ticket = self.send(Request::Consumer { group: "g".into(), request, by: by.clone() });
         match self.any_answer(ticket)? {
             Answer::Consumer(answer) => Some(answer),
@@ -89,13 +89,13 @@ impl World {
 
     pub fn heartbeat(
         &mut self,
-        beat: Heartbeat,
+        beat: ConsumerHeartbeat,
         by: &CallerPermissions,
-    ) -> Option<Result<Assigned, ConsumerError>> {
-        let beat = Heartbeat { newest_topic: self.catalogue.version().newest.0, ..beat };
+    ) -> Option<Result<HeartbeatAssignment, ConsumerError>> {
+        let beat = ConsumerHeartbeat { newest_topic: self.catalogue.version().newest.0, ..beat };
         let answer = self.ask_consumer(ConsumerRequest::Heartbeat(Box::new(beat)), by)?;
         Some(answer.map(|answer| match answer {
-            ConsumerAnswer::Assigned(assigned) => assigned,
+            ConsumerResponse::Assigned(assigned) => assigned,
             other => panic!("{other:?}"),
         }))
     }
@@ -112,7 +112,7 @@ impl World {
     /// Returns the group's KIP-848 details, or `None` for a classic group.
     pub fn details(&mut self) -> Option<ConsumerGroup> {
         match self.ask_consumer(ConsumerRequest::Describe, &None) {
-            Some(Ok(ConsumerAnswer::Described(described))) => described.1,
+            Some(Ok(ConsumerResponse::Described(described))) => described.1,
             other => panic!("{other:?}"),
         }
     }

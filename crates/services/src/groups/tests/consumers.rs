@@ -30,7 +30,7 @@ fn a_partition_moves_only_after_its_release_also_across_coordinators() {
     assert_eq!(world.details().unwrap().state, GroupState::CompletingRebalance);
     let described = world.described();
     assert!(described.rebalances_for.is_some() && described.members[0].is_awaited);
-    assert_eq!(world.ask(commit(a.membership(), "t", 1)), Ok(GroupAnswer::Done));
+    assert_eq!(world.ask(commit(a.membership(), "t", 1)), Ok(GroupResponse::Done));
     assert_eq!(world.settle([&mut a, &mut b]), [2, 2]);
     let (generation, written) = (world.described().generation, world.log.len());
     world.change_coordinator();
@@ -59,10 +59,10 @@ fn members_that_are_silent_or_do_not_release_are_removed() {
 
 #[test]
 fn a_commit_is_judged_by_the_epoch_in_which_each_partition_was_assigned() {
-    let commit_all = |world: &mut World, by: &Option<Membership>, partitions: &[u32]| {
-        let position = Position { offset: 1, leader_epoch: 0, text: String::new() };
+    let commit_all = |world: &mut World, by: &Option<GroupMemberIdentity>, partitions: &[u32]| {
+        let position = CommittedOffset { offset: 1, leader_epoch: 0, text: String::new() };
         let positions = partitions.iter().map(|at| (partition("t", *at), position.clone()));
-        let commit = CommitPositions { by: by.clone(), positions: positions.collect() };
+        let commit = CommitOffsets { by: by.clone(), positions: positions.collect() };
         world.ask(GroupRequest::Commit(commit)).is_ok()
     };
     for stores_epochs in [true, false] {
@@ -117,7 +117,7 @@ fn a_commit_is_stale_once_its_member_has_released_its_partition() {
     let (mut world, mut a, mut b) = revoking();
     let (before_release, before_gain) = (a.membership(), b.membership());
     world.settle([&mut a, &mut b]);
-    assert_eq!(world.ask(commit(before_gain, "t", 1)), Ok(GroupAnswer::Done));
+    assert_eq!(world.ask(commit(before_gain, "t", 1)), Ok(GroupResponse::Done));
     let GroupRequest::Commit(mut late) = commit(before_release, "t", 0) else { panic!() };
     late.positions[0].0.partition = b.owned.first().unwrap().1;
     assert_eq!(world.ask(GroupRequest::Commit(late)), Err(GroupError::IllegalGeneration));
@@ -149,7 +149,7 @@ fn a_static_member_comes_back_to_its_partitions() {
     new.stop(PAUSES, &mut world).unwrap();
     let [mut c, mut d] = ["c", "d"].map(Consumer::new);
     assert_eq!(world.settle([&mut other, &mut c, &mut d]), [1, 1, 1], "none waits for it");
-    assert_eq!(world.ask(leave("", Some("i"))), Ok(GroupAnswer::Left(vec![Ok(())])));
+    assert_eq!(world.ask(leave("", Some("i"))), Ok(GroupResponse::Left(vec![Ok(())])));
     assert_eq!(world.settle([&mut other, &mut c, &mut d]).iter().sum::<usize>(), 4);
 }
 
@@ -218,7 +218,7 @@ fn positions_of_subscribed_topics_stay_and_the_others_expire() {
         world.ask(commit(a.membership(), topic, 5)).unwrap();
     }
     let kept = world.ask(GroupRequest::DeletePositions(vec![partition("t", 0)]));
-    assert_eq!(kept, Ok(GroupAnswer::Kept([partition("t", 0).topic].into())));
+    assert_eq!(kept, Ok(GroupResponse::Kept([partition("t", 0).topic].into())));
     let week = seconds(7 * 24 * 3600);
     world.now += week;
     world.load();
@@ -255,7 +255,7 @@ impl Permissions for Only {
 fn a_member_gets_only_topics_that_it_may_consume_and_strangers_cannot_disturb_it() {
     let (mut world, denied) = (World::new(1), GroupError::Denied(String::new()));
     let by = |topic| Some(Arc::new(Only(topic)) as Arc<dyn Permissions>);
-    let all = |join: &mut Heartbeat| join.pattern = Some(".*".into());
+    let all = |join: &mut ConsumerHeartbeat| join.pattern = Some(".*".into());
     assert_eq!(
         Consumer { by: by("u"), ..Consumer::new("x") }.beat(&mut world),
         Err(denied.clone().for_subscription().into())

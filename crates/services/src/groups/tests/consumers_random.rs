@@ -12,13 +12,13 @@ use std::time::Duration;
 struct Client {
     consumer: Consumer,
     /// The assignment that the client has not applied yet.
-    told: Option<Partitions>,
+    told: Option<TopicIdPartitionSet>,
     /// Whether the next heartbeat carries the client's full state.
     is_full: bool,
     /// Whether the next heartbeat reports the owned partitions.
     has_followed: bool,
     /// A heartbeat that is still in flight.
-    late: Option<Heartbeat>,
+    late: Option<ConsumerHeartbeat>,
 }
 
 impl Client {
@@ -34,9 +34,9 @@ impl Client {
         let consumer = &mut self.consumer;
         let owned = std::mem::take(&mut self.has_followed).then(|| consumer.owned.clone());
         let beat =
-            if self.is_full { consumer.full() } else { Heartbeat { owned, ..consumer.bare() } };
+            if self.is_full { consumer.full() } else { ConsumerHeartbeat { owned, ..consumer.bare() } };
         if beat.epoch > JOINS && self.late.is_none() {
-            self.late = Some(Heartbeat { owned: beat.owned.clone(), ..consumer.bare() });
+            self.late = Some(ConsumerHeartbeat { owned: beat.owned.clone(), ..consumer.bare() });
         }
         let answer = world.heartbeat(beat, &None).filter(|_| !is_lost);
         self.is_full = !matches!(answer, Some(Ok(_)));
@@ -102,8 +102,8 @@ impl Scene {
     }
 
     /// Checks that no partition has two owners, and returns all partitions that clients read or were assigned.
-    fn check(&self, seed: u64) -> Partitions {
-        let mut all = Partitions::new();
+    fn check(&self, seed: u64) -> TopicIdPartitionSet {
+        let mut all = TopicIdPartitionSet::new();
         for client in &self.clients {
             let told = client.told.clone().unwrap_or_default();
             for at in client.consumer.owned.union(&told) {

@@ -41,7 +41,7 @@ fn members_that_come_together_share_a_generation_and_the_leader_alone_gets_the_l
 }
 
 /// Joins two members, of which the first is the leader.
-fn pair(world: &mut World) -> [Joined; 2] {
+fn pair(world: &mut World) -> [JoinGroupOutcome; 2] {
     let tickets = ["a", "b"].map(|name| world.begin(join(client(name))));
     world.pass(seconds(1));
     let mut places = tickets.map(|ticket| joined(world.answer(ticket).unwrap()));
@@ -69,7 +69,7 @@ fn each_member_gets_what_the_leader_assigned_to_it_as_often_as_it_asks() {
 fn members_learn_of_a_rebalance_by_heartbeat() {
     let mut world = World::new(1);
     let [leader, other] = pair(&mut world);
-    assert_eq!(world.ask(heartbeat(&leader)), Ok(GroupAnswer::Done));
+    assert_eq!(world.ask(heartbeat(&leader)), Ok(GroupResponse::Done));
     let new = world.begin(join(client("c")));
     for place in [&leader, &other] {
         assert_eq!(world.ask(heartbeat(place)), Err(GroupError::RebalanceInProgress));
@@ -141,7 +141,7 @@ fn leaving_is_answered_for_each_member() {
         reason: Some("done".into()),
     };
     let left = world.ask(GroupRequest::Leave(vec![leaving("nobody"), leaving(&place.member)]));
-    assert_eq!(left, Ok(GroupAnswer::Left(vec![Err(GroupError::UnknownMember), Ok(())])));
+    assert_eq!(left, Ok(GroupResponse::Left(vec![Err(GroupError::UnknownMember), Ok(())])));
     let group = world.described();
     assert_eq!((group.state, group.generation), (GroupState::Empty, 2));
     assert!(group.rebalanced_because.ends_with("left: done"), "{}", group.rebalanced_because);
@@ -152,7 +152,7 @@ fn a_member_that_never_asks_for_its_assignment_is_removed() {
     let mut world = World::new(1);
     let place = world.joined(client("a"));
     for _ in 0..12 {
-        assert_eq!(world.ask(heartbeat(&place)), Ok(GroupAnswer::Done));
+        assert_eq!(world.ask(heartbeat(&place)), Ok(GroupResponse::Done));
         world.pass(seconds(5));
     }
     assert_eq!(world.ask(heartbeat(&place)), Err(GroupError::UnknownMember));
@@ -171,7 +171,7 @@ fn a_restarted_instance_keeps_its_assignment_and_fences_the_one_before() {
     assert_ne!(after.member, before.member);
     assert!(after.skips_assignment && after.leader == after.member);
     assert_eq!(synced(world.ask(sync(&after, &[]))), "all");
-    let by = Membership { instance: Some("i".into()), ..by(&before) };
+    let by = GroupMemberIdentity { instance: Some("i".into()), ..by(&before) };
     assert_eq!(world.ask(GroupRequest::Heartbeat(by)), Err(GroupError::FencedInstance));
     let late = JoinGroup { member: before.member.clone(), ..instance("i") };
     assert_eq!(world.ask(join(late)), Err(GroupError::FencedInstance));
@@ -182,7 +182,7 @@ fn a_restarted_instance_keeps_its_assignment_and_fences_the_one_before() {
     world.change_coordinator();
     assert_eq!(synced(world.ask(sync(&third, &[]))), "all");
     assert!(
-        matches!(world.ask(leave("", Some("i"))), Ok(GroupAnswer::Left(left)) if left == [Ok(())])
+        matches!(world.ask(leave("", Some("i"))), Ok(GroupResponse::Left(left)) if left == [Ok(())])
     );
     assert_eq!(world.state(), GroupState::Empty);
 }
@@ -247,7 +247,7 @@ fn a_new_coordinator_goes_on_with_the_generation_and_gives_each_member_a_full_se
     world.pass(seconds(9));
     world.change_coordinator();
     world.pass(seconds(9));
-    assert_eq!(world.ask(heartbeat(&leader)), Ok(GroupAnswer::Done));
+    assert_eq!(world.ask(heartbeat(&leader)), Ok(GroupResponse::Done));
     assert_eq!(synced(world.ask(sync(&leader, &[]))), "0");
     world.pass(seconds(1));
     assert_eq!(world.ask(heartbeat(&other)), Err(GroupError::UnknownMember));

@@ -3,11 +3,11 @@
 use super::world::*;
 use crate::groups::{Answer, Request};
 use duramen_api::groups::*;
-use duramen_api::transactions::PositionsRequest;
+use duramen_api::transactions::TxnOffsetsRequest;
 use duramen_model::batch::Marker;
 
 /// Sends a request, and returns the number of pending offsets that the response lists.
-fn ask(world: &mut World, request: PositionsRequest) -> Result<usize, GroupError> {
+fn ask(world: &mut World, request: TxnOffsetsRequest) -> Result<usize, GroupError> {
     let ticket = world.send(Request::Transactional("g".into(), request, None));
     let Some(Answer::Transactional(answer)) = world.any_answer(ticket) else { panic!() };
     answer.map(|pending| pending.len())
@@ -16,22 +16,22 @@ fn ask(world: &mut World, request: PositionsRequest) -> Result<usize, GroupError
 fn hold(
     world: &mut World,
     number: u32,
-    by: Option<Membership>,
+    by: Option<GroupMemberIdentity>,
     offset: i64,
 ) -> Result<usize, GroupError> {
     let GroupRequest::Commit(commit) = commit(by, "t", offset) else { panic!() };
-    ask(world, PositionsRequest::Commit { producer_id: 7, number, commit })
+    ask(world, TxnOffsetsRequest::Commit { producer_id: 7, number, commit })
 }
 
 fn mark(world: &mut World, number: u32, is_commit: bool) {
     let marker = Marker { producer_id: 7, epoch: 0, number, is_commit };
-    ask(world, PositionsRequest::Mark(marker)).unwrap();
+    ask(world, TxnOffsetsRequest::Mark(marker)).unwrap();
 }
 
 /// Returns the group's committed offsets, and the number of pending ones.
 fn state(world: &mut World) -> (Vec<i64>, usize) {
     let offsets = world.positions().into_iter().map(|(_, _, offset)| offset).collect();
-    (offsets, ask(world, PositionsRequest::Pending).unwrap())
+    (offsets, ask(world, TxnOffsetsRequest::Pending).unwrap())
 }
 
 #[test]
@@ -57,7 +57,7 @@ fn positions_count_at_their_commit_and_late_requests_change_nothing() {
 fn a_member_of_an_earlier_generation_commits_nothing() {
     let world = &mut World::new(1);
     let member = by(&world.stable(client("a")));
-    let zombie = Membership { generation: member.generation - 1, ..member.clone() };
+    let zombie = GroupMemberIdentity { generation: member.generation - 1, ..member.clone() };
     assert_eq!(hold(world, 1, Some(zombie), 10), Err(GroupError::IllegalGeneration));
     assert_eq!(state(world), (vec![], 0));
     hold(world, 1, Some(member), 10).unwrap();

@@ -45,7 +45,7 @@ fn is_denied(world: &mut World, topics: &'static [&'static str], request: GroupR
 }
 
 /// The requests that concern a member.
-fn concerning(place: &Joined) -> [GroupRequest; 6] {
+fn concerning(place: &JoinGroupOutcome) -> [GroupRequest; 6] {
     [
         sync(place, &[]),
         heartbeat(place),
@@ -86,7 +86,7 @@ fn a_new_coordinator_goes_by_the_subscription() {
 fn neither_a_forbidden_topic_in_its_subscription_nor_a_position_there_locks_a_client_out() {
     let mut world = World::new(1);
     assert!(is_denied(&mut world, &["t"], join(reader(&["u"]))));
-    assert_eq!(ask(&mut world, &["u"], commit(None, "u", 1)), Some(Ok(GroupAnswer::Done)));
+    assert_eq!(ask(&mut world, &["u"], commit(None, "u", 1)), Some(Ok(GroupResponse::Done)));
     let place = joined(ask(&mut world, &["t", "v"], join(reader(&["t", "u", "v"]))).unwrap());
     // The client's permission for `v` is revoked.
     for request in [sync(&place, &[]), heartbeat(&place), commit(Some(by(&place)), "t", 1)] {

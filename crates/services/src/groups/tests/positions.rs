@@ -14,10 +14,10 @@ fn positions_are_those_last_committed_and_may_go_back() {
         world.ask(commit(None, "t", offset)).unwrap();
     }
     let asked = vec![partition("t", 0), partition("t", 1)];
-    let Ok(GroupAnswer::Positions(found)) = world.ask(GroupRequest::Fetch(Some(asked))) else {
+    let Ok(GroupResponse::Positions(found)) = world.ask(GroupRequest::Fetch(Some(asked))) else {
         panic!("no positions")
     };
-    let position = Position { offset: 6, leader_epoch: 3, text: "note".into() };
+    let position = CommittedOffset { offset: 6, leader_epoch: 3, text: "note".into() };
     assert_eq!(found, [(partition("t", 0), Some(position)), (partition("t", 1), None)]);
 }
 
@@ -25,17 +25,17 @@ fn positions_are_those_last_committed_and_may_go_back() {
 fn while_a_group_has_members_only_they_commit() {
     let mut world = World::new(1);
     let place = world.joined(client("a"));
-    let by_member = |generation| Some(Membership { generation, ..by(&place) });
+    let by_member = |generation| Some(GroupMemberIdentity { generation, ..by(&place) });
     assert_eq!(world.ask(commit(None, "t", 1)), Err(GroupError::UnknownMember));
     assert_eq!(world.ask(commit(by_member(0), "t", 1)), Err(GroupError::IllegalGeneration));
     assert_eq!(world.ask(commit(by_member(1), "t", 1)), Err(GroupError::RebalanceInProgress));
     world.ask(sync(&place, &[])).unwrap();
-    assert_eq!(world.ask(commit(by_member(1), "t", 1)), Ok(GroupAnswer::Done));
+    assert_eq!(world.ask(commit(by_member(1), "t", 1)), Ok(GroupResponse::Done));
     let deletion = GroupRequest::DeletePositions(vec![partition("t", 0)]);
     assert_eq!(world.ask(deletion.clone()), Err(GroupError::NonEmptyGroup));
     assert_eq!(world.ask(GroupRequest::Delete), Err(GroupError::NonEmptyGroup));
     world.ask(leave(&place.member, None)).unwrap();
-    assert_eq!(world.ask(deletion), Ok(GroupAnswer::Kept([].into())));
+    assert_eq!(world.ask(deletion), Ok(GroupResponse::Kept([].into())));
     assert_eq!(world.positions(), []);
 }
 
@@ -45,7 +45,7 @@ fn members_commit_what_they_have_read_before_they_join_again() {
     let place = world.stable(client("a"));
     world.begin(join(client("b")));
     assert_eq!(world.state(), GroupState::PreparingRebalance);
-    assert_eq!(world.ask(commit(Some(by(&place)), "t", 1)), Ok(GroupAnswer::Done));
+    assert_eq!(world.ask(commit(Some(by(&place)), "t", 1)), Ok(GroupResponse::Done));
 }
 
 #[test]
@@ -56,7 +56,7 @@ fn an_idle_consumer_costs_no_writes() {
     let written = world.log.len();
     for _ in 0..10 {
         world.pass(seconds(5));
-        assert_eq!(world.ask(commit(Some(by(&place)), "t", 1)), Ok(GroupAnswer::Done));
+        assert_eq!(world.ask(commit(Some(by(&place)), "t", 1)), Ok(GroupResponse::Done));
     }
     assert_eq!(world.log.len(), written);
 }
@@ -98,7 +98,7 @@ fn a_deleted_group_leaves_nothing() {
     let place = world.stable(client("a"));
     world.ask(commit(Some(by(&place)), "t", 1)).unwrap();
     world.ask(leave(&place.member, None)).unwrap();
-    assert_eq!(world.ask(GroupRequest::Delete), Ok(GroupAnswer::Done));
+    assert_eq!(world.ask(GroupRequest::Delete), Ok(GroupResponse::Done));
     world.change_coordinator();
     assert_eq!(world.ask(GroupRequest::Delete), Err(GroupError::UnknownGroup));
     assert!(
@@ -114,7 +114,7 @@ fn positions_that_no_member_reads_can_be_deleted_while_the_group_runs() {
         world.ask(commit(Some(by(&place)), topic, 1)).unwrap();
     }
     let kept = world.ask(GroupRequest::DeletePositions(vec![partition("t", 0), partition("u", 0)]));
-    assert_eq!(kept, Ok(GroupAnswer::Kept([partition("t", 0).topic].into())));
+    assert_eq!(kept, Ok(GroupResponse::Kept([partition("t", 0).topic].into())));
     world.change_coordinator();
     assert_eq!(world.positions(), [("t".into(), 0, 1)]);
 }
@@ -153,8 +153,8 @@ fn no_position_expires_while_a_members_subscription_cannot_be_read() {
 #[test]
 fn commits_that_break_a_limit_change_nothing() {
     let mut world = World::new(1);
-    let position = |text: usize| Position { offset: 1, leader_epoch: -1, text: "x".repeat(text) };
-    let commit = |positions| GroupRequest::Commit(CommitPositions { by: None, positions });
+    let position = |text: usize| CommittedOffset { offset: 1, leader_epoch: -1, text: "x".repeat(text) };
+    let commit = |positions| GroupRequest::Commit(CommitOffsets { by: None, positions });
     let long = vec![(partition("t", 0), position(1)), (partition("t", 1), position(4097))];
     assert_eq!(world.ask(commit(long)), Err(GroupError::PositionTextTooLong));
     let many =
@@ -163,8 +163,8 @@ fn commits_that_break_a_limit_change_nothing() {
     let large = (0..1_100).map(|number| (partition("t", number), position(4_000))).collect();
     assert_eq!(world.ask(commit(large)), Err(GroupError::TooManyPositions));
     assert_eq!(world.ask(GroupRequest::Describe), Err(GroupError::UnknownGroup));
-    assert_eq!(world.ask(commit(many(10_000))), Ok(GroupAnswer::Done));
-    assert_eq!(world.ask(commit(many(1))), Ok(GroupAnswer::Done), "known ones take no room");
+    assert_eq!(world.ask(commit(many(10_000))), Ok(GroupResponse::Done));
+    assert_eq!(world.ask(commit(many(1))), Ok(GroupResponse::Done), "known ones take no room");
 }
 
 #[test]

@@ -16,7 +16,7 @@ const PARTITIONS: u32 = 4;
 struct Client {
     number: usize,
     member: String,
-    place: Option<Joined>,
+    place: Option<JoinGroupOutcome>,
     /// The client's assignment in this generation.
     assigned: Option<String>,
     asked: Option<(Ticket, GroupRequest)>,
@@ -50,8 +50,8 @@ impl Client {
         }
     }
 
-    fn by(&self, place: &Joined) -> Membership {
-        Membership { instance: self.join().instance, ..by(place) }
+    fn by(&self, place: &JoinGroupOutcome) -> GroupMemberIdentity {
+        GroupMemberIdentity { instance: self.join().instance, ..by(place) }
     }
 
     /// Returns the consumer's next request: it joins, fetches its assignment, and then reads and commits.
@@ -76,9 +76,9 @@ impl Client {
                 let partition =
                     partition("t", u32::try_from(chance.below(PARTITIONS.into())).unwrap());
                 let (offset, leader_epoch) = (checker.offset, -1);
-                let position = Position { offset, leader_epoch, text: String::new() };
+                let position = CommittedOffset { offset, leader_epoch, text: String::new() };
                 let positions = vec![(partition, position)];
-                GroupRequest::Commit(CommitPositions { by: Some(self.by(place)), positions })
+                GroupRequest::Commit(CommitOffsets { by: Some(self.by(place)), positions })
             }
             _ => leave(&self.member, None),
         }
@@ -86,7 +86,7 @@ impl Client {
 
     fn take(&mut self, request: GroupRequest, answer: Answered, checker: &mut Checker) {
         match (request, answer) {
-            (_, Ok(GroupAnswer::Joined(joined))) => {
+            (_, Ok(GroupResponse::Joined(joined))) => {
                 if joined.leader == joined.member {
                     let key = (checker.coordinator, joined.generation);
                     let leader = *checker.leaders.entry(key).or_insert(self.number);
@@ -97,7 +97,7 @@ impl Client {
                 self.member.clone_from(&joined.member);
                 self.place = Some(joined);
             }
-            (_, Ok(GroupAnswer::Synced(synced))) => {
+            (_, Ok(GroupResponse::Synced(synced))) => {
                 let text = String::from_utf8(synced.assignment.to_vec()).unwrap();
                 let (plan, number) = text.split_once(' ').expect("everybody is assigned something");
                 assert_eq!(number, self.number.to_string());

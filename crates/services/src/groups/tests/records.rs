@@ -44,7 +44,7 @@ fn damaged_records_are_errors_and_take_no_memory() {
     let mut world = World::new(1);
     let static_member = JoinGroup { instance: Some("i".into()), ..client("a") };
     let place = world.stable(static_member);
-    let by = Membership { instance: Some("i".into()), ..by(&place) };
+    let by = GroupMemberIdentity { instance: Some("i".into()), ..by(&place) };
     world.ask(commit(Some(by), "t", 1)).unwrap();
     let mut chance = Chance::new(5);
     for Change { key, value } in &world.log {

@@ -4,12 +4,12 @@ use super::permission::Consumes;
 use super::world::*;
 use crate::fold::Ticket;
 use crate::groups::{Answer, Request, correction};
-use duramen_api::ends::Extent;
-use duramen_api::groups::assigned::Assigned;
-use duramen_api::groups::share::AckKind::{Accept, Gap, Reject, Release, Renew};
+use duramen_api::ends::PartitionExtent;
+use duramen_api::groups::assigned::HeartbeatAssignment;
+use duramen_api::groups::share::ShareAckKind::{Accept, Gap, Reject, Release, Renew};
 use duramen_api::groups::share::*;
-use duramen_api::groups::{GroupAnswer, GroupError, GroupRequest};
-use duramen_api::lag::{self, Kind, Progress};
+use duramen_api::groups::{GroupResponse, GroupError, GroupRequest};
+use duramen_api::lag::{self, GroupDiagnosisKind, GroupPartitionProgress};
 use duramen_model::{Chance, Offset, Timestamp, TopicId, TopicName};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,8 +26,8 @@ fn name(name: &str) -> TopicName {
     TopicName::new(name).unwrap()
 }
 
-fn nothing() -> PartitionExchange {
-    PartitionExchange::new(name("t"), TopicId(1), 0)
+fn nothing() -> PartitionAckAndAcquire {
+    PartitionAckAndAcquire::new(name("t"), TopicId(1), 0)
 }
 
 impl Shared {
@@ -35,51 +35,51 @@ impl Shared {
         let mut shared = Self { world: World::new(1), end, stamp: 0 };
         let settings = [("share.auto.offset.reset", "earliest")].iter().chain(settings);
         let edits = settings.map(|(name, value)| ((*name).into(), Some((*value).into()))).collect();
-        shared.relay(Relayed::Configure { edits, is_whole: false, is_trial: false }).unwrap();
+        shared.relay(RelayedShareRequest::Configure { edits, is_whole: false, is_trial: false }).unwrap();
         shared.beat("a", 0).unwrap();
         shared.beat("b", 0).unwrap();
         shared
     }
 
-    fn ask(&mut self, request: ShareRequest) -> Result<ShareAnswer, ShareError> {
+    fn ask(&mut self, request: ShareRequest) -> Result<ShareGroupResponse, ShareError> {
         let ticket = self.world.send(Request::Share("g".into(), request, None));
         let Some(Answer::Share(answer)) = self.world.any_answer(ticket) else { panic!() };
         answer
     }
 
-    fn beat(&mut self, member: &str, epoch: i32) -> Result<Assigned, ShareError> {
+    fn beat(&mut self, member: &str, epoch: i32) -> Result<HeartbeatAssignment, ShareError> {
         let (member, names) = (member.into(), (epoch == 0).then(|| vec![name("t")]));
         let beat = ShareHeartbeat { member, epoch, names, ..ShareHeartbeat::default() };
-        let ShareAnswer::Assigned(assigned) = self.ask(ShareRequest::Heartbeat(beat))? else {
+        let ShareGroupResponse::Assigned(assigned) = self.ask(ShareRequest::Heartbeat(beat))? else {
             panic!()
         };
         Ok(assigned)
     }
 
     fn described(&mut self) -> ShareGroup {
-        let Ok(ShareAnswer::Described(group)) = self.ask(ShareRequest::Describe) else { panic!() };
+        let Ok(ShareGroupResponse::Described(group)) = self.ask(ShareRequest::Describe) else { panic!() };
         *group
     }
 
-    fn relay(&mut self, request: Relayed) -> Result<RelayedAnswer, RelayError> {
+    fn relay(&mut self, request: RelayedShareRequest) -> Result<RelayedShareResponse, RelayError> {
         let ticket = self.world.send(Request::Relayed("g".into(), request));
         let Some(Answer::Relayed(answer)) = self.world.any_answer(ticket) else { panic!() };
         answer
     }
 
     /// Returns the identity of a member's next request, in its only session.
-    fn by(&mut self, member: &str) -> Fetcher {
+    fn by(&mut self, member: &str) -> ShareFetchId {
         self.stamp += 1;
-        Fetcher { member: member.into(), session: member.as_bytes()[0].into(), stamp: self.stamp }
+        ShareFetchId { member: member.into(), session: member.as_bytes()[0].into(), stamp: self.stamp }
     }
 
     fn exchange(
         &mut self,
-        by: Fetcher,
+        by: ShareFetchId,
         records_max: u32,
-        one: PartitionExchange,
-    ) -> PartitionOutcome {
-        let offer = Offer {
+        one: PartitionAckAndAcquire,
+    ) -> PartitionAcquireOutcome {
+        let offer = AvailableOffsets {
             term: 1,
             start: 0,
             stable: self.end,
@@ -87,25 +87,25 @@ impl Shared {
             begin: None,
             readable_from: None,
         };
-        let partitions = vec![PartitionExchange { offer: one.offer.or(Some(offer)), ..one }];
-        let answer = self.relay(Relayed::Exchange(Exchange { by, records_max, partitions }));
-        let Ok(RelayedAnswer::Exchanged(mut exchanged)) = answer else { panic!("{answer:?}") };
+        let partitions = vec![PartitionAckAndAcquire { offer: one.offer.or(Some(offer)), ..one }];
+        let answer = self.relay(RelayedShareRequest::Exchange(AckAndAcquireRequest { by, records_max, partitions }));
+        let Ok(RelayedShareResponse::Exchanged(mut exchanged)) = answer else { panic!("{answer:?}") };
         exchanged.partitions.remove(0)
     }
 
-    fn fetch(&mut self, member: &str, count: u32) -> Vec<Acquired> {
+    fn fetch(&mut self, member: &str, count: u32) -> Vec<AcquiredRecordRange> {
         let by = self.by(member);
         self.exchange(by, count, nothing()).acquired
     }
 
-    fn ack(&mut self, member: &str, acks: &[Ack]) -> Result<(), AckError> {
+    fn ack(&mut self, member: &str, acks: &[ShareAcknowledgement]) -> Result<(), AckError> {
         let by = self.by(member);
-        self.exchange(by, 0, PartitionExchange { acks: acks.into(), ..nothing() }).acked.unwrap()
+        self.exchange(by, 0, PartitionAckAndAcquire { acks: acks.into(), ..nothing() }).acked.unwrap()
     }
 
     fn wait(&mut self, member: &str) -> Ticket {
         let (by, partitions) = (self.by(member), vec![(TopicId(1), 0, self.end)]);
-        let wait = Relayed::Wait(Wait { by, partitions, at_most: seconds(1) });
+        let wait = RelayedShareRequest::Wait(ShareWaitRequest { by, partitions, at_most: seconds(1) });
         self.world.send(Request::Relayed("g".into(), wait))
     }
 
@@ -117,16 +117,16 @@ impl Shared {
         }
     }
 
-    fn findings(&mut self) -> Vec<(Kind, String)> {
-        self.findings_in(Extent::to(Offset(self.end)))
+    fn findings(&mut self) -> Vec<(GroupDiagnosisKind, String)> {
+        self.findings_in(PartitionExtent::from_end_offset(Offset(self.end)))
     }
 
-    fn findings_in(&mut self, extent: Extent) -> Vec<(Kind, String)> {
+    fn findings_in(&mut self, extent: PartitionExtent) -> Vec<(GroupDiagnosisKind, String)> {
         let mut group = self.described();
         group.partitions.truncate(1);
         let extent = Some(extent);
-        let measured = [Progress { extent, ..lag::share::progress_of(&group).remove(0) }];
-        lag::share::findings(&group, &measured)
+        let measured = [GroupPartitionProgress { extent, ..lag::share::progress_of(&group).remove(0) }];
+        lag::share::diagnose_share_group(&group, &measured)
             .into_iter()
             .map(|it| (it.kind, it.sentence))
             .collect()
@@ -160,18 +160,18 @@ fn members_get_all_partitions_and_again_after_a_lost_answer_or_a_new_partition()
 #[test]
 fn each_kind_of_acknowledgement_has_its_effect_and_only_for_the_holder() {
     let mut it = Shared::new(9, &[]);
-    assert_eq!(it.fetch("a", 5), [Acquired(0..5, 1)]);
-    assert_eq!(it.ack("b", &[Ack(0..1, Accept)]), Err(AckError::NotLocked));
-    assert_eq!(it.ack("a", &[Ack(0..1, Accept), Ack(4..6, Accept)]), Err(AckError::NotDelivered));
+    assert_eq!(it.fetch("a", 5), [AcquiredRecordRange(0..5, 1)]);
+    assert_eq!(it.ack("b", &[ShareAcknowledgement(0..1, Accept)]), Err(AckError::NotLocked));
+    assert_eq!(it.ack("a", &[ShareAcknowledgement(0..1, Accept), ShareAcknowledgement(4..6, Accept)]), Err(AckError::NotDelivered));
     it.pass(20);
-    let acks = [Ack(0..1, Release), Ack(1..2, Accept), Ack(2..3, Reject), Ack(3..4, Renew)];
+    let acks = [ShareAcknowledgement(0..1, Release), ShareAcknowledgement(1..2, Accept), ShareAcknowledgement(2..3, Reject), ShareAcknowledgement(3..4, Renew)];
     assert_eq!(it.ack("a", &acks), Ok(()));
-    assert_eq!(it.ack("a", &[Ack(1..2, Accept)]), Err(AckError::NotLocked));
-    assert_eq!(it.ack("a", &[Ack(1..3, Gap)]), Ok(()));
+    assert_eq!(it.ack("a", &[ShareAcknowledgement(1..2, Accept)]), Err(AckError::NotLocked));
+    assert_eq!(it.ack("a", &[ShareAcknowledgement(1..3, Gap)]), Ok(()));
     it.pass(10);
-    assert_eq!(it.fetch("b", 3), [Acquired(0..1, 2), Acquired(4..5, 2), Acquired(5..6, 1)]);
-    assert_eq!(it.ack("a", &[Ack(4..5, Accept)]), Err(AckError::NotLocked), "its lock has ended");
-    assert_eq!(it.ack("a", &[Ack(3..4, Accept)]), Ok(()));
+    assert_eq!(it.fetch("b", 3), [AcquiredRecordRange(0..1, 2), AcquiredRecordRange(4..5, 2), AcquiredRecordRange(5..6, 1)]);
+    assert_eq!(it.ack("a", &[ShareAcknowledgement(4..5, Accept)]), Err(AckError::NotLocked), "its lock has ended");
+    assert_eq!(it.ack("a", &[ShareAcknowledgement(3..4, Accept)]), Ok(()));
     assert_eq!(it.described().partitions[0].lag(0..9), Some(6));
 }
 
@@ -180,29 +180,29 @@ fn a_request_that_comes_twice_or_late_changes_no_later_delivery() {
     let mut it = Shared::new(9, &[]);
     let first = it.by("a");
     for _ in 0..2 {
-        assert_eq!(it.exchange(first.clone(), 2, nothing()).acquired, [Acquired(0..2, 1)]);
+        assert_eq!(it.exchange(first.clone(), 2, nothing()).acquired, [AcquiredRecordRange(0..2, 1)]);
     }
     let (by, release) =
-        (it.by("a"), PartitionExchange { acks: vec![Ack(0..2, Release)], ..nothing() });
+        (it.by("a"), PartitionAckAndAcquire { acks: vec![ShareAcknowledgement(0..2, Release)], ..nothing() });
     assert_eq!(it.exchange(by.clone(), 0, release.clone()).acked, Some(Ok(())));
-    assert_eq!(it.fetch("a", 2), [Acquired(0..2, 2)]);
+    assert_eq!(it.fetch("a", 2), [AcquiredRecordRange(0..2, 2)]);
     assert_eq!(it.exchange(by, 0, release).acked, Some(Err(AckError::NotLocked)));
-    it.relay(Relayed::Close(Fetcher { session: 1, ..first.clone() })).unwrap();
-    assert_eq!(it.fetch("b", 1), [Acquired(2..3, 1)], "another session has ended");
-    it.relay(Relayed::Close(first)).unwrap();
-    assert_eq!(it.fetch("b", 2), [Acquired(0..2, 3)]);
+    it.relay(RelayedShareRequest::Close(ShareFetchId { session: 1, ..first.clone() })).unwrap();
+    assert_eq!(it.fetch("b", 1), [AcquiredRecordRange(2..3, 1)], "another session has ended");
+    it.relay(RelayedShareRequest::Close(first)).unwrap();
+    assert_eq!(it.fetch("b", 2), [AcquiredRecordRange(0..2, 3)]);
 }
 
 #[test]
 fn a_members_locks_end_when_it_fetches_from_a_new_leader_but_not_from_a_deposed_one() {
     let mut it = Shared::new(9, &[]);
-    assert_eq!([it.fetch("a", 2), it.fetch("b", 2)], [[Acquired(0..2, 1)], [Acquired(2..4, 1)]]);
-    for (term, expected) in [(3, Acquired(0..2, 2)), (2, Acquired(4..6, 1))] {
-        let by = Fetcher { session: term, ..it.by("a") };
+    assert_eq!([it.fetch("a", 2), it.fetch("b", 2)], [[AcquiredRecordRange(0..2, 1)], [AcquiredRecordRange(2..4, 1)]]);
+    for (term, expected) in [(3, AcquiredRecordRange(0..2, 2)), (2, AcquiredRecordRange(4..6, 1))] {
+        let by = ShareFetchId { session: term, ..it.by("a") };
         let offer =
-            Some(Offer { term, start: 0, stable: 9, end: 9, begin: None, readable_from: None });
+            Some(AvailableOffsets { term, start: 0, stable: 9, end: 9, begin: None, readable_from: None });
         assert_eq!(
-            it.exchange(by, 2, PartitionExchange { offer, ..nothing() }).acquired,
+            it.exchange(by, 2, PartitionAckAndAcquire { offer, ..nothing() }).acquired,
             [expected]
         );
         it.world.change_coordinator();
@@ -212,17 +212,17 @@ fn a_members_locks_end_when_it_fetches_from_a_new_leader_but_not_from_a_deposed_
 #[test]
 fn locks_that_end_together_are_stored_in_several_appends() {
     let mut it = Shared::new(4_000, &[("share.partition.max.record.locks", "4000")]);
-    let every_other: Vec<_> = (0..2_000).map(|at| Ack(2 * at..2 * at + 1, Release)).collect();
+    let every_other: Vec<_> = (0..2_000).map(|at| ShareAcknowledgement(2 * at..2 * at + 1, Release)).collect();
     for partition in 0..60 {
-        let (by, one) = (it.by("a"), PartitionExchange { partition, ..nothing() });
+        let (by, one) = (it.by("a"), PartitionAckAndAcquire { partition, ..nothing() });
         it.exchange(by, 4_000, one.clone());
         let by = it.by("a");
-        it.exchange(by, 0, PartitionExchange { acks: every_other.clone(), ..one.clone() });
+        it.exchange(by, 0, PartitionAckAndAcquire { acks: every_other.clone(), ..one.clone() });
         let by = it.by("b");
         it.exchange(by, 2_000, one);
     }
     let (before, by) = (it.world.log.len(), it.by("a"));
-    it.relay(Relayed::Close(by)).unwrap();
+    it.relay(RelayedShareRequest::Close(by)).unwrap();
     assert!((1..60).contains(&(it.world.log.len() - before)));
     it.pass(1);
     assert!(it.described().partitions.iter().all(|one| one.in_flight() == 2_000));
@@ -231,7 +231,7 @@ fn locks_that_end_together_are_stored_in_several_appends() {
 #[test]
 fn a_group_that_has_not_begun_is_not_called_fine_and_no_offsets_create_none() {
     let mut it = Shared::new(9, &[]);
-    assert_eq!(it.findings(), [(Kind::NoPosition, "no member has fetched from t/0 yet".into())]);
+    assert_eq!(it.findings(), [(GroupDiagnosisKind::NoPosition, "no member has fetched from t/0 yet".into())]);
     it.world = World::new(1);
     it.ask(ShareRequest::SetStarts(Vec::new())).unwrap();
     assert!(it.stored().is_empty());
@@ -240,19 +240,19 @@ fn a_group_that_has_not_begun_is_not_called_fine_and_no_offsets_create_none() {
 #[test]
 fn a_record_that_always_fails_takes_no_other_with_it_and_is_named() {
     let mut it = Shared::new(64, &[]);
-    while let [Acquired(offsets, count)] = &it.fetch("a", 64)[..] {
+    while let [AcquiredRecordRange(offsets, count)] = &it.fetch("a", 64)[..] {
         if (offsets.start, *count) == (0, 4) {
             let expected = "records 0-31 of t/0 keep coming back: delivery 4 of 5";
-            assert_eq!(it.findings(), [(Kind::ComesBack, expected.into())]);
+            assert_eq!(it.findings(), [(GroupDiagnosisKind::ComesBack, expected.into())]);
         }
         let kind = if offsets.contains(&7) { Release } else { Accept };
-        it.ack("a", &[Ack(offsets.clone(), kind)]).unwrap();
+        it.ack("a", &[ShareAcknowledgement(offsets.clone(), kind)]).unwrap();
     }
     it.world.change_coordinator();
     let described = it.described().partitions.remove(0);
     assert_eq!((described.start(), described.dropped), (Some(64), 1));
     let expected = "1 record of t/0 dropped at the limit of deliveries, the last at offset 7";
-    assert_eq!(it.findings()[1], (Kind::Dropped, expected.into()));
+    assert_eq!(it.findings()[1], (GroupDiagnosisKind::Dropped, expected.into()));
 }
 
 #[test]
@@ -261,13 +261,13 @@ fn a_member_that_sits_on_its_locks_is_named_and_the_group_is_stuck_in_the_end() 
     it.fetch("a", 2);
     it.pass(15);
     assert!(
-        matches!(&it.findings()[..], [(Kind::HoldsLocks, why)] if why.contains("a at  holds 2 records"))
+        matches!(&it.findings()[..], [(GroupDiagnosisKind::HoldsLocks, why)] if why.contains("a at  holds 2 records"))
     );
     it.pass(16);
-    assert_eq!(it.findings()[0].0, Kind::Stuck);
+    assert_eq!(it.findings()[0].0, GroupDiagnosisKind::Stuck);
     it.fetch("b", 3);
-    it.ack("b", &[Ack(0..1, Accept)]).unwrap();
-    assert_eq!(it.findings()[0].0, Kind::Fine);
+    it.ack("b", &[ShareAcknowledgement(0..1, Accept)]).unwrap();
+    assert_eq!(it.findings()[0].0, GroupDiagnosisKind::Fine);
 }
 
 #[test]
@@ -276,10 +276,10 @@ fn holes_and_records_that_were_not_sent_do_not_count_as_deliveries() {
     let by = it.by("a");
     it.exchange(by.clone(), 10, nothing());
     let told =
-        PartitionExchange { holes: vec![0..2, 8..1_000_000], unsent_from: Some(5), ..nothing() };
-    assert_eq!(it.exchange(by, 0, told).acquired, [Acquired(2..5, 1)]);
-    assert_eq!(it.fetch("b", 4), [Acquired(5..8, 1), Acquired(1_000_000..1_000_001, 1)]);
-    let offer = Some(Offer {
+        PartitionAckAndAcquire { holes: vec![0..2, 8..1_000_000], unsent_from: Some(5), ..nothing() };
+    assert_eq!(it.exchange(by, 0, told).acquired, [AcquiredRecordRange(2..5, 1)]);
+    assert_eq!(it.fetch("b", 4), [AcquiredRecordRange(5..8, 1), AcquiredRecordRange(1_000_000..1_000_001, 1)]);
+    let offer = Some(AvailableOffsets {
         term: 1,
         start: 1_500_000,
         stable: it.end,
@@ -288,8 +288,8 @@ fn holes_and_records_that_were_not_sent_do_not_count_as_deliveries() {
         readable_from: None,
     });
     let by = it.by("a");
-    let after_retention = it.exchange(by, 1, PartitionExchange { offer, ..nothing() });
-    assert_eq!(after_retention.acquired, [Acquired(1_500_000..1_500_001, 1)]);
+    let after_retention = it.exchange(by, 1, PartitionAckAndAcquire { offer, ..nothing() });
+    assert_eq!(after_retention.acquired, [AcquiredRecordRange(1_500_000..1_500_001, 1)]);
     assert_eq!(it.described().partitions[0].redelivered, 0);
 }
 
@@ -297,7 +297,7 @@ fn holes_and_records_that_were_not_sent_do_not_count_as_deliveries() {
 fn records_that_the_leader_cannot_read_yet_are_named_and_not_locked() {
     let mut it = Shared::new(9, &[]);
     let fetch_from = |it: &mut Shared, offset| {
-        let offer = Offer {
+        let offer = AvailableOffsets {
             term: 1,
             start: 0,
             stable: 9,
@@ -306,17 +306,17 @@ fn records_that_the_leader_cannot_read_yet_are_named_and_not_locked() {
             readable_from: Some(offset),
         };
         let by = it.by("a");
-        let outcome = it.exchange(by, 6, PartitionExchange { offer: Some(offer), ..nothing() });
+        let outcome = it.exchange(by, 6, PartitionAckAndAcquire { offer: Some(offer), ..nothing() });
         (outcome.acquired, outcome.next_delivery)
     };
     assert_eq!(fetch_from(&mut it, 5), (vec![], Some(0)));
     let stored = it.world.log.len();
     assert_eq!(fetch_from(&mut it, 5), (vec![], Some(0)));
     assert_eq!(it.world.log.len(), stored, "waiting for the store costs no write");
-    assert_eq!(fetch_from(&mut it, 0), (vec![Acquired(0..6, 1)], Some(6)));
-    it.ack("a", &[Ack(1..2, Release)]).unwrap();
-    assert_eq!(fetch_from(&mut it, 5), (vec![Acquired(6..9, 1)], Some(1)));
-    assert_eq!(fetch_from(&mut it, 1), (vec![Acquired(1..2, 2)], None));
+    assert_eq!(fetch_from(&mut it, 0), (vec![AcquiredRecordRange(0..6, 1)], Some(6)));
+    it.ack("a", &[ShareAcknowledgement(1..2, Release)]).unwrap();
+    assert_eq!(fetch_from(&mut it, 5), (vec![AcquiredRecordRange(6..9, 1)], Some(1)));
+    assert_eq!(fetch_from(&mut it, 1), (vec![AcquiredRecordRange(1..2, 2)], None));
 }
 
 #[test]
@@ -324,9 +324,9 @@ fn redeliveries_halve_the_size_of_the_first_delivery() {
     let mut it = Shared::new(512, &[("share.delivery.count.limit", "10")]);
     let mut sizes = Vec::new();
     for _ in 0..10 {
-        let Acquired(offsets, _) = it.fetch("a", 512).remove(0);
+        let AcquiredRecordRange(offsets, _) = it.fetch("a", 512).remove(0);
         sizes.push(offsets.end - offsets.start);
-        it.ack("a", &[Ack(offsets, Release)]).unwrap();
+        it.ack("a", &[ShareAcknowledgement(offsets, Release)]).unwrap();
     }
     assert_eq!(sizes, [512, 512, 512, 512, 512, 256, 128, 64, 32, 1]);
 }
@@ -337,15 +337,15 @@ fn a_failing_store_is_not_blamed_on_the_members() {
     it.fetch("a", 0);
     it.pass(40);
     let failing =
-        |before| Extent { unreadable_before: Some(Offset(before)), ..Extent::to(Offset(9)) };
+        |before| PartitionExtent { unreadable_before: Some(Offset(before)), ..PartitionExtent::from_end_offset(Offset(9)) };
     let sentence = "its next records in t/0 are in the object store, which fails";
-    assert_eq!(it.findings_in(failing(5)), [(Kind::StoreFailing, sentence.into())]);
-    assert_eq!(it.findings_in(failing(0))[0].0, Kind::Stuck, "its records are on the disk");
+    assert_eq!(it.findings_in(failing(5)), [(GroupDiagnosisKind::StoreFailing, sentence.into())]);
+    assert_eq!(it.findings_in(failing(0))[0].0, GroupDiagnosisKind::Stuck, "its records are on the disk");
 }
 
 #[test]
 fn records_behind_an_open_transaction_are_not_called_settled() {
-    let extent = Extent { uncommitted_end: Some(Offset(7)), ..Extent::to(Offset(0)) };
+    let extent = PartitionExtent { uncommitted_end: Some(Offset(7)), ..PartitionExtent::from_end_offset(Offset(0)) };
     for (level, expected) in [
         ("read_uncommitted", "its members work; 7 records to settle"),
         ("read_committed", "an open transaction in t/0; later ones wait for it to end"),
@@ -365,9 +365,9 @@ fn the_advice_for_a_group_without_members_names_a_topic_with_a_backlog() {
     let group = it.described();
     let mut measured = lag::share::progress_of(&group);
     for one in &mut measured {
-        one.extent = Some(Extent::to(Offset(5)));
+        one.extent = Some(PartitionExtent::from_end_offset(Offset(5)));
     }
-    let advice = lag::share::findings(&group, &measured).remove(0).advice;
+    let advice = lag::share::diagnose_share_group(&group, &measured).remove(0).advice;
     assert!(advice.contains("duramen consume u`"), "{advice}");
 }
 
@@ -403,12 +403,12 @@ fn a_stranger_cannot_add_its_topic_to_an_open_group() {
 #[test]
 fn a_fetch_waits_at_the_limit_of_locks_until_there_is_room() {
     let mut it = Shared::new(500, &[("share.partition.max.record.locks", "100")]);
-    assert_eq!(it.fetch("a", 500), [Acquired(0..100, 1)]);
+    assert_eq!(it.fetch("a", 500), [AcquiredRecordRange(0..100, 1)]);
     let waiting = it.wait("b");
     assert_eq!(it.world.any_answer(waiting), None);
-    it.ack("a", &[Ack(50..60, Accept)]).unwrap();
+    it.ack("a", &[ShareAcknowledgement(50..60, Accept)]).unwrap();
     assert!(it.world.any_answer(waiting).is_some());
-    assert_eq!(it.fetch("b", 500), [Acquired(100..110, 1)]);
+    assert_eq!(it.fetch("b", 500), [AcquiredRecordRange(100..110, 1)]);
     let waiting = it.wait("b");
     it.world.pass(seconds(1));
     assert!(it.world.any_answer(waiting).is_some());
@@ -423,11 +423,11 @@ fn one_record_that_is_never_settled_lets_nothing_grow() {
             let kind = if stays_locked { Renew } else { Release };
             // Release the record only once per 100,000 records, so that it does not reach the delivery limit.
             if stays_locked || round % 200 == 0 {
-                it.ack("a", &[Ack(stuck.clone(), kind)]).unwrap();
+                it.ack("a", &[ShareAcknowledgement(stuck.clone(), kind)]).unwrap();
                 stuck = if stays_locked { stuck } else { it.fetch("a", 1).remove(0).0 };
             }
-            let Acquired(offsets, _) = it.fetch("b", 500).remove(0);
-            it.ack("b", &[Ack(offsets, Accept)]).unwrap();
+            let AcquiredRecordRange(offsets, _) = it.fetch("b", 500).remove(0);
+            it.ack("b", &[ShareAcknowledgement(offsets, Accept)]).unwrap();
             if [200, 2_000].contains(&round) {
                 let stored: usize =
                     it.stored().iter().map(|(key, value)| key.len() + value.len()).sum();
@@ -451,7 +451,7 @@ fn a_name_has_one_kind_of_group_and_settings_outlast_it() {
     it.beat("a", -1).and(it.beat("b", -1)).unwrap();
     it.ask(starts).unwrap();
     assert_eq!(it.described().partitions[0].start(), Some(3));
-    assert_eq!(it.world.ask(GroupRequest::Delete), Ok(GroupAnswer::Done));
+    assert_eq!(it.world.ask(GroupRequest::Delete), Ok(GroupResponse::Done));
     assert_eq!(it.stored().len(), 1);
     it.world.ask(commit(None, "t", 1)).unwrap();
     assert_eq!(it.beat("a", 0), Err(ShareError::OtherType));
@@ -487,7 +487,7 @@ fn a_coordinator_whose_catalogue_is_behind_keeps_deliveries_of_newer_topics() {
 fn a_restore_removes_members_releases_locks_and_lowers_deliveries() {
     let mut it = Shared::new(9, &[]);
     it.fetch("a", 8);
-    it.ack("a", &[Ack(0..2, Accept)]).unwrap();
+    it.ack("a", &[ShareAcknowledgement(0..2, Accept)]).unwrap();
     let corrected = it.stored().into_iter().filter_map(|(key, value)| {
         let needed = correction(key, value, &|_, _| Some((TopicId(1), Offset(5))), Timestamp(0))?;
         Some(crate::fold::Change { key: key.to_vec().into(), value: needed.value })
@@ -497,7 +497,7 @@ fn a_restore_removes_members_releases_locks_and_lowers_deliveries() {
     it.world.load();
     assert_eq!(it.described().members, []);
     it.beat("b", 0).unwrap();
-    assert_eq!(it.fetch("b", 9), [Acquired(2..9, 1)]);
+    assert_eq!(it.fetch("b", 9), [AcquiredRecordRange(2..9, 1)]);
 }
 
 #[test]
@@ -523,7 +523,7 @@ fn random_requests_and_failovers_agree_with_a_plain_model() {
             match chance.below(8) {
                 0 => it.world.change_coordinator(),
                 1 | 2 => {
-                    for Acquired(offsets, count) in it.fetch(member, 1 + chance.below(9) as u32) {
+                    for AcquiredRecordRange(offsets, count) in it.fetch(member, 1 + chance.below(9) as u32) {
                         for record in &mut model[offsets.start as usize..offsets.end as usize] {
                             assert_eq!(*record, (count - 1, None, false), "seed {seed}");
                             *record = (count, Some(member), false);
@@ -537,7 +537,7 @@ fn random_requests_and_failovers_agree_with_a_plain_model() {
                     let live =
                         (first as usize).max(start.unwrap_or(60)).min(end as usize)..end as usize;
                     let holds = model[live.clone()].iter().all(|record| record.1 == Some(member));
-                    let acked = it.ack(member, &[Ack(first..end, kind)]);
+                    let acked = it.ack(member, &[ShareAcknowledgement(first..end, kind)]);
                     assert_eq!(acked.is_ok(), holds, "seed {seed}: {acked:?}");
                     for record in model[live].iter_mut().filter(|_| holds) {
                         (record.1, record.2) = (None, kind != Release || record.0 == 5);

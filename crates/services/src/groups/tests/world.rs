@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-pub type Answered = Result<GroupAnswer, GroupError>;
+pub type Answered = Result<GroupResponse, GroupError>;
 
 /// The outcome of the coordinator's next step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -211,14 +211,14 @@ impl World {
     }
 
     /// Joins, waits for the initial rebalance delay, and returns the join response.
-    pub fn joined(&mut self, client: JoinGroup) -> Joined {
+    pub fn joined(&mut self, client: JoinGroup) -> JoinGroupOutcome {
         let ticket = self.begin(join(client));
         self.pass(Options::default().gather);
         joined(self.answer(ticket).expect("a generation begins"))
     }
 
     /// Forms a stable group of one member, with its assignment.
-    pub fn stable(&mut self, join: JoinGroup) -> Joined {
+    pub fn stable(&mut self, join: JoinGroup) -> JoinGroupOutcome {
         let joined = self.joined(join);
         let everything = [(joined.member.as_str(), "all")];
         assert_eq!(synced(self.ask(sync(&joined, &everything))), "all");
@@ -231,17 +231,17 @@ impl World {
 
     pub fn described(&mut self) -> DescribedGroup {
         match self.ask(GroupRequest::Describe) {
-            Ok(GroupAnswer::Described(group)) => group,
+            Ok(GroupResponse::Described(group)) => group,
             other => panic!("{other:?}"),
         }
     }
 
     /// Returns all committed offsets of the group as topic, partition and offset.
     pub fn positions(&mut self) -> Vec<(String, u32, i64)> {
-        let Ok(GroupAnswer::Positions(found)) = self.ask(GroupRequest::Fetch(None)) else {
+        let Ok(GroupResponse::Positions(found)) = self.ask(GroupRequest::Fetch(None)) else {
             panic!()
         };
-        let shown = |(at, position): (TopicPartition, Option<Position>)| {
+        let shown = |(at, position): (TopicPartition, Option<CommittedOffset>)| {
             (at.topic.into(), at.partition, position.unwrap().offset)
         };
         found.into_iter().map(shown).collect()
@@ -269,31 +269,31 @@ pub fn client(name: &str) -> JoinGroup {
 pub fn reader(topics: &[&str]) -> JoinGroup {
     let topics: Vec<_> = topics.iter().map(|topic| TopicName::new(topic).unwrap()).collect();
     let protocols =
-        vec![Protocol { name: "range".into(), metadata: consumer::subscription(&topics) }];
+        vec![AssignmentProtocol { name: "range".into(), metadata: consumer::subscription(&topics) }];
     JoinGroup { protocols, session_timeout: SESSION_TIMEOUT_MAX, ..client("a") }
 }
 
-pub fn protocol(name: &str, metadata: &str) -> Protocol {
-    Protocol { name: name.into(), metadata: Bytes::copy_from_slice(metadata.as_bytes()).into() }
+pub fn protocol(name: &str, metadata: &str) -> AssignmentProtocol {
+    AssignmentProtocol { name: name.into(), metadata: Bytes::copy_from_slice(metadata.as_bytes()).into() }
 }
 
-pub fn again(join: JoinGroup, joined: &Joined) -> JoinGroup {
+pub fn again(join: JoinGroup, joined: &JoinGroupOutcome) -> JoinGroup {
     JoinGroup { member: joined.member.clone(), ..join }
 }
 
-pub fn by(joined: &Joined) -> Membership {
-    Membership { generation: joined.generation, member: joined.member.clone(), instance: None }
+pub fn by(joined: &JoinGroupOutcome) -> GroupMemberIdentity {
+    GroupMemberIdentity { generation: joined.generation, member: joined.member.clone(), instance: None }
 }
 
 pub fn join(join: JoinGroup) -> GroupRequest {
     GroupRequest::Join(Box::new(join))
 }
 
-pub fn heartbeat(joined: &Joined) -> GroupRequest {
+pub fn heartbeat(joined: &JoinGroupOutcome) -> GroupRequest {
     GroupRequest::Heartbeat(by(joined))
 }
 
-pub fn sync(joined: &Joined, assignments: &[(&str, &str)]) -> GroupRequest {
+pub fn sync(joined: &JoinGroupOutcome, assignments: &[(&str, &str)]) -> GroupRequest {
     let bytes = |text: &str| Bytes::copy_from_slice(text.as_bytes()).into();
     let assignments = assignments.iter().map(|(id, text)| ((*id).to_owned(), bytes(text)));
     let protocol = Some(joined.protocol.clone());
@@ -310,21 +310,21 @@ pub fn partition(topic: &str, partition: u32) -> TopicPartition {
     TopicPartition { topic: TopicName::new(topic).unwrap(), partition }
 }
 
-pub fn commit(by: Option<Membership>, topic: &str, offset: i64) -> GroupRequest {
-    let position = Position { offset, leader_epoch: 3, text: "note".into() };
-    GroupRequest::Commit(CommitPositions { by, positions: vec![(partition(topic, 0), position)] })
+pub fn commit(by: Option<GroupMemberIdentity>, topic: &str, offset: i64) -> GroupRequest {
+    let position = CommittedOffset { offset, leader_epoch: 3, text: "note".into() };
+    GroupRequest::Commit(CommitOffsets { by, positions: vec![(partition(topic, 0), position)] })
 }
 
-pub fn joined(answer: Answered) -> Joined {
+pub fn joined(answer: Answered) -> JoinGroupOutcome {
     match answer {
-        Ok(GroupAnswer::Joined(joined)) => joined,
+        Ok(GroupResponse::Joined(joined)) => joined,
         other => panic!("{other:?}"),
     }
 }
 
 pub fn synced(answer: Answered) -> String {
     match answer {
-        Ok(GroupAnswer::Synced(synced)) => String::from_utf8(synced.assignment.to_vec()).unwrap(),
+        Ok(GroupResponse::Synced(synced)) => String::from_utf8(synced.assignment.to_vec()).unwrap(),
         other => panic!("{other:?}"),
     }
 }

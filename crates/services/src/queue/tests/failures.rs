@@ -10,10 +10,10 @@ use prost::Message;
 use std::time::Duration;
 
 fn fail(world: &mut World, errors: &[(MessageId, &str)], delay: Duration) {
-    let settle = |(id, error): &(MessageId, &str)| Settle {
+    let settle = |(id, error): &(MessageId, &str)| SettleMessageRequest {
         id: *id,
         attempt: None,
-        verdict: Verdict::Return(delay),
+        verdict: SettleAction::Return(delay),
         produce: None,
         error: (*error).to_owned(),
     };
@@ -33,7 +33,7 @@ fn failure(world: &mut World, id: MessageId) -> Option<(u32, String, bool)> {
     Some((failure.attempts, failure.error, failure.is_dead))
 }
 
-fn sweep(world: &mut World, id: MessageId, queue: &str, sweep: Sweep) -> Result<(), QueueError> {
+fn sweep(world: &mut World, id: MessageId, queue: &str, sweep: QueueSweepKind) -> Result<(), QueueError> {
     match world.ask(Request::SweepMessage(MessageRef { id, queue: queue.into() }, sweep)) {
         Answer::MessageSwept(swept) => swept,
         other => panic!("{other:?}"),
@@ -58,11 +58,11 @@ fn a_dead_letter_keeps_its_error_through_moves_in_the_log_and_leases_until_it_is
         world.work("other", 1);
     }
     world.change_leader();
-    let expected = Failure { attempts: 1, error: "no such user".into(), time, is_dead: true };
+    let expected = DeliveryFailure { attempts: 1, error: "no such user".into(), time, is_dead: true };
     assert_eq!(world.lease("q.dead", 1)[0].status.failure.as_deref(), Some(&expected));
     world.pass(seconds(31));
     assert_eq!(shown(&mut world, id).unwrap().0.failure.as_deref(), Some(&expected));
-    world.sweep("q.dead", Sweep::Redrive);
+    world.sweep("q.dead", QueueSweepKind::Redrive);
     assert_eq!(failure(&mut world, id), None);
 }
 
@@ -99,8 +99,8 @@ fn a_new_leader_knows_the_same_failures() {
                     fail(&mut world, &[(one, &error), (other, "other")], seconds(chance.below(2)))
                 }
                 5 => world.pass(seconds(chance.below(40))),
-                6 => drop(world.settle(one, Verdict::Release)),
-                _ => drop(sweep(&mut world, one, "", Sweep::Redrive)),
+                6 => drop(world.settle(one, SettleAction::Release)),
+                _ => drop(sweep(&mut world, one, "", QueueSweepKind::Redrive)),
             }
             if round % 10 == 0 {
                 let all =
@@ -135,17 +135,17 @@ fn one_message_is_sent_back_or_removed_and_no_other() {
     let mut world = World::new();
     let [back, gone, stays] = ["a", "b", "c"].map(|error| dead_letter(&mut world, error));
     assert!(matches!(
-        sweep(&mut world, back, "r.dead", Sweep::Purge),
+        sweep(&mut world, back, "r.dead", QueueSweepKind::Purge),
         Err(QueueError::InOtherQueue { .. })
     ));
-    assert_eq!(sweep(&mut world, back, "q.dead", Sweep::Redrive), Ok(()));
-    assert!(matches!(sweep(&mut world, back, "", Sweep::Redrive), Err(QueueError::NotNow(_))));
-    assert_eq!(sweep(&mut world, gone, "", Sweep::Purge), Ok(()));
+    assert_eq!(sweep(&mut world, back, "q.dead", QueueSweepKind::Redrive), Ok(()));
+    assert!(matches!(sweep(&mut world, back, "", QueueSweepKind::Redrive), Err(QueueError::NotNow(_))));
+    assert_eq!(sweep(&mut world, gone, "", QueueSweepKind::Purge), Ok(()));
     world.change_leader();
     assert_eq!(shown(&mut world, gone), Err(QueueError::UnknownMessage(gone)));
     assert_eq!(shown(&mut world, back).unwrap().1, "q");
     assert_eq!(world.lease("q.dead", 9).iter().map(|dead| dead.id).collect::<Vec<_>>(), [stays]);
-    assert!(matches!(sweep(&mut world, stays, "", Sweep::Redrive), Err(QueueError::NotNow(_))));
+    assert!(matches!(sweep(&mut world, stays, "", QueueSweepKind::Redrive), Err(QueueError::NotNow(_))));
 }
 
 #[test]

@@ -60,7 +60,7 @@ fn a_leased_message_comes_back_when_its_lease_ends_and_not_before() {
     let id = world.add(message("q", "a"));
     assert_eq!(world.lease("q", 1)[0].attempt, 1);
     world.pass(seconds(20));
-    assert!(world.settle_attempt(id, Some(1), Verdict::Extend(seconds(30))));
+    assert!(world.settle_attempt(id, Some(1), SettleAction::Extend(seconds(30))));
     world.change_leader();
     world.pass(seconds(29));
     assert!(world.lease("q", 1).is_empty());
@@ -68,10 +68,10 @@ fn a_leased_message_comes_back_when_its_lease_ends_and_not_before() {
     let again = world.lease("q", 1);
     assert_eq!((again[0].id, again[0].attempt), (id, 2));
     let old = |world: &mut World, verdict| world.settle_attempt(id, Some(1), verdict);
-    assert!(!old(&mut world, Verdict::Return(Duration::ZERO)), "another worker has it now");
-    assert!(!old(&mut world, Verdict::Extend(seconds(1))));
-    assert!(old(&mut world, Verdict::Done), "done is done");
-    assert!(!world.settle(id, Verdict::Done));
+    assert!(!old(&mut world, SettleAction::Return(Duration::ZERO)), "another worker has it now");
+    assert!(!old(&mut world, SettleAction::Extend(seconds(1))));
+    assert!(old(&mut world, SettleAction::Done), "done is done");
+    assert!(!world.settle(id, SettleAction::Done));
 }
 
 #[test]
@@ -79,9 +79,9 @@ fn a_returned_message_comes_again_at_once_or_after_its_delay() {
     let mut world = World::new();
     let id = world.add(message("q", "a"));
     world.lease("q", 1);
-    assert!(world.settle(id, Verdict::Return(Duration::ZERO)));
+    assert!(world.settle(id, SettleAction::Return(Duration::ZERO)));
     assert_eq!(world.lease("q", 1)[0].attempt, 2);
-    assert!(world.settle(id, Verdict::Return(seconds(10))));
+    assert!(world.settle(id, SettleAction::Return(seconds(10))));
     world.change_leader();
     assert!(world.lease("q", 1).is_empty());
     world.pass(seconds(11));
@@ -97,7 +97,7 @@ fn a_message_that_fails_too_often_waits_in_the_dead_letter_queue() {
             assert_eq!(world.lease("q", 1).len(), 1);
             match fails_by_silence {
                 true => world.pass(seconds(31)),
-                false => assert!(world.settle(id, Verdict::Return(Duration::ZERO))),
+                false => assert!(world.settle(id, SettleAction::Return(Duration::ZERO))),
             }
             world.change_leader();
             world.pass(Duration::from_millis(1));
@@ -108,12 +108,12 @@ fn a_message_that_fails_too_often_waits_in_the_dead_letter_queue() {
             assert_eq!(world.lease("q.dead", 1).len(), 1, "there is no limit here");
             world.pass(seconds(31));
         }
-        assert_eq!(world.sweep("q.dead", Sweep::Redrive), 1);
+        assert_eq!(world.sweep("q.dead", QueueSweepKind::Redrive), 1);
         world.change_leader();
         assert_eq!(world.lease("q", 1)[0].attempt, 1);
-        assert!(world.settle(id, Verdict::Return(Duration::ZERO)));
+        assert!(world.settle(id, SettleAction::Return(Duration::ZERO)));
         assert_eq!(world.work("q", 1), ["poison"]);
-        assert_eq!(world.sweep("q.dead", Sweep::Redrive), 0);
+        assert_eq!(world.sweep("q.dead", QueueSweepKind::Redrive), 0);
     }
 }
 
@@ -123,7 +123,7 @@ fn a_unique_key_is_taken_until_its_message_is_done() {
     let with_key = |queue| NewMessage { unique_key: "k".into(), ..message(queue, "a") };
     let first = world.add(with_key("q"));
     let answers = world.enqueue(vec![with_key("q"), with_key("other")]);
-    assert_eq!(answers[0], Enqueued { id: first, is_new: false });
+    assert_eq!(answers[0], EnqueueOutcome { id: first, is_new: false });
     assert!(answers[1].is_new);
     world.change_leader();
     assert!(!world.enqueue(vec![with_key("q")])[0].is_new);
@@ -157,7 +157,7 @@ fn a_message_expires_neither_without_a_lifetime_nor_while_it_is_leased() {
     world.add(NewMessage { lifetime: Some(seconds(1)), ..message("brief", "b") });
     let leased = world.lease("brief", 1);
     world.pass(seconds(2));
-    assert!(world.settle(leased[0].id, Verdict::Done));
+    assert!(world.settle(leased[0].id, SettleAction::Done));
     world.pass(seconds(365 * 24 * 3600));
     assert_eq!(world.work("lasting", 1), ["a"]);
 }
@@ -167,9 +167,9 @@ fn a_purged_queue_is_empty_and_leased_messages_stay() {
     let mut world = World::new();
     world.enqueue(vec![message("q", "a"), message("q", "b"), message("other", "c")]);
     let leased = world.lease("q", 1);
-    assert_eq!(world.sweep("q", Sweep::Purge), 1);
+    assert_eq!(world.sweep("q", QueueSweepKind::Purge), 1);
     assert_eq!(world.status("q").unwrap().leased, 1);
-    assert!(world.settle(leased[0].id, Verdict::Done));
+    assert!(world.settle(leased[0].id, SettleAction::Done));
     assert_eq!(world.work("other", 1), ["c"]);
 }
 
@@ -196,7 +196,7 @@ fn a_unique_key_is_taken_again_after_a_redrive() {
         let ids = [0; 2].map(|_| {
             let id = world.add(keyed());
             world.lease("q", 1);
-            assert!(world.settle(id, Verdict::Return(Duration::ZERO)));
+            assert!(world.settle(id, SettleAction::Return(Duration::ZERO)));
             id
         });
         assert_ne!(ids[0], ids[1], "a dead letter does not hold the key");
@@ -206,10 +206,10 @@ fn a_unique_key_is_taken_again_after_a_redrive() {
             world.work("other", 2_000);
             world.change_leader();
         }
-        assert_eq!(world.sweep("q.dead", Sweep::Redrive), 2);
+        assert_eq!(world.sweep("q.dead", QueueSweepKind::Redrive), 2);
         for _ in ids {
-            let Enqueued { id, is_new } = world.enqueue(vec![keyed()])[0];
-            assert!(!is_new && ids.contains(&id) && world.settle(id, Verdict::Done));
+            let EnqueueOutcome { id, is_new } = world.enqueue(vec![keyed()])[0];
+            assert!(!is_new && ids.contains(&id) && world.settle(id, SettleAction::Done));
         }
         assert!(world.enqueue(vec![keyed()])[0].is_new);
     }
@@ -217,7 +217,7 @@ fn a_unique_key_is_taken_again_after_a_redrive() {
 
 #[test]
 fn a_clock_that_was_ahead_delays_no_returned_message() {
-    for verdict in [Verdict::Return(Duration::ZERO), Verdict::Release] {
+    for verdict in [SettleAction::Return(Duration::ZERO), SettleAction::Release] {
         let mut world = World::new();
         world.now += seconds(3_600);
         let id = world.add(message("q", "a"));
@@ -254,14 +254,14 @@ fn a_fairness_key_for_each_message_is_no_more_work_for_a_longer_queue() {
     let mut world = World::new();
     let keyed = |key: usize| NewMessage { fairness_key: key.to_string(), ..message("q", "x") };
     world.enqueue((0..MESSAGES).map(keyed).collect());
-    assert_eq!(world.sweep("q", Sweep::Purge), MESSAGES);
+    assert_eq!(world.sweep("q", QueueSweepKind::Purge), MESSAGES);
 }
 
 #[test]
 fn a_sweep_goes_in_steps_and_begins_again_with_another_leader() {
     let mut world = World::new();
     world.enqueue(vec![message("q", "x"); 10_005]);
-    let purge = |cursor| Request::Sweep("q".into(), Sweep::Purge, cursor);
+    let purge = |cursor| Request::Sweep("q".into(), QueueSweepKind::Purge, cursor);
     let Answer::Swept(10_000, Some(cursor)) = world.ask(purge(SweepCursor::default())) else {
         panic!()
     };

@@ -106,7 +106,7 @@ impl Play {
         let (id, delay) = (self.pick(&leased), seconds(self.pick(&[0, 7])));
         let (now, is_done) = (self.world.now, self.chance.below(3) > 0);
         let is_held = self.known[&id].from > now + SLACK;
-        let verdict = if is_done { Verdict::Done } else { Verdict::Return(delay) };
+        let verdict = if is_done { SettleAction::Done } else { SettleAction::Return(delay) };
         // Update the model first, because the message may be delivered to a waiting worker immediately.
         if !is_done && is_held {
             let known = self.known.get_mut(&id).unwrap();

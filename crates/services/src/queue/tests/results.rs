@@ -7,10 +7,10 @@ use duramen_model::Payload;
 
 const TARGET: Target = (3, 1);
 
-fn result(id: MessageId, (topic, partition): Target, value: &Payload) -> Settle {
+fn result(id: MessageId, (topic, partition): Target, value: &Payload) -> SettleMessageRequest {
     let (key, value, on_behalf_of) = (None, Some(value.clone()), "ada".into());
-    let produce = Some(ToProduce { topic, partition, key, value, on_behalf_of });
-    Settle { id, attempt: None, verdict: Verdict::Done, produce, error: String::new() }
+    let produce = Some(JobResultRecord { topic, partition, key, value, on_behalf_of });
+    SettleMessageRequest { id, attempt: None, verdict: SettleAction::Done, produce, error: String::new() }
 }
 
 fn payload(bytes: usize) -> Payload {
@@ -130,7 +130,7 @@ fn a_full_backlog_refuses_results_and_nothing_else() {
     let [one, other] = [0; 2].map(|_| world.add(message("q", "a")));
     let request = Request::Settle(vec![result(one, (4, 0), &payload(1))]);
     assert_eq!(world.ask(request.clone()), Answer::Settled(Err(QueueError::ResultsFull)));
-    assert!(world.settle(other, Verdict::Done));
+    assert!(world.settle(other, SettleAction::Done));
     let next = appended(&mut world, &[]);
     appended(&mut world, &next[..1]);
     assert_eq!(world.ask(request), Answer::Settled(Ok(vec![true])));

@@ -5,7 +5,7 @@ use crate::queue::{Answer, Request};
 use duramen_api::queue::*;
 
 fn look(wait: u64) -> Request {
-    Request::Look(OfferRequest { queue: "q".into(), limit: 10, wait: seconds(wait), workers: 1 })
+    Request::Look(DeliveryPreviewRequest { queue: "q".into(), limit: 10, wait: seconds(wait), workers: 1 })
 }
 
 #[test]
@@ -14,14 +14,14 @@ fn an_offer_waits_for_a_message_and_changes_nothing() {
     let of = |key: &'static str| NewMessage { fairness_key: key.into(), ..message("q", key) };
     let (short, long) = (world.begin(look(1)), world.begin(look(9)));
     world.pass(seconds(2));
-    assert_eq!(world.answers[&short], Answer::Offered(Offer::default()));
+    assert_eq!(world.answers[&short], Answer::Offered(ShardDeliveryPreview::default()));
     world.enqueue(vec![of("a"), of("a")]);
     let Answer::Offered(offer) = &world.answers[&long] else { panic!("no offer") };
     assert_eq!((offer.ranks.len(), offer.fairness_key.as_deref()), (2, Some("a")));
     world.add(of("b"));
     assert_eq!(
         world.ask(look(0)),
-        Answer::Offered(Offer { ranks: vec![0; 3], fairness_key: None })
+        Answer::Offered(ShardDeliveryPreview { ranks: vec![0; 3], fairness_key: None })
     );
     assert_eq!(world.work("q", 10), ["a", "b", "a"]);
 }
@@ -36,7 +36,7 @@ fn a_sealed_shard_refuses_nodes_that_are_behind_until_it_is_used_again() {
     let id = world.add(message("q", "x"));
     world.lease("q", 1);
     assert_eq!(world.ask(Request::Seal(2)), Answer::Sealed(false), "the lease may end");
-    world.settle(id, Verdict::Done);
+    world.settle(id, SettleAction::Done);
     assert_eq!(world.ask(Request::Seal(2)), Answer::Sealed(true));
     assert!(!accepts(&mut world, 1));
     // Enough for the seal to be moved within the log.
@@ -52,8 +52,8 @@ fn a_sealed_shard_refuses_nodes_that_are_behind_until_it_is_used_again() {
 fn a_released_message_keeps_its_last_attempt() {
     let mut world = World::new();
     let id = world.add(NewMessage { attempts_max: 1, ..message("q", "x") });
-    assert!(!world.settle(id, Verdict::Release), "it is not leased");
+    assert!(!world.settle(id, SettleAction::Release), "it is not leased");
     world.lease("q", 1);
-    assert!(world.settle(id, Verdict::Release));
+    assert!(world.settle(id, SettleAction::Release));
     assert_eq!(world.lease("q", 1)[0].attempt, 1);
 }

@@ -83,7 +83,7 @@ impl World {
         self.answers.remove(&ticket).expect("answered at once")
     }
 
-    pub fn enqueue(&mut self, messages: Vec<NewMessage>) -> Vec<Enqueued> {
+    pub fn enqueue(&mut self, messages: Vec<NewMessage>) -> Vec<EnqueueOutcome> {
         match self.ask(Request::Enqueue(messages, 0)) {
             Answer::Enqueued(enqueued) => enqueued.unwrap(),
             other => panic!("{other:?}"),
@@ -106,7 +106,7 @@ impl World {
         let leased = self.lease(queue, limit);
         let payloads = leased.iter().map(|leased| self.payload(leased)).collect();
         for leased in leased {
-            assert!(self.settle(leased.id, Verdict::Done));
+            assert!(self.settle(leased.id, SettleAction::Done));
         }
         payloads
     }
@@ -118,7 +118,7 @@ impl World {
         String::from_utf8(delivery.message.payload.0.to_vec()).unwrap()
     }
 
-    pub fn settle(&mut self, id: MessageId, verdict: Verdict) -> bool {
+    pub fn settle(&mut self, id: MessageId, verdict: SettleAction) -> bool {
         self.settle_attempt(id, None, verdict)
     }
 
@@ -126,9 +126,9 @@ impl World {
         &mut self,
         id: MessageId,
         attempt: Option<u16>,
-        verdict: Verdict,
+        verdict: SettleAction,
     ) -> bool {
-        let settle = Settle { id, attempt, verdict, produce: None, error: String::new() };
+        let settle = SettleMessageRequest { id, attempt, verdict, produce: None, error: String::new() };
         match self.ask(Request::Settle(vec![settle])) {
             Answer::Settled(done) => done.unwrap()[0],
             other => panic!("{other:?}"),
@@ -142,7 +142,7 @@ impl World {
         }
     }
 
-    pub fn sweep(&mut self, queue: &str, sweep: Sweep) -> usize {
+    pub fn sweep(&mut self, queue: &str, sweep: QueueSweepKind) -> usize {
         let (mut swept, mut next) = (0, Some(SweepCursor::default()));
         while let Some(cursor) = next {
             match self.ask(Request::Sweep(queue.into(), sweep, cursor)) {
@@ -177,7 +177,7 @@ impl World {
 }
 
 pub fn dequeue(queue: &str, limit: usize, wait: Duration) -> Request {
-    Request::Dequeue(Dequeue { queue: queue.into(), limit, wait, lease: LEASE_DEFAULT })
+    Request::Dequeue(LeaseMessagesRequest { queue: queue.into(), limit, wait, lease: LEASE_DEFAULT })
 }
 
 /// Returns a copy without the cached content, as if the message were only in the log.
