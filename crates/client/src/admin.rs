@@ -38,7 +38,7 @@ impl Client {
     pub async fn is_ready(&self) -> Result<bool, ClientError> {
         let mut grpc = HealthClient::new(self.channel.clone());
         let checked = grpc.check(self.request(HealthCheckRequest::default())).await;
-        Ok(self.read(checked)?.status() == ServingStatus::Serving)
+        Ok(self.unwrap_response(checked)?.status() == ServingStatus::Serving)
     }
 
     /// Lists the cluster's servers with `GetServers`, the call that proglog clients use.
@@ -48,7 +48,7 @@ impl Client {
     pub async fn servers(&self) -> Result<Vec<book::Server>, ClientError> {
         let mut grpc = LogClient::new(self.channel.clone());
         let answered = grpc.get_servers(self.request(book::GetServersRequest {})).await;
-        Ok(self.read(answered)?.servers)
+        Ok(self.unwrap_response(answered)?.servers)
     }
 }
 

@@ -26,7 +26,7 @@ impl Admin {
     pub async fn hold(&mut self) -> Result<Hold, ClientError> {
         let (steps, sent) = mpsc::channel(1);
         let answered = self.grpc.hold(self.client.request(ReceiverStream::new(sent))).await;
-        let (answers, address) = (self.client.read(answered)?, self.address().to_owned());
+        let (answers, address) = (self.client.unwrap_response(answered)?, self.address().to_owned());
         Ok(Hold { address, steps, answers, unanswered: 0 })
     }
 
@@ -38,7 +38,7 @@ impl Admin {
     pub async fn read_cut(&mut self, request: pb::ReadCutRequest) -> Result<Chunks, ClientError> {
         let from = Offset(request.from);
         let answered = self.grpc.read_cut(self.client.request(request)).await;
-        Ok(Chunks::starting(self.address().to_owned(), self.client.read(answered)?, from))
+        Ok(Chunks::starting(self.address().to_owned(), self.client.unwrap_response(answered)?, from))
     }
 }
 

@@ -89,7 +89,7 @@ pub struct Chunks {
 
 /// A resolved position: the offset and the topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Located {
+pub(super) struct ResolvedPosition {
     pub offset: Offset,
     /// The topic id, or 0 if the node is too old to send it.
     pub topic_id: u32,
@@ -160,7 +160,7 @@ pub(super) async fn locate(
     target: &Target,
     position: Position,
     consistency: Consistency,
-) -> Result<Located, ClientError> {
+) -> Result<ResolvedPosition, ClientError> {
     let message = pb::FetchRequest {
         topic: target.topic.clone(),
         partition: target.partition,
@@ -175,7 +175,7 @@ pub(super) async fn locate(
     let answered = client.grpc.fetch_once(request(client, message)).await;
     let response = answered.map_err(|status| ClientError::of(status, &client.address))?;
     let response = response.into_inner();
-    Ok(Located { offset: Offset(response.base_offset), topic_id: response.topic_id })
+    Ok(ResolvedPosition { offset: Offset(response.base_offset), topic_id: response.topic_id })
 }
 
 impl Chunk {

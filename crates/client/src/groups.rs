@@ -32,7 +32,7 @@ impl Groups {
     /// The node cannot be reached.
     pub async fn list(&mut self) -> Result<Vec<pb::GroupSummary>, ClientError> {
         let answered = self.grpc.list_groups(self.client.request(pb::ListGroupsRequest {})).await;
-        let mut lists = self.client.read(answered)?;
+        let mut lists = self.client.unwrap_response(answered)?;
         let mut groups = Vec::new();
         loop {
             let list = lists.message().await;
@@ -50,7 +50,7 @@ impl Groups {
     pub async fn describe(&mut self, group: &str) -> Result<pb::GroupDescription, ClientError> {
         let request = pb::DescribeGroupRequest { group: group.into() };
         let answered = self.grpc.describe_group(self.client.request(request)).await;
-        self.client.read(answered)
+        self.client.unwrap_response(answered)
     }
 
     /// Sets the committed offsets of a group that has no members.
@@ -64,7 +64,7 @@ impl Groups {
     ) -> Result<(), ClientError> {
         let request = pb::CommitPositionsRequest { group: group.into(), positions };
         let answered = self.grpc.commit_positions(self.client.request(request)).await;
-        self.client.read(answered).map(drop)
+        self.client.unwrap_response(answered).map(drop)
     }
 
     /// Deletes a group that has no members, including its committed offsets.
@@ -76,7 +76,7 @@ impl Groups {
             .grpc
             .delete_group(self.client.request(pb::DeleteGroupRequest { group: group.into() }))
             .await;
-        self.client.read(answered).map(drop)
+        self.client.unwrap_response(answered).map(drop)
     }
 
     /// Joins a group. The first message of `requests` names the group.
@@ -85,6 +85,6 @@ impl Groups {
         requests: mpsc::Receiver<pb::MemberRequest>,
     ) -> Result<Streaming<pb::MemberEvent>, ClientError> {
         let answered = self.grpc.join(self.client.request(ReceiverStream::new(requests))).await;
-        self.client.read(answered)
+        self.client.unwrap_response(answered)
     }
 }

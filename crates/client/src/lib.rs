@@ -241,7 +241,7 @@ impl Client {
         };
         let request = self.request(request);
         let answered = self.grpc.produce_once(request).await;
-        match Answer::read(self.read(answered)?)? {
+        match Answer::read(self.unwrap_response(answered)?)? {
             Answer::Ack(ack) => Ok(ack),
             Answer::Refused { refusal, .. } => Err(ClientError::Refused(refusal)),
         }
@@ -280,14 +280,14 @@ impl Client {
     pub async fn metadata(&mut self, topics: Vec<String>) -> Result<MetadataResponse, ClientError> {
         let request = self.request(MetadataRequest { topics, probe: false });
         let answered = self.grpc.metadata(request).await;
-        self.read(answered)
+        self.unwrap_response(answered)
     }
 
     /// Checks whether the node can serve requests now.
     async fn probe(&mut self) -> Result<MetadataResponse, ClientError> {
         let request = self.request(MetadataRequest { topics: Vec::new(), probe: true });
         let response = self.grpc.metadata(request).await;
-        self.read(response)
+        self.unwrap_response(response)
     }
 
     /// Returns the state of a topic's partitions.
@@ -297,6 +297,6 @@ impl Client {
     pub async fn describe(&mut self, topic: &str) -> Result<DescribeResponse, ClientError> {
         let request = self.request(DescribeRequest { topic: topic.into() });
         let answered = self.grpc.describe(request).await;
-        self.read(answered)
+        self.unwrap_response(answered)
     }
 }

@@ -42,7 +42,7 @@ impl Observer {
     pub async fn tree(&mut self, pattern: &str) -> Result<pb::TreeResponse, ClientError> {
         let request = pb::TreeRequest { pattern: pattern.into() };
         let answered = self.grpc.tree(self.client.request(request)).await;
-        self.client.read(answered)
+        self.client.unwrap_response(answered)
     }
 
     /// Opens a tap.
@@ -51,7 +51,7 @@ impl Observer {
     /// Nothing matches the pattern, the limit of taps is reached, or the node cannot be reached.
     pub async fn tap(&mut self, request: pb::TapRequest) -> Result<Tapped, ClientError> {
         let answered = self.grpc.tap(self.client.request(request)).await;
-        Ok(Tapped { address: self.client.address.clone(), responses: self.client.read(answered)? })
+        Ok(Tapped { address: self.client.address.clone(), responses: self.client.unwrap_response(answered)? })
     }
 
     /// Requests an explanation of why the subject is waiting.
@@ -66,7 +66,7 @@ impl Observer {
             .grpc
             .explain(self.client.request(pb::ExplainRequest { subject: Some(subject) }))
             .await;
-        self.client.read(answered)
+        self.client.unwrap_response(answered)
     }
 
     /// Performs an action on the actor or supervisor at `path`.
@@ -82,7 +82,7 @@ impl Observer {
         let (path, reason) = (path.into(), reason.into());
         let request = pb::CommandRequest { action: action.into(), path, reason };
         let answered = self.grpc.command(self.client.request(request)).await;
-        self.client.read(answered)
+        self.client.unwrap_response(answered)
     }
 
     /// Returns the current log levels.
@@ -92,7 +92,7 @@ impl Observer {
     pub async fn log_levels(&mut self) -> Result<pb::LogLevels, ClientError> {
         let answered =
             self.grpc.get_log_levels(self.client.request(pb::GetLogLevelsRequest {})).await;
-        self.client.read(answered)
+        self.client.unwrap_response(answered)
     }
 
     /// Changes the log levels.
@@ -104,7 +104,7 @@ impl Observer {
             .grpc
             .set_log_levels(self.client.request(pb::SetLogLevelsRequest { spec: spec.into() }))
             .await;
-        self.client.read(answered)
+        self.client.unwrap_response(answered)
     }
 
     /// Lists the fault injection rules of the node's DNS port.
@@ -114,7 +114,7 @@ impl Observer {
     pub async fn dns_faults(&mut self) -> Result<pb::DnsFaults, ClientError> {
         let answered =
             self.grpc.list_dns_faults(self.client.request(pb::ListDnsFaultsRequest {})).await;
-        self.client.read(answered)
+        self.client.unwrap_response(answered)
     }
 
     /// Adds a DNS fault injection rule.
@@ -126,7 +126,7 @@ impl Observer {
         fault: pb::DnsFault,
     ) -> Result<pb::DnsFaults, ClientError> {
         let answered = self.grpc.add_dns_fault(self.client.request(fault)).await;
-        self.client.read(answered)
+        self.client.unwrap_response(answered)
     }
 
     /// Deletes all DNS fault injection rules.
@@ -136,7 +136,7 @@ impl Observer {
     pub async fn clear_dns_faults(&mut self) -> Result<pb::DnsFaults, ClientError> {
         let answered =
             self.grpc.clear_dns_faults(self.client.request(pb::ClearDnsFaultsRequest {})).await;
-        self.client.read(answered)
+        self.client.unwrap_response(answered)
     }
 
     /// Lists the faults that are injected into Kafka requests, including exhausted ones.
@@ -146,7 +146,7 @@ impl Observer {
     pub async fn kafka_faults(&mut self) -> Result<pb::KafkaFaults, ClientError> {
         let request = self.client.request(pb::ListKafkaFaultsRequest {});
         let answered = self.grpc.list_kafka_faults(request).await;
-        self.client.read(answered)
+        self.client.unwrap_response(answered)
     }
 
     /// Adds a Kafka fault, and returns all faults.
@@ -158,7 +158,7 @@ impl Observer {
         fault: pb::KafkaFault,
     ) -> Result<pb::KafkaFaults, ClientError> {
         let answered = self.grpc.add_kafka_fault(self.client.request(fault)).await;
-        self.client.read(answered)
+        self.client.unwrap_response(answered)
     }
 
     /// Removes all Kafka faults.
@@ -168,7 +168,7 @@ impl Observer {
     pub async fn clear_kafka_faults(&mut self) -> Result<pb::KafkaFaults, ClientError> {
         let request = self.client.request(pb::ClearKafkaFaultsRequest {});
         let answered = self.grpc.clear_kafka_faults(request).await;
-        self.client.read(answered)
+        self.client.unwrap_response(answered)
     }
 
     /// Returns the node's alerts.
@@ -177,7 +177,7 @@ impl Observer {
     /// The node cannot be reached.
     pub async fn alerts(&mut self) -> Result<pb::AlertsResponse, ClientError> {
         let answered = self.grpc.alerts(self.client.request(pb::AlertsRequest {})).await;
-        self.client.read(answered)
+        self.client.unwrap_response(answered)
     }
 
     /// Lists the node's plugins.
@@ -186,7 +186,7 @@ impl Observer {
     /// The node cannot be reached.
     pub async fn plugins(&mut self) -> Result<pb::ListPluginsResponse, ClientError> {
         let answered = self.grpc.list_plugins(self.client.request(pb::ListPluginsRequest {})).await;
-        self.client.read(answered)
+        self.client.unwrap_response(answered)
     }
 
     /// Calls a plugin.
@@ -202,7 +202,7 @@ impl Observer {
             .grpc
             .call_plugin(self.client.request(pb::CallPluginRequest { name, arguments }))
             .await;
-        self.client.read(answered)
+        self.client.unwrap_response(answered)
     }
 
     /// Returns the documentation of a plugin.
@@ -212,7 +212,7 @@ impl Observer {
     pub async fn plugin_docs(&mut self, name: String) -> Result<pb::PluginText, ClientError> {
         let answered =
             self.grpc.plugin_docs(self.client.request(pb::PluginDocsRequest { name })).await;
-        self.client.read(answered)
+        self.client.unwrap_response(answered)
     }
 }
 

@@ -126,7 +126,7 @@ impl ProducerSink {
     /// # Errors
     /// [`ClientError::Lost`]: the stream has ended; [`Acks::next`] reports the reason.
     pub async fn send(&mut self, batches: Bytes) -> Result<u64, ClientError> {
-        let permit = self.room.acquire().await.map_err(|_| self.over())?;
+        let permit = self.room.acquire().await.map_err(|_| self.stream_ended_error())?;
         let request = pb::ProduceRequest {
             topic: self.target.topic.clone(),
             partition: self.target.partition,
@@ -137,14 +137,14 @@ impl ProducerSink {
             topic_id: 0,
             on_behalf_of: String::new(),
         };
-        self.requests.send(request).await.map_err(|_| self.over())?;
+        self.requests.send(request).await.map_err(|_| self.stream_ended_error())?;
         // The permit is returned when the response arrives.
         permit.forget();
         self.next_id += 1;
         Ok(self.next_id - 1)
     }
 
-    fn over(&self) -> ClientError {
+    fn stream_ended_error(&self) -> ClientError {
         let source = "the stream of appends has ended".into();
         ClientError::Lost { address: self.address.clone(), source }
     }

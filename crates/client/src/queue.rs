@@ -79,7 +79,7 @@ impl Queue {
         let answered = self.grpc.dequeue_stream(self.client.request(requests)).await;
         Ok(DequeueStream {
             grants,
-            answers: self.client.read(answered)?,
+            answers: self.client.unwrap_response(answered)?,
             client: self.client.clone(),
         })
     }

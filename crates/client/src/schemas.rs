@@ -16,6 +16,6 @@ impl Client {
     ) -> Result<pb::SchemaResponse, ClientError> {
         let mut grpc = SchemasClient::new(self.channel.clone())
             .max_decoding_message_size(self.message_bytes_max);
-        self.read(grpc.send(self.request(request)).await)
+        self.unwrap_response(grpc.send(self.request(request)).await)
     }
 }

@@ -10,9 +10,9 @@ use tokio_stream::wrappers::TcpListenerStream;
 use tokio_stream::{Stream, StreamExt};
 use tonic::{Code, Request, Response, Status, Streaming};
 
-struct Scripted;
+struct ScriptedLogServer;
 
-type Answers<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+type TestResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 /// Returns the scripted response to a request. `ok` is stored, `no` is refused, `later` is refused with a retry delay,
 /// `swap` gets the id of another request, and `cut` ends the stream with an error.
@@ -46,9 +46,9 @@ fn answer(request: &pb::ProduceRequest) -> Result<pb::ProduceResponse, Status> {
 }
 
 #[tonic::async_trait]
-impl Log for Scripted {
-    type ProduceStream = Answers<pb::ProduceResponse>;
-    type FetchStream = Answers<pb::FetchResponse>;
+impl Log for ScriptedLogServer {
+    type ProduceStream = TestResponseStream<pb::ProduceResponse>;
+    type FetchStream = TestResponseStream<pb::FetchResponse>;
 
     async fn produce(
         &self,
@@ -124,7 +124,7 @@ fn with_client<F: Future<Output = ()>>(test: impl FnOnce(Client) -> F) {
         let address: SocketAddr = listener.local_addr().unwrap();
         let incoming = TcpListenerStream::new(listener);
         let server = tonic::transport::Server::builder()
-            .add_service(LogServer::new(Scripted))
+            .add_service(LogServer::new(ScriptedLogServer))
             .serve_with_incoming(incoming);
         let address = address.to_string();
         let client = Client::connect(&address, ClientOptions::default());
@@ -279,7 +279,7 @@ async fn the_client_of_each_service_sends_the_trace_context() {
     let address = listener.local_addr().unwrap().to_string();
     let server = tonic::transport::Server::builder()
         .layer(tonic::service::InterceptorLayer::new(echo))
-        .add_service(LogServer::new(Scripted))
+        .add_service(LogServer::new(ScriptedLogServer))
         .serve_with_incoming(TcpListenerStream::new(listener));
     tokio::spawn(server);
     let mut client =

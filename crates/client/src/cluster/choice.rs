@@ -18,7 +18,7 @@ const PROBE_MAX: Duration = Duration::from_secs(3);
 
 /// A node's ability to serve requests, ordered from best to worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Rank {
+enum NodeHealthRank {
     Fit,
     Sick,
     WithoutMajority,
@@ -30,7 +30,7 @@ enum Rank {
     Silent,
 }
 
-impl Rank {
+impl NodeHealthRank {
     fn of(response: &Result<pb::MetadataResponse, ClientError>) -> Self {
         let metadata = match response.as_ref().map_err(ClientError::code) {
             Ok(metadata) => metadata,
@@ -66,7 +66,7 @@ impl ClusterClient {
         let mut probes = JoinSet::new();
         let mut started = 0;
         let mut ranks = BTreeSet::new();
-        while ranks.first().is_none_or(|(rank, _)| *rank != Rank::Fit) {
+        while ranks.first().is_none_or(|(rank, _)| *rank != NodeHealthRank::Fit) {
             if let Some(address) = addresses.get(started) {
                 let probe = self.clone().probe(address.clone());
                 let place = started;
@@ -81,12 +81,12 @@ impl ClusterClient {
             }
         }
         probes.shutdown().await;
-        let best = ranks.first().filter(|(rank, _)| *rank != Rank::Silent).map(|(_, place)| *place);
+        let best = ranks.first().filter(|(rank, _)| *rank != NodeHealthRank::Silent).map(|(_, place)| *place);
         // Drop the other connections: later requests prefer connected nodes, and a hung node may have accepted its
         // connection.
         for (place, address) in addresses.iter().enumerate().take(started) {
             if Some(place) != best {
-                self.lost(address);
+                self.drop_connection(address);
             }
         }
         let chosen = best.map(|place| addresses.swap_remove(place));
@@ -94,9 +94,9 @@ impl ClusterClient {
         chosen
     }
 
-    async fn probe(self, address: String) -> Rank {
+    async fn probe(self, address: String) -> NodeHealthRank {
         let probed = async { self.node(&address).await?.probe().await };
-        timeout(PROBE_MAX, probed).await.map_or(Rank::Silent, |response| Rank::of(&response))
+        timeout(PROBE_MAX, probed).await.map_or(NodeHealthRank::Silent, |response| NodeHealthRank::of(&response))
     }
 }
 
@@ -109,10 +109,10 @@ mod tests {
         let rank = |incomplete, controller_leader| {
             let metadata =
                 pb::MetadataResponse { incomplete, controller_leader, ..Default::default() };
-            Rank::of(&Ok(metadata))
+            NodeHealthRank::of(&Ok(metadata))
         };
-        assert_eq!(rank(false, 2), Rank::Fit);
-        assert_eq!(rank(false, 0), Rank::WithoutMajority);
-        assert_eq!(rank(true, 2), Rank::WithoutMajority);
+        assert_eq!(rank(false, 2), NodeHealthRank::Fit);
+        assert_eq!(rank(false, 0), NodeHealthRank::WithoutMajority);
+        assert_eq!(rank(true, 2), NodeHealthRank::WithoutMajority);
     }
 }

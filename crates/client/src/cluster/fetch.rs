@@ -4,7 +4,7 @@
 //! offset before the first replica is read, so a failover never changes where the read starts.
 
 use super::ClusterClient;
-use crate::fetch::{self, Located};
+use crate::fetch::{self, ResolvedPosition};
 use crate::{
     Chunk, Chunks, Client, ClientError, Consistency, FetchOptions, Position, Refusal, Selection,
     Target,
@@ -163,11 +163,11 @@ impl ClusterChunks {
     }
 
     /// Resolves a position among all records acknowledged so far; `None` if no node can do so in time.
-    async fn locate_newest(&mut self, position: Position) -> Option<Located> {
+    async fn locate_newest(&mut self, position: Position) -> Option<ResolvedPosition> {
         let (time, pauses) = (NEWEST_MAX.min(self.patience / 2), self.cluster.0.options.pauses);
         let located = async {
             loop {
-                let error = match self.ask(position, Consistency::Linearizable).await {
+                let error = match self.request_offset(position, Consistency::Linearizable).await {
                     Ok(located) => return Some(located),
                     Err(error) => error,
                 };
@@ -190,9 +190,9 @@ impl ClusterChunks {
         &mut self,
         position: Position,
         consistency: Consistency,
-    ) -> Result<Located, ClientError> {
+    ) -> Result<ResolvedPosition, ClientError> {
         loop {
-            match self.ask(position, consistency).await {
+            match self.request_offset(position, consistency).await {
                 Ok(located) => {
                     self.fruitless = 0;
                     return Ok(located);
@@ -202,30 +202,30 @@ impl ClusterChunks {
         }
     }
 
-    async fn ask(
+    async fn request_offset(
         &mut self,
         position: Position,
         consistency: Consistency,
-    ) -> Result<Located, ClientError> {
+    ) -> Result<ResolvedPosition, ClientError> {
         let mut client = self.replica().await?;
         let address = client.address().to_owned();
         let asked = fetch::locate(&mut client, &self.target, position, consistency);
         let answered = match tokio::time::timeout(OPEN_MAX, asked).await {
             Ok(answered) => answered,
-            Err(_) => Err(self.unanswered(client, consistency).await),
+            Err(_) => Err(self.no_response_error(client, consistency).await),
         };
-        self.heard(&address, answered)
+        self.record_node_outcome(&address, answered)
     }
 
     /// Returns the error for a replica that has not started to respond. Probes the replica first, because a healthy
     /// replica may also delay a linearizable read.
-    async fn unanswered(&self, mut client: Client, consistency: Consistency) -> ClientError {
+    async fn no_response_error(&self, mut client: Client, consistency: Consistency) -> ClientError {
         let address = client.address().to_owned();
         let probe = fetch::locate(&mut client, &self.target, Position::End, Consistency::Committed);
         if consistency != Consistency::Linearizable
             || !matches!(tokio::time::timeout(PROBE_MAX, probe).await, Ok(Ok(_)))
         {
-            return silent(&address);
+            return unresponsive_node_error(&address);
         }
         ClientError::Refused(Refusal {
             code: Code::Unavailable,
@@ -251,12 +251,12 @@ impl ClusterChunks {
                 chunks.next().await
             } else {
                 let within = tokio::time::timeout(self.patience, chunks.next()).await;
-                within.unwrap_or_else(|_| Err(silent("")))
+                within.unwrap_or_else(|_| Err(unresponsive_node_error("")))
             };
             self.topic_id = chunks.topic_id();
             match received {
                 Ok(Some(chunk)) => {
-                    if let Some(chunk) = self.take(chunk)? {
+                    if let Some(chunk) = self.skip_delivered_records(chunk)? {
                         return Ok(Some(chunk));
                     }
                 }
@@ -282,7 +282,7 @@ impl ClusterChunks {
 
     fn drop_replica(&mut self) -> String {
         let address = self.chunks.take().map(|(address, _)| address).unwrap_or_default();
-        self.cluster.lost(&address);
+        self.cluster.drop_connection(&address);
         if self.cluster.now().saturating_sub(self.opened) >= STEADY_MIN {
             // The replica had no new records, which is not a failure.
             self.fruitless = 0;
@@ -291,7 +291,7 @@ impl ClusterChunks {
     }
 
     /// Removes records that another replica already returned.
-    fn take(&mut self, mut chunk: Chunk) -> Result<Option<Chunk>, ClientError> {
+    fn skip_delivered_records(&mut self, mut chunk: Chunk) -> Result<Option<Chunk>, ClientError> {
         if let Some(next) = self.next {
             if chunk.next <= next {
                 return Ok(None);
@@ -343,9 +343,9 @@ impl ClusterChunks {
             fetch::open(&mut client, &self.target, options, self.topic_id, &self.selection);
         let opened = match tokio::time::timeout(OPEN_MAX, opening).await {
             Ok(opened) => opened,
-            Err(_) => Err(self.unanswered(client, options.consistency).await),
+            Err(_) => Err(self.no_response_error(client, options.consistency).await),
         };
-        let chunks = self.heard(&address, opened)?;
+        let chunks = self.record_node_outcome(&address, opened)?;
         Ok((address, chunks))
     }
 
@@ -373,10 +373,10 @@ impl ClusterChunks {
     }
 
     /// Records whether a node accepted this client or was lost, and passes its response through.
-    fn heard<T>(&self, address: &str, answer: Result<T, ClientError>) -> Result<T, ClientError> {
+    fn record_node_outcome<T>(&self, address: &str, answer: Result<T, ClientError>) -> Result<T, ClientError> {
         match &answer {
-            Ok(_) | Err(ClientError::Refused(_)) => self.cluster.let_in(address),
-            Err(ClientError::Lost { .. }) => self.cluster.lost(address),
+            Ok(_) | Err(ClientError::Refused(_)) => self.cluster.record_accepted(address),
+            Err(ClientError::Lost { .. }) => self.cluster.drop_connection(address),
             Err(_) => {}
         }
         answer
@@ -396,14 +396,14 @@ impl ClusterChunks {
         let waited = self.cluster.now().saturating_sub(self.since);
         let has_others = self.cluster.routes().replicas(&self.target).len() > 1;
         let may_pass = match &error {
-            ClientError::Refused(refusal) => self.may_pass(refusal, has_others, waited),
+            ClientError::Refused(refusal) => self.is_retriable(refusal, has_others, waited),
             // Without another replica, only an open read that follows the log is retried. Others fail immediately.
             ClientError::Unavailable { .. } | ClientError::Lost { .. } => {
                 has_others || self.is_under_way()
             }
             error => error.class() == ErrorClass::Retryable,
         };
-        if let Some(error) = self.cluster.ends_with(&error, false) {
+        if let Some(error) = self.cluster.fatal_error_after(&error, false) {
             return Err(error);
         }
         if let Some(refusal) = self.of_store.take_if(|_| may_pass && waited >= self.patience) {
@@ -415,7 +415,7 @@ impl ClusterChunks {
             return Err(self.with_deletion(error));
         }
         if let ClientError::Refused(Refusal { leader: Some(leader), .. }) = &error {
-            self.cluster.follow(&self.target, leader);
+            self.cluster.record_leader(&self.target, leader);
         }
         let asked = error.retry_after().unwrap_or_default();
         let pause = self.cluster.0.options.pauses;
@@ -429,7 +429,7 @@ impl ClusterChunks {
         self.has_begun && self.options.follow
     }
 
-    fn may_pass(&self, refusal: &Refusal, has_others: bool, waited: Duration) -> bool {
+    fn is_retriable(&self, refusal: &Refusal, has_others: bool, waited: Duration) -> bool {
         let may_be_old_news = self.fruitless <= OLD_NEWS_MAX;
         match refusal.code {
             // Another replica had these records; this one lags behind.
@@ -461,6 +461,6 @@ impl ClusterChunks {
 }
 
 /// Returns the error for a node that is connected but does not respond.
-pub(super) fn silent(address: &str) -> ClientError {
+pub(super) fn unresponsive_node_error(address: &str) -> ClientError {
     ClientError::Lost { address: address.into(), source: "the node does not answer".into() }
 }

@@ -52,7 +52,7 @@ impl ClusterClient {
             let listed = async { self.node(address).await?.groups().list().await };
             let is_only_node = addresses.len() == 1;
             let listed =
-                if is_only_node { listed.await } else { self.in_time(address, listed).await };
+                if is_only_node { listed.await } else { self.with_node_timeout(address, listed).await };
             match listed {
                 Ok(groups) => list.groups.extend(groups),
                 Err(error) => {
@@ -170,7 +170,7 @@ impl NodeFinder {
     /// while idle would have an unknown outcome.
     async fn responsive_client(&self) -> Result<Client, ClientError> {
         let client = self.client().await?;
-        match self.cluster.in_time(client.address(), client.is_ready()).await {
+        match self.cluster.with_node_timeout(client.address(), client.is_ready()).await {
             Ok(_) | Err(ClientError::Refused(_)) => Ok(client),
             Err(error) => Err(error),
         }
@@ -192,13 +192,13 @@ impl NodeFinder {
         }
         let (failures, waited) = (self.failures, now.saturating_sub(self.since));
         self.failures = failures.saturating_add(1);
-        if let Some(error) = self.cluster.ends_with(&error, false) {
+        if let Some(error) = self.cluster.fatal_error_after(&error, false) {
             return Err(error);
         }
         let hint = match &error {
             ClientError::Refused(refusal) => refusal.leader.clone(),
             ClientError::Lost { address, .. } => {
-                self.cluster.lost(address);
+                self.cluster.drop_connection(address);
                 None
             }
             _ => None,

@@ -1,9 +1,9 @@
 //! Reads and writes by key that survive leader changes. Writes carry sequence numbers, so a retried write is stored
 //! once and does not conflict with itself.
 
-use super::fetch::silent;
+use super::fetch::unresponsive_node_error;
 use super::stamp::sequence_after;
-use super::{ClusterClient, Destination};
+use super::{ClusterClient, AppendDestination};
 use crate::wire::pb::duramen::v1 as pb;
 use crate::{ClientError, Refusal, Target};
 use bytes::Bytes;
@@ -136,7 +136,7 @@ impl TopicKeys {
         target.partition = partition.unwrap_or(target.partition);
         let request =
             pb::GetKeysRequest { topic: self.topic.clone(), keys, partition, stale: is_stale };
-        let get = |to: Destination| {
+        let get = |to: AppendDestination| {
             let request = request.clone();
             async move { to.client.keys().get_keys(request).await }
         };
@@ -195,7 +195,7 @@ impl TopicKeys {
             sequence,
             no_forward: false,
         };
-        let put = |to: Destination| {
+        let put = |to: AppendDestination| {
             let request = pb::PutKeyRequest { no_forward: to.no_forward, ..request.clone() };
             async move { to.client.keys().put_key(request).await }
         };
@@ -253,7 +253,7 @@ impl TopicKeys {
         &self,
         target: &Target,
         limits: RetryLimits,
-        call: impl Fn(Destination) -> F,
+        call: impl Fn(AppendDestination) -> F,
         is_unknown: &mut bool,
     ) -> Result<A, ClientError> {
         let (cluster, mut chance) = (&self.cluster, None);
@@ -267,7 +267,7 @@ impl TopicKeys {
                     let address = to.client.address().to_owned();
                     let answer =
                         tokio::time::timeout(limits.attempt_max.min(left()), call(to)).await;
-                    match answer.unwrap_or_else(|_| Err(silent(&address))) {
+                    match answer.unwrap_or_else(|_| Err(unresponsive_node_error(&address))) {
                         Ok(answer) => return Ok(answer),
                         Err(error) => error,
                     }
@@ -275,7 +275,7 @@ impl TopicKeys {
                 Err(error) => error,
             };
             *is_unknown |= !error.is_definite();
-            if let Some(error) = cluster.ends_with(&error, *is_unknown) {
+            if let Some(error) = cluster.fatal_error_after(&error, *is_unknown) {
                 return Err(error);
             }
             let is_unanswered =
@@ -289,7 +289,7 @@ impl TopicKeys {
                     return Err(error);
                 }
             }
-            if self.learn_from(&error, target) && failures == 0 {
+            if self.update_routes_after(&error, target) && failures == 0 {
                 failures += 1;
                 continue;
             }
@@ -305,15 +305,15 @@ impl TopicKeys {
     }
 
     /// Updates the routes after an error. Returns whether the error names a new leader.
-    fn learn_from(&self, error: &ClientError, target: &Target) -> bool {
+    fn update_routes_after(&self, error: &ClientError, target: &Target) -> bool {
         match error {
             ClientError::Refused(Refusal { leader: Some(leader), .. }) => {
-                return self.cluster.follow(target, leader);
+                return self.cluster.record_leader(target, leader);
             }
-            ClientError::Lost { address, .. } => self.cluster.lost(address),
+            ClientError::Lost { address, .. } => self.cluster.drop_connection(address),
             _ => {}
         }
-        self.cluster.leaderless(target);
+        self.cluster.forget_leader(target);
         false
     }
 }

@@ -3,7 +3,7 @@
 
 use super::producer::{Delivered, ProducerOptions, QuotaListener};
 use super::window::Window;
-use super::{ClusterClient, Destination};
+use super::{ClusterClient, AppendDestination};
 use crate::{Acks, Answer, ClientError, ProducerSink, Refusal, Target};
 use bytes::Bytes;
 use duramen_guards::{Classify, ErrorClass, chance_of_machine};
@@ -30,7 +30,7 @@ pub struct Submitted {
 }
 
 /// The reason that a stream ended.
-enum End {
+enum ProduceStreamEnd {
     /// The stream ended without an error.
     Answered,
     /// The stream broke, could not be opened, or timed out.
@@ -100,25 +100,25 @@ impl Lane {
             self.is_overtaken = false;
             let destination = match self.options.follow_leader {
                 true => {
-                    self.in_time(self.cluster.clone().destination_of(&self.target.clone())).await
+                    self.before_deadline(self.cluster.clone().destination_of(&self.target.clone())).await
                 }
-                false => self.in_time(self.cluster.clone().only_destination()).await,
+                false => self.before_deadline(self.cluster.clone().only_destination()).await,
             };
             let (asked, end) = match destination {
                 Some(Ok(destination)) => {
                     let asked = destination.client.address().to_owned();
                     let end = self.stream(destination).await;
                     if self.fruitless == 0 || self.window.refusal().is_some() {
-                        self.cluster.let_in(&asked);
+                        self.cluster.record_accepted(&asked);
                     }
                     (asked, end)
                 }
-                Some(Err(error)) => (String::new(), End::Broken(error)),
-                None => (String::new(), End::Expired),
+                Some(Err(error)) => (String::new(), ProduceStreamEnd::Broken(error)),
+                None => (String::new(), ProduceStreamEnd::Expired),
             };
-            let pause = self.judge(&asked, end);
+            let pause = self.handle_stream_end(&asked, end);
             if !self.window.is_empty() {
-                let left = self.left().unwrap_or_default();
+                let left = self.time_remaining().unwrap_or_default();
                 tokio::time::sleep(pause.min(left)).await;
             }
         }
@@ -135,32 +135,32 @@ impl Lane {
     }
 
     /// Returns the time until the deadline of the oldest batch.
-    fn left(&self) -> Option<Duration> {
+    fn time_remaining(&self) -> Option<Duration> {
         Some(self.window.deadline()?.saturating_sub(self.cluster.now()))
     }
 
     /// Returns the result of `work`, or `None` if the deadline of the oldest batch passes first.
-    async fn in_time<T>(&self, work: impl Future<Output = T>) -> Option<T> {
-        let left = self.left().unwrap_or(self.options.deadline);
+    async fn before_deadline<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        let left = self.time_remaining().unwrap_or(self.options.deadline);
         tokio::time::timeout(left, work).await.ok()
     }
 
-    async fn stream(&mut self, destination: Destination) -> End {
-        let Destination { mut client, no_forward } = destination;
+    async fn stream(&mut self, destination: AppendDestination) -> ProduceStreamEnd {
+        let AppendDestination { mut client, no_forward } = destination;
         let opening = client.produce_stream(self.target.clone(), self.options.outstanding_max);
         let opened =
-            match self.in_time(tokio::time::timeout(self.options.answer_max, opening)).await {
-                None => return End::Expired,
-                Some(Err(_)) => return End::Broken(silent(client.address())),
-                Some(Ok(Err(error))) => return End::Broken(error),
+            match self.before_deadline(tokio::time::timeout(self.options.answer_max, opening)).await {
+                None => return ProduceStreamEnd::Expired,
+                Some(Err(_)) => return ProduceStreamEnd::Broken(unresponsive_node_error(client.address())),
+                Some(Ok(Err(error))) => return ProduceStreamEnd::Broken(error),
                 Some(Ok(Ok(opened))) => opened,
             };
         let (sink, acks) = opened;
-        self.converse(sink.no_forward(no_forward), acks, client.address()).await
+        self.drive_stream(sink.no_forward(no_forward), acks, client.address()).await
     }
 
     /// Sends batches and reads responses until the stream ends or no batch is left. After a refusal, it only reads.
-    async fn converse(&mut self, sink: ProducerSink, mut acks: Acks, address: &str) -> End {
+    async fn drive_stream(&mut self, sink: ProducerSink, mut acks: Acks, address: &str) -> ProduceStreamEnd {
         let mut sink = Some(sink);
         let mut heard = self.cluster.now();
         loop {
@@ -173,13 +173,13 @@ impl Lane {
                 }
             }
             if self.is_closed && self.window.is_empty() {
-                return End::Answered;
+                return ProduceStreamEnd::Answered;
             }
             let now = self.cluster.now();
             if !self.window.is_waiting() {
                 heard = now;
             }
-            let mut patience = self.left();
+            let mut patience = self.time_remaining();
             if self.options.idempotent && self.window.is_waiting() {
                 let quiet = (heard + self.options.answer_max).saturating_sub(now);
                 patience = patience.map(|left| left.min(quiet));
@@ -208,8 +208,8 @@ impl Lane {
                             // resend everything.
                             sink = None;
                         }
-                        Ok(None) => return End::Answered,
-                        Err(error) => return End::Broken(error),
+                        Ok(None) => return ProduceStreamEnd::Answered,
+                        Err(error) => return ProduceStreamEnd::Broken(error),
                     }
                 }
                 submitted = self.incoming.recv(), if has_room => match submitted {
@@ -217,10 +217,10 @@ impl Lane {
                     None => self.is_closed = true,
                 },
                 () = sleep(patience) => {
-                    return if self.left().is_some_and(|left| left.is_zero()) {
-                        End::Expired
+                    return if self.time_remaining().is_some_and(|left| left.is_zero()) {
+                        ProduceStreamEnd::Expired
                     } else {
-                        End::Broken(silent(address))
+                        ProduceStreamEnd::Broken(unresponsive_node_error(address))
                     };
                 }
             }
@@ -236,7 +236,7 @@ impl Lane {
     }
 
     /// Decides whether to retry or fail the oldest batch after a stream has ended. Returns the backoff.
-    fn judge(&mut self, asked: &str, end: End) -> Duration {
+    fn handle_stream_end(&mut self, asked: &str, end: ProduceStreamEnd) -> Duration {
         self.fruitless = self.fruitless.saturating_add(1);
         let pause = self.cluster.0.options.pauses;
         let pause = pause.pause(self.fruitless - 1, self.chance.fraction());
@@ -244,58 +244,58 @@ impl Lane {
             return Duration::ZERO;
         }
         let error = match (self.window.refusal().cloned(), end) {
-            (_, End::Expired) => {
+            (_, ProduceStreamEnd::Expired) => {
                 let after = self.options.deadline;
                 let definite = !self.window.is_unknown();
                 let source = self.last_error.take().map(Into::into);
-                self.cluster.lost(asked);
+                self.cluster.drop_connection(asked);
                 self.give_up(ClientError::Deadline { after, definite, source });
                 return Duration::ZERO;
             }
             (Some(refusal), _) => ClientError::Refused(refusal),
-            (None, End::Broken(error)) => error,
-            (None, End::Answered) => {
+            (None, ProduceStreamEnd::Broken(error)) => error,
+            (None, ProduceStreamEnd::Answered) => {
                 let source = "it ended before everything was answered".into();
                 ClientError::Lost { address: asked.into(), source }
             }
         };
-        if let Some(error) = self.cluster.ends_with(&error, self.window.is_unknown()) {
+        if let Some(error) = self.cluster.fatal_error_after(&error, self.window.is_unknown()) {
             self.give_up(error);
             return Duration::ZERO;
         }
-        if !self.may_go_again(&error) {
+        if !self.may_resend(&error) {
             self.give_up(error);
             return Duration::ZERO;
         }
         self.last_error = Some(duramen_model::with_causes(&error));
-        if self.left().is_some_and(|left| left.is_zero()) {
+        if self.time_remaining().is_some_and(|left| left.is_zero()) {
             // If every attempt fails immediately, the deadline never passes during a wait, so check it here.
-            return self.judge(asked, End::Expired);
+            return self.handle_stream_end(asked, ProduceStreamEnd::Expired);
         }
         match &error {
             ClientError::Refused(Refusal { leader: Some(leader), .. })
                 if leader.address != asked =>
             {
-                let is_news = self.cluster.follow(&self.target, leader);
+                let is_news = self.cluster.record_leader(&self.target, leader);
                 if is_news && self.fruitless <= HINTS_MAX { Duration::ZERO } else { pause }
             }
             ClientError::Refused(refusal) => {
                 // The node refused although it names itself as the leader: other nodes may know better.
                 if refusal.code == Code::Unavailable || refusal.leader.is_some() {
-                    self.cluster.leaderless(&self.target);
+                    self.cluster.forget_leader(&self.target);
                 }
                 refusal.retry_after.map_or(pause, |after| after.max(pause))
             }
             _ => {
-                self.cluster.lost(asked);
-                self.cluster.leaderless(&self.target);
+                self.cluster.drop_connection(asked);
+                self.cluster.forget_leader(&self.target);
                 pause
             }
         }
     }
 
     /// Returns whether the oldest batch may be resent after this error.
-    fn may_go_again(&self, error: &ClientError) -> bool {
+    fn may_resend(&self, error: &ClientError) -> bool {
         let is_safe = self.options.idempotent || !self.window.is_unknown() && !self.is_overtaken;
         let may_pass = match error {
             ClientError::Refused(refusal) if refusal.leader.is_some() => self.options.follow_leader,
@@ -361,7 +361,7 @@ fn producer_id(chance: &mut Chance) -> i64 {
 }
 
 /// Returns the error for a node that is connected but does not respond.
-fn silent(address: &str) -> ClientError {
+fn unresponsive_node_error(address: &str) -> ClientError {
     ClientError::Lost { address: address.into(), source: "the node does not answer".into() }
 }
 

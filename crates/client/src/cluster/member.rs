@@ -1,6 +1,6 @@
 //! A consumer group member that keeps its membership when the group's coordinator changes.
 
-use super::fetch::{OPEN_MAX, silent};
+use super::fetch::{OPEN_MAX, unresponsive_node_error};
 use super::groups::NodeFinder;
 use super::{ClientError, ClusterClient, Target};
 use crate::wire::pb::duramen::v1 as pb;
@@ -38,12 +38,12 @@ pub struct GroupMember {
     finder: NodeFinder,
     asked: JoinAs,
     /// The join attempt in progress, if any. It is a task, so it continues if the caller's future is dropped.
-    opening: JoinSet<Result<Stream, ClientError>>,
-    stream: Option<Stream>,
+    opening: JoinSet<Result<GroupMemberStream, ClientError>>,
+    stream: Option<GroupMemberStream>,
 }
 
 #[derive(Debug)]
-struct Stream {
+struct GroupMemberStream {
     address: String,
     requests: mpsc::Sender<pb::MemberRequest>,
     events: Streaming<pb::MemberEvent>,
@@ -142,7 +142,7 @@ impl GroupMember {
 
     /// Leaves the group, and waits briefly until the partitions can be reassigned to other members.
     pub async fn leave(self) {
-        let Some(Stream { requests, mut events, .. }) = self.stream else { return };
+        let Some(GroupMemberStream { requests, mut events, .. }) = self.stream else { return };
         drop(requests);
         let ended = async { while let Ok(Some(_)) = events.message().await {} };
         // If this times out, closing the connection also removes the member.
@@ -150,7 +150,7 @@ impl GroupMember {
     }
 }
 
-async fn open(finder: NodeFinder, asked: JoinAs) -> Result<Stream, ClientError> {
+async fn open(finder: NodeFinder, asked: JoinAs) -> Result<GroupMemberStream, ClientError> {
     let client = finder.client().await?;
     let (requests, to_node) = mpsc::channel(REQUESTS_WAITING_MAX);
     // Cannot fail: the channel is empty, and its receiver exists.
@@ -158,6 +158,6 @@ async fn open(finder: NodeFinder, asked: JoinAs) -> Result<Stream, ClientError> 
     let _ = requests.try_send(first);
     let address = client.address().to_owned();
     let joined = tokio::time::timeout(OPEN_MAX, client.groups().join(to_node)).await;
-    let events = joined.unwrap_or_else(|_| Err(silent(&address)))?;
-    Ok(Stream { address, requests, events })
+    let events = joined.unwrap_or_else(|_| Err(unresponsive_node_error(&address)))?;
+    Ok(GroupMemberStream { address, requests, events })
 }

@@ -46,10 +46,10 @@ const EACH_NODE_MAX: Duration = Duration::from_secs(5);
 
 /// A client of a cluster. Clones share the connections and the cached metadata.
 #[derive(Debug, Clone)]
-pub struct ClusterClient(Arc<Shared>);
+pub struct ClusterClient(Arc<ClusterClientState>);
 
 #[derive(Debug)]
-struct Shared {
+struct ClusterClientState {
     seeds: Vec<String>,
     /// Whether the client probes its seeds for a node that can serve. Only set if there are several seeds.
     chooses_node: bool,
@@ -59,7 +59,7 @@ struct Shared {
     clock: Arc<dyn Clock>,
     traceparent: Option<String>,
     routes: Mutex<Routes>,
-    nodes: Mutex<HashMap<String, Node>>,
+    nodes: Mutex<HashMap<String, NodeConnectionState>>,
     /// The round-robin counter for choosing a replica.
     turn: AtomicUsize,
     /// The round-robin counter for choosing the node to fetch metadata from.
@@ -68,7 +68,7 @@ struct Shared {
     key_writers: Mutex<HashMap<Target, Vec<(i64, i32)>>>,
 }
 
-impl Shared {
+impl ClusterClientState {
     fn new(
         addresses: &[String],
         options: ClusterOptions,
@@ -92,7 +92,7 @@ impl Shared {
 }
 
 #[derive(Debug)]
-struct Node {
+struct NodeConnectionState {
     breaker: Breaker,
     client: Option<Client>,
     /// The permanent TLS failure of the last contact with the node, if there was one.
@@ -103,7 +103,7 @@ struct Node {
 
 /// A node to send appends to.
 #[derive(Debug)]
-struct Destination {
+struct AppendDestination {
     client: Client,
     /// Whether the node must refuse requests if it is not the leader, so that this client learns the leader.
     no_forward: bool,
@@ -133,10 +133,10 @@ impl ClusterClient {
         traceparent: Option<String>,
     ) -> Result<Self, ClientError> {
         let clock = Arc::new(SystemClock::new());
-        let shared = Shared::new(addresses, options, traceparent, clock);
-        let cluster = Self(Arc::new(Shared { chooses_node: addresses.len() > 1, ..shared }));
+        let shared = ClusterClientState::new(addresses, options, traceparent, clock);
+        let cluster = Self(Arc::new(ClusterClientState { chooses_node: addresses.len() > 1, ..shared }));
         cluster.choose_node(0).await;
-        cluster.learn_cluster().await
+        cluster.load_initial_metadata().await
     }
 
     async fn connect_with_clock(
@@ -145,13 +145,13 @@ impl ClusterClient {
         traceparent: Option<String>,
         clock: Arc<dyn Clock>,
     ) -> Result<Self, ClientError> {
-        Self(Arc::new(Shared::new(addresses, options, traceparent, clock))).learn_cluster().await
+        Self(Arc::new(ClusterClientState::new(addresses, options, traceparent, clock))).load_initial_metadata().await
     }
 
-    async fn learn_cluster(self) -> Result<Self, ClientError> {
+    async fn load_initial_metadata(self) -> Result<Self, ClientError> {
         self.any().await?;
         self.refresh().await;
-        match self.turned_away(false) {
+        match self.fatal_tls_error(false) {
             Some(error) => Err(error),
             None => Ok(self),
         }
@@ -306,7 +306,7 @@ impl ClusterClient {
         for address in others {
             // If a leader is unreachable, keep the first node's description of its partitions.
             let request = async { self.node(address).await?.describe(topic).await };
-            if let Ok(described) = self.in_time(address, request).await {
+            if let Ok(described) = self.with_node_timeout(address, request).await {
                 add(described, Some(address));
             }
         }
@@ -328,7 +328,7 @@ impl ClusterClient {
         let address = client.address().to_owned();
         match tokio::time::timeout(METADATA_MAX, client.metadata(Vec::new())).await {
             Ok(Ok(mut metadata)) => {
-                self.let_in(&address);
+                self.record_accepted(&address);
                 if let [alone] = &mut metadata.nodes[..] {
                     // Behind a forwarded port, the node's own address may be unreachable from here.
                     alone.rpc_addr = address;
@@ -338,16 +338,16 @@ impl ClusterClient {
                 Ok(is_whole)
             }
             Ok(Err(error @ ClientError::Refused(_))) => {
-                self.let_in(&address);
+                self.record_accepted(&address);
                 Err(error)
             }
             Ok(Err(error)) => {
-                self.met(&error);
-                self.lost(&address);
+                self.record_tls_rejection(&error);
+                self.drop_connection(&address);
                 Err(error)
             }
             Err(_) => {
-                self.lost(&address);
+                self.drop_connection(&address);
                 Ok(false)
             }
         }
@@ -364,13 +364,13 @@ impl ClusterClient {
 
     /// Applies a timeout to a request that is one of several to different nodes, so that a hung node does not block the
     /// others.
-    async fn in_time<T>(
+    async fn with_node_timeout<T>(
         &self,
         address: &str,
         request: impl Future<Output = Result<T, ClientError>>,
     ) -> Result<T, ClientError> {
         tokio::time::timeout(EACH_NODE_MAX, request).await.unwrap_or_else(|_| {
-            self.lost(address);
+            self.drop_connection(address);
             let source = "the node does not respond".into();
             Err(ClientError::Unavailable { address: address.into(), source })
         })
@@ -384,7 +384,7 @@ impl ClusterClient {
     }
 
     /// Remembers a permanent TLS failure, if the error is one.
-    fn met(&self, error: &ClientError) {
+    fn record_tls_rejection(&self, error: &ClientError) {
         if let ClientError::Unavailable { address, .. } | ClientError::Lost { address, .. } = error
             && let Some(turned_away) = error.turned_away()
             && let Some(node) = self.nodes().get_mut(address)
@@ -394,7 +394,7 @@ impl ClusterClient {
     }
 
     /// Remembers that a node accepted this client.
-    fn let_in(&self, address: &str) {
+    fn record_accepted(&self, address: &str) {
         if let Some(node) = self.nodes().get_mut(address) {
             node.turned_away = None;
         }
@@ -402,17 +402,17 @@ impl ClusterClient {
 
     /// Records a permanent TLS failure, then returns the error of [`ClusterClient::turned_away`], if any. Returns
     /// `None` for a refusal, because that node accepted this client.
-    fn ends_with(&self, error: &ClientError, is_unknown: bool) -> Option<ClientError> {
+    fn fatal_error_after(&self, error: &ClientError, is_unknown: bool) -> Option<ClientError> {
         if matches!(error, ClientError::Refused(_)) {
             return None;
         }
-        self.met(error);
-        self.turned_away(is_unknown)
+        self.record_tls_rejection(error);
+        self.fatal_tls_error(is_unknown)
     }
 
     /// Returns a final error if TLS has failed permanently with every known node, because retries would not help.
     /// `is_unknown` says that a request was sent and got no response.
-    fn turned_away(&self, is_unknown: bool) -> Option<ClientError> {
+    fn fatal_tls_error(&self, is_unknown: bool) -> Option<ClientError> {
         let addresses = self.addresses();
         let nodes = self.nodes();
         let turned_away = |address: &String| nodes.get(address)?.turned_away.clone();
@@ -426,7 +426,7 @@ impl ClusterClient {
 
     /// Returns the destination for appends: the leader if it is known, or else any node, which may redirect or forward
     /// them.
-    async fn destination_of(&self, target: &Target) -> Result<Destination, ClientError> {
+    async fn destination_of(&self, target: &Target) -> Result<AppendDestination, ClientError> {
         let mut unreachable = None;
         for is_fresh in [false, true] {
             if is_fresh {
@@ -435,24 +435,24 @@ impl ClusterClient {
             let leader = self.routes().leader(target);
             if let Some(leader) = leader.filter(|leader| unreachable.as_ref() != Some(leader)) {
                 match self.node(&leader).await {
-                    Ok(client) => return Ok(Destination { client, no_forward: true }),
+                    Ok(client) => return Ok(AppendDestination { client, no_forward: true }),
                     Err(_) => unreachable = Some(leader),
                 }
             }
         }
-        let client = self.next_of(target).await?;
-        Ok(Destination { client, no_forward: unreachable.is_none() })
+        let client = self.connect_next_replica(target).await?;
+        Ok(AppendDestination { client, no_forward: unreachable.is_none() })
     }
 
     /// Returns the destination for appends when leaders are not followed: the first seed, which refuses them if it is
     /// not the leader.
-    async fn only_destination(&self) -> Result<Destination, ClientError> {
+    async fn only_destination(&self) -> Result<AppendDestination, ClientError> {
         let address = self.0.seeds.first().cloned().unwrap_or_default();
-        Ok(Destination { client: self.node(&address).await?, no_forward: true })
+        Ok(AppendDestination { client: self.node(&address).await?, no_forward: true })
     }
 
     /// Connects to the replicas of a partition in turn, or to all nodes if none is known.
-    async fn next_of(&self, target: &Target) -> Result<Client, ClientError> {
+    async fn connect_next_replica(&self, target: &Target) -> Result<Client, ClientError> {
         let replicas = self.routes().replicas(target);
         let replicas = if replicas.is_empty() { self.addresses() } else { replicas };
         let turn = self.0.turn.fetch_add(1, Ordering::Relaxed);
@@ -471,7 +471,7 @@ impl ClusterClient {
             if nodes.len() >= CONNECTIONS_MAX {
                 nodes.retain(|known, _| known == address);
             }
-            let node = nodes.entry(address.into()).or_insert_with(|| Node {
+            let node = nodes.entry(address.into()).or_insert_with(|| NodeConnectionState {
                 breaker: self.breaker(address),
                 client: None,
                 turned_away: None,
@@ -500,7 +500,7 @@ impl ClusterClient {
             }
             Err(error) => {
                 permit.failed();
-                self.met(&error);
+                self.record_tls_rejection(&error);
                 Err(error)
             }
         }
@@ -516,7 +516,7 @@ impl ClusterClient {
     }
 
     /// Drops a connection that broke, or on which the node does not respond.
-    fn lost(&self, address: &str) {
+    fn drop_connection(&self, address: &str) {
         if let Some(node) = self.nodes().get_mut(address) {
             node.client = None;
             node.lost_at = Some(self.now());
@@ -524,12 +524,12 @@ impl ClusterClient {
     }
 
     /// Forgets the leader of a partition.
-    fn leaderless(&self, target: &Target) {
+    fn forget_leader(&self, target: &Target) {
         self.routes().leaderless(target);
     }
 
     /// Records the leader of a partition. Returns whether the route changed.
-    fn follow(&self, target: &Target, leader: &LeaderHint) -> bool {
+    fn record_leader(&self, target: &Target, leader: &LeaderHint) -> bool {
         self.routes().follow(target, leader)
     }
 
@@ -537,7 +537,7 @@ impl ClusterClient {
         self.0.routes.lock()
     }
 
-    fn nodes(&self) -> MutexGuard<'_, HashMap<String, Node>> {
+    fn nodes(&self) -> MutexGuard<'_, HashMap<String, NodeConnectionState>> {
         self.0.nodes.lock()
     }
 

@@ -16,7 +16,7 @@ pub struct Window<R> {
     /// The producer id, if the producer is idempotent.
     producer: Option<i64>,
     next_sequence: i32,
-    batches: VecDeque<Pending<R>>,
+    batches: VecDeque<UnackedBatch<R>>,
     /// The number of batches at the front of the queue that were sent on the current stream.
     sent: usize,
     /// The number of sent batches that were refused on the current stream. Stored batches are no longer in the queue.
@@ -24,7 +24,7 @@ pub struct Window<R> {
 }
 
 #[derive(Debug)]
-struct Pending<R> {
+struct UnackedBatch<R> {
     batch: Bytes,
     records: u32,
     /// The time at which the batch is given up.
@@ -37,7 +37,7 @@ struct Pending<R> {
     reply: R,
 }
 
-impl<R> Pending<R> {
+impl<R> UnackedBatch<R> {
     fn is_unknown(&self) -> bool {
         self.is_maybe_stored || self.is_open
     }
@@ -77,7 +77,7 @@ impl<R> Window<R> {
     /// Adds a batch of `records` records behind all others.
     pub fn push(&mut self, batch: Bytes, records: u32, deadline: Duration, reply: R) {
         let batch = self.stamped(batch, records);
-        self.batches.push_back(Pending {
+        self.batches.push_back(UnackedBatch {
             batch,
             records,
             deadline,
@@ -141,7 +141,7 @@ impl<R> Window<R> {
 
     /// Returns whether the oldest batch may have been stored.
     pub fn is_unknown(&self) -> bool {
-        self.batches.front().is_some_and(Pending::is_unknown)
+        self.batches.front().is_some_and(UnackedBatch::is_unknown)
     }
 
     /// Returns the deadline of the oldest batch.
@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[derive(Debug, Clone)]
-    enum Step {
+    enum WindowTestStep {
         Push,
         Send,
         Store,
@@ -255,8 +255,8 @@ mod tests {
         #[test]
         fn a_batch_that_a_server_may_have_keeps_its_number_and_order_holds(
             steps in proptest::collection::vec(prop_oneof![
-                Just(Step::Push), Just(Step::Send), Just(Step::Store),
-                any::<bool>().prop_map(Step::Refuse), Just(Step::Begin), Just(Step::GiveUp),
+                Just(WindowTestStep::Push), Just(WindowTestStep::Send), Just(WindowTestStep::Store),
+                any::<bool>().prop_map(WindowTestStep::Refuse), Just(WindowTestStep::Begin), Just(WindowTestStep::GiveUp),
             ], 1..120),
         ) {
             let mut window = Window::new(Some(0));
@@ -267,24 +267,24 @@ mod tests {
             let mut on_stream: VecDeque<u32> = VecDeque::new();
             for step in steps {
                 match step {
-                    Step::Push => {
+                    WindowTestStep::Push => {
                         let bytes = batch(1, &pushed.to_be_bytes()).freeze();
                         window.push(bytes, 1, Duration::ZERO, pushed);
                         pushed += 1;
                     }
-                    Step::Send => if let Some(bytes) = window.send() {
+                    WindowTestStep::Send => if let Some(bytes) = window.send() {
                         let number = u32::from_be_bytes(bytes[61..65].try_into().unwrap());
                         let name = stamped(&bytes);
                         prop_assert_eq!(*names.entry(number).or_insert(name), name);
                         prop_assert!(on_stream.back().is_none_or(|last| *last < number));
                         on_stream.push_back(number);
                     },
-                    Step::Store => {
+                    WindowTestStep::Store => {
                         let acknowledged = window.stored();
                         prop_assert_eq!(acknowledged, on_stream.pop_front());
                         if let Some(number) = acknowledged { names.remove(&number); }
                     }
-                    Step::Refuse(definite) => {
+                    WindowTestStep::Refuse(definite) => {
                         let was_unknown = window.batches.get(window.refused)
                             .is_some_and(|pending| pending.is_maybe_stored);
                         window.refused(refusal(definite));
@@ -292,8 +292,8 @@ mod tests {
                             names.remove(&number);
                         }
                     }
-                    Step::Begin => { window.begin(); on_stream.clear(); }
-                    Step::GiveUp => {
+                    WindowTestStep::Begin => { window.begin(); on_stream.clear(); }
+                    WindowTestStep::GiveUp => {
                         generation += 1;
                         for given_up in window.give_up(generation) {
                             prop_assert_eq!(

@@ -67,12 +67,12 @@ pub struct NotBegun;
 
 /// Works on the messages of one queue; see [`ClusterClient::worker`].
 pub struct Worker {
-    source: Source,
+    source: WorkerQueueSource,
     stop: Pin<Box<dyn Future<Output = ()> + Send>>,
 }
 
 /// The queue that a worker leases messages from, with its lease settings.
-struct Source {
+struct WorkerQueueSource {
     cluster: ClusterClient,
     namespace: String,
     queue: String,
@@ -85,7 +85,7 @@ impl ClusterClient {
     pub fn worker(&self, namespace: impl Into<String>, queue: impl Into<String>) -> Worker {
         let (cluster, namespace, queue) = (self.clone(), namespace.into(), queue.into());
         let (concurrency, lease) = (1, Duration::from_secs(30));
-        let source = Source { cluster, namespace, queue, concurrency, lease };
+        let source = WorkerQueueSource { cluster, namespace, queue, concurrency, lease };
         Worker { source, stop: Box::pin(std::future::pending()) }
     }
 }
@@ -172,7 +172,7 @@ impl Worker {
                         && let Ok(Ok(late)) = tokio::time::timeout(LAST_ANSWER_MAX, asking).await
                     {
                         for delivered in &late {
-                            working.spawn(source.held(delivered).release());
+                            working.spawn(source.to_leased_message(delivered).release());
                         }
                     }
                     break;
@@ -182,7 +182,7 @@ impl Worker {
                 answer = &mut asking, if busy < concurrency => answer?,
             };
             for delivered in messages {
-                let held = source.held(&delivered);
+                let held = source.to_leased_message(&delivered);
                 let message = delivered.message.unwrap_or_default();
                 let job = Job {
                     id: delivered.id,
@@ -200,8 +200,8 @@ impl Worker {
     }
 }
 
-impl Source {
-    fn held(&self, delivered: &pb::DeliveredMessage) -> LeasedMessage {
+impl WorkerQueueSource {
+    fn to_leased_message(&self, delivered: &pb::DeliveredMessage) -> LeasedMessage {
         let trace = delivered.message.as_ref().map(|message| message.traceparent.clone());
         LeasedMessage {
             cluster: self.cluster.clone(),

@@ -17,7 +17,7 @@ use tokio_rustls::client::TlsStream;
 use tonic::transport::{Channel, Endpoint, Uri};
 use tower::service_fn;
 
-type Failed = Box<dyn Error + Send + Sync>;
+type DialError = Box<dyn Error + Send + Sync>;
 
 /// The HTTP/2 flow-control window of a stream between nodes, in bytes.
 const STREAM_WINDOW: u32 = 4 << 20;
@@ -68,7 +68,7 @@ pub fn connect<'a>(
     endpoint: Endpoint,
     address: &'a str,
     tls: Option<&'a ClientTls>,
-) -> Pin<Box<dyn Future<Output = Result<Channel, Failed>> + Send + 'a>> {
+) -> Pin<Box<dyn Future<Output = Result<Channel, DialError>> + Send + 'a>> {
     Box::pin(open_channel(endpoint, address, tls))
 }
 
@@ -76,18 +76,18 @@ async fn open_channel(
     endpoint: Endpoint,
     address: &str,
     tls: Option<&ClientTls>,
-) -> Result<Channel, Failed> {
+) -> Result<Channel, DialError> {
     let Some(tls) = tls else { return Ok(endpoint.connect().await?) };
     let origin: Uri = format!("https://{address}").parse()?;
     let (tls, address) = (tls.clone(), address.to_owned());
     let connector = service_fn(move |_: Uri| {
         let (tls, address) = (tls.clone(), address.clone());
-        async move { secured(&address, &tls).await.map(TokioIo::new) }
+        async move { connect_tls(&address, &tls).await.map(TokioIo::new) }
     });
     Ok(endpoint.origin(origin).connect_with_connector(connector).await?)
 }
 
-async fn secured(address: &str, tls: &ClientTls) -> io::Result<Revocable<TlsStream<ReadAhead>>> {
+async fn connect_tls(address: &str, tls: &ClientTls) -> io::Result<Revocable<TlsStream<ReadAhead>>> {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     let host = host.trim_start_matches('[').trim_end_matches(']');
     let name = ServerName::try_from(host.to_owned())

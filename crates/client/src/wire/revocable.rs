@@ -21,7 +21,7 @@ impl<S> Revocable<S> {
         Self { stream, no_more: Box::pin(no_more), why: None }
     }
 
-    fn may_go_on(&mut self, cx: &mut Context<'_>) -> Result<()> {
+    fn check_not_revoked(&mut self, cx: &mut Context<'_>) -> Result<()> {
         if self.why.is_none()
             && let Poll::Ready(why) = self.no_more.as_mut().poll(cx)
         {
@@ -43,7 +43,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Revocable<S> {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<Result<()>> {
-        self.may_go_on(cx)?;
+        self.check_not_revoked(cx)?;
         Pin::new(&mut self.stream).poll_read(cx, buffer).map_err(TlsRejection::told)
     }
 }
@@ -54,7 +54,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Revocable<S> {
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<Result<usize>> {
-        self.may_go_on(cx)?;
+        self.check_not_revoked(cx)?;
         Pin::new(&mut self.stream).poll_write(cx, bytes)
     }
 
@@ -63,7 +63,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Revocable<S> {
         cx: &mut Context<'_>,
         parts: &[IoSlice<'_>],
     ) -> Poll<Result<usize>> {
-        self.may_go_on(cx)?;
+        self.check_not_revoked(cx)?;
         Pin::new(&mut self.stream).poll_write_vectored(cx, parts)
     }
 

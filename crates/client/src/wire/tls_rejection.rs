@@ -50,7 +50,7 @@ impl TlsRejection {
     pub fn found_in(error: &(dyn Error + 'static)) -> Option<Self> {
         let mut next = Some(error);
         while let Some(error) = next {
-            if let Some(found) = Self::is(error) {
+            if let Some(found) = Self::from_single_error(error) {
                 return Some(found);
             }
             next = error.source();
@@ -58,7 +58,7 @@ impl TlsRejection {
         None
     }
 
-    fn is(error: &(dyn Error + 'static)) -> Option<Self> {
+    fn from_single_error(error: &(dyn Error + 'static)) -> Option<Self> {
         if let Some(found) = error.downcast_ref::<Self>() {
             return Some(found.clone());
         }

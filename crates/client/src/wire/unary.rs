@@ -202,10 +202,10 @@ mod tests {
     use tonic::{Code, Request, Response, Status};
 
     /// Responds with the arguments and the metadata of the request.
-    struct Echo;
+    struct UnaryEchoService;
 
     #[tonic::async_trait]
-    impl Plugin for Echo {
+    impl Plugin for UnaryEchoService {
         async fn r#do(&self, request: Request<DoRequest>) -> Result<Response<DoResponse>, Status> {
             let (metadata, extensions, request) = request.into_parts();
             let text = request.arguments.join(" ");
@@ -231,13 +231,13 @@ mod tests {
     /// Calls `Do` through tonic's own, typed code.
     async fn call_typed(message: impl Message + 'static) -> Result<Response<DoResponse>, Status> {
         let path = PathAndQuery::from_static("/duramen.plugin.v1.Plugin/Do");
-        let mut grpc = tonic::client::Grpc::new(PluginServer::new(Echo));
+        let mut grpc = tonic::client::Grpc::new(PluginServer::new(UnaryEchoService));
         grpc.unary(Request::new(message), path, LeanCodec::default()).await
     }
 
     #[tokio::test]
     async fn messages_metadata_and_errors_arrive() {
-        let mut client = PluginClient::new(PluginServer::new(Echo));
+        let mut client = PluginClient::new(PluginServer::new(UnaryEchoService));
         let mut request = Request::new(hello());
         request.metadata_mut().insert("color", "green".parse().unwrap());
         let response = client.r#do(request).await.unwrap();
@@ -260,12 +260,12 @@ mod tests {
 
     #[tokio::test]
     async fn the_servers_size_limits_apply() {
-        let server = PluginServer::new(Echo).max_decoding_message_size(4);
+        let server = PluginServer::new(UnaryEchoService).max_decoding_message_size(4);
         let status = PluginClient::new(server).r#do(hello()).await.unwrap_err();
         assert_eq!(status.code(), Code::OutOfRange);
         assert!(status.message().contains("decoded message"), "{status}");
 
-        let server = PluginServer::new(Echo).max_encoding_message_size(4);
+        let server = PluginServer::new(UnaryEchoService).max_encoding_message_size(4);
         let status = PluginClient::new(server).r#do(hello()).await.unwrap_err();
         assert_eq!(status.code(), Code::OutOfRange);
         assert!(status.message().contains("encoded message"), "{status}");

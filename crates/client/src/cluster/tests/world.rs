@@ -14,7 +14,7 @@ use tokio_stream::{Stream, StreamExt};
 use tonic::{Code, Request, Response, Status, Streaming};
 use tonic_types::{ErrorDetails, StatusExt};
 
-type Answers<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+type ScriptedResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 /// The fault to inject into the next append that a leader receives.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -70,12 +70,12 @@ pub struct State {
 }
 
 /// The stop signal and the thread of a running node.
-type Running = (oneshot::Sender<()>, std::thread::JoinHandle<()>);
+type ScriptedNodeHandle = (oneshot::Sender<()>, std::thread::JoinHandle<()>);
 
 #[derive(Clone)]
 pub struct World {
     pub state: Arc<Mutex<State>>,
-    stops: Arc<Mutex<BTreeMap<u32, Running>>>,
+    stops: Arc<Mutex<BTreeMap<u32, ScriptedNodeHandle>>>,
 }
 
 impl World {
@@ -128,7 +128,7 @@ impl World {
     fn run(&self, node: u32, listener: std::net::TcpListener) {
         listener.set_nonblocking(true).unwrap();
         let (stop, stopped) = oneshot::channel();
-        let served = Scripted { node, world: self.clone() };
+        let served = ScriptedClusterNode { node, world: self.clone() };
         let thread = std::thread::spawn(move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
             let runtime = runtime.unwrap();
@@ -199,19 +199,19 @@ impl State {
 }
 
 #[derive(Clone)]
-struct Scripted {
+struct ScriptedClusterNode {
     node: u32,
     world: World,
 }
 
-enum Reaction {
+enum ScriptedProduceAction {
     Answer(pb::ProduceResponse),
     End,
     Hang,
 }
 
-impl Scripted {
-    fn append(&self, request: &pb::ProduceRequest) -> Reaction {
+impl ScriptedClusterNode {
+    fn append(&self, request: &pb::ProduceRequest) -> ScriptedProduceAction {
         let mut state = self.world.lock();
         let refused = |code: Code, message: &str, retry_after_ms, leader| {
             let (message, definite) = (message.to_owned(), true);
@@ -225,7 +225,7 @@ impl Scripted {
                 ..Default::default()
             });
             let correlation_id = request.correlation_id;
-            Reaction::Answer(pb::ProduceResponse { correlation_id, error, ..Default::default() })
+            ScriptedProduceAction::Answer(pb::ProduceResponse { correlation_id, error, ..Default::default() })
         };
         if let Some((left, elected)) = state.election {
             if left > 0 {
@@ -257,9 +257,9 @@ impl Scripted {
             Err(why) => return refused(Code::FailedPrecondition, why, 0, None),
         };
         match fault {
-            Some(Fault::StoreAndEnd) => Reaction::End,
-            Some(Fault::StoreAndHang) => Reaction::Hang,
-            _ => Reaction::Answer(pb::ProduceResponse {
+            Some(Fault::StoreAndEnd) => ScriptedProduceAction::End,
+            Some(Fault::StoreAndHang) => ScriptedProduceAction::Hang,
+            _ => ScriptedProduceAction::Answer(pb::ProduceResponse {
                 correlation_id: request.correlation_id,
                 base_offset,
                 record_count: sequences(&request.batch).unwrap(),
@@ -271,9 +271,9 @@ impl Scripted {
 }
 
 #[tonic::async_trait]
-impl Log for Scripted {
-    type ProduceStream = Answers<pb::ProduceResponse>;
-    type FetchStream = Answers<pb::FetchResponse>;
+impl Log for ScriptedClusterNode {
+    type ProduceStream = ScriptedResponseStream<pb::ProduceResponse>;
+    type FetchStream = ScriptedResponseStream<pb::FetchResponse>;
 
     #[allow(clippy::disallowed_methods, reason = "a task of a test")]
     async fn produce(
@@ -287,9 +287,9 @@ impl Log for Scripted {
         tokio::spawn(async move {
             while let Some(Ok(request)) = requests.next().await {
                 match node.append(&request) {
-                    Reaction::Answer(answer) => answers.send(Ok(answer)).await.unwrap_or(()),
-                    Reaction::End => return,
-                    Reaction::Hang => std::future::pending().await,
+                    ScriptedProduceAction::Answer(answer) => answers.send(Ok(answer)).await.unwrap_or(()),
+                    ScriptedProduceAction::End => return,
+                    ScriptedProduceAction::Hang => std::future::pending().await,
                 }
             }
         });
@@ -417,9 +417,9 @@ fn described(name: String, leader: u32) -> pb::TopicDescription {
 macro_rules! unscripted {
     ($($name:ident: $request:ident -> $response:ident;)*) => {
         #[tonic::async_trait]
-        impl AdminService for Scripted {
-            type HoldStream = Answers<pb::HoldResponse>;
-            type ReadCutStream = Answers<pb::FetchResponse>;
+        impl AdminService for ScriptedClusterNode {
+            type HoldStream = ScriptedResponseStream<pb::HoldResponse>;
+            type ReadCutStream = ScriptedResponseStream<pb::FetchResponse>;
 
             async fn hold(
                 &self,

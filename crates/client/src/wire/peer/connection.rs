@@ -110,7 +110,7 @@ impl PeerClient {
     pub async fn join(&mut self, asked: pb::JoinRequest) -> Result<pb::JoinResponse, ClientError> {
         let call = self.request(asked);
         let call = self.grpc.join(call);
-        Ok(answered(self.timeout, &self.address, call).await?.into_inner())
+        Ok(call_with_timeout(self.timeout, &self.address, call).await?.into_inner())
     }
 
     /// Forwards a command for the catalogue.
@@ -123,7 +123,7 @@ impl PeerClient {
     ) -> Result<pb::ChangeResponse, ClientError> {
         let call = self.request(asked);
         let call = self.grpc.change(call);
-        Ok(answered(self.timeout, &self.address, call).await?.into_inner())
+        Ok(call_with_timeout(self.timeout, &self.address, call).await?.into_inner())
     }
 
     /// Requests the end offsets of partitions that the node leads.
@@ -133,7 +133,7 @@ impl PeerClient {
     pub async fn ends(&mut self, asked: pb::EndsRequest) -> Result<pb::EndsResponse, ClientError> {
         let call = self.request(asked);
         let call = self.grpc.ends(call);
-        Ok(answered(self.timeout, &self.address, call).await?.into_inner())
+        Ok(call_with_timeout(self.timeout, &self.address, call).await?.into_inner())
     }
 
     /// Introduces this node, then sends `frames` as they come. Resolves once the
@@ -150,12 +150,12 @@ impl PeerClient {
         let frames = tokio_stream::once(first).chain(ReceiverStream::new(frames));
         let call = self.request(frames);
         let call = self.grpc.exchange(call);
-        let notices = answered(self.timeout, &self.address, call).await?.into_inner();
+        let notices = call_with_timeout(self.timeout, &self.address, call).await?.into_inner();
         Ok(Notices { address: self.address.clone(), notices, takes_commits: false })
     }
 }
 
-async fn answered<T>(
+async fn call_with_timeout<T>(
     timeout: Duration,
     address: &str,
     call: impl Future<Output = Result<T, Status>>,
