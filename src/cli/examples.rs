@@ -386,14 +386,14 @@ const EXAMPLES: &[(&str, &str)] = &[
 ];
 
 /// Adds the examples to the help of the command and of all its subcommands.
-pub fn added_to(command: Command) -> Command {
+pub fn add_examples(command: Command) -> Command {
     EXAMPLES.iter().fold(command, |command, (words, examples)| {
         let words: Vec<&str> = words.split_whitespace().collect();
-        added_at(command, &words, examples)
+        add_examples_at(command, &words, examples)
     })
 }
 
-fn added_at(command: Command, words: &[&str], examples: &str) -> Command {
+fn add_examples_at(command: Command, words: &[&str], examples: &str) -> Command {
     match words {
         [] => {
             let before = command.get_after_help().map(|text| format!("{text}\n\n"));
@@ -402,7 +402,7 @@ fn added_at(command: Command, words: &[&str], examples: &str) -> Command {
         }
         // The parser of `duramen serve` knows no other commands.
         [word, rest @ ..] if command.find_subcommand(word).is_some() => {
-            command.mut_subcommand(word, |below| added_at(below, rest, examples))
+            command.mut_subcommand(word, |below| add_examples_at(below, rest, examples))
         }
         _ => command,
     }
@@ -455,7 +455,7 @@ mod tests {
 
     #[test]
     fn the_help_of_every_command_shows_examples() {
-        let command = added_to(Cli::command());
+        let command = add_examples(Cli::command());
         let help = |command: &Command| command.get_after_help().unwrap().to_string();
         assert!(help(&command).contains("Exit codes:"), "what was there before stays");
         for below in command.get_subcommands() {

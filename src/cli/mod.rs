@@ -56,7 +56,7 @@ struct Cli {
 /// the tree of all commands touches many, all over the program: nodes do not build it.
 #[derive(Debug, Parser)]
 #[command(name = "duramen", args_override_self = true)]
-enum NodeAlone {
+enum ServeOnlyCommand {
     /// Run a node: gRPC on 127.0.0.1:8400, HTTP :8080, Kafka :9092.
     Serve(Box<serve::ServeArgs>),
 }
@@ -65,20 +65,20 @@ impl Cli {
     fn of(args: &[OsString]) -> Result<Self, clap::Error> {
         match args.get(1) {
             Some(first) if first == "serve" => {
-                let NodeAlone::Serve(serve) = parsed(args)?;
+                let ServeOnlyCommand::Serve(serve) = parse_args(args)?;
                 Ok(Self { command: None, serve: *serve })
             }
             None => Ok(Self { command: None, serve: serve::ServeArgs::default() }),
             // Without a command, the flags are those of `serve`.
-            Some(first) if first.as_encoded_bytes().starts_with(b"-") => match parsed_alone(args) {
+            Some(first) if first.as_encoded_bytes().starts_with(b"-") => match parse_standalone(args) {
                 Some(serve) => Ok(Self { command: None, serve }),
-                None => parsed(args),
+                None => parse_args(args),
             },
             Some(_) => match data_command(&args[1..]) {
                 Some(command) => {
                     Ok(Self { command: Some(command), serve: serve::ServeArgs::default() })
                 }
-                None => parsed(args),
+                None => parse_args(args),
             },
         }
     }
@@ -91,17 +91,17 @@ impl Cli {
 /// Returns `None` for other commands, for `--help` and for usage errors, whose texts come from the full tree.
 fn data_command(words: &[OsString]) -> Option<Command> {
     match words.first()?.to_str()? {
-        "produce" => parsed_alone(words).map(Command::Produce),
-        "consume" => parsed_alone(words).map(Command::Consume),
-        "get" => parsed_alone(words).map(Command::Get),
-        "put" => parsed_alone(words).map(Command::Put),
-        "delete" => parsed_alone(words).map(Command::Delete),
-        "queue" => parsed_alone(words).map(Command::Queue),
+        "produce" => parse_standalone(words).map(Command::Produce),
+        "consume" => parse_standalone(words).map(Command::Consume),
+        "get" => parse_standalone(words).map(Command::Get),
+        "put" => parse_standalone(words).map(Command::Put),
+        "delete" => parse_standalone(words).map(Command::Delete),
+        "queue" => parse_standalone(words).map(Command::Queue),
         _ => None,
     }
 }
 
-fn parsed_alone<A: Args>(words: &[OsString]) -> Option<A> {
+fn parse_standalone<A: Args>(words: &[OsString]) -> Option<A> {
     let command = A::augment_args(clap::Command::new("duramen").args_override_self(true));
     let mut matches = command.try_get_matches_from(words).ok()?;
     A::from_arg_matches_mut(&mut matches).ok()
@@ -110,11 +110,11 @@ fn parsed_alone<A: Args>(words: &[OsString]) -> Option<A> {
 /// Returns the command definition as `--help` shows it: with examples, and with a node's flags listed only under
 /// `serve`.
 fn with_help<P: Parser>() -> clap::Command {
-    examples::added_to(P::command().mut_args(|flag| flag.hide(true)))
+    examples::add_examples(P::command().mut_args(|flag| flag.hide(true)))
 }
 
 /// Parses arguments as [`Parser::try_parse_from`] does.
-fn parsed<P: Parser>(args: &[OsString]) -> Result<P, clap::Error> {
+fn parse_args<P: Parser>(args: &[OsString]) -> Result<P, clap::Error> {
     let mut command = with_help::<P>();
     let mut matches = command.try_get_matches_from_mut(args)?;
     P::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut command))
@@ -314,7 +314,7 @@ fn dispatch(cli: Cli) -> Result<(), Failure> {
         Some(Command::Bench(args)) => bench::run(args),
         Some(Command::Completions { shell }) => completions(shell),
         Some(Command::Man { directory }) => {
-            man::run(&directory, examples::added_to(Cli::command()))
+            man::run(&directory, examples::add_examples(Cli::command()))
         }
         Some(Command::Version(args)) => version::run(&args),
     }

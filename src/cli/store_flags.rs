@@ -43,7 +43,7 @@ impl StoreFlags {
         let url = path::of_home(url.as_ref()).map_err(|why| Failure::new(Class::BadInput, why))?;
         let location = Location::parse(&url.to_string_lossy())
             .map_err(|error| Failure::new(Class::BadInput, error.to_string()))?;
-        let given = self.given().map_err(misconfigured)?;
+        let given = self.to_options().map_err(misconfigured)?;
         if location.is_directory() && given != StoreOptions::default() {
             let error = format!("{location} is a directory, and the --store flags are for buckets");
             return Err(Failure::new(Class::BadInput, error).advice("write s3://BUCKET/PREFIX"));
@@ -52,7 +52,7 @@ impl StoreFlags {
         Ok(store.map_err(misconfigured)?.with_patience(Patience::long(note)))
     }
 
-    fn given(&self) -> Result<StoreOptions, StoreError> {
+    fn to_options(&self) -> Result<StoreOptions, StoreError> {
         let key = |file: &Option<PathBuf>| file.as_deref().map(Secret::from_file).transpose();
         Ok(StoreOptions {
             endpoint: self.store_endpoint.as_deref().map(Secret::from),

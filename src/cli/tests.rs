@@ -14,7 +14,7 @@ fn the_help_fits_a_page_and_lists_the_flags_of_a_node_under_serve() {
     assert!(help.lines().count() <= 66 && !help.contains("--data-dir"), "{help}");
     let serve = command.find_subcommand_mut("serve").unwrap().render_long_help().to_string();
     assert!(serve.contains("--gossip-key-file"), "{serve}");
-    assert!(parsed::<Cli>(&["duramen", "--data-dir", "a"].map(OsString::from)).is_ok());
+    assert!(parse_args::<Cli>(&["duramen", "--data-dir", "a"].map(OsString::from)).is_ok());
 }
 
 #[test]
@@ -33,7 +33,7 @@ fn a_node_alone_is_started_as_by_all_commands_together() {
         |rest: &str| -> Vec<OsString> { rest.split_whitespace().map(OsString::from).collect() };
     for rest in ["--help", "-h", "--nonsense", "more", "--log", "--data-dir a --data-dirr b"] {
         let args = line(&format!("duramen serve {rest}"));
-        let (alone, together) = (Cli::of(&args), parsed::<Cli>(&args));
+        let (alone, together) = (Cli::of(&args), parse_args::<Cli>(&args));
         let (alone, together) = (alone.unwrap_err(), together.unwrap_err());
         assert_eq!(alone.to_string(), together.to_string(), "{rest}");
     }
@@ -62,7 +62,7 @@ fn a_data_command_alone_is_parsed_as_by_all_commands_together() {
         let args = words(line);
         assert!(data_command(&args[1..]).is_some(), "{line}");
         let alone = Cli::of(&args).unwrap();
-        let together = parsed::<Cli>(&args).unwrap();
+        let together = parse_args::<Cli>(&args).unwrap();
         assert_eq!(format!("{alone:?}"), format!("{together:?}"));
     }
     for line in [
@@ -75,7 +75,7 @@ fn a_data_command_alone_is_parsed_as_by_all_commands_together() {
     ] {
         let args = words(line);
         let alone = Cli::of(&args).unwrap_err();
-        let together = parsed::<Cli>(&args).unwrap_err();
+        let together = parse_args::<Cli>(&args).unwrap_err();
         assert_eq!(alone.to_string(), together.to_string(), "{line}");
     }
 }

@@ -1,7 +1,7 @@
 //! `duramen backup create`: backs up a cluster or Apache Kafka, once or periodically.
 
-use super::report::{Created, Deleted, Summary, age_ms, behind};
-use super::{Place, delete, failure, interval, metered};
+use super::report::{BackupCreateReport, BackupDeleteReport, BackupSummary, age_ms, format_lag};
+use super::{BackupLocationArgs, delete, failure, parse_interval, with_progress};
 use crate::cli::store_flags::note;
 use clap::{Args, value_parser};
 use duramen::backup::kafka::{self, KafkaSource, Security, TopicSelection};
@@ -24,7 +24,7 @@ const KAFKA: &str = "Apache Kafka as the source";
 #[derive(Debug, Args)]
 pub(super) struct CreateArgs {
     #[command(flatten)]
-    place: Place,
+    place: BackupLocationArgs,
     /// Afterwards delete all but the newest N backups of this cluster.
     #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..))]
     keep: Option<u32>,
@@ -32,7 +32,7 @@ pub(super) struct CreateArgs {
     #[arg(long)]
     full: bool,
     /// Keep running, and begin a backup so often, as for a standby. Ctrl-C ends it.
-    #[arg(long, value_name = "TIME", value_parser = interval, conflicts_with = "full")]
+    #[arg(long, value_name = "TIME", value_parser = parse_interval, conflicts_with = "full")]
     every: Option<Duration>,
     #[command(flatten)]
     cluster: ClusterAddress,
@@ -59,15 +59,15 @@ struct KafkaArgs {
     #[arg(long = "final", requires = "from_kafka", conflicts_with = "every", help_heading = KAFKA)]
     is_final: bool,
     /// The log.batch_bytes_max of the nodes that will get the records [default: 16MiB].
-    #[arg(long, value_name = "SIZE", value_parser = limit, requires = "from_kafka", help_heading = KAFKA)]
+    #[arg(long, value_name = "SIZE", value_parser = parse_size_limit, requires = "from_kafka", help_heading = KAFKA)]
     batch_bytes_max: Option<usize>,
     /// Their log.record_bytes_max [default: 8MiB].
-    #[arg(long, value_name = "SIZE", value_parser = limit, requires = "from_kafka", help_heading = KAFKA)]
+    #[arg(long, value_name = "SIZE", value_parser = parse_size_limit, requires = "from_kafka", help_heading = KAFKA)]
     record_bytes_max: Option<usize>,
 }
 
 /// Parses a size limit. The maximum ensures that a file with such a batch can still be read from a store.
-fn limit(text: &str) -> Result<usize, String> {
+fn parse_size_limit(text: &str) -> Result<usize, String> {
     let size = text
         .parse::<ByteSize>()
         .ok()
@@ -75,26 +75,26 @@ fn limit(text: &str) -> Result<usize, String> {
     size.map(|size| size.len()).ok_or_else(|| "expected a size with its unit, up to 128MiB".into())
 }
 
-enum Origin {
+enum BackupSourceKind {
     Cluster(BackupSource),
     Kafka(KafkaSource),
 }
 
 impl CreateArgs {
-    async fn origin(&self) -> Result<Origin, Failure> {
+    async fn origin(&self) -> Result<BackupSourceKind, Failure> {
         let (Self { kafka, full: is_full, .. }, defaults) = (self, BatchLimits::default());
         if kafka.from_kafka.is_empty() {
             let (addresses, options) = self.cluster.nodes().await?;
-            return Ok(Origin::Cluster(BackupSource { addresses, options, is_full: *is_full }));
+            return Ok(BackupSourceKind::Cluster(BackupSource { addresses, options, is_full: *is_full }));
         }
         let read = kafka.command_config.as_deref().map(Security::read).transpose();
         let (security, unused) =
-            read.map_err(|error| failure::of_backup(error.into()))?.unwrap_or_default();
+            read.map_err(|error| failure::backup_failure(error.into()))?.unwrap_or_default();
         if !unused.is_empty() {
             note(&format!("these properties have no effect here: {}", unused.join(", ")));
         }
         let batch_bytes_max = kafka.batch_bytes_max.unwrap_or(defaults.batch_bytes_max);
-        Ok(Origin::Kafka(KafkaSource {
+        Ok(BackupSourceKind::Kafka(KafkaSource {
             addresses: kafka.from_kafka.clone(),
             security,
             topics: TopicSelection {
@@ -117,8 +117,8 @@ impl CreateArgs {
 pub(super) async fn run(args: CreateArgs) -> Result<(), Failure> {
     let origin = args.origin().await?;
     let store = args.place.open()?;
-    let mut runs = Runs { args: &args, origin, store, taken_ms: None, not_copied: Vec::new() };
-    let Some(interval) = args.every else { return runs.one().await };
+    let mut runs = BackupRunner { args: &args, origin, store, taken_ms: None, not_copied: Vec::new() };
+    let Some(interval) = args.every else { return runs.run_once().await };
     match args.keep.map(|keep| indicatif::HumanDuration(interval.saturating_mul(keep))) {
         Some(time) => note(&format!(
             "--keep deletes all backups of the cluster here that are older than about {time}"
@@ -131,24 +131,24 @@ pub(super) async fn run(args: CreateArgs) -> Result<(), Failure> {
     }
 }
 
-struct Runs<'a> {
+struct BackupRunner<'a> {
     args: &'a CreateArgs,
-    origin: Origin,
+    origin: BackupSourceKind,
     store: Store,
     /// The time of the last backup made by this process.
     taken_ms: Option<i64>,
     not_copied: Vec<String>,
 }
 
-impl Runs<'_> {
+impl BackupRunner<'_> {
     /// Makes a backup at every interval. Returns only if the first backup fails with an error that waiting cannot fix.
     async fn every(&mut self, interval: Duration) -> Failure {
         loop {
             let began = Instant::now();
-            match (self.one().await, self.taken_ms) {
+            match (self.run_once().await, self.taken_ms) {
                 (Ok(()), _) => {}
                 (Err(failure), Some(taken_ms)) => {
-                    eprintln!("{failure}\nnote: the newest backup is {}", behind(age_ms(taken_ms)))
+                    eprintln!("{failure}\nnote: the newest backup is {}", format_lag(age_ms(taken_ms)))
                 }
                 (Err(failure), None)
                     if matches!(failure.class, Class::Unavailable | Class::Temporary) =>
@@ -161,7 +161,7 @@ impl Runs<'_> {
         }
     }
 
-    async fn one(&mut self) -> Result<(), Failure> {
+    async fn run_once(&mut self) -> Result<(), Failure> {
         let (meter, store) = (ProgressReporter::default(), &self.store);
         if self.taken_ms.is_some()
             && backup::names(store).await.map_err(failure::not_created)?.is_empty()
@@ -173,35 +173,35 @@ impl Runs<'_> {
             ));
         }
         if self.taken_ms.is_some()
-            && let Origin::Cluster(source) = &mut self.origin
+            && let BackupSourceKind::Cluster(source) = &mut self.origin
         {
             // Choose the nodes again, because the one that served the last backup may no longer be able to.
             source.addresses = self.args.cluster.nodes().await?.0;
         }
         let created = match &self.origin {
-            Origin::Cluster(source) => {
-                metered(&meter, "taking the cut", backup::create(store, source, &meter))
+            BackupSourceKind::Cluster(source) => {
+                with_progress(&meter, "taking the cut", backup::create(store, source, &meter))
                     .await
                     .map(|it| (it, None))
             }
-            Origin::Kafka(source) => {
+            BackupSourceKind::Kafka(source) => {
                 let created =
-                    metered(&meter, "reading positions", kafka::create(store, source, &meter))
+                    with_progress(&meter, "reading positions", kafka::create(store, source, &meter))
                         .await;
                 created.map(|(manifest, not_copied)| (manifest, Some(not_copied)))
             }
         };
         let (manifest, not_copied) = created.map_err(failure::not_created)?;
         let is_first = self.taken_ms.replace(manifest.taken_ms).is_none();
-        if is_first && let Origin::Kafka(source) = &self.origin {
+        if is_first && let BackupSourceKind::Kafka(source) = &self.origin {
             note_first_copy(&manifest, source);
         }
         let pruned = match self.args.keep {
             Some(keep) => Box::pin(prune(store, &manifest, keep)).await.map(Some),
             None => Ok(None),
         };
-        let created = Created {
-            backup: Summary::of(&manifest),
+        let created = BackupCreateReport {
+            backup: BackupSummary::of(&manifest),
             pruned: pruned.as_ref().ok().and_then(Option::as_ref),
             behind_ms: self.args.every.map(|_| age_ms(manifest.taken_ms)),
             not_copied,
@@ -225,6 +225,6 @@ fn note_first_copy(manifest: &Manifest, source: &KafkaSource) {
     }
 }
 
-async fn prune(store: &Store, new: &Manifest, keep: u32) -> Result<Deleted, BackupError> {
+async fn prune(store: &Store, new: &Manifest, keep: u32) -> Result<BackupDeleteReport, BackupError> {
     delete(store, backup::surplus_backups(store, keep, Some(&new.cluster_id)).await?).await
 }

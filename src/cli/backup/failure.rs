@@ -1,6 +1,6 @@
 //! Maps backup errors to exit codes and advice.
 
-use super::report::Verdict;
+use super::report::BackupCheckResult;
 use duramen::backup::BackupError;
 use duramen::backup::kafka::KafkaFault;
 use duramen_commands::{Class, Failure};
@@ -10,12 +10,12 @@ const DAMAGE_ADVICE: &str = "`duramen backup verify URL --all` shows which backu
                              new one with `duramen backup create URL --full`, and then delete the \
                              damaged ones by name";
 
-pub fn of_backup(error: BackupError) -> Failure {
+pub fn backup_failure(error: BackupError) -> Failure {
     let text = error.to_string();
     let (class, advice) = match error {
         BackupError::Node(error) => return error.into(),
-        BackupError::Store(error) => return of_store(error),
-        BackupError::Kafka(error) => of_kafka(error.fault),
+        BackupError::Store(error) => return store_failure(error),
+        BackupError::Kafka(error) => classify_kafka_error(error.fault),
         BackupError::NotRestorable { .. } => (
             Class::BadInput,
             "restore it into a new node, with --data-dir instead of --into-cluster",
@@ -47,7 +47,7 @@ pub fn of_backup(error: BackupError) -> Failure {
     Failure::new(class, text).advice(advice)
 }
 
-fn of_kafka(fault: KafkaFault) -> (Class, &'static str) {
+fn classify_kafka_error(fault: KafkaFault) -> (Class, &'static str) {
     match fault {
         KafkaFault::Unavailable => (
             Class::Unavailable,
@@ -92,7 +92,7 @@ fn of_kafka(fault: KafkaFault) -> (Class, &'static str) {
     }
 }
 
-fn of_store(mut error: StoreError) -> Failure {
+fn store_failure(mut error: StoreError) -> Failure {
     let (class, otherwise) = match &error {
         error if error.is_denied() => (Class::Permission, "check what the store permits"),
         error if error.is_missing_store() => {
@@ -108,22 +108,22 @@ fn of_store(mut error: StoreError) -> Failure {
     Failure::new(class, error.to_string()).advice(advice)
 }
 
-pub fn because(what: String, error: BackupError) -> Failure {
-    let failure = of_backup(error);
+pub fn failure_with_context(what: String, error: BackupError) -> Failure {
+    let failure = backup_failure(error);
     let cause = failure.cause.iter().fold(failure.error, |all, cause| format!("{all}: {cause}"));
     Failure { error: what, cause: Some(cause), ..failure }
 }
 
 pub(super) fn not_created(error: BackupError) -> Failure {
-    because("the backup was not finished; earlier ones are unchanged".into(), error)
+    failure_with_context("the backup was not finished; earlier ones are unchanged".into(), error)
 }
 
 pub(super) fn not_pruned(name: &str, error: BackupError) -> Failure {
-    because(format!("the backup {name} is stored, but older ones were not all deleted"), error)
+    failure_with_context(format!("the backup {name} is stored, but older ones were not all deleted"), error)
 }
 
 /// Fails with the first problem that was found in any of the backups.
-pub(super) fn unless_whole(verdicts: &[Verdict]) -> Result<(), Failure> {
+pub(super) fn check_all_intact(verdicts: &[BackupCheckResult]) -> Result<(), Failure> {
     let first = verdicts.iter().find_map(|verdict| Some((&verdict.name, verdict.faults.first()?)));
     first.map_or(Ok(()), |(name, fault)| {
         let failure = Failure::new(Class::Io, format!("the backup {name} cannot be restored"));

@@ -12,7 +12,7 @@ use duramen_commands::support::shape::Shape;
 use duramen_commands::{Failure, block_on};
 use duramen_model::TopicName;
 use duramen_store::{Patience, Store};
-use report::{Deleted, Listed, Summary, Verdict, Verified};
+use report::{BackupDeleteReport, BackupListReport, BackupSummary, BackupCheckResult, BackupVerifyReport};
 use std::io::IsTerminal;
 use std::time::Duration;
 
@@ -26,17 +26,17 @@ const INTERVAL_MIN: Duration = Duration::from_millis(100);
 #[derive(Debug, Args)]
 pub struct BackupArgs {
     #[command(subcommand)]
-    act: Act,
+    act: BackupSubcommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum Act {
+enum BackupSubcommand {
     /// Back up a running node or cluster, or Apache Kafka. Stores only what its last backup there lacks.
     Create(Box<create::CreateArgs>),
     /// List the complete backups, oldest first.
     List {
         #[command(flatten)]
-        place: Place,
+        place: BackupLocationArgs,
         /// Only those that have this topic, with the topic's own figures.
         #[arg(long, value_name = "TOPIC", value_parser = TopicName::new)]
         topic: Option<TopicName>,
@@ -44,7 +44,7 @@ enum Act {
     /// Read a backup and compare all checksums: exit code 74 if anything is missing or damaged.
     Verify {
         #[command(flatten)]
-        place: Place,
+        place: BackupLocationArgs,
         /// The backup [default: the newest].
         name: Option<String>,
         /// Verify every backup.
@@ -61,7 +61,7 @@ enum Act {
     )]
     Delete {
         #[command(flatten)]
-        place: Place,
+        place: BackupLocationArgs,
         /// The backups.
         #[arg(group = "which")]
         names: Vec<String>,
@@ -75,7 +75,7 @@ enum Act {
 }
 
 #[derive(Debug, Args)]
-struct Place {
+struct BackupLocationArgs {
     /// A directory, or s3://BUCKET/PREFIX.
     url: String,
     #[command(flatten)]
@@ -84,7 +84,7 @@ struct Place {
     store: StoreFlags,
 }
 
-impl Place {
+impl BackupLocationArgs {
     fn open(&self) -> Result<Store, Failure> {
         self.store.open(&self.url)
     }
@@ -93,28 +93,28 @@ impl Place {
 /// Runs the subcommand.
 pub fn run(args: BackupArgs) -> Result<(), Failure> {
     match args.act {
-        Act::Create(args) => block_on(create::run(*args)),
-        Act::List { place, topic } => block_on(list(&place, topic.as_ref())),
-        Act::Verify { place, name, all, quick } => {
+        BackupSubcommand::Create(args) => block_on(create::run(*args)),
+        BackupSubcommand::List { place, topic } => block_on(list(&place, topic.as_ref())),
+        BackupSubcommand::Verify { place, name, all, quick } => {
             block_on(verify(&place, name, all, if quick { VerifyDepth::Sizes } else { VerifyDepth::Contents }))
         }
-        Act::Delete { place, names, keep, leftovers: _ } => block_on(async {
+        BackupSubcommand::Delete { place, names, keep, leftovers: _ } => block_on(async {
             let store = place.open()?;
             let names = match keep {
                 Some(keep) => backup::surplus_backups(&store, keep, None)
                     .await
-                    .map_err(|error| failure::because("no backup was deleted".into(), error))?,
+                    .map_err(|error| failure::failure_with_context("no backup was deleted".into(), error))?,
                 None => names,
             };
             place
                 .shape
-                .print(&delete(&store, names).await.map_err(failure::of_backup)?, Deleted::text)
+                .print(&delete(&store, names).await.map_err(failure::backup_failure)?, BackupDeleteReport::text)
         }),
     }
 }
 
 /// Runs `work`, and shows its progress and warnings. `first` is the label shown until the total size is known.
-pub(super) async fn metered<T>(meter: &ProgressReporter, first: &str, work: impl Future<Output = T>) -> T {
+pub(super) async fn with_progress<T>(meter: &ProgressReporter, first: &str, work: impl Future<Output = T>) -> T {
     let (progress, mut work, mut tick) = (Progress::begin(Some(0)), Box::pin(work), 0_u64);
     loop {
         let outcome = tokio::time::timeout(PROGRESS_INTERVAL, &mut work).await;
@@ -127,18 +127,18 @@ pub(super) async fn metered<T>(meter: &ProgressReporter, first: &str, work: impl
         progress.show(done, total, if total == 0 { first } else { "copying" }.into());
         tick += 1;
         if tick.is_multiple_of(TICKS_PER_LINE) && !std::io::stderr().is_terminal() {
-            progress.note(&format!("{} of {} done", report::size(done), report::size(total)));
+            progress.note(&format!("{} of {} done", report::format_size(done), report::format_size(total)));
         }
     }
 }
 
 /// Parses the interval between two runs.
-pub(super) fn interval(text: &str) -> Result<Duration, String> {
+pub(super) fn parse_interval(text: &str) -> Result<Duration, String> {
     let time = duramen_commands::support::duration::duration(text)?;
     (time >= INTERVAL_MIN).then_some(time).ok_or_else(|| format!("give at least {INTERVAL_MIN:?}"))
 }
 
-async fn delete(store: &Store, names: Vec<String>) -> Result<Deleted, BackupError> {
+async fn delete(store: &Store, names: Vec<String>) -> Result<BackupDeleteReport, BackupError> {
     backup::delete(store, &names).await?;
     let collected = Box::pin(backup::collect(store, LEASE)).await?;
     if store.keeps_versions() && (collected.files > 0 || !names.is_empty()) {
@@ -148,32 +148,32 @@ async fn delete(store: &Store, names: Vec<String>) -> Result<Deleted, BackupErro
         );
     }
     let (removed_files, removed_bytes) = (collected.files, collected.bytes);
-    Ok(Deleted { deleted: names, removed_files, removed_bytes, running: collected.running })
+    Ok(BackupDeleteReport { deleted: names, removed_files, removed_bytes, running: collected.running })
 }
 
-async fn list(place: &Place, topic: Option<&TopicName>) -> Result<(), Failure> {
+async fn list(place: &BackupLocationArgs, topic: Option<&TopicName>) -> Result<(), Failure> {
     let (store, mut listed) =
-        (place.open()?.with_patience(Patience::short(note)), Listed::default());
-    for name in backup::names(&store).await.map_err(failure::of_backup)? {
+        (place.open()?.with_patience(Patience::short(note)), BackupListReport::default());
+    for name in backup::names(&store).await.map_err(failure::backup_failure)? {
         match backup::open(&store, Some(&name)).await {
             Ok(manifest) => match topic {
                 Some(topic) => {
-                    listed.backups.extend(manifest.of_topic(topic).as_ref().map(Summary::of))
+                    listed.backups.extend(manifest.of_topic(topic).as_ref().map(BackupSummary::of))
                 }
-                None => listed.backups.push(Summary::of(&manifest)),
+                None => listed.backups.push(BackupSummary::of(&manifest)),
             },
             // The backup was deleted after it was listed.
             Err(BackupError::Unknown { .. }) => {}
-            Err(error) if error.is_of_store() => return Err(failure::of_backup(error)),
-            Err(error) => listed.unreadable.push(Verdict { name, faults: vec![error.to_string()] }),
+            Err(error) if error.is_of_store() => return Err(failure::backup_failure(error)),
+            Err(error) => listed.unreadable.push(BackupCheckResult { name, faults: vec![error.to_string()] }),
         }
     }
     place.shape.print(&listed, |listed| listed.text(topic))?;
-    failure::unless_whole(&listed.unreadable)
+    failure::check_all_intact(&listed.unreadable)
 }
 
 async fn verify(
-    place: &Place,
+    place: &BackupLocationArgs,
     name: Option<String>,
     all: bool,
     depth: VerifyDepth,
@@ -181,13 +181,13 @@ async fn verify(
     let store = place.open()?;
     let mut names = match name {
         Some(name) => vec![name],
-        None => backup::names(&store).await.map_err(failure::of_backup)?,
+        None => backup::names(&store).await.map_err(failure::backup_failure)?,
     };
     if names.is_empty() {
-        return Err(failure::of_backup(BackupError::NoBackup { place: store.name("") }));
+        return Err(failure::backup_failure(BackupError::NoBackup { place: store.name("") }));
     }
     names.drain(..if all { 0 } else { names.len() - 1 });
-    let mut verified = Verified { backups: Vec::new() };
+    let mut verified = BackupVerifyReport { backups: Vec::new() };
     for name in names {
         let faults = match backup::open(&store, Some(&name)).await {
             Ok(manifest) => {
@@ -195,15 +195,15 @@ async fn verify(
                 let mut show = |done| progress.show(done, total, name.clone());
                 let checked = backup::check(&store, &manifest, depth, &mut show).await;
                 progress.end();
-                checked.map_err(failure::of_backup)?
+                checked.map_err(failure::backup_failure)?
             }
             Err(error @ BackupError::Damaged { .. }) => vec![error],
             Err(BackupError::Store(error)) if error.is_archived() => vec![error.into()],
-            Err(error) => return Err(failure::of_backup(error)),
+            Err(error) => return Err(failure::backup_failure(error)),
         };
         let faults = faults.iter().map(BackupError::to_string).collect();
-        verified.backups.push(Verdict { name, faults });
+        verified.backups.push(BackupCheckResult { name, faults });
     }
-    place.shape.print(&verified, Verified::text)?;
-    failure::unless_whole(&verified.backups)
+    place.shape.print(&verified, BackupVerifyReport::text)?;
+    failure::check_all_intact(&verified.backups)
 }

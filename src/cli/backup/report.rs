@@ -7,7 +7,7 @@ use duramen_model::{Clock, SystemClock, TopicName};
 use serde::Serialize;
 
 #[derive(Serialize)]
-pub(super) struct Summary {
+pub(super) struct BackupSummary {
     name: String,
     cluster_id: String,
     taken_ms: i64,
@@ -18,10 +18,10 @@ pub(super) struct Summary {
 }
 
 #[derive(Serialize)]
-pub(super) struct Created<'d> {
-    pub backup: Summary,
+pub(super) struct BackupCreateReport<'d> {
+    pub backup: BackupSummary,
     /// The result of deleting old backups, or null without `--keep`.
-    pub pruned: Option<&'d Deleted>,
+    pub pruned: Option<&'d BackupDeleteReport>,
     /// The age of the backup's cut. Present only with `--every`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub behind_ms: Option<u64>,
@@ -31,25 +31,25 @@ pub(super) struct Created<'d> {
 }
 
 #[derive(Serialize, Default)]
-pub(super) struct Listed {
-    pub backups: Vec<Summary>,
-    pub unreadable: Vec<Verdict>,
+pub(super) struct BackupListReport {
+    pub backups: Vec<BackupSummary>,
+    pub unreadable: Vec<BackupCheckResult>,
 }
 
 #[derive(Serialize)]
-pub(super) struct Verified {
-    pub backups: Vec<Verdict>,
+pub(super) struct BackupVerifyReport {
+    pub backups: Vec<BackupCheckResult>,
 }
 
 /// The name of a backup, and the problems found in its objects.
 #[derive(Serialize)]
-pub(super) struct Verdict {
+pub(super) struct BackupCheckResult {
     pub name: String,
     pub faults: Vec<String>,
 }
 
 #[derive(Serialize)]
-pub(super) struct Deleted {
+pub(super) struct BackupDeleteReport {
     pub deleted: Vec<String>,
     pub removed_files: u64,
     pub removed_bytes: u64,
@@ -61,15 +61,15 @@ pub fn age_ms(taken_ms: i64) -> u64 {
     SystemClock::new().wall().0.saturating_sub(taken_ms).max(0).cast_unsigned()
 }
 
-pub fn behind(age_ms: u64) -> String {
+pub fn format_lag(age_ms: u64) -> String {
     format!("{}.{} s behind", age_ms / 1000, age_ms % 1000 / 100)
 }
 
-pub fn size(bytes: u64) -> String {
+pub fn format_size(bytes: u64) -> String {
     indicatif::HumanBytes(bytes).to_string()
 }
 
-impl Summary {
+impl BackupSummary {
     pub fn of(manifest: &Manifest) -> Self {
         Self {
             name: manifest.name.clone(),
@@ -83,25 +83,25 @@ impl Summary {
     }
 }
 
-impl Created<'_> {
+impl BackupCreateReport<'_> {
     /// Formats the result. Entries of `not_copied` that are in `printed` are skipped, because an earlier backup of this
     /// run has printed them.
     pub fn text(&self, printed: &[String]) -> String {
-        let Summary { name, partitions, records, bytes, added_bytes, .. } = &self.backup;
+        let BackupSummary { name, partitions, records, bytes, added_bytes, .. } = &self.backup;
         let mut text = format!(
             "backup {name} is complete: {partitions} partitions, {records} records, {}, of which {} new{}\n",
-            size(*bytes),
-            size(*added_bytes),
-            self.behind_ms.map(|age| format!("; {}", behind(age))).unwrap_or_default()
+            format_size(*bytes),
+            format_size(*added_bytes),
+            self.behind_ms.map(|age| format!("; {}", format_lag(age))).unwrap_or_default()
         );
         for what in self.not_copied.iter().flatten().filter(|what| !printed.contains(what)) {
             text += &format!("not copied: {}\n", one_line(what));
         }
-        text + self.pruned.map(Deleted::text).unwrap_or_default().as_str()
+        text + self.pruned.map(BackupDeleteReport::text).unwrap_or_default().as_str()
     }
 }
 
-impl Listed {
+impl BackupListReport {
     pub fn text(&self, topic: Option<&TopicName>) -> String {
         if self.backups.is_empty() && self.unreadable.is_empty() {
             let of_topic = topic.map(|topic| format!("no backup has the topic {topic}\n"));
@@ -113,19 +113,19 @@ impl Listed {
         rows.extend(self.backups.iter().map(|it| {
             let (partitions, records) = (it.partitions.to_string(), it.records.to_string());
             let (name, cluster) = (it.name.clone(), it.cluster_id.clone());
-            vec![name, cluster, partitions, records, size(it.bytes), size(it.added_bytes)]
+            vec![name, cluster, partitions, records, format_size(it.bytes), format_size(it.added_bytes)]
         }));
         self.unreadable.iter().fold(align(&rows), |text, verdict| text + verdict.text().as_str())
     }
 }
 
-impl Verified {
+impl BackupVerifyReport {
     pub fn text(&self) -> String {
-        self.backups.iter().map(Verdict::text).collect()
+        self.backups.iter().map(BackupCheckResult::text).collect()
     }
 }
 
-impl Verdict {
+impl BackupCheckResult {
     fn text(&self) -> String {
         let state = if self.faults.is_empty() { "whole" } else { "cannot be restored" };
         let head = format!("{}: {state}\n", one_line(&self.name));
@@ -133,12 +133,12 @@ impl Verdict {
     }
 }
 
-impl Deleted {
+impl BackupDeleteReport {
     pub fn text(&self) -> String {
         let mut text = String::new();
         self.deleted.iter().for_each(|name| text += &format!("backup {name} is deleted\n"));
         text +=
-            &format!("removed {} unused files, {}\n", self.removed_files, size(self.removed_bytes));
+            &format!("removed {} unused files, {}\n", self.removed_files, format_size(self.removed_bytes));
         if self.running > 0 {
             text += "a backup is running, or was killed in the last 15 minutes: its files stay\n";
         }

@@ -19,7 +19,7 @@ use duramen_ops::settings::{ByteSize, LoggerSettings};
 use duramen_ops::signals::{Request as Asked, Signals};
 use http::{Request, Uri};
 use http_body_util::{BodyExt, Empty};
-use purges::{Follower, PurgeArgs, PurgeTopic};
+use purges::{PurgeFollower, PurgeArgs, PurgeTopic};
 use slog::{Logger, info};
 use std::error::Error;
 use std::io::ErrorKind;
@@ -39,10 +39,10 @@ const LIST_MAX: Duration = Duration::from_secs(10);
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
 pub struct EdgeArgs {
     #[command(subcommand)]
-    action: Option<Act>,
+    action: Option<EdgeSubcommand>,
     /// The server whose answers are cached, for example http://127.0.0.1:3000 or
     /// https://www.example.com.
-    #[arg(long, value_name = "URL", value_parser = origin, required = true)]
+    #[arg(long, value_name = "URL", value_parser = parse_origin, required = true)]
     origin: Option<Uri>,
     /// The CA that signed the certificate of an https:// origin [default: the CAs that this machine
     /// trusts].
@@ -59,15 +59,15 @@ pub struct EdgeArgs {
 }
 
 #[derive(Debug, Subcommand)]
-enum Act {
+enum EdgeSubcommand {
     /// Remove the stored answers of a URL from all edges.
     Purge(Box<PurgeArgs>),
     /// List what an edge on this machine holds.
-    Ls(List),
+    Ls(EdgeListArgs),
 }
 
 #[derive(Debug, Args)]
-struct List {
+struct EdgeListArgs {
     /// Address of the edge.
     #[arg(long, value_name = "HOST:PORT", default_value = LISTEN_DEFAULT)]
     listen: SocketAddr,
@@ -75,7 +75,7 @@ struct List {
     shape: Shape,
 }
 
-fn origin(text: &str) -> Result<Uri, &'static str> {
+fn parse_origin(text: &str) -> Result<Uri, &'static str> {
     let is_origin = |uri: &Uri| {
         matches!(uri.scheme_str(), Some("http" | "https"))
             && uri.path_and_query().is_none_or(|path| path == "/")
@@ -88,8 +88,8 @@ fn origin(text: &str) -> Result<Uri, &'static str> {
 /// Runs the subcommand, or without one, runs an edge until it receives a signal. This function blocks.
 pub fn run(args: EdgeArgs) -> Result<(), Failure> {
     match args.action {
-        Some(Act::Purge(purge)) => block_on(purges::purge(*purge)),
-        Some(Act::Ls(List { listen, shape })) => shape.print(&block_on(listing(listen))?, as_table),
+        Some(EdgeSubcommand::Purge(purge)) => block_on(purges::purge(*purge)),
+        Some(EdgeSubcommand::Ls(EdgeListArgs { listen, shape })) => shape.print(&block_on(fetch_listing(listen))?, as_table),
         None => {
             let clock = Arc::new(SystemClock::new());
             let (logger, handle) = logger::start(&LoggerSettings::default(), clock);
@@ -120,7 +120,7 @@ async fn serve_clients(args: EdgeArgs, logger: &Logger) -> Result<(), Failure> {
     let clock = Arc::new(SystemClock::new());
     let edge = Arc::new(Edge::new(origin, capacity.bytes(), clock, logger.clone()));
     // Start following before the first response is cached, so that no purge for it is missed.
-    let follower = Follower::begin(purges, logger.clone()).await;
+    let follower = PurgeFollower::begin(purges, logger.clone()).await;
     tokio::spawn(follower.follow(Arc::clone(&edge)));
     info!(logger, "ready"; "listen" => %address, "origin" => %address_of_origin);
     let (switch, drain) = Drain::channel();
@@ -151,7 +151,7 @@ fn cannot_listen(address: SocketAddr, error: &std::io::Error) -> Failure {
     }
 }
 
-async fn listing(address: SocketAddr) -> Result<CacheListing, Failure> {
+async fn fetch_listing(address: SocketAddr) -> Result<CacheListing, Failure> {
     let failed = |cause: String| {
         Failure::new(Class::Unavailable, format!("no edge answers at {address}"))
             .cause(cause)
@@ -194,10 +194,10 @@ mod tests {
     #[test]
     fn an_origin_is_a_scheme_and_a_host() {
         for good in ["http://127.0.0.1:3000", "https://www.example.com/", "http://[::1]:80"] {
-            assert!(origin(good).is_ok(), "{good}");
+            assert!(parse_origin(good).is_ok(), "{good}");
         }
         for bad in ["127.0.0.1:3000", "ftp://a", "http://a/b", "http://a?b", "http://a:b@c", ""] {
-            assert!(origin(bad).is_err(), "{bad}");
+            assert!(parse_origin(bad).is_err(), "{bad}");
         }
     }
 }

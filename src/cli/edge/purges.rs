@@ -43,7 +43,7 @@ pub struct PurgeTopic {
 #[derive(Debug, Args)]
 pub struct PurgeArgs {
     /// The URL. Its path and query count, as in /news?page=2; the host does not.
-    #[arg(value_parser = purged)]
+    #[arg(value_parser = parse_purge_path)]
     url: String,
     #[command(flatten)]
     topic: PurgeTopic,
@@ -54,7 +54,7 @@ fn topic(text: &str) -> Result<TopicName, String> {
 }
 
 /// Returns the path and query of a URL, encoded as browsers send them.
-fn purged(text: &str) -> Result<String, &'static str> {
+fn parse_purge_path(text: &str) -> Result<String, &'static str> {
     let text = text.trim();
     let encoded = |byte: u8| match byte {
         b'!'..=b'~' => char::from(byte).to_string(),
@@ -115,7 +115,7 @@ pub async fn purge(PurgeArgs { url, topic }: PurgeArgs) -> Result<(), Failure> {
 }
 
 /// Applies purges to an edge.
-pub struct Follower {
+pub struct PurgeFollower {
     topic: PurgeTopic,
     logger: Logger,
     open: Option<ClusterChunks>,
@@ -125,14 +125,14 @@ pub struct Follower {
     is_away: bool,
 }
 
-impl Follower {
+impl PurgeFollower {
     /// Starts reading at the end of the topic. If no node is reachable, [`Follower::follow`] retries.
     pub async fn begin(topic: PurgeTopic, logger: Logger) -> Self {
         let mut new = Self { topic, logger, open: None, next: None, is_away: false };
         let opened = tokio::time::timeout(FIRST_MAX, new.topic.open(None)).await;
         match opened.unwrap_or_else(|_| Err(Failure::new(Class::Unavailable, "no node answers"))) {
-            Ok(open) => new.read(open),
-            Err(failure) => new.away(&failure),
+            Ok(open) => new.on_connected(open),
+            Err(failure) => new.on_disconnected(&failure),
         }
         new
     }
@@ -156,7 +156,7 @@ impl Follower {
                             // Purges before this moment may have been missed.
                             edge.forget_all();
                         }
-                        self.read(open);
+                        self.on_connected(open);
                         continue;
                     }
                     Err(failure) => failure,
@@ -167,7 +167,7 @@ impl Follower {
                 self.next = None;
             }
             self.open = None;
-            self.away(&failure);
+            self.on_disconnected(&failure);
             tokio::time::sleep(RETRY_AFTER).await;
         }
     }
@@ -179,7 +179,7 @@ impl Follower {
                 return edge.forget_all();
             };
             let value = record.value.unwrap_or_default();
-            match purged(&String::from_utf8_lossy(&value)) {
+            match parse_purge_path(&String::from_utf8_lossy(&value)) {
                 Ok(url) => edge.forget(&url).await,
                 Err(expected) => {
                     warn!(self.logger, "a purge names no URL"; "offset" => %offset, "error" => expected);
@@ -188,7 +188,7 @@ impl Follower {
         }
     }
 
-    fn read(&mut self, open: ClusterChunks) {
+    fn on_connected(&mut self, open: ClusterChunks) {
         self.next = open.first();
         self.open = Some(open);
         if std::mem::take(&mut self.is_away) {
@@ -196,7 +196,7 @@ impl Follower {
         }
     }
 
-    fn away(&mut self, failure: &Failure) {
+    fn on_disconnected(&mut self, failure: &Failure) {
         if !std::mem::replace(&mut self.is_away, true) {
             warn!(self.logger, "purges do not arrive, the edge serves all the same";
                 "error" => &failure.error, "cause" => &failure.cause, "advice" => &failure.advice);
@@ -216,10 +216,10 @@ mod tests {
             ("http://example.com", "/"),
             ("/über uns\n", "/%C3%BCber%20uns"),
         ] {
-            assert_eq!(purged(typed).as_deref(), Ok(url), "{typed}");
+            assert_eq!(parse_purge_path(typed).as_deref(), Ok(url), "{typed}");
         }
         for bad in ["", "a", "www.example.com/a", "www.example.com"] {
-            assert!(purged(bad).is_err(), "{bad}");
+            assert!(parse_purge_path(bad).is_err(), "{bad}");
         }
     }
 }

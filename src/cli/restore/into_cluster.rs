@@ -1,9 +1,9 @@
 //! `duramen restore --into-cluster`.
 
 use super::{RestoreArgs, lowered_text, notes, print_json};
-use crate::cli::backup::failure::of_backup;
-use crate::cli::backup::metered;
-use crate::cli::backup::report::size;
+use crate::cli::backup::failure::backup_failure;
+use crate::cli::backup::with_progress;
+use crate::cli::backup::report::format_size;
 use crate::cli::store_flags::note;
 use duramen::backup::{ClusterTarget, Manifest, ProgressReporter, RestoredTopic, restore_into_cluster};
 use duramen_api::schemas;
@@ -29,9 +29,9 @@ pub(super) async fn run(args: &RestoreArgs, store: &Store) -> Result<(), Failure
         );
     }
     let (addresses, options) = args.cluster.nodes().await?;
-    let manifest = args.chosen(store).await?;
+    let manifest = args.load_manifest(store).await?;
     let names =
-        if args.all_topics { of_users(&manifest) } else { args.topic.iter().cloned().collect() };
+        if args.all_topics { user_topics(&manifest) } else { args.topic.iter().cloned().collect() };
     if names.is_empty() {
         return Err(Failure::new(
             Class::BadInput,
@@ -57,13 +57,13 @@ pub(super) async fn run(args: &RestoreArgs, store: &Store) -> Result<(), Failure
         patience: PATIENCE,
     };
     let meter = ProgressReporter::default();
-    let restored = metered(
+    let restored = with_progress(
         &meter,
         "reading positions and schemas",
         restore_into_cluster(store, &manifest, &target, &meter),
     )
     .await;
-    let restored = restored.map_err(of_backup).map_err(|failure| match failure.class {
+    let restored = restored.map_err(backup_failure).map_err(|failure| match failure.class {
         Class::Temporary => failure.advice(format!(
             "`duramen cluster health` lists the problems; the same command with --backup {} then goes on where \
              this one was",
@@ -89,7 +89,7 @@ pub(super) async fn run(args: &RestoreArgs, store: &Store) -> Result<(), Failure
     }
     for RestoredTopic { topic, from, partitions, records, bytes, groups } in &restored.topics {
         let name = if topic == from { String::new() } else { format!(" as {topic}") };
-        let size = size(*bytes);
+        let size = format_size(*bytes);
         text += &format!(
             "{from} is restored{name}: partitions {partitions}, records {records}, {size}, groups {groups}\n"
         );
@@ -119,7 +119,7 @@ fn note_retention(manifest: &Manifest, names: &[(TopicName, TopicName)]) {
 }
 
 /// Returns the topics that `--all-topics` selects.
-fn of_users(manifest: &Manifest) -> BTreeSet<TopicName> {
+fn user_topics(manifest: &Manifest) -> BTreeSet<TopicName> {
     let mut topics = manifest.snapshot().map(|(catalogue, _)| catalogue.topics).unwrap_or_default();
     topics.retain(|name, topic| {
         let has_records = || manifest.files().any(|(of, _)| of.topic == topic.id);

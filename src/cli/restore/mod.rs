@@ -9,7 +9,7 @@ mod standby;
 
 pub use recover::{RecoverArgs, run_recover};
 
-use super::backup::failure::of_backup;
+use super::backup::failure::backup_failure;
 use super::store_flags::StoreFlags;
 use clap::ArgGroup;
 use duramen::backup::restore::{
@@ -82,7 +82,7 @@ pub struct RestoreArgs {
     #[arg(long, conflicts_with_all = ["into_cluster", "topic", "no_retention"], help_heading = A_STANDBY)]
     follow: bool,
     /// How often to look for a newer backup [default: 2s].
-    #[arg(long, value_name = "TIME", value_parser = super::backup::interval, requires = "follow", help_heading = A_STANDBY)]
+    #[arg(long, value_name = "TIME", value_parser = super::backup::parse_interval, requires = "follow", help_heading = A_STANDBY)]
     every: Option<Duration>,
     /// Serve /metrics here, with how far behind the standby is.
     #[arg(long, value_name = "IP:PORT", requires = "follow", help_heading = A_STANDBY)]
@@ -109,9 +109,9 @@ pub fn run_restore(args: RestoreArgs) -> Result<(), Failure> {
     if args.follow {
         return block_on(standby::follow(&args, &store, &directory));
     }
-    check_target(&directory).map_err(of_restore)?;
-    beside_runtime(Box::new(move |runtime| {
-        let manifest = runtime.block_on(args.chosen(&store))?;
+    check_target(&directory).map_err(restore_failure)?;
+    run_blocking(Box::new(move |runtime| {
+        let manifest = runtime.block_on(args.load_manifest(&store))?;
         args.build(manifest, &directory, |manifest, show| {
             restore((&store, runtime), manifest, &args.topic, &directory, show)
         })
@@ -120,15 +120,15 @@ pub fn run_restore(args: RestoreArgs) -> Result<(), Failure> {
 
 impl RestoreArgs {
     /// Loads the backup to restore, and checks that it has the requested topics.
-    async fn chosen(&self, store: &Store) -> Result<Manifest, Failure> {
-        let manifest = backup::open(store, self.backup.as_deref()).await.map_err(of_backup)?;
+    async fn load_manifest(&self, store: &Store) -> Result<Manifest, Failure> {
+        let manifest = backup::open(store, self.backup.as_deref()).await.map_err(backup_failure)?;
         if self.backup.is_none() {
             note_other_clusters(store, &manifest).await;
             notes::warn_of_later_attempt(store, &manifest).await;
         }
         let known = manifest.snapshot().map(|(catalogue, _)| catalogue.topics).unwrap_or_default();
         if let Some(topic) = self.topic.iter().find(|name| !known.contains_key(*name)) {
-            return Err(lacking(store, &manifest, topic).await);
+            return Err(missing_topic_failure(store, &manifest, topic).await);
         }
         Ok(manifest)
     }
@@ -150,14 +150,14 @@ impl RestoreArgs {
         let access =
             access.map(|(old, users)| RestoredAccess::of(&old, &users, manifest.settings_access));
         if self.no_retention {
-            end_retention(&mut manifest).map_err(of_restore)?;
+            end_retention(&mut manifest).map_err(restore_failure)?;
         }
         let (name, taken) = (manifest.name.clone(), Timestamp(manifest.taken_ms).rfc3339());
         let progress = Progress::begin(Some(manifest.bytes()));
         let restored =
             build(manifest, &|done, total| progress.show(done, total, "restoring".into()));
         progress.end();
-        let restored = restored.map_err(of_restore)?;
+        let restored = restored.map_err(restore_failure)?;
         access.into_iter().for_each(note_access);
         if self.json {
             return print_json(&json!({"backup": name, "taken": taken, "restored": restored}));
@@ -169,7 +169,7 @@ impl RestoreArgs {
 }
 
 /// Returns the error for a topic that the chosen backup lacks. It names the newest backups that have the topic.
-async fn lacking(store: &Store, chosen: &Manifest, topic: &TopicName) -> Failure {
+async fn missing_topic_failure(store: &Store, chosen: &Manifest, topic: &TopicName) -> Failure {
     let (names, mut found) = (backup::names(store).await.unwrap_or_default(), Vec::new());
     for name in names.iter().rev().take(SEARCHED_MAX) {
         let own = backup::open(store, Some(name)).await.ok().and_then(|it| it.of_topic(topic));
@@ -242,10 +242,10 @@ fn note_access(access: RestoredAccess) {
     }
 }
 
-type Work = Box<dyn FnOnce(&Handle) -> Result<(), Failure> + Send>;
+type BlockingRestoreTask = Box<dyn FnOnce(&Handle) -> Result<(), Failure> + Send>;
 
 /// Runs blocking work on another thread, while this one drives the connections to the store.
-fn beside_runtime(work: Work) -> Result<(), Failure> {
+fn run_blocking(work: BlockingRestoreTask) -> Result<(), Failure> {
     block_on(async {
         let runtime = Handle::current();
         let done = tokio::task::spawn_blocking(move || work(&runtime)).await;
@@ -286,14 +286,14 @@ fn outcome_text(restored: &Restored, directory: &Path) -> String {
     text
 }
 
-fn of_restore(error: RestoreError) -> Failure {
+fn restore_failure(error: RestoreError) -> Failure {
     const ELSEWHERE: &str =
         "choose an empty or a new directory with --data-dir; nothing was changed";
     let text = with_causes(&error);
     let (class, advice) = match error {
         RestoreError::Directory(error) => return error.into(),
-        RestoreError::Backup(error) => return of_backup(error),
-        RestoreError::Store(error) => return of_backup(error.into()),
+        RestoreError::Backup(error) => return backup_failure(error),
+        RestoreError::Store(error) => return backup_failure(error.into()),
         RestoreError::NotEmpty { example, .. } if example == STANDBY => (
             Class::CannotCreate,
             "it is a standby: --follow goes on with it, and --finish lets a node start".into(),

@@ -1,6 +1,6 @@
 //! `duramen recover`: builds the data directory of a new cluster's first node from a survivor.
 
-use super::{beside_runtime, lowered_text, note_access, of_restore, outcome_text, print_json};
+use super::{run_blocking, lowered_text, note_access, restore_failure, outcome_text, print_json};
 use crate::cli::store_flags::StoreFlags;
 use duramen::backup::restore::{Findings, FoundPartition, Survivor, check_target};
 use duramen_commands::support::consent::Consent;
@@ -39,12 +39,12 @@ pub struct RecoverArgs {
 
 /// Runs `duramen recover`.
 pub fn run_recover(args: RecoverArgs) -> Result<(), Failure> {
-    Survivor::check_apart(&args.survivor, &args.data_dir).map_err(of_restore)?;
-    check_target(&args.data_dir).map_err(of_restore)?;
+    Survivor::check_apart(&args.survivor, &args.data_dir).map_err(restore_failure)?;
+    check_target(&args.data_dir).map_err(restore_failure)?;
     let store = args.store.as_deref().map(|url| args.flags.open(url)).transpose()?;
-    beside_runtime(Box::new(move |runtime| {
+    run_blocking(Box::new(move |runtime| {
         let tier = store.as_ref().map(|store| (store, runtime));
-        let survivor = Survivor::open(&args.survivor, &args.without, tier).map_err(of_restore)?;
+        let survivor = Survivor::open(&args.survivor, &args.without, tier).map_err(restore_failure)?;
         let (found, can_ask) = (&survivor.findings, std::io::stdin().is_terminal());
         match args.json {
             false => stdout::write_text(&findings_text(found))?,
@@ -63,8 +63,8 @@ pub fn run_recover(args: RecoverArgs) -> Result<(), Failure> {
         let show = |done, total| progress.show(done, total, "recovering".into());
         let restored = survivor.recover(&args.data_dir, &show);
         progress.end();
-        let restored = restored.map_err(of_restore)?;
-        note_access(survivor.access().map_err(of_restore)?);
+        let restored = restored.map_err(restore_failure)?;
+        note_access(survivor.access().map_err(restore_failure)?);
         match args.json {
             true => print_json(&json!({"found": found, "restored": restored})),
             false => stdout::write_text(&outcome_text(&restored, &args.data_dir)),

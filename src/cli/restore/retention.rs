@@ -1,6 +1,6 @@
 //! Tells the user which topics are over their size limit in a backup, and so lose records soon after the restore.
 
-use crate::cli::backup::report::size;
+use crate::cli::backup::report::format_size;
 use crate::cli::store_flags::note;
 use duramen::backup::{Manifest, Partition};
 use duramen_model::TopicName;
@@ -20,8 +20,8 @@ pub(super) fn note_over_limit(manifest: &Manifest, topics: &[(TopicName, TopicNa
             note(&format!(
                 "{name} is over its retention_bytes ({}), with up to {} in a partition: the oldest records beyond the \
                  limit may be removed within seconds, unless you restore with --no-retention",
-                size(limit),
-                size(largest)
+                format_size(limit),
+                format_size(largest)
             ));
         }
     }

@@ -1,9 +1,9 @@
 //! `duramen restore --follow` and `--finish`.
 
-use super::{RestoreArgs, beside_runtime, note_other_clusters, of_restore, print_json};
-use crate::cli::backup::failure::{because, of_backup};
-use crate::cli::backup::metered;
-use crate::cli::backup::report::{age_ms, behind, size};
+use super::{RestoreArgs, run_blocking, note_other_clusters, restore_failure, print_json};
+use crate::cli::backup::failure::{failure_with_context, backup_failure};
+use crate::cli::backup::with_progress;
+use crate::cli::backup::report::{age_ms, format_lag, format_size};
 use crate::cli::store_flags::note;
 use duramen::backup::restore::Standby;
 use duramen::backup::{self, BackupError, BackupFollower, Manifest, ProgressReporter, serve_metrics};
@@ -28,14 +28,14 @@ const END_LOOK: Duration = Duration::from_millis(50);
 
 /// The values of the standby's metrics.
 #[derive(Default)]
-struct Figures {
+struct StandbyMetrics {
     /// The time and the size of the backup in the directory.
     held: Cell<Option<(i64, u64)>>,
     failures: Cell<u64>,
 }
 
-impl Figures {
-    fn hold(&self, backup: Option<&Manifest>) {
+impl StandbyMetrics {
+    fn set_backup(&self, backup: Option<&Manifest>) {
         self.held.set(backup.map(|it| (it.taken_ms, it.bytes())));
     }
 
@@ -71,10 +71,10 @@ pub(super) async fn follow(
     store: &Store,
     directory: &Path,
 ) -> Result<(), Failure> {
-    let standby = Standby::follow(directory).map_err(of_restore)?;
+    let standby = Standby::follow(directory).map_err(restore_failure)?;
     let (mut follower, figures) =
-        (BackupFollower::open(standby.store.clone()).await.map_err(of_backup)?, Figures::default());
-    figures.hold(follower.local_manifest());
+        (BackupFollower::open(standby.store.clone()).await.map_err(backup_failure)?, StandbyMetrics::default());
+    figures.set_backup(follower.local_manifest());
     let mut socket = None;
     if let Some(address) = args.metrics_addr {
         let taken = |error: std::io::Error| {
@@ -111,10 +111,10 @@ async fn keep_current(
     args: &RestoreArgs,
     store: &Store,
     (standby, follower): (&Standby, &mut BackupFollower),
-    figures: &Figures,
+    figures: &StandbyMetrics,
 ) -> Result<(), Failure> {
     match (follower.local_manifest().cloned(), backup_named(args, store, follower.local_manifest().is_some()).await?) {
-        (_, Some(named)) => follower.choose(&named).map_err(of_backup)?,
+        (_, Some(named)) => follower.choose(&named).map_err(backup_failure)?,
         (None, None) => {
             if let Ok(newest) = backup::open(store, None).await {
                 note_other_clusters(store, &newest).await;
@@ -127,7 +127,7 @@ async fn keep_current(
     let mut backoff = Backoff::doubling(interval.saturating_mul(2), PAUSE_MAX);
     loop {
         let outcome = catch_up(store, standby, follower).await;
-        figures.hold(follower.local_manifest());
+        figures.set_backup(follower.local_manifest());
         match follower.verify_next(store).await {
             Ok(mended) => {
                 mended.iter().for_each(|fault| note(&format!("{fault}; it is fetched again")))
@@ -136,7 +136,7 @@ async fn keep_current(
                 figures.failures.update(|count| count + 1);
                 eprintln!(
                     "{}",
-                    because(
+                    failure_with_context(
                         "a file of the standby is bad, and was not fetched again".into(),
                         error
                     )
@@ -158,14 +158,14 @@ async fn keep_current(
             (Err(BackupError::Store(error)), None)
                 if error.is_denied() || error.is_misconfigured() =>
             {
-                return Err(of_backup(error.into()));
+                return Err(backup_failure(error.into()));
             }
             (Err(error), held) => {
                 figures.failures.update(|count| count + 1);
                 let state = held.map_or("has no whole backup yet".into(), |it| {
-                    format!("stays {}", behind(age_ms(it.taken_ms)))
+                    format!("stays {}", format_lag(age_ms(it.taken_ms)))
                 });
-                eprintln!("{}", because(format!("the standby {state}, and tries again"), error));
+                eprintln!("{}", failure_with_context(format!("the standby {state}, and tries again"), error));
             }
         }
         sleep(pause).await;
@@ -182,7 +182,7 @@ async fn backup_named(
     let Some(name) = &args.backup else { return Ok(None) };
     match backup::open(store, Some(name)).await {
         Err(_) if has_one => Ok(None),
-        opened => opened.map(Some).map_err(of_backup),
+        opened => opened.map(Some).map_err(backup_failure),
     }
 }
 
@@ -192,7 +192,7 @@ async fn catch_up(
     follower: &mut BackupFollower,
 ) -> Result<bool, BackupError> {
     let meter = ProgressReporter::default();
-    metered(&meter, "looking", follower.catch_up(store, &|| standby.free_bytes(), &meter)).await
+    with_progress(&meter, "looking", follower.catch_up(store, &|| standby.free_bytes(), &meter)).await
 }
 
 fn print(args: &RestoreArgs, held: &Manifest) -> Result<(), Failure> {
@@ -201,10 +201,10 @@ fn print(args: &RestoreArgs, held: &Manifest) -> Result<(), Failure> {
     if args.json {
         return print_json(&json!({"backup": name, "taken": taken, "behind_ms": age_ms}));
     }
-    let (records, size) = (held.records(), size(held.bytes()));
+    let (records, size) = (held.records(), format_size(held.bytes()));
     stdout::write_text(&format!(
         "the standby holds {name}: {records} records, {size}; {}\n",
-        behind(age_ms)
+        format_lag(age_ms)
     ))
 }
 
@@ -213,17 +213,17 @@ pub(super) fn finish(
     store: Option<Store>,
     directory: PathBuf,
 ) -> Result<(), Failure> {
-    let standby = Standby::stop_following(&directory).map_err(of_restore)?;
-    beside_runtime(Box::new(move |runtime| {
+    let standby = Standby::stop_following(&directory).map_err(restore_failure)?;
+    run_blocking(Box::new(move |runtime| {
         let mut follower =
-            runtime.block_on(BackupFollower::open(standby.store.clone())).map_err(of_backup)?;
+            runtime.block_on(BackupFollower::open(standby.store.clone())).map_err(backup_failure)?;
         if let Some(store) = &store {
             runtime.block_on(catch_up(store, &standby, &mut follower)).map_err(|error| {
-                because("the newest backup was not fetched".into(), error)
+                failure_with_context("the newest backup was not fetched".into(), error)
                     .advice("without the URL, the standby finishes with the backup that it has")
             })?;
         }
-        let none = || of_backup(BackupError::NoBackup { place: standby.store.name("") });
+        let none = || backup_failure(BackupError::NoBackup { place: standby.store.name("") });
         let manifest = follower.local_manifest().cloned().ok_or_else(none)?;
         args.build(manifest, &directory, |manifest, show| {
             standby.finish(runtime, manifest, &args.topic, show)

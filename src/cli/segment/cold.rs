@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 const STEP_BYTES: usize = 64 << 10;
 
 /// The path of a cold file, and its entry in the log's list of cold files.
-pub type Listed = (PathBuf, Option<ColdFile>);
+pub type ListedColdFile = (PathBuf, Option<ColdFile>);
 
 /// Returns whether `path` names a single cold file.
 pub fn is_file(path: &Path) -> bool {
@@ -22,7 +22,7 @@ pub fn is_file(path: &Path) -> bool {
 }
 
 /// Returns the cold file at `path`, or the listed cold files if `path` is a log's directory.
-pub fn files(path: &Path) -> Result<Vec<Listed>, LogError> {
+pub fn files(path: &Path) -> Result<Vec<ListedColdFile>, LogError> {
     if is_file(path) && !path.exists() {
         return Err(LogError::FileMissing { file: path.display().to_string() });
     }
@@ -35,8 +35,8 @@ pub fn files(path: &Path) -> Result<Vec<Listed>, LogError> {
 
 /// Verifies the cold files at `path`, and checks that they leave no gap before `log_start`, the log's start offset as
 /// read before this call. This function blocks.
-pub fn verify(path: &Path, log_start: Option<Offset>) -> Result<Vec<Report>, LogError> {
-    let mut reports: Vec<Report> = files(path)?.into_iter().map(Report::of).collect();
+pub fn verify(path: &Path, log_start: Option<Offset>) -> Result<Vec<ColdFileReport>, LogError> {
+    let mut reports: Vec<ColdFileReport> = files(path)?.into_iter().map(ColdFileReport::of).collect();
     if !path.is_dir() {
         return Ok(reports);
     }
@@ -53,22 +53,22 @@ pub fn verify(path: &Path, log_start: Option<Offset>) -> Result<Vec<Report>, Log
 }
 
 /// The result of verifying one cold file.
-pub struct Report {
+pub struct ColdFileReport {
     pub path: PathBuf,
     file: Option<ColdFile>,
     pub damage: Option<LogError>,
 }
 
-impl Report {
+impl ColdFileReport {
     /// Verifies a whole file. This function blocks.
-    fn of((path, listed): Listed) -> Self {
+    fn of((path, listed): ListedColdFile) -> Self {
         let reader = ColdReader::open(&RealDisk, &path, listed.as_ref());
         let file = listed.or(reader.as_ref().ok().map(|reader| *reader.file()));
         Self { path, file, damage: reader.and_then(|reader| reader.verify()).err() }
     }
 
     /// Returns the file's status and the reason for it.
-    pub fn verdict(&self) -> (&'static str, String) {
+    pub fn status(&self) -> (&'static str, String) {
         match &self.damage {
             None => ("whole", String::new()),
             Some(LogError::Corrupt { position_bytes, reason, .. }) => {
@@ -83,7 +83,7 @@ impl Report {
     }
 
     pub fn text(&self, name: &str) -> String {
-        let (verdict, reason) = self.verdict();
+        let (verdict, reason) = self.status();
         let reason = if reason.is_empty() { reason } else { format!(" ({reason})") };
         let Some(file) = &self.file else { return format!("{name} {verdict}{reason}") };
         let ColdFile { base, end, records, bytes, .. } = file;
@@ -94,7 +94,7 @@ impl Report {
     /// Formats the report as JSON. It includes the fields of a store file's report, so that scripts can treat both
     /// alike.
     pub fn json(&self) -> String {
-        let ((verdict, reason), file) = (self.verdict(), self.file.as_ref());
+        let ((verdict, reason), file) = (self.status(), self.file.as_ref());
         json!({
             "file": self.path.display().to_string(),
             "kind": "cold",
@@ -116,7 +116,7 @@ impl Report {
 
 /// The options for printing a batch.
 #[derive(Clone, Copy)]
-pub struct Style {
+pub struct BatchPrintOptions {
     pub as_json: bool,
     pub with_records: bool,
     pub for_terminal: bool,
@@ -124,8 +124,8 @@ pub struct Style {
 
 /// Calls `print` with the text of each batch, up to the first damaged block. Returns false as soon as `print` does.
 pub fn dump(
-    (path, listed): &Listed,
-    style: Style,
+    (path, listed): &ListedColdFile,
+    style: BatchPrintOptions,
     print: &mut dyn FnMut(&mut Vec<u8>) -> Result<bool, Failure>,
 ) -> Result<bool, Failure> {
     let failed = |error| unreadable(&error);

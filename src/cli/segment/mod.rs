@@ -103,7 +103,7 @@ fn dump(path: &Path, as_json: bool, with_records: bool) -> Result<(), Failure> {
         settle(output.write_all(text))
     };
     for file in &cold_files {
-        if !cold::dump(file, cold::Style { as_json, with_records, for_terminal }, &mut print)? {
+        if !cold::dump(file, cold::BatchPrintOptions { as_json, with_records, for_terminal }, &mut print)? {
             return Ok(());
         }
     }
@@ -147,7 +147,7 @@ fn push_text(
     if !with_records {
         return Ok(());
     }
-    push_records_text(text, &batches_of(frame), &place_of(frame), for_terminal)
+    push_records_text(text, &batches_of(frame), &frame_location(frame), for_terminal)
 }
 
 fn push_records_text(
@@ -183,7 +183,7 @@ fn push_json(text: &mut Vec<u8>, frame: &DumpedFrame, with_records: bool) -> Res
         "durable": header.durable.0,
     });
     if with_records {
-        push_records_json(&mut object, &batches_of(frame), &place_of(frame))?;
+        push_records_json(&mut object, &batches_of(frame), &frame_location(frame))?;
     }
     write!(text, "{object}").expect("a vector accepts any text");
     Ok(())
@@ -211,7 +211,7 @@ fn batches_of(frame: &DumpedFrame) -> Bytes {
     if frame.header.records == 0 { Bytes::new() } else { frame.payload.clone() }
 }
 
-fn place_of(frame: &DumpedFrame) -> String {
+fn frame_location(frame: &DumpedFrame) -> String {
     format!("the frame at {}", frame.position_bytes)
 }
 

@@ -24,7 +24,7 @@ pub fn run(path: &Path, as_json: bool) -> Result<(), Failure> {
     // Like a node, this command keeps all segments of a log open at once.
     raise_open_files(&slog::Logger::root(slog::Discard, slog::o!()));
     if OF_DATA_DIR.iter().any(|name| path.join(name).exists()) {
-        return all_logs(path, as_json).and(super::journal::verify(path, as_json));
+        return verify_all_logs(path, as_json).and(super::journal::verify(path, as_json));
     }
     let reports = match cold::is_file(path) {
         true => cold::files(path).map(|_| Vec::new()),
@@ -32,13 +32,13 @@ pub fn run(path: &Path, as_json: bool) -> Result<(), Failure> {
     };
     let reports = reports.map_err(|error| unreadable(&error))?;
     let refused = |error| {
-        let (class, reason) = refusal(&error);
+        let (class, reason) = classify_log_error(&error);
         let advice = if class == Class::Config { ADVICE_NEWER } else { ADVICE_DAMAGED };
         Failure::new(class, reason).advice(advice)
     };
     let cold = cold::verify(path, reports.first().map(|first| first.base)).map_err(refused)?;
     print(&cold, &reports, as_json, file_name)?;
-    cold_verdict(&cold).and(verdict(&reports))?;
+    fail_if_cold_damaged(&cold).and(fail_if_damaged(&reports))?;
     if path.is_dir() {
         check_small_files(path).map_err(refused)?;
     }
@@ -46,25 +46,25 @@ pub fn run(path: &Path, as_json: bool) -> Result<(), Failure> {
 }
 
 /// Returns the failure class and the message for an error.
-fn refusal(error: &LogError) -> (Class, String) {
+fn classify_log_error(error: &LogError) -> (Class, String) {
     let is_newer = matches!(error, LogError::UnknownVersion { .. });
     (if is_newer { Class::Config } else { Class::Io }, with_causes(error))
 }
 
 /// Verifies all logs of a data directory. Continues after a damaged log, and lists all damaged logs at the end.
-fn all_logs(data_dir: &Path, as_json: bool) -> Result<(), Failure> {
+fn verify_all_logs(data_dir: &Path, as_json: bool) -> Result<(), Failure> {
     let name = |path: &Path| path.strip_prefix(data_dir).unwrap_or(path).display().to_string();
     let logs = expected_logs(data_dir, logs_in(data_dir)?)?;
     let mut failed = Vec::new();
     for (log, lack) in &logs {
         let found = match lack {
             Some(reason) => Err((Class::Io, reason.clone())),
-            None => check(log).map_err(|error| refusal(&error)),
+            None => check(log).map_err(|error| classify_log_error(&error)),
         };
         let checked = match found {
             Ok((cold, reports)) => {
                 print(&cold, &reports, as_json, name)?;
-                cold_verdict(&cold).and(verdict(&reports))
+                fail_if_cold_damaged(&cold).and(fail_if_damaged(&reports))
             }
             Err((class, reason)) => {
                 let file = log.display().to_string();
@@ -121,7 +121,7 @@ fn directories_in(directory: &Path) -> Result<Vec<PathBuf>, Failure> {
 }
 
 /// Checks all files of a log in a data directory.
-fn check(log: &Path) -> Result<(Vec<cold::Report>, Vec<StoreReport>), LogError> {
+fn check(log: &Path) -> Result<(Vec<cold::ColdFileReport>, Vec<StoreReport>), LogError> {
     let reports = match inspect::verify(&RealDisk, log) {
         // There is neither a store file nor a checkpoint, so the node stopped before it first opened the log.
         Err(LogError::FileMissing { .. }) => Vec::new(),
@@ -138,7 +138,7 @@ fn check_small_files(log: &Path) -> Result<(), LogError> {
 }
 
 fn print(
-    cold: &[cold::Report],
+    cold: &[cold::ColdFileReport],
     reports: &[StoreReport],
     as_json: bool,
     name: impl Fn(&Path) -> String,
@@ -159,7 +159,7 @@ fn print(
 }
 
 /// Returns the status of a store file's tail, and the reason for it.
-fn tail(report: &StoreReport) -> (&'static str, String) {
+fn tail_status(report: &StoreReport) -> (&'static str, String) {
     match &report.tail {
         Tail::End => ("whole", String::new()),
         Tail::Torn { reason } => ("torn", reason.clone()),
@@ -169,7 +169,7 @@ fn tail(report: &StoreReport) -> (&'static str, String) {
 }
 
 fn report_text(report: &StoreReport, name: &str) -> String {
-    let (verdict, reason) = tail(report);
+    let (verdict, reason) = tail_status(report);
     let index = if report.index_is_right { "" } else { ", index to be rebuilt" };
     let place = match verdict {
         "whole" => String::new(),
@@ -189,7 +189,7 @@ fn report_text(report: &StoreReport, name: &str) -> String {
 }
 
 fn report_json(report: &StoreReport) -> String {
-    let (verdict, reason) = tail(report);
+    let (verdict, reason) = tail_status(report);
     json!({
         "file": report.path.display().to_string(),
         "verdict": verdict,
@@ -210,23 +210,23 @@ fn report_json(report: &StoreReport) -> String {
 
 /// Fails if any cold file is damaged. Cold files are complete before they are listed, so a crash cannot explain any
 /// damage.
-fn cold_verdict(reports: &[cold::Report]) -> Result<(), Failure> {
+fn fail_if_cold_damaged(reports: &[cold::ColdFileReport]) -> Result<(), Failure> {
     let damaged = reports.iter().find_map(|report| Some((report, report.damage.as_ref()?)));
     let Some((report, damage)) = damaged else { return Ok(()) };
-    let (class, _) = refusal(damage);
+    let (class, _) = classify_log_error(damage);
     let advice = if class == Class::Config { ADVICE_NEWER } else { ADVICE_DAMAGED };
     let error = format!("{} is damaged", report.path.display());
-    Err(Failure::new(class, error).cause(report.verdict().1).advice(advice))
+    Err(Failure::new(class, error).cause(report.status().1).advice(advice))
 }
 
 /// Fails if durable data is damaged. A torn tail is not a failure, because a crash leaves one and recovery truncates
 /// it.
-fn verdict(reports: &[StoreReport]) -> Result<(), Failure> {
+fn fail_if_damaged(reports: &[StoreReport]) -> Result<(), Failure> {
     let damaged = |report: &&StoreReport| {
         matches!(report.tail, Tail::Corrupt { .. } | Tail::UnknownVersion { .. })
     };
     let Some(report) = reports.iter().find(damaged) else { return Ok(()) };
-    let (_, reason) = tail(report);
+    let (_, reason) = tail_status(report);
     let error = format!("{} is damaged", report.path.display());
     if matches!(report.tail, Tail::UnknownVersion { .. }) {
         return Err(Failure::new(Class::Config, error).cause(reason).advice(ADVICE_NEWER));
@@ -265,19 +265,19 @@ mod tests {
             "00000000000000000000.store torn behind byte 900: a short frame: offsets 0..10, 10 \
              records in 2 batches in 2 frames, 900 of 4096 bytes, index to be rebuilt"
         );
-        assert_eq!(verdict(&[report]), Ok(()));
+        assert_eq!(fail_if_damaged(&[report]), Ok(()));
     }
 
     #[test]
     fn damage_is_a_failure_that_names_the_place() {
         let reports =
             [report(Tail::End), report(Tail::Corrupt { reason: "a wrong checksum".into() })];
-        let failure = verdict(&reports).unwrap_err();
+        let failure = fail_if_damaged(&reports).unwrap_err();
         assert_eq!(failure.class, Class::Io);
         assert_eq!(failure.cause.as_deref(), Some("behind byte 900: a wrong checksum"));
         let object: serde_json::Value = serde_json::from_str(&report_json(&reports[1])).unwrap();
         assert_eq!((&object["verdict"], &object["last_index"]), (&"corrupt".into(), &2.into()));
-        let later = verdict(&[report(Tail::UnknownVersion { found: 9 })]).unwrap_err();
+        let later = fail_if_damaged(&[report(Tail::UnknownVersion { found: 9 })]).unwrap_err();
         assert_eq!(later.class, Class::Config);
     }
 }

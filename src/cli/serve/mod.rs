@@ -22,7 +22,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use slog::{Logger, error, info, warn};
 use std::path::PathBuf;
 use std::sync::Arc;
-use temporary::{Input, Startup, TemporaryArgs};
+use temporary::{StdinWatcher, Startup, TemporaryArgs};
 
 /// Arguments of `duramen serve`. Most are also a setting: see `duramen config sample`.
 #[derive(Debug, Default, Args)]
@@ -155,8 +155,8 @@ pub(super) fn run_as(args: ServeArgs, mirror: Option<MirrorPlan>) -> Result<(), 
     let startup = args.temporary.is_on.then(|| Startup::of(&args.temporary));
     // The temporary directory is removed at the end of this function, after the node's threads have exited.
     let ((_directory, ignored), input) = match args.temporary.is_on {
-        true => (temporary::isolate(&args, &mut sources)?, Input::watch()?),
-        false => ((None, Vec::new()), Input::IGNORED),
+        true => (temporary::isolate(&args, &mut sources)?, StdinWatcher::watch()?),
+        false => ((None, Vec::new()), StdinWatcher::IGNORED),
     };
     let mut loaded = sources.layer()?;
     loaded.warnings.extend(ignored);
@@ -166,7 +166,7 @@ pub(super) fn run_as(args: ServeArgs, mirror: Option<MirrorPlan>) -> Result<(), 
     let (logger, handle) = logger::start(&loaded.settings.logger, Arc::new(SystemClock::new()));
     // This is the first logger of the process, so the libraries do not have one yet.
     handle.control().install_for_libraries(logger.clone());
-    first_lines(&logger, &loaded);
+    log_startup(&logger, &loaded);
     raise_open_files(&logger);
     let reloader = Reloader::new(sources.flags, args.config, loaded);
     let served = serve(reloader, mirror, (startup, input), &logger, &handle);
@@ -183,7 +183,7 @@ pub(super) fn run_as(args: ServeArgs, mirror: Option<MirrorPlan>) -> Result<(), 
 fn dry_run(loaded: &Loaded) -> Result<(), Failure> {
     let settings = &loaded.settings;
     let (logger, handle) = logger::start(&settings.logger, Arc::new(SystemClock::new()));
-    warnings(&logger, loaded);
+    log_warnings(&logger, loaded);
     let denied = Node::rehearse(settings, &logger);
     // Write the warnings before the result is printed.
     drop(handle);
@@ -199,17 +199,17 @@ fn dry_run(loaded: &Loaded) -> Result<(), Failure> {
     Ok(())
 }
 
-fn first_lines(logger: &Logger, loaded: &Loaded) {
+fn log_startup(logger: &Logger, loaded: &Loaded) {
     let Settings { data_dir, rpc, http, gossip, log, .. } = &loaded.settings;
     let config = loaded.file.as_ref().map_or("none".into(), |file| file.display().to_string());
     info!(logger, "duramen starts"; "version" => env!("CARGO_PKG_VERSION"),
         "commit" => duramen_ops::build_info::COMMIT, "config" => config, "data_dir" => %data_dir.display(),
         "rpc" => %rpc.addr, "http" => %http.addr, "gossip" => %gossip.addr,
         "durability" => %log.durability);
-    warnings(logger, loaded);
+    log_warnings(logger, loaded);
 }
 
-fn warnings(logger: &Logger, loaded: &Loaded) {
+fn log_warnings(logger: &Logger, loaded: &Loaded) {
     let Settings { gossip, tls, .. } = &loaded.settings;
     for warning in &loaded.warnings {
         warn!(logger, "{warning}");

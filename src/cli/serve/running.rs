@@ -1,7 +1,7 @@
 //! Runs a node: starts it, announces that it is ready, handles signals, and stops it.
 
 use super::reload::Reloader;
-use super::temporary::{Input, Startup};
+use super::temporary::{StdinWatcher, Startup};
 use super::{greeting, joining};
 use crate::cli::allocator;
 use duramen::node::{MirrorPlan, Node, Surroundings};
@@ -22,7 +22,7 @@ const RECOVERY_NOTICE_INTERVAL: Duration = Duration::from_secs(3);
 pub(super) async fn serve(
     reloader: Reloader,
     mirror: Option<MirrorPlan>,
-    (startup, mut input): (Option<Startup>, Input),
+    (startup, mut input): (Option<Startup>, StdinWatcher),
     logger: &Logger,
     handle: &LoggerHandle,
 ) -> Result<(), Failure> {

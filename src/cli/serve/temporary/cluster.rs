@@ -2,8 +2,8 @@
 //! directory, so it can remove it even if the test runner is killed. Each child exits when its pipe from this process
 //! closes.
 
-use super::input::{Command, Input};
-use super::{Member, directory};
+use super::input::{Command, StdinWatcher};
+use super::{ReadinessCondition, directory};
 use crate::cli::serve::ServeArgs;
 use clap::ValueEnum;
 use duramen_commands::support::stdout;
@@ -28,7 +28,7 @@ const PORTS: [&str; 5] = ["rpc", "http", "kafka", "gossip", "dns"];
 /// The maximum number of log bytes that are shown if a node fails to start.
 const LOG_BYTES_SHOWN: u64 = 4000;
 
-struct Cluster {
+struct TemporaryCluster {
     directory: PathBuf,
     nodes: Vec<ChildNode>,
 }
@@ -54,9 +54,9 @@ pub fn run(args: &ServeArgs, count: u8) -> Result<(), Failure> {
     block_on(async {
         let mut signals =
             Signals::listen().map_err(|error| Failure::io("cannot listen for signals", &error))?;
-        let (mut input, lines) = Input::with_lines()?;
+        let (mut input, lines) = StdinWatcher::with_lines()?;
         let directory = directory()?;
-        let mut cluster = Cluster::new(directory.path(), tls_dirs);
+        let mut cluster = TemporaryCluster::new(directory.path(), tls_dirs);
         let outcome = tokio::select! {
             failure = cluster.serve(lines) => failure,
             () = input.closed() => Ok(()),
@@ -66,7 +66,7 @@ pub fn run(args: &ServeArgs, count: u8) -> Result<(), Failure> {
             } => Ok(()),
         };
         for node in &mut cluster.nodes {
-            node.end(Signal::KILL).await;
+            node.stop_with_signal(Signal::KILL).await;
         }
         let removed = directory.close();
         outcome.and(removed.map_err(|error| Failure::io("cannot remove the directory", &error)))
@@ -123,7 +123,7 @@ fn tls_dirs(args: &ServeArgs, count: u8) -> Result<Vec<Option<PathBuf>>, Failure
     (1..=count).map(of_node).collect()
 }
 
-impl Cluster {
+impl TemporaryCluster {
     fn new(directory: &Path, tls_dirs: Vec<Option<PathBuf>>) -> Self {
         let node = |(tls_dir, number): (_, u8)| ChildNode {
             tls_dir,
@@ -145,24 +145,24 @@ impl Cluster {
         let count = self.nodes.len();
         // Start the nodes one at a time, because they get their ids in the order in which they join.
         for at in 0..count {
-            self.start(at, if at + 1 == count { Member::Last } else { Member::Joined }).await?;
+            self.start(at, if at + 1 == count { ReadinessCondition::Last } else { ReadinessCondition::Joined }).await?;
         }
         let mut answer = self.describe();
         loop {
             stdout::write_in_background(format!("{answer}\n")).await?;
             let Some(line) = lines.recv().await else { return std::future::pending().await };
             let done = match Command::read(&line, count) {
-                Ok(command) => self.obey(command).await.map_err(|failure| failure.to_string()),
+                Ok(command) => self.execute(command).await.map_err(|failure| failure.to_string()),
                 Err(expected) => Err(expected),
             };
             answer = done.map_or_else(|error| json!({ "error": error }), |()| self.describe());
         }
     }
 
-    async fn obey(&mut self, command: Command) -> Result<(), Failure> {
+    async fn execute(&mut self, command: Command) -> Result<(), Failure> {
         match command {
-            Command::Kill(number) => self.nodes[number - 1].end(Signal::KILL).await,
-            Command::Stop(number) => self.nodes[number - 1].end(Signal::TERM).await,
+            Command::Kill(number) => self.nodes[number - 1].stop_with_signal(Signal::KILL).await,
+            Command::Stop(number) => self.nodes[number - 1].stop_with_signal(Signal::TERM).await,
             Command::Start(number) if self.nodes[number - 1].pid().is_some() => {
                 let running = Failure::new(Class::BadInput, format!("node {number} is running"));
                 return Err(running.advice("kill or stop it first"));
@@ -170,21 +170,21 @@ impl Cluster {
             Command::Start(number) => {
                 let others = self.nodes.iter_mut().filter_map(ChildNode::pid).count();
                 let is_whole = others + 1 == self.nodes.len();
-                self.start(number - 1, if is_whole { Member::Joined } else { Member::Recovered })
+                self.start(number - 1, if is_whole { ReadinessCondition::Joined } else { ReadinessCondition::Recovered })
                     .await?;
             }
         }
         Ok(())
     }
 
-    async fn start(&mut self, at: usize, member: Member) -> Result<(), Failure> {
+    async fn start(&mut self, at: usize, member: ReadinessCondition) -> Result<(), Failure> {
         let others = self.nodes.iter().enumerate().filter(|(other, _)| *other != at);
         let seeds = others.filter_map(|(_, node)| node.line["gossip"].as_str());
         let seeds: Vec<_> = seeds.map(|addr| format!("--join={addr}")).collect();
         let node = &mut self.nodes[at];
         let logged = fs::metadata(&node.log).map_or(0, |log| log.len());
         let Err(error) = node.start(member, seeds).await else { return Ok(()) };
-        node.end(Signal::KILL).await;
+        node.stop_with_signal(Signal::KILL).await;
         let log = node.log_from(logged).unwrap_or_else(|error| error.to_string());
         Err(Failure::new(Class::Runtime, format!("node {} did not start: {error}", node.name))
             .cause(format!("its log ends with:\n{}", log.trim_end())))
@@ -207,7 +207,7 @@ impl ChildNode {
     /// Starts the node with this process's arguments, and waits for its JSON startup line. Later flags override earlier
     /// ones.
     #[allow(clippy::disallowed_methods, reason = "the edge where a child's log is opened")]
-    async fn start(&mut self, member: Member, seeds: Vec<String>) -> io::Result<()> {
+    async fn start(&mut self, member: ReadinessCondition, seeds: Vec<String>) -> io::Result<()> {
         let mut command = tokio::process::Command::new(std::env::current_exe()?);
         command.args(std::env::args_os().skip(1)).args(seeds).arg("--member");
         command.args(member.to_possible_value().iter().map(|value| value.get_name()));
@@ -231,7 +231,7 @@ impl ChildNode {
     }
 
     /// Sends a signal to the node if it is running, and waits for it to exit.
-    async fn end(&mut self, signal: Signal) {
+    async fn stop_with_signal(&mut self, signal: Signal) {
         let pid = self.pid().and_then(|pid| Pid::from_raw(pid.cast_signed()));
         if let (Some(pid), Some((child, _))) = (pid, &mut self.process) {
             // These calls fail only if the process has already exited.

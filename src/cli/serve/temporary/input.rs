@@ -13,7 +13,7 @@ const COMMANDS_MAX: usize = 1024;
 
 /// Signals when standard input has closed.
 #[derive(Debug)]
-pub struct Input(Option<watch::Receiver<()>>);
+pub struct StdinWatcher(Option<watch::Receiver<()>>);
 
 /// A command from standard input, with the number of the node that it applies to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -23,7 +23,7 @@ pub(super) enum Command {
     Start(usize),
 }
 
-impl Input {
+impl StdinWatcher {
     /// An input that never closes, for a node that does not stop when standard input does.
     pub const IGNORED: Self = Self(None);
 

@@ -11,7 +11,7 @@ pub(super) mod cluster;
 mod input;
 mod startup;
 
-pub(super) use input::Input;
+pub(super) use input::StdinWatcher;
 pub(super) use startup::Startup;
 
 use super::ServeArgs;
@@ -65,7 +65,7 @@ pub struct TemporaryArgs {
     nodes: Option<u8>,
     /// This process is one of those nodes.
     #[arg(long, hide = true, requires = "nodes")]
-    member: Option<Member>,
+    member: Option<ReadinessCondition>,
 }
 
 /// A topic to create, as given by `--topic`.
@@ -78,7 +78,7 @@ struct NewTopic {
 
 /// What a node waits for before it prints its line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-enum Member {
+enum ReadinessCondition {
     /// To be a member with the whole catalogue.
     Joined,
     /// Also for all other nodes, and for the topics, which it creates.

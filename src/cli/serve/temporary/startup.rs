@@ -1,7 +1,7 @@
 //! Waits until a temporary node is ready, creates its topics, and prints its addresses as one JSON line. After that
 //! line, a test can produce immediately, and can kill any one of three nodes.
 
-use super::{Member, NewTopic, TemporaryArgs};
+use super::{ReadinessCondition, NewTopic, TemporaryArgs};
 use duramen::log::disk::{Disk, RealDisk};
 use duramen::node::Node;
 use duramen_api::control::ControlError;
@@ -25,7 +25,7 @@ const VOTERS_NEEDED: usize = 3;
 #[derive(Debug)]
 pub struct Startup {
     topics: Vec<NewTopic>,
-    member: Option<Member>,
+    member: Option<ReadinessCondition>,
     /// The expected number of cluster members.
     nodes: usize,
 }
@@ -33,8 +33,8 @@ pub struct Startup {
 impl Startup {
     pub fn of(args: &TemporaryArgs) -> Self {
         let (topics, nodes) = match args.member {
-            None | Some(Member::Last) => (args.topics.clone(), args.nodes.map_or(1, usize::from)),
-            Some(Member::Joined | Member::Recovered) => (Vec::new(), 1),
+            None | Some(ReadinessCondition::Last) => (args.topics.clone(), args.nodes.map_or(1, usize::from)),
+            Some(ReadinessCondition::Joined | ReadinessCondition::Recovered) => (Vec::new(), 1),
         };
         Self { topics, member: args.member, nodes }
     }
@@ -54,19 +54,19 @@ impl Startup {
         // node's line.
         let lacks_others = is_restart && !node.cluster().control.is_current();
         let member = self.member.unwrap_or(match lacks_others && self.topics.is_empty() {
-            true => Member::Recovered,
-            false => Member::Last,
+            true => ReadinessCondition::Recovered,
+            false => ReadinessCondition::Last,
         });
-        if member != Member::Recovered {
-            until(|| is_member(node, self.nodes)).await?;
+        if member != ReadinessCondition::Recovered {
+            poll_until(|| check_membership(node, self.nodes)).await?;
             let topics = self.topics.iter().map(|topic| create(node, settings, topic));
             futures_util::future::try_join_all(topics).await?;
         }
-        if member == Member::Last {
-            until(|| partitions_serve(node, self.nodes)).await?;
+        if member == ReadinessCondition::Last {
+            poll_until(|| check_partitions_serving(node, self.nodes)).await?;
         }
         let mut line = json!(node.ports().addresses());
-        line["gossip"] = until(|| gossip_addr(node)).await?.into();
+        line["gossip"] = poll_until(|| gossip_addr(node)).await?.into();
         line["pid"] = std::process::id().into();
         line["node_id"] = node.node_id().into();
         let data_dir = std::path::absolute(&settings.data_dir);
@@ -94,7 +94,7 @@ fn check_free_space(settings: &Settings) -> Result<(), Failure> {
 }
 
 /// Polls until `check` succeeds. An error from `check` describes what is still missing.
-async fn until<T>(check: impl Fn() -> Result<T, String>) -> Result<T, Failure> {
+async fn poll_until<T>(check: impl Fn() -> Result<T, String>) -> Result<T, Failure> {
     let (mut last, mut since) = (String::new(), Instant::now());
     loop {
         match check() {
@@ -116,7 +116,7 @@ fn gossip_addr(node: &Node) -> Result<String, String> {
     own.ok_or_else(|| "its gossip has not started".into())
 }
 
-fn is_member(node: &Node, nodes: usize) -> Result<(), String> {
+fn check_membership(node: &Node, nodes: usize) -> Result<(), String> {
     let control = &node.cluster().control;
     let (is_current, catalogue) = (control.is_current(), control.catalogue());
     let is_listed = control.node().is_some_and(|me| catalogue.nodes.contains_key(&me));
@@ -129,7 +129,7 @@ fn is_member(node: &Node, nodes: usize) -> Result<(), String> {
     Ok(())
 }
 
-fn partitions_serve(node: &Node, nodes: usize) -> Result<(), String> {
+fn check_partitions_serving(node: &Node, nodes: usize) -> Result<(), String> {
     let (view, me) = (node.cluster(), node.cluster().control.node());
     for (group, name, topic, placement) in view.control.catalogue().partitions() {
         let number = group.partition().map_or(0, |(_, number)| number);
