@@ -3,7 +3,7 @@
 //!
 //! The README is left out: editing it would rebuild the program.
 
-use duramen_commands::mcp::Pages;
+use duramen_commands::mcp::ManualPages;
 
 macro_rules! pages {
     ($($name:literal,)*) => {
@@ -12,7 +12,7 @@ macro_rules! pages {
 }
 
 /// The file name and text of each page. A test compares the list with the directory.
-pub static PAGES: Pages = pages![
+pub static PAGES: ManualPages = pages![
     "access",
     "agents",
     "backup",

@@ -20,7 +20,7 @@ mod tests;
 use clap::{Args, CommandFactory, Parser, Subcommand};
 use duramen_commands::support::{path, stdout};
 use duramen_commands::{
-    Class, Failure, acl, actor, alerts, audit, cluster, config, crash, describe, dns, explain,
+    FailureClass, Failure, acl, actor, alerts, audit, cluster, config, crash, describe, dns, explain,
     fault, getservers, group, health, log, man, mcp, node, partition, plugin, ps, quota, schema,
     service, tap, tls, token, top, topic, transaction, user, version,
 };
@@ -255,7 +255,7 @@ pub fn run() -> ExitCode {
         Err(failure) => {
             // Servers must not block on a slow reader, and neither must a process that was told to stop by a signal.
             // Other commands wait for the reader, which may be a pager.
-            if is_server || matches!(failure.class, Class::Signal(_)) {
+            if is_server || matches!(failure.class, FailureClass::Signal(_)) {
                 duramen_ops::output::print_last_error(failure.to_string());
             } else {
                 eprintln!("{failure}");

@@ -1,7 +1,7 @@
 //! `duramen acl`: shows and changes a cluster's access control policy through `duramen.v1.Admin`.
 
-use crate::support::admin::About;
-use crate::{Class, Failure, block_on};
+use crate::support::admin::ClusterCommonArgs;
+use crate::{FailureClass, Failure, block_on};
 use clap::{Args, Subcommand};
 use duramen_client::wire::pb::duramen::v1::change_access_request::Change;
 use duramen_client::wire::pb::duramen::v1::{
@@ -24,37 +24,37 @@ const CONFIRM_PAUSE: Duration = Duration::from_millis(20);
 #[derive(Debug, Args)]
 pub struct AclArgs {
     #[command(subcommand)]
-    act: Act,
+    act: AclCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum Act {
+enum AclCommand {
     /// Show the policy, and whether it is in force.
-    List(Nothing),
+    List(AclCommonArgs),
     /// Add a rule (SUBJECT OBJECT ACTIONS), or give a client a role (SUBJECT role:NAME).
-    Add(RuleArgs),
+    Add(AclEntryArgs),
     /// Remove a rule, or take a role from a client.
-    Remove(RuleArgs),
+    Remove(AclEntryArgs),
     /// Check whether the policy permits a request; exit code 77 if not.
-    Test(Case),
+    Test(AclTestArgs),
     /// Show the rules that decide about a request.
-    Explain(Case),
+    Explain(AclTestArgs),
     /// Replace the policy with that of a file, in casbin's CSV format.
-    Load(File),
+    Load(AclLoadArgs),
     /// Enforce the policy: deny every request that no rule permits. Names the nodes that do not confirm it.
-    On(Nothing),
+    On(AclCommonArgs),
     /// Stop enforcing the policy. Access settings of single nodes still apply.
-    Off(Nothing),
+    Off(AclCommonArgs),
 }
 
 #[derive(Debug, Args)]
-struct Nothing {
+struct AclCommonArgs {
     #[command(flatten)]
-    about: About,
+    about: ClusterCommonArgs,
 }
 
 #[derive(Debug, Args)]
-struct RuleArgs {
+struct AclEntryArgs {
     /// The name of a client, role:NAME, or * for every authenticated client.
     subject: String,
     /// A topic, a prefix of topic names (orders-*), or * for everything; or a role (role:NAME).
@@ -68,11 +68,11 @@ struct RuleArgs {
     #[arg(long)]
     deny: bool,
     #[command(flatten)]
-    about: About,
+    about: ClusterCommonArgs,
 }
 
 #[derive(Debug, Args)]
-struct Case {
+struct AclTestArgs {
     /// The name of the client.
     subject: String,
     /// The action, for example produce.
@@ -81,70 +81,70 @@ struct Case {
     #[arg(default_value = "*")]
     object: String,
     #[command(flatten)]
-    about: About,
+    about: ClusterCommonArgs,
 }
 
 #[derive(Debug, Args)]
-struct File {
+struct AclLoadArgs {
     /// The file.
     #[arg(value_parser = crate::support::path::path())]
     file: PathBuf,
     #[command(flatten)]
-    about: About,
+    about: ClusterCommonArgs,
 }
 
-fn odd(error: impl Into<String>) -> Failure {
-    Failure::new(Class::BadInput, error.into()).advice("see also `duramen acl add --help`")
+fn bad_input(error: impl Into<String>) -> Failure {
+    Failure::new(FailureClass::BadInput, error.into()).advice("see also `duramen acl add --help`")
 }
 
 /// Returns the policy lines to add. ACLs that could never apply are rejected here, before a request is sent.
-fn new_policy(line: &RuleArgs) -> Result<Policy, Failure> {
+fn new_policy(line: &AclEntryArgs) -> Result<Policy, Failure> {
     let policy = policy(line)?;
-    policy.check_applies().map_err(|error| odd(error.to_string()))?;
+    policy.check_applies().map_err(|error| bad_input(error.to_string()))?;
     Ok(policy)
 }
 
 /// Builds the policy lines that the arguments describe.
-fn policy(line: &RuleArgs) -> Result<Policy, Failure> {
-    let RuleArgs { subject, object, actions, deny, .. } = line;
+fn policy(line: &AclEntryArgs) -> Result<Policy, Failure> {
+    let AclEntryArgs { subject, object, actions, deny, .. } = line;
     let mut policy = Policy::default();
     if object.starts_with(ROLE_PREFIX) && actions.is_empty() {
         if *deny {
             let what = "--deny works with rules only: a role can be removed, but not denied";
-            return Err(Failure::new(Class::BadInput, what).advice(
+            return Err(Failure::new(FailureClass::BadInput, what).advice(
                 "`duramen acl remove SUBJECT role:NAME` removes a role; `duramen acl add SUBJECT \
                  OBJECT ACTIONS --deny` denies",
             ));
         }
         policy.members.insert(Membership { subject: subject.clone(), role: object.clone() });
     } else if actions.is_empty() {
-        return Err(odd("a rule is SUBJECT OBJECT ACTIONS, a role is SUBJECT role:NAME"));
+        return Err(bad_input("a rule is SUBJECT OBJECT ACTIONS, a role is SUBJECT role:NAME"));
     }
     for action in actions {
         let effect = if *deny { Effect::Deny } else { Effect::Allow };
         let rule = Rule::read(subject, object, action, effect);
-        policy.rules.insert(rule.map_err(|error| odd(error.to_string()))?);
+        policy.rules.insert(rule.map_err(|error| bad_input(error.to_string()))?);
     }
-    policy.check().map_err(|error| odd(error.to_string()))?;
+    policy.check().map_err(|error| bad_input(error.to_string()))?;
     Ok(policy)
 }
 
-fn change(about: &About, change: Change) -> Result<(), Failure> {
+fn change(about: &ClusterCommonArgs, change: Change) -> Result<(), Failure> {
     let is_switched_on = change == Change::Switch(true);
     let request = ChangeAccessRequest { change: Some(change) };
-    let asked = about.ask(async |admin| admin.change_access(request).await);
+    let asked = about.request_blocking(async |admin| admin.change_access(request).await);
     let state = asked.map_err(|failure| match failure.class {
         _ if failure.has_reason(DetailedReason::UnknownAcl) => {
             failure.advice("`duramen acl list` shows what it holds")
         }
         // The error for a rejected policy already says what to do.
-        Class::BadInput | Class::Runtime => Failure { advice: None, ..failure },
+        FailureClass::BadInput | FailureClass::Runtime => Failure { advice: None, ..failure },
         _ => failure,
     })?;
     about.shape.print(&state, as_text)?;
     if is_switched_on {
         // The change has already been applied, so a missing confirmation must not fail the command.
-        let notes = block_on(unconfirmed(about, state.generation)).unwrap_or_else(|failure| {
+        let notes = block_on(unconfirmed_node_notes(about, state.generation)).unwrap_or_else(|failure| {
             vec![format!(
                 "the other nodes were not asked whether they enforce the policy: {}",
                 failure.error
@@ -156,9 +156,9 @@ fn change(about: &About, change: Change) -> Result<(), Failure> {
 }
 
 /// Returns a note for each node that does not confirm in time that it enforces this generation of the policy.
-async fn unconfirmed(about: &About, generation: u64) -> Result<Vec<String>, Failure> {
+async fn unconfirmed_node_notes(about: &ClusterCommonArgs, generation: u64) -> Result<Vec<String>, Failure> {
     let known =
-        about.asked_of_cluster(async |cluster| cluster.any().await?.metadata(Vec::new()).await);
+        about.request_cluster(async |cluster| cluster.any().await?.metadata(Vec::new()).await);
     let nodes = known.await?.nodes;
     // The only node of a cluster has already responded, possibly at an address other than the one it advertises.
     let asked = nodes.iter().filter(|_| nodes.len() > 1).map(|node| async move {
@@ -176,7 +176,7 @@ async fn unconfirmed(about: &About, generation: u64) -> Result<Vec<String>, Fail
     Ok(join_all(asked).await.into_iter().flatten().collect())
 }
 
-async fn until_enforced(about: &About, address: &str, generation: u64) -> Result<(), Failure> {
+async fn until_enforced(about: &ClusterCommonArgs, address: &str, generation: u64) -> Result<(), Failure> {
     let mut admin = about.cluster.connect_to(address).await?.admin();
     let is_enforced = |it: AccessState| it.generation >= generation && it.here != OPEN_TO_ALL;
     while !admin.get_access(GetAccessRequest {}).await.is_ok_and(is_enforced) {
@@ -188,35 +188,35 @@ async fn until_enforced(about: &About, address: &str, generation: u64) -> Result
 /// Runs the subcommand.
 pub fn run(args: AclArgs) -> Result<(), Failure> {
     match args.act {
-        Act::List(Nothing { about }) => {
-            let state = about.ask(async |admin| admin.get_access(GetAccessRequest {}).await)?;
+        AclCommand::List(AclCommonArgs { about }) => {
+            let state = about.request_blocking(async |admin| admin.get_access(GetAccessRequest {}).await)?;
             about.shape.print(&state, as_text)
         }
-        Act::Add(line) => change(&line.about, Change::Add(new_policy(&line)?.to_string())),
-        Act::Remove(line) => change(&line.about, Change::Remove(policy(&line)?.to_string())),
-        Act::Load(File { file, about }) => load(&file, &about),
-        Act::On(Nothing { about }) => change(&about, Change::Switch(true)),
-        Act::Off(Nothing { about }) => change(&about, Change::Switch(false)),
-        Act::Test(case) => {
+        AclCommand::Add(line) => change(&line.about, Change::Add(new_policy(&line)?.to_string())),
+        AclCommand::Remove(line) => change(&line.about, Change::Remove(policy(&line)?.to_string())),
+        AclCommand::Load(AclLoadArgs { file, about }) => load(&file, &about),
+        AclCommand::On(AclCommonArgs { about }) => change(&about, Change::Switch(true)),
+        AclCommand::Off(AclCommonArgs { about }) => change(&about, Change::Switch(false)),
+        AclCommand::Test(case) => {
             let tested = test(&case)?;
-            case.about.shape.print(&tested, verdict)?;
+            case.about.shape.print(&tested, format_access_decision)?;
             match tested.permitted {
                 true => Ok(()),
                 false => Err(Failure::new(
-                    Class::Permission,
+                    FailureClass::Permission,
                     format!("{} may not {} {}", case.subject, case.action, case.object),
                 )),
             }
         }
-        Act::Explain(case) => {
+        AclCommand::Explain(case) => {
             let tested = test(&case)?;
-            case.about.shape.print(&tested, explained)
+            case.about.shape.print(&tested, format_access_explanation)
         }
     }
 }
 
 #[allow(clippy::disallowed_methods, reason = "the edge where the file of a policy is read")]
-fn load(file: &std::path::Path, about: &About) -> Result<(), Failure> {
+fn load(file: &std::path::Path, about: &ClusterCommonArgs) -> Result<(), Failure> {
     let what = || format!("cannot read the policy from {}", file.display());
     let advice = "write the lines of a policy as `duramen acl list --table` prints them";
     let text = std::fs::read(file)
@@ -226,15 +226,15 @@ fn load(file: &std::path::Path, about: &About) -> Result<(), Failure> {
     let read = text.parse().and_then(|policy: Policy| policy.check_applies().map(|()| policy));
     let policy = read.map_err(|error| {
         let what = format!("{}: {error}; nothing was changed", file.display());
-        Failure::new(Class::BadInput, what).advice(advice)
+        Failure::new(FailureClass::BadInput, what).advice(advice)
     })?;
     change(about, Change::Load(policy.to_string()))
 }
 
-fn test(case: &Case) -> Result<TestAccessResponse, Failure> {
+fn test(case: &AclTestArgs) -> Result<TestAccessResponse, Failure> {
     let (subject, action) = (case.subject.clone(), case.action.clone());
     let request = TestAccessRequest { subject, action, object: case.object.clone() };
-    case.about.ask(async |admin| admin.test_access(request).await)
+    case.about.request_blocking(async |admin| admin.test_access(request).await)
 }
 
 fn as_text(state: &AccessState) -> String {
@@ -247,12 +247,12 @@ fn as_text(state: &AccessState) -> String {
     format!("# change {generation}, {force}{here}\n{rules}")
 }
 
-fn verdict(tested: &TestAccessResponse) -> String {
+fn format_access_decision(tested: &TestAccessResponse) -> String {
     format!("{}\n", if tested.permitted { "permitted" } else { "denied" })
 }
 
-fn explained(tested: &TestAccessResponse) -> String {
-    let mut text = format!("by the policy: {}", verdict(tested));
+fn format_access_explanation(tested: &TestAccessResponse) -> String {
+    let mut text = format!("by the policy: {}", format_access_decision(tested));
     if tested.rules.is_empty() && tested.permitted {
         text.push_str("  no rule matches this name, so it is open to every client\n");
     } else if tested.rules.is_empty() {
@@ -275,7 +275,7 @@ mod tests {
     #[derive(Debug, Parser)]
     struct Command {
         #[command(flatten)]
-        line: RuleArgs,
+        line: AclEntryArgs,
     }
 
     fn line(words: &[&str]) -> Result<String, String> {
@@ -303,7 +303,7 @@ mod tests {
     fn a_rule_that_would_never_count_is_not_added_and_can_be_removed() {
         let parsed = Command::try_parse_from(["acl", "ada", "orders", "admin"]).unwrap();
         let refused = new_policy(&parsed.line).unwrap_err();
-        assert_eq!(refused.class, Class::BadInput);
+        assert_eq!(refused.class, FailureClass::BadInput);
         assert!(refused.error.contains("write '*' in place of orders"), "{refused}");
         assert_eq!(policy(&parsed.line).unwrap().to_string(), "p, ada, orders, admin, allow\n");
         let parsed = Command::try_parse_from(["acl", "ada", "*", "admin"]).unwrap();
@@ -334,14 +334,14 @@ mod tests {
             }
             load(&file, &about()).unwrap_err()
         };
-        assert_eq!(loaded(None).class, Class::BadInput);
+        assert_eq!(loaded(None).class, FailureClass::BadInput);
         for (text, expected) in [
             (&b"p, ada, *, \xff"[..], "cannot read the policy"),
             (b"p, ada", "line 1"),
             (b"p, ada, orders, admin", "would never count"),
         ] {
             let failure = loaded(Some(text));
-            assert_eq!(failure.class, Class::BadInput, "{failure}");
+            assert_eq!(failure.class, FailureClass::BadInput, "{failure}");
             assert!(failure.error.contains(expected), "{failure}");
         }
     }

@@ -1,6 +1,6 @@
 //! `duramen actor`: restarts, quarantines or releases an actor of a running node, and prints what happens next.
 
-use crate::support::observer::{Common, asked, connect};
+use crate::support::observer::{NodeCommonArgs, await_response, connect};
 use crate::support::table::align;
 use crate::{Failure, block_on};
 use clap::{Args, Subcommand};
@@ -11,42 +11,42 @@ use duramen_model::escape::one_line;
 #[derive(Debug, Args)]
 pub struct ActorArgs {
     #[command(subcommand)]
-    action: Act,
+    action: ActorCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum Act {
+enum ActorCommand {
     /// Restart an actor, and the actors that depend on it.
-    Restart(On),
+    Restart(ActorTargetArgs),
     /// Take an actor and its fault domain out of service, until you release it.
-    Quarantine(On),
+    Quarantine(ActorTargetArgs),
     /// Bring an actor and its fault domain back into service.
-    Release(On),
+    Release(ActorTargetArgs),
 }
 
 #[derive(Debug, Args)]
-struct On {
+struct ActorTargetArgs {
     /// The actor's path, or the end of it if that is unambiguous; `duramen ps` lists all paths.
     path: String,
     /// The reason, for the node's log and for `duramen explain`.
     #[arg(long, value_name = "TEXT", default_value = "an operator asked for it")]
     reason: String,
     #[command(flatten)]
-    common: Common,
+    common: NodeCommonArgs,
 }
 
 /// Sends the command to the node and prints the response.
 pub fn run(args: ActorArgs) -> Result<(), Failure> {
     let (action, on) = match args.action {
-        Act::Restart(on) => (Action::Restart, on),
-        Act::Quarantine(on) => (Action::Quarantine, on),
-        Act::Release(on) => (Action::Release, on),
+        ActorCommand::Restart(on) => (Action::Restart, on),
+        ActorCommand::Quarantine(on) => (Action::Quarantine, on),
+        ActorCommand::Release(on) => (Action::Release, on),
     };
-    let On { path, reason, common: Common { shape, node } } = on;
+    let ActorTargetArgs { path, reason, common: NodeCommonArgs { shape, node } } = on;
     node.must_be_one()?;
     let acted = block_on(async {
         let mut observer = connect(&node).await?;
-        asked(&node, observer.act(action, &path, &reason)).await
+        await_response(&node, observer.act(action, &path, &reason)).await
     })?;
     shape.print(&acted, as_text)
 }

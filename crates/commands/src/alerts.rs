@@ -1,7 +1,7 @@
 //! `duramen alerts`: lists the alerts of all nodes of a cluster.
 
 use crate::support::members::{Member, MemberReply, Members};
-use crate::support::observer::{Common, asked};
+use crate::support::observer::{NodeCommonArgs, await_response};
 use crate::{Failure, NodeAddress, block_on};
 use clap::Args;
 use duramen_client::wire::pb::duramen::v1::{Alert, AlertsResponse};
@@ -17,7 +17,7 @@ pub struct AlertsArgs {
     #[arg(long)]
     all: bool,
     #[command(flatten)]
-    common: Common,
+    common: NodeCommonArgs,
 }
 
 /// The alerts of a cluster, as they are printed.
@@ -57,7 +57,7 @@ struct UnreachableNode {
 }
 
 /// Collects the alerts of all members and prints them.
-pub fn run(AlertsArgs { all, common: Common { shape, node } }: AlertsArgs) -> Result<(), Failure> {
+pub fn run(AlertsArgs { all, common: NodeCommonArgs { shape, node } }: AlertsArgs) -> Result<(), Failure> {
     let mut cluster = block_on(gather(&node))?;
     let of_others = cluster.other_nodes.iter_mut().map(|other| &mut other.alerts);
     for alerts in of_others.chain([&mut cluster.alerts]) {
@@ -86,12 +86,12 @@ async fn gather(node: &NodeAddress) -> Result<ClusterAlerts, Failure> {
 /// Collects the cluster's alerts through `node`. Fails only if that node's own alerts cannot be fetched.
 async fn gather_at(node: &NodeAddress, options: &ClientOptions) -> Result<ClusterAlerts, Failure> {
     let entry = node.client_with(options).await?;
-    let own = asked(node, entry.observer().alerts()).await?;
+    let own = await_response(node, entry.observer().alerts()).await?;
     let mut cluster = ClusterAlerts { alerts: own.alerts, ..ClusterAlerts::default() };
-    match asked(node, Members::list(entry, options.clone())).await {
+    match await_response(node, Members::list(entry, options.clone())).await {
         Ok(members) => {
             let replies =
-                members.ask(async |client: Client| client.observer().alerts().await).await;
+                members.request_all(async |client: Client| client.observer().alerts().await).await;
             cluster.add(members.entry_node(), replies);
         }
         Err(failure) => {

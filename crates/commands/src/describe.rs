@@ -1,6 +1,6 @@
 //! `duramen describe`: the state of a log on a running node, as a table or as JSON.
 
-use crate::support::names::Names;
+use crate::support::names::NodeNameMap;
 use crate::support::stdout;
 use crate::{ClusterAddress, Failure, block_on};
 use clap::Args;
@@ -27,7 +27,7 @@ pub struct DescribeArgs {
 pub fn run(args: &DescribeArgs) -> Result<(), Failure> {
     let (described, names) = block_on(async {
         let cluster = args.cluster.connect(None).await?;
-        Ok((cluster.describe(&args.topic).await?, Names::of(&cluster)))
+        Ok((cluster.describe(&args.topic).await?, NodeNameMap::of(&cluster)))
     })?;
     let text = if args.json { as_json(&described, &names) } else { as_table(&described, &names) };
     stdout::write_as(args.json, &text)
@@ -58,7 +58,7 @@ fn replica(replica: &ReplicaProgress) -> serde_json::Value {
     })
 }
 
-fn as_json(described: &DescribeResponse, names: &Names) -> String {
+fn as_json(described: &DescribeResponse, names: &NodeNameMap) -> String {
     let partition = |partition: &Partition| {
         json!({
             "id": partition.id,
@@ -101,7 +101,7 @@ fn as_json(described: &DescribeResponse, names: &Names) -> String {
     format!("{object}\n")
 }
 
-fn as_table(described: &DescribeResponse, names: &Names) -> String {
+fn as_table(described: &DescribeResponse, names: &NodeNameMap) -> String {
     let mut rows = vec![
         [
             "PARTITION",
@@ -210,7 +210,7 @@ mod tests {
 
     #[test]
     fn the_table_is_aligned_and_says_why_a_partition_does_not_serve() {
-        let text = as_table(&described(), &Names::example());
+        let text = as_table(&described(), &NodeNameMap::example());
         let lines: Vec<_> = text.lines().collect();
         assert_eq!(lines[2].find("END"), lines[3].find("1234567"), "{text}");
         assert!(lines[3].contains("3.0 MiB"), "{text}");
@@ -221,18 +221,18 @@ mod tests {
     fn a_copy_says_how_far_it_is_behind_its_source() {
         let mut described = described();
         described.partitions[0].source_end = Some(1_234_600);
-        let text = as_table(&described, &Names::example());
+        let text = as_table(&described, &NodeNameMap::example());
         let expected = "partition 0: this copy lacks 33 records; the source ends at 1234600\n";
         assert!(text.contains(expected), "{text}");
         let object: serde_json::Value =
-            serde_json::from_str(&as_json(&described, &Names::example())).unwrap();
+            serde_json::from_str(&as_json(&described, &NodeNameMap::example())).unwrap();
         assert_eq!(object["partitions"][0]["lag"], 33);
     }
 
     #[test]
     fn the_json_has_the_durability_by_name() {
         let object: serde_json::Value =
-            serde_json::from_str(&as_json(&described(), &Names::example())).unwrap();
+            serde_json::from_str(&as_json(&described(), &NodeNameMap::example())).unwrap();
         assert_eq!(object["partitions"][0]["durability"], "fsync");
         assert_eq!(object["partitions"][0]["high_watermark"], 1_234_567);
     }

@@ -1,9 +1,9 @@
 //! `duramen dns`: injects faults into the responses of a node's DNS port, to test DNS clients.
 
 use crate::support::duration::duration;
-use crate::support::observer::{Common, asked, connect};
+use crate::support::observer::{NodeCommonArgs, await_response, connect};
 use crate::support::table::align;
-use crate::{Class, Failure, block_on};
+use crate::{FailureClass, Failure, block_on};
 use clap::{Args, Subcommand};
 use duramen_client::wire::pb::duramen::v1::{DnsFault, DnsFaults};
 use std::time::Duration;
@@ -12,48 +12,48 @@ use std::time::Duration;
 #[derive(Debug, Args)]
 pub struct DnsArgs {
     #[command(subcommand)]
-    verb: Verb,
+    verb: DnsCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum Verb {
+enum DnsCommand {
     /// Delay, drop, truncate or fail a share of the answers, to test the clients.
     #[command(subcommand)]
-    Fault(FaultVerb),
+    Fault(DnsFaultCommand),
 }
 
 #[derive(Debug, Subcommand)]
-enum FaultVerb {
+enum DnsFaultCommand {
     /// Add a rule, until the node stops. The first rule that applies decides.
-    Add(Add),
+    Add(DnsFaultAddArgs),
     /// List the rules.
     List {
         #[command(flatten)]
-        common: Common,
+        common: NodeCommonArgs,
     },
     /// Delete all rules.
     Clear {
         #[command(flatten)]
-        common: Common,
+        common: NodeCommonArgs,
     },
 }
 
 #[derive(Debug, Args)]
-struct Add {
+struct DnsFaultAddArgs {
     /// The name; the rule applies to the names below it too. A dot means all names.
     name: String,
     #[command(flatten)]
-    kind: Kind,
+    kind: DnsFaultKindArgs,
     /// The share of the answers, from 0 to 1.
     #[arg(long, default_value_t = 1.0)]
     share: f64,
     #[command(flatten)]
-    common: Common,
+    common: NodeCommonArgs,
 }
 
 #[derive(Debug, Args)]
 #[group(required = true, multiple = false)]
-struct Kind {
+struct DnsFaultKindArgs {
     /// Answer this much later, for example 200ms.
     #[arg(long, value_name = "TIME", value_parser = duration)]
     delay: Option<Duration>,
@@ -68,7 +68,7 @@ struct Kind {
     fail: bool,
 }
 
-impl Kind {
+impl DnsFaultKindArgs {
     fn name(&self) -> &'static str {
         match self {
             Self { delay: Some(_), .. } => "delay",
@@ -81,27 +81,27 @@ impl Kind {
 
 /// Changes or lists the rules, and prints them.
 pub fn run(args: DnsArgs) -> Result<(), Failure> {
-    let Verb::Fault(verb) = args.verb;
-    let (added, clears, Common { shape, node }) = match verb {
-        FaultVerb::Add(Add { name, kind, share, common }) => {
+    let DnsCommand::Fault(verb) = args.verb;
+    let (added, clears, NodeCommonArgs { shape, node }) = match verb {
+        DnsFaultCommand::Add(DnsFaultAddArgs { name, kind, share, common }) => {
             let delay_ms = kind.delay.map_or(0, |delay| delay.as_millis() as u64);
             let fault = DnsFault { name, fault: kind.name().into(), delay_ms, share };
             (Some(fault), false, common)
         }
-        FaultVerb::List { common } => (None, false, common),
-        FaultVerb::Clear { common } => (None, true, common),
+        DnsFaultCommand::List { common } => (None, false, common),
+        DnsFaultCommand::Clear { common } => (None, true, common),
     };
     node.must_be_one()?;
     let faults = block_on(async {
         let mut observer = connect(&node).await?;
         match added {
-            Some(fault) => asked(&node, observer.add_dns_fault(fault)).await,
-            None if clears => asked(&node, observer.clear_dns_faults()).await,
-            None => asked(&node, observer.dns_faults()).await,
+            Some(fault) => await_response(&node, observer.add_dns_fault(fault)).await,
+            None if clears => await_response(&node, observer.clear_dns_faults()).await,
+            None => await_response(&node, observer.dns_faults()).await,
         }
     });
     let faults = faults.map_err(|failure| match failure.class {
-        Class::BadInput | Class::Runtime => {
+        FailureClass::BadInput | FailureClass::Runtime => {
             failure.advice("`duramen dns fault --help` has examples")
         }
         _ => failure,

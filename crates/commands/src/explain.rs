@@ -1,9 +1,9 @@
 //! `duramen explain`: shows why something is waiting, since when, what will happen next, and which command to run.
 
-use crate::group::explained as explained_group;
-use crate::queue::explained as explained_queue;
-use crate::support::admin::About;
-use crate::support::observer::{Common, asked, connect};
+use crate::group::explain_group as explained_group;
+use crate::queue::explain_queue as explained_queue;
+use crate::support::admin::ClusterCommonArgs;
+use crate::support::observer::{NodeCommonArgs, await_response, connect};
 use crate::support::table::time_ms;
 use crate::{Failure, block_on};
 use clap::{Args, Subcommand};
@@ -15,15 +15,15 @@ use duramen_model::escape::one_line;
 #[derive(Debug, Args)]
 pub struct ExplainArgs {
     #[command(subcommand)]
-    subject: What,
+    subject: ExplainCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum What {
+enum ExplainCommand {
     /// Explain the whole node, the most serious problem first.
     Node {
         #[command(flatten)]
-        common: Common,
+        common: NodeCommonArgs,
     },
     /// Explain a partition.
     Partition {
@@ -31,47 +31,47 @@ enum What {
         #[arg(default_value = "log/0")]
         name: String,
         #[command(flatten)]
-        common: Common,
+        common: NodeCommonArgs,
     },
     /// Explain a supervisor, an actor or a worker thread.
     Actor {
         /// Its path, or the end of it if that is unambiguous; `duramen ps` lists all paths.
         path: String,
         #[command(flatten)]
-        common: Common,
+        common: NodeCommonArgs,
     },
     /// Explain whether a consumer group is stuck, too slow, catching up or fine.
     Group {
         /// The group.
         name: String,
         #[command(flatten)]
-        about: About,
+        about: ClusterCommonArgs,
     },
     /// Explain why workers get no messages from a queue.
     Queue {
         /// The queue, as NAMESPACE/QUEUE.
         name: String,
         #[command(flatten)]
-        about: About,
+        about: ClusterCommonArgs,
     },
 }
 
 /// Requests the explanation and prints it.
 pub fn run(args: ExplainArgs) -> Result<(), Failure> {
-    let (subject, Common { shape, node }) = match args.subject {
-        What::Node { common } => (Subject::Node(true), common),
-        What::Partition { name, common } => (Subject::Partition(name), common),
-        What::Actor { path, common } => (Subject::Actor(path), common),
-        What::Group { name, about } => {
+    let (subject, NodeCommonArgs { shape, node }) = match args.subject {
+        ExplainCommand::Node { common } => (Subject::Node(true), common),
+        ExplainCommand::Partition { name, common } => (Subject::Partition(name), common),
+        ExplainCommand::Actor { path, common } => (Subject::Actor(path), common),
+        ExplainCommand::Group { name, about } => {
             return about.shape.print(&explained_group(&name, &about)?, as_text);
         }
-        What::Queue { name, about } => {
+        ExplainCommand::Queue { name, about } => {
             return about.shape.print(&explained_queue(&name, &about)?, as_text);
         }
     };
     let explanation = block_on(async {
         let mut observer = connect(&node).await?;
-        asked(&node, observer.explain(subject)).await
+        await_response(&node, observer.explain(subject)).await
     })?;
     shape.print(&explanation, as_text)
 }

@@ -1,9 +1,9 @@
 //! `duramen fault`: injects faults into the requests of Kafka clients, to test those clients.
 
 use crate::support::duration::duration;
-use crate::support::observer::{Common, asked, connect};
+use crate::support::observer::{NodeCommonArgs, await_response, connect};
 use crate::support::table::align;
-use crate::{Class, Failure, block_on};
+use crate::{FailureClass, Failure, block_on};
 use clap::{Args, Subcommand};
 use duramen_client::wire::pb::duramen::v1::{KafkaFault, KafkaFaults};
 use std::time::Duration;
@@ -12,32 +12,32 @@ use std::time::Duration;
 #[derive(Debug, Args)]
 pub struct FaultArgs {
     #[command(subcommand)]
-    verb: Verb,
+    verb: FaultCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum Verb {
+enum FaultCommand {
     /// Let the next requests of a kind fail, at a node that was started with --temporary or
     /// --allow-faults. The oldest fault that applies is used.
-    Add(Add),
+    Add(FaultAddArgs),
     /// List the faults, and how many requests have met each.
     List {
         #[command(flatten)]
-        common: Common,
+        common: NodeCommonArgs,
     },
     /// Remove all faults.
     Clear {
         #[command(flatten)]
-        common: Common,
+        common: NodeCommonArgs,
     },
 }
 
 #[derive(Debug, Args)]
-struct Add {
+struct FaultAddArgs {
     /// produce, fetch, offset-commit, heartbeat or end-txn.
     request: String,
     #[command(flatten)]
-    effect: Effect,
+    effect: FaultEffectArgs,
     /// For how many requests.
     #[arg(long, value_name = "N", default_value_t = 1)]
     times: u32,
@@ -48,12 +48,12 @@ struct Add {
     #[arg(long, value_name = "ID")]
     client_id: Option<String>,
     #[command(flatten)]
-    common: Common,
+    common: NodeCommonArgs,
 }
 
 #[derive(Debug, Args)]
 #[group(required = true, multiple = false)]
-struct Effect {
+struct FaultEffectArgs {
     /// Answer with this error of Kafka, by name or number, and store nothing.
     #[arg(long, value_name = "NAME", allow_negative_numbers = true)]
     error: Option<String>,
@@ -70,8 +70,8 @@ struct Effect {
 
 /// Changes or lists the faults, and prints them.
 pub fn run(args: FaultArgs) -> Result<(), Failure> {
-    let (added, clears, Common { shape, node }) = match args.verb {
-        Verb::Add(Add { request, effect, times, topic, client_id, common }) => {
+    let (added, clears, NodeCommonArgs { shape, node }) = match args.verb {
+        FaultCommand::Add(FaultAddArgs { request, effect, times, topic, client_id, common }) => {
             let fault = KafkaFault {
                 request,
                 error: effect.error,
@@ -85,20 +85,20 @@ pub fn run(args: FaultArgs) -> Result<(), Failure> {
             };
             (Some(fault), false, common)
         }
-        Verb::List { common } => (None, false, common),
-        Verb::Clear { common } => (None, true, common),
+        FaultCommand::List { common } => (None, false, common),
+        FaultCommand::Clear { common } => (None, true, common),
     };
     node.must_be_one()?;
     let faults = block_on(async {
         let mut observer = connect(&node).await?;
         match added {
-            Some(fault) => asked(&node, observer.add_kafka_fault(fault)).await,
-            None if clears => asked(&node, observer.clear_kafka_faults()).await,
-            None => asked(&node, observer.kafka_faults()).await,
+            Some(fault) => await_response(&node, observer.add_kafka_fault(fault)).await,
+            None if clears => await_response(&node, observer.clear_kafka_faults()).await,
+            None => await_response(&node, observer.kafka_faults()).await,
         }
     });
     let faults = faults.map_err(|failure| match failure.class {
-        Class::BadInput | Class::Runtime => failure.advice("`duramen fault --help` has examples"),
+        FailureClass::BadInput | FailureClass::Runtime => failure.advice("`duramen fault --help` has examples"),
         _ => failure,
     })?;
     shape.print(&faults, as_text)

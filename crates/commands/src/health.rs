@@ -1,7 +1,7 @@
 //! `duramen health`: checks whether a node is ready, for container probes and scripts.
 
 use crate::support::stdout;
-use crate::{Class, ClusterAddress, Failure, block_on};
+use crate::{FailureClass, ClusterAddress, Failure, block_on};
 use clap::Args;
 
 /// Arguments of `duramen health`.
@@ -23,6 +23,6 @@ pub fn run(args: &HealthArgs) -> Result<(), Failure> {
     if args.live {
         return stdout::write_text("alive, but not ready\n");
     }
-    let failure = Failure::new(Class::Temporary, "the node is not ready");
+    let failure = Failure::new(FailureClass::Temporary, "the node is not ready");
     Err(failure.advice("`duramen explain node` says what it waits for"))
 }

@@ -1,6 +1,6 @@
 //! `duramen log`: shows or changes the log levels of a running node.
 
-use crate::support::observer::{Common, asked, connect};
+use crate::support::observer::{NodeCommonArgs, await_response, connect};
 use crate::{Failure, block_on};
 use clap::{Args, Subcommand};
 use duramen_client::wire::pb::duramen::v1::LogLevels;
@@ -10,15 +10,15 @@ use duramen_ops::logger::LevelSpec;
 #[derive(Debug, Args)]
 pub struct LogArgs {
     #[command(subcommand)]
-    verb: Verb,
+    verb: LogLevelCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum Verb {
+enum LogLevelCommand {
     /// Show the log levels.
     Show {
         #[command(flatten)]
-        common: Common,
+        common: NodeCommonArgs,
     },
     /// Change the log levels, until the node stops or reloads its settings (SIGHUP).
     Set {
@@ -26,15 +26,15 @@ enum Verb {
         /// info,partitions/**/log:trace,*/Append:debug.
         spec: LevelSpec,
         #[command(flatten)]
-        common: Common,
+        common: NodeCommonArgs,
     },
 }
 
 /// Gets or sets the log levels, and prints them.
 pub fn run(args: LogArgs) -> Result<(), Failure> {
-    let (spec, Common { shape, node }) = match args.verb {
-        Verb::Show { common } => (None, common),
-        Verb::Set { spec, common } => (Some(spec.to_string()), common),
+    let (spec, NodeCommonArgs { shape, node }) = match args.verb {
+        LogLevelCommand::Show { common } => (None, common),
+        LogLevelCommand::Set { spec, common } => (Some(spec.to_string()), common),
     };
     if spec.is_some() {
         node.must_be_one()?;
@@ -42,8 +42,8 @@ pub fn run(args: LogArgs) -> Result<(), Failure> {
     let levels = block_on(async {
         let mut observer = connect(&node).await?;
         match spec {
-            None => asked(&node, observer.log_levels()).await,
-            Some(spec) => asked(&node, observer.set_log_levels(&spec)).await,
+            None => await_response(&node, observer.log_levels()).await,
+            Some(spec) => await_response(&node, observer.set_log_levels(&spec)).await,
         }
     })?;
     shape.print(&levels, as_text)

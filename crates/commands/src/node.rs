@@ -1,9 +1,9 @@
 //! `duramen node`: lists a cluster's nodes, removes one, or replaces one that died.
 
 use crate::cluster::nodes_table;
-use crate::support::admin::About;
+use crate::support::admin::ClusterCommonArgs;
 use crate::support::consent::Consent;
-use crate::{Class, Failure};
+use crate::{FailureClass, Failure};
 use clap::{Args, Subcommand};
 use duramen_client::wire::pb::duramen::v1::{
     ClusterStatus, ClusterStatusRequest, LeaveNodeRequest, ListTopicsRequest, NodeActionResponse,
@@ -21,44 +21,44 @@ const LEAVES: &str = "hands over its leaders and replicas and is removed from th
 #[derive(Debug, Args)]
 pub struct NodeArgs {
     #[command(subcommand)]
-    action: Act,
+    action: NodeCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum Act {
+enum NodeCommand {
     /// List all nodes.
-    List(List),
+    List(NodeListArgs),
     /// Move leaders and replicas to other nodes, then remove the node.
-    Leave(Leave),
+    Leave(NodeLeaveArgs),
     /// Let all nodes leave except those that are named, and wait until they are removed.
     ///
     /// For tools that shrink a cluster: it can be repeated, and does nothing if there is no other node.
-    Keep(Keep),
+    Keep(NodeKeepArgs),
     /// Give the replicas of a dead node to another node.
-    Replace(Replace),
+    Replace(NodeReplaceArgs),
     /// Remove a dead node at once, before its replicas are copied elsewhere.
-    Remove(Remove),
+    Remove(NodeRemoveArgs),
 }
 
 #[derive(Debug, Args)]
-struct List {
+struct NodeListArgs {
     #[command(flatten)]
-    about: About,
+    about: ClusterCommonArgs,
 }
 
 #[derive(Debug, Args)]
-struct Leave {
+struct NodeLeaveArgs {
     /// The node's name, number or UUID [default: the node at --addr].
     node: Option<String>,
     /// Do not ask for confirmation.
     #[arg(short, long)]
     yes: bool,
     #[command(flatten)]
-    about: About,
+    about: ClusterCommonArgs,
 }
 
 #[derive(Debug, Args)]
-struct Keep {
+struct NodeKeepArgs {
     /// The names of all nodes that stay.
     #[arg(required = true, value_name = "NAME")]
     names: Vec<String>,
@@ -66,11 +66,11 @@ struct Keep {
     #[arg(short, long)]
     yes: bool,
     #[command(flatten)]
-    about: About,
+    about: ClusterCommonArgs,
 }
 
 #[derive(Debug, Args)]
-struct Replace {
+struct NodeReplaceArgs {
     /// The dead node's name, number or UUID.
     dead: String,
     /// The node that gets its replicas [default: chosen by the cluster].
@@ -80,11 +80,11 @@ struct Replace {
     #[arg(short, long)]
     yes: bool,
     #[command(flatten)]
-    about: About,
+    about: ClusterCommonArgs,
 }
 
 #[derive(Debug, Args)]
-struct Remove {
+struct NodeRemoveArgs {
     /// The dead node's name, number or UUID.
     node: String,
     /// Remove it even if a partition loses the majority of its replicas. Records that only the lost
@@ -95,76 +95,76 @@ struct Remove {
     #[arg(short, long)]
     yes: bool,
     #[command(flatten)]
-    about: About,
+    about: ClusterCommonArgs,
 }
 
 /// Runs the subcommand.
 pub fn run(args: NodeArgs) -> Result<(), Failure> {
     let (about, consent, done) = match args.action {
-        Act::List(List { about }) => {
+        NodeCommand::List(NodeListArgs { about }) => {
             let request = ClusterStatusRequest {};
-            let status = about.ask(async |admin| admin.cluster_status(request).await)?;
+            let status = about.request_blocking(async |admin| admin.cluster_status(request).await)?;
             return about.shape.print(&status.nodes, |nodes| nodes_table(nodes));
         }
-        Act::Keep(keep) => return keep.run(),
-        Act::Leave(Leave { node, yes, mut about }) => {
+        NodeCommand::Keep(keep) => return keep.run(),
+        NodeCommand::Leave(NodeLeaveArgs { node, yes, mut about }) => {
             if node.is_none() {
                 // Use only the first address. Otherwise another node could receive the request and leave instead.
                 about.cluster.keep_first();
             }
-            let agreed = agree(&about, node.unwrap_or_default(), yes, LEAVES)?;
+            let agreed = confirm_node_action(&about, node.unwrap_or_default(), yes, LEAVES)?;
             let request = LeaveNodeRequest { node: agreed.node };
-            let done = about.ask(async |admin| admin.leave_node(request).await)?;
+            let done = about.request_blocking(async |admin| admin.leave_node(request).await)?;
             (about, agreed.consent, done)
         }
-        Act::Replace(Replace { dead, replacement, yes, about }) => {
+        NodeCommand::Replace(NodeReplaceArgs { dead, replacement, yes, about }) => {
             let agreed =
-                agree(&about, dead, yes, "is treated as dead, and other nodes get its replicas")?;
+                confirm_node_action(&about, dead, yes, "is treated as dead, and other nodes get its replicas")?;
             let replacement = replacement.unwrap_or_default();
             let request = ReplaceNodeRequest { dead: agreed.node, replacement };
-            let done = about.ask(async |admin| admin.replace_node(request).await)?;
+            let done = about.request_blocking(async |admin| admin.replace_node(request).await)?;
             (about, agreed.consent, done)
         }
-        Act::Remove(Remove { node, force, yes, about }) => {
+        NodeCommand::Remove(NodeRemoveArgs { node, force, yes, about }) => {
             let what = if force {
                 "is removed at once; with --force, acknowledged records may be lost"
             } else {
                 "is removed at once"
             };
-            let agreed = agree(&about, node, yes, what)?;
+            let agreed = confirm_node_action(&about, node, yes, what)?;
             let request = RemoveNodeRequest { node: agreed.node, force };
-            let done = about.ask(async |admin| admin.remove_node(request).await)?;
+            let done = about.request_blocking(async |admin| admin.remove_node(request).await)?;
             (about, agreed.consent, done)
         }
     };
-    consent.tell(&done.message);
+    consent.print_note(&done.message);
     for warning in &done.warnings {
         eprintln!("warning: {}", one_line(warning));
     }
     about.shape.print(&done, as_text)
 }
 
-impl Keep {
+impl NodeKeepArgs {
     fn run(&self) -> Result<(), Failure> {
         let Self { names, yes, about } = self;
         // List the topics first, because a node that knows only part of its cluster so far would still return a status.
-        let mut status = about.ask(async |admin| {
+        let mut status = about.request_blocking(async |admin| {
             admin.list_topics(ListTopicsRequest::default()).await?;
             admin.cluster_status(ClusterStatusRequest {}).await
         })?;
         let surplus = surplus(&status, names)?;
         for node in surplus.iter().filter(|node| node.state == "active") {
-            let consent = Consent::to(&question(node, LEAVES), &node.name, *yes)?;
+            let consent = Consent::obtain(&confirmation_prompt(node, LEAVES), &node.name, *yes)?;
             let request = LeaveNodeRequest { node: node.uuid.clone() };
-            let done = about.ask(async |admin| admin.leave_node(request).await)?;
-            consent.tell(&done.message);
+            let done = about.request_blocking(async |admin| admin.leave_node(request).await)?;
+            consent.print_note(&done.message);
         }
         for NodeStatus { id, name, .. } in &surplus {
             eprintln!("waiting until {} has left", one_line(&NodeId(*id).named(name)));
             while !status.nodes.iter().any(|node| node.id == *id && node.state == "removed") {
                 std::thread::sleep(WATCH_INTERVAL);
                 status =
-                    about.ask(async |admin| admin.cluster_status(ClusterStatusRequest {}).await)?;
+                    about.request_blocking(async |admin| admin.cluster_status(ClusterStatusRequest {}).await)?;
             }
         }
         about.shape.print(&status.nodes, |nodes| nodes_table(nodes))
@@ -185,7 +185,7 @@ fn surplus(status: &ClusterStatus, names: &[String]) -> Result<Vec<NodeStatus>, 
         None => Ok(surplus),
         Some(name) => {
             let error = format!("no node leaves: {name:?} is not an active node that is alive");
-            Err(Failure::new(Class::BadInput, error)
+            Err(Failure::new(FailureClass::BadInput, error)
                 .advice("`duramen node list` shows the name and state of each node"))
         }
     }
@@ -196,29 +196,29 @@ fn as_text(done: &NodeActionResponse) -> String {
 }
 
 /// The user's confirmation, and the node that it applies to.
-struct Agreed {
+struct NodeActionConsent {
     consent: Consent,
     /// The node's UUID if it is known, since another node may have the same name. Otherwise, the name as typed.
     node: String,
 }
 
 /// Asks for confirmation at a terminal. An empty `node` means the node that the command is connected to.
-fn agree(about: &About, node: String, is_sure: bool, what: &str) -> Result<Agreed, Failure> {
+fn confirm_node_action(about: &ClusterCommonArgs, node: String, is_sure: bool, what: &str) -> Result<NodeActionConsent, Failure> {
     if let Some(consent) = Consent::without_asking(is_sure) {
-        return Ok(Agreed { consent, node });
+        return Ok(NodeActionConsent { consent, node });
     }
-    let status = about.ask(async |admin| admin.cluster_status(ClusterStatusRequest {}).await);
+    let status = about.request_blocking(async |admin| admin.cluster_status(ClusterStatusRequest {}).await);
     let status = match status {
         // A user without permission to see the status confirms the name as typed.
-        Err(Failure { class: Class::Permission, .. }) if !node.is_empty() => {
+        Err(Failure { class: FailureClass::Permission, .. }) if !node.is_empty() => {
             let consent = Consent::ask(&format!("node {node} {what}"), &node)?;
-            return Ok(Agreed { consent, node });
+            return Ok(NodeActionConsent { consent, node });
         }
         status => status?,
     };
     let meant = find(&status, &node)?;
-    let consent = Consent::ask(&question(meant, what), &meant.name)?;
-    Ok(Agreed { consent, node: meant.uuid.clone() })
+    let consent = Consent::ask(&confirmation_prompt(meant, what), &meant.name)?;
+    Ok(NodeActionConsent { consent, node: meant.uuid.clone() })
 }
 
 fn find<'s>(status: &'s ClusterStatus, asked: &str) -> Result<&'s NodeStatus, Failure> {
@@ -234,14 +234,14 @@ fn find<'s>(status: &'s ClusterStatus, asked: &str) -> Result<&'s NodeStatus, Fa
         node.ok_or(NodeNotFound::Unknown)
     });
     found.map_err(|error| {
-        Failure::new(Class::BadInput, error.to_string())
+        Failure::new(FailureClass::BadInput, error.to_string())
             .advice("`duramen node list` shows the number, name and address of each node")
     })
 }
 
 /// Returns the confirmation prompt. It shows the node's name, id and address, and whether it is alive, because these
 /// are easily confused.
-fn question(node: &NodeStatus, what: &str) -> String {
+fn confirmation_prompt(node: &NodeStatus, what: &str) -> String {
     let NodeStatus { id, name, rpc_addr, .. } = node;
     let lives = match node.presence.as_str() {
         _ if node.state == "removed" => "was already removed",
@@ -278,13 +278,13 @@ mod tests {
         let status = ClusterStatus { node: 1, nodes, ..Default::default() };
         let meant = find(&status, "n3").unwrap();
         assert_eq!(meant.uuid, "uuid-2", "a name goes before a number");
-        let asked = question(meant, "is removed at once");
+        let asked = confirmation_prompt(meant, "is removed at once");
         assert!(asked.starts_with("n3 (node 2, 10.0.0.2:8400) is ALIVE.\n"), "{asked}");
         assert!(
-            question(find(&status, "3").unwrap(), "goes")
+            confirmation_prompt(find(&status, "3").unwrap(), "goes")
                 .contains("n2 (node 3, 10.0.0.3:8400) is dead")
         );
         assert_eq!(find(&status, "").unwrap().id, 1, "the node that answers");
-        assert_eq!(find(&status, "n4").unwrap_err().class, Class::BadInput);
+        assert_eq!(find(&status, "n4").unwrap_err().class, FailureClass::BadInput);
     }
 }

@@ -1,9 +1,9 @@
 //! `duramen plugin`: lists and calls the plugins of a running node.
 
-use crate::support::observer::{Common, asked, connect, explained};
+use crate::support::observer::{NodeCommonArgs, await_response, connect, diagnose_client_error};
 use crate::support::stdout;
 use crate::support::table::{align, dash};
-use crate::{Class, Failure, NodeAddress, block_on};
+use crate::{FailureClass, Failure, NodeAddress, block_on};
 use clap::{Args, Subcommand};
 use duramen_client::wire::pb::duramen::v1::{ListPluginsResponse, PluginText};
 use duramen_client::{ClientError, Observer};
@@ -13,13 +13,13 @@ use tonic::Code;
 #[derive(Debug, Args)]
 pub struct PluginArgs {
     #[command(subcommand)]
-    verb: Verb,
+    verb: PluginCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum Verb {
+enum PluginCommand {
     /// List the plugins of a node, and what they did with produce requests.
-    List(Common),
+    List(NodeCommonArgs),
     /// Call a plugin, and print its answer.
     Call {
         /// The plugin.
@@ -42,14 +42,14 @@ enum Verb {
 /// Sends the request to the node and prints the response.
 pub fn run(args: PluginArgs) -> Result<(), Failure> {
     match args.verb {
-        Verb::List(Common { shape, node }) => {
-            let all = block_on(async { asked(&node, connect(&node).await?.plugins()).await })?;
+        PluginCommand::List(NodeCommonArgs { shape, node }) => {
+            let all = block_on(async { await_response(&node, connect(&node).await?.plugins()).await })?;
             shape.print(&all, as_text)
         }
-        Verb::Call { name, arguments, node } => {
+        PluginCommand::Call { name, arguments, node } => {
             print(&node, async |to| to.call_plugin(name, arguments).await)
         }
-        Verb::Doc { name, node } => print(&node, async |to| to.plugin_docs(name).await),
+        PluginCommand::Doc { name, node } => print(&node, async |to| to.plugin_docs(name).await),
     }
 }
 
@@ -63,10 +63,10 @@ fn print(
             Err(error)
                 if matches!(error.code(), Some(Code::NotFound | Code::FailedPrecondition)) =>
             {
-                let failure = Failure { class: Class::Runtime, ..error.into() };
+                let failure = Failure { class: FailureClass::Runtime, ..error.into() };
                 Err(failure.advice("`duramen plugin list` shows all plugins, `duramen plugin doc NAME` how to use one"))
             }
-            Err(error) => Err(explained(node, error).await),
+            Err(error) => Err(diagnose_client_error(node, error).await),
         }
     })?;
     stdout::write_text(&format!("{}\n", text.trim_end_matches('\n')))

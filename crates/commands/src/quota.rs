@@ -1,7 +1,7 @@
 //! `duramen quota`: manages the per-user limits on bytes written and read per second, through `duramen.v1.Admin`.
 
 use crate::Failure;
-use crate::support::admin::About;
+use crate::support::admin::ClusterCommonArgs;
 use crate::support::table::{align, dash};
 use clap::{ArgGroup, Args, Subcommand};
 use duramen_client::wire::pb::duramen::v1 as pb;
@@ -13,16 +13,16 @@ use duramen_ops::settings::ByteSize;
 #[derive(Debug, Args)]
 pub struct QuotaArgs {
     #[command(subcommand)]
-    act: Act,
+    act: QuotaCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum Act {
+enum QuotaCommand {
     /// Limit the bytes that a user writes and reads in a second, at each node. A rate that is left out stays.
     #[command(group(ArgGroup::new("rates").required(true).multiple(true)))]
     Set {
         #[command(flatten)]
-        whose: Whose,
+        whose: QuotaUserArgs,
         /// Bytes of records to write in a second, such as 1MiB; `none` removes the rate.
         #[arg(long, value_name = "SIZE", value_parser = rate, group = "rates")]
         write_bytes: Option<u64>,
@@ -30,22 +30,22 @@ enum Act {
         #[arg(long, value_name = "SIZE", value_parser = rate, group = "rates")]
         read_bytes: Option<u64>,
         #[command(flatten)]
-        about: About,
+        about: ClusterCommonArgs,
     },
     /// List the quotas.
-    List(About),
+    List(ClusterCommonArgs),
     /// Delete the quota of a user, so that the default applies to it; or delete the default.
     Delete {
         #[command(flatten)]
-        whose: Whose,
+        whose: QuotaUserArgs,
         #[command(flatten)]
-        about: About,
+        about: ClusterCommonArgs,
     },
 }
 
 #[derive(Debug, Args)]
 #[group(required = true, multiple = false)]
-struct Whose {
+struct QuotaUserArgs {
     /// The name that the client proves with a password, token or certificate.
     #[arg(value_name = "USER")]
     name: Option<String>,
@@ -71,27 +71,27 @@ fn rate(text: &str) -> Result<u64, String> {
 /// Runs the subcommand.
 pub fn run(args: QuotaArgs) -> Result<(), Failure> {
     match args.act {
-        Act::Set { whose, write_bytes, read_bytes, about } => {
+        QuotaCommand::Set { whose, write_bytes, read_bytes, about } => {
             let request = pb::SetQuotaRequest {
                 user: whose.name.unwrap_or_default(),
                 is_default: whose.default,
                 write_bytes_per_second: write_bytes,
                 read_bytes_per_second: read_bytes,
             };
-            let quota = about.ask(async |admin| admin.set_quota(request).await)?;
+            let quota = about.request_blocking(async |admin| admin.set_quota(request).await)?;
             about.shape.print(&quota, sentence)
         }
-        Act::Delete { whose, about } => {
+        QuotaCommand::Delete { whose, about } => {
             let (user, is_default) = (whose.name.unwrap_or_default(), whose.default);
             let text = format!("{} is deleted\n", title(&user, is_default));
             let json = serde_json::json!({ "deleted": user, "is_default": is_default });
             let request = pb::DeleteQuotaRequest { user, is_default };
-            about.ask(async |admin| admin.delete_quota(request).await).map_err(with_advice)?;
+            about.request_blocking(async |admin| admin.delete_quota(request).await).map_err(with_advice)?;
             about.shape.print(&json, |_| text)
         }
-        Act::List(about) => {
+        QuotaCommand::List(about) => {
             let listed =
-                about.ask(async |admin| admin.list_quotas(pb::ListQuotasRequest {}).await)?;
+                about.request_blocking(async |admin| admin.list_quotas(pb::ListQuotasRequest {}).await)?;
             about.shape.print(&listed, table)
         }
     }

@@ -1,9 +1,9 @@
 //! `duramen service`: registers, lists and deregisters user services, which DNS clients can look up by name.
 
-use crate::support::admin::About;
+use crate::support::admin::ClusterCommonArgs;
 use crate::support::duration::duration;
 use crate::support::table::{align, time_ms};
-use crate::{Class, Failure, block_on};
+use crate::{FailureClass, Failure, block_on};
 use clap::{Args, Subcommand, ValueEnum};
 use duramen_client::Client;
 use duramen_client::wire::pb::duramen::v1::{
@@ -26,11 +26,11 @@ const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(250);
 #[derive(Debug, Args)]
 pub struct ServiceArgs {
     #[command(subcommand)]
-    verb: Verb,
+    verb: ServiceCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum Verb {
+enum ServiceCommand {
     /// Register an address of a service for a limited time, or extend its registration.
     Register {
         /// The name of the service.
@@ -43,16 +43,16 @@ enum Verb {
         /// Keep running, and extend the registration whenever this check passes, three times in each
         /// --ttl; Ctrl-C ends it.
         #[arg(long)]
-        check: Option<Check>,
+        check: Option<ServiceCheckKind>,
         #[command(flatten)]
-        about: About,
+        about: ClusterCommonArgs,
     },
     /// List the registered addresses, and when each registration ends.
     List {
         /// Only those of this service.
         name: Option<String>,
         #[command(flatten)]
-        about: About,
+        about: ClusterCommonArgs,
     },
     /// End the registration of an address now. It is no error if there is none.
     Deregister {
@@ -61,12 +61,12 @@ enum Verb {
         /// Its address, IP:PORT; without it, all its addresses.
         address: Option<String>,
         #[command(flatten)]
-        about: About,
+        about: ClusterCommonArgs,
     },
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
-enum Check {
+enum ServiceCheckKind {
     /// The address accepts TCP connections.
     Tcp,
 }
@@ -75,30 +75,30 @@ enum Check {
 pub fn run(args: ServiceArgs) -> Result<(), Failure> {
     block_on(async {
         match args.verb {
-            Verb::Register { name, address, ttl, check, about } => {
+            ServiceCommand::Register { name, address, ttl, check, about } => {
                 let request =
                     RegisterServiceRequest { name, address, ttl_ms: ttl.as_millis() as u64 };
                 match (check, request.address.parse()) {
-                    (Some(Check::Tcp), Ok(address)) => {
+                    (Some(ServiceCheckKind::Tcp), Ok(address)) => {
                         keep_registered(&about, &request, address).await
                     }
                     // An invalid address is sent as it is, so that the node reports what is wrong with it.
                     _ => print(&about, &register(&about, &request).await?),
                 }
             }
-            Verb::List { name, about } => {
+            ServiceCommand::List { name, about } => {
                 list(&about, ListServicesRequest { name: name.unwrap_or_default() }).await
             }
-            Verb::Deregister { name, address, about } => {
+            ServiceCommand::Deregister { name, address, about } => {
                 deregister(&about, DeregisterServiceRequest { name, address }).await
             }
         }
     })
 }
 
-async fn list(about: &About, request: ListServicesRequest) -> Result<(), Failure> {
+async fn list(about: &ClusterCommonArgs, request: ListServicesRequest) -> Result<(), Failure> {
     let list = async |client: &Client| client.admin().list_services(request.clone()).await;
-    let found = about.asked_of_cluster(async |cluster| cluster.ask_any(PATIENCE, list).await);
+    let found = about.request_cluster(async |cluster| cluster.ask_any(PATIENCE, list).await);
     about.shape.print(&found.await?, |ServiceRegistrations { services }| {
         if services.is_empty() {
             return "no address is registered; `duramen service register NAME IP:PORT` adds one\n"
@@ -112,9 +112,9 @@ async fn list(about: &About, request: ListServicesRequest) -> Result<(), Failure
     })
 }
 
-async fn deregister(about: &About, request: DeregisterServiceRequest) -> Result<(), Failure> {
+async fn deregister(about: &ClusterCommonArgs, request: DeregisterServiceRequest) -> Result<(), Failure> {
     let end = async |client: &Client| client.admin().deregister_service(request.clone()).await;
-    let ended = about.asked_of_cluster(async |cluster| cluster.change_at_any(PATIENCE, end).await);
+    let ended = about.request_cluster(async |cluster| cluster.change_at_any(PATIENCE, end).await);
     about.shape.print(&ended.await?, |ServiceRegistrations { services }| {
         if services.is_empty() {
             return "it was not registered; `duramen service list` shows what is\n".into();
@@ -127,14 +127,14 @@ async fn deregister(about: &About, request: DeregisterServiceRequest) -> Result<
 }
 
 async fn register(
-    about: &About,
+    about: &ClusterCommonArgs,
     request: &RegisterServiceRequest,
 ) -> Result<RegisterServiceResponse, Failure> {
     let register = async |client: &Client| client.admin().register_service(request.clone()).await;
-    about.asked_of_cluster(async |cluster| cluster.ask_any(PATIENCE, register).await).await
+    about.request_cluster(async |cluster| cluster.ask_any(PATIENCE, register).await).await
 }
 
-fn print(about: &About, registered: &RegisterServiceResponse) -> Result<(), Failure> {
+fn print(about: &ClusterCommonArgs, registered: &RegisterServiceResponse) -> Result<(), Failure> {
     about.shape.print(registered, |registered| format!("{}\n", one_line(&registered.dns_name)))
 }
 
@@ -142,7 +142,7 @@ fn print(about: &About, registered: &RegisterServiceResponse) -> Result<(), Fail
 ///
 /// The check runs here rather than on a node, so that no client can make nodes connect to addresses of its choice.
 async fn keep_registered(
-    about: &About,
+    about: &ClusterCommonArgs,
     request: &RegisterServiceRequest,
     address: SocketAddr,
 ) -> Result<(), Failure> {
@@ -154,7 +154,7 @@ async fn keep_registered(
         let outcome = match connected.unwrap_or_else(|late| Err(late.into())).map(drop) {
             Err(error) => Err(format!("{address} accepts no connection: {error}")),
             Ok(()) => match register(about, request).await {
-                Err(Failure { class: Class::Temporary | Class::Unavailable, error, .. }) => {
+                Err(Failure { class: FailureClass::Temporary | FailureClass::Unavailable, error, .. }) => {
                     Err(error)
                 }
                 registered => Ok(registered?),

@@ -1,8 +1,8 @@
 //! Tests of the output of the cluster commands.
 
-use crate::support::admin::failed;
-use crate::support::names::Names;
-use crate::{Class, cluster, getservers, topic};
+use crate::support::admin::admin_failure;
+use crate::support::names::NodeNameMap;
+use crate::{FailureClass, cluster, getservers, topic};
 use duramen_client::wire::pb::duramen::v1::*;
 use duramen_client::{ClientError, Refusal};
 use tonic::Code;
@@ -43,7 +43,7 @@ fn status() -> ClusterStatus {
 
 #[test]
 fn a_topic_is_printed_with_its_settings_and_the_states_of_its_replicas() {
-    let text = topic::as_text(&topic(), &Names::example());
+    let text = topic::as_text(&topic(), &NodeNameMap::example());
     assert!(text.contains("topic orders (id 2): 2 partitions, 3 replicas wanted"), "{text}");
     assert!(text.contains("retention_age = 7d"), "{text}");
     assert!(text.contains("n1 n3 (joining)"), "{text}");
@@ -53,13 +53,13 @@ fn a_topic_is_printed_with_its_settings_and_the_states_of_its_replicas() {
 
 #[test]
 fn a_new_topic_without_a_leader_is_a_temporary_failure() {
-    let failure = topic::led(&topic()).unwrap_err();
-    assert_eq!(failure.class, Class::Temporary);
+    let failure = topic::check_has_leaders(&topic()).unwrap_err();
+    assert_eq!(failure.class, FailureClass::Temporary);
     assert_eq!(failure.error, "topic orders was created, but 1 of its 2 partitions have no leader");
     assert!(failure.advice.unwrap().contains("duramen topic describe orders"));
     let mut led = topic();
     led.partitions[1].leader = 2;
-    assert_eq!(topic::led(&led), Ok(()));
+    assert_eq!(topic::check_has_leaders(&led), Ok(()));
 }
 
 #[test]
@@ -82,7 +82,7 @@ fn a_removed_node_has_no_role_in_the_controllers_group() {
 #[test]
 fn a_lost_connection_without_an_address_leaves_no_hole_in_the_message() {
     let lost = ClientError::Lost { address: String::new(), source: "it has ended".into() };
-    assert_eq!(failed(lost).error, "the connection to the cluster was lost");
+    assert_eq!(admin_failure(lost).error, "the connection to the cluster was lost");
 }
 
 #[test]
@@ -107,7 +107,7 @@ fn every_refusal_says_what_to_type_next() {
     ] {
         let (message, retry_after, leader) = ("no".into(), None, None);
         let refusal = Refusal { code, message, retry_after, definite: true, leader };
-        let failure = failed(ClientError::Refused(refusal));
+        let failure = admin_failure(ClientError::Refused(refusal));
         assert_eq!(failure.class.code(), class, "{code:?}");
         assert!(failure.advice.is_some_and(|advice| advice.contains("duramen")), "{code:?}");
     }

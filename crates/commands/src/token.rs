@@ -2,7 +2,7 @@
 
 use crate::support::path::path;
 use crate::support::stdout;
-use crate::{Class, Failure};
+use crate::{FailureClass, Failure};
 use clap::{Args, Subcommand, ValueEnum};
 use duramen_metadata::access::{KeyKind, Secret, TokenTerms, new_token};
 use duramen_model::{Clock, SystemClock, text_of};
@@ -17,19 +17,19 @@ use std::time::Duration;
 #[derive(Debug, Args)]
 pub struct TokenCommands {
     #[command(subcommand)]
-    act: Act,
+    act: TokenSubcommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum Act {
+enum TokenSubcommand {
     /// Print a new access token for a client.
-    New(New),
+    New(TokenNewArgs),
     /// Create a key for tokens, or print the part of it that nodes need.
-    Keys(Keys),
+    Keys(TokenKeysArgs),
 }
 
 #[derive(Debug, Args)]
-struct New {
+struct TokenNewArgs {
     /// The client's name.
     #[arg(long, value_name = "NAME")]
     subject: String,
@@ -48,7 +48,7 @@ struct New {
 }
 
 #[derive(Debug, Args)]
-struct Keys {
+struct TokenKeysArgs {
     /// Create a key in a new file that only its owner can read.
     #[arg(long, value_name = "FILE", conflicts_with = "public", value_parser = path())]
     new: Option<PathBuf>,
@@ -56,44 +56,44 @@ struct Keys {
     #[arg(long, value_name = "NAME", requires = "new")]
     kid: Option<String>,
     /// The type of the new key.
-    #[arg(long, value_enum, default_value_t = Kind::Eddsa)]
-    kind: Kind,
+    #[arg(long, value_enum, default_value_t = KeyAlgorithmArg::Eddsa)]
+    kind: KeyAlgorithmArg,
     /// Print the keys in these files as nodes need them for --token-keys-file.
     #[arg(long, value_name = "FILE", num_args = 1.., value_parser = path())]
     public: Vec<PathBuf>,
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
-enum Kind {
+enum KeyAlgorithmArg {
     /// Ed25519: nodes only have the public key, and cannot create tokens.
     Eddsa,
     /// A secret that the nodes have too: anyone with it can create tokens.
     Hs256,
 }
 
-fn odd(error: impl Into<String>) -> Failure {
-    Failure::new(Class::BadInput, error.into())
+fn bad_input(error: impl Into<String>) -> Failure {
+    Failure::new(FailureClass::BadInput, error.into())
 }
 
 /// Runs the subcommand.
 pub fn run(commands: TokenCommands) -> Result<(), Failure> {
     match commands.act {
-        Act::New(new) => token(&new),
-        Act::Keys(Keys { new: Some(file), kid, kind, .. }) => make(&file, kid, kind),
-        Act::Keys(Keys { public, .. }) if !public.is_empty() => {
+        TokenSubcommand::New(new) => token(&new),
+        TokenSubcommand::Keys(TokenKeysArgs { new: Some(file), kid, kind, .. }) => make(&file, kid, kind),
+        TokenSubcommand::Keys(TokenKeysArgs { public, .. }) if !public.is_empty() => {
             let sets = public.iter().map(|file| read(file)).collect::<Result<Vec<_>, _>>()?;
-            let all = Secret::together(sets).map_err(|error| odd(error.to_string()))?;
+            let all = Secret::together(sets).map_err(|error| bad_input(error.to_string()))?;
             stdout::write(format!("{}\n", all.for_nodes()).as_bytes())
         }
-        Act::Keys(_) => Err(odd("give --new or --public")
+        TokenSubcommand::Keys(_) => Err(bad_input("give --new or --public")
             .advice("`duramen token keys --new FILE`, then `duramen token keys --public FILE`")),
     }
 }
 
-fn token(new: &New) -> Result<(), Failure> {
+fn token(new: &TokenNewArgs) -> Result<(), Failure> {
     let ttl = parse_duration(&new.ttl).filter(|ttl| *ttl >= Duration::from_secs(1));
     let ttl = ttl.ok_or_else(|| {
-        odd("--ttl is not a time of at least a second, such as 30s, 15m, 12h or 7d")
+        bad_input("--ttl is not a time of at least a second, such as 30s, 15m, 12h or 7d")
     })?;
     let terms = TokenTerms {
         issuer: new.issuer.clone(),
@@ -102,7 +102,7 @@ fn token(new: &New) -> Result<(), Failure> {
     };
     let now = SystemClock::new().wall();
     let token = new_token(&read(&new.key)?, &new.subject, &terms, now, ttl);
-    let token = token.map_err(|error| odd(error.to_string()))?;
+    let token = token.map_err(|error| bad_input(error.to_string()))?;
     stdout::write(format!("{token}\n").as_bytes())
 }
 
@@ -110,24 +110,24 @@ fn token(new: &New) -> Result<(), Failure> {
 fn read(file: &Path) -> Result<Secret, Failure> {
     let what = || format!("cannot read the keys from {}", file.display());
     let text = fs::read(file).and_then(text_of).map_err(|error| Failure::io(what(), &error))?;
-    Secret::read(&text).map_err(|error| odd(format!("{}: {error}", file.display())))
+    Secret::read(&text).map_err(|error| bad_input(format!("{}: {error}", file.display())))
 }
 
 #[allow(clippy::disallowed_methods, reason = "the edge where keys of tokens are written")]
-fn make(file: &Path, kid: Option<String>, kind: Kind) -> Result<(), Failure> {
+fn make(file: &Path, kid: Option<String>, kind: KeyAlgorithmArg) -> Result<(), Failure> {
     let kind = match kind {
-        Kind::Eddsa => KeyKind::EdDsa,
-        Kind::Hs256 => KeyKind::Hs256,
+        KeyAlgorithmArg::Eddsa => KeyKind::EdDsa,
+        KeyAlgorithmArg::Hs256 => KeyKind::Hs256,
     };
     let kid = kid.unwrap_or_else(|| uuid::Uuid::new_v4().to_string());
-    let secret = Secret::generate(kind, &kid).map_err(|error| odd(error.to_string()))?;
+    let secret = Secret::generate(kind, &kid).map_err(|error| bad_input(error.to_string()))?;
     let written =
         File::options().write(true).create_new(true).mode(0o600).open(file).and_then(|mut file| {
             file.write_all(secret.text().as_bytes()).and_then(|()| duramen_model::sync_all(&file))
         });
     written.map_err(|error| match error.kind() {
         io::ErrorKind::AlreadyExists => {
-            Failure::new(Class::CannotCreate, format!("{} already exists", file.display()))
+            Failure::new(FailureClass::CannotCreate, format!("{} already exists", file.display()))
                 .cause("keys are never overwritten; nothing was changed")
                 .advice("move it, or choose another file")
         }
@@ -151,15 +151,15 @@ mod tests {
     fn a_key_is_its_owners_only_and_is_never_overwritten() {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("key.json");
-        make(&file, Some("k1".into()), Kind::Eddsa).unwrap();
+        make(&file, Some("k1".into()), KeyAlgorithmArg::Eddsa).unwrap();
         assert_eq!(fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o600);
         let before = fs::read(&file).unwrap();
-        assert_eq!(make(&file, None, Kind::Hs256).unwrap_err().class, Class::CannotCreate);
+        assert_eq!(make(&file, None, KeyAlgorithmArg::Hs256).unwrap_err().class, FailureClass::CannotCreate);
         assert_eq!(fs::read(&file).unwrap(), before);
         let other = directory.path().join("other.json");
         assert_eq!(
-            make(&other, Some(String::new()), Kind::Eddsa).unwrap_err().class,
-            Class::BadInput
+            make(&other, Some(String::new()), KeyAlgorithmArg::Eddsa).unwrap_err().class,
+            FailureClass::BadInput
         );
         assert!(!other.exists());
         assert!(!read(&file).unwrap().for_nodes().contains("\"d\""));

@@ -1,9 +1,9 @@
 //! `duramen top`: a periodically refreshed list of a node's actors, the busiest first.
 
-use crate::ps::{handling, headline, remarks, shards, slowest};
+use crate::ps::{format_current_message, headline, append_details, shards, slowest};
 use crate::support::duration::duration;
-use crate::support::observer::{asked, connect};
-use crate::support::shape::{Shape, json_line};
+use crate::support::observer::{await_response, connect};
+use crate::support::shape::{OutputFormatArgs, json_line};
 use crate::support::stdout;
 use crate::support::table::align;
 use crate::{Failure, NodeAddress, block_on};
@@ -28,7 +28,7 @@ pub struct TopArgs {
     #[arg(short = 'n', long, value_name = "UPDATES")]
     count: Option<u64>,
     #[command(flatten)]
-    shape: Shape,
+    shape: OutputFormatArgs,
     #[command(flatten)]
     node: NodeAddress,
 }
@@ -48,13 +48,13 @@ fn interval(text: &str) -> Result<Duration, String> {
 pub fn run(args: &TopArgs) -> Result<(), Failure> {
     block_on(async {
         tokio::select! {
-            looked = look(args) => looked,
+            looked = run_refresh_loop(args) => looked,
             _ = tokio::signal::ctrl_c() => Ok(()),
         }
     })
 }
 
-async fn look(args: &TopArgs) -> Result<(), Failure> {
+async fn run_refresh_loop(args: &TopArgs) -> Result<(), Failure> {
     let mut observer = connect(&args.node).await?;
     let pattern = args.pattern.as_deref().unwrap_or_default();
     let is_json = args.shape.is_json();
@@ -66,7 +66,7 @@ async fn look(args: &TopArgs) -> Result<(), Failure> {
     let mut looks = 0;
     while args.count.is_none_or(|count| looks < count) {
         ticks.tick().await;
-        let tree = asked(&args.node, observer.tree(pattern)).await?;
+        let tree = await_response(&args.node, observer.tree(pattern)).await?;
         let table = || escape::lines(&as_table(&tree, before.as_ref())).into_owned();
         let text = match (is_json, redraws) {
             (true, _) => json_line(&tree),
@@ -74,7 +74,7 @@ async fn look(args: &TopArgs) -> Result<(), Failure> {
             (false, false) => table() + "\n",
         };
         let written = output.write_all(text.as_bytes()).and_then(|()| output.flush());
-        if !stdout::settle(written)? {
+        if !stdout::check_write(written)? {
             return Ok(());
         }
         before = Some(tree);
@@ -121,14 +121,14 @@ fn as_table(tree: &TreeResponse, before: Option<&TreeResponse>) -> String {
             place.in_flight.to_string(),
             refused.to_string(),
             slowest(place),
-            handling(place),
+            format_current_message(place),
         ]);
     }
     shards::add_column(&mut rows, &places, tree);
     let mut text = headline(tree);
     text.push_str(&shards::table(tree, before));
     text.push_str(&align(&rows));
-    remarks(&mut text, &tree.places);
+    append_details(&mut text, &tree.places);
     text
 }
 

@@ -1,8 +1,8 @@
 //! `duramen transaction`: lists, describes and aborts the transactions of Kafka's producers.
 
-use crate::support::admin::About;
+use crate::support::admin::ClusterCommonArgs;
 use crate::support::table::{align, dash, time_ms};
-use crate::{Class, Failure, block_on};
+use crate::{FailureClass, Failure, block_on};
 use clap::{Args, Subcommand};
 use duramen_api::transactions::TransactionPhase;
 use duramen_client::Client;
@@ -19,32 +19,32 @@ const PATIENCE: Duration = Duration::from_secs(20);
 #[derive(Debug, Args)]
 pub struct TransactionArgs {
     #[command(subcommand)]
-    verb: Verb,
+    verb: TransactionCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum Verb {
+enum TransactionCommand {
     /// List the unfinished transactions, which hold readers back.
     List {
         /// Also the transactional ids that have none.
         #[arg(long)]
         all: bool,
         #[command(flatten)]
-        about: About,
+        about: ClusterCommonArgs,
     },
     /// Show a transactional id with its producer, partitions and groups.
     Describe {
         /// The transactional id.
         id: String,
         #[command(flatten)]
-        about: About,
+        about: ClusterCommonArgs,
     },
     /// Abort the open transaction of an id now, as its timeout would. Its producer cannot commit it.
     Abort {
         /// The transactional id.
         id: String,
         #[command(flatten)]
-        about: About,
+        about: ClusterCommonArgs,
     },
 }
 
@@ -52,47 +52,47 @@ enum Verb {
 pub fn run(args: TransactionArgs) -> Result<(), Failure> {
     block_on(async {
         match args.verb {
-            Verb::List { all, about } => {
+            TransactionCommand::List { all, about } => {
                 let states = TransactionPhase::UNFINISHED.iter().filter(|_| !all);
                 let states = states.map(|phase| phase.name().to_owned()).collect();
                 let request = ListTransactionsRequest { states, ..Default::default() };
                 about.shape.print(&list(&about, request).await?, |listed| table(listed, all))
             }
-            Verb::Describe { id, about } => about.shape.print(&find(&about, id).await?, details),
-            Verb::Abort { id, about } => abort(&about, id).await,
+            TransactionCommand::Describe { id, about } => about.shape.print(&find(&about, id).await?, details),
+            TransactionCommand::Abort { id, about } => abort(&about, id).await,
         }
     })
 }
 
-async fn list(about: &About, request: ListTransactionsRequest) -> Result<TransactionList, Failure> {
+async fn list(about: &ClusterCommonArgs, request: ListTransactionsRequest) -> Result<TransactionList, Failure> {
     let list =
         async |client: &Client| client.transactions().list_transactions(request.clone()).await;
-    about.asked_of_cluster(async |cluster| cluster.ask_any(PATIENCE, list).await).await
+    about.request_cluster(async |cluster| cluster.ask_any(PATIENCE, list).await).await
 }
 
-async fn find(about: &About, id: String) -> Result<Transaction, Failure> {
+async fn find(about: &ClusterCommonArgs, id: String) -> Result<Transaction, Failure> {
     // When all states are listed explicitly, an unknown id yields an empty list.
     let states = TransactionPhase::ALL.map(|phase| phase.name().to_owned()).into();
     let request = ListTransactionsRequest { id: Some(id.clone()), states, ..Default::default() };
     list(about, request).await?.transactions.pop().ok_or_else(|| {
-        Failure::new(Class::BadInput, format!("there is no transactional id {id:?}"))
+        Failure::new(FailureClass::BadInput, format!("there is no transactional id {id:?}"))
             .advice("`duramen transaction list --all` shows all")
     })
 }
 
 /// Aborts the open transaction of `id`. The request carries the transaction's number, so that a retry cannot abort the
 /// next transaction.
-async fn abort(about: &About, id: String) -> Result<(), Failure> {
+async fn abort(about: &ClusterCommonArgs, id: String) -> Result<(), Failure> {
     let mut found = find(about, id.clone()).await?;
     if ![TransactionPhase::Open, TransactionPhase::Aborting].iter().any(|phase| phase.name() == found.state) {
         let error = format!("{id:?} has no open transaction: its state is {}", found.state);
-        return Err(Failure::new(Class::BadInput, error)
+        return Err(Failure::new(FailureClass::BadInput, error)
             .advice("`duramen transaction list` shows the unfinished ones"));
     }
     let request = AbortTransactionRequest { id, number: Some(found.number), forwarded: false };
     let abort =
         async |client: &Client| client.transactions().abort_transaction(request.clone()).await;
-    about.asked_of_cluster(async |cluster| cluster.ask_any(PATIENCE, abort).await).await?;
+    about.request_cluster(async |cluster| cluster.ask_any(PATIENCE, abort).await).await?;
     found.state = TransactionPhase::Aborted.name().into();
     about.shape.print(&found, |one| format!("aborted the transaction of {}\n", one_line(&one.id)))
 }

@@ -1,7 +1,7 @@
 //! `duramen user`: manages the users that authenticate with a name and a password, through `duramen.v1.Admin`.
 
 use crate::Failure;
-use crate::support::admin::About;
+use crate::support::admin::ClusterCommonArgs;
 use crate::support::password;
 use crate::support::table::align;
 use clap::{Args, Subcommand};
@@ -13,49 +13,49 @@ use duramen_model::escape::one_line;
 #[derive(Debug, Args)]
 pub struct UserArgs {
     #[command(subcommand)]
-    act: Act,
+    act: UserCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum Act {
+enum UserCommand {
     /// Create a user, or change its password. Asks for the password, or reads it from standard input.
-    Add(Named),
+    Add(UserNameArgs),
     /// List the users.
-    List(About),
+    List(ClusterCommonArgs),
     /// Delete a user and end its connections. Rules that name it stay.
-    Delete(Named),
+    Delete(UserNameArgs),
 }
 
 #[derive(Debug, Args)]
-struct Named {
+struct UserNameArgs {
     /// The user's name, as rules name it.
     name: String,
     #[command(flatten)]
-    about: About,
+    about: ClusterCommonArgs,
 }
 
 /// Runs the subcommand.
 pub fn run(args: UserArgs) -> Result<(), Failure> {
     match args.act {
-        Act::Add(Named { name, about }) => {
+        UserCommand::Add(UserNameArgs { name, about }) => {
             let request =
-                pb::SetUserRequest { password: password::new(&name)?, name: name.clone() };
-            about.ask(async |admin| admin.set_user(request).await).map_err(with_advice)?;
+                pb::SetUserRequest { password: password::read_new_password(&name)?, name: name.clone() };
+            about.request_blocking(async |admin| admin.set_user(request).await).map_err(with_advice)?;
             let text = format!(
                 "user {} has its password; `duramen acl add` gives it permissions\n",
                 one_line(&name)
             );
             about.shape.print(&serde_json::json!({ "name": name }), |_| text)
         }
-        Act::Delete(Named { name, about }) => {
+        UserCommand::Delete(UserNameArgs { name, about }) => {
             let request = pb::DeleteUserRequest { name: name.clone() };
-            about.ask(async |admin| admin.delete_user(request).await).map_err(with_advice)?;
+            about.request_blocking(async |admin| admin.delete_user(request).await).map_err(with_advice)?;
             let text = format!("user {} is deleted\n", one_line(&name));
             about.shape.print(&serde_json::json!({ "deleted": name }), |_| text)
         }
-        Act::List(about) => {
+        UserCommand::List(about) => {
             let listed =
-                about.ask(async |admin| admin.list_users(pb::ListUsersRequest {}).await)?;
+                about.request_blocking(async |admin| admin.list_users(pb::ListUsersRequest {}).await)?;
             about.shape.print(&listed, table)
         }
     }

@@ -9,7 +9,7 @@ use duramen::backup::{self, BackupError, Manifest, ProgressReporter, BackupSourc
 use duramen::log::batch::BatchLimits;
 use duramen_client::wire::notes::two_replicas_warning;
 use duramen_commands::support::path;
-use duramen_commands::{Class, ClusterAddress, Failure};
+use duramen_commands::{FailureClass, ClusterAddress, Failure};
 use duramen_ops::settings::ByteSize;
 use duramen_ops::signals::stopped;
 use duramen_store::Store;
@@ -151,7 +151,7 @@ impl BackupRunner<'_> {
                     eprintln!("{failure}\nnote: the newest backup is {}", format_lag(age_ms(taken_ms)))
                 }
                 (Err(failure), None)
-                    if matches!(failure.class, Class::Unavailable | Class::Temporary) =>
+                    if matches!(failure.class, FailureClass::Unavailable | FailureClass::Temporary) =>
                 {
                     eprintln!("{failure}\nnote: no backup was made yet; trying again");
                 }
@@ -167,7 +167,7 @@ impl BackupRunner<'_> {
             && backup::names(store).await.map_err(failure::not_created)?.is_empty()
         {
             let failure =
-                Failure::new(Class::Io, format!("the backups in {} are gone", store.name("")));
+                Failure::new(FailureClass::Io, format!("the backups in {} are gone", store.name("")));
             return Err(failure.advice(
                 "check that its disk is mounted; to begin anew there, start the command again",
             ));

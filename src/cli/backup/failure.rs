@@ -3,7 +3,7 @@
 use super::report::BackupCheckResult;
 use duramen::backup::BackupError;
 use duramen::backup::kafka::KafkaFault;
-use duramen_commands::{Class, Failure};
+use duramen_commands::{FailureClass, Failure};
 use duramen_store::{REISSUE_ADVICE, StoreError};
 
 const DAMAGE_ADVICE: &str = "`duramen backup verify URL --all` shows which backups are whole; make a \
@@ -17,92 +17,92 @@ pub fn backup_failure(error: BackupError) -> Failure {
         BackupError::Store(error) => return store_failure(error),
         BackupError::Kafka(error) => classify_kafka_error(error.fault),
         BackupError::NotRestorable { .. } => (
-            Class::BadInput,
+            FailureClass::BadInput,
             "restore it into a new node, with --data-dir instead of --into-cluster",
         ),
         BackupError::TopicExists { .. } => (
-            Class::Conflict,
+            FailureClass::Conflict,
             "restore one topic under another name with --as NEW, or delete the existing one first; a client that would \
              create it again must be stopped, or denied: `duramen acl add USER TOPIC create --deny`",
         ),
         BackupError::Schemas { .. } => (
-            Class::Conflict,
+            FailureClass::Conflict,
             "--no-schemas restores the records anyway; their consumers then need the old cluster's registry, or they \
              may decode them with other schemas",
         ),
-        BackupError::NoRoom { .. } => (Class::Io, "make room on the standby's disk"),
+        BackupError::NoRoom { .. } => (FailureClass::Io, "make room on the standby's disk"),
         BackupError::NoBackup { .. } | BackupError::Unknown { .. } => {
-            (Class::BadInput, "`duramen backup list URL` shows the complete backups")
+            (FailureClass::BadInput, "`duramen backup list URL` shows the complete backups")
         }
-        BackupError::Missing { .. } | BackupError::Damaged { .. } => (Class::Io, DAMAGE_ADVICE),
-        BackupError::Newer { .. } => (Class::Config, "use the version that made the backup"),
+        BackupError::Missing { .. } | BackupError::Damaged { .. } => (FailureClass::Io, DAMAGE_ADVICE),
+        BackupError::Newer { .. } => (FailureClass::Config, "use the version that made the backup"),
         BackupError::OldNode { .. } => {
-            (Class::Unavailable, "upgrade all nodes, then type `duramen cluster finish-upgrade`")
+            (FailureClass::Unavailable, "upgrade all nodes, then type `duramen cluster finish-upgrade`")
         }
         BackupError::Interrupted { .. } => {
-            (Class::Temporary, "try again; `duramen cluster health` lists the problems")
+            (FailureClass::Temporary, "try again; `duramen cluster health` lists the problems")
         }
-        BackupError::Failed { .. } => return Failure::new(Class::Runtime, text),
+        BackupError::Failed { .. } => return Failure::new(FailureClass::Runtime, text),
     };
     Failure::new(class, text).advice(advice)
 }
 
-fn classify_kafka_error(fault: KafkaFault) -> (Class, &'static str) {
+fn classify_kafka_error(fault: KafkaFault) -> (FailureClass, &'static str) {
     match fault {
         KafkaFault::Unavailable => (
-            Class::Unavailable,
+            FailureClass::Unavailable,
             "check that all brokers run, and that this machine reaches their advertised listeners",
         ),
         KafkaFault::Denied => (
-            Class::Permission,
+            FailureClass::Permission,
             "check the user in --command-config; it needs Read and DescribeConfigs on the topics, and \
              Describe on the groups",
         ),
         KafkaFault::Hidden => (
-            Class::Permission,
+            FailureClass::Permission,
             "give the user in --command-config Describe on it again. To go on without it, copy to another \
              URL. Or leave a topic out with --exclude-topic: --keep then deletes the copies that have it. A \
              hidden group stops only a copy with --keep",
         ),
-        KafkaFault::OutdatedCertificate => (Class::Config, REISSUE_ADVICE),
+        KafkaFault::OutdatedCertificate => (FailureClass::Config, REISSUE_ADVICE),
         KafkaFault::Misconfigured => {
-            (Class::Config, "check --from-kafka, and the properties in --command-config")
+            (FailureClass::Config, "check --from-kafka, and the properties in --command-config")
         }
         KafkaFault::UnknownTopic => (
-            Class::BadInput,
+            FailureClass::BadInput,
             "check --topic and --exclude-topic, and that the user may describe the topics",
         ),
         KafkaFault::TooLarge => (
-            Class::Config,
+            FailureClass::Config,
             "raise log.batch_bytes_max and log.record_bytes_max on the nodes, and give the same values with \
              --batch-bytes-max and --record-bytes-max; or leave the topic out with --exclude-topic",
         ),
         KafkaFault::Unsupported => (
-            Class::Config,
+            FailureClass::Config,
             "leave the topic out with --exclude-topic, and move it with MirrorMaker",
         ),
         KafkaFault::Changed => (
-            Class::Temporary,
+            FailureClass::Temporary,
             "stop Kafka's clients, wait until their transactions have ended, and try again; \
              --exclude-topic leaves out a topic that cannot stand still, such as a vendor's canary",
         ),
         KafkaFault::Replaced => {
-            (Class::Temporary, "run the command again: it copies what Kafka has now")
+            (FailureClass::Temporary, "run the command again: it copies what Kafka has now")
         }
     }
 }
 
 fn store_failure(mut error: StoreError) -> Failure {
     let (class, otherwise) = match &error {
-        error if error.is_denied() => (Class::Permission, "check what the store permits"),
+        error if error.is_denied() => (FailureClass::Permission, "check what the store permits"),
         error if error.is_missing_store() => {
-            (Class::BadInput, "check the URL, and that its bucket exists or its disk is mounted")
+            (FailureClass::BadInput, "check the URL, and that its bucket exists or its disk is mounted")
         }
-        error if error.is_misconfigured() => (Class::Config, "check how the store is reached"),
+        error if error.is_misconfigured() => (FailureClass::Config, "check how the store is reached"),
         error if error.is_unavailable() => {
-            (Class::Temporary, "check that the store can be reached and is healthy, and try again")
+            (FailureClass::Temporary, "check that the store can be reached and is healthy, and try again")
         }
-        _ => (Class::Io, "check the store, and try again"),
+        _ => (FailureClass::Io, "check the store, and try again"),
     };
     let advice = error.take_advice().unwrap_or_else(|| otherwise.into());
     Failure::new(class, error.to_string()).advice(advice)
@@ -126,7 +126,7 @@ pub(super) fn not_pruned(name: &str, error: BackupError) -> Failure {
 pub(super) fn check_all_intact(verdicts: &[BackupCheckResult]) -> Result<(), Failure> {
     let first = verdicts.iter().find_map(|verdict| Some((&verdict.name, verdict.faults.first()?)));
     first.map_or(Ok(()), |(name, fault)| {
-        let failure = Failure::new(Class::Io, format!("the backup {name} cannot be restored"));
+        let failure = Failure::new(FailureClass::Io, format!("the backup {name} cannot be restored"));
         Err(failure.cause(fault).advice(DAMAGE_ADVICE))
     })
 }

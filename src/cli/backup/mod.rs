@@ -8,7 +8,7 @@ use super::store_flags::{StoreFlags, note};
 use clap::{ArgGroup, Args, Subcommand, value_parser};
 use duramen::backup::{self, BackupError, VerifyDepth, LEASE, ProgressReporter};
 use duramen_commands::support::progress::Progress;
-use duramen_commands::support::shape::Shape;
+use duramen_commands::support::shape::OutputFormatArgs;
 use duramen_commands::{Failure, block_on};
 use duramen_model::TopicName;
 use duramen_store::{Patience, Store};
@@ -79,7 +79,7 @@ struct BackupLocationArgs {
     /// A directory, or s3://BUCKET/PREFIX.
     url: String,
     #[command(flatten)]
-    shape: Shape,
+    shape: OutputFormatArgs,
     #[command(flatten)]
     store: StoreFlags,
 }

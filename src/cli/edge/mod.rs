@@ -6,9 +6,9 @@ use super::serve;
 use bytes::Bytes;
 use clap::{Args, Subcommand};
 use duramen_commands::support::path::path;
-use duramen_commands::support::shape::Shape;
+use duramen_commands::support::shape::OutputFormatArgs;
 use duramen_commands::support::table::{align, time_ms};
-use duramen_commands::{Class, Failure, block_on};
+use duramen_commands::{FailureClass, Failure, block_on};
 use duramen_edge::{CacheListing, Edge, LIST_PATH};
 use duramen_frontends::net::drain::Drain;
 use duramen_frontends::net::listener::listen;
@@ -72,7 +72,7 @@ struct EdgeListArgs {
     #[arg(long, value_name = "HOST:PORT", default_value = LISTEN_DEFAULT)]
     listen: SocketAddr,
     #[command(flatten)]
-    shape: Shape,
+    shape: OutputFormatArgs,
 }
 
 fn parse_origin(text: &str) -> Result<Uri, &'static str> {
@@ -134,7 +134,7 @@ async fn serve_clients(args: EdgeArgs, logger: &Logger) -> Result<(), Failure> {
                 Asked::Drain(_) => switch.begin(),
                 Asked::LeaveNow(signal) => {
                     let error = "stopped before all answers were sent";
-                    return Err(Failure::new(Class::Signal(signal), error));
+                    return Err(Failure::new(FailureClass::Signal(signal), error));
                 }
                 Asked::Reload | Asked::DumpTree | Asked::ReopenFiles => {}
             },
@@ -146,14 +146,14 @@ fn cannot_listen(address: SocketAddr, error: &std::io::Error) -> Failure {
     let failure = Failure::io(format!("cannot listen at {address}"), error)
         .advice("choose another address with --listen HOST:PORT (port 0 takes a free one)");
     match error.kind() {
-        ErrorKind::AddrInUse => Failure { class: Class::Unavailable, ..failure },
+        ErrorKind::AddrInUse => Failure { class: FailureClass::Unavailable, ..failure },
         _ => failure,
     }
 }
 
 async fn fetch_listing(address: SocketAddr) -> Result<CacheListing, Failure> {
     let failed = |cause: String| {
-        Failure::new(Class::Unavailable, format!("no edge answers at {address}"))
+        Failure::new(FailureClass::Unavailable, format!("no edge answers at {address}"))
             .cause(cause)
             .advice("give the address of an edge on this machine as --listen HOST:PORT")
     };

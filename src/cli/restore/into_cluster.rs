@@ -8,7 +8,7 @@ use crate::cli::store_flags::note;
 use duramen::backup::{ClusterTarget, Manifest, ProgressReporter, RestoredTopic, restore_into_cluster};
 use duramen_api::schemas;
 use duramen_commands::support::stdout;
-use duramen_commands::{Class, Failure};
+use duramen_commands::{FailureClass, Failure};
 use duramen_metadata::access::AUDIT_TOPIC;
 use duramen_metadata::cluster::UNLIMITED;
 use duramen_model::escape::one_line;
@@ -25,7 +25,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 pub(super) async fn run(args: &RestoreArgs, store: &Store) -> Result<(), Failure> {
     if args.new_name.is_some() && args.topic.len() > 1 {
         return Err(
-            Failure::new(Class::BadInput, "--as names one topic").advice("give one --topic")
+            Failure::new(FailureClass::BadInput, "--as names one topic").advice("give one --topic")
         );
     }
     let (addresses, options) = args.cluster.nodes().await?;
@@ -34,7 +34,7 @@ pub(super) async fn run(args: &RestoreArgs, store: &Store) -> Result<(), Failure
         if args.all_topics { user_topics(&manifest) } else { args.topic.iter().cloned().collect() };
     if names.is_empty() {
         return Err(Failure::new(
-            Class::BadInput,
+            FailureClass::BadInput,
             format!("the backup {} has no topic to restore", manifest.name),
         ));
     }
@@ -64,12 +64,12 @@ pub(super) async fn run(args: &RestoreArgs, store: &Store) -> Result<(), Failure
     )
     .await;
     let restored = restored.map_err(backup_failure).map_err(|failure| match failure.class {
-        Class::Temporary => failure.advice(format!(
+        FailureClass::Temporary => failure.advice(format!(
             "`duramen cluster health` lists the problems; the same command with --backup {} then goes on where \
              this one was",
             manifest.name
         )),
-        Class::Io => failure.advice(
+        FailureClass::Io => failure.advice(
             "`duramen backup verify URL --all` shows which backups are whole; before you take another with --backup, \
              give up what has begun with `duramen topic delete`",
         ),

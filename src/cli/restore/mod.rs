@@ -19,7 +19,7 @@ use duramen::backup::restore::{
 use duramen::backup::{self, Manifest, other_clusters};
 use duramen_commands::support::progress::Progress;
 use duramen_commands::support::{path, stdout};
-use duramen_commands::{Class, ClusterAddress, Failure, block_on};
+use duramen_commands::{FailureClass, ClusterAddress, Failure, block_on};
 use duramen_model::escape::one_line;
 use duramen_model::{Timestamp, TopicName, with_causes};
 use duramen_ops::data_dir::STANDBY;
@@ -104,7 +104,7 @@ pub fn run_restore(args: RestoreArgs) -> Result<(), Failure> {
         (store, Some(directory)) if args.finish => return standby::finish(args, store, directory),
         (Some(store), None) => return block_on(into_cluster::run(&args, &store)),
         (Some(store), Some(directory)) => (store, directory),
-        (None, _) => return Err(Failure::new(Class::BadInput, "give the URL of the backups")),
+        (None, _) => return Err(Failure::new(FailureClass::BadInput, "give the URL of the backups")),
     };
     if args.follow {
         return block_on(standby::follow(&args, &store, &directory));
@@ -186,7 +186,7 @@ async fn missing_topic_failure(store: &Store, chosen: &Manifest, topic: &TopicNa
         false => format!("choose one that has it: {}; {list} shows all", found.join(", ")),
     };
     Failure::new(
-        Class::BadInput,
+        FailureClass::BadInput,
         format!("there is no topic {topic} in the backup {}", chosen.name),
     )
     .advice(advice)
@@ -249,7 +249,7 @@ fn run_blocking(work: BlockingRestoreTask) -> Result<(), Failure> {
     block_on(async {
         let runtime = Handle::current();
         let done = tokio::task::spawn_blocking(move || work(&runtime)).await;
-        done.unwrap_or_else(|error| Err(Failure::new(Class::Runtime, error.to_string())))
+        done.unwrap_or_else(|error| Err(Failure::new(FailureClass::Runtime, error.to_string())))
     })
 }
 
@@ -295,39 +295,39 @@ fn restore_failure(error: RestoreError) -> Failure {
         RestoreError::Backup(error) => return backup_failure(error),
         RestoreError::Store(error) => return backup_failure(error.into()),
         RestoreError::NotEmpty { example, .. } if example == STANDBY => (
-            Class::CannotCreate,
+            FailureClass::CannotCreate,
             "it is a standby: --follow goes on with it, and --finish lets a node start".into(),
         ),
         RestoreError::NoStandby { path, .. } if path.join("VERSION").exists() => (
-            Class::BadInput,
+            FailureClass::BadInput,
             format!("start the node: duramen serve --data-dir {}", path.display()),
         ),
         RestoreError::NoStandby { .. } => {
-            (Class::BadInput, "name the --data-dir of `duramen restore --follow`".into())
+            (FailureClass::BadInput, "name the --data-dir of `duramen restore --follow`".into())
         }
         RestoreError::NotEmpty { .. } | RestoreError::InsideSurvivor { .. } => {
-            (Class::CannotCreate, ELSEWHERE.into())
+            (FailureClass::CannotCreate, ELSEWHERE.into())
         }
-        RestoreError::InUse { .. } => (Class::CannotCreate, "stop it first".into()),
+        RestoreError::InUse { .. } => (FailureClass::CannotCreate, "stop it first".into()),
         RestoreError::NoRoom { .. } | RestoreError::Write(_) => {
-            (Class::Io, "check the disk and its free space, and repeat the command".into())
+            (FailureClass::Io, "check the disk and its free space, and repeat the command".into())
         }
         RestoreError::Catalogue { .. } => {
-            (Class::Config, "use another survivor or backup, or a newer duramen".into())
+            (FailureClass::Config, "use another survivor or backup, or a newer duramen".into())
         }
         RestoreError::Unknown { .. } => {
-            (Class::BadInput, "check the name; nothing was changed".into())
+            (FailureClass::BadInput, "check the name; nothing was changed".into())
         }
         RestoreError::NoMember { .. } => {
             let advice = "name the --data-dir of a survivor; a single node needs no recovery";
-            (Class::BadInput, advice.into())
+            (FailureClass::BadInput, advice.into())
         }
         RestoreError::Unreadable { partition, .. } if partition.contains('/') => {
-            (Class::Io, format!("use another survivor, or give it up: --without {partition}"))
+            (FailureClass::Io, format!("use another survivor, or give it up: --without {partition}"))
         }
-        RestoreError::Unreadable { .. } => (Class::Io, "use another survivor or a backup".into()),
+        RestoreError::Unreadable { .. } => (FailureClass::Io, "use another survivor or a backup".into()),
         RestoreError::NoStore { .. } => {
-            (Class::BadInput, "give the old cluster's store.url with --store".into())
+            (FailureClass::BadInput, "give the old cluster's store.url with --store".into())
         }
     };
     Failure::new(class, text).advice(advice)

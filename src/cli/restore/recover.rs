@@ -6,7 +6,7 @@ use duramen::backup::restore::{Findings, FoundPartition, Survivor, check_target}
 use duramen_commands::support::consent::Consent;
 use duramen_commands::support::progress::Progress;
 use duramen_commands::support::{path, stdout, table};
-use duramen_commands::{Class, Failure};
+use duramen_commands::{FailureClass, Failure};
 use duramen_model::escape::one_line;
 use serde_json::json;
 use std::io::IsTerminal;
@@ -54,7 +54,7 @@ pub fn run_recover(args: RecoverArgs) -> Result<(), Failure> {
         }
         if !args.yes && !can_ask {
             let error = "nothing was done: standard input is no terminal, so nobody can be asked";
-            return Err(Failure::new(Class::BadInput, error).advice("add --yes to go on"));
+            return Err(Failure::new(FailureClass::BadInput, error).advice("add --yes to go on"));
         }
         if !args.yes {
             let _ = Consent::ask("A new cluster is built from these records.", "yes")?;

@@ -8,7 +8,7 @@ use crate::cli::store_flags::note;
 use duramen::backup::restore::Standby;
 use duramen::backup::{self, BackupError, BackupFollower, Manifest, ProgressReporter, serve_metrics};
 use duramen_commands::support::stdout;
-use duramen_commands::{Class, Failure};
+use duramen_commands::{FailureClass, Failure};
 use duramen_guards::Backoff;
 use duramen_model::Timestamp;
 use duramen_ops::signals::stopped;
@@ -78,7 +78,7 @@ pub(super) async fn follow(
     let mut socket = None;
     if let Some(address) = args.metrics_addr {
         let taken = |error: std::io::Error| {
-            Failure::new(Class::Unavailable, format!("cannot listen on {address}"))
+            Failure::new(FailureClass::Unavailable, format!("cannot listen on {address}"))
                 .cause(error.to_string())
         };
         let bound = duramen_frontends::net::listener::listen(address).map_err(taken)?;

@@ -3,7 +3,7 @@
 use duramen::log::disk::RealDisk;
 use duramen::log::journal::JournalFiles;
 use duramen_commands::support::stdout;
-use duramen_commands::{Class, Failure};
+use duramen_commands::{FailureClass, Failure};
 use duramen_model::with_causes;
 use serde_json::json;
 use std::path::Path;
@@ -43,7 +43,7 @@ pub fn verify(data_dir: &Path, as_json: bool) -> Result<(), Failure> {
                 },
             )?;
             Err(Failure::new(
-                Class::Io,
+                FailureClass::Io,
                 format!("the journal in {} is damaged", data_dir.display()),
             )
             .cause(reason)

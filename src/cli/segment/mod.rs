@@ -12,8 +12,8 @@ use duramen::log::disk::RealDisk;
 use duramen::log::frame::FrameKind;
 use duramen::log::inspect::{self, DumpedFrame};
 use duramen_commands::support::path::path;
-use duramen_commands::support::stdout::{self, settle};
-use duramen_commands::{Class, Failure};
+use duramen_commands::support::stdout::{self, check_write};
+use duramen_commands::{FailureClass, Failure};
 use duramen_data_commands::consume::format::Format;
 use duramen_model::{Offset, Record};
 use serde_json::json;
@@ -74,8 +74,8 @@ fn resolve(path: PathBuf) -> PathBuf {
 
 fn unreadable(error: &LogError) -> Failure {
     let class = match error {
-        LogError::FileMissing { .. } => Class::BadInput,
-        _ => Class::Io,
+        LogError::FileMissing { .. } => FailureClass::BadInput,
+        _ => FailureClass::Io,
     };
     let failure = Failure::new(class, error.to_string());
     let failure = Failure { cause: error.source().map(ToString::to_string), ..failure };
@@ -100,7 +100,7 @@ fn dump(path: &Path, as_json: bool, with_records: bool) -> Result<(), Failure> {
             }
             text.push(b'\n');
         }
-        settle(output.write_all(text))
+        check_write(output.write_all(text))
     };
     for file in &cold_files {
         if !cold::dump(file, cold::BatchPrintOptions { as_json, with_records, for_terminal }, &mut print)? {
@@ -120,7 +120,7 @@ fn dump(path: &Path, as_json: bool, with_records: bool) -> Result<(), Failure> {
             return Ok(());
         }
     }
-    settle(output.flush()).map(|_| ())
+    check_write(output.flush()).map(|_| ())
 }
 
 fn push_text(
@@ -231,7 +231,7 @@ fn each_record(
     let limits = BatchLimits::STORED;
     for record in records(batches.clone(), limits) {
         let (offset, record) = record.map_err(|error| {
-            Failure::new(Class::Io, format!("{place} cannot be decoded")).cause(error.to_string())
+            Failure::new(FailureClass::Io, format!("{place} cannot be decoded")).cause(error.to_string())
         })?;
         take(offset, &record);
     }

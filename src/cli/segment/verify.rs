@@ -7,7 +7,7 @@ use duramen::log::inspect::{self, StoreReport, Tail};
 use duramen::log::{LogError, producers};
 use duramen::node::offline::{CONTROLLER, PARTITIONS, check_vote, expected_logs};
 use duramen_commands::support::stdout;
-use duramen_commands::{Class, Failure};
+use duramen_commands::{FailureClass, Failure};
 use duramen_model::{RaftIndex, with_causes};
 use serde_json::json;
 use std::io::ErrorKind;
@@ -33,7 +33,7 @@ pub fn run(path: &Path, as_json: bool) -> Result<(), Failure> {
     let reports = reports.map_err(|error| unreadable(&error))?;
     let refused = |error| {
         let (class, reason) = classify_log_error(&error);
-        let advice = if class == Class::Config { ADVICE_NEWER } else { ADVICE_DAMAGED };
+        let advice = if class == FailureClass::Config { ADVICE_NEWER } else { ADVICE_DAMAGED };
         Failure::new(class, reason).advice(advice)
     };
     let cold = cold::verify(path, reports.first().map(|first| first.base)).map_err(refused)?;
@@ -46,9 +46,9 @@ pub fn run(path: &Path, as_json: bool) -> Result<(), Failure> {
 }
 
 /// Returns the failure class and the message for an error.
-fn classify_log_error(error: &LogError) -> (Class, String) {
+fn classify_log_error(error: &LogError) -> (FailureClass, String) {
     let is_newer = matches!(error, LogError::UnknownVersion { .. });
-    (if is_newer { Class::Config } else { Class::Io }, with_causes(error))
+    (if is_newer { FailureClass::Config } else { FailureClass::Io }, with_causes(error))
 }
 
 /// Verifies all logs of a data directory. Continues after a damaged log, and lists all damaged logs at the end.
@@ -58,7 +58,7 @@ fn verify_all_logs(data_dir: &Path, as_json: bool) -> Result<(), Failure> {
     let mut failed = Vec::new();
     for (log, lack) in &logs {
         let found = match lack {
-            Some(reason) => Err((Class::Io, reason.clone())),
+            Some(reason) => Err((FailureClass::Io, reason.clone())),
             None => check(log).map_err(|error| classify_log_error(&error)),
         };
         let checked = match found {
@@ -87,10 +87,10 @@ fn verify_all_logs(data_dir: &Path, as_json: bool) -> Result<(), Failure> {
         format!("{log}: {}", failure.cause.as_deref().unwrap_or(&failure.error))
     });
     let causes = causes.collect::<Vec<_>>().join("\n");
-    let (class, state, advice) = match failed.iter().any(|(_, failure)| failure.class == Class::Io)
+    let (class, state, advice) = match failed.iter().any(|(_, failure)| failure.class == FailureClass::Io)
     {
-        true => (Class::Io, "damaged", ADVICE_DAMAGED),
-        false => (Class::Config, "unreadable", ADVICE_NEWER),
+        true => (FailureClass::Io, "damaged", ADVICE_DAMAGED),
+        false => (FailureClass::Config, "unreadable", ADVICE_NEWER),
     };
     let error =
         format!("{state} logs in {}: {} of {}", data_dir.display(), failed.len(), logs.len());
@@ -214,7 +214,7 @@ fn fail_if_cold_damaged(reports: &[cold::ColdFileReport]) -> Result<(), Failure>
     let damaged = reports.iter().find_map(|report| Some((report, report.damage.as_ref()?)));
     let Some((report, damage)) = damaged else { return Ok(()) };
     let (class, _) = classify_log_error(damage);
-    let advice = if class == Class::Config { ADVICE_NEWER } else { ADVICE_DAMAGED };
+    let advice = if class == FailureClass::Config { ADVICE_NEWER } else { ADVICE_DAMAGED };
     let error = format!("{} is damaged", report.path.display());
     Err(Failure::new(class, error).cause(report.status().1).advice(advice))
 }
@@ -229,9 +229,9 @@ fn fail_if_damaged(reports: &[StoreReport]) -> Result<(), Failure> {
     let (_, reason) = tail_status(report);
     let error = format!("{} is damaged", report.path.display());
     if matches!(report.tail, Tail::UnknownVersion { .. }) {
-        return Err(Failure::new(Class::Config, error).cause(reason).advice(ADVICE_NEWER));
+        return Err(Failure::new(FailureClass::Config, error).cause(reason).advice(ADVICE_NEWER));
     }
-    Err(Failure::new(Class::Io, error)
+    Err(Failure::new(FailureClass::Io, error)
         .cause(format!("behind byte {}: {reason}", report.end_bytes))
         .advice(ADVICE_DAMAGED))
 }
@@ -273,11 +273,11 @@ mod tests {
         let reports =
             [report(Tail::End), report(Tail::Corrupt { reason: "a wrong checksum".into() })];
         let failure = fail_if_damaged(&reports).unwrap_err();
-        assert_eq!(failure.class, Class::Io);
+        assert_eq!(failure.class, FailureClass::Io);
         assert_eq!(failure.cause.as_deref(), Some("behind byte 900: a wrong checksum"));
         let object: serde_json::Value = serde_json::from_str(&report_json(&reports[1])).unwrap();
         assert_eq!((&object["verdict"], &object["last_index"]), (&"corrupt".into(), &2.into()));
         let later = fail_if_damaged(&[report(Tail::UnknownVersion { found: 9 })]).unwrap_err();
-        assert_eq!(later.class, Class::Config);
+        assert_eq!(later.class, FailureClass::Config);
     }
 }

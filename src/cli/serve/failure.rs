@@ -2,7 +2,7 @@
 
 use duramen::log::LogError;
 use duramen::node::NodeError;
-use duramen_commands::support::exit::{Class, Failure, causes};
+use duramen_commands::support::exit::{FailureClass, Failure, causes};
 use std::io;
 
 pub fn not_started(error: NodeError) -> Failure {
@@ -11,19 +11,19 @@ pub fn not_started(error: NodeError) -> Failure {
         NodeError::Listen { ref source, .. } => {
             let (class, advice) = match source.kind() {
                 io::ErrorKind::AddrInUse => (
-                    Class::Unavailable,
+                    FailureClass::Unavailable,
                     "stop the program that uses this port, or choose another one with --rpc-addr, \
                          --http-addr, --kafka-addr or --dns-addr (port 0 takes a free one)",
                 ),
                 io::ErrorKind::AddrNotAvailable => (
-                    Class::Config,
+                    FailureClass::Config,
                     "choose an address of this machine with --rpc-addr or --http-addr",
                 ),
                 io::ErrorKind::PermissionDenied => (
-                    Class::Permission,
+                    FailureClass::Permission,
                     "choose a port above 1023, or run the node with permission to use this one",
                 ),
-                _ => (Class::Io, "choose another address with --rpc-addr or --http-addr"),
+                _ => (FailureClass::Io, "choose another address with --rpc-addr or --http-addr"),
             };
             let text = error.to_string();
             Failure::new(class, text).cause(source.to_string()).advice(advice)
@@ -31,26 +31,26 @@ pub fn not_started(error: NodeError) -> Failure {
         NodeError::DnsRecords { ref cause, .. } => {
             let advice = "give --dns-records a file whose lines are names with addresses, as in \
                               \"db.example.net. 10.0.0.7\", or with a type and its value";
-            Failure::new(Class::Config, error.to_string()).cause(cause.clone()).advice(advice)
+            Failure::new(FailureClass::Config, error.to_string()).cause(cause.clone()).advice(advice)
         }
         NodeError::Options(LogError::InvalidOption { field: "store.url", reason }) => {
-            Failure::new(Class::Config, format!("the object store cannot be used: {reason}"))
+            Failure::new(FailureClass::Config, format!("the object store cannot be used: {reason}"))
                 .advice("change the settings of section [store]")
         }
         NodeError::Options(error) if !matches!(error, LogError::InvalidOption { .. }) => Failure {
             cause: causes(&error),
-            ..Failure::new(Class::Io, error.to_string())
+            ..Failure::new(FailureClass::Io, error.to_string())
                 .advice("see \"A damaged journal\" in docs/runbooks.md")
         },
         NodeError::Options(error) => Failure {
             cause: causes(&error),
-            ..Failure::new(Class::Config, error.to_string())
+            ..Failure::new(FailureClass::Config, error.to_string())
                 .advice("change the settings of section [log]")
         },
         NodeError::Tls(error) => error.into(),
         NodeError::Telemetry(error) => Failure {
             cause: causes(&error),
-            ..Failure::new(Class::Config, error.to_string())
+            ..Failure::new(FailureClass::Config, error.to_string())
                 .advice("change the settings of section [telemetry], or leave --debug out")
         },
     }

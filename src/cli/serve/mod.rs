@@ -11,7 +11,7 @@ mod temporary;
 use clap::Args;
 use duramen::node::{MirrorPlan, Node};
 use duramen_commands::support::path::path;
-use duramen_commands::{Class, Failure};
+use duramen_commands::{FailureClass, Failure};
 use duramen_model::SystemClock;
 use duramen_ops::logger;
 use duramen_ops::settings::fields::addresses;
@@ -192,7 +192,7 @@ fn dry_run(loaded: &Loaded) -> Result<(), Failure> {
         let error = "a node would start, but reject clients or requests";
         let advice = "check certificates with `duramen tls verify DIR`; correct the access \
                       control files, or remove their settings from section [access]";
-        return Err(Failure::new(Class::Config, error).cause(denied.join("\n")).advice(advice));
+        return Err(Failure::new(FailureClass::Config, error).cause(denied.join("\n")).advice(advice));
     }
     let directory = settings.data_dir.display();
     eprintln!("the configuration is valid, and a node can start on {directory}");

@@ -6,7 +6,7 @@ use super::{greeting, joining};
 use crate::cli::allocator;
 use duramen::node::{MirrorPlan, Node, Surroundings};
 use duramen_api::partition::PartitionState;
-use duramen_commands::{Class, Failure};
+use duramen_commands::{FailureClass, Failure};
 use duramen_ops::logger::LoggerHandle;
 use duramen_ops::notify::Notifier;
 use duramen_ops::settings::{Settings, show_duration};
@@ -53,7 +53,7 @@ pub(super) async fn serve(
             ended
         }
         signal = second_stop(&mut signals) => {
-            Err(Failure::new(Class::Signal(signal), "stopped before everything was closed")
+            Err(Failure::new(FailureClass::Signal(signal), "stopped before everything was closed")
                 .cause(format!("it received a second signal ({signal})"))
                 .advice("nothing: acknowledged records are stored, and the next start recovers \
                          them"))
@@ -118,7 +118,7 @@ impl RunningNode<'_> {
                 },
                 reason = &mut failed => {
                     crit!(self.logger, "the node gives up"; "reason" => &reason);
-                    return Err(Failure::new(Class::Runtime, "the node gave up").cause(reason)
+                    return Err(Failure::new(FailureClass::Runtime, "the node gave up").cause(reason)
                         .advice("the log lines above show the cause; a restart recovers from disk"));
                 }
                 failure = &mut no_node_to_join => return Err(failure),

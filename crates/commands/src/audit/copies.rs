@@ -2,8 +2,8 @@
 //! and checks that each node's lines form one chain without gaps.
 
 use super::CUT_OFF;
-use crate::support::names::Names;
-use crate::{Class, ClusterAddress, Failure};
+use crate::support::names::NodeNameMap;
+use crate::{FailureClass, ClusterAddress, Failure};
 use duramen_client::{Chunk, Consistency, FetchOptions, Position, Target};
 use duramen_metadata::access::{AUDIT_TOPIC, AuditEntry, verify_line};
 use duramen_model::TERM_STEP;
@@ -23,22 +23,22 @@ const FAULTS_MAX: usize = 20;
 
 /// The audit lines read from the topic, grouped by the node that wrote them.
 #[derive(Debug, Default)]
-pub(super) struct Copies {
-    nodes: BTreeMap<String, Lines>,
+pub(super) struct AuditLogCopies {
+    nodes: BTreeMap<String, NodeAuditChain>,
     /// The lines of the clusters from which this one was restored. Their nodes had the same ids, but different logs.
-    earlier: Vec<(String, Lines)>,
+    earlier: Vec<(String, NodeAuditChain)>,
     /// The names of the current cluster's nodes.
-    names: Names,
+    names: NodeNameMap,
     /// The number of restores before the last batch, derived from the batch's term. A node cannot choose the term of
     /// its copies.
     restores: u64,
-    faults: Vec<(Writer, String)>,
+    faults: Vec<(AuditLineAuthor, String)>,
     more_faults: u64,
 }
 
 /// The node that wrote a line.
 #[derive(Debug, Clone)]
-pub(super) struct Writer {
+pub(super) struct AuditLineAuthor {
     /// The key of the node's records, which is its id, such as `n2`.
     pub label: String,
     /// The value of [`Copies::restores`] when the line was read.
@@ -47,37 +47,37 @@ pub(super) struct Writer {
 
 /// The lines of one node.
 #[derive(Debug, Default)]
-struct Lines {
+struct NodeAuditChain {
     first: u64,
     /// The `mark` of each line's hash, starting at line `first` and without gaps.
     marks: Vec<u64>,
     last_hash: String,
 }
 
-impl Lines {
+impl NodeAuditChain {
     fn last(&self) -> u64 {
         self.first + self.marks.len() as u64 - 1
     }
 
     /// Forgets line `number` and all later lines.
-    fn begin_anew(&mut self, number: u64) {
+    fn truncate_from(&mut self, number: u64) {
         let kept = usize::try_from(number.saturating_sub(self.first)).unwrap_or(usize::MAX);
         self.marks.truncate(kept);
         self.first = self.first.min(number);
     }
 
-    fn mark(&self, number: u64) -> Option<u64> {
+    fn fingerprint_at(&self, number: u64) -> Option<u64> {
         let at = usize::try_from(number.checked_sub(self.first)?).ok()?;
         self.marks.get(at).copied()
     }
 }
 
 /// Returns a short fingerprint of a hash, which is enough to distinguish two lines.
-pub(super) fn mark(hash: &str) -> u64 {
+pub(super) fn hash_fingerprint(hash: &str) -> u64 {
     hash.bytes().take(10).fold(0, |mark, byte| mark << 6 ^ u64::from(byte))
 }
 
-impl Copies {
+impl AuditLogCopies {
     /// Reads all copies, and passes each line once to `each`, with the node that wrote it.
     ///
     /// # Errors
@@ -85,10 +85,10 @@ impl Copies {
     pub async fn read(
         &mut self,
         address: &ClusterAddress,
-        mut each: impl FnMut(Writer, AuditEntry),
+        mut each: impl FnMut(AuditLineAuthor, AuditEntry),
     ) -> Result<(), Failure> {
         let cluster = address.connect(None).await?;
-        self.names = Names::of(&cluster);
+        self.names = NodeNameMap::of(&cluster);
         let options = FetchOptions {
             position: Position::Start,
             chunk_bytes_max: 0,
@@ -99,17 +99,17 @@ impl Copies {
         let target = Target { topic: AUDIT_TOPIC.into(), partition: 0 };
         let mut chunks = cluster.fetch(&target, options, PATIENCE).await?;
         while let Some(chunk) = chunks.next().await? {
-            self.take(&chunk, &mut each)?;
+            self.process_chunk(&chunk, &mut each)?;
         }
         Ok(())
     }
 
-    fn take(
+    fn process_chunk(
         &mut self,
         chunk: &Chunk,
-        each: &mut impl FnMut(Writer, AuditEntry),
+        each: &mut impl FnMut(AuditLineAuthor, AuditEntry),
     ) -> Result<(), Failure> {
-        let damaged = |what: String| Failure::new(Class::Io, format!("{AUDIT_TOPIC}/0: {what}"));
+        let damaged = |what: String| Failure::new(FailureClass::Io, format!("{AUDIT_TOPIC}/0: {what}"));
         for batch in batches(&chunk.batches) {
             let (header, batch) = batch.map_err(|error| damaged(error.to_string()))?;
             verify_crc(&batch).map_err(|error| damaged(error.to_string()))?;
@@ -121,8 +121,8 @@ impl Copies {
                     String::from_utf8_lossy(&bytes).into_owned()
                 };
                 let (node, line) = (text(record.key), text(record.value));
-                if let Some(entry) = self.line(offset, &node, &line) {
-                    each(Writer { label: node, restores: self.restores }, entry);
+                if let Some(entry) = self.check_line(offset, &node, &line) {
+                    each(AuditLineAuthor { label: node, restores: self.restores }, entry);
                 }
             }
         }
@@ -139,18 +139,18 @@ impl Copies {
     }
 
     /// Checks one line. Returns its entry, unless it is damaged or was copied before.
-    fn line(&mut self, offset: Offset, node: &str, line: &str) -> Option<AuditEntry> {
+    fn check_line(&mut self, offset: Offset, node: &str, line: &str) -> Option<AuditEntry> {
         let mut chain = None;
         let entry = match verify_line(&mut chain, line) {
             Ok(entry) => entry,
             Err(fault) => {
-                self.fault(node, format!("offset {offset}: {fault}"));
+                self.record_problem(node, format!("offset {offset}: {fault}"));
                 return None;
             }
         };
         let hash = chain.map(|chain| chain.hash).unwrap_or_default();
         if self.nodes.len() >= NODES_MAX && !self.nodes.contains_key(node) {
-            self.fault(
+            self.record_problem(
                 node,
                 format!("offset {offset}: the topic has lines of more than {NODES_MAX} nodes"),
             );
@@ -160,13 +160,13 @@ impl Copies {
         let number = entry.number;
         if known.marks.is_empty() {
             known.first = number;
-        } else if known.mark(number) == Some(mark(&hash)) {
+        } else if known.fingerprint_at(number) == Some(hash_fingerprint(&hash)) {
             return None;
         } else if number <= known.last() {
             // The chain restarts here, so later lines must follow this one.
             let last = known.last();
-            known.begin_anew(number);
-            self.fault(
+            known.truncate_from(number);
+            self.record_problem(
                 node,
                 format!(
                     "offset {offset}: line {number} comes after line {last} and \
@@ -176,10 +176,10 @@ impl Copies {
             );
         } else if number != known.last() + 1 {
             let (from, to) = (known.last() + 1, number - 1);
-            *known = Lines { first: number, ..Lines::default() };
-            self.fault(node, format!("lines {from} to {to} were not copied"));
+            *known = NodeAuditChain { first: number, ..NodeAuditChain::default() };
+            self.record_problem(node, format!("lines {from} to {to} were not copied"));
         } else if entry.previous != known.last_hash {
-            self.fault(
+            self.record_problem(
                 node,
                 format!(
                     "offset {offset}: line {number} does not contain the hash of the \
@@ -188,14 +188,14 @@ impl Copies {
             );
         }
         let known = self.nodes.entry(node.to_owned()).or_default();
-        known.marks.push(mark(&hash));
+        known.marks.push(hash_fingerprint(&hash));
         known.last_hash = hash;
         Some(entry)
     }
 
-    fn fault(&mut self, node: &str, what: String) {
+    fn record_problem(&mut self, node: &str, what: String) {
         if self.faults.len() < FAULTS_MAX {
-            self.faults.push((Writer { label: node.into(), restores: self.restores }, what));
+            self.faults.push((AuditLineAuthor { label: node.into(), restores: self.restores }, what));
         } else {
             self.more_faults += 1;
         }
@@ -203,19 +203,19 @@ impl Copies {
 
     /// Returns the name of a writer. Returns `None` for a writer from before a restore, because its id now belongs to
     /// another node.
-    pub fn name(&self, writer: &Writer) -> Option<&str> {
+    pub fn name(&self, writer: &AuditLineAuthor) -> Option<&str> {
         let number =
-            Names::number_in(&writer.label).filter(|_| writer.restores == self.restores)?;
+            NodeNameMap::number_in(&writer.label).filter(|_| writer.restores == self.restores)?;
         self.names.get(number)
     }
 
     /// Returns a human-readable name for a writer.
-    pub fn shown(&self, writer: &Writer) -> String {
-        self.shown_label(&writer.label, writer.restores == self.restores)
+    pub fn display_name(&self, writer: &AuditLineAuthor) -> String {
+        self.display_label(&writer.label, writer.restores == self.restores)
     }
 
-    fn shown_label(&self, label: &str, is_current: bool) -> String {
-        let shown = match Names::number_in(label) {
+    fn display_label(&self, label: &str, is_current: bool) -> String {
+        let shown = match NodeNameMap::number_in(label) {
             Some(number) if is_current => self.names.full(number),
             Some(number) => format!("node {number} before a restore"),
             None => label.into(),
@@ -225,11 +225,11 @@ impl Copies {
 
     /// Returns all chains, those from before a restore first. Each comes with its node's display name and whether it
     /// belongs to the current cluster.
-    fn chains(&self) -> impl Iterator<Item = (String, bool, &Lines)> {
+    fn chains(&self) -> impl Iterator<Item = (String, bool, &NodeAuditChain)> {
         let earlier = self.earlier.iter().map(|(node, lines)| (node, false, lines));
         let current = self.nodes.iter().map(|(node, lines)| (node, true, lines));
         let all = earlier.chain(current);
-        all.map(|(node, is_current, lines)| (self.shown_label(node, is_current), is_current, lines))
+        all.map(|(node, is_current, lines)| (self.display_label(node, is_current), is_current, lines))
     }
 
     /// Returns a summary of each node's lines.
@@ -242,10 +242,10 @@ impl Copies {
                 0 => String::new(),
                 more => format!("; and {more} more"),
             };
-            let each = self.faults.iter().map(|(by, what)| format!("{}: {what}", self.shown(by)));
+            let each = self.faults.iter().map(|(by, what)| format!("{}: {what}", self.display_name(by)));
             let faults = format!("{}{more}", each.collect::<Vec<_>>().join("; "));
             return Err(Failure::new(
-                Class::Io,
+                FailureClass::Io,
                 "the copies in the topic _audit are not consistent",
             )
             .cause(faults)
@@ -273,33 +273,33 @@ impl Copies {
     /// Fails if a line differs from its copy, if no node copied any of the lines, or if the copies continue past the
     /// last line.
     pub fn compare(&self, own: &[(u64, u64)]) -> Result<(String, u64), Failure> {
-        let of = |lines: &Lines| {
-            own.iter().filter(|(number, mark)| lines.mark(*number) == Some(*mark)).count() as u64
+        let of = |lines: &NodeAuditChain| {
+            own.iter().filter(|(number, mark)| lines.fingerprint_at(*number) == Some(*mark)).count() as u64
         };
         let nodes = self.chains().filter_map(|(node, is_current, lines)| {
             Some((of(lines), node, lines)).filter(|(same, ..)| is_current || *same > 0)
         });
         let Some((same, node, lines)) = nodes.max_by_key(|(same, ..)| *same) else {
-            return Err(Failure::new(Class::Io, "nothing was copied yet"));
+            return Err(Failure::new(FailureClass::Io, "nothing was copied yet"));
         };
         let changed = own
             .iter()
-            .find(|(number, mark)| lines.mark(*number).is_some_and(|copied| copied != *mark));
+            .find(|(number, mark)| lines.fingerprint_at(*number).is_some_and(|copied| copied != *mark));
         let end = own.last().map_or(0, |(number, _)| *number);
         match changed {
             Some((number, _)) => Err(Failure::new(
-                Class::Io,
+                FailureClass::Io,
                 format!("line {number} differs from the copy of {node}"),
             )
             .cause("the file was rewritten, or belongs to another node")),
             None if same == 0 => {
-                Err(Failure::new(Class::Io, "no node copied any line of this directory"))
+                Err(Failure::new(FailureClass::Io, "no node copied any line of this directory"))
             }
             None if end < lines.last() => {
                 let last = lines.last();
                 let error =
                     format!("the log ends with line {end}, but {node} copied lines up to {last}");
-                Err(Failure::new(Class::Io, error).cause(CUT_OFF))
+                Err(Failure::new(FailureClass::Io, error).cause(CUT_OFF))
             }
             None => Ok((node, same)),
         }
@@ -332,8 +332,8 @@ mod tests {
     }
 
     /// Reads lines as copies of node n1. Returns the numbers of the new ones.
-    fn take(copies: &mut Copies, lines: &[String]) -> Vec<u64> {
-        let new = lines.iter().filter_map(|line| copies.line(Offset(0), "n1", line));
+    fn take(copies: &mut AuditLogCopies, lines: &[String]) -> Vec<u64> {
+        let new = lines.iter().filter_map(|line| copies.check_line(Offset(0), "n1", line));
         new.map(|entry| entry.number).collect()
     }
 
@@ -344,7 +344,7 @@ mod tests {
         for line in lines {
             verify_line(&mut chain, line).unwrap();
             let Chain { number, hash } = chain.as_ref().unwrap();
-            own.push((*number, mark(hash)));
+            own.push((*number, hash_fingerprint(hash)));
         }
         own
     }
@@ -353,7 +353,7 @@ mod tests {
     fn a_log_that_ends_before_its_copies_shows_and_one_that_is_ahead_of_them_is_right() {
         let mut chain = Chain::default();
         let (copied, next) = (lines(&mut chain, 41, "a"), lines(&mut chain, 2, "a"));
-        let mut copies = Copies::default();
+        let mut copies = AuditLogCopies::default();
         assert_eq!(take(&mut copies, &copied).len(), 41);
         assert_eq!(copies.compare(&own(&copied)).unwrap(), ("node 1".into(), 41));
         assert_eq!(copies.compare(&own(&[copied.clone(), next].concat())).unwrap().1, 41);
@@ -367,7 +367,7 @@ mod tests {
         let mut before = Chain::default();
         let kept = lines(&mut before, 20, "a");
         let (gone, anew) = (lines(&mut before.clone(), 21, "a"), lines(&mut before, 30, "b"));
-        let mut copies = Copies::default();
+        let mut copies = AuditLogCopies::default();
         take(&mut copies, &[&kept[..], &gone[..]].concat());
         assert_eq!(take(&mut copies, &anew), (21..=50).collect::<Vec<_>>());
         assert!(take(&mut copies, &anew[25..]).is_empty(), "copied twice after a crash");
@@ -383,7 +383,7 @@ mod tests {
 
     #[test]
     fn a_log_that_began_anew_where_its_first_copies_are_gone_is_one_fault() {
-        let mut copies = Copies::default();
+        let mut copies = AuditLogCopies::default();
         take(&mut copies, &lines(&mut Chain::default(), 9, "a")[4..]);
         let anew = lines(&mut Chain::default(), 3, "b");
         assert_eq!(take(&mut copies, &anew), [1, 2, 3]);

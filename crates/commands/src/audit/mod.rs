@@ -7,9 +7,9 @@ mod copies;
 
 use crate::support::shape::json_line;
 use crate::support::stdout;
-use crate::{Class, ClusterAddress, Failure, NodeDirectory, block_on};
+use crate::{FailureClass, ClusterAddress, Failure, NodeDirectory, block_on};
 use clap::{Args, Subcommand};
-use copies::{Copies, mark};
+use copies::{AuditLogCopies, hash_fingerprint};
 use duramen_metadata::access::{AuditEntry, Chain};
 use duramen_model::{Timestamp, escape};
 use duramen_ops::audit;
@@ -27,11 +27,11 @@ const OF_EVERY_NODE: &str = "VERSION";
 #[derive(Debug, Args)]
 pub struct AuditArgs {
     #[command(subcommand)]
-    act: Act,
+    act: AuditCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum Act {
+enum AuditCommand {
     /// Print the last lines.
     Tail {
         /// Number of lines to print.
@@ -79,7 +79,7 @@ impl AuditDirArgs {
         // A node only creates the audit directory when it writes its first line.
         if !directory.is_dir() && !data_dir.join(OF_EVERY_NODE).is_file() {
             let error = format!("{} is not the data directory of a node", data_dir.display());
-            return Err(Failure::new(Class::BadInput, error)
+            return Err(Failure::new(FailureClass::BadInput, error)
                 .advice("give the node's data directory with --data-dir DIR"));
         }
         Ok(directory)
@@ -91,7 +91,7 @@ impl AuditDirArgs {
             return Ok(Chain::default());
         }
         audit::read(&directory, each).map_err(|(file, line, what)| {
-            Failure::new(Class::Io, format!("{} line {line}: {what}", file.display()))
+            Failure::new(FailureClass::Io, format!("{} line {line}: {what}", file.display()))
                 .cause("the lines before it are unchanged")
         })
     }
@@ -100,11 +100,11 @@ impl AuditDirArgs {
 /// Runs the subcommand.
 pub fn run(args: AuditArgs) -> Result<(), Failure> {
     match args.act {
-        Act::Tail { lines, json, cluster, place, address } => {
+        AuditCommand::Tail { lines, json, cluster, place, address } => {
             tail(lines, json, &place, cluster.then_some(&address))
         }
-        Act::Verify { cluster: true, place, address } => {
-            let mut copies = Copies::default();
+        AuditCommand::Verify { cluster: true, place, address } => {
+            let mut copies = AuditLogCopies::default();
             block_on(copies.read(&address, |_, _| {}))?;
             let mut same = String::new();
             // Compare first, because the report fails on any past inconsistency for as long as the affected copies are
@@ -112,14 +112,14 @@ pub fn run(args: AuditArgs) -> Result<(), Failure> {
             if place.of.data_dir.is_some() {
                 let mut own = Vec::new();
                 let end =
-                    place.read(|entry| own.push((entry.number - 1, mark(&entry.previous))))?;
-                own.push((end.number, mark(&end.hash)));
+                    place.read(|entry| own.push((entry.number - 1, hash_fingerprint(&entry.previous))))?;
+                own.push((end.number, hash_fingerprint(&end.hash)));
                 let (node, lines) = copies.compare(&own)?;
                 same = format!("{lines} lines of this directory match the copies of {node}\n");
             }
             stdout::write((copies.report()? + same.as_str()).as_bytes())
         }
-        Act::Verify { cluster: false, place, .. } => {
+        AuditCommand::Verify { cluster: false, place, .. } => {
             // Read the number of the last copied line before the log itself, because a running node writes a line
             // before it copies it.
             let copied = audit::copied(&place.directory()?);
@@ -131,7 +131,7 @@ pub fn run(args: AuditArgs) -> Result<(), Failure> {
             if last < copied {
                 let error =
                     format!("the log ends with line {last}, but line {copied} was already copied");
-                return Err(Failure::new(Class::Io, error).cause(CUT_OFF).advice(
+                return Err(Failure::new(FailureClass::Io, error).cause(CUT_OFF).advice(
                     "compare with the copies: duramen audit verify --cluster --data-dir DIR",
                 ));
             }
@@ -154,13 +154,13 @@ fn tail(
     cluster: Option<&ClusterAddress>,
 ) -> Result<(), Failure> {
     let mut last = VecDeque::new();
-    let mut keep = |node: Option<copies::Writer>, entry: AuditEntry| {
+    let mut keep = |node: Option<copies::AuditLineAuthor>, entry: AuditEntry| {
         last.push_back((node, entry));
         if last.len() > lines {
             last.pop_front();
         }
     };
-    let mut copies = Copies::default();
+    let mut copies = AuditLogCopies::default();
     let read = if let Some(address) = cluster {
         block_on(copies.read(address, |node, entry| keep(Some(node), entry)))
     } else {
@@ -175,10 +175,10 @@ fn tail(
     let shown = last.iter().map(|(node, entry)| match (json, node) {
         (true, None) => json_line(entry),
         (true, Some(node)) => {
-            json_line(&Copied { node: &node.label, node_name: copies.name(node), entry })
+            json_line(&AuditEntryWithNode { node: &node.label, node_name: copies.name(node), entry })
         }
         (false, None) => line(entry),
-        (false, Some(node)) => format!("{} {}", copies.shown(node), line(entry)),
+        (false, Some(node)) => format!("{} {}", copies.display_name(node), line(entry)),
     });
     stdout::write(shown.collect::<String>().as_bytes())?;
     read
@@ -186,7 +186,7 @@ fn tail(
 
 /// An entry with the node that wrote it.
 #[derive(Serialize)]
-struct Copied<'a> {
+struct AuditEntryWithNode<'a> {
     node: &'a str,
     node_name: Option<&'a str>,
     #[serde(flatten)]

@@ -5,8 +5,8 @@
 mod health;
 mod init;
 
-use crate::support::admin::{About, failed};
-use crate::support::names::Names;
+use crate::support::admin::{ClusterCommonArgs, admin_failure};
+use crate::support::names::NodeNameMap;
 use crate::support::stdout;
 use crate::support::table::{align, dash};
 use crate::topic::{as_table as topics_table, compact_note};
@@ -19,7 +19,7 @@ use duramen_client::wire::pb::duramen::v1::{
 };
 use duramen_model::PROTOCOL;
 use futures_util::future::join_all;
-use health::{Health, Verdict};
+use health::{ClusterHealthArgs, ClusterHealthSummary};
 use std::fmt::Write;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -32,44 +32,44 @@ const MEMBER_ANSWER_MAX: Duration = Duration::from_secs(2);
 #[derive(Debug, Args)]
 pub struct ClusterArgs {
     #[command(subcommand)]
-    action: Act,
+    action: ClusterCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum Act {
+enum ClusterCommand {
     /// Write certificates and settings for the nodes of a new cluster, with TLS and access control.
     ///
     /// Each node gets a directory to copy to its machine, and the administrator one with the CA.
     /// No machine is contacted, and nothing is overwritten.
-    Init(init::Init),
+    Init(init::ClusterInitArgs),
     /// Show the nodes, topics and problems of a cluster, as one node sees them.
-    Status(Status),
+    Status(ClusterStatusArgs),
     /// Check whether the cluster is healthy; exit code 75 if not.
     ///
     /// All members are asked. It also prints how many more nodes the cluster can lose.
-    Health(Health),
+    Health(ClusterHealthArgs),
     /// Finish an upgrade: use the new version's protocol, once all nodes run that version.
     ///
     /// Until then, each node can go back to its previous version. One day after the last node was
     /// upgraded, this happens automatically.
-    FinishUpgrade(Status),
+    FinishUpgrade(ClusterStatusArgs),
 }
 
 #[derive(Debug, Args)]
-struct Status {
+struct ClusterStatusArgs {
     #[command(flatten)]
-    about: About,
+    about: ClusterCommonArgs,
 }
 
 /// Runs the subcommand.
 pub fn run(args: ClusterArgs) -> Result<(), Failure> {
     match args.action {
-        Act::Init(init) => init::run(&init),
-        Act::Status(Status { about }) => about.shape.print(&block_on(status_of(&about))?, as_text),
-        Act::Health(health) => block_on(health.run()),
-        Act::FinishUpgrade(Status { about }) => {
+        ClusterCommand::Init(init) => init::run(&init),
+        ClusterCommand::Status(ClusterStatusArgs { about }) => about.shape.print(&block_on(status_of(&about))?, as_text),
+        ClusterCommand::Health(health) => block_on(health.run()),
+        ClusterCommand::FinishUpgrade(ClusterStatusArgs { about }) => {
             let request = FinishUpgradeRequest {};
-            let done = about.ask(async |admin| admin.finish_upgrade(request).await)?;
+            let done = about.request_blocking(async |admin| admin.finish_upgrade(request).await)?;
             if done.protocol < PROTOCOL {
                 block_on(check_none_is_newer(&about))?;
             }
@@ -79,16 +79,16 @@ pub fn run(args: ClusterArgs) -> Result<(), Failure> {
             if about.shape.is_json() {
                 return Ok(());
             }
-            let listed = about.ask(async |admin| admin.list_topics(ListTopicsRequest {}).await)?;
+            let listed = about.request_blocking(async |admin| admin.list_topics(ListTopicsRequest {}).await)?;
             stdout::write_text(&listed.topics.iter().filter_map(compact_note).collect::<String>())
         }
     }
 }
 
 /// Fetches the cluster status from any node.
-async fn status_of(about: &About) -> Result<ClusterStatus, Failure> {
+async fn status_of(about: &ClusterCommonArgs) -> Result<ClusterStatus, Failure> {
     let request = ClusterStatusRequest {};
-    let mut status = about.asked(async |admin| admin.cluster_status(request).await).await?;
+    let mut status = about.request_admin(async |admin| admin.cluster_status(request).await).await?;
     add_notes(&mut status);
     Ok(status)
 }
@@ -97,7 +97,7 @@ async fn status_of(about: &About) -> Result<ClusterStatus, Failure> {
 ///
 /// An older node reports the upgrade as finished even though it is itself holding the upgrade back. A newer member
 /// refuses instead, and names such nodes.
-async fn check_none_is_newer(about: &About) -> Result<(), Failure> {
+async fn check_none_is_newer(about: &ClusterCommonArgs) -> Result<(), Failure> {
     // If the members cannot be listed, accept the first node's response.
     let Ok(status) = status_of(about).await else { return Ok(()) };
     let objection = async |node: &NodeStatus| {
@@ -111,11 +111,11 @@ async fn check_none_is_newer(about: &About) -> Result<(), Failure> {
     };
     let members = status.nodes.iter().filter(|node| node.state != "removed");
     let answers = join_all(members.map(|node| timeout(MEMBER_ANSWER_MAX, objection(node)))).await;
-    answers.into_iter().find_map(|answer| answer.ok()?).map_or(Ok(()), |error| Err(failed(error)))
+    answers.into_iter().find_map(|answer| answer.ok()?).map_or(Ok(()), |error| Err(admin_failure(error)))
 }
 
 pub(crate) fn as_text(status: &ClusterStatus) -> String {
-    let names = Names::in_status(status);
+    let names = NodeNameMap::in_status(status);
     let mut text = format!(
         "cluster {}, as {} sees it; controller {} in term {}; protocol {}\n\n{}",
         status.cluster_id,
@@ -139,7 +139,7 @@ pub(crate) fn as_text(status: &ClusterStatus) -> String {
         .expect("a string accepts any text");
     }
     let verdict =
-        Verdict { troubles: status.troubles.clone(), notes: status.notes.clone(), tolerance: None };
+        ClusterHealthSummary { troubles: status.troubles.clone(), notes: status.notes.clone(), tolerance: None };
     write!(text, "\n{}", verdict.as_text()).expect("a string accepts any text");
     text
 }

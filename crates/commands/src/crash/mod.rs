@@ -2,10 +2,10 @@
 
 mod show;
 
-use crate::support::shape::Shape;
+use crate::support::shape::OutputFormatArgs;
 use crate::support::stdout;
 use crate::support::table::align;
-use crate::{Class, Failure, NodeDirectory};
+use crate::{FailureClass, Failure, NodeDirectory};
 use clap::{Args, Subcommand};
 use duramen_model::escape;
 use duramen_ops::crash::{self, CrashFileError, LATEST, Summary};
@@ -48,7 +48,7 @@ struct CrashDirArgs {
     #[command(flatten)]
     of: NodeDirectory,
     #[command(flatten)]
-    shape: Shape,
+    shape: OutputFormatArgs,
 }
 
 impl CrashDirArgs {
@@ -57,7 +57,7 @@ impl CrashDirArgs {
         let data_dir = self.of.path()?;
         if !data_dir.is_dir() {
             let error = format!("there is no data directory {}", data_dir.display());
-            return Err(Failure::new(Class::BadInput, error)
+            return Err(Failure::new(FailureClass::BadInput, error)
                 .advice("give the node's data directory with --data-dir DIR"));
         }
         Ok(crash::directory(&data_dir))
@@ -71,7 +71,7 @@ impl From<CrashFileError> for Failure {
             CrashFileError::NotAName { .. }
             | CrashFileError::Missing { .. }
             | CrashFileError::NoReports { .. }
-            | CrashFileError::TooLarge { .. } => Self::new(Class::BadInput, error.to_string()),
+            | CrashFileError::TooLarge { .. } => Self::new(FailureClass::BadInput, error.to_string()),
         }
     }
 }
@@ -90,7 +90,7 @@ pub fn run(args: &CrashArgs) -> Result<(), Failure> {
                 text
             } else {
                 show::text(&text, *messages).map_err(|error| {
-                    Failure::new(Class::Io, "the crash report is incomplete")
+                    Failure::new(FailureClass::Io, "the crash report is incomplete")
                         .cause(error.to_string())
                         .advice("--json prints the file as it is")
                 })?

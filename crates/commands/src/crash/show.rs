@@ -20,7 +20,7 @@ struct Report {
     in_flight: u64,
     in_hand: Option<CurrentMessage>,
     exits: Vec<Exit>,
-    recorders: Vec<Recorder>,
+    recorders: Vec<RecordedActor>,
     recorders_left_out: usize,
     build: BTreeMap<String, String>,
 }
@@ -54,14 +54,14 @@ struct Exit {
 }
 
 #[derive(Deserialize)]
-struct Recorder {
+struct RecordedActor {
     path: String,
-    wait: Option<Wait>,
+    wait: Option<RecordedWait>,
     messages: Vec<Message>,
 }
 
 #[derive(Deserialize)]
-struct Wait {
+struct RecordedWait {
     #[serde(rename = "for")]
     what: String,
     since: String,
@@ -109,7 +109,7 @@ pub fn text(json: &str, messages_max: usize) -> Result<String, serde_json::Error
         text.push_str("\nexits\n");
         text.push_str(&exits(&report.exits));
     }
-    for Recorder { path, messages, .. } in &report.recorders {
+    for RecordedActor { path, messages, .. } in &report.recorders {
         let shown = &messages[messages.len().saturating_sub(messages_max)..];
         let (count, all) = (shown.len(), messages.len());
         writeln!(
@@ -143,8 +143,8 @@ fn head(report: &Report) -> String {
         "waiting".into(),
         format!("{mailbox} messages in the mailbox, {in_flight} requests without an answer"),
     ]);
-    for Recorder { path, wait, .. } in &report.recorders {
-        if let Some(Wait { what, since }) = wait {
+    for RecordedActor { path, wait, .. } in &report.recorders {
+        if let Some(RecordedWait { what, since }) = wait {
             rows.push(vec!["waits".into(), format!("{path} for {what}, since {since}")]);
         }
     }

@@ -2,14 +2,14 @@
 
 mod share_group;
 
-use crate::support::admin::About;
+use crate::support::admin::ClusterCommonArgs;
 use crate::support::consent::Consent;
-use crate::support::names::Names;
+use crate::support::names::NodeNameMap;
 use crate::support::position::{NotAPosition, parse as parse_position};
 use crate::support::stdout;
 use crate::support::table::{align, dash, time_ms};
 use crate::support::time::now;
-use crate::{Class, Failure, block_on};
+use crate::{FailureClass, Failure, block_on};
 use clap::{Args, Subcommand};
 use duramen_client::wire::pb::duramen::v1::{
     Explanation, GroupDescription, GroupMember, GroupPartition, ListGroupsResponse,
@@ -31,44 +31,44 @@ const PATIENCE: Duration = Duration::from_secs(20);
 #[derive(Debug, Args)]
 pub struct GroupArgs {
     #[command(subcommand)]
-    action: Act,
+    action: GroupCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum Act {
+enum GroupCommand {
     /// List all groups, with how many records they have yet to read, how old these are, and a verdict.
-    List(List),
+    List(GroupListArgs),
     /// Show a group's members, how it does, and what it has yet to read in each partition; of a share group also
     /// what is in flight, was delivered again, or was dropped.
-    Describe(One),
+    Describe(GroupDescribeArgs),
     /// Set the positions of a group without members.
-    Reset(Reset),
+    Reset(GroupResetArgs),
     /// Delete a group without members, with its positions.
-    Delete(Delete),
+    Delete(GroupDeleteArgs),
 }
 
 #[derive(Debug, Args)]
-struct List {
+struct GroupListArgs {
     #[command(flatten)]
-    about: About,
+    about: ClusterCommonArgs,
 }
 
 #[derive(Debug, Args)]
-struct One {
+struct GroupDescribeArgs {
     /// The group.
     name: String,
     #[command(flatten)]
-    about: About,
+    about: ClusterCommonArgs,
 }
 
 #[derive(Debug, Args)]
 #[group(skip)]
-struct Reset {
+struct GroupResetArgs {
     /// The group; it is created if there is none.
     name: String,
     /// The topic, or one partition as TOPIC:N; can be repeated [default: all in which the group has
     /// a position].
-    #[arg(long = "topic", value_name = "TOPIC[:N]", value_parser = place)]
+    #[arg(long = "topic", value_name = "TOPIC[:N]", value_parser = parse_topic_partition)]
     places: Vec<(String, Option<u32>)>,
     /// The new position: start, end, an offset, @TIME as in `duramen consume`, or -N or +N for so
     /// many records back or on. It is kept within the log.
@@ -78,21 +78,21 @@ struct Reset {
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
-    about: About,
+    about: ClusterCommonArgs,
 }
 
 #[derive(Debug, Args)]
-struct Delete {
+struct GroupDeleteArgs {
     /// The group.
     name: String,
     /// Do not ask for confirmation.
     #[arg(short, long)]
     yes: bool,
     #[command(flatten)]
-    about: About,
+    about: ClusterCommonArgs,
 }
 
-fn place(text: &str) -> Result<(String, Option<u32>), String> {
+fn parse_topic_partition(text: &str) -> Result<(String, Option<u32>), String> {
     match text.split_once(':') {
         None if !text.is_empty() => Ok((text.into(), None)),
         Some((topic, number)) if !topic.is_empty() => number
@@ -129,7 +129,7 @@ fn reset_target(text: &str) -> Result<ResetTarget, String> {
 
 /// A partition's committed offset before and after a reset.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-struct Moved {
+struct CommittedOffsetChange {
     topic: String,
     partition: u32,
     /// The offset as the group's client committed it, or `None` if there was no committed offset.
@@ -138,18 +138,18 @@ struct Moved {
 }
 
 #[derive(Debug, Serialize)]
-struct ResetDone {
+struct OffsetResetReport {
     group: String,
     dry_run: bool,
-    positions: Vec<Moved>,
+    positions: Vec<CommittedOffsetChange>,
 }
 
 /// Runs the subcommand.
 pub fn run(args: GroupArgs) -> Result<(), Failure> {
     match args.action {
-        Act::List(List { about }) => {
+        GroupCommand::List(GroupListArgs { about }) => {
             let GroupList { groups, missing } =
-                block_on(about.asked_of_cluster(async |cluster| cluster.groups().await))?;
+                block_on(about.request_cluster(async |cluster| cluster.groups().await))?;
             for address in missing {
                 eprintln!(
                     "note: {address} does not answer, or waits for a coordinator: groups may be missing"
@@ -157,24 +157,24 @@ pub fn run(args: GroupArgs) -> Result<(), Failure> {
             }
             about.shape.print(&ListGroupsResponse { groups }, as_table)
         }
-        Act::Describe(One { name, about }) => {
-            let asked = about.asked_of_cluster(async |cluster| {
-                Ok((described(cluster, &name).await?, Names::of(cluster)))
+        GroupCommand::Describe(GroupDescribeArgs { name, about }) => {
+            let asked = about.request_cluster(async |cluster| {
+                Ok((fetch_description(cluster, &name).await?, NodeNameMap::of(cluster)))
             });
-            let (group, names) = block_on(asked).map_err(|failure| unknown(failure, &name))?;
+            let (group, names) = block_on(asked).map_err(|failure| with_group_advice(failure, &name))?;
             names.print(about.shape, &group, as_text)
         }
-        Act::Reset(reset) => self::reset(reset),
-        Act::Delete(Delete { name, yes, about }) => {
+        GroupCommand::Reset(reset) => self::reset(reset),
+        GroupCommand::Delete(GroupDeleteArgs { name, yes, about }) => {
             let what = format!("this deletes the group {name} with all its positions");
-            let consent = Consent::to(&what, &name, yes)?;
-            let deleted = about.asked_of_cluster(async |cluster| {
+            let consent = Consent::obtain(&what, &name, yes)?;
+            let deleted = about.request_cluster(async |cluster| {
                 cluster
                     .change_at_any(PATIENCE, async |client| client.groups().delete(&name).await)
                     .await
             });
-            block_on(deleted).map_err(|failure| unknown(failure, &name))?;
-            consent.tell(&format!("group {name} was deleted with all its positions"));
+            block_on(deleted).map_err(|failure| with_group_advice(failure, &name))?;
+            consent.print_note(&format!("group {name} was deleted with all its positions"));
             if about.shape.is_json() {
                 return stdout::write_json(&format!("{}\n", serde_json::json!({"deleted": name})));
             }
@@ -184,9 +184,9 @@ pub fn run(args: GroupArgs) -> Result<(), Failure> {
 }
 
 /// Explains why a group is not making progress, the most serious reason first.
-pub fn explained(name: &str, about: &About) -> Result<Explanation, Failure> {
-    let group = block_on(about.asked_of_cluster(async |cluster| described(cluster, name).await));
-    Ok(explanation(group.map_err(|failure| unknown(failure, name))?))
+pub fn explain_group(name: &str, about: &ClusterCommonArgs) -> Result<Explanation, Failure> {
+    let group = block_on(about.request_cluster(async |cluster| fetch_description(cluster, name).await));
+    Ok(explanation(group.map_err(|failure| with_group_advice(failure, name))?))
 }
 
 fn explanation(group: GroupDescription) -> Explanation {
@@ -225,12 +225,12 @@ fn explanation(group: GroupDescription) -> Explanation {
 }
 
 /// Fetches a group's description from whichever node coordinates it.
-async fn described(cluster: &ClusterClient, name: &str) -> Result<GroupDescription, ClientError> {
+async fn fetch_description(cluster: &ClusterClient, name: &str) -> Result<GroupDescription, ClientError> {
     cluster.ask_group(PATIENCE, async |groups| groups.describe(name).await).await
 }
 
 /// Adds advice to a failure if the group is unknown or still has members.
-fn unknown(failure: Failure, name: &str) -> Failure {
+fn with_group_advice(failure: Failure, name: &str) -> Failure {
     if failure.has_reason(DetailedReason::UnknownGroup) {
         return failure.advice("`duramen group list` shows all groups");
     }
@@ -240,10 +240,10 @@ fn unknown(failure: Failure, name: &str) -> Failure {
     failure
 }
 
-fn reset(reset: Reset) -> Result<(), Failure> {
-    let Reset { name, places, to, dry_run, about } = reset;
-    let moved = block_on(about.asked_of_cluster(async |cluster| {
-        let known = match described(cluster, &name).await {
+fn reset(reset: GroupResetArgs) -> Result<(), Failure> {
+    let GroupResetArgs { name, places, to, dry_run, about } = reset;
+    let moved = block_on(about.request_cluster(async |cluster| {
+        let known = match fetch_description(cluster, &name).await {
             Err(error) if error.code() == Some(Code::NotFound) => Vec::new(),
             known => known?.partitions,
         };
@@ -252,29 +252,29 @@ fn reset(reset: Reset) -> Result<(), Failure> {
         });
         let before: BTreeMap<Target, i64> = before.collect();
         let mut moved = Vec::new();
-        for at in wanted(cluster, &places, &before).await? {
+        for at in partitions_to_reset(cluster, &places, &before).await? {
             let before = before.get(&at).copied();
-            let after = moved_to(cluster, &at, before, to).await?.0;
-            moved.push(Moved { topic: at.topic, partition: at.partition, before, after });
+            let after = resolve_reset_offset(cluster, &at, before, to).await?.0;
+            moved.push(CommittedOffsetChange { topic: at.topic, partition: at.partition, before, after });
         }
         if !dry_run && !moved.is_empty() {
             cluster
                 .change_at_any(PATIENCE, async |client| {
-                    client.groups().commit(&name, new(&moved)).await
+                    client.groups().commit(&name, offsets_to_commit(&moved)).await
                 })
                 .await?;
         }
         Ok(moved)
     }));
-    let positions = moved.map_err(|failure| unknown(failure, &name))?;
+    let positions = moved.map_err(|failure| with_group_advice(failure, &name))?;
     if positions.is_empty() {
-        return Err(Failure::new(Class::BadInput, format!("group {name} has no positions"))
+        return Err(Failure::new(FailureClass::BadInput, format!("group {name} has no positions"))
             .advice("name a topic with --topic"));
     }
-    about.shape.print(&ResetDone { group: name, dry_run, positions }, moved_as_text)
+    about.shape.print(&OffsetResetReport { group: name, dry_run, positions }, reset_as_text)
 }
 
-fn new(moved: &[Moved]) -> Vec<PartitionPosition> {
+fn offsets_to_commit(moved: &[CommittedOffsetChange]) -> Vec<PartitionPosition> {
     let new = moved.iter().map(|moved| PartitionPosition {
         topic: moved.topic.clone(),
         partition: moved.partition,
@@ -284,7 +284,7 @@ fn new(moved: &[Moved]) -> Vec<PartitionPosition> {
 }
 
 /// Returns the partitions to reset: those in `places`, or by default all that have a committed offset.
-async fn wanted(
+async fn partitions_to_reset(
     cluster: &ClusterClient,
     places: &[(String, Option<u32>)],
     before: &BTreeMap<Target, i64>,
@@ -307,7 +307,7 @@ async fn wanted(
 }
 
 /// Returns the new committed offset for a partition, clamped to the bounds of its log.
-async fn moved_to(
+async fn resolve_reset_offset(
     cluster: &ClusterClient,
     at: &Target,
     before: Option<i64>,
@@ -327,8 +327,8 @@ async fn moved_to(
     Ok(Offset(wanted.clamp(start.0, end.0.max(start.0))))
 }
 
-fn moved_as_text(done: &ResetDone) -> String {
-    let ResetDone { group, dry_run, positions } = done;
+fn reset_as_text(done: &OffsetResetReport) -> String {
+    let OffsetResetReport { group, dry_run, positions } = done;
     let mut rows = vec![["TOPIC", "PARTITION", "BEFORE", "AFTER"].map(String::from).to_vec()];
     rows.extend(positions.iter().map(|moved| {
         let before = moved.before.map_or_else(dash, |before| before.to_string());
@@ -366,7 +366,7 @@ fn as_table(listed: &ListGroupsResponse) -> String {
     align(&rows)
 }
 
-fn as_text(group: &GroupDescription, names: &Names) -> String {
+fn as_text(group: &GroupDescription, names: &NodeNameMap) -> String {
     let mut text = format!(
         "group {}: {}, lag {}, unread {}, generation {}, coordinated by {}\n",
         one_line(&group.group),
@@ -452,10 +452,10 @@ mod tests {
 
     #[test]
     fn a_place_is_a_topic_or_one_of_its_partitions() {
-        assert_eq!(place("orders"), Ok(("orders".into(), None)));
-        assert_eq!(place("orders:3"), Ok(("orders".into(), Some(3))));
+        assert_eq!(parse_topic_partition("orders"), Ok(("orders".into(), None)));
+        assert_eq!(parse_topic_partition("orders:3"), Ok(("orders".into(), Some(3))));
         for wrong in ["", ":3", "orders:", "orders:x"] {
-            assert!(place(wrong).is_err(), "{wrong}");
+            assert!(parse_topic_partition(wrong).is_err(), "{wrong}");
         }
     }
 
@@ -480,7 +480,7 @@ mod tests {
                 lag: Some(21),
                 ..Default::default()
             },
-            &Names::example(),
+            &NodeNameMap::example(),
         );
         assert!(text.starts_with("group billing: Stable, lag 21, "), "{text}");
         assert!(text.contains("orders:0,1\n"), "{text}");

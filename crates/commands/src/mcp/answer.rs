@@ -12,7 +12,7 @@ pub const ENTRIES_MAX: usize = 100;
 /// The maximum number of notes that name a truncated value.
 const CUTS_NAMED_MAX: usize = 8;
 
-pub struct Answer {
+pub struct ToolResponse {
     /// A JSON object. This is the only field that holds the contents of records and messages.
     pub data: Value,
     pub notes: Vec<String>,
@@ -20,7 +20,7 @@ pub struct Answer {
     pub next: Option<Value>,
 }
 
-impl Answer {
+impl ToolResponse {
     pub fn schema() -> Value {
         json!({
             "type": "object",
@@ -66,14 +66,14 @@ impl Answer {
     /// Truncates long strings, and then keeps halving the limits for strings and lists until `data` fits. Adds notes
     /// that say what was truncated.
     pub fn shorten(&mut self) {
-        let mut limits = Limits { text_bytes: TEXT_BYTES_MAX, entries: 4 * ENTRIES_MAX };
+        let mut limits = TruncationLimits { text_bytes: TEXT_BYTES_MAX, entries: 4 * ENTRIES_MAX };
         let (data, mut cuts) = loop {
             let mut cuts = Vec::new();
-            let data = limits.applied(&self.data, "data", &mut cuts);
+            let data = limits.truncate_value(&self.data, "data", &mut cuts);
             if size(&data) <= DATA_BYTES_MAX || limits.entries == 0 {
                 break (data, cuts);
             }
-            limits = Limits { text_bytes: limits.text_bytes / 2, entries: limits.entries / 2 };
+            limits = TruncationLimits { text_bytes: limits.text_bytes / 2, entries: limits.entries / 2 };
         };
         if cuts.len() > CUTS_NAMED_MAX {
             let more = cuts.split_off(CUTS_NAMED_MAX).len();
@@ -93,13 +93,13 @@ fn top_lists(data: &mut Value) -> impl Iterator<Item = &mut Vec<Value>> {
     data.as_object_mut().into_iter().flat_map(Map::values_mut).filter_map(Value::as_array_mut)
 }
 
-struct Limits {
+struct TruncationLimits {
     text_bytes: usize,
     entries: usize,
 }
 
-impl Limits {
-    fn applied(&self, value: &Value, path: &str, cuts: &mut Vec<String>) -> Value {
+impl TruncationLimits {
+    fn truncate_value(&self, value: &Value, path: &str, cuts: &mut Vec<String>) -> Value {
         match value {
             Value::String(text) if text.len() > self.text_bytes => {
                 let kept = text.floor_char_boundary(self.text_bytes);
@@ -116,14 +116,14 @@ impl Limits {
                 }
                 let mut kept = Vec::new();
                 for (at, entry) in list.iter().take(self.entries).enumerate() {
-                    kept.push(self.applied(entry, &format!("{path}[{at}]"), cuts));
+                    kept.push(self.truncate_value(entry, &format!("{path}[{at}]"), cuts));
                 }
                 kept.into()
             }
             Value::Object(fields) => {
                 let mut kept = Map::new();
                 for (name, field) in fields {
-                    kept.insert(name.clone(), self.applied(field, &format!("{path}.{name}"), cuts));
+                    kept.insert(name.clone(), self.truncate_value(field, &format!("{path}.{name}"), cuts));
                 }
                 kept.into()
             }
@@ -136,8 +136,8 @@ impl Limits {
 mod tests {
     use super::*;
 
-    fn answer(data: Value) -> Answer {
-        Answer { data, notes: Vec::new(), next: None }
+    fn answer(data: Value) -> ToolResponse {
+        ToolResponse { data, notes: Vec::new(), next: None }
     }
 
     #[test]

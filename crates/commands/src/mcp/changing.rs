@@ -1,11 +1,11 @@
 //! The tools that `--allow-changes` enables. The node audits each of these changes, and no tool deletes anything.
 
-use super::parameters::Kind::{Flag, Number, Text, Texts};
+use super::parameters::ToolParameterKind::{Flag, Number, Text, Texts};
 use super::parameters::{Arguments, INDEX, NAMES, optional, required};
-use super::program::Line;
-use super::tool::Action::Command;
-use super::tool::Effect::{Adds, Disrupts};
-use super::tool::{Output, Tool};
+use super::program::ChildCommandLine;
+use super::tool::ToolImplementation::Command;
+use super::tool::ToolSideEffect::{Adds, Disrupts};
+use super::tool::{ToolOutputKind, Tool};
 use serde_json::json;
 
 const VALUE_CHARS_MAX: usize = 64 << 10;
@@ -41,11 +41,11 @@ pub const TOOLS: &[Tool] = &[
             optional("settings", NAMES, "Its own settings, such as retention_age=7d."),
         ],
         action: Command(|given| {
-            let line = Line::new("topic create")
+            let line = ChildCommandLine::new("topic create")
                 .option("partitions", given, "partitions")
                 .option("replication-factor", given, "replication_factor")
                 .option("set", given, "settings");
-            Ok((line.operand(given, "topic"), Output::Topics))
+            Ok((line.operand(given, "topic"), ToolOutputKind::Topics))
         }),
     },
     Tool {
@@ -70,11 +70,11 @@ pub const TOOLS: &[Tool] = &[
             optional("dry_run", Flag, "Only show what would change."),
         ],
         action: Command(|given| {
-            let line = Line::new("group reset")
+            let line = ChildCommandLine::new("group reset")
                 .option("to", given, "to")
                 .option("topic", given, "topics")
                 .switch("dry-run", given.is_set("dry_run"));
-            Ok((line.operand(given, "group"), Output::Object))
+            Ok((line.operand(given, "group"), ToolOutputKind::Object))
         }),
     },
     Tool {
@@ -87,8 +87,8 @@ pub const TOOLS: &[Tool] = &[
             optional("id", Text, "Only the message with this id, from peek_queue. Default: all."),
         ],
         action: Command(|given| {
-            let line = Line::new("queue redrive").option("id", given, "id");
-            Ok((line.operand(given, "queue"), Output::Object))
+            let line = ChildCommandLine::new("queue redrive").option("id", given, "id");
+            Ok((line.operand(given, "queue"), ToolOutputKind::Object))
         }),
     },
     Tool {
@@ -106,8 +106,8 @@ pub const TOOLS: &[Tool] = &[
             required("reason", Text, "Why, for the node's log."),
         ],
         action: Command(|given| {
-            let line = Line::new("actor restart").option("reason", given, "reason");
-            Ok((line.operand(given, "path"), Output::Object))
+            let line = ChildCommandLine::new("actor restart").option("reason", given, "reason");
+            Ok((line.operand(given, "path"), ToolOutputKind::Object))
         }),
     },
     Tool {
@@ -120,20 +120,20 @@ pub const TOOLS: &[Tool] = &[
             optional("to", Text, "The id or name of the node. Default: any that is up to date."),
         ],
         action: Command(|given| {
-            let line = Line::new("topic transfer").option("to", given, "to");
-            Ok((line.operand(given, "partition"), Output::Object))
+            let line = ChildCommandLine::new("topic transfer").option("to", given, "to");
+            Ok((line.operand(given, "partition"), ToolOutputKind::Object))
         }),
     },
 ];
 
 /// Builds the `produce` command. Every record has a value, so the tool cannot write a tombstone.
-fn produce(given: &Arguments) -> Result<(Line, Output), String> {
+fn produce(given: &Arguments) -> Result<(ChildCommandLine, ToolOutputKind), String> {
     let record =
         |value: &String| format!("{}\n", json!({"key": given.text("key"), "value": value}));
     let partition = given.number("partition").map_or("key".into(), |number| number.to_string());
-    let line = Line::new("produce --audit --input=records")
+    let line = ChildCommandLine::new("produce --audit --input=records")
         .flag("partition", &partition)
         .option("header", given, "headers")
         .input(given.words("values").iter().map(record).collect());
-    Ok((line.operand(given, "topic"), Output::Object))
+    Ok((line.operand(given, "topic"), ToolOutputKind::Object))
 }

@@ -7,10 +7,10 @@ const URI_PREFIX: &str = "duramen://manual/";
 const MIME_TYPE: &str = "text/markdown";
 
 /// The file name and the text of each page.
-pub type Pages = &'static [(&'static str, &'static str)];
+pub type ManualPages = &'static [(&'static str, &'static str)];
 
 /// Lists all pages, without their contents.
-pub fn list(pages: Pages) -> Vec<Value> {
+pub fn list(pages: ManualPages) -> Vec<Value> {
     let listed = |(name, text): &(&str, &str)| {
         let title = text.lines().find_map(|line| line.strip_prefix("# ")).unwrap_or(name);
         let sections: Vec<_> = text.lines().filter_map(|line| line.strip_prefix("## ")).collect();
@@ -27,7 +27,7 @@ pub fn list(pages: Pages) -> Vec<Value> {
 }
 
 /// Returns one whole page, even if the URI points to a heading.
-pub fn read(pages: Pages, uri: &str) -> Option<Value> {
+pub fn read(pages: ManualPages, uri: &str) -> Option<Value> {
     let wanted = uri.strip_prefix(URI_PREFIX)?.split('#').next()?;
     let (_, text) = pages.iter().find(|(name, _)| *name == wanted)?;
     Some(json!({"uri": uri, "mimeType": MIME_TYPE, "text": text}))

@@ -16,12 +16,12 @@ mod server;
 mod session;
 mod tool;
 
-pub use manual::Pages;
+pub use manual::ManualPages;
 
 use crate::support::{address, secure};
 use crate::{Failure, NodeDirectory, block_on};
 use clap::Args;
-use program::Program;
+use program::SubcommandLauncher;
 use server::Server;
 use std::io::{ErrorKind, IsTerminal};
 
@@ -43,8 +43,8 @@ pub struct McpArgs {
 }
 
 /// Serves one client until it closes standard input. No node is contacted before a tool is called.
-pub fn run(args: McpArgs, manual: Pages) -> Result<(), Failure> {
-    let program = Program {
+pub fn run(args: McpArgs, manual: ManualPages) -> Result<(), Failure> {
+    let program = SubcommandLauncher {
         // Resolve the path now, because the executable no longer has one after an upgrade has replaced the file.
         path: std::env::current_exe()
             .map_err(|error| Failure::io("cannot find this program's file", &error))?,

@@ -10,7 +10,7 @@ const TEXTS_MAX: usize = 100;
 /// The magnitude from which a floating-point number may have been rounded.
 const EXACT_MAX: f64 = (1u64 << 53) as f64;
 
-pub enum Kind {
+pub enum ToolParameterKind {
     Text,
     /// A list of strings, each with at most this many characters.
     Texts(usize),
@@ -22,25 +22,25 @@ pub enum Kind {
 
 pub struct Parameter {
     name: &'static str,
-    kind: Kind,
+    kind: ToolParameterKind,
     is_required: bool,
     description: &'static str,
 }
 
-pub const fn required(name: &'static str, kind: Kind, description: &'static str) -> Parameter {
+pub const fn required(name: &'static str, kind: ToolParameterKind, description: &'static str) -> Parameter {
     Parameter { name, kind, is_required: true, description }
 }
 
-pub const fn optional(name: &'static str, kind: Kind, description: &'static str) -> Parameter {
+pub const fn optional(name: &'static str, kind: ToolParameterKind, description: &'static str) -> Parameter {
     Parameter { name, kind, is_required: false, description }
 }
 
 /// A list of names or settings.
-pub const NAMES: Kind = Kind::Texts(TEXT_CHARS_MAX);
+pub const NAMES: ToolParameterKind = ToolParameterKind::Texts(TEXT_CHARS_MAX);
 /// An index, such as a partition's number.
-pub const INDEX: Kind = Kind::Number(0, u32::MAX);
+pub const INDEX: ToolParameterKind = ToolParameterKind::Number(0, u32::MAX);
 
-impl Kind {
+impl ToolParameterKind {
     fn schema(&self) -> Value {
         let text = |chars_max: usize| json!({"type": "string", "maxLength": chars_max});
         match self {
@@ -56,7 +56,7 @@ impl Kind {
 
     /// Converts a value of the wrong type to what the language model meant. A value whose meaning is uncertain is
     /// returned unchanged.
-    fn meant(&self, value: Value) -> Value {
+    fn coerce(&self, value: Value) -> Value {
         let word = value.as_str().map(str::trim);
         let meant = match self {
             Self::Text => return as_text(value),
@@ -67,8 +67,8 @@ impl Kind {
                 _ => return vec![as_text(value)].into(),
             },
             Self::Number(..) => match word {
-                Some(word) => serde_json::from_str(word).ok().as_ref().and_then(whole),
-                None => whole(&value),
+                Some(word) => serde_json::from_str(word).ok().as_ref().and_then(as_integer),
+                None => as_integer(&value),
             },
             Self::Flag => word.and_then(|it| it.to_lowercase().parse().ok()).map(Value::Bool),
             Self::OneOf(_) => word.map(|word| word.to_lowercase().into()),
@@ -96,7 +96,7 @@ impl Kind {
 }
 
 /// Returns the value as an integer, even if it is written like `5.0`.
-fn whole(value: &Value) -> Option<Value> {
+fn as_integer(value: &Value) -> Option<Value> {
     if value.is_u64() || value.is_i64() {
         return Some(value.clone());
     }
@@ -107,7 +107,7 @@ fn whole(value: &Value) -> Option<Value> {
 /// Converts an integer to a string. A fraction stays a number, because its spelling has been lost and `1.10` is not the
 /// same text as `1.1`.
 fn as_text(value: Value) -> Value {
-    whole(&value).map_or(value, |number| number.to_string().into())
+    as_integer(&value).map_or(value, |number| number.to_string().into())
 }
 
 fn is_empty(value: &Value) -> bool {
@@ -144,7 +144,7 @@ impl Arguments {
         }
         for Parameter { name, kind, is_required, description } in parameters {
             if let Some(value) = given.remove(*name).filter(|it| *is_required || !is_empty(it)) {
-                given.insert((*name).into(), kind.meant(value));
+                given.insert((*name).into(), kind.coerce(value));
             }
             match given.get(*name) {
                 None if *is_required => {

@@ -1,7 +1,7 @@
 //! Runs a subcommand of this program as a child process, without a shell.
 
 use super::parameters::Arguments;
-use crate::support::secure::ForChildren;
+use crate::support::secure::ChildProcessCredentials;
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::process::Stdio;
@@ -17,14 +17,14 @@ const ERROR_BYTES_MAX: u64 = 4 << 10;
 
 /// A command line. Text from the client only appears as `--flag=TEXT` or after `--`, so it can never be parsed as a
 /// flag.
-pub struct Line {
+pub struct ChildCommandLine {
     command: &'static str,
     flags: Vec<String>,
     operands: Vec<String>,
     input: String,
 }
 
-impl Line {
+impl ChildCommandLine {
     /// Starts a command line from a subcommand and its fixed flags, separated by spaces.
     pub fn new(command: &'static str) -> Self {
         Self { command, flags: Vec::new(), operands: Vec::new(), input: String::new() }
@@ -57,31 +57,31 @@ impl Line {
 }
 
 /// The path of this executable, and the options of `duramen mcp` that are passed on to every command.
-pub struct Program {
+pub struct SubcommandLauncher {
     pub path: PathBuf,
     pub addresses: String,
-    pub credentials: ForChildren,
+    pub credentials: ChildProcessCredentials,
     pub data_dir: Option<PathBuf>,
 }
 
 /// The source that a command reads from.
 #[derive(Clone, Copy)]
-pub enum Source<'a> {
+pub enum SubcommandTarget<'a> {
     Cluster,
     /// The node at this address.
     Node(&'a str),
     DataDirectory,
 }
 
-impl Program {
+impl SubcommandLauncher {
     #[allow(clippy::disallowed_methods, reason = "ends with the program that it reads")]
-    pub fn start(&self, line: Line, source: Source<'_>) -> Result<Running, String> {
+    pub fn start(&self, line: ChildCommandLine, source: SubcommandTarget<'_>) -> Result<RunningSubcommand, String> {
         let mut command = Command::new(&self.path);
         command.args(line.command.split(' ')).args(line.flags);
         let address = match source {
-            Source::Cluster => Some(self.addresses.as_str()),
-            Source::Node(address) => Some(address),
-            Source::DataDirectory => None,
+            SubcommandTarget::Cluster => Some(self.addresses.as_str()),
+            SubcommandTarget::Node(address) => Some(address),
+            SubcommandTarget::DataDirectory => None,
         };
         if let Some(address) = address {
             command.arg(format!("--addr={address}")).args(&self.credentials.flags);
@@ -111,34 +111,34 @@ impl Program {
             let _ = tokio::join!(write, read);
             String::from_utf8_lossy(&kept).trim_end().to_owned()
         });
-        Ok(Running { child, output: BufReader::new(stdout), errors })
+        Ok(RunningSubcommand { child, output: BufReader::new(stdout), errors })
     }
 }
 
 /// A running command. Dropping it kills the process.
-pub struct Running {
+pub struct RunningSubcommand {
     child: Child,
     output: BufReader<ChildStdout>,
     errors: JoinHandle<String>,
 }
 
-impl Running {
+impl RunningSubcommand {
     /// Reads the next line of output. Returns an empty vector at the end of the output.
-    pub async fn line(&mut self) -> Result<Vec<u8>, String> {
+    pub async fn read_line(&mut self) -> Result<Vec<u8>, String> {
         let mut line = Vec::new();
         let read = (&mut self.output).take(OUTPUT_BYTES_MAX).read_until(b'\n', &mut line).await;
         within_limit(read).map(|()| line)
     }
 
     /// Reads all remaining output.
-    pub async fn rest(&mut self) -> Result<Vec<u8>, String> {
+    pub async fn read_remaining(&mut self) -> Result<Vec<u8>, String> {
         let mut rest = Vec::new();
         let read = (&mut self.output).take(OUTPUT_BYTES_MAX).read_to_end(&mut rest).await;
         within_limit(read).map(|()| rest)
     }
 
     /// Waits for the command to exit and returns its standard error, as an `Err` if the command failed.
-    pub async fn end(mut self) -> Result<String, String> {
+    pub async fn wait_for_exit(mut self) -> Result<String, String> {
         let status = self.child.wait().await;
         let errors = self.errors.await.unwrap_or_default();
         match status {

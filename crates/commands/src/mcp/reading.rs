@@ -1,12 +1,12 @@
 //! The read-only tools.
 
 use super::answer::ENTRIES_MAX;
-use super::parameters::Kind::{Flag, Number, OneOf, Text};
+use super::parameters::ToolParameterKind::{Flag, Number, OneOf, Text};
 use super::parameters::{Arguments, INDEX, Parameter, optional, required};
-use super::program::Line;
-use super::tool::Action::{Command, ReadRecords};
-use super::tool::Effect::Reads;
-use super::tool::{Output, Tool};
+use super::program::ChildCommandLine;
+use super::tool::ToolImplementation::{Command, ReadRecords};
+use super::tool::ToolSideEffect::Reads;
+use super::tool::{ToolOutputKind, Tool};
 
 const SKIP: Parameter =
     optional("skip", INDEX, "Entries of each list to leave out; `next` sets it.");
@@ -27,7 +27,7 @@ pub const TOOLS: &[Tool] = &[
             It does not cover consumer groups and queues.",
         effect: Reads,
         parameters: &[SKIP],
-        action: Command(|_| Ok((Line::new("cluster health"), Output::Verdict))),
+        action: Command(|_| Ok((ChildCommandLine::new("cluster health"), ToolOutputKind::Verdict))),
     },
     Tool {
         name: "list_nodes",
@@ -35,7 +35,7 @@ pub const TOOLS: &[Tool] = &[
             dead) and their numbers of replicas and leaders.",
         effect: Reads,
         parameters: &[SKIP],
-        action: Command(|_| Ok((Line::new("node list"), Output::List("nodes")))),
+        action: Command(|_| Ok((ChildCommandLine::new("node list"), ToolOutputKind::List("nodes")))),
     },
     Tool {
         name: "list_topics",
@@ -43,7 +43,7 @@ pub const TOOLS: &[Tool] = &[
             settings.",
         effect: Reads,
         parameters: &[SKIP],
-        action: Command(|_| Ok((Line::new("topic list"), Output::Topics))),
+        action: Command(|_| Ok((ChildCommandLine::new("topic list"), ToolOutputKind::Topics))),
     },
     Tool {
         name: "describe_topic",
@@ -53,7 +53,7 @@ pub const TOOLS: &[Tool] = &[
         effect: Reads,
         parameters: &[required("topic", Text, "The topic."), SKIP],
         action: Command(|given| {
-            Ok((Line::new("describe").operand(given, "topic"), Output::Object))
+            Ok((ChildCommandLine::new("describe").operand(given, "topic"), ToolOutputKind::Object))
         }),
     },
     Tool {
@@ -73,8 +73,8 @@ pub const TOOLS: &[Tool] = &[
             optional("raw", Flag, "Show the bytes, and decode nothing."),
         ],
         action: Command(|given| {
-            let line = Line::new("get").switch("decode", !given.is_set("raw"));
-            Ok((line.operand(given, "topic").operand(given, "key"), Output::Verdict))
+            let line = ChildCommandLine::new("get").switch("decode", !given.is_set("raw"));
+            Ok((line.operand(given, "topic").operand(given, "key"), ToolOutputKind::Verdict))
         }),
     },
     Tool {
@@ -122,7 +122,7 @@ pub const TOOLS: &[Tool] = &[
         parameters: &[optional("subject", Text, "The subject."), SKIP],
         action: Command(|given| {
             let command = given.text("subject").map_or("schema list", |_| "schema show");
-            Ok((Line::new(command).operand(given, "subject"), Output::Object))
+            Ok((ChildCommandLine::new(command).operand(given, "subject"), ToolOutputKind::Object))
         }),
     },
     Tool {
@@ -131,7 +131,7 @@ pub const TOOLS: &[Tool] = &[
             unread record, and findings such as a stuck or too slow member.",
         effect: Reads,
         parameters: &[SKIP],
-        action: Command(|_| Ok((Line::new("group list"), Output::Object))),
+        action: Command(|_| Ok((ChildCommandLine::new("group list"), ToolOutputKind::Object))),
     },
     Tool {
         name: "describe_group",
@@ -140,7 +140,7 @@ pub const TOOLS: &[Tool] = &[
         effect: Reads,
         parameters: &[required("group", Text, "The group."), SKIP],
         action: Command(|given| {
-            Ok((Line::new("group describe").operand(given, "group"), Output::Object))
+            Ok((ChildCommandLine::new("group describe").operand(given, "group"), ToolOutputKind::Object))
         }),
     },
     Tool {
@@ -152,7 +152,7 @@ pub const TOOLS: &[Tool] = &[
         parameters: &[optional("namespace", Text, "The namespace."), SKIP],
         action: Command(|given| {
             let command = given.text("namespace").map_or("queue namespace list", |_| "queue stats");
-            Ok((Line::new(command).operand(given, "namespace"), Output::Object))
+            Ok((ChildCommandLine::new(command).operand(given, "namespace"), ToolOutputKind::Object))
         }),
     },
     Tool {
@@ -172,11 +172,11 @@ pub const TOOLS: &[Tool] = &[
         ],
         action: Command(|given| {
             let limit = given.number("skip").unwrap_or(0) + PEEKED_MAX;
-            let line = Line::new("queue peek")
+            let line = ChildCommandLine::new("queue peek")
                 .flag("limit", &limit.to_string())
                 .switch("delayed", given.text("state") == Some("delayed"))
                 .switch("leased", given.text("state") == Some("leased"));
-            Ok((line.operand(given, "queue"), Output::List("messages")))
+            Ok((line.operand(given, "queue"), ToolOutputKind::List("messages")))
         }),
     },
     Tool {
@@ -210,7 +210,7 @@ pub const TOOLS: &[Tool] = &[
         effect: Reads,
         parameters: &[NODE, optional("ended", Flag, "Also the latest that have ended."), SKIP],
         action: Command(|given| {
-            Ok((Line::new("alerts").switch("all", given.is_set("ended")), Output::Object))
+            Ok((ChildCommandLine::new("alerts").switch("all", given.is_set("ended")), ToolOutputKind::Object))
         }),
     },
     Tool {
@@ -227,7 +227,7 @@ pub const TOOLS: &[Tool] = &[
             ),
             SKIP,
         ],
-        action: Command(|given| Ok((Line::new("ps").operand(given, "path"), Output::Object))),
+        action: Command(|given| Ok((ChildCommandLine::new("ps").operand(given, "path"), ToolOutputKind::Object))),
     },
     Tool {
         name: "crash_reports",
@@ -238,12 +238,12 @@ pub const TOOLS: &[Tool] = &[
         parameters: &[optional("name", Text, "The name of a report, or latest."), SKIP],
         action: Command(|given| {
             let command = given.text("name").map_or("crash list", |_| "crash show");
-            Ok((Line::new(command).operand(given, "name"), Output::CrashReports))
+            Ok((ChildCommandLine::new(command).operand(given, "name"), ToolOutputKind::CrashReports))
         }),
     },
 ];
 
-fn explain(given: &Arguments) -> Result<(Line, Output), String> {
+fn explain(given: &Arguments) -> Result<(ChildCommandLine, ToolOutputKind), String> {
     let command = match (given.text("subject"), given.text("name")) {
         (Some("node"), None) => "explain node",
         (Some("node"), Some(_)) => {
@@ -255,5 +255,5 @@ fn explain(given: &Arguments) -> Result<(Line, Output), String> {
         (Some("group"), _) => "explain group",
         _ => "explain queue",
     };
-    Ok((Line::new(command).operand(given, "name"), Output::Object))
+    Ok((ChildCommandLine::new(command).operand(given, "name"), ToolOutputKind::Object))
 }

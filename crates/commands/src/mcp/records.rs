@@ -1,9 +1,9 @@
 //! The tool `read_records`. It filters the output of `duramen consume` itself, so that it knows how far a search got.
 
-use super::answer::{Answer, DATA_BYTES_MAX, size};
+use super::answer::{ToolResponse, DATA_BYTES_MAX, size};
 use super::parameters::Arguments;
-use super::program::{Line, Program, Source};
-use super::tool::{Output, parse, run};
+use super::program::{ChildCommandLine, SubcommandLauncher, SubcommandTarget};
+use super::tool::{ToolOutputKind, parse, run};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use regex::bytes::Regex;
@@ -40,7 +40,7 @@ impl Cursor {
     }
 }
 
-struct Search<'a> {
+struct RecordSearch<'a> {
     arguments: &'a Arguments,
     pattern: Option<Regex>,
     deadline: Instant,
@@ -49,7 +49,7 @@ struct Search<'a> {
     searched: u64,
 }
 
-pub async fn read(program: &Program, arguments: &Arguments) -> Result<Answer, String> {
+pub async fn read(program: &SubcommandLauncher, arguments: &Arguments) -> Result<ToolResponse, String> {
     let pattern = arguments.text("pattern").map(Regex::new).transpose();
     let pattern =
         pattern.map_err(|error| format!("error: pattern is not valid\ncause: {error}"))?;
@@ -64,9 +64,9 @@ pub async fn read(program: &Program, arguments: &Arguments) -> Result<Answer, St
     };
     let deadline = Instant::now() + SEARCH_TIME_MAX;
     let mut search =
-        Search { arguments, pattern, deadline, found: Vec::new(), found_bytes: 0, searched: 0 };
+        RecordSearch { arguments, pattern, deadline, found: Vec::new(), found_bytes: 0, searched: 0 };
     let next = loop {
-        if let Some(offset) = search.through(program, at).await? {
+        if let Some(offset) = search.search_partition(program, at).await? {
             break Some(Cursor { offset: Some(offset), ..at });
         }
         at = Cursor { partition: at.partition + 1, offset: None };
@@ -74,7 +74,7 @@ pub async fn read(program: &Program, arguments: &Arguments) -> Result<Answer, St
             break (at.partition < partitions.end).then_some(at);
         }
     };
-    Ok(Answer {
+    Ok(ToolResponse {
         data: json!({"records": search.found, "searched": search.searched}),
         notes: Vec::new(),
         next: next.map(|next| arguments.with("cursor", next.text().into())),
@@ -82,14 +82,14 @@ pub async fn read(program: &Program, arguments: &Arguments) -> Result<Answer, St
 }
 
 async fn partitions(
-    program: &Program,
+    program: &SubcommandLauncher,
     arguments: &Arguments,
 ) -> Result<std::ops::Range<usize>, String> {
     if let Some(partition) = arguments.number("partition") {
         return Ok(partition..partition + 1);
     }
-    let line = Line::new("topic describe").operand(arguments, "topic");
-    let topic = run(program, line, Output::Topics, None).await?.data;
+    let line = ChildCommandLine::new("topic describe").operand(arguments, "topic");
+    let topic = run(program, line, ToolOutputKind::Topics, None).await?.data;
     let count = topic["partitions"].as_u64().unwrap_or(1) as usize;
     if count > 1 && arguments.text("from").is_some_and(|from| from.parse::<u64>().is_ok()) {
         return Err(format!(
@@ -116,10 +116,10 @@ fn with_texts(printed: &[u8]) -> Result<Value, String> {
     fields.iter().map(field).collect::<Result<_, String>>().map(Value::Object)
 }
 
-impl Search<'_> {
+impl RecordSearch<'_> {
     /// Searches one partition. Returns the offset at which the search stopped, or `None` if it reached the end.
-    async fn through(&mut self, program: &Program, at: Cursor) -> Result<Option<u64>, String> {
-        let line = Line::new("consume --format=json")
+    async fn search_partition(&mut self, program: &SubcommandLauncher, at: Cursor) -> Result<Option<u64>, String> {
+        let line = ChildCommandLine::new("consume --format=json")
             .switch("decode", !self.arguments.is_set("raw"))
             .flag("partition", &at.partition.to_string())
             .option("until", self.arguments, "until")
@@ -128,11 +128,11 @@ impl Search<'_> {
             Some(offset) => line.flag("offset", &offset.to_string()),
             None => line.option("offset", self.arguments, "from"),
         };
-        let mut running = program.start(line, Source::Cluster)?;
+        let mut running = program.start(line, SubcommandTarget::Cluster)?;
         loop {
-            let printed = running.line().await?;
+            let printed = running.read_line().await?;
             if !printed.ends_with(b"\n") {
-                return running.end().await.map(|_| None);
+                return running.wait_for_exit().await.map(|_| None);
             }
             let record = with_texts(&printed)?;
             let offset = record["offset"].as_u64();

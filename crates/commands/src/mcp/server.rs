@@ -1,8 +1,8 @@
 //! The MCP methods: handshakes, tools and resources.
 
 use super::error::{INVALID_PARAMS, METHOD_NOT_FOUND, RpcError, UNSUPPORTED_PROTOCOL_VERSION};
-use super::manual::{self, Pages};
-use super::program::Program;
+use super::manual::{self, ManualPages};
+use super::program::SubcommandLauncher;
 use super::tool::Tool;
 use super::{changing, reading};
 use serde_json::{Map, Value, json};
@@ -29,19 +29,19 @@ with these arguments to continue. Advice that names a `duramen` command is for a
 terminal, unless a tool does the same. The resources are the pages of the manual.";
 
 pub struct Server {
-    program: Program,
+    program: SubcommandLauncher,
     allows_changes: bool,
-    manual: Pages,
+    manual: ManualPages,
     calls: Semaphore,
 }
 
 impl Server {
-    pub fn new(program: Program, allows_changes: bool, manual: Pages) -> Self {
+    pub fn new(program: SubcommandLauncher, allows_changes: bool, manual: ManualPages) -> Self {
         Self { program, allows_changes, manual, calls: Semaphore::new(CALLS_MAX) }
     }
 
     /// Handles a request and returns its result.
-    pub async fn answer(&self, method: &str, params: Value) -> Result<Value, RpcError> {
+    pub async fn handle_request(&self, method: &str, params: Value) -> Result<Value, RpcError> {
         let version = params["_meta"][VERSION_KEY].as_str();
         if version.is_some_and(|version| !VERSIONS.contains(&version)) {
             let error = RpcError::new(
@@ -68,7 +68,7 @@ impl Server {
                 "instructions": INSTRUCTIONS,
             }),
             "ping" => json!({}),
-            "tools/list" => json!({"tools": self.tools().map(Tool::listed).collect::<Vec<_>>()}),
+            "tools/list" => json!({"tools": self.tools().map(Tool::list_entry).collect::<Vec<_>>()}),
             "tools/call" => self.call(&params).await?,
             "resources/list" => json!({"resources": manual::list(self.manual)}),
             "resources/templates/list" => json!({"resourceTemplates": []}),

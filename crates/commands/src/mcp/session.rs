@@ -32,7 +32,7 @@ pub async fn serve(server: Server) -> io::Result<()> {
         tokio::select! {
             Some(line) = lines.recv(), if has_room => {
                 let (messages, is_batch) = parse(&line);
-                let replies = messages.into_iter().filter_map(|message| session.take(message));
+                let replies = messages.into_iter().filter_map(|message| session.spawn_handler(message));
                 answers.spawn(gather(replies.collect(), is_batch));
             }
             Some(ended) = answers.join_next() => {
@@ -57,7 +57,7 @@ struct Session {
 impl Session {
     /// Spawns the task that produces the reply to a message. Returns `None` if the message gets no reply.
     #[allow(clippy::disallowed_methods, reason = "one answer, which the session awaits")]
-    fn take(&mut self, message: Message) -> Option<JoinHandle<Value>> {
+    fn spawn_handler(&mut self, message: Message) -> Option<JoinHandle<Value>> {
         match message {
             Message::Request { id, method, params } => {
                 if let ("initialize", Some(version)) =
@@ -68,7 +68,7 @@ impl Session {
                 let (server, answered) = (Arc::clone(&self.server), Some(id.clone()));
                 let task =
                     tokio::spawn(
-                        async move { reply(answered, server.answer(&method, params).await) },
+                        async move { reply(answered, server.handle_request(&method, params).await) },
                     );
                 self.running.push((id, task.abort_handle()));
                 Some(task)

@@ -1,37 +1,37 @@
 //! Defines tools, and turns a tool call into a command and the command's output into a result.
 
-use super::answer::Answer;
+use super::answer::ToolResponse;
 use super::parameters::{self, Arguments, Parameter};
-use super::program::{Line, Program, Source};
+use super::program::{ChildCommandLine, SubcommandLauncher, SubcommandTarget};
 use super::records;
 use serde_json::{Map, Value, json};
 
 pub struct Tool {
     pub name: &'static str,
     pub description: &'static str,
-    pub effect: Effect,
+    pub effect: ToolSideEffect,
     /// The tool's parameters. Two names are special: `node` selects the node that gets the request, and `skip` selects
     /// a page.
     pub parameters: &'static [Parameter],
-    pub action: Action,
+    pub action: ToolImplementation,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Effect {
+pub enum ToolSideEffect {
     Reads,
     Adds,
     /// The tool replaces existing state or interrupts clients. MCP clients ask their user before such a call.
     Disrupts,
 }
 
-pub enum Action {
-    Command(fn(&Arguments) -> Result<(Line, Output), String>),
+pub enum ToolImplementation {
+    Command(fn(&Arguments) -> Result<(ChildCommandLine, ToolOutputKind), String>),
     ReadRecords,
 }
 
 /// The way in which a command's output is converted to `data`.
 #[derive(Clone, Copy)]
-pub enum Output {
+pub enum ToolOutputKind {
     Object,
     /// An array, or one object per line. Either becomes a list with this name.
     List(&'static str),
@@ -46,15 +46,15 @@ pub enum Output {
 
 impl Tool {
     /// Returns the tool's entry in `tools/list`.
-    pub fn listed(&self) -> Value {
+    pub fn list_entry(&self) -> Value {
         json!({
             "name": self.name,
             "description": self.description,
             "inputSchema": parameters::schema(self.parameters),
-            "outputSchema": Answer::schema(),
+            "outputSchema": ToolResponse::schema(),
             "annotations": {
-                "readOnlyHint": self.effect == Effect::Reads,
-                "destructiveHint": self.effect == Effect::Disrupts,
+                "readOnlyHint": self.effect == ToolSideEffect::Reads,
+                "destructiveHint": self.effect == ToolSideEffect::Disrupts,
                 "openWorldHint": false,
             },
         })
@@ -63,13 +63,13 @@ impl Tool {
     /// Runs the tool. Returns its result as JSON, or an error message.
     pub async fn call(
         &self,
-        program: &Program,
+        program: &SubcommandLauncher,
         given: Map<String, Value>,
     ) -> Result<Value, String> {
         let arguments = Arguments::check(given, self.parameters)?;
         let mut answer = match self.action {
-            Action::ReadRecords => records::read(program, &arguments).await?,
-            Action::Command(plan) => {
+            ToolImplementation::ReadRecords => records::read(program, &arguments).await?,
+            ToolImplementation::Command(plan) => {
                 let (line, output) = plan(&arguments)?;
                 let address = match arguments.text("node") {
                     Some(node) => Some(address_of(program, node).await?),
@@ -77,7 +77,7 @@ impl Tool {
                 };
                 let mut answer = run(program, line, output, address.as_deref()).await?;
                 // Only reads are paginated, because requesting the next page of a change would repeat the change.
-                if self.effect == Effect::Reads {
+                if self.effect == ToolSideEffect::Reads {
                     let next = answer.page(arguments.number("skip").unwrap_or(0));
                     answer.next = next.map(|skip| arguments.with("skip", skip.into()));
                 }
@@ -91,36 +91,36 @@ impl Tool {
 
 /// Runs a command to completion, against the node at `address` if one is given and otherwise against any node.
 pub async fn run(
-    program: &Program,
-    line: Line,
-    output: Output,
+    program: &SubcommandLauncher,
+    line: ChildCommandLine,
+    output: ToolOutputKind,
     address: Option<&str>,
-) -> Result<Answer, String> {
+) -> Result<ToolResponse, String> {
     let source = match output {
-        Output::CrashReports => Source::DataDirectory,
-        _ => address.map_or(Source::Cluster, Source::Node),
+        ToolOutputKind::CrashReports => SubcommandTarget::DataDirectory,
+        _ => address.map_or(SubcommandTarget::Cluster, SubcommandTarget::Node),
     };
     let mut running = program.start(line.switch("json", true), source)?;
-    let printed = running.rest().await?;
-    let remarks = match running.end().await {
-        Err(_) if matches!(output, Output::Verdict) && !printed.is_empty() => String::new(),
+    let printed = running.read_remaining().await?;
+    let remarks = match running.wait_for_exit().await {
+        Err(_) if matches!(output, ToolOutputKind::Verdict) && !printed.is_empty() => String::new(),
         ended => ended?,
     };
     let mut data = match output {
-        Output::List(name) if printed.starts_with(b"[") => json!({name: parse(&printed)?}),
-        Output::List(name) => {
+        ToolOutputKind::List(name) if printed.starts_with(b"[") => json!({name: parse(&printed)?}),
+        ToolOutputKind::List(name) => {
             let lines = printed.split_inclusive(|byte| *byte == b'\n');
             json!({name: lines.map(parse).collect::<Result<Vec<_>, _>>()?})
         }
         _ => parse(&printed)?,
     };
-    if matches!(output, Output::Topics) {
+    if matches!(output, ToolOutputKind::Topics) {
         match data.get_mut("topics").and_then(Value::as_array_mut) {
             Some(topics) => topics.iter_mut().for_each(count_partitions),
             None => count_partitions(&mut data),
         }
     }
-    Ok(Answer { data, notes: remarks.lines().map(String::from).collect(), next: None })
+    Ok(ToolResponse { data, notes: remarks.lines().map(String::from).collect(), next: None })
 }
 
 pub fn parse(printed: &[u8]) -> Result<Value, String> {
@@ -136,8 +136,8 @@ fn count_partitions(topic: &mut Value) {
 
 /// Looks up a node's address by id or name. Addresses only come from the cluster, so a client cannot have the
 /// credentials sent elsewhere.
-async fn address_of(program: &Program, wanted: &str) -> Result<String, String> {
-    let listed = run(program, Line::new("node list"), Output::List("nodes"), None).await?;
+async fn address_of(program: &SubcommandLauncher, wanted: &str) -> Result<String, String> {
+    let listed = run(program, ChildCommandLine::new("node list"), ToolOutputKind::List("nodes"), None).await?;
     let nodes = listed.data["nodes"].as_array().into_iter().flatten();
     let nodes = nodes.filter(|node| node["state"] != "removed");
     let number = wanted.parse::<u64>().ok();

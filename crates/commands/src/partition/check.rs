@@ -1,16 +1,16 @@
 //! `duramen partition check`: makes the nodes verify the files of their replicas, and waits for the result.
 
-use super::{Replicas, as_text, named, place};
-use crate::support::admin::About;
-use crate::support::names::Names;
+use super::{ReplicaCheckClient, as_text, replica_label, place};
+use crate::support::admin::ClusterCommonArgs;
+use crate::support::names::NodeNameMap;
 use crate::support::progress::Progress;
-use crate::{Class, Failure, block_on};
+use crate::{FailureClass, Failure, block_on};
 use clap::Args;
 use duramen_client::wire::pb::duramen::v1::{ReplicaCheck, ReplicaChecks};
 use std::collections::BTreeMap;
 
 #[derive(Debug, Args)]
-pub(super) struct Check {
+pub(super) struct PartitionCheckArgs {
     /// A topic, one of its partitions, or `controller`; without it, everything.
     #[arg(value_name = "TOPIC[/N]", value_parser = place)]
     place: Option<(String, Option<u32>)>,
@@ -21,10 +21,10 @@ pub(super) struct Check {
     #[arg(long)]
     known: bool,
     #[command(flatten)]
-    about: About,
+    about: ClusterCommonArgs,
 }
 
-pub(super) fn run(args: &Check) -> Result<(), Failure> {
+pub(super) fn run(args: &PartitionCheckArgs) -> Result<(), Failure> {
     let progress = if args.known { Progress::none() } else { Progress::begin(Some(0)) };
     let all = block_on(check(args, &progress));
     progress.end();
@@ -33,35 +33,35 @@ pub(super) fn run(args: &Check) -> Result<(), Failure> {
     let damaged: Vec<_> = all.replicas.iter().filter(|one| !one.damage.is_empty()).collect();
     if let Some(first) = damaged.first() {
         let (error, place) = match damaged.len() {
-            1 => (format!("{} is damaged", named(first, &names)), &*first.name),
+            1 => (format!("{} is damaged", replica_label(first, &names)), &*first.name),
             count => (format!("{count} replicas are damaged"), "--all"),
         };
         return Err(
-            Failure::new(Class::Io, error).advice(format!("duramen partition repair {place}"))
+            Failure::new(FailureClass::Io, error).advice(format!("duramen partition repair {place}"))
         );
     }
     match all.replicas.iter().find(|one| !one.error.is_empty() || !one.check_error.is_empty()) {
         None => Ok(()),
         Some(one) => {
-            Err(Failure::new(Class::Temporary, format!("{} was not checked", named(one, &names)))
+            Err(Failure::new(FailureClass::Temporary, format!("{} was not checked", replica_label(one, &names)))
                 .cause(format!("{}{}", one.error, one.check_error))
                 .advice("`duramen cluster health` lists the problems; then check again"))
         }
     }
 }
 
-async fn check(args: &Check, progress: &Progress) -> Result<(ReplicaChecks, Names), Failure> {
-    let replicas = Replicas::connect(&args.about, args.place.as_ref(), args.node.as_ref()).await?;
-    let names = Names::of(&replicas.cluster);
+async fn check(args: &PartitionCheckArgs, progress: &Progress) -> Result<(ReplicaChecks, NodeNameMap), Failure> {
+    let replicas = ReplicaCheckClient::connect(&args.about, args.place.as_ref(), args.node.as_ref()).await?;
+    let names = NodeNameMap::of(&replicas.cluster);
     let look = async |start| {
-        let mut all = replicas.look(start).await?;
+        let mut all = replicas.fetch_checks(start).await?;
         all.replicas.retain(|one| all.node == 0 || one.node == all.node);
         Ok::<_, Failure>(all)
     };
     let mut all = look(!args.known).await?;
     if all.replicas.is_empty() {
         return Err(Failure::new(
-            Class::BadInput,
+            FailureClass::BadInput,
             format!("{} has no such replica", names.full(all.node)),
         )
         .advice("`duramen topic describe TOPIC` shows where the replicas are"));

@@ -3,10 +3,10 @@
 mod check;
 mod repair;
 
-use crate::support::admin::{About, failed, in_time};
-use crate::support::names::Names;
+use crate::support::admin::{ClusterCommonArgs, admin_failure, with_admin_timeout};
+use crate::support::names::NodeNameMap;
 use crate::support::table::{align, dash};
-use crate::{Class, Failure};
+use crate::{FailureClass, Failure};
 use clap::{Args, Subcommand};
 use duramen_client::wire::pb::duramen::v1::{CheckReplicasRequest, ReplicaCheck, ReplicaChecks};
 use duramen_client::{Admin, ClientError, ClusterClient};
@@ -25,9 +25,9 @@ pub struct PartitionArgs {
 #[derive(Debug, Subcommand)]
 enum PartitionCommand {
     /// Read the files of replicas now, and compare all checksums; exit code 74 if one is damaged.
-    Check(check::Check),
+    Check(check::PartitionCheckArgs),
     /// Replace damaged replicas by copies of the others, and wait until that is done.
-    Repair(repair::Repair),
+    Repair(repair::PartitionRepairArgs),
 }
 
 pub fn run(args: PartitionArgs) -> Result<(), Failure> {
@@ -48,54 +48,54 @@ fn place(text: &str) -> Result<(String, Option<u32>), String> {
 }
 
 /// The replicas that a command applies to, with the client that queries them.
-struct Replicas {
+struct ReplicaCheckClient {
     cluster: ClusterClient,
     request: CheckReplicasRequest,
 }
 
-impl Replicas {
+impl ReplicaCheckClient {
     async fn connect(
-        about: &About,
+        about: &ClusterCommonArgs,
         place: Option<&(String, Option<u32>)>,
         node: Option<&String>,
     ) -> Result<Self, Failure> {
         about.cluster.read_password()?;
-        let cluster = in_time(about.cluster.connect(None)).await?;
+        let cluster = with_admin_timeout(about.cluster.connect(None)).await?;
         let ((topic, partition), node) =
             (place.cloned().unwrap_or_default(), node.cloned().unwrap_or_default());
         Ok(Self { cluster, request: CheckReplicasRequest { topic, partition, node, start: false } })
     }
 
     async fn admin(&self) -> Result<Admin, Failure> {
-        self.cluster.admin().await.map_err(failed)
+        self.cluster.admin().await.map_err(admin_failure)
     }
 
     /// Fetches the replicas' check status from their nodes. With `start`, a new check is started first.
-    async fn look(&self, start: bool) -> Result<ReplicaChecks, Failure> {
+    async fn fetch_checks(&self, start: bool) -> Result<ReplicaChecks, Failure> {
         let request = CheckReplicasRequest { start, ..self.request.clone() };
-        in_time(async { self.admin().await?.check_replicas(request).await.map_err(refused) }).await
+        with_admin_timeout(async { self.admin().await?.check_replicas(request).await.map_err(to_failure) }).await
     }
 }
 
-fn refused(error: ClientError) -> Failure {
+fn to_failure(error: ClientError) -> Failure {
     match error.code() {
         // The node's error message already includes advice.
-        Some(Code::FailedPrecondition) => Failure { advice: None, ..failed(error) },
-        _ => failed(error),
+        Some(Code::FailedPrecondition) => Failure { advice: None, ..admin_failure(error) },
+        _ => admin_failure(error),
     }
 }
 
 /// Returns whether a retry may succeed.
-fn may_pass(failure: &Failure) -> bool {
-    matches!(failure.class, Class::Temporary | Class::Unavailable)
+fn is_retriable(failure: &Failure) -> bool {
+    matches!(failure.class, FailureClass::Temporary | FailureClass::Unavailable)
 }
 
-fn named(replica: &ReplicaCheck, names: &Names) -> String {
+fn replica_label(replica: &ReplicaCheck, names: &NodeNameMap) -> String {
     format!("{} on {}", replica.name, names.full(replica.node))
 }
 
 /// Formats a row for each replica, and a line for each damaged file.
-fn as_text(all: &ReplicaChecks, names: &Names) -> String {
+fn as_text(all: &ReplicaChecks, names: &NodeNameMap) -> String {
     let mut rows = vec![["PARTITION", "NODE", "SIZE", "FILES"].map(String::from).to_vec()];
     let mut lines = String::new();
     for one in &all.replicas {
@@ -114,10 +114,10 @@ fn as_text(all: &ReplicaChecks, names: &Names) -> String {
         }
         for damage in &one.damage {
             lines += &match &*damage.file {
-                "" => format!("{}: {}\n", named(one, names), damage.reason),
+                "" => format!("{}: {}\n", replica_label(one, names), damage.reason),
                 file => format!(
                     "{}: {file} cannot be read at offset {} (the file ends at {}): {}\n",
-                    named(one, names),
+                    replica_label(one, names),
                     damage.offset,
                     damage.end_offset,
                     damage.reason

@@ -4,12 +4,12 @@
 //! The cluster does the work, so the command can be interrupted at any time, and a second run waits for the same
 //! repairs.
 
-use super::{Replicas, may_pass, named, place, refused};
-use crate::support::admin::{About, in_time};
+use super::{ReplicaCheckClient, is_retriable, replica_label, place, to_failure};
+use crate::support::admin::{ClusterCommonArgs, with_admin_timeout};
 use crate::support::duration::duration;
-use crate::support::names::Names;
+use crate::support::names::NodeNameMap;
 use crate::support::progress::Progress;
-use crate::{Class, Failure, block_on};
+use crate::{FailureClass, Failure, block_on};
 use clap::Args;
 use duramen_client::wire::pb::duramen::v1::{RepairReplicaRequest, ReplicaCheck, ReplicaChecks};
 use duramen_model::{Clock, SystemClock};
@@ -21,7 +21,7 @@ use std::time::Duration;
 const REPAIRS_MAX: usize = 8;
 
 #[derive(Debug, Args)]
-pub(super) struct Repair {
+pub(super) struct PartitionRepairArgs {
     /// A topic, or one of its partitions.
     #[arg(value_name = "TOPIC[/N]", value_parser = place, required_unless_present = "all")]
     place: Option<(String, Option<u32>)>,
@@ -35,24 +35,24 @@ pub(super) struct Repair {
     #[arg(long, value_name = "TIME", default_value = "2m", value_parser = duration)]
     patience: Duration,
     #[command(flatten)]
-    about: About,
+    about: ClusterCommonArgs,
 }
 
 /// The output of the command.
 #[derive(Debug, Default, Serialize)]
 struct Report {
-    repaired: Vec<Repaired>,
+    repaired: Vec<RepairedReplica>,
 }
 
 #[derive(Debug, Serialize)]
-struct Repaired {
+struct RepairedReplica {
     name: String,
     node: u32,
 }
 
 /// A partition whose repair has not completed yet.
 #[derive(Debug)]
-struct Pending {
+struct PendingPartitionRepair {
     /// The high watermark that all its replicas must reach.
     goal: u64,
     /// The node and incarnation of the replica being replaced, or `None` if the change began before this command.
@@ -60,9 +60,9 @@ struct Pending {
 }
 
 #[derive(Debug, Default)]
-struct Run {
+struct RepairTracker {
     /// The repairs in progress, by Raft group.
-    pending: BTreeMap<u64, Pending>,
+    pending: BTreeMap<u64, PendingPartitionRepair>,
     /// The Raft groups that cannot be repaired, with the reason.
     failed: BTreeMap<u64, Failure>,
     /// Whether the named node's replica is to be replaced even without known damage, and has not been yet.
@@ -71,12 +71,12 @@ struct Run {
     /// that others start later.
     seen: BTreeSet<u64>,
     report: Report,
-    names: Names,
+    names: NodeNameMap,
 }
 
-pub(super) fn run(args: &Repair) -> Result<(), Failure> {
+pub(super) fn run(args: &PartitionRepairArgs) -> Result<(), Failure> {
     let is_one = args.place.as_ref().is_some_and(|(_, partition)| partition.is_some());
-    let mut run = Run { is_forced: is_one && args.node.is_some(), ..Run::default() };
+    let mut run = RepairTracker { is_forced: is_one && args.node.is_some(), ..RepairTracker::default() };
     let progress = Progress::begin(Some(0));
     let outcome = block_on(run.until_done(args, &progress));
     progress.end();
@@ -91,20 +91,20 @@ pub(super) fn run(args: &Repair) -> Result<(), Failure> {
     first.map_or(Ok(()), Err)
 }
 
-fn as_text(report: &Report, names: &Names) -> String {
-    let line = |one: &Repaired| format!("{} on {} was replaced\n", one.name, names.full(one.node));
+fn as_text(report: &Report, names: &NodeNameMap) -> String {
+    let line = |one: &RepairedReplica| format!("{} on {} was replaced\n", one.name, names.full(one.node));
     match report.repaired.is_empty() {
         true => "no damage is known; `duramen partition check` reads the files now\n".into(),
         false => report.repaired.iter().map(line).collect(),
     }
 }
 
-impl Run {
-    async fn until_done(&mut self, args: &Repair, progress: &Progress) -> Result<(), Failure> {
+impl RepairTracker {
+    async fn until_done(&mut self, args: &PartitionRepairArgs, progress: &Progress) -> Result<(), Failure> {
         let replicas =
-            Replicas::connect(&args.about, args.place.as_ref(), args.node.as_ref()).await?;
-        self.names = Names::of(&replicas.cluster);
-        let (mut all, clock) = (replicas.look(false).await?, SystemClock::new());
+            ReplicaCheckClient::connect(&args.about, args.place.as_ref(), args.node.as_ref()).await?;
+        self.names = NodeNameMap::of(&replicas.cluster);
+        let (mut all, clock) = (replicas.fetch_checks(false).await?, SystemClock::new());
         let (mut looks, mut before, mut since) = (0, Vec::new(), clock.monotonic());
         loop {
             let mut trouble = None;
@@ -122,12 +122,12 @@ impl Run {
             }
             loop {
                 if clock.monotonic().saturating_sub(since) > args.patience {
-                    return Err(trouble.unwrap_or_else(|| self.stalled(&all)));
+                    return Err(trouble.unwrap_or_else(|| self.stall_failure(&all)));
                 }
                 crate::support::admin::pause_after(&mut looks).await;
-                match replicas.look(false).await {
+                match replicas.fetch_checks(false).await {
                     Ok(newer) => break all = newer,
-                    Err(failure) if may_pass(&failure) => trouble = Some(failure),
+                    Err(failure) if is_retriable(&failure) => trouble = Some(failure),
                     Err(failure) => return Err(failure),
                 }
             }
@@ -138,20 +138,20 @@ impl Run {
     /// should be retried.
     async fn advance(
         &mut self,
-        replicas: &Replicas,
+        replicas: &ReplicaCheckClient,
         partition: &[ReplicaCheck],
         node: u32,
     ) -> Result<(), Failure> {
         let (group, name) = (partition[0].group, &partition[0].name);
         let goal = partition.iter().map(|one| one.high_watermark).max().unwrap_or(0);
         if self.seen.insert(group) && is_changing(partition, goal) {
-            self.pending.insert(group, Pending { goal, replaced: None });
+            self.pending.insert(group, PendingPartitionRepair { goal, replaced: None });
         }
         if let Some(pending) = self.pending.get(&group) {
             if !pending.is_done(partition) {
                 return Ok(());
             }
-            let repaired = pending.replaced.map(|(node, _)| Repaired { name: name.clone(), node });
+            let repaired = pending.replaced.map(|(node, _)| RepairedReplica { name: name.clone(), node });
             self.report.repaired.extend(repaired);
             self.pending.remove(&group);
         }
@@ -167,15 +167,15 @@ impl Run {
         }
         let request = RepairReplicaRequest { group, node: one.node, incarnation: one.incarnation };
         let asked =
-            async { replicas.admin().await?.repair_replica(request).await.map_err(refused) };
-        match in_time(asked).await {
+            async { replicas.admin().await?.repair_replica(request).await.map_err(to_failure) };
+        match with_admin_timeout(asked).await {
             Ok(_) => {
                 let replaced = Some((one.node, one.incarnation));
-                self.pending.insert(group, Pending { goal, replaced });
+                self.pending.insert(group, PendingPartitionRepair { goal, replaced });
             }
             Err(failure) => {
-                let is_final = failure.advice.is_none() || !may_pass(&failure);
-                let error = format!("{} was not repaired", named(one, &self.names));
+                let is_final = failure.advice.is_none() || !is_retriable(&failure);
+                let error = format!("{} was not repaired", replica_label(one, &self.names));
                 let cause = failure
                     .cause
                     .map_or(failure.error.clone(), |it| format!("{}: {it}", failure.error));
@@ -196,7 +196,7 @@ impl Run {
     fn finish(&self, all: &ReplicaChecks) -> Result<(), Failure> {
         if self.is_forced {
             return Err(Failure::new(
-                Class::BadInput,
+                FailureClass::BadInput,
                 format!("{} has no such replica", self.names.full(all.node)),
             )
             .advice("`duramen topic describe TOPIC` shows where the replicas are"));
@@ -208,8 +208,8 @@ impl Run {
         };
         let Some(one) = all.replicas.iter().find(is_unknown) else { return Ok(()) };
         Err(Failure::new(
-            Class::Temporary,
-            format!("it is not known whether {} is damaged", named(one, &self.names)),
+            FailureClass::Temporary,
+            format!("it is not known whether {} is damaged", replica_label(one, &self.names)),
         )
         .cause(one.error.clone())
         .advice("`duramen cluster health` lists the problems; then repeat the command"))
@@ -237,7 +237,7 @@ impl Run {
         marks
     }
 
-    fn stalled(&self, all: &ReplicaChecks) -> Failure {
+    fn stall_failure(&self, all: &ReplicaChecks) -> Failure {
         let waiting: Vec<_> =
             all.replicas.iter().filter(|one| self.pending.contains_key(&one.group)).collect();
         let name = waiting.first().map_or("", |one| &one.name);
@@ -253,7 +253,7 @@ impl Run {
             ),
             error => error.to_owned(),
         });
-        Failure::new(Class::Temporary, format!("the repair of {name} makes no progress"))
+        Failure::new(FailureClass::Temporary, format!("the repair of {name} makes no progress"))
             .cause(states.collect::<Vec<_>>().join("; "))
             .advice(format!(
                 "`duramen explain partition {name}`; the cluster goes on with the repair, and the same \
@@ -274,7 +274,7 @@ fn is_changing(partition: &[ReplicaCheck], goal: u64) -> bool {
         || partition.iter().max_by_key(|one| one.incarnation).is_some_and(is_copying)
 }
 
-impl Pending {
+impl PendingPartitionRepair {
     fn is_done(&self, partition: &[ReplicaCheck]) -> bool {
         let is_replaced = |one: &ReplicaCheck| self.replaced == Some((one.node, one.incarnation));
         let newest = partition.iter().max_by_key(|one| one.incarnation);

@@ -2,8 +2,8 @@
 
 pub(crate) mod shards;
 
-use crate::support::observer::{asked, connect};
-use crate::support::shape::Shape;
+use crate::support::observer::{await_response, connect};
+use crate::support::shape::OutputFormatArgs;
 use crate::support::table::{align, dash, time, time_ms};
 use crate::{Failure, NodeAddress, block_on};
 use clap::Args;
@@ -23,7 +23,7 @@ pub struct PsArgs {
     #[arg(value_name = "PATH-GLOB")]
     pattern: Option<String>,
     #[command(flatten)]
-    shape: Shape,
+    shape: OutputFormatArgs,
     #[command(flatten)]
     node: NodeAddress,
 }
@@ -33,7 +33,7 @@ pub fn run(args: &PsArgs) -> Result<(), Failure> {
     let pattern = args.pattern.as_deref().unwrap_or_default();
     let tree = block_on(async {
         let mut observer = connect(&args.node).await?;
-        asked(&args.node, observer.tree(pattern)).await
+        await_response(&args.node, observer.tree(pattern)).await
     })?;
     args.shape.print(&tree, as_table)
 }
@@ -66,7 +66,7 @@ fn as_table(tree: &TreeResponse) -> String {
     shards::add_column(&mut rows, &tree.places.iter().collect::<Vec<_>>(), tree);
     text.push_str(&shards::table(tree, None));
     text.push_str(&align(&rows));
-    remarks(&mut text, &tree.places);
+    append_details(&mut text, &tree.places);
     text
 }
 
@@ -102,7 +102,7 @@ fn row(place: &Place, name: String) -> Vec<String> {
         place.refused.to_string(),
         place.per_second.to_string(),
         slowest(place),
-        handling(place),
+        format_current_message(place),
     ]
 }
 
@@ -114,14 +114,14 @@ pub fn slowest(place: &Place) -> String {
 }
 
 /// Formats the message currently being handled, and how long that has taken so far.
-pub fn handling(place: &Place) -> String {
+pub fn format_current_message(place: &Place) -> String {
     place.handling.as_ref().map_or_else(dash, |handling| {
         format!("{} for {}", handling.message, time(handling.for_us.saturating_mul(1000)))
     })
 }
 
 /// Appends the details that go below the table: each actor's resources, its quarantine reason and its last exit.
-pub fn remarks(text: &mut String, places: &[Place]) {
+pub fn append_details(text: &mut String, places: &[Place]) {
     // All actors of a fault domain have the same reason, so show it only for the topmost one.
     let mut listed: Vec<(&str, &str)> = Vec::new();
     for place in places.iter().filter(|place| !place.reason.is_empty()) {

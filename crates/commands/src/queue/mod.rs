@@ -4,9 +4,9 @@
 pub mod namespace;
 mod status;
 
-pub(crate) use status::explained;
+pub(crate) use status::explain_queue;
 
-use crate::support::admin::{About, change_failed, failed, in_time};
+use crate::support::admin::{ClusterCommonArgs, change_failed, admin_failure, with_admin_timeout};
 use crate::support::consent::Consent;
 use crate::{Failure, block_on};
 use clap::Args;
@@ -37,15 +37,15 @@ pub fn queue_path(text: &str) -> Result<QueuePath, String> {
 }
 
 #[derive(Debug, Args)]
-pub struct Stats {
+pub struct QueueStatsArgs {
     /// The namespace.
     namespace: String,
     #[command(flatten)]
-    about: About,
+    about: ClusterCommonArgs,
 }
 
 #[derive(Debug, Args)]
-pub struct Purge {
+pub struct QueuePurgeArgs {
     /// The queue, as NAMESPACE/QUEUE.
     #[arg(value_parser = queue_path)]
     queue: QueuePath,
@@ -53,55 +53,55 @@ pub struct Purge {
     #[arg(short, long)]
     yes: bool,
     #[command(flatten)]
-    about: About,
+    about: ClusterCommonArgs,
 }
 
 #[derive(Debug, Serialize)]
-struct Counted {
+struct AffectedMessageCount {
     messages: u64,
 }
 
 /// Prints the queues of a namespace that are not empty.
-pub fn stats(Stats { namespace, about }: Stats) -> Result<(), Failure> {
+pub fn stats(QueueStatsArgs { namespace, about }: QueueStatsArgs) -> Result<(), Failure> {
     let request = pb::DescribeQueuesRequest { namespace };
-    let stats = ask(&about, async |queue| queue.describe_queues(request.clone()).await)?;
+    let stats = send_idempotent(&about, async |queue| queue.describe_queues(request.clone()).await)?;
     about.shape.print(&stats, status::as_tables)
 }
 
 /// Removes the waiting messages of a queue.
-pub fn purge(Purge { queue, yes, about }: Purge) -> Result<(), Failure> {
+pub fn purge(QueuePurgeArgs { queue, yes, about }: QueuePurgeArgs) -> Result<(), Failure> {
     let QueuePath { namespace, queue } = queue;
     let what = format!("this removes all waiting messages of {namespace}/{queue}");
-    let consent = Consent::to(&what, &queue, yes)?;
+    let consent = Consent::obtain(&what, &queue, yes)?;
     let request = pb::SweepQueueRequest { namespace, queue };
     let done = change(&about, async |queue| queue.purge_queue(request.clone()).await)?;
-    consent.tell(&format!("{} messages were removed", done.messages));
-    counted(&about, done.messages, "removed")
+    consent.print_note(&format!("{} messages were removed", done.messages));
+    print_message_count(&about, done.messages, "removed")
 }
 
 /// Sends an idempotent request, which is safe to retry.
-pub fn ask<T>(
-    about: &About,
+pub fn send_idempotent<T>(
+    about: &ClusterCommonArgs,
     question: impl AsyncFn(&mut Queue) -> Result<T, ClientError>,
 ) -> Result<T, Failure> {
-    block_on(in_time(async { ask_cluster(&about.cluster.connect(None).await?, question).await }))
+    block_on(with_admin_timeout(async { send_idempotent_with(&about.cluster.connect(None).await?, question).await }))
 }
 
 /// Like [`ask`], but uses an existing connection to the cluster.
-pub async fn ask_cluster<T>(
+pub async fn send_idempotent_with<T>(
     cluster: &ClusterClient,
     question: impl AsyncFn(&mut Queue) -> Result<T, ClientError>,
 ) -> Result<T, Failure> {
     let asked = cluster.ask_any(PATIENCE, async |client| question(&mut client.queue()).await);
-    with_queue_advice(async { asked.await.map_err(failed) }).await
+    with_queue_advice(async { asked.await.map_err(admin_failure) }).await
 }
 
 /// Sends a request that is not retried if its outcome is unknown.
 pub fn change<T>(
-    about: &About,
+    about: &ClusterCommonArgs,
     request: impl AsyncFn(&mut Queue) -> Result<T, ClientError>,
 ) -> Result<T, Failure> {
-    block_on(in_time(async { change_in(&about.cluster.connect(None).await?, request).await }))
+    block_on(with_admin_timeout(async { change_in(&about.cluster.connect(None).await?, request).await }))
 }
 
 /// Like [`change`], but uses an existing connection to the cluster.
@@ -117,7 +117,7 @@ pub async fn change_in<T>(
 async fn with_queue_advice<T>(
     response: impl Future<Output = Result<T, Failure>>,
 ) -> Result<T, Failure> {
-    in_time(response).await.map_err(|failure| {
+    with_admin_timeout(response).await.map_err(|failure| {
         if failure.has_reason(DetailedReason::UnknownNamespace) {
             failure.advice("`duramen queue namespace list` shows all")
         } else if failure.is_unknown_method() {
@@ -129,7 +129,7 @@ async fn with_queue_advice<T>(
 }
 
 /// Prints how many messages a command has affected.
-pub fn counted(about: &About, messages: u64, done: &str) -> Result<(), Failure> {
+pub fn print_message_count(about: &ClusterCommonArgs, messages: u64, done: &str) -> Result<(), Failure> {
     let noun = if messages == 1 { "message" } else { "messages" };
-    about.shape.print(&Counted { messages }, |_| format!("{messages} {noun} {done}\n"))
+    about.shape.print(&AffectedMessageCount { messages }, |_| format!("{messages} {noun} {done}\n"))
 }

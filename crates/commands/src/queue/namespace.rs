@@ -1,8 +1,8 @@
 //! `duramen queue namespace`: creates, resizes, lists and deletes the namespaces of the work queue.
 
-use super::{ask, change};
+use super::{send_idempotent, change};
 use crate::Failure;
-use crate::support::admin::About;
+use crate::support::admin::ClusterCommonArgs;
 use crate::support::consent::Consent;
 use crate::support::table::align;
 use clap::{Args, Subcommand};
@@ -12,11 +12,11 @@ use serde::Serialize;
 #[derive(Debug, Args)]
 pub struct NamespaceArgs {
     #[command(subcommand)]
-    action: NamespaceAct,
+    action: NamespaceCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum NamespaceAct {
+enum NamespaceCommand {
     /// Create a namespace; does nothing if there is one of this name.
     Create {
         /// Its name.
@@ -26,7 +26,7 @@ enum NamespaceAct {
         #[arg(value_parser = clap::value_parser!(u32).range(1..))]
         shards: u32,
         #[command(flatten)]
-        about: About,
+        about: ClusterCommonArgs,
     },
     /// Add shards, or drain the last ones: they accept no more messages, and are retired when empty.
     Resize {
@@ -36,12 +36,12 @@ enum NamespaceAct {
         #[arg(long, value_name = "NUMBER")]
         shards: u32,
         #[command(flatten)]
-        about: About,
+        about: ClusterCommonArgs,
     },
     /// List all namespaces.
     List {
         #[command(flatten)]
-        about: About,
+        about: ClusterCommonArgs,
     },
     /// Delete a namespace with all its messages.
     Delete {
@@ -51,41 +51,41 @@ enum NamespaceAct {
         #[arg(short, long)]
         yes: bool,
         #[command(flatten)]
-        about: About,
+        about: ClusterCommonArgs,
     },
 }
 
 #[derive(Debug, Serialize)]
-struct Deleted<'n> {
+struct NamespaceDeleteOutput<'n> {
     deleted: &'n str,
 }
 
 pub fn run(NamespaceArgs { action }: NamespaceArgs) -> Result<(), Failure> {
     match action {
-        NamespaceAct::Create { name, shards, about } => {
+        NamespaceCommand::Create { name, shards, about } => {
             let request = pb::CreateNamespaceRequest { name, shards };
             let made = change(&about, async |queue| queue.create_namespace(request.clone()).await)?;
             about
                 .shape
                 .print(&made, |made| format!("namespace {} has number {}\n", made.name, made.id))
         }
-        NamespaceAct::Resize { name, shards, about } => {
+        NamespaceCommand::Resize { name, shards, about } => {
             let request = pb::ResizeNamespaceRequest { name, shards };
             let now = change(&about, async |queue| queue.resize_namespace(request.clone()).await)?;
             about.shape.print(&now, |now| as_table(std::slice::from_ref(now)))
         }
-        NamespaceAct::Delete { name, yes, about } => {
+        NamespaceCommand::Delete { name, yes, about } => {
             let what = format!("this deletes the namespace {name} with all its messages");
-            let consent = Consent::to(&what, &name, yes)?;
+            let consent = Consent::obtain(&what, &name, yes)?;
             let request = pb::DeleteNamespaceRequest { name: name.clone() };
             change(&about, async |queue| queue.delete_namespace(request.clone()).await)?;
-            consent.tell(&format!("namespace {name} was deleted with all its messages"));
+            consent.print_note(&format!("namespace {name} was deleted with all its messages"));
             about
                 .shape
-                .print(&Deleted { deleted: &name }, |_| format!("namespace {name} is deleted\n"))
+                .print(&NamespaceDeleteOutput { deleted: &name }, |_| format!("namespace {name} is deleted\n"))
         }
-        NamespaceAct::List { about } => {
-            let list = ask(&about, async |queue| {
+        NamespaceCommand::List { about } => {
+            let list = send_idempotent(&about, async |queue| {
                 queue.list_namespaces(pb::ListNamespacesRequest {}).await
             })?;
             about.shape.print(&list, |list| as_table(&list.namespaces))

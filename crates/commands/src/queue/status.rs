@@ -1,9 +1,9 @@
 //! Formats the output of `duramen queue stats` and `duramen explain queue`.
 
-use super::{QueuePath, ask};
-use crate::support::admin::About;
+use super::{QueuePath, send_idempotent};
+use crate::support::admin::ClusterCommonArgs;
 use crate::support::table::{align, dash};
-use crate::{Class, Failure};
+use crate::{FailureClass, Failure};
 use duramen_api::queue::DEAD_SUFFIX;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use std::time::Duration;
@@ -47,11 +47,11 @@ fn as_table(stats: &pb::DescribeQueuesResponse) -> String {
 }
 
 /// Explains from a queue's statistics why its workers receive no messages.
-pub fn explained(path: &str, about: &About) -> Result<pb::Explanation, Failure> {
+pub fn explain_queue(path: &str, about: &ClusterCommonArgs) -> Result<pb::Explanation, Failure> {
     let QueuePath { namespace, queue } =
-        super::queue_path(path).map_err(|error| Failure::new(Class::BadInput, error))?;
+        super::queue_path(path).map_err(|error| Failure::new(FailureClass::BadInput, error))?;
     let request = pb::DescribeQueuesRequest { namespace };
-    let stats = ask(about, async |queue| queue.describe_queues(request.clone()).await)?;
+    let stats = send_idempotent(about, async |queue| queue.describe_queues(request.clone()).await)?;
     let status = |name: &str| {
         stats.queues.iter().find(|status| status.queue == name).cloned().unwrap_or_default()
     };

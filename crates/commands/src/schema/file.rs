@@ -1,7 +1,7 @@
 //! Reads a schema from a file, together with its references.
 
 use crate::support::path::path_text;
-use crate::{Class, Failure};
+use crate::{FailureClass, Failure};
 use clap::{Args, ValueEnum};
 use duramen_model::text_of;
 use duramen_schemas::limits::SCHEMA_BYTES_MAX;
@@ -10,7 +10,7 @@ use serde_json::Value;
 use std::io::{self, Read};
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
-enum Kind {
+enum SchemaFormatArg {
     Avro,
     Protobuf,
     /// JSON Schema
@@ -24,7 +24,7 @@ pub struct SchemaFile {
     file: String,
     /// Its format [default: found from its name and content].
     #[arg(long = "type", value_name = "FORMAT", ignore_case = true)]
-    kind: Option<Kind>,
+    kind: Option<SchemaFormatArg>,
     /// A schema that it uses. NAME is the imported file, the type's full name, or the target of $ref. Without
     /// a version it is the subject's latest. Can be repeated.
     #[arg(long = "reference", value_name = "NAME=SUBJECT[:VERSION]", value_parser = reference)]
@@ -58,17 +58,17 @@ impl SchemaFile {
             read().map_err(|error| Failure::io(format!("cannot read {}", self.file), &error))?;
         if text.len() > SCHEMA_BYTES_MAX {
             return Err(Failure::new(
-                Class::BadInput,
+                FailureClass::BadInput,
                 format!("a schema has at most {SCHEMA_BYTES_MAX} bytes"),
             )
             .advice("move some of its types into schemas of their own, and refer to these"));
         }
         let format = match self.kind {
-            Some(Kind::Avro) => Format::Avro,
-            Some(Kind::Protobuf) => Format::Protobuf,
-            Some(Kind::Json) => Format::Json,
+            Some(SchemaFormatArg::Avro) => Format::Avro,
+            Some(SchemaFormatArg::Protobuf) => Format::Protobuf,
+            Some(SchemaFormatArg::Json) => Format::Json,
             None => format_of(&self.file, &text).ok_or_else(|| {
-                Failure::new(Class::BadInput, format!("{} could be Avro or JSON Schema", self.file))
+                Failure::new(FailureClass::BadInput, format!("{} could be Avro or JSON Schema", self.file))
                     .advice("add --type avro or --type json")
             })?,
         };

@@ -5,14 +5,14 @@ mod import;
 mod registry;
 mod retry;
 
-pub use registry::{Registry, RegistryArgs};
+pub use registry::{RegistryClient, RegistryArgs};
 
 use crate::support::consent::Consent;
 use crate::support::path::path;
-use crate::support::shape::Shape;
+use crate::support::shape::OutputFormatArgs;
 use crate::support::stdout;
 use crate::support::table::align;
-use crate::{Class, ClusterAddress, Failure};
+use crate::{FailureClass, ClusterAddress, Failure};
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
 use duramen_model::escape::one_line;
@@ -30,29 +30,29 @@ use std::path::PathBuf;
 #[derive(Debug, Args)]
 pub struct SchemaArgs {
     #[command(subcommand)]
-    verb: Verb,
+    verb: SchemaCommand,
 }
 
 #[derive(Debug, Args)]
-struct About {
+struct SchemaCommonArgs {
     #[command(flatten)]
-    shape: Shape,
+    shape: OutputFormatArgs,
     #[command(flatten)]
     cluster: ClusterAddress,
 }
 
 #[derive(Debug, Subcommand)]
-enum Verb {
+enum SchemaCommand {
     /// List the subjects, each with its latest version.
     List {
         /// Also those that are deleted, but not permanently.
         #[arg(long)]
         deleted: bool,
         #[command(flatten)]
-        about: About,
+        about: SchemaCommonArgs,
     },
     /// Show a version of a subject, or the schema with an id.
-    Show(Show),
+    Show(SchemaShowArgs),
     /// Register a schema as the next version of a subject, unless the subject has it already.
     Add {
         /// The subject; TOPIC-value for the values of a topic, TOPIC-key for its keys.
@@ -61,7 +61,7 @@ enum Verb {
         #[command(flatten)]
         file: SchemaFile,
         #[command(flatten)]
-        about: About,
+        about: SchemaCommonArgs,
     },
     /// Check that a schema could be added. If it is not compatible, name the fields and exit with 1.
     Check {
@@ -71,7 +71,7 @@ enum Verb {
         #[command(flatten)]
         file: SchemaFile,
         #[command(flatten)]
-        about: About,
+        about: SchemaCommonArgs,
     },
     /// Show or set how a new version must fit the earlier ones.
     Level {
@@ -82,10 +82,10 @@ enum Verb {
         #[arg(long, value_name = "LEVEL")]
         set: Option<String>,
         #[command(flatten)]
-        about: About,
+        about: SchemaCommonArgs,
     },
     /// Delete a subject, or one version. Its records can still be decoded, unless --permanent is given.
-    Delete(Delete),
+    Delete(SchemaDeleteArgs),
     /// Copy all subjects of another registry, with their ids and levels. Repeat it to copy what is new.
     Import {
         /// The other registry. Its USER:PASSWORD is in DURAMEN_REGISTRY_AUTH, or in the URL.
@@ -95,12 +95,12 @@ enum Verb {
         #[arg(long, value_name = "FILE", value_parser = path())]
         from_ca: Option<PathBuf>,
         #[command(flatten)]
-        about: About,
+        about: SchemaCommonArgs,
     },
 }
 
 #[derive(Debug, Args)]
-struct Show {
+struct SchemaShowArgs {
     /// The subject.
     #[arg(required_unless_present = "id")]
     #[arg(value_parser = NonEmptyStringValueParser::new())]
@@ -115,11 +115,11 @@ struct Show {
     #[arg(long, conflicts_with_all = ["json", "table"])]
     raw: bool,
     #[command(flatten)]
-    about: About,
+    about: SchemaCommonArgs,
 }
 
 #[derive(Debug, Args)]
-struct Delete {
+struct SchemaDeleteArgs {
     /// The subject.
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     subject: String,
@@ -133,34 +133,34 @@ struct Delete {
     #[arg(long)]
     yes: bool,
     #[command(flatten)]
-    about: About,
+    about: SchemaCommonArgs,
 }
 
-impl About {
-    fn registry(&self) -> Result<Registry, Failure> {
-        Registry::of_cluster(&self.cluster)
+impl SchemaCommonArgs {
+    fn registry(&self) -> Result<RegistryClient, Failure> {
+        RegistryClient::of_cluster(&self.cluster)
     }
 }
 
 /// Runs the subcommand.
 pub fn run(args: SchemaArgs) -> Result<(), Failure> {
     match args.verb {
-        Verb::List { deleted, about } => list(deleted, &about),
-        Verb::Show(args) => show(&args),
-        Verb::Add { subject, file, about } => {
+        SchemaCommand::List { deleted, about } => list(deleted, &about),
+        SchemaCommand::Show(args) => show(&args),
+        SchemaCommand::Add { subject, file, about } => {
             let (target, schema) =
                 (format!("/subjects/{}/versions", escaped(&subject)), json!(file.read()?));
-            let mut added: Value = about.registry()?.ask(Method::POST, &target, &schema)?;
+            let mut added: Value = about.registry()?.send_or_fail(Method::POST, &target, &schema)?;
             added["subject"] = subject.as_str().into();
             about.shape.print(&added, |it| {
                 format!("version {} of {subject} has the id {}\n", it["version"], it["id"])
             })
         }
-        Verb::Check { subject, file, about } => check(&subject, &file.read()?, &about),
-        Verb::Level { subject, set, about } => {
+        SchemaCommand::Check { subject, file, about } => check(&subject, &file.read()?, &about),
+        SchemaCommand::Level { subject, set, about } => {
             let target = format!("/config/{}", escaped(subject.as_deref().unwrap_or_default()));
             let level = match set {
-                Some(level) => about.registry()?.ask::<Value>(
+                Some(level) => about.registry()?.send_or_fail::<Value>(
                     Method::PUT,
                     &target,
                     &json!({"compatibility": level}),
@@ -175,9 +175,9 @@ pub fn run(args: SchemaArgs) -> Result<(), Failure> {
                 .shape
                 .print(&json!({"compatibilityLevel": level}), |_| format!("{}\n", cell(&level)))
         }
-        Verb::Delete(args) => delete(&args),
-        Verb::Import { from, from_ca, about } => {
-            let source = Registry::at(&from, from_ca.as_deref())?.retrying(RetryLimits::IMPORT);
+        SchemaCommand::Delete(args) => delete(&args),
+        SchemaCommand::Import { from, from_ca, about } => {
+            let source = RegistryClient::at(&from, from_ca.as_deref())?.with_retry_limits(RetryLimits::IMPORT);
             let imported = import::run(&source, &about.registry()?)?;
             about.shape.print(&imported, |it| {
                 format!("imported {} subjects with {} versions\n", it.subjects, it.versions)
@@ -190,7 +190,7 @@ fn cell(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }
 
-fn list(with_deleted: bool, about: &About) -> Result<(), Failure> {
+fn list(with_deleted: bool, about: &SchemaCommonArgs) -> Result<(), Failure> {
     let subjects: Vec<Value> =
         about.registry()?.get(&format!("/v1/schemas?deleted={with_deleted}"))?;
     about.shape.print(&json!({"subjects": subjects}), |_| {
@@ -207,7 +207,7 @@ fn list(with_deleted: bool, about: &About) -> Result<(), Failure> {
     })
 }
 
-fn show(Show { subject, version, id, raw, about }: &Show) -> Result<(), Failure> {
+fn show(SchemaShowArgs { subject, version, id, raw, about }: &SchemaShowArgs) -> Result<(), Failure> {
     let registry = about.registry()?;
     let (shown, head, definition) = if let Some(id) = id {
         let definition: Definition = registry.get(&format!("/schemas/ids/{id}"))?;
@@ -275,10 +275,10 @@ fn indented(json: &str) -> String {
     text
 }
 
-fn check(subject: &str, definition: &Definition, about: &About) -> Result<(), Failure> {
+fn check(subject: &str, definition: &Definition, about: &SchemaCommonArgs) -> Result<(), Failure> {
     let target = format!("/compatibility/subjects/{}/versions?verbose=true", escaped(subject));
     let registry = about.registry()?;
-    let verdict: Value = registry.ask(Method::POST, &target, &json!(definition))?;
+    let verdict: Value = registry.send_or_fail(Method::POST, &target, &json!(definition))?;
     if verdict["is_compatible"] == true {
         // Warn about an unknown subject. Otherwise a CI pipeline with a misspelt subject would always pass unnoticed.
         let versions = registry.send::<Value>(
@@ -300,7 +300,7 @@ fn check(subject: &str, definition: &Definition, about: &About) -> Result<(), Fa
     Err(failure.cause(reasons.join("\n")))
 }
 
-fn delete(Delete { subject, version, permanent, yes, about }: &Delete) -> Result<(), Failure> {
+fn delete(SchemaDeleteArgs { subject, version, permanent, yes, about }: &SchemaDeleteArgs) -> Result<(), Failure> {
     let (what, path) = match version {
         Some(number) => (
             format!("version {number} of {subject}"),
@@ -309,19 +309,19 @@ fn delete(Delete { subject, version, permanent, yes, about }: &Delete) -> Result
         None => (format!("the subject {subject}"), format!("/subjects/{}", escaped(subject))),
     };
     let consequence = format!("records that need {what} can then no longer be decoded");
-    let consent = Consent::to(&consequence, subject, *yes || !permanent)?;
+    let consent = Consent::obtain(&consequence, subject, *yes || !permanent)?;
     let registry = about.registry()?;
     let deleted: Value = match registry.send(Method::DELETE, &path, &Value::Null)? {
         Ok(_) | Err(Rejection { code: 40404 | 40406, .. }) if *permanent => {
-            registry.ask(Method::DELETE, &format!("{path}?permanent=true"), &Value::Null)?
+            registry.send_or_fail(Method::DELETE, &format!("{path}?permanent=true"), &Value::Null)?
         }
         Err(Rejection { code: 40404 | 40406, .. }) => {
-            return Err(Failure::new(Class::BadInput, format!("{what} is deleted already"))
+            return Err(Failure::new(FailureClass::BadInput, format!("{what} is deleted already"))
                 .advice("--permanent also forgets its schemas"));
         }
         answer => answer?,
     };
-    consent.tell(&format!("{what} is deleted permanently"));
+    consent.print_note(&format!("{what} is deleted permanently"));
     let versions = if deleted.is_array() { deleted } else { json!([deleted]) };
     let answer = json!({"subject": subject, "versions": versions, "permanent": permanent});
     about.shape.print(&answer, |_| format!("deleted {what}\n"))

@@ -2,7 +2,7 @@
 
 use super::retry::{RetryLimits, is_retriable, retry_after};
 use crate::support::path::path;
-use crate::{Class, ClusterAddress, Failure};
+use crate::{FailureClass, ClusterAddress, Failure};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -54,13 +54,13 @@ impl RegistryArgs {
         cluster: &ClusterAddress,
         is_needed: bool,
         flag: &str,
-    ) -> Result<Option<Registry>, Failure> {
+    ) -> Result<Option<RegistryClient>, Failure> {
         match (&self.registry, is_needed) {
             (None, false) => Ok(None),
-            (None, true) => Registry::of_cluster(cluster).map(Some),
-            (Some(url), true) => Registry::at(url, self.registry_ca.as_deref()).map(Some),
+            (None, true) => RegistryClient::of_cluster(cluster).map(Some),
+            (Some(url), true) => RegistryClient::at(url, self.registry_ca.as_deref()).map(Some),
             (Some(_), false) => {
-                Err(Failure::new(Class::BadInput, format!("--registry applies only to {flag}"))
+                Err(Failure::new(FailureClass::BadInput, format!("--registry applies only to {flag}"))
                     .advice(format!("add {flag}")))
             }
         }
@@ -73,7 +73,7 @@ enum Transport {
 }
 
 /// A blocking registry client. It has its own runtime, so it must not be called from asynchronous code.
-pub struct Registry {
+pub struct RegistryClient {
     transport: Transport,
     /// The runtime, which is `None` only during `drop`.
     runtime: Option<Runtime>,
@@ -100,7 +100,7 @@ pub struct Rejection {
 
 /// A version of a subject.
 #[derive(Debug, Deserialize, serde::Serialize)]
-pub struct Versioned {
+pub struct FetchedSchemaVersion {
     pub subject: String,
     pub version: i32,
     pub id: u32,
@@ -119,25 +119,25 @@ impl From<Rejection> for Failure {
     fn from(Rejection { code, message }: Rejection) -> Self {
         let failure = |class| Self::new(class, &message);
         match if code < 1_000 { code } else { code / 100 } {
-            401 | 403 => failure(Class::Permission)
+            401 | 403 => failure(FailureClass::Permission)
                 .advice(format!("give the registry's USER:PASSWORD in {AUTH_VARIABLE}")),
-            404 => failure(Class::BadInput).advice("`duramen schema list` shows the subjects"),
-            409 => failure(Class::Runtime).advice(
+            404 => failure(FailureClass::BadInput).advice("`duramen schema list` shows the subjects"),
+            409 => failure(FailureClass::Runtime).advice(
                 "change the schema, or the level with `duramen schema level SUBJECT --set LEVEL`",
             ),
-            408 | 429 | 500.. => failure(Class::Temporary),
-            _ => failure(Class::BadInput),
+            408 | 429 | 500.. => failure(FailureClass::Temporary),
+            _ => failure(FailureClass::BadInput),
         }
     }
 }
 
 impl From<duramen_schemas::Error> for Failure {
     fn from(error: duramen_schemas::Error) -> Self {
-        Self::new(Class::BadInput, "the schema cannot be used").cause(error.to_string())
+        Self::new(FailureClass::BadInput, "the schema cannot be used").cause(error.to_string())
     }
 }
 
-impl Registry {
+impl RegistryClient {
     fn new(transport: Transport) -> Result<Self, Failure> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(|error| Failure::io("cannot start the runtime", &error))?;
@@ -151,7 +151,7 @@ impl Registry {
     }
 
     /// Sets the limits for retrying reads from another registry.
-    pub(super) fn retrying(mut self, limits: RetryLimits) -> Self {
+    pub(super) fn with_retry_limits(mut self, limits: RetryLimits) -> Self {
         self.retry_limits = limits;
         self
     }
@@ -165,7 +165,7 @@ impl Registry {
     /// Creates a client of the registry at `url`. Errors never include the URL's password.
     pub fn at(url: &str, ca: Option<&Path>) -> Result<Self, Failure> {
         let wrong = || {
-            Failure::new(Class::BadInput, "the registry's URL is not valid")
+            Failure::new(FailureClass::BadInput, "the registry's URL is not valid")
                 .advice("write it as https://HOST:PORT")
         };
         let (scheme, rest) = url
@@ -195,7 +195,7 @@ impl Registry {
         target: &str,
         body: &Value,
     ) -> Result<Result<T, Rejection>, Failure> {
-        self.exchange(method, target, body)?.parse()
+        self.send_with_retries(method, target, body)?.parse()
     }
 
     /// Sends a GET request. Returns `None` if the registry does not have the resource.
@@ -214,7 +214,7 @@ impl Registry {
         &self,
         target: &str,
     ) -> Result<Option<T>, Failure> {
-        let response = self.exchange(Method::GET, target, &Value::Null)?;
+        let response = self.send_with_retries(Method::GET, target, &Value::Null)?;
         if matches!(response.status, 400 | 404 | 405 | 422 | 501) {
             return Ok(None);
         }
@@ -223,7 +223,7 @@ impl Registry {
 
     /// Sends a request. Reads from another registry are retried after temporary failures. The cluster's client has its
     /// own retries.
-    fn exchange(&self, method: Method, target: &str, body: &Value) -> Result<Response, Failure> {
+    fn send_with_retries(&self, method: Method, target: &str, body: &Value) -> Result<Response, Failure> {
         let body = if body.is_null() { Bytes::new() } else { body.to_string().into() };
         let may_repeat = method == Method::GET && matches!(self.transport, Transport::Http { .. });
         let attempts = async {
@@ -265,7 +265,7 @@ impl Registry {
     ) -> Result<Response, Failure> {
         let silent = |_| {
             let error = format!("the schema registry has not answered within {ANSWER_MAX:?}");
-            Failure::new(Class::Temporary, error)
+            Failure::new(FailureClass::Temporary, error)
         };
         let sent = timeout(ANSWER_MAX, self.transport.send(method, target, body));
         let response = sent.await.map_err(silent)??;
@@ -273,7 +273,7 @@ impl Registry {
         Ok(response)
     }
 
-    pub fn ask<T: DeserializeOwned>(
+    pub fn send_or_fail<T: DeserializeOwned>(
         &self,
         method: Method,
         target: &str,
@@ -283,7 +283,7 @@ impl Registry {
     }
 
     pub fn get<T: DeserializeOwned>(&self, target: &str) -> Result<T, Failure> {
-        self.ask(Method::GET, target, &Value::Null)
+        self.send_or_fail(Method::GET, target, &Value::Null)
     }
 
     /// Fetches a version of a subject. `version` is a number or `latest`.
@@ -292,7 +292,7 @@ impl Registry {
         subject: &str,
         version: &str,
         with_deleted: bool,
-    ) -> Result<Versioned, Failure> {
+    ) -> Result<FetchedSchemaVersion, Failure> {
         self.get(&format!(
             "/subjects/{}/versions/{version}?deleted={with_deleted}",
             escaped(subject)
@@ -320,7 +320,7 @@ impl Registry {
     /// Returns whether a Protobuf schema's id may have been given to clients that count message indexes differently.
     pub fn has_ambiguous_indexes(&self, id: u32) -> Result<bool, Failure> {
         let target = format!("/schemas/ids/{id}?checkIndexes=true");
-        let response = self.exchange(Method::GET, &target, &Value::Null)?;
+        let response = self.send_with_retries(Method::GET, &target, &Value::Null)?;
         match response.status {
             // The releases of duramen that gave out ambiguous ids reject the parameter with this status.
             422 => Ok(true),
@@ -343,7 +343,7 @@ impl Response {
                 Ok(Err(Rejection { code: status, message: format!("HTTP status {status}") }))
             }
             _ => Err(Failure::new(
-                Class::Unavailable,
+                FailureClass::Unavailable,
                 format!("the answer (HTTP status {status}) is not that of a schema registry"),
             )
             .cause(error.to_string())),
@@ -351,7 +351,7 @@ impl Response {
     }
 }
 
-impl Drop for Registry {
+impl Drop for RegistryClient {
     /// Shuts the runtime down in the background, because dropping it would block, which is not allowed in asynchronous
     /// code.
     fn drop(&mut self) {
@@ -374,7 +374,7 @@ impl Transport {
                         .await
                         .map_err(crate::support::admin::change_failed)?
                 } else {
-                    cluster.ask_any(PATIENCE, send).await.map_err(crate::support::admin::failed)?
+                    cluster.ask_any(PATIENCE, send).await.map_err(crate::support::admin::admin_failure)?
                 };
                 Ok(Response { status: answer.status, retry_after: None, body: answer.body })
             }
@@ -382,7 +382,7 @@ impl Transport {
                 let unreachable = |cause: String| {
                     let host = origin.address().authority().map_or("", |it| it.as_str());
                     Failure::new(
-                        Class::Unavailable,
+                        FailureClass::Unavailable,
                         format!("the schema registry at {host} cannot be reached"),
                     )
                     .cause(cause)

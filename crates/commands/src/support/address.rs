@@ -1,7 +1,7 @@
 //! Locates the node, the cluster or the data directory that a command operates on.
 
 use super::{misdirected, path, secure};
-use crate::{Class, Failure};
+use crate::{FailureClass, Failure};
 use clap::Args;
 use duramen_client::{
     BreakerListener, Client, ClientOptions, ClusterClient, ClusterOptions, Observer,
@@ -90,7 +90,7 @@ impl NodeAddress {
         let mut addresses = addresses(&self.addr).into_iter().peekable();
         while let Some(address) = addresses.next() {
             match Client::connect(&address, options.clone()).await {
-                Ok(client) if addresses.peek().is_some() && is_silent(&client).await => {
+                Ok(client) if addresses.peek().is_some() && is_unresponsive(&client).await => {
                     eprintln!("note: {address} does not answer; trying the next address");
                 }
                 Ok(client) => {
@@ -131,7 +131,7 @@ impl NodeAddress {
         }
         let error =
             format!("{} nodes are given, but this command changes only one", addresses.len());
-        Err(Failure::new(Class::BadInput, error).cause(addresses.join(", ")).advice(format!(
+        Err(Failure::new(FailureClass::BadInput, error).cause(addresses.join(", ")).advice(format!(
             "name one of them, for example --addr {}; `duramen cluster status` lists all nodes",
             addresses[0]
         )))
@@ -143,7 +143,7 @@ impl NodeAddress {
 ///
 /// The probe uses the health service, because a node that is starting or cut off from its cluster makes other requests
 /// wait.
-async fn is_silent(client: &Client) -> bool {
+async fn is_unresponsive(client: &Client) -> bool {
     const PROBE_MAX: Duration = Duration::from_millis(1500);
     tokio::time::timeout(PROBE_MAX, client.is_ready()).await.is_err()
 }
@@ -195,7 +195,7 @@ impl ClusterAddress {
     }
 
     /// Asks the nodes to record the appends of this command in their audit logs.
-    pub fn ask_for_audit(&mut self) {
+    pub fn request_audit(&mut self) {
         self.secure.is_audited = true;
     }
 

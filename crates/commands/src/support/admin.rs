@@ -3,9 +3,9 @@
 //! These commands print tables on a terminal, and otherwise JSON with the field names of
 //! `proto/duramen/v1/admin.proto`.
 
-use super::names::Names;
-use super::shape::Shape;
-use crate::{Class, ClusterAddress, Failure, block_on};
+use super::names::NodeNameMap;
+use super::shape::OutputFormatArgs;
+use crate::{FailureClass, ClusterAddress, Failure, block_on};
 use clap::Args;
 use duramen_client::{Admin, ClientError, ClusterClient};
 use duramen_guards::RetryPolicy;
@@ -18,41 +18,41 @@ const ANSWER_MAX: Duration = Duration::from_secs(30);
 
 /// What these commands take beside what they are about.
 #[derive(Debug, Args)]
-pub struct About {
+pub struct ClusterCommonArgs {
     #[command(flatten)]
-    pub shape: Shape,
+    pub shape: OutputFormatArgs,
     #[command(flatten)]
     pub cluster: ClusterAddress,
 }
 
-impl About {
+impl ClusterCommonArgs {
     /// Sends one request to any node, and blocks until the response arrives or the request times out.
-    pub(crate) fn ask<T>(
+    pub(crate) fn request_blocking<T>(
         &self,
         question: impl AsyncFnOnce(&mut Admin) -> Result<T, ClientError>,
     ) -> Result<T, Failure> {
-        block_on(self.asked(question))
+        block_on(self.request_admin(question))
     }
 
     /// Like `ask`, but also returns the node names, for a response that contains node ids.
-    pub(crate) fn ask_named<T>(
+    pub(crate) fn request_blocking_with_names<T>(
         &self,
         question: impl AsyncFnOnce(&mut Admin) -> Result<T, ClientError>,
-    ) -> Result<(T, Names), Failure> {
-        block_on(self.asked_of_cluster(async |cluster| {
-            Ok((question(&mut cluster.admin().await?).await?, Names::of(cluster)))
+    ) -> Result<(T, NodeNameMap), Failure> {
+        block_on(self.request_cluster(async |cluster| {
+            Ok((question(&mut cluster.admin().await?).await?, NodeNameMap::of(cluster)))
         }))
     }
 
-    pub(crate) async fn asked<T>(
+    pub(crate) async fn request_admin<T>(
         &self,
         question: impl AsyncFnOnce(&mut Admin) -> Result<T, ClientError>,
     ) -> Result<T, Failure> {
-        self.asked_of_cluster(async |cluster| question(&mut cluster.admin().await?).await).await
+        self.request_cluster(async |cluster| question(&mut cluster.admin().await?).await).await
     }
 
     /// Like `asked`, but passes the cluster client, for requests that only certain nodes can serve.
-    pub(crate) async fn asked_of_cluster<T>(
+    pub(crate) async fn request_cluster<T>(
         &self,
         question: impl AsyncFnOnce(&ClusterClient) -> Result<T, ClientError>,
     ) -> Result<T, Failure> {
@@ -62,17 +62,17 @@ impl About {
             let cluster = self.cluster.connect(None).await?;
             question(&cluster).await.map_err(change_failed)
         };
-        in_time(asked).await
+        with_admin_timeout(asked).await
     }
 }
 
 /// Applies the timeout for administrative requests to a future.
-pub(crate) async fn in_time<T>(
+pub(crate) async fn with_admin_timeout<T>(
     asked: impl Future<Output = Result<T, Failure>>,
 ) -> Result<T, Failure> {
     tokio::time::timeout(ANSWER_MAX, asked).await.unwrap_or_else(|_| {
         let error = format!("no answer within {} s", ANSWER_MAX.as_secs());
-        Err(Failure::new(Class::Temporary, error)
+        Err(Failure::new(FailureClass::Temporary, error)
             .cause("it is not known whether the request was carried out")
             .advice("`duramen cluster health` lists the problems"))
     })
@@ -80,23 +80,23 @@ pub(crate) async fn in_time<T>(
 
 /// Converts a client error to a failure, with advice for administrative commands rather than for those that produce or
 /// consume records.
-pub fn failed(error: ClientError) -> Failure {
+pub fn admin_failure(error: ClientError) -> Failure {
     let code = error.code();
     let failure = Failure::from(error);
     match code {
         Some(Code::NotFound) => {
             failure.advice("`duramen topic list` and `duramen node list` show all topics and nodes")
         }
-        Some(Code::AlreadyExists) => Failure { class: Class::BadInput, ..failure }
+        Some(Code::AlreadyExists) => Failure { class: FailureClass::BadInput, ..failure }
             .advice("`duramen topic describe NAME` shows it, `duramen topic alter` changes it"),
         Some(Code::InvalidArgument) => failure.advice("see also --help"),
         Some(Code::FailedPrecondition) => {
             failure.advice("`duramen cluster status` shows the reason")
         }
-        Some(Code::Unimplemented) => Failure { class: Class::Unavailable, ..failure }
+        Some(Code::Unimplemented) => Failure { class: FailureClass::Unavailable, ..failure }
             .advice("compare `duramen version` here and on the node"),
         Some(Code::Unavailable | Code::DeadlineExceeded | Code::Aborted) => {
-            Failure { class: Class::Temporary, ..failure }
+            Failure { class: FailureClass::Temporary, ..failure }
                 .advice("retry a little later; `duramen cluster health` shows the reason")
         }
         _ => failure,
@@ -111,7 +111,7 @@ pub fn change_failed(error: ClientError) -> Failure {
         ClientError::Lost { .. } => error.turned_away().is_none(),
         _ => false,
     };
-    let failure = failed(error);
+    let failure = admin_failure(error);
     if !is_interrupted {
         return failure;
     }

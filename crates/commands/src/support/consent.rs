@@ -1,6 +1,6 @@
 //! Asks for confirmation before an action that cannot be undone.
 
-use crate::{Class, Failure};
+use crate::{FailureClass, Failure};
 use duramen_model::escape::one_line;
 use std::io::{IsTerminal, Write};
 
@@ -29,7 +29,7 @@ impl Consent {
     }
 
     /// Obtains consent to remove something. Prompts unless `is_sure` is set or standard input is not a terminal.
-    pub fn to(what: &str, name: &str, is_sure: bool) -> Result<Self, Failure> {
+    pub fn obtain(what: &str, name: &str, is_sure: bool) -> Result<Self, Failure> {
         Self::without_asking(is_sure).map_or_else(|| Self::ask(what, name), Ok)
     }
 
@@ -50,12 +50,12 @@ impl Consent {
         if typed.trim() == name {
             return Ok(Self::Given);
         }
-        Err(Failure::new(Class::BadInput, "nothing was done: the name was not typed")
+        Err(Failure::new(FailureClass::BadInput, "nothing was done: the name was not typed")
             .advice("repeat the command, or give --yes to skip this question"))
     }
 
     /// Prints a note about the completed action if it ran without confirmation.
-    pub fn tell(self, done: &str) {
+    pub fn print_note(self, done: &str) {
         if let Some(note) = self.note(done) {
             eprintln!("{note}");
         }
@@ -82,7 +82,7 @@ mod tests {
         assert_eq!(Consent::of_typed("orders\n", "orders"), Ok(Consent::Given));
         for typed in ["", "\n", "order", "y\n"] {
             let failure = Consent::of_typed(typed, "orders").unwrap_err();
-            assert_eq!(failure.class, Class::BadInput);
+            assert_eq!(failure.class, FailureClass::BadInput);
         }
     }
 

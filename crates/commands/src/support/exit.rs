@@ -14,7 +14,7 @@ use tonic::Code;
 
 /// The class of a failure, which determines the exit code. Success is 0, and clap exits with 2 on a usage error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Class {
+pub enum FailureClass {
     /// 1: a general failure at run time.
     Runtime,
     /// 64: the input is invalid.
@@ -39,7 +39,7 @@ pub enum Class {
     Signal(StopSignal),
 }
 
-impl Class {
+impl FailureClass {
     /// Returns the exit code.
     pub const fn code(self) -> u8 {
         match self {
@@ -62,7 +62,7 @@ impl Class {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Failure {
     /// The class, which determines the exit code.
-    pub class: Class,
+    pub class: FailureClass,
     /// A description of what went wrong.
     pub error: String,
     /// The underlying cause, if it is known.
@@ -75,7 +75,7 @@ pub struct Failure {
 
 impl Failure {
     /// Creates a failure without a cause or advice.
-    pub fn new(class: Class, error: impl Into<String>) -> Self {
+    pub fn new(class: FailureClass, error: impl Into<String>) -> Self {
         Self { class, error: error.into(), cause: None, advice: None, refusal: None }
     }
 
@@ -107,10 +107,10 @@ impl Failure {
         let class = match error.kind() {
             // The user named the wrong file: it does not exist, is a directory, or is not text.
             io::ErrorKind::NotFound | io::ErrorKind::IsADirectory | io::ErrorKind::InvalidData => {
-                Class::BadInput
+                FailureClass::BadInput
             }
-            io::ErrorKind::PermissionDenied => Class::Permission,
-            _ => Class::Io,
+            io::ErrorKind::PermissionDenied => FailureClass::Permission,
+            _ => FailureClass::Io,
         };
         Self::new(class, what).cause(error.to_string())
     }
@@ -157,7 +157,7 @@ impl From<SettingsError> for Failure {
         } else {
             "`duramen config sample` shows every setting with its limits and default"
         };
-        Self::new(Class::Config, "the configuration is not valid")
+        Self::new(FailureClass::Config, "the configuration is not valid")
             .cause(error.to_string())
             .advice(advice)
     }
@@ -170,14 +170,14 @@ impl From<DataDirError> for Failure {
             | DataDirError::NotADirectory { .. }
             | DataDirError::Link { .. }
             | DataDirError::Foreign { .. }
-            | DataDirError::NotWritable { .. } => Class::CannotCreate,
+            | DataDirError::NotWritable { .. } => FailureClass::CannotCreate,
             DataDirError::TooNew { .. }
             | DataDirError::OtherCluster { .. }
             | DataDirError::OfAMirror { .. }
-            | DataDirError::OfANode { .. } => Class::Config,
-            DataDirError::Permission { .. } => Class::Permission,
+            | DataDirError::OfANode { .. } => FailureClass::Config,
+            DataDirError::Permission { .. } => FailureClass::Permission,
             DataDirError::Damaged { .. } | DataDirError::Wiped { .. } | DataDirError::Io { .. } => {
-                Class::Io
+                FailureClass::Io
             }
         };
         let advice = error.advice();
@@ -189,9 +189,9 @@ impl From<TlsError> for Failure {
     fn from(error: TlsError) -> Self {
         let class = match &error {
             TlsError::Read { source, .. } if source.kind() == io::ErrorKind::PermissionDenied => {
-                Class::Permission
+                FailureClass::Permission
             }
-            TlsError::Read { .. } | TlsError::Content { .. } => Class::Config,
+            TlsError::Read { .. } | TlsError::Content { .. } => FailureClass::Config,
         };
         Self::new(class, format!("certificates cannot be used: {error}")).advice(
             "check them with `duramen tls verify DIR`; create new ones with `duramen tls init`",
@@ -205,31 +205,31 @@ impl From<ClientError> for Failure {
         match &error {
             _ if let Some(failure) = misdirected::http_port_within_tls(&error) => failure,
             ClientError::Address { .. } => {
-                failure(Class::BadInput).advice("give the node's address as --addr HOST:PORT")
+                failure(FailureClass::BadInput).advice("give the node's address as --addr HOST:PORT")
             }
-            _ if let Some(turned_away) = error.turned_away() => failure(Class::Unavailable)
+            _ if let Some(turned_away) = error.turned_away() => failure(FailureClass::Unavailable)
                 .cause(turned_away.to_string())
-                .advice(way_in(&turned_away)),
-            ClientError::Unavailable { .. } => failure(Class::Unavailable).advice(
+                .advice(tls_advice(&turned_away)),
+            ClientError::Unavailable { .. } => failure(FailureClass::Unavailable).advice(
                 "start a node with `duramen`, or give another address with --addr HOST:PORT",
             ),
-            ClientError::Lost { .. } => failure(Class::Unavailable)
+            ClientError::Lost { .. } => failure(FailureClass::Unavailable)
                 .advice("check whether the node still runs; its log shows rejected clients"),
-            ClientError::Deadline { definite: true, .. } => failure(Class::Temporary)
+            ClientError::Deadline { definite: true, .. } => failure(FailureClass::Temporary)
                 .advice("`duramen cluster health` lists the problems; retry when they are solved"),
             ClientError::Deadline { .. } => {
-                failure(Class::Unavailable).advice("`duramen cluster health` lists the problems")
+                failure(FailureClass::Unavailable).advice("`duramen cluster health` lists the problems")
             }
             ClientError::Protocol { .. } => {
-                failure(Class::Runtime).advice("compare `duramen version` here and on the node")
+                failure(FailureClass::Runtime).advice("compare `duramen version` here and on the node")
             }
-            ClientError::Refused(refusal) => refused(refusal),
+            ClientError::Refused(refusal) => rejection_to_failure(refusal),
         }
     }
 }
 
 /// Returns advice for a failed TLS handshake with a node.
-fn way_in(turned_away: &TlsRejection) -> &'static str {
+fn tls_advice(turned_away: &TlsRejection) -> &'static str {
     match turned_away {
         TlsRejection::NeedsTls => {
             "--tls-dir DIR with the certificate of a client: `duramen tls client NAME` makes one; or \
@@ -248,13 +248,13 @@ fn way_in(turned_away: &TlsRejection) -> &'static str {
 }
 
 /// Converts a node's refusal of a request to a failure.
-fn refused(refusal: &Refusal) -> Failure {
+fn rejection_to_failure(refusal: &Refusal) -> Failure {
     let class = match refusal.code {
-        Code::InvalidArgument | Code::NotFound | Code::OutOfRange => Class::BadInput,
-        Code::PermissionDenied | Code::Unauthenticated => Class::Permission,
-        Code::Unavailable | Code::ResourceExhausted => Class::Temporary,
-        Code::DataLoss => Class::Io,
-        _ => Class::Runtime,
+        Code::InvalidArgument | Code::NotFound | Code::OutOfRange => FailureClass::BadInput,
+        Code::PermissionDenied | Code::Unauthenticated => FailureClass::Permission,
+        Code::Unavailable | Code::ResourceExhausted => FailureClass::Temporary,
+        Code::DataLoss => FailureClass::Io,
+        _ => FailureClass::Runtime,
     };
     let cause = format!("{} ({})", refusal.message, code_name(refusal.code));
     let what = match refusal {
@@ -270,12 +270,12 @@ fn refused(refusal: &Refusal) -> Failure {
         Some(leader) => {
             failure.advice(format!("repeat the command with --addr {}, the leader", leader.address))
         }
-        None => Failure { advice: way_on(refusal, class).map(Into::into), ..failure },
+        None => Failure { advice: rejection_advice(refusal, class).map(Into::into), ..failure },
     }
 }
 
 /// Returns advice for a refusal, or `None` if the refusal's message already includes it.
-fn way_on(refusal: &Refusal, class: Class) -> Option<&'static str> {
+fn rejection_advice(refusal: &Refusal, class: FailureClass) -> Option<&'static str> {
     Some(match refusal.code {
         Code::Unauthenticated if refusal.has_reason(DetailedReason::Token) => {
             "create another one with `duramen token new`; its key, issuer and audience must match the \
@@ -300,7 +300,7 @@ fn way_on(refusal: &Refusal, class: Class) -> Option<&'static str> {
         Code::InvalidArgument if refusal.has_reason(DetailedReason::Plugin) => {
             "correct the records; `duramen plugin doc NAME` says what the plugin expects"
         }
-        _ if class == Class::Temporary => "retry a little later",
+        _ if class == FailureClass::Temporary => "retry a little later",
         _ => "`duramen describe` shows the state of the topic",
     })
 }
@@ -324,7 +324,7 @@ mod tests {
     #[test]
     fn a_failure_is_three_lines() {
         let failure =
-            Failure::new(Class::Io, "it \x1b[2Jbroke").cause("it\nwas old").advice("a new one");
+            Failure::new(FailureClass::Io, "it \x1b[2Jbroke").cause("it\nwas old").advice("a new one");
         assert_eq!(
             failure.to_string(),
             "error: it \\u{1b}[2Jbroke\ncause: it\n       was old\ntry:   a new one"
@@ -365,7 +365,7 @@ mod tests {
         for (code, is_refused) in codes.into_iter().zip([false, false, true]) {
             let (message, retry_after, leader) = ("no".into(), None, None);
             let refusal = Refusal { code, message, retry_after, definite: false, leader };
-            for text in [refusal.to_string(), format!("{:?}", refused(&refusal))] {
+            for text in [refusal.to_string(), format!("{:?}", rejection_to_failure(&refusal))] {
                 assert_eq!(text.contains("refused"), is_refused, "{text}");
             }
         }
@@ -437,7 +437,7 @@ mod tests {
 
     #[test]
     fn signals_end_as_shells_expect() {
-        assert_eq!(Class::Signal(StopSignal::Interrupt).code(), 130);
-        assert_eq!(Class::Signal(StopSignal::Terminate).code(), 143);
+        assert_eq!(FailureClass::Signal(StopSignal::Interrupt).code(), 130);
+        assert_eq!(FailureClass::Signal(StopSignal::Terminate).code(), 143);
     }
 }

@@ -48,7 +48,7 @@ pub enum MemberReply<T> {
 }
 
 /// The reason why a direct or relayed request to a member failed.
-enum AskError {
+enum MemberRequestError {
     /// No node responded, or the node that responded is not the member.
     NotReached(String),
     /// A node returned an error.
@@ -57,7 +57,7 @@ enum AskError {
     DeniedByOldNode(String),
 }
 
-impl AskError {
+impl MemberRequestError {
     fn new(error: &ClientError, may_be_old: bool) -> Self {
         let ClientError::Refused(refusal) = error else {
             return Self::NotReached(with_causes(error));
@@ -133,30 +133,30 @@ impl Members {
 
     /// Sends `request` to all members concurrently. It may be sent to a member twice, and must be a request that nodes
     /// relay.
-    pub async fn ask<T>(
+    pub async fn request_all<T>(
         &self,
         request: impl AsyncFn(Client) -> Result<T, ClientError>,
     ) -> Vec<(Member, MemberReply<T>)> {
-        let replies = join_all(self.members.iter().map(|member| self.ask_one(member, &request)));
+        let replies = join_all(self.members.iter().map(|member| self.request_member(member, &request)));
         self.members.iter().cloned().zip(replies.await).collect()
     }
 
-    async fn ask_one<T>(
+    async fn request_member<T>(
         &self,
         member: &Member,
         request: &impl AsyncFn(Client) -> Result<T, ClientError>,
     ) -> MemberReply<T> {
-        let failed = |error: AskError| MemberReply::Failed(error.into_reason());
+        let failed = |error: MemberRequestError| MemberReply::Failed(error.into_reason());
         if Some(member.id) == self.entry_node {
             let asked = async {
-                request(self.entry.clone()).await.map_err(|error| AskError::new(&error, false))
+                request(self.entry.clone()).await.map_err(|error| MemberRequestError::new(&error, false))
             };
             return within(RELAYED_MAX, asked).await.map_or_else(failed, MemberReply::Response);
         }
         let direct = async {
             let client = Client::connect(&member.rpc_addr, self.options.clone()).await;
-            let client = client.map_err(|error| AskError::new(&error, false))?;
-            self.ask_at(client, member, request).await
+            let client = client.map_err(|error| MemberRequestError::new(&error, false))?;
+            self.verify_and_request(client, member, request).await
         };
         let direct_error = match within(DIRECT_MAX, direct).await {
             Ok(response) => return MemberReply::Response(response),
@@ -165,15 +165,15 @@ impl Members {
         // An error at the member's address may come from a node of another cluster, so try the entry node as a relay
         // too.
         if self.entry_relays {
-            let relayed = self.ask_at(self.entry.clone().through(member.id), member, request);
+            let relayed = self.verify_and_request(self.entry.clone().through(member.id), member, request);
             match within(RELAYED_MAX, relayed).await {
                 Ok(response) => return MemberReply::Response(response),
-                Err(AskError::DeniedByOldNode(_)) => {}
+                Err(MemberRequestError::DeniedByOldNode(_)) => {}
                 Err(error) => return failed(error),
             }
         }
         match direct_error {
-            AskError::NotReached(reason) => MemberReply::NotAsked(format!(
+            MemberRequestError::NotReached(reason) => MemberReply::NotAsked(format!(
                 "{reason}; a node of an earlier release prevents asking it through another node"
             )),
             error => failed(error),
@@ -181,28 +181,28 @@ impl Members {
     }
 
     /// Verifies that `client` reaches the expected member, and then sends the request.
-    async fn ask_at<T>(
+    async fn verify_and_request<T>(
         &self,
         mut client: Client,
         member: &Member,
         request: &impl AsyncFn(Client) -> Result<T, ClientError>,
-    ) -> Result<T, AskError> {
+    ) -> Result<T, MemberRequestError> {
         let there =
-            client.metadata(Vec::new()).await.map_err(|error| AskError::new(&error, true))?;
+            client.metadata(Vec::new()).await.map_err(|error| MemberRequestError::new(&error, true))?;
         let is_old = there.node == 0;
         if there.cluster_id != self.cluster_id || !(is_old || there.node == member.id) {
             let reason = format!("another node responds at {}", member.rpc_addr);
-            return Err(AskError::NotReached(reason));
+            return Err(MemberRequestError::NotReached(reason));
         }
-        request(client).await.map_err(|error| AskError::new(&error, is_old))
+        request(client).await.map_err(|error| MemberRequestError::new(&error, is_old))
     }
 }
 
 async fn within<T>(
     time: Duration,
-    asked: impl Future<Output = Result<T, AskError>>,
-) -> Result<T, AskError> {
+    asked: impl Future<Output = Result<T, MemberRequestError>>,
+) -> Result<T, MemberRequestError> {
     timeout(time, asked).await.unwrap_or_else(|_| {
-        Err(AskError::NotReached(format!("no response within {} s", time.as_secs())))
+        Err(MemberRequestError::NotReached(format!("no response within {} s", time.as_secs())))
     })
 }

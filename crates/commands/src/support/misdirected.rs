@@ -3,7 +3,7 @@
 //! Users confuse the ports of a node: 8400 for commands (gRPC), 8401 for gossip and 8080 for HTTP. If an address does
 //! not work, this module detects which protocol is served there.
 
-use crate::{Class, Failure};
+use crate::{FailureClass, Failure};
 use duramen_client::{ClientError, TlsRejection};
 use duramen_ops::settings::HostPort;
 use std::time::Duration;
@@ -21,13 +21,13 @@ const NOTHING_IN_COMMON: &str = "NoApplicationProtocol";
 
 /// The protocol that a port serves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Speaks {
+enum DetectedProtocol {
     Http,
     Grpc,
 }
 
-impl Speaks {
-    fn by(answer: [u8; 5]) -> Option<Self> {
+impl DetectedProtocol {
+    fn from_response_prefix(answer: [u8; 5]) -> Option<Self> {
         match answer {
             [b'H', b'T', b'T', b'P', b'/'] => Some(Self::Http),
             // A SETTINGS frame, which always comes first. Real ones are shorter than 256 bytes.
@@ -45,20 +45,20 @@ impl Speaks {
 }
 
 /// Detects the plaintext protocol served at `address`. Returns `None` if it is not recognised.
-async fn asked(address: &str) -> Option<Speaks> {
-    match answered(address, HTTP2).await {
-        None => answered(address, HTTP1).await,
+async fn detect_protocol(address: &str) -> Option<DetectedProtocol> {
+    match probe_protocol(address, HTTP2).await {
+        None => probe_protocol(address, HTTP1).await,
         speaks => speaks,
     }
 }
 
-async fn answered(address: &str, question: &[u8]) -> Option<Speaks> {
+async fn probe_protocol(address: &str, question: &[u8]) -> Option<DetectedProtocol> {
     let answer = async {
         let mut stream = TcpStream::connect(address).await.ok()?;
         stream.write_all(question).await.ok()?;
         let mut answer = [0; 5];
         stream.read_exact(&mut answer).await.ok()?;
-        Speaks::by(answer)
+        DetectedProtocol::from_response_prefix(answer)
     };
     tokio::time::timeout(ANSWER_MAX, answer).await.ok().flatten()
 }
@@ -72,8 +72,8 @@ fn with_port(address: &str, port: u16) -> String {
 /// Returns a failure if one of the addresses is a node's HTTP port.
 pub async fn http_port(addresses: &[String]) -> Option<Failure> {
     for address in addresses {
-        if asked(address).await == Some(Speaks::Http) {
-            return Some(is_http(address));
+        if detect_protocol(address).await == Some(DetectedProtocol::Http) {
+            return Some(http_port_failure(address));
         }
     }
     None
@@ -85,15 +85,15 @@ pub fn http_port_within_tls(error: &ClientError) -> Option<Failure> {
         (ClientError::Unavailable { address, .. }, TlsRejection::Shown(why))
             if why.contains(NOTHING_IN_COMMON) =>
         {
-            Some(is_http(address))
+            Some(http_port_failure(address))
         }
         _ => None,
     }
 }
 
-fn is_http(address: &str) -> Failure {
+fn http_port_failure(address: &str) -> Failure {
     let error = format!("{address} is an HTTP port, but commands use gRPC");
-    Failure::new(Class::Unavailable, error).advice(format!(
+    Failure::new(FailureClass::Unavailable, error).advice(format!(
         "use --addr {}: the gRPC port is 8400, unless rpc.addr is set (see ports.json in the \
          node's data directory)",
         with_port(address, 8400)
@@ -105,14 +105,14 @@ fn is_http(address: &str) -> Failure {
 pub async fn no_gossip(join: &[HostPort]) -> Option<Failure> {
     let mut found = Vec::with_capacity(join.len());
     for address in join {
-        found.push((address.as_str(), asked(address.as_str()).await?));
+        found.push((address.as_str(), detect_protocol(address.as_str()).await?));
     }
     let (first, _) = found.first()?;
     let wrong_ports =
         found.iter().map(|(address, speaks)| format!("{address} is a port for {}", speaks.name()));
     let error = "there is no node to join: these are not gossip ports";
     Some(
-        Failure::new(Class::Config, error)
+        Failure::new(FailureClass::Config, error)
             .cause(wrong_ports.collect::<Vec<_>>().join(", "))
             .advice(format!(
                 "use --join {}: the gossip port is 8401, unless gossip.addr of that node is set",
@@ -127,9 +127,9 @@ mod tests {
 
     #[test]
     fn a_port_is_known_by_how_its_answer_begins() {
-        assert_eq!(Speaks::by(*b"HTTP/"), Some(Speaks::Http));
-        assert_eq!(Speaks::by([0, 0, 30, 4, 0]), Some(Speaks::Grpc));
-        assert_eq!(Speaks::by([0x15, 3, 3, 0, 2]), None, "an alert of TLS");
+        assert_eq!(DetectedProtocol::from_response_prefix(*b"HTTP/"), Some(DetectedProtocol::Http));
+        assert_eq!(DetectedProtocol::from_response_prefix([0, 0, 30, 4, 0]), Some(DetectedProtocol::Grpc));
+        assert_eq!(DetectedProtocol::from_response_prefix([0x15, 3, 3, 0, 2]), None, "an alert of TLS");
         assert_eq!(with_port("[::1]:8080", 8400), "[::1]:8400");
     }
 }

@@ -1,7 +1,7 @@
 //! Node names, which commands print instead of, or next to, the node ids in responses.
 
 use crate::Failure;
-use crate::support::shape::Shape;
+use crate::support::shape::OutputFormatArgs;
 use crate::support::table::dash;
 use duramen_client::ClusterClient;
 use duramen_client::wire::pb::duramen::v1::ClusterStatus;
@@ -12,17 +12,17 @@ use std::collections::BTreeMap;
 
 /// Node names by id. In responses, the id 0 means no node.
 #[derive(Debug, Clone, Default, Serialize)]
-pub struct Names(BTreeMap<u32, String>);
+pub struct NodeNameMap(BTreeMap<u32, String>);
 
 /// A response for JSON output, extended with the names of its node ids.
 #[derive(Serialize)]
-struct WithNames<'a, T> {
+struct ResponseWithNodeNames<'a, T> {
     #[serde(flatten)]
     answer: &'a T,
-    node_names: &'a Names,
+    node_names: &'a NodeNameMap,
 }
 
-impl Names {
+impl NodeNameMap {
     /// Returns the names that the client learnt while connecting, which needs no permission.
     pub fn of(cluster: &ClusterClient) -> Self {
         Self(cluster.node_names())
@@ -62,11 +62,11 @@ impl Names {
     /// Like [`Shape::print`], but adds the field `node_names` to the JSON object.
     pub fn print<T: Serialize>(
         &self,
-        shape: Shape,
+        shape: OutputFormatArgs,
         answer: &T,
         as_text: impl FnOnce(&T, &Self) -> String,
     ) -> Result<(), Failure> {
-        shape.print(&WithNames { answer, node_names: self }, |_| as_text(answer, self))
+        shape.print(&ResponseWithNodeNames { answer, node_names: self }, |_| as_text(answer, self))
     }
 }
 
@@ -77,7 +77,7 @@ pub fn name_or_id<'a>(name: &'a str, id: &'a str) -> &'a str {
 }
 
 #[cfg(test)]
-impl Names {
+impl NodeNameMap {
     /// Returns example names in which node 1 is `n1`, node 2 is `n3`, and no other node is known.
     pub fn example() -> Self {
         Self([(1, "n1".into()), (2, "n3".into())].into())

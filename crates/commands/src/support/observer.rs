@@ -4,8 +4,8 @@
 //! `proto/duramen/v1/observe.proto`.
 
 use super::misdirected;
-use super::shape::Shape;
-use crate::{Class, Failure, NodeAddress};
+use super::shape::OutputFormatArgs;
+use crate::{FailureClass, Failure, NodeAddress};
 use clap::Args;
 use duramen_client::{ClientError, Observer};
 use duramen_model::DetailedReason;
@@ -17,9 +17,9 @@ const ANSWER_MAX: Duration = Duration::from_secs(5);
 
 /// What a command on one thing takes beside it.
 #[derive(Debug, Args)]
-pub struct Common {
+pub struct NodeCommonArgs {
     #[command(flatten)]
-    pub shape: Shape,
+    pub shape: OutputFormatArgs,
     #[command(flatten)]
     pub node: NodeAddress,
 }
@@ -30,11 +30,11 @@ pub async fn connect(node: &NodeAddress) -> Result<Observer, Failure> {
 
 /// Converts a client error to a failure. If the connection was lost, checks whether the address is the node's HTTP
 /// port.
-pub async fn explained(node: &NodeAddress, error: ClientError) -> Failure {
+pub async fn diagnose_client_error(node: &NodeAddress, error: ClientError) -> Failure {
     let is_lost = matches!(error, ClientError::Lost { .. }) && error.turned_away().is_none();
     match is_lost {
-        true => misdirected::http_port(&[node.address()]).await.unwrap_or_else(|| failed(error)),
-        false => failed(error),
+        true => misdirected::http_port(&[node.address()]).await.unwrap_or_else(|| observe_failure(error)),
+        false => observe_failure(error),
     }
 }
 
@@ -45,7 +45,7 @@ fn is_by_policy(failure: &Failure) -> bool {
 }
 
 /// Awaits a response with a timeout, because the node's gRPC thread may hang.
-pub async fn asked<T>(
+pub async fn await_response<T>(
     node: &NodeAddress,
     answer: impl Future<Output = Result<T, ClientError>>,
 ) -> Result<T, Failure> {
@@ -59,12 +59,12 @@ async fn within<T>(
 ) -> Result<T, Failure> {
     match tokio::time::timeout(time, answer).await {
         Ok(Ok(answer)) => Ok(answer),
-        Ok(Err(error)) => Err(explained(node, error).await),
+        Ok(Err(error)) => Err(diagnose_client_error(node, error).await),
         Err(_) => {
             let address = node.address();
             let host = address.rsplit_once(':').map_or("127.0.0.1", |(host, _)| host);
             let seconds = time.as_secs();
-            Err(Failure::new(Class::Temporary, format!("no answer within {seconds} s"))
+            Err(Failure::new(FailureClass::Temporary, format!("no answer within {seconds} s"))
                 .cause(format!(
                     "the node at {address} is paused, or its gRPC thread hangs or is busy"
                 ))
@@ -79,7 +79,7 @@ async fn within<T>(
 
 /// Converts a client error to a failure, with advice for inspection commands rather than for those that produce or
 /// consume records.
-pub fn failed(error: ClientError) -> Failure {
+pub fn observe_failure(error: ClientError) -> Failure {
     let code = error.code();
     let failure = Failure::from(error);
     match code {
@@ -94,7 +94,7 @@ pub fn failed(error: ClientError) -> Failure {
             failure.advice("run the command on the node's own machine")
         }
         Some(Code::ResourceExhausted) => failure.advice("end another `duramen tap` first"),
-        Some(Code::Unimplemented) => Failure { class: Class::Unavailable, ..failure }
+        Some(Code::Unimplemented) => Failure { class: FailureClass::Unavailable, ..failure }
             .advice("compare `duramen version` here and on the node"),
         Some(Code::Unavailable | Code::DeadlineExceeded) => failure.advice("retry a little later"),
         _ => failure,
@@ -110,7 +110,7 @@ mod tests {
         let node = NodeAddress::one("192.0.2.1:8400".into(), Default::default());
         let failure =
             within::<()>(Duration::ZERO, &node, std::future::pending()).await.unwrap_err();
-        assert_eq!(failure.class, Class::Temporary);
+        assert_eq!(failure.class, FailureClass::Temporary);
         let advice = failure.advice.unwrap();
         assert!(advice.starts_with("curl http://192.0.2.1:8080/observe/explain"), "{advice}");
     }

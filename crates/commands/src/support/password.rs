@@ -1,7 +1,7 @@
 //! Reads passwords from a terminal, a file or standard input. They are never taken from an argument, which other users
 //! can see.
 
-use crate::{Class, Failure};
+use crate::{FailureClass, Failure};
 use duramen_model::escape::one_line;
 use duramen_model::text_of;
 use std::io::{IsTerminal, Read};
@@ -11,20 +11,20 @@ use std::path::Path;
 const BYTES_MAX: u64 = 4 << 10;
 
 /// Prompts for a password at the terminal, without echoing it.
-pub fn ask(name: &str) -> Result<String, Failure> {
+pub fn prompt_for_password(name: &str) -> Result<String, Failure> {
     prompt(&format!("password of {}: ", one_line(name))).map_err(|failure| {
         failure.advice("name a file with --password-file, or set DURAMEN_PASSWORD")
     })
 }
 
 /// Reads a new password. At a terminal it must be typed twice, and otherwise it is read from standard input.
-pub fn new(name: &str) -> Result<String, Failure> {
+pub fn read_new_password(name: &str) -> Result<String, Failure> {
     if !std::io::stdin().is_terminal() {
         return read(&mut std::io::stdin(), "standard input");
     }
     let password = prompt(&format!("new password of {}: ", one_line(name)))?;
     if prompt("the same again: ")? != password {
-        return Err(Failure::new(Class::BadInput, "the passwords differ; nothing was changed"));
+        return Err(Failure::new(FailureClass::BadInput, "the passwords differ; nothing was changed"));
     }
     Ok(password)
 }
@@ -38,7 +38,7 @@ pub fn of_file(file: &Path) -> Result<String, Failure> {
 
 fn prompt(text: &str) -> Result<String, Failure> {
     rpassword::prompt_password(text).map_err(|error| {
-        Failure::new(Class::BadInput, "cannot ask for the password at a terminal")
+        Failure::new(FailureClass::BadInput, "cannot ask for the password at a terminal")
             .cause(error.to_string())
     })
 }
@@ -49,7 +49,7 @@ fn read(source: &mut dyn Read, from: &str) -> Result<String, Failure> {
     let read = source.take(BYTES_MAX).read_to_end(&mut bytes);
     let text = read.and_then(|_| text_of(bytes)).map_err(|error| unreadable(from, &error))?;
     match text.trim_end_matches(['\r', '\n']) {
-        "" => Err(Failure::new(Class::BadInput, format!("{from} holds no password"))),
+        "" => Err(Failure::new(FailureClass::BadInput, format!("{from} holds no password"))),
         password => Ok(password.into()),
     }
 }

@@ -8,14 +8,14 @@ use std::path::{Path, PathBuf};
 
 /// Returns a parser for an argument that is a path.
 pub fn path() -> impl TypedValueParser<Value = PathBuf> {
-    PathBufValueParser::new().try_map(|path| of_home(&path))
+    PathBufValueParser::new().try_map(|path| expand_home(&path))
 }
 
 /// Like [`path`], but an empty value, such as from an empty environment variable, means `default`.
 pub fn path_or(default: &'static str) -> impl TypedValueParser<Value = PathBuf> {
     OsStringValueParser::new().try_map(move |name: OsString| match name.is_empty() {
         true => Ok(default.into()),
-        false => of_home(name.as_ref()),
+        false => expand_home(name.as_ref()),
     })
 }
 
@@ -28,6 +28,6 @@ pub fn path_text() -> impl TypedValueParser<Value = String> {
 ///
 /// # Errors
 /// Fails if the path needs a home directory and there is none.
-pub fn of_home(path: &Path) -> Result<PathBuf, &'static str> {
+pub fn expand_home(path: &Path) -> Result<PathBuf, &'static str> {
     home::resolved(path, home::home_dir().as_deref()).ok_or(home::HOMELESS)
 }

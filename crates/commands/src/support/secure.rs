@@ -1,8 +1,8 @@
 //! The credentials of client commands: certificates, tokens and passwords.
 
 use super::password;
-use super::path::{of_home, path};
-use crate::{Class, Failure};
+use super::path::{expand_home, path};
+use crate::{FailureClass, Failure};
 use clap::Args;
 use duramen_client::{Bearer, ClientOptions};
 use duramen_guards::tls::{ClientTls, TlsFiles};
@@ -24,7 +24,7 @@ pub struct ClientArgs {
 }
 
 /// Credentials to pass to child processes.
-pub struct ForChildren {
+pub struct ChildProcessCredentials {
     pub flags: Vec<OsString>,
     /// The environment variables to set. Secrets are passed this way, because other users can see a process's
     /// arguments.
@@ -50,7 +50,7 @@ impl ClientArgs {
     ///
     /// # Errors
     /// Fails if a file is missing or invalid, or if a user is given without a password.
-    pub fn for_children(&self) -> Result<ForChildren, Failure> {
+    pub fn for_children(&self) -> Result<ChildProcessCredentials, Failure> {
         let TlsArgs { tls_dir, ca, cert, key } = &self.tls;
         let token_file = &self.token.token_file;
         let files = [
@@ -67,10 +67,10 @@ impl ClientArgs {
         };
         let flags =
             files.iter().filter_map(|(name, file)| Some(flag(name, file.as_ref()?.as_ref())));
-        let mut passed = ForChildren { flags: flags.collect(), variables: Vec::new() };
+        let mut passed = ChildProcessCredentials { flags: flags.collect(), variables: Vec::new() };
         if self.token.is_user() {
             let (name, password) = self.token.name_and_password(|name| {
-                Err(Failure::new(Class::BadInput, format!("there is no password for {name:?}"))
+                Err(Failure::new(FailureClass::BadInput, format!("there is no password for {name:?}"))
                     .cause("this command cannot ask for one: another program uses its terminal")
                     .advice("name a file with --password-file, or set DURAMEN_PASSWORD"))
             })?;
@@ -97,8 +97,8 @@ fn variable(name: &str) -> Option<OsString> {
 
 /// Like [`variable`], but for the path of a file or directory.
 fn variable_path(name: &str) -> Result<Option<PathBuf>, Failure> {
-    let path = variable(name).map(|path| of_home(path.as_ref())).transpose();
-    path.map_err(|error| Failure::new(Class::Config, format!("{name}: {error}")))
+    let path = variable(name).map(|path| expand_home(path.as_ref())).transpose();
+    path.map_err(|error| Failure::new(FailureClass::Config, format!("{name}: {error}")))
 }
 
 /// The certificates of a client command.
@@ -142,7 +142,7 @@ impl TlsArgs {
         if tls_dir.is_none() && ca.is_none() {
             let error =
                 "a client needs --ca for its --cert and --key, or --tls-dir with all of them";
-            return Err(Failure::new(Class::BadInput, error)
+            return Err(Failure::new(FailureClass::BadInput, error)
                 .advice("create a certificate with `duramen tls client NAME`"));
         }
         for (file, given) in [(&mut files.ca, ca), (&mut files.cert, cert), (&mut files.key, key)] {
@@ -155,7 +155,7 @@ impl TlsArgs {
             return Ok(Some(ClientTls::without_certificate(&files)?));
         }
         let tls = ClientTls::new(&files.load()?);
-        tls.map(Some).map_err(|error| Failure::new(Class::Config, error))
+        tls.map(Some).map_err(|error| Failure::new(FailureClass::Config, error))
     }
 }
 
@@ -193,7 +193,7 @@ impl TokenArgs {
             if let Some(known) = USER.get() {
                 return Ok(known.clone());
             }
-            let (name, password) = self.name_and_password(password::ask)?;
+            let (name, password) = self.name_and_password(password::prompt_for_password)?;
             return sign_in(&name, &password);
         }
         let (mut token, mut file) = (self.token.clone(), self.token_file.clone());
@@ -209,7 +209,7 @@ impl TokenArgs {
             (None, None) => return Ok(Bearer::default()),
         };
         Bearer::new(&text).ok_or_else(|| {
-            Failure::new(Class::BadInput, "the given text is not a token")
+            Failure::new(FailureClass::BadInput, "the given text is not a token")
                 .advice("`duramen token new` creates one")
         })
     }
@@ -229,7 +229,7 @@ impl TokenArgs {
     ) -> Result<(String, String), Failure> {
         let text = |name| variable(name).map(|value| value.to_string_lossy().into_owned());
         let Some(name) = self.user.clone().or_else(|| text("DURAMEN_USER")) else {
-            let failure = Failure::new(Class::BadInput, "--password-file needs a user");
+            let failure = Failure::new(FailureClass::BadInput, "--password-file needs a user");
             return Err(failure.advice("add --user NAME"));
         };
         let password = match (&self.password_file, text("DURAMEN_PASSWORD")) {
@@ -247,7 +247,7 @@ impl TokenArgs {
 /// Builds the user's credentials, and caches them for the rest of the process.
 fn sign_in(name: &str, password: &str) -> Result<Bearer, Failure> {
     let bearer = Bearer::password(name, password).ok_or_else(|| {
-        Failure::new(Class::BadInput, "a user's name has no colon")
+        Failure::new(FailureClass::BadInput, "a user's name has no colon")
             .advice("give only the name; the password comes from --password-file or a prompt")
     })?;
     Ok(USER.get_or_init(|| bearer).clone())

@@ -9,7 +9,7 @@ use std::io::IsTerminal;
 
 /// What the output looks like.
 #[derive(Debug, Clone, Copy, Args)]
-pub struct Shape {
+pub struct OutputFormatArgs {
     /// Print JSON, even on a terminal.
     #[arg(long, conflicts_with = "table")]
     json: bool,
@@ -18,7 +18,7 @@ pub struct Shape {
     table: bool,
 }
 
-impl Shape {
+impl OutputFormatArgs {
     /// Whether to print JSON.
     #[inline]
     pub fn is_json(self) -> bool {

@@ -1,6 +1,6 @@
 //! Fast standard output, without a lock or a flush per line. A reader that goes away is not an error.
 
-use crate::{Class, Failure};
+use crate::{FailureClass, Failure};
 use duramen_model::escape;
 use std::fs::File;
 use std::io::{self, BufWriter, ErrorKind, Write};
@@ -19,7 +19,7 @@ pub fn buffered() -> Result<BufWriter<File>, Failure> {
 /// Writes bytes to standard output. A closed pipe is not a failure, because it means that the reader has seen enough.
 pub fn write(bytes: &[u8]) -> Result<(), Failure> {
     let mut output = buffered()?;
-    settle(output.write_all(bytes).and_then(|()| output.flush())).map(|_| ())
+    check_write(output.write_all(bytes).and_then(|()| output.flush())).map(|_| ())
 }
 
 /// Like [`write()`], but writes in the background, for a command that must handle signals even while nobody reads its
@@ -47,12 +47,12 @@ pub fn write_as(is_json: bool, text: &str) -> Result<(), Failure> {
 
 /// Interprets the result of a write. Returns `true` to continue, and `false` if the reader has gone away.
 #[inline]
-pub fn settle(outcome: io::Result<()>) -> Result<bool, Failure> {
+pub fn check_write(outcome: io::Result<()>) -> Result<bool, Failure> {
     match outcome {
         Ok(()) => Ok(true),
         Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(false),
         Err(error) => {
-            Err(Failure::new(Class::Io, "cannot write to standard output").cause(error.to_string()))
+            Err(Failure::new(FailureClass::Io, "cannot write to standard output").cause(error.to_string()))
         }
     }
 }

@@ -16,7 +16,7 @@ const ENDPOINT_VARIABLE: &str = "OTEL_EXPORTER_OTLP_ENDPOINT";
 const FAREWELL: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
-pub struct Traced {
+pub struct CommandSpan {
     telemetry: Telemetry,
     endpoint: String,
     counts: Arc<Metrics>,
@@ -25,7 +25,7 @@ pub struct Traced {
     since: Duration,
 }
 
-impl Traced {
+impl CommandSpan {
     /// Starts a span. Returns `None` if there is no usable collector.
     pub fn begin(clock: &Arc<dyn Clock>) -> Option<Self> {
         let endpoint = std::env::var(ENDPOINT_VARIABLE).ok().filter(|text| !text.is_empty())?;

@@ -1,12 +1,12 @@
 //! Merges the messages of several nodes into one stream, from taps or from the nodes' log files.
 
-use super::merge::{HOLD_BACK, Merge, RECEIVED};
+use super::merge::{HOLD_BACK, TapMerger, RECEIVED};
 use super::{TapArgs, as_text};
-use crate::support::names::Names;
-use crate::support::observer::failed;
+use crate::support::names::NodeNameMap;
+use crate::support::observer::observe_failure;
 use crate::support::shape::json_line;
 use crate::support::stdout;
-use crate::{Class, Failure, block_on};
+use crate::{FailureClass, Failure, block_on};
 use duramen_client::wire::pb::duramen::v1::{
     ClusterStatusRequest, Envelope, TapRequest, TapResponse,
 };
@@ -28,7 +28,7 @@ const WAITING_MAX: usize = 1024;
 const AHEAD: usize = 16_384;
 
 /// Writes merged messages in the requested form.
-struct Page {
+struct MergedTapWriter {
     output: BufWriter<File>,
     names: Vec<String>,
     is_json: bool,
@@ -36,15 +36,15 @@ struct Page {
     left: u64,
 }
 
-impl Page {
+impl MergedTapWriter {
     /// Opens the output. `members` provides the participants' labels in a sequence diagram.
-    fn open(args: &TapArgs, names: Vec<String>, members: &Names) -> Result<Self, Failure> {
+    fn open(args: &TapArgs, names: Vec<String>, members: &NodeNameMap) -> Result<Self, Failure> {
         let mut output = stdout::buffered()?;
         if args.sequence {
-            stdout::settle(output.write_all(b"sequenceDiagram\n"))?;
+            stdout::check_write(output.write_all(b"sequenceDiagram\n"))?;
             for node in members.numbers() {
                 let (label, name) = (NodeId(node).label(), members.full(node));
-                stdout::settle(writeln!(output, "    participant {label} as {}", one_line(&name)))?;
+                stdout::check_write(writeln!(output, "    participant {label} as {}", one_line(&name)))?;
             }
         }
         Ok(Self {
@@ -72,11 +72,11 @@ impl Page {
             (false, false) => as_text(envelope, Some(name)),
         };
         self.left = self.left.saturating_sub(1);
-        Ok(stdout::settle(self.output.write_all(line.as_bytes()))? && self.left > 0)
+        Ok(stdout::check_write(self.output.write_all(line.as_bytes()))? && self.left > 0)
     }
 
     fn flush(&mut self) -> Result<bool, Failure> {
-        stdout::settle(self.output.flush())
+        stdout::check_write(self.output.flush())
     }
 }
 
@@ -101,12 +101,12 @@ async fn open(
     address: &str,
     options: ClientOptions,
     request: TapRequest,
-    members: &mut Names,
+    members: &mut NodeNameMap,
 ) -> Result<(String, Tapped), ClientError> {
     let client = Client::connect(address, options).await?;
     let status = client.admin().cluster_status(ClusterStatusRequest {}).await;
     let name = status.ok().and_then(|status| {
-        *members = Names::in_status(&status);
+        *members = NodeNameMap::in_status(&status);
         members.get(status.node).map(String::from)
     });
     let tapped = client.observer().tap(request).await?;
@@ -117,9 +117,9 @@ async fn open(
 pub fn tap(args: &TapArgs, addresses: &[String], request: &TapRequest) -> Result<(), Failure> {
     let options = args.secure.options()?;
     block_on(async {
-        let mut members = Names::default();
+        let mut members = NodeNameMap::default();
         let (names, responses) = open_all(addresses, &options, request, &mut members).await?;
-        print(Page::open(args, names, &members)?, responses).await
+        print(MergedTapWriter::open(args, names, &members)?, responses).await
     })
 }
 
@@ -132,31 +132,31 @@ async fn open_all(
     addresses: &[String],
     options: &ClientOptions,
     request: &TapRequest,
-    members: &mut Names,
+    members: &mut NodeNameMap,
 ) -> Result<(Vec<String>, Responses), Failure> {
     let (sender, responses) = mpsc::channel(WAITING_MAX);
     let mut names = Vec::new();
     for address in addresses {
         match open(address, options.clone(), request.clone(), members).await {
             Ok((name, tapped)) => {
-                tokio::spawn(pass_on(tapped, name.clone(), names.len(), sender.clone()));
+                tokio::spawn(forward_responses(tapped, name.clone(), names.len(), sender.clone()));
                 names.push(name);
             }
-            Err(error @ ClientError::Refused(_)) => return Err(failed(error)),
+            Err(error @ ClientError::Refused(_)) => return Err(observe_failure(error)),
             Err(error) => {
                 eprintln!("warning: {address} is left out: {}", one_line(&error.to_string()));
             }
         }
     }
     if names.is_empty() {
-        return Err(Failure::new(Class::Unavailable, "none of the nodes can be tapped")
+        return Err(Failure::new(FailureClass::Unavailable, "none of the nodes can be tapped")
             .advice("`duramen cluster status` shows the addresses of all nodes"));
     }
     Ok((names, responses))
 }
 
 /// Forwards the responses of one tap until it ends.
-async fn pass_on(
+async fn forward_responses(
     mut tapped: Tapped,
     name: String,
     source: usize,
@@ -179,8 +179,8 @@ async fn pass_on(
 }
 
 /// Prints the messages of all taps in one order.
-async fn print(mut page: Page, mut responses: Responses) -> Result<(), Failure> {
-    let mut merge = Merge::new(page.names.len());
+async fn print(mut page: MergedTapWriter, mut responses: Responses) -> Result<(), Failure> {
+    let mut merge = TapMerger::new(page.names.len());
     let mut dropped = vec![0; page.names.len()];
     let clock = SystemClock::new();
     loop {
@@ -218,7 +218,7 @@ fn note_dropped(name: &str, known: &mut u64, dropped: u64) {
 #[allow(clippy::disallowed_methods, reason = "what nodes logged is read where it lies")]
 pub fn from_logs(args: &TapArgs) -> Result<(), Failure> {
     let pattern = Pattern::new(&args.pattern).ok_or_else(|| {
-        Failure::new(Class::BadInput, "the pattern matches no path").advice("see --help")
+        Failure::new(FailureClass::BadInput, "the pattern matches no path").advice("see --help")
     })?;
     let mut logs = Vec::new();
     for path in &args.from_log {
@@ -228,14 +228,14 @@ pub fn from_logs(args: &TapArgs) -> Result<(), Failure> {
     }
     let names = args.from_log.iter().map(|path| stem(path)).collect();
     let (mut page, mut merge) =
-        (Page::open(args, names, &Names::default())?, Merge::new(logs.len()));
+        (MergedTapWriter::open(args, names, &NodeNameMap::default())?, TapMerger::new(logs.len()));
     let wanted = |envelope: &Envelope| {
         pattern.covers(&envelope.path)
             && (args.messages.is_empty() || args.messages.contains(&envelope.message))
     };
     loop {
         for (source, log) in logs.iter_mut().enumerate() {
-            while merge.waiting(source) < AHEAD {
+            while merge.queued_len(source) < AHEAD {
                 let Some(line) = log.as_mut().and_then(Iterator::next) else {
                     *log = None;
                     break;
@@ -245,7 +245,7 @@ pub fn from_logs(args: &TapArgs) -> Result<(), Failure> {
                     Failure::io(format!("cannot read {path}"), &error)
                 })?;
                 // Skips other lines, and a last one that is cut off.
-                if let Some(envelope) = logged(&line).filter(&wanted) {
+                if let Some(envelope) = parse_log_line(&line).filter(&wanted) {
                     merge.push(source, envelope, Duration::ZERO);
                 }
             }
@@ -263,7 +263,7 @@ fn stem(path: &Path) -> String {
 }
 
 /// A message from a line of a node's log.
-fn logged(line: &str) -> Option<Envelope> {
+fn parse_log_line(line: &str) -> Option<Envelope> {
     let line: Value = serde_json::from_str(line).ok()?;
     let text = |key: &str| line[key].as_str().map(str::to_owned);
     let number = |key: &str| line[key].as_u64();
@@ -306,12 +306,12 @@ mod tests {
         let line = r#"{"ts":"2026-01-02T03:04:05.006Z","level":"trace","msg":"message","actor":
             "node/partitions/log/0/raft","message":"Carried","id":7,"cause":0,"request":0,"from":"",
             "elapsed_us":3,"outcome":"done","shown":"Heartbeat(1/0 n1#1->n2#2 term 1, commit 1)"}"#;
-        let envelope = logged(&line.replace('\n', "")).unwrap();
+        let envelope = parse_log_line(&line.replace('\n', "")).unwrap();
         assert_eq!(
             (envelope.id, envelope.time_ms, envelope.handled_ns),
             (7, 1_767_323_045_006, 3000)
         );
-        assert_eq!(logged(r#"{"ts":"2026-01-02T03:04:05.006Z","msg":"listening"}"#), None);
-        assert_eq!(logged(r#"{"ts":"2026-01-02T0"#), None);
+        assert_eq!(parse_log_line(r#"{"ts":"2026-01-02T03:04:05.006Z","msg":"listening"}"#), None);
+        assert_eq!(parse_log_line(r#"{"ts":"2026-01-02T0"#), None);
     }
 }

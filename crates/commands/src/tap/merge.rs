@@ -19,7 +19,7 @@ pub const SENT: &str = "Carry";
 
 /// Merges messages of several sources, each in its own order.
 #[derive(Debug, Default)]
-pub struct Merge {
+pub struct TapMerger {
     /// One queue per source, holding each message with its local arrival time.
     sources: Vec<VecDeque<(Envelope, Duration)>>,
     /// Whether the sources report the messages that they send; a filter may exclude those.
@@ -30,7 +30,7 @@ pub struct Merge {
     sent: HashMap<String, usize>,
 }
 
-impl Merge {
+impl TapMerger {
     /// Creates a merger for the given number of sources.
     pub fn new(sources: usize) -> Self {
         Self { sources: vec![VecDeque::new(); sources], ..Self::default() }
@@ -50,7 +50,7 @@ impl Merge {
     }
 
     /// Returns the number of queued messages from a source.
-    pub fn waiting(&self, source: usize) -> usize {
+    pub fn queued_len(&self, source: usize) -> usize {
         self.sources[source].len()
     }
 
@@ -134,7 +134,7 @@ mod tests {
     }
 
     fn merged(all: Vec<Vec<Envelope>>) -> Vec<(usize, u64)> {
-        let mut merge = Merge::new(all.len());
+        let mut merge = TapMerger::new(all.len());
         for (source, envelope) in all.into_iter().enumerate() {
             envelope.into_iter().for_each(|envelope| merge.push(source, envelope, Duration::ZERO));
         }
@@ -172,7 +172,7 @@ mod tests {
 
     #[test]
     fn what_is_too_new_waits() {
-        let mut merge = Merge::new(1);
+        let mut merge = TapMerger::new(1);
         merge.push(0, sent(1, 20, VOTE), Duration::ZERO);
         assert_eq!(merge.next(HOLD_BACK / 2), None);
         assert!(merge.next(HOLD_BACK).is_some());
@@ -180,10 +180,10 @@ mod tests {
 
     #[test]
     fn a_received_message_waits_for_a_slow_sender_but_not_for_ever() {
-        let ids = |merge: &mut Merge, now| -> Vec<u64> {
+        let ids = |merge: &mut TapMerger, now| -> Vec<u64> {
             std::iter::from_fn(|| merge.next(now)).map(|(_, envelope)| envelope.id).collect()
         };
-        let (mut merge, late) = (Merge::new(2), HOLD_BACK * 4);
+        let (mut merge, late) = (TapMerger::new(2), HOLD_BACK * 4);
         for envelope in [sent(1, 10, VOTE), received(2, 13, ANSWER), received(3, 14, ANSWER)] {
             merge.push(0, envelope, Duration::ZERO);
         }

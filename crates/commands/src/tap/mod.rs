@@ -7,20 +7,20 @@ mod sequence;
 
 use crate::support::address::addresses;
 use crate::support::duration::duration;
-use crate::support::observer::{connect, explained, failed};
+use crate::support::observer::{connect, diagnose_client_error, observe_failure};
 use crate::support::path::path;
 use crate::support::secure::ClientArgs;
-use crate::support::shape::{Shape, json_line};
+use crate::support::shape::{OutputFormatArgs, json_line};
 use crate::support::stdout;
 use crate::support::table::time;
-use crate::{Class, Failure, NodeAddress, block_on};
+use crate::{FailureClass, Failure, NodeAddress, block_on};
 use clap::Args;
 use duramen_client::Tapped;
 use duramen_client::wire::pb::duramen::v1::{Envelope, TapRequest};
 use duramen_model::Timestamp;
 use duramen_model::escape::one_line;
 use duramen_ops::logger::rfc3339;
-use sequence::Sequencer;
+use sequence::SequenceDiagramBuilder;
 use std::fs::File;
 use std::io::{BufWriter, Write};
 use std::path::PathBuf;
@@ -58,7 +58,7 @@ pub struct TapArgs {
     #[arg(long, conflicts_with_all = ["messages", "sample", "json", "table"])]
     sequence: bool,
     #[command(flatten)]
-    shape: Shape,
+    shape: OutputFormatArgs,
     /// gRPC addresses of the nodes. Messages of several nodes are merged by time, and a received message
     /// waits up to 5 s to be shown after its sending [env: DURAMEN_ADDR] [default: 127.0.0.1:8400].
     #[arg(
@@ -108,7 +108,7 @@ pub fn run(args: &TapArgs) -> Result<(), Failure> {
         let mut observer = connect(&node).await?;
         let tapped = match observer.tap(request).await {
             Ok(tapped) => tapped,
-            Err(error) => return Err(explained(&node, error).await),
+            Err(error) => return Err(diagnose_client_error(&node, error).await),
         };
         if args.sequence { sequence(args, tapped).await } else { follow(args, tapped).await }
     })
@@ -118,12 +118,12 @@ async fn follow(args: &TapArgs, mut tapped: Tapped) -> Result<(), Failure> {
     let mut output = stdout::buffered()?;
     let is_json = args.shape.is_json();
     let mut left = args.count.unwrap_or(u64::MAX);
-    let mut lost = Lost::default();
+    let mut lost = DroppedMessageCount::default();
     let outcome = loop {
         let response = match tapped.next().await {
             Ok(Some(response)) => response,
             Ok(None) => break Ok(()),
-            Err(error) => break Err(failed(error)),
+            Err(error) => break Err(observe_failure(error)),
         };
         for warning in response.warnings {
             eprintln!("warning: {}", one_line(&warning));
@@ -136,7 +136,7 @@ async fn follow(args: &TapArgs, mut tapped: Tapped) -> Result<(), Failure> {
                 return Ok(());
             }
         }
-        if !stdout::settle(output.flush())? {
+        if !stdout::check_write(output.flush())? {
             return Ok(());
         }
         left = left.saturating_sub(response.envelopes.len() as u64);
@@ -150,27 +150,27 @@ async fn follow(args: &TapArgs, mut tapped: Tapped) -> Result<(), Failure> {
 
 async fn sequence(args: &TapArgs, mut tapped: Tapped) -> Result<(), Failure> {
     let slower_than = args.slower_than.unwrap_or_default();
-    let mut sequencer = Sequencer::new(slower_than);
-    while let Some(response) = tapped.next().await.map_err(failed)? {
+    let mut sequencer = SequenceDiagramBuilder::new(slower_than);
+    while let Some(response) = tapped.next().await.map_err(observe_failure)? {
         for envelope in response.envelopes {
-            if let Some(diagram) = sequencer.take(envelope) {
+            if let Some(diagram) = sequencer.add_message(envelope) {
                 return stdout::write_text(&diagram);
             }
         }
     }
-    Err(Failure::new(Class::Temporary, "the tap ended before a request was answered")
+    Err(Failure::new(FailureClass::Temporary, "the tap ended before a request was answered")
         .advice("repeat the command while a client appends records"))
 }
 
 fn print(output: &mut BufWriter<File>, line: &str) -> Result<bool, Failure> {
-    stdout::settle(output.write_all(line.as_bytes()))
+    stdout::check_write(output.write_all(line.as_bytes()))
 }
 
 /// The number of dropped messages, printed at the end, with a warning when the first is dropped.
 #[derive(Debug, Default)]
-struct Lost(u64);
+struct DroppedMessageCount(u64);
 
-impl Lost {
+impl DroppedMessageCount {
     fn note(&mut self, dropped: u64) {
         if self.0 == 0 && dropped > 0 {
             eprintln!(

@@ -19,7 +19,7 @@ const BEHIND_MAX: u64 = 16_384;
 
 /// The message that is still missing before a response can be drawn.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Missing {
+enum MissingTapMessage {
     /// The message with this id.
     Id(u64),
     /// The message whose handler sent the response.
@@ -28,19 +28,19 @@ enum Missing {
 
 /// Gathers messages until those of one request are complete.
 #[derive(Debug)]
-pub struct Sequencer {
+pub struct SequenceDiagramBuilder {
     slower_than_ns: u64,
     handled: BTreeMap<u64, Envelope>,
     /// For each actor, the ids of its messages, keyed by the time at which handling began.
     taken: BTreeMap<String, BTreeMap<u64, u64>>,
-    waiting: VecDeque<(Envelope, Missing)>,
+    waiting: VecDeque<(Envelope, MissingTapMessage)>,
     /// The times of recent responses, each with the number of responses sent at that time.
     together: VecDeque<(u64, usize)>,
     #[cfg(test)]
     tries: std::cell::Cell<usize>,
 }
 
-impl Sequencer {
+impl SequenceDiagramBuilder {
     /// Creates a sequencer that draws the first request to take at least `slower_than`.
     pub fn new(slower_than: Duration) -> Self {
         Self {
@@ -55,19 +55,19 @@ impl Sequencer {
     }
 
     /// Adds a tapped message. Messages may arrive in any order. Returns the diagram once a request is complete.
-    pub fn take(&mut self, envelope: Envelope) -> Option<String> {
+    pub fn add_message(&mut self, envelope: Envelope) -> Option<String> {
         let newest = self.handled.last_key_value().map_or(0, |(id, _)| *id).max(envelope.id);
         self.waiting.retain(|(answer, _)| answer.id.saturating_add(BEHIND_MAX) >= newest);
         match envelope.answered_after_ns {
-            Some(after_ns) => self.note_answer(envelope, after_ns),
+            Some(after_ns) => self.record_reply(envelope, after_ns),
             None => self.note_handled(envelope),
         }
     }
 
     fn note_handled(&mut self, envelope: Envelope) -> Option<String> {
-        let is_it = |(answer, missing): &(Envelope, Missing)| match missing {
-            Missing::Id(id) => *id == envelope.id,
-            Missing::Answering => is_answering(&envelope, answer),
+        let is_it = |(answer, missing): &(Envelope, MissingTapMessage)| match missing {
+            MissingTapMessage::Id(id) => *id == envelope.id,
+            MissingTapMessage::Answering => sent_reply(&envelope, answer),
         };
         // Try the newest first, because the missing message of an old response was most likely dropped.
         let ready: Vec<usize> =
@@ -75,7 +75,7 @@ impl Sequencer {
         self.taken
             .entry(envelope.path.clone())
             .or_default()
-            .insert(taken_at(&envelope), envelope.id);
+            .insert(handler_started_at(&envelope), envelope.id);
         self.handled.insert(envelope.id, envelope);
         if self.handled.len() > HANDLED_MAX {
             self.forget_oldest();
@@ -92,16 +92,16 @@ impl Sequencer {
     fn forget_oldest(&mut self) {
         let Some((id, envelope)) = self.handled.pop_first() else { return };
         let Some(taken) = self.taken.get_mut(&envelope.path) else { return };
-        if taken.get(&taken_at(&envelope)) == Some(&id) {
-            taken.remove(&taken_at(&envelope));
+        if taken.get(&handler_started_at(&envelope)) == Some(&id) {
+            taken.remove(&handler_started_at(&envelope));
         }
         if taken.is_empty() {
             self.taken.remove(&envelope.path);
         }
     }
 
-    fn note_answer(&mut self, answer: Envelope, after_ns: u64) -> Option<String> {
-        let at = answered_at(&answer);
+    fn record_reply(&mut self, answer: Envelope, after_ns: u64) -> Option<String> {
+        let at = replied_at(&answer);
         match self.together.back_mut().filter(|(known, _)| *known == at) {
             Some((_, count)) => *count += 1,
             None => self.together.push_back((at, 1)),
@@ -122,12 +122,12 @@ impl Sequencer {
         None
     }
 
-    fn diagram(&self, answer: &Envelope) -> Result<String, Missing> {
+    fn diagram(&self, answer: &Envelope) -> Result<String, MissingTapMessage> {
         #[cfg(test)]
         self.tries.set(self.tries.get() + 1);
-        let request = self.handled.get(&answer.id).ok_or(Missing::Id(answer.id))?;
+        let request = self.handled.get(&answer.id).ok_or(MissingTapMessage::Id(answer.id))?;
         let chain = self.chain(request, answer)?;
-        let at = answered_at(answer);
+        let at = replied_at(answer);
         let together = self.together.iter().find(|(known, _)| *known == at);
         Ok(render(request, answer, &chain, together.map_or(1, |(_, count)| *count)))
     }
@@ -138,17 +138,17 @@ impl Sequencer {
         &'a self,
         request: &Envelope,
         answer: &Envelope,
-    ) -> Result<Vec<&'a Envelope>, Missing> {
+    ) -> Result<Vec<&'a Envelope>, MissingTapMessage> {
         let taken = self.taken.get(&answer.path);
-        let last = taken.and_then(|taken| taken.range(..=answered_at(answer)).next_back());
+        let last = taken.and_then(|taken| taken.range(..=replied_at(answer)).next_back());
         let mut step = last
             .and_then(|(_, id)| self.handled.get(id))
-            .filter(|envelope| is_answering(envelope, answer))
-            .ok_or(Missing::Answering)?;
+            .filter(|envelope| sent_reply(envelope, answer))
+            .ok_or(MissingTapMessage::Answering)?;
         let mut chain = Vec::new();
         while step.id != request.id {
             // A message handled before the request arrived belongs to another request.
-            if taken_at(step) < taken_at(request) {
+            if handler_started_at(step) < handler_started_at(request) {
                 break;
             }
             chain.push(step);
@@ -157,7 +157,7 @@ impl Sequencer {
             if step.cause == 0 || step.cause >= step.id {
                 break;
             }
-            step = self.handled.get(&step.cause).ok_or(Missing::Id(step.cause))?;
+            step = self.handled.get(&step.cause).ok_or(MissingTapMessage::Id(step.cause))?;
         }
         chain.reverse();
         Ok(chain)
@@ -165,8 +165,8 @@ impl Sequencer {
 }
 
 /// Returns whether the response was sent while this message was being handled.
-fn is_answering(envelope: &Envelope, answer: &Envelope) -> bool {
-    let (at, taken) = (answered_at(answer), taken_at(envelope));
+fn sent_reply(envelope: &Envelope, answer: &Envelope) -> bool {
+    let (at, taken) = (replied_at(answer), handler_started_at(envelope));
     envelope.id >= answer.id
         && envelope.path == answer.path
         && taken <= at
@@ -174,22 +174,22 @@ fn is_answering(envelope: &Envelope, answer: &Envelope) -> bool {
 }
 
 /// Returns the time at which a message's handler began, by the node's clock.
-fn taken_at(envelope: &Envelope) -> u64 {
+fn handler_started_at(envelope: &Envelope) -> u64 {
     envelope.sent_ns.saturating_add(envelope.waited_ns)
 }
 
-fn answered_at(answer: &Envelope) -> u64 {
+fn replied_at(answer: &Envelope) -> u64 {
     answer.sent_ns.saturating_add(answer.answered_after_ns.unwrap_or_default())
 }
 
 /// Draws the request, the messages in between, and the response.
 fn render(request: &Envelope, answer: &Envelope, chain: &[&Envelope], together: usize) -> String {
-    let mut actors = Actors::default();
-    actors.name(&request.sender);
-    actors.name(&request.path);
+    let mut actors = ActorShortNames::default();
+    actors.register_path(&request.sender);
+    actors.register_path(&request.path);
     for step in chain {
-        actors.name(&step.sender);
-        actors.name(&step.path);
+        actors.register_path(&step.sender);
+        actors.register_path(&step.path);
     }
     let mut text = String::from("sequenceDiagram\n");
     for (path, name) in &actors.0 {
@@ -197,10 +197,10 @@ fn render(request: &Envelope, answer: &Envelope, chain: &[&Envelope], together: 
         writeln!(text, "    participant {name} as {path}").expect("a string accepts any text");
     }
     let mut arrow = |step: &Envelope| {
-        let (from, to) = (actors.known(&step.sender), actors.known(&step.path));
+        let (from, to) = (actors.short_name(&step.sender), actors.short_name(&step.path));
         let after = step.sent_ns.saturating_sub(request.sent_ns);
         let (waited, took) = (time(step.waited_ns), time(step.handled_ns));
-        let load = load(step);
+        let load = format_payload_size(step);
         // A later request may have triggered the flush.
         let is_another = step.id != request.id && step.message == request.message;
         let whose = if is_another { " of another request" } else { "" };
@@ -215,7 +215,7 @@ fn render(request: &Envelope, answer: &Envelope, chain: &[&Envelope], together: 
     };
     arrow(request);
     chain.iter().for_each(|step| arrow(step));
-    let (from, to) = (actors.known(&request.path), actors.known(&request.sender));
+    let (from, to) = (actors.short_name(&request.path), actors.short_name(&request.sender));
     let word = answer.answer.as_deref().unwrap_or("answered");
     let after = time(answer.answered_after_ns.unwrap_or_default());
     writeln!(text, "    {from}-->>{to}: {word} after {after}").expect("a string accepts any text");
@@ -228,7 +228,7 @@ fn render(request: &Envelope, answer: &Envelope, chain: &[&Envelope], together: 
     text
 }
 
-fn load(step: &Envelope) -> String {
+fn format_payload_size(step: &Envelope) -> String {
     match (step.items, step.bytes) {
         (0, 0) => String::new(),
         (items, 0) => format!(" ({items})"),
@@ -238,10 +238,10 @@ fn load(step: &Envelope) -> String {
 
 /// Short names of paths, in the order of their first appearance.
 #[derive(Debug, Default)]
-struct Actors(Vec<(String, String)>);
+struct ActorShortNames(Vec<(String, String)>);
 
-impl Actors {
-    fn name(&mut self, path: &str) {
+impl ActorShortNames {
+    fn register_path(&mut self, path: &str) {
         if self.0.iter().any(|(known, _)| known == path) {
             return;
         }
@@ -258,7 +258,7 @@ impl Actors {
         self.0.push((path.into(), name));
     }
 
-    fn known(&self, path: &str) -> &str {
+    fn short_name(&self, path: &str) -> &str {
         self.0.iter().find(|(known, _)| known == path).map_or("unknown", |(_, name)| name)
     }
 }
@@ -309,8 +309,8 @@ mod tests {
     }
 
     fn first(envelope: impl IntoIterator<Item = Envelope>) -> Option<String> {
-        let mut sequencer = Sequencer::new(Duration::ZERO);
-        envelope.into_iter().find_map(|envelope| sequencer.take(envelope))
+        let mut sequencer = SequenceDiagramBuilder::new(Duration::ZERO);
+        envelope.into_iter().find_map(|envelope| sequencer.add_message(envelope))
     }
 
     #[test]
@@ -404,17 +404,17 @@ mod tests {
 
     #[test]
     fn an_answer_is_tried_again_only_when_what_it_lacks_has_come() {
-        let mut sequencer = Sequencer::new(Duration::ZERO);
+        let mut sequencer = SequenceDiagramBuilder::new(Duration::ZERO);
         for id in 1..=ANSWERS_MAX as u64 {
             let lost = envelope(id, 0, GRPC, RAFT, "Propose", id);
-            assert_eq!(sequencer.take(answer(&lost, 1_000_000 + id)), None);
+            assert_eq!(sequencer.add_message(answer(&lost, 1_000_000 + id)), None);
         }
         let tries = sequencer.tries.get();
         for id in 100..5_000 {
-            assert_eq!(sequencer.take(envelope(id, 0, RAFT, LOG, "Append", id)), None);
+            assert_eq!(sequencer.add_message(envelope(id, 0, RAFT, LOG, "Append", id)), None);
         }
         assert_eq!(sequencer.tries.get(), tries, "nothing of theirs has come");
-        assert_eq!(sequencer.take(envelope(7, 0, GRPC, RAFT, "Propose", 7)), None);
+        assert_eq!(sequencer.add_message(envelope(7, 0, GRPC, RAFT, "Propose", 7)), None);
         assert_eq!(sequencer.tries.get(), tries + 1, "that is the seventh's");
     }
 
@@ -429,18 +429,18 @@ mod tests {
 
     #[test]
     fn a_slow_request_is_waited_for() {
-        let mut sequencer = Sequencer::new(Duration::from_millis(5));
+        let mut sequencer = SequenceDiagramBuilder::new(Duration::from_millis(5));
         let propose = envelope(10, 0, "", RAFT, "Propose", 100);
         let mut story = vec![propose.clone(), answer(&propose, 1009)];
         story.extend(flush_from(envelope(11, 10, RAFT, RAFT, "Pump", 102)));
-        assert!(story.into_iter().all(|envelope| sequencer.take(envelope).is_none()));
+        assert!(story.into_iter().all(|envelope| sequencer.add_message(envelope).is_none()));
     }
 
     #[test]
     fn names_that_mean_something_to_mermaid_are_not_used() {
-        let mut actors = Actors::default();
+        let mut actors = ActorShortNames::default();
         for path in ["a/end", "b/end", "node/log/0", "ü"] {
-            actors.name(path);
+            actors.register_path(path);
         }
         let names: Vec<_> = actors.0.iter().map(|(_, name)| name.as_str()).collect();
         assert_eq!(names, ["end2", "end3", "0", "2"]);

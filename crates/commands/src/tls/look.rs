@@ -1,6 +1,6 @@
 //! Shows certificates and revocation lists, and checks whether they can be used.
 
-use super::{Class, Failure, ShowArgs, VerifyArgs};
+use super::{FailureClass, Failure, ShowArgs, VerifyArgs};
 use crate::support::stdout;
 use crate::support::table::align;
 use duramen_guards::tls::{
@@ -11,7 +11,7 @@ use serde::Serialize;
 use std::path::{Path, PathBuf};
 
 #[derive(Debug, Serialize)]
-struct Shown {
+struct CertificateSummary {
     file: String,
     role: String,
     subject: String,
@@ -28,7 +28,7 @@ struct Shown {
     problem: Option<String>,
 }
 
-impl Shown {
+impl CertificateSummary {
     fn new(file: &Path, read: Described, unfit: Option<String>) -> Self {
         let role = read.role();
         let has_expired = read.not_after <= SystemClock::new().wall();
@@ -60,13 +60,13 @@ pub fn show(args: &ShowArgs) -> Result<(), Failure> {
             let Ok(certificates) = certificates_in(&file) else { continue };
             for certificate in &certificates {
                 if let Ok(read) = describe(certificate) {
-                    shown.push(Shown::new(&file, read, unfit(certificate)));
+                    shown.push(CertificateSummary::new(&file, read, unfit(certificate)));
                 }
             }
         }
         if shown.is_empty() {
             let error = format!("{} contains no certificate", path.display());
-            return Err(Failure::new(Class::BadInput, error)
+            return Err(Failure::new(FailureClass::BadInput, error)
                 .advice("create certificates with `duramen tls init`"));
         }
     } else {
@@ -79,15 +79,15 @@ pub fn show(args: &ShowArgs) -> Result<(), Failure> {
         };
         for certificate in &certificates {
             let read = describe(certificate);
-            let read = read.map_err(|error| Failure::new(Class::BadInput, error))?;
-            shown.push(Shown::new(path, read, unfit(certificate)));
+            let read = read.map_err(|error| Failure::new(FailureClass::BadInput, error))?;
+            shown.push(CertificateSummary::new(path, read, unfit(certificate)));
         }
     }
     args.shape.print(&shown, |shown| shown.iter().map(as_text).collect::<Vec<_>>().join("\n"))
 }
 
 #[derive(Debug, Serialize)]
-struct ShownList {
+struct RevocationListSummary {
     file: String,
     role: &'static str,
     issuer: String,
@@ -97,7 +97,7 @@ struct ShownList {
 }
 
 fn show_lists(args: &ShowArgs, lists: Vec<RevokedList>) -> Result<(), Failure> {
-    let shown = lists.into_iter().map(|list| ShownList {
+    let shown = lists.into_iter().map(|list| RevocationListSummary {
         file: args.path.display().to_string(),
         role: "list of revoked certificates",
         issuer: list.issuer,
@@ -105,11 +105,11 @@ fn show_lists(args: &ShowArgs, lists: Vec<RevokedList>) -> Result<(), Failure> {
         revoked: list.serials.len(),
         next_update: list.next_update.map(Timestamp::rfc3339),
     });
-    let shown: Vec<ShownList> = shown.collect();
+    let shown: Vec<RevocationListSummary> = shown.collect();
     args.shape.print(&shown, |shown| shown.iter().map(list_as_text).collect::<Vec<_>>().join("\n"))
 }
 
-fn list_as_text(shown: &ShownList) -> String {
+fn list_as_text(shown: &RevocationListSummary) -> String {
     let row = |name: &str, value: &str| vec![name.to_owned(), value.to_owned()];
     align(&[
         row("file", &shown.file),
@@ -121,7 +121,7 @@ fn list_as_text(shown: &ShownList) -> String {
     ])
 }
 
-fn as_text(shown: &Shown) -> String {
+fn as_text(shown: &CertificateSummary) -> String {
     let usages = if shown.usages.is_empty() { "any".into() } else { shown.usages.join(", ") };
     let row = |name: &str, value: &str| vec![name.to_owned(), value.to_owned()];
     let mut rows = vec![
@@ -168,7 +168,7 @@ pub fn verify(args: &VerifyArgs) -> Result<(), Failure> {
     holders.retain(|(stem, _)| dir.join(format!("{stem}.pem")).exists());
     if holders.is_empty() {
         let error = format!("{} contains neither node.pem nor client.pem", dir.display());
-        return Err(Failure::new(Class::Config, error)
+        return Err(Failure::new(FailureClass::Config, error)
             .advice("create certificates with `duramen tls init`"));
     }
     let now = SystemClock::new().wall();
@@ -204,7 +204,7 @@ pub fn verify(args: &VerifyArgs) -> Result<(), Failure> {
     stdout::write_text(&text)?;
     match &faults[..] {
         [] => Ok(()),
-        faults => Err(Failure::new(Class::Config, "certificates or keys cannot be used")
+        faults => Err(Failure::new(FailureClass::Config, "certificates or keys cannot be used")
             .cause(faults.join("; "))
             .advice(
                 "`duramen tls show` prints the certificates; `duramen tls node` and `duramen tls \

@@ -1,7 +1,7 @@
 //! Creates and revokes certificates. No file is ever overwritten
 //! except revocation lists; keys are readable by their owner only.
 
-use super::{Class, ClientArgs, Failure, InitArgs, NodeArgs, RevokeArgs};
+use super::{FailureClass, ClientArgs, Failure, InitArgs, NodeArgs, RevokeArgs};
 use crate::support::stdout;
 use duramen_guards::tls::{
     Authority, CertificateOwner, Host, Identity, IssueError, Issued, TlsError, certificates_in,
@@ -26,12 +26,12 @@ impl From<IssueError> for Failure {
     fn from(error: IssueError) -> Self {
         match error {
             IssueError::Given(error) => error.into(),
-            IssueError::OfACa(_) => Self::new(Class::BadInput, error.to_string())
+            IssueError::OfACa(_) => Self::new(FailureClass::BadInput, error.to_string())
                 .advice("to stop trusting a CA, remove it from ca.pem on all nodes"),
-            IssueError::NotOurs { .. } => Self::new(Class::BadInput, error.to_string())
+            IssueError::NotOurs { .. } => Self::new(FailureClass::BadInput, error.to_string())
                 .advice("give the directory of the CA that signed it with --dir"),
-            IssueError::Name(_) => Self::new(Class::BadInput, error.to_string()),
-            IssueError::Made(_) => Self::new(Class::Runtime, error.to_string()),
+            IssueError::Name(_) => Self::new(FailureClass::BadInput, error.to_string()),
+            IssueError::Made(_) => Self::new(FailureClass::Runtime, error.to_string()),
         }
     }
 }
@@ -64,7 +64,7 @@ pub(super) fn init(args: InitArgs) -> Result<(), Failure> {
     let all = names.map(file);
     // Check before writing anything, because an incomplete set of files would be useless.
     if let Some(there) = all.iter().find(|path| path.exists()) {
-        return Err(exists(there));
+        return Err(already_exists_failure(there));
     }
     let now = now();
     let (authority, ca) = Authority::new(&format!("duramen CA of {name}"), now, CA_DAYS)?;
@@ -153,7 +153,7 @@ fn issue_into(
     let files =
         [to.join("ca.pem"), to.join(format!("{stem}.pem")), to.join(format!("{stem}-key.pem"))];
     if let Some(there) = files.iter().find(|path| path.exists()) {
-        return Err(exists(there));
+        return Err(already_exists_failure(there));
     }
     let issued = authority.issue(wanted, now(), made.days)?;
     make_directory(to)?;
@@ -162,7 +162,7 @@ fn issue_into(
     match read(&made.dir.join("crl.pem")) {
         Ok(list) => replace(&to.join("crl.pem"), &list),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        Err(error) => Err(failed("cannot read", &made.dir.join("crl.pem"), &error)),
+        Err(error) => Err(file_failure("cannot read", &made.dir.join("crl.pem"), &error)),
     }
 }
 
@@ -181,12 +181,12 @@ pub(super) fn revoke(args: &RevokeArgs) -> Result<(), Failure> {
         match read(list) {
             Ok(bytes) => before.push((list, bytes)),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            Err(error) => return Err(failed("cannot read", list, &error)),
+            Err(error) => return Err(file_failure("cannot read", list, &error)),
         }
     }
     let mut given = Vec::new();
     for file in files {
-        given.push((file, read(file).map_err(|error| failed("cannot read", file, &error))?));
+        given.push((file, read(file).map_err(|error| file_failure("cannot read", file, &error))?));
     }
     let (pem, revoked) = authority.revoke(&named(&before), &named(&given), now())?;
     let mut text = String::new();
@@ -228,7 +228,7 @@ pub fn hosts(given: &[String]) -> Result<Vec<Host>, Failure> {
     let mut hosts = Vec::new();
     for text in all {
         let host = text.parse().map_err(|error| {
-            Failure::new(Class::BadInput, format!("--host {}: {error}", text.escape_debug()))
+            Failure::new(FailureClass::BadInput, format!("--host {}: {error}", text.escape_debug()))
         })?;
         if !hosts.contains(&host) {
             hosts.push(host);
@@ -244,7 +244,7 @@ pub fn put(dir: &Path, stem: &str, issued: &Issued) -> Result<(), Failure> {
 
 pub fn make_directory(dir: &Path) -> Result<(), Failure> {
     let made = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(dir);
-    made.map_err(|error| failed("cannot create the directory", dir, &error))
+    made.map_err(|error| file_failure("cannot create the directory", dir, &error))
 }
 
 #[allow(clippy::disallowed_methods, reason = "the edge where certificates and keys are read")]
@@ -257,11 +257,11 @@ fn read(file: &Path) -> io::Result<Vec<u8>> {
 pub fn create(file: &Path, bytes: &[u8], mode: u32) -> Result<(), Failure> {
     let opened = OpenOptions::new().write(true).create_new(true).mode(mode).open(file);
     let mut opened = opened.map_err(|error| match error.kind() {
-        io::ErrorKind::AlreadyExists => exists(file),
-        _ => failed("cannot create", file, &error),
+        io::ErrorKind::AlreadyExists => already_exists_failure(file),
+        _ => file_failure("cannot create", file, &error),
     })?;
     let written = opened.write_all(bytes).and_then(|()| duramen_model::sync_all(&opened));
-    written.map_err(|error| failed("cannot write", file, &error))
+    written.map_err(|error| file_failure("cannot write", file, &error))
 }
 
 /// Replaces the file atomically: a node may read it at any time.
@@ -272,15 +272,15 @@ fn replace(file: &Path, bytes: &[u8]) -> Result<(), Failure> {
         duramen_model::sync_all(aside.as_file())?;
         aside.persist(file).map_err(|error| error.error).map(|_| ())
     };
-    write().map_err(|error| failed("cannot write", file, &error))
+    write().map_err(|error| file_failure("cannot write", file, &error))
 }
 
-fn exists(file: &Path) -> Failure {
-    Failure::new(Class::CannotCreate, format!("{} already exists", file.display()))
+fn already_exists_failure(file: &Path) -> Failure {
+    Failure::new(FailureClass::CannotCreate, format!("{} already exists", file.display()))
         .cause("certificates and keys are never overwritten; nothing was changed")
         .advice("move it, or choose another directory with --dir")
 }
 
-fn failed(what: &str, file: &Path, error: &io::Error) -> Failure {
+fn file_failure(what: &str, file: &Path, error: &io::Error) -> Failure {
     Failure::io(format!("{what} {}", file.display()), error)
 }

@@ -4,8 +4,8 @@ mod look;
 pub(crate) mod make;
 
 use crate::support::path::{path, path_or};
-use crate::support::shape::Shape;
-use crate::{Class, Failure};
+use crate::support::shape::OutputFormatArgs;
+use crate::{FailureClass, Failure};
 use clap::builder::TypedValueParser;
 use clap::{Args, Subcommand};
 use std::path::PathBuf;
@@ -110,7 +110,7 @@ struct ShowArgs {
     )]
     path: PathBuf,
     #[command(flatten)]
-    shape: Shape,
+    shape: OutputFormatArgs,
 }
 
 #[derive(Debug, Args)]

@@ -1,10 +1,10 @@
 //! `duramen topic compact`, and the formatting of compaction status for other commands.
 
-use crate::support::admin::{About, failed, in_time};
-use crate::support::names::Names;
+use crate::support::admin::{ClusterCommonArgs, admin_failure, with_admin_timeout};
+use crate::support::names::NodeNameMap;
 use crate::support::progress::Progress;
 use crate::support::table::{align, dash};
-use crate::{Class, Failure, block_on};
+use crate::{FailureClass, Failure, block_on};
 use clap::Args;
 use duramen_client::ClientError;
 use duramen_client::wire::pb::duramen::v1::{
@@ -23,18 +23,18 @@ const PLAIN: [&str; 3] = ["clean", "queued", "running"];
 const REASONS_MAX: usize = 10;
 
 #[derive(Debug, Args)]
-pub(super) struct Compact {
+pub(super) struct TopicCompactArgs {
     /// The topic; it must have the setting cleanup=compact or record_bytes.
     name: String,
     /// Start the passes, and do not wait for their end.
     #[arg(long)]
     no_wait: bool,
     #[command(flatten)]
-    about: About,
+    about: ClusterCommonArgs,
 }
 
 /// Requests a compaction run on every replica, and waits until all have completed.
-pub(super) fn run(args: Compact) -> Result<(), Failure> {
+pub(super) fn run(args: TopicCompactArgs) -> Result<(), Failure> {
     let progress = if args.no_wait { Progress::none() } else { Progress::begin(Some(0)) };
     let state = block_on(compact(&args, &progress));
     progress.end();
@@ -45,9 +45,9 @@ pub(super) fn run(args: Compact) -> Result<(), Failure> {
     for replica in &state.replicas {
         let place = format!("{name}/{} on {}", replica.partition, names.full(replica.node));
         let (class, cause) = match &replica.compaction {
-            None => (Class::Temporary, &replica.error),
+            None => (FailureClass::Temporary, &replica.error),
             Some(one) if !one.requested && FAILED.contains(&&*one.state) => {
-                (Class::Io, &one.reason)
+                (FailureClass::Io, &one.reason)
             }
             Some(_) => continue,
         };
@@ -57,17 +57,17 @@ pub(super) fn run(args: Compact) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn compact(args: &Compact, progress: &Progress) -> Result<(TopicCompaction, Names), Failure> {
+async fn compact(args: &TopicCompactArgs, progress: &Progress) -> Result<(TopicCompaction, NodeNameMap), Failure> {
     let name = &args.name;
-    let cluster = in_time(args.about.cluster.connect(None)).await?;
-    let mut admin = in_time(async { cluster.admin().await.map_err(failed) }).await?;
+    let cluster = with_admin_timeout(args.about.cluster.connect(None)).await?;
+    let mut admin = with_admin_timeout(async { cluster.admin().await.map_err(admin_failure) }).await?;
     let request = CompactTopicRequest { name: name.clone() };
     let refused = |error: ClientError| match error.code() {
         // The node's error message already names the command to run.
-        Some(Code::FailedPrecondition) => Failure { advice: None, ..failed(error) },
-        _ => failed(error),
+        Some(Code::FailedPrecondition) => Failure { advice: None, ..admin_failure(error) },
+        _ => admin_failure(error),
     };
-    let first = in_time(async { admin.compact_topic(request).await.map_err(refused) }).await?;
+    let first = with_admin_timeout(async { admin.compact_topic(request).await.map_err(refused) }).await?;
     let (mut state, mut looks, mut noted) = (first.clone(), 0, BTreeSet::new());
     loop {
         let all = state.replicas.iter().filter_map(|replica| replica.compaction.as_ref());
@@ -87,7 +87,7 @@ async fn compact(args: &Compact, progress: &Progress) -> Result<(TopicCompaction
         }
         crate::support::admin::pause_after(&mut looks).await;
         let request = DescribeCompactionRequest { name: name.clone() };
-        state = in_time(async { admin.describe_compaction(request).await.map_err(failed) }).await?;
+        state = with_admin_timeout(async { admin.describe_compaction(request).await.map_err(admin_failure) }).await?;
     }
     // A replica that missed the request has not been compacted, even if it is reachable by now.
     for missed in first.replicas.into_iter().filter(|replica| replica.compaction.is_none()) {
@@ -96,11 +96,11 @@ async fn compact(args: &Compact, progress: &Progress) -> Result<(TopicCompaction
             *same = missed;
         }
     }
-    Ok((state, Names::of(&cluster)))
+    Ok((state, NodeNameMap::of(&cluster)))
 }
 
 /// Formats a row for each replica, followed by the reasons why some are not shrinking.
-pub(super) fn as_text(topic: &TopicCompaction, names: &Names) -> String {
+pub(super) fn as_text(topic: &TopicCompaction, names: &NodeNameMap) -> String {
     let heads =
         ["PARTITION", "NODE", "COMPACTION", "KEPT", "WAITING", "RECLAIMED", "REMOVED", "LAST PASS"];
     let mut rows = vec![heads.map(String::from).to_vec()];
@@ -125,7 +125,7 @@ pub(super) fn as_text(topic: &TopicCompaction, names: &Names) -> String {
     text
 }
 
-fn row(replica: &ReplicaCompaction, names: &Names) -> Vec<String> {
+fn row(replica: &ReplicaCompaction, names: &NodeNameMap) -> Vec<String> {
     let mut row = vec![replica.partition.to_string(), names.short(replica.node)];
     let Some(one): Option<&Compaction> = replica.compaction.as_ref() else {
         row.extend(["unknown".into(), dash(), dash(), dash(), dash(), dash()]);
@@ -166,7 +166,7 @@ mod tests {
             replica(2, Some(waiting), ""),
             replica(3, None, "it does not answer"),
         ];
-        let text = as_text(&TopicCompaction { replicas }, &Names::example());
+        let text = as_text(&TopicCompaction { replicas }, &NodeNameMap::example());
         assert_eq!(text.matches("3.0 MiB").count(), 2, "{text}");
         let reasons = "\n\npartition 0 on n1 (node 1): all is in the open segment\n\
                        partition 0 on node 3: it does not answer\n";

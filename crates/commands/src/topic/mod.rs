@@ -2,14 +2,14 @@
 
 mod compact;
 
-use crate::support::admin::About;
+use crate::support::admin::ClusterCommonArgs;
 use crate::support::consent::Consent;
-use crate::support::names::Names;
+use crate::support::names::NodeNameMap;
 use crate::support::stdout;
 use crate::support::table::{align, dash};
-use crate::{Class, Failure};
+use crate::{FailureClass, Failure};
 use clap::{Args, Subcommand};
-use compact::Compact;
+use compact::TopicCompactArgs;
 use duramen_client::wire::notes::two_replicas_warning;
 use duramen_client::wire::pb::duramen::v1::{
     AlterTopicRequest, CreateTopicRequest, DeleteTopicRequest, DescribeCompactionRequest,
@@ -27,29 +27,29 @@ const LEADERS_MAX: Duration = Duration::from_secs(20);
 #[derive(Debug, Args)]
 pub struct TopicArgs {
     #[command(subcommand)]
-    action: Act,
+    action: TopicCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum Act {
+enum TopicCommand {
     /// Create a topic.
-    Create(Create),
+    Create(TopicCreateArgs),
     /// List all topics.
-    List(List),
+    List(TopicListArgs),
     /// Show where a topic's partitions and replicas are, and what compaction has reclaimed.
-    Describe(One),
+    Describe(TopicDescribeArgs),
     /// Add partitions, or change replicas or settings.
-    Alter(Alter),
+    Alter(TopicAlterArgs),
     /// Compact a topic now, on all replicas, including the records in its open segments.
-    Compact(Compact),
+    Compact(TopicCompactArgs),
     /// Delete a topic with all its records.
-    Delete(Delete),
+    Delete(TopicDeleteArgs),
     /// Move the leadership of a partition to another replica, and wait until it has moved.
-    Transfer(Transfer),
+    Transfer(TopicTransferArgs),
 }
 
 #[derive(Debug, Args)]
-struct Create {
+struct TopicCreateArgs {
     /// The topic's name: 1 to 249 of the characters A-Z a-z 0-9 . _ -
     name: String,
     /// Number of partitions.
@@ -67,26 +67,26 @@ struct Create {
     #[arg(long)]
     no_wait: bool,
     #[command(flatten)]
-    about: About,
+    about: ClusterCommonArgs,
 }
 
 #[derive(Debug, Args)]
-struct List {
+struct TopicListArgs {
     #[command(flatten)]
-    about: About,
+    about: ClusterCommonArgs,
 }
 
 #[derive(Debug, Args)]
-struct One {
+struct TopicDescribeArgs {
     /// The topic.
     name: String,
     #[command(flatten)]
-    about: About,
+    about: ClusterCommonArgs,
 }
 
 #[derive(Debug, Args)]
 #[group(skip)]
-struct Alter {
+struct TopicAlterArgs {
     /// The topic.
     name: String,
     /// The new number of partitions; it can only grow.
@@ -99,33 +99,33 @@ struct Alter {
     #[arg(long = "set", value_name = "KEY=VALUE", value_parser = setting)]
     settings: Vec<(String, String)>,
     #[command(flatten)]
-    about: About,
+    about: ClusterCommonArgs,
 }
 
 #[derive(Debug, Args)]
-struct Delete {
+struct TopicDeleteArgs {
     /// The topic.
     name: String,
     /// Do not ask for confirmation.
     #[arg(short, long)]
     yes: bool,
     #[command(flatten)]
-    about: About,
+    about: ClusterCommonArgs,
 }
 
 #[derive(Debug, Args)]
-struct Transfer {
+struct TopicTransferArgs {
     /// The partition, for example orders/0.
-    #[arg(value_name = "TOPIC/PARTITION", value_parser = place)]
+    #[arg(value_name = "TOPIC/PARTITION", value_parser = parse_topic_partition)]
     place: (String, u32),
     /// The new leader: a node's name, number or UUID [default: any replica that is up to date].
     #[arg(long, value_name = "NODE", default_value = "", hide_default_value = true)]
     to: String,
     #[command(flatten)]
-    about: About,
+    about: ClusterCommonArgs,
 }
 
-fn place(text: &str) -> Result<(String, u32), String> {
+fn parse_topic_partition(text: &str) -> Result<(String, u32), String> {
     let parts = text.rsplit_once('/').filter(|(topic, _)| !topic.is_empty());
     let place = parts.and_then(|(topic, number)| Some((topic.to_owned(), number.parse().ok()?)));
     place.ok_or_else(|| "expected TOPIC/NUMBER, for example orders/0".into())
@@ -141,24 +141,24 @@ fn setting(text: &str) -> Result<(String, String), String> {
 /// Runs the subcommand.
 pub fn run(args: TopicArgs) -> Result<(), Failure> {
     match args.action {
-        Act::Create(Create { name, partitions, replication_factor, settings, no_wait, about }) => {
+        TopicCommand::Create(TopicCreateArgs { name, partitions, replication_factor, settings, no_wait, about }) => {
             let settings = Some(TopicSettings { values: settings.into_iter().collect() });
             let replication_factor = replication_factor.unwrap_or(0);
             let request = CreateTopicRequest { name, partitions, replication_factor, settings };
             let patience = if no_wait { Duration::ZERO } else { LEADERS_MAX };
             let (made, names) =
-                about.ask_named(async |admin| admin.create_led_topic(request, patience).await)?;
+                about.request_blocking_with_names(async |admin| admin.create_led_topic(request, patience).await)?;
             warn_of_two_replicas(&made);
             names.print(about.shape, &made, as_text)?;
-            if no_wait { Ok(()) } else { led(&made) }
+            if no_wait { Ok(()) } else { check_has_leaders(&made) }
         }
-        Act::List(List { about }) => {
+        TopicCommand::List(TopicListArgs { about }) => {
             let (listed, names) =
-                about.ask_named(async |admin| admin.list_topics(ListTopicsRequest {}).await)?;
+                about.request_blocking_with_names(async |admin| admin.list_topics(ListTopicsRequest {}).await)?;
             names.print(about.shape, &listed, |listed, _| as_table(listed))
         }
-        Act::Describe(one) => describe(one),
-        Act::Alter(Alter { name, partitions, replication_factor, settings, about }) => {
+        TopicCommand::Describe(one) => describe(one),
+        TopicCommand::Alter(TopicAlterArgs { name, partitions, replication_factor, settings, about }) => {
             let ends_compact = would_end_compact(&about, &name, &settings);
             let keys: Vec<_> = settings.iter().map(|(key, _)| key.clone()).collect();
             let request = AlterTopicRequest {
@@ -167,7 +167,7 @@ pub fn run(args: TopicArgs) -> Result<(), Failure> {
                 replication_factor: replication_factor.unwrap_or(0),
                 settings: Some(TopicSettings { values: settings.into_iter().collect() }),
             };
-            let (topic, names) = about.ask_named(async |admin| admin.alter_topic(request).await)?;
+            let (topic, names) = about.request_blocking_with_names(async |admin| admin.alter_topic(request).await)?;
             if ends_compact && !settings_of(&topic).only_reports_compact() {
                 eprintln!(
                     "warning: Kafka's clients saw {0} as compact, and now retention removes its \
@@ -183,22 +183,22 @@ pub fn run(args: TopicArgs) -> Result<(), Failure> {
             }
             names.print(about.shape, &topic, as_text)
         }
-        Act::Compact(args) => compact::run(args),
-        Act::Delete(Delete { name, yes, about }) => {
+        TopicCommand::Compact(args) => compact::run(args),
+        TopicCommand::Delete(TopicDeleteArgs { name, yes, about }) => {
             let what = format!("this deletes the topic {name} with all its records, on every node");
-            let consent = Consent::to(&what, &name, yes)?;
+            let consent = Consent::obtain(&what, &name, yes)?;
             let request = DeleteTopicRequest { name: name.clone() };
-            about.ask(async |admin| admin.delete_topic(request).await)?;
-            consent.tell(&format!("topic {name} was deleted with all its records, on every node"));
+            about.request_blocking(async |admin| admin.delete_topic(request).await)?;
+            consent.print_note(&format!("topic {name} was deleted with all its records, on every node"));
             if about.shape.is_json() {
                 return stdout::write_json(&format!("{}\n", serde_json::json!({"deleted": name})));
             }
             stdout::write_text(&format!("topic {name} is deleted\n"))
         }
-        Act::Transfer(Transfer { place: (topic, partition), to, about }) => {
+        TopicCommand::Transfer(TopicTransferArgs { place: (topic, partition), to, about }) => {
             let request = TransferLeaderRequest { topic: topic.clone(), partition, to };
             let (done, names) =
-                about.ask_named(async |admin| admin.transfer_leader(request).await)?;
+                about.request_blocking_with_names(async |admin| admin.transfer_leader(request).await)?;
             let leader = done.leader;
             let answer =
                 serde_json::json!({"topic": topic, "partition": partition, "leader": leader});
@@ -217,15 +217,15 @@ fn warn_of_two_replicas(topic: &TopicDescription) {
 
 /// A topic, and the compaction status of its replicas if the topic is compacted or has fixed-length records.
 #[derive(serde::Serialize)]
-struct Described {
+struct TopicDescribeOutput {
     #[serde(flatten)]
     topic: TopicDescription,
     #[serde(skip_serializing_if = "Option::is_none")]
     compaction: Option<TopicCompaction>,
 }
 
-fn describe(One { name, about }: One) -> Result<(), Failure> {
-    let (described, names) = about.ask_named(async |admin| {
+fn describe(TopicDescribeArgs { name, about }: TopicDescribeArgs) -> Result<(), Failure> {
+    let (described, names) = about.request_blocking_with_names(async |admin| {
         let topic = admin.describe_topic(DescribeTopicRequest { name: name.clone() }).await?;
         let (settings, mut compaction) = (settings_of(&topic), None);
         if settings.asks_compaction() || settings.record_bytes().is_some() {
@@ -237,12 +237,12 @@ fn describe(One { name, about }: One) -> Result<(), Failure> {
                 }
             }
         }
-        Ok(Described { topic, compaction })
+        Ok(TopicDescribeOutput { topic, compaction })
     })?;
     names.print(
         about.shape,
         &described,
-        |Described { topic, compaction }, names| match compaction {
+        |TopicDescribeOutput { topic, compaction }, names| match compaction {
             Some(compaction) => {
                 format!("{}\n{}", as_text(topic, names), compact::as_text(compaction, names))
             }
@@ -252,7 +252,7 @@ fn describe(One { name, about }: One) -> Result<(), Failure> {
 }
 
 /// Fails if any partition of the new topic has no leader.
-pub(crate) fn led(made: &TopicDescription) -> Result<(), Failure> {
+pub(crate) fn check_has_leaders(made: &TopicDescription) -> Result<(), Failure> {
     let leaderless = made.partitions.iter().filter(|partition| partition.leader == 0);
     let count = leaderless.count();
     if count == 0 {
@@ -261,7 +261,7 @@ pub(crate) fn led(made: &TopicDescription) -> Result<(), Failure> {
     let (name, all) = (&made.name, made.partitions.len());
     let text =
         format!("topic {name} was created, but {count} of its {all} partitions have no leader");
-    Err(Failure::new(Class::Temporary, text).advice(format!(
+    Err(Failure::new(FailureClass::Temporary, text).advice(format!(
         "`duramen topic describe {name}` shows the leaders, `duramen cluster health` the problems"
     )))
 }
@@ -282,7 +282,7 @@ pub(crate) fn as_table(listed: &ListTopicsResponse) -> String {
     align(&rows)
 }
 
-pub(crate) fn as_text(topic: &TopicDescription, names: &Names) -> String {
+pub(crate) fn as_text(topic: &TopicDescription, names: &NodeNameMap) -> String {
     let partitions = topic.partitions.len();
     let mut text = format!(
         "topic {} (id {}): {partitions} partition{}, {} replicas wanted of each\n",
@@ -311,14 +311,14 @@ fn settings_of(topic: &TopicDescription) -> cluster::TopicSettings {
 
 /// Returns whether these changes alter the retention of a topic that is only reported as `compact` because its
 /// retention is unlimited.
-fn would_end_compact(about: &About, name: &str, changes: &[(String, String)]) -> bool {
+fn would_end_compact(about: &ClusterCommonArgs, name: &str, changes: &[(String, String)]) -> bool {
     let sets = |prefix: &str| changes.iter().any(|(key, _)| key.starts_with(prefix));
     if !sets("retention_") || sets(cluster::CLEANUP) {
         return false;
     }
     // A client may be permitted to alter a topic that it may not describe.
     let request = DescribeTopicRequest { name: name.into() };
-    let before = about.ask(async |admin| admin.describe_topic(request).await);
+    let before = about.request_blocking(async |admin| admin.describe_topic(request).await);
     before.is_ok_and(|topic| settings_of(&topic).looks_compacted())
 }
 
@@ -364,7 +364,7 @@ pub(crate) fn compact_note(topic: &TopicDescription) -> Option<String> {
 }
 
 /// Formats a partition's row. Replicas that are not ordinary members are shown with their state.
-fn row(partition: &PartitionPlacement, names: &Names) -> Vec<String> {
+fn row(partition: &PartitionPlacement, names: &NodeNameMap) -> Vec<String> {
     let replicas: Vec<String> = partition
         .replicas
         .iter()

@@ -33,7 +33,7 @@ use duramen_client::ClientOptions;
 use duramen_commands::support::exit::causes;
 use duramen_commands::support::path::path;
 use duramen_commands::support::secure::ClientArgs;
-use duramen_commands::{Class, Failure};
+use duramen_commands::{FailureClass, Failure};
 use guarded::Guarded;
 use process::{ServerAccess, Target};
 use std::error::Error;
@@ -310,10 +310,10 @@ async fn run_loads(loads: Loads, reached: ClientOptions) -> Result<(), BenchErro
 impl From<BenchError> for Failure {
     fn from(error: BenchError) -> Self {
         let class = match &error {
-            BenchError::Io { .. } => Class::Io,
-            BenchError::OnePartition => Class::BadInput,
-            BenchError::NotReady { .. } | BenchError::Connect { .. } => Class::Unavailable,
-            BenchError::Refused { .. } | BenchError::Broken { .. } => Class::Runtime,
+            BenchError::Io { .. } => FailureClass::Io,
+            BenchError::OnePartition => FailureClass::BadInput,
+            BenchError::NotReady { .. } | BenchError::Connect { .. } => FailureClass::Unavailable,
+            BenchError::Refused { .. } | BenchError::Broken { .. } => FailureClass::Runtime,
         };
         Self { cause: causes(&error), ..Self::new(class, error.to_string()) }
     }

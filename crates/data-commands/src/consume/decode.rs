@@ -1,8 +1,8 @@
 //! `--decode`: converts keys and values from Confluent's wire format to JSON.
 
-use duramen_commands::schema::Registry;
+use duramen_commands::schema::RegistryClient;
 use duramen_commands::support::progress::Progress;
-use duramen_commands::{Class, Failure};
+use duramen_commands::{FailureClass, Failure};
 use duramen_model::{Clock, Offset, Payload, Record, SystemClock};
 use duramen_schemas::{Decoded, Decoder, Definition, Error};
 use std::collections::BTreeSet;
@@ -17,7 +17,7 @@ const NOTES_MAX: usize = 20;
 pub type Decodings = [Option<Decoded>; 2];
 
 pub struct Decoding {
-    registry: Registry,
+    registry: RegistryClient,
     decoder: Decoder,
     clock: SystemClock,
     /// The time of the last failure to fetch a schema.
@@ -28,7 +28,7 @@ pub struct Decoding {
 }
 
 impl Decoding {
-    pub fn new(registry: Registry) -> Self {
+    pub fn new(registry: RegistryClient) -> Self {
         let (decoder, clock, noted) = (Decoder::default(), SystemClock::new(), BTreeSet::new());
         Self { registry, decoder, clock, failed_at: None, outage: None, noted }
     }
@@ -90,7 +90,7 @@ impl Decoding {
                         [Some(error), cause].into_iter().flatten().collect::<Vec<_>>().join(": "),
                     );
                     *failed_at = Some(clock.monotonic());
-                    *outage = matches!(class, Class::Temporary | Class::Unavailable)
+                    *outage = matches!(class, FailureClass::Temporary | FailureClass::Unavailable)
                         .then(|| error.clone());
                     error
                 },

@@ -21,7 +21,7 @@ use duramen_commands::support::position;
 use duramen_commands::support::progress::Progress;
 use duramen_commands::support::stdout;
 use duramen_commands::support::time::{self, now};
-use duramen_commands::{Class, ClusterAddress, Failure, block_on};
+use duramen_commands::{FailureClass, ClusterAddress, Failure, block_on};
 use duramen_model::{SystemClock, Timestamp};
 use duramen_schemas::limits::STACK_BYTES;
 use fields::Fields;
@@ -147,11 +147,11 @@ impl From<Level> for Consistency {
 pub fn run(args: ConsumeArgs) -> Result<(), Failure> {
     let now = now(&SystemClock::new());
     let position = position::parse(&args.offset, &now)
-        .map_err(|error| Failure::new(Class::BadInput, error.to_string()))?;
+        .map_err(|error| Failure::new(FailureClass::BadInput, error.to_string()))?;
     let until = args.until.as_deref().map(|text| end(text, position, &now)).transpose()?;
     if args.partition == Some(Partition::All) && matches!(position, Position::Offset(_)) {
         return Err(Failure::new(
-            Class::BadInput,
+            FailureClass::BadInput,
             "an offset belongs to one partition, not to all",
         )
         .advice(
@@ -160,7 +160,7 @@ pub fn run(args: ConsumeArgs) -> Result<(), Failure> {
     }
     if args.group.is_some() && matches!(position, Position::Offset(_)) {
         return Err(Failure::new(
-            Class::BadInput,
+            FailureClass::BadInput,
             "an offset belongs to one partition, and the group chooses which are read",
         )
         .advice(
@@ -168,7 +168,7 @@ pub fn run(args: ConsumeArgs) -> Result<(), Failure> {
         ));
     }
     if args.columns.is_some() && args.format != Format::Csv {
-        return Err(Failure::new(Class::BadInput, "--columns applies only to --format csv")
+        return Err(Failure::new(FailureClass::BadInput, "--columns applies only to --format csv")
             .advice("add --format csv"));
     }
     if args.count == Some(0) {
@@ -180,14 +180,14 @@ pub fn run(args: ConsumeArgs) -> Result<(), Failure> {
 fn end(text: &str, position: Position, now: &Zoned) -> Result<Timestamp, Failure> {
     let from = if let Position::Time(from) = position { Some(from) } else { None };
     let end = time::parse_end(text, from, now).ok_or_else(|| {
-        Failure::new(Class::BadInput, format!("--until \"{text}\" is not a time"))
+        Failure::new(FailureClass::BadInput, format!("--until \"{text}\" is not a time"))
             .advice(format!("one of {}", time::WAYS))
     })?;
     match from {
         Some(from) if from >= end => {
             let error =
                 format!("--until {} is not after the beginning, {}", end.rfc3339(), from.rfc3339());
-            Err(Failure::new(Class::BadInput, error))
+            Err(Failure::new(FailureClass::BadInput, error))
         }
         _ => Ok(end),
     }

@@ -7,8 +7,8 @@ use super::filter::Filter;
 use super::format::{Format, RecordPosition, write_json};
 use duramen_client::Chunk;
 use duramen_commands::support::progress::Progress;
-use duramen_commands::support::stdout::settle;
-use duramen_commands::{Class, Failure};
+use duramen_commands::support::stdout::check_write;
+use duramen_commands::{FailureClass, Failure};
 use duramen_model::batch::{BatchLimits, batches, records, verify_crc};
 use duramen_model::{Offset, Record};
 use std::collections::BTreeMap;
@@ -78,14 +78,14 @@ impl<W: Write> Printer<W> {
             Some(fields) => fields.header(self.for_terminal),
             None => self.format.header().into(),
         };
-        if !settle(self.output.write_all(&header))? {
+        if !check_write(self.output.write_all(&header))? {
             return Ok(());
         }
         loop {
             let piece = match pieces.try_recv() {
                 Ok(piece) => piece,
                 Err(_) => {
-                    if !settle(self.output.flush())? {
+                    if !check_write(self.output.flush())? {
                         return Ok(());
                     }
                     match pieces.blocking_recv() {
@@ -95,7 +95,7 @@ impl<W: Write> Printer<W> {
                 }
             };
             if self.print(piece)? == Demand::Enough {
-                return settle(self.output.flush()).map(|_| ());
+                return check_write(self.output.flush()).map(|_| ());
             }
         }
     }
@@ -143,7 +143,7 @@ impl<W: Write> Printer<W> {
                 self.write(&mut text, (partition, offset), &record, &decoded);
                 printed += 1;
                 if text.len() >= PIECE_BYTES {
-                    if !settle(self.output.write_all(&text))? {
+                    if !check_write(self.output.write_all(&text))? {
                         return Ok(Demand::Enough);
                     }
                     text.clear();
@@ -158,9 +158,9 @@ impl<W: Write> Printer<W> {
             ));
         }
         self.progress.advance(printed, bytes);
-        let mut is_read = settle(self.output.write_all(&text))?;
+        let mut is_read = check_write(self.output.write_all(&text))?;
         if let Some(report) = self.printed.as_ref().filter(|_| is_read) {
-            is_read = settle(self.output.flush())?;
+            is_read = check_write(self.output.flush())?;
             if is_read {
                 let next = unprinted.unwrap_or(chunk.next);
                 report.send_modify(|printed| printed.extend([(partition, next)]));
@@ -196,7 +196,7 @@ impl<W: Write> Printer<W> {
 }
 
 fn damaged(offset: Offset, what: String) -> Failure {
-    Failure::new(Class::Io, format!("the batch at offset {offset} arrived damaged"))
+    Failure::new(FailureClass::Io, format!("the batch at offset {offset} arrived damaged"))
         .cause(what)
         .advice("`duramen partition check` shows whether it is damaged on disk too")
 }
@@ -294,7 +294,7 @@ mod tests {
             let mut output = Vec::new();
             let mut printer = printer(&mut output, None);
             let outcome = printer.print(everything(chunk(7, 9, &[bytes.freeze()])));
-            assert_eq!(outcome.map_err(|failure| failure.class), Err(Class::Io), "byte {at}");
+            assert_eq!(outcome.map_err(|failure| failure.class), Err(FailureClass::Io), "byte {at}");
             drop(printer);
             assert!(output.is_empty(), "byte {at}");
         }

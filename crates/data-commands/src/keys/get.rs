@@ -10,7 +10,7 @@ use duramen_client::{Entry, KEYS_MAX};
 use duramen_commands::schema::RegistryArgs;
 use duramen_commands::support::progress::Progress;
 use duramen_commands::support::stdout;
-use duramen_commands::{Class, ClusterAddress, Failure, block_on};
+use duramen_commands::{FailureClass, ClusterAddress, Failure, block_on};
 use duramen_schemas::limits::STACK_BYTES;
 use serde_json::json;
 use std::ffi::{OsStr, OsString};
@@ -58,7 +58,7 @@ pub fn run(mut args: GetArgs) -> Result<(), Failure> {
         args.format = Format::Json;
     }
     if args.with_version && matches!(args.format, Format::Json | Format::Csv) {
-        return Err(Failure::new(Class::BadInput, "--with-version does not apply to json and csv")
+        return Err(Failure::new(FailureClass::BadInput, "--with-version does not apply to json and csv")
             .advice("use --json, which has the version"));
     }
     let decoding = args.registry.open(&args.cluster, args.decode, "--decode")?.map(Decoding::new);
@@ -93,7 +93,7 @@ pub fn run(mut args: GetArgs) -> Result<(), Failure> {
     };
     let named = missing[..missing.len().min(NAMED_MAX)].join(", ");
     let failure =
-        Failure::new(Class::NoSuchKey, format!("{} has no key {named}{more}", args.topic));
+        Failure::new(FailureClass::NoSuchKey, format!("{} has no key {named}{more}", args.topic));
     let how_to_read = schema_hint::how_to_read(&args.topic);
     if has_key_schema {
         return Err(failure.cause(schema_hint::cause(&args.topic)).advice(how_to_read));

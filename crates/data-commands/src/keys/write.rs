@@ -6,7 +6,7 @@ use clap::Args;
 use duramen_client::{Condition, Written};
 use duramen_commands::support::progress::Progress;
 use duramen_commands::support::stdout;
-use duramen_commands::{Class, ClusterAddress, Failure, block_on};
+use duramen_commands::{FailureClass, ClusterAddress, Failure, block_on};
 use serde_json::json;
 use std::ffi::OsString;
 use std::io::{self, IsTerminal, Read};
@@ -69,7 +69,7 @@ pub fn delete(args: DeleteArgs) -> Result<(), Failure> {
 
 fn standard_input() -> Result<Bytes, Failure> {
     if io::stdin().is_terminal() {
-        return Err(Failure::new(Class::BadInput, "the value is missing")
+        return Err(Failure::new(FailureClass::BadInput, "the value is missing")
             .advice("give it after the key, or on standard input: duramen put TOPIC KEY < FILE"));
     }
     let mut value = Vec::new();
@@ -77,7 +77,7 @@ fn standard_input() -> Result<Bytes, Failure> {
     if read.map_err(|error| Failure::io("cannot read standard input", &error))? as u64
         > VALUE_BYTES_MAX
     {
-        return Err(Failure::new(Class::BadInput, "the value is larger than 1 GiB")
+        return Err(Failure::new(FailureClass::BadInput, "the value is larger than 1 GiB")
             .advice("split it over several keys"));
     }
     Ok(value.into())
@@ -119,7 +119,7 @@ fn write(args: KeyArgs, value: Option<Bytes>, condition: Option<Condition>) -> R
     let cause = current.map_or("there is no such key".into(), |version| {
         format!("the key has the version {version}")
     });
-    Err(Failure::new(Class::Conflict, "the condition does not hold, and nothing was stored")
+    Err(Failure::new(FailureClass::Conflict, "the condition does not hold, and nothing was stored")
         .cause(cause)
         .advice("read the key again with `duramen get --with-version`, and decide anew"))
 }

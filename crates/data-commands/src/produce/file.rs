@@ -3,7 +3,7 @@
 use crate::input::{Encoding, Escapes, Format, Options, Quote};
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, ValueEnum, value_parser};
-use duramen_commands::{Class, Failure};
+use duramen_commands::{FailureClass, Failure};
 
 /// What the input holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -133,7 +133,7 @@ impl FileArgs {
             Some((flag, _, kinds)) => {
                 let kinds = kinds.iter().map(name).collect::<Vec<_>>().join(" or ");
                 let error = format!("{flag} does not apply to {}", name(&kind));
-                Err(Failure::new(Class::BadInput, error)
+                Err(Failure::new(FailureClass::BadInput, error)
                     .advice(format!("leave it out, or give {kinds}")))
             }
         }
@@ -147,7 +147,7 @@ impl FileArgs {
             _ => return Ok(()),
         };
         let error = format!("--separator and {other} need the same character");
-        Err(Failure::new(Class::BadInput, error).advice("correct or leave out one of them"))
+        Err(Failure::new(FailureClass::BadInput, error).advice("correct or leave out one of them"))
     }
 }
 

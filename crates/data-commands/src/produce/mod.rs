@@ -22,8 +22,8 @@ use duramen_client::{ClusterClient, ProducerOptions};
 use duramen_commands::support::path::path_text;
 use duramen_commands::support::progress::Progress;
 use duramen_commands::support::stdout;
-use duramen_commands::support::traced::Traced;
-use duramen_commands::{Class, ClusterAddress, Failure, block_on};
+use duramen_commands::support::traced::CommandSpan;
+use duramen_commands::{FailureClass, ClusterAddress, Failure, block_on};
 use duramen_guards::chance_of_machine;
 use duramen_model::batch::Compression;
 use duramen_model::{Clock, SystemClock};
@@ -150,7 +150,7 @@ impl ProduceArgs {
             || self.format.has_key_field()
             || self.format.format() == Some(Format::Records);
         if self.partition == Some(Partition::Key) && !has_keys {
-            return Err(Failure::new(Class::BadInput, "--partition key needs keys")
+            return Err(Failure::new(FailureClass::BadInput, "--partition key needs keys")
                 .advice("give --key-field for csv and jsonl, or --key-separator for lines"));
         }
         Ok(())
@@ -199,7 +199,7 @@ pub fn run(mut args: ProduceArgs) -> Result<(), Failure> {
     args.check()?;
     let schemas = args.schemas.fetch(&args.topic, &args.cluster, named_format)?;
     if args.audit {
-        args.cluster.ask_for_audit();
+        args.cluster.request_audit();
     }
     let (input, progress) = open(&args, &schemas)?;
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
@@ -212,8 +212,8 @@ pub fn run(mut args: ProduceArgs) -> Result<(), Failure> {
     };
     let outcome = block_on(async {
         // Connect before reading, so that nothing is consumed from a pipe if no node is reachable.
-        let traced = Traced::begin(&clock);
-        let traceparent = traced.as_ref().map(Traced::traceparent);
+        let traced = CommandSpan::begin(&clock);
+        let traceparent = traced.as_ref().map(CommandSpan::traceparent);
         let outcome = send(&args, (input, schemas), &mut sending, traceparent).await;
         if let Some(traced) = traced {
             let records = sending.ledger.totals().records;
@@ -297,7 +297,7 @@ async fn spread(cluster: &ClusterClient, args: &ProduceArgs) -> Result<Option<Sp
         (Some(Partition::Own), Some(partitions)) => Ok(spread(partitions, By::Record)),
         (Some(Partition::Key | Partition::Own), None) => {
             let error = format!("no node knows how many partitions {topic} has");
-            Err(Failure::new(Class::Temporary, error).advice(format!(
+            Err(Failure::new(FailureClass::Temporary, error).advice(format!(
                 "`duramen topic list` shows whether the topic exists, `duramen topic create \
                  {topic}` creates it"
             )))
@@ -342,7 +342,7 @@ fn open(args: &ProduceArgs, schemas: &Schemas) -> Result<(Input, Progress), Fail
     let opened = File::open(file).map_err(failed)?;
     let metadata = opened.metadata().map_err(failed)?;
     if metadata.is_dir() {
-        return Err(Failure::new(Class::BadInput, format!("{file} is a directory")));
+        return Err(Failure::new(FailureClass::BadInput, format!("{file} is a directory")));
     }
     let length = metadata.is_file().then_some(metadata.len());
     Ok((input(Box::new(opened)), Progress::begin(length)))

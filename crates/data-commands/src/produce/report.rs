@@ -112,7 +112,7 @@ pub fn with_place(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use duramen_commands::Class;
+    use duramen_commands::FailureClass;
     use duramen_model::{Durability, Offset};
 
     fn totals() -> Totals {
@@ -143,7 +143,7 @@ mod tests {
 
     #[test]
     fn a_failure_tells_how_many_are_acknowledged_and_where_to_go_on() {
-        let failure = Failure::new(Class::Unavailable, "the connection was lost").cause("reset");
+        let failure = Failure::new(FailureClass::Unavailable, "the connection was lost").cause("reset");
         let failure = with_place(failure, totals(), 40, false, &args());
         let text = failure.to_string();
         assert!(text.contains("acknowledged 1000 records at offsets 5..=1004"), "{text}");
@@ -153,12 +153,12 @@ mod tests {
             text.contains("line 1001 of words, without the lines that are stored already"),
             "{text}"
         );
-        assert_eq!(failure.class, Class::Unavailable);
+        assert_eq!(failure.class, FailureClass::Unavailable);
     }
 
     #[test]
     fn the_error_for_a_bad_line_says_what_is_stored_and_where_to_continue() {
-        let failure = || Failure::new(Class::BadInput, "line 1001 is too large").advice("split it");
+        let failure = || Failure::new(FailureClass::BadInput, "line 1001 is too large").advice("split it");
         let text = with_place(failure(), totals(), 0, true, &args()).to_string();
         assert!(text.contains("acknowledged 1000 records"), "{text}");
         assert!(text.contains("split it\n       then continue with line 1001 of words"), "{text}");

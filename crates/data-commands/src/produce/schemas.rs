@@ -2,8 +2,8 @@
 
 use crate::input::{Format, Options};
 use clap::Args;
-use duramen_commands::schema::{Registry, RegistryArgs};
-use duramen_commands::{Class, ClusterAddress, Failure};
+use duramen_commands::schema::{RegistryClient, RegistryArgs};
+use duramen_commands::{FailureClass, ClusterAddress, Failure};
 use duramen_schemas::Schema;
 
 /// Arguments of `duramen produce` about schemas.
@@ -67,10 +67,10 @@ impl SchemaArgs {
 }
 
 impl Latest {
-    fn of(registry: &Registry, subject: String) -> Result<Self, Failure> {
+    fn of(registry: &RegistryClient, subject: String) -> Result<Self, Failure> {
         let found =
             registry.version(&subject, "latest", false).map_err(|failure| match failure.class {
-                Class::BadInput => failure
+                FailureClass::BadInput => failure
                     .advice(format!("`duramen schema add {subject} FILE` registers a schema")),
                 _ => failure,
             })?;
@@ -79,7 +79,7 @@ impl Latest {
     }
 
     fn misfit(&self, what: String, error: &duramen_schemas::Error) -> Failure {
-        Failure::new(Class::BadInput, format!("{what} does not fit the schema of {}", self.subject))
+        Failure::new(FailureClass::BadInput, format!("{what} does not fit the schema of {}", self.subject))
             .cause(error.to_string())
             .advice(format!("`duramen schema show {}` prints the schema", self.subject))
     }

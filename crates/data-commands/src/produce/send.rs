@@ -4,7 +4,7 @@ use super::encode::Encoded;
 use super::ledger::{Failed, Ledger, Sent};
 use duramen_client::{ClientError, ClusterProducer, Delivered, Partitioning};
 use duramen_commands::support::progress::Progress;
-use duramen_commands::{Class, Failure};
+use duramen_commands::{FailureClass, Failure};
 use duramen_model::DetailedReason;
 use duramen_ops::signals::StopSignal;
 use futures_util::StreamExt;
@@ -42,7 +42,7 @@ impl Sending {
         tokio::select! {
             outcome = work => outcome,
             _ = tokio::signal::ctrl_c() => {
-                Err(Failure::new(Class::Signal(StopSignal::Interrupt), "interrupted"))
+                Err(Failure::new(FailureClass::Signal(StopSignal::Interrupt), "interrupted"))
             }
         }
     }

@@ -4,10 +4,10 @@ use super::printed::{self, print_with_details};
 use clap::Args;
 use duramen_api::queue::{DEAD_SUFFIX, MessageId};
 use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_commands::queue::{QueuePath, ask, change, counted, queue_path};
-use duramen_commands::support::admin::About;
+use duramen_commands::queue::{QueuePath, send_idempotent, change, print_message_count, queue_path};
+use duramen_commands::support::admin::ClusterCommonArgs;
 use duramen_commands::support::consent::Consent;
-use duramen_commands::{Class, Failure};
+use duramen_commands::{FailureClass, Failure};
 use duramen_model::DetailedReason;
 use duramen_model::escape::one_line;
 use std::collections::HashSet;
@@ -30,7 +30,7 @@ pub(super) struct Peek {
     #[arg(long)]
     leased: bool,
     #[command(flatten)]
-    about: About,
+    about: ClusterCommonArgs,
 }
 
 #[derive(Debug, Args)]
@@ -38,7 +38,7 @@ pub(super) struct Show {
     /// The id of the message.
     id: MessageId,
     #[command(flatten)]
-    about: About,
+    about: ClusterCommonArgs,
 }
 
 #[derive(Debug, Args)]
@@ -50,7 +50,7 @@ pub(super) struct Redrive {
     #[arg(long)]
     id: Option<MessageId>,
     #[command(flatten)]
-    about: About,
+    about: ClusterCommonArgs,
 }
 
 #[derive(Debug, Args)]
@@ -61,7 +61,7 @@ pub(super) struct Delete {
     #[arg(short, long)]
     yes: bool,
     #[command(flatten)]
-    about: About,
+    about: ClusterCommonArgs,
 }
 
 pub(super) fn peek(args: Peek) -> Result<(), Failure> {
@@ -71,16 +71,16 @@ pub(super) fn peek(args: Peek) -> Result<(), Failure> {
         return list(&about, request, limit.max(1));
     }
     let request = pb::PeekQueueRequest { namespace, queue, limit };
-    let peeked = ask(&about, async |queue| queue.peek_queue(request.clone()).await)?;
+    let peeked = send_idempotent(&about, async |queue| queue.peek_queue(request.clone()).await)?;
     print_with_details(&about, &peeked.messages).map(drop)
 }
 
 /// Prints messages page by page. Requests one message more than `limit`, to detect whether there are more.
-fn list(about: &About, mut request: pb::ListMessagesRequest, limit: u32) -> Result<(), Failure> {
+fn list(about: &ClusterCommonArgs, mut request: pb::ListMessagesRequest, limit: u32) -> Result<(), Failure> {
     let (mut seen, mut left) = (HashSet::new(), limit as usize);
     loop {
         request.limit = u32::try_from(left + 1).map_or(PAGE_MAX, |wanted| wanted.min(PAGE_MAX));
-        let mut page = ask(about, async |queue| queue.list_messages(request.clone()).await)?;
+        let mut page = send_idempotent(about, async |queue| queue.list_messages(request.clone()).await)?;
         // A message is listed again if its lease was extended in the meantime.
         page.messages.retain(|message| seen.insert(message.id.clone()));
         let (wanted, more) = page.messages.split_at(left.min(page.messages.len()));
@@ -104,7 +104,7 @@ pub(super) fn show(Show { id, about }: Show) -> Result<(), Failure> {
 pub(super) fn redrive(Redrive { queue, id, about }: Redrive) -> Result<(), Failure> {
     let (namespace, queue) = queue.map(|path| (path.namespace, path.queue)).unwrap_or_default();
     if !queue.is_empty() && !queue.ends_with(DEAD_SUFFIX) {
-        return Err(Failure::new(Class::BadInput, "this is no dead-letter queue")
+        return Err(Failure::new(FailureClass::BadInput, "this is no dead-letter queue")
             .advice(format!("did you mean {namespace}/{queue}.dead?")));
     }
     let done = if let Some(id) = id {
@@ -115,24 +115,24 @@ pub(super) fn redrive(Redrive { queue, id, about }: Redrive) -> Result<(), Failu
         let request = pb::SweepQueueRequest { namespace, queue };
         change(&about, async |queue| queue.redrive_queue(request.clone()).await)?
     };
-    counted(&about, done.messages, "sent back")
+    print_message_count(&about, done.messages, "sent back")
 }
 
 pub(super) fn delete(Delete { id, yes, about }: Delete) -> Result<(), Failure> {
     let pb::DeliveredMessage { namespace, current_queue: queue, .. } = get(&about, id)?;
     let what = format!("this removes message {id} of {namespace}/{}", one_line(&queue));
-    let consent = Consent::to(&what, &queue, yes)?;
+    let consent = Consent::obtain(&what, &queue, yes)?;
     // Name the queue in the request, so that a dead letter that was redriven in the meantime is not deleted.
     let request = pb::MessageRequest { namespace, queue, id: id.to_string() };
     let done = change(&about, async |queue| queue.delete_message(request.clone()).await)
         .map_err(advised)?;
-    consent.tell(&format!("message {id} was removed"));
-    counted(&about, done.messages, "removed")
+    consent.print_note(&format!("message {id} was removed"));
+    print_message_count(&about, done.messages, "removed")
 }
 
-fn get(about: &About, id: MessageId) -> Result<pb::DeliveredMessage, Failure> {
+fn get(about: &ClusterCommonArgs, id: MessageId) -> Result<pb::DeliveredMessage, Failure> {
     let request = pb::MessageRequest { id: id.to_string(), ..pb::MessageRequest::default() };
-    ask(about, async |queue| queue.get_message(request.clone()).await).map_err(advised)
+    send_idempotent(about, async |queue| queue.get_message(request.clone()).await).map_err(advised)
 }
 
 /// Replaces the default advice, which is about topics and nodes, if the refusal concerns a message.

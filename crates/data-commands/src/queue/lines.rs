@@ -7,9 +7,9 @@ use bytes::Bytes;
 use duramen_api::queue::REQUEST_BYTES_MAX;
 use duramen_client::ClusterClient;
 use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_commands::queue::{change_in, counted};
-use duramen_commands::support::admin::About;
-use duramen_commands::{Class, Failure, block_on};
+use duramen_commands::queue::{change_in, print_message_count};
+use duramen_commands::support::admin::ClusterCommonArgs;
+use duramen_commands::{FailureClass, Failure, block_on};
 use duramen_ops::signals::StopSignal;
 use std::fs::File;
 use std::io::{self, Read, Seek};
@@ -33,7 +33,7 @@ type Pieces = mpsc::Receiver<io::Result<Vec<u8>>>;
 
 /// Enqueues each line as the payload of a copy of `template`.
 pub(super) fn enqueue(
-    about: &About,
+    about: &ClusterCommonArgs,
     namespace: String,
     template: pb::QueueMessage,
 ) -> Result<(), Failure> {
@@ -48,7 +48,7 @@ pub(super) fn enqueue(
         let outcome = sender.until_signal().await;
         outcome.map(|()| sender.added).map_err(|failure| sender.with_place(failure))
     })?;
-    counted(about, added, "enqueued")
+    print_message_count(about, added, "enqueued")
 }
 
 struct Sender {
@@ -72,7 +72,7 @@ impl Sender {
         let mut terminate = listen(SignalKind::terminate())?;
         let (stop, mut stopped) = (Notify::new(), None);
         let mut sending = pin!(self.send_all(read()?, &stop));
-        let ended = |signal| Failure::new(Class::Signal(signal), format!("ended by {signal}"));
+        let ended = |signal| Failure::new(FailureClass::Signal(signal), format!("ended by {signal}"));
         loop {
             let signal = tokio::select! {
                 biased;
@@ -155,14 +155,14 @@ impl Sender {
 
     fn too_long(&self) -> Failure {
         let error = format!("line {} has more than {REQUEST_BYTES_MAX} bytes", self.lines + 1);
-        Failure::new(Class::BadInput, error)
+        Failure::new(FailureClass::BadInput, error)
             .advice("keep large data elsewhere, and enqueue its name")
     }
 
     /// Extends a failure with the number of enqueued lines and with advice on how to resume.
     fn with_place(&self, failure: Failure) -> Failure {
         let is_unknown =
-            self.is_sending && !matches!(failure.class, Class::BadInput | Class::Permission);
+            self.is_sending && !matches!(failure.class, FailureClass::BadInput | FailureClass::Permission);
         if self.lines == 0 && self.is_sending && !is_unknown {
             return failure;
         }

@@ -11,11 +11,11 @@ mod work;
 use clap::{Args, Subcommand};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_commands::queue::{
-    Purge, QueuePath, Stats, ask, change, counted, namespace, purge, queue_path, stats,
+    QueuePurgeArgs, QueuePath, QueueStatsArgs, send_idempotent, change, print_message_count, namespace, purge, queue_path, stats,
 };
-use duramen_commands::support::admin::About;
+use duramen_commands::support::admin::ClusterCommonArgs;
 use duramen_commands::support::duration::duration;
-use duramen_commands::{Class, Failure};
+use duramen_commands::{FailureClass, Failure};
 use duramen_model::escape;
 use pb::settled_message::Verdict;
 use printed::print;
@@ -50,9 +50,9 @@ enum Act {
     /// Show one message: its queue, its state and its last error.
     Show(inspect::Show),
     /// Show the queues of a namespace that are not empty.
-    Stats(Stats),
+    Stats(QueueStatsArgs),
     /// Remove the waiting messages of a queue.
-    Purge(Purge),
+    Purge(QueuePurgeArgs),
     /// Send the messages of a dead-letter queue back to where they came from.
     Redrive(inspect::Redrive),
     /// Remove one message.
@@ -85,7 +85,7 @@ struct Enqueue {
     #[arg(long, value_name = "KEY", default_value = "", hide_default_value = true)]
     fairness: String,
     #[command(flatten)]
-    about: About,
+    about: ClusterCommonArgs,
 }
 
 #[derive(Debug, Args)]
@@ -106,7 +106,7 @@ struct Dequeue {
     #[arg(long)]
     ack: bool,
     #[command(flatten)]
-    about: About,
+    about: ClusterCommonArgs,
 }
 
 #[derive(Debug, Args)]
@@ -115,7 +115,7 @@ struct Ack {
     #[arg(required = true)]
     ids: Vec<String>,
     #[command(flatten)]
-    about: About,
+    about: ClusterCommonArgs,
 }
 
 #[derive(Debug, Args)]
@@ -133,7 +133,7 @@ struct Nack {
     #[arg(long, value_name = "TEXT", allow_hyphen_values = true)]
     error: Option<String>,
     #[command(flatten)]
-    about: About,
+    about: ClusterCommonArgs,
 }
 
 /// Runs the subcommand.
@@ -209,13 +209,13 @@ fn dequeue(args: Dequeue) -> Result<(), Failure> {
         let (namespace, queue) = (namespace.clone(), queue.clone());
         let (wait_ms, lease_ms) = (millis(at_once), millis(lease));
         let request = pb::DequeueRequest { namespace, queue, limit, wait_ms, lease_ms };
-        let answer = ask(&about, async |queue| queue.dequeue(request.clone()).await)?;
+        let answer = send_idempotent(&about, async |queue| queue.dequeue(request.clone()).await)?;
         if !answer.messages.is_empty() || left.is_zero() {
             break answer.messages;
         }
     };
     if messages.is_empty() {
-        return Err(Failure::new(Class::Temporary, "no message is ready")
+        return Err(Failure::new(FailureClass::Temporary, "no message is ready")
             .advice("give --wait; `duramen queue stats NAMESPACE` shows what there is"));
     }
     let printed = print(&about, &messages)?;
@@ -229,7 +229,7 @@ fn dequeue(args: Dequeue) -> Result<(), Failure> {
     if request.messages.is_empty() {
         return Ok(());
     }
-    ask(&about, async |queue| queue.settle(request.clone()).await).map(drop)
+    send_idempotent(&about, async |queue| queue.settle(request.clone()).await).map(drop)
 }
 
 fn settled(id: String, attempt: u32, verdict: Verdict) -> pb::SettledMessage {
@@ -237,11 +237,11 @@ fn settled(id: String, attempt: u32, verdict: Verdict) -> pb::SettledMessage {
 }
 
 /// Settles each of the messages with the verdict in `template`.
-fn settle(about: &About, ids: Vec<String>, template: &pb::SettledMessage) -> Result<(), Failure> {
+fn settle(about: &ClusterCommonArgs, ids: Vec<String>, template: &pb::SettledMessage) -> Result<(), Failure> {
     let messages = ids.iter().map(|id| pb::SettledMessage { id: id.clone(), ..template.clone() });
     let request = pb::SettleRequest { messages: messages.collect() };
     let pb::SettleResponse { settled, stores_errors } =
-        ask(about, async |queue| queue.settle(request.clone()).await)?;
+        send_idempotent(about, async |queue| queue.settle(request.clone()).await)?;
     if !template.error.is_empty() && !stores_errors {
         eprintln!(
             "warning: the error was not stored: a node runs an earlier release. `duramen node list` shows the nodes"
@@ -252,5 +252,5 @@ fn settle(about: &About, ids: Vec<String>, template: &pb::SettledMessage) -> Res
         eprintln!("note: no effect on {id}: it is done, or its lease has ended");
     }
     let count = settled.iter().filter(|settled| **settled).count() as u64;
-    counted(about, count, "settled")
+    print_message_count(about, count, "settled")
 }

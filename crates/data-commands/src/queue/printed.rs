@@ -4,7 +4,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_commands::Failure;
-use duramen_commands::support::admin::About;
+use duramen_commands::support::admin::ClusterCommonArgs;
 use duramen_commands::support::shape::json_line;
 use duramen_commands::support::stdout;
 use duramen_model::{Timestamp, escape};
@@ -48,21 +48,21 @@ struct Shown {
 }
 
 /// Prints each message on a line. Returns how many were written before the reader of the output went away.
-pub(super) fn print(about: &About, messages: &[pb::DeliveredMessage]) -> Result<usize, Failure> {
+pub(super) fn print(about: &ClusterCommonArgs, messages: &[pb::DeliveredMessage]) -> Result<usize, Failure> {
     print_lines(about, messages, false)
 }
 
 /// Like [`print`], but in text mode also prints times and errors. They go to standard error, so that a pipe still gets
 /// one line per message.
 pub(super) fn print_with_details(
-    about: &About,
+    about: &ClusterCommonArgs,
     messages: &[pb::DeliveredMessage],
 ) -> Result<usize, Failure> {
     print_lines(about, messages, !about.shape.is_json())
 }
 
 /// Prints all details of one message.
-pub(super) fn show(about: &About, delivered: &pb::DeliveredMessage) -> Result<(), Failure> {
+pub(super) fn show(about: &ClusterCommonArgs, delivered: &pb::DeliveredMessage) -> Result<(), Failure> {
     let message = delivered.message.clone().unwrap_or_default();
     let (metadata, metadata_base64) = text_and_base64(&message.metadata);
     let shown = Shown {
@@ -84,7 +84,7 @@ pub(super) fn show(about: &About, delivered: &pb::DeliveredMessage) -> Result<()
 }
 
 fn print_lines(
-    about: &About,
+    about: &ClusterCommonArgs,
     messages: &[pb::DeliveredMessage],
     has_details: bool,
 ) -> Result<usize, Failure> {
@@ -98,7 +98,7 @@ fn print_lines(
                 as_text(&printed.payload, printed.payload_base64.as_deref())
             ),
         };
-        if !stdout::settle(output.write_all(line.as_bytes()).and_then(|()| output.flush()))? {
+        if !stdout::check_write(output.write_all(line.as_bytes()).and_then(|()| output.flush()))? {
             return Ok(number);
         }
         if has_details {

@@ -7,7 +7,7 @@ use super::{ReadinessCondition, directory};
 use crate::cli::serve::ServeArgs;
 use clap::ValueEnum;
 use duramen_commands::support::stdout;
-use duramen_commands::{Class, Failure, block_on};
+use duramen_commands::{FailureClass, Failure, block_on};
 use duramen_ops::settings::Sources;
 use duramen_ops::signals::{Request, Signals};
 use rustix::process::{Pid, Signal, kill_process};
@@ -92,7 +92,7 @@ fn check(args: &ServeArgs, count: u8) -> Result<(), Failure> {
         ("--dns-addr", is_shared(&args.dns_addr)),
     ];
     let Some((flag, _)) = flags.iter().find(|(_, is_given)| *is_given) else { return Ok(()) };
-    Err(Failure::new(Class::Config, format!("{flag} does not go with --nodes {count}"))
+    Err(Failure::new(FailureClass::Config, format!("{flag} does not go with --nodes {count}"))
         .cause("each node gets a name, a directory and free ports of its own")
         .advice(format!(
             "leave {flag} out, or start each node with --temporary and without --nodes"
@@ -114,7 +114,7 @@ fn tls_dirs(args: &ServeArgs, count: u8) -> Result<Vec<Option<PathBuf>>, Failure
         Some(own) if own.is_dir() => Ok(Some(own)),
         Some(_) if number == 1 => Ok(None),
         _ => Err(Failure::new(
-            Class::Config,
+            FailureClass::Config,
             format!("node n{number} has no certificate of its own"),
         )
         .cause(format!("with --nodes {count}, it is looked for in nodes/n{number} below --tls-dir"))
@@ -164,7 +164,7 @@ impl TemporaryCluster {
             Command::Kill(number) => self.nodes[number - 1].stop_with_signal(Signal::KILL).await,
             Command::Stop(number) => self.nodes[number - 1].stop_with_signal(Signal::TERM).await,
             Command::Start(number) if self.nodes[number - 1].pid().is_some() => {
-                let running = Failure::new(Class::BadInput, format!("node {number} is running"));
+                let running = Failure::new(FailureClass::BadInput, format!("node {number} is running"));
                 return Err(running.advice("kill or stop it first"));
             }
             Command::Start(number) => {
@@ -186,7 +186,7 @@ impl TemporaryCluster {
         let Err(error) = node.start(member, seeds).await else { return Ok(()) };
         node.stop_with_signal(Signal::KILL).await;
         let log = node.log_from(logged).unwrap_or_else(|error| error.to_string());
-        Err(Failure::new(Class::Runtime, format!("node {} did not start: {error}", node.name))
+        Err(Failure::new(FailureClass::Runtime, format!("node {} did not start: {error}", node.name))
             .cause(format!("its log ends with:\n{}", log.trim_end())))
     }
 

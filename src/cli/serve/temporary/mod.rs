@@ -16,7 +16,7 @@ pub(super) use startup::Startup;
 
 use super::ServeArgs;
 use clap::{Args, ValueEnum};
-use duramen_commands::{Class, Failure};
+use duramen_commands::{FailureClass, Failure};
 use duramen_model::TopicName;
 use duramen_ops::settings::{Flag, Origin, Sources};
 use tempfile::TempDir;
@@ -109,7 +109,7 @@ impl TemporaryArgs {
 /// Creates a temporary directory, which is removed when the returned value is dropped.
 fn directory() -> Result<TempDir, Failure> {
     tempfile::Builder::new().prefix("duramen-").tempdir().map_err(|error| {
-        Failure::new(Class::CannotCreate, "cannot create a temporary directory")
+        Failure::new(FailureClass::CannotCreate, "cannot create a temporary directory")
             .cause(error.to_string())
             .advice("set TMPDIR to a directory that you can write")
     })

@@ -7,7 +7,7 @@ use duramen::node::Node;
 use duramen_api::control::ControlError;
 use duramen_api::partition::PartitionApi;
 use duramen_commands::support::stdout;
-use duramen_commands::{Class, Failure};
+use duramen_commands::{FailureClass, Failure};
 use duramen_metadata::cluster::{Command, RejectionKind, ReplicaState, TopicSettings};
 use duramen_ops::settings::Settings;
 use serde_json::json;
@@ -84,7 +84,7 @@ fn check_free_space(settings: &Settings) -> Result<(), Failure> {
         return Ok(());
     }
     let error = format!("the disk of {} has too little free space", settings.data_dir.display());
-    Err(Failure::new(Class::CannotCreate, error)
+    Err(Failure::new(FailureClass::CannotCreate, error)
         .cause(format!(
             "{free_bytes} bytes are free, and log.reserve_free_bytes keeps {reserve} free"
         ))
@@ -103,7 +103,7 @@ async fn poll_until<T>(check: impl Fn() -> Result<T, String>) -> Result<T, Failu
             Err(missing) if since.elapsed() > STANDSTILL_MAX => {
                 let error = format!("the node was not ready within {STANDSTILL_MAX:?}");
                 let advice = "the lines of its log may show why";
-                return Err(Failure::new(Class::Temporary, error).cause(missing).advice(advice));
+                return Err(Failure::new(FailureClass::Temporary, error).cause(missing).advice(advice));
             }
             Err(_) => {}
         }
@@ -167,17 +167,17 @@ async fn create(node: &Node, settings: &Settings, wanted: &NewTopic) -> Result<(
             let has = topic.partitions.len();
             return match partitions.is_none_or(|partitions| partitions as usize == has) {
                 true => Ok(()),
-                false => Err(failure(Class::BadInput)
+                false => Err(failure(FailureClass::BadInput)
                     .cause(format!("it exists, and its number of partitions is {has}"))
                     .advice(format!("give --topic {name}:{has}, or another name"))),
             };
         }
         match control.change(command()).await {
             Err(ControlError::Rejected(no)) if no.kind != RejectionKind::Exists => {
-                return Err(failure(Class::BadInput).cause(no.to_string()));
+                return Err(failure(FailureClass::BadInput).cause(no.to_string()));
             }
             Err(error) if began.elapsed() > STANDSTILL_MAX => {
-                return Err(failure(Class::Temporary).cause(error.to_string()));
+                return Err(failure(FailureClass::Temporary).cause(error.to_string()));
             }
             Err(_) => tokio::time::sleep(RETRY_INTERVAL).await,
             Ok(_) => {}

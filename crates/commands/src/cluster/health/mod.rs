@@ -5,13 +5,13 @@ mod tests;
 mod tolerance;
 mod verdict;
 
-pub(super) use verdict::Verdict;
+pub(super) use verdict::ClusterHealthSummary;
 
-use crate::support::admin::About;
+use crate::support::admin::ClusterCommonArgs;
 use crate::support::members::Members;
 use crate::support::shape::json_line;
 use crate::support::stdout;
-use crate::{Class, Failure};
+use crate::{FailureClass, Failure};
 use clap::Args;
 use duramen_client::wire::notes::add_notes;
 use duramen_client::wire::pb::duramen::v1::{ClusterStatus, ClusterStatusRequest};
@@ -24,7 +24,7 @@ const WATCH_INTERVAL: Duration = Duration::from_millis(500);
 const VOTERS_ENOUGH: usize = 3;
 
 #[derive(Debug, Args)]
-pub(super) struct Health {
+pub(super) struct ClusterHealthArgs {
     /// Keep running and print every change; Ctrl-C ends it.
     #[arg(long)]
     watch: bool,
@@ -35,19 +35,19 @@ pub(super) struct Health {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
     nodes: Option<u16>,
     #[command(flatten)]
-    about: About,
+    about: ClusterCommonArgs,
 }
 
-impl Health {
+impl ClusterHealthArgs {
     pub(super) async fn run(&self) -> Result<(), Failure> {
         if !self.watch && !self.exit_when_healthy {
-            let verdict = self.verdict().await?;
+            let verdict = self.fetch_summary().await?;
             self.print(&verdict)?;
-            return if verdict.is_healthy() { Ok(()) } else { Err(unwell()) };
+            return if verdict.is_healthy() { Ok(()) } else { Err(unhealthy_failure()) };
         }
         let mut last_shown = None;
         loop {
-            let verdict = self.verdict().await.unwrap_or_else(Verdict::of_failure);
+            let verdict = self.fetch_summary().await.unwrap_or_else(ClusterHealthSummary::of_failure);
             if last_shown.as_ref() != Some(&verdict) {
                 self.print(&verdict)?;
             }
@@ -61,20 +61,20 @@ impl Health {
 
     /// Requests the status from any node and then from the other members, because each node knows the state of its own
     /// disk and replicas best.
-    async fn verdict(&self) -> Result<Verdict, Failure> {
-        let first = self.about.asked_of_cluster(async |cluster| {
+    async fn fetch_summary(&self) -> Result<ClusterHealthSummary, Failure> {
+        let first = self.about.request_cluster(async |cluster| {
             let entry = cluster.any().await?;
             Ok((status_at(entry.clone()).await?, entry))
         });
         let (status, entry) = first.await?;
-        let others = verdict::members_to_ask(&status);
+        let others = verdict::members_to_query(&status);
         let others = Members::of_status(entry, self.about.cluster.options()?, &status, others);
-        let mut verdict = Verdict::of_cluster(&status, &others.ask(status_at).await);
+        let mut verdict = ClusterHealthSummary::of_cluster(&status, &others.request_all(status_at).await);
         verdict.troubles.extend(self.nodes.and_then(|nodes| lack_of_nodes(&status, nodes.into())));
         Ok(verdict)
     }
 
-    fn print(&self, verdict: &Verdict) -> Result<(), Failure> {
+    fn print(&self, verdict: &ClusterHealthSummary) -> Result<(), Failure> {
         if self.about.shape.is_json() {
             return stdout::write(json_line(&verdict.as_json()).as_bytes());
         }
@@ -102,8 +102,8 @@ fn lack_of_nodes(status: &ClusterStatus, wanted: usize) -> Option<String> {
         .then(|| format!("only {voters} of {nodes} nodes vote in the controller's group yet"))
 }
 
-fn unwell() -> Failure {
-    Failure::new(Class::Temporary, "the cluster is not healthy").advice(
+fn unhealthy_failure() -> Failure {
+    Failure::new(FailureClass::Temporary, "the cluster is not healthy").advice(
         "`duramen cluster status` shows details; `duramen cluster health --exit-when-healthy` \
          waits until it is",
     )

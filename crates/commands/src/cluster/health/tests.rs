@@ -1,6 +1,6 @@
 //! Tests of the health verdict, using hand-written cluster states.
 
-use super::verdict::{Verdict, members_to_ask};
+use super::verdict::{ClusterHealthSummary, members_to_query};
 use crate::support::members::{Member, MemberReply};
 use duramen_client::wire::pb::duramen::v1 as pb;
 
@@ -46,13 +46,13 @@ fn with_problem(node: u32, about: u32, cause: &str) -> pb::ClusterStatus {
 fn judge(
     first: &pb::ClusterStatus,
     reply: impl Fn(u32) -> MemberReply<pb::ClusterStatus>,
-) -> Verdict {
+) -> ClusterHealthSummary {
     let with_reply = |member: Member| {
         let reply = reply(member.id);
         (member, reply)
     };
-    let replies: Vec<_> = members_to_ask(first).into_iter().map(with_reply).collect();
-    Verdict::of_cluster(first, &replies)
+    let replies: Vec<_> = members_to_query(first).into_iter().map(with_reply).collect();
+    ClusterHealthSummary::of_cluster(first, &replies)
 }
 
 fn well(node: u32) -> MemberReply<pb::ClusterStatus> {
@@ -77,7 +77,7 @@ fn a_cause_that_all_members_see_is_one_line_and_costs_one_node() {
         troubles: vec![format!("n5 (node 5) is not there: as n{node} sees it")],
         ..status(node)
     };
-    assert_eq!(members_to_ask(&lost(1)).len(), 3);
+    assert_eq!(members_to_query(&lost(1)).len(), 3);
     let behind = |node| with_problem(node, 5, "behind");
     let reports: [&dyn Fn(u32) -> pb::ClusterStatus; 2] = [&lost, &behind];
     for report in reports {

@@ -8,14 +8,14 @@ use std::fmt;
 
 /// The replicas that currently do not count towards a majority.
 #[derive(Debug, Default)]
-pub struct Outages {
+pub struct UnavailableReplicas {
     /// The nodes whose replicas are all unavailable.
     pub nodes: BTreeSet<u32>,
     /// Individual unavailable replicas, as pairs of node id and partition name.
     pub replicas: BTreeSet<(u32, String)>,
 }
 
-impl Outages {
+impl UnavailableReplicas {
     /// Returns how many of a group's voters can still be lost. It is negative without a majority.
     fn spare_voters(&self, group: &str, voters: &[u32]) -> i64 {
         let works = |node: &&u32| {
@@ -27,15 +27,15 @@ impl Outages {
 
 /// The failure tolerance of a cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Tolerance {
+pub struct FailureTolerance {
     /// The number of additional nodes that can be lost, whichever they are.
     pub nodes: u64,
     /// The topic that limits the tolerance, or `None` if the controller tolerates fewer losses than every topic.
     pub topic: Option<String>,
 }
 
-impl Tolerance {
-    pub fn of(status: &pb::ClusterStatus, outages: &Outages) -> Self {
+impl FailureTolerance {
+    pub fn of(status: &pb::ClusterStatus, outages: &UnavailableReplicas) -> Self {
         let voters = status.nodes.iter().filter(|node| node.controller_voter);
         let voters: Vec<u32> = voters.map(|node| node.id).collect();
         let of_controller = outages.spare_voters(CONTROLLER_REPLICA, &voters);
@@ -57,7 +57,7 @@ impl Tolerance {
     }
 }
 
-impl fmt::Display for Tolerance {
+impl fmt::Display for FailureTolerance {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let noun = if self.nodes == 1 { "node" } else { "nodes" };
         write!(f, "failure tolerance: {} {noun}, limited by ", self.nodes)?;

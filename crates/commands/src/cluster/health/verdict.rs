@@ -1,6 +1,6 @@
 //! Merges what the members of a cluster report into one verdict, with one line for each cause.
 
-use super::tolerance::{Outages, Tolerance};
+use super::tolerance::{UnavailableReplicas, FailureTolerance};
 use crate::Failure;
 use crate::support::members::{Member, MemberReply};
 use duramen_client::wire::pb::duramen::v1 as pb;
@@ -14,11 +14,11 @@ const BEHIND: &str = "behind";
 
 /// The health of a cluster, as it is printed.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Verdict {
+pub struct ClusterHealthSummary {
     pub troubles: Vec<String>,
     pub notes: Vec<String>,
     /// `None` if no member has responded.
-    pub tolerance: Option<Tolerance>,
+    pub tolerance: Option<FailureTolerance>,
 }
 
 /// Whether the node that sent `status` belongs to a cluster.
@@ -27,7 +27,7 @@ fn is_from_member(status: &pb::ClusterStatus) -> bool {
 }
 
 /// Returns whether the node that sent `status` cannot reach `member`. All releases report this with the same wording.
-fn misses(status: &pb::ClusterStatus, member: &Member) -> bool {
+fn cannot_reach(status: &pb::ClusterStatus, member: &Member) -> bool {
     let start = format!("{member}{NOT_THERE}");
     status.troubles.iter().any(|trouble| trouble.starts_with(&start))
 }
@@ -38,29 +38,29 @@ fn is_about_reporter(trouble: &str) -> bool {
 }
 
 /// Returns the members whose reports can add to `status`: all other members that the reporting node can reach.
-pub fn members_to_ask(status: &pb::ClusterStatus) -> Vec<Member> {
+pub fn members_to_query(status: &pb::ClusterStatus) -> Vec<Member> {
     if !is_from_member(status) {
         return Vec::new();
     }
     let others = status.nodes.iter().filter(|it| it.id != status.node && it.state != "removed");
-    others.map(Member::from).filter(|member| !misses(status, member)).collect()
+    others.map(Member::from).filter(|member| !cannot_reach(status, member)).collect()
 }
 
 /// Collects the reports of members.
 #[derive(Default)]
-struct Reports {
+struct MemberHealthReports {
     /// The cluster-wide problems, taken from the first node that reports any. The other nodes would repeat them with
     /// different wording.
     cluster_troubles: Vec<String>,
     node_troubles: Vec<String>,
     /// The pairs of node id and cause that are already in `node_troubles`.
     listed: BTreeSet<(u32, String)>,
-    outages: Outages,
+    outages: UnavailableReplicas,
     /// The members that report their own problems. Their reports are more recent than what other nodes know about them.
     self_reporting: BTreeSet<u32>,
 }
 
-impl Reports {
+impl MemberHealthReports {
     /// Adds a node's status. `prefix` is prepended to messages whose meaning depends on which node reported them.
     fn add(&mut self, status: &pb::ClusterStatus, prefix: &str) {
         for problem in &status.node_problems {
@@ -78,7 +78,7 @@ impl Reports {
                 self.node_troubles.push(problem.sentence.clone());
             }
         }
-        let missed = status.nodes.iter().filter(|node| misses(status, &Member::from(*node)));
+        let missed = status.nodes.iter().filter(|node| cannot_reach(status, &Member::from(*node)));
         self.outages.nodes.extend(missed.map(|node| node.id));
         let is_first = self.cluster_troubles.is_empty();
         for trouble in &status.troubles {
@@ -95,7 +95,7 @@ impl Reports {
     }
 }
 
-impl Verdict {
+impl ClusterHealthSummary {
     /// Builds the verdict from the status of one node and the replies of the [`members_to_ask`].
     pub fn of_cluster(
         first: &pb::ClusterStatus,
@@ -108,7 +108,7 @@ impl Verdict {
         let (current, earlier): (Vec<_>, Vec<_>) =
             std::iter::once(first).chain(responses).partition(|it| it.reports_node_problems);
         let self_reporting = current.iter().map(|status| status.node).collect();
-        let mut reports = Reports { self_reporting, ..Reports::default() };
+        let mut reports = MemberHealthReports { self_reporting, ..MemberHealthReports::default() };
         let mut notes = first.notes.clone();
         reports.add(first, "");
         for (member, reply) in replies {
@@ -134,7 +134,7 @@ impl Verdict {
                 earlier.join(", ")
             ));
         }
-        let tolerance = is_from_member(first).then(|| Tolerance::of(first, &reports.outages));
+        let tolerance = is_from_member(first).then(|| FailureTolerance::of(first, &reports.outages));
         let troubles = [reports.cluster_troubles, reports.node_troubles].concat();
         Self { troubles, notes, tolerance }
     }
@@ -163,7 +163,7 @@ impl Verdict {
     pub fn as_text(&self) -> String {
         let verdict = if self.is_healthy() { "healthy" } else { "not healthy" };
         let details = (self.troubles.iter().cloned())
-            .chain(self.tolerance.as_ref().map(Tolerance::to_string))
+            .chain(self.tolerance.as_ref().map(FailureTolerance::to_string))
             .chain(self.notes.iter().map(|note| format!("note: {note}")));
         let details: String = details.map(|line| format!("  {}\n", one_line(&line))).collect();
         format!("{verdict}\n{details}")

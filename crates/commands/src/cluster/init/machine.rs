@@ -1,7 +1,7 @@
 //! Parses the `NAME=HOST` arguments that describe the nodes of a new cluster, and derives their addresses.
 
 use super::ADMIN_DIR;
-use crate::{Class, Failure};
+use crate::{FailureClass, Failure};
 use duramen_guards::tls::Host;
 use duramen_ops::lookup::HostAddresses;
 use duramen_ops::settings::{HostPort, Value};
@@ -9,7 +9,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 /// A node, and the host at which it is reached.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Machine {
+pub struct PlannedNode {
     pub name: String,
     host: Host,
     /// The known addresses of the host name. Loopback addresses are left out, because they say nothing about other
@@ -21,14 +21,14 @@ pub struct Machine {
 pub fn read_all(
     arguments: &[String],
     resolve: impl FnOnce(Vec<&str>) -> HostAddresses,
-) -> Result<Vec<Machine>, Failure> {
+) -> Result<Vec<PlannedNode>, Failure> {
     let wrong = |text: &str, why: &str| {
-        Failure::new(Class::BadInput, format!("{}: {why}", text.escape_debug()))
+        Failure::new(FailureClass::BadInput, format!("{}: {why}", text.escape_debug()))
             .advice("duramen cluster init n1=a.example.net n2=b.example.net n3=c.example.net")
     };
-    let all = arguments.iter().map(|text| Machine::read(text).map_err(|why| wrong(text, why)));
-    let mut all = all.collect::<Result<Vec<Machine>, Failure>>()?;
-    let names = resolve(all.iter().filter_map(Machine::host_name).collect());
+    let all = arguments.iter().map(|text| PlannedNode::read(text).map_err(|why| wrong(text, why)));
+    let mut all = all.collect::<Result<Vec<PlannedNode>, Failure>>()?;
+    let names = resolve(all.iter().filter_map(PlannedNode::host_name).collect());
     for machine in &mut all {
         let addresses = machine.host_name().and_then(|name| names.get(name)).into_iter().flatten();
         machine.resolved = addresses.copied().filter(|ip| !ip.is_loopback()).collect();
@@ -47,7 +47,7 @@ pub fn is_own_address(ip: IpAddr) -> bool {
     !bound.is_err_and(|error| error.kind() == std::io::ErrorKind::AddrNotAvailable)
 }
 
-impl Machine {
+impl PlannedNode {
     fn read(text: &str) -> Result<Self, &'static str> {
         let (name, host) = text.split_once('=').ok_or("expected NAME=HOST")?;
         let is_name = <Option<String>>::read(name).flatten().is_some()
@@ -184,7 +184,7 @@ mod tests {
     #[test]
     fn a_loopback_address_that_the_machine_lacks_gets_the_command_that_adds_it() {
         let as_on_macos = |ip: IpAddr| ip == Ipv4Addr::LOCALHOST;
-        let note = |text| Machine::read(text).unwrap().alias_note(as_on_macos);
+        let note = |text| PlannedNode::read(text).unwrap().alias_note(as_on_macos);
         assert!(note("n2=127.0.0.2").unwrap().ends_with("sudo ifconfig lo0 alias 127.0.0.2 up"));
         assert_eq!(["n1=localhost", "n1=10.0.0.1", "n1=a"].map(note), [None, None, None]);
     }
@@ -218,7 +218,7 @@ mod tests {
             let arguments: Vec<String> = line.split(' ').map(Into::into).collect();
             let failure = read_all(&arguments, known_hosts).unwrap_err();
             assert!(failure.error.contains(reason), "{line}: {failure}");
-            assert_eq!(failure.class, Class::BadInput);
+            assert_eq!(failure.class, FailureClass::BadInput);
         }
     }
 }

@@ -6,7 +6,7 @@ mod texts;
 
 use crate::support::{path, stdout};
 use crate::tls::make::{self, CA_DAYS};
-use crate::{Class, Failure};
+use crate::{FailureClass, Failure};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use clap::Args;
@@ -14,7 +14,7 @@ use duramen_guards::tls::{Authority, CertificateOwner};
 use duramen_model::Timestamp;
 use duramen_ops::lookup;
 use duramen_ops::settings::Sources;
-use machine::Machine;
+use machine::PlannedNode;
 use ring::rand::{SecureRandom, SystemRandom};
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
@@ -32,7 +32,7 @@ const EXPIRY_GAP_MS_MAX: i64 = 3 * DAY_MS;
 const EXPIRY_SPREAD_DIVISOR: i64 = 10;
 
 #[derive(Debug, Args)]
-pub(super) struct Init {
+pub(super) struct ClusterInitArgs {
     /// Each node's name, and the host name or IP address at which nodes and clients reach it.
     #[arg(value_name = "NAME=HOST", required = true)]
     nodes: Vec<String>,
@@ -46,11 +46,11 @@ pub(super) struct Init {
     days: u32,
 }
 
-pub(super) fn run(Init { nodes, dir, days }: &Init) -> Result<(), Failure> {
+pub(super) fn run(ClusterInitArgs { nodes, dir, days }: &ClusterInitArgs) -> Result<(), Failure> {
     let machines = machine::read_all(nodes, |names| lookup::resolve(names))?;
     let failed = |error| Failure::io(format!("cannot create {}", dir.display()), &error);
     if dir.symlink_metadata().is_ok() {
-        return Err(Failure::new(Class::CannotCreate, format!("{} already exists", dir.display()))
+        return Err(Failure::new(FailureClass::CannotCreate, format!("{} already exists", dir.display()))
             .cause("certificates and keys are never overwritten; nothing was changed")
             .advice("choose another directory with --dir; `duramen tls node` adds a node"));
     }
@@ -72,7 +72,7 @@ pub(super) fn run(Init { nodes, dir, days }: &Init) -> Result<(), Failure> {
 }
 
 /// Writes the certificates, keys and settings into the empty directory `dir`.
-fn write(dir: &Path, machines: &[Machine], days: u32) -> Result<(), Failure> {
+fn write(dir: &Path, machines: &[PlannedNode], days: u32) -> Result<(), Failure> {
     let (now, gossip_key, admin) = (make::now(), gossip_key()?, dir.join(ADMIN_DIR));
     let (authority, ca) =
         Authority::new(&format!("duramen CA of {}", machines[0].name), now, CA_DAYS)?;
@@ -112,7 +112,7 @@ fn expiry_gap_ms(days: u32, nodes: usize) -> i64 {
 fn gossip_key() -> Result<String, Failure> {
     let mut key = [0; 32];
     let filled = SystemRandom::new().fill(&mut key);
-    filled.map_err(|_| Failure::new(Class::Runtime, "the machine gives no random numbers"))?;
+    filled.map_err(|_| Failure::new(FailureClass::Runtime, "the machine gives no random numbers"))?;
     Ok(BASE64.encode(key))
 }
 

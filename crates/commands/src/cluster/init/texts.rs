@@ -1,6 +1,6 @@
 //! The human-readable output of `duramen cluster init`: each node's settings, and the remaining setup steps.
 
-use super::machine::Machine;
+use super::machine::PlannedNode;
 use super::{ADMIN, ADMIN_DIR};
 use std::net::SocketAddr;
 use std::path::Path;
@@ -14,7 +14,7 @@ const NODES_ENOUGH: usize = 3;
 
 /// Returns the `node.toml` of `machine`, which is one of `all`. Names and hosts contain no characters that TOML would
 /// have to escape.
-pub fn settings(machine: &Machine, all: &[Machine], gossip_key: &str) -> String {
+pub fn settings(machine: &PlannedNode, all: &[PlannedNode], gossip_key: &str) -> String {
     let listen = |port| SocketAddr::new(machine.listens_on(all), port);
     let gossip_advertise = match machine.ip() {
         Some(_) => format!("advertise = \"{}\"", machine.address(GOSSIP_PORT)),
@@ -40,13 +40,13 @@ pub fn settings(machine: &Machine, all: &[Machine], gossip_key: &str) -> String 
     )
 }
 
-fn addresses(all: &[Machine], port: u16) -> Vec<String> {
+fn addresses(all: &[PlannedNode], port: u16) -> Vec<String> {
     all.iter().map(|machine| machine.address(port)).collect()
 }
 
 /// Returns the instructions for the remaining setup steps. `dir` is as the user gave it, and `admin` is an absolute
 /// path.
-pub fn steps(all: &[Machine], dir: &Path, admin: &Path, days: u32) -> String {
+pub fn steps(all: &[PlannedNode], dir: &Path, admin: &Path, days: u32) -> String {
     let count = all.len();
     let too_few = match count < NODES_ENOUGH {
         true => "With fewer than three nodes, the cluster stops when one of them is lost.\n",
@@ -66,21 +66,21 @@ pub fn steps(all: &[Machine], dir: &Path, admin: &Path, days: u32) -> String {
          The certificates expire within {days} days, one after another. Records are kept for ever, unless you set a retention.\n\
          {too_few}",
         dir.display(),
-        start(all, dir),
+        start_instructions(all, dir),
         for_shell(&addresses(all, RPC_PORT).join(",")),
         for_shell(&admin.to_string_lossy()),
     )
 }
 
-fn start(all: &[Machine], dir: &Path) -> String {
-    if all.iter().all(Machine::is_loopback) {
-        let line = |Machine { name, .. }: &Machine| {
+fn start_instructions(all: &[PlannedNode], dir: &Path) -> String {
+    if all.iter().all(PlannedNode::is_loopback) {
+        let line = |PlannedNode { name, .. }: &PlannedNode| {
             let file = for_shell(&dir.join(name).join("node.toml").to_string_lossy());
             format!("  duramen serve --config {file} 2>{name}.log &\n")
         };
         return format!("1. Start the nodes:\n\n{}", all.iter().map(line).collect::<String>());
     }
-    let line = |machine: &Machine| {
+    let line = |machine: &PlannedNode| {
         format!("  duramen serve --config {}/node.toml    # on {}\n", machine.name, machine.host())
     };
     format!(
@@ -108,7 +108,7 @@ mod tests {
     use super::*;
     use duramen_ops::settings::{Settings, Sources};
 
-    fn machines(line: &str) -> Vec<Machine> {
+    fn machines(line: &str) -> Vec<PlannedNode> {
         read_all(&line.split(' ').map(Into::into).collect::<Vec<String>>(), known_hosts).unwrap()
     }
 

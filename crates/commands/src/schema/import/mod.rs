@@ -3,8 +3,8 @@
 
 mod source;
 
-use super::registry::{Registry, Rejection, escaped};
-use crate::{Class, Failure};
+use super::registry::{RegistryClient, Rejection, escaped};
+use crate::{FailureClass, Failure};
 use duramen_model::escape::one_line;
 use http::Method;
 use serde::Serialize;
@@ -20,18 +20,18 @@ const NOT_PERMITTED: u32 = 42205;
 const INVALID_SUBJECT: u32 = 42208;
 
 #[derive(Debug, Serialize)]
-pub struct Imported {
+pub struct SchemaImportSummary {
     pub subjects: usize,
     pub versions: usize,
 }
 
-pub fn run(source: &Registry, own: &Registry) -> Result<Imported, Failure> {
+pub fn run(source: &RegistryClient, own: &RegistryClient) -> Result<SchemaImportSummary, Failure> {
     let mode = own.get::<Value>("/mode")?["mode"].clone();
     let snapshot = source::read(source)?;
     // Reserve all of the source's ids. Old records may carry an id that is not imported, and it must never refer to
     // another schema.
     let target = format!("/mode?force=true&reserveIds={}", snapshot.last_id);
-    let set_mode = |mode: &Value| own.ask::<Value>(Method::PUT, &target, &json!({"mode": mode}));
+    let set_mode = |mode: &Value| own.send_or_fail::<Value>(Method::PUT, &target, &json!({"mode": mode}));
     // Import mode prevents clients from being assigned an id that the import needs.
     set_mode(&"IMPORT".into())?;
     let mut writer = Writer { own, rejections: Vec::new(), rejected_versions: BTreeSet::new() };
@@ -45,7 +45,7 @@ pub fn run(source: &Registry, own: &Registry) -> Result<Imported, Failure> {
     writer.check_complete(&snapshot)?;
     let subjects = snapshot.versions.keys().map(|(subject, _)| subject);
     let subjects: Vec<_> = subjects.filter(|subject| *subject != UNLISTED_SUBJECT).collect();
-    Ok(Imported { versions: subjects.len(), subjects: BTreeSet::from_iter(subjects).len() })
+    Ok(SchemaImportSummary { versions: subjects.len(), subjects: BTreeSet::from_iter(subjects).len() })
 }
 
 fn note(text: &str) {
@@ -54,7 +54,7 @@ fn note(text: &str) {
 
 /// Writes a snapshot to the cluster's registry, and collects the registry's rejections.
 struct Writer<'r> {
-    own: &'r Registry,
+    own: &'r RegistryClient,
     rejections: Vec<Rejection>,
     rejected_versions: BTreeSet<VersionKey>,
 }
@@ -164,7 +164,7 @@ impl Writer<'_> {
         } else {
             "the rest is imported; correct this in the source, and repeat the command"
         };
-        Err(Failure::new(Class::Runtime, error).cause(problems.join("\n")).advice(advice))
+        Err(Failure::new(FailureClass::Runtime, error).cause(problems.join("\n")).advice(advice))
     }
 }
 

@@ -5,8 +5,8 @@
 //! use it.
 
 use super::note;
-use crate::schema::registry::{Registry, escaped};
-use crate::{Class, Failure};
+use crate::schema::registry::{RegistryClient, escaped};
+use crate::{FailureClass, Failure};
 use duramen_schemas::{Format, Reference};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -72,12 +72,12 @@ pub struct Snapshot {
 }
 
 #[derive(Deserialize)]
-struct IdUse {
+struct SchemaIdUsage {
     subject: String,
     version: i32,
 }
 
-pub fn read(source: &Registry) -> Result<Snapshot, Failure> {
+pub fn read(source: &RegistryClient) -> Result<Snapshot, Failure> {
     let mut reader = Reader {
         source,
         snapshot: Snapshot::default(),
@@ -111,14 +111,14 @@ pub fn read(source: &Registry) -> Result<Snapshot, Failure> {
 }
 
 /// All pages of a list.
-struct Listing<T> {
+struct PaginatedList<T> {
     entries: BTreeSet<T>,
     /// Whether the source sent an empty page, which proves that it supports paging and has listed everything.
     is_complete: bool,
 }
 
 struct Reader<'r> {
-    source: &'r Registry,
+    source: &'r RegistryClient,
     snapshot: Snapshot,
     /// The subjects whose lists of versions were read.
     subjects: BTreeSet<String>,
@@ -136,7 +136,7 @@ impl Reader<'_> {
         &self,
         path: &str,
         first_page: Vec<T>,
-    ) -> Result<Listing<T>, Failure> {
+    ) -> Result<PaginatedList<T>, Failure> {
         let mut entries = BTreeSet::new();
         let mut page = first_page;
         let mut offset = 0;
@@ -146,7 +146,7 @@ impl Reader<'_> {
             offset += page.len();
             entries.extend(page);
             if entries.len() == known {
-                return Ok(Listing { entries, is_complete });
+                return Ok(PaginatedList { entries, is_complete });
             }
             check_size(entries.len())?;
             let target = format!("{path}&offset={offset}");
@@ -155,7 +155,7 @@ impl Reader<'_> {
                 // The source may reject a limit above its own.
                 next = self.source.get_optional(&target)?;
             }
-            let Some(next) = next else { return Ok(Listing { entries, is_complete: false }) };
+            let Some(next) = next else { return Ok(PaginatedList { entries, is_complete: false }) };
             page = next;
         }
     }
@@ -244,7 +244,7 @@ impl Reader<'_> {
     }
 
     /// Reads the versions that the lists left out.
-    fn find_unlisted(&mut self, subjects: &Listing<String>) -> Result<(), Failure> {
+    fn find_unlisted(&mut self, subjects: &PaginatedList<String>) -> Result<(), Failure> {
         let listed = subjects.entries.len();
         let listed_versions = self.snapshot.versions.len();
         let referenced = self.snapshot.versions.values().flat_map(SourceVersion::referenced);
@@ -319,8 +319,8 @@ impl Reader<'_> {
     /// Reads the versions that use `id`. Returns whether the source can list them.
     fn follow_uses(&mut self, id: u32) -> Result<bool, Failure> {
         let target = format!("/schemas/ids/{id}/versions?deleted=true");
-        let Some(uses) = self.get_permitted::<Vec<IdUse>>(&target)? else { return Ok(false) };
-        for IdUse { subject, version } in uses {
+        let Some(uses) = self.get_permitted::<Vec<SchemaIdUsage>>(&target)? else { return Ok(false) };
+        for SchemaIdUsage { subject, version } in uses {
             self.follow(&(subject, version))?;
         }
         Ok(true)
@@ -330,7 +330,7 @@ impl Reader<'_> {
     /// import those.
     fn get_permitted<T: DeserializeOwned>(&mut self, target: &str) -> Result<Option<T>, Failure> {
         match self.source.get_optional(target) {
-            Err(Failure { class: Class::Permission, .. }) => {
+            Err(Failure { class: FailureClass::Permission, .. }) => {
                 if !std::mem::replace(&mut self.is_denial_noted, true) {
                     note(&format!(
                         "the source denies {target}; what this user may not read is not imported"
@@ -410,7 +410,7 @@ fn check_size(entries: usize) -> Result<(), Failure> {
         return Ok(());
     }
     let error = format!("the source has more than {ENTRIES_MAX} subjects or versions");
-    Err(Failure::new(Class::BadInput, error)
+    Err(Failure::new(FailureClass::BadInput, error)
         .cause("the registry cannot hold them, and nothing was imported")
         .advice("permanently delete what is no longer needed in the source"))
 }

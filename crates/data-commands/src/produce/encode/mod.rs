@@ -15,7 +15,7 @@ use super::schemas::Schemas;
 use crate::input::{Entry, InputError, Reader, Sink};
 use bytes::Bytes;
 use duramen_commands::support::progress::Progress;
-use duramen_commands::{Class, Failure};
+use duramen_commands::{FailureClass, Failure};
 use duramen_model::batch::Compression;
 use duramen_model::{Clock, SystemClock, Timestamp};
 use duramen_schemas::limits::STACK_BYTES;
@@ -219,7 +219,7 @@ type Emit<'s> = &'s mut dyn FnMut(Encoded) -> Result<(), Stop>;
 
 impl From<InputError> for Stop {
     fn from(error: InputError) -> Self {
-        let failure = Failure::new(Class::BadInput, error.to_string());
+        let failure = Failure::new(FailureClass::BadInput, error.to_string());
         Self::Failed(failure.cause(error.cause).advice(error.advice))
     }
 }
@@ -354,7 +354,7 @@ impl Output {
 
 fn too_large(line: u64, bytes: usize, bytes_max: usize) -> Stop {
     Stop::Failed(
-        Failure::new(Class::BadInput, format!("line {line} is too large for a record"))
+        Failure::new(FailureClass::BadInput, format!("line {line} is too large for a record"))
             .cause(format!("it has at least {bytes} bytes; {bytes_max} are allowed"))
             .advice("split or leave out that line"),
     )

@@ -170,7 +170,7 @@ fn a_line_that_no_record_can_hold_is_named_after_all_before_it_were_sent() {
         outcomes.push(outcome);
     }
     let failure = outcomes.pop().unwrap().unwrap_err();
-    assert_eq!(failure.class, Class::BadInput);
+    assert_eq!(failure.class, FailureClass::BadInput);
     assert!(failure.error.contains("line 2"), "{failure}");
     let sent: Vec<Encoded> = outcomes.into_iter().map(Result::unwrap).collect();
     assert_eq!(values(&sent), [b"short"], "whatever the reader was doing meanwhile");

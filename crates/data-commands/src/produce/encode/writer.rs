@@ -3,7 +3,7 @@
 use super::{By, Emit, EncodeOptions, Encoded, Largest, Spread, Stop, too_large};
 use crate::input::Entry;
 use duramen_client::partition_of_key;
-use duramen_commands::{Class, Failure};
+use duramen_commands::{FailureClass, Failure};
 use duramen_model::Timestamp;
 use duramen_model::batch::{BatchBuilder, BatchError, HEADER_BYTES};
 use std::collections::BTreeMap;
@@ -69,7 +69,7 @@ impl Writer {
                 too_large(line, record_bytes, record_bytes_max)
             }
             error => Stop::Failed(
-                Failure::new(Class::BadInput, format!("line {line} cannot be a record"))
+                Failure::new(FailureClass::BadInput, format!("line {line} cannot be a record"))
                     .cause(error.to_string()),
             ),
         })?;
@@ -116,7 +116,7 @@ impl Writer {
                 let error = format!("line {} belongs to partition {partition}", entry.line);
                 let last = partitions.get() - 1;
                 Err(Stop::Failed(
-                    Failure::new(Class::BadInput, error)
+                    Failure::new(FailureClass::BadInput, error)
                         .cause(format!("the topic's last partition is {last}"))
                         .advice(
                             "use a topic with as many partitions as the original, or choose \

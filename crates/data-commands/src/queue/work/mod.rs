@@ -7,9 +7,9 @@ mod process;
 use clap::Args;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::{ClusterClient, Job, NotBegun};
-use duramen_commands::queue::{QueuePath, ask_cluster, queue_path};
+use duramen_commands::queue::{QueuePath, send_idempotent_with, queue_path};
 use duramen_commands::support::duration::duration;
-use duramen_commands::{Class, ClusterAddress, Failure, block_on};
+use duramen_commands::{FailureClass, ClusterAddress, Failure, block_on};
 use duramen_model::{DetailedReason, escape};
 use duramen_ops::signals::StopSignal;
 use guard::Guard;
@@ -136,11 +136,11 @@ async fn work(
     };
     let mut second_signal = None;
     tokio::select! {
-        worked = working => worked.map_err(duramen_commands::support::admin::failed)?,
+        worked = working => worked.map_err(duramen_commands::support::admin::admin_failure)?,
         () = async { tokio::join!(async { second_signal = Some(signals.await) }, last_settle); } => {}
     }
     if let Some(signal) = second_signal {
-        return Err(Failure::new(Class::Signal(signal), format!("ended by {signal}"))
+        return Err(Failure::new(FailureClass::Signal(signal), format!("ended by {signal}"))
             .cause("running commands were killed, which counts as an attempt of their messages"));
     }
     start_failure.into_inner().map_or(Ok(()), Err)
@@ -150,7 +150,7 @@ async fn work(
 async fn check_access(cluster: &ClusterClient, path: &QueuePath) -> Result<(), Failure> {
     let (namespace, queue) = (path.namespace.clone(), path.queue.clone());
     let peek = pb::PeekQueueRequest { namespace, queue, limit: 1 };
-    ask_cluster(cluster, async |queue| match queue.peek_queue(peek.clone()).await {
+    send_idempotent_with(cluster, async |queue| match queue.peek_queue(peek.clone()).await {
         // One shard is unavailable, but the worker can still wait for messages from the others.
         Err(error) if error.has_reason(DetailedReason::ShardUnavailable) => Ok(()),
         peeked => peeked.map(drop),
