@@ -1,7 +1,7 @@
 //! The files of `duramen produce --input`: CSV, JSON Lines and exported records.
 
 use duramen_data_commands::input::{
-    Entry, Escapes, Format, InputError, Options, Quote, Reader, Sink,
+    InputRecord, Escapes, Format, InputError, Options, Quote, Reader, Sink,
 };
 use serde::de::IgnoredAny;
 use std::collections::BTreeMap;
@@ -19,10 +19,10 @@ struct Found {
 impl Sink for Found {
     type Error = InputError;
 
-    fn record(&mut self, entry: Entry<'_>) -> Result<(), InputError> {
+    fn record(&mut self, entry: InputRecord<'_>) -> Result<(), InputError> {
         assert!(self.last_line < entry.line && entry.line <= entry.last_line, "lines in order");
         self.last_line = entry.last_line;
-        self.entries.push(format!("{:?}", Entry { value: None, ..entry }));
+        self.entries.push(format!("{:?}", InputRecord { value: None, ..entry }));
         self.values.extend(entry.value.map(<[u8]>::to_vec));
         Ok(())
     }
@@ -66,7 +66,7 @@ pub(super) fn run(bytes: &[u8]) {
 
 fn read(format: Format, options: &Options, bytes: &[u8], piece_bytes: usize) -> Found {
     let (mut reader, mut found) = (Reader::new(format, options), Found::default());
-    let outcome = bytes.chunks(piece_bytes).try_for_each(|piece| reader.take(piece, &mut found));
+    let outcome = bytes.chunks(piece_bytes).try_for_each(|piece| reader.push_bytes(piece, &mut found));
     found.error = outcome.and_then(|()| reader.finish(&mut found)).err();
     found
 }

@@ -1,7 +1,7 @@
 //! The benchmark's cases. Each combines a kind of load with a record size, and becomes one row of the report.
 
 use super::connects;
-use super::steady::{STAMP_BYTES, Steady};
+use super::steady::{STAMP_BYTES, SteadyLoadOptions};
 use duramen_model::FIRST_TOPIC;
 
 /// What a user may name on the command line.
@@ -30,14 +30,14 @@ pub enum Mode {
 
 impl Mode {
     /// Whether the load can be spread over several partitions.
-    pub fn spreads(self) -> bool {
+    pub fn supports_partitions(self) -> bool {
         !matches!(self, Self::CatchUp | Self::Tail | Self::Connect)
     }
 }
 
 /// A kind of load.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Load {
+pub enum BenchLoadKind {
     /// Producers that wait for each record's acknowledgement.
     LockStep { connections: usize, unary: bool },
     /// A producer of whole batches.
@@ -51,19 +51,19 @@ pub enum Load {
     /// One lock-step producer, while bursts of other clients connect, start a handshake and disconnect.
     Beside,
     /// Producers that send at a fixed rate, and a consumer.
-    Steady(Steady),
+    Steady(SteadyLoadOptions),
 }
 
 /// One benchmark case, which is one row of the report.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Case {
+pub struct BenchCase {
     pub name: String,
-    pub load: Load,
+    pub load: BenchLoadKind,
     pub record_bytes: usize,
     pub partitions: u32,
 }
 
-impl Case {
+impl BenchCase {
     /// Returns the topic that this case uses.
     pub fn topic(&self) -> String {
         match self.partitions {
@@ -73,7 +73,7 @@ impl Case {
     }
 
     /// Returns a copy of this case that uses the given number of partitions.
-    pub fn over(&self, partitions: u32) -> Self {
+    pub fn with_partitions(&self, partitions: u32) -> Self {
         let name = match partitions {
             1 => self.name.clone(),
             _ => format!("{}, {partitions} partitions", self.name),
@@ -82,10 +82,10 @@ impl Case {
     }
 
     /// Returns the fraction of the plain node's throughput that a node with TLS or access control must reach.
-    pub fn floor(&self) -> Option<f64> {
+    pub fn min_secured_throughput_ratio(&self) -> Option<f64> {
         match self.load {
-            Load::Pipe { .. } | Load::CatchUp { .. } => Some(0.7),
-            Load::LockStep { connections, .. } if connections > 1 => Some(0.9),
+            BenchLoadKind::Pipe { .. } | BenchLoadKind::CatchUp { .. } => Some(0.7),
+            BenchLoadKind::LockStep { connections, .. } if connections > 1 => Some(0.9),
             _ => None,
         }
     }
@@ -125,7 +125,7 @@ impl Case {
             let forms = if unary { &[false, true][..] } else { &[false] };
             let forms = forms.iter().map(move |unary| {
                 let form = if *unary { "unary" } else { "stream" };
-                let load = Load::LockStep { connections, unary: *unary };
+                let load = BenchLoadKind::LockStep { connections, unary: *unary };
                 case(format!("p{connections}-sync {form} {record_bytes} B"), load)
             });
             forms.collect()
@@ -137,7 +137,7 @@ impl Case {
                 let row = |(batch_records, outstanding)| {
                     let name =
                         format!("p1-pipe {batch_records} x {record_bytes} B, {outstanding} out");
-                    case(name, Load::Pipe { batch_records, outstanding })
+                    case(name, BenchLoadKind::Pipe { batch_records, outstanding })
                 };
                 // Large records are also measured in batches of 64, which is 64 KiB for records of 1 KiB.
                 let small = (record_bytes >= 512).then_some((64, 8));
@@ -146,29 +146,29 @@ impl Case {
             Mode::CatchUp => [64 << 10, 256 << 10]
                 .map(|message_bytes: usize| {
                     let name = format!("catch-up {record_bytes} B, {} KiB", message_bytes >> 10);
-                    case(name, Load::CatchUp { message_bytes })
+                    case(name, BenchLoadKind::CatchUp { message_bytes })
                 })
                 .into(),
             Mode::LeaderCost => [1, 10, 100, 1000]
                 .map(|batch_records: usize| {
                     let outstanding = 8;
                     let name = format!("leader-cost {batch_records} x {record_bytes} B");
-                    case(name, Load::Pipe { batch_records, outstanding })
+                    case(name, BenchLoadKind::Pipe { batch_records, outstanding })
                 })
                 .into(),
             Mode::Connect => {
                 let (crowd, every) = (connects::CROWD, connects::CROWD_EVERY);
                 let beside = format!("p1-sync beside {crowd} greetings each {every:?}");
-                let visits = Load::Visits { at_once: 8 };
-                vec![case("connect, 8 at a time".into(), visits), case(beside, Load::Beside)]
+                let visits = BenchLoadKind::Visits { at_once: 8 };
+                vec![case("connect, 8 at a time".into(), visits), case(beside, BenchLoadKind::Beside)]
             }
-            Mode::Tail => vec![case(format!("tail {record_bytes} B"), Load::Tail)],
+            Mode::Tail => vec![case(format!("tail {record_bytes} B"), BenchLoadKind::Tail)],
             Mode::Steady => {
                 let record_bytes = record_bytes.max(STAMP_BYTES);
                 let name = format!("steady {rate}/s {record_bytes} B");
                 vec![Self {
                     record_bytes,
-                    ..case(name, Load::Steady(Steady { rate, connections }))
+                    ..case(name, BenchLoadKind::Steady(SteadyLoadOptions { rate, connections }))
                 }]
             }
         }
@@ -181,7 +181,7 @@ mod tests {
 
     #[test]
     fn naming_nothing_runs_every_mode_at_both_sizes() {
-        let cases = Case::of(&[], None, false, 64, 1);
+        let cases = BenchCase::of(&[], None, false, 64, 1);
         let names: Vec<_> = cases.iter().map(|case| case.name.as_str()).collect();
         assert_eq!(names.len(), 13);
         for name in
@@ -193,7 +193,7 @@ mod tests {
 
     #[test]
     fn the_cost_of_a_record_is_measured_once_for_each_size_of_batch() {
-        let cases = Case::of(&[Mode::LeaderCost], None, false, 64, 1);
+        let cases = BenchCase::of(&[Mode::LeaderCost], None, false, 64, 1);
         let names: Vec<_> = cases.iter().map(|case| case.name.as_str()).collect();
         let batches = [1, 10, 100, 1000].map(|records| format!("leader-cost {records} x 100 B"));
         assert_eq!(names, batches);
@@ -201,7 +201,7 @@ mod tests {
 
     #[test]
     fn unary_rows_come_beside_the_stream_rows() {
-        let cases = Case::of(&[Mode::P64Sync], Some(100), true, 8, 1);
+        let cases = BenchCase::of(&[Mode::P64Sync], Some(100), true, 8, 1);
         let names: Vec<_> = cases.iter().map(|case| case.name.as_str()).collect();
         assert_eq!(names, ["p8-sync stream 100 B", "p8-sync unary 100 B"]);
     }

@@ -2,7 +2,7 @@
 //! node, in the same run.
 
 use super::BenchError;
-use super::process::{Gossip, READY_MAX, Target};
+use super::process::{BenchGossipConfig, READY_MAX, BenchServer};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::{Clock, SystemClock};
 use std::net::TcpListener;
@@ -12,7 +12,7 @@ use std::time::Duration;
 /// A cluster under load. Dropping it kills its processes.
 #[derive(Debug)]
 pub struct Cluster {
-    nodes: Vec<Target>,
+    nodes: Vec<BenchServer>,
 }
 
 impl Cluster {
@@ -23,10 +23,10 @@ impl Cluster {
         for number in 0..count {
             let name = format!("n{}", number + 1);
             let gossip = match number {
-                0 => Gossip { name, addr: seed.clone(), join: None },
-                _ => Gossip { name, addr: "127.0.0.1:0".into(), join: Some(seed.clone()) },
+                0 => BenchGossipConfig { name, addr: seed.clone(), join: None },
+                _ => BenchGossipConfig { name, addr: "127.0.0.1:0".into(), join: Some(seed.clone()) },
             };
-            nodes.push(Target::start_member(parent, durability, &gossip).await?);
+            nodes.push(BenchServer::start_member(parent, durability, &gossip).await?);
         }
         let cluster = Self { nodes };
         let clock = SystemClock::new();
@@ -52,12 +52,12 @@ impl Cluster {
     }
 
     /// Returns the nodes with the leader first, because producers send to the leader.
-    pub async fn leader_first(&self) -> Result<Vec<&Target>, BenchError> {
+    pub async fn leader_first(&self) -> Result<Vec<&BenchServer>, BenchError> {
         let clock = SystemClock::new();
         loop {
             for (place, node) in self.nodes.iter().enumerate() {
                 if node.describe().await.is_ok_and(|seen| seen.role == "leader") {
-                    let mut nodes: Vec<&Target> = self.nodes.iter().collect();
+                    let mut nodes: Vec<&BenchServer> = self.nodes.iter().collect();
                     nodes.swap(0, place);
                     return Ok(nodes);
                 }

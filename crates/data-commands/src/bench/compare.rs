@@ -2,14 +2,14 @@
 //! minute.
 
 use super::BenchError;
-use super::case::{Case, Load};
+use super::case::{BenchCase, BenchLoadKind};
 use super::connects;
-use super::disk_floor::{self, DiskFloor, FileState};
-use super::guarded::{Guard, Guarded};
-use super::load::{self, Sample, Until, Window};
-use super::process::{LogGrpc, Target};
-use super::route::Route;
-use super::spread::{self, Requests};
+use super::disk_floor::{self, DiskBaseline, FileState};
+use super::guarded::{BenchSecurityMode, SecuredBenchNodes};
+use super::load::{self, LoadSample, ProducerStopCondition, MeasurementWindow};
+use super::process::{LogGrpc, BenchServer};
+use super::route::BenchTopicRoute;
+use super::spread::{self, ProduceRequestTemplate};
 use super::steady;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use pb::fetch_request::Position;
@@ -21,15 +21,15 @@ const COUNT_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The settings that all rows share.
 #[derive(Debug)]
-pub struct Plan {
-    pub window: Window,
+pub struct BenchSettings {
+    pub window: MeasurementWindow,
     pub catch_up_bytes: u64,
     pub floor_dir: PathBuf,
 }
 
 /// The resources that one process used during a run.
 #[derive(Debug)]
-pub struct Spent {
+pub struct ProcessResourceUsage {
     /// CPU seconds per million records; `None` if the process is unknown.
     pub cpu_per_million: Option<f64>,
     pub resident_bytes: Option<u64>,
@@ -45,36 +45,36 @@ pub struct Spent {
 
 /// The result of a load, and the resources that each node used. The first node received the load.
 #[derive(Debug)]
-pub struct Measured {
-    pub sample: Sample,
-    pub spent: Vec<Spent>,
+pub struct LoadMeasurement {
+    pub sample: LoadSample,
+    pub spent: Vec<ProcessResourceUsage>,
 }
 
 /// The results of one run of one row.
 #[derive(Debug)]
-pub struct Run {
-    pub node: Sample,
-    pub spent: Spent,
-    pub cluster: Option<Measured>,
+pub struct BenchRunResult {
+    pub node: LoadSample,
+    pub spent: ProcessResourceUsage,
+    pub cluster: Option<LoadMeasurement>,
     /// The results of the same load on a node with each security configuration.
-    pub guarded: Vec<(Guard, Measured)>,
-    pub echo: Option<Sample>,
-    pub disk: Vec<(FileState, DiskFloor)>,
+    pub guarded: Vec<(BenchSecurityMode, LoadMeasurement)>,
+    pub echo: Option<LoadSample>,
+    pub disk: Vec<(FileState, DiskBaseline)>,
 }
 
 /// Runs a case against the node, and against the baselines if there is an echo server.
 pub async fn run(
-    case: &Case,
-    plan: &Plan,
-    target: &Target,
-    echo: Option<&Target>,
-) -> Result<Run, BenchError> {
-    let Measured { sample: node, mut spent } = measure(case, plan, &[target]).await?;
+    case: &BenchCase,
+    plan: &BenchSettings,
+    target: &BenchServer,
+    echo: Option<&BenchServer>,
+) -> Result<BenchRunResult, BenchError> {
+    let LoadMeasurement { sample: node, mut spent } = measure(case, plan, &[target]).await?;
     let spent = spent.pop().expect("one node was loaded");
     let mut run =
-        Run { node, spent, cluster: None, guarded: Vec::new(), echo: None, disk: Vec::new() };
+        BenchRunResult { node, spent, cluster: None, guarded: Vec::new(), echo: None, disk: Vec::new() };
     if let Some(echo) = echo {
-        run.echo = echo_floor(case, plan, echo, &run.node).await?;
+        run.echo = measure_echo_baseline(case, plan, echo, &run.node).await?;
         if let Some(bytes_per_flush) = run.spent.bytes_per_flush {
             let time = plan.window.measured / 2;
             for place in FileState::ALL {
@@ -89,13 +89,13 @@ pub async fn run(
 
 /// Like `run`, but also runs the case against the secured nodes. The order rotates with `turn`, because each load
 /// changes the state of the disk for the next.
-pub async fn run_guarded(
-    case: &Case,
-    plan: &Plan,
-    (plain, echo): (&Target, Option<&Target>),
-    guarded: &Guarded,
+pub async fn run_with_secured_nodes(
+    case: &BenchCase,
+    plan: &BenchSettings,
+    (plain, echo): (&BenchServer, Option<&BenchServer>),
+    guarded: &SecuredBenchNodes,
     turn: usize,
-) -> Result<Run, BenchError> {
+) -> Result<BenchRunResult, BenchError> {
     let (mut run_plain, mut behind) = (None, Vec::new());
     let places = guarded.nodes.len() + 1;
     for step in 0..places {
@@ -108,18 +108,18 @@ pub async fn run_guarded(
         }
     }
     let run = run_plain.expect("one of the places is that of the plain node");
-    Ok(Run { guarded: behind, ..run })
+    Ok(BenchRunResult { guarded: behind, ..run })
 }
 
 /// Puts the load on the first node, or on the leaders of several partitions, and measures all nodes.
-pub async fn measure(case: &Case, plan: &Plan, nodes: &[&Target]) -> Result<Measured, BenchError> {
+pub async fn measure(case: &BenchCase, plan: &BenchSettings, nodes: &[&BenchServer]) -> Result<LoadMeasurement, BenchError> {
     let loaded = nodes[0];
     let stored = match case.load {
-        Load::CatchUp { .. } => Some(fill(case, plan, loaded).await?),
+        BenchLoadKind::CatchUp { .. } => Some(fill(case, plan, loaded).await?),
         _ => None,
     };
-    let route = Route::find(nodes, case).await?;
-    let producers = connected(case, &route).await?;
+    let route = BenchTopicRoute::find(nodes, case).await?;
+    let producers = connect_lock_step_producers(case, &route).await?;
     let mut before = Vec::new();
     for node in nodes {
         before.push(Counters::of(node, &route.topic).await?);
@@ -143,12 +143,12 @@ pub async fn measure(case: &Case, plan: &Plan, nodes: &[&Target]) -> Result<Meas
     let mut spent = Vec::new();
     for ((node, before), threads) in nodes.iter().zip(before).zip(threads) {
         let after = Counters::of(node, &route.topic).await?;
-        spent.push(Spent { threads, ..Spent::between(&before, &after, &sample, node) });
+        spent.push(ProcessResourceUsage { threads, ..ProcessResourceUsage::between(&before, &after, &sample, node) });
     }
     if let Some(stored) = &stored {
         stored.check(&sample)?;
     }
-    Ok(Measured { sample, spent })
+    Ok(LoadMeasurement { sample, spent })
 }
 
 /// A snapshot of a node's cumulative counters, summed over all partitions of a topic.
@@ -161,7 +161,7 @@ struct Counters {
 }
 
 impl Counters {
-    async fn of(node: &Target, topic: &str) -> Result<Self, BenchError> {
+    async fn of(node: &BenchServer, topic: &str) -> Result<Self, BenchError> {
         let (cpu_seconds, disk_syncs) = (node.cpu_seconds(), node.disk_syncs());
         let partitions = node.partitions(topic).await?;
         let sum = |of: fn(&pb::Partition) -> u64| partitions.iter().map(of).sum();
@@ -175,8 +175,8 @@ impl Counters {
     }
 }
 
-impl Spent {
-    fn between(before: &Counters, after: &Counters, sample: &Sample, node: &Target) -> Self {
+impl ProcessResourceUsage {
+    fn between(before: &Counters, after: &Counters, sample: &LoadSample, node: &BenchServer) -> Self {
         let cpu = after.cpu_seconds.zip(before.cpu_seconds).map(|(after, before)| after - before);
         let syncs = after.disk_syncs.zip(before.disk_syncs);
         let syncs = syncs.map_or(0, |(after, before)| after.saturating_sub(before));
@@ -197,10 +197,10 @@ impl Spent {
 }
 
 /// Opens the connections for lock-step producers on a single partition. Other loads connect by themselves.
-async fn connected(case: &Case, route: &Route) -> Result<Vec<LogGrpc>, BenchError> {
+async fn connect_lock_step_producers(case: &BenchCase, route: &BenchTopicRoute) -> Result<Vec<LogGrpc>, BenchError> {
     match case.load {
-        Load::LockStep { connections, .. } if case.partitions == 1 => {
-            load::connected(&route.nodes[0], connections).await
+        BenchLoadKind::LockStep { connections, .. } if case.partitions == 1 => {
+            load::connect_producers(&route.nodes[0], connections).await
         }
         _ => Ok(Vec::new()),
     }
@@ -208,43 +208,43 @@ async fn connected(case: &Case, route: &Route) -> Result<Vec<LogGrpc>, BenchErro
 
 /// Runs any load other than a catch-up. `producers` are the connections of lock-step producers.
 async fn produce(
-    case: &Case,
-    plan: &Plan,
-    route: &Route,
+    case: &BenchCase,
+    plan: &BenchSettings,
+    route: &BenchTopicRoute,
     producers: Vec<LogGrpc>,
-) -> Result<Sample, BenchError> {
+) -> Result<LoadSample, BenchError> {
     let (bytes, reach) = (case.record_bytes, &route.nodes[0]);
     match case.load {
-        Load::Steady(load) => steady::run(route, load, bytes, plan.window).await,
-        Load::LockStep { connections, unary } if case.partitions > 1 => {
-            let requests = Requests::lock_step(bytes, unary);
+        BenchLoadKind::Steady(load) => steady::run(route, load, bytes, plan.window).await,
+        BenchLoadKind::LockStep { connections, unary } if case.partitions > 1 => {
+            let requests = ProduceRequestTemplate::lock_step(bytes, unary);
             spread::produce(route, connections, requests, plan.window).await
         }
-        Load::Pipe { batch_records, outstanding } if case.partitions > 1 => {
-            let requests = Requests::pipe(batch_records, bytes, outstanding);
+        BenchLoadKind::Pipe { batch_records, outstanding } if case.partitions > 1 => {
+            let requests = ProduceRequestTemplate::pipe(batch_records, bytes, outstanding);
             spread::produce(route, 1, requests, plan.window).await
         }
-        Load::LockStep { unary, .. } => load::lock_step(producers, unary, bytes, plan.window).await,
-        Load::Pipe { batch_records, outstanding } => {
-            let until = Until::Time(plan.window);
+        BenchLoadKind::LockStep { unary, .. } => load::lock_step(producers, unary, bytes, plan.window).await,
+        BenchLoadKind::Pipe { batch_records, outstanding } => {
+            let until = ProducerStopCondition::Time(plan.window);
             load::pipe(reach, batch_records, bytes, outstanding, until).await
         }
-        Load::Tail => load::tail(reach, bytes, plan.window).await,
-        Load::Visits { at_once } => connects::visits(reach, at_once, plan.window).await,
-        Load::Beside => connects::beside(reach, bytes, plan.window).await,
-        Load::CatchUp { .. } => unreachable!("a catch-up reads what was filled in"),
+        BenchLoadKind::Tail => load::tail(reach, bytes, plan.window).await,
+        BenchLoadKind::Visits { at_once } => connects::measure_reconnects(reach, at_once, plan.window).await,
+        BenchLoadKind::Beside => connects::measure_during_connect_bursts(reach, bytes, plan.window).await,
+        BenchLoadKind::CatchUp { .. } => unreachable!("a catch-up reads what was filled in"),
     }
 }
 
-async fn echo_floor(
-    case: &Case,
-    plan: &Plan,
-    echo: &Target,
-    node: &Sample,
-) -> Result<Option<Sample>, BenchError> {
+async fn measure_echo_baseline(
+    case: &BenchCase,
+    plan: &BenchSettings,
+    echo: &BenchServer,
+    node: &LoadSample,
+) -> Result<Option<LoadSample>, BenchError> {
     match case.load {
-        Load::Tail | Load::Steady(_) => Ok(None),
-        Load::CatchUp { .. } => {
+        BenchLoadKind::Tail | BenchLoadKind::Steady(_) => Ok(None),
+        BenchLoadKind::CatchUp { .. } => {
             // Request as many messages as the node sent, of their average size.
             let message_bytes = node.received_bytes / node.messages.max(1);
             let request = pb::FetchRequest {
@@ -258,22 +258,22 @@ async fn echo_floor(
             Ok(Some(sample))
         }
         _ => {
-            let route = Route::to(&echo.reach, case);
-            let producers = connected(case, &route).await?;
+            let route = BenchTopicRoute::to(&echo.reach, case);
+            let producers = connect_lock_step_producers(case, &route).await?;
             Ok(Some(Box::pin(produce(case, plan, &route, producers)).await?))
         }
     }
 }
 
 /// The offsets of the records that a catch-up reads.
-struct Stored {
+struct CatchUpRange {
     from: u64,
     records: u64,
 }
 
-impl Stored {
-    fn request(&self, case: &Case) -> pb::FetchRequest {
-        let Load::CatchUp { message_bytes } = case.load else {
+impl CatchUpRange {
+    fn request(&self, case: &BenchCase) -> pb::FetchRequest {
+        let BenchLoadKind::CatchUp { message_bytes } = case.load else {
             unreachable!("only a catch-up is filled for")
         };
         pb::FetchRequest {
@@ -286,7 +286,7 @@ impl Stored {
         }
     }
 
-    fn check(&self, read: &Sample) -> Result<(), BenchError> {
+    fn check(&self, read: &LoadSample) -> Result<(), BenchError> {
         if read.records >= self.records {
             return Ok(());
         }
@@ -296,14 +296,14 @@ impl Stored {
 }
 
 /// Writes the records for a catch-up, in batches small enough to fit whole into a message of the row's size.
-async fn fill(case: &Case, plan: &Plan, target: &Target) -> Result<Stored, BenchError> {
+async fn fill(case: &BenchCase, plan: &BenchSettings, target: &BenchServer) -> Result<CatchUpRange, BenchError> {
     const BATCH_BYTES: usize = 60 << 10;
     // A record of 100 B takes some 8 bytes of framing within its batch.
     let batch_records = (BATCH_BYTES / (case.record_bytes + 8)).max(1);
     let records = (plan.catch_up_bytes / case.record_bytes as u64).max(1);
     let batches = records.div_ceil(batch_records as u64);
     let from = target.describe().await?.high_watermark;
-    let until = Until::Batches(batches);
+    let until = ProducerStopCondition::Batches(batches);
     load::pipe(&target.reach, batch_records, case.record_bytes, 8, until).await?;
-    Ok(Stored { from, records: batches * batch_records as u64 })
+    Ok(CatchUpRange { from, records: batches * batch_records as u64 })
 }

@@ -2,7 +2,7 @@
 //! bursts of unfinished handshakes slow down a client that is already connected.
 
 use super::BenchError;
-use super::load::{self, Sample, Window};
+use super::load::{self, LoadSample, MeasurementWindow};
 use super::process::{ServerAccess, connect};
 use bytes::Bytes;
 use duramen_client::wire::pb::duramen::v1 as pb;
@@ -20,35 +20,35 @@ pub const CROWD: u32 = 256;
 pub const CROWD_EVERY: Duration = Duration::from_millis(200);
 
 /// Connects, sends one request and disconnects.
-async fn visit(reach: &ServerAccess) -> Result<(), BenchError> {
+async fn connect_and_request(reach: &ServerAccess) -> Result<(), BenchError> {
     // Only a response proves that the node accepted the client. With TLS 1.3, the handshake alone does not.
     connect(reach).await?.describe(pb::DescribeRequest { topic: "log".into() }).await?;
     Ok(())
 }
 
 /// Runs `at_once` concurrent clients, each of which reconnects in a loop.
-pub async fn visits(
+pub async fn measure_reconnects(
     reach: &ServerAccess,
     at_once: usize,
-    window: Window,
-) -> Result<Sample, BenchError> {
+    window: MeasurementWindow,
+) -> Result<LoadSample, BenchError> {
     let clock = SystemClock::new();
     let stop = window.warmup + window.measured;
     let mut visitors = JoinSet::new();
     for _ in 0..at_once {
         let (reach, clock) = (reach.clone(), clock.clone());
         visitors.spawn(async move {
-            let (mut sample, mut now) = (Sample::empty(), clock.monotonic());
+            let (mut sample, mut now) = (LoadSample::empty(), clock.monotonic());
             while now < stop {
                 let began = now;
-                visit(&reach).await?;
+                connect_and_request(&reach).await?;
                 now = clock.monotonic();
                 sample.count(1, began, now, window.warmup);
             }
             Ok::<_, BenchError>(sample)
         });
     }
-    let mut sample = Sample::empty();
+    let mut sample = LoadSample::empty();
     while let Some(visited) = visitors.join_next().await {
         sample.merge(&visited.expect("a visitor does not panic")?);
     }
@@ -58,7 +58,7 @@ pub async fn visits(
 
 /// Captures the first bytes that a client sends: the TLS ClientHello, or the HTTP/2 preface. Replaying them costs the
 /// benchmark almost nothing, while the node has to compute a response.
-async fn greeting(reach: &ServerAccess) -> Result<Vec<u8>, BenchError> {
+async fn capture_handshake(reach: &ServerAccess) -> Result<Vec<u8>, BenchError> {
     let odd = "cannot listen to a client's greeting";
     let listener = TcpListener::bind("127.0.0.1:0").await.map_err(BenchError::io(odd))?;
     let addr = listener.local_addr().map_err(BenchError::io(odd))?.to_string();
@@ -76,7 +76,7 @@ async fn greeting(reach: &ServerAccess) -> Result<Vec<u8>, BenchError> {
 }
 
 /// Sends the captured bytes, reads the first byte of the response, and disconnects.
-async fn greet(addr: &str, greeting: &[u8]) -> Result<(), BenchError> {
+async fn replay_handshake(addr: &str, greeting: &[u8]) -> Result<(), BenchError> {
     let lost = || BenchError::io(format!("{addr} does not answer a greeting"));
     let mut stream = TcpStream::connect(addr).await.map_err(lost())?;
     stream.write_all(greeting).await.map_err(lost())?;
@@ -86,19 +86,19 @@ async fn greet(addr: &str, greeting: &[u8]) -> Result<(), BenchError> {
 
 /// Measures one lock-step producer while, on another thread, bursts of clients connect, start a handshake and
 /// disconnect.
-pub async fn beside(
+pub async fn measure_during_connect_bursts(
     reach: &ServerAccess,
     record_bytes: usize,
-    window: Window,
-) -> Result<Sample, BenchError> {
-    let greeting = greeting(reach).await?;
-    let producer = load::connected(reach, 1).await?;
+    window: MeasurementWindow,
+) -> Result<LoadSample, BenchError> {
+    let greeting = capture_handshake(reach).await?;
+    let producer = load::connect_producers(reach, 1).await?;
     let (is_over, came) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
     let crowds = {
         let (addr, is_over, came) = (reach.addr.clone(), Arc::clone(&is_over), Arc::clone(&came));
         std::thread::Builder::new()
             .name("crowds".into())
-            .spawn(move || crowds(&addr, greeting.into(), &is_over, &came))
+            .spawn(move || run_connect_bursts(&addr, greeting.into(), &is_over, &came))
             .map_err(BenchError::io("cannot start the thread of the crowds"))?
     };
     let sample = load::lock_step(producer, false, record_bytes, window).await;
@@ -109,7 +109,7 @@ pub async fn beside(
     Ok(sample)
 }
 
-fn crowds(
+fn run_connect_bursts(
     addr: &str,
     greeting: Bytes,
     is_over: &AtomicBool,
@@ -125,7 +125,7 @@ fn crowds(
             let mut crowd = JoinSet::new();
             for _ in 0..CROWD {
                 let (addr, greeting) = (addr.to_owned(), greeting.clone());
-                crowd.spawn(async move { greet(&addr, &greeting).await });
+                crowd.spawn(async move { replay_handshake(&addr, &greeting).await });
             }
             while let Some(greeted) = crowd.join_next().await {
                 greeted.expect("nobody in a crowd panics")?;

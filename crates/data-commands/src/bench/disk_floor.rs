@@ -32,7 +32,7 @@ impl FileState {
 
 /// The measured flush rate and latency of the disk.
 #[derive(Debug, Clone, Copy)]
-pub struct DiskFloor {
+pub struct DiskBaseline {
     pub flushes_per_second: f64,
     pub p50_us: f64,
 }
@@ -46,7 +46,7 @@ pub fn measure(
     place: FileState,
     bytes: usize,
     time: Duration,
-) -> Result<DiskFloor, BenchError> {
+) -> Result<DiskBaseline, BenchError> {
     let failed = || BenchError::io(format!("cannot write in {}", directory.display()));
     let block = vec![0xA5; bytes];
     // Size the file for 4096 flushes, so that it is quick to prepare when writes are small.
@@ -71,7 +71,7 @@ pub fn measure(
         latency.saturating_record(u64::try_from(took.as_nanos()).unwrap_or(u64::MAX));
     }
     let flushes_per_second = latency.len() as f64 / spent.as_secs_f64();
-    Ok(DiskFloor { flushes_per_second, p50_us: latency.value_at_quantile(0.5) as f64 / 1e3 })
+    Ok(DiskBaseline { flushes_per_second, p50_us: latency.value_at_quantile(0.5) as f64 / 1e3 })
 }
 
 fn prepare(directory: &Path, place: FileState, file_bytes: u64) -> std::io::Result<File> {

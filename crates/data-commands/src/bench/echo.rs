@@ -11,9 +11,9 @@ use std::pin::Pin;
 use tokio_stream::{Stream, StreamExt};
 use tonic::{Request, Response, Status, Streaming};
 
-struct Echo;
+struct EchoLogService;
 
-fn answer(request: &pb::ProduceRequest) -> pb::ProduceResponse {
+fn echo_response(request: &pb::ProduceRequest) -> pb::ProduceResponse {
     pb::ProduceResponse {
         correlation_id: request.correlation_id,
         base_offset: 1 << 20,
@@ -25,7 +25,7 @@ fn answer(request: &pb::ProduceRequest) -> pb::ProduceResponse {
 }
 
 #[tonic::async_trait]
-impl Log for Echo {
+impl Log for EchoLogService {
     type ProduceStream =
         Pin<Box<dyn Stream<Item = Result<pb::ProduceResponse, Status>> + Send + 'static>>;
 
@@ -34,14 +34,14 @@ impl Log for Echo {
         request: Request<Streaming<pb::ProduceRequest>>,
     ) -> Result<Response<Self::ProduceStream>, Status> {
         let requests = request.into_inner();
-        Ok(Response::new(Box::pin(requests.map(|request| Ok(answer(&request?))))))
+        Ok(Response::new(Box::pin(requests.map(|request| Ok(echo_response(&request?))))))
     }
 
     async fn produce_once(
         &self,
         request: Request<pb::ProduceRequest>,
     ) -> Result<Response<pb::ProduceResponse>, Status> {
-        Ok(Response::new(answer(&request.into_inner())))
+        Ok(Response::new(echo_response(&request.into_inner())))
     }
 
     type FetchStream =
@@ -101,7 +101,7 @@ pub async fn serve() -> Result<(), BenchError> {
             let _ = stream.set_nodelay(true);
         })
     });
-    let service = LogServer::new(Echo).max_decoding_message_size(64 << 20);
+    let service = LogServer::new(EchoLogService).max_decoding_message_size(64 << 20);
     tonic::transport::Server::builder()
         .initial_stream_window_size(4 << 20)
         .initial_connection_window_size(16 << 20)

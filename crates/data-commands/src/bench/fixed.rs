@@ -2,7 +2,7 @@
 
 use super::BenchError;
 use super::load;
-use super::process::{LogGrpc, Target};
+use super::process::{LogGrpc, BenchServer};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::{Admin, Client, ClientError, ClientOptions};
 use duramen_guards::chance_of_machine;
@@ -75,7 +75,7 @@ impl From<ClientError> for BenchError {
 /// Starts a fresh node, fills a topic on it, and measures reads from the topic.
 async fn measure(args: &FixedArgs, is_fixed: bool) -> Result<[f64; 5], BenchError> {
     // Appends are not measured, so they need no fsync.
-    let target = Target::start(&args.dir, "os").await?;
+    let target = BenchServer::start(&args.dir, "os").await?;
     let mut admin = Client::connect(&target.reach.addr, ClientOptions::default()).await?.admin();
     let disk_before = target.disk_bytes();
     let values = is_fixed.then(|| ("record_bytes".to_owned(), args.size.to_string()));

@@ -2,7 +2,7 @@
 //! permits the benchmark is found late.
 
 use super::BenchError;
-use super::process::{Extra, READY_MAX, ServerAccess, Target, connect, empty_home};
+use super::process::{ExtraNodeOptions, READY_MAX, ServerAccess, BenchServer, connect, empty_home};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::{Bearer, Client, ClientError, ClientOptions};
 use duramen_guards::tls::{Authority, CertificateOwner, ClientTls, Host, TlsFiles};
@@ -19,7 +19,7 @@ use tempfile::TempDir;
 
 /// The security configuration of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Guard {
+pub enum BenchSecurityMode {
     /// A token over a plain connection, and access control.
     Access,
     /// Mutual TLS and access control. The certificate identifies the client.
@@ -28,7 +28,7 @@ pub enum Guard {
     TlsToken,
 }
 
-impl Guard {
+impl BenchSecurityMode {
     pub const ALL: [Self; 3] = [Self::Access, Self::Tls, Self::TlsToken];
 
     pub const fn name(self) -> &'static str {
@@ -46,8 +46,8 @@ impl Guard {
 
 /// One node for each security configuration. Dropping this value kills their processes.
 #[derive(Debug)]
-pub struct Guarded {
-    pub nodes: Vec<(Guard, Target)>,
+pub struct SecuredBenchNodes {
+    pub nodes: Vec<(BenchSecurityMode, BenchServer)>,
     _secrets: TempDir,
 }
 
@@ -59,16 +59,16 @@ const RULES_OF_A_ROLE: usize = 40;
 const MEMBERS_OF_A_ROLE: usize = 8;
 const DAYS: u32 = 2;
 
-impl Guarded {
+impl SecuredBenchNodes {
     /// Starts the nodes on empty directories below `parent`. Returns once each permits this benchmark and nobody else.
     pub async fn start(parent: &Path, durability: &str) -> Result<Self, BenchError> {
         let home = empty_home(parent)?;
-        let secrets = Secrets::make(home.path())?;
+        let secrets = BenchCredentials::make(home.path())?;
         let mut nodes = Vec::new();
-        for guard in Guard::ALL {
+        for guard in BenchSecurityMode::ALL {
             let extra = secrets.extra(home.path(), guard);
-            let node = Target::start_extra(parent, durability, extra).await?;
-            close(&node.reach).await?;
+            let node = BenchServer::start_extra(parent, durability, extra).await?;
+            enforce_policy(&node.reach).await?;
             nodes.push((guard, node));
         }
         Ok(Self { nodes, _secrets: home })
@@ -76,12 +76,12 @@ impl Guarded {
 }
 
 /// The benchmark's credentials.
-struct Secrets {
+struct BenchCredentials {
     tls: ClientTls,
     token: Bearer,
 }
 
-impl Secrets {
+impl BenchCredentials {
     fn make(dir: &Path) -> Result<Self, BenchError> {
         let odd = |what: String| BenchError::NotReady { what: "guards", why: what };
         let now = SystemClock::new().wall();
@@ -110,13 +110,13 @@ impl Secrets {
         Ok(Self { tls, token })
     }
 
-    fn extra(&self, dir: &Path, guard: Guard) -> Extra {
-        let mut extra = Extra::default();
+    fn extra(&self, dir: &Path, guard: BenchSecurityMode) -> ExtraNodeOptions {
+        let mut extra = ExtraNodeOptions::default();
         if guard.has_tls() {
             extra.arguments.extend([OsString::from("--tls-dir"), dir.into()]);
             extra.tls = Some(self.tls.clone());
         }
-        if guard != Guard::Tls {
+        if guard != BenchSecurityMode::Tls {
             let keys = dir.join("keys.json");
             extra.arguments.extend([OsString::from("--token-keys-file"), keys.into()]);
             extra.token = self.token.clone();
@@ -169,11 +169,11 @@ fn policy() -> Policy {
 
 /// Enforces the policy, and checks that other topics are denied. A node that permitted everything would show no
 /// overhead.
-async fn close(reach: &ServerAccess) -> Result<(), BenchError> {
+async fn enforce_policy(reach: &ServerAccess) -> Result<(), BenchError> {
     let clock = SystemClock::new();
     for change in [Change::Load(policy().to_string()), Change::Switch(true)] {
         loop {
-            let Err(error) = ask(reach, change.clone()).await else { break };
+            let Err(error) = change_access(reach, change.clone()).await else { break };
             // A node that has just started has no leader yet.
             if clock.monotonic() > READY_MAX {
                 return Err(BenchError::NotReady { what: "guards", why: error.to_string() });
@@ -192,7 +192,7 @@ async fn close(reach: &ServerAccess) -> Result<(), BenchError> {
     }
 }
 
-async fn ask(reach: &ServerAccess, change: Change) -> Result<(), ClientError> {
+async fn change_access(reach: &ServerAccess, change: Change) -> Result<(), ClientError> {
     let ServerAccess { addr, tls, token } = reach.clone();
     let options = ClientOptions { tls, token, ..ClientOptions::default() };
     let mut admin = Client::connect(&addr, options).await?.admin();

@@ -1,6 +1,6 @@
 //! Measures tables: reads among many keys, the index's memory and build, and conditional writes.
 
-use super::process::Target;
+use super::process::BenchServer;
 use super::{BenchError, load};
 use bytes::Bytes;
 use duramen_client::wire::pb::duramen::v1 as pb;
@@ -81,7 +81,7 @@ fn key(number: u64) -> Bytes {
 
 /// Starts a fresh node, fills a compacted topic, turns the topic into a table, and measures it.
 async fn measure(args: &KeysArgs, keys: u64) -> Result<[f64; 8], BenchError> {
-    let target = Target::start(&args.dir, "fsync").await?;
+    let target = BenchServer::start(&args.dir, "fsync").await?;
     let mut client = Client::connect(&target.reach.addr, ClientOptions::default()).await?;
     // Prevent compaction runs during the benchmark, because they would use memory and time.
     let settings = settings_of(&[("cleanup", "compact"), ("min.compaction.lag.ms", "86400000")]);
@@ -201,7 +201,7 @@ async fn read_at_random(client: &Client, keys: u64) -> Result<[f64; 2], BenchErr
 }
 
 /// Returns the conditional writes per second. Each client has its own connection and key, and waits for each response.
-async fn write_conditionally(target: &Target) -> Result<f64, BenchError> {
+async fn write_conditionally(target: &BenchServer) -> Result<f64, BenchError> {
     let clock = SystemClock::new();
     let began = clock.monotonic();
     let writer = async |number: u32| {

@@ -15,14 +15,14 @@ use tonic::Streaming;
 
 /// The durations of a load's warm-up and measurement.
 #[derive(Debug, Clone, Copy)]
-pub struct Window {
+pub struct MeasurementWindow {
     pub warmup: Duration,
     pub measured: Duration,
 }
 
 /// The results of a load.
 #[derive(Debug, Clone)]
-pub struct Sample {
+pub struct LoadSample {
     /// The number of records within the measured time.
     pub records: u64,
     /// The measured time.
@@ -44,7 +44,7 @@ pub fn histogram() -> Histogram<u64> {
     Histogram::new_with_bounds(1, 600_000_000_000, 3).expect("the bounds are in order")
 }
 
-impl Sample {
+impl LoadSample {
     pub fn empty() -> Self {
         let latency = histogram();
         Self {
@@ -105,7 +105,7 @@ pub fn encoded_batch(records: usize, record_bytes: usize) -> Bytes {
     builder.finish().expect("a batch of the benchmark holds records").into_bytes()
 }
 
-pub fn acknowledged(
+pub fn require_ack(
     response: Option<pb::ProduceResponse>,
 ) -> Result<pb::ProduceResponse, BenchError> {
     let message = "the stream ended before the acknowledgement".to_owned();
@@ -117,7 +117,7 @@ pub fn acknowledged(
 }
 
 /// Connects producers in lock step before the load, so that connecting is not measured.
-pub async fn connected(
+pub async fn connect_producers(
     reach: &ServerAccess,
     connections: usize,
 ) -> Result<Vec<LogGrpc>, BenchError> {
@@ -134,8 +134,8 @@ pub async fn lock_step(
     clients: Vec<LogGrpc>,
     unary: bool,
     record_bytes: usize,
-    window: Window,
-) -> Result<Sample, BenchError> {
+    window: MeasurementWindow,
+) -> Result<LoadSample, BenchError> {
     let clock = SystemClock::new();
     let producers = clients.into_iter().map(|client| {
         let clock = clock.clone();
@@ -147,7 +147,7 @@ pub async fn lock_step(
         })
     });
     let producers: Vec<_> = producers.collect();
-    let mut sample = Sample::empty();
+    let mut sample = LoadSample::empty();
     for producer in producers {
         sample.merge(&producer.await.expect("a producer does not panic")?);
     }
@@ -158,19 +158,19 @@ pub async fn lock_step(
 async fn lock_step_stream(
     mut client: LogGrpc,
     record_bytes: usize,
-    window: Window,
+    window: MeasurementWindow,
     clock: SystemClock,
-) -> Result<Sample, BenchError> {
+) -> Result<LoadSample, BenchError> {
     let request = one_record(record_bytes);
     let (sender, receiver) = mpsc::channel(1);
     let mut acks = client.produce(ReceiverStream::new(receiver)).await?.into_inner();
-    let (mut sample, stop) = (Sample::empty(), window.warmup + window.measured);
+    let (mut sample, stop) = (LoadSample::empty(), window.warmup + window.measured);
     let mut now = clock.monotonic();
     while now < stop {
         let began = now;
         // If the stream is closed, the missing acknowledgement shows it.
         let _ = sender.send(request.clone()).await;
-        acknowledged(acks.message().await?)?;
+        require_ack(acks.message().await?)?;
         now = clock.monotonic();
         sample.count(1, began, now, window.warmup);
     }
@@ -180,11 +180,11 @@ async fn lock_step_stream(
 async fn lock_step_unary(
     mut client: LogGrpc,
     record_bytes: usize,
-    window: Window,
+    window: MeasurementWindow,
     clock: SystemClock,
-) -> Result<Sample, BenchError> {
+) -> Result<LoadSample, BenchError> {
     let request = one_record(record_bytes);
-    let (mut sample, stop) = (Sample::empty(), window.warmup + window.measured);
+    let (mut sample, stop) = (LoadSample::empty(), window.warmup + window.measured);
     let mut now = clock.monotonic();
     while now < stop {
         let began = now;
@@ -197,9 +197,9 @@ async fn lock_step_unary(
 
 /// The condition that stops a batch producer.
 #[derive(Debug, Clone, Copy)]
-pub enum Until {
+pub enum ProducerStopCondition {
     /// After the window.
-    Time(Window),
+    Time(MeasurementWindow),
     /// After this many batches.
     Batches(u64),
 }
@@ -210,8 +210,8 @@ pub async fn pipe(
     batch_records: usize,
     record_bytes: usize,
     outstanding: usize,
-    until: Until,
-) -> Result<Sample, BenchError> {
+    until: ProducerStopCondition,
+) -> Result<LoadSample, BenchError> {
     let batch = encoded_batch(batch_records, record_bytes);
     let request = pb::ProduceRequest { topic: "log".into(), batch, ..Default::default() };
     let (sender, receiver) = mpsc::channel(outstanding);
@@ -219,10 +219,10 @@ pub async fn pipe(
     let mut acks = client.produce(ReceiverStream::new(receiver)).await?.into_inner();
     let clock = SystemClock::new();
     let (warm, stop, batches_max) = match until {
-        Until::Time(window) => (window.warmup, window.warmup + window.measured, u64::MAX),
-        Until::Batches(count) => (Duration::ZERO, Duration::MAX, count),
+        ProducerStopCondition::Time(window) => (window.warmup, window.warmup + window.measured, u64::MAX),
+        ProducerStopCondition::Batches(count) => (Duration::ZERO, Duration::MAX, count),
     };
-    let (mut sample, mut sent) = (Sample::empty(), std::collections::VecDeque::new());
+    let (mut sample, mut sent) = (LoadSample::empty(), std::collections::VecDeque::new());
     let (mut begun, mut now) = (0, clock.monotonic());
     let (mut first, mut last) = (None, now);
     loop {
@@ -232,7 +232,7 @@ pub async fn pipe(
             begun += 1;
         }
         let Some(began) = sent.pop_front() else { break };
-        acknowledged(acks.message().await?)?;
+        require_ack(acks.message().await?)?;
         now = clock.monotonic();
         // Records acknowledged after the window count as sent, but not towards the rate.
         if now <= stop {
@@ -250,12 +250,12 @@ pub async fn pipe(
 }
 
 /// Reads a fetch to its end.
-pub async fn read(reach: &ServerAccess, request: pb::FetchRequest) -> Result<Sample, BenchError> {
+pub async fn read(reach: &ServerAccess, request: pb::FetchRequest) -> Result<LoadSample, BenchError> {
     let mut client = connect(reach).await?;
     let clock = SystemClock::new();
     let began = clock.monotonic();
     let mut responses: Streaming<pb::FetchResponse> = client.fetch(request).await?.into_inner();
-    let mut sample = Sample::empty();
+    let mut sample = LoadSample::empty();
     while let Some(response) = responses.message().await? {
         sample.records += response.next_offset - response.base_offset;
         sample.received_bytes += response.batches.len() as u64;
@@ -270,8 +270,8 @@ pub async fn read(reach: &ServerAccess, request: pb::FetchRequest) -> Result<Sam
 pub async fn tail(
     reach: &ServerAccess,
     record_bytes: usize,
-    window: Window,
-) -> Result<Sample, BenchError> {
+    window: MeasurementWindow,
+) -> Result<LoadSample, BenchError> {
     let mut follower = connect(reach).await?;
     let follow = pb::FetchRequest {
         topic: "log".into(),
@@ -284,7 +284,7 @@ pub async fn tail(
     let (sender, receiver) = mpsc::channel(1);
     let mut acks = producer.produce(ReceiverStream::new(receiver)).await?.into_inner();
     let request = one_record(record_bytes);
-    let (mut sample, stop) = (Sample::empty(), window.warmup + window.measured);
+    let (mut sample, stop) = (LoadSample::empty(), window.warmup + window.measured);
     let clock = SystemClock::new();
     let mut now = clock.monotonic();
     while now < stop {
@@ -297,7 +297,7 @@ pub async fn tail(
             return Err(BenchError::Refused { message });
         }
         sample.count(1, began, now, window.warmup);
-        acknowledged(acks.message().await?)?;
+        require_ack(acks.message().await?)?;
         now = clock.monotonic();
     }
     sample.seconds = window.measured.as_secs_f64();

@@ -27,15 +27,15 @@ mod spread;
 mod startup;
 mod steady;
 
-use case::{Case, Mode};
+use case::{BenchCase, Mode};
 use cluster::Cluster;
 use duramen_client::ClientOptions;
 use duramen_commands::support::exit::causes;
 use duramen_commands::support::path::path;
 use duramen_commands::support::secure::ClientArgs;
 use duramen_commands::{FailureClass, Failure};
-use guarded::Guarded;
-use process::{ServerAccess, Target};
+use guarded::SecuredBenchNodes;
+use process::{ServerAccess, BenchServer};
 use std::error::Error;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -47,7 +47,7 @@ pub struct Args {
     #[command(subcommand)]
     special: Option<BenchCommand>,
     #[command(flatten)]
-    loads: Loads,
+    loads: BenchLoadArgs,
 }
 
 #[derive(Debug, clap::Subcommand)]
@@ -70,7 +70,7 @@ enum BenchCommand {
 }
 
 #[derive(Debug, clap::Args)]
-struct Loads {
+struct BenchLoadArgs {
     /// The loads to run [default: all]
     #[arg(value_enum)]
     modes: Vec<Mode>,
@@ -138,16 +138,16 @@ struct Loads {
     json: bool,
 }
 
-impl Loads {
-    fn cases(&self) -> Result<Vec<Case>, BenchError> {
+impl BenchLoadArgs {
+    fn cases(&self) -> Result<Vec<BenchCase>, BenchError> {
         let is_spread = self.partitions != [1];
-        if is_spread && !self.modes.iter().all(|mode| mode.spreads()) {
+        if is_spread && !self.modes.iter().all(|mode| mode.supports_partitions()) {
             return Err(BenchError::OnePartition);
         }
         let usual = [Mode::P1Sync, Mode::P64Sync, Mode::P1Pipe];
         let modes = if is_spread && self.modes.is_empty() { &usual[..] } else { &self.modes };
-        let cases = Case::of(modes, self.size, self.unary, self.connections, self.rate);
-        Ok(cases.iter().flat_map(|case| self.partitions.iter().map(|n| case.over(*n))).collect())
+        let cases = BenchCase::of(modes, self.size, self.unary, self.connections, self.rate);
+        Ok(cases.iter().flat_map(|case| self.partitions.iter().map(|n| case.with_partitions(*n))).collect())
     }
 }
 
@@ -247,7 +247,7 @@ pub fn run(args: Args) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn run_loads(loads: Loads, reached: ClientOptions) -> Result<(), BenchError> {
+async fn run_loads(loads: BenchLoadArgs, reached: ClientOptions) -> Result<(), BenchError> {
     let cases = loads.cases()?;
     if let Some(program) = &loads.program {
         process::NODE_PROGRAM.get_or_init(|| program.clone());
@@ -255,12 +255,12 @@ async fn run_loads(loads: Loads, reached: ClientOptions) -> Result<(), BenchErro
     let target = match &loads.rpc_addr {
         Some(addr) => {
             let ClientOptions { tls, token, .. } = reached;
-            Target::attached(ServerAccess { addr: addr.clone(), tls, token }, loads.pid)
+            BenchServer::attached(ServerAccess { addr: addr.clone(), tls, token }, loads.pid)
         }
-        None => Target::start(&loads.dir, &loads.durability).await?,
+        None => BenchServer::start(&loads.dir, &loads.durability).await?,
     };
     let echo = match loads.baseline {
-        true => Some(Target::start_echo().await?),
+        true => Some(BenchServer::start_echo().await?),
         false => None,
     };
     let cluster = match loads.cluster {
@@ -268,11 +268,11 @@ async fn run_loads(loads: Loads, reached: ClientOptions) -> Result<(), BenchErro
         None => None,
     };
     let guarded = match loads.guarded {
-        true => Some(Guarded::start(&loads.dir, &loads.durability).await?),
+        true => Some(SecuredBenchNodes::start(&loads.dir, &loads.durability).await?),
         false => None,
     };
-    let plan = compare::Plan {
-        window: load::Window {
+    let plan = compare::BenchSettings {
+        window: load::MeasurementWindow {
             warmup: Duration::from_secs_f64(loads.warmup),
             measured: Duration::from_secs_f64(loads.seconds),
         },
@@ -290,7 +290,7 @@ async fn run_loads(loads: Loads, reached: ClientOptions) -> Result<(), BenchErro
                 Some(guarded) => {
                     let turn = run as usize;
                     let plain = (&target, echo.as_ref());
-                    compare::run_guarded(&row.case, &plan, plain, guarded, turn).await?
+                    compare::run_with_secured_nodes(&row.case, &plan, plain, guarded, turn).await?
                 }
             });
             if let (Some(cluster), Some(run)) = (&cluster, row.runs.last_mut()) {

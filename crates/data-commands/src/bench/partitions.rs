@@ -2,7 +2,7 @@
 //! and disk usage.
 
 use super::BenchError;
-use super::process::{LogGrpc, Target};
+use super::process::{LogGrpc, BenchServer};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::{Client, ClientError, ClientOptions};
 use duramen_commands::support::path::path;
@@ -35,7 +35,7 @@ pub struct PartitionsArgs {
 }
 
 /// The results for one partition count.
-struct Figures {
+struct PartitionBenchResult {
     partitions: u32,
     created_ms: f64,
     stopped_ms: f64,
@@ -87,16 +87,16 @@ pub async fn run(args: PartitionsArgs) -> Result<(), BenchError> {
     Ok(())
 }
 
-async fn measure(args: &PartitionsArgs, partitions: u32) -> Result<Figures, BenchError> {
+async fn measure(args: &PartitionsArgs, partitions: u32) -> Result<PartitionBenchResult, BenchError> {
     let clock = SystemClock::new();
     let rest = || tokio::time::sleep(Duration::from_secs_f64(args.idle));
-    let kib = |target: &Target| target.resident_bytes().map(|bytes| bytes as f64 / 1024.0);
-    let target = Target::start(&args.dir, "fsync").await?;
+    let kib = |target: &BenchServer| target.resident_bytes().map(|bytes| bytes as f64 / 1024.0);
+    let target = BenchServer::start(&args.dir, "fsync").await?;
     rest().await;
     let (kib_before, disk_before) = (kib(&target), target.disk_bytes());
     let began = clock.monotonic();
     let topics = create(&target, partitions).await?;
-    all_lead(&target, &topics).await?;
+    wait_for_leaders(&target, &topics).await?;
     let created = clock.monotonic() - began;
     rest().await;
     let disk = target.disk_bytes().saturating_sub(disk_before) as f64 / 1024.0;
@@ -107,14 +107,14 @@ async fn measure(args: &PartitionsArgs, partitions: u32) -> Result<Figures, Benc
     // seconds.
     rest().await;
     let began = clock.monotonic();
-    let target = Target::start_on(home, "fsync").await?;
+    let target = BenchServer::start_on(home, "fsync").await?;
     let ready = clock.monotonic() - began;
-    all_lead(&target, &topics).await?;
+    wait_for_leaders(&target, &topics).await?;
     let leads = clock.monotonic() - began;
     rest().await;
     let grown = kib(&target).zip(kib_before).map(|(now, before)| now - before);
     let ms = |time: Duration| time.as_secs_f64() * 1e3;
-    Ok(Figures {
+    Ok(PartitionBenchResult {
         partitions,
         created_ms: ms(created),
         stopped_ms: ms(stopped),
@@ -126,7 +126,7 @@ async fn measure(args: &PartitionsArgs, partitions: u32) -> Result<Figures, Benc
 }
 
 /// Creates topics with `partitions` partitions in all. Returns their names and sizes.
-async fn create(target: &Target, partitions: u32) -> Result<Vec<(String, u32)>, BenchError> {
+async fn create(target: &BenchServer, partitions: u32) -> Result<Vec<(String, u32)>, BenchError> {
     let refused = |error: ClientError| BenchError::Refused { message: error.to_string() };
     let mut admin = Client::connect(&target.reach.addr, ClientOptions::default())
         .await
@@ -146,17 +146,17 @@ async fn create(target: &Target, partitions: u32) -> Result<Vec<(String, u32)>, 
 }
 
 /// Waits until each partition accepts records.
-async fn all_lead(target: &Target, topics: &[(String, u32)]) -> Result<(), BenchError> {
+async fn wait_for_leaders(target: &BenchServer, topics: &[(String, u32)]) -> Result<(), BenchError> {
     let mut client = target.connect().await?;
     for (topic, partitions) in topics {
-        while leading(&mut client, topic).await? < *partitions {
+        while count_led_partitions(&mut client, topic).await? < *partitions {
             tokio::time::sleep(LOOK_INTERVAL).await;
         }
     }
     Ok(())
 }
 
-async fn leading(client: &mut LogGrpc, topic: &str) -> Result<u32, BenchError> {
+async fn count_led_partitions(client: &mut LogGrpc, topic: &str) -> Result<u32, BenchError> {
     let request = pb::DescribeRequest { topic: topic.to_owned() };
     let described = match client.describe(request).await {
         Ok(described) => described.into_inner(),

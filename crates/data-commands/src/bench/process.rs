@@ -29,13 +29,13 @@ pub static NODE_PROGRAM: OnceLock<PathBuf> = OnceLock::new();
 
 /// A node's name, its gossip address, and the address to join. Without an address to join, the node founds a cluster.
 #[derive(Debug)]
-pub struct Gossip {
+pub struct BenchGossipConfig {
     pub name: String,
     pub addr: String,
     pub join: Option<String>,
 }
 
-impl Gossip {
+impl BenchGossipConfig {
     fn alone() -> Self {
         Self { name: "bench".into(), addr: "127.0.0.1:0".into(), join: None }
     }
@@ -56,7 +56,7 @@ pub struct ServerAccess {
 
 /// Additional arguments for a node, and the credentials that they make necessary.
 #[derive(Debug, Clone, Default)]
-pub struct Extra {
+pub struct ExtraNodeOptions {
     pub arguments: Vec<OsString>,
     pub tls: Option<ClientTls>,
     pub token: Bearer,
@@ -64,7 +64,7 @@ pub struct Extra {
 
 /// A server under load. Dropping it kills the process, if the benchmark started it.
 #[derive(Debug)]
-pub struct Target {
+pub struct BenchServer {
     pub reach: ServerAccess,
     pid: Option<u32>,
     child: Option<Child>,
@@ -72,7 +72,7 @@ pub struct Target {
     home: Option<TempDir>,
 }
 
-impl Target {
+impl BenchServer {
     /// Attaches to a node that is already running.
     pub fn attached(reach: ServerAccess, pid: Option<u32>) -> Self {
         Self { reach, pid, child: None, home: None }
@@ -80,39 +80,39 @@ impl Target {
 
     /// Starts a single node on an empty directory below `parent`.
     pub async fn start(parent: &Path, durability: &str) -> Result<Self, BenchError> {
-        Self::start_member(parent, durability, &Gossip::alone()).await
+        Self::start_member(parent, durability, &BenchGossipConfig::alone()).await
     }
 
     /// Like `start`, but with additional arguments.
     pub async fn start_extra(
         parent: &Path,
         durability: &str,
-        extra: Extra,
+        extra: ExtraNodeOptions,
     ) -> Result<Self, BenchError> {
-        Self::start_with(empty_home(parent)?, durability, &Gossip::alone(), extra).await
+        Self::start_with(empty_home(parent)?, durability, &BenchGossipConfig::alone(), extra).await
     }
 
     /// Starts a cluster member on an empty directory below `parent`.
     pub async fn start_member(
         parent: &Path,
         durability: &str,
-        gossip: &Gossip,
+        gossip: &BenchGossipConfig,
     ) -> Result<Self, BenchError> {
-        Self::start_with(empty_home(parent)?, durability, gossip, Extra::default()).await
+        Self::start_with(empty_home(parent)?, durability, gossip, ExtraNodeOptions::default()).await
     }
 
     /// Starts a node on a directory that may already hold data.
     pub async fn start_on(home: TempDir, durability: &str) -> Result<Self, BenchError> {
-        Self::start_with(home, durability, &Gossip::alone(), Extra::default()).await
+        Self::start_with(home, durability, &BenchGossipConfig::alone(), ExtraNodeOptions::default()).await
     }
 
     async fn start_with(
         home: TempDir,
         durability: &str,
-        gossip: &Gossip,
-        extra: Extra,
+        gossip: &BenchGossipConfig,
+        extra: ExtraNodeOptions,
     ) -> Result<Self, BenchError> {
-        let Extra { arguments, tls, token } = extra;
+        let ExtraNodeOptions { arguments, tls, token } = extra;
         let data_dir = home.path().join("data");
         let ports = data_dir.join("ports.json");
         remove_stale(&ports);
@@ -257,7 +257,7 @@ impl Target {
     }
 }
 
-impl Drop for Target {
+impl Drop for BenchServer {
     fn drop(&mut self) {
         self.end();
     }
@@ -292,7 +292,7 @@ fn own_program() -> Result<PathBuf, BenchError> {
 fn serve(
     data_dir: &Path,
     durability: &str,
-    gossip: &Gossip,
+    gossip: &BenchGossipConfig,
     arguments: &[OsString],
     diagnostics: &Path,
 ) -> Result<Child, BenchError> {

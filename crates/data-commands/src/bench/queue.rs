@@ -1,7 +1,7 @@
 //! Benchmarks the work queue: the throughput of the full cycle of enqueue, dequeue and acknowledgement, and the cost of
 //! a large backlog.
 
-use super::process::Target;
+use super::process::BenchServer;
 use super::{BenchError, seconds};
 use bytes::Bytes;
 use duramen_client::wire::pb::duramen::v1 as pb;
@@ -60,20 +60,20 @@ pub struct QueueArgs {
     json: bool,
 }
 
-fn refused(error: ClientError) -> BenchError {
+fn to_bench_error(error: ClientError) -> BenchError {
     BenchError::Refused { message: error.to_string() }
 }
 
-async fn connect(target: &Target) -> Result<Queue, BenchError> {
+async fn connect(target: &BenchServer) -> Result<Queue, BenchError> {
     let client = Client::connect(&target.reach.addr, ClientOptions::default()).await;
-    Ok(client.map_err(refused)?.queue())
+    Ok(client.map_err(to_bench_error)?.queue())
 }
 
 /// Starts a new node with an empty namespace.
-async fn start(args: &QueueArgs) -> Result<Target, BenchError> {
-    let target = Target::start(&args.dir, "fsync").await?;
+async fn start(args: &QueueArgs) -> Result<BenchServer, BenchError> {
+    let target = BenchServer::start(&args.dir, "fsync").await?;
     let request = pb::CreateNamespaceRequest { name: NAMESPACE.into(), shards: args.shards };
-    connect(&target).await?.create_namespace(request).await.map_err(refused)?;
+    connect(&target).await?.create_namespace(request).await.map_err(to_bench_error)?;
     Ok(target)
 }
 
@@ -86,7 +86,7 @@ pub async fn run(args: QueueArgs) -> Result<(), BenchError> {
     let waiting = match args.waiting {
         0 => None,
         // Use a new node, because the messages would reuse the first node's freed memory and hide their cost.
-        _ => Some(waiting(start(&args).await?, &args).await?),
+        _ => Some(measure_backlog(start(&args).await?, &args).await?),
     };
     if args.json {
         let mut figures = json!({ "messages_per_second": batched, "cycles_per_second": single });
@@ -131,13 +131,13 @@ fn messages(queue: &str, count: u64, size: u32) -> pb::EnqueueRequest {
     pb::EnqueueRequest { namespace: NAMESPACE.into(), messages: vec![message; count as usize] }
 }
 
-fn next(queue: &str, limit: u32, wait_ms: u64) -> pb::DequeueRequest {
+fn dequeue_request(queue: &str, limit: u32, wait_ms: u64) -> pb::DequeueRequest {
     let (namespace, queue) = (NAMESPACE.into(), queue.into());
     pb::DequeueRequest { namespace, queue, limit, wait_ms, lease_ms: 0 }
 }
 
 /// Acknowledges messages, and checks that each was still leased.
-async fn done(queue: &mut Queue, messages: Vec<pb::DeliveredMessage>) -> Result<(), BenchError> {
+async fn ack_messages(queue: &mut Queue, messages: Vec<pb::DeliveredMessage>) -> Result<(), BenchError> {
     let messages = messages.into_iter().map(|message| pb::SettledMessage {
         id: message.id,
         attempt: message.attempt,
@@ -145,7 +145,7 @@ async fn done(queue: &mut Queue, messages: Vec<pb::DeliveredMessage>) -> Result<
         ..Default::default()
     });
     let request = pb::SettleRequest { messages: messages.collect() };
-    let settled = queue.settle(request).await.map_err(refused)?.settled;
+    let settled = queue.settle(request).await.map_err(to_bench_error)?.settled;
     if settled.iter().all(|settled| *settled) {
         return Ok(());
     }
@@ -153,7 +153,7 @@ async fn done(queue: &mut Queue, messages: Vec<pb::DeliveredMessage>) -> Result<
 }
 
 /// Measures messages per second through the full cycle, in batches.
-async fn batched(target: &Target, args: &QueueArgs) -> Result<f64, BenchError> {
+async fn batched(target: &BenchServer, args: &QueueArgs) -> Result<f64, BenchError> {
     let clock = SystemClock::new();
     let each = args.messages.div_ceil(args.queues);
     let mut clients = Vec::new();
@@ -169,7 +169,7 @@ async fn batched(target: &Target, args: &QueueArgs) -> Result<f64, BenchError> {
                 let count = left.min(args.batch.into());
                 room.acquire_many(count as u32).await.expect("it is never closed").forget();
                 let request = messages(name, count, args.size);
-                producer.enqueue(request).await.map_err(refused)?;
+                producer.enqueue(request).await.map_err(to_bench_error)?;
                 left -= count;
             }
             Ok::<_, BenchError>(())
@@ -177,12 +177,12 @@ async fn batched(target: &Target, args: &QueueArgs) -> Result<f64, BenchError> {
         let consuming = async {
             let mut left = each;
             while left > 0 {
-                let request = next(name, args.batch, WAIT_MS);
-                let messages = consumer.dequeue(request).await.map_err(refused)?.messages;
+                let request = dequeue_request(name, args.batch, WAIT_MS);
+                let messages = consumer.dequeue(request).await.map_err(to_bench_error)?.messages;
                 let count = messages.len();
                 left -= count as u64;
                 if count > 0 {
-                    done(consumer, messages).await?;
+                    ack_messages(consumer, messages).await?;
                     room.add_permits(count);
                 }
             }
@@ -195,7 +195,7 @@ async fn batched(target: &Target, args: &QueueArgs) -> Result<f64, BenchError> {
 }
 
 /// Measures full cycles per second, with clients that send one message at a time.
-async fn one_by_one(target: &Target, args: &QueueArgs) -> Result<f64, BenchError> {
+async fn one_by_one(target: &BenchServer, args: &QueueArgs) -> Result<f64, BenchError> {
     let (clock, cycles) = (SystemClock::new(), AtomicU64::new(0));
     let mut clients = Vec::new();
     for number in 0..args.connections {
@@ -206,9 +206,9 @@ async fn one_by_one(target: &Target, args: &QueueArgs) -> Result<f64, BenchError
         let (clock, cycles) = (&clock, &cycles);
         async move {
             while clock.monotonic() < until {
-                queue.enqueue(messages(name, 1, args.size)).await.map_err(refused)?;
-                let messages = queue.dequeue(next(name, 1, WAIT_MS)).await.map_err(refused)?;
-                done(queue, messages.messages).await?;
+                queue.enqueue(messages(name, 1, args.size)).await.map_err(to_bench_error)?;
+                let messages = queue.dequeue(dequeue_request(name, 1, WAIT_MS)).await.map_err(to_bench_error)?;
+                ack_messages(queue, messages.messages).await?;
                 cycles.fetch_add(1, Ordering::Relaxed);
             }
             Ok::<_, BenchError>(())
@@ -218,7 +218,7 @@ async fn one_by_one(target: &Target, args: &QueueArgs) -> Result<f64, BenchError
     Ok(cycles.into_inner() as f64 / args.seconds)
 }
 
-struct Waiting {
+struct BacklogBenchResult {
     bytes_each: Option<f64>,
     dequeue_us: u64,
     dequeue_empty_us: u64,
@@ -228,19 +228,19 @@ struct Waiting {
 }
 
 /// Measures memory, dequeue latency and restart time with a large backlog.
-async fn waiting(target: Target, args: &QueueArgs) -> Result<Waiting, BenchError> {
+async fn measure_backlog(target: BenchServer, args: &QueueArgs) -> Result<BacklogBenchResult, BenchError> {
     let clock = SystemClock::new();
     let mut queue = connect(&target).await?;
     let mut tomorrow = messages("many", 1, args.size);
     tomorrow.messages[0].delay_ms = 24 * 3600 * 1_000;
-    queue.enqueue(tomorrow).await.map_err(refused)?;
-    queue.enqueue(messages("few", 1_000, args.size)).await.map_err(refused)?;
+    queue.enqueue(tomorrow).await.map_err(to_bench_error)?;
+    queue.enqueue(messages("few", 1_000, args.size)).await.map_err(to_bench_error)?;
     let dequeue_empty_us = median_dequeue(&mut queue, "few", &clock).await?;
     let before = target.resident_bytes();
     let mut left = args.waiting;
     while left > 0 {
         let count = left.min(args.batch.into());
-        queue.enqueue(messages("many", count, args.size)).await.map_err(refused)?;
+        queue.enqueue(messages("many", count, args.size)).await.map_err(to_bench_error)?;
         left -= count;
     }
     let grown = target.resident_bytes().zip(before).map(|(now, before)| now as f64 - before as f64);
@@ -249,10 +249,10 @@ async fn waiting(target: Target, args: &QueueArgs) -> Result<Waiting, BenchError
     let disk_bytes = target.disk_bytes();
     let home = target.kill();
     let began = clock.monotonic();
-    let target = Target::start_on(home, "fsync").await?;
+    let target = BenchServer::start_on(home, "fsync").await?;
     loop {
         let mut queue = connect(&target).await?;
-        let delivered = queue.dequeue(next("many", 1, WAIT_MS)).await;
+        let delivered = queue.dequeue(dequeue_request("many", 1, WAIT_MS)).await;
         if delivered.is_ok_and(|delivered| !delivered.messages.is_empty()) {
             break;
         }
@@ -261,7 +261,7 @@ async fn waiting(target: Target, args: &QueueArgs) -> Result<Waiting, BenchError
     let restart_ms = (clock.monotonic() - began).as_secs_f64() * 1e3;
     let bytes_each = grown.map(|grown| grown / args.waiting as f64);
     let disk_bytes_done = finish_all(&target, disk_bytes).await?;
-    Ok(Waiting {
+    Ok(BacklogBenchResult {
         bytes_each,
         dequeue_us,
         dequeue_empty_us,
@@ -272,14 +272,14 @@ async fn waiting(target: Target, args: &QueueArgs) -> Result<Waiting, BenchError
 }
 
 /// Acknowledges all waiting messages. Returns the disk usage once the node has released some space.
-async fn finish_all(target: &Target, disk_bytes: u64) -> Result<u64, BenchError> {
+async fn finish_all(target: &BenchServer, disk_bytes: u64) -> Result<u64, BenchError> {
     let mut queue = connect(target).await?;
     loop {
-        let messages = queue.dequeue(next("many", 1_000, WAIT_MS)).await.map_err(refused)?.messages;
+        let messages = queue.dequeue(dequeue_request("many", 1_000, WAIT_MS)).await.map_err(to_bench_error)?.messages;
         if messages.is_empty() {
             break;
         }
-        done(&mut queue, messages).await?;
+        ack_messages(&mut queue, messages).await?;
     }
     for _ in 0..RELEASE_SECONDS_MAX {
         let is_released = target.disk_bytes() < disk_bytes / 4;
@@ -300,7 +300,7 @@ async fn median_dequeue(
     let mut times = Vec::new();
     for _ in 0..500 {
         let began = clock.monotonic();
-        let messages = queue.dequeue(next(name, 1, 0)).await.map_err(refused)?.messages;
+        let messages = queue.dequeue(dequeue_request(name, 1, 0)).await.map_err(to_bench_error)?.messages;
         times.push((clock.monotonic() - began).as_micros() as u64);
         if messages.is_empty() {
             return Err(BenchError::Broken { what: "a waiting message was not delivered".into() });

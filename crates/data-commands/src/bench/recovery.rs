@@ -1,8 +1,8 @@
 //! Measures the time from restarting a killed node until the first record is read.
 
 use super::BenchError;
-use super::load::{self, Until};
-use super::process::Target;
+use super::load::{self, ProducerStopCondition};
+use super::process::BenchServer;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::{Clock, SystemClock};
 use pb::fetch_request::Position;
@@ -30,16 +30,16 @@ pub struct RecoveryArgs {
 
 /// Runs the benchmark and prints the results.
 pub async fn run(args: RecoveryArgs) -> Result<(), BenchError> {
-    let mut target = Target::start(&args.dir, "fsync").await?;
+    let mut target = BenchServer::start(&args.dir, "fsync").await?;
     let batches = args.records.div_ceil(BATCH_RECORDS);
-    let until = Until::Batches(batches);
+    let until = ProducerStopCondition::Batches(batches);
     let written = load::pipe(&target.reach, BATCH_RECORDS as usize, 1024, 8, until).await?;
     let mut times = Vec::new();
     for _ in 0..args.runs {
         let home = target.kill();
         let clock = SystemClock::new();
         let began = clock.monotonic();
-        target = Target::start_on(home, "fsync").await?;
+        target = BenchServer::start_on(home, "fsync").await?;
         let request = pb::FetchRequest {
             topic: "log".into(),
             position: Some(Position::Offset(written.records_in_all - 1)),
@@ -54,8 +54,8 @@ pub async fn run(args: RecoveryArgs) -> Result<(), BenchError> {
             return Err(BenchError::Broken { what });
         }
     }
-    let spread = super::report::Spread::of(times.into_iter()).expect("there is at least one run");
-    let super::report::Spread { median, min, max } = spread;
+    let spread = super::report::MedianAndRange::of(times.into_iter()).expect("there is at least one run");
+    let super::report::MedianAndRange { median, min, max } = spread;
     if args.json {
         let first_read_ms = json!({"median": median, "min": min, "max": max});
         let records = written.records_in_all;

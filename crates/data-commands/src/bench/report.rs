@@ -1,28 +1,28 @@
 //! Prints results as tables or JSON: medians with their spread, ratios within each run.
 
-use super::case::{Case, Load};
-use super::compare::{Measured, Run, Spent};
+use super::case::{BenchCase, BenchLoadKind};
+use super::compare::{LoadMeasurement, BenchRunResult, ProcessResourceUsage};
 use super::disk_floor::FileState;
-use super::guarded::Guard;
-use super::load::Sample;
+use super::guarded::BenchSecurityMode;
+use super::load::LoadSample;
 use serde_json::{Value, json};
 
 /// All runs of one row.
 #[derive(Debug)]
 pub struct Row {
-    pub case: Case,
-    pub runs: Vec<Run>,
+    pub case: BenchCase,
+    pub runs: Vec<BenchRunResult>,
 }
 
 /// The median and range of a metric over all runs.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub struct Spread {
+pub struct MedianAndRange {
     pub median: f64,
     pub min: f64,
     pub max: f64,
 }
 
-impl Spread {
+impl MedianAndRange {
     /// Summarises the values, or returns `None` if no run has the metric.
     pub fn of(figures: impl Iterator<Item = f64>) -> Option<Self> {
         let mut sorted: Vec<f64> = figures.filter(|figure| figure.is_finite()).collect();
@@ -43,29 +43,29 @@ impl Spread {
 
 impl Row {
     /// Creates a row without any runs.
-    pub fn new(case: Case) -> Self {
+    pub fn new(case: BenchCase) -> Self {
         Self { case, runs: Vec::new() }
     }
 
-    fn figure(&self, of: impl Fn(&Run) -> Option<f64>) -> Option<Spread> {
-        Spread::of(self.runs.iter().filter_map(of))
+    fn figure(&self, of: impl Fn(&BenchRunResult) -> Option<f64>) -> Option<MedianAndRange> {
+        MedianAndRange::of(self.runs.iter().filter_map(of))
     }
 
-    fn rate(&self) -> Option<Spread> {
+    fn rate(&self) -> Option<MedianAndRange> {
         self.figure(|run| Some(run.node.rate()))
     }
 
-    fn latency_us(&self, quantile: f64) -> Option<Spread> {
+    fn latency_us(&self, quantile: f64) -> Option<MedianAndRange> {
         self.figure(|run| latency_us(&run.node, quantile))
     }
 
     /// The cluster's results under the same load, and their ratios to the single node.
-    fn cluster_figures(&self) -> Figures {
-        let of = |figure: fn(&Run, &Measured) -> Option<f64>| {
+    fn cluster_figures(&self) -> MetricColumns {
+        let of = |figure: fn(&BenchRunResult, &LoadMeasurement) -> Option<f64>| {
             self.figure(|run| figure(run, run.cluster.as_ref()?))
         };
         let cost =
-            |figure: fn(&Measured) -> Option<f64>| self.figure(|run| figure(run.cluster.as_ref()?));
+            |figure: fn(&LoadMeasurement) -> Option<f64>| self.figure(|run| figure(run.cluster.as_ref()?));
         vec![
             ("cluster_records_per_second", of(|_, cluster| Some(cluster.sample.rate()))),
             ("cluster_p50_us", of(|_, cluster| latency_us(&cluster.sample, 0.5))),
@@ -86,8 +86,8 @@ impl Row {
     }
 
     /// Returns the results of the node with this security configuration, and their ratios to the plain node.
-    fn guarded_figures(&self, guard: Guard) -> Figures {
-        let of = |figure: &dyn Fn(&Run, &Measured) -> Option<f64>| {
+    fn secured_figures(&self, guard: BenchSecurityMode) -> MetricColumns {
+        let of = |figure: &dyn Fn(&BenchRunResult, &LoadMeasurement) -> Option<f64>| {
             self.figure(|run| figure(run, &run.guarded.iter().find(|(at, _)| *at == guard)?.1))
         };
         let ratio = |quantile: f64| {
@@ -100,7 +100,7 @@ impl Row {
             ("p50_us", of(&|_, at| latency_us(&at.sample, 0.5))),
             ("p99_us", of(&|_, at| latency_us(&at.sample, 0.99))),
             ("server_cpu_seconds_per_million", of(&|_, at| at.spent[0].cpu_per_million)),
-            ("visits", of(&|_, at| visits(&at.sample))),
+            ("visits", of(&|_, at| connection_count(&at.sample))),
             ("rate_ratio_to_plain", of(&|run, at| Some(at.sample.rate() / run.node.rate()))),
             ("p50_ratio_to_plain", ratio(0.5)),
             ("p99_ratio_to_plain", ratio(0.99)),
@@ -112,18 +112,18 @@ impl Row {
     }
 
     /// Returns the secured node's rate as a fraction of the plain node's, over all runs.
-    fn of_plain(&self, guard: Guard) -> Option<Spread> {
-        let found = self.guarded_figures(guard);
+    fn ratio_to_plain(&self, guard: BenchSecurityMode) -> Option<MedianAndRange> {
+        let found = self.secured_figures(guard);
         found.into_iter().find(|(name, _)| *name == "rate_ratio_to_plain")?.1
     }
 
-    fn guarded_json(&self) -> Option<Value> {
+    fn secured_json(&self) -> Option<Value> {
         self.runs.first().filter(|run| !run.guarded.is_empty())?;
-        let guards = Guard::ALL.into_iter().map(|guard| {
-            let figures = self.guarded_figures(guard).into_iter();
+        let guards = BenchSecurityMode::ALL.into_iter().map(|guard| {
+            let figures = self.secured_figures(guard).into_iter();
             let figures = figures.filter_map(|(name, spread)| Some((name.into(), spread?.json())));
             let mut figures: serde_json::Map<String, Value> = figures.collect();
-            if let (Some(floor), Some(ratio)) = (self.case.floor(), self.of_plain(guard)) {
+            if let (Some(floor), Some(ratio)) = (self.case.min_secured_throughput_ratio(), self.ratio_to_plain(guard)) {
                 figures.insert("floor".into(), json!(floor));
                 figures.insert("is_reached".into(), json!(ratio.median >= floor));
             }
@@ -132,12 +132,12 @@ impl Row {
         Some(Value::Object(guards.collect()))
     }
 
-    fn echo_ratio(&self) -> Option<Spread> {
+    fn echo_ratio(&self) -> Option<MedianAndRange> {
         self.figure(|run| Some(run.node.rate() / run.echo.as_ref()?.rate()))
     }
 
     /// The ratio of the node's rate to what the disk allows with flushes of the same size.
-    fn disk_ratio(&self, place: FileState) -> Option<Spread> {
+    fn disk_ratio(&self, place: FileState) -> Option<MedianAndRange> {
         self.figure(|run| {
             let floor = run.disk.iter().find(|(at, _)| *at == place)?.1;
             Some(run.node.rate() / (floor.flushes_per_second * run.spent.records_per_flush?))
@@ -146,16 +146,16 @@ impl Row {
 
     /// Returns how much the latency of a single outstanding record exceeds one echo round trip plus one flush of a
     /// zeroed file.
-    fn over_floors_us(&self) -> Option<Spread> {
-        let Load::LockStep { connections: 1, .. } = self.case.load else { return None };
+    fn latency_over_baselines_us(&self) -> Option<MedianAndRange> {
+        let BenchLoadKind::LockStep { connections: 1, .. } = self.case.load else { return None };
         self.figure(|run| {
-            let median = |sample: &Sample| sample.latency.value_at_quantile(0.5) as f64 / 1e3;
+            let median = |sample: &LoadSample| sample.latency.value_at_quantile(0.5) as f64 / 1e3;
             let flush = run.disk.iter().find(|(place, _)| *place == FileState::Zeroed)?.1.p50_us;
             Some(median(&run.node) - median(run.echo.as_ref()?) - flush)
         })
     }
 
-    fn figures(&self) -> Figures {
+    fn figures(&self) -> MetricColumns {
         let megabytes = self.case.record_bytes as f64 / 1e6;
         vec![
             ("records_per_second", self.rate()),
@@ -168,14 +168,14 @@ impl Row {
                 "resident_mib",
                 self.figure(|run| Some(run.spent.resident_bytes? as f64 / 1_048_576.0)),
             ),
-            ("visits", self.figure(|run| visits(&run.node))),
+            ("visits", self.figure(|run| connection_count(&run.node))),
             ("bytes_per_record", self.figure(|run| run.spent.bytes_per_record)),
             ("records_per_flush", self.figure(|run| run.spent.records_per_flush)),
             ("ratio_to_echo", self.echo_ratio()),
             ("ratio_to_disk_append", self.disk_ratio(FileState::Append)),
             ("ratio_to_disk_zeroed", self.disk_ratio(FileState::Zeroed)),
             ("ratio_to_disk_written", self.disk_ratio(FileState::Written)),
-            ("p50_over_echo_and_flush_us", self.over_floors_us()),
+            ("p50_over_echo_and_flush_us", self.latency_over_baselines_us()),
             ("disk_syncs_per_record", self.figure(|run| run.spent.disk_syncs_per_record)),
             ("threads", self.figure(|run| Some(run.spent.threads? as f64))),
         ]
@@ -189,19 +189,19 @@ impl Row {
         row.insert("record_bytes".into(), json!(self.case.record_bytes));
         row.insert("partitions".into(), json!(self.case.partitions));
         row.insert("runs".into(), json!(self.runs.len()));
-        row.insert("echo_records_per_second".into(), json!(self.echo_rate().map(Spread::json)));
+        row.insert("echo_records_per_second".into(), json!(self.echo_rate().map(MedianAndRange::json)));
         row.insert("disk".into(), self.disk_json());
-        row.extend(self.guarded_json().map(|guarded| ("guarded".into(), guarded)));
+        row.extend(self.secured_json().map(|guarded| ("guarded".into(), guarded)));
         Value::Object(row)
     }
 
-    fn echo_rate(&self) -> Option<Spread> {
+    fn echo_rate(&self) -> Option<MedianAndRange> {
         self.figure(|run| Some(run.echo.as_ref()?.rate()))
     }
 
     fn disk_json(&self) -> Value {
         let places = FileState::ALL.into_iter().filter_map(|place| {
-            let of = |run: &Run| run.disk.iter().find(|(at, _)| *at == place).map(|found| found.1);
+            let of = |run: &BenchRunResult| run.disk.iter().find(|(at, _)| *at == place).map(|found| found.1);
             let rate = self.figure(|run| Some(of(run)?.flushes_per_second))?;
             let p50 = self.figure(|run| Some(of(run)?.p50_us))?;
             let value = json!({"flushes_per_second": rate.json(), "p50_us": p50.json()});
@@ -211,18 +211,18 @@ impl Row {
     }
 }
 
-fn latency_us(sample: &Sample, quantile: f64) -> Option<f64> {
+fn latency_us(sample: &LoadSample, quantile: f64) -> Option<f64> {
     let latency = &sample.latency;
     (!latency.is_empty()).then(|| latency.value_at_quantile(quantile) as f64 / 1e3)
 }
 
 /// The clients that connected during a load, if any.
-fn visits(sample: &Sample) -> Option<f64> {
+fn connection_count(sample: &LoadSample) -> Option<f64> {
     (sample.visits > 0).then_some(sample.visits as f64)
 }
 
 /// Returns the mean of a metric over the followers.
-fn of_followers(cluster: &Measured, figure: fn(&Spent) -> Option<f64>) -> Option<f64> {
+fn of_followers(cluster: &LoadMeasurement, figure: fn(&ProcessResourceUsage) -> Option<f64>) -> Option<f64> {
     let followers: Option<Vec<f64>> = cluster.spent.iter().skip(1).map(figure).collect();
     followers.map(|all| all.iter().sum::<f64>() / all.len() as f64)
 }
@@ -275,12 +275,12 @@ pub fn print_table(rows: &[Row]) {
         print_columns(&headings, rows, Row::cluster_figures);
     }
     if rows.iter().any(|row| row.runs.iter().any(|run| !run.guarded.is_empty())) {
-        print_guarded(rows);
+        print_secured(rows);
     }
 }
 
 /// Prints a table for each security configuration, and a line for each throughput target.
-fn print_guarded(rows: &[Row]) {
+fn print_secured(rows: &[Row]) {
     let headings = [
         "rec/s",
         "p50 us",
@@ -292,14 +292,14 @@ fn print_guarded(rows: &[Row]) {
         "p99/plain",
         "cpu/plain",
     ];
-    for guard in Guard::ALL {
+    for guard in BenchSecurityMode::ALL {
         println!("\nbehind {}", guard.name());
-        print_columns(&headings, rows, |row| row.guarded_figures(guard));
+        print_columns(&headings, rows, |row| row.secured_figures(guard));
     }
     println!();
-    for (row, guard) in rows.iter().flat_map(|row| Guard::ALL.map(|guard| (row, guard))) {
-        if let (Some(floor), Some(Spread { median, min, max })) =
-            (row.case.floor(), row.of_plain(guard))
+    for (row, guard) in rows.iter().flat_map(|row| BenchSecurityMode::ALL.map(|guard| (row, guard))) {
+        if let (Some(floor), Some(MedianAndRange { median, min, max })) =
+            (row.case.min_secured_throughput_ratio(), row.ratio_to_plain(guard))
         {
             let verdict = if median >= floor { "reached" } else { "MISSED" };
             let (case, guard) = (&row.case.name, guard.name());
@@ -310,10 +310,10 @@ fn print_guarded(rows: &[Row]) {
     }
 }
 
-type Figures = Vec<(&'static str, Option<Spread>)>;
+type MetricColumns = Vec<(&'static str, Option<MedianAndRange>)>;
 
-fn print_columns(headings: &[&str], rows: &[Row], figures: impl Fn(&Row) -> Figures) {
-    let table: Vec<(&Row, Figures)> = rows.iter().map(|row| (row, figures(row))).collect();
+fn print_columns(headings: &[&str], rows: &[Row], figures: impl Fn(&Row) -> MetricColumns) {
+    let table: Vec<(&Row, MetricColumns)> = rows.iter().map(|row| (row, figures(row))).collect();
     let shown: Vec<usize> = (0..headings.len())
         .filter(|column| table.iter().any(|(_, figures)| figures[*column].1.is_some()))
         .collect();
@@ -331,7 +331,7 @@ fn print_columns(headings: &[&str], rows: &[Row], figures: impl Fn(&Row) -> Figu
     }
 }
 
-fn cell(figure: Option<Spread>) -> String {
+fn cell(figure: Option<MedianAndRange>) -> String {
     format!(" {:>10}", figure.map_or_else(|| "-".into(), |spread| number(spread.median)))
 }
 
@@ -350,11 +350,11 @@ mod tests {
 
     #[test]
     fn the_median_of_an_even_number_of_runs_lies_between_the_middle_two() {
-        let spread = Spread::of([4.0, 1.0, 3.0, 2.0].into_iter()).unwrap();
-        assert_eq!(spread, Spread { median: 2.5, min: 1.0, max: 4.0 });
-        assert_eq!(Spread::of([7.0].into_iter()).unwrap().median, 7.0);
-        assert_eq!(Spread::of(std::iter::empty()), None);
-        assert_eq!(Spread::of([f64::NAN].into_iter()), None);
+        let spread = MedianAndRange::of([4.0, 1.0, 3.0, 2.0].into_iter()).unwrap();
+        assert_eq!(spread, MedianAndRange { median: 2.5, min: 1.0, max: 4.0 });
+        assert_eq!(MedianAndRange::of([7.0].into_iter()).unwrap().median, 7.0);
+        assert_eq!(MedianAndRange::of(std::iter::empty()), None);
+        assert_eq!(MedianAndRange::of([f64::NAN].into_iter()), None);
     }
 
     #[test]

@@ -1,8 +1,8 @@
 //! Finds the topic of a benchmark case, and the leader of each of its partitions.
 
 use super::BenchError;
-use super::case::Case;
-use super::process::{READY_MAX, ServerAccess, Target};
+use super::case::BenchCase;
+use super::process::{READY_MAX, ServerAccess, BenchServer};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::{Client, ClientError, ClientOptions};
 use duramen_model::{Clock, SystemClock};
@@ -12,22 +12,22 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The topic and the nodes to which a load sends its records.
 #[derive(Debug, Clone)]
-pub struct Route {
+pub struct BenchTopicRoute {
     pub topic: String,
     pub nodes: Vec<ServerAccess>,
     /// The leader of each partition, as an index into `nodes`.
     pub leaders: Vec<usize>,
 }
 
-impl Route {
+impl BenchTopicRoute {
     /// Routes all partitions to one server.
-    pub fn to(server: &ServerAccess, case: &Case) -> Self {
+    pub fn to(server: &ServerAccess, case: &BenchCase) -> Self {
         let leaders = vec![0; case.partitions as usize];
         Self { topic: case.topic(), nodes: vec![server.clone()], leaders }
     }
 
     /// Creates the row's topic if it is missing, and waits until each partition has a leader.
-    pub async fn find(nodes: &[&Target], case: &Case) -> Result<Self, BenchError> {
+    pub async fn find(nodes: &[&BenchServer], case: &BenchCase) -> Result<Self, BenchError> {
         let mut route = Self::to(&nodes[0].reach, case);
         if case.partitions == 1 {
             return Ok(route);
@@ -64,7 +64,7 @@ impl Route {
         Client::connect(&addr, options).await?.admin().create_topic(request).await.map(drop)
     }
 
-    async fn leaders_now(&self, nodes: &[&Target]) -> Option<Vec<usize>> {
+    async fn leaders_now(&self, nodes: &[&BenchServer]) -> Option<Vec<usize>> {
         let mut leaders = vec![None; self.leaders.len()];
         for (index, node) in nodes.iter().enumerate() {
             for partition in node.partitions(&self.topic).await.ok()? {

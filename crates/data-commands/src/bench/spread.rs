@@ -2,9 +2,9 @@
 //! directly to its leader.
 
 use super::BenchError;
-use super::load::{self, Sample, Window, acknowledged};
+use super::load::{self, LoadSample, MeasurementWindow, require_ack};
 use super::process::{LogGrpc, connect};
-use super::route::Route;
+use super::route::BenchTopicRoute;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::{Clock, SystemClock};
 use std::collections::VecDeque;
@@ -15,7 +15,7 @@ use tonic::Streaming;
 
 /// The requests that each producer sends.
 #[derive(Debug, Clone)]
-pub struct Requests {
+pub struct ProduceRequestTemplate {
     /// The request template. Its topic and partition are replaced.
     pub request: pb::ProduceRequest,
     /// The number of records in one request.
@@ -27,14 +27,14 @@ pub struct Requests {
 
 /// A connection to one node, with a stream of appends on it.
 #[derive(Debug)]
-pub struct Stream {
+pub struct BenchProduceStream {
     client: LogGrpc,
     pub requests: mpsc::Sender<pb::ProduceRequest>,
     pub acks: Streaming<pb::ProduceResponse>,
 }
 
-impl Stream {
-    pub async fn open(route: &Route, node: usize, outstanding: usize) -> Result<Self, BenchError> {
+impl BenchProduceStream {
+    pub async fn open(route: &BenchTopicRoute, node: usize, outstanding: usize) -> Result<Self, BenchError> {
         let mut client = connect(&route.nodes[node]).await?;
         let (requests, receiver) = mpsc::channel(outstanding);
         let acks = client.produce(ReceiverStream::new(receiver)).await?.into_inner();
@@ -44,17 +44,17 @@ impl Stream {
 
 /// Runs `producers` producers, which together cycle through the partitions.
 pub async fn produce(
-    route: &Route,
+    route: &BenchTopicRoute,
     producers: usize,
-    mut requests: Requests,
-    window: Window,
-) -> Result<Sample, BenchError> {
+    mut requests: ProduceRequestTemplate,
+    window: MeasurementWindow,
+) -> Result<LoadSample, BenchError> {
     requests.request.topic.clone_from(&route.topic);
     let mut connected = Vec::new();
     for _ in 0..producers {
         let mut streams = Vec::new();
         for node in 0..route.nodes.len() {
-            streams.push(Stream::open(route, node, requests.outstanding).await?);
+            streams.push(BenchProduceStream::open(route, node, requests.outstanding).await?);
         }
         connected.push(streams);
     }
@@ -64,7 +64,7 @@ pub async fn produce(
         let producer = Producer { streams, leaders, next: first, step: producers };
         running.spawn(producer.run(requests.clone(), window, clock.clone()));
     }
-    let mut sample = Sample::empty();
+    let mut sample = LoadSample::empty();
     while let Some(ended) = running.join_next().await {
         sample.merge(&ended.expect("a producer does not panic")?);
     }
@@ -72,7 +72,7 @@ pub async fn produce(
     Ok(sample)
 }
 
-impl Requests {
+impl ProduceRequestTemplate {
     /// Creates requests of a single record, each sent after the previous one is acknowledged.
     pub fn lock_step(record_bytes: usize, unary: bool) -> Self {
         Self { request: load::one_record(record_bytes), records: 1, outstanding: 1, unary }
@@ -88,7 +88,7 @@ impl Requests {
 
 struct Producer {
     /// One stream per node.
-    streams: Vec<Stream>,
+    streams: Vec<BenchProduceStream>,
     leaders: Vec<usize>,
     next: usize,
     step: usize,
@@ -97,11 +97,11 @@ struct Producer {
 impl Producer {
     async fn run(
         mut self,
-        Requests { request, records, outstanding, unary }: Requests,
-        window: Window,
+        ProduceRequestTemplate { request, records, outstanding, unary }: ProduceRequestTemplate,
+        window: MeasurementWindow,
         clock: SystemClock,
-    ) -> Result<Sample, BenchError> {
-        let (mut sample, mut sent) = (Sample::empty(), VecDeque::new());
+    ) -> Result<LoadSample, BenchError> {
+        let (mut sample, mut sent) = (LoadSample::empty(), VecDeque::new());
         let stop = window.warmup + window.measured;
         loop {
             while sent.len() < outstanding && clock.monotonic() < stop {
@@ -119,7 +119,7 @@ impl Producer {
             }
             let Some((node, began)) = sent.pop_front() else { return Ok(sample) };
             if !unary {
-                acknowledged(self.streams[node].acks.message().await?)?;
+                require_ack(self.streams[node].acks.message().await?)?;
             }
             sample.count(records, began, clock.monotonic(), window.warmup);
         }

@@ -2,8 +2,8 @@
 //! durable acknowledgement, and the size of an idle, empty node.
 
 use super::BenchError;
-use super::process::Target;
-use super::report::Spread;
+use super::process::BenchServer;
+use super::report::MedianAndRange;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::{Clock, SystemClock};
 use serde_json::json;
@@ -33,7 +33,7 @@ pub async fn run(args: StartupArgs) -> Result<(), BenchError> {
     for _ in 0..args.runs {
         let clock = SystemClock::new();
         let began = clock.monotonic();
-        let target = Target::start(&args.dir, "fsync").await?;
+        let target = BenchServer::start(&args.dir, "fsync").await?;
         let mut client = target.connect().await?;
         let record = pb::Record { value: Some("first".into()), ..Default::default() };
         let records = vec![record];
@@ -50,9 +50,9 @@ pub async fn run(args: StartupArgs) -> Result<(), BenchError> {
         disk.push(target.disk_bytes() as f64 / 1024.0);
     }
     let figures = [
-        ("first_durable_ack_ms", Spread::of(times.into_iter())),
-        ("idle_resident_mib", Spread::of(memory.into_iter())),
-        ("empty_node_disk_kib", Spread::of(disk.into_iter())),
+        ("first_durable_ack_ms", MedianAndRange::of(times.into_iter())),
+        ("idle_resident_mib", MedianAndRange::of(memory.into_iter())),
+        ("empty_node_disk_kib", MedianAndRange::of(disk.into_iter())),
     ];
     if args.json {
         let figures = figures.map(|(name, spread)| {
@@ -62,7 +62,7 @@ pub async fn run(args: StartupArgs) -> Result<(), BenchError> {
         println!("{:#}", serde_json::Value::Object(figures.into_iter().collect()));
     } else {
         for (name, spread) in figures {
-            if let Some(Spread { median, min, max }) = spread {
+            if let Some(MedianAndRange { median, min, max }) = spread {
                 println!("{name:22} {median:8.2}   [{min:.2} .. {max:.2}]");
             }
         }

@@ -4,10 +4,10 @@
 //! producers cannot hide the delay.
 
 use super::BenchError;
-use super::load::{self, Sample, Window, acknowledged};
+use super::load::{self, LoadSample, MeasurementWindow, require_ack};
 use super::process::connect;
-use super::route::Route;
-use super::spread::Stream;
+use super::route::BenchTopicRoute;
+use super::spread::BenchProduceStream;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::{Clock, SystemClock};
 use parking_lot::Mutex;
@@ -33,7 +33,7 @@ const FETCHES_EACH: (usize, usize) = (100, 8);
 
 /// The parameters of a steady load.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Steady {
+pub struct SteadyLoadOptions {
     /// The number of records per second.
     pub rate: u32,
     /// The maximum number of producer connections to one node. Each partition uses a single connection.
@@ -41,19 +41,19 @@ pub struct Steady {
 }
 
 /// The tasks that read responses. They only exit if something has failed.
-type Readers = JoinSet<Result<(), BenchError>>;
+type ResponseReaderTasks = JoinSet<Result<(), BenchError>>;
 
 /// Runs the load. Records that are still unsent at the end of the window lower the rate.
 pub async fn run(
-    route: &Route,
-    steady: Steady,
+    route: &BenchTopicRoute,
+    steady: SteadyLoadOptions,
     record_bytes: usize,
-    window: Window,
-) -> Result<Sample, BenchError> {
-    let mut readers = Readers::new();
+    window: MeasurementWindow,
+) -> Result<LoadSample, BenchError> {
+    let mut readers = ResponseReaderTasks::new();
     let senders = producers(route, steady.connections, &mut readers).await?;
     let fetches = fetches(route, steady.connections).await?;
-    let (clock, sample) = (SystemClock::new(), Arc::new(Mutex::new(Sample::empty())));
+    let (clock, sample) = (SystemClock::new(), Arc::new(Mutex::new(LoadSample::empty())));
     for fetch in fetches {
         readers.spawn(consume(fetch, Arc::clone(&sample), clock.clone(), window.warmup));
     }
@@ -72,7 +72,7 @@ pub async fn run(
             return Err(BenchError::Refused { message: "a consumer's stream ended".into() });
         }
     };
-    let sample = Sample { seconds: window.measured.as_secs_f64(), ..sample.lock().clone() };
+    let sample = LoadSample { seconds: window.measured.as_secs_f64(), ..sample.lock().clone() };
     if sample.records_in_all != sent {
         let what = format!("{sent} records sent, {} consumed", sample.records_in_all);
         return Err(BenchError::Broken { what });
@@ -82,9 +82,9 @@ pub async fn run(
 
 /// Opens the produce streams, and returns the sender for each partition.
 async fn producers(
-    route: &Route,
+    route: &BenchTopicRoute,
     connections: usize,
-    readers: &mut Readers,
+    readers: &mut ResponseReaderTasks,
 ) -> Result<Vec<mpsc::Sender<pb::ProduceRequest>>, BenchError> {
     let mut senders: Vec<mpsc::Sender<_>> = Vec::new();
     let mut opened_for: BTreeMap<(usize, usize), usize> = BTreeMap::new();
@@ -94,11 +94,11 @@ async fn producers(
             senders.push(senders[first].clone());
             continue;
         }
-        let Stream { requests, mut acks, .. } = Stream::open(route, *node, 1).await?;
+        let BenchProduceStream { requests, mut acks, .. } = BenchProduceStream::open(route, *node, 1).await?;
         senders.push(requests);
         readers.spawn(async move {
             loop {
-                acknowledged(acks.message().await?)?;
+                require_ack(acks.message().await?)?;
             }
         });
     }
@@ -107,7 +107,7 @@ async fn producers(
 
 /// Opens a fetch that tails each partition from its end.
 async fn fetches(
-    route: &Route,
+    route: &BenchTopicRoute,
     other_calls: usize,
 ) -> Result<Vec<Streaming<pb::FetchResponse>>, BenchError> {
     let are_few = route.leaders.len() + other_calls <= CALLS_MAX;
@@ -135,10 +135,10 @@ async fn fetches(
 
 /// Sends each record when it is due, to the partitions in turn. Returns how many it sent.
 async fn send(
-    route: &Route,
+    route: &BenchTopicRoute,
     senders: &[mpsc::Sender<pb::ProduceRequest>],
     (rate, record_bytes): (u32, usize),
-    window: Window,
+    window: MeasurementWindow,
     clock: &SystemClock,
 ) -> u64 {
     let due = |number: u64| Duration::from_secs(number) / rate;
@@ -168,7 +168,7 @@ async fn send(
 
 async fn consume(
     mut fetch: Streaming<pb::FetchResponse>,
-    sample: Arc<Mutex<Sample>>,
+    sample: Arc<Mutex<LoadSample>>,
     clock: SystemClock,
     warm: Duration,
 ) -> Result<(), BenchError> {

@@ -14,9 +14,9 @@ const ASK_AGAIN_AFTER: Duration = Duration::from_secs(60);
 const NOTES_MAX: usize = 20;
 
 /// The decoding results for a record's key and value. Each is `None` if the field is null or not in the wire format.
-pub type Decodings = [Option<Decoded>; 2];
+pub type DecodedKeyAndValue = [Option<Decoded>; 2];
 
-pub struct Decoding {
+pub struct RegistryRecordDecoder {
     registry: RegistryClient,
     decoder: Decoder,
     clock: SystemClock,
@@ -27,7 +27,7 @@ pub struct Decoding {
     noted: BTreeSet<(&'static str, Option<u32>)>,
 }
 
-impl Decoding {
+impl RegistryRecordDecoder {
     pub fn new(registry: RegistryClient) -> Self {
         let (decoder, clock, noted) = (Decoder::default(), SystemClock::new(), BTreeSet::new());
         Self { registry, decoder, clock, failed_at: None, outage: None, noted }
@@ -40,7 +40,7 @@ impl Decoding {
         record: &mut Record,
         (partition, offset): (u32, Offset),
         progress: &Progress,
-    ) -> Decodings {
+    ) -> DecodedKeyAndValue {
         if self.failed_at.take_if(|at| self.clock.monotonic() > *at + ASK_AGAIN_AFTER).is_some() {
             self.decoder.forget_failures();
             self.outage = None;
@@ -68,7 +68,7 @@ impl Decoding {
     }
 
     /// Restores the quotes of a decoded string if `produce --encode` would misread the line without them.
-    pub fn quote_value(&self, record: &mut Record, decodings: &Decodings) {
+    pub fn quote_value(&self, record: &mut Record, decodings: &DecodedKeyAndValue) {
         let [_, Some(Decoded { id, json: Ok(json) })] = decodings else { return };
         if json.starts_with('"')
             && let Some(schema) = self.decoder.schema(*id)

@@ -6,14 +6,14 @@ use duramen_model::Offset;
 
 /// The fields that `--columns` names, and which notes about them have been printed.
 #[derive(Debug)]
-pub struct Fields {
+pub struct JsonColumnWriter {
     paths: Vec<String>,
     /// For each field, whether any record has lacked it so far.
     was_missing: Vec<bool>,
     has_met_other: bool,
 }
 
-impl Fields {
+impl JsonColumnWriter {
     pub fn new(paths: Vec<String>) -> Self {
         Self { was_missing: vec![false; paths.len()], paths, has_met_other: false }
     }

@@ -1,7 +1,7 @@
 //! Formats records for standard output. This module does no I/O.
 
 use super::csv;
-use super::decode::Decodings;
+use super::decode::DecodedKeyAndValue;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use duramen_model::{Offset, Payload, Record, escape};
@@ -22,12 +22,12 @@ pub enum Format {
     /// One row of CSV, after a header.
     Csv,
     /// A user-defined template, such as `%o %v%n`.
-    Template(Vec<Piece>),
+    Template(Vec<TemplateToken>),
 }
 
 /// A piece of a template.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Piece {
+pub enum TemplateToken {
     /// Literal bytes, which are printed unchanged.
     Literal(Vec<u8>),
     /// The partition (`%p`).
@@ -88,22 +88,22 @@ impl FromStr for Format {
     }
 }
 
-fn parse_template(template: &str) -> Result<Vec<Piece>, FormatError> {
+fn parse_template(template: &str) -> Result<Vec<TemplateToken>, FormatError> {
     let mut pieces = Vec::new();
     let mut literal = Vec::new();
     let mut rest = template.chars();
     while let Some(c) = rest.next() {
         let piece = match c {
             '%' => match rest.next() {
-                Some('p') => Piece::Partition,
-                Some('o') => Piece::Offset,
-                Some('k') => Piece::Key,
-                Some('v') => Piece::Value,
-                Some('t') => Piece::TimestampMs,
-                Some('T') => Piece::TimestampText,
-                Some('h') => Piece::Headers,
-                Some('s') => Piece::ValueBytes,
-                Some('K') => Piece::KeyBytes,
+                Some('p') => TemplateToken::Partition,
+                Some('o') => TemplateToken::Offset,
+                Some('k') => TemplateToken::Key,
+                Some('v') => TemplateToken::Value,
+                Some('t') => TemplateToken::TimestampMs,
+                Some('T') => TemplateToken::TimestampText,
+                Some('h') => TemplateToken::Headers,
+                Some('s') => TemplateToken::ValueBytes,
+                Some('K') => TemplateToken::KeyBytes,
                 Some('n') => {
                     literal.push(b'\n');
                     continue;
@@ -127,12 +127,12 @@ fn parse_template(template: &str) -> Result<Vec<Piece>, FormatError> {
             }
         };
         if !literal.is_empty() {
-            pieces.push(Piece::Literal(std::mem::take(&mut literal)));
+            pieces.push(TemplateToken::Literal(std::mem::take(&mut literal)));
         }
         pieces.push(piece);
     }
     if !literal.is_empty() {
-        pieces.push(Piece::Literal(literal));
+        pieces.push(TemplateToken::Literal(literal));
     }
     Ok(pieces)
 }
@@ -196,7 +196,7 @@ impl Format {
     }
 }
 
-impl Piece {
+impl TemplateToken {
     fn write(
         &self,
         output: &mut Vec<u8>,
@@ -243,7 +243,7 @@ fn bytes_of(payload: &Option<Payload>) -> &[u8] {
 pub fn write_json(
     output: &mut Vec<u8>,
     place: RecordPosition,
-    (record, decoded): (&Record, &Decodings),
+    (record, decoded): (&Record, &DecodedKeyAndValue),
     for_terminal: bool,
 ) {
     let (mut line, start) = (JsonRecord::of(place, record), output.len());
@@ -275,7 +275,7 @@ pub fn write_json(
 
 /// Writes the columns of [`csv::HEADER`].
 fn push_row(output: &mut Vec<u8>, place: RecordPosition, record: &Record, for_terminal: bool) {
-    for piece in [Piece::Partition, Piece::Offset] {
+    for piece in [TemplateToken::Partition, TemplateToken::Offset] {
         piece.write(output, place, record, for_terminal);
         output.push(b',');
     }
@@ -286,7 +286,7 @@ fn push_row(output: &mut Vec<u8>, place: RecordPosition, record: &Record, for_te
     }
     if !record.headers.is_empty() {
         let mut headers = Vec::new();
-        Piece::Headers.write(&mut headers, place, record, false);
+        TemplateToken::Headers.write(&mut headers, place, record, false);
         csv::push_cell(output, Some(&headers), for_terminal);
     }
     output.push(b'\n');

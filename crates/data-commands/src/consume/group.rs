@@ -3,8 +3,8 @@
 //! Offsets are committed only after their records have been written to standard output, so no record is ever skipped,
 //! and few are read twice.
 
-use super::print::{Piece, Printed};
-use super::read::{FOLLOWED_BY_CONNECTION, Part, Reading};
+use super::print::{ChunkToPrint, PrintedOffsets};
+use super::read::{FOLLOWED_BY_CONNECTION, PartitionReadRange, ConsumeSession};
 use duramen_client::{ClientError, ClusterClient, GroupEvent, GroupMember, Position, Target};
 use duramen_commands::Failure;
 use duramen_model::Offset;
@@ -29,13 +29,13 @@ const PLACING_MAX: Duration = Duration::from_secs(5);
 const LAST_COMMIT_MAX: Duration = Duration::from_secs(5);
 
 /// The reads of all assigned partitions.
-type Reads<'r> = FuturesUnordered<Pin<Box<dyn Future<Output = Result<(), Failure>> + 'r>>>;
+type PartitionReadFutures<'r> = FuturesUnordered<Pin<Box<dyn Future<Output = Result<(), Failure>> + 'r>>>;
 
 pub struct GroupReader<'r> {
-    reading: &'r Reading<'r>,
+    reading: &'r ConsumeSession<'r>,
     member: GroupMember,
-    to_print: Sender<Piece>,
-    printed: Printed,
+    to_print: Sender<ChunkToPrint>,
+    printed: PrintedOffsets,
     /// The group's committed offsets for the assigned partitions.
     stored: BTreeMap<u32, Offset>,
     /// The offsets of the commit in flight, which may not be stored yet.
@@ -44,10 +44,10 @@ pub struct GroupReader<'r> {
 
 impl<'r> GroupReader<'r> {
     pub fn new(
-        reading: &'r Reading<'r>,
+        reading: &'r ConsumeSession<'r>,
         group: &str,
-        to_print: Sender<Piece>,
-        printed: Printed,
+        to_print: Sender<ChunkToPrint>,
+        printed: PrintedOffsets,
     ) -> Self {
         let topics = vec![reading.topic().to_owned()];
         let member = reading.cluster().member(group, topics, "duramen-consume", PATIENCE);
@@ -60,7 +60,7 @@ impl<'r> GroupReader<'r> {
     pub async fn run(mut self, follow: bool) -> Result<Option<StopSignal>, Failure> {
         let ended = tokio::select! {
             signal = stopped() => Ok(Some(signal)),
-            ended = self.take_part(follow) => ended.map(|()| None),
+            ended = self.run_as_member(follow) => ended.map(|()| None),
         };
         // Commit whatever has been printed, regardless of why consuming stopped.
         let _ = tokio::time::timeout(LAST_COMMIT_MAX, self.commit_last()).await;
@@ -68,14 +68,14 @@ impl<'r> GroupReader<'r> {
         ended
     }
 
-    async fn take_part(&mut self, follow: bool) -> Result<(), Failure> {
+    async fn run_as_member(&mut self, follow: bool) -> Result<(), Failure> {
         let mut commits = tokio::time::interval(COMMIT_INTERVAL);
-        let mut reads = Reads::new();
+        let mut reads = PartitionReadFutures::new();
         let to_print = self.to_print.clone();
         loop {
             tokio::select! {
                 () = to_print.closed() => return Ok(()),
-                event = self.member.next() => match event.map_err(failed)? {
+                event = self.member.next() => match event.map_err(membership_failure)? {
                     GroupEvent::Assigned(partitions) => {
                         reads.clear();
                         self.until_printed().await;
@@ -92,7 +92,7 @@ impl<'r> GroupReader<'r> {
                         self.member.release().await;
                         self.printed.send_modify(BTreeMap::clear);
                     }
-                    GroupEvent::Committed(outcome) => self.answered(outcome),
+                    GroupEvent::Committed(outcome) => self.handle_commit_result(outcome),
                 },
                 Some(ended) = reads.next() => {
                     ended?;
@@ -109,12 +109,12 @@ impl<'r> GroupReader<'r> {
     async fn begin(
         &mut self,
         partitions: Vec<(Target, Option<Offset>)>,
-    ) -> Result<Reads<'r>, Failure> {
+    ) -> Result<PartitionReadFutures<'r>, Failure> {
         let stored = partitions.iter().filter_map(|(at, next)| Some((at.partition, (*next)?)));
         (self.stored, self.sent) = (stored.collect(), None);
         let is_assigned = |partition| partitions.iter().any(|(at, _)| at.partition == partition);
         self.printed.send_modify(|printed| printed.retain(|partition, _| is_assigned(*partition)));
-        let (reads, mut cluster) = (Reads::new(), self.reading.cluster().clone());
+        let (reads, mut cluster) = (PartitionReadFutures::new(), self.reading.cluster().clone());
         let unplaced = partitions.iter().filter(|(_, stored)| stored.is_none()).count();
         let unplaced = watch::Sender::new(unplaced);
         for (count, (at, stored)) in (1..).zip(partitions) {
@@ -126,7 +126,7 @@ impl<'r> GroupReader<'r> {
             let unplaced = unplaced.clone();
             let read = async move {
                 let partition = at.partition;
-                let first = first(&client, at, next, or).await?;
+                let first = first_offset_to_read(&client, at, next, or).await?;
                 // Record the initial offset, so that it is committed even if no record arrives.
                 printed.send_if_modified(|printed| {
                     printed.entry(partition).or_insert(first);
@@ -138,7 +138,7 @@ impl<'r> GroupReader<'r> {
                 let mut others = unplaced.subscribe();
                 let _ =
                     tokio::time::timeout(PLACING_MAX, others.wait_for(|count| *count == 0)).await;
-                let part = Part { partition, position: Position::Offset(first), end: None };
+                let part = PartitionReadRange { partition, position: Position::Offset(first), end: None };
                 reading.read(&client, part, &to_print).await
             };
             reads.push(Box::pin(read) as Pin<Box<_>>);
@@ -151,7 +151,7 @@ impl<'r> GroupReader<'r> {
 
     /// Waits until everything that was read has been printed, or the printer has stopped.
     async fn until_printed(&self) {
-        let handed = self.reading.take_handed();
+        let handed = self.reading.take_delivered_offsets();
         let is_printed = |printed: &BTreeMap<u32, Offset>| {
             handed.iter().all(|(partition, next)| printed.get(partition) >= Some(next))
         };
@@ -178,7 +178,7 @@ impl<'r> GroupReader<'r> {
         }
     }
 
-    fn answered(&mut self, outcome: Result<(), String>) {
+    fn handle_commit_result(&mut self, outcome: Result<(), String>) {
         // If the commit failed, the next one includes its offsets again.
         if let (Some(sent), Ok(())) = (self.sent.take(), outcome) {
             self.stored.extend(sent);
@@ -194,7 +194,7 @@ impl<'r> GroupReader<'r> {
             }
             while self.sent.is_some() {
                 match self.member.next().await {
-                    Ok(GroupEvent::Committed(outcome)) => self.answered(outcome),
+                    Ok(GroupEvent::Committed(outcome)) => self.handle_commit_result(outcome),
                     Ok(_) => {}
                     Err(_) => return,
                 }
@@ -205,7 +205,7 @@ impl<'r> GroupReader<'r> {
 
 /// Returns the first offset to read: the group's next offset, or the start of the log if that record has been deleted.
 /// `or` applies to a partition without a committed offset.
-async fn first(
+async fn first_offset_to_read(
     cluster: &ClusterClient,
     at: Target,
     next: Option<Offset>,
@@ -224,7 +224,7 @@ async fn first(
 }
 
 /// Converts a group membership error to a failure.
-fn failed(error: ClientError) -> Failure {
+fn membership_failure(error: ClientError) -> Failure {
     let code = error.code();
     let failure = Failure::from(error);
     match code {

@@ -12,9 +12,9 @@ mod group;
 mod print;
 mod read;
 
-use crate::produce::{Columns, columns};
+use crate::produce::{ColumnNames, columns};
 use clap::Args;
-use decode::Decoding;
+use decode::RegistryRecordDecoder;
 use duramen_client::{Consistency, Position};
 use duramen_commands::schema::RegistryArgs;
 use duramen_commands::support::position;
@@ -24,13 +24,13 @@ use duramen_commands::support::time::{self, now};
 use duramen_commands::{FailureClass, ClusterAddress, Failure, block_on};
 use duramen_model::{SystemClock, Timestamp};
 use duramen_schemas::limits::STACK_BYTES;
-use fields::Fields;
+use fields::JsonColumnWriter;
 use filter::Filter;
 use format::Format;
 use group::GroupReader;
 use jiff::Zoned;
-use print::{Piece, Printed, Printer};
-use read::Reading;
+use print::{ChunkToPrint, PrintedOffsets, Printer};
+use read::ConsumeSession;
 use std::io::{self, IsTerminal};
 use std::sync::Arc;
 use std::thread;
@@ -94,7 +94,7 @@ pub struct ConsumeArgs {
     format: Format,
     /// With --format csv: write these fields of each JSON value as the columns; paths such as user.id too.
     #[arg(long, value_name = "A,B,…", value_parser = columns)]
-    columns: Option<Columns>,
+    columns: Option<ColumnNames>,
     /// Read as a member of this consumer group: it shares the partitions with the group's other members,
     /// Kafka's clients too, and continues after the last record that the group has read. Only for a
     /// partition that it has not read yet, --offset says where to begin.
@@ -102,43 +102,43 @@ pub struct ConsumeArgs {
     group: Option<String>,
     /// The partition to read [default: all, each in its order; if --offset is a number: 0].
     #[arg(long, value_name = "N|all", value_parser = partition)]
-    partition: Option<Partition>,
+    partition: Option<PartitionSelector>,
     /// committed: read what the contacted node knows to be committed; a follower can lag a moment
     /// behind. linearizable: read at least all records that were acknowledged before.
     #[arg(long, value_name = "LEVEL", default_value = "committed")]
-    consistency: Level,
+    consistency: ConsistencyArg,
     #[command(flatten)]
     cluster: ClusterAddress,
 }
 
 /// The partitions to read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Partition {
+enum PartitionSelector {
     Number(u32),
     All,
 }
 
-fn partition(text: &str) -> Result<Partition, String> {
+fn partition(text: &str) -> Result<PartitionSelector, String> {
     match text {
-        "all" => Ok(Partition::All),
+        "all" => Ok(PartitionSelector::All),
         text => {
-            text.parse().map(Partition::Number).map_err(|_| "expected a number, or `all`".into())
+            text.parse().map(PartitionSelector::Number).map_err(|_| "expected a number, or `all`".into())
         }
     }
 }
 
 /// What a reader may count on to see.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-enum Level {
+enum ConsistencyArg {
     Committed,
     Linearizable,
 }
 
-impl From<Level> for Consistency {
-    fn from(level: Level) -> Self {
+impl From<ConsistencyArg> for Consistency {
+    fn from(level: ConsistencyArg) -> Self {
         match level {
-            Level::Committed => Self::Committed,
-            Level::Linearizable => Self::Linearizable,
+            ConsistencyArg::Committed => Self::Committed,
+            ConsistencyArg::Linearizable => Self::Linearizable,
         }
     }
 }
@@ -148,8 +148,8 @@ pub fn run(args: ConsumeArgs) -> Result<(), Failure> {
     let now = now(&SystemClock::new());
     let position = position::parse(&args.offset, &now)
         .map_err(|error| Failure::new(FailureClass::BadInput, error.to_string()))?;
-    let until = args.until.as_deref().map(|text| end(text, position, &now)).transpose()?;
-    if args.partition == Some(Partition::All) && matches!(position, Position::Offset(_)) {
+    let until = args.until.as_deref().map(|text| parse_end_time(text, position, &now)).transpose()?;
+    if args.partition == Some(PartitionSelector::All) && matches!(position, Position::Offset(_)) {
         return Err(Failure::new(
             FailureClass::BadInput,
             "an offset belongs to one partition, not to all",
@@ -177,7 +177,7 @@ pub fn run(args: ConsumeArgs) -> Result<(), Failure> {
     block_on(consume(args, position, until))
 }
 
-fn end(text: &str, position: Position, now: &Zoned) -> Result<Timestamp, Failure> {
+fn parse_end_time(text: &str, position: Position, now: &Zoned) -> Result<Timestamp, Failure> {
     let from = if let Position::Time(from) = position { Some(from) } else { None };
     let end = time::parse_end(text, from, now).ok_or_else(|| {
         Failure::new(FailureClass::BadInput, format!("--until \"{text}\" is not a time"))
@@ -200,7 +200,7 @@ async fn consume(
 ) -> Result<(), Failure> {
     let (to_print, printing) = mpsc::channel(CHUNKS_WAITING_MAX);
     let Some(group) = &args.group else {
-        let reading = Reading::begin(&args, position, until).await?;
+        let reading = ConsumeSession::begin(&args, position, until).await?;
         let printer = start_printer(&args, printing, None)?;
         let received = tokio::select! {
             biased;
@@ -211,8 +211,8 @@ async fn consume(
         let printed = printer.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
         return printed.and(received);
     };
-    let reading = Reading::of_group(&args, position).await?;
-    let printed = Printed::default();
+    let reading = ConsumeSession::of_group(&args, position).await?;
+    let printed = PrintedOffsets::default();
     let printer = start_printer(&args, printing, Some(Arc::clone(&printed)))?;
     let ended = GroupReader::new(&reading, group, to_print, printed).run(args.follow).await;
     if let Ok(Some(signal)) = ended {
@@ -225,8 +225,8 @@ async fn consume(
 
 fn start_printer(
     args: &ConsumeArgs,
-    pieces: mpsc::Receiver<Piece>,
-    printed: Option<Printed>,
+    pieces: mpsc::Receiver<ChunkToPrint>,
+    printed: Option<PrintedOffsets>,
 ) -> Result<thread::JoinHandle<Result<(), Failure>>, Failure> {
     let for_terminal = io::stdout().is_terminal();
     let output = stdout::buffered()?;
@@ -234,8 +234,8 @@ fn start_printer(
     // program's output.
     let is_file = output.get_ref().metadata().is_ok_and(|metadata| metadata.is_file());
     let (filter, format, wanted) = (args.filter.clone(), args.format.clone(), args.count);
-    let fields = args.columns.clone().map(|columns| Fields::new(columns.0));
-    let decoding = args.registry.open(&args.cluster, args.decode, "--decode")?.map(Decoding::new);
+    let fields = args.columns.clone().map(|columns| JsonColumnWriter::new(columns.0));
+    let decoding = args.registry.open(&args.cluster, args.decode, "--decode")?.map(RegistryRecordDecoder::new);
     let print = move || {
         let progress = if is_file { Progress::begin(None) } else { Progress::none() };
         Printer {
@@ -267,17 +267,17 @@ mod tests {
         let now = now(&clock);
         assert_eq!(now.timestamp().as_millisecond(), 1_795_255_200_000);
         let from = Position::Time(Timestamp(1_795_255_200_000));
-        let refused = end("2h", from, &now).unwrap_err();
+        let refused = parse_end_time("2h", from, &now).unwrap_err();
         assert!(refused.error.contains("2026-11-21T08:00"), "{refused}");
-        assert!(end("soon", from, &now).unwrap_err().advice.unwrap().contains("yesterday"));
-        assert!(end("2h", Position::Offset(Offset(3)), &now).is_ok());
+        assert!(parse_end_time("soon", from, &now).unwrap_err().advice.unwrap().contains("yesterday"));
+        assert!(parse_end_time("2h", Position::Offset(Offset(3)), &now).is_ok());
     }
 
     #[test]
     fn a_partition_is_a_number_or_all() {
         assert_eq!(
             (partition("3"), partition("all")),
-            (Ok(Partition::Number(3)), Ok(Partition::All))
+            (Ok(PartitionSelector::Number(3)), Ok(PartitionSelector::All))
         );
         assert!(partition("-1").is_err() && partition("").is_err());
     }

@@ -1,8 +1,8 @@
 //! Prints chunks of records. The printer verifies checksums, and skips records outside the requested range, filter and
 //! count. It runs on its own thread, separate from the one that receives chunks.
 
-use super::decode::{Decoding, Decodings};
-use super::fields::Fields;
+use super::decode::{RegistryRecordDecoder, DecodedKeyAndValue};
+use super::fields::JsonColumnWriter;
 use super::filter::Filter;
 use super::format::{Format, RecordPosition, write_json};
 use duramen_client::Chunk;
@@ -21,7 +21,7 @@ const PIECE_BYTES: usize = 64 << 10;
 
 /// A chunk, and which of its records to print.
 #[derive(Debug)]
-pub struct Piece {
+pub struct ChunkToPrint {
     pub partition: u32,
     /// The first offset to print. Batches arrive whole, and may begin earlier.
     pub first: Offset,
@@ -31,20 +31,20 @@ pub struct Piece {
 }
 
 /// For each partition, the next offset after the records that were printed or filtered out. Other tasks can watch it.
-pub type Printed = Arc<watch::Sender<BTreeMap<u32, Offset>>>;
+pub type PrintedOffsets = Arc<watch::Sender<BTreeMap<u32, Offset>>>;
 
 /// Prints records.
 pub struct Printer<W> {
     /// The destination of the output.
     pub output: W,
     /// The decoder, if records are decoded before they are printed.
-    pub decoding: Option<Decoding>,
+    pub decoding: Option<RegistryRecordDecoder>,
     /// The filter that selects the records to print.
     pub filter: Filter,
     /// The output format.
     pub format: Format,
     /// The columns from `--columns`, which replace those of the format.
-    pub fields: Option<Fields>,
+    pub fields: Option<JsonColumnWriter>,
     /// Whether the output is a terminal.
     pub for_terminal: bool,
     /// The number of records still to print, or `None` for no limit.
@@ -52,12 +52,12 @@ pub struct Printer<W> {
     /// The progress display.
     pub progress: Progress,
     /// If set, each piece is flushed and its next offset is then published here.
-    pub printed: Option<Printed>,
+    pub printed: Option<PrintedOffsets>,
 }
 
 /// Whether more pieces are wanted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Demand {
+pub enum PrinterDemand {
     /// The printer wants more pieces.
     More,
     /// Enough records were printed, or the reader of the output has gone away.
@@ -67,13 +67,13 @@ pub enum Demand {
 impl<W: Write> Printer<W> {
     /// Prints pieces until there are no more, or no more are wanted. Flushes whenever no further piece is waiting. This
     /// method blocks.
-    pub fn run(mut self, mut pieces: mpsc::Receiver<Piece>) -> Result<(), Failure> {
+    pub fn run(mut self, mut pieces: mpsc::Receiver<ChunkToPrint>) -> Result<(), Failure> {
         let outcome = self.run_through(&mut pieces);
         self.progress.end();
         outcome
     }
 
-    fn run_through(&mut self, pieces: &mut mpsc::Receiver<Piece>) -> Result<(), Failure> {
+    fn run_through(&mut self, pieces: &mut mpsc::Receiver<ChunkToPrint>) -> Result<(), Failure> {
         let header = match &self.fields {
             Some(fields) => fields.header(self.for_terminal),
             None => self.format.header().into(),
@@ -94,7 +94,7 @@ impl<W: Write> Printer<W> {
                     }
                 }
             };
-            if self.print(piece)? == Demand::Enough {
+            if self.print(piece)? == PrinterDemand::Enough {
                 return check_write(self.output.flush()).map(|_| ());
             }
         }
@@ -104,8 +104,8 @@ impl<W: Write> Printer<W> {
     ///
     /// # Errors
     /// Fails if a batch has a wrong checksum or offset. None of that batch's records are printed.
-    pub fn print(&mut self, piece: Piece) -> Result<Demand, Failure> {
-        let Piece { partition, first, end, chunk } = piece;
+    pub fn print(&mut self, piece: ChunkToPrint) -> Result<PrinterDemand, Failure> {
+        let ChunkToPrint { partition, first, end, chunk } = piece;
         let mut next = chunk.base;
         let mut text = Vec::with_capacity(PIECE_BYTES * 2);
         let bytes = chunk.batches.len() as u64;
@@ -144,7 +144,7 @@ impl<W: Write> Printer<W> {
                 printed += 1;
                 if text.len() >= PIECE_BYTES {
                     if !check_write(self.output.write_all(&text))? {
-                        return Ok(Demand::Enough);
+                        return Ok(PrinterDemand::Enough);
                     }
                     text.clear();
                 }
@@ -166,10 +166,10 @@ impl<W: Write> Printer<W> {
                 report.send_modify(|printed| printed.extend([(partition, next)]));
             }
         }
-        Ok(if is_read && self.wanted != Some(0) { Demand::More } else { Demand::Enough })
+        Ok(if is_read && self.wanted != Some(0) { PrinterDemand::More } else { PrinterDemand::Enough })
     }
 
-    fn decode(&mut self, record: &mut Record, place: (u32, Offset)) -> Decodings {
+    fn decode(&mut self, record: &mut Record, place: (u32, Offset)) -> DecodedKeyAndValue {
         self.decoding.as_mut().map_or([None, None], |it| it.apply(record, place, &self.progress))
     }
 
@@ -178,7 +178,7 @@ impl<W: Write> Printer<W> {
         text: &mut Vec<u8>,
         (partition, offset): (u32, Offset),
         record: &Record,
-        decoded: &Decodings,
+        decoded: &DecodedKeyAndValue,
     ) {
         let Some(fields) = &mut self.fields else {
             let place = RecordPosition { partition: Some(partition), offset };
@@ -227,8 +227,8 @@ mod tests {
     }
 
     /// Returns a piece of partition 0 that covers all records of a chunk.
-    fn everything(chunk: Chunk) -> Piece {
-        Piece { partition: 0, first: Offset(0), end: Offset(u64::MAX), chunk }
+    fn everything(chunk: Chunk) -> ChunkToPrint {
+        ChunkToPrint { partition: 0, first: Offset(0), end: Offset(u64::MAX), chunk }
     }
 
     fn printer<W: Write>(output: W, wanted: Option<u64>) -> Printer<W> {
@@ -247,14 +247,14 @@ mod tests {
         }
     }
 
-    fn printed(range: Range<u64>, wanted: Option<u64>, chunks: Vec<Chunk>) -> (String, Demand) {
+    fn printed(range: Range<u64>, wanted: Option<u64>, chunks: Vec<Chunk>) -> (String, PrinterDemand) {
         let mut output = Vec::new();
         let mut printer = printer(&mut output, wanted);
-        let mut demand = Demand::More;
+        let mut demand = PrinterDemand::More;
         for chunk in chunks {
             let (first, end) = (Offset(range.start), Offset(range.end));
-            demand = printer.print(Piece { first, end, ..everything(chunk) }).unwrap();
-            if demand == Demand::Enough {
+            demand = printer.print(ChunkToPrint { first, end, ..everything(chunk) }).unwrap();
+            if demand == PrinterDemand::Enough {
                 break;
             }
         }
@@ -264,18 +264,18 @@ mod tests {
     #[test]
     fn records_outside_of_the_range_are_left_out_and_no_more_than_wanted_are_printed() {
         let chunks = || vec![chunk(0, 5, &[batch(0, 3), batch(3, 2)]), chunk(5, 9, &[batch(5, 4)])];
-        let all = ("0 1 2 3 4 5 6 7 8 ".to_owned(), Demand::More);
+        let all = ("0 1 2 3 4 5 6 7 8 ".to_owned(), PrinterDemand::More);
         assert_eq!(printed(0..99, None, chunks()), all);
         assert_eq!(printed(4..99, None, chunks()).0, "4 5 6 7 8 ");
         assert_eq!(printed(4..6, None, chunks()).0, "4 5 ");
-        let some = ("1 2 3 ".to_owned(), Demand::Enough);
+        let some = ("1 2 3 ".to_owned(), PrinterDemand::Enough);
         assert_eq!(printed(1..99, Some(3), chunks()), some);
     }
 
     #[test]
     fn a_report_names_the_next_record_that_is_not_printed() {
         let reached = |wanted| {
-            let (mut output, printed) = (Vec::new(), Printed::default());
+            let (mut output, printed) = (Vec::new(), PrintedOffsets::default());
             let mut printer = printer(&mut output, wanted);
             printer.printed = Some(Arc::clone(&printed));
             printer.print(everything(chunk(0, 5, &[batch(0, 3), batch(3, 2)]))).unwrap();
@@ -310,9 +310,9 @@ mod tests {
     }
 
     /// An output whose reader has gone away.
-    struct Closed;
+    struct ClosedOutput;
 
-    impl Write for Closed {
+    impl Write for ClosedOutput {
         fn write(&mut self, _: &[u8]) -> std::io::Result<usize> {
             Err(std::io::ErrorKind::BrokenPipe.into())
         }
@@ -324,7 +324,7 @@ mod tests {
 
     #[test]
     fn a_reader_that_goes_away_ends_it_without_a_failure() {
-        let mut printer = printer(Closed, None);
-        assert_eq!(printer.print(everything(chunk(0, 1, &[batch(0, 1)]))), Ok(Demand::Enough));
+        let mut printer = printer(ClosedOutput, None);
+        assert_eq!(printer.print(everything(chunk(0, 1, &[batch(0, 1)]))), Ok(PrinterDemand::Enough));
     }
 }

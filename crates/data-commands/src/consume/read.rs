@@ -1,7 +1,7 @@
 //! Reads one partition or all of them: one after another, or at the same time when following.
 
-use super::print::Piece;
-use super::{ConsumeArgs, Partition};
+use super::print::ChunkToPrint;
+use super::{ConsumeArgs, PartitionSelector};
 use duramen_client::{
     ClientError, ClusterClient, Consistency, FetchOptions, Position, Selection, Target,
 };
@@ -30,7 +30,7 @@ const FOLLOWED_MAX: usize = 500;
 /// How often to check for new partitions when following all of them.
 const LOOK_INTERVAL: Duration = Duration::from_secs(10);
 
-pub struct Reading<'a> {
+pub struct ConsumeSession<'a> {
     address: &'a ClusterAddress,
     cluster: ClusterClient,
     topic: &'a str,
@@ -50,14 +50,14 @@ pub struct Reading<'a> {
 
 /// A partition with the range to read.
 #[derive(Debug, Clone, Copy)]
-pub struct Part {
+pub struct PartitionReadRange {
     pub partition: u32,
     pub position: Position,
     /// The offset to stop before, or `None` to read to the end.
     pub end: Option<Offset>,
 }
 
-impl<'a> Reading<'a> {
+impl<'a> ConsumeSession<'a> {
     /// Connects, and determines which partitions to read.
     pub async fn begin(
         args: &'a ConsumeArgs,
@@ -67,7 +67,7 @@ impl<'a> Reading<'a> {
         let cluster = args.cluster.connect(None).await?;
         let topic = &args.topic;
         let partitions = match (args.partition, position) {
-            (Some(Partition::Number(number)), _) => vec![number],
+            (Some(PartitionSelector::Number(number)), _) => vec![number],
             (None, Position::Offset(_)) => {
                 if let Some(count) = cluster.partitions(topic).await.filter(|count| *count > 1) {
                     eprintln!(
@@ -79,7 +79,7 @@ impl<'a> Reading<'a> {
             }
             _ => (0..count(&cluster, topic).await?).collect(),
         };
-        let is_one = matches!(args.partition, Some(Partition::Number(_)));
+        let is_one = matches!(args.partition, Some(PartitionSelector::Number(_)));
         let are_all = !is_one && !matches!(position, Position::Offset(_));
         if args.follow && partitions.len() > FOLLOWED_MAX {
             let error = format!(
@@ -125,25 +125,25 @@ impl<'a> Reading<'a> {
     }
 
     /// Reads to the end, or until the printer wants no more.
-    pub async fn run(self, to_print: &Sender<Piece>) -> Result<(), Failure> {
+    pub async fn run(self, to_print: &Sender<ChunkToPrint>) -> Result<(), Failure> {
         if self.follow { self.follow(to_print).await } else { self.read_through(to_print).await }
     }
 
     /// Reads one partition after another. All their ranges are determined before the first is read.
-    async fn read_through(&self, to_print: &Sender<Piece>) -> Result<(), Failure> {
+    async fn read_through(&self, to_print: &Sender<ChunkToPrint>) -> Result<(), Failure> {
         let parts = stream::iter(&self.partitions).map(|partition| self.locate(*partition));
-        let parts: Vec<Part> = parts.buffered(LOCATED_AT_ONCE).try_collect().await?;
+        let parts: Vec<PartitionReadRange> = parts.buffered(LOCATED_AT_ONCE).try_collect().await?;
         for part in parts {
             self.read(&self.cluster, part, to_print).await?;
         }
         Ok(())
     }
 
-    async fn locate(&self, partition: u32) -> Result<Part, Failure> {
+    async fn locate(&self, partition: u32) -> Result<PartitionReadRange, Failure> {
         let offset_of = async |position| {
             let target = self.target(partition);
             let located = self.cluster.offset_of(&target, position, PATIENCE).await;
-            located.map_err(|error| self.failed(partition, error))
+            located.map_err(|error| self.partition_failure(partition, error))
         };
         let position = match self.position {
             // With a single partition, the fetch itself resolves the position.
@@ -155,11 +155,11 @@ impl<'a> Reading<'a> {
             Some(until) => Some(offset_of(Position::Time(until)).await?),
             None => None,
         };
-        Ok(Part { partition, position, end })
+        Ok(PartitionReadRange { partition, position, end })
     }
 
     /// Follows all partitions concurrently, including those that are added later.
-    async fn follow(&self, to_print: &Sender<Piece>) -> Result<(), Failure> {
+    async fn follow(&self, to_print: &Sender<ChunkToPrint>) -> Result<(), Failure> {
         let mut clients = vec![self.cluster.clone()];
         let mut readers = FuturesUnordered::new();
         let (mut position, mut count) = (self.position, 0);
@@ -170,7 +170,7 @@ impl<'a> Reading<'a> {
                     clients.push(self.connect().await?);
                 }
                 let client = clients[count / FOLLOWED_BY_CONNECTION].clone();
-                let part = Part { partition, position, end: None };
+                let part = PartitionReadRange { partition, position, end: None };
                 readers.push(async move { self.read(&client, part, to_print).await });
                 count += 1;
             }
@@ -191,11 +191,11 @@ impl<'a> Reading<'a> {
     pub async fn read(
         &self,
         cluster: &ClusterClient,
-        part: Part,
-        to_print: &Sender<Piece>,
+        part: PartitionReadRange,
+        to_print: &Sender<ChunkToPrint>,
     ) -> Result<(), Failure> {
-        let Part { partition, position, end } = part;
-        let failed = |error| self.failed(partition, error);
+        let PartitionReadRange { partition, position, end } = part;
+        let failed = |error| self.partition_failure(partition, error);
         let options = FetchOptions {
             position,
             chunk_bytes_max: CHUNK_BYTES,
@@ -207,7 +207,7 @@ impl<'a> Reading<'a> {
         let mut chunks = loop {
             let (target, selection) = (self.target(partition), self.selection.clone());
             match cluster.fetch_selected(&target, options, PATIENCE, selection).await {
-                Err(error) if self.waits_out(&error) => {}
+                Err(error) if self.should_retry(&error) => {}
                 fetched => break fetched.map_err(failed)?,
             }
         };
@@ -216,12 +216,12 @@ impl<'a> Reading<'a> {
         let mut next = first;
         while next < end {
             let chunk = match chunks.next().await {
-                Err(error) if self.waits_out(&error) => continue,
+                Err(error) if self.should_retry(&error) => continue,
                 received => received.map_err(failed)?,
             };
             let Some(chunk) = chunk else { break };
             next = chunk.next;
-            if to_print.send(Piece { partition, first, end, chunk }).await.is_err() {
+            if to_print.send(ChunkToPrint { partition, first, end, chunk }).await.is_err() {
                 break;
             }
             self.handed.borrow_mut().insert(partition, next);
@@ -231,7 +231,7 @@ impl<'a> Reading<'a> {
 
     /// Returns whether to retry after this error. When following, the command waits out an outage of the object store,
     /// and prints a note once.
-    fn waits_out(&self, error: &ClientError) -> bool {
+    fn should_retry(&self, error: &ClientError) -> bool {
         let waits = self.follow && error.waits_for_store();
         if waits && !self.has_waited.replace(true) {
             eprintln!(
@@ -265,7 +265,7 @@ impl<'a> Reading<'a> {
     }
 
     /// Returns the next offset of each partition that has handed records to the printer since the last call.
-    pub fn take_handed(&self) -> BTreeMap<u32, Offset> {
+    pub fn take_delivered_offsets(&self) -> BTreeMap<u32, Offset> {
         self.handed.take()
     }
 
@@ -273,7 +273,7 @@ impl<'a> Reading<'a> {
         Target { topic: self.topic.to_owned(), partition }
     }
 
-    fn failed(&self, partition: u32, error: ClientError) -> Failure {
+    fn partition_failure(&self, partition: u32, error: ClientError) -> Failure {
         let is_deleted =
             error.code() == Some(Code::NotFound) && error.has_reason(DetailedReason::TopicDeleted);
         let mut failure = Failure::from(error);

@@ -1,7 +1,7 @@
 //! The JSON Lines reader. It validates each line and extracts its key. Values are stored verbatim.
 
 use super::text::Line;
-use super::{Entry, InputError, Options, Sink, listed, quoted};
+use super::{InputRecord, InputError, Options, Sink, listed, quoted};
 use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
@@ -34,8 +34,8 @@ impl Jsonl {
         }
     }
 
-    pub fn take<S: Sink>(&mut self, line: Line<'_>, sink: &mut S) -> Result<(), S::Error> {
-        let text = line.unmarked().trim();
+    pub fn push_line<S: Sink>(&mut self, line: Line<'_>, sink: &mut S) -> Result<(), S::Error> {
+        let text = line.without_bom().trim();
         if text.is_empty() {
             return Ok(());
         }
@@ -46,7 +46,7 @@ impl Jsonl {
             return Ok(());
         }
         if self.allows_text {
-            return self.give(line.number, line.unmarked().trim_end_matches('\n'), sink);
+            return self.emit_record(line.number, line.without_bom().trim_end_matches('\n'), sink);
         }
         serde_json::from_str::<IgnoredAny>(text)
             .map_err(|error| not_json(line.number, text, &error))?;
@@ -55,9 +55,9 @@ impl Jsonl {
             return Ok(());
         }
         if let Some((number, text)) = self.held.take() {
-            self.give(number, &text, sink)?;
+            self.emit_record(number, &text, sink)?;
         }
-        self.give(line.number, text, sink)
+        self.emit_record(line.number, text, sink)
     }
 
     pub fn finish(&self) -> Result<(), InputError> {
@@ -71,10 +71,10 @@ impl Jsonl {
         ))
     }
 
-    fn give<S: Sink>(&mut self, line: u64, text: &str, sink: &mut S) -> Result<(), S::Error> {
+    fn emit_record<S: Sink>(&mut self, line: u64, text: &str, sink: &mut S) -> Result<(), S::Error> {
         let key = self.key(line, text, sink)?;
         let (key, value) = (key.as_deref().map(str::as_bytes), Some(text.as_bytes()));
-        sink.record(Entry { line, last_line: line, key, value, ..Entry::default() })
+        sink.record(InputRecord { line, last_line: line, key, value, ..InputRecord::default() })
     }
 
     /// Extracts a line's key: a string without its quotes, or a number or boolean verbatim.

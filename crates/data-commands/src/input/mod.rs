@@ -18,7 +18,7 @@ pub use jsonl::values_at;
 pub use text::unicode_of;
 
 use duramen_model::{Header, Timestamp};
-use text::{Line, Lines};
+use text::{Line, InputLineSplitter};
 
 /// The maximum size of a line or a row, which exceeds that of any record.
 const ROW_BYTES_MAX: usize = 16 << 20;
@@ -94,7 +94,7 @@ pub enum Escapes {
 
 /// A record that was read.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Entry<'e> {
+pub struct InputRecord<'e> {
     /// The record's first line in the file, counted from 1.
     pub line: u64,
     /// The record's last line in the file.
@@ -120,7 +120,7 @@ pub trait Sink {
     ///
     /// # Errors
     /// Fails if no more records are wanted.
-    fn record(&mut self, entry: Entry<'_>) -> Result<(), Self::Error>;
+    fn record(&mut self, entry: InputRecord<'_>) -> Result<(), Self::Error>;
 
     /// Receives a note for the user. Each kind of note is sent once. The text may quote the file without escaping.
     fn note(&mut self, text: &str);
@@ -153,7 +153,7 @@ impl InputError {
 
 /// Turns the bytes of one file into records. After an error it must not be used again.
 pub struct Reader {
-    lines: Lines,
+    lines: InputLineSplitter,
     parser: Parser,
 }
 
@@ -175,15 +175,15 @@ impl Reader {
         };
         // MySQL escapes a value's LF, but not its CR.
         let is_cr_text = options.escapes == Some(Escapes::Mysql);
-        Self { lines: Lines::new(options.encoding, line_bytes_max, is_cr_text), parser }
+        Self { lines: InputLineSplitter::new(options.encoding, line_bytes_max, is_cr_text), parser }
     }
 
     /// Reads the next piece of the file.
     ///
     /// # Errors
     /// Fails if the file is malformed, or if the sink fails.
-    pub fn take<S: Sink>(&mut self, piece: &[u8], sink: &mut S) -> Result<(), S::Error> {
-        self.lines.take(piece, false, sink, |line, sink| self.parser.take(line, sink))
+    pub fn push_bytes<S: Sink>(&mut self, piece: &[u8], sink: &mut S) -> Result<(), S::Error> {
+        self.lines.push_bytes(piece, false, sink, |line, sink| self.parser.push_line(line, sink))
     }
 
     /// Emits the rows that were buffered to detect the header. Call this when the input has been idle for a while.
@@ -202,7 +202,7 @@ impl Reader {
     /// # Errors
     /// Fails in the same cases as [`Reader::take`].
     pub fn finish<S: Sink>(&mut self, sink: &mut S) -> Result<(), S::Error> {
-        self.lines.take(&[], true, sink, |line, sink| self.parser.take(line, sink))?;
+        self.lines.push_bytes(&[], true, sink, |line, sink| self.parser.push_line(line, sink))?;
         match &mut self.parser {
             Parser::Csv(csv) => csv.finish(sink),
             Parser::Jsonl(jsonl) => Ok(jsonl.finish()?),
@@ -212,12 +212,12 @@ impl Reader {
 }
 
 impl Parser {
-    fn take<S: Sink>(&mut self, line: Line<'_>, sink: &mut S) -> Result<(), S::Error> {
+    fn push_line<S: Sink>(&mut self, line: Line<'_>, sink: &mut S) -> Result<(), S::Error> {
         match self {
-            Self::Csv(csv) => csv.take(line, sink),
-            Self::Jsonl(jsonl) => jsonl.take(line, sink),
+            Self::Csv(csv) => csv.push_line(line, sink),
+            Self::Jsonl(jsonl) => jsonl.push_line(line, sink),
             Self::Records { from_line } if line.number < *from_line => Ok(()),
-            Self::Records { .. } => records::take(line, sink),
+            Self::Records { .. } => records::parse_line(line, sink),
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use super::jsonl::{not_json, reason};
 use super::text::Line;
-use super::{Entry, InputError, Sink};
+use super::{InputRecord, InputError, Sink};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use duramen_model::{Header, Timestamp};
@@ -13,7 +13,7 @@ type Nullable = Option<Option<String>>;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Exported {
+struct ExportedRecord {
     partition: Option<u32>,
     /// The original offset. It is ignored, because the log assigns a new one.
     #[serde(rename = "offset")]
@@ -38,8 +38,8 @@ struct ExportedHeader {
     value_base64: Option<String>,
 }
 
-pub fn take<S: Sink>(line: Line<'_>, sink: &mut S) -> Result<(), S::Error> {
-    let (text, line) = (line.unmarked().trim(), line.number);
+pub fn parse_line<S: Sink>(line: Line<'_>, sink: &mut S) -> Result<(), S::Error> {
+    let (text, line) = (line.without_bom().trim(), line.number);
     if text.is_empty() {
         return Ok(());
     }
@@ -51,7 +51,7 @@ pub fn take<S: Sink>(line: Line<'_>, sink: &mut S) -> Result<(), S::Error> {
     if !text.starts_with('{') {
         return Err(wrong("it is not a JSON object".into()).into());
     }
-    let record: Exported = serde_json::from_str(text).map_err(|error| match error.is_data() {
+    let record: ExportedRecord = serde_json::from_str(text).map_err(|error| match error.is_data() {
         true => wrong(reason(&error).chars().take(CAUSE_CHARS_MAX).collect()),
         false => not_json(line, text, &error),
     })?;
@@ -66,7 +66,7 @@ pub fn take<S: Sink>(line: Line<'_>, sink: &mut S) -> Result<(), S::Error> {
         let value = bytes("a header's value", header.value, header.value_base64).map_err(wrong)?;
         headers.push(Header { key: header.key, value: value.map(Into::into) });
     }
-    sink.record(Entry {
+    sink.record(InputRecord {
         line,
         last_line: line,
         key: key.as_deref(),

@@ -4,17 +4,17 @@ use super::*;
 use proptest::prelude::*;
 
 #[derive(Debug, Default, PartialEq)]
-struct Found {
+struct ParsedFileOutput {
     /// Each record as `KEY VALUE`, with `-` for null.
     records: Vec<String>,
     notes: String,
     error: String,
 }
 
-impl Sink for Found {
+impl Sink for ParsedFileOutput {
     type Error = InputError;
 
-    fn record(&mut self, entry: Entry<'_>) -> Result<(), InputError> {
+    fn record(&mut self, entry: InputRecord<'_>) -> Result<(), InputError> {
         let text =
             |bytes: Option<&[u8]>| String::from_utf8_lossy(bytes.unwrap_or(b"-")).into_owned();
         self.records.push(format!("{} {}", text(entry.key), text(entry.value)));
@@ -27,11 +27,11 @@ impl Sink for Found {
 }
 
 /// Reads a file both in one piece and byte by byte, and checks that the results are equal.
-fn read(format: Format, options: &Options, file: impl AsRef<[u8]>) -> Found {
+fn read(format: Format, options: &Options, file: impl AsRef<[u8]>) -> ParsedFileOutput {
     let [whole, cut] = [usize::MAX, 1].map(|piece_bytes| {
-        let (mut reader, mut found) = (Reader::new(format, options), Found::default());
+        let (mut reader, mut found) = (Reader::new(format, options), ParsedFileOutput::default());
         let mut pieces = file.as_ref().chunks(piece_bytes);
-        let outcome = pieces.try_for_each(|piece| reader.take(piece, &mut found));
+        let outcome = pieces.try_for_each(|piece| reader.push_bytes(piece, &mut found));
         if let Err(error) = outcome.and_then(|()| reader.finish(&mut found)) {
             found.error = format!("{error}; {}; {}", error.cause, error.advice);
         }
@@ -122,7 +122,7 @@ fn flags_settle_what_a_csv_file_leaves_open() {
 }
 
 /// Returns the values of column `b`, as JSON.
-fn column_b(found: &Found) -> String {
+fn column_b(found: &ParsedFileOutput) -> String {
     let values = found.records.iter().map(|record| {
         let object: serde_json::Value =
             serde_json::from_str(record.split_once(' ').unwrap().1).unwrap();
@@ -243,9 +243,9 @@ fn a_continued_file_is_read_as_the_whole_one() {
 
 #[test]
 fn a_pause_releases_the_rows_that_were_held() {
-    let (mut reader, mut found) = (Reader::new(Format::Csv, &by("a")), Found::default());
+    let (mut reader, mut found) = (Reader::new(Format::Csv, &by("a")), ParsedFileOutput::default());
     for (piece, records) in [("a,b\n", 0), ("x,y\n", 1)] {
-        reader.take(piece.as_bytes(), &mut found).unwrap();
+        reader.push_bytes(piece.as_bytes(), &mut found).unwrap();
         assert!(found.records.is_empty());
         reader.pause(&mut found).unwrap();
         assert_eq!(found.records.len(), records);
@@ -254,10 +254,10 @@ fn a_pause_releases_the_rows_that_were_held() {
 
 #[test]
 fn an_open_quote_is_not_read_beyond_the_limit_of_a_row() {
-    let (mut reader, mut found) = (Reader::new(Format::Csv, &by("a")), Found::default());
-    reader.take(b"a,b\nx,\"", &mut found).unwrap();
+    let (mut reader, mut found) = (Reader::new(Format::Csv, &by("a")), ParsedFileOutput::default());
+    reader.push_bytes(b"a,b\nx,\"", &mut found).unwrap();
     let line = "y".repeat(1 << 16) + "\n";
-    let error = (0..300).find_map(|_| reader.take(line.as_bytes(), &mut found).err());
+    let error = (0..300).find_map(|_| reader.push_bytes(line.as_bytes(), &mut found).err());
     assert_eq!(error.unwrap().to_string(), "line 2 has a quote that is not closed");
 }
 

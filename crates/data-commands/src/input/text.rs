@@ -43,12 +43,12 @@ pub struct Line<'l> {
 
 impl<'l> Line<'l> {
     /// Returns the text without a leading byte-order mark, which remains when one file is appended to another.
-    pub fn unmarked(self) -> &'l str {
+    pub fn without_bom(self) -> &'l str {
         self.text.trim_start_matches('\u{feff}')
     }
 }
 
-pub struct Lines {
+pub struct InputLineSplitter {
     given: Option<&'static Encoding>,
     /// The first bytes of the file, buffered until the decoder is chosen.
     start: Vec<u8>,
@@ -62,7 +62,7 @@ pub struct Lines {
     is_after_cr: bool,
 }
 
-impl Lines {
+impl InputLineSplitter {
     pub fn new(given: Option<&'static Encoding>, line_bytes_max: usize, is_cr_text: bool) -> Self {
         let (start, line) = (Vec::new(), String::new());
         Self {
@@ -79,7 +79,7 @@ impl Lines {
 
     /// Calls `take` for every line that this piece completes. With `is_last`, that includes a final line without a
     /// newline.
-    pub fn take<S: Sink>(
+    pub fn push_bytes<S: Sink>(
         &mut self,
         mut piece: &[u8],
         is_last: bool,

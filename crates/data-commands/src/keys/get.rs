@@ -1,7 +1,7 @@
 //! `duramen get`: prints the newest record for each of the given keys.
 
 use super::{PATIENCE, bytes_of, schema_hint};
-use crate::consume::decode::Decoding;
+use crate::consume::decode::RegistryRecordDecoder;
 use crate::consume::format::{Format, RecordPosition, escape_json, write_json};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -61,7 +61,7 @@ pub fn run(mut args: GetArgs) -> Result<(), Failure> {
         return Err(Failure::new(FailureClass::BadInput, "--with-version does not apply to json and csv")
             .advice("use --json, which has the version"));
     }
-    let decoding = args.registry.open(&args.cluster, args.decode, "--decode")?.map(Decoding::new);
+    let decoding = args.registry.open(&args.cluster, args.decode, "--decode")?.map(RegistryRecordDecoder::new);
     let (found, has_key_schema) = block_on(async {
         let cluster = args.cluster.connect(None).await?;
         let topic = cluster.keys(&args.topic, PATIENCE);
@@ -79,7 +79,7 @@ pub fn run(mut args: GetArgs) -> Result<(), Failure> {
     // Decoding needs a deep stack.
     let printed = std::thread::scope(|scope| {
         let printer = std::thread::Builder::new().stack_size(STACK_BYTES);
-        let printer = printer.spawn_scoped(scope, || printed(&args, found, decoding));
+        let printer = printer.spawn_scoped(scope, || format_entries(&args, found, decoding));
         printer.map(|it| it.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
     });
     stdout::write(&printed.map_err(|error| Failure::io("cannot start a thread", &error))?)?;
@@ -102,7 +102,7 @@ pub fn run(mut args: GetArgs) -> Result<(), Failure> {
     Err(if args.decode { failure.advice(how_to_read) } else { failure })
 }
 
-fn printed(args: &GetArgs, found: Vec<Option<Entry>>, mut decoding: Option<Decoding>) -> Vec<u8> {
+fn format_entries(args: &GetArgs, found: Vec<Option<Entry>>, mut decoding: Option<RegistryRecordDecoder>) -> Vec<u8> {
     let (mut text, for_terminal) = (Vec::from(args.format.header()), io::stdout().is_terminal());
     let notes = Progress::none();
     for (key, entry) in args.keys.iter().zip(found) {

@@ -59,7 +59,7 @@ struct KeyArgs {
 }
 
 pub fn put(args: PutArgs) -> Result<(), Failure> {
-    let value = args.value.map_or_else(standard_input, |value| Ok(bytes_of(&value)))?;
+    let value = args.value.map_or_else(read_standard_input, |value| Ok(bytes_of(&value)))?;
     write(args.target, Some(value), args.if_absent.then_some(Condition::Absent))
 }
 
@@ -67,7 +67,7 @@ pub fn delete(args: DeleteArgs) -> Result<(), Failure> {
     write(args.target, None, args.if_present.then_some(Condition::Present))
 }
 
-fn standard_input() -> Result<Bytes, Failure> {
+fn read_standard_input() -> Result<Bytes, Failure> {
     if io::stdin().is_terminal() {
         return Err(Failure::new(FailureClass::BadInput, "the value is missing")
             .advice("give it after the key, or on standard input: duramen put TOPIC KEY < FILE"));

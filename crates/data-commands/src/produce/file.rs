@@ -7,7 +7,7 @@ use duramen_commands::{FailureClass, Failure};
 
 /// What the input holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-enum Kind {
+enum InputFileKind {
     /// Each line is a record, byte for byte
     Lines,
     /// Each row becomes a JSON object of texts
@@ -20,7 +20,7 @@ enum Kind {
 
 /// Whose backslash escapes a file has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-enum Writer {
+enum EscapeStyle {
     /// Backslashes are ordinary characters
     None,
     /// Within quotes, a backslash stands before a quote or a backslash
@@ -35,14 +35,14 @@ enum Writer {
 pub struct FileArgs {
     /// What the input holds [default: lines].
     #[arg(long, value_name = "FORMAT", conflicts_with = "values")]
-    input: Option<Kind>,
+    input: Option<InputFileKind>,
     /// csv, jsonl: take the key from this column, or JSON path such as user.id, and choose the
     /// partition by it.
     #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
     key_field: Option<String>,
     /// csv: the names of the columns, for a file without a header.
     #[arg(long, value_name = "A,B,…", value_parser = columns, conflicts_with = "header_line")]
-    columns: Option<Columns>,
+    columns: Option<ColumnNames>,
     /// csv: the character between cells, or `tab` [default: found in the file].
     #[arg(long, value_name = "CHARACTER", value_parser = separator)]
     separator: Option<u8>,
@@ -52,7 +52,7 @@ pub struct FileArgs {
     quote: Option<Quote>,
     /// csv: read backslash escapes as this program writes them [default: none].
     #[arg(long, value_name = "STYLE")]
-    escapes: Option<Writer>,
+    escapes: Option<EscapeStyle>,
     /// csv: the line with the names of the columns; lines above it are left out.
     #[arg(long, value_name = "LINE", value_parser = value_parser!(u64).range(1..))]
     header_line: Option<u64>,
@@ -70,21 +70,21 @@ pub struct FileArgs {
 
 /// The names that `--columns` gives.
 #[derive(Debug, Clone)]
-pub struct Columns(pub Vec<String>);
+pub struct ColumnNames(pub Vec<String>);
 
 impl FileArgs {
     /// Returns the input format, or `None` for plain lines.
     pub fn format(&self) -> Option<Format> {
         match self.input? {
-            Kind::Lines => None,
-            Kind::Csv => Some(Format::Csv),
-            Kind::Jsonl => Some(Format::Jsonl),
-            Kind::Records => Some(Format::Records),
+            InputFileKind::Lines => None,
+            InputFileKind::Csv => Some(Format::Csv),
+            InputFileKind::Jsonl => Some(Format::Jsonl),
+            InputFileKind::Records => Some(Format::Records),
         }
     }
 
     pub fn default_to_jsonl(&mut self) {
-        self.input.get_or_insert(Kind::Jsonl);
+        self.input.get_or_insert(InputFileKind::Jsonl);
     }
 
     pub fn has_key_field(&self) -> bool {
@@ -102,9 +102,9 @@ impl FileArgs {
             pads_rows: self.pad_rows,
             quote: self.quote,
             escapes: self.escapes.map(|writer| match writer {
-                Writer::None => Escapes::None,
-                Writer::Spark => Escapes::Spark,
-                Writer::Mysql => Escapes::Mysql,
+                EscapeStyle::None => Escapes::None,
+                EscapeStyle::Spark => Escapes::Spark,
+                EscapeStyle::Mysql => Escapes::Mysql,
             }),
             ..Options::default()
         }
@@ -112,8 +112,8 @@ impl FileArgs {
 
     /// Rejects flags that would have no effect on this format.
     pub fn check(&self, has_record_key: bool, has_key_separator: bool) -> Result<(), Failure> {
-        use Kind::{Csv, Jsonl, Lines, Records};
-        let flags: [(&str, bool, &[Kind]); 11] = [
+        use InputFileKind::{Csv, Jsonl, Lines, Records};
+        let flags: [(&str, bool, &[InputFileKind]); 11] = [
             ("--key-field", self.key_field.is_some(), &[Csv, Jsonl]),
             ("--columns", self.columns.is_some(), &[Csv]),
             ("--separator", self.separator.is_some(), &[Csv]),
@@ -127,7 +127,7 @@ impl FileArgs {
             ("--key-separator", has_key_separator, &[Lines]),
         ];
         let kind = self.input.unwrap_or(Lines);
-        let name = |kind: &Kind| format!("--input {kind:?}").to_lowercase();
+        let name = |kind: &InputFileKind| format!("--input {kind:?}").to_lowercase();
         match flags.iter().find(|(_, is_given, kinds)| *is_given && !kinds.contains(&kind)) {
             None => self.check_separator(),
             Some((flag, _, kinds)) => {
@@ -140,7 +140,7 @@ impl FileArgs {
     }
 
     fn check_separator(&self) -> Result<(), Failure> {
-        let has_escapes = self.escapes.is_some_and(|writer| writer != Writer::None);
+        let has_escapes = self.escapes.is_some_and(|writer| writer != EscapeStyle::None);
         let other = match self.separator {
             Some(separator) if self.quote == Some(Quote::Character(separator)) => "--quote",
             Some(b'\\') if has_escapes => "--escapes",
@@ -164,14 +164,14 @@ fn quote(text: &str) -> Result<Quote, String> {
 }
 
 /// Parses the value of `--columns`.
-pub fn columns(text: &str) -> Result<Columns, String> {
+pub fn columns(text: &str) -> Result<ColumnNames, String> {
     let names: Vec<String> = text.split(',').map(|name| name.trim().to_owned()).collect();
     for (position, name) in names.iter().enumerate() {
         if name.is_empty() || names[..position].contains(name) {
             return Err("each column needs a name of its own, as in id,name,city".into());
         }
     }
-    Ok(Columns(names))
+    Ok(ColumnNames(names))
 }
 
 fn separator(text: &str) -> Result<u8, String> {

@@ -3,13 +3,13 @@
 //! Invariant: the totals cover a prefix of the input in which every line is acknowledged, so the user can resume after
 //! its last line.
 
-use super::encode::{Encoded, Largest};
+use super::encode::{EncodedRun, LargestLine};
 use duramen_client::{ClientError, Delivered};
 use duramen_model::{Durability, Offset};
 
 /// The totals of the acknowledged prefix of the input.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Totals {
+pub struct ProduceTotals {
     /// The number of records in the prefix.
     pub records: u64,
     /// The size of those records in the input.
@@ -30,41 +30,41 @@ pub struct Totals {
 
 /// The size of a run that was sent, kept until its outcome is known.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Sent {
+pub struct InFlightRun {
     records: u64,
     input_bytes: u64,
-    largest: Largest,
+    largest: LargestLine,
     last_line: u64,
 }
 
 #[derive(Debug, Default)]
-pub struct Ledger {
-    totals: Totals,
+pub struct ProduceTracker {
+    totals: ProduceTotals,
     /// The number of records that have no response yet, or whose outcome is unknown.
     open_records: u64,
     /// The number of records that were stored after a failed run. They are not included in the totals.
     overtaking_records: u64,
-    failure: Option<Failed>,
+    failure: Option<FailedRun>,
 }
 
 /// The first run that failed.
 #[derive(Debug)]
-pub struct Failed {
+pub struct FailedRun {
     pub error: ClientError,
     /// Whether a later run was stored.
     pub is_overtaken: bool,
     /// The largest line of the failed run.
-    pub largest: Largest,
+    pub largest: LargestLine,
 }
 
-impl Ledger {
+impl ProduceTracker {
     /// Returns the totals of the acknowledged prefix.
-    pub fn totals(&self) -> Totals {
+    pub fn totals(&self) -> ProduceTotals {
         self.totals
     }
 
     /// Returns the number of records whose outcome is unknown, or that were stored after a gap.
-    pub fn unanswered_records(&self) -> u64 {
+    pub fn unconfirmed_records(&self) -> u64 {
         self.open_records + self.overtaking_records
     }
 
@@ -74,23 +74,23 @@ impl Ledger {
     }
 
     /// Takes the first failure. A second call returns `None`.
-    pub fn failure(&mut self) -> Option<Failed> {
+    pub fn take_failure(&mut self) -> Option<FailedRun> {
         let is_overtaken = self.overtaking_records > 0;
-        self.failure.take().map(|failed| Failed { is_overtaken, ..failed })
+        self.failure.take().map(|failed| FailedRun { is_overtaken, ..failed })
     }
 
     /// Records that the next run in input order is being sent.
-    pub fn sent(&mut self, encoded: &Encoded) -> Sent {
+    pub fn record_sent(&mut self, encoded: &EncodedRun) -> InFlightRun {
         self.open_records += encoded.records;
-        let Encoded { records, input_bytes, largest, last_line, .. } = *encoded;
-        Sent { records, input_bytes, largest, last_line }
+        let EncodedRun { records, input_bytes, largest, last_line, .. } = *encoded;
+        InFlightRun { records, input_bytes, largest, last_line }
     }
 
     /// Records the outcome of a run. Runs must be settled in the order in which they were sent. Returns the run's
     /// records and bytes if it extends the acknowledged prefix.
-    pub fn settle(
+    pub fn record_outcome(
         &mut self,
-        sent: Sent,
+        sent: InFlightRun,
         fates: Vec<Result<Delivered, ClientError>>,
     ) -> Option<(u64, u64)> {
         let is_stored = fates.iter().any(Result::is_ok);
@@ -103,7 +103,7 @@ impl Ledger {
                     self.open_records -= sent.records;
                 }
                 let largest = sent.largest;
-                self.failure.get_or_insert(Failed { error, is_overtaken: false, largest });
+                self.failure.get_or_insert(FailedRun { error, is_overtaken: false, largest });
                 return None;
             }
         };
@@ -136,10 +136,10 @@ mod tests {
     use duramen_model::Timestamp;
     use std::time::Duration;
 
-    fn batch(records: u64) -> Encoded {
+    fn batch(records: u64) -> EncodedRun {
         let batches = vec![(None, Bytes::from_static(b"batch"))];
-        let largest = Largest { line: records, bytes: 10 };
-        Encoded { batches, records, input_bytes: records * 10, largest, last_line: records }
+        let largest = LargestLine { line: records, bytes: 10 };
+        EncodedRun { batches, records, input_bytes: records * 10, largest, last_line: records }
     }
 
     fn stored(base: u64, durability: Durability) -> Result<Delivered, ClientError> {
@@ -167,51 +167,51 @@ mod tests {
 
     #[test]
     fn acknowledged_batches_add_up_to_the_line_to_resume_behind() {
-        let mut ledger = Ledger::default();
-        let (first, second) = (ledger.sent(&batch(5)), ledger.sent(&batch(3)));
-        assert_eq!(ledger.settle(first, vec![stored(100, Durability::Fsync)]), Some((5, 50)));
-        assert_eq!((ledger.totals().records, ledger.unanswered_records()), (5, 3));
-        ledger.settle(second, vec![stored(105, Durability::Os)]);
+        let mut ledger = ProduceTracker::default();
+        let (first, second) = (ledger.record_sent(&batch(5)), ledger.record_sent(&batch(3)));
+        assert_eq!(ledger.record_outcome(first, vec![stored(100, Durability::Fsync)]), Some((5, 50)));
+        assert_eq!((ledger.totals().records, ledger.unconfirmed_records()), (5, 3));
+        ledger.record_outcome(second, vec![stored(105, Durability::Os)]);
         let totals = ledger.totals();
         assert_eq!((totals.records, totals.input_bytes), (8, 80));
         assert_eq!((totals.first, totals.last), (Some(Offset(100)), Some(Offset(107))));
         assert_eq!(totals.durability, Some(Durability::Os), "the weakest");
-        assert!(ledger.failure().is_none() && ledger.unanswered_records() == 0);
+        assert!(ledger.take_failure().is_none() && ledger.unconfirmed_records() == 0);
     }
 
     #[test]
     fn offsets_of_several_partitions_are_not_reported_as_those_of_one() {
-        let mut ledger = Ledger::default();
-        let sent: Vec<Sent> = [1, 1, 1].map(|records| ledger.sent(&batch(records))).into();
-        ledger.settle(sent[0], vec![stored_in(1, 0, Durability::Fsync)]);
-        ledger.settle(sent[1], vec![stored_in(1, 1, Durability::Fsync)]);
+        let mut ledger = ProduceTracker::default();
+        let sent: Vec<InFlightRun> = [1, 1, 1].map(|records| ledger.record_sent(&batch(records))).into();
+        ledger.record_outcome(sent[0], vec![stored_in(1, 0, Durability::Fsync)]);
+        ledger.record_outcome(sent[1], vec![stored_in(1, 1, Durability::Fsync)]);
         assert!(!ledger.totals().is_spread);
-        ledger.settle(sent[2], vec![stored_in(2, 0, Durability::Fsync)]);
+        ledger.record_outcome(sent[2], vec![stored_in(2, 0, Durability::Fsync)]);
         assert!(ledger.totals().is_spread);
     }
 
     #[test]
     fn nothing_counts_after_a_failed_batch_and_what_may_be_stored_is_reported() {
-        let mut ledger = Ledger::default();
-        let sent: Vec<Sent> = [1, 2, 4].map(|records| ledger.sent(&batch(records))).into();
-        ledger.settle(sent[0], vec![failed(true)]);
-        ledger.settle(sent[1], vec![failed(false)]);
+        let mut ledger = ProduceTracker::default();
+        let sent: Vec<InFlightRun> = [1, 2, 4].map(|records| ledger.record_sent(&batch(records))).into();
+        ledger.record_outcome(sent[0], vec![failed(true)]);
+        ledger.record_outcome(sent[1], vec![failed(false)]);
         assert!(ledger.has_failed());
-        assert_eq!(ledger.settle(sent[2], vec![stored(0, Durability::Fsync)]), None);
-        assert_eq!((ledger.totals().records, ledger.unanswered_records()), (0, 6));
-        let failed = ledger.failure().unwrap();
+        assert_eq!(ledger.record_outcome(sent[2], vec![stored(0, Durability::Fsync)]), None);
+        assert_eq!((ledger.totals().records, ledger.unconfirmed_records()), (0, 6));
+        let failed = ledger.take_failure().unwrap();
         assert!(failed.error.is_definite() && failed.is_overtaken, "the first one is why");
         assert_eq!(failed.largest.line, 1);
     }
 
     #[test]
     fn a_run_counts_only_when_all_of_its_batches_are_stored() {
-        let mut ledger = Ledger::default();
-        let (first, second) = (ledger.sent(&batch(5)), ledger.sent(&batch(3)));
+        let mut ledger = ProduceTracker::default();
+        let (first, second) = (ledger.record_sent(&batch(5)), ledger.record_sent(&batch(3)));
         let stored = |partition| stored_in(partition, 0, Durability::Fsync);
-        assert_eq!(ledger.settle(first, vec![stored(0), stored(1)]), Some((5, 50)));
+        assert_eq!(ledger.record_outcome(first, vec![stored(0), stored(1)]), Some((5, 50)));
         assert!(ledger.totals().is_spread);
-        assert_eq!(ledger.settle(second, vec![stored(0), failed(true)]), None);
-        assert_eq!((ledger.totals().records, ledger.unanswered_records()), (5, 3));
+        assert_eq!(ledger.record_outcome(second, vec![stored(0), failed(true)]), None);
+        assert_eq!((ledger.totals().records, ledger.unconfirmed_records()), (5, 3));
     }
 }

@@ -12,7 +12,7 @@ mod report;
 mod schemas;
 mod send;
 
-pub(super) use file::{Columns, columns};
+pub(super) use file::{ColumnNames, columns};
 pub(super) use lines::LineSplitter;
 
 use crate::input::{Format, Reader};
@@ -28,12 +28,12 @@ use duramen_guards::chance_of_machine;
 use duramen_model::batch::Compression;
 use duramen_model::{Clock, SystemClock};
 use duramen_ops::settings::ByteSize;
-use encode::{By, EncodeOptions, Input, Spread};
+use encode::{PartitionStrategy, EncodeOptions, RecordSource, PartitionSpread};
 use file::FileArgs;
-use ledger::Ledger;
-use report::{as_json, as_sentence, with_place};
-use schemas::{SchemaArgs, Schemas};
-use send::Sending;
+use ledger::ProduceTracker;
+use report::{as_json, as_sentence, with_resume_advice};
+use schemas::{SchemaArgs, KeyValueSchemas};
+use send::ProduceCommandState;
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, IsTerminal, Read};
@@ -96,7 +96,7 @@ pub struct ProduceArgs {
     /// them in turn. Records keep their order within a partition [default: 0; with --key-field
     /// `key`; with --input records each record's own].
     #[arg(long, value_name = "N|key|any", value_parser = partition, requires_if("key", "keyed"))]
-    partition: Option<Partition>,
+    partition: Option<PartitionArg>,
     /// How long to retry a batch, with new leaders if necessary. Waiting for a quota does not count.
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = positive_duration)]
     deadline: Duration,
@@ -122,7 +122,7 @@ pub struct ProduceArgs {
 
 /// The choice of partition for the records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Partition {
+enum PartitionArg {
     Number(u32),
     /// By the record's key.
     Key,
@@ -134,10 +134,10 @@ enum Partition {
 
 impl ProduceArgs {
     /// Returns the partitioning that `--partition` requests, or that the input implies.
-    fn chosen(&self) -> Option<Partition> {
+    fn partition_choice(&self) -> Option<PartitionArg> {
         let is_export = self.format.format() == Some(Format::Records);
-        let by_field = self.format.has_key_field().then_some(Partition::Key);
-        self.partition.or(by_field).or(is_export.then_some(Partition::Own))
+        let by_field = self.format.has_key_field().then_some(PartitionArg::Key);
+        self.partition.or(by_field).or(is_export.then_some(PartitionArg::Own))
     }
 
     /// Rejects flags that do not go together.
@@ -149,7 +149,7 @@ impl ProduceArgs {
             || self.tombstones
             || self.format.has_key_field()
             || self.format.format() == Some(Format::Records);
-        if self.partition == Some(Partition::Key) && !has_keys {
+        if self.partition == Some(PartitionArg::Key) && !has_keys {
             return Err(Failure::new(FailureClass::BadInput, "--partition key needs keys")
                 .advice("give --key-field for csv and jsonl, or --key-separator for lines"));
         }
@@ -157,22 +157,22 @@ impl ProduceArgs {
     }
 
     /// Returns the single partition for all records, or `None` if they are spread over several.
-    fn number(&self) -> Option<u32> {
-        match self.chosen() {
+    fn single_partition(&self) -> Option<u32> {
+        match self.partition_choice() {
             None => Some(0),
-            Some(Partition::Number(number)) => Some(number),
-            Some(Partition::Key | Partition::Any | Partition::Own) => None,
+            Some(PartitionArg::Number(number)) => Some(number),
+            Some(PartitionArg::Key | PartitionArg::Any | PartitionArg::Own) => None,
         }
     }
 }
 
-fn partition(text: &str) -> Result<Partition, String> {
+fn partition(text: &str) -> Result<PartitionArg, String> {
     match text {
-        "key" => Ok(Partition::Key),
-        "any" => Ok(Partition::Any),
+        "key" => Ok(PartitionArg::Key),
+        "any" => Ok(PartitionArg::Any),
         text => text
             .parse()
-            .map(Partition::Number)
+            .map(PartitionArg::Number)
             .map_err(|_| "expected a number, `key` or `any`".into()),
     }
 }
@@ -204,10 +204,10 @@ pub fn run(mut args: ProduceArgs) -> Result<(), Failure> {
     let (input, progress) = open(&args, &schemas)?;
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
     let began = clock.monotonic();
-    let mut sending = Sending {
-        partition: args.number(),
+    let mut sending = ProduceCommandState {
+        partition: args.single_partition(),
         is_input_bad: false,
-        ledger: Ledger::default(),
+        ledger: ProduceTracker::default(),
         progress,
     };
     let outcome = block_on(async {
@@ -234,16 +234,16 @@ pub fn run(mut args: ProduceArgs) -> Result<(), Failure> {
             Ok(())
         }
         Err(failure) => {
-            let unknown = sending.ledger.unanswered_records();
-            Err(with_place(failure, totals, unknown, sending.is_input_bad, &args))
+            let unknown = sending.ledger.unconfirmed_records();
+            Err(with_resume_advice(failure, totals, unknown, sending.is_input_bad, &args))
         }
     }
 }
 
 async fn send(
     args: &ProduceArgs,
-    (input, schemas): (Input, Schemas),
-    sending: &mut Sending,
+    (input, schemas): (RecordSource, KeyValueSchemas),
+    sending: &mut ProduceCommandState,
     traceparent: Option<String>,
 ) -> Result<(), Failure> {
     let cluster = args.cluster.connect(traceparent).await?;
@@ -254,7 +254,7 @@ async fn send(
         key: args.record_key.clone().map(OsStringExt::into_vec),
         are_tombstones: args.tombstones,
         headers: args.headers.clone(),
-        spread: spread(&cluster, args).await?,
+        spread: resolve_spread(&cluster, args).await?,
         compression: args.compression,
         schemas: Arc::new(schemas),
         progress: sending.progress.clone(),
@@ -282,20 +282,20 @@ async fn send(
 
 /// Determines how records are spread over partitions. The number of partitions is fixed when the command starts. Prints
 /// a note if the topic has several partitions and the user chose none.
-async fn spread(cluster: &ClusterClient, args: &ProduceArgs) -> Result<Option<Spread>, Failure> {
+async fn resolve_spread(cluster: &ClusterClient, args: &ProduceArgs) -> Result<Option<PartitionSpread>, Failure> {
     let topic = &args.topic;
-    if let Some(Partition::Number(_)) = args.partition {
+    if let Some(PartitionArg::Number(_)) = args.partition {
         return Ok(None);
     }
     let known = cluster.partitions(topic).await.and_then(NonZeroU32::new);
     let spread = |partitions, by| {
         let turn = (chance_of_machine().next_u64() >> 32) as u32;
-        Some(Spread { partitions, by, turn })
+        Some(PartitionSpread { partitions, by, turn })
     };
-    match (args.chosen(), known) {
-        (Some(Partition::Key), Some(partitions)) => Ok(spread(partitions, By::Key)),
-        (Some(Partition::Own), Some(partitions)) => Ok(spread(partitions, By::Record)),
-        (Some(Partition::Key | Partition::Own), None) => {
+    match (args.partition_choice(), known) {
+        (Some(PartitionArg::Key), Some(partitions)) => Ok(spread(partitions, PartitionStrategy::Key)),
+        (Some(PartitionArg::Own), Some(partitions)) => Ok(spread(partitions, PartitionStrategy::Record)),
+        (Some(PartitionArg::Key | PartitionArg::Own), None) => {
             let error = format!("no node knows how many partitions {topic} has");
             Err(Failure::new(FailureClass::Temporary, error).advice(format!(
                 "`duramen topic list` shows whether the topic exists, `duramen topic create \
@@ -303,7 +303,7 @@ async fn spread(cluster: &ClusterClient, args: &ProduceArgs) -> Result<Option<Sp
             )))
         }
         // If no node knows the topic, the error for the first batch explains it best.
-        (Some(_), known) => Ok(known.and_then(|partitions| spread(partitions, By::Turn))),
+        (Some(_), known) => Ok(known.and_then(|partitions| spread(partitions, PartitionStrategy::Turn))),
         (None, known) => {
             if let Some(count) = known.filter(|count| count.get() > 1) {
                 eprintln!(
@@ -318,15 +318,15 @@ async fn spread(cluster: &ClusterClient, args: &ProduceArgs) -> Result<Option<Sp
 }
 
 #[allow(clippy::disallowed_methods, reason = "the edge where the user's file is read")]
-fn open(args: &ProduceArgs, schemas: &Schemas) -> Result<(Input, Progress), Failure> {
+fn open(args: &ProduceArgs, schemas: &KeyValueSchemas) -> Result<(RecordSource, Progress), Failure> {
     if !args.values.is_empty() {
         let values = args.values.iter().cloned().map(OsStringExt::into_vec);
-        return Ok((Input::Values(values.collect()), Progress::none()));
+        return Ok((RecordSource::Values(values.collect()), Progress::none()));
     }
     let options = schemas.adjust(args.format.options());
     let input = |bytes: Box<dyn Read + Send>| match args.format.format() {
-        None => Input::Lines(bytes),
-        Some(format) => Input::File(bytes, Box::new(Reader::new(format, &options))),
+        None => RecordSource::Lines(bytes),
+        Some(format) => RecordSource::File(bytes, Box::new(Reader::new(format, &options))),
     };
     let file = &args.file;
     if file == "-" {
@@ -377,8 +377,8 @@ mod tests {
 
     #[test]
     fn a_partition_is_a_number_or_a_way_to_choose() {
-        assert_eq!(partition("7"), Ok(Partition::Number(7)));
-        assert_eq!((partition("key"), partition("any")), (Ok(Partition::Key), Ok(Partition::Any)));
+        assert_eq!(partition("7"), Ok(PartitionArg::Number(7)));
+        assert_eq!((partition("key"), partition("any")), (Ok(PartitionArg::Key), Ok(PartitionArg::Any)));
         assert!(partition("-1").is_err() && partition("").is_err());
         let refused = parse(&["--partition", "key"]).unwrap_err().to_string();
         assert!(refused.contains("--key-separator <TEXT>"), "{refused}");

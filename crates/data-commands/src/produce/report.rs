@@ -1,7 +1,7 @@
 //! Formats the final output of `duramen produce`: the totals, or a failure and how to resume. This module does no I/O.
 
 use super::ProduceArgs;
-use super::ledger::Totals;
+use super::ledger::ProduceTotals;
 use duramen_commands::Failure;
 use duramen_ops::settings::ByteSize;
 use serde_json::json;
@@ -11,7 +11,7 @@ fn per_second(amount: u64, elapsed: Duration) -> f64 {
     amount as f64 / elapsed.as_secs_f64().max(1e-6)
 }
 
-pub fn as_sentence(totals: Totals, elapsed: Duration) -> String {
+pub fn as_sentence(totals: ProduceTotals, elapsed: Duration) -> String {
     let (Some(first), Some(last), Some(durability)) =
         (totals.first, totals.last, totals.durability)
     else {
@@ -33,7 +33,7 @@ pub fn as_sentence(totals: Totals, elapsed: Duration) -> String {
     )
 }
 
-pub fn as_json(topic: &str, totals: Totals, elapsed: Duration, complete: bool) -> String {
+pub fn as_json(topic: &str, totals: ProduceTotals, elapsed: Duration, complete: bool) -> String {
     let object = json!({
         "topic": topic,
         "complete": complete,
@@ -49,9 +49,9 @@ pub fn as_json(topic: &str, totals: Totals, elapsed: Duration, complete: bool) -
 }
 
 /// Extends a failure with the number of acknowledged records and with advice on how to resume.
-pub fn with_place(
+pub fn with_resume_advice(
     failure: Failure,
-    totals: Totals,
+    totals: ProduceTotals,
     unknown: u64,
     is_input_bad: bool,
     args: &ProduceArgs,
@@ -72,7 +72,7 @@ pub fn with_place(
     if unknown > 0 {
         let were = if unknown == 1 { "was" } else { "were" };
         place += &format!("; {unknown} {were} sent without an answer and may be stored");
-        let which = match args.number() {
+        let which = match args.single_partition() {
             None => " -o -5000 (the last ones of each partition)".into(),
             Some(partition) => {
                 let from = totals.last.map_or("start".into(), |last| last.next().to_string());
@@ -115,8 +115,8 @@ mod tests {
     use duramen_commands::FailureClass;
     use duramen_model::{Durability, Offset};
 
-    fn totals() -> Totals {
-        Totals {
+    fn totals() -> ProduceTotals {
+        ProduceTotals {
             records: 1000,
             last_line: 1000,
             input_bytes: 2 << 20,
@@ -144,7 +144,7 @@ mod tests {
     #[test]
     fn a_failure_tells_how_many_are_acknowledged_and_where_to_go_on() {
         let failure = Failure::new(FailureClass::Unavailable, "the connection was lost").cause("reset");
-        let failure = with_place(failure, totals(), 40, false, &args());
+        let failure = with_resume_advice(failure, totals(), 40, false, &args());
         let text = failure.to_string();
         assert!(text.contains("acknowledged 1000 records at offsets 5..=1004"), "{text}");
         assert!(text.contains("40 were sent without an answer and may be stored"), "{text}");
@@ -159,10 +159,10 @@ mod tests {
     #[test]
     fn the_error_for_a_bad_line_says_what_is_stored_and_where_to_continue() {
         let failure = || Failure::new(FailureClass::BadInput, "line 1001 is too large").advice("split it");
-        let text = with_place(failure(), totals(), 0, true, &args()).to_string();
+        let text = with_resume_advice(failure(), totals(), 0, true, &args()).to_string();
         assert!(text.contains("acknowledged 1000 records"), "{text}");
         assert!(text.contains("split it\n       then continue with line 1001 of words"), "{text}");
-        let text = with_place(failure(), Totals::default(), 0, true, &args()).to_string();
+        let text = with_resume_advice(failure(), ProduceTotals::default(), 0, true, &args()).to_string();
         assert!(text.contains("no record is stored") && text.contains("line 1 of words"), "{text}");
     }
 

@@ -29,7 +29,7 @@ pub struct SchemaArgs {
 
 /// The latest schema of a subject.
 #[derive(Debug)]
-struct Latest {
+struct LatestSchema {
     id: u32,
     schema: Schema,
     subject: String,
@@ -37,9 +37,9 @@ struct Latest {
 
 /// The schemas that keys and values are written with. The default leaves them as they are.
 #[derive(Debug, Default)]
-pub struct Schemas {
-    key: Option<Latest>,
-    value: Option<Latest>,
+pub struct KeyValueSchemas {
+    key: Option<LatestSchema>,
+    value: Option<LatestSchema>,
     /// The format that `--input` names; `None` for plain lines and for arguments.
     input: Option<Format>,
 }
@@ -50,24 +50,24 @@ impl SchemaArgs {
         topic: &str,
         cluster: &ClusterAddress,
         input: Option<Format>,
-    ) -> Result<Schemas, Failure> {
+    ) -> Result<KeyValueSchemas, Failure> {
         let Some(registry) =
             self.registry.open(cluster, self.encode || self.encode_key, "--encode")?
         else {
-            return Ok(Schemas::default());
+            return Ok(KeyValueSchemas::default());
         };
-        let key = self.encode_key.then(|| Latest::of(&registry, format!("{topic}-key")));
+        let key = self.encode_key.then(|| LatestSchema::fetch_latest(&registry, format!("{topic}-key")));
         let subject = self.subject.clone().unwrap_or_else(|| format!("{topic}-value"));
-        let mut value = self.encode.then(|| Latest::of(&registry, subject)).transpose()?;
+        let mut value = self.encode.then(|| LatestSchema::fetch_latest(&registry, subject)).transpose()?;
         if let Some((latest, name)) = value.as_mut().zip(self.message.as_ref()) {
             latest.schema.choose_message(name)?;
         }
-        Ok(Schemas { key: key.transpose()?, value, input })
+        Ok(KeyValueSchemas { key: key.transpose()?, value, input })
     }
 }
 
-impl Latest {
-    fn of(registry: &RegistryClient, subject: String) -> Result<Self, Failure> {
+impl LatestSchema {
+    fn fetch_latest(registry: &RegistryClient, subject: String) -> Result<Self, Failure> {
         let found =
             registry.version(&subject, "latest", false).map_err(|failure| match failure.class {
                 FailureClass::BadInput => failure
@@ -78,14 +78,14 @@ impl Latest {
         Ok(Self { id: found.id, schema, subject })
     }
 
-    fn misfit(&self, what: String, error: &duramen_schemas::Error) -> Failure {
+    fn mismatch_failure(&self, what: String, error: &duramen_schemas::Error) -> Failure {
         Failure::new(FailureClass::BadInput, format!("{what} does not fit the schema of {}", self.subject))
             .cause(error.to_string())
             .advice(format!("`duramen schema show {}` prints the schema", self.subject))
     }
 }
 
-impl Schemas {
+impl KeyValueSchemas {
     /// Adjusts the options so that the JSON Lines reader accepts what `consume --decode` prints for the value schema.
     pub fn adjust(&self, options: Options) -> Options {
         let Some(latest) = &self.value else { return options };
@@ -95,24 +95,24 @@ impl Schemas {
     }
 
     /// Encodes a key with the key schema. Returns `None` if the key is to be left unchanged.
-    pub fn key(&self, line: u64, key: Option<&[u8]>) -> Result<Option<Vec<u8>>, Failure> {
+    pub fn encode_key(&self, line: u64, key: Option<&[u8]>) -> Result<Option<Vec<u8>>, Failure> {
         let Some((latest, key)) = self.key.as_ref().zip(key) else { return Ok(None) };
         let encoded = latest.schema.encode(latest.id, key).or_else(|error| {
             let quoted =
                 serde_json::json!(str::from_utf8(key).map_err(|_| error.clone())?).to_string();
             latest.schema.encode(latest.id, quoted.as_bytes()).map_err(|_| error)
         });
-        encoded.map(Some).map_err(|error| latest.misfit(format!("the key of line {line}"), &error))
+        encoded.map(Some).map_err(|error| latest.mismatch_failure(format!("the key of line {line}"), &error))
     }
 
     /// Encodes a value with the value schema. Returns `None` if the value is to be left unchanged.
-    pub fn value(&self, line: u64, value: Option<&[u8]>) -> Result<Option<Vec<u8>>, Failure> {
+    pub fn encode_value(&self, line: u64, value: Option<&[u8]>) -> Result<Option<Vec<u8>>, Failure> {
         let Some((latest, value)) = self.value.as_ref().zip(value) else { return Ok(None) };
         let encoded = match self.input {
             None => latest.schema.encode_line(latest.id, value),
             Some(Format::Csv) => latest.schema.encode_row(latest.id, value),
             Some(Format::Jsonl | Format::Records) => latest.schema.encode(latest.id, value),
         };
-        encoded.map(Some).map_err(|error| latest.misfit(format!("line {line}"), &error))
+        encoded.map(Some).map_err(|error| latest.mismatch_failure(format!("line {line}"), &error))
     }
 }

@@ -1,7 +1,7 @@
 //! Sends runs of batches to the cluster, and records their outcome in the ledger.
 
-use super::encode::Encoded;
-use super::ledger::{Failed, Ledger, Sent};
+use super::encode::EncodedRun;
+use super::ledger::{FailedRun, ProduceTracker, InFlightRun};
 use duramen_client::{ClientError, ClusterProducer, Delivered, Partitioning};
 use duramen_commands::support::progress::Progress;
 use duramen_commands::{FailureClass, Failure};
@@ -16,27 +16,27 @@ use tonic::Code;
 const UNSETTLED_MAX: usize = 1024;
 
 /// The batches to send.
-pub type Batches = mpsc::Receiver<Result<Encoded, Failure>>;
+pub type EncodedRunReceiver = mpsc::Receiver<Result<EncodedRun, Failure>>;
 
 /// The state of one `produce` command, from the first batch to the last response.
 #[derive(Debug)]
-pub struct Sending {
+pub struct ProduceCommandState {
     /// The partition for batches that do not name one, or `None` for round-robin.
     pub partition: Option<u32>,
     /// Whether the input could not be read to its end or converted to records.
     pub is_input_bad: bool,
     /// The outcome of each run.
-    pub ledger: Ledger,
+    pub ledger: ProduceTracker,
     /// The progress display.
     pub progress: Progress,
 }
 
-impl Sending {
+impl ProduceCommandState {
     /// Sends everything. The ledger shows what was acknowledged, whatever the outcome.
     pub async fn run(
         &mut self,
         producer: &mut ClusterProducer,
-        batches: &mut Batches,
+        batches: &mut EncodedRunReceiver,
     ) -> Result<(), Failure> {
         let work = self.send_all(producer, batches);
         tokio::select! {
@@ -52,7 +52,7 @@ impl Sending {
     async fn send_all(
         &mut self,
         producer: &mut ClusterProducer,
-        batches: &mut Batches,
+        batches: &mut EncodedRunReceiver,
     ) -> Result<(), Failure> {
         let mut open = FuturesOrdered::new();
         let mut input = Ok(true);
@@ -63,7 +63,7 @@ impl Sending {
             }
             tokio::select! {
                 biased;
-                Some((sent, fates)) = open.next() => self.settle(sent, fates),
+                Some((sent, fates)) = open.next() => self.record_outcome(sent, fates),
                 next = batches.recv(), if goes_on && open.len() < UNSETTLED_MAX => match next {
                     None => input = Ok(false),
                     Some(Err(failure)) => {
@@ -71,7 +71,7 @@ impl Sending {
                         input = Err(failure);
                     }
                     Some(Ok(encoded)) => {
-                        let sent = self.ledger.sent(&encoded);
+                        let sent = self.ledger.record_sent(&encoded);
                         let mut receipts = Vec::new();
                         for (chosen, batch) in encoded.batches {
                             let partition = chosen.or(self.partition);
@@ -92,7 +92,7 @@ impl Sending {
                 },
             }
         }
-        if let Some(Failed { error, is_overtaken, largest }) = self.ledger.failure() {
+        if let Some(FailedRun { error, is_overtaken, largest }) = self.ledger.take_failure() {
             let is_too_large = is_too_large(&error);
             let mut failure = Failure::from(error);
             if is_too_large {
@@ -109,8 +109,8 @@ impl Sending {
         input.map(|_| ())
     }
 
-    fn settle(&mut self, sent: Sent, fates: Vec<Result<Delivered, ClientError>>) {
-        if let Some((records, bytes)) = self.ledger.settle(sent, fates) {
+    fn record_outcome(&mut self, sent: InFlightRun, fates: Vec<Result<Delivered, ClientError>>) {
+        if let Some((records, bytes)) = self.ledger.record_outcome(sent, fates) {
             self.progress.advance(records, bytes);
         }
     }

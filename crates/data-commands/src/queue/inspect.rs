@@ -16,7 +16,7 @@ use std::collections::HashSet;
 const PAGE_MAX: u32 = 1_000;
 
 #[derive(Debug, Args)]
-pub(super) struct Peek {
+pub(super) struct QueuePeekArgs {
     /// The queue, as NAMESPACE/QUEUE.
     #[arg(value_parser = queue_path)]
     queue: QueuePath,
@@ -34,7 +34,7 @@ pub(super) struct Peek {
 }
 
 #[derive(Debug, Args)]
-pub(super) struct Show {
+pub(super) struct QueueShowArgs {
     /// The id of the message.
     id: MessageId,
     #[command(flatten)]
@@ -42,7 +42,7 @@ pub(super) struct Show {
 }
 
 #[derive(Debug, Args)]
-pub(super) struct Redrive {
+pub(super) struct QueueRedriveArgs {
     /// The dead-letter queue, as NAMESPACE/QUEUE.dead.
     #[arg(value_parser = queue_path, required_unless_present = "id")]
     queue: Option<QueuePath>,
@@ -54,7 +54,7 @@ pub(super) struct Redrive {
 }
 
 #[derive(Debug, Args)]
-pub(super) struct Delete {
+pub(super) struct QueueDeleteArgs {
     /// The id of the message.
     id: MessageId,
     /// Do not ask for confirmation.
@@ -64,8 +64,8 @@ pub(super) struct Delete {
     about: ClusterCommonArgs,
 }
 
-pub(super) fn peek(args: Peek) -> Result<(), Failure> {
-    let Peek { queue: QueuePath { namespace, queue }, limit, delayed, leased, about } = args;
+pub(super) fn peek(args: QueuePeekArgs) -> Result<(), Failure> {
+    let QueuePeekArgs { queue: QueuePath { namespace, queue }, limit, delayed, leased, about } = args;
     if delayed || leased {
         let request = pb::ListMessagesRequest { namespace, queue, leased, limit: 0, from: None };
         return list(&about, request, limit.max(1));
@@ -97,11 +97,11 @@ fn list(about: &ClusterCommonArgs, mut request: pb::ListMessagesRequest, limit: 
     }
 }
 
-pub(super) fn show(Show { id, about }: Show) -> Result<(), Failure> {
+pub(super) fn show(QueueShowArgs { id, about }: QueueShowArgs) -> Result<(), Failure> {
     printed::show(&about, &get(&about, id)?)
 }
 
-pub(super) fn redrive(Redrive { queue, id, about }: Redrive) -> Result<(), Failure> {
+pub(super) fn redrive(QueueRedriveArgs { queue, id, about }: QueueRedriveArgs) -> Result<(), Failure> {
     let (namespace, queue) = queue.map(|path| (path.namespace, path.queue)).unwrap_or_default();
     if !queue.is_empty() && !queue.ends_with(DEAD_SUFFIX) {
         return Err(Failure::new(FailureClass::BadInput, "this is no dead-letter queue")
@@ -110,7 +110,7 @@ pub(super) fn redrive(Redrive { queue, id, about }: Redrive) -> Result<(), Failu
     let done = if let Some(id) = id {
         let request = pb::MessageRequest { namespace, queue, id: id.to_string() };
         change(&about, async |queue| queue.redrive_message(request.clone()).await)
-            .map_err(advised)?
+            .map_err(with_message_advice)?
     } else {
         let request = pb::SweepQueueRequest { namespace, queue };
         change(&about, async |queue| queue.redrive_queue(request.clone()).await)?
@@ -118,25 +118,25 @@ pub(super) fn redrive(Redrive { queue, id, about }: Redrive) -> Result<(), Failu
     print_message_count(&about, done.messages, "sent back")
 }
 
-pub(super) fn delete(Delete { id, yes, about }: Delete) -> Result<(), Failure> {
+pub(super) fn delete(QueueDeleteArgs { id, yes, about }: QueueDeleteArgs) -> Result<(), Failure> {
     let pb::DeliveredMessage { namespace, current_queue: queue, .. } = get(&about, id)?;
     let what = format!("this removes message {id} of {namespace}/{}", one_line(&queue));
     let consent = Consent::obtain(&what, &queue, yes)?;
     // Name the queue in the request, so that a dead letter that was redriven in the meantime is not deleted.
     let request = pb::MessageRequest { namespace, queue, id: id.to_string() };
     let done = change(&about, async |queue| queue.delete_message(request.clone()).await)
-        .map_err(advised)?;
+        .map_err(with_message_advice)?;
     consent.print_note(&format!("message {id} was removed"));
     print_message_count(&about, done.messages, "removed")
 }
 
 fn get(about: &ClusterCommonArgs, id: MessageId) -> Result<pb::DeliveredMessage, Failure> {
     let request = pb::MessageRequest { id: id.to_string(), ..pb::MessageRequest::default() };
-    send_idempotent(about, async |queue| queue.get_message(request.clone()).await).map_err(advised)
+    send_idempotent(about, async |queue| queue.get_message(request.clone()).await).map_err(with_message_advice)
 }
 
 /// Replaces the default advice, which is about topics and nodes, if the refusal concerns a message.
-fn advised(failure: Failure) -> Failure {
+fn with_message_advice(failure: Failure) -> Failure {
     if !failure.has_reason(DetailedReason::QueueMessage) {
         return failure;
     }

@@ -29,7 +29,7 @@ const PIECE_BYTES: usize = 64 << 10;
 /// The maximum number of pieces that have been read but not yet sent.
 const PIECES_WAITING_MAX: usize = 16;
 
-type Pieces = mpsc::Receiver<io::Result<Vec<u8>>>;
+type StdinChunkReceiver = mpsc::Receiver<io::Result<Vec<u8>>>;
 
 /// Enqueues each line as the payload of a copy of `template`.
 pub(super) fn enqueue(
@@ -44,14 +44,14 @@ pub(super) fn enqueue(
         // Connect before reading, so that nothing is consumed from a pipe if no node is reachable.
         let cluster = about.cluster.connect(None).await?;
         let mut sender =
-            Sender { cluster, namespace, template, lines: 0, added: 0, is_sending: false };
-        let outcome = sender.until_signal().await;
-        outcome.map(|()| sender.added).map_err(|failure| sender.with_place(failure))
+            LineEnqueuer { cluster, namespace, template, lines: 0, added: 0, is_sending: false };
+        let outcome = sender.send_until_signal().await;
+        outcome.map(|()| sender.added).map_err(|failure| sender.with_resume_advice(failure))
     })?;
     print_message_count(about, added, "enqueued")
 }
 
-struct Sender {
+struct LineEnqueuer {
     cluster: ClusterClient,
     namespace: String,
     template: pb::QueueMessage,
@@ -63,15 +63,15 @@ struct Sender {
     is_sending: bool,
 }
 
-impl Sender {
+impl LineEnqueuer {
     /// Sends all lines. The first signal stops reading, and a second one stops waiting for the node.
-    async fn until_signal(&mut self) -> Result<(), Failure> {
+    async fn send_until_signal(&mut self) -> Result<(), Failure> {
         let listen =
             |kind| signal(kind).map_err(|error| Failure::io("cannot listen for signals", &error));
         let mut interrupt = listen(SignalKind::interrupt())?;
         let mut terminate = listen(SignalKind::terminate())?;
         let (stop, mut stopped) = (Notify::new(), None);
-        let mut sending = pin!(self.send_all(read()?, &stop));
+        let mut sending = pin!(self.send_all(spawn_stdin_reader()?, &stop));
         let ended = |signal| Failure::new(FailureClass::Signal(signal), format!("ended by {signal}"));
         loop {
             let signal = tokio::select! {
@@ -87,7 +87,7 @@ impl Sender {
         }
     }
 
-    async fn send_all(&mut self, mut pieces: Pieces, stop: &Notify) -> Result<(), Failure> {
+    async fn send_all(&mut self, mut pieces: StdinChunkReceiver, stop: &Notify) -> Result<(), Failure> {
         let (mut splitter, mut is_stopped) = (LineSplitter::default(), false);
         loop {
             let (mut read, mut lines) = (Vec::new(), Vec::new());
@@ -160,7 +160,7 @@ impl Sender {
     }
 
     /// Extends a failure with the number of enqueued lines and with advice on how to resume.
-    fn with_place(&self, failure: Failure) -> Failure {
+    fn with_resume_advice(&self, failure: Failure) -> Failure {
         let is_unknown =
             self.is_sending && !matches!(failure.class, FailureClass::BadInput | FailureClass::Permission);
         if self.lines == 0 && self.is_sending && !is_unknown {
@@ -188,7 +188,7 @@ async fn is_input_empty() -> bool {
 }
 
 /// Starts a thread that reads standard input. A read error is the last item in the channel.
-fn read() -> Result<Pieces, Failure> {
+fn spawn_stdin_reader() -> Result<StdinChunkReceiver, Failure> {
     let (sender, pieces) = mpsc::channel(PIECES_WAITING_MAX);
     let reading = move || {
         let mut buffer = vec![0; PIECE_BYTES];

@@ -28,39 +28,39 @@ const WAIT_AT_ONCE: Duration = Duration::from_secs(10);
 #[derive(Debug, Args)]
 pub struct QueueArgs {
     #[command(subcommand)]
-    action: Act,
+    action: QueueSubcommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum Act {
+enum QueueSubcommand {
     /// Create, list, resize and delete namespaces.
     Namespace(namespace::NamespaceArgs),
     /// Add a message, or each line of standard input as one.
-    Enqueue(Enqueue),
+    Enqueue(EnqueueArgs),
     /// Lease messages and print them.
-    Dequeue(Dequeue),
+    Dequeue(DequeueArgs),
     /// Run a command for each message, until Ctrl-C.
     Work(work::WorkArgs),
     /// Finish leased messages.
-    Ack(Ack),
+    Ack(AckArgs),
     /// Return leased messages, so that they are delivered again.
-    Nack(Nack),
+    Nack(NackArgs),
     /// Print the next messages of a queue, which stay there.
-    Peek(inspect::Peek),
+    Peek(inspect::QueuePeekArgs),
     /// Show one message: its queue, its state and its last error.
-    Show(inspect::Show),
+    Show(inspect::QueueShowArgs),
     /// Show the queues of a namespace that are not empty.
     Stats(QueueStatsArgs),
     /// Remove the waiting messages of a queue.
     Purge(QueuePurgeArgs),
     /// Send the messages of a dead-letter queue back to where they came from.
-    Redrive(inspect::Redrive),
+    Redrive(inspect::QueueRedriveArgs),
     /// Remove one message.
-    Delete(inspect::Delete),
+    Delete(inspect::QueueDeleteArgs),
 }
 
 #[derive(Debug, Args)]
-struct Enqueue {
+struct EnqueueArgs {
     /// The queue, as NAMESPACE/QUEUE.
     #[arg(value_parser = queue_path)]
     to: QueuePath,
@@ -89,7 +89,7 @@ struct Enqueue {
 }
 
 #[derive(Debug, Args)]
-struct Dequeue {
+struct DequeueArgs {
     /// The queue, as NAMESPACE/QUEUE.
     #[arg(value_parser = queue_path)]
     from: QueuePath,
@@ -110,7 +110,7 @@ struct Dequeue {
 }
 
 #[derive(Debug, Args)]
-struct Ack {
+struct AckArgs {
     /// The ids of the messages.
     #[arg(required = true)]
     ids: Vec<String>,
@@ -119,7 +119,7 @@ struct Ack {
 }
 
 #[derive(Debug, Args)]
-struct Nack {
+struct NackArgs {
     /// The ids of the messages.
     #[arg(required = true)]
     ids: Vec<String>,
@@ -139,28 +139,28 @@ struct Nack {
 /// Runs the subcommand.
 pub fn run(args: QueueArgs) -> Result<(), Failure> {
     match args.action {
-        Act::Namespace(args) => namespace::run(args),
-        Act::Enqueue(enqueue) => self::enqueue(enqueue),
-        Act::Dequeue(dequeue) => self::dequeue(dequeue),
-        Act::Work(args) => work::run(args),
-        Act::Ack(Ack { ids, about }) => {
-            settle(&about, ids, &settled(String::new(), 0, Verdict::Done(true)))
+        QueueSubcommand::Namespace(args) => namespace::run(args),
+        QueueSubcommand::Enqueue(enqueue) => self::enqueue(enqueue),
+        QueueSubcommand::Dequeue(dequeue) => self::dequeue(dequeue),
+        QueueSubcommand::Work(args) => work::run(args),
+        QueueSubcommand::Ack(AckArgs { ids, about }) => {
+            settle(&about, ids, &build_settlement(String::new(), 0, Verdict::Done(true)))
         }
-        Act::Nack(Nack { ids, delay, attempt, error, about }) => {
+        QueueSubcommand::Nack(NackArgs { ids, delay, attempt, error, about }) => {
             let verdict = Verdict::ReturnAfterMs(millis(delay));
-            let returned = settled(String::new(), attempt.unwrap_or_default(), verdict);
+            let returned = build_settlement(String::new(), attempt.unwrap_or_default(), verdict);
             settle(
                 &about,
                 ids,
                 &pb::SettledMessage { error: error.unwrap_or_default(), ..returned },
             )
         }
-        Act::Peek(peek) => inspect::peek(peek),
-        Act::Show(show) => inspect::show(show),
-        Act::Redrive(redrive) => inspect::redrive(redrive),
-        Act::Delete(delete) => inspect::delete(delete),
-        Act::Stats(args) => stats(args),
-        Act::Purge(args) => purge(args),
+        QueueSubcommand::Peek(peek) => inspect::peek(peek),
+        QueueSubcommand::Show(show) => inspect::show(show),
+        QueueSubcommand::Redrive(redrive) => inspect::redrive(redrive),
+        QueueSubcommand::Delete(delete) => inspect::delete(delete),
+        QueueSubcommand::Stats(args) => stats(args),
+        QueueSubcommand::Purge(args) => purge(args),
     }
 }
 
@@ -174,7 +174,7 @@ fn warn(warnings: &[String]) {
     }
 }
 
-fn enqueue(args: Enqueue) -> Result<(), Failure> {
+fn enqueue(args: EnqueueArgs) -> Result<(), Failure> {
     let QueuePath { namespace, queue } = args.to;
     let message = pb::QueueMessage {
         queue,
@@ -200,8 +200,8 @@ fn enqueue(args: Enqueue) -> Result<(), Failure> {
     })
 }
 
-fn dequeue(args: Dequeue) -> Result<(), Failure> {
-    let Dequeue { from: QueuePath { namespace, queue }, limit, wait, lease, ack, about } = args;
+fn dequeue(args: DequeueArgs) -> Result<(), Failure> {
+    let DequeueArgs { from: QueuePath { namespace, queue }, limit, wait, lease, ack, about } = args;
     let mut left = wait;
     let messages = loop {
         let at_once = left.min(WAIT_AT_ONCE);
@@ -223,7 +223,7 @@ fn dequeue(args: Dequeue) -> Result<(), Failure> {
     let settled = messages.into_iter().enumerate().filter_map(|(number, message)| {
         let is_printed = number < printed;
         let verdict = if is_printed { Verdict::Done(true) } else { Verdict::Release(true) };
-        (ack || !is_printed).then(|| settled(message.id, message.attempt, verdict))
+        (ack || !is_printed).then(|| build_settlement(message.id, message.attempt, verdict))
     });
     let request = pb::SettleRequest { messages: settled.collect() };
     if request.messages.is_empty() {
@@ -232,7 +232,7 @@ fn dequeue(args: Dequeue) -> Result<(), Failure> {
     send_idempotent(&about, async |queue| queue.settle(request.clone()).await).map(drop)
 }
 
-fn settled(id: String, attempt: u32, verdict: Verdict) -> pb::SettledMessage {
+fn build_settlement(id: String, attempt: u32, verdict: Verdict) -> pb::SettledMessage {
     pb::SettledMessage { id, attempt, verdict: Some(verdict), ..Default::default() }
 }
 

@@ -13,7 +13,7 @@ use std::io::Write;
 
 /// A message as it is printed.
 #[derive(Debug, Serialize)]
-struct Printed {
+struct MessageSummaryOutput {
     id: String,
     attempt: u32,
     priority: i32,
@@ -33,9 +33,9 @@ struct Printed {
 
 /// A message as `queue show` prints it.
 #[derive(Debug, Serialize)]
-struct Shown {
+struct MessageDetailsOutput {
     #[serde(flatten)]
-    printed: Printed,
+    printed: MessageSummaryOutput,
     namespace: String,
     queue: String,
     state: &'static str,
@@ -65,8 +65,8 @@ pub(super) fn print_with_details(
 pub(super) fn show(about: &ClusterCommonArgs, delivered: &pb::DeliveredMessage) -> Result<(), Failure> {
     let message = delivered.message.clone().unwrap_or_default();
     let (metadata, metadata_base64) = text_and_base64(&message.metadata);
-    let shown = Shown {
-        printed: Printed::of(delivered),
+    let shown = MessageDetailsOutput {
+        printed: MessageSummaryOutput::of(delivered),
         namespace: delivered.namespace.clone(),
         queue: delivered.current_queue.clone(),
         state: match (delivered.lease_ends_ms, delivered.delay_ends_ms) {
@@ -80,7 +80,7 @@ pub(super) fn show(about: &ClusterCommonArgs, delivered: &pb::DeliveredMessage) 
         unique_key: message.unique_key,
         fairness_key: message.fairness_key,
     };
-    about.shape.print(&shown, Shown::as_text)
+    about.shape.print(&shown, MessageDetailsOutput::as_text)
 }
 
 fn print_lines(
@@ -89,7 +89,7 @@ fn print_lines(
     has_details: bool,
 ) -> Result<usize, Failure> {
     let mut output = stdout::buffered()?;
-    for (number, printed) in messages.iter().map(Printed::of).enumerate() {
+    for (number, printed) in messages.iter().map(MessageSummaryOutput::of).enumerate() {
         let line = match about.shape.is_json() {
             true => json_line(&printed),
             false => format!(
@@ -110,7 +110,7 @@ fn print_lines(
     Ok(messages.len())
 }
 
-impl Printed {
+impl MessageSummaryOutput {
     fn of(delivered: &pb::DeliveredMessage) -> Self {
         let pb::DeliveredMessage { id, attempt, message, dead, last_failure, .. } =
             delivered.clone();
@@ -148,7 +148,7 @@ impl Printed {
     }
 }
 
-impl Shown {
+impl MessageDetailsOutput {
     fn as_text(&self) -> String {
         let printed = &self.printed;
         let path = format!("{}/{}", self.namespace, self.queue);

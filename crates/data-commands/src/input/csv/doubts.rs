@@ -2,13 +2,13 @@
 //! have specified those.
 
 use super::layout::Layout;
-use super::rows::{BACKSLASHES_ESCAPE, NULL, QUOTES_ARE_TEXT, Rows};
+use super::rows::{BACKSLASHES_ESCAPE, NULL, QUOTES_ARE_TEXT, CsvRowParser};
 use crate::input::{InputError, Options, Sink};
 
 const APOSTROPHES_QUOTE: &str = "if apostrophes enclose the cells of this file, give --quote \"'\"";
 
 /// The ambiguities that may still be reported. Each is reported only for the first row that shows it.
-pub struct Doubts {
+pub struct CsvAmbiguityDetector {
     is_quote_given: bool,
     are_escapes_given: bool,
     pads_rows: bool,
@@ -18,7 +18,7 @@ pub struct Doubts {
     backslashes: bool,
 }
 
-impl Doubts {
+impl CsvAmbiguityDetector {
     pub fn new(layout: &Layout, options: &Options) -> Self {
         let (is_quote_given, are_escapes_given) =
             (options.quote.is_some(), options.escapes.is_some());
@@ -38,7 +38,7 @@ impl Doubts {
     pub fn check(
         &mut self,
         layout: &Layout,
-        rows: &Rows,
+        rows: &CsvRowParser,
         sink: &mut impl Sink,
     ) -> Result<(), InputError> {
         let (line, last) = (rows.line, rows.last_line);
@@ -91,7 +91,7 @@ impl Doubts {
     }
 
     /// Returns additional lines of advice for a row whose cells do not match the columns.
-    pub fn advice(&self, rows: &Rows) -> String {
+    pub fn advice(&self, rows: &CsvRowParser) -> String {
         let is_open = !self.is_quote_given;
         let hints = [
             (is_open && rows.quoted_cells().next().is_some(), QUOTES_ARE_TEXT),

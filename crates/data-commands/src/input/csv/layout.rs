@@ -1,7 +1,7 @@
 //! Finds the separator, the header and the columns from the first lines of a CSV file.
 
 use super::comments::below_comments;
-use super::rows::{Dialect, Rows};
+use super::rows::{Dialect, CsvRowParser};
 use crate::input::text::Line;
 use crate::input::{InputError, Options, Sink, listed, quoted};
 use std::collections::BTreeSet;
@@ -14,7 +14,7 @@ const TITLE_ROWS_MAX: usize = 5;
 pub const FIRST_NAME: &str = "column1";
 
 /// The first lines of a file, with their numbers.
-pub type Head = [(u64, String)];
+pub type LeadingLines = [(u64, String)];
 
 /// The layout of a CSV file, which determines how its rows are parsed.
 pub struct Layout {
@@ -61,7 +61,7 @@ impl Layout {
 
     /// Detects the layout from the first lines. Returns `None` if they contain no non-empty row.
     pub fn of(
-        head: &Head,
+        head: &LeadingLines,
         options: &Options,
         sink: &mut impl Sink,
     ) -> Result<Option<Self>, InputError> {
@@ -106,8 +106,8 @@ impl Layout {
     }
 }
 
-pub fn split(head: &Head, dialect: Dialect) -> Vec<Row> {
-    let mut rows = Rows::new(dialect);
+pub fn split(head: &LeadingLines, dialect: Dialect) -> Vec<Row> {
+    let mut rows = CsvRowParser::new(dialect);
     let mut found = Vec::new();
     for (number, text) in head {
         let (cells, error) = match rows.push(Line { number: *number, text }) {
@@ -133,7 +133,7 @@ pub fn split(head: &Head, dialect: Dialect) -> Vec<Row> {
 }
 
 /// Returns the separator that splits the most rows into the same number of cells, which must be more than one.
-pub fn separator(head: &Head, options: &Options) -> Result<u8, InputError> {
+pub fn separator(head: &LeadingLines, options: &Options) -> Result<u8, InputError> {
     let named = options.columns.as_ref().map(Vec::len);
     let score = |dialect| {
         let rows = split(head, dialect);

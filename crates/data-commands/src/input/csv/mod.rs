@@ -10,7 +10,7 @@ use super::text::Line;
 use super::{Escapes, InputError, Options, Sink};
 use layout::Layout;
 use rows::Dialect;
-use table::Table;
+use table::CsvToJsonConverter;
 
 /// The maximum number of lines buffered to detect the layout, not counting leading comments.
 const HEAD_LINES_MAX: usize = 100;
@@ -23,7 +23,7 @@ pub struct Csv {
     head_bytes: usize,
     /// The number of leading lines of `head` that are empty or look like comments.
     comments: usize,
-    table: Option<Table>,
+    table: Option<CsvToJsonConverter>,
 }
 
 impl Csv {
@@ -31,9 +31,9 @@ impl Csv {
         Self { options: options.clone(), head: Vec::new(), head_bytes: 0, comments: 0, table: None }
     }
 
-    pub fn take<S: Sink>(&mut self, line: Line<'_>, sink: &mut S) -> Result<(), S::Error> {
+    pub fn push_line<S: Sink>(&mut self, line: Line<'_>, sink: &mut S) -> Result<(), S::Error> {
         if let Some(table) = &mut self.table {
-            return table.take(line, sink);
+            return table.push_line(line, sink);
         }
         if let (1, Some(separator)) = (line.number, declared_separator(line.text)) {
             self.options.separator.get_or_insert(separator);
@@ -96,8 +96,8 @@ impl Csv {
         let head = std::mem::take(&mut self.head);
         (self.head_bytes, self.comments) = (0, 0);
         let Some(layout) = Layout::of(&head, &self.options, sink)? else { return Ok(()) };
-        let table = self.table.insert(Table::new(layout, &self.options));
-        head.iter().try_for_each(|(number, text)| table.take(Line { number: *number, text }, sink))
+        let table = self.table.insert(CsvToJsonConverter::new(layout, &self.options));
+        head.iter().try_for_each(|(number, text)| table.push_line(Line { number: *number, text }, sink))
     }
 }
 

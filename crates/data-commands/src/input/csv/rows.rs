@@ -41,7 +41,7 @@ struct Cell {
 }
 
 /// An incremental row parser, which holds one row at a time.
-pub struct Rows {
+pub struct CsvRowParser {
     pub dialect: Dialect,
     /// The cells, without their quotes and escapes.
     text: Vec<u8>,
@@ -59,7 +59,7 @@ pub struct Rows {
     pub has_backslash: bool,
 }
 
-impl Rows {
+impl CsvRowParser {
     pub fn new(dialect: Dialect) -> Self {
         Self {
             dialect,
@@ -81,7 +81,7 @@ impl Rows {
             self.text.clear();
             self.cells.clear();
             (self.line, self.line_cells, self.has_backslash) = (line.number, None, false);
-            text = line.unmarked();
+            text = line.without_bom();
             if text == "\n" {
                 return Ok(true);
             }
@@ -214,21 +214,21 @@ impl Rows {
             _ => {
                 let cause =
                     format!("text follows the closing quote of cell {}", self.cells.len() + 1);
-                Err(InputError::new(self.line, "has a misplaced quote", cause, self.mend_quotes()))
+                Err(InputError::new(self.line, "has a misplaced quote", cause, self.quoting_advice()))
             }
         }
     }
 
     fn unclosed(&self, cell: Cell, cause: &str) -> InputError {
         if cell.is_quoted {
-            let advice = self.mend_quotes();
+            let advice = self.quoting_advice();
             return InputError::new(self.line, "has a quote that is not closed", cause, advice);
         }
         let advice = "if backslashes are ordinary characters in this file, leave out --escapes";
         InputError::new(self.line, "has a cell that a backslash continues", cause, advice)
     }
 
-    fn mend_quotes(&self) -> String {
+    fn quoting_advice(&self) -> String {
         let mut advice = format!("{QUOTES_ARE_TEXT}\n");
         if self.has_backslash && self.dialect.escapes == Escapes::None {
             advice += &format!("{BACKSLASHES_ESCAPE}\n");

@@ -1,10 +1,10 @@
 //! Turns the rows of a CSV file into JSON objects, once its layout is known.
 
-use super::doubts::Doubts;
+use super::doubts::CsvAmbiguityDetector;
 use super::layout::{FIRST_NAME, Layout, flag_value};
-use super::rows::Rows;
+use super::rows::CsvRowParser;
 use crate::input::text::Line;
-use crate::input::{Entry, InputError, Options, Sink, listed, quoted};
+use crate::input::{InputRecord, InputError, Options, Sink, listed, quoted};
 use std::collections::BTreeSet;
 
 /// The values of a first cell that mark a row of totals.
@@ -12,25 +12,25 @@ const TOTALS: [&str; 4] = ["total", "totals", "grand total", "sum"];
 
 /// The kinds of notes about rows. Each is reported only for the first row that it applies to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Note {
+enum CsvRowNoteKind {
     RepeatedHeader,
     EmptyKey,
     SpacedKey,
     Total,
 }
 
-pub struct Table {
+pub struct CsvToJsonConverter {
     layout: Layout,
     pads_rows: bool,
-    rows: Rows,
-    doubts: Doubts,
+    rows: CsvRowParser,
+    doubts: CsvAmbiguityDetector,
     /// Each column name as a JSON key, including the colon. Empty for an unnamed column.
     labels: Vec<Vec<u8>>,
     object: Vec<u8>,
-    noted: BTreeSet<Note>,
+    noted: BTreeSet<CsvRowNoteKind>,
 }
 
-impl Table {
+impl CsvToJsonConverter {
     pub fn new(layout: Layout, options: &Options) -> Self {
         let label = |name: &String| {
             let mut label = Vec::new();
@@ -41,12 +41,12 @@ impl Table {
             label
         };
         let labels = layout.names.iter().map(label).collect();
-        let (rows, doubts) = (Rows::new(layout.dialect), Doubts::new(&layout, options));
+        let (rows, doubts) = (CsvRowParser::new(layout.dialect), CsvAmbiguityDetector::new(&layout, options));
         let pads_rows = options.pads_rows;
         Self { layout, pads_rows, rows, doubts, labels, object: Vec::new(), noted: BTreeSet::new() }
     }
 
-    pub fn take<S: Sink>(&mut self, line: Line<'_>, sink: &mut S) -> Result<(), S::Error> {
+    pub fn push_line<S: Sink>(&mut self, line: Line<'_>, sink: &mut S) -> Result<(), S::Error> {
         if line.number < self.layout.first_line || !self.rows.push(line)? {
             return Ok(());
         }
@@ -68,18 +68,18 @@ impl Table {
         })?;
         cells.resize(labels.len(), "");
         if is_header_again(&layout.names, &cells, line)? {
-            note(Note::RepeatedHeader, "repeats the names of the columns; such rows are left out");
+            note(CsvRowNoteKind::RepeatedHeader, "repeats the names of the columns; such rows are left out");
             return Ok(());
         }
         if TOTALS.iter().any(|total| cells[0].eq_ignore_ascii_case(total)) {
-            note(Note::Total, "looks like a row of totals; it is a record like all others");
+            note(CsvRowNoteKind::Total, "looks like a row of totals; it is a record like all others");
         }
         let key =
             layout.key_column.map(|column| if rows.is_null(column) { "" } else { cells[column] });
         match key {
-            Some("") => note(Note::EmptyKey, "has an empty key cell; such records get no key"),
+            Some("") => note(CsvRowNoteKind::EmptyKey, "has an empty key cell; such records get no key"),
             Some(key) if key.trim() != key => {
-                note(Note::SpacedKey, "has spaces around its key; they are part of the key");
+                note(CsvRowNoteKind::SpacedKey, "has spaces around its key; they are part of the key");
             }
             _ => {}
         }
@@ -95,7 +95,7 @@ impl Table {
         object.push(b'}');
         let key = key.filter(|key| !key.is_empty()).map(str::as_bytes);
         let (last_line, value) = (rows.last_line, Some(object.as_slice()));
-        sink.record(Entry { line, last_line, key, value, ..Entry::default() })
+        sink.record(InputRecord { line, last_line, key, value, ..InputRecord::default() })
     }
 
     pub fn finish(&self) -> Result<(), InputError> {

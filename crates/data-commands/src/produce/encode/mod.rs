@@ -11,8 +11,8 @@ mod tests;
 
 use super::lines::LineSplitter;
 use super::notes::LineNotes;
-use super::schemas::Schemas;
-use crate::input::{Entry, InputError, Reader, Sink};
+use super::schemas::KeyValueSchemas;
+use crate::input::{InputRecord, InputError, Reader, Sink};
 use bytes::Bytes;
 use duramen_commands::support::progress::Progress;
 use duramen_commands::{FailureClass, Failure};
@@ -26,7 +26,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, TryRecvError, sync
 use std::thread;
 use std::time::Duration;
 use tokio::sync::mpsc;
-use writer::Writer;
+use writer::BatchRunWriter;
 
 /// The number of bytes read at once.
 const PIECE_BYTES: usize = 256 << 10;
@@ -40,7 +40,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(1);
 const UNFINISHED_BYTES_MAX: usize = 1 << 30;
 
 /// The source of the records.
-pub enum Input {
+pub enum RecordSource {
     /// Each line is a record.
     Lines(Box<dyn Read + Send>),
     /// A file, and the reader that parses its records.
@@ -65,20 +65,20 @@ pub struct EncodeOptions {
     /// The headers of every record.
     pub headers: Vec<(String, Vec<u8>)>,
     /// The partitioning of records, or `None` if all go to one partition.
-    pub spread: Option<Spread>,
+    pub spread: Option<PartitionSpread>,
     /// The compression of batches.
     pub compression: Compression,
     /// The schemas that keys and values are written with.
-    pub schemas: Arc<Schemas>,
+    pub schemas: Arc<KeyValueSchemas>,
     /// The progress display, through which notes are printed.
     pub progress: Progress,
 }
 
 /// The way in which records are distributed over partitions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Spread {
+pub struct PartitionSpread {
     pub partitions: NonZeroU32,
-    pub by: By,
+    pub by: PartitionStrategy,
     /// The partition at which round-robin starts. It is random, so that many invocations with a single record each are
     /// spread too.
     pub turn: u32,
@@ -86,7 +86,7 @@ pub struct Spread {
 
 /// The strategy that chooses a record's partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum By {
+pub enum PartitionStrategy {
     /// Round-robin over all partitions.
     Turn,
     /// By the record's key. Records without a key are distributed round-robin.
@@ -97,7 +97,7 @@ pub enum By {
 
 /// A run of lines, ready to send.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Encoded {
+pub struct EncodedRun {
     /// The batches as they are stored, each with its partition if records are spread.
     pub batches: Vec<(Option<u32>, Bytes)>,
     /// The number of records in the run.
@@ -105,14 +105,14 @@ pub struct Encoded {
     /// The size of the run's records in the input, including newlines.
     pub input_bytes: u64,
     /// The run's largest line.
-    pub largest: Largest,
+    pub largest: LargestLine,
     /// The last input line of the run's last record.
     pub last_line: u64,
 }
 
 /// The largest line of a run, which may exceed a node's limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Largest {
+pub struct LargestLine {
     /// The line number, counted from 1.
     pub line: u64,
     pub bytes: usize,
@@ -120,27 +120,27 @@ pub struct Largest {
 
 /// Starts the threads that read and encode `input`. If either fails, the error is the last item in the channel.
 pub fn start(
-    input: Input,
+    input: RecordSource,
     options: EncodeOptions,
-) -> io::Result<mpsc::Receiver<Result<Encoded, Failure>>> {
+) -> io::Result<mpsc::Receiver<Result<EncodedRun, Failure>>> {
     let (pieces, cut) = sync_channel(PIECES_WAITING_MAX);
     let (batches, encoded) = mpsc::channel(BATCHES_WAITING_MAX);
     let (bytes, reader, values) = match input {
-        Input::Lines(bytes) => (Some(bytes), None, Vec::new()),
-        Input::File(bytes, reader) => (Some(bytes), Some(reader), Vec::new()),
-        Input::Values(values) => (None, None, values),
+        RecordSource::Lines(bytes) => (Some(bytes), None, Vec::new()),
+        RecordSource::File(bytes, reader) => (Some(bytes), Some(reader), Vec::new()),
+        RecordSource::Values(values) => (None, None, values),
     };
     if let Some(bytes) = bytes {
         thread::Builder::new().name("reader".into()).spawn(move || read(bytes, &pieces))?;
     }
     thread::Builder::new().name("encoder".into()).stack_size(STACK_BYTES).spawn(move || {
         let mut encoder = Encoder::new(options, reader);
-        let mut send = |encoded| batches.blocking_send(Ok(encoded)).map_err(|_| Stop::Unwanted);
-        let mut outcome = encoder.take_values(&values, SystemClock::new().wall(), &mut send);
+        let mut send = |encoded| batches.blocking_send(Ok(encoded)).map_err(|_| EncodeAbort::Unwanted);
+        let mut outcome = encoder.encode_values(&values, SystemClock::new().wall(), &mut send);
         if outcome.is_ok() {
             outcome = encode(&mut encoder, &cut, &mut send);
         }
-        if let Err(Stop::Failed(failure)) = outcome {
+        if let Err(EncodeAbort::Failed(failure)) = outcome {
             // Send everything before the failed line first, so that the user can always resume from that line.
             if encoder.flush(&mut send).is_err() {
                 return;
@@ -176,7 +176,7 @@ fn read(mut input: Box<dyn Read + Send>, pieces: &SyncSender<io::Result<Vec<u8>>
 }
 
 /// The reason why encoding stops early.
-enum Stop {
+enum EncodeAbort {
     Failed(Failure),
     /// The receiver is gone.
     Unwanted,
@@ -185,8 +185,8 @@ enum Stop {
 fn encode(
     encoder: &mut Encoder,
     pieces: &Receiver<io::Result<Vec<u8>>>,
-    send: Emit<'_>,
-) -> Result<(), Stop> {
+    send: EmitRunFn<'_>,
+) -> Result<(), EncodeAbort> {
     let clock = SystemClock::new();
     loop {
         let piece = match pieces.try_recv() {
@@ -205,19 +205,19 @@ fn encode(
             Err(TryRecvError::Disconnected) => break,
         };
         let piece = piece.map_err(|error| {
-            Stop::Failed(Failure::io(
+            EncodeAbort::Failed(Failure::io(
                 format!("cannot read the input after line {}", encoder.output.writer.last_line),
                 &error,
             ))
         })?;
-        encoder.take(&piece, clock.wall(), send)?;
+        encoder.encode_piece(&piece, clock.wall(), send)?;
     }
     encoder.finish(clock.wall(), send)
 }
 
-type Emit<'s> = &'s mut dyn FnMut(Encoded) -> Result<(), Stop>;
+type EmitRunFn<'s> = &'s mut dyn FnMut(EncodedRun) -> Result<(), EncodeAbort>;
 
-impl From<InputError> for Stop {
+impl From<InputError> for EncodeAbort {
     fn from(error: InputError) -> Self {
         let failure = Failure::new(FailureClass::BadInput, error.to_string());
         Self::Failed(failure.cause(error.cause).advice(error.advice))
@@ -229,26 +229,26 @@ struct Encoder {
     splitter: LineSplitter,
     /// The file reader, which replaces `splitter` unless the input is plain lines.
     reader: Option<Box<Reader>>,
-    output: Output,
+    output: RecordOutput,
 }
 
-struct Output {
-    writer: Writer,
+struct RecordOutput {
+    writer: BatchRunWriter,
     notes: LineNotes,
     options: EncodeOptions,
 }
 
 /// The sink for the records that a reader finds in one piece.
 struct FileSink<'s> {
-    output: &'s mut Output,
+    output: &'s mut RecordOutput,
     now: Timestamp,
-    send: Emit<'s>,
+    send: EmitRunFn<'s>,
 }
 
 impl Sink for FileSink<'_> {
-    type Error = Stop;
+    type Error = EncodeAbort;
 
-    fn record(&mut self, entry: Entry<'_>) -> Result<(), Stop> {
+    fn record(&mut self, entry: InputRecord<'_>) -> Result<(), EncodeAbort> {
         self.output.writer.push(entry, 0, self.now, self.send)
     }
 
@@ -259,18 +259,18 @@ impl Sink for FileSink<'_> {
 
 impl Encoder {
     fn new(options: EncodeOptions, reader: Option<Box<Reader>>) -> Self {
-        let output = Output { writer: Writer::new(&options), notes: LineNotes::default(), options };
+        let output = RecordOutput { writer: BatchRunWriter::new(&options), notes: LineNotes::default(), options };
         Self { splitter: LineSplitter::default(), reader, output }
     }
 
-    fn take(&mut self, piece: &[u8], now: Timestamp, send: Emit<'_>) -> Result<(), Stop> {
+    fn encode_piece(&mut self, piece: &[u8], now: Timestamp, send: EmitRunFn<'_>) -> Result<(), EncodeAbort> {
         let Self { splitter, reader, output } = self;
         if let Some(reader) = reader {
             // Count bytes per piece, because a decoded row no longer has the size that it had in the file.
             output.writer.input_bytes += piece.len() as u64;
-            return reader.take(piece, &mut FileSink { output, now, send });
+            return reader.push_bytes(piece, &mut FileSink { output, now, send });
         }
-        splitter.split(piece, |line| output.line(line, 1, now, send))?;
+        splitter.split(piece, |line| output.push_line(line, 1, now, send))?;
         let unfinished = splitter.unfinished_bytes();
         if unfinished > UNFINISHED_BYTES_MAX {
             return Err(too_large(output.writer.last_line + 1, unfinished, UNFINISHED_BYTES_MAX));
@@ -278,44 +278,44 @@ impl Encoder {
         Ok(())
     }
 
-    fn take_values(
+    fn encode_values(
         &mut self,
         values: &[Vec<u8>],
         now: Timestamp,
-        send: Emit<'_>,
-    ) -> Result<(), Stop> {
-        values.iter().try_for_each(|value| self.output.value(value, 0, now, send))
+        send: EmitRunFn<'_>,
+    ) -> Result<(), EncodeAbort> {
+        values.iter().try_for_each(|value| self.output.push_value(value, 0, now, send))
     }
 
-    fn flush(&mut self, send: Emit<'_>) -> Result<(), Stop> {
+    fn flush(&mut self, send: EmitRunFn<'_>) -> Result<(), EncodeAbort> {
         self.output.writer.flush(send)
     }
 
-    fn pause(&mut self, now: Timestamp, send: Emit<'_>) -> Result<(), Stop> {
+    fn pause(&mut self, now: Timestamp, send: EmitRunFn<'_>) -> Result<(), EncodeAbort> {
         if let Some(reader) = &mut self.reader {
             reader.pause(&mut FileSink { output: &mut self.output, now, send })?;
         }
         self.flush(send)
     }
 
-    fn finish(&mut self, now: Timestamp, send: Emit<'_>) -> Result<(), Stop> {
+    fn finish(&mut self, now: Timestamp, send: EmitRunFn<'_>) -> Result<(), EncodeAbort> {
         let Self { splitter, reader, output } = self;
         match reader {
             Some(reader) => reader.finish(&mut FileSink { output, now, send })?,
-            None => splitter.finish(|line| output.line(line, 0, now, send))?,
+            None => splitter.finish(|line| output.push_line(line, 0, now, send))?,
         }
         self.flush(send)
     }
 }
 
-impl Output {
-    fn line(
+impl RecordOutput {
+    fn push_line(
         &mut self,
         line: &[u8],
         newline_bytes: u64,
         now: Timestamp,
-        send: Emit<'_>,
-    ) -> Result<(), Stop> {
+        send: EmitRunFn<'_>,
+    ) -> Result<(), EncodeAbort> {
         let number = self.writer.last_line + 1;
         if number == 1
             && let Some(note) = LineNotes::encoding(line)
@@ -327,16 +327,16 @@ impl Output {
         {
             self.options.progress.note(&note);
         }
-        self.value(line, newline_bytes, now, send)
+        self.push_value(line, newline_bytes, now, send)
     }
 
-    fn value(
+    fn push_value(
         &mut self,
         text: &[u8],
         newline_bytes: u64,
         now: Timestamp,
-        send: Emit<'_>,
-    ) -> Result<(), Stop> {
+        send: EmitRunFn<'_>,
+    ) -> Result<(), EncodeAbort> {
         let line = self.writer.last_line + 1;
         let separator = self.options.key_separator.as_deref();
         let (key, value) = split_key(text, separator);
@@ -347,13 +347,13 @@ impl Output {
         }
         let (key, value) =
             if self.options.are_tombstones { (Some(text), None) } else { (key, Some(value)) };
-        let entry = Entry { line, last_line: line, key, value, ..Entry::default() };
+        let entry = InputRecord { line, last_line: line, key, value, ..InputRecord::default() };
         self.writer.push(entry, text.len() as u64 + newline_bytes, now, send)
     }
 }
 
-fn too_large(line: u64, bytes: usize, bytes_max: usize) -> Stop {
-    Stop::Failed(
+fn too_large(line: u64, bytes: usize, bytes_max: usize) -> EncodeAbort {
+    EncodeAbort::Failed(
         Failure::new(FailureClass::BadInput, format!("line {line} is too large for a record"))
             .cause(format!("it has at least {bytes} bytes; {bytes_max} are allowed"))
             .advice("split or leave out that line"),

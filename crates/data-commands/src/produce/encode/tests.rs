@@ -20,16 +20,16 @@ fn options() -> EncodeOptions {
     }
 }
 
-fn lines(text: impl Into<Vec<u8>>) -> Input {
-    Input::Lines(Box::new(io::Cursor::new(text.into())))
+fn lines(text: impl Into<Vec<u8>>) -> RecordSource {
+    RecordSource::Lines(Box::new(io::Cursor::new(text.into())))
 }
 
-fn all(input: Input, options: EncodeOptions) -> Vec<Encoded> {
+fn all(input: RecordSource, options: EncodeOptions) -> Vec<EncodedRun> {
     let mut encoded = start(input, options).unwrap();
     std::iter::from_fn(|| encoded.blocking_recv()).map(Result::unwrap).collect()
 }
 
-fn values(encoded: &[Encoded]) -> Vec<Vec<u8>> {
+fn values(encoded: &[EncodedRun]) -> Vec<Vec<u8>> {
     let batches = encoded.iter().flat_map(|encoded| &encoded.batches);
     batches.flat_map(|(_, batch)| lines_in(batch)).map(|(_, value)| value).collect()
 }
@@ -59,13 +59,13 @@ fn a_batch_ends_at_its_size() {
     assert_eq!(values(&encoded).len(), 20);
 }
 
-fn over_four(by: By) -> Spread {
-    Spread { partitions: NonZeroU32::new(4).unwrap(), by, turn: 3 }
+fn over_four(by: PartitionStrategy) -> PartitionSpread {
+    PartitionSpread { partitions: NonZeroU32::new(4).unwrap(), by, turn: 3 }
 }
 
 #[test]
 fn lines_are_spread_over_all_partitions_also_within_one_run() {
-    let spread = EncodeOptions { spread: Some(over_four(By::Turn)), ..options() };
+    let spread = EncodeOptions { spread: Some(over_four(PartitionStrategy::Turn)), ..options() };
     let keyed = EncodeOptions { key: Some(b"k".to_vec()), records_max: 99, ..spread };
     let encoded = all(lines("a\nb\nc\nd\ne\n"), keyed);
     assert_eq!(encoded.len(), 1);
@@ -79,7 +79,7 @@ fn values_become_records_whole_with_the_key_and_headers_given() {
     let headers = vec![("h".to_owned(), b"1".to_vec())];
     let options = EncodeOptions { key: Some(b"k".to_vec()), headers, ..options() };
     let values = vec![b"a\nb".to_vec(), Vec::new()];
-    let encoded = all(Input::Values(values), options);
+    let encoded = all(RecordSource::Values(values), options);
     assert_eq!(encoded.len(), 1);
     let batch = encoded[0].batches[0].1.clone();
     let read: Vec<_> = records(batch, BatchLimits::default()).map(|r| r.unwrap().1).collect();
@@ -100,7 +100,7 @@ fn records_are_parted_by_key_in_order_and_those_without_one_take_turns() {
     let parted = EncodeOptions {
         records_max: 20,
         key_separator: Some(b":".to_vec()),
-        spread: Some(over_four(By::Key)),
+        spread: Some(over_four(PartitionStrategy::Key)),
         ..options()
     };
     let encoded = all(lines(numbers.join("\n")), parted);
@@ -135,9 +135,9 @@ fn records_are_parted_by_key_in_order_and_those_without_one_take_turns() {
 }
 
 /// A reader that returns its pieces, and then blocks until the test closes the input.
-struct Pausing(VecDeque<Vec<u8>>, std::sync::mpsc::Receiver<()>);
+struct BlockingTestReader(VecDeque<Vec<u8>>, std::sync::mpsc::Receiver<()>);
 
-impl Read for Pausing {
+impl Read for BlockingTestReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let Some(piece) = self.0.pop_front() else {
             let _ = self.1.recv();
@@ -151,8 +151,8 @@ impl Read for Pausing {
 #[test]
 fn when_the_input_pauses_what_has_come_is_not_held_back() {
     let (end, wait) = std::sync::mpsc::channel();
-    let input = Pausing([b"one\ntwo\nthr".to_vec()].into(), wait);
-    let input = Input::Lines(Box::new(input));
+    let input = BlockingTestReader([b"one\ntwo\nthr".to_vec()].into(), wait);
+    let input = RecordSource::Lines(Box::new(input));
     let mut encoded = start(input, EncodeOptions { records_max: 9, ..options() }).unwrap();
     let first = encoded.blocking_recv().unwrap().unwrap();
     assert_eq!(first.records, 2, "sent although the input has not ended");
@@ -172,7 +172,7 @@ fn a_line_that_no_record_can_hold_is_named_after_all_before_it_were_sent() {
     let failure = outcomes.pop().unwrap().unwrap_err();
     assert_eq!(failure.class, FailureClass::BadInput);
     assert!(failure.error.contains("line 2"), "{failure}");
-    let sent: Vec<Encoded> = outcomes.into_iter().map(Result::unwrap).collect();
+    let sent: Vec<EncodedRun> = outcomes.into_iter().map(Result::unwrap).collect();
     assert_eq!(values(&sent), [b"short"], "whatever the reader was doing meanwhile");
 }
 

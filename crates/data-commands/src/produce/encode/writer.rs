@@ -1,7 +1,7 @@
 //! Collects records into one batch per partition, and emits the batches in runs.
 
-use super::{By, Emit, EncodeOptions, Encoded, Largest, Spread, Stop, too_large};
-use crate::input::Entry;
+use super::{PartitionStrategy, EmitRunFn, EncodeOptions, EncodedRun, LargestLine, PartitionSpread, EncodeAbort, too_large};
+use crate::input::InputRecord;
 use duramen_client::partition_of_key;
 use duramen_commands::{FailureClass, Failure};
 use duramen_model::Timestamp;
@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 /// The maximum size of a run's records, summed over all its batches.
 const RUN_BYTES_MAX: usize = 16 << 20;
 
-pub struct Writer {
+pub struct BatchRunWriter {
     /// One builder for each partition; only partition 0 if records are not spread.
     builders: BTreeMap<u32, BatchBuilder>,
     options: EncodeOptions,
@@ -19,14 +19,14 @@ pub struct Writer {
     run_bytes: usize,
     /// The number of input bytes that the next run accounts for.
     pub input_bytes: u64,
-    largest: Largest,
+    largest: LargestLine,
     /// The last line of the last record.
     pub last_line: u64,
     /// The next partition for round-robin.
     turn: u32,
 }
 
-impl Writer {
+impl BatchRunWriter {
     pub fn new(options: &EncodeOptions) -> Self {
         Self {
             builders: BTreeMap::new(),
@@ -34,7 +34,7 @@ impl Writer {
             records: 0,
             run_bytes: 0,
             input_bytes: 0,
-            largest: Largest::default(),
+            largest: LargestLine::default(),
             last_line: 0,
             turn: options.spread.map_or(0, |spread| spread.turn),
         }
@@ -43,20 +43,20 @@ impl Writer {
     /// Adds a record that occupies `input_bytes` bytes of the input.
     pub fn push(
         &mut self,
-        entry: Entry<'_>,
+        entry: InputRecord<'_>,
         input_bytes: u64,
         now: Timestamp,
-        send: Emit<'_>,
-    ) -> Result<(), Stop> {
+        send: EmitRunFn<'_>,
+    ) -> Result<(), EncodeAbort> {
         let (line, EncodeOptions { schemas, key, .. }) = (entry.line, &self.options);
-        let key = schemas.key(line, entry.key.or(key.as_deref())).map_err(Stop::Failed)?;
-        let value = schemas.value(line, entry.value).map_err(Stop::Failed)?;
-        let entry = Entry {
+        let key = schemas.encode_key(line, entry.key.or(key.as_deref())).map_err(EncodeAbort::Failed)?;
+        let value = schemas.encode_value(line, entry.value).map_err(EncodeAbort::Failed)?;
+        let entry = InputRecord {
             key: key.as_deref().or(entry.key),
             value: value.as_deref().or(entry.value),
             ..entry
         };
-        let place = self.place(&entry)?;
+        let place = self.choose_partition(&entry)?;
         let pushed = match self.push_to(place, &entry, now) {
             Err(BatchError::Full) => {
                 self.flush(send)?;
@@ -68,7 +68,7 @@ impl Writer {
             BatchError::RecordTooLarge { record_bytes, record_bytes_max } => {
                 too_large(line, record_bytes, record_bytes_max)
             }
-            error => Stop::Failed(
+            error => EncodeAbort::Failed(
                 Failure::new(FailureClass::BadInput, format!("line {line} cannot be a record"))
                     .cause(error.to_string()),
             ),
@@ -78,7 +78,7 @@ impl Writer {
         self.records += 1;
         self.last_line = entry.last_line;
         if bytes >= self.largest.bytes {
-            self.largest = Largest { line, bytes };
+            self.largest = LargestLine { line, bytes };
         }
         let builder = &self.builders[&place];
         let is_full = builder.len() >= self.options.records_max
@@ -87,7 +87,7 @@ impl Writer {
         if is_full { self.flush(send) } else { Ok(()) }
     }
 
-    pub fn flush(&mut self, send: Emit<'_>) -> Result<(), Stop> {
+    pub fn flush(&mut self, send: EmitRunFn<'_>) -> Result<(), EncodeAbort> {
         let records = std::mem::take(&mut self.records);
         if records == 0 {
             return Ok(());
@@ -101,21 +101,21 @@ impl Writer {
             Some((is_parted.then_some(*place), batch))
         });
         let (batches, last_line) = (finished.collect(), self.last_line);
-        send(Encoded { batches, records, input_bytes, largest, last_line })
+        send(EncodedRun { batches, records, input_bytes, largest, last_line })
     }
 
     /// Returns the partition for a record, or 0 if records are not spread.
-    fn place(&mut self, entry: &Entry<'_>) -> Result<u32, Stop> {
-        let Some(Spread { partitions, by, .. }) = self.options.spread else { return Ok(0) };
+    fn choose_partition(&mut self, entry: &InputRecord<'_>) -> Result<u32, EncodeAbort> {
+        let Some(PartitionSpread { partitions, by, .. }) = self.options.spread else { return Ok(0) };
         match (by, entry.key.or(self.options.key.as_deref())) {
-            (By::Record, _) => {
+            (PartitionStrategy::Record, _) => {
                 let partition = entry.partition.unwrap_or(0);
                 if partition < partitions.get() {
                     return Ok(partition);
                 }
                 let error = format!("line {} belongs to partition {partition}", entry.line);
                 let last = partitions.get() - 1;
-                Err(Stop::Failed(
+                Err(EncodeAbort::Failed(
                     Failure::new(FailureClass::BadInput, error)
                         .cause(format!("the topic's last partition is {last}"))
                         .advice(
@@ -124,7 +124,7 @@ impl Writer {
                         ),
                 ))
             }
-            (By::Key, Some(key)) => Ok(partition_of_key(key, partitions.get())),
+            (PartitionStrategy::Key, Some(key)) => Ok(partition_of_key(key, partitions.get())),
             _ => {
                 let turn = self.turn % partitions;
                 self.turn = turn + 1;
@@ -137,7 +137,7 @@ impl Writer {
     fn push_to(
         &mut self,
         place: u32,
-        entry: &Entry<'_>,
+        entry: &InputRecord<'_>,
         now: Timestamp,
     ) -> Result<usize, BatchError> {
         let compression = self.options.compression;

@@ -16,9 +16,9 @@ use tokio::sync::watch;
 
 /// Starts processes, and passes on their exit statuses.
 #[derive(Clone, Default)]
-pub struct Children(Arc<Mutex<HashMap<Pid, StatusSender>>>);
+pub struct ChildReaper(Arc<Mutex<HashMap<Pid, ExitStatusSender>>>);
 
-type StatusSender = watch::Sender<Option<ExitStatus>>;
+type ExitStatusSender = watch::Sender<Option<ExitStatus>>;
 
 /// A process that was started.
 pub struct Child {
@@ -28,16 +28,16 @@ pub struct Child {
     status: watch::Receiver<Option<ExitStatus>>,
 }
 
-impl Children {
+impl ChildReaper {
     /// Spawns a task that reaps children from now on.
     #[allow(clippy::disallowed_methods, reason = "ends with the command")]
     pub fn watch() -> io::Result<Self> {
         let (children, mut ends) = (Self::default(), signal(SignalKind::child())?);
         let watched = children.clone();
         tokio::spawn(async move {
-            watched.collect();
+            watched.reap_exited();
             while ends.recv().await.is_some() {
-                watched.collect();
+                watched.reap_exited();
             }
         });
         Ok(children)
@@ -59,7 +59,7 @@ impl Children {
         Ok(started)
     }
 
-    fn collect(&self) {
+    fn reap_exited(&self) {
         let mut running = self.0.lock();
         while let Ok(Some((id, status))) = wait(WaitOptions::NOHANG) {
             if let Some(waiting) = running.remove(&id) {

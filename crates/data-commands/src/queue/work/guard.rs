@@ -4,7 +4,7 @@
 //! guard's standard input when the command starts, and the negated id when it has exited. The kernel closes that pipe
 //! when the worker exits, and the guard then kills the remaining groups.
 
-use super::children::{Child, Children};
+use super::children::{Child, ChildReaper};
 use duramen_commands::{Failure, block_on};
 use rustix::process::{Pid, Signal, kill_process_group, test_kill_process_group};
 use std::collections::BTreeSet;
@@ -19,9 +19,9 @@ use tokio::signal::unix::{SignalKind, signal};
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The worker's connection to its guard.
-pub struct Guard {
+pub struct GuardProcess {
     pipe: Arc<PipeWriter>,
-    children: Children,
+    children: ChildReaper,
 }
 
 /// The process group of a command. Its processes are killed when this value is dropped or the worker dies.
@@ -30,7 +30,7 @@ pub struct ProcessGroup {
     pipe: Arc<PipeWriter>,
 }
 
-impl Guard {
+impl GuardProcess {
     /// Starts the guard.
     pub fn start() -> io::Result<Self> {
         let (reader, writer) = io::pipe()?;
@@ -44,7 +44,7 @@ impl Guard {
             }
         }
         command.stdin(reader).stdout(Stdio::null()).process_group(0);
-        let children = Children::watch()?;
+        let children = ChildReaper::watch()?;
         children.spawn(&mut command)?;
         Ok(Self { pipe: Arc::new(writer), children })
     }
@@ -68,7 +68,7 @@ impl ProcessGroup {
     }
 
     /// Resolves when all processes in the group have exited.
-    pub async fn emptied(&self) {
+    pub async fn wait_until_empty(&self) {
         while test_kill_process_group(self.id).is_ok() {
             tokio::time::sleep(LOOK_INTERVAL).await;
         }

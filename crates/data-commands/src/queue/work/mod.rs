@@ -12,8 +12,8 @@ use duramen_commands::support::duration::duration;
 use duramen_commands::{FailureClass, ClusterAddress, Failure, block_on};
 use duramen_model::{DetailedReason, escape};
 use duramen_ops::signals::StopSignal;
-use guard::Guard;
-use process::{Failed, Program, is_output_closed, write_stderr};
+use guard::GuardProcess;
+use process::{JobCommandFailure, JobProgram, is_output_closed, write_stderr};
 use rustix::fs::{Access, access};
 use std::cell::OnceCell;
 use std::error::Error;
@@ -74,19 +74,19 @@ fn time_limit(text: &str) -> Result<Duration, String> {
 
 /// The worker's shutdown stage, which only ever advances.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Stage {
+enum WorkerShutdownStage {
     Working,
     Finishing,
     Killing,
 }
 
 /// Returns a future that resolves once the stage is `wanted` or later.
-fn reached(stage: &watch::Sender<Stage>, wanted: Stage) -> impl Future<Output = ()> + use<> {
+fn wait_for_stage(stage: &watch::Sender<WorkerShutdownStage>, wanted: WorkerShutdownStage) -> impl Future<Output = ()> + use<> {
     let mut stage = stage.subscribe();
     async move { drop(stage.wait_for(|stage| *stage >= wanted).await) }
 }
 
-fn advance(stage: &watch::Sender<Stage>, to: Stage) {
+fn advance(stage: &watch::Sender<WorkerShutdownStage>, to: WorkerShutdownStage) {
     stage.send_modify(|stage| *stage = to.max(*stage));
 }
 
@@ -94,7 +94,7 @@ fn advance(stage: &watch::Sender<Stage>, to: Stage) {
 pub fn run(args: WorkArgs) -> Result<(), Failure> {
     match (&args.queue, args.command.split_first()) {
         (Some(queue), Some((name, arguments))) if !args.guard => {
-            find(name).map_err(|error| cannot_start(name, &error))?;
+            check_executable(name).map_err(|error| cannot_start(name, &error))?;
             block_on(work(&args, queue, name, arguments))
         }
         _ => guard::run(),
@@ -110,20 +110,20 @@ async fn work(
     let QueuePath { namespace, queue } = path;
     let cluster = args.cluster.connect(None).await?;
     check_access(&cluster, path).await?;
-    let guard = Guard::start().map_err(|error| Failure::io("cannot start a process", &error))?;
+    let guard = GuardProcess::start().map_err(|error| Failure::io("cannot start a process", &error))?;
     let (name, arguments) = (name.to_owned(), arguments.to_vec());
-    let program = Program { name, arguments, time_limit: args.timeout, guard };
-    let (stage, start_failure) = (watch::Sender::new(Stage::Working), OnceCell::new());
+    let program = JobProgram { name, arguments, time_limit: args.timeout, guard };
+    let (stage, start_failure) = (watch::Sender::new(WorkerShutdownStage::Working), OnceCell::new());
     let signals = stop_at_signals(&stage)?;
     note(format!("working on {namespace}/{queue}; Ctrl-C stops it")).await;
     let worker = cluster.worker(namespace, queue).concurrency(args.concurrency).lease(args.lease);
-    let working = worker.until(reached(&stage, Stage::Finishing)).run(|job: Job| {
+    let working = worker.until(wait_for_stage(&stage, WorkerShutdownStage::Finishing)).run(|job: Job| {
         // Start the command outside the future, so that a failure stops the worker before it leases more messages.
         let started = program.start(&job).map_err(|error| {
             start_failure.get_or_init(|| cannot_start(&program.name, &error));
-            advance(&stage, Stage::Finishing);
+            advance(&stage, WorkerShutdownStage::Finishing);
         });
-        let (kill, stage) = (reached(&stage, Stage::Killing), stage.clone());
+        let (kill, stage) = (wait_for_stage(&stage, WorkerShutdownStage::Killing), stage.clone());
         async move {
             let Ok(running) = started else { return Err(NotBegun.into()) };
             let Err(failed) = running.finish(kill).await else { return Ok(None) };
@@ -131,7 +131,7 @@ async fn work(
         }
     });
     let last_settle = async {
-        reached(&stage, Stage::Killing).await;
+        wait_for_stage(&stage, WorkerShutdownStage::Killing).await;
         tokio::time::sleep(LAST_SETTLE_MAX).await;
     };
     let mut second_signal = None;
@@ -164,11 +164,11 @@ async fn check_access(cluster: &ClusterClient, path: &QueuePath) -> Result<(), F
 /// stops, and the message does not lose an attempt.
 async fn error_of(
     job: &Job,
-    failed: Failed,
-    stage: &watch::Sender<Stage>,
+    failed: JobCommandFailure,
+    stage: &watch::Sender<WorkerShutdownStage>,
 ) -> Box<dyn Error + Send + Sync> {
     if failed.is_own_end && is_output_closed().await {
-        advance(stage, Stage::Finishing);
+        advance(stage, WorkerShutdownStage::Finishing);
         note(format!(
             "standard output is closed, so the worker stops; {} goes back without losing an attempt",
             job.id
@@ -184,7 +184,7 @@ async fn error_of(
 /// signal.
 #[allow(clippy::disallowed_methods, reason = "prints one line")]
 fn stop_at_signals(
-    stage: &watch::Sender<Stage>,
+    stage: &watch::Sender<WorkerShutdownStage>,
 ) -> Result<impl Future<Output = StopSignal>, Failure> {
     let listen =
         |kind| signal(kind).map_err(|error| Failure::io("cannot listen for signals", &error));
@@ -198,10 +198,10 @@ fn stop_at_signals(
     };
     Ok(async move {
         let first = next().await;
-        advance(stage, Stage::Finishing);
+        advance(stage, WorkerShutdownStage::Finishing);
         tokio::spawn(note(format!("{first}: running commands finish; a second signal kills them")));
         let second = next().await;
-        advance(stage, Stage::Killing);
+        advance(stage, WorkerShutdownStage::Killing);
         second
     })
 }
@@ -211,7 +211,7 @@ async fn note(text: String) {
 }
 
 /// Checks that the program can be found and executed, so that a wrong name is reported even while the queue is empty.
-fn find(name: &OsStr) -> io::Result<()> {
+fn check_executable(name: &OsStr) -> io::Result<()> {
     let usable = |path: &Path| -> io::Result<()> {
         if path.is_dir() {
             return Err(ErrorKind::IsADirectory.into());

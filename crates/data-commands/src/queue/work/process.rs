@@ -1,7 +1,7 @@
 //! One run of the command for one message: its environment, input, time limit and outcome.
 
 use super::children::Child;
-use super::guard::{Guard, ProcessGroup};
+use super::guard::{GuardProcess, ProcessGroup};
 use bytes::Bytes;
 use duramen_client::Job;
 use rustix::process::Signal;
@@ -39,15 +39,15 @@ const LATE_PIECES_MAX: usize = 17;
 const OUTPUT_CHECK_MAX: Duration = Duration::from_millis(100);
 
 /// The program that is run for each message.
-pub struct Program {
+pub struct JobProgram {
     pub name: OsString,
     pub arguments: Vec<OsString>,
     pub time_limit: Option<Duration>,
-    pub guard: Guard,
+    pub guard: GuardProcess,
 }
 
 /// A command that was started.
-pub struct Running {
+pub struct RunningJobCommand {
     child: Child,
     group: ProcessGroup,
     payload: Bytes,
@@ -55,17 +55,17 @@ pub struct Running {
     metadata_file: Option<TempPath>,
 }
 
-impl Program {
+impl JobProgram {
     /// Starts the command for a message. The message's content must never make this fail, or one message could stop all
     /// workers.
-    pub fn start(&self, job: &Job) -> io::Result<Running> {
+    pub fn start(&self, job: &Job) -> io::Result<RunningJobCommand> {
         let mut command = Command::new(&self.name);
         command.args(&self.arguments).stdin(Stdio::piped()).stderr(Stdio::piped());
         command.env("DURAMEN_MESSAGE_ID", &job.id);
         command.env("DURAMEN_MESSAGE_ATTEMPT", job.attempt.to_string());
         let metadata_file = match as_variable(&job.metadata) {
             Some(_) => None,
-            None => Some(saved(&job.metadata)?),
+            None => Some(write_metadata_file(&job.metadata)?),
         };
         for (name, value) in [
             ("DURAMEN_MESSAGE_METADATA", as_variable(&job.metadata)),
@@ -79,7 +79,7 @@ impl Program {
         }
         let (child, group) = self.guard.spawn(&mut command)?;
         let (payload, time_limit) = (job.payload.clone(), self.time_limit);
-        Ok(Running { child, group, payload, time_limit, metadata_file })
+        Ok(RunningJobCommand { child, group, payload, time_limit, metadata_file })
     }
 }
 
@@ -87,7 +87,7 @@ fn as_variable(bytes: &[u8]) -> Option<&OsStr> {
     (bytes.len() <= VARIABLE_BYTES_MAX && !bytes.contains(&0)).then(|| OsStr::from_bytes(bytes))
 }
 
-fn saved(metadata: &[u8]) -> io::Result<TempPath> {
+fn write_metadata_file(metadata: &[u8]) -> io::Result<TempPath> {
     let save = || {
         let mut file = NamedTempFile::with_prefix("duramen-metadata-")?;
         file.write_all(metadata).map(|()| file.into_temp_path())
@@ -96,7 +96,7 @@ fn saved(metadata: &[u8]) -> io::Result<TempPath> {
 }
 
 /// The failure of a command.
-pub struct Failed {
+pub struct JobCommandFailure {
     /// A description of how the command exited.
     pub status: String,
     /// Whether the command exited by itself, rather than being stopped by the worker.
@@ -105,7 +105,7 @@ pub struct Failed {
     tail: Vec<u8>,
 }
 
-impl Failed {
+impl JobCommandFailure {
     /// Returns the error text that is stored with the message.
     pub fn text(&self) -> String {
         let tail = String::from_utf8_lossy(&self.tail);
@@ -118,12 +118,12 @@ impl Failed {
 }
 
 /// The reason why the worker stopped a command.
-struct Stopped(String);
+struct JobStopReason(String);
 
-impl Running {
+impl RunningJobCommand {
     /// Waits for the command to exit, and kills any processes that it left running. If `kill` resolves first, the
     /// command is killed.
-    pub async fn finish(self, kill: impl Future<Output = ()>) -> Result<(), Failed> {
+    pub async fn finish(self, kill: impl Future<Output = ()>) -> Result<(), JobCommandFailure> {
         let Self { mut child, group, payload, time_limit, metadata_file: _kept } = self;
         let (stdin, stderr) = (child.stdin.take(), child.stderr.take());
         let has_ended = watch::Sender::new(false);
@@ -131,7 +131,7 @@ impl Running {
             let outcome = tokio::select! {
                 biased;
                 outcome = wait_within(&mut child, &group, time_limit) => outcome,
-                () = kill => Err(Stopped("killed, because the worker was stopped".into())),
+                () = kill => Err(JobStopReason("killed, because the worker was stopped".into())),
                 never = feed(stdin, &payload) => match never {},
             };
             drop(group);
@@ -141,10 +141,10 @@ impl Running {
             has_ended.send_replace(true);
             outcome
         };
-        let (outcome, tail) = tokio::join!(wait, pass_on(stderr, has_ended.subscribe()));
+        let (outcome, tail) = tokio::join!(wait, forward_stderr(stderr, has_ended.subscribe()));
         match outcome {
-            Ok(exit) => verdict(exit).map_err(|status| Failed { status, is_own_end: true, tail }),
-            Err(Stopped(status)) => Err(Failed { status, is_own_end: false, tail }),
+            Ok(exit) => check_exit_status(exit).map_err(|status| JobCommandFailure { status, is_own_end: true, tail }),
+            Err(JobStopReason(status)) => Err(JobCommandFailure { status, is_own_end: false, tail }),
         }
     }
 }
@@ -161,7 +161,7 @@ async fn wait_within(
     child: &mut Child,
     group: &ProcessGroup,
     limit: Option<Duration>,
-) -> Result<Option<ExitStatus>, Stopped> {
+) -> Result<Option<ExitStatus>, JobStopReason> {
     let Some(limit) = limit else { return Ok(child.wait().await) };
     if let Ok(status) = timeout(limit, child.wait()).await {
         return Ok(status);
@@ -169,13 +169,13 @@ async fn wait_within(
     group.signal(Signal::TERM);
     // Wait for the whole group, because a shell exits immediately while the programs that it started are still cleaning
     // up.
-    let ended = async { tokio::join!(child.wait(), group.emptied()) };
+    let ended = async { tokio::join!(child.wait(), group.wait_until_empty()) };
     // Ignore the exit code, because many programs exit with 0 on SIGTERM.
     let _ = timeout(STOP_GRACE, ended).await;
-    Err(Stopped(format!("timed out after {limit:?}")))
+    Err(JobStopReason(format!("timed out after {limit:?}")))
 }
 
-fn verdict(status: Option<ExitStatus>) -> Result<(), String> {
+fn check_exit_status(status: Option<ExitStatus>) -> Result<(), String> {
     let status = status.ok_or("its exit status is not known")?;
     match (status.code(), status.signal()) {
         (Some(0), _) => Ok(()),
@@ -185,7 +185,7 @@ fn verdict(status: Option<ExitStatus>) -> Result<(), String> {
 }
 
 /// Copies the command's standard error to the worker's, and returns its last bytes.
-async fn pass_on(stderr: Option<ChildStderr>, mut has_ended: watch::Receiver<bool>) -> Vec<u8> {
+async fn forward_stderr(stderr: Option<ChildStderr>, mut has_ended: watch::Receiver<bool>) -> Vec<u8> {
     let (mut tail, mut late_pieces) = (Vec::new(), 0);
     let Some(mut stderr) = stderr else { return tail };
     while late_pieces < LATE_PIECES_MAX {
