@@ -1,9 +1,9 @@
 //! Handles one request: serves it from the cache, fetches it from the origin, or passes it through.
 
-use super::Edge;
+use super::EdgeCache;
 use super::forwarded::{X_FORWARDED_FOR, add_forwarding_headers};
-use super::headers::{Conditions, normalise, remove_hop_by_hop};
-use super::stored::{CacheRequest, Reuse};
+use super::headers::{HttpPreconditions, normalise, remove_hop_by_hop};
+use super::stored::{CacheRequest, CacheReuseReason};
 use bytes::Bytes;
 use duramen_frontends::net::browser::uses_foreign_name;
 use duramen_http_client::Body;
@@ -33,7 +33,7 @@ const OF_THE_ORIGIN: [HeaderName; 3] = [RANGE, IF_MATCH, IF_UNMODIFIED_SINCE];
 
 /// The source of a response, as reported in the `X-Cache` header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Source {
+pub enum CacheStatus {
     /// From memory.
     Hit,
     /// From the origin.
@@ -46,9 +46,9 @@ pub enum Source {
     Bypass,
 }
 
-impl Source {
+impl CacheStatus {
     /// Adds the `X-Cache` header to `response`.
-    pub fn mark(self, mut response: Response<Body>) -> Response<Body> {
+    pub fn add_header(self, mut response: Response<Body>) -> Response<Body> {
         let name = match self {
             Self::Hit => "hit",
             Self::Miss => "miss",
@@ -61,9 +61,9 @@ impl Source {
     }
 }
 
-impl Edge {
+impl EdgeCache {
     /// Handles a request from the client at `peer`.
-    pub(super) async fn answer(
+    pub(super) async fn handle_request(
         self: &Arc<Self>,
         request: Request<Incoming>,
         peer: SocketAddr,
@@ -75,13 +75,13 @@ impl Edge {
         let is_local = peer.ip().to_canonical().is_loopback() && !has(&OF_PROXIES, &head.headers);
         if head.uri.path() == LIST_PATH && is_local {
             if uses_foreign_name(&head.headers, |_| false) {
-                return sentence(StatusCode::FORBIDDEN, "use localhost or an IP address");
+                return plain_text_response(StatusCode::FORBIDDEN, "use localhost or an IP address");
             }
             let listing = serde_json::to_vec(&self.listing()).expect("it has text and numbers");
-            return own("application/json", listing.into());
+            return local_response("application/json", listing.into());
         }
         if head.method == Method::CONNECT {
-            return sentence(StatusCode::NOT_IMPLEMENTED, "this server opens no tunnels");
+            return plain_text_response(StatusCode::NOT_IMPLEMENTED, "this server opens no tunnels");
         }
         remove_hop_by_hop(&mut head.headers);
         normalise(&mut head.headers);
@@ -91,12 +91,12 @@ impl Edge {
             && !has(&OF_THE_ORIGIN, &head.headers)
             && body.is_end_stream();
         if !is_for_the_cache {
-            return Source::Bypass.mark(self.pass(&CacheRequest::new(head), body).await);
+            return CacheStatus::Bypass.add_header(self.pass_through(&CacheRequest::new(head), body).await);
         }
-        let conditions = Conditions::take(&mut head.headers);
+        let conditions = HttpPreconditions::take(&mut head.headers);
         let is_head = std::mem::replace(&mut head.method, Method::GET) == Method::HEAD;
         let mut response = self.get(CacheRequest::new(head)).await;
-        let is_known = response.status() == StatusCode::OK && conditions.has(response.headers());
+        let is_known = response.status() == StatusCode::OK && conditions.is_not_modified(response.headers());
         if is_known {
             *response.status_mut() = StatusCode::NOT_MODIFIED;
             response.headers_mut().remove(CONTENT_LENGTH);
@@ -106,34 +106,34 @@ impl Edge {
 
     /// Passes a request through to the origin. A successful request with an unsafe method invalidates the cached
     /// responses for its URL.
-    async fn pass(&self, asked: &CacheRequest, body: Incoming) -> Response<Body> {
+    async fn pass_through(&self, asked: &CacheRequest, body: Incoming) -> Response<Body> {
         let answer_max = if body.is_end_stream() { ANSWER_MAX } else { UPLOAD_MAX };
         let request = Request::from_parts(asked.head.clone(), body.boxed_unsync());
-        let (head, body) = match self.exchange(asked, request, answer_max).await {
+        let (head, body) = match self.send_to_origin(asked, request, answer_max).await {
             Ok(answer) => answer,
-            Err(error) => return self.failed(&error, None),
+            Err(error) => return self.origin_failure_response(&error, None),
         };
         let is_done = head.status.is_success() || head.status.is_redirection();
         if is_done && !asked.head.method.is_safe() {
-            self.forget(&asked.url).await;
+            self.purge(&asked.url).await;
         }
-        passed(head, body.boxed_unsync())
+        origin_response(head, body.boxed_unsync())
     }
 
     #[allow(clippy::disallowed_methods, reason = "one request to the origin")]
     async fn get(self: &Arc<Self>, asked: CacheRequest) -> Response<Body> {
-        let Some(stored) = self.find(&asked).await else { return self.ask_once(&asked).await };
+        let Some(stored) = self.find(&asked).await else { return self.fetch_coalesced(&asked).await };
         let now = self.now();
-        if let Some(fresh) = stored.serve(&asked, Reuse::Fresh, now) {
+        if let Some(fresh) = stored.serve(&asked, CacheReuseReason::Fresh, now) {
             return fresh;
         }
-        let Some(stale) = stored.serve(&asked, Reuse::WhileRevalidating, now) else {
-            return self.ask_once(&asked).await;
+        let Some(stale) = stored.serve(&asked, CacheReuseReason::WhileRevalidating, now) else {
+            return self.fetch_coalesced(&asked).await;
         };
         if !stored.is_refreshing.swap(true, Ordering::Relaxed) {
             let edge = Arc::clone(self);
             tokio::spawn(async move {
-                edge.ask_once(&asked).await;
+                edge.fetch_coalesced(&asked).await;
                 stored.is_refreshing.store(false, Ordering::Relaxed);
             });
         }
@@ -147,7 +147,7 @@ pub fn full(body: Bytes) -> Body {
 }
 
 /// Builds a response with the origin's status and headers.
-pub fn passed(head: response::Parts, body: Body) -> Response<Body> {
+pub fn origin_response(head: response::Parts, body: Body) -> Response<Body> {
     let mut response = Response::new(body);
     *response.status_mut() = head.status;
     *response.headers_mut() = head.headers;
@@ -155,13 +155,13 @@ pub fn passed(head: response::Parts, body: Body) -> Response<Body> {
 }
 
 /// Builds a one-line plain text response from the edge itself.
-pub fn sentence(status: StatusCode, text: &str) -> Response<Body> {
-    let mut response = own("text/plain; charset=utf-8", format!("{text}\n").into());
+pub fn plain_text_response(status: StatusCode, text: &str) -> Response<Body> {
+    let mut response = local_response("text/plain; charset=utf-8", format!("{text}\n").into());
     *response.status_mut() = status;
     response
 }
 
-fn own(kind: &'static str, body: Bytes) -> Response<Body> {
+fn local_response(kind: &'static str, body: Bytes) -> Response<Body> {
     let length = body.len();
     let mut response = Response::new(full(body));
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(kind));

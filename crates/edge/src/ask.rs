@@ -1,10 +1,10 @@
 //! Fetches responses from the origin, coalescing concurrent requests for the same URL into one.
 
-use super::Edge;
-use super::answer::{ANSWER_MAX, Source, full, passed, sentence};
+use super::EdgeCache;
+use super::answer::{ANSWER_MAX, CacheStatus, full, origin_response, plain_text_response};
 use super::forwarded::rewrite_location;
 use super::headers::remove_hop_by_hop;
-use super::stored::{CacheRequest, Reuse, Stored};
+use super::stored::{CacheRequest, CacheReuseReason, CachedResponse};
 use bytes::Bytes;
 use duramen_http_client::{Body, OriginError};
 use duramen_model::with_causes;
@@ -24,18 +24,18 @@ const BODY_BYTES_MAX: u64 = 16 << 20;
 /// The minimum interval between log messages about origin failures.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
-impl Edge {
+impl EdgeCache {
     /// Returns the cached response that matches a request, whether or not it is fresh.
-    pub(super) async fn find(&self, asked: &CacheRequest) -> Option<Arc<Stored>> {
+    pub(super) async fn find(&self, asked: &CacheRequest) -> Option<Arc<CachedResponse>> {
         self.stored.get(&asked.url).await?.find(asked).cloned()
     }
 
     /// Fetches from the origin, or waits for a concurrent fetch of the same URL under the same public name.
-    pub(super) async fn ask_once(&self, asked: &CacheRequest) -> Response<Body> {
+    pub(super) async fn fetch_coalesced(&self, asked: &CacheRequest) -> Response<Body> {
         let key = format!("{} {:x}", asked.url, self.hasher.hash_one(&asked.name));
         let mut own = None;
         let asking = async {
-            let (response, is_stored) = self.ask(asked).await?;
+            let (response, is_stored) = self.fetch_from_origin(asked).await?;
             own = Some(response);
             Ok(is_stored.then_some(()))
         };
@@ -47,23 +47,23 @@ impl Edge {
             }
             return response;
         }
-        if let Some(fresh) = self.reuse(asked, Reuse::Fresh).await {
+        if let Some(fresh) = self.serve_cached(asked, CacheReuseReason::Fresh).await {
             return fresh;
         }
         let error = match asking {
             Err(error) => error,
             // The response to the concurrent request cannot be reused for this one.
-            Ok(_) => match self.ask(asked).await {
+            Ok(_) => match self.fetch_from_origin(asked).await {
                 Ok((response, _)) => return response,
                 Err(error) => Arc::new(error),
             },
         };
-        let stale = self.reuse(asked, Reuse::IfError).await;
-        self.failed(&error, stale)
+        let stale = self.serve_cached(asked, CacheReuseReason::IfError).await;
+        self.origin_failure_response(&error, stale)
     }
 
     /// Sends a request to the origin. All requests go through this function, including those that bypass the cache.
-    pub(super) async fn exchange(
+    pub(super) async fn send_to_origin(
         &self,
         asked: &CacheRequest,
         request: Request<Body>,
@@ -75,13 +75,13 @@ impl Edge {
         let is_refused = matches!(head.status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN);
         if is_refused && matches!(asked.head.method, Method::GET | Method::HEAD) {
             // Like a purge, this also invalidates responses that are still in flight.
-            self.purges_of(&asked.url).fetch_add(1, Ordering::SeqCst);
+            self.purge_counter(&asked.url).fetch_add(1, Ordering::SeqCst);
             self.remove(asked).await;
         }
         Ok((head, body))
     }
 
-    async fn reuse(&self, asked: &CacheRequest, reuse: Reuse) -> Option<Response<Body>> {
+    async fn serve_cached(&self, asked: &CacheRequest, reuse: CacheReuseReason) -> Option<Response<Body>> {
         self.find(asked).await?.serve(asked, reuse, self.now())
     }
 
@@ -89,40 +89,40 @@ impl Edge {
     ///
     /// Unless the origin fails, its response supersedes the cached one, even if it is not cacheable itself. If it is
     /// uncacheable only because of the request, the cached response is kept; otherwise any client could evict it.
-    async fn ask(&self, asked: &CacheRequest) -> Result<(Response<Body>, bool), OriginError> {
-        let (purges, sent) = (self.purges_of(&asked.url).load(Ordering::SeqCst), self.now());
+    async fn fetch_from_origin(&self, asked: &CacheRequest) -> Result<(Response<Body>, bool), OriginError> {
+        let (purges, sent) = (self.purge_counter(&asked.url).load(Ordering::SeqCst), self.now());
         let known = self.find(asked).await;
         let mut request = Request::from_parts(asked.head.clone(), full(Bytes::new()));
         if let Some(known) = &known {
             request.headers_mut().extend(known.conditions());
         }
-        let (mut head, body) = self.exchange(asked, request, ANSWER_MAX).await?;
+        let (mut head, body) = self.send_to_origin(asked, request, ANSWER_MAX).await?;
         let received = self.now();
         if is_failure(head.status) {
-            if known.is_some_and(|known| known.permits(asked, Reuse::IfError, received)) {
+            if known.is_some_and(|known| known.permits(asked, CacheReuseReason::IfError, received)) {
                 return Err(OriginError::Failed(head.status));
             }
-            return Ok((Source::Miss.mark(passed(head, body.boxed_unsync())), false));
+            return Ok((CacheStatus::Miss.add_header(origin_response(head, body.boxed_unsync())), false));
         }
-        if is_about_the_request(head.status) {
-            return Ok((Source::Miss.mark(passed(head, body.boxed_unsync())), false));
+        if is_request_specific_error(head.status) {
+            return Ok((CacheStatus::Miss.add_header(origin_response(head, body.boxed_unsync())), false));
         }
         let confirmed = known.filter(|_| head.status == StatusCode::NOT_MODIFIED);
-        let confirmed = confirmed.map(|known| (known.complete(&mut head), known.hits()));
-        let admitted = Stored::admit(asked, &head, sent, received);
+        let confirmed = confirmed.map(|known| (known.expand_not_modified(&mut head), known.hits()));
+        let admitted = CachedResponse::admit(asked, &head, sent, received);
         let is_outdated = match admitted {
             // A successful response may still break off in its body. That is a failure, so the old response stays for
             // now.
             Some(_) => !head.status.is_success(),
-            None => Stored::admit(&asked.plain(), &head, sent, received).is_none(),
+            None => CachedResponse::admit(&asked.plain(), &head, sent, received).is_none(),
         };
         if is_outdated {
             self.remove(asked).await;
         }
         let (source, body, hits) = match confirmed {
-            Some((body, hits)) => (Source::Revalidated, Ok(body), hits),
-            None if admitted.is_some() => (Source::Miss, self.collect(body).await?, 0),
-            None => (Source::Miss, Err(body.boxed_unsync()), 0),
+            Some((body, hits)) => (CacheStatus::Revalidated, Ok(body), hits),
+            None if admitted.is_some() => (CacheStatus::Miss, self.buffer_body(body).await?, 0),
+            None => (CacheStatus::Miss, Err(body.boxed_unsync()), 0),
         };
         let body = match body {
             Ok(whole) => whole,
@@ -130,33 +130,33 @@ impl Edge {
                 if admitted.is_some() {
                     self.remove(asked).await;
                 }
-                return Ok((source.mark(passed(head, stream)), false));
+                return Ok((source.add_header(origin_response(head, stream)), false));
             }
         };
         let is_admitted = admitted.is_some();
         if let Some(admitted) = admitted {
-            self.replace(asked, Some(admitted.with(body.clone(), hits)), purges).await;
+            self.replace(asked, Some(admitted.with_body(body.clone(), hits)), purges).await;
         }
         head.headers.insert(CONTENT_LENGTH, body.len().into());
-        Ok((source.mark(passed(head, full(body))), is_admitted))
+        Ok((source.add_header(origin_response(head, full(body))), is_admitted))
     }
 
     /// Removes the cached responses that match a request.
     async fn remove(&self, asked: &CacheRequest) {
         if self.find(asked).await.is_some() {
-            self.replace(asked, None, self.purges_of(&asked.url).load(Ordering::SeqCst)).await;
+            self.replace(asked, None, self.purge_counter(&asked.url).load(Ordering::SeqCst)).await;
         }
     }
 
     /// Replaces the cached responses that match a request. `purges` is the URL's purge counter from before `new` was
     /// requested.
-    async fn replace(&self, asked: &CacheRequest, new: Option<Stored>, purges: u64) {
-        let purges_now = || self.purges_of(&asked.url).load(Ordering::SeqCst);
+    async fn replace(&self, asked: &CacheRequest, new: Option<CachedResponse>, purges: u64) {
+        let purges_now = || self.purge_counter(&asked.url).load(Ordering::SeqCst);
         let before = purges_now();
         let variants = self.stored.get(&asked.url).await.unwrap_or_default();
         // Discard the new response if it may predate a purge.
-        let variants = variants.replaced(asked, new.filter(|_| before == purges));
-        let variants = variants.limited(self.url_bytes_max, self.now());
+        let variants = variants.with_replacement(asked, new.filter(|_| before == purges));
+        let variants = variants.evict_to_fit(self.url_bytes_max, self.now());
         let is_empty = variants.all().next().is_none();
         self.stored.insert(&asked.url, Arc::new(variants)).await;
         // The insertion may have brought back what was purged meanwhile.
@@ -167,7 +167,7 @@ impl Edge {
 
     /// Buffers a body for the cache. Returns it as a stream instead if it is too large, or if other bodies have used up
     /// the buffer space.
-    async fn collect(&self, mut body: Incoming) -> Result<Result<Bytes, Body>, OriginError> {
+    async fn buffer_body(&self, mut body: Incoming) -> Result<Result<Bytes, Body>, OriginError> {
         let (mut bytes, mut room) = (Vec::new(), self.room.try_acquire_many(0).ok());
         while room.is_some() && bytes.len() as u64 + body.size_hint().lower() <= BODY_BYTES_MAX {
             let frame = tokio::time::timeout(ANSWER_MAX, body.frame()).await;
@@ -188,7 +188,7 @@ impl Edge {
     }
 
     /// Returns the response to send when the origin fails: `stale` if there is one, otherwise an error message.
-    pub(super) fn failed(
+    pub(super) fn origin_failure_response(
         &self,
         error: &OriginError,
         stale: Option<Response<Body>>,
@@ -205,7 +205,7 @@ impl Edge {
             OriginError::Silent { .. } => StatusCode::GATEWAY_TIMEOUT,
             _ => StatusCode::BAD_GATEWAY,
         };
-        Source::Miss.mark(sentence(status, &format!("{error}; try again later")))
+        CacheStatus::Miss.add_header(plain_text_response(status, &format!("{error}; try again later")))
     }
 }
 
@@ -215,6 +215,6 @@ fn is_failure(status: StatusCode) -> bool {
 }
 
 /// Returns whether the status is an error that any client can cause, and that says nothing about the URL.
-fn is_about_the_request(status: StatusCode) -> bool {
+fn is_request_specific_error(status: StatusCode) -> bool {
     matches!(status.as_u16(), 400 | 429 | 431)
 }

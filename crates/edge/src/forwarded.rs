@@ -69,7 +69,7 @@ impl PublicName {
 /// kept: the edge has no TLS, so they are often set by a proxy in front of it.
 pub fn add_forwarding_headers(asked: &mut Parts, peer: IpAddr) {
     let misspelled: Vec<_> =
-        asked.headers.keys().filter(|name| is_misspelled(name)).cloned().collect();
+        asked.headers.keys().filter(|name| resembles_forwarding_header(name)).cloned().collect();
     for name in misspelled {
         asked.headers.remove(name);
     }
@@ -126,7 +126,7 @@ fn public_location(location: &HeaderValue, asked: &Parts, origin: &Uri) -> Optio
 
 /// Returns whether an origin could mistake this header for a forwarding header. CGI and WSGI do not distinguish `_`
 /// from `-`, and PHP treats `.` the same way.
-fn is_misspelled(name: &HeaderName) -> bool {
+fn resembles_forwarding_header(name: &HeaderName) -> bool {
     const LIKE_A_HYPHEN: [char; 2] = ['_', '.'];
     name.as_str().contains(LIKE_A_HYPHEN) && {
         let read = name.as_str().replace(LIKE_A_HYPHEN, "-");

@@ -88,19 +88,19 @@ fn seconds(text: &str) -> Option<Duration> {
 
 /// The preconditions of a GET. The edge evaluates them itself, because it sends its own preconditions to the origin.
 #[derive(Debug)]
-pub struct Conditions {
+pub struct HttpPreconditions {
     tags: Option<HeaderValue>,
     since: Option<HeaderValue>,
 }
 
-impl Conditions {
+impl HttpPreconditions {
     /// Removes the preconditions from a request's headers and returns them.
     pub fn take(headers: &mut HeaderMap) -> Self {
         Self { tags: headers.remove(IF_NONE_MATCH), since: headers.remove(IF_MODIFIED_SINCE) }
     }
 
     /// Returns whether the client already has the response with these headers.
-    pub fn has(&self, answer: &HeaderMap) -> bool {
+    pub fn is_not_modified(&self, answer: &HeaderMap) -> bool {
         let Some(tags) = &self.tags else {
             return self.since.is_some() && self.since.as_ref() == answer.get(LAST_MODIFIED);
         };
@@ -162,7 +162,7 @@ mod tests {
             (vec![("if-modified-since", "now")], false),
             (vec![], false),
         ] {
-            assert_eq!(Conditions::take(&mut headers(&asked)).has(&answer), has, "{asked:?}");
+            assert_eq!(HttpPreconditions::take(&mut headers(&asked)).is_not_modified(&answer), has, "{asked:?}");
         }
     }
 }

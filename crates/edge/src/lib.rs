@@ -33,7 +33,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use stored::KEPT_MAX;
 use tokio::sync::Semaphore;
-use variants::{CAPACITY_DIVISOR, Variants};
+use variants::{CAPACITY_DIVISOR, ResponseVariants};
 
 pub use answer::LIST_PATH;
 
@@ -50,9 +50,9 @@ const PURGE_COUNTERS: usize = 1024;
 const LISTED_MAX: usize = 10_000;
 
 /// The cache of one origin, shared by all connections.
-pub struct Edge {
+pub struct EdgeCache {
     origin: Origin,
-    stored: Cache<Arc<Variants>>,
+    stored: Cache<Arc<ResponseVariants>>,
     /// The maximum memory for the responses of one URL, in bytes.
     url_bytes_max: u64,
     /// Coalesces origin requests by URL and public name, unless the response is known to be uncacheable. The values are
@@ -68,15 +68,15 @@ pub struct Edge {
     logged: Mutex<LogThrottle>,
 }
 
-impl fmt::Debug for Edge {
+impl fmt::Debug for EdgeCache {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Edge").field("origin", &self.origin).finish_non_exhaustive()
+        f.debug_struct("EdgeCache").field("origin", &self.origin).finish_non_exhaustive()
     }
 }
 
 /// A human-readable summary of a cached response.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct Listed {
+pub struct CacheEntrySummary {
     /// Path and query.
     pub url: String,
     /// The public name under which the response was requested. Older edges do not list it.
@@ -96,12 +96,12 @@ pub struct Listed {
 #[derive(Debug, Serialize, Deserialize)]
 pub struct CacheListing {
     /// The cached responses, sorted by URL.
-    pub entries: Vec<Listed>,
+    pub entries: Vec<CacheEntrySummary>,
     /// The number of responses omitted because the list is full.
     pub left_out: usize,
 }
 
-impl Edge {
+impl EdgeCache {
     /// Creates an empty cache in front of `origin`.
     pub fn new(origin: Origin, capacity_bytes: u64, clock: Arc<dyn Clock>, logger: Logger) -> Self {
         Self {
@@ -120,20 +120,20 @@ impl Edge {
 
     /// Purges the responses for a URL (path and query) under all public names, including any that are in flight from
     /// the origin.
-    pub async fn forget(&self, url: &str) {
-        self.purges_of(url).fetch_add(1, Ordering::SeqCst);
+    pub async fn purge(&self, url: &str) {
+        self.purge_counter(url).fetch_add(1, Ordering::SeqCst);
         self.stored.delete(url).await;
     }
 
     /// Purges all cached responses.
-    pub fn forget_all(&self) {
+    pub fn purge_all(&self) {
         for count in &self.purges {
             count.fetch_add(1, Ordering::SeqCst);
         }
         self.stored.clear();
     }
 
-    fn purges_of(&self, url: &str) -> &AtomicU64 {
+    fn purge_counter(&self, url: &str) -> &AtomicU64 {
         &self.purges[self.hasher.hash_one(url) as usize % PURGE_COUNTERS]
     }
 
@@ -149,7 +149,7 @@ impl Edge {
                     left_out += 1;
                     continue;
                 }
-                entries.push(Listed {
+                entries.push(CacheEntrySummary {
                     url: String::clone(&url),
                     host: stored.name().host(),
                     bytes: stored.body_bytes(),

@@ -1,6 +1,6 @@
 //! Accepts and serves an edge's client connections.
 
-use super::Edge;
+use super::EdgeCache;
 use duramen_frontends::net::drain::Drain;
 use duramen_frontends::net::listener::{Admitted, Listener};
 use http_body_util::BodyExt;
@@ -24,7 +24,7 @@ const HEAD_MAX: Duration = Duration::from_secs(30);
 /// The time that responses in progress get to complete after the drain begins.
 const GRACE: Duration = Duration::from_secs(10);
 
-impl Edge {
+impl EdgeCache {
     /// Serves clients until the drain begins, and then gives responses in progress a grace period to complete.
     ///
     /// # Errors
@@ -49,7 +49,7 @@ impl Edge {
         let service = service_fn(move |request| {
             let (edge, call) = (Arc::clone(&self), slot.call().authorized());
             async move {
-                let response = edge.answer(request, peer).await;
+                let response = edge.handle_request(request, peer).await;
                 // The connection is in use until the body ends.
                 let in_use = move |frame| {
                     let _ = &call;

@@ -1,7 +1,7 @@
 //! The cached responses for one URL. They differ in the public name, or in the request headers that `Vary` names.
 //! Together they form one cache entry, so a purge removes all of them.
 
-use super::stored::{CacheRequest, Stored};
+use super::stored::{CacheRequest, CachedResponse};
 use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -16,16 +16,16 @@ pub const CAPACITY_DIVISOR: u64 = 8;
 
 /// The responses for one URL, newest first.
 #[derive(Debug, Default)]
-pub struct Variants(Vec<Arc<Stored>>);
+pub struct ResponseVariants(Vec<Arc<CachedResponse>>);
 
-impl Variants {
+impl ResponseVariants {
     /// Returns the newest response that matches a request, whether or not it is fresh.
-    pub fn find(&self, asked: &CacheRequest) -> Option<&Arc<Stored>> {
+    pub fn find(&self, asked: &CacheRequest) -> Option<&Arc<CachedResponse>> {
         self.0.iter().find(|stored| stored.matches(asked))
     }
 
     /// Returns a copy in which `new` replaces all responses that match the request.
-    pub fn replaced(&self, asked: &CacheRequest, new: Option<Stored>) -> Self {
+    pub fn with_replacement(&self, asked: &CacheRequest, new: Option<CachedResponse>) -> Self {
         let others = self.0.iter().filter(|old| !old.matches(asked)).cloned();
         let mut of_the_name = 0;
         let all = new.map(Arc::new).into_iter().chain(others).filter(|stored| {
@@ -39,7 +39,7 @@ impl Variants {
     /// Evicts responses until the rest fit `bytes_max` and [`ANSWERS_MAX`], but keeps at least one. Responses with the
     /// fewest hits are evicted first, and among those the oldest. The hits of an expired response do not count, because
     /// it could otherwise keep all new responses out.
-    pub fn limited(self, bytes_max: u64, now: SystemTime) -> Self {
+    pub fn evict_to_fit(self, bytes_max: u64, now: SystemTime) -> Self {
         let mut ranked: Vec<_> = self.0.into_iter().enumerate().collect();
         ranked.sort_by_cached_key(|(_, stored)| {
             Reverse(if stored.is_reusable(now) { stored.hits() } else { 0 })
@@ -56,12 +56,12 @@ impl Variants {
     }
 
     /// Returns all responses, newest first.
-    pub fn all(&self) -> impl Iterator<Item = &Stored> {
+    pub fn all(&self) -> impl Iterator<Item = &CachedResponse> {
         self.0.iter().map(|stored| &**stored)
     }
 
     /// Returns the memory that the responses occupy, in bytes.
     pub fn len_bytes(&self) -> usize {
-        self.all().map(Stored::len_bytes).sum()
+        self.all().map(CachedResponse::len_bytes).sum()
     }
 }

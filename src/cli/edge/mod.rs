@@ -9,7 +9,7 @@ use duramen_commands::support::path::path;
 use duramen_commands::support::shape::OutputFormatArgs;
 use duramen_commands::support::table::{align, time_ms};
 use duramen_commands::{FailureClass, Failure, block_on};
-use duramen_edge::{CacheListing, Edge, LIST_PATH};
+use duramen_edge::{CacheListing, EdgeCache, LIST_PATH};
 use duramen_frontends::net::drain::Drain;
 use duramen_frontends::net::listener::listen;
 use duramen_http_client::{Origin, OriginError};
@@ -118,7 +118,7 @@ async fn serve_clients(args: EdgeArgs, logger: &Logger) -> Result<(), Failure> {
     let socket = listen(address).map_err(|error| cannot_listen(address, &error))?;
     let address = socket.local_addr().unwrap_or(address);
     let clock = Arc::new(SystemClock::new());
-    let edge = Arc::new(Edge::new(origin, capacity.bytes(), clock, logger.clone()));
+    let edge = Arc::new(EdgeCache::new(origin, capacity.bytes(), clock, logger.clone()));
     // Start following before the first response is cached, so that no purge for it is missed.
     let follower = PurgeFollower::begin(purges, logger.clone()).await;
     tokio::spawn(follower.follow(Arc::clone(&edge)));

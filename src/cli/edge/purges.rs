@@ -10,7 +10,7 @@ use duramen_client::{
 };
 use duramen_commands::support::stdout;
 use duramen_commands::{FailureClass, ClusterAddress, Failure};
-use duramen_edge::Edge;
+use duramen_edge::EdgeCache;
 use duramen_model::{Clock, Offset, Record, SystemClock, TopicName};
 use http::Uri;
 use slog::{Logger, info, warn};
@@ -138,7 +138,7 @@ impl PurgeFollower {
     }
 
     /// Follows the topic forever.
-    pub async fn follow(mut self, edge: Arc<Edge>) {
+    pub async fn follow(mut self, edge: Arc<EdgeCache>) {
         loop {
             let failure = match &mut self.open {
                 Some(open) => match open.next().await {
@@ -154,7 +154,7 @@ impl PurgeFollower {
                     Ok(open) => {
                         if self.next.is_none() {
                             // Purges before this moment may have been missed.
-                            edge.forget_all();
+                            edge.purge_all();
                         }
                         self.on_connected(open);
                         continue;
@@ -172,15 +172,15 @@ impl PurgeFollower {
         }
     }
 
-    async fn apply(&self, batches: Bytes, edge: &Edge) {
+    async fn apply(&self, batches: Bytes, edge: &EdgeCache) {
         for record in records(batches, BatchLimits::default()) {
             let Ok((offset, record)) = record else {
                 warn!(self.logger, "cannot read a purge, so all answers are forgotten");
-                return edge.forget_all();
+                return edge.purge_all();
             };
             let value = record.value.unwrap_or_default();
             match parse_purge_path(&String::from_utf8_lossy(&value)) {
-                Ok(url) => edge.forget(&url).await,
+                Ok(url) => edge.purge(&url).await,
                 Err(expected) => {
                     warn!(self.logger, "a purge names no URL"; "offset" => %offset, "error" => expected);
                 }

@@ -4,7 +4,7 @@
 //! Only [`Stored::admit`] creates a cached response, and only [`Stored::permits`] decides whether it may be served
 //! without contacting the origin.
 
-use super::answer::{Source, full};
+use super::answer::{CacheStatus, full};
 use super::forwarded::PublicName;
 use super::headers::{directive, directive_time, initial_age, normalise, varies_by};
 use bytes::Bytes;
@@ -44,7 +44,7 @@ pub struct CacheRequest {
 
 /// The justification for serving a cached response without contacting the origin.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Reuse {
+pub enum CacheReuseReason {
     /// The response is fresh.
     Fresh,
     /// A new response is being fetched (`stale-while-revalidate` of RFC 5861).
@@ -55,7 +55,7 @@ pub enum Reuse {
 
 /// A cached origin response that may be served to other clients. It never contains a cookie.
 #[derive(Debug)]
-pub struct Stored {
+pub struct CachedResponse {
     name: PublicName,
     /// The request headers that `Vary` names, each with all of its values in the original request.
     selecting: Vec<(HeaderName, Vec<Box<[u8]>>)>,
@@ -91,7 +91,7 @@ impl CacheRequest {
     }
 }
 
-impl Stored {
+impl CachedResponse {
     /// Creates the cache entry for a new or revalidated response, still without its body. Returns `None` if the
     /// response must not be shared with other clients, or if caching it would never save a transfer.
     pub fn admit(
@@ -141,7 +141,7 @@ impl Stored {
     }
 
     /// Sets the body and the hit count.
-    pub fn with(self, body: Bytes, hits: u64) -> Self {
+    pub fn with_body(self, body: Bytes, hits: u64) -> Self {
         Self { body, hits: hits.into(), ..self }
     }
 
@@ -156,10 +156,10 @@ impl Stored {
 
     /// Returns whether this response may be served to the request without contacting the origin. A request can only
     /// restrict what the origin permits, so `max-stale` has no effect.
-    pub fn permits(&self, asked: &CacheRequest, reuse: Reuse, now: SystemTime) -> bool {
+    pub fn permits(&self, asked: &CacheRequest, reuse: CacheReuseReason, now: SystemTime) -> bool {
         let request = &asked.head.headers;
         let client_accepts = match reuse {
-            Reuse::Fresh => {
+            CacheReuseReason::Fresh => {
                 let pragma = request.get(PRAGMA).and_then(|pragma| pragma.to_str().ok());
                 !pragma.is_some_and(|pragma| pragma.contains("no-cache"))
                     && directive(request, "no-cache").is_none()
@@ -168,17 +168,17 @@ impl Stored {
                         <= self.fresh_for(now)
             }
             // A client that reloads a page wants a new response.
-            Reuse::WhileRevalidating => {
+            CacheReuseReason::WhileRevalidating => {
                 !request.contains_key(CACHE_CONTROL) && !request.contains_key(PRAGMA)
             }
-            Reuse::IfError => true,
+            CacheReuseReason::IfError => true,
         };
         self.matches(asked) && self.origin_permits(reuse, now) && client_accepts
     }
 
     /// Returns whether this response could still be served to any client without contacting the origin.
     pub fn is_reusable(&self, now: SystemTime) -> bool {
-        let reuses = [Reuse::Fresh, Reuse::WhileRevalidating, Reuse::IfError];
+        let reuses = [CacheReuseReason::Fresh, CacheReuseReason::WhileRevalidating, CacheReuseReason::IfError];
         reuses.into_iter().any(|reuse| self.origin_permits(reuse, now))
     }
 
@@ -186,7 +186,7 @@ impl Stored {
     pub fn serve(
         &self,
         asked: &CacheRequest,
-        reuse: Reuse,
+        reuse: CacheReuseReason,
         now: SystemTime,
     ) -> Option<Response<Body>> {
         if !self.permits(asked, reuse, now) {
@@ -198,8 +198,8 @@ impl Stored {
         *response.headers_mut() = self.headers.clone();
         response.headers_mut().insert(CONTENT_LENGTH, self.body.len().into());
         response.headers_mut().insert(AGE, self.age(now).as_secs().into());
-        let source = if reuse == Reuse::Fresh { Source::Hit } else { Source::Stale };
-        Some(source.mark(response))
+        let source = if reuse == CacheReuseReason::Fresh { CacheStatus::Hit } else { CacheStatus::Stale };
+        Some(source.add_header(response))
     }
 
     /// Returns the conditional request headers that revalidate this response.
@@ -211,7 +211,7 @@ impl Stored {
 
     /// Expands the origin's 304 reply to [`Stored::conditions`] into a full response for the client, and returns the
     /// cached body.
-    pub fn complete(&self, confirmation: &mut response::Parts) -> Bytes {
+    pub fn expand_not_modified(&self, confirmation: &mut response::Parts) -> Bytes {
         let mut new = std::mem::replace(&mut confirmation.headers, self.headers.clone());
         OF_THE_BODY.iter().for_each(|name| drop(new.remove(name)));
         // The cached body still depends on the original `Vary` headers, even if the 304 names only others.
@@ -259,7 +259,7 @@ impl Stored {
         OVERHEAD_BYTES + self.name.len_bytes() + text_bytes + self.body.len()
     }
 
-    fn origin_permits(&self, reuse: Reuse, now: SystemTime) -> bool {
+    fn origin_permits(&self, reuse: CacheReuseReason, now: SystemTime) -> bool {
         let stale_time = |permission| {
             let forbidding = ["no-cache", "must-revalidate", "proxy-revalidate"];
             let forbids = forbidding.iter().any(|name| directive(&self.headers, name).is_some());
@@ -267,9 +267,9 @@ impl Stored {
             directive_time(&self.headers, permission).filter(|time| is_shared && !time.is_zero())
         };
         let beyond_lifetime = match reuse {
-            Reuse::Fresh => Some(Duration::ZERO),
-            Reuse::WhileRevalidating => stale_time("stale-while-revalidate"),
-            Reuse::IfError => stale_time("stale-if-error"),
+            CacheReuseReason::Fresh => Some(Duration::ZERO),
+            CacheReuseReason::WhileRevalidating => stale_time("stale-while-revalidate"),
+            CacheReuseReason::IfError => stale_time("stale-if-error"),
         };
         let age = self.age(now);
         beyond_lifetime.is_some_and(|time| age < self.lifetime.saturating_add(time))

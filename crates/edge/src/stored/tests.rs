@@ -1,7 +1,7 @@
 //! Tests of when a response may be cached and reused.
 
 use super::*;
-use crate::variants::{ANSWERS_MAX, VARIANTS_MAX, Variants};
+use crate::variants::{ANSWERS_MAX, VARIANTS_MAX, ResponseVariants};
 use http::Request;
 use std::time::UNIX_EPOCH;
 
@@ -32,8 +32,8 @@ fn answer(lines: &[&str]) -> response::Parts {
     answer
 }
 
-fn admit(request: &[&str], lines: &[&str]) -> Option<Stored> {
-    Stored::admit(&asked(request), &answer(lines), at(0), at(0))
+fn admit(request: &[&str], lines: &[&str]) -> Option<CachedResponse> {
+    CachedResponse::admit(&asked(request), &answer(lines), at(0), at(0))
 }
 
 #[test]
@@ -41,15 +41,15 @@ fn an_answer_is_fresh_for_its_time_and_then_given_only_with_permission() {
     let policy = "cache-control: max-age=60, stale-if-error=30";
     let stored = admit(&[], &[policy, "age: 10"]).unwrap();
     let permits = |reuse, now| stored.permits(&asked(&[]), reuse, at(now));
-    assert!(permits(Reuse::Fresh, 49) && !permits(Reuse::Fresh, 50));
-    assert!(permits(Reuse::IfError, 79) && !permits(Reuse::IfError, 80));
-    assert!(!permits(Reuse::WhileRevalidating, 50));
+    assert!(permits(CacheReuseReason::Fresh, 49) && !permits(CacheReuseReason::Fresh, 50));
+    assert!(permits(CacheReuseReason::IfError, 79) && !permits(CacheReuseReason::IfError, 80));
+    assert!(!permits(CacheReuseReason::WhileRevalidating, 50));
     for forbids in ["no-cache", "must-revalidate", "proxy-revalidate"] {
         let strict = admit(&[], &[policy, "etag: 1", &format!("cache-control: {forbids}")]);
-        assert!(!strict.unwrap().permits(&asked(&[]), Reuse::IfError, at(0)), "{forbids}");
+        assert!(!strict.unwrap().permits(&asked(&[]), CacheReuseReason::IfError, at(0)), "{forbids}");
     }
     let lasting = admit(&[], &["cache-control: max-age=18446744073709551615, stale-if-error=1"]);
-    assert!(!lasting.unwrap().permits(&asked(&[]), Reuse::IfError, at(0) + KEPT_MAX));
+    assert!(!lasting.unwrap().permits(&asked(&[]), CacheReuseReason::IfError, at(0) + KEPT_MAX));
 }
 
 #[test]
@@ -59,7 +59,7 @@ fn what_may_be_personal_is_never_given_stale() {
         assert!(admit(&[visitor], &[policy]).is_none());
         let personal = admit(&[visitor], &[policy, "etag: 1"]).unwrap();
         let public = admit(&[visitor], &[policy, "cache-control: public"]).unwrap();
-        for reuse in [Reuse::IfError, Reuse::WhileRevalidating] {
+        for reuse in [CacheReuseReason::IfError, CacheReuseReason::WhileRevalidating] {
             assert!(!personal.permits(&asked(&[]), reuse, at(1)), "{visitor} {reuse:?}");
             assert!(public.permits(&asked(&[]), reuse, at(1)), "{visitor} {reuse:?}");
         }
@@ -78,7 +78,7 @@ fn a_request_can_only_restrict_what_the_origin_permits() {
         ("cache-control: min-fresh=10", 50, true),
         ("cache-control: min-fresh=10", 51, false),
     ] {
-        assert_eq!(stored.permits(&asked(&[line]), Reuse::Fresh, at(now)), is_given, "{line}");
+        assert_eq!(stored.permits(&asked(&[line]), CacheReuseReason::Fresh, at(now)), is_given, "{line}");
     }
 }
 
@@ -128,24 +128,24 @@ fn what_is_private_or_could_never_be_given_again_is_not_kept() {
 fn a_confirmation_changes_headers_but_not_the_body() {
     let kept = ["etag: 1", "link: 1", "link: 2", "content-encoding: gzip"];
     let changed = ["age: 9", "date: Fri, 15 Jan 2027 07:00:00 GMT", "vary: cookie"];
-    let old = admit(&[], &[&kept[..], &changed[..]].concat()).unwrap().with("body".into(), 0);
+    let old = admit(&[], &[&kept[..], &changed[..]].concat()).unwrap().with_body("body".into(), 0);
     let mut new = answer(&["cache-control: max-age=60", "content-encoding: br", "vary: accept"]);
-    assert_eq!(old.complete(&mut new), "body");
+    assert_eq!(old.expand_not_modified(&mut new), "body");
     let added = ["cache-control: max-age=60", "vary: accept", "vary: cookie"];
     assert_eq!(new.headers, headers(&[&kept[..], &added[..]].concat()));
-    let new = Stored::admit(&asked(&[]), &new, at(100), at(100)).unwrap();
+    let new = CachedResponse::admit(&asked(&[]), &new, at(100), at(100)).unwrap();
     assert_eq!((new.age(at(101)).as_secs(), new.fresh_for(at(101)).as_secs()), (1, 59));
 }
 
 #[test]
 fn each_variant_has_one_answer_and_their_number_is_limited() {
-    let add = |variants: &mut Variants, request: &[&str]| {
+    let add = |variants: &mut ResponseVariants, request: &[&str]| {
         let new = admit(request, &["cache-control: max-age=60", "vary: accept-language, cookie"]);
-        *variants = variants.replaced(&asked(request), new).limited(u64::MAX, at(0));
+        *variants = variants.with_replacement(&asked(request), new).evict_to_fit(u64::MAX, at(0));
         assert!(variants.find(&asked(request)).is_some());
         variants.all().count()
     };
-    let mut variants = Variants::default();
+    let mut variants = ResponseVariants::default();
     assert_eq!(add(&mut variants, &["cookie: a", "cookie: b"]), 1);
     assert_eq!(add(&mut variants, &["cookie: a", "cookie: c"]), 2);
     assert_eq!(add(&mut variants, &["cookie: a", "cookie: b"]), 2);
@@ -162,14 +162,14 @@ fn each_variant_has_one_answer_and_their_number_is_limited() {
 
 #[test]
 fn the_bytes_of_a_url_are_limited_and_answers_with_hits_stay() {
-    let add = |variants: Variants, host: &str, hits, bytes_max, now| {
+    let add = |variants: ResponseVariants, host: &str, hits, bytes_max, now| {
         let request = asked(&[&format!("x-forwarded-host: {host}")]);
-        let new = Stored::admit(&request, &answer(&["cache-control: max-age=60"]), now, now);
-        let new = new.map(|new| new.with(vec![0; 100_000].into(), hits));
-        variants.replaced(&request, new).limited(bytes_max, now)
+        let new = CachedResponse::admit(&request, &answer(&["cache-control: max-age=60"]), now, now);
+        let new = new.map(|new| new.with_body(vec![0; 100_000].into(), hits));
+        variants.with_replacement(&request, new).evict_to_fit(bytes_max, now)
     };
-    let hosts = |all: &Variants| all.all().map(|one| one.name().host()).collect::<Vec<_>>();
-    let mut variants = Variants::default();
+    let hosts = |all: &ResponseVariants| all.all().map(|one| one.name().host()).collect::<Vec<_>>();
+    let mut variants = ResponseVariants::default();
     for (host, hits) in [("liked", 5), ("a", 0), ("b", 0), ("c", 0)] {
         variants = add(variants, host, hits, 350_000, at(0));
     }
