@@ -23,7 +23,7 @@ use crate::security::certificates::Certificates;
 use crate::transactions::metrics::TransactionMetrics;
 use duramen_api::observe::{Explainer, LogLevelControl, ShardsReport, Usage};
 use duramen_api::partition::PartitionState;
-use duramen_frontends::cluster::progress;
+use duramen_frontends::cluster::describe_handover;
 use duramen_frontends::kafka::{KAFKA_ADVERTISED_LABEL, KAFKA_LABEL, listener_label};
 use duramen_frontends::net::quota::{QuotaClient, Quotas, SlowedClient};
 use duramen_metadata::cluster::{Catalogue, INTERNAL, NodeState};
@@ -144,7 +144,7 @@ impl NodeExplainer {
             is_behind: !(view.control.is_current() && catalogue.is_founded()),
             is_removed: state == Some(NodeState::Removed),
             is_disk_stalled: view.leadership.conditions().is_own_disk_stalled(),
-            leaving: leaves.map(|me| progress(&catalogue, me)),
+            leaving: leaves.map(|me| describe_handover(&catalogue, me)),
             policy: view.gate.rejects_all(),
             waits_for_policy: view.gate.waits_for().is_some(),
             hidden_kafka: kafka,

@@ -150,9 +150,9 @@ impl NodeMetrics {
             snapshot.number(&of::HANDSHAKES_OPEN, &labels, counters.handshakes_open() as f64);
         }
         let protocols = self.instruments.metrics.protocols();
-        self.limits.request_budget.read(snapshot, &protocols);
+        self.limits.request_budget.collect_metrics(snapshot, &protocols);
         self.limits.quotas.read(snapshot, &protocols);
-        self.limits.calls.read(snapshot);
+        self.limits.calls.collect_metrics(snapshot);
         self.authenticator.read(snapshot, &protocols);
         let certificates = self.certificates.as_ref();
         let failures = certificates.map_or(0, |certificates| certificates.failures.get());

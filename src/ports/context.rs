@@ -12,7 +12,7 @@ use duramen_api::readiness::NodeInfo;
 use duramen_api::topics::Topics;
 use duramen_frontends::backend::Backend;
 use duramen_frontends::dns::DnsFaults;
-use duramen_frontends::grpc::{GroupParts, PeerService};
+use duramen_frontends::grpc::{GroupsServiceDeps, PeerService};
 use duramen_frontends::kafka::KafkaFaults;
 use duramen_frontends::net::authenticator::Authenticator;
 use duramen_frontends::net::listener::ConnectionCounters;
@@ -30,7 +30,7 @@ pub struct FrontendContext {
     pub(crate) root: Supervisor,
     pub(crate) logger: Logger,
     pub(crate) topics: NodeTopics,
-    pub(crate) groups: GroupParts,
+    pub(crate) groups: GroupsServiceDeps,
     pub(crate) queue: Option<Arc<dyn QueueApi>>,
     pub(crate) peer: PeerService,
     pub(crate) admin: AdminService,

@@ -3,7 +3,7 @@
 use super::{FrontendContext, NodeBackend, NodeError, Port, Socket};
 use crate::tree::task;
 use arc_swap::ArcSwap;
-use duramen_frontends::dns::{DnsFrontend, DnsLimits, PROTOCOL, Records};
+use duramen_frontends::dns::{DnsFrontend, DnsLimits, PROTOCOL, DnsRecordFile};
 use duramen_frontends::net::listener;
 use duramen_guards::tls::FileStamp;
 use duramen_ops::settings::{DnsSettings, Settings};
@@ -55,7 +55,7 @@ fn open(settings: &Settings) -> Result<Option<Socket>, NodeError> {
 fn frontend(
     context: &FrontendContext,
     backend: NodeBackend,
-    records: Arc<ArcSwap<Records>>,
+    records: Arc<ArcSwap<DnsRecordFile>>,
 ) -> DnsFrontend {
     let Settings { dns, shutdown, .. } = &*context.settings;
     let limits = DnsLimits { queries_per_second: dns.queries_per_second, grace: shutdown.grace };
@@ -75,15 +75,15 @@ fn frontend(
 ///
 /// # Errors
 /// The file cannot be read, or has a line that cannot be used.
-pub fn records(settings: &DnsSettings) -> Result<Records, NodeError> {
-    let Some(file) = &settings.records else { return Ok(Records::default()) };
+pub fn records(settings: &DnsSettings) -> Result<DnsRecordFile, NodeError> {
+    let Some(file) = &settings.records else { return Ok(DnsRecordFile::default()) };
     read(file).map_err(|cause| NodeError::DnsRecords { file: file.clone(), cause })
 }
 
 async fn watch(
     path: PathBuf,
     mut seen: Option<FileStamp>,
-    records: Arc<ArcSwap<Records>>,
+    records: Arc<ArcSwap<DnsRecordFile>>,
     logger: Logger,
 ) {
     loop {
@@ -107,7 +107,7 @@ async fn watch(
     }
 }
 
-fn log_warnings(records: &Records, path: &Path, logger: &Logger) {
+fn log_warnings(records: &DnsRecordFile, path: &Path, logger: &Logger) {
     let all = records.warnings();
     for warning in all.iter().take(WARNINGS_MAX) {
         warn!(logger, "a line of the record file is probably a mistake"; "file" => %path.display(),
@@ -116,10 +116,10 @@ fn log_warnings(records: &Records, path: &Path, logger: &Logger) {
 }
 
 #[allow(clippy::disallowed_methods, reason = "the edge where the record file is read")]
-fn read(path: &Path) -> Result<Records, String> {
+fn read(path: &Path) -> Result<DnsRecordFile, String> {
     let text =
         fs::read(path).and_then(duramen_model::text_of).map_err(|error| error.to_string())?;
-    Records::parse(&text).map_err(|error| error.to_string())
+    DnsRecordFile::parse(&text).map_err(|error| error.to_string())
 }
 
 /// Binds a TCP and a UDP socket to the same port.

@@ -2,7 +2,7 @@
 
 use super::{FrontendContext, NodeBackend, NodeError, Port, Socket, port_limits};
 use duramen_admin::grpc::GrpcServices;
-use duramen_frontends::grpc::{ClusterParts, GrpcFrontend, PROTOCOL, RpcLimits};
+use duramen_frontends::grpc::{GrpcClusterDeps, GrpcFrontend, PROTOCOL, RpcLimits};
 use duramen_ops::settings::Settings;
 use std::sync::Arc;
 
@@ -26,7 +26,7 @@ pub(super) fn frontend(context: &FrontendContext, backend: NodeBackend) -> GrpcF
         request_budget: context.limits.request_budget.clone(),
         ..port_limits::rpc(&context.settings)
     };
-    let cluster = ClusterParts {
+    let cluster = GrpcClusterDeps {
         view: context.admin.view.clone(),
         health: Arc::clone(&context.admin.health),
     };

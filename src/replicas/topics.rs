@@ -14,7 +14,7 @@ use duramen_api::presence::Seen;
 use duramen_api::topics::{
     ClusterView, Elsewhere, Found, NodeAt, PartitionView, TopicError, TopicView, TopicsApi,
 };
-use duramen_frontends::peers::OtherNode;
+use duramen_frontends::peers::RemoteNodeClient;
 use duramen_frontends::peers::links::NodeLinks;
 use duramen_metadata::cluster::{Catalogue, NodeState, Topic};
 use duramen_model::{Durability, GroupId, NodeId, Offset, ReplicaId, Term, TopicName};
@@ -36,9 +36,9 @@ impl NodeTopics {
     }
 
     /// Returns a client for calls to another node.
-    pub(crate) fn other<'l>(&self, node: NodeId, links: &'l NodeLinks) -> OtherNode<'l> {
+    pub(crate) fn other<'l>(&self, node: NodeId, links: &'l NodeLinks) -> RemoteNodeClient<'l> {
         let cluster_id = self.control().catalogue().cluster_id.clone();
-        OtherNode { links, address: self.address_of(node), cluster_id }
+        RemoteNodeClient { links, address: self.address_of(node), cluster_id }
     }
 
     /// The group of a partition: from the catalogue or, if that does not list it, from the replica here.

@@ -5,7 +5,7 @@
 use crate::tree::task;
 use duramen_api::control::ControlApi;
 use duramen_api::topics::TopicError;
-use duramen_frontends::route::{NotTaken, Route, ToAppend};
+use duramen_frontends::route::{RouteAppendError, PartitionRouter, AppendPayload};
 use duramen_guards::RetryPolicy;
 use duramen_metadata::access::{AUDIT_TOPIC, AuditNote, AuditSink, Gate};
 use duramen_metadata::cluster::{Command, TopicSettings};
@@ -31,7 +31,7 @@ const LOG_AFTER_FAILURES: u32 = 5;
 #[derive(Debug, Clone)]
 pub(crate) struct AuditCopy {
     pub audit: AuditLog,
-    pub route: Route,
+    pub route: PartitionRouter,
     pub control: Arc<dyn ControlApi>,
     pub gate: Gate,
     pub clock: Arc<dyn Clock>,
@@ -102,10 +102,10 @@ impl AuditCopy {
             key: Some(Payload::from(me.label().into_bytes())),
             ..Record::of_value(line.into_bytes(), now)
         };
-        let records = ToAppend::Records(lines.into_iter().map(record).collect());
+        let records = AppendPayload::Records(lines.into_iter().map(record).collect());
         match self.route.append(AUDIT_TOPIC, 0, records, Some(""), None) {
             Ok(pending) => pending.await.map_err(|error| error.to_string())?,
-            Err(NotTaken::Topic(TopicError::UnknownTopic { .. })) => {
+            Err(RouteAppendError::Topic(TopicError::UnknownTopic { .. })) => {
                 self.make_topic().await?;
                 return Err("its topic is new".into());
             }

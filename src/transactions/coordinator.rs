@@ -13,7 +13,7 @@ use duramen_api::transactions::{
     TransactionFuture, TransactionDescription, EnlistParticipants, TransactionFilter, TransactionGrant, WriteMarkersFuture, Participant, TransactionCaller, CoordinatorScope,
     TransactionError, TransactionRequest, TransactionsApi,
 };
-use duramen_frontends::peers::OtherNode;
+use duramen_frontends::peers::RemoteNodeClient;
 use duramen_frontends::peers::links::NodeLinks;
 use duramen_model::{Chance, Clock, GroupId, NodeId, TRANSACTIONS_SINCE, TopicId, TopicName};
 use duramen_services::host::{NotServed, ServiceHandle};
@@ -129,7 +129,7 @@ impl NodeTransactions {
         self.0.topics.groups.view.leader(GroupId::partition_of(topic, partition)).0
     }
 
-    pub(super) fn other(&self, node: NodeId) -> OtherNode<'_> {
+    pub(super) fn other(&self, node: NodeId) -> RemoteNodeClient<'_> {
         self.0.topics.other(node, &self.0.links)
     }
 

@@ -69,7 +69,7 @@ impl NodeTransactions {
             let errors = match leader {
                 None => vec![Some("no leader is known".into()); some.len()],
                 Some(node) if self.is_me(node) => self.mark_all_here(marker, &some).await,
-                Some(node) => self.other(node).mark(marker, &some).await,
+                Some(node) => self.other(node).send_marker(marker, &some).await,
             };
             some.into_iter().zip(errors).filter_map(|(one, error)| Some((one, error?)))
         });

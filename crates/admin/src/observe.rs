@@ -7,7 +7,7 @@ use duramen_api::observe::{
 use duramen_api::plugins::PluginStatus;
 use duramen_api::readiness::NodeInfo;
 use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_frontends::dns::{DELAY_MAX, DnsFaults, Fault, FaultKind};
+use duramen_frontends::dns::{DELAY_MAX, DnsFaults, DnsFaultRule, DnsFaultKind};
 use duramen_model::Clock;
 use duramen_observe::TappedMessage;
 use duramen_observe::alerts::kinds::{Kind, Severity};
@@ -189,12 +189,12 @@ pub fn log_levels(levels: LogLevels) -> pb::LogLevels {
 
 /// Converts the faults that are injected into DNS responses.
 pub fn dns_faults(faults: &DnsFaults) -> pb::DnsFaults {
-    let shown = |Fault { name, kind, share }: &Fault| {
+    let shown = |DnsFaultRule { name, kind, share }: &DnsFaultRule| {
         let (fault, delay_ms) = match kind {
-            FaultKind::Delay(time) => ("delay", millis(*time)),
-            FaultKind::Drop => ("drop", 0),
-            FaultKind::Truncate => ("truncate", 0),
-            FaultKind::Fail => ("fail", 0),
+            DnsFaultKind::Delay(time) => ("delay", millis(*time)),
+            DnsFaultKind::Drop => ("drop", 0),
+            DnsFaultKind::Truncate => ("truncate", 0),
+            DnsFaultKind::Fail => ("fail", 0),
         };
         pb::DnsFault { name: name.to_string(), fault: fault.into(), delay_ms, share: *share }
     };
@@ -202,7 +202,7 @@ pub fn dns_faults(faults: &DnsFaults) -> pb::DnsFaults {
 }
 
 /// Validates a DNS fault from a client. The error describes what is invalid.
-pub fn dns_fault(asked: &pb::DnsFault) -> Result<Fault, String> {
+pub fn dns_fault(asked: &pb::DnsFault) -> Result<DnsFaultRule, String> {
     let mut name = Name::from_str_relaxed(&asked.name)
         .map_err(|error| format!("{:?} is no DNS name: {error}", asked.name))?;
     name.set_fqdn(true);
@@ -213,16 +213,16 @@ pub fn dns_fault(asked: &pb::DnsFault) -> Result<Fault, String> {
                 "a delay of {delay:?} is too long; at most {DELAY_MAX:?} are accepted"
             ));
         }
-        "delay" => FaultKind::Delay(delay),
-        "drop" => FaultKind::Drop,
-        "truncate" => FaultKind::Truncate,
-        "fail" => FaultKind::Fail,
+        "delay" => DnsFaultKind::Delay(delay),
+        "drop" => DnsFaultKind::Drop,
+        "truncate" => DnsFaultKind::Truncate,
+        "fail" => DnsFaultKind::Fail,
         other => return Err(format!("{other:?} is none of delay, drop, truncate and fail")),
     };
     if !(asked.share > 0.0 && asked.share <= 1.0) {
         return Err(format!("the share is {}; it must be more than 0 and at most 1", asked.share));
     }
-    Ok(Fault { name, kind, share: asked.share })
+    Ok(DnsFaultRule { name, kind, share: asked.share })
 }
 
 fn millis(time: Duration) -> u64 {

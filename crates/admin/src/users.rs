@@ -2,7 +2,7 @@
 //! permission.
 
 use duramen_api::control::{Answering, ControlApi, ControlError};
-use duramen_frontends::cluster::audited;
+use duramen_frontends::cluster::await_and_audit;
 use duramen_frontends::net::authenticator::AuthContext;
 use duramen_metadata::cluster::{Outcome, QuotaChange, UserChange, Users};
 use std::sync::Arc;
@@ -49,7 +49,7 @@ async fn audit_and_await_change(
     let late = || ControlError::Unknown {
         message: "the deadline passed before the change was made; it may still be".into(),
     };
-    audited(auth, what, answer, time, late).await?;
+    await_and_audit(auth, what, answer, time, late).await?;
     // A timeout is not an error, because the change is already made.
     let _ = timeout(IN_FORCE_MAX, auth.until_users_in_force(control.users().generation)).await;
     Ok(())

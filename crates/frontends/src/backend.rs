@@ -1,9 +1,9 @@
 //! The node's components, as seen by the front ends. Every protocol is served from a `Backend`.
 
 use super::kafka::KafkaFaults;
-use super::keys::Keys;
-use super::queue::QueueRoute;
-use super::route::Route;
+use super::keys::KeyRequestHandler;
+use super::queue::QueueRouter;
+use super::route::PartitionRouter;
 use crate::net::authenticator::Authenticator;
 use crate::net::drain::Drain;
 use crate::net::handshake::Secured;
@@ -59,14 +59,14 @@ pub struct Backend {
 impl Backend {
     /// Creates the route to partitions. If `forward` is set, appends of at most `bytes_max` are forwarded to leaders on
     /// other nodes.
-    pub(super) fn route(&self, forward: bool, bytes_max: usize) -> Route {
+    pub(super) fn route(&self, forward: bool, bytes_max: usize) -> PartitionRouter {
         let forwarder = forward.then(|| Forwarder::new(bytes_max, self.links.clone()));
-        Route { topics: self.topics.clone(), forwarder, quotas: self.quotas.clone() }
+        PartitionRouter { topics: self.topics.clone(), forwarder, quotas: self.quotas.clone() }
     }
 
     /// Creates the handler of requests by key.
-    pub(super) fn keys(&self, route: Route) -> Keys {
-        Keys { route, links: self.links.clone(), clock: Arc::clone(&self.clock) }
+    pub(super) fn keys(&self, route: PartitionRouter) -> KeyRequestHandler {
+        KeyRequestHandler { route, links: self.links.clone(), clock: Arc::clone(&self.clock) }
     }
 
     /// Creates the route to the work queue. If `forward` is set, requests are forwarded to leaders on other nodes.
@@ -76,11 +76,11 @@ impl Backend {
         forward: bool,
         wait_max: Duration,
         drain: &Drain,
-    ) -> QueueRoute {
+    ) -> QueueRouter {
         let links = forward.then(|| self.links.clone());
         let (quotas, drain) = (self.quotas.clone(), drain.clone());
         let (tracer, clock) = (Arc::clone(&self.instruments.tracer), Arc::clone(&self.clock));
-        QueueRoute { queue, links, quotas, wait_max, drain, tracer, clock, merging: Arc::default() }
+        QueueRouter { queue, links, quotas, wait_max, drain, tracer, clock, merging: Arc::default() }
     }
 
     /// Accepts the connections of the port on `socket`, with TLS if it is [`secured`](Self::secured).

@@ -12,7 +12,7 @@ use http::{HeaderMap, HeaderValue};
 use std::sync::Arc;
 
 #[derive(Debug)]
-pub struct Calls {
+pub struct CallRecorder {
     instruments: Instruments,
     metrics: Arc<ProtocolMetrics>,
     frontend: PathId,
@@ -20,14 +20,14 @@ pub struct Calls {
 
 /// The method and trace context under which a request, or each request of a stream, is recorded.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct CallHead {
+pub struct CallLabels {
     /// The index of the method in the protocol's method table.
     pub method: usize,
     /// The trace context that the client sent.
     pub trace: Option<TraceContext>,
 }
 
-impl CallHead {
+impl CallLabels {
     /// Reads the `traceparent` header; an invalid one is ignored.
     pub fn new(method: usize, headers: &HeaderMap) -> Self {
         let text = headers.get("traceparent").and_then(|value| value.to_str().ok());
@@ -42,11 +42,11 @@ pub fn credentials(headers: &HeaderMap) -> Credentials<'_> {
 }
 
 /// Returns the request's `authorization` header if it uses Basic authentication.
-pub fn basic(headers: &HeaderMap) -> Option<HeaderValue> {
+pub fn basic_auth_header(headers: &HeaderMap) -> Option<HeaderValue> {
     headers.get(AUTHORIZATION).filter(|value| is_basic(value.as_bytes())).cloned()
 }
 
-impl Calls {
+impl CallRecorder {
     /// Creates the instrumentation for the front end of `protocol`.
     pub fn new(instruments: Instruments, protocol: &'static Protocol) -> Self {
         let frontend = PathId::of(&format!("node/frontends/{}", protocol.name));
@@ -55,12 +55,12 @@ impl Calls {
     }
 
     /// Begins a request whose future or stream may be dropped before it responds.
-    pub fn open(self: &Arc<Self>, head: CallHead) -> OpenCall {
+    pub fn open(self: &Arc<Self>, head: CallLabels) -> OpenCall {
         OpenCall { begun: self.begin(head), calls: Some(Arc::clone(self)) }
     }
 
     /// Begins a request.
-    pub fn begin(&self, CallHead { method, trace }: CallHead) -> Begun {
+    pub fn begin(&self, CallLabels { method, trace }: CallLabels) -> Begun {
         self.instruments.begin(method, trace)
     }
 
@@ -86,7 +86,7 @@ impl Calls {
 pub struct OpenCall {
     begun: Begun,
     /// `None` once the request has finished.
-    calls: Option<Arc<Calls>>,
+    calls: Option<Arc<CallRecorder>>,
 }
 
 impl OpenCall {
@@ -118,9 +118,9 @@ mod tests {
     #[test]
     fn a_request_counts_once_whether_it_is_answered_or_dropped() {
         static MAIL: Protocol = Protocol { name: "mail", methods: &[("send", "SEND")] };
-        let calls = Arc::new(Calls::new(Instruments::default(), &MAIL));
-        drop(calls.open(CallHead::default()));
-        calls.open(CallHead::default()).finish(Outcome::Ok, String::new);
+        let calls = Arc::new(CallRecorder::new(Instruments::default(), &MAIL));
+        drop(calls.open(CallLabels::default()));
+        calls.open(CallLabels::default()).finish(Outcome::Ok, String::new);
         let count = |outcome| calls.metrics.requests(0, outcome).get();
         assert_eq!(Outcome::ALL.map(count), [1, 0, 0, 0, 1]);
     }

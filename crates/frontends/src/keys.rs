@@ -4,7 +4,7 @@
 use crate::net::authenticator::AuthContext;
 use crate::peers::links::{CallError, NodeLinks, with_topic_id};
 use crate::refusal::Refusal;
-use crate::route::Route;
+use crate::route::PartitionRouter;
 use bytes::Bytes;
 use duramen_api::current_topic::{CurrentTopic, ResolveError, TopicToRead, partition_by_id};
 use duramen_api::keys::{ANSWER_BYTES_MAX, Condition, KeyError, KeyWrite, KeyedTopic, Written};
@@ -29,7 +29,7 @@ use tonic::Code;
 const PARTITIONS_AT_ONCE: usize = 8;
 
 /// The caller of a request, and the request's context.
-pub struct Asker<'a> {
+pub struct KeyRequestContext<'a> {
     pub auth: &'a AuthContext,
     /// How long the request may take.
     pub time: Duration,
@@ -39,43 +39,43 @@ pub struct Asker<'a> {
     pub topic_id: Option<u32>,
 }
 
-impl Asker<'_> {
+impl KeyRequestContext<'_> {
     /// Returns the client whose quota to charge, or `None` if the forwarding node has already charged it.
-    fn counted(&self) -> Option<&AuthContext> {
+    fn client_to_charge(&self) -> Option<&AuthContext> {
         (!self.auth.is_relayed()).then_some(self.auth)
     }
 }
 
 #[derive(Clone)]
-pub struct Keys {
-    pub route: Route,
+pub struct KeyRequestHandler {
+    pub route: PartitionRouter,
     pub links: NodeLinks,
     pub clock: Arc<dyn Clock>,
 }
 
-impl Keys {
+impl KeyRequestHandler {
     /// Returns the state of each key in the request.
     pub async fn get(
         &self,
-        by: &Asker<'_>,
+        by: &KeyRequestContext<'_>,
         asked: pb::GetKeysRequest,
     ) -> Result<Vec<pb::KeyState>, Refusal> {
         by.auth.check(Action::Consume, &asked.topic)?;
         if !(1..=KEYS_MAX).contains(&asked.keys.len()) {
             return Err(Refusal::invalid(format!("a request has 1 to {KEYS_MAX} keys")));
         }
-        self.route.quotas.admit_read(by.counted())?;
+        self.route.quotas.admit_read(by.client_to_charge())?;
         let found = timeout(by.time, self.find(by, &asked)).await;
         let found = found.map_err(|_| Refusal::search_deadline())??;
         // Check again, because the permission may have been revoked during a long search.
         by.auth.check(Action::Consume, &asked.topic)?;
-        self.route.quotas.count_read(by.counted(), || found.iter().map(Message::encoded_len).sum());
+        self.route.quotas.count_read(by.client_to_charge(), || found.iter().map(Message::encoded_len).sum());
         Ok(found)
     }
 
     async fn find(
         &self,
-        by: &Asker<'_>,
+        by: &KeyRequestContext<'_>,
         asked: &pb::GetKeysRequest,
     ) -> Result<Vec<pb::KeyState>, Refusal> {
         let to_read = if asked.stale {
@@ -125,7 +125,7 @@ impl Keys {
     /// other replicas.
     async fn find_in(
         &self,
-        by: &Asker<'_>,
+        by: &KeyRequestContext<'_>,
         asked: &pb::GetKeysRequest,
         to_read: TopicToRead,
         partition: u32,
@@ -180,7 +180,7 @@ impl Keys {
                 Err(error) if error.code() == Some(Code::Unimplemented) => {
                     refusal = too_old(&address)
                 }
-                Err(error @ CallError::Refused { .. }) => return Err(of_other_node(error)),
+                Err(error @ CallError::Refused { .. }) => return Err(remote_rejection(error)),
                 Err(error) => refusal = error.into(),
             }
         }
@@ -189,7 +189,7 @@ impl Keys {
 
     pub async fn put(
         &self,
-        by: &Asker<'_>,
+        by: &KeyRequestContext<'_>,
         asked: pb::PutKeyRequest,
     ) -> Result<pb::PutKeyResponse, Refusal> {
         let name = &asked.topic;
@@ -215,8 +215,8 @@ impl Keys {
         let partition = partition_of_key(key, topic.partitions);
         let condition =
             asked.condition.as_ref().map(|it| condition(it, name, topic, partition)).transpose()?;
-        self.route.quotas.admit_write(by.counted(), || record.len_bytes())?;
-        self.route.admit_flood(name, partition, by.counted(), || record.len_bytes())?;
+        self.route.quotas.admit_write(by.client_to_charge(), || record.len_bytes())?;
+        self.route.admit_flood(name, partition, by.client_to_charge(), || record.len_bytes())?;
         let here = match partition_by_id(&self.route.topics, name, topic.id, partition)? {
             Found::Here(here) if !here.is_follower() => here,
             _ => return self.forward(by, asked, current, partition).await,
@@ -251,7 +251,7 @@ impl Keys {
 
     async fn forward(
         &self,
-        by: &Asker<'_>,
+        by: &KeyRequestContext<'_>,
         asked: pb::PutKeyRequest,
         topic: CurrentTopic,
         partition: u32,
@@ -273,11 +273,11 @@ impl Keys {
                 ProduceError::Unknown { message }.into()
             }
             error if error.code() == Some(Code::Unimplemented) => too_old(address),
-            error => of_other_node(error),
+            error => remote_rejection(error),
         })
     }
 
-    async fn current_topic(&self, by: &Asker<'_>, name: &str) -> Result<CurrentTopic, Refusal> {
+    async fn current_topic(&self, by: &KeyRequestContext<'_>, name: &str) -> Result<CurrentTopic, Refusal> {
         let topics = &self.route.topics;
         Ok(match by.topic_id {
             Some(id) => CurrentTopic::forwarded(topics, name, id).await?,
@@ -334,7 +334,7 @@ fn merge(known: &mut pb::KeyState, mut other: pb::KeyState) {
 
 /// Converts another node's error. That node may not know the topic yet, or any more, so its "not found" must not reach
 /// the client.
-fn of_other_node(error: CallError) -> Refusal {
+fn remote_rejection(error: CallError) -> Refusal {
     match error.code() {
         Some(Code::NotFound) => Refusal::unavailable(error.to_string()),
         _ => error.into(),

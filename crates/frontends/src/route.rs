@@ -22,7 +22,7 @@ const RETRY_AFTER: Duration = Duration::from_millis(100);
 
 /// Routes requests to partitions, either locally or at their leaders.
 #[derive(Debug, Clone)]
-pub struct Route {
+pub struct PartitionRouter {
     /// Finds partitions and their leaders.
     pub topics: Topics,
     /// Forwards appends to leaders on other nodes; `None` if that is turned off.
@@ -33,14 +33,14 @@ pub struct Route {
 
 /// The data that a request appends.
 #[derive(Debug)]
-pub enum ToAppend {
+pub enum AppendPayload {
     /// Individual records.
     Records(Vec<Record>),
     /// Whole record batches in Kafka's layout.
     Batches(Bytes),
 }
 
-impl ToAppend {
+impl AppendPayload {
     fn len_bytes(&self) -> usize {
         match self {
             Self::Records(records) => records.iter().map(Record::len_bytes).sum(),
@@ -51,7 +51,7 @@ impl ToAppend {
 
 /// The error of an append that stored nothing.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum NotTaken {
+pub enum RouteAppendError {
     /// The client is over its quota.
     #[error(transparent)]
     Quota(#[from] OverQuota),
@@ -63,7 +63,7 @@ pub enum NotTaken {
     Produce(#[from] AppendError),
 }
 
-impl From<ProduceError> for NotTaken {
+impl From<ProduceError> for RouteAppendError {
     fn from(error: ProduceError) -> Self {
         Self::Produce(error.into())
     }
@@ -71,7 +71,7 @@ impl From<ProduceError> for NotTaken {
 
 /// The error of a read that cannot be served.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum NotRead {
+pub enum RouteReadError {
     /// The client is over its quota.
     #[error(transparent)]
     Quota(#[from] OverQuota),
@@ -83,7 +83,7 @@ pub enum NotRead {
     Read(#[from] ReadError),
 }
 
-impl Route {
+impl PartitionRouter {
     /// Appends records locally if this node leads the partition. Otherwise forwards them to the leader on behalf of the
     /// client `forward_for`, unless that is `None`. Never waits. The request is charged to the quota of `client`.
     ///
@@ -93,10 +93,10 @@ impl Route {
         &self,
         topic: &str,
         partition: u32,
-        what: ToAppend,
+        what: AppendPayload,
         forward_for: Option<&str>,
         client: Option<&AuthContext>,
-    ) -> Result<PendingAck, NotTaken> {
+    ) -> Result<PendingAck, RouteAppendError> {
         self.quotas.admit_write(client, || what.len_bytes())?;
         self.append_admitted(topic, partition, what, forward_for, client)
     }
@@ -109,16 +109,16 @@ impl Route {
         &self,
         topic: &str,
         partition: u32,
-        what: ToAppend,
+        what: AppendPayload,
         forward_for: Option<&str>,
         client: Option<&AuthContext>,
-    ) -> Result<PendingAck, NotTaken> {
+    ) -> Result<PendingAck, RouteAppendError> {
         self.admit_flood(topic, partition, client, || what.len_bytes())?;
         let leader = match self.topics.partition(topic, partition)? {
             Found::Here(here) if !here.is_follower() => {
                 let request = match what {
-                    ToAppend::Records(records) => AppendRequest::Records(records),
-                    ToAppend::Batches(batches) => AppendRequest::Batches(batches),
+                    AppendPayload::Records(records) => AppendRequest::Records(records),
+                    AppendPayload::Batches(batches) => AppendRequest::Batches(batches),
                 };
                 return Ok(here.propose_append(request)?);
             }
@@ -172,7 +172,7 @@ impl Route {
         topic: &str,
         partition: u32,
         client: &AuthContext,
-    ) -> Result<Partition, NotRead> {
+    ) -> Result<Partition, RouteReadError> {
         self.quotas.admit_read(Some(client))?;
         match self.topics.partition(topic, partition)? {
             Found::Here(here) => Ok(here),
@@ -238,15 +238,15 @@ fn request(
     topic: &str,
     topic_id: u32,
     partition: u32,
-    what: ToAppend,
+    what: AppendPayload,
     auth: &str,
 ) -> pb::ProduceRequest {
     let (records, batch) = match what {
-        ToAppend::Records(records) => {
+        AppendPayload::Records(records) => {
             let records = records.into_iter();
             (records.map(|record| record_to_duramen(Offset(0), record)).collect(), Bytes::new())
         }
-        ToAppend::Batches(batches) => (Vec::new(), batches),
+        AppendPayload::Batches(batches) => (Vec::new(), batches),
     };
     pb::ProduceRequest {
         topic: topic.into(),

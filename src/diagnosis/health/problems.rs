@@ -2,7 +2,7 @@
 
 use super::lag::LAG_MAX;
 use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_frontends::cluster::named;
+use duramen_frontends::cluster::join_names;
 use duramen_model::NodeId;
 
 /// The problems of a running node. Replicas are identified by names such as `orders/0` or `controller`.
@@ -55,7 +55,7 @@ impl NodeHealthProblems {
             (self.behind, "behind", behind.as_str()),
         ] {
             if !replicas.is_empty() {
-                let what = format!("has {what} ({})", named(&replicas));
+                let what = format!("has {what} ({})", join_names(&replicas));
                 problems.push(pb::NodeProblem { replicas, ..problem(cause, &what) });
             }
         }
@@ -64,7 +64,7 @@ impl NodeHealthProblems {
             (self.actors_out_of_service, "actor_out_of_service", "actors"),
         ] {
             if !parts.is_empty() {
-                let what = format!("has {what} out of service ({})", named(&parts));
+                let what = format!("has {what} out of service ({})", join_names(&parts));
                 problems.push(problem(cause, &what));
             }
         }

@@ -70,7 +70,7 @@ impl NodeGroups {
         if topics.control().node() == Some(node) {
             return self.clone().relayed_here(group, request).await;
         }
-        topics.other(node, links).share(group, &request).await
+        topics.other(node, links).send_share_request(group, &request).await
     }
 
     /// Collects the names of the groups that have settings from all coordinators.

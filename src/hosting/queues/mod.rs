@@ -23,7 +23,7 @@ use duramen_api::queue::{
     QueueSweepKind,
 };
 use duramen_api::topics::TopicsApi;
-use duramen_frontends::route::Route;
+use duramen_frontends::route::PartitionRouter;
 use duramen_metadata::cluster::{
     Catalogue, Command, INTERNAL_REPLICATION_MIN, OnBehalf, SHARDS_SINCE, Topic,
 };
@@ -101,7 +101,7 @@ impl NodeQueues {
     /// Returns the task that appends the results of finished messages.
     pub fn results(
         &self,
-        route: Route,
+        route: PartitionRouter,
         metrics: &QueueMetrics,
         clock: Arc<dyn Clock>,
         logger: Logger,

@@ -12,7 +12,7 @@ use duramen_api::append::AppendError;
 use duramen_api::control::ControlApi;
 use duramen_api::partition::{PendingAck, ProduceError, SequenceFault};
 use duramen_api::queue::Xid;
-use duramen_frontends::route::{NotTaken, Route, ToAppend};
+use duramen_frontends::route::{RouteAppendError, PartitionRouter, AppendPayload};
 use duramen_metadata::cluster::Catalogue;
 use duramen_model::{Chance, Clock, Record, TopicName, with_causes};
 use duramen_services::host::ServiceHandle;
@@ -47,7 +47,7 @@ const NOT_UPGRADED: &str = "they need new sequence numbers, and too many wait fo
 #[derive(Clone)]
 pub(crate) struct QueueResults {
     pub hosts: Arc<Hosts<QueueShard>>,
-    pub route: Route,
+    pub route: PartitionRouter,
     pub control: Arc<dyn ControlApi>,
     /// Notified when a message is finished with a result.
     pub wanted: Arc<Notify>,
@@ -75,12 +75,12 @@ enum NotAppended {
     #[error("it is too large for a record")]
     TooLarge,
     #[error(transparent)]
-    NotTaken(#[from] NotTaken),
+    NotTaken(#[from] RouteAppendError),
 }
 
 impl NotAppended {
     fn is_invalid_timestamp(&self) -> bool {
-        matches!(self, Self::NotTaken(NotTaken::Produce(AppendError::InvalidTimestamp { .. })))
+        matches!(self, Self::NotTaken(RouteAppendError::Produce(AppendError::InvalidTimestamp { .. })))
     }
 
     /// Returns the cause to report to the shard, or `None` if the same result may be accepted later.
@@ -89,10 +89,10 @@ impl NotAppended {
         match self {
             Self::Deleted => Some(Cause::Deleted),
             Self::TooLarge => Some(Cause::Rejected),
-            Self::NotTaken(NotTaken::Produce(AppendError::Transaction { .. })) => {
+            Self::NotTaken(RouteAppendError::Produce(AppendError::Transaction { .. })) => {
                 Some(Cause::Rejected)
             }
-            Self::NotTaken(NotTaken::Produce(AppendError::Other(error))) => match error {
+            Self::NotTaken(RouteAppendError::Produce(AppendError::Other(error))) => match error {
                 Denied { .. } | Invalid { .. } | TooLarge { .. } => Some(Cause::Rejected),
                 Sequence { fault: SequenceFault::Fenced, .. } => Some(Cause::Fenced),
                 Sequence { .. } => Some(Cause::OutOfSequence),
@@ -239,7 +239,7 @@ impl Appender {
         for answer in join_all(pending).await {
             match answer.unwrap_or(Err(AppendError::Other(ProduceError::Deadline))) {
                 Ok(_) => stored += 1,
-                Err(error) if stored == 0 => return Err(NotTaken::from(error).into()),
+                Err(error) if stored == 0 => return Err(RouteAppendError::from(error).into()),
                 Err(_) => break,
             }
         }
@@ -259,7 +259,7 @@ impl Appender {
             headers: Vec::new(),
         };
         let batch = batch.push(&record).ok().and_then(|()| batch.finish());
-        let what = ToAppend::Batches(batch.ok_or(NotAppended::TooLarge)?.into_bytes());
+        let what = AppendPayload::Batches(batch.ok_or(NotAppended::TooLarge)?.into_bytes());
         let forward_for = Some(produce.on_behalf_of.as_str());
         Ok(self.results.route.append(topic.as_str(), produce.partition, what, forward_for, None)?)
     }

@@ -18,10 +18,10 @@ use duramen_admin::grpc::AdminService;
 use duramen_api::ends::EndOffsetsApi;
 use duramen_api::readiness::NodeInfo;
 use duramen_api::topics::Topics;
-use duramen_frontends::grpc::{PeerParts, PeerService};
+use duramen_frontends::grpc::{PeerServiceDeps, PeerService};
 use duramen_frontends::net::quota::Quotas;
 use duramen_frontends::peers::forward::Forwarder;
-use duramen_frontends::route::Route;
+use duramen_frontends::route::PartitionRouter;
 use duramen_frontends::storage::compaction::CompactionApi;
 use duramen_frontends::storage::integrity::IntegrityApi;
 use duramen_supervision::{Exhausted, Order, Strategy, SupervisorSpec};
@@ -29,11 +29,11 @@ use std::sync::Arc;
 
 impl Base {
     /// Returns the route through which the node appends its own records to partitions.
-    pub(super) fn route(&self, topics: &NodeTopics) -> Route {
+    pub(super) fn route(&self, topics: &NodeTopics) -> PartitionRouter {
         let request_max = self.settings.rpc.message_bytes_max.len();
         let forwarder = Forwarder::new(request_max, self.links.clone());
         let forwarder = self.settings.rpc.forward.then_some(forwarder);
-        Route { topics: Topics::new(topics.clone()), forwarder, quotas: Quotas::default() }
+        PartitionRouter { topics: Topics::new(topics.clone()), forwarder, quotas: Quotas::default() }
     }
 
     /// Creates the API for partitions' end offsets. The controller uses it too, to find the partitions that are cheap
@@ -68,11 +68,11 @@ impl Base {
         &self,
         cluster: &Cluster,
         compaction: &Arc<dyn CompactionApi>,
-        groups: &duramen_frontends::grpc::GroupParts,
+        groups: &duramen_frontends::grpc::GroupsServiceDeps,
         transactions: &NodeTransactions,
         integrity: &Arc<dyn IntegrityApi>,
     ) -> PeerService {
-        PeerService::new(PeerParts {
+        PeerService::new(PeerServiceDeps {
             me: Arc::clone(&cluster.identity),
             inbox: Arc::clone(&self.partition_context.groups) as _,
             leadership: Arc::clone(&self.partition_context.leadership),

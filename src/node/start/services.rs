@@ -22,7 +22,7 @@ use duramen_api::control::ControlApi;
 use duramen_api::directory::DirectoryApi;
 use duramen_api::ends::EndOffsetsApi;
 use duramen_api::queue::QueueApi;
-use duramen_frontends::grpc::GroupParts;
+use duramen_frontends::grpc::GroupsServiceDeps;
 use duramen_model::with_causes;
 use duramen_ops::settings::Settings;
 use duramen_services::groups::Options;
@@ -111,7 +111,7 @@ impl Base {
         topics: &NodeTopics,
         ends: Arc<dyn EndOffsetsApi>,
         metrics: &NodeMetrics,
-    ) -> GroupParts {
+    ) -> GroupsServiceDeps {
         let (clock, actor_logger) = (Arc::clone(&self.clock), self.named("node/coordinator"));
         let (seed, metrics) = (self.partition_context.seed, Arc::clone(&metrics.groups));
         let session_timeout = self.settings.kafka.group_session_timeout;
@@ -131,14 +131,14 @@ impl Base {
         if topics.read_only.is_none() {
             groups.spawn(&self.root, self.hosts_on(&ActorThread::Control), Arc::clone(&ends));
         }
-        GroupParts { groups: Arc::new(groups), ends, histories: metrics }
+        GroupsServiceDeps { groups: Arc::new(groups), ends, histories: metrics }
     }
 
     /// Creates the transaction coordinators, and starts them unless the node is a mirror.
     pub(super) fn transactions(
         &self,
         topics: &NodeTopics,
-        groups: &GroupParts,
+        groups: &GroupsServiceDeps,
         metrics: &NodeMetrics,
     ) -> NodeTransactions {
         let transactions = NodeTransactions::new(

@@ -1,7 +1,7 @@
 //! Bodies and queries of the HTTP port.
 
 use ::http::Uri;
-use duramen_frontends::http::fuzz::{log_v1, queries, queue, records, shown};
+use duramen_frontends::http::fuzz::{log_v1, queries, queue, records, record_json};
 use duramen_model::{Offset, Timestamp};
 use serde_json::{Value, json};
 
@@ -30,7 +30,7 @@ fn append(bytes: &[u8]) {
         .iter()
         .enumerate()
         .map(|(at, record)| {
-            let mut shown = shown(Offset(at as u64), record.clone());
+            let mut shown = record_json(Offset(at as u64), record.clone());
             let offset = shown.as_object_mut().and_then(|record| record.remove("offset"));
             assert_eq!(offset, Some(json!(at)), "its place");
             shown

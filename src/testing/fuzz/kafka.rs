@@ -16,7 +16,7 @@ use duramen_api::partition::{
 use duramen_api::topics::{
     ClusterView, Found, NodeAt, PartitionView, TopicError, TopicView, Topics, TopicsApi,
 };
-use duramen_frontends::kafka::fuzz::converse;
+use duramen_frontends::kafka::fuzz::serve_stream;
 use duramen_metadata::cluster::{Catalogue, Command, OnBehalf, Outcome};
 use duramen_model::{Durability, NodeId, Offset, Record, ReplicaId, Term, Timestamp};
 use duramen_ops::settings::Settings;
@@ -42,7 +42,7 @@ pub(super) fn run(bytes: &[u8]) {
     let limits = port_limits::kafka(&Settings::default());
     // An error closes the connection, which is what most inputs lead to.
     let _ = RUNTIME.with(|runtime| {
-        runtime.block_on(converse(
+        runtime.block_on(serve_stream(
             Topics::new(Empty),
             duramen_admin::kafka::serve,
             control,

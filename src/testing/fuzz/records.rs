@@ -1,12 +1,12 @@
 //! The record file of the DNS port.
 
-use duramen_frontends::dns::Records;
+use duramen_frontends::dns::DnsRecordFile;
 use duramen_model::lines_of;
 
 /// Checks that a parse error names a line of the file and is safe to show in a terminal.
 pub(super) fn run(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else { return };
-    let Err(error) = Records::parse(text) else { return };
+    let Err(error) = DnsRecordFile::parse(text) else { return };
     assert!((1..=lines_of(text).count()).contains(&error.line), "{error:?}");
     assert!(!error.cause.contains(char::is_control), "{error:?}");
 }

@@ -7,7 +7,7 @@ use duramen::api::partition::PartitionApi;
 use duramen::api::topics::Found;
 use duramen::model::Record;
 use duramen::net::authenticator::Credentials;
-use duramen::net::counted::counted;
+use duramen::net::counted::with_byte_counts;
 use duramen::net::drain::Drain;
 use duramen::net::listener::Admitted;
 use duramen::node::{Node, Surroundings};
@@ -55,7 +55,7 @@ async fn converse(backend: NodeBackend, admitted: Admitted) -> io::Result<()> {
     let auth = authenticator.ask(Credentials::default(), &caller, peer, (&PROTOCOL, "line"));
     let auth = auth.map_err(io::Error::other)?;
     let metrics = instruments.metrics.protocol(&PROTOCOL);
-    let stream = counted(stream, Arc::clone(&metrics), slot.clone());
+    let stream = with_byte_counts(stream, Arc::clone(&metrics), slot.clone());
     let (reading, mut writing) = tokio::io::split(stream);
     let mut lines = BufReader::new(reading).lines();
     while let Some(line) = lines.next_line().await? {

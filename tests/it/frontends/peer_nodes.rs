@@ -16,7 +16,7 @@ use duramen::api::presence::PresenceBoard;
 use duramen::cluster::{
     Catalogue, Command, Node, NodeState, OnBehalf, Outcome, Rejection, RejectionKind,
 };
-use duramen::frontends::grpc::{PeerParts, PeerService, RpcLimits};
+use duramen::frontends::grpc::{PeerServiceDeps, PeerService, RpcLimits};
 use duramen::model::{
     CommitNotice, GroupId, NodeId, Offset, PeerEntry, PeerKind, PeerMessage, PeerPayload,
     RaftIndex, ReplicaId, SystemClock, Term, TopicId,
@@ -205,7 +205,7 @@ impl Receiver {
         let control: Arc<dyn ControlApi> = Arc::new(controller.clone());
         let socket = TcpListener::bind("127.0.0.1:0").unwrap();
         let node = me.node;
-        let peer = PeerService::new(PeerParts {
+        let peer = PeerService::new(PeerServiceDeps {
             me: Arc::new(OnceLock::from(me)),
             inbox: Arc::clone(&arrived) as Arc<dyn PeerMessageInbox>,
             leadership: Arc::clone(&leadership),

@@ -9,7 +9,7 @@ use duramen_api::plugins::{PluginError, PluginRequest};
 use duramen_api::readiness::NodeInfo;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_frontends::dns::DnsFaults;
-use duramen_frontends::grpc::{Answer, Answers, Client, deadline};
+use duramen_frontends::grpc::{GrpcResult, GrpcResponseStream, ConnectedClient, deadline};
 use duramen_frontends::kafka::KafkaFaults;
 use duramen_frontends::net::authenticator::{AuthContext, StreamPass};
 use duramen_frontends::net::drain::Drain;
@@ -49,7 +49,7 @@ pub struct ObserveService {
 }
 
 impl ObserveService {
-    async fn request_plugin(&self, name: String, request: PluginRequest) -> Answer<pb::PluginText> {
+    async fn request_plugin(&self, name: String, request: PluginRequest) -> GrpcResult<pb::PluginText> {
         let answer = self.observer.plugins().ask(name, request).await;
         let text = answer.map_err(|error| match error {
             PluginError::Unknown(_) => Refusal::not_found(error.to_string()),
@@ -81,9 +81,9 @@ pub(super) fn check_text_length(text: String, what: &str) -> Result<String, Refu
 /// Without access control, an unauthenticated client may act on the node only from the node's own machine.
 /// With access control, the policy has already decided. A call without a connection comes from this process.
 pub(super) fn check_local_caller(extensions: &Extensions) -> Result<(), Refusal> {
-    match extensions.get::<Client>() {
+    match extensions.get::<ConnectedClient>() {
         _ if AuthContext::of(extensions).is_judged() => Ok(()),
-        Some(Client { peer, caller, .. })
+        Some(ConnectedClient { peer, caller, .. })
             if caller.proof == Proof::None && !peer.ip().to_canonical().is_loopback() =>
         {
             Err(Refusal::stranger(peer.ip()))
@@ -118,16 +118,16 @@ fn filter(request: pb::TapRequest) -> Result<TapFilter, Refusal> {
 
 #[tonic::async_trait]
 impl pb::observe_server::Observe for ObserveService {
-    async fn tree(&self, request: Request<pb::TreeRequest>) -> Answer<pb::TreeResponse> {
+    async fn tree(&self, request: Request<pb::TreeRequest>) -> GrpcResult<pb::TreeResponse> {
         let wanted = request.into_inner().pattern;
         let pattern = if wanted.is_empty() { None } else { Some(pattern(wanted)?) };
         let report = self.observer.tree(pattern.as_ref()).map_err(Refusal::from)?;
         Ok(Response::new(words::tree(report, &self.observer.shards(), &self.node)))
     }
 
-    type TapStream = Answers<pb::TapResponse>;
+    type TapStream = GrpcResponseStream<pb::TapResponse>;
 
-    async fn tap(&self, request: Request<pb::TapRequest>) -> Answer<Self::TapStream> {
+    async fn tap(&self, request: Request<pb::TapRequest>) -> GrpcResult<Self::TapStream> {
         let mut pass = AuthContext::of(request.extensions()).pass(false);
         // Check the permission after subscribing to policy changes, so that no change is missed.
         pass.check(Deed::Observe, ANYONE).map_err(Refusal::from)?;
@@ -144,13 +144,13 @@ impl pb::observe_server::Observe for ObserveService {
         Ok(Response::new(tapping.into_stream()))
     }
 
-    async fn explain(&self, request: Request<pb::ExplainRequest>) -> Answer<pb::Explanation> {
+    async fn explain(&self, request: Request<pb::ExplainRequest>) -> GrpcResult<pb::Explanation> {
         let subject = words::subject(request.into_inner().subject);
         let explained = self.observer.explain(subject).map_err(Refusal::from)?;
         Ok(Response::new(words::explanation(explained)))
     }
 
-    async fn command(&self, request: Request<pb::CommandRequest>) -> Answer<pb::CommandResponse> {
+    async fn command(&self, request: Request<pb::CommandRequest>) -> GrpcResult<pb::CommandResponse> {
         check_local_caller(request.extensions())?;
         let time = deadline::at_most(self.wait_max, request.metadata());
         let auth = AuthContext::of(request.extensions());
@@ -172,7 +172,7 @@ impl pb::observe_server::Observe for ObserveService {
         Ok(Response::new(words::action_result_to_pb(acted?)))
     }
 
-    async fn get_log_levels(&self, _: Request<pb::GetLogLevelsRequest>) -> Answer<pb::LogLevels> {
+    async fn get_log_levels(&self, _: Request<pb::GetLogLevelsRequest>) -> GrpcResult<pb::LogLevels> {
         let levels = self.observer.log_levels().map_err(Refusal::from)?;
         Ok(Response::new(words::log_levels(levels)))
     }
@@ -180,7 +180,7 @@ impl pb::observe_server::Observe for ObserveService {
     async fn set_log_levels(
         &self,
         request: Request<pb::SetLogLevelsRequest>,
-    ) -> Answer<pb::LogLevels> {
+    ) -> GrpcResult<pb::LogLevels> {
         check_local_caller(request.extensions())?;
         let auth = AuthContext::of(request.extensions());
         let spec = check_text_length(request.into_inner().spec, "specification")?;
@@ -189,11 +189,11 @@ impl pb::observe_server::Observe for ObserveService {
         Ok(Response::new(words::log_levels(levels)))
     }
 
-    async fn alerts(&self, _: Request<pb::AlertsRequest>) -> Answer<pb::AlertsResponse> {
+    async fn alerts(&self, _: Request<pb::AlertsRequest>) -> GrpcResult<pb::AlertsResponse> {
         Ok(Response::new(words::alerts(&*self.observer)))
     }
 
-    async fn usage(&self, _: Request<pb::UsageRequest>) -> Answer<pb::UsageResponse> {
+    async fn usage(&self, _: Request<pb::UsageRequest>) -> GrpcResult<pb::UsageResponse> {
         let usage = self.observer.usage();
         Ok(Response::new(pb::UsageResponse {
             disk_free_bytes: usage.disk.map(|disk| disk.free_bytes),
@@ -206,12 +206,12 @@ impl pb::observe_server::Observe for ObserveService {
     async fn list_plugins(
         &self,
         _: Request<pb::ListPluginsRequest>,
-    ) -> Answer<pb::ListPluginsResponse> {
+    ) -> GrpcResult<pb::ListPluginsResponse> {
         let plugins = self.observer.plugins().list().into_iter().map(words::plugin).collect();
         Ok(Response::new(pb::ListPluginsResponse { plugins }))
     }
 
-    async fn call_plugin(&self, request: Request<pb::CallPluginRequest>) -> Answer<pb::PluginText> {
+    async fn call_plugin(&self, request: Request<pb::CallPluginRequest>) -> GrpcResult<pb::PluginText> {
         check_local_caller(request.extensions())?;
         let auth = AuthContext::of(request.extensions());
         let pb::CallPluginRequest { name, arguments } = request.into_inner();
@@ -220,15 +220,15 @@ impl pb::observe_server::Observe for ObserveService {
         self.request_plugin(name, PluginRequest::Do(arguments)).await
     }
 
-    async fn plugin_docs(&self, request: Request<pb::PluginDocsRequest>) -> Answer<pb::PluginText> {
+    async fn plugin_docs(&self, request: Request<pb::PluginDocsRequest>) -> GrpcResult<pb::PluginText> {
         self.request_plugin(check_text_length(request.into_inner().name, "name")?, PluginRequest::Docs).await
     }
 
-    async fn list_dns_faults(&self, _: Request<pb::ListDnsFaultsRequest>) -> Answer<pb::DnsFaults> {
+    async fn list_dns_faults(&self, _: Request<pb::ListDnsFaultsRequest>) -> GrpcResult<pb::DnsFaults> {
         Ok(Response::new(words::dns_faults(self.dns_faults()?)))
     }
 
-    async fn add_dns_fault(&self, request: Request<pb::DnsFault>) -> Answer<pb::DnsFaults> {
+    async fn add_dns_fault(&self, request: Request<pb::DnsFault>) -> GrpcResult<pb::DnsFaults> {
         check_local_caller(request.extensions())?;
         let auth = AuthContext::of(request.extensions());
         let fault = words::dns_fault(&request.into_inner()).map_err(Refusal::invalid)?;
@@ -241,7 +241,7 @@ impl pb::observe_server::Observe for ObserveService {
     async fn clear_dns_faults(
         &self,
         request: Request<pb::ClearDnsFaultsRequest>,
-    ) -> Answer<pb::DnsFaults> {
+    ) -> GrpcResult<pb::DnsFaults> {
         check_local_caller(request.extensions())?;
         let faults = self.dns_faults()?;
         faults.clear();
@@ -252,11 +252,11 @@ impl pb::observe_server::Observe for ObserveService {
     async fn list_kafka_faults(
         &self,
         _: Request<pb::ListKafkaFaultsRequest>,
-    ) -> Answer<pb::KafkaFaults> {
+    ) -> GrpcResult<pb::KafkaFaults> {
         Ok(Response::new(self.kafka_faults.list()?))
     }
 
-    async fn add_kafka_fault(&self, request: Request<pb::KafkaFault>) -> Answer<pb::KafkaFaults> {
+    async fn add_kafka_fault(&self, request: Request<pb::KafkaFault>) -> GrpcResult<pb::KafkaFaults> {
         let auth = AuthContext::of(request.extensions());
         Ok(Response::new(self.kafka_faults.add(request.into_inner(), &auth)?))
     }
@@ -264,7 +264,7 @@ impl pb::observe_server::Observe for ObserveService {
     async fn clear_kafka_faults(
         &self,
         request: Request<pb::ClearKafkaFaultsRequest>,
-    ) -> Answer<pb::KafkaFaults> {
+    ) -> GrpcResult<pb::KafkaFaults> {
         Ok(Response::new(self.kafka_faults.clear(&AuthContext::of(request.extensions()))?))
     }
 }
@@ -282,7 +282,7 @@ struct TapResponses {
 }
 
 impl TapResponses {
-    fn into_stream(self) -> Answers<pb::TapResponse> {
+    fn into_stream(self) -> GrpcResponseStream<pb::TapResponse> {
         Box::pin(futures_util::stream::try_unfold(self, |mut tapping| async move {
             Ok(tapping.next().await?.map(|response| (response, tapping)))
         }))
@@ -344,7 +344,7 @@ mod tests {
         let invalid_requests = InvalidRequestLog::new(clock, Logger::root(slog::Discard, o!()));
         let peer: SocketAddr = peer.parse().unwrap();
         let mut extensions = Extensions::new();
-        extensions.insert(Client { peer, caller, invalid_requests, slot: Default::default() });
+        extensions.insert(ConnectedClient { peer, caller, invalid_requests, slot: Default::default() });
         extensions
     }
 

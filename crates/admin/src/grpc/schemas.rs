@@ -3,7 +3,7 @@
 use super::AdminService;
 use crate::schemas::{self, SchemaRegistry};
 use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_frontends::grpc::{Answer, deadline};
+use duramen_frontends::grpc::{GrpcResult, deadline};
 use duramen_frontends::net::authenticator::AuthContext;
 use duramen_frontends::peers::links::FORWARDED;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ impl SchemasService {
 
 #[tonic::async_trait]
 impl pb::schemas_server::Schemas for SchemasService {
-    async fn send(&self, request: Request<pb::SchemaRequest>) -> Answer<pb::SchemaResponse> {
+    async fn send(&self, request: Request<pb::SchemaRequest>) -> GrpcResult<pb::SchemaResponse> {
         let (auth, metadata) = (AuthContext::of(request.extensions()), request.metadata());
         let (time, is_forwarded) =
             (deadline::at_most(self.wait_max, metadata), metadata.contains_key(FORWARDED));

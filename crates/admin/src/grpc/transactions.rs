@@ -5,10 +5,10 @@ use super::observe::check_local_caller;
 use duramen_api::control::ControlApi;
 use duramen_api::transactions::{TransactionFilter, CoordinatorScope, TransactionError, TransactionsApi};
 use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_frontends::grpc::{Answer, deadline};
+use duramen_frontends::grpc::{GrpcResult, deadline};
 use duramen_frontends::net::authenticator::{AuthContext, Needed};
 use duramen_frontends::refusal::Refusal;
-use duramen_frontends::transactions::{described_to_pb, phase_named};
+use duramen_frontends::transactions::{description_to_pb, phase_named};
 use duramen_metadata::access::{ANYONE, Action};
 use std::sync::Arc;
 use std::time::Duration;
@@ -53,7 +53,7 @@ impl pb::transactions_server::Transactions for TransactionsService {
     async fn list_transactions(
         &self,
         request: Request<pb::ListTransactionsRequest>,
-    ) -> Answer<pb::TransactionList> {
+    ) -> GrpcResult<pb::TransactionList> {
         let time = deadline::at_most(self.wait_max, request.metadata());
         let auth = AuthContext::of(request.extensions());
         let pb::ListTransactionsRequest { id, states, producer_ids, coordinator } =
@@ -78,14 +78,14 @@ impl pb::transactions_server::Transactions for TransactionsService {
         // A calling node gets one extra entry, so that it can tell that the list is truncated.
         found.truncate(LISTED_MAX + usize::from(scope == CoordinatorScope::Here));
         let catalogue = self.control.catalogue();
-        let transactions = found.into_iter().map(|one| described_to_pb(one, &catalogue)).collect();
+        let transactions = found.into_iter().map(|one| description_to_pb(one, &catalogue)).collect();
         Ok(Response::new(pb::TransactionList { transactions, more }))
     }
 
     async fn abort_transaction(
         &self,
         request: Request<pb::AbortTransactionRequest>,
-    ) -> Answer<pb::AbortTransactionResponse> {
+    ) -> GrpcResult<pb::AbortTransactionResponse> {
         let time = deadline::at_most(self.wait_max, request.metadata());
         let auth = AuthContext::of(request.extensions());
         let scope = scope(&auth, request.get_ref().forwarded, Action::Admin)?;

@@ -8,7 +8,7 @@ use axum::extract::rejection::QueryRejection;
 use axum::extract::{Query, State};
 use duramen_api::observe::{ObserveApi, Subject};
 use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_frontends::http::error::{HttpError, Noted};
+use duramen_frontends::http::error::{HttpError, ErrorLogText};
 use duramen_observe::Pattern;
 use http::StatusCode;
 use serde::Deserialize;
@@ -74,5 +74,5 @@ fn observer(app: &AdminHttpState) -> Result<&dyn ObserveApi, HttpError> {
 }
 
 fn invalid_query_error(rejection: QueryRejection) -> HttpError {
-    HttpError { noted: Noted::Nothing, ..HttpError::query(&rejection) }
+    HttpError { noted: ErrorLogText::Nothing, ..HttpError::query(&rejection) }
 }

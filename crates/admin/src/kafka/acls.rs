@@ -3,7 +3,7 @@
 
 use super::operators::{cluster_error_to_kafka, until_confirmed};
 use duramen_api::control::ControlError;
-use duramen_frontends::kafka::admin::{Code, KafkaError, OK, Session, code_and_text};
+use duramen_frontends::kafka::admin::{Code, KafkaError, OK, KafkaSession, code_and_text};
 use duramen_metadata::access::{ANYONE, Acl, Effect, Named, Operation, Policy, Resource, Rule};
 use duramen_metadata::cluster::{AccessChange, Command, RejectionKind};
 use kafka_protocol::messages::create_acls_request::AclCreation;
@@ -148,14 +148,14 @@ fn select(policy: &Policy, filters: &[Filter]) -> (Policy, Vec<Vec<Binding>>) {
     (selected, found)
 }
 
-async fn change_policy(session: &Session, change: AccessChange) -> Result<(), ControlError> {
+async fn change_policy(session: &KafkaSession, change: AccessChange) -> Result<(), ControlError> {
     session.change(Command::Access(change)).await?;
     let generation = session.app.control.catalogue().access.generation;
     session.auth.until_in_force(generation, IN_FORCE_MAX).await;
     Ok(())
 }
 
-async fn find_acls(session: &Session, filter: Filter) -> Result<Vec<Binding>, KafkaError> {
+async fn find_acls(session: &KafkaSession, filter: Filter) -> Result<Vec<Binding>, KafkaError> {
     session.may_describe_cluster()?;
     check_filter(&filter)?;
     until_confirmed(session).await?;
@@ -163,7 +163,7 @@ async fn find_acls(session: &Session, filter: Filter) -> Result<Vec<Binding>, Ka
 }
 
 async fn delete_matching_acls(
-    session: &Session,
+    session: &KafkaSession,
     filters: &[Filter],
 ) -> Result<Vec<Vec<Binding>>, KafkaError> {
     session.may_administer()?;
@@ -182,7 +182,7 @@ async fn delete_matching_acls(
 }
 
 /// Atomically adds all valid ACLs of a request.
-pub async fn create(session: &mut Session, asked: CreateAclsRequest) -> CreateAclsResponse {
+pub async fn create(session: &mut KafkaSession, asked: CreateAclsRequest) -> CreateAclsResponse {
     let allowed = session.may_administer();
     let rules = asked.creations.iter().map(|one| allowed.clone().and_then(|()| acl_from_creation(one)));
     let rules: Vec<_> = rules.collect();
@@ -200,7 +200,7 @@ pub async fn create(session: &mut Session, asked: CreateAclsRequest) -> CreateAc
 }
 
 /// Lists the ACLs that a filter matches, even while access control is off.
-pub async fn describe(session: &mut Session, asked: DescribeAclsRequest) -> DescribeAclsResponse {
+pub async fn describe(session: &mut KafkaSession, asked: DescribeAclsRequest) -> DescribeAclsResponse {
     let filter = Filter::default()
         .with_resource_type_filter(asked.resource_type_filter)
         .with_resource_name_filter(asked.resource_name_filter)
@@ -238,7 +238,7 @@ pub async fn describe(session: &mut Session, asked: DescribeAclsRequest) -> Desc
 }
 
 /// Atomically deletes the ACLs that the filters match.
-pub async fn delete(session: &mut Session, asked: DeleteAclsRequest) -> DeleteAclsResponse {
+pub async fn delete(session: &mut KafkaSession, asked: DeleteAclsRequest) -> DeleteAclsResponse {
     let deleted = delete_matching_acls(session, &asked.filters).await;
     let failure = code_and_text(&deleted);
     let mut deleted = deleted.unwrap_or_default().into_iter();

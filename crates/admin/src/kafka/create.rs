@@ -5,7 +5,7 @@ use super::topics::{
     Deadline, NAMED_TWICE, deadline_of, check_may_change, topic_error_to_kafka, run_concurrently, until_current,
 };
 use duramen_api::control::ControlError;
-use duramen_frontends::kafka::admin::{Code, KafkaError, Session, code_and_text};
+use duramen_frontends::kafka::admin::{Code, KafkaError, KafkaSession, code_and_text};
 use duramen_metadata::access::Action;
 use duramen_metadata::cluster::{
     Catalogue, Command, RejectionKind, TopicSettings, check_replication,
@@ -107,13 +107,13 @@ fn assignment_if_multi_node(nodes: Option<Vec<Vec<NodeId>>>, catalogue: &Catalog
     nodes.filter(|_| catalogue.active_nodes().nth(1).is_some())
 }
 
-async fn until_current_within(session: &Session, deadline: Deadline) -> Result<(), KafkaError> {
+async fn until_current_within(session: &KafkaSession, deadline: Deadline) -> Result<(), KafkaError> {
     let late = |_| (Code::RequestTimedOut, "this node does not know all topics yet".to_owned());
     tokio::time::timeout(deadline.time_remaining(), until_current(session)).await.map_err(late)?
 }
 
 async fn create_one(
-    session: &Session,
+    session: &KafkaSession,
     asked: &CreatableTopic,
     is_trial: bool,
     deadline: Deadline,
@@ -149,7 +149,7 @@ async fn create_one(
 }
 
 async fn add_topic_partitions(
-    session: &Session,
+    session: &KafkaSession,
     asked: &CreatePartitionsTopic,
     is_trial: bool,
     deadline: Deadline,
@@ -189,7 +189,7 @@ async fn add_topic_partitions(
 
 /// Executes a command that adds partitions and has passed all of this node's local checks.
 async fn place_partitions(
-    session: &Session,
+    session: &KafkaSession,
     command: Command,
     is_trial: bool,
     deadline: Deadline,
@@ -210,7 +210,7 @@ async fn place_partitions(
 }
 
 fn configs_with<'s>(
-    session: &'s Session,
+    session: &'s KafkaSession,
     stored: &'s TopicSettings,
     replicas: usize,
 ) -> TopicConfigs<'s> {
@@ -220,7 +220,7 @@ fn configs_with<'s>(
 
 /// Builds the result for a new topic. Its layout and settings are included only if the client may describe it.
 fn describe_new(
-    session: &Session,
+    session: &KafkaSession,
     name: &str,
     new: &NewTopicSummary,
     is_trial: bool,
@@ -247,7 +247,7 @@ fn describe_new(
 }
 
 /// Waits briefly for new partitions to elect leaders, leaving time for the response to reach the client.
-async fn until_all_usable(session: &Session, topics: Vec<&Named>, deadline: Deadline) {
+async fn until_all_usable(session: &KafkaSession, topics: Vec<&Named>, deadline: Deadline) {
     let usable = async {
         for topic in topics {
             if !session.until_usable(topic).await {
@@ -267,7 +267,7 @@ fn distinct<E>(entries: &[E], name: fn(&E) -> &Named) -> Vec<(&E, bool)> {
 
 /// Creates topics concurrently.
 pub async fn create_topics(
-    session: &mut Session,
+    session: &mut KafkaSession,
     asked: CreateTopicsRequest,
 ) -> CreateTopicsResponse {
     let (session, is_trial) = (&*session, asked.validate_only);
@@ -300,7 +300,7 @@ pub async fn create_topics(
 
 /// Adds partitions to several topics concurrently.
 pub async fn create_partitions(
-    session: &mut Session,
+    session: &mut KafkaSession,
     asked: CreatePartitionsRequest,
 ) -> CreatePartitionsResponse {
     let (session, is_trial) = (&*session, asked.validate_only);

@@ -5,7 +5,7 @@ use duramen_api::partition::{Partition, PartitionApi};
 use duramen_api::topics::Found;
 use duramen_frontends::cluster::wait_until;
 use duramen_frontends::kafka::admin::{
-    Code, KafkaError, OK, Session, of_control, of_read, of_topic,
+    Code, KafkaError, OK, KafkaSession, control_error_code, read_error_code, topic_error_code,
 };
 use duramen_metadata::access::Action;
 use duramen_metadata::cluster::Command;
@@ -23,7 +23,7 @@ use std::collections::BTreeMap;
 const HIGH_WATERMARK: i64 = -1;
 
 /// Deletes records, one topic after the other.
-pub async fn handle_delete_records(session: &mut Session, asked: DeleteRecordsRequest) -> DeleteRecordsResponse {
+pub async fn handle_delete_records(session: &mut KafkaSession, asked: DeleteRecordsRequest) -> DeleteRecordsResponse {
     let mut topics = Vec::with_capacity(asked.topics.len());
     for topic in asked.topics {
         let partitions = delete_in(session, &topic).await;
@@ -45,7 +45,7 @@ pub async fn handle_delete_records(session: &mut Session, asked: DeleteRecordsRe
 }
 
 /// Deletes records from one topic, and returns the new start offset of each requested partition.
-async fn delete_in(session: &Session, asked: &DeleteRecordsTopic) -> Vec<Result<Offset, Code>> {
+async fn delete_in(session: &KafkaSession, asked: &DeleteRecordsTopic) -> Vec<Result<Offset, Code>> {
     let topic = match check_may_change(session, Action::Delete, &asked.name) {
         Ok(topic) => topic,
         Err((code, _)) => return vec![Err(code); asked.partitions.len()],
@@ -69,17 +69,17 @@ async fn delete_in(session: &Session, asked: &DeleteRecordsTopic) -> Vec<Result<
 
 /// Resolves the partition, and the offset before which its records are to be deleted.
 async fn resolve_delete_offset(
-    session: &Session,
+    session: &KafkaSession,
     topic: &TopicName,
     asked: &DeleteRecordsPartition,
 ) -> Result<(u32, Offset, Partition), Code> {
     let number = u32::try_from(asked.partition_index).map_err(|_| Code::UnknownTopicOrPartition)?;
     let found = session.app.topics.partition(topic.as_str(), number);
-    let here = match found.map_err(|error| of_topic(&error))? {
+    let here = match found.map_err(|error| topic_error_code(&error))? {
         Found::Here(here) if here.leads().is_some() => here,
         _ => return Err(Code::NotLeaderOrFollower),
     };
-    let end = here.read_index().await.map_err(|error| of_read(&error))?;
+    let end = here.read_index().await.map_err(|error| read_error_code(&error))?;
     match u64::try_from(asked.offset).map(Offset) {
         Ok(offset) if offset <= end => Ok((number, offset, here)),
         Err(_) if asked.offset == HIGH_WATERMARK => Ok((number, end, here)),
@@ -89,13 +89,13 @@ async fn resolve_delete_offset(
 
 /// Deletes records, and waits until this node has applied the change.
 async fn delete_before(
-    session: &Session,
+    session: &KafkaSession,
     name: TopicName,
     before: BTreeMap<u32, Offset>,
 ) -> Result<(), KafkaError> {
     let command = Command::DeleteRecords { name: name.clone(), before: before.clone() };
     let deleted = session.change(command).await;
-    deleted.map_err(|error| (of_control(&error), error.to_string()))?;
+    deleted.map_err(|error| (control_error_code(&error), error.to_string()))?;
     let is_deleted = |(number, at): (&u32, &Offset)| {
         let found = session.app.topics.partition(name.as_str(), *number);
         matches!(found, Ok(Found::Here(here)) if here.start_offset() >= *at)

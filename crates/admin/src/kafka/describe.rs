@@ -5,7 +5,7 @@ use super::group_settings::{alter_group, configs_of_group, configured_groups};
 use super::operators::configs_of_node;
 use super::topics::{check_may_change, until_current};
 use duramen_frontends::kafka::admin::{
-    Code, KafkaError, Session, code_and_text, of_control, of_denied,
+    Code, KafkaError, KafkaSession, code_and_text, control_error_code, denial_error_code,
 };
 use duramen_metadata::access::{ANYONE, Action, Denied};
 use duramen_metadata::cluster::Command;
@@ -43,7 +43,7 @@ const CONTROLLERS: i8 = 2;
 
 /// Calls `look` with the settings of a topic.
 fn with_configs<R>(
-    session: &Session,
+    session: &KafkaSession,
     topic: &str,
     look: impl FnOnce(TopicConfigs<'_>) -> R,
 ) -> Result<R, KafkaError> {
@@ -57,12 +57,12 @@ fn with_configs<R>(
 }
 
 /// All settings of a topic.
-pub fn configs_of(session: &Session, topic: &str) -> Result<Vec<KafkaConfigEntry>, KafkaError> {
+pub fn configs_of(session: &KafkaSession, topic: &str) -> Result<Vec<KafkaConfigEntry>, KafkaError> {
     with_configs(session, topic, |configs| configs.describe())
 }
 
 async fn configs_of_resource(
-    session: &Session,
+    session: &KafkaSession,
     kind: i8,
     name: &str,
 ) -> Result<Vec<KafkaConfigEntry>, KafkaError> {
@@ -73,7 +73,7 @@ async fn configs_of_resource(
     };
     let allowed = session.auth.check(Action::Describe, object);
     allowed.map_err(|error| match error {
-        Denied::NotKnownYet { .. } => (of_denied(&error), error.to_string()),
+        Denied::NotKnownYet { .. } => (denial_error_code(&error), error.to_string()),
         error => (denied, error.to_string()),
     })?;
     match kind {
@@ -87,11 +87,11 @@ async fn configs_of_resource(
 }
 
 /// The names of the resources of one kind.
-async fn resources(session: &Session, kind: i8) -> Result<Vec<String>, Code> {
+async fn resources(session: &KafkaSession, kind: i8) -> Result<Vec<String>, Code> {
     match kind {
         TOPIC => {
             let topics = session.all_topics().map_err(|denied| match denied {
-                Denied::NotKnownYet { .. } => of_denied(&denied),
+                Denied::NotKnownYet { .. } => denial_error_code(&denied),
                 _ => Code::ClusterAuthorizationFailed,
             })?;
             Ok(topics.into_iter().map(|topic| topic.name).collect())
@@ -105,7 +105,7 @@ async fn resources(session: &Session, kind: i8) -> Result<Vec<String>, Code> {
 
 /// Changes settings of a topic or a group.
 async fn alter(
-    session: &Session,
+    session: &KafkaSession,
     kind: i8,
     name: &str,
     edits: &ConfigEdits<'_>,
@@ -127,12 +127,12 @@ async fn alter(
     let (partitions, replication_factor) = (None, None);
     let command = Command::AlterTopic { name: topic, partitions, replication_factor, settings };
     let changed = session.change(command).await;
-    changed.map_err(|error| (of_control(&error), error.to_string()))
+    changed.map_err(|error| (control_error_code(&error), error.to_string()))
 }
 
 /// Shows the settings of topics, groups and nodes.
 pub async fn describe_configs(
-    session: &mut Session,
+    session: &mut KafkaSession,
     asked: DescribeConfigsRequest,
 ) -> DescribeConfigsResponse {
     let current = until_current(session).await;
@@ -189,7 +189,7 @@ fn config_to_result(config: KafkaConfigEntry, kind: i8, with_synonyms: bool) -> 
 /// Lists the topics, the nodes, and the groups that have settings. Version 0 requests client metrics subscriptions, of
 /// which there are none.
 pub async fn list_config_resources(
-    session: &mut Session,
+    session: &mut KafkaSession,
     asked: ListConfigResourcesRequest,
 ) -> ListConfigResourcesResponse {
     let mut response = ListConfigResourcesResponse::default();
@@ -217,7 +217,7 @@ pub async fn list_config_resources(
 
 /// Changes individual settings.
 pub async fn incremental_alter_configs(
-    session: &mut Session,
+    session: &mut KafkaSession,
     asked: IncrementalAlterConfigsRequest,
 ) -> IncrementalAlterConfigsResponse {
     let mut responses = Vec::with_capacity(asked.resources.len());
@@ -252,7 +252,7 @@ pub async fn incremental_alter_configs(
 
 /// Replaces all settings of a topic.
 pub async fn alter_configs(
-    session: &mut Session,
+    session: &mut KafkaSession,
     asked: AlterConfigsRequest,
 ) -> AlterConfigsResponse {
     let mut responses = Vec::with_capacity(asked.resources.len());
@@ -275,7 +275,7 @@ pub async fn alter_configs(
 
 /// Describes the cluster's nodes.
 pub async fn describe_cluster(
-    session: &mut Session,
+    session: &mut KafkaSession,
     asked: DescribeClusterRequest,
 ) -> DescribeClusterResponse {
     let mut response = DescribeClusterResponse::default();

@@ -6,7 +6,7 @@ use duramen_api::groups::share::{
     RelayError, RelayedShareRequest, RelayedShareResponse, SHARE_SETTINGS, ShareSettings,
 };
 use duramen_frontends::kafka::admin::{
-    Code, Connection, KafkaError, Session, share_refusal, unexpected,
+    Code, GroupRequestContext, KafkaError, KafkaSession, share_refusal, unexpected,
 };
 use duramen_metadata::access::Action;
 use duramen_model::TopicName;
@@ -25,7 +25,7 @@ fn to_kafka_error(error: RelayError) -> KafkaError {
 
 /// Returns the settings that are set on a group, and the topics that the group reads.
 async fn group_settings(
-    session: &Session,
+    session: &KafkaSession,
     group: &str,
 ) -> Result<(ShareSettings, Vec<TopicName>), KafkaError> {
     match session.relay(group, RelayedShareRequest::Settings).await.0.map_err(to_kafka_error)? {
@@ -35,7 +35,7 @@ async fn group_settings(
 }
 
 /// All settings of a group, which need not exist.
-pub async fn configs_of_group(session: &Session, group: &str) -> Result<Vec<KafkaConfigEntry>, KafkaError> {
+pub async fn configs_of_group(session: &KafkaSession, group: &str) -> Result<Vec<KafkaConfigEntry>, KafkaError> {
     session.check_group(Action::Describe, group)?;
     let (ShareSettings(own), _) = group_settings(session, group).await?;
     let configs = SHARE_SETTINGS.iter().map(|setting| KafkaConfigEntry {
@@ -55,12 +55,12 @@ pub async fn configs_of_group(session: &Session, group: &str) -> Result<Vec<Kafk
 
 /// Changes a group's settings. The client needs the permissions that deleting the group would require.
 pub async fn alter_group(
-    session: &Session,
+    session: &KafkaSession,
     group: &str,
     edits: &ConfigEdits<'_>,
     (is_whole, is_trial): (bool, bool),
 ) -> Result<(), KafkaError> {
-    if session.is_stranger() {
+    if session.is_untrusted_remote() {
         let why = "settings can be changed from the node's own machine, or with a certificate";
         return Err((Code::GroupAuthorizationFailed, why.into()));
     }
@@ -92,7 +92,7 @@ pub async fn alter_group(
 }
 
 /// Returns the groups that have settings and are visible to the client.
-pub async fn configured_groups(session: &Session) -> Result<Vec<String>, Code> {
+pub async fn configured_groups(session: &KafkaSession) -> Result<Vec<String>, Code> {
     let mut names = match session.relay("", RelayedShareRequest::Configured(None)).await.0 {
         Ok(RelayedShareResponse::Names(names)) => names,
         Err(RelayError::Unavailable) => return Err(Code::RequestTimedOut),

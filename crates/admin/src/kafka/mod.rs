@@ -13,19 +13,19 @@ mod users;
 
 pub use configs::imported_settings;
 
-use duramen_frontends::kafka::admin::{Answering, Api, Request, Session, Unanswerable};
+use duramen_frontends::kafka::admin::{KafkaResponseFuture, KafkaApiSpec, Request, KafkaSession, FatalRequestError};
 use kafka_protocol::messages::ApiKey;
 
 /// Serves an administrative request. Its handler is called only once the node knows all topics and the policy, because
 /// these responses have no error code for "not known yet" after which clients retry.
-pub fn serve<'s>(session: &'s mut Session, request: Request, api: &'static Api) -> Answering<'s> {
+pub fn serve<'s>(session: &'s mut KafkaSession, request: Request, api: &'static KafkaApiSpec) -> KafkaResponseFuture<'s> {
     macro_rules! typed {
         ($handler:path) => {
             Box::pin(async move {
                 let decoded = api.decode(&request)?;
-                session.client = request.client()?;
+                session.client = request.client_id()?;
                 session.version = request.version;
-                session.until_informed().await?;
+                session.wait_for_metadata().await?;
                 let response = $handler(session, decoded).await;
                 api.encode(&request, &response)
             })
@@ -56,7 +56,7 @@ pub fn serve<'s>(session: &'s mut Session, request: Request, api: &'static Api) 
         ApiKey::AlterClientQuotas => typed!(operators::alter_quotas),
         ApiKey::ListConfigResources => typed!(describe::list_config_resources),
         key => {
-            let error = Unanswerable::Invalid(format!("{key:?} is not an administrative request"));
+            let error = FatalRequestError::Invalid(format!("{key:?} is not an administrative request"));
             Box::pin(std::future::ready(Err(error)))
         }
     }

@@ -3,7 +3,7 @@
 use duramen_api::control::ControlError;
 use duramen_frontends::cluster::wait_for_catalogue;
 use duramen_frontends::kafka::admin::{
-    Code, KafkaError, Session, code_and_text, of_control, of_denied,
+    Code, KafkaError, KafkaSession, code_and_text, control_error_code, denial_error_code,
 };
 use duramen_metadata::access::Action;
 use duramen_metadata::cluster::Command;
@@ -43,18 +43,18 @@ pub async fn run_concurrently<F: Future>(changes: Vec<F>) -> Vec<F::Output> {
 }
 
 pub fn topic_error_to_kafka(error: &ControlError) -> KafkaError {
-    (of_control(error), error.to_string())
+    (control_error_code(error), error.to_string())
 }
 
 /// Checks that the client may change a topic. Without access control only this machine's clients may, unless the
 /// node's settings say otherwise.
-pub fn check_may_change(session: &Session, action: Action, topic: &str) -> Result<TopicName, KafkaError> {
-    if session.is_stranger() {
+pub fn check_may_change(session: &KafkaSession, action: Action, topic: &str) -> Result<TopicName, KafkaError> {
+    if session.is_untrusted_remote() {
         let message = "topics can be changed from the node's own machine, or with a certificate";
         return Err((Code::ClusterAuthorizationFailed, message.into()));
     }
     let denied =
-        |denied: duramen_metadata::access::Denied| (of_denied(&denied), denied.to_string());
+        |denied: duramen_metadata::access::Denied| (denial_error_code(&denied), denied.to_string());
     session.auth.check(action, topic).map_err(denied)?;
     if session.app.is_internal(topic) {
         let message = "the nodes keep the state of consumer groups in this topic";
@@ -65,7 +65,7 @@ pub fn check_may_change(session: &Session, action: Action, topic: &str) -> Resul
 
 /// Waits briefly for the catalogue of a node that has just started to catch up. Until then, it may be arbitrarily
 /// stale.
-pub async fn until_current(session: &Session) -> Result<(), KafkaError> {
+pub async fn until_current(session: &KafkaSession) -> Result<(), KafkaError> {
     if wait_for_catalogue(&*session.app.control).await {
         return Ok(());
     }
@@ -74,14 +74,14 @@ pub async fn until_current(session: &Session) -> Result<(), KafkaError> {
 }
 
 /// Returns the deadline of a request with this `timeout_ms`. Clients that do not want to wait for leaders send 0.
-pub fn deadline_of(session: &Session, timeout_ms: i32) -> Deadline {
+pub fn deadline_of(session: &KafkaSession, timeout_ms: i32) -> Deadline {
     let longest = session.app.limits.request_deadline;
     let asked = u64::try_from(timeout_ms).ok().filter(|ms| *ms > 0).map(Duration::from_millis);
     Deadline(Instant::now() + asked.map_or(longest, |asked| asked.min(longest)))
 }
 
 async fn delete_one(
-    session: &Session,
+    session: &KafkaSession,
     asked: &DeleteTopicState,
     deadline: Deadline,
 ) -> Result<(String, Uuid), KafkaError> {
@@ -113,7 +113,7 @@ async fn delete_one(
 
 /// Deletes topics with all their records.
 pub async fn delete_topics(
-    session: &mut Session,
+    session: &mut KafkaSession,
     asked: DeleteTopicsRequest,
 ) -> DeleteTopicsResponse {
     let named = asked.topic_names.into_iter();

@@ -2,7 +2,7 @@
 
 use crate::users;
 use duramen_api::control::ControlError;
-use duramen_frontends::kafka::admin::{Code, KafkaError, Session, code_and_text, of_control};
+use duramen_frontends::kafka::admin::{Code, KafkaError, KafkaSession, code_and_text, control_error_code};
 use duramen_frontends::net::authenticator::alter_user;
 use duramen_metadata::access::scram::{SaltedKeys, Scram};
 use duramen_metadata::access::{ANYONE, Action, Denied};
@@ -38,14 +38,14 @@ fn user_error_to_kafka(error: ControlError) -> KafkaError {
         ControlError::Rejected(no) if no.kind == RejectionKind::Denied => {
             Code::ClusterAuthorizationFailed
         }
-        other => of_control(other),
+        other => control_error_code(other),
     };
     (code, error.to_string())
 }
 
 /// Checks that the client may manage users. Without access control, only clients on this machine may, unless the node's
 /// settings say otherwise.
-fn check_may_manage_users(session: &Session) -> Result<(), KafkaError> {
+fn check_may_manage_users(session: &KafkaSession) -> Result<(), KafkaError> {
     let is_stranger = session.auth.caller().proof == Proof::None && !session.route.is_here;
     if is_stranger && !session.auth.is_judged() && !session.app.limits.anyone_may_act {
         let message = "users can be managed from the node's own machine, or with a certificate";
@@ -59,7 +59,7 @@ fn check_may_manage_users(session: &Session) -> Result<(), KafkaError> {
 
 /// Lists the mechanisms and iterations of the named users, or of all.
 pub async fn describe(
-    session: &mut Session,
+    session: &mut KafkaSession,
     asked: DescribeUserScramCredentialsRequest,
 ) -> DescribeUserScramCredentialsResponse {
     let all = match check_may_manage_users(session) {
@@ -111,7 +111,7 @@ fn descriptions(
 
 /// Removes and sets keys. The changes for each user are applied atomically.
 pub async fn alter(
-    session: &mut Session,
+    session: &mut KafkaSession,
     asked: AlterUserScramCredentialsRequest,
 ) -> AlterUserScramCredentialsResponse {
     let mut by_user = BTreeMap::<&str, ScramCredentialChanges<'_>>::new();

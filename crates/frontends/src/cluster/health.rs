@@ -26,7 +26,7 @@ pub fn status(view: &ClusterView, health: &dyn HealthApi) -> pb::ClusterStatus {
 }
 
 /// Checks whether this node can currently serve client requests.
-pub(crate) async fn fitness(view: &ClusterView, health: &dyn HealthApi) -> pb::NodeFitness {
+pub(crate) async fn check_fitness(view: &ClusterView, health: &dyn HealthApi) -> pb::NodeFitness {
     let control = &view.control;
     let Some(me) = control.node() else { return pb::NodeFitness::default() };
     let state = control.catalogue().nodes.get(&me).map(|node| node.state);

@@ -64,11 +64,11 @@ pub async fn change<E: From<ControlError> + Display>(
     late: fn() -> E,
 ) -> Result<Outcome, E> {
     let what = serde_json::to_string(&command).expect("plain values whose keys are texts");
-    audited(auth, what, control.change_for(auth.on_behalf(), command), time, late).await
+    await_and_audit(auth, what, control.change_for(auth.on_behalf(), command), time, late).await
 }
 
 /// Waits for a change as [`change`] does. `what` describes it in the audit log.
-pub async fn audited<E: From<ControlError> + Display>(
+pub async fn await_and_audit<E: From<ControlError> + Display>(
     auth: &AuthContext,
     what: String,
     answer: duramen_api::control::Answering<Outcome>,
@@ -105,7 +105,7 @@ pub struct ClusterView {
 impl ClusterView {
     /// Returns a member's gossip state, or `None` if gossip does not know it. `None` is meaningless while gossip sees
     /// no other node.
-    pub(crate) fn seen(&self, node: NodeId) -> Option<Seen> {
+    pub(crate) fn gossip_state(&self, node: NodeId) -> Option<Seen> {
         if self.control.node() == Some(node) {
             return Some(Seen::Alive);
         }
@@ -115,16 +115,16 @@ impl ClusterView {
         self.presence.of(node).or_else(by_uuid).map(|present| present.seen)
     }
 
-    pub(crate) fn gossips(&self) -> bool {
+    pub(crate) fn has_gossip_peers(&self) -> bool {
         let me = self.control.node();
         self.presence.now().values().any(|present| present.node.is_some() && present.node != me)
     }
 
     /// Returns the members that gossip considers alive or suspect, or all members while gossip sees no other node.
     pub fn alive(&self, catalogue: &Catalogue) -> BTreeSet<NodeId> {
-        let gossips = self.gossips();
+        let gossips = self.has_gossip_peers();
         let is_there = |node: &NodeId| {
-            let seen = self.seen(*node);
+            let seen = self.gossip_state(*node);
             !gossips || matches!(seen, Some(Seen::Alive | Seen::Suspect))
         };
         let members = catalogue.nodes.iter().filter(|(_, node)| node.state != NodeState::Removed);
@@ -142,7 +142,7 @@ impl ClusterView {
         if self.control.node() == Some(node) {
             return true;
         }
-        let is_seen = self.seen(node).map_or(!self.gossips(), |seen| seen == Seen::Alive);
+        let is_seen = self.gossip_state(node).map_or(!self.has_gossip_peers(), |seen| seen == Seen::Alive);
         is_seen && !self.peers.misses(node)
     }
 
@@ -261,16 +261,16 @@ impl ClusterView {
             status.troubles.push(format!(
                 "{}{HAS_QUARANTINED_REPLICAS}({}): `duramen explain node` at that node says why",
                 self.control.catalogue().node_name(NodeId(status.node)),
-                named(&quarantined)
+                join_names(&quarantined)
             ));
         }
         status
     }
 
     fn node(&self, catalogue: &Catalogue, id: NodeId, node: &Node, leaders: u32) -> pb::NodeStatus {
-        let presence = match self.seen(id) {
+        let presence = match self.gossip_state(id) {
             _ if node.state == NodeState::Removed => "unknown",
-            Some(seen) => seen_name(seen),
+            Some(seen) => gossip_state_name(seen),
             None => "unknown",
         };
         let state = match node.state {
@@ -292,28 +292,28 @@ impl ClusterView {
             labels: node.labels.clone().into_iter().collect(),
             state: state.into(),
             presence: presence.into(),
-            controller_voter: votes(catalogue, id),
+            controller_voter: is_voter(catalogue, id),
             replicas: catalogue.hosted_by(id).count() as u32,
             leaders,
-            progress: if is_leaving { progress(catalogue, id) } else { String::new() },
+            progress: if is_leaving { describe_handover(catalogue, id) } else { String::new() },
         }
     }
 }
 
-fn votes(catalogue: &Catalogue, node: NodeId) -> bool {
+fn is_voter(catalogue: &Catalogue, node: NodeId) -> bool {
     catalogue.controller.voters.iter().any(|voter| voter.node() == node)
 }
 
 /// Describes what a leaving node still has to hand over.
-pub fn progress(catalogue: &Catalogue, node: NodeId) -> String {
+pub fn describe_handover(catalogue: &Catalogue, node: NodeId) -> String {
     let left: Vec<_> = catalogue
         .hosted_by(node)
         .map(|here| format!("{}/{}", here.topic, here.partition))
         .collect();
     if !left.is_empty() {
-        return format!("{} replicas to hand over: {}", left.len(), named(&left));
+        return format!("{} replicas to hand over: {}", left.len(), join_names(&left));
     }
-    if votes(catalogue, node) {
+    if is_voter(catalogue, node) {
         let others = controller_group(catalogue).len();
         return format!("it still votes in the controller's group, which goes on with {others}");
     }
@@ -322,7 +322,7 @@ pub fn progress(catalogue: &Catalogue, node: NodeId) -> String {
 
 /// Joins the first few names, and appends the number of those omitted.
 #[doc(hidden)]
-pub fn named(names: &[String]) -> String {
+pub fn join_names(names: &[String]) -> String {
     let shown = names.iter().take(NAMED_MAX).map(String::as_str).collect::<Vec<_>>().join(", ");
     match names.len().saturating_sub(NAMED_MAX) {
         0 => shown,
@@ -343,7 +343,7 @@ fn replica(replica: &Replica) -> pb::ReplicaPlacement {
     }
 }
 
-pub(crate) const fn seen_name(seen: Seen) -> &'static str {
+pub(crate) const fn gossip_state_name(seen: Seen) -> &'static str {
     match seen {
         Seen::Alive => "alive",
         Seen::Suspect => "suspect",

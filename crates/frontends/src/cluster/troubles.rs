@@ -1,6 +1,6 @@
 //! The cluster's problems, as seen by one node. `cluster health` lists them, and alerts are raised from them.
 
-use crate::cluster::{ClusterView, seen_name};
+use crate::cluster::{ClusterView, gossip_state_name};
 use duramen_api::presence::Seen;
 use duramen_metadata::cluster::{Catalogue, Node, NodeState, Placement, Replica, ReplicaState};
 use duramen_model::released_texts::health::{NOT_THERE, THIS_NODE, partition_problem};
@@ -17,7 +17,7 @@ fn not_ready(problem: &str) -> Symptom {
     Symptom { kind: &NOT_READY, part, sentence: format!("{THIS_NODE}{problem}"), advice }
 }
 
-fn of_partition(kind: &'static Kind, name: String, sentence: String) -> Symptom {
+fn partition_symptom(kind: &'static Kind, name: String, sentence: String) -> Symptom {
     let advice = format!("duramen cluster status; duramen explain partition {name}");
     Symptom { kind, part: Part::Partition(name), sentence, advice }
 }
@@ -49,19 +49,19 @@ impl ClusterView {
             let problem = format!("does not know the access policy yet: {reason}");
             troubles.push(not_ready(&problem));
         }
-        self.troubles_of_nodes(catalogue, &mut troubles);
-        self.troubles_of_groups(catalogue, &mut troubles);
+        self.add_node_problems(catalogue, &mut troubles);
+        self.add_group_problems(catalogue, &mut troubles);
         troubles
     }
 
     /// Adds a problem for each unreachable member.
-    fn troubles_of_nodes(&self, catalogue: &Catalogue, troubles: &mut Vec<Symptom>) {
-        let gossips = self.gossips();
+    fn add_node_problems(&self, catalogue: &Catalogue, troubles: &mut Vec<Symptom>) {
+        let gossips = self.has_gossip_peers();
         let members = catalogue.nodes.iter().filter(|(_, node)| node.state != NodeState::Removed);
         for (id, Node { name, rpc_addr, .. }) in members {
-            let seen = match self.seen(*id) {
+            let seen = match self.gossip_state(*id) {
                 Some(Seen::Alive) => None,
-                Some(seen) => Some(seen_name(seen)),
+                Some(seen) => Some(gossip_state_name(seen)),
                 None => gossips.then_some("unknown"),
             };
             let sign = match seen {
@@ -83,12 +83,12 @@ impl ClusterView {
     }
 
     /// Adds a problem for each Raft group that cannot accept writes, and for each under-replicated partition.
-    fn troubles_of_groups(&self, catalogue: &Catalogue, troubles: &mut Vec<Symptom>) {
+    fn add_group_problems(&self, catalogue: &Catalogue, troubles: &mut Vec<Symptom>) {
         let voters = catalogue.controller.voters.iter().map(|voter| voter.node());
         if let Some((kind, why)) = self.why_unwritable(GroupId::CONTROLLER, voters.collect()) {
             let sentence =
                 format!("the controller has {why}: topics, nodes and access cannot be changed");
-            troubles.push(of_partition(kind, "controller".into(), sentence));
+            troubles.push(partition_symptom(kind, "controller".into(), sentence));
         }
         let active = catalogue.active_nodes().count();
         for (group, topic_name, topic, placement) in catalogue.partitions() {
@@ -96,7 +96,7 @@ impl ClusterView {
                 let number = group.partition().map_or(0, |(_, number)| number);
                 let name = format!("{topic_name}/{number}");
                 let sentence = partition_problem(&name, &what);
-                troubles.push(of_partition(kind, name, sentence));
+                troubles.push(partition_symptom(kind, name, sentence));
             };
             let replicas = placement.replicas.iter();
             let voters = replicas.filter(|replica| replica.state != ReplicaState::Joining);
@@ -105,7 +105,7 @@ impl ClusterView {
                 add(kind, why);
             }
             let goal = (topic.replication_factor as usize).min(active);
-            let has = members_there(catalogue, placement);
+            let has = count_active_replicas(catalogue, placement);
             if has < goal {
                 add(&TOO_FEW_REPLICAS, format!("{has} of {goal} replicas"));
             }
@@ -120,7 +120,7 @@ impl ClusterView {
         voters: BTreeSet<NodeId>,
     ) -> Option<(&'static Kind, String)> {
         let is_lost = |node: &&NodeId| {
-            let is_gone = matches!(self.seen(**node), Some(Seen::Dead | Seen::Left));
+            let is_gone = matches!(self.gossip_state(**node), Some(Seen::Dead | Seen::Left));
             is_gone || self.peers.misses(**node)
         };
         let (all, lost) = (voters.len(), voters.iter().filter(is_lost).count());
@@ -134,7 +134,7 @@ impl ClusterView {
 }
 
 /// Counts the replicas that are full members and are on active nodes.
-fn members_there(catalogue: &Catalogue, placement: &Placement) -> usize {
+fn count_active_replicas(catalogue: &Catalogue, placement: &Placement) -> usize {
     let counts = |replica: &&Replica| {
         let node = catalogue.nodes.get(&replica.id.node());
         replica.state == ReplicaState::Member

@@ -1,12 +1,12 @@
 //! Resolves one query from the first source that knows the name: the record file, the cluster or the upstream server.
 
 use super::PROTOCOL;
-use super::faults::{DnsFaults, FaultKind};
-use super::machine::MachineResolver;
-use super::members::{self, Members, ZoneName, soa};
-use super::records::{self, Records};
-use super::upstream::{UDP_BYTES_MAX, Upstream};
-use crate::calls::{CallHead, Calls};
+use super::faults::{DnsFaults, DnsFaultKind};
+use super::machine::SystemResolver;
+use super::members::{self, ClusterZone, ZoneName, soa};
+use super::records::{self, DnsRecordFile};
+use super::upstream::{UDP_BYTES_MAX, UpstreamResolver};
+use crate::calls::{CallLabels, CallRecorder};
 use crate::net::authenticator::{Authenticator, Credentials};
 use crate::net::quota::{QuotaClient, QuotaUsage};
 use arc_swap::ArcSwap;
@@ -36,11 +36,11 @@ pub enum Transport {
 }
 
 pub struct Resolver {
-    pub records: Arc<ArcSwap<Records>>,
-    pub members: Members,
+    pub records: Arc<ArcSwap<DnsRecordFile>>,
+    pub members: ClusterZone,
     /// The upstream server. If `None`, queries for all other names are refused.
-    pub upstream: Option<Upstream>,
-    pub machine: MachineResolver,
+    pub upstream: Option<UpstreamResolver>,
+    pub machine: SystemResolver,
     /// Whether clients on other machines may also have arbitrary names resolved upstream.
     pub open_recursion: bool,
     /// The number of responses so far, used to vary the order of records.
@@ -49,7 +49,7 @@ pub struct Resolver {
     /// The query quota usage of each remote machine.
     pub usage: Mutex<QuotaUsage>,
     pub authenticator: Arc<Authenticator>,
-    pub calls: Arc<Calls>,
+    pub calls: Arc<CallRecorder>,
     pub clock: Arc<dyn Clock>,
     /// Throttles the warning about names that cannot be resolved externally.
     pub complained: Mutex<LogThrottle>,
@@ -57,7 +57,7 @@ pub struct Resolver {
 }
 
 /// The result of looking up a name locally.
-enum Known {
+enum LocalNameLookup {
     Records(Vec<Record>),
     /// This node is authoritative for the name, and the name does not exist.
     Absent,
@@ -71,7 +71,7 @@ enum Known {
 
 impl Resolver {
     /// Returns the response to a packet, or `None` if no response should be sent.
-    pub async fn answer(
+    pub async fn handle_packet(
         &self,
         packet: &[u8],
         client: SocketAddr,
@@ -80,23 +80,23 @@ impl Resolver {
         if !self.admits(client.ip()) {
             return None;
         }
-        let Ok(query) = Message::from_vec(packet) else { return malformed(packet) };
+        let Ok(query) = Message::from_vec(packet) else { return format_error_response(packet) };
         if query.metadata.message_type != MessageType::Query {
             // Replying to a response could make two servers reply to each other forever.
             return None;
         }
         let name = query.queries.first().map(|question| question.name.clone()).unwrap_or_default();
-        let call = self.calls.open(CallHead { method: self.method(&name), trace: None });
-        let mut answer = self.answer_to(&query, client).await;
+        let call = self.calls.open(CallLabels { method: self.method(&name), trace: None });
+        let mut answer = self.build_response(&query, client).await;
         match self.faults.draw(&name) {
-            Some(FaultKind::Delay(time)) => tokio::time::sleep(time).await,
-            Some(FaultKind::Drop) => return None,
-            Some(FaultKind::Truncate) if transport == Transport::Udp => answer = answer.truncate(),
-            Some(FaultKind::Fail) => {
+            Some(DnsFaultKind::Delay(time)) => tokio::time::sleep(time).await,
+            Some(DnsFaultKind::Drop) => return None,
+            Some(DnsFaultKind::Truncate) if transport == Transport::Udp => answer = answer.truncate(),
+            Some(DnsFaultKind::Fail) => {
                 answer.take_all_sections().for_each(drop);
                 answer.metadata.response_code = ResponseCode::ServFail;
             }
-            Some(FaultKind::Truncate) | None => {}
+            Some(DnsFaultKind::Truncate) | None => {}
         }
         let outcome = match answer.metadata.response_code {
             ResponseCode::NoError | ResponseCode::NXDomain => Outcome::Ok,
@@ -108,7 +108,7 @@ impl Resolver {
             Transport::Udp => query.max_payload().min(UDP_BYTES_MAX).into(),
             Transport::Tcp => u16::MAX.into(),
         };
-        let packet = fitted(answer, bytes_max);
+        let packet = encode_or_truncate(answer, bytes_max);
         call.finish(outcome, || "see the answer's code".into());
         packet
     }
@@ -126,13 +126,13 @@ impl Resolver {
     /// Returns the method under which queries for this name are counted.
     fn method(&self, name: &Name) -> usize {
         PROTOCOL.method(match ZoneName::of(name) {
-            _ if self.records.load().of(name).is_some() => "record",
+            _ if self.records.load().lookup(name).is_some() => "record",
             Some(_) => "member",
             None => "forward",
         })
     }
 
-    async fn answer_to(&self, query: &Message, client: SocketAddr) -> Message {
+    async fn build_response(&self, query: &Message, client: SocketAddr) -> Message {
         let asked = &query.metadata;
         let mut answer = Message::response(asked.id, asked.op_code);
         answer.queries.clone_from(&query.queries);
@@ -169,16 +169,16 @@ impl Resolver {
     ) -> ResponseCode {
         let (mut name, kind) = (question.name.clone(), question.query_type);
         for _ in 0..ALIASES_MAX {
-            let records = match self.known(&name, client) {
-                Known::Records(records) => records,
-                Known::Absent => {
+            let records = match self.look_up_locally(&name, client) {
+                LocalNameLookup::Records(records) => records,
+                LocalNameLookup::Absent => {
                     answer.metadata.authoritative = true;
-                    answer.add_authority(self.absence(&name));
+                    answer.add_authority(self.negative_soa(&name));
                     return ResponseCode::NXDomain;
                 }
-                Known::Refused => return ResponseCode::Refused,
-                Known::Unsure => return ResponseCode::ServFail,
-                Known::Elsewhere => return self.forward(&name, kind, client, answer).await,
+                LocalNameLookup::Refused => return ResponseCode::Refused,
+                LocalNameLookup::Unsure => return ResponseCode::ServFail,
+                LocalNameLookup::Elsewhere => return self.forward(&name, kind, client, answer).await,
             };
             answer.metadata.authoritative = true;
             let alias = records.iter().find_map(|record| match &record.data {
@@ -192,7 +192,7 @@ impl Resolver {
             answer.answers.extend(records.into_iter().filter(is_wanted));
             let Some(target) = alias else {
                 if answer.answers.len() == aliases {
-                    answer.add_authority(self.absence(&name));
+                    answer.add_authority(self.negative_soa(&name));
                 }
                 self.add_addresses(client, answer);
                 return ResponseCode::NoError;
@@ -202,32 +202,32 @@ impl Resolver {
         ResponseCode::ServFail
     }
 
-    fn known(&self, name: &Name, client: SocketAddr) -> Known {
+    fn look_up_locally(&self, name: &Name, client: SocketAddr) -> LocalNameLookup {
         let file = self.records.load();
-        if let Some(records) = file.of(name) {
+        if let Some(records) = file.lookup(name) {
             // Wildcard records carry the wildcard's name, so replace it with the queried name.
             let named = |one: &Record| Record::from_rdata(name.clone(), one.ttl, one.data.clone());
-            return Known::Records(records.iter().map(named).collect());
+            return LocalNameLookup::Records(records.iter().map(named).collect());
         }
         let Some(asked) = ZoneName::of(name) else {
-            return if file.zone_above(name).is_some() { Known::Absent } else { Known::Elsewhere };
+            return if file.zone_above(name).is_some() { LocalNameLookup::Absent } else { LocalNameLookup::Elsewhere };
         };
-        if !self.may(client, &asked) {
-            return Known::Refused;
+        if !self.may_look_up(client, &asked) {
+            return LocalNameLookup::Refused;
         }
         match self.members.records(name, &asked) {
-            Some(records) => Known::Records(records),
-            None if !self.members.is_complete(&asked) => Known::Unsure,
+            Some(records) => LocalNameLookup::Records(records),
+            None if !self.members.is_complete(&asked) => LocalNameLookup::Unsure,
             None if file.is_branch(name) || self.members.is_branch(&asked) => {
-                Known::Records(Vec::new())
+                LocalNameLookup::Records(Vec::new())
             }
-            None => Known::Absent,
+            None => LocalNameLookup::Absent,
         }
     }
 
     /// Returns the SOA record for a negative response, when the name or the record type does not exist (RFC 2308,
     /// section 3).
-    fn absence(&self, name: &Name) -> Record {
+    fn negative_soa(&self, name: &Name) -> Record {
         let file = self.records.load();
         match file.soa(name) {
             Some(record @ Record { data: RData::SOA(soa), .. }) => {
@@ -241,7 +241,7 @@ impl Resolver {
 
     /// Returns whether the client may look up this name. DNS cannot authenticate clients, so nobody may while access
     /// control is on. The check is neither counted nor audited, because anyone can forge a query's source address.
-    fn may(&self, client: SocketAddr, asked: &ZoneName) -> bool {
+    fn may_look_up(&self, client: SocketAddr, asked: &ZoneName) -> bool {
         let nobody = Caller::nobody();
         let call = (&PROTOCOL, "DNS");
         let auth = self.authenticator.ask(Credentials::default(), &nobody, client, call);
@@ -255,15 +255,15 @@ impl Resolver {
             RData::SRV(service) => Some(&service.target),
             _ => None,
         });
-        let found = services.filter_map(|target| match self.known(target, client) {
-            Known::Records(records) => Some(records),
+        let found = services.filter_map(|target| match self.look_up_locally(target, client) {
+            LocalNameLookup::Records(records) => Some(records),
             _ => None,
         });
         let is_address = |record: &Record| record.data.ip_addr().is_some();
         answer.additionals = found.flatten().filter(is_address).collect();
     }
 
-    fn upstream_for(&self, client: IpAddr) -> Option<&Upstream> {
+    fn upstream_for(&self, client: IpAddr) -> Option<&UpstreamResolver> {
         let is_served = self.open_recursion || client.to_canonical().is_loopback();
         self.upstream.as_ref().filter(|_| is_served)
     }
@@ -288,10 +288,10 @@ impl Resolver {
         if asks_machine && kind.is_ip_addr() {
             // Many machines resolve their own name to a loopback address, which is useless to remote clients.
             let is_for_others = is_of_node && !client.ip().to_canonical().is_loopback();
-            match self.ask_machine(name, kind, is_for_others, answer).await {
+            match self.query_system_resolver(name, kind, is_for_others, answer).await {
                 Ok(()) => return ResponseCode::NoError,
                 Err(_) if upstream.is_some() => {}
-                Err(error) if self.may_complain() => {
+                Err(error) if self.may_log_failure() => {
                     warn!(self.logger, "the target of an alias has no address on this machine";
                         "name" => %name, "error" => error,
                         "advice" => "add it to the file dns.records, or set dns.upstream");
@@ -303,14 +303,14 @@ impl Resolver {
             // A resolver that receives an alias can query another server for its target.
             return if has_alias { ResponseCode::NoError } else { ResponseCode::Refused };
         };
-        match upstream.ask(name, kind).await {
+        match upstream.resolve(name, kind).await {
             Ok(found) => {
                 answer.answers.extend(found.answers);
                 answer.authorities = found.authorities;
                 found.metadata.response_code
             }
             Err(error) => {
-                if self.may_complain() {
+                if self.may_log_failure() {
                     warn!(self.logger, "the DNS server for all other names does not answer";
                         "error" => %error, "advice" => "check the setting dns.upstream");
                 }
@@ -320,7 +320,7 @@ impl Resolver {
     }
 
     /// Adds the addresses of one record type that the system resolver returns for a name.
-    async fn ask_machine(
+    async fn query_system_resolver(
         &self,
         name: &Name,
         kind: RecordType,
@@ -344,7 +344,7 @@ impl Resolver {
         Ok(())
     }
 
-    fn may_complain(&self) -> bool {
+    fn may_log_failure(&self) -> bool {
         let mut complained = self.complained.lock();
         complained.take(self.clock.monotonic(), COMPLAIN_EVERY)
     }
@@ -395,7 +395,7 @@ fn rotate(records: &mut [Record], turn: u64) {
 }
 
 /// Returns a format error for an unparsable packet, provided that it has at least a query header.
-fn malformed(packet: &[u8]) -> Option<Vec<u8>> {
+fn format_error_response(packet: &[u8]) -> Option<Vec<u8>> {
     let header = Header::read(&mut BinDecoder::new(packet)).ok()?.metadata;
     let is_query = header.message_type == MessageType::Query;
     let answer = Message::error_msg(header.id, header.op_code, ResponseCode::FormErr);
@@ -403,7 +403,7 @@ fn malformed(packet: &[u8]) -> Option<Vec<u8>> {
 }
 
 /// Encodes a response. If it is too large, a truncated response is returned instead, and the client retries over TCP.
-fn fitted(mut answer: Message, bytes_max: usize) -> Option<Vec<u8>> {
+fn encode_or_truncate(mut answer: Message, bytes_max: usize) -> Option<Vec<u8>> {
     let packet = answer.to_vec().ok().filter(|packet| packet.len() <= bytes_max);
     if packet.is_some() {
         return packet;
@@ -433,7 +433,7 @@ mod tests {
         let mut large = answer(20);
         large.additionals = answer(20).answers;
         let sent = |bytes_max| {
-            let packet = fitted(large.clone(), bytes_max).unwrap();
+            let packet = encode_or_truncate(large.clone(), bytes_max).unwrap();
             assert!(packet.len() <= bytes_max);
             let sent = Message::from_vec(&packet).unwrap();
             (sent.answers.len(), sent.additionals.len(), sent.metadata.truncation)
@@ -447,9 +447,9 @@ mod tests {
     fn a_malformed_query_gets_an_error_and_anything_else_gets_nothing() {
         let mut packet = Message::query().to_vec().unwrap();
         packet[5] = 1; // It says that it has a question.
-        let error = Message::from_vec(&malformed(&packet).unwrap()).unwrap();
+        let error = Message::from_vec(&format_error_response(&packet).unwrap()).unwrap();
         assert_eq!(error.metadata.response_code, ResponseCode::FormErr);
         packet[2] |= 0x80; // An answer.
-        assert_eq!((malformed(&packet), malformed(&packet[..11])), (None, None));
+        assert_eq!((format_error_response(&packet), format_error_response(&packet[..11])), (None, None));
     }
 }

@@ -16,7 +16,7 @@ pub const DELAY_MAX: Duration = Duration::from_secs(60);
 
 /// The effect of a fault on a response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum FaultKind {
+pub enum DnsFaultKind {
     /// The response is delayed.
     Delay(Duration),
     /// The response is dropped.
@@ -29,11 +29,11 @@ pub enum FaultKind {
 
 /// A fault injection rule.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Fault {
+pub struct DnsFaultRule {
     /// The name that the rule applies to, including all names below it.
     pub name: Name,
     /// The fault to inject.
-    pub kind: FaultKind,
+    pub kind: DnsFaultKind,
     /// The fraction of responses affected, from 0 to 1.
     pub share: f64,
 }
@@ -45,7 +45,7 @@ pub struct TooManyFaults;
 
 /// The active fault injection rules. Clones share them.
 #[derive(Clone)]
-pub struct DnsFaults(Arc<(ArcSwap<Vec<Fault>>, Mutex<Chance>)>);
+pub struct DnsFaults(Arc<(ArcSwap<Vec<DnsFaultRule>>, Mutex<Chance>)>);
 
 impl fmt::Debug for DnsFaults {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -60,7 +60,7 @@ impl DnsFaults {
     }
 
     /// Returns all rules, in the order in which they were added.
-    pub fn list(&self) -> Arc<Vec<Fault>> {
+    pub fn list(&self) -> Arc<Vec<DnsFaultRule>> {
         self.0.0.load_full()
     }
 
@@ -68,7 +68,7 @@ impl DnsFaults {
     ///
     /// # Errors
     /// Returns [`TooManyFaults`] if the limit has been reached.
-    pub fn add(&self, fault: &Fault) -> Result<(), TooManyFaults> {
+    pub fn add(&self, fault: &DnsFaultRule) -> Result<(), TooManyFaults> {
         let before = self.0.0.rcu(|faults| {
             let has_room = faults.len() < FAULTS_MAX;
             faults.iter().chain(has_room.then_some(fault)).cloned().collect::<Vec<_>>()
@@ -82,7 +82,7 @@ impl DnsFaults {
     }
 
     /// Draws the fault for the next response for this name. The first matching rule whose random draw hits is used.
-    pub(super) fn draw(&self, name: &Name) -> Option<FaultKind> {
+    pub(super) fn draw(&self, name: &Name) -> Option<DnsFaultKind> {
         let faults = self.0.0.load();
         let mut concerned = faults.iter().filter(|fault| fault.name.zone_of(name)).peekable();
         concerned.peek()?;
@@ -99,18 +99,18 @@ mod tests {
     fn a_rule_concerns_its_share_of_the_names_below_it_until_it_is_deleted() {
         let faults = DnsFaults::new(7);
         let name = |text: &str| Name::from_ascii(text).unwrap();
-        let fault = |text, kind, share| Fault { name: name(text), kind, share };
-        faults.add(&fault("example.", FaultKind::Drop, 0.3)).unwrap();
-        faults.add(&fault("db.example.", FaultKind::Fail, 1.0)).unwrap();
+        let fault = |text, kind, share| DnsFaultRule { name: name(text), kind, share };
+        faults.add(&fault("example.", DnsFaultKind::Drop, 0.3)).unwrap();
+        faults.add(&fault("db.example.", DnsFaultKind::Fail, 1.0)).unwrap();
         let drawn: Vec<_> = (0..1000).map(|_| faults.draw(&name("DB.example."))).collect();
-        let dropped = drawn.iter().filter(|kind| **kind == Some(FaultKind::Drop)).count();
+        let dropped = drawn.iter().filter(|kind| **kind == Some(DnsFaultKind::Drop)).count();
         assert!((200..400).contains(&dropped), "{dropped}");
         assert!(drawn.iter().all(Option::is_some), "the second rule takes the rest");
         assert_eq!(faults.draw(&name("example.net.")), None);
         for _ in 2..FAULTS_MAX {
-            faults.add(&fault(".", FaultKind::Truncate, 1.0)).unwrap();
+            faults.add(&fault(".", DnsFaultKind::Truncate, 1.0)).unwrap();
         }
-        assert_eq!(faults.add(&fault(".", FaultKind::Drop, 1.0)), Err(TooManyFaults));
+        assert_eq!(faults.add(&fault(".", DnsFaultKind::Drop, 1.0)), Err(TooManyFaults));
         faults.clear();
         assert_eq!((faults.list().len(), faults.draw(&name("db.example."))), (0, None));
     }

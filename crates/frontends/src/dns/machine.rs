@@ -19,19 +19,19 @@ const LOOKUPS_MAX: usize = 16;
 const WAIT_MAX: Duration = Duration::from_millis(1500);
 
 #[derive(Debug)]
-pub struct MachineResolver {
+pub struct SystemResolver {
     cache: Cache<Result<Vec<IpAddr>, String>>,
     lookups: Arc<Semaphore>,
 }
 
-impl Default for MachineResolver {
+impl Default for SystemResolver {
     fn default() -> Self {
         let cache = Cache::new(CACHE_BYTES_MAX, Duration::from_secs(TTL.into()), |_| 1024);
         Self { cache, lookups: Arc::new(Semaphore::new(LOOKUPS_MAX)) }
     }
 }
 
-impl MachineResolver {
+impl SystemResolver {
     /// Returns a host's addresses, or the reason why the lookup failed. Both results are cached for a few seconds.
     pub async fn addresses(&self, name: &Name) -> Result<Vec<IpAddr>, String> {
         // With a final dot, a name is found neither in `/etc/hosts` nor in the machine's search domains.

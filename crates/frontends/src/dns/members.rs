@@ -62,14 +62,14 @@ impl ZoneName {
 }
 
 #[derive(Debug)]
-pub struct Members {
+pub struct ClusterZone {
     pub topics: Topics,
     pub control: Arc<dyn ControlApi>,
     /// The service directory, or `None` if there are no services.
     pub directory: Option<Arc<dyn DirectoryApi>>,
 }
 
-impl Members {
+impl ClusterZone {
     /// Returns the records of a name, or `None` if there is no such node or topic.
     pub fn records(&self, name: &Name, asked: &ZoneName) -> Option<Vec<Record>> {
         let data: Vec<RData> = match asked {
@@ -77,10 +77,10 @@ impl Members {
             ZoneName::Branch => return Some(Vec::new()),
             ZoneName::Unknown => return None,
             ZoneName::Node(node) => {
-                self.named(node).filter_map(|node| host(&node.rpc_addr)).collect()
+                self.nodes_named(node).filter_map(|node| host(&node.rpc_addr)).collect()
             }
             ZoneName::Broker(node) => {
-                self.named(node).filter_map(|node| host(&self.kafka_addr(&node)?)).collect()
+                self.nodes_named(node).filter_map(|node| host(&self.kafka_addr(&node)?)).collect()
             }
             ZoneName::Topic(topic) => self.leaders(topic)?,
             ZoneName::Host(ip) => vec![(*ip).into()],
@@ -89,11 +89,11 @@ impl Members {
                 // Several ports of one host have the same address record.
                 let distinct: BTreeSet<_> = found.iter().map(SocketAddr::ip).collect();
                 let hosts = distinct.into_iter().map(RData::from);
-                found.into_iter().filter_map(of_service).chain(hosts).collect()
+                found.into_iter().filter_map(registered_srv_record).chain(hosts).collect()
             }
             ZoneName::Brokers => {
                 let nodes = self.nodes();
-                nodes.filter_map(|node| service(&node, "kafka", &self.kafka_addr(&node)?)).collect()
+                nodes.filter_map(|node| node_srv_record(&node, "kafka", &self.kafka_addr(&node)?)).collect()
             }
         };
         let is_list = matches!(asked, ZoneName::Topic(_) | ZoneName::Brokers);
@@ -131,7 +131,7 @@ impl Members {
         self.topics.nodes().into_iter().filter(|node| node.is_there)
     }
 
-    fn named(&self, name: &str) -> impl Iterator<Item = NodeAt> {
+    fn nodes_named(&self, name: &str) -> impl Iterator<Item = NodeAt> {
         self.nodes().filter(move |node| node.name.eq_ignore_ascii_case(name))
     }
 
@@ -151,7 +151,7 @@ impl Members {
         let leaders: BTreeSet<_> =
             view.partitions.iter().filter_map(|found| found.leader).collect();
         let nodes = self.nodes().filter(|node| leaders.contains(&node.id));
-        Some(nodes.filter_map(|node| service(&node, "node", &node.rpc_addr)).collect())
+        Some(nodes.filter_map(|node| node_srv_record(&node, "node", &node.rpc_addr)).collect())
     }
 }
 
@@ -182,7 +182,7 @@ fn host(address: &str) -> Option<RData> {
 }
 
 /// Returns the SRV record for a registered address.
-fn of_service(address: SocketAddr) -> Option<RData> {
+fn registered_srv_record(address: SocketAddr) -> Option<RData> {
     let label = match address.ip() {
         IpAddr::V4(ip) => ip.octets().map(|part| part.to_string()).join("-"),
         IpAddr::V6(ip) => ip.segments().map(|part| format!("{part:x}")).join("-"),
@@ -198,7 +198,7 @@ fn address_in(label: &str) -> Option<IpAddr> {
 }
 
 /// Returns the SRV record for a node's port, with the target `NAME.KIND.duramen.`
-fn service(node: &NodeAt, kind: &str, address: &str) -> Option<RData> {
+fn node_srv_record(node: &NodeAt, kind: &str, address: &str) -> Option<RData> {
     let (_, port) = split(address)?;
     let labels = node.name.split('.').chain([kind, ZONE]);
     let target = Name::from_labels(labels.map(str::as_bytes)).ok()?;
@@ -232,7 +232,7 @@ mod tests {
     fn the_port_of_a_service_is_at_a_name_for_its_address() {
         for address in ["10.0.0.7:80", "[2001:db8::7]:80"] {
             let address: SocketAddr = address.parse().unwrap();
-            let Some(RData::SRV(service)) = of_service(address) else { panic!("{address}") };
+            let Some(RData::SRV(service)) = registered_srv_record(address) else { panic!("{address}") };
             assert_eq!(ZoneName::of(&service.target), Some(ZoneName::Host(address.ip())));
             assert_eq!(service.port, 80);
         }

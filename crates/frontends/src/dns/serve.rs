@@ -3,13 +3,13 @@
 use super::PROTOCOL;
 use super::answer::{Resolver, Transport};
 use super::faults::DnsFaults;
-use super::machine::MachineResolver;
-use super::members::Members;
-use super::records::Records;
-use super::upstream::{Upstream, read_packet, write_packet};
+use super::machine::SystemResolver;
+use super::members::ClusterZone;
+use super::records::DnsRecordFile;
+use super::upstream::{UpstreamResolver, read_packet, write_packet};
 use crate::backend::Backend;
-use crate::calls::Calls;
-use crate::net::counted::counted;
+use crate::calls::CallRecorder;
+use crate::net::counted::with_byte_counts;
 use crate::net::drain::Drain;
 use crate::net::listener::Admitted;
 use crate::net::quota::{QuotaLimits, QuotaUsage};
@@ -59,7 +59,7 @@ pub struct DnsFrontend {
     /// The directory of registered services, or `None` if the node has none.
     pub directory: Option<Arc<dyn DirectoryApi>>,
     /// The records from the node's record file.
-    pub records: Arc<ArcSwap<Records>>,
+    pub records: Arc<ArcSwap<DnsRecordFile>>,
     /// The upstream server for all other names. If `None`, queries for them are refused.
     pub upstream: Option<SocketAddr>,
     /// Whether queries from other machines are also forwarded upstream.
@@ -103,16 +103,16 @@ impl DnsFrontend {
             let logger = logger.clone();
             async move {
                 let peer = admitted.peer;
-                if let Err(error) = converse(&resolver, admitted, metrics, IDLE_MAX).await {
+                if let Err(error) = serve_tcp_connection(&resolver, admitted, metrics, IDLE_MAX).await {
                     debug!(logger, "connection ended"; "peer" => %peer, "error" => %error);
                 }
             }
         });
         let packets =
-            Packets { resolver: Arc::clone(&resolver), socket: udp, metrics: Arc::clone(&metrics) };
+            UdpQueryServer { resolver: Arc::clone(&resolver), socket: udp, metrics: Arc::clone(&metrics) };
         let packets = async {
             tokio::select! {
-                () = packets.answer(WAITING_MAX, &logger) => {}
+                () = packets.serve_queries(WAITING_MAX, &logger) => {}
                 () = drain.begun() => {}
             }
         };
@@ -124,15 +124,15 @@ impl DnsFrontend {
         let requests = Some(self.limits.queries_per_second);
         Resolver {
             records: self.records,
-            members: Members { topics, control: self.control, directory: self.directory },
-            upstream: self.upstream.map(|addr| Upstream::new(addr, Arc::clone(&clock))),
-            machine: MachineResolver::default(),
+            members: ClusterZone { topics, control: self.control, directory: self.directory },
+            upstream: self.upstream.map(|addr| UpstreamResolver::new(addr, Arc::clone(&clock))),
+            machine: SystemResolver::default(),
             open_recursion: self.open_recursion,
             answered: AtomicU64::new(0),
             faults: self.faults,
             usage: Mutex::new(QuotaUsage::new(QuotaLimits { requests, bytes: None })),
             authenticator,
-            calls: Arc::new(Calls::new(instruments, &PROTOCOL)),
+            calls: Arc::new(CallRecorder::new(instruments, &PROTOCOL)),
             clock,
             complained: Mutex::default(),
             logger,
@@ -141,13 +141,13 @@ impl DnsFrontend {
 }
 
 /// Serves the queries on a TCP connection, one at a time.
-async fn converse(
+async fn serve_tcp_connection(
     resolver: &Resolver,
     Admitted { stream, peer, drain, slot, .. }: Admitted,
     metrics: Arc<ProtocolMetrics>,
     idle_max: Duration,
 ) -> io::Result<()> {
-    let mut stream = counted(stream, metrics, slot.clone());
+    let mut stream = with_byte_counts(stream, metrics, slot.clone());
     let mut drained = std::pin::pin!(drain.begun());
     loop {
         let packet = tokio::select! {
@@ -155,23 +155,23 @@ async fn converse(
             () = &mut drained => return Ok(()),
         };
         let _call = slot.call().authorized();
-        if let Some(answer) = resolver.answer(&packet, peer, Transport::Tcp).await {
+        if let Some(answer) = resolver.handle_packet(&packet, peer, Transport::Tcp).await {
             tokio::time::timeout(idle_max, write_packet(&mut stream, &answer)).await??;
         }
     }
 }
 
 /// The UDP half of the port.
-struct Packets {
+struct UdpQueryServer {
     resolver: Arc<Resolver>,
     socket: Arc<UdpSocket>,
     metrics: Arc<ProtocolMetrics>,
 }
 
-impl Packets {
+impl UdpQueryServer {
     /// Serves UDP queries. A query that can be resolved immediately is handled inline, and only one that has to wait
     /// gets a task.
-    async fn answer(&self, waiting_max: usize, logger: &Logger) {
+    async fn serve_queries(&self, waiting_max: usize, logger: &Logger) {
         let mut waiting = JoinSet::new();
         let mut buffer = vec![0; QUERY_BYTES_MAX];
         loop {
@@ -189,7 +189,7 @@ impl Packets {
             };
             self.metrics.received.add(len as u64);
             let (resolver, packet) = (Arc::clone(&self.resolver), buffer[..len].to_vec());
-            let answer = async move { resolver.answer(&packet, client, Transport::Udp).await };
+            let answer = async move { resolver.handle_packet(&packet, client, Transport::Udp).await };
             let mut answer = Box::pin(answer);
             let (socket, metrics) = (Arc::clone(&self.socket), Arc::clone(&self.metrics));
             let send = async move |answer: Option<Vec<u8>>| {

@@ -27,15 +27,15 @@ const TRY_MAX: Duration = Duration::from_millis(1500);
 pub const UDP_BYTES_MAX: u16 = 1232;
 
 #[derive(Debug)]
-pub struct Upstream {
+pub struct UpstreamResolver {
     addr: SocketAddr,
-    cache: Cache<Arc<Found>>,
+    cache: Cache<Arc<CachedDnsResponse>>,
     clock: Arc<dyn Clock>,
 }
 
 /// The reason an upstream query failed.
 #[derive(Debug, thiserror::Error)]
-pub enum Unanswered {
+pub enum UpstreamQueryError {
     /// The server did not respond in time.
     #[error("no answer in time")]
     Late,
@@ -49,14 +49,14 @@ pub enum Unanswered {
 
 /// A cached upstream response. It is stored encoded, because decoded records take over ten times the memory.
 #[derive(Debug)]
-struct Found {
+struct CachedDnsResponse {
     packet: Box<[u8]>,
     /// The monotonic time at which the response arrived.
     at: Duration,
     lifetime: Duration,
 }
 
-impl Found {
+impl CachedDnsResponse {
     /// Creates a cache entry. A negative response may be cached for as long as the zone's SOA record allows.
     fn new(answer: &Message, packet: &[u8], at: Duration) -> Self {
         let of_answers = answer.answers.iter().map(|record| record.ttl);
@@ -69,12 +69,12 @@ impl Found {
         Self { packet: packet.into(), at, lifetime }
     }
 
-    fn is_over(&self, now: Duration) -> bool {
+    fn is_expired(&self, now: Duration) -> bool {
         now >= self.at + self.lifetime
     }
 
     /// Decodes the response, with its TTLs reduced by the time it has spent in the cache.
-    fn remaining(&self, now: Duration) -> Result<Message, ProtoError> {
+    fn decode_with_remaining_ttl(&self, now: Duration) -> Result<Message, ProtoError> {
         let age = u32::try_from(now.saturating_sub(self.at).as_secs()).unwrap_or(u32::MAX);
         let mut answer = Message::from_vec(&self.packet)?;
         for record in answer.answers.iter_mut().chain(&mut answer.authorities) {
@@ -84,35 +84,35 @@ impl Found {
     }
 }
 
-impl Upstream {
+impl UpstreamResolver {
     /// Creates a client of the server at `addr`.
     pub fn new(addr: SocketAddr, clock: Arc<dyn Clock>) -> Self {
-        let bytes_of = |found: &Arc<Found>| ENTRY_BYTES + found.packet.len();
+        let bytes_of = |found: &Arc<CachedDnsResponse>| ENTRY_BYTES + found.packet.len();
         Self { addr, cache: Cache::new(CACHE_BYTES_MAX, LIFETIME_MAX, bytes_of), clock }
     }
 
     /// Returns the cached response, or queries the server. Concurrent identical queries share one request.
-    pub async fn ask(&self, name: &Name, kind: RecordType) -> Result<Message, Arc<Unanswered>> {
+    pub async fn resolve(&self, name: &Name, kind: RecordType) -> Result<Message, Arc<UpstreamQueryError>> {
         // Use the numeric type, because the library gives all unknown types the same name.
         let key = format!("{} {}", u16::from(kind), name.to_ascii().to_ascii_lowercase());
         let kept = self.cache.get(&key).await;
-        if kept.is_some_and(|kept| kept.is_over(self.clock.monotonic())) {
+        if kept.is_some_and(|kept| kept.is_expired(self.clock.monotonic())) {
             self.cache.delete(&key).await;
         }
         let fetch = async { self.fetch(Query::query(name.clone(), kind)).await.map(Some) };
         let found = self.cache.get_or_fetch(&key, fetch).await?;
-        let found = found.ok_or(Unanswered::Late)?;
-        Ok(found.remaining(self.clock.monotonic()).map_err(Unanswered::from)?)
+        let found = found.ok_or(UpstreamQueryError::Late)?;
+        Ok(found.decode_with_remaining_ttl(self.clock.monotonic()).map_err(UpstreamQueryError::from)?)
     }
 
-    async fn fetch(&self, question: Query) -> Result<Arc<Found>, Unanswered> {
+    async fn fetch(&self, question: Query) -> Result<Arc<CachedDnsResponse>, UpstreamQueryError> {
         let mut query = Message::query();
         query.metadata.recursion_desired = true;
         let mut edns = Edns::new();
         edns.set_max_payload(UDP_BYTES_MAX);
         query.add_query(question).set_edns(edns);
         let packet = query.to_vec()?;
-        let mut failed = Unanswered::Late;
+        let mut failed = UpstreamQueryError::Late;
         for _ in 0..TRIES {
             match tokio::time::timeout(TRY_MAX, self.exchange(&query, &packet)).await {
                 Ok(Ok(found)) => return Ok(Arc::new(found)),
@@ -125,10 +125,10 @@ impl Upstream {
 
     /// Sends a query over UDP, and again over TCP if the response is too large. Each query uses a new source port,
     /// which an attacker would have to guess to forge the response.
-    async fn exchange(&self, query: &Message, packet: &[u8]) -> io::Result<Found> {
+    async fn exchange(&self, query: &Message, packet: &[u8]) -> io::Result<CachedDnsResponse> {
         let found = |packet: &[u8]| {
-            answer_to(query, packet)
-                .map(|answer| Found::new(&answer, packet, self.clock.monotonic()))
+            decode_response_to(query, packet)
+                .map(|answer| CachedDnsResponse::new(&answer, packet, self.clock.monotonic()))
         };
         let any: SocketAddr = match self.addr {
             SocketAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, 0).into(),
@@ -141,7 +141,7 @@ impl Upstream {
         let mut buffer = vec![0; usize::from(UDP_BYTES_MAX) + 1];
         loop {
             let len = socket.recv(&mut buffer).await?;
-            if is_cut_answer_to(query, &buffer[..len]) {
+            if is_truncated_response_to(query, &buffer[..len]) {
                 break;
             }
             if let Some(found) = found(&buffer[..len]) {
@@ -156,7 +156,7 @@ impl Upstream {
 
 /// Returns whether a packet is a truncated response to `query`. Only the header is parsed, because the packet may end
 /// in the middle of a record.
-fn is_cut_answer_to(query: &Message, packet: &[u8]) -> bool {
+fn is_truncated_response_to(query: &Message, packet: &[u8]) -> bool {
     Header::read(&mut BinDecoder::new(packet)).is_ok_and(|Header { metadata, .. }| {
         let is_cut = metadata.truncation || packet.len() > UDP_BYTES_MAX.into();
         is_cut && metadata.id == query.metadata.id && metadata.message_type == MessageType::Response
@@ -164,7 +164,7 @@ fn is_cut_answer_to(query: &Message, packet: &[u8]) -> bool {
 }
 
 /// Decodes a packet, provided that it is the response to `query`.
-fn answer_to(query: &Message, packet: &[u8]) -> Option<Message> {
+fn decode_response_to(query: &Message, packet: &[u8]) -> Option<Message> {
     let answer = Message::from_vec(packet).ok()?;
     let is_it = answer.metadata.id == query.metadata.id && answer.queries == query.queries;
     is_it.then_some(answer)
@@ -194,7 +194,7 @@ mod tests {
     use hickory_proto::rr::Record;
     use hickory_proto::rr::rdata::SOA;
 
-    fn found(answers: &[u32], absence: Option<(u32, u32)>) -> Found {
+    fn found(answers: &[u32], absence: Option<(u32, u32)>) -> CachedDnsResponse {
         let record = |ttl, data| Record::from_rdata(Name::root(), ttl, data);
         let mut answer = Message::new(1, MessageType::Response, OpCode::Query);
         for ttl in answers {
@@ -204,20 +204,20 @@ mod tests {
             let soa = SOA::new(Name::root(), Name::root(), 1, 1, 1, 1, minimum);
             answer.add_authority(record(ttl, RData::SOA(soa)));
         }
-        Found::new(&answer, &answer.to_vec().unwrap(), Duration::from_secs(1000))
+        CachedDnsResponse::new(&answer, &answer.to_vec().unwrap(), Duration::from_secs(1000))
     }
 
     #[test]
     fn an_answer_is_kept_as_long_as_all_its_records_allow_and_clients_see_what_remains() {
         let at = Duration::from_secs;
         let both = found(&[300, 60], None);
-        assert!(!both.is_over(at(1059)) && both.is_over(at(1060)));
+        assert!(!both.is_expired(at(1059)) && both.is_expired(at(1060)));
         let ttls: Vec<u32> =
-            both.remaining(at(1045)).unwrap().answers.iter().map(|one| one.ttl).collect();
+            both.decode_with_remaining_ttl(at(1045)).unwrap().answers.iter().map(|one| one.ttl).collect();
         assert_eq!(ttls, [255, 15]);
-        assert!(found(&[], Some((900, 30))).is_over(at(1030)), "the SOA record's minimum");
-        assert!(!found(&[], Some((30, 900))).is_over(at(1029)));
-        assert!(found(&[], None).is_over(at(1000)), "it does not say how long");
+        assert!(found(&[], Some((900, 30))).is_expired(at(1030)), "the SOA record's minimum");
+        assert!(!found(&[], Some((30, 900))).is_expired(at(1029)));
+        assert!(found(&[], None).is_expired(at(1000)), "it does not say how long");
         assert_eq!(found(&[u32::MAX], None).lifetime, LIFETIME_MAX);
     }
 }

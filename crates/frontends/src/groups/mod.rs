@@ -16,7 +16,7 @@ use duramen_model::released_texts::NOT_PERMITTED;
 use std::sync::Arc;
 
 /// Returns the permissions to pass to the coordinator with each of this client's requests.
-pub fn asker(auth: &AuthContext) -> CallerPermissions {
+pub fn caller_permissions(auth: &AuthContext) -> CallerPermissions {
     auth.is_judged().then(|| Arc::new(auth.clone()) as Arc<dyn Permissions>)
 }
 

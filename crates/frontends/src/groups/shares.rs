@@ -1,7 +1,7 @@
 //! The client and server sides of `Peer.Share`, which sends a request to a share group's coordinator on another node.
 
 use crate::peers::links::OWN;
-use crate::peers::{CALL_MAX, OtherNode};
+use crate::peers::{CALL_MAX, RemoteNodeClient};
 use duramen_api::groups::GroupsApi;
 use duramen_api::groups::share::{RelayError, RelayedShareRequest, RelayedShareResponse};
 use duramen_client::wire::pb::duramen::v1 as pb;
@@ -9,9 +9,9 @@ use duramen_client::wire::peer::FRAME_BYTES_MAX;
 use pb::peer_client::PeerClient;
 use tonic::Status;
 
-impl OtherNode<'_> {
+impl RemoteNodeClient<'_> {
     /// Sends the request without retries, because the caller must know whether a request was repeated.
-    pub async fn share(&self, group: String, asked: &RelayedShareRequest) -> Result<RelayedShareResponse, RelayError> {
+    pub async fn send_share_request(&self, group: String, asked: &RelayedShareRequest) -> Result<RelayedShareResponse, RelayError> {
         let time = match asked {
             RelayedShareRequest::Wait(wait) => CALL_MAX + wait.at_most,
             _ => CALL_MAX,
@@ -29,7 +29,7 @@ impl OtherNode<'_> {
 }
 
 /// Handles a share group request from another node of this cluster.
-pub(crate) async fn answer(
+pub(crate) async fn handle_share_request(
     groups: &dyn GroupsApi,
     asked: pb::ShareRequest,
 ) -> Result<pb::ShareResponse, Status> {

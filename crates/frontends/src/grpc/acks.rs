@@ -4,8 +4,8 @@
 //! stream reads requests, passes them to the partition, and waits for the oldest response. Its queue is bounded: when
 //! it is full, reading stops, and HTTP/2 flow control holds the client back.
 
-use super::pauses::{Pauses, TooMany};
-use crate::calls::{CallHead, Calls};
+use super::pauses::{LanePauses, TooManyPausedLanes};
+use crate::calls::{CallLabels, CallRecorder};
 use crate::net::drain::{Drain, DrainPoller};
 use crate::refusal::Refusal;
 use duramen_api::partition::{Ack, PendingAck, ProduceError};
@@ -21,10 +21,10 @@ use tokio_stream::Stream;
 use tonic::{Request, Status, Streaming};
 
 /// A future that must complete before a request is proposed.
-pub type Preparing = Pin<Box<dyn Future<Output = Result<(), Refusal>> + Send>>;
+pub type PrepareFuture = Pin<Box<dyn Future<Output = Result<(), Refusal>> + Send>>;
 
 /// The behaviour that differs between the produce streams of `log.v1` and `duramen.v1`.
-pub trait Dialect: Send + Unpin + 'static {
+pub trait ProduceStreamProtocol: Send + Unpin + 'static {
     /// The request message.
     type Request: Send + Unpin + 'static;
     /// The response message, sent once for each request.
@@ -41,7 +41,7 @@ pub trait Dialect: Send + Unpin + 'static {
 
     /// Returns a future to wait for in the rare case that a request cannot be proposed immediately. No later requests
     /// are read until it completes.
-    fn prepare(&self, _request: &Self::Request) -> Option<Preparing> {
+    fn prepare(&self, _request: &Self::Request) -> Option<PrepareFuture> {
         None
     }
 
@@ -59,50 +59,50 @@ pub trait Dialect: Send + Unpin + 'static {
     ) -> Result<Self::Response, Status>;
 }
 
-enum Waiting {
+enum OutstandingAck {
     Ack(PendingAck),
     Done(Option<Result<Ack, Refusal>>),
 }
 
-enum Input {
+enum RequestStreamState {
     Open,
     /// No more requests are read. After the outstanding responses, the stream ends with this status.
     Ended(Option<Status>),
 }
 
 /// The stream of responses to a stream of produce requests.
-pub struct AckStream<D: Dialect> {
+pub struct AckStream<D: ProduceStreamProtocol> {
     dialect: D,
     requests: Streaming<D::Request>,
-    input: Input,
-    preparing: Option<(D::Request, Preparing)>,
-    outstanding: VecDeque<(D::Tag, u64, Begun, Waiting)>,
+    input: RequestStreamState,
+    preparing: Option<(D::Request, PrepareFuture)>,
+    outstanding: VecDeque<(D::Tag, u64, Begun, OutstandingAck)>,
     outstanding_max: usize,
-    pauses: Pauses,
+    pauses: LanePauses,
     drain: DrainPoller,
-    calls: Arc<Calls>,
+    calls: Arc<CallRecorder>,
     /// The method and trace context under which each request is recorded.
-    head: CallHead,
+    head: CallLabels,
 }
 
-impl<D: Dialect> AckStream<D> {
+impl<D: ProduceStreamProtocol> AckStream<D> {
     /// Creates the response stream of a call, with at most `outstanding_max` requests in flight.
     pub fn new(
         dialect: D,
         call: Request<Streaming<D::Request>>,
         outstanding_max: usize,
         drain: &Drain,
-        calls: &Arc<Calls>,
+        calls: &Arc<CallRecorder>,
     ) -> Self {
         let head = call.extensions().get().copied().unwrap_or_default();
         Self {
             dialect,
             requests: call.into_inner(),
-            input: Input::Open,
+            input: RequestStreamState::Open,
             preparing: None,
             outstanding: VecDeque::new(),
             outstanding_max: outstanding_max.max(1),
-            pauses: Pauses::default(),
+            pauses: LanePauses::default(),
             drain: drain.clone().poller(),
             calls: Arc::clone(calls),
             head,
@@ -111,25 +111,25 @@ impl<D: Dialect> AckStream<D> {
 
     /// Reads requests until none is ready or the queue is full.
     fn read(&mut self, cx: &mut Context<'_>) {
-        while matches!(self.input, Input::Open) && self.outstanding.len() < self.outstanding_max {
+        while matches!(self.input, RequestStreamState::Open) && self.outstanding.len() < self.outstanding_max {
             if let Some((request, mut preparing)) = self.preparing.take() {
                 let Poll::Ready(prepared) = preparing.as_mut().poll(cx) else {
                     return self.preparing = Some((request, preparing));
                 };
-                self.take(request, prepared, cx);
+                self.propose_and_queue(request, prepared, cx);
                 continue;
             }
             if self.drain.poll_begun(cx) {
-                self.input = Input::Ended(Some(Refusal::draining().into()));
+                self.input = RequestStreamState::Ended(Some(Refusal::draining().into()));
                 return;
             }
             match Pin::new(&mut self.requests).poll_next(cx) {
                 Poll::Pending => return,
-                Poll::Ready(None) => self.input = Input::Ended(None),
-                Poll::Ready(Some(Err(status))) => self.input = Input::Ended(Some(status)),
+                Poll::Ready(None) => self.input = RequestStreamState::Ended(None),
+                Poll::Ready(Some(Err(status))) => self.input = RequestStreamState::Ended(Some(status)),
                 Poll::Ready(Some(Ok(request))) => match self.prepare(&request) {
                     Some(preparing) => self.preparing = Some((request, preparing)),
-                    None => self.take(request, Ok(()), cx),
+                    None => self.propose_and_queue(request, Ok(()), cx),
                 },
             }
         }
@@ -137,31 +137,31 @@ impl<D: Dialect> AckStream<D> {
 
     /// Returns the future that a request must wait for, if any. A request in a paused lane is rejected immediately, so
     /// that a series of them waits only once.
-    fn prepare(&mut self, request: &D::Request) -> Option<Preparing> {
+    fn prepare(&mut self, request: &D::Request) -> Option<PrepareFuture> {
         let preparing = self.dialect.prepare(request)?;
         self.pauses
-            .refusal(self.dialect.lane(request), Instant::now())
+            .rejection_for(self.dialect.lane(request), Instant::now())
             .is_none()
             .then_some(preparing)
     }
 
     /// Proposes a request, and queues it among the outstanding requests.
-    fn take(&mut self, request: D::Request, prepared: Result<(), Refusal>, cx: &mut Context<'_>) {
+    fn propose_and_queue(&mut self, request: D::Request, prepared: Result<(), Refusal>, cx: &mut Context<'_>) {
         let (tag, lane) = (self.dialect.tag(&request), self.dialect.lane(&request));
         let begun = self.calls.begin(self.head);
-        self.look_at_newest(lane, cx);
+        self.pause_if_newest_rejected(lane, cx);
         let waiting = match self.propose(prepared.map(|()| request), lane, &begun) {
-            Ok(ack) => Waiting::Ack(ack),
-            Err(refusal) => Waiting::Done(Some(Err(refusal))),
+            Ok(ack) => OutstandingAck::Ack(ack),
+            Err(refusal) => OutstandingAck::Done(Some(Err(refusal))),
         };
         self.outstanding.push_back((tag, lane, begun, waiting));
     }
 
     /// Pauses a lane if its newest request was rejected, for example by a plugin, while older requests are still
     /// outstanding.
-    fn look_at_newest(&mut self, lane: u64, cx: &mut Context<'_>) {
+    fn pause_if_newest_rejected(&mut self, lane: u64, cx: &mut Context<'_>) {
         if let Some((.., waiting)) = self.outstanding.iter_mut().rfind(|(_, of, ..)| *of == lane)
-            && let Waiting::Ack(ack) = waiting
+            && let OutstandingAck::Ack(ack) = waiting
             && let Poll::Ready(outcome) = Pin::new(ack).poll(cx)
         {
             let outcome = outcome.map_err(|error| self.dialect.refused(error));
@@ -169,8 +169,8 @@ impl<D: Dialect> AckStream<D> {
                 Ok(_) => Ok(()),
                 Err(refusal) => self.pauses.begin(lane, refusal, Instant::now()),
             };
-            *waiting = Waiting::Done(Some(outcome));
-            self.end_unless(paused);
+            *waiting = OutstandingAck::Done(Some(outcome));
+            self.end_if_pause_failed(paused);
         }
     }
 
@@ -182,7 +182,7 @@ impl<D: Dialect> AckStream<D> {
         begun: &Begun,
     ) -> Result<PendingAck, Refusal> {
         if !self.pauses.is_empty()
-            && let Some(refusal) = self.pauses.refusal(lane, Instant::now())
+            && let Some(refusal) = self.pauses.rejection_for(lane, Instant::now())
         {
             return Err(refusal);
         }
@@ -192,33 +192,33 @@ impl<D: Dialect> AckStream<D> {
         };
         if let Err(refusal) = &proposed {
             let paused = self.pauses.begin(lane, refusal, Instant::now());
-            self.end_unless(paused);
+            self.end_if_pause_failed(paused);
         }
         proposed
     }
 
     /// Drops the outstanding requests, and counts them as cancelled.
-    fn give_up(&mut self) {
+    fn cancel_outstanding(&mut self) {
         for (_, _, begun, _) in self.outstanding.drain(..) {
             self.calls.cancel(&begun);
         }
     }
 
     /// Ends the stream if its requests can no longer be kept in order.
-    fn end_unless(&mut self, paused: Result<(), TooMany>) {
+    fn end_if_pause_failed(&mut self, paused: Result<(), TooManyPausedLanes>) {
         if let Err(too_many) = paused {
-            self.input = Input::Ended(Some(Refusal::from(too_many).into()));
+            self.input = RequestStreamState::Ended(Some(Refusal::from(too_many).into()));
         }
     }
 }
 
-impl<D: Dialect> Drop for AckStream<D> {
+impl<D: ProduceStreamProtocol> Drop for AckStream<D> {
     fn drop(&mut self) {
-        self.give_up();
+        self.cancel_outstanding();
     }
 }
 
-impl<D: Dialect> Stream for AckStream<D> {
+impl<D: ProduceStreamProtocol> Stream for AckStream<D> {
     type Item = Result<D::Response, Status>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
@@ -226,16 +226,16 @@ impl<D: Dialect> Stream for AckStream<D> {
         this.read(cx);
         let Some((tag, lane, begun, waiting)) = this.outstanding.front_mut() else {
             return match &mut this.input {
-                Input::Open => Poll::Pending,
-                Input::Ended(status) => Poll::Ready(status.take().map(Err)),
+                RequestStreamState::Open => Poll::Pending,
+                RequestStreamState::Ended(status) => Poll::Ready(status.take().map(Err)),
             };
         };
         let outcome = match waiting {
-            Waiting::Ack(ack) => match Pin::new(ack).poll(cx) {
+            OutstandingAck::Ack(ack) => match Pin::new(ack).poll(cx) {
                 Poll::Pending => return Poll::Pending,
                 Poll::Ready(outcome) => outcome.map_err(|error| this.dialect.refused(error)),
             },
-            Waiting::Done(outcome) => {
+            OutstandingAck::Done(outcome) => {
                 outcome.take().expect("an outcome is taken once, then leaves the queue")
             }
         };
@@ -246,14 +246,14 @@ impl<D: Dialect> Stream for AckStream<D> {
             Ok(_) => calls.finish(&begun, Outcome::Ok, String::new),
             Err(refusal) => {
                 calls.finish(&begun, refusal.outcome(), || refusal.message().to_owned());
-                let paused = this.pauses.note(lane, refusal, Instant::now());
-                this.end_unless(paused);
+                let paused = this.pauses.record_rejection_sent(lane, refusal, Instant::now());
+                this.end_if_pause_failed(paused);
             }
         }
         let answer = this.dialect.answer(tag, outcome);
         if answer.is_err() {
-            this.input = Input::Ended(None);
-            this.give_up();
+            this.input = RequestStreamState::Ended(None);
+            this.cancel_outstanding();
         }
         Poll::Ready(Some(answer))
     }

@@ -13,7 +13,7 @@ use duramen_model::{DetailedReason, Offset};
 use std::net::SocketAddr;
 use tokio::sync::watch;
 
-pub struct Cursor {
+pub struct PartitionReadCursor {
     pub partition: Partition,
     /// The next offset to send to the client.
     pub next: Offset,
@@ -36,7 +36,7 @@ pub fn end_for(partition: &Partition, isolation: Isolation) -> Offset {
     }
 }
 
-impl Cursor {
+impl PartitionReadCursor {
     /// Creates a cursor for the client at `peer`, which reads a partition of `topic` starting at `next`.
     pub fn new(
         partition: Partition,
@@ -63,7 +63,7 @@ impl Cursor {
     }
 
     /// Records what the client is waiting for, so that operators can see it.
-    pub fn waits(&self, wait: ReaderWait) {
+    pub fn set_wait_reason(&self, wait: ReaderWait) {
         if let Some(reader) = &self.reader {
             reader.waits(wait, self.next);
         }
@@ -73,7 +73,7 @@ impl Cursor {
     ///
     /// # Errors
     /// The topic was deleted, or the replica was replaced.
-    pub fn still_there(&self) -> Result<(), Refusal> {
+    pub fn check_partition_exists(&self) -> Result<(), Refusal> {
         match self.reader.as_ref().and_then(Reader::gone) {
             None => Ok(()),
             Some(Gone::Deleted) => {
@@ -85,18 +85,18 @@ impl Cursor {
     }
 
     /// Charges the bytes read to the client's quota.
-    pub fn count(&self, bytes: impl FnOnce() -> usize) {
+    pub fn charge_quota(&self, bytes: impl FnOnce() -> usize) {
         self.quotas.count_read(self.pass.client(), bytes);
     }
 
     /// Waits while the client is over its quota. An open stream is throttled rather than closed.
-    pub async fn keep_quota(&self) -> Result<(), Refusal> {
+    pub async fn wait_for_quota(&self) -> Result<(), Refusal> {
         if self.quotas.throttle(self.pass.client(), Flow::Read, 0, || 0).is_zero() {
             return Ok(());
         }
-        self.waits(ReaderWait::Node);
+        self.set_wait_reason(ReaderWait::Node);
         tokio::select! {
-            () = self.quotas.until_readable(self.pass.client()) => self.still_there(),
+            () = self.quotas.until_readable(self.pass.client()) => self.check_partition_exists(),
             () = self.drain.clone().begun() => Err(Refusal::draining()),
         }
     }
@@ -106,7 +106,7 @@ impl Cursor {
     ///
     /// # Errors
     /// Fails if no more records will arrive, or if the node is shutting down.
-    pub async fn record(&mut self) -> Result<bool, Refusal> {
+    pub async fn wait_for_record(&mut self) -> Result<bool, Refusal> {
         let (next, reader) = (self.next, self.reader.as_ref());
         let is_gone =
             || reader.is_some_and(|reader| reader.gone().is_some() || reader.is_left_behind());
@@ -124,7 +124,7 @@ impl Cursor {
                 "this node's disk has stalled, so it gets no new records: read from another node",
             ));
         }
-        self.keep_quota().await?;
-        self.still_there().map(|()| true)
+        self.wait_for_quota().await?;
+        self.check_partition_exists().map(|()| true)
     }
 }

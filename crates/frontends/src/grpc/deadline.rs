@@ -5,13 +5,13 @@ use std::time::Duration;
 use tonic::metadata::MetadataMap;
 
 /// Returns the client's timeout, if it sent one. A malformed value is ignored.
-fn of(metadata: &MetadataMap) -> Option<Duration> {
+fn client_timeout(metadata: &MetadataMap) -> Option<Duration> {
     parse(metadata.get("grpc-timeout")?.to_str().ok()?)
 }
 
 /// Returns a call's timeout, which is the client's value capped at `max`.
 pub fn at_most(max: Duration, metadata: &MetadataMap) -> Duration {
-    of(metadata).unwrap_or(max).min(max)
+    client_timeout(metadata).unwrap_or(max).min(max)
 }
 
 fn parse(text: &str) -> Option<Duration> {

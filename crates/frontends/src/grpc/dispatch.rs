@@ -2,17 +2,17 @@
 //! table. The other services are not on a hot path.
 
 use super::admin::BoxedService;
-use super::log::DuramenLog;
-use super::log_v1::LogV1;
+use super::log::DuramenLogService;
+use super::log_v1::LogV1Service;
 use super::methods::{self, PROTOCOL};
 use super::reauthorize::ReauthorizeAtEnd;
-use super::relay::{self, Relay};
-use super::reply::{self, ReplyBody, rewritten};
-use crate::calls::{CallHead, Calls, OpenCall, basic, credentials};
+use super::relay::{self, CallRelay};
+use super::reply::{self, ReplyBody, rewrite_response};
+use crate::calls::{CallLabels, CallRecorder, OpenCall, basic_auth_header, credentials};
 use crate::net::authenticator::{Authenticator, Credentials, Needed, PasswordVerdict};
 use crate::net::call_limit::{CallLimit, CallPermit, ConnectionCalls, TooManyCalls};
 use crate::net::connections::{ConnectionCall, ConnectionSlot};
-use crate::net::request_body::{BodyError, MessageMax, RequestBody, RequestBudget};
+use crate::net::request_body::{BodyError, MessageSizeLimit, RequestBody, RequestBudget};
 use crate::net::unread::DrainOnDrop;
 use crate::peers::links::is_forwarded;
 use crate::refusal::Refusal;
@@ -60,10 +60,10 @@ const WITH_RECORDS: [&str; 3] = ["/duramen.v1.Log/", "/duramen.v1.Keys/", QUEUE]
 /// The method that probes call.
 const PROBE: &str = "/grpc.health.v1.Health/Check";
 
-type Body = ReauthorizeAtEnd<MapErr<RequestBody<DrainOnDrop>, fn(BodyError) -> Status>>;
-type Call = http::Request<Body>;
-type Reply = http::Response<tonic::body::Body>;
-type NamedServices = Vec<(&'static str, BoxCloneSyncService<Call, Reply, Infallible>)>;
+type GrpcRequestBody = ReauthorizeAtEnd<MapErr<RequestBody<DrainOnDrop>, fn(BodyError) -> Status>>;
+type GrpcHttpRequest = http::Request<GrpcRequestBody>;
+type GrpcHttpResponse = http::Response<tonic::body::Body>;
+type NamedServices = Vec<(&'static str, BoxCloneSyncService<GrpcHttpRequest, GrpcHttpResponse, Infallible>)>;
 
 /// The limits on requests and calls of the port.
 #[derive(Debug, Clone)]
@@ -75,7 +75,7 @@ pub struct PortLimits {
     /// How long a request may take to arrive.
     pub time: Duration,
     /// The maximum size of a `duramen.v1.Log` message.
-    pub bytes_max: MessageMax,
+    pub bytes_max: MessageSizeLimit,
     /// The limit on open calls from clients.
     pub calls: CallLimit,
     /// The separate limit on open calls from other nodes.
@@ -93,21 +93,21 @@ impl PortLimits {
 
 /// All services of the port, combined into the single service that handles a connection.
 #[derive(Clone)]
-pub struct Dispatch {
-    log_v1: log_v1::LogServer<LogV1>,
-    duramen: duramen::LogServer<DuramenLog>,
+pub struct GrpcDispatcher {
+    log_v1: log_v1::LogServer<LogV1Service>,
+    duramen: duramen::LogServer<DuramenLogService>,
     others: Arc<NamedServices>,
-    calls: Arc<Calls>,
+    calls: Arc<CallRecorder>,
     authenticator: Arc<Authenticator>,
     limits: PortLimits,
     /// The call limits of this connection, for clients, nodes and workers.
     call_limits: [ConnectionCalls; 3],
     /// The client of this connection.
-    client: Option<Client>,
+    client: Option<ConnectedClient>,
     /// Set on a connection that is reserved for other nodes.
     reserved: Option<ReservedForPeers>,
     /// Relays calls that are addressed to another node. `None` if the node has no cluster.
-    relay: Option<Arc<Relay>>,
+    relay: Option<Arc<CallRelay>>,
 }
 
 /// Marks a connection accepted beyond the client connection limit. It only serves other nodes or a single probe, so
@@ -116,7 +116,7 @@ pub type ReservedForPeers = Arc<AtomicBool>;
 
 /// The client of a connection.
 #[derive(Debug, Clone)]
-pub struct Client {
+pub struct ConnectedClient {
     /// The client's address.
     pub peer: SocketAddr,
     /// The client's identity, as far as the connection proves it.
@@ -127,19 +127,19 @@ pub struct Client {
     pub slot: ConnectionSlot,
 }
 
-impl Client {
+impl ConnectedClient {
     /// Returns whether the client's certificate proves that it is another node.
     pub fn is_node(&self) -> bool {
         self.caller.peer.is_some()
     }
 }
 
-impl Dispatch {
+impl GrpcDispatcher {
     /// Creates a dispatcher with only the two log services.
     pub fn new(
-        log_v1: log_v1::LogServer<LogV1>,
-        duramen: duramen::LogServer<DuramenLog>,
-        calls: Arc<Calls>,
+        log_v1: log_v1::LogServer<LogV1Service>,
+        duramen: duramen::LogServer<DuramenLogService>,
+        calls: Arc<CallRecorder>,
         authenticator: Arc<Authenticator>,
         limits: PortLimits,
     ) -> Self {
@@ -161,13 +161,13 @@ impl Dispatch {
 
     /// Sets the relay for calls that are addressed to another node.
     #[must_use]
-    pub fn relaying(self, relay: Option<Relay>) -> Self {
+    pub fn with_relay(self, relay: Option<CallRelay>) -> Self {
         Self { relay: relay.map(Arc::new), ..self }
     }
 
     /// Returns a dispatcher for one client's connection, which may be reserved for other nodes.
     #[must_use]
-    pub fn of(&self, client: Client, reserved: Option<ReservedForPeers>) -> Self {
+    pub fn for_connection(&self, client: ConnectedClient, reserved: Option<ReservedForPeers>) -> Self {
         Self {
             client: Some(client),
             reserved,
@@ -178,7 +178,7 @@ impl Dispatch {
 
     /// Returns the names of all services.
     pub fn services(&self) -> Vec<&'static str> {
-        let logs = [log_v1::LogServer::<LogV1>::NAME, duramen::LogServer::<DuramenLog>::NAME];
+        let logs = [log_v1::LogServer::<LogV1Service>::NAME, duramen::LogServer::<DuramenLogService>::NAME];
         self.others.iter().map(|(name, _)| *name).chain(logs).collect()
     }
 
@@ -186,7 +186,7 @@ impl Dispatch {
     #[must_use]
     pub fn with<S>(mut self, service: Option<S>) -> Self
     where
-        S: Service<Call, Response = Reply, Error = Infallible> + NamedService,
+        S: Service<GrpcHttpRequest, Response = GrpcHttpResponse, Error = Infallible> + NamedService,
         S: Clone + Send + Sync + 'static,
         S::Future: Send + 'static,
     {
@@ -199,28 +199,28 @@ impl Dispatch {
     #[must_use]
     pub fn with_boxed(mut self, services: Vec<BoxedService>) -> Self {
         for BoxedService { name, service } in services {
-            let service = service.map_request(|call: Call| call.map(tonic::body::Body::new));
+            let service = service.map_request(|call: GrpcHttpRequest| call.map(tonic::body::Body::new));
             Arc::make_mut(&mut self.others).push((name, BoxCloneSyncService::new(service)));
         }
         self
     }
 }
 
-impl hyper::service::Service<http::Request<Incoming>> for Dispatch {
+impl hyper::service::Service<http::Request<Incoming>> for GrpcDispatcher {
     type Response = http::Response<ReplyBody>;
     type Error = Infallible;
-    type Future = Either<Replying, BoxFuture<Self::Response, Infallible>>;
+    type Future = Either<GrpcResponseFuture, BoxFuture<Self::Response, Infallible>>;
 
     fn call(&self, call: http::Request<Incoming>) -> Self::Future {
-        let needed = methods::needed(call.uri().path());
-        let header = basic(call.headers()).filter(|_| needed != Needed::Nothing);
+        let needed = methods::required_access(call.uri().path());
+        let header = basic_auth_header(call.headers()).filter(|_| needed != Needed::Nothing);
         let password = header.zip(self.client.as_ref().map(|client| client.peer));
         // Calls from other nodes must not be held back, because they deliver the catalogue that clients are waiting
         // for.
         let is_held =
             !matches!(needed, Needed::Nothing | Needed::Node) && self.authenticator.holds_clients();
         if password.is_none() && !is_held {
-            return Either::Left(self.answer(call, needed, None));
+            return Either::Left(self.handle_call(call, needed, None));
         }
         let own = self.clone();
         Either::Right(Box::pin(async move {
@@ -233,25 +233,25 @@ impl hyper::service::Service<http::Request<Incoming>> for Dispatch {
                 }
                 None => None,
             };
-            own.answer(call, needed, verdict.as_ref()).await
+            own.handle_call(call, needed, verdict.as_ref()).await
         }))
     }
 }
 
-impl Dispatch {
-    fn answer(
+impl GrpcDispatcher {
+    fn handle_call(
         &self,
         call: http::Request<Incoming>,
         needed: Needed,
         password: Option<&PasswordVerdict>,
-    ) -> Replying {
+    ) -> GrpcResponseFuture {
         let mut call = self.limit_request(call, needed);
         if let Some(client) = &self.client {
             call.extensions_mut().insert(client.caller.clone());
             call.extensions_mut().insert(client.clone());
         }
-        let open = self.note(&mut call);
-        let mut replying = Replying {
+        let open = self.begin_call(&mut call);
+        let mut replying = GrpcResponseFuture {
             reply: unimplemented(),
             client: self.client.clone(),
             open,
@@ -266,20 +266,20 @@ impl Dispatch {
         {
             reserved.store(true, Ordering::Release);
             if uri.path() != PROBE {
-                replying.reply = crowded();
+                replying.reply = overloaded_response();
                 return replying;
             }
         }
         match self.permit(needed, uri.path()) {
             Ok(permit) => replying.permit = Some(permit),
             Err(taken) => {
-                replying.reply = refused(taken);
+                replying.reply = rejection_response(taken);
                 return replying;
             }
         }
         let used = self.client.as_ref().map(|client| client.slot.call());
         if let Err(denied) = self.admit(&mut call, needed, password) {
-            replying.reply = refused(denied);
+            replying.reply = rejection_response(denied);
             return replying;
         }
         // A health check does not protect its connection from eviction at the connection limit.
@@ -288,14 +288,14 @@ impl Dispatch {
         if let Some(relay) = &self.relay
             && let Some(target) = relay.target(&call)
         {
-            replying.reply = target.map_or_else(refused, |at| relayed(Arc::clone(relay), at, call));
+            replying.reply = target.map_or_else(rejection_response, |at| relay_call(Arc::clone(relay), at, call));
             return replying;
         }
         match name {
-            Some(<duramen::LogServer<DuramenLog> as NamedService>::NAME) => {
+            Some(<duramen::LogServer<DuramenLogService> as NamedService>::NAME) => {
                 replying.reply = self.duramen.clone().call(call);
             }
-            Some(<log_v1::LogServer<LogV1> as NamedService>::NAME) => {
+            Some(<log_v1::LogServer<LogV1Service> as NamedService>::NAME) => {
                 replying.reply = self.log_v1.clone().call(call);
             }
             Some(name) => {
@@ -311,18 +311,18 @@ impl Dispatch {
     }
 
     /// Limits the time and memory that a call's request may take.
-    fn limit_request(&self, call: http::Request<Incoming>, needed: Needed) -> Call {
+    fn limit_request(&self, call: http::Request<Incoming>, needed: Needed) -> GrpcHttpRequest {
         let (head, body) = call.into_parts();
         let (path, limits) = (head.uri.path(), &self.limits);
         let (request_budget, bytes_max) = match needed {
-            Needed::Node => (&limits.of_nodes, MessageMax::Other),
+            Needed::Node => (&limits.of_nodes, MessageSizeLimit::Other),
             _ if WITH_RECORDS.iter().any(|service| path.starts_with(service)) => {
                 (&limits.of_clients, limits.bytes_max)
             }
-            _ => (&limits.of_clients, MessageMax::Fixed(MESSAGE_BYTES_MAX)),
+            _ => (&limits.of_clients, MessageSizeLimit::Fixed(MESSAGE_BYTES_MAX)),
         };
         let is_stream = methods::is_stream(path);
-        let body = DrainOnDrop::new(body).unless(is_stream);
+        let body = DrainOnDrop::new(body).skip_drain_if(is_stream);
         let body = request_budget.of_call(&PROTOCOL, body, limits.time, bytes_max, is_stream);
         let status: fn(BodyError) -> Status = |error| match error {
             BodyError::Broken(error) => Status::from_error(error),
@@ -335,18 +335,18 @@ impl Dispatch {
     fn permit(&self, needed: Needed, path: &str) -> Result<CallPermit, TooManyCalls> {
         let [of_clients, of_nodes, of_workers] = &self.call_limits;
         if needed == Needed::Node {
-            of_nodes.take()
+            of_nodes.try_acquire()
         } else if path.strip_prefix(QUEUE).is_some_and(|method| OF_WORKERS.contains(&method)) {
-            of_workers.take().or_else(|_| of_clients.take())
+            of_workers.try_acquire().or_else(|_| of_clients.try_acquire())
         } else {
-            of_clients.take()
+            of_clients.try_acquire()
         }
     }
 
     /// Authenticates and authorizes a call. Permissions on a topic are checked by the call's handler.
     fn admit(
         &self,
-        call: &mut Call,
+        call: &mut GrpcHttpRequest,
         needed: Needed,
         password: Option<&PasswordVerdict>,
     ) -> Result<(), Denied> {
@@ -382,10 +382,10 @@ impl Dispatch {
     }
 
     /// Assigns a call its id and trace context. In a produce stream, each request gets its own when it is read.
-    fn note(&self, call: &mut Call) -> Option<OpenCall> {
+    fn begin_call(&self, call: &mut GrpcHttpRequest) -> Option<OpenCall> {
         let path = call.uri().path();
         let (counts_requests, method) = (methods::counts_requests(path), methods::index(path));
-        let head = CallHead::new(method, call.headers());
+        let head = CallLabels::new(method, call.headers());
         if counts_requests {
             call.extensions_mut().insert(head);
             return None;
@@ -404,31 +404,31 @@ fn is_for_nodes<B>(needed: Needed, call: &http::Request<B>) -> bool {
     needed == Needed::Node || (is_passed_on && is_forwarded(call.headers()))
 }
 
-fn refused(why: impl Into<Refusal>) -> BoxFuture<Reply, Infallible> {
+fn rejection_response(why: impl Into<Refusal>) -> BoxFuture<GrpcHttpResponse, Infallible> {
     Box::pin(std::future::ready(Ok(Status::from(why.into()).into_http())))
 }
 
-fn relayed(relay: Arc<Relay>, address: String, call: Call) -> BoxFuture<Reply, Infallible> {
+fn relay_call(relay: Arc<CallRelay>, address: String, call: GrpcHttpRequest) -> BoxFuture<GrpcHttpResponse, Infallible> {
     Box::pin(async move {
-        let reply = relay.pass_on(&address, call.map(tonic::body::Body::new)).await;
+        let reply = relay.forward_call(&address, call.map(tonic::body::Body::new)).await;
         Ok(reply.unwrap_or_else(Status::into_http))
     })
 }
 
-fn crowded() -> BoxFuture<Reply, Infallible> {
+fn overloaded_response() -> BoxFuture<GrpcHttpResponse, Infallible> {
     let message = "too many connections are open; try another node, or again later";
     Box::pin(std::future::ready(Ok(Status::resource_exhausted(message).into_http())))
 }
 
-fn unimplemented() -> BoxFuture<Reply, Infallible> {
+fn unimplemented() -> BoxFuture<GrpcHttpResponse, Infallible> {
     let message = "this port has no such service; ask its reflection service for the list";
     Box::pin(std::future::ready(Ok(Status::unimplemented(message).into_http())))
 }
 
 /// The future of a call's response, which it passes through [`rewritten`].
-pub struct Replying {
-    reply: BoxFuture<Reply, Infallible>,
-    client: Option<Client>,
+pub struct GrpcResponseFuture {
+    reply: BoxFuture<GrpcHttpResponse, Infallible>,
+    client: Option<ConnectedClient>,
     /// Records the call when it responds. `None` for a produce stream, which records each request instead.
     open: Option<OpenCall>,
     /// Held until the response has ended. `None` if the call was rejected.
@@ -436,7 +436,7 @@ pub struct Replying {
     used: Option<ConnectionCall>,
 }
 
-impl Future for Replying {
+impl Future for GrpcResponseFuture {
     type Output = Result<http::Response<ReplyBody>, Infallible>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
@@ -450,7 +450,7 @@ impl Future for Replying {
             });
         }
         let held = (self.permit.take(), self.used.take());
-        Poll::Ready(Ok(rewritten(reply, &self.client, held)))
+        Poll::Ready(Ok(rewrite_response(reply, &self.client, held)))
     }
 }
 
@@ -463,7 +463,7 @@ mod tests {
         let is_for_nodes = |path: &'static str, forwarded: bool| {
             let call = http::Request::builder().uri(path);
             let call = if forwarded { call.header("duramen-forwarded", "1") } else { call };
-            super::is_for_nodes(methods::needed(path), &call.body(()).unwrap())
+            super::is_for_nodes(methods::required_access(path), &call.body(()).unwrap())
         };
         assert!(is_for_nodes("/duramen.v1.Peer/Exchange", false));
         assert!(is_for_nodes("/duramen.v1.Log/Produce", true));

@@ -1,11 +1,11 @@
 //! Serves a fetch: finds its starting offset, limits the size of each response, and decides when to wait or finish.
 
-use super::cursor::{Cursor, end_for};
+use super::cursor::{PartitionReadCursor, end_for};
 use super::deleted::without_deleted;
 use super::holes::{before_end, before_hole};
 use super::key_filter::KeyFilter;
 use super::message_limit::MessageLimit;
-use super::{Answers, Client};
+use super::{GrpcResponseStream, ConnectedClient};
 use crate::net::authenticator::StreamPass;
 use crate::net::drain::Drain;
 use crate::net::quota::Quotas;
@@ -38,7 +38,7 @@ pub struct FetchLimits {
 /// The context of a fetch request.
 pub struct FetchContext {
     /// The client that sent the request.
-    pub client: Option<Client>,
+    pub client: Option<ConnectedClient>,
     /// The client's permission, checked before each response.
     pub pass: StreamPass,
     /// Limits what the client reads.
@@ -50,8 +50,8 @@ pub struct FetchContext {
 }
 
 /// A fetch in progress: its position in the partition, and what it still has to read.
-pub struct Fetch {
-    cursor: Cursor,
+pub struct GrpcFetchState {
+    cursor: PartitionReadCursor,
     format: pb::FetchFormat,
     filter: Option<KeyFilter>,
     /// Whether the client expects holes.
@@ -65,7 +65,7 @@ pub struct Fetch {
     message: MessageLimit,
 }
 
-impl Fetch {
+impl GrpcFetchState {
     /// Resolves the starting offset. The caller has already checked the topic and partition.
     pub async fn begin(
         partition: Partition,
@@ -109,7 +109,7 @@ impl Fetch {
         let end = (!request.follow).then_some(end);
         let peer = client.map(|client| client.peer);
         let has_holes = request.holes;
-        let mut cursor = Cursor::new(partition, request.topic, next, peer, pass, quotas, drain);
+        let mut cursor = PartitionReadCursor::new(partition, request.topic, next, peer, pass, quotas, drain);
         cursor.isolation = isolation;
         Ok(Self { cursor, format, filter, has_holes, end, wanted, bytes_max, topic_id, message })
     }
@@ -120,9 +120,9 @@ impl Fetch {
             if self.end.is_some_and(|end| self.cursor.next >= end) {
                 return Ok(None);
             }
-            self.cursor.waits(ReaderWait::Records);
+            self.cursor.set_wait_reason(ReaderWait::Records);
             self.wait().await?;
-            self.cursor.waits(ReaderWait::Node);
+            self.cursor.set_wait_reason(ReaderWait::Node);
             self.cursor.check()?;
             let read = match self.format {
                 pb::FetchFormat::Records => self.read_records().await.map(|read| (read, 0)),
@@ -130,7 +130,7 @@ impl Fetch {
             };
             if read.is_err() {
                 // A read of a deleted topic's files may fail: report the deletion, not damage.
-                self.cursor.still_there()?;
+                self.cursor.check_partition_exists()?;
             }
             let (mut response, in_batches) = read?;
             self.message.fit(&mut response)?;
@@ -144,17 +144,17 @@ impl Fetch {
                 tokio::task::yield_now().await;
                 continue;
             }
-            self.cursor.count(|| response.encoded_len());
+            self.cursor.charge_quota(|| response.encoded_len());
             let sent = in_batches + response.records.len() as u64;
             self.wanted = self.wanted.map(|wanted| wanted.saturating_sub(sent));
-            self.cursor.waits(ReaderWait::Client);
+            self.cursor.set_wait_reason(ReaderWait::Client);
             return Ok(Some(response));
         }
         Ok(None)
     }
 
     /// Returns an empty response that reports the reader's position.
-    pub fn nothing(&self) -> pb::FetchResponse {
+    pub fn empty_response(&self) -> pb::FetchResponse {
         pb::FetchResponse {
             base_offset: self.cursor.next.0,
             next_offset: self.cursor.next.0,
@@ -165,7 +165,7 @@ impl Fetch {
     }
 
     /// Converts the fetch into a stream of responses.
-    pub fn into_stream(self) -> Answers<pb::FetchResponse> {
+    pub fn into_stream(self) -> GrpcResponseStream<pb::FetchResponse> {
         Box::pin(futures_util::stream::try_unfold(self, |mut fetch| async move {
             Ok(fetch.next().await?.map(|response| (response, fetch)))
         }))
@@ -174,14 +174,14 @@ impl Fetch {
     /// Waits until there is something that the client can read, and its quota allows it to continue.
     async fn wait(&mut self) -> Result<(), Refusal> {
         let cursor = &mut self.cursor;
-        cursor.still_there()?;
+        cursor.check_partition_exists()?;
         if cursor.drain.has_begun() && self.end.is_none() {
             return Err(Refusal::draining());
         }
         if cursor.end() > cursor.next {
-            return cursor.keep_quota().await;
+            return cursor.wait_for_quota().await;
         }
-        while !cursor.record().await? {
+        while !cursor.wait_for_record().await? {
             cursor.check()?;
         }
         Ok(())
@@ -200,7 +200,7 @@ impl Fetch {
             page.next = page.records.get(wanted as usize).map_or(page.next, |(offset, _)| *offset);
             page.records.truncate(wanted as usize);
         }
-        let mut response = self.nothing();
+        let mut response = self.empty_response();
         response.next_offset = page.next.min(end).0;
         if let Some((first, _)) = page.records.first().filter(|_| !self.has_holes) {
             response.base_offset = first.0;
@@ -233,7 +233,7 @@ impl Fetch {
             base_offset: base.0,
             next_offset: chunk.next.0,
             batches: chunk.batches,
-            ..self.nothing()
+            ..self.empty_response()
         };
         Ok((response, chunk.records.saturating_sub(from.0 - base.0)))
     }

@@ -1,6 +1,6 @@
 //! The `grpc.health.v1.Health` service, which reports the serving status of the node and of each named service.
 
-use super::{Answer, Answers};
+use super::{GrpcResult, GrpcResponseStream};
 use crate::net::drain::Drain;
 use duramen_api::readiness::Readiness;
 use std::pin::pin;
@@ -65,13 +65,13 @@ struct HealthWatch(HealthService);
 
 #[tonic::async_trait]
 impl Health for HealthWatch {
-    type WatchStream = Answers<HealthCheckResponse>;
+    type WatchStream = GrpcResponseStream<HealthCheckResponse>;
 
-    async fn check(&self, request: Request<HealthCheckRequest>) -> Answer<HealthCheckResponse> {
+    async fn check(&self, request: Request<HealthCheckRequest>) -> GrpcResult<HealthCheckResponse> {
         self.0.check(request).await
     }
 
-    async fn watch(&self, request: Request<HealthCheckRequest>) -> Answer<Self::WatchStream> {
+    async fn watch(&self, request: Request<HealthCheckRequest>) -> GrpcResult<Self::WatchStream> {
         match self.0.watch(request).await {
             Ok(known) => Ok(known.map(|statuses| Box::pin(statuses) as Self::WatchStream)),
             Err(status) if status.code() == Code::NotFound => {

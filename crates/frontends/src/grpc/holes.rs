@@ -47,7 +47,7 @@ pub fn before_hole(chunk: Chunk, from: Offset) -> Result<Chunk, Refusal> {
 pub async fn before_end(partition: &Partition, log: Range<Offset>, count: u64) -> Offset {
     let back = |from: Offset, count: u64| Offset(from.0.saturating_sub(count)).max(log.start);
     let (mut end, mut missing, mut step) = (log.end, count, count);
-    let mut budget = Budget { bytes: COUNTED_BYTES_MAX, reads: COUNTING_READS_MAX };
+    let mut budget = BackwardScanBudget { bytes: COUNTED_BYTES_MAX, reads: COUNTING_READS_MAX };
     while (1..=COUNTED_RECORDS_MAX).contains(&missing) && end > log.start {
         let from = back(end, step);
         let Some(found) = offsets_in(partition, from..end, &mut budget).await else { break };
@@ -60,7 +60,7 @@ pub async fn before_end(partition: &Partition, log: Range<Offset>, count: u64) -
 }
 
 /// The remaining read budget for counting back.
-struct Budget {
+struct BackwardScanBudget {
     bytes: usize,
     reads: usize,
 }
@@ -69,7 +69,7 @@ struct Budget {
 async fn offsets_in(
     partition: &Partition,
     range: Range<Offset>,
-    budget: &mut Budget,
+    budget: &mut BackwardScanBudget,
 ) -> Option<Vec<Offset>> {
     let (mut offsets, mut next) = (Vec::new(), range.start);
     while next < range.end {

@@ -9,7 +9,7 @@ use tokio::time::{Sleep, sleep};
 
 /// Watches one connection for idleness.
 #[derive(Debug)]
-pub struct Idle {
+pub struct IdleConnectionTimer {
     slot: ConnectionSlot,
     max: Duration,
     grace: Duration,
@@ -28,7 +28,7 @@ pub enum IdleAction {
     Close,
 }
 
-impl Idle {
+impl IdleConnectionTimer {
     /// Starts watching a connection. It counts as idle after between `max` and twice `max` without a call. The client
     /// then has `grace` to close it.
     pub fn new(slot: ConnectionSlot, max: Duration, grace: Duration) -> Self {
@@ -65,12 +65,12 @@ mod tests {
     const SHORT: Duration = Duration::from_millis(20);
     const LONG: Duration = Duration::from_secs(3_600);
 
-    fn idle(max: Duration, grace: Duration) -> (Idle, ConnectionSlot) {
+    fn idle(max: Duration, grace: Duration) -> (IdleConnectionTimer, ConnectionSlot) {
         let slot = ConnectionSlot::default();
-        (Idle::new(slot.clone(), max, grace), slot)
+        (IdleConnectionTimer::new(slot.clone(), max, grace), slot)
     }
 
-    async fn action(idle: &mut Idle) -> IdleAction {
+    async fn action(idle: &mut IdleConnectionTimer) -> IdleAction {
         poll_fn(|cx| idle.poll_action(cx)).await
     }
 

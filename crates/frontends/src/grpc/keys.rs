@@ -1,7 +1,7 @@
 //! The `duramen.v1.Keys` service, for clients and for nodes that forward their requests.
 
-use super::{Answer, deadline};
-use crate::keys::{Asker, Keys};
+use super::{GrpcResult, deadline};
+use crate::keys::{KeyRequestContext, KeyRequestHandler};
 use crate::net::authenticator::AuthContext;
 use crate::peers::links::{FORWARDED, forwarded_topic_id};
 use duramen_client::wire::pb::duramen::v1 as pb;
@@ -10,31 +10,31 @@ use tonic::metadata::MetadataMap;
 use tonic::{Request, Response};
 
 pub struct KeysService {
-    pub keys: Keys,
+    pub keys: KeyRequestHandler,
     pub wait_max: Duration,
 }
 
 impl KeysService {
-    fn asker<'a>(&self, auth: &'a AuthContext, metadata: &MetadataMap) -> Asker<'a> {
+    fn request_context<'a>(&self, auth: &'a AuthContext, metadata: &MetadataMap) -> KeyRequestContext<'a> {
         let time = deadline::at_most(self.wait_max, metadata);
         let is_forwarded = metadata.contains_key(FORWARDED);
-        Asker { auth, time, is_forwarded, topic_id: forwarded_topic_id(metadata) }
+        KeyRequestContext { auth, time, is_forwarded, topic_id: forwarded_topic_id(metadata) }
     }
 }
 
 #[tonic::async_trait]
 impl pb::keys_server::Keys for KeysService {
-    async fn get_keys(&self, request: Request<pb::GetKeysRequest>) -> Answer<pb::GetKeysResponse> {
+    async fn get_keys(&self, request: Request<pb::GetKeysRequest>) -> GrpcResult<pb::GetKeysResponse> {
         let auth = AuthContext::of(request.extensions());
-        let by = self.asker(&auth, request.metadata());
+        let by = self.request_context(&auth, request.metadata());
         Ok(Response::new(pb::GetKeysResponse {
             keys: self.keys.get(&by, request.into_inner()).await?,
         }))
     }
 
-    async fn put_key(&self, request: Request<pb::PutKeyRequest>) -> Answer<pb::PutKeyResponse> {
+    async fn put_key(&self, request: Request<pb::PutKeyRequest>) -> GrpcResult<pb::PutKeyResponse> {
         let auth = AuthContext::of(request.extensions());
-        let by = self.asker(&auth, request.metadata());
+        let by = self.request_context(&auth, request.metadata());
         Ok(Response::new(self.keys.put(&by, request.into_inner()).await?))
     }
 }

@@ -1,16 +1,16 @@
 //! The `duramen.v1.Log` service, with batches, keys, headers and flow-controlled streams.
 
-use super::acks::{AckStream, Dialect, Preparing};
-use super::fetch::{Fetch, FetchContext, FetchLimits};
+use super::acks::{AckStream, ProduceStreamProtocol, PrepareFuture};
+use super::fetch::{GrpcFetchState, FetchContext, FetchLimits};
 use super::message_limit::MessageLimit;
-use super::{Answer, Answers, Client, ClusterParts, deadline};
-use crate::calls::Calls;
+use super::{GrpcResult, GrpcResponseStream, ConnectedClient, GrpcClusterDeps, deadline};
+use crate::calls::CallRecorder;
 use crate::cluster::{CATALOGUE_BEHIND, health, wait_until};
 use crate::net::authenticator::{AuthContext, StreamPass};
 use crate::net::drain::Drain;
 use crate::peers::links::is_forwarded;
 use crate::refusal::{self, Refusal};
-use crate::route::{Route, ToAppend};
+use crate::route::{PartitionRouter, AppendPayload};
 use duramen_api::confirm::catch_up_if_unknown;
 use duramen_api::current_topic::partition_by_id;
 use duramen_api::partition::{
@@ -29,22 +29,22 @@ use std::time::Duration;
 use tonic::{Request, Response, Status, Streaming};
 
 /// Serves `duramen.v1.Log`.
-pub struct DuramenLog {
-    pub proposer: Proposer,
+pub struct DuramenLogService {
+    pub proposer: ProduceProposer,
     pub node: Arc<NodeInfo>,
     /// The node's cluster components, or `None` if it has no cluster.
-    pub cluster: Option<ClusterParts>,
+    pub cluster: Option<GrpcClusterDeps>,
     pub outstanding_max: usize,
     pub fetch_limits: FetchLimits,
     /// The maximum time that a unary call waits for its result.
     pub wait_max: Duration,
     pub drain: Drain,
-    pub calls: Arc<Calls>,
+    pub calls: Arc<CallRecorder>,
 }
 
-impl DuramenLog {
-    async fn fetch_from(&self, request: Request<pb::FetchRequest>) -> Result<Fetch, Refusal> {
-        let client = request.extensions().get::<Client>().cloned();
+impl DuramenLogService {
+    async fn fetch_from(&self, request: Request<pb::FetchRequest>) -> Result<GrpcFetchState, Refusal> {
+        let client = request.extensions().get::<ConnectedClient>().cloned();
         let mut pass = AuthContext::of(request.extensions()).pass(false);
         let message = MessageLimit::of(request.metadata())?;
         let request = request.into_inner();
@@ -76,23 +76,23 @@ impl DuramenLog {
         let drain = self.drain.clone();
         let quotas = route.quotas.clone();
         let asked = FetchContext { client, pass, quotas, topic_id, message };
-        Fetch::begin(partition, request, self.fetch_limits.clone(), drain, asked).await
+        GrpcFetchState::begin(partition, request, self.fetch_limits.clone(), drain, asked).await
     }
 }
 
 #[tonic::async_trait]
-impl pb::log_server::Log for DuramenLog {
-    type ProduceStream = AckStream<Proposer>;
+impl pb::log_server::Log for DuramenLogService {
+    type ProduceStream = AckStream<ProduceProposer>;
 
     async fn produce(
         &self,
         request: Request<Streaming<pb::ProduceRequest>>,
-    ) -> Answer<Self::ProduceStream> {
-        let client = request.extensions().get::<Client>().cloned();
+    ) -> GrpcResult<Self::ProduceStream> {
+        let client = request.extensions().get::<ConnectedClient>().cloned();
         let is_forwarded = is_forwarded(request.metadata().as_ref());
         let pass = Some(AuthContext::of(request.extensions()).pass(is_forwarded));
         let is_audited = request.metadata().contains_key(AUDIT_KEY);
-        let dialect = Proposer { client, is_forwarded, is_audited, pass, ..self.proposer.clone() };
+        let dialect = ProduceProposer { client, is_forwarded, is_audited, pass, ..self.proposer.clone() };
         let acks = AckStream::new(dialect, request, self.outstanding_max, &self.drain, &self.calls);
         Ok(Response::new(acks))
     }
@@ -100,7 +100,7 @@ impl pb::log_server::Log for DuramenLog {
     async fn produce_once(
         &self,
         request: Request<pb::ProduceRequest>,
-    ) -> Answer<pb::ProduceResponse> {
+    ) -> GrpcResult<pb::ProduceResponse> {
         let time = deadline::at_most(self.wait_max, request.metadata());
         let call = request.extensions().get().copied().unwrap_or_default();
         let is_forwarded = is_forwarded(request.metadata().as_ref());
@@ -108,7 +108,7 @@ impl pb::log_server::Log for DuramenLog {
         let is_audited = request.metadata().contains_key(AUDIT_KEY);
         let request = request.into_inner();
         let correlation_id = request.correlation_id;
-        if let Some(learning) = self.proposer.learning(&request, &pass) {
+        if let Some(learning) = self.proposer.catalogue_catch_up(&request, &pass) {
             learning.await?;
         }
         let proposed = {
@@ -120,23 +120,23 @@ impl pb::log_server::Log for DuramenLog {
         Ok(Response::new(response(correlation_id, ack)))
     }
 
-    type FetchStream = Answers<pb::FetchResponse>;
+    type FetchStream = GrpcResponseStream<pb::FetchResponse>;
 
-    async fn fetch(&self, request: Request<pb::FetchRequest>) -> Answer<Self::FetchStream> {
+    async fn fetch(&self, request: Request<pb::FetchRequest>) -> GrpcResult<Self::FetchStream> {
         Ok(Response::new(self.fetch_from(request).await?.into_stream()))
     }
 
-    async fn fetch_once(&self, request: Request<pb::FetchRequest>) -> Answer<pb::FetchResponse> {
+    async fn fetch_once(&self, request: Request<pb::FetchRequest>) -> GrpcResult<pb::FetchResponse> {
         let time = deadline::at_most(self.wait_max, request.metadata());
         let mut fetch = self.fetch_from(request).await?;
         let found = deadline::within(time, fetch.next(), Refusal::read_deadline).await?;
-        Ok(Response::new(found.unwrap_or_else(|| fetch.nothing())))
+        Ok(Response::new(found.unwrap_or_else(|| fetch.empty_response())))
     }
 
     async fn describe(
         &self,
         request: Request<pb::DescribeRequest>,
-    ) -> Answer<pb::DescribeResponse> {
+    ) -> GrpcResult<pb::DescribeResponse> {
         let auth = AuthContext::of(request.extensions());
         let topic = request.into_inner().topic;
         auth.check(Action::Describe, &topic).map_err(Refusal::from)?;
@@ -167,7 +167,7 @@ impl pb::log_server::Log for DuramenLog {
     async fn metadata(
         &self,
         request: Request<pb::MetadataRequest>,
-    ) -> Answer<pb::MetadataResponse> {
+    ) -> GrpcResult<pb::MetadataResponse> {
         let auth = AuthContext::of(request.extensions());
         let pb::MetadataRequest { topics: asked, probe } = request.into_inner();
         let topics = &self.proposer.route.topics;
@@ -187,7 +187,7 @@ impl pb::log_server::Log for DuramenLog {
         }
         let mut fitness = None;
         if probe && let Some(cluster) = &self.cluster {
-            fitness = Some(health::fitness(&cluster.view, &*cluster.health).await);
+            fitness = Some(health::check_fitness(&cluster.view, &*cluster.health).await);
             view.topics.clear();
         }
         let node = self.cluster.as_ref().and_then(|cluster| cluster.view.control.node());
@@ -289,11 +289,11 @@ fn metadata(view: ClusterView, asked: &[String]) -> pb::MetadataResponse {
 
 /// Turns a produce request into a proposal, and its outcome into a response.
 #[derive(Clone)]
-pub struct Proposer {
-    pub route: Route,
+pub struct ProduceProposer {
+    pub route: PartitionRouter,
     pub clock: Arc<dyn Clock>,
     /// The stream's client. Its invalid requests are recorded here, because the stream's status does not show them.
-    pub client: Option<Client>,
+    pub client: Option<ConnectedClient>,
     /// Another node forwarded the stream's requests.
     pub is_forwarded: bool,
     /// Whether the client requested an audit log entry for each request.
@@ -302,10 +302,10 @@ pub struct Proposer {
     pub pass: Option<StreamPass>,
 }
 
-impl Proposer {
+impl ProduceProposer {
     /// Returns a future that catches up with the catalogue if the partition may be missing from it. This is skipped for
     /// unauthorized clients, so that it reveals nothing to them.
-    fn learning(&self, request: &pb::ProduceRequest, pass: &StreamPass) -> Option<Preparing> {
+    fn catalogue_catch_up(&self, request: &pb::ProduceRequest, pass: &StreamPass) -> Option<PrepareFuture> {
         let (topics, topic, partition) = (&self.route.topics, &request.topic, request.partition);
         if !topics.may_lack(topic, partition) || !pass.auth().may(Action::Produce, topic) {
             return None;
@@ -332,9 +332,9 @@ impl Proposer {
                 let arrival = self.clock.wall();
                 let records = request.records.into_iter();
                 let records = records.map(|record| record_from_duramen(record, arrival)).collect();
-                ToAppend::Records(records)
+                AppendPayload::Records(records)
             }
-            (true, false) => ToAppend::Batches(request.batch),
+            (true, false) => AppendPayload::Batches(request.batch),
             (true, true) => {
                 let message = "the request holds no records: fill either records or batch";
                 return Err(Refusal::invalid(message));
@@ -354,7 +354,7 @@ impl Proposer {
     }
 }
 
-impl Dialect for Proposer {
+impl ProduceStreamProtocol for ProduceProposer {
     type Request = pb::ProduceRequest;
     type Response = pb::ProduceResponse;
     /// The correlation id.
@@ -371,8 +371,8 @@ impl Dialect for Proposer {
         request.partition.to_be_bytes().into_iter().fold(hash, mix)
     }
 
-    fn prepare(&self, request: &pb::ProduceRequest) -> Option<Preparing> {
-        self.learning(request, self.pass.as_ref()?)
+    fn prepare(&self, request: &pb::ProduceRequest) -> Option<PrepareFuture> {
+        self.catalogue_catch_up(request, self.pass.as_ref()?)
     }
 
     fn propose(&mut self, request: pb::ProduceRequest) -> Result<PendingAck, Refusal> {

@@ -1,17 +1,17 @@
 //! `log.v1`, the API of proglog, the final program of *Distributed Services with Go*. Its server is the reference
 //! implementation, and its clients work unmodified.
 
-use super::acks::{AckStream, Dialect};
-use super::cursor::Cursor;
+use super::acks::{AckStream, ProduceStreamProtocol};
+use super::cursor::PartitionReadCursor;
 use super::message_limit::MessageLimit;
-use super::{Answer, Answers, Client, deadline, reply};
-use crate::calls::Calls;
+use super::{GrpcResult, GrpcResponseStream, ConnectedClient, deadline, reply};
+use crate::calls::CallRecorder;
 use crate::cluster::{CATALOGUE_BEHIND, wait_until};
 use crate::net::authenticator::{AuthContext, StreamPass};
 use crate::net::drain::Drain;
 use crate::peers::links::is_forwarded;
 use crate::refusal::Refusal;
-use crate::route::{NotTaken, Route, ToAppend};
+use crate::route::{RouteAppendError, PartitionRouter, AppendPayload};
 use duramen_api::partition::{Ack, Partition, PartitionApi, PendingAck, ProduceError, ReadError};
 use duramen_api::readers::ReaderWait;
 use duramen_client::wire::convert::{record_from_book, record_to_book};
@@ -28,17 +28,17 @@ const READ_AHEAD_RECORDS: usize = 1024;
 const READ_AHEAD_BYTES: usize = 256 << 10;
 
 /// Serves `log.v1.Log` from the first partition of the first topic.
-pub struct LogV1 {
-    pub route: Route,
+pub struct LogV1Service {
+    pub route: PartitionRouter,
     pub clock: Arc<dyn Clock>,
     pub outstanding_max: usize,
     /// The maximum time that a unary call waits for its result.
     pub wait_max: Duration,
     pub drain: Drain,
-    pub calls: Arc<Calls>,
+    pub calls: Arc<CallRecorder>,
 }
 
-impl LogV1 {
+impl LogV1Service {
     fn readable(&self, client: &AuthContext) -> Result<Partition, Status> {
         let partition = self.route.readable(FIRST_TOPIC, 0, client).map_err(Refusal::from)?;
         partition.readable().map_err(status)?;
@@ -48,28 +48,28 @@ impl LogV1 {
 
 /// Proposes a record to the leader, on this node or another.
 fn propose(
-    route: &Route,
+    route: &PartitionRouter,
     record: Record,
     is_forwarded: bool,
     pass: &mut StreamPass,
 ) -> Result<PendingAck, Refusal> {
-    let auth = pass.check_for("", Action::Produce, FIRST_TOPIC).map_err(denied)?;
-    let what = ToAppend::Records(vec![record]);
+    let auth = pass.check_for("", Action::Produce, FIRST_TOPIC).map_err(denial_to_rejection)?;
+    let what = AppendPayload::Records(vec![record]);
     let forward_for = (!is_forwarded).then_some(&*auth);
     let appended = route.append(FIRST_TOPIC, 0, what, forward_for, pass.client());
     appended.map_err(|error| match error {
-        NotTaken::Produce(error) => refused(error.into()),
+        RouteAppendError::Produce(error) => produce_rejection(error.into()),
         other => other.into(),
     })
 }
 
 /// Converts a denial to the reference server's form. That server has a single log, which it calls `*`.
-fn denied(denied: Denied) -> Refusal {
+fn denial_to_rejection(denied: Denied) -> Refusal {
     denied.of_the_book().into()
 }
 
 /// Converts a produce error. The reference server has a single error for everything that its followers reject.
-fn refused(error: ProduceError) -> Refusal {
+fn produce_rejection(error: ProduceError) -> Refusal {
     match error {
         ProduceError::NotLeader { .. } => Refusal::log_v1_not_leader(),
         other => other.into(),
@@ -77,8 +77,8 @@ fn refused(error: ProduceError) -> Refusal {
 }
 
 #[tonic::async_trait]
-impl pb::log_server::Log for LogV1 {
-    async fn produce(&self, request: Request<pb::ProduceRequest>) -> Answer<pb::ProduceResponse> {
+impl pb::log_server::Log for LogV1Service {
+    async fn produce(&self, request: Request<pb::ProduceRequest>) -> GrpcResult<pb::ProduceResponse> {
         let time = deadline::at_most(self.wait_max, request.metadata());
         let call = request.extensions().get().copied().unwrap_or_default();
         let is_forwarded = is_forwarded(request.metadata().as_ref());
@@ -89,13 +89,13 @@ impl pb::log_server::Log for LogV1 {
             propose(&self.route, record, is_forwarded, &mut pass)?
         };
         let ack = deadline::within(time, pending, || ProduceError::Deadline).await;
-        let ack = ack.map_err(refused)?;
+        let ack = ack.map_err(produce_rejection)?;
         Ok(Response::new(pb::ProduceResponse { offset: ack.base_offset.0 }))
     }
 
-    async fn consume(&self, request: Request<pb::ConsumeRequest>) -> Answer<pb::ConsumeResponse> {
+    async fn consume(&self, request: Request<pb::ConsumeRequest>) -> GrpcResult<pb::ConsumeResponse> {
         let auth = AuthContext::of(request.extensions());
-        auth.check(Action::Consume, FIRST_TOPIC).map_err(denied)?;
+        auth.check(Action::Consume, FIRST_TOPIC).map_err(denial_to_rejection)?;
         let partition = self.readable(&auth)?;
         let message = MessageLimit::of(request.metadata())?;
         let offset = request.into_inner().offset;
@@ -109,22 +109,22 @@ impl pb::log_server::Log for LogV1 {
         Ok(Response::new(response))
     }
 
-    type ConsumeStreamStream = Answers<pb::ConsumeResponse>;
+    type ConsumeStreamStream = GrpcResponseStream<pb::ConsumeResponse>;
 
     async fn consume_stream(
         &self,
         request: Request<pb::ConsumeRequest>,
-    ) -> Answer<Self::ConsumeStreamStream> {
+    ) -> GrpcResult<Self::ConsumeStreamStream> {
         let mut pass = AuthContext::of(request.extensions()).pass(false);
-        pass.check(Action::Consume, FIRST_TOPIC).map_err(denied)?;
+        pass.check(Action::Consume, FIRST_TOPIC).map_err(denial_to_rejection)?;
         let partition = self.readable(pass.auth())?;
-        let peer = request.extensions().get::<Client>().map(|client| client.peer);
+        let peer = request.extensions().get::<ConnectedClient>().map(|client| client.peer);
         let message = MessageLimit::of(request.metadata())?;
         let next = Offset(request.into_inner().offset);
         let (topic, drain) = (FIRST_TOPIC.to_owned(), self.drain.clone());
         let quotas = self.route.quotas.clone();
-        let cursor = Cursor::new(partition, topic, next, peer, pass, quotas, drain);
-        let follower = Follower { cursor, ahead: VecDeque::new(), message };
+        let cursor = PartitionReadCursor::new(partition, topic, next, peer, pass, quotas, drain);
+        let follower = LogV1TailReader { cursor, ahead: VecDeque::new(), message };
         let records = futures_util::stream::try_unfold(follower, |mut follower| async move {
             let (offset, record) = follower.next().await?;
             let response = response(offset, record);
@@ -134,16 +134,16 @@ impl pb::log_server::Log for LogV1 {
         Ok(Response::new(Box::pin(records)))
     }
 
-    type ProduceStreamStream = AckStream<LogV1Dialect>;
+    type ProduceStreamStream = AckStream<LogV1ProduceStream>;
 
     async fn produce_stream(
         &self,
         request: Request<Streaming<pb::ProduceRequest>>,
-    ) -> Answer<Self::ProduceStreamStream> {
+    ) -> GrpcResult<Self::ProduceStreamStream> {
         let (route, clock) = (self.route.clone(), Arc::clone(&self.clock));
         let is_forwarded = is_forwarded(request.metadata().as_ref());
         let pass = AuthContext::of(request.extensions()).pass(false);
-        let dialect = LogV1Dialect { route, clock, is_forwarded, pass };
+        let dialect = LogV1ProduceStream { route, clock, is_forwarded, pass };
         let acks = AckStream::new(dialect, request, self.outstanding_max, &self.drain, &self.calls);
         Ok(Response::new(acks))
     }
@@ -151,7 +151,7 @@ impl pb::log_server::Log for LogV1 {
     async fn get_servers(
         &self,
         _request: Request<pb::GetServersRequest>,
-    ) -> Answer<pb::GetServersResponse> {
+    ) -> GrpcResult<pb::GetServersResponse> {
         let topics = &self.route.topics;
         if !wait_until(|| !topics.nodes().is_empty()).await {
             return Err(Refusal::unavailable(CATALOGUE_BEHIND).into());
@@ -179,14 +179,14 @@ fn status(error: ReadError) -> Status {
 }
 
 /// A `log.v1` produce stream, which ends at the first rejected request.
-pub struct LogV1Dialect {
-    route: Route,
+pub struct LogV1ProduceStream {
+    route: PartitionRouter,
     clock: Arc<dyn Clock>,
     is_forwarded: bool,
     pass: StreamPass,
 }
 
-impl Dialect for LogV1Dialect {
+impl ProduceStreamProtocol for LogV1ProduceStream {
     type Request = pb::ProduceRequest;
     type Response = pb::ProduceResponse;
     type Tag = ();
@@ -203,7 +203,7 @@ impl Dialect for LogV1Dialect {
     }
 
     fn refused(&self, error: ProduceError) -> Refusal {
-        refused(error)
+        produce_rejection(error)
     }
 
     fn answer(&self, (): (), outcome: Result<Ack, Refusal>) -> Result<pb::ProduceResponse, Status> {
@@ -212,32 +212,32 @@ impl Dialect for LogV1Dialect {
 }
 
 /// Reads indefinitely from an offset onward. Like the reference server, it waits if the offset is beyond the log's end.
-struct Follower {
-    cursor: Cursor,
+struct LogV1TailReader {
+    cursor: PartitionReadCursor,
     ahead: VecDeque<(Offset, Record)>,
     /// The largest message that the client accepts.
     message: MessageLimit,
 }
 
-impl Follower {
+impl LogV1TailReader {
     async fn next(&mut self) -> Result<(Offset, Record), Status> {
         let cursor = &mut self.cursor;
         loop {
-            cursor.check().map_err(denied)?;
+            cursor.check().map_err(denial_to_rejection)?;
             if let Some(found) = self.ahead.pop_front() {
                 return Ok(found);
             }
-            cursor.waits(ReaderWait::Records);
-            if !cursor.record().await? {
+            cursor.set_wait_reason(ReaderWait::Records);
+            if !cursor.wait_for_record().await? {
                 continue;
             }
             let (next, records_max) = (cursor.next, READ_AHEAD_RECORDS);
             let read = cursor.partition.read_page(next, records_max, READ_AHEAD_BYTES);
             let page = read.await.map_err(status)?;
             (self.ahead, cursor.next) = (page.records.into(), page.next);
-            cursor.count(|| self.ahead.iter().map(|(_, record)| record.len_bytes()).sum());
+            cursor.charge_quota(|| self.ahead.iter().map(|(_, record)| record.len_bytes()).sum());
             if !self.ahead.is_empty() {
-                cursor.waits(ReaderWait::Client);
+                cursor.set_wait_reason(ReaderWait::Client);
             } else if page.next > next {
                 // Reading through a long hole never waits, so yield to the other tasks on this thread.
                 tokio::task::yield_now().await;

@@ -236,7 +236,7 @@ pub fn counts_requests(path: &str) -> bool {
 
 /// Returns the permission that the method at this path requires. An unknown method requires authentication, so only
 /// authenticated clients learn that it does not exist.
-pub fn needed(path: &str) -> Needed {
+pub fn required_access(path: &str) -> Needed {
     TABLE.iter().find(|(known, _)| *known == path).map_or(Known, |(_, needed)| *needed)
 }
 
@@ -317,7 +317,7 @@ mod tests {
             listed.difference(&methods).filter(|path| !path.contains("reflection")).collect();
         assert!(extra.is_empty(), "of no method: {extra:?}");
         for path in methods.iter().filter(|path| !path.contains("Health")) {
-            assert_ne!(needed(path), Nothing, "{path}");
+            assert_ne!(required_access(path), Nothing, "{path}");
         }
     }
 }

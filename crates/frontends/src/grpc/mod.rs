@@ -36,14 +36,14 @@ use tokio_stream::Stream;
 use tonic::{Response, Status};
 
 pub use admin::{AdminServices, BoxedService};
-pub use dispatch::Client;
-pub use groups::GroupParts;
+pub use dispatch::ConnectedClient;
+pub use groups::GroupsServiceDeps;
 pub use methods::PROTOCOL;
-pub use peer::{PeerParts, PeerService};
-pub use serve::{ClusterParts, GrpcFrontend, RpcLimits};
+pub use peer::{PeerServiceDeps, PeerService};
+pub use serve::{GrpcClusterDeps, GrpcFrontend, RpcLimits};
 pub(super) use web::GrpcWeb;
 
 /// The result of a gRPC method.
-pub type Answer<T> = Result<Response<T>, Status>;
+pub type GrpcResult<T> = Result<Response<T>, Status>;
 /// The response stream of a server-streaming method.
-pub type Answers<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+pub type GrpcResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;

@@ -10,41 +10,41 @@ const PAUSES_MAX: usize = 1024;
 
 /// The pauses of a stream, by lane. Requests in one lane must not overtake one another.
 #[derive(Debug, Default)]
-pub struct Pauses(HashMap<u64, Pause>);
+pub struct LanePauses(HashMap<u64, LanePause>);
 
 #[derive(Debug)]
-struct Pause {
+struct LanePause {
     refusal: Refusal,
     /// The time at which the client may retry. `None` until the rejection has been sent to it.
     until: Option<Instant>,
 }
 
-impl Pause {
-    fn is_over(&self, now: Instant) -> bool {
+impl LanePause {
+    fn is_expired(&self, now: Instant) -> bool {
         self.until.is_some_and(|until| now >= until)
     }
 }
 
 /// The error when too many lanes are paused. Without another pause, later requests would overtake the rejected one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct TooMany;
+pub struct TooManyPausedLanes;
 
-impl From<TooMany> for Refusal {
-    fn from(_: TooMany) -> Self {
+impl From<TooManyPausedLanes> for Refusal {
+    fn from(_: TooManyPausedLanes) -> Self {
         Self::too_many_paused(PAUSES_MAX)
     }
 }
 
-impl Pauses {
+impl LanePauses {
     /// Whether no lane is paused.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
     /// Returns the error for a request in this lane if the lane is paused.
-    pub fn refusal(&mut self, lane: u64, now: Instant) -> Option<Refusal> {
+    pub fn rejection_for(&mut self, lane: u64, now: Instant) -> Option<Refusal> {
         let pause = self.0.get(&lane)?;
-        if !pause.is_over(now) {
+        if !pause.is_expired(now) {
             return Some(pause.refusal.clone());
         }
         self.0.remove(&lane);
@@ -55,11 +55,11 @@ impl Pauses {
     ///
     /// # Errors
     /// Returns [`TooMany`] if the limit on paused lanes has been reached.
-    pub fn begin(&mut self, lane: u64, refusal: &Refusal, now: Instant) -> Result<(), TooMany> {
+    pub fn begin(&mut self, lane: u64, refusal: &Refusal, now: Instant) -> Result<(), TooManyPausedLanes> {
         if refusal.retry_after().is_none() || self.0.contains_key(&lane) {
             return Ok(());
         }
-        self.insert(lane, Pause { refusal: refusal.clone(), until: None }, now)
+        self.insert(lane, LanePause { refusal: refusal.clone(), until: None }, now)
     }
 
     /// Records that a rejection was sent to the client. The first rejection of a pause determines when the client may
@@ -67,22 +67,22 @@ impl Pauses {
     ///
     /// # Errors
     /// Returns [`TooMany`] if the limit on paused lanes has been reached.
-    pub fn note(&mut self, lane: u64, refusal: &Refusal, now: Instant) -> Result<(), TooMany> {
+    pub fn record_rejection_sent(&mut self, lane: u64, refusal: &Refusal, now: Instant) -> Result<(), TooManyPausedLanes> {
         let Some(after) = refusal.retry_after() else { return Ok(()) };
         let until = Some(now + after);
         match self.0.get_mut(&lane) {
             Some(pause) => pause.until = pause.until.or(until),
-            None => self.insert(lane, Pause { refusal: refusal.clone(), until }, now)?,
+            None => self.insert(lane, LanePause { refusal: refusal.clone(), until }, now)?,
         }
         Ok(())
     }
 
-    fn insert(&mut self, lane: u64, pause: Pause, now: Instant) -> Result<(), TooMany> {
+    fn insert(&mut self, lane: u64, pause: LanePause, now: Instant) -> Result<(), TooManyPausedLanes> {
         if self.0.len() >= PAUSES_MAX {
-            self.0.retain(|_, pause| !pause.is_over(now));
+            self.0.retain(|_, pause| !pause.is_expired(now));
         }
         if self.0.len() >= PAUSES_MAX {
-            return Err(TooMany);
+            return Err(TooManyPausedLanes);
         }
         self.0.insert(lane, pause);
         Ok(())
@@ -106,29 +106,29 @@ mod tests {
 
     #[test]
     fn nothing_overtakes_what_was_refused_before_the_client_could_know() {
-        let (mut pauses, no) = (Pauses::default(), for_now());
+        let (mut pauses, no) = (LanePauses::default(), for_now());
         let start = Instant::now();
         let at = |milliseconds: u64| start + Duration::from_millis(milliseconds);
         pauses.begin(7, &no, start).unwrap();
-        assert_eq!(pauses.refusal(7, at(60_000)), Some(no.clone()), "the client has no answer yet");
-        assert_eq!(pauses.refusal(8, at(60_000)), None, "another lane goes on");
-        pauses.note(7, &no, at(60_000)).unwrap();
-        pauses.note(7, &no, at(60_050)).unwrap();
-        assert_eq!(pauses.refusal(7, at(60_099)), Some(no.clone()));
-        assert_eq!(pauses.refusal(7, at(60_100)), None, "it may come back");
+        assert_eq!(pauses.rejection_for(7, at(60_000)), Some(no.clone()), "the client has no answer yet");
+        assert_eq!(pauses.rejection_for(8, at(60_000)), None, "another lane goes on");
+        pauses.record_rejection_sent(7, &no, at(60_000)).unwrap();
+        pauses.record_rejection_sent(7, &no, at(60_050)).unwrap();
+        assert_eq!(pauses.rejection_for(7, at(60_099)), Some(no.clone()));
+        assert_eq!(pauses.rejection_for(7, at(60_100)), None, "it may come back");
         // A permanent refusal pauses nothing.
-        pauses.note(7, &Refusal::invalid("never"), at(60_100)).unwrap();
-        assert_eq!(pauses.refusal(7, at(60_100)), None);
+        pauses.record_rejection_sent(7, &Refusal::invalid("never"), at(60_100)).unwrap();
+        assert_eq!(pauses.rejection_for(7, at(60_100)), None);
         assert!(pauses.is_empty());
     }
 
     #[test]
     fn the_lanes_of_a_client_are_limited_and_old_ones_are_dropped() {
-        let (mut pauses, no) = (Pauses::default(), for_now());
+        let (mut pauses, no) = (LanePauses::default(), for_now());
         let (now, max) = (Instant::now(), PAUSES_MAX as u64);
-        assert!((0..max).all(|lane| pauses.note(lane, &no, now).is_ok()));
-        assert_eq!(pauses.note(max, &no, now), Err(TooMany));
-        assert_eq!(pauses.begin(max, &no, now), Err(TooMany));
+        assert!((0..max).all(|lane| pauses.record_rejection_sent(lane, &no, now).is_ok()));
+        assert_eq!(pauses.record_rejection_sent(max, &no, now), Err(TooManyPausedLanes));
+        assert_eq!(pauses.begin(max, &no, now), Err(TooManyPausedLanes));
         assert_eq!(pauses.begin(0, &no, now), Ok(()), "one that is known takes no room");
         pauses.begin(max, &no, now + Duration::from_millis(100)).unwrap();
         assert_eq!(pauses.0.len(), 1);

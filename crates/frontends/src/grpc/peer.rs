@@ -3,7 +3,7 @@
 //!
 //! A peer's frames are handled one at a time: until one is delivered, no more of its stream is read.
 
-use super::{Answer, Answers, Client};
+use super::{GrpcResult, GrpcResponseStream, ConnectedClient};
 use crate::net::authenticator::{AuthContext, Needed, StreamPass};
 use crate::net::drain::Drain;
 use crate::refusal::Refusal;
@@ -55,19 +55,19 @@ const COMMAND_BYTES_MAX: usize = 1 << 20;
 /// The `duramen.v1.Peer` service. Clones share their state.
 #[derive(Clone)]
 pub struct PeerService {
-    parts: Arc<PeerParts>,
-    strangers: Arc<Mutex<ForeignNodes>>,
+    parts: Arc<PeerServiceDeps>,
+    strangers: Arc<Mutex<RejectedNodeLog>>,
 }
 
 #[derive(Default)]
-struct ForeignNodes {
+struct RejectedNodeLog {
     /// The time of the last log entry for each node, by node id.
     logged: BTreeMap<u32, Duration>,
     unlogged: u64,
 }
 
 /// The components that the peer service uses.
-pub struct PeerParts {
+pub struct PeerServiceDeps {
     /// This node's identity, set once it is a member.
     pub me: Arc<OnceLock<LocalIdentity>>,
     /// Delivers messages to replicas.
@@ -96,19 +96,19 @@ pub struct PeerParts {
 
 impl PeerService {
     /// Creates the service.
-    pub fn new(parts: PeerParts) -> Self {
+    pub fn new(parts: PeerServiceDeps) -> Self {
         Self { parts: Arc::new(parts), strangers: Arc::default() }
     }
 
     /// Wraps the service for the gRPC port. It serves until the drain begins.
-    pub(super) fn serve(self, drain: Drain) -> PeerServer<Serving> {
-        PeerServer::new(Serving { service: self, drain })
+    pub(super) fn serve(self, drain: Drain) -> PeerServer<DrainablePeerService> {
+        PeerServer::new(DrainablePeerService { service: self, drain })
             .max_decoding_message_size(FRAME_BYTES_MAX)
             .max_encoding_message_size(FRAME_BYTES_MAX)
     }
 
     /// Returns this node's identity, or an error if it is not a cluster member yet.
-    fn me(&self) -> Result<&LocalIdentity, Status> {
+    fn local_identity(&self) -> Result<&LocalIdentity, Status> {
         self.parts.me.get().ok_or_else(|| {
             Status::unavailable("this node is no member of a cluster yet; try again later")
         })
@@ -121,13 +121,13 @@ impl PeerService {
 
     /// Validates an introduction. Returns the sender's node id and this node's identity.
     fn admit(&self, said: &pb::Introduction) -> Result<(NodeId, &LocalIdentity), Status> {
-        let me = self.me()?;
+        let me = self.local_identity()?;
         let node = NodeId(said.node);
         if said.cluster_id != me.cluster_id {
             return Err(Status::permission_denied(format!(
                 "node {node} is of another cluster ({}); this is {} of cluster {}: start it with \
                  the --join addresses of its own cluster, or on an empty directory to join this one",
-                shown(&said.cluster_id),
+                sanitize_text(&said.cluster_id),
                 self.name(me.node),
                 me.cluster_id
             )));
@@ -139,29 +139,29 @@ impl PeerService {
                  copied; `duramen node list` shows all addresses",
                 self.name(node),
                 self.name(NodeId(said.to)),
-                shown(&said.to_uuid),
+                sanitize_text(&said.to_uuid),
                 self.name(me.node),
                 me.uuid
             )));
         }
-        let uuid = self.member(node, me)?;
+        let uuid = self.member_uuid(node, me)?;
         if uuid != said.uuid {
             return Err(Status::permission_denied(format!(
                 "the directory of {} is another one than the cluster knows (uuid {}, known is \
                  {uuid}): a wiped directory must not vote; bring the old directory back, or type \
                  `duramen node replace`",
                 self.name(node),
-                shown(&said.uuid)
+                sanitize_text(&said.uuid)
             )));
         }
         self.check_protocol(node, said).map(|()| (node, me))
     }
 
     /// Returns a node's uuid, or an error if it is not a member.
-    fn member(&self, node: NodeId, me: &LocalIdentity) -> Result<String, Status> {
+    fn member_uuid(&self, node: NodeId, me: &LocalIdentity) -> Result<String, Status> {
         match self.parts.addresses.standing(node) {
             MemberState::Member { uuid } => Ok(uuid),
-            MemberState::Removed => Err(removed(&self.name(node))),
+            MemberState::Removed => Err(removed_node_status(&self.name(node))),
             MemberState::Unknown => Err(Status::unavailable(format!(
                 "{} does not know a node {node} yet; try again later",
                 self.name(me.node)
@@ -181,17 +181,17 @@ impl PeerService {
             "{} with version {} speaks protocols {} to {}, this node {PROTOCOL_MIN} to \
              {PROTOCOL_MAX}{spoken}: upgrade the older one",
             self.name(node),
-            shown(&said.version),
+            sanitize_text(&said.version),
             said.protocol_min,
             said.protocol_max
         )))
     }
 
     /// Reports a rejected node in the log, at most once a second for each node.
-    fn log_stranger(&self, said: &pb::Introduction, from: Option<SocketAddr>, why: &Status) {
+    fn log_rejected_node(&self, said: &pb::Introduction, from: Option<SocketAddr>, why: &Status) {
         let now = self.parts.clock.monotonic();
         let mut strangers = self.strangers.lock();
-        let ForeignNodes { logged, unlogged } = &mut *strangers;
+        let RejectedNodeLog { logged, unlogged } = &mut *strangers;
         let is_recent = |at: &Duration| now.saturating_sub(*at) < LOG_INTERVAL;
         logged.retain(|_, at| is_recent(at));
         if logged.contains_key(&said.node) || logged.len() >= STRANGERS_MAX {
@@ -207,7 +207,7 @@ impl PeerService {
     }
 
     /// Delivers the contents of a frame.
-    fn take(&self, from: NodeId, me: NodeId, frame: pb::PeerFrame) -> Result<(), Status> {
+    fn deliver_frame(&self, from: NodeId, me: NodeId, frame: pb::PeerFrame) -> Result<(), Status> {
         let wrong =
             |what: String| Status::invalid_argument(format!("{} sent {what}", self.name(from)));
         if let Some(report) = frame.condition {
@@ -251,9 +251,9 @@ fn check_name(extensions: &Extensions, name: Option<&str>) -> Result<(), Status>
         Some((proved, name)) if name != proved => Err(Status::permission_denied(format!(
             "the certificate is that of the node {}, but the caller is {}: a node's name is in its \
              certificate, and stays (duramen tls node {}, or --node-name)",
-            shown(proved),
-            shown(name),
-            shown(name)
+            sanitize_text(proved),
+            sanitize_text(name),
+            sanitize_text(name)
         ))),
         _ => Ok(()),
     }
@@ -261,26 +261,26 @@ fn check_name(extensions: &Extensions, name: Option<&str>) -> Result<(), Status>
 
 /// Returns the error for a removed node. No other failure of an exchange may use this code, because the peer interprets
 /// it as its removal from the cluster.
-fn removed(name: &str) -> Status {
+fn removed_node_status(name: &str) -> Status {
     Status::not_found(format!(
         "{name} was removed from the cluster: start it on an empty directory to join again"
     ))
 }
 
 /// Sanitizes and truncates text from an untrusted node, so that it is safe to include in a message.
-fn shown(text: &str) -> String {
+fn sanitize_text(text: &str) -> String {
     let short: String = text.chars().filter(|c| c.is_ascii_graphic()).take(64).collect();
     if short.is_empty() { "none".into() } else { short }
 }
 
 /// The peer service together with its port's drain signal.
-pub(super) struct Serving {
+pub(super) struct DrainablePeerService {
     service: PeerService,
     drain: Drain,
 }
 
 /// A peer's stream of frames.
-struct Exchange {
+struct PeerFrameStream {
     service: PeerService,
     drain: Drain,
     /// The peer's permission, checked again when the policy changes.
@@ -295,14 +295,14 @@ struct Exchange {
     due: Instant,
 }
 
-impl Exchange {
+impl PeerFrameStream {
     /// Receives frames until a notice is due, and returns the notice. Returns `None` when the peer has ended the
     /// exchange.
     async fn next(&mut self) -> Result<Option<pb::PeerNotice>, Status> {
         loop {
             // A removed node receives no more catalogue records, so it learns of its removal from this error.
             if self.service.parts.addresses.standing(self.from) == MemberState::Removed {
-                return Err(removed(&self.service.name(self.from)));
+                return Err(removed_node_status(&self.service.name(self.from)));
             }
             let frame = tokio::select! {
                 biased;
@@ -316,35 +316,35 @@ impl Exchange {
                     return Ok(Some(pb::PeerNotice { frames: self.taken, takes_commits: true }));
                 }
                 () = self.changes.next() => continue,
-                () = self.drain.clone().begun() => return Err(stopping()),
+                () = self.drain.clone().begun() => return Err(shutting_down_status()),
                 frame = self.frames.message() => frame?,
             };
             let Some(frame) = frame else { return Ok(None) };
-            self.service.take(self.from, self.me, frame)?;
+            self.service.deliver_frame(self.from, self.me, frame)?;
             self.taken += 1;
         }
     }
 
-    fn into_stream(self) -> Answers<pb::PeerNotice> {
+    fn into_stream(self) -> GrpcResponseStream<pb::PeerNotice> {
         Box::pin(futures_util::stream::try_unfold(self, |mut exchange| async move {
             Ok(exchange.next().await?.map(|notice| (notice, exchange)))
         }))
     }
 }
 
-fn stopping() -> Status {
+fn shutting_down_status() -> Status {
     Status::unavailable("the node is stopping; try again later")
 }
 
 #[tonic::async_trait]
-impl Peer for Serving {
-    type ExchangeStream = Answers<pb::PeerNotice>;
+impl Peer for DrainablePeerService {
+    type ExchangeStream = GrpcResponseStream<pb::PeerNotice>;
 
     async fn exchange(
         &self,
         request: Request<Streaming<pb::PeerFrame>>,
-    ) -> Answer<Self::ExchangeStream> {
-        let peer = request.extensions().get::<Client>().map(|client| client.peer);
+    ) -> GrpcResult<Self::ExchangeStream> {
+        let peer = request.extensions().get::<ConnectedClient>().map(|client| client.peer);
         let extensions = request.extensions().clone();
         let pass = AuthContext::of(&extensions).pass(false);
         // Check after subscribing to policy changes, so that no change is missed.
@@ -352,7 +352,7 @@ impl Peer for Serving {
         let mut frames = request.into_inner();
         let first = tokio::select! {
             first = tokio::time::timeout(INTRODUCTION_MAX, frames.message()) => first,
-            () = self.drain.clone().begun() => return Err(stopping()),
+            () = self.drain.clone().begun() => return Err(shutting_down_status()),
         };
         let first =
             first.map_err(|_| Status::deadline_exceeded("the caller sent no introduction"))??;
@@ -367,17 +367,17 @@ impl Peer for Serving {
                 let name = self.service.parts.addresses.name_of(admitted.0);
                 check_name(&extensions, name.as_deref()).map(|()| admitted)
             })
-            .inspect_err(|why| self.service.log_stranger(&said, peer, why))?;
+            .inspect_err(|why| self.service.log_rejected_node(&said, peer, why))?;
         info!(self.service.parts.logger, "a peer connected"; "peer" => %from,
             "peer_name" => self.service.parts.addresses.name_of(from),
-            "from" => peer.map(|peer| peer.to_string()), "version" => shown(&said.version));
+            "from" => peer.map(|peer| peer.to_string()), "version" => sanitize_text(&said.version));
         // The peer may have restarted, so reset its condition. If it is unhealthy, its next frame will say so.
         self.service.parts.leadership.conditions().learn(from, NodeCondition::default());
         let (service, me) = (self.service.clone(), me.node);
         let drain = self.drain.clone();
         let changes = service.parts.addresses.changes();
         let due = Instant::now();
-        let exchange = Exchange {
+        let exchange = PeerFrameStream {
             service,
             drain,
             pass,
@@ -392,12 +392,12 @@ impl Peer for Serving {
         Ok(Response::new(exchange.into_stream()))
     }
 
-    async fn join(&self, request: Request<pb::JoinRequest>) -> Answer<pb::JoinResponse> {
+    async fn join(&self, request: Request<pb::JoinRequest>) -> GrpcResult<pb::JoinResponse> {
         let extensions = request.extensions().clone();
-        let asked = join_asked(request.into_inner())?;
+        let asked = parse_join_request(request.into_inner())?;
         check_name(&extensions, Some(&asked.node.name))?;
         // A founder that is killed before it has saved its membership must not leave members behind.
-        self.service.me()?;
+        self.service.local_identity()?;
         let answer = self.service.parts.control.join_here(asked).await.map_err(Refusal::from)?;
         Ok(Response::new(match answer {
             Answered::AskAt(ask_addr) => pb::JoinResponse { ask_addr, ..Default::default() },
@@ -413,23 +413,23 @@ impl Peer for Serving {
         }))
     }
 
-    async fn change(&self, request: Request<pb::ChangeRequest>) -> Answer<pb::ChangeResponse> {
+    async fn change(&self, request: Request<pb::ChangeRequest>) -> GrpcResult<pb::ChangeResponse> {
         let extensions = request.extensions().clone();
         let pb::ChangeRequest { cluster_id, from, command } = request.into_inner();
         let from = NodeId(from);
         check_name(&extensions, self.service.parts.addresses.name_of(from).as_deref())?;
-        let me = self.service.me()?;
+        let me = self.service.local_identity()?;
         if cluster_id != me.cluster_id {
             let message = format!(
                 "node {from} of another cluster ({}) may not change cluster {}",
-                shown(&cluster_id),
+                sanitize_text(&cluster_id),
                 me.cluster_id
             );
             let rejection = Rejection { kind: RejectionKind::Foreign, message };
             return Err(Refusal::from(ControlError::from(rejection)).into());
         }
         // Only a member may change the catalogue.
-        self.service.member(from, me)?;
+        self.service.member_uuid(from, me)?;
         if command.len() > COMMAND_BYTES_MAX {
             return Err(Status::invalid_argument(format!(
                 "a command of {} bytes; at most {COMMAND_BYTES_MAX} are accepted",
@@ -447,39 +447,39 @@ impl Peer for Serving {
     async fn read_cold(
         &self,
         request: Request<pb::ReadColdRequest>,
-    ) -> Answer<pb::ReadColdResponse> {
+    ) -> GrpcResult<pb::ReadColdResponse> {
         super::peer_cold::read(&self.service.parts, request.into_inner()).await
     }
 
-    async fn compact(&self, request: Request<pb::CompactRequest>) -> Answer<pb::CompactResponse> {
+    async fn compact(&self, request: Request<pb::CompactRequest>) -> GrpcResult<pb::CompactResponse> {
         super::peer_cold::compact(&self.service.parts, &request.into_inner())
     }
 
-    async fn check(&self, request: Request<pb::CheckRequest>) -> Answer<pb::CheckResponse> {
+    async fn check(&self, request: Request<pb::CheckRequest>) -> GrpcResult<pb::CheckResponse> {
         super::peer_cold::check(&self.service.parts, &request.into_inner())
     }
 
-    async fn share(&self, request: Request<pb::ShareRequest>) -> Answer<pb::ShareResponse> {
+    async fn share(&self, request: Request<pb::ShareRequest>) -> GrpcResult<pb::ShareResponse> {
         let (parts, asked) = (&self.service.parts, request.into_inner());
         if parts.me.get().is_none_or(|me| me.cluster_id != asked.cluster_id) {
             return Err(Status::permission_denied("this node is no member of that cluster"));
         }
         let groups =
             parts.groups.as_deref().ok_or_else(|| Status::unimplemented("no groups here"))?;
-        crate::groups::shares::answer(groups, asked).await.map(Response::new)
+        crate::groups::shares::handle_share_request(groups, asked).await.map(Response::new)
     }
 
-    async fn enlist(&self, request: Request<pb::EnlistRequest>) -> Answer<pb::EnlistResponse> {
+    async fn enlist(&self, request: Request<pb::EnlistRequest>) -> GrpcResult<pb::EnlistResponse> {
         peer_service::enlist(&self.service.parts, request.into_inner()).await
     }
 
-    async fn mark(&self, request: Request<pb::MarkRequest>) -> Answer<pb::MarkResponse> {
+    async fn mark(&self, request: Request<pb::MarkRequest>) -> GrpcResult<pb::MarkResponse> {
         peer_service::mark(&self.service.parts, request.into_inner()).await
     }
 
-    async fn ends(&self, request: Request<pb::EndsRequest>) -> Answer<pb::EndsResponse> {
+    async fn ends(&self, request: Request<pb::EndsRequest>) -> GrpcResult<pb::EndsResponse> {
         let asked = request.into_inner();
-        if asked.cluster_id != self.service.me()?.cluster_id {
+        if asked.cluster_id != self.service.local_identity()?.cluster_id {
             return Err(Status::permission_denied("this node belongs to another cluster"));
         }
         let partitions = asked.partitions.iter().map(|named| {
@@ -513,7 +513,7 @@ impl Peer for Serving {
     }
 }
 
-fn join_asked(asked: pb::JoinRequest) -> Result<NodeJoinRequest, Status> {
+fn parse_join_request(asked: pb::JoinRequest) -> Result<NodeJoinRequest, Status> {
     let pb::JoinRequest { uuid, name, rpc_addr, gossip_addr, version, .. } = asked;
     let texts = [&uuid, &name, &rpc_addr, &gossip_addr, &version, &asked.cluster_id];
     let labels = asked.labels.iter().flat_map(|(key, value)| [key, value]);

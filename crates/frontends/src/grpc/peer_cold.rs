@@ -1,15 +1,15 @@
 //! The `duramen.v1.Peer` calls for cold files, compaction and integrity checks.
 
-use super::{Answer, PeerParts};
+use super::{GrpcResult, PeerServiceDeps};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::{GroupId, TopicId};
 use prost::Message;
 use tonic::{Response, Status};
 
 pub(super) async fn read(
-    parts: &PeerParts,
+    parts: &PeerServiceDeps,
     asked: pb::ReadColdRequest,
-) -> Answer<pb::ReadColdResponse> {
+) -> GrpcResult<pb::ReadColdResponse> {
     let compaction = for_member(parts, &asked.cluster_id, parts.compaction.as_deref())?;
     let group = GroupId::from_raw(asked.group);
     let group = group.ok_or_else(|| Status::invalid_argument("that is no group's number"))?;
@@ -19,23 +19,23 @@ pub(super) async fn read(
 }
 
 pub(super) fn compact(
-    parts: &PeerParts,
+    parts: &PeerServiceDeps,
     asked: &pb::CompactRequest,
-) -> Answer<pb::CompactResponse> {
+) -> GrpcResult<pb::CompactResponse> {
     let compaction = for_member(parts, &asked.cluster_id, parts.compaction.as_deref())?;
     let replicas = compaction.here(&asked.topic, TopicId(asked.topic_id), asked.start);
     let replicas = pb::TopicCompaction { replicas }.encode_to_vec().into();
     Ok(Response::new(pb::CompactResponse { replicas }))
 }
 
-pub(super) fn check(parts: &PeerParts, asked: &pb::CheckRequest) -> Answer<pb::CheckResponse> {
+pub(super) fn check(parts: &PeerServiceDeps, asked: &pb::CheckRequest) -> GrpcResult<pb::CheckResponse> {
     let integrity = for_member(parts, &asked.cluster_id, parts.integrity.as_deref())?;
     let replicas = integrity.here(asked.first_group..=asked.last_group, asked.start);
     let replicas = pb::ReplicaChecks { replicas, node: 0 }.encode_to_vec().into();
     Ok(Response::new(pb::CheckResponse { replicas }))
 }
 
-fn for_member<A>(parts: &PeerParts, cluster_id: &str, api: Option<A>) -> Result<A, Status> {
+fn for_member<A>(parts: &PeerServiceDeps, cluster_id: &str, api: Option<A>) -> Result<A, Status> {
     match (parts.me.get(), api) {
         (Some(me), _) if me.cluster_id != cluster_id => {
             Err(Status::permission_denied("this node belongs to another cluster"))

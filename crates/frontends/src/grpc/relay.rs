@@ -54,12 +54,12 @@ pub fn client_of<B>(call: &Request<B>) -> Option<String> {
 }
 
 #[derive(Debug)]
-pub struct Relay {
+pub struct CallRelay {
     pub control: Arc<dyn ControlApi>,
     pub links: NodeLinks,
 }
 
-impl Relay {
+impl CallRelay {
     /// The timeout for the other node's response.
     const ANSWER_MAX: Duration = CONNECT_MAX.saturating_mul(2);
 
@@ -81,7 +81,7 @@ impl Relay {
 
     /// Relays an authorized call to another node, which checks the client's permissions itself. Access to records and
     /// committed offsets is also checked here, because this node may have its own access settings.
-    pub async fn pass_on(
+    pub async fn forward_call(
         &self,
         address: &str,
         call: Request<Body>,
@@ -97,7 +97,7 @@ impl Relay {
             Refusal::invalid(message).into()
         })?;
         let body = body.to_bytes();
-        let (group, topics) = consumed(head.uri.path(), &body)?;
+        let (group, topics) = accessed_resources(head.uri.path(), &body)?;
         if let Some(group) = group {
             auth.check_named(Action::Consume, Named::Group, &group).map_err(Refusal::from)?;
         }
@@ -128,7 +128,7 @@ async fn send(
 }
 
 /// Returns the group for which a request commits offsets, if any, and the topics that it commits or reads.
-fn consumed(path: &str, body: &[u8]) -> Result<(Option<String>, BTreeSet<String>), Refusal> {
+fn accessed_resources(path: &str, body: &[u8]) -> Result<(Option<String>, BTreeSet<String>), Refusal> {
     match path {
         FETCH => match only_message(body)? {
             pb::FetchRequest { follow: true, .. } => Err(Refusal::invalid(

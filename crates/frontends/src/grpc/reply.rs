@@ -4,7 +4,7 @@
 //! leaves the process. This module then replaces `grpc-status`, either in the trailers or, for a reply without
 //! messages, in the headers.
 
-use super::Client;
+use super::ConnectedClient;
 use crate::net::call_limit::CallPermit;
 use crate::net::connections::ConnectionCall;
 use crate::refusal;
@@ -52,23 +52,23 @@ pub fn outcome_of(status: &Status) -> Outcome {
 }
 
 /// Rewrites the status of a reply that has no body, and wraps the body of any other.
-pub fn rewritten(
+pub fn rewrite_response(
     reply: http::Response<tonic::body::Body>,
-    client: &Option<Client>,
+    client: &Option<ConnectedClient>,
     held: CallGuards,
 ) -> http::Response<ReplyBody> {
     let (mut head, body) = reply.into_parts();
     if head.headers.contains_key(STATUS) {
         rewrite(&mut head.headers);
-        note_mistake(&head.headers, client.as_ref());
+        record_invalid_request(&head.headers, client.as_ref());
     }
     let client = client.clone();
     http::Response::from_parts(head, ReplyBody { body, client, _held: held })
 }
 
 /// Records an invalid request, if the reply's status indicates one.
-fn note_mistake(trailers: &HeaderMap, client: Option<&Client>) {
-    let Some(Client { peer, invalid_requests, .. }) = client else { return };
+fn record_invalid_request(trailers: &HeaderMap, client: Option<&ConnectedClient>) {
+    let Some(ConnectedClient { peer, invalid_requests, .. }) = client else { return };
     let code = trailers.get(STATUS).map(|code| Code::from_bytes(code.as_bytes()));
     let is_mistake =
         matches!(code, Some(Code::InvalidArgument | Code::NotFound | Code::Unimplemented));
@@ -90,7 +90,7 @@ pub type CallGuards = (Option<CallPermit>, Option<ConnectionCall>);
 #[derive(Debug)]
 pub struct ReplyBody {
     body: tonic::body::Body,
-    client: Option<Client>,
+    client: Option<ConnectedClient>,
     _held: CallGuards,
 }
 
@@ -107,7 +107,7 @@ impl Body for ReplyBody {
             && let Some(trailers) = frame.trailers_mut()
         {
             rewrite(trailers);
-            note_mistake(trailers, self.client.as_ref());
+            record_invalid_request(trailers, self.client.as_ref());
         }
         polled
     }

@@ -1,29 +1,29 @@
 //! Serves the gRPC port on the current thread's runtime, until its last connection is closed.
 
-use super::Client;
+use super::ConnectedClient;
 use super::admin::AdminServices;
-use super::dispatch::{Dispatch, MESSAGE_BYTES_MAX, PortLimits, ReservedForPeers};
+use super::dispatch::{GrpcDispatcher, MESSAGE_BYTES_MAX, PortLimits, ReservedForPeers};
 use super::fetch::FetchLimits;
-use super::groups::{GroupParts, GroupsService};
+use super::groups::{GroupsServiceDeps, GroupsService};
 use super::health::HealthSwitch;
-use super::idle::{Idle, IdleAction};
+use super::idle::{IdleConnectionTimer, IdleAction};
 use super::keys::KeysService;
-use super::log::{DuramenLog, Proposer};
-use super::log_v1::LogV1;
+use super::log::{DuramenLogService, ProduceProposer};
+use super::log_v1::LogV1Service;
 use super::methods::PROTOCOL;
 use super::peer::PeerService;
 use super::queue::QueueService;
-use super::relay::Relay;
+use super::relay::CallRelay;
 use super::web::GrpcWeb;
 use crate::backend::Backend;
-use crate::calls::Calls;
+use crate::calls::CallRecorder;
 use crate::cluster::ClusterView;
 use crate::cluster::health::HealthApi;
 use crate::net::call_limit::CallLimit;
-use crate::net::counted::counted;
+use crate::net::counted::with_byte_counts;
 use crate::net::drain::Drain;
 use crate::net::listener::{Admitted, Listener};
-use crate::net::request_body::{MessageMax, RequestBudget};
+use crate::net::request_body::{MessageSizeLimit, RequestBudget};
 use crate::net::stream::Stream;
 use duramen_api::queue::QueueApi;
 use duramen_client::wire::pb;
@@ -125,7 +125,7 @@ impl RpcLimits {
             of_clients: self.request_budget.clone(),
             of_nodes: RequestBudget::new(2 * FRAME_BYTES_MAX),
             time: self.request_deadline,
-            bytes_max: MessageMax::Set(self.message_bytes_max),
+            bytes_max: MessageSizeLimit::Set(self.message_bytes_max),
             calls: self.calls.clone(),
             calls_of_nodes: CallLimit::new(CALLS_OF_NODES_MAX),
             calls_of_workers: CallLimit::strict(self.workers_max),
@@ -135,7 +135,7 @@ impl RpcLimits {
 
 /// The cluster components that the port needs for metadata, probes and relayed calls.
 #[derive(Debug, Clone)]
-pub struct ClusterParts {
+pub struct GrpcClusterDeps {
     /// The catalogue, the leaders and the nodes that are alive.
     pub view: ClusterView,
     /// Detects unhealthy nodes and replicas.
@@ -152,11 +152,11 @@ pub struct GrpcFrontend {
     /// The service for other nodes, or `None` if the node has no peers.
     pub peer: Option<PeerService>,
     /// The node's cluster, or `None` if it belongs to none.
-    pub cluster: Option<ClusterParts>,
+    pub cluster: Option<GrpcClusterDeps>,
     /// The administrative services, if the port has any.
     pub admin: Option<Arc<dyn AdminServices>>,
     /// The consumer groups, if the node has them.
-    pub groups: Option<GroupParts>,
+    pub groups: Option<GroupsServiceDeps>,
     /// The work queue, if the node has one.
     pub queue: Option<Arc<dyn QueueApi>>,
 }
@@ -192,14 +192,14 @@ impl GrpcFrontend {
         let health = health.follow(&services, &*backend.readiness, drain);
         let accepting = listener.run(|Admitted { stream, peer, caller, drain, slot, is_kept }| {
             let invalid_requests = Arc::clone(&backend.invalid_requests);
-            let idle = Idle::new(slot.clone(), limits.idle_max, limits.grace);
-            let client = Client { peer, caller, invalid_requests, slot };
+            let idle = IdleConnectionTimer::new(slot.clone(), limits.idle_max, limits.grace);
+            let client = ConnectedClient { peer, caller, invalid_requests, slot };
             let kept = is_kept.then(ReservedForPeers::default);
-            let dispatch = dispatch.of(client.clone(), kept.clone());
+            let dispatch = dispatch.for_connection(client.clone(), kept.clone());
             let limits = Arc::clone(&limits);
             let logger = backend.logger.clone();
             let metrics = Arc::clone(&metrics);
-            let stream = Accepted { stream, metrics, kept, idle };
+            let stream = AcceptedGrpcConnection { stream, metrics, kept, idle };
             async move {
                 if let Err(error) =
                     serve_connection(stream, dispatch, &limits, drain, &client).await
@@ -217,7 +217,7 @@ impl GrpcFrontend {
         GrpcWeb::new(move || self.for_clients(&drain))
     }
 
-    fn dispatch(&self, health: &HealthSwitch, drain: &Drain) -> Dispatch {
+    fn dispatch(&self, health: &HealthSwitch, drain: &Drain) -> GrpcDispatcher {
         let reflection = || {
             tonic_reflection::server::Builder::configure()
                 .register_encoded_file_descriptor_set(pb::DESCRIPTORS)
@@ -231,14 +231,14 @@ impl GrpcFrontend {
             .with(self.peer.clone().map(|peer| peer.serve(drain.clone())))
     }
 
-    fn for_clients(&self, drain: &Drain) -> Dispatch {
+    fn for_clients(&self, drain: &Drain) -> GrpcDispatcher {
         let (backend, limits) = (&self.backend, &self.limits);
-        let calls = Arc::new(Calls::new(backend.instruments.clone(), &PROTOCOL));
+        let calls = Arc::new(CallRecorder::new(backend.instruments.clone(), &PROTOCOL));
         let route = backend.route(limits.forward, limits.message_bytes_max);
         let keys =
             KeysService { keys: backend.keys(route.clone()), wait_max: limits.request_deadline };
         let clock = &backend.clock;
-        let log_v1 = LogV1 {
+        let log_v1 = LogV1Service {
             route: route.clone(),
             clock: Arc::clone(clock),
             outstanding_max: limits.outstanding_batches_max,
@@ -247,8 +247,8 @@ impl GrpcFrontend {
             calls: Arc::clone(&calls),
         };
         let clock = Arc::clone(clock);
-        let duramen = DuramenLog {
-            proposer: Proposer {
+        let duramen = DuramenLogService {
+            proposer: ProduceProposer {
                 route,
                 clock,
                 client: None,
@@ -280,13 +280,13 @@ impl GrpcFrontend {
             QueueServer::new(QueueService(queue))
                 .max_decoding_message_size(limits.message_bytes_max)
         });
-        let relay = self.cluster.as_ref().map(|cluster| Relay {
+        let relay = self.cluster.as_ref().map(|cluster| CallRelay {
             control: Arc::clone(&cluster.view.control),
             links: backend.links.clone(),
         });
         let admin = self.admin.as_ref().map(|admin| admin.services(backend, limits, drain));
-        Dispatch::new(log_v1, duramen, calls, authenticator, limits.port_limits())
-            .relaying(relay)
+        GrpcDispatcher::new(log_v1, duramen, calls, authenticator, limits.port_limits())
+            .with_relay(relay)
             .with(Some(KeysServer::new(keys).max_decoding_message_size(limits.message_bytes_max)))
             .with(groups.map(GroupsServer::new))
             .with(queue)
@@ -295,19 +295,19 @@ impl GrpcFrontend {
 }
 
 /// An accepted connection, with the metrics that count its bytes.
-struct Accepted {
+struct AcceptedGrpcConnection {
     stream: Stream,
     metrics: Arc<ProtocolMetrics>,
     kept: Option<ReservedForPeers>,
-    idle: Idle,
+    idle: IdleConnectionTimer,
 }
 
 async fn serve_connection<S>(
-    Accepted { mut stream, metrics, kept, mut idle }: Accepted,
+    AcceptedGrpcConnection { mut stream, metrics, kept, mut idle }: AcceptedGrpcConnection,
     service: S,
     limits: &RpcLimits,
     drain: Drain,
-    client: &Client,
+    client: &ConnectedClient,
 ) -> io::Result<()>
 where
     S: hyper::service::HttpService<hyper::body::Incoming>,
@@ -320,7 +320,7 @@ where
     keep_alive(stream.tcp())?;
     // With TLS, the handshake has already negotiated HTTP/2.
     if let Stream::Plain(tcp) = &mut stream
-        && !is_greeted(tcp, limits, &drain, client).await?
+        && !wait_for_preface(tcp, limits, &drain, client).await?
     {
         return Ok(());
     }
@@ -339,7 +339,7 @@ where
         .max_pending_accept_reset_streams(limits.cancelled_max)
         .max_header_list_size(16 << 10)
         .auto_date_header(false);
-    let stream = counted(stream, metrics, client.slot.clone());
+    let stream = with_byte_counts(stream, metrics, client.slot.clone());
     let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), service));
     let mut drain = drain.poller();
     let mut is_notified = false;
@@ -386,11 +386,11 @@ fn keep_alive(tcp: &TcpStream) -> io::Result<()> {
 
 /// Waits for the client's HTTP/2 preface. Returns `false` if the connection should close, because the client speaks
 /// another protocol or the node is shutting down.
-async fn is_greeted(
+async fn wait_for_preface(
     tcp: &mut TcpStream,
     limits: &RpcLimits,
     drain: &Drain,
-    client: &Client,
+    client: &ConnectedClient,
 ) -> io::Result<bool> {
     let speaks_http2 = tokio::select! {
         greeted = tokio::time::timeout(limits.handshake_max, speaks_http2(tcp)) => greeted,
@@ -398,7 +398,7 @@ async fn is_greeted(
     };
     if !speaks_http2.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?? {
         client.invalid_requests.note(client.peer, "it does not speak HTTP/2 on the gRPC port");
-        turn_away(tcp).await?;
+        reject_non_http2(tcp).await?;
         return Ok(false);
     }
     Ok(true)
@@ -413,7 +413,7 @@ fn windows_of_clients(connections_max: usize) -> [u32; 2] {
 }
 
 /// Tells a client that does not speak HTTP/2 that this is the gRPC port.
-async fn turn_away(stream: &mut TcpStream) -> io::Result<()> {
+async fn reject_non_http2(stream: &mut TcpStream) -> io::Result<()> {
     // Closing with unread bytes would reset the connection and discard the response.
     let _ = stream.try_read(&mut [0; 16 << 10])?;
     stream.write_all(WRONG_PORT).await?;

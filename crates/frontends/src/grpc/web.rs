@@ -1,8 +1,8 @@
 //! gRPC-Web: gRPC over HTTP/1.1, with the trailers at the end of the body. The HTTP port serves it for browsers.
 //! Calls go through the same [`Dispatch`] as those of the gRPC port, with the same limits and permission checks.
 
-use super::Client;
-use super::dispatch::Dispatch;
+use super::ConnectedClient;
+use super::dispatch::GrpcDispatcher;
 use bytes::Bytes;
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue, Method, Request, Response};
@@ -60,15 +60,15 @@ const OFFERED: &[&str] = &[
     "Observe/ListDnsFaults",
 ];
 
-type Lazy<S> = LazyLock<S, Box<dyn FnOnce() -> S + Send>>;
+type BoxedLazyLock<S> = LazyLock<S, Box<dyn FnOnce() -> S + Send>>;
 
 /// The gRPC-Web endpoint. Clones share the services, which are built on the first call because most nodes never receive
 /// one.
 #[derive(Clone)]
-pub struct GrpcWeb(Arc<Lazy<Dispatch>>);
+pub struct GrpcWeb(Arc<BoxedLazyLock<GrpcDispatcher>>);
 
 impl GrpcWeb {
-    pub(super) fn new(services: impl FnOnce() -> Dispatch + Send + 'static) -> Self {
+    pub(super) fn new(services: impl FnOnce() -> GrpcDispatcher + Send + 'static) -> Self {
         Self(Arc::new(LazyLock::new(Box::new(services))))
     }
 
@@ -79,12 +79,12 @@ impl GrpcWeb {
     }
 
     /// Handles a gRPC-Web call.
-    pub async fn call(&self, client: Client, request: Request<Incoming>) -> Response<Body> {
+    pub async fn call(&self, client: ConnectedClient, request: Request<Incoming>) -> Response<Body> {
         let method = request.uri().path().strip_prefix("/duramen.v1.");
         let mut reply = if method.is_some_and(|method| OFFERED.contains(&method)) {
-            let replying = self.0.of(client, None).call(request);
+            let replying = self.0.for_connection(client, None).call(request);
             let Ok(reply) = replying.await;
-            reply.map(|body| Body::new(body.map_frame(in_body)))
+            reply.map(|body| Body::new(body.map_frame(trailers_to_data)))
         } else {
             let message = "the HTTP port does not offer this method; call it on the gRPC port";
             Status::unimplemented(message).into_http()
@@ -95,7 +95,7 @@ impl GrpcWeb {
 }
 
 /// Turns trailers, which browsers cannot read, into data.
-fn in_body(frame: Frame<Bytes>) -> Frame<Bytes> {
+fn trailers_to_data(frame: Frame<Bytes>) -> Frame<Bytes> {
     let encoded = |trailers: HeaderMap| {
         let lines = trailers.iter().map(|(name, value)| {
             [name.as_str().as_bytes(), b":", value.as_bytes(), b"\r\n"].concat()

@@ -3,8 +3,8 @@
 use super::admin::AdminRoutes;
 use super::error::HttpError;
 use super::measured::PROTOCOL;
-use crate::calls::{basic, credentials};
-use crate::grpc::Client;
+use crate::calls::{basic_auth_header, credentials};
+use crate::grpc::ConnectedClient;
 use crate::net::authenticator::{Authenticator, Credentials, Needed};
 use axum::extract::{Request, State};
 use axum::middleware::Next;
@@ -16,13 +16,13 @@ const METRICS: &str = "/metrics";
 
 /// The state of the [`admit`] middleware.
 #[derive(Clone)]
-pub struct Admission {
+pub struct AuthMiddlewareState {
     pub authenticator: Arc<Authenticator>,
     pub admin: Arc<dyn AdminRoutes>,
 }
 
 /// Returns the permission that a request to this path requires.
-pub(super) fn needed(path: &str) -> Needed {
+pub(super) fn required_access(path: &str) -> Needed {
     match path {
         "/livez" | "/readyz" => Needed::Nothing,
         METRICS => Needed::Whole(Action::Observe),
@@ -35,7 +35,7 @@ pub(super) fn needed(path: &str) -> Needed {
 
 /// Passes an authorized request on with its `AuthContext`, and responds to any other with the error.
 pub async fn admit(
-    State(Admission { authenticator, admin }): State<Admission>,
+    State(AuthMiddlewareState { authenticator, admin }): State<AuthMiddlewareState>,
     mut request: Request,
     next: Next,
 ) -> Response {
@@ -45,18 +45,18 @@ pub async fn admit(
     if may_be_console && let Some(file) = admin.console_file(&request) {
         return file;
     }
-    let needed = needed(path);
+    let needed = required_access(path);
     if needed == Needed::Nothing {
         return next.run(request).await;
     }
     let authenticator = if path == METRICS { authenticator.for_metrics() } else { authenticator };
     // Strip the key from the path, because the path appears in the audit log and keys are user data.
-    let key = super::keys::in_path(path).map_or("", |(_, key)| key);
+    let key = super::keys::split_key_path(path).map_or("", |(_, key)| key);
     let call = format!("{} {}", request.method(), &path[..path.len() - key.len()]);
     let client = request.extensions_mut().remove();
-    let Client { peer, caller, slot, .. } = client.expect("each connection adds its client");
+    let ConnectedClient { peer, caller, slot, .. } = client.expect("each connection adds its client");
     let asked = (&PROTOCOL, &*call);
-    let verdict = match basic(request.headers()) {
+    let verdict = match basic_auth_header(request.headers()) {
         Some(header) => Some(authenticator.check_basic(header.as_bytes(), peer).await),
         None => None,
     };
@@ -86,12 +86,12 @@ mod tests {
     #[test]
     fn only_probes_need_nothing() {
         for path in ["/livez", "/readyz"] {
-            assert_eq!(needed(path), Needed::Nothing);
+            assert_eq!(required_access(path), Needed::Nothing);
         }
         for path in
             ["/", "/metrics", "/observe/tree", "/observe/", "/v1/topics/x/records", "/livez/"]
         {
-            assert_ne!(needed(path), Needed::Nothing, "{path}");
+            assert_ne!(required_access(path), Needed::Nothing, "{path}");
         }
     }
 }

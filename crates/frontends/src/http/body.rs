@@ -19,7 +19,7 @@ use std::borrow::Cow;
 /// does not arrive in time, 429 if incomplete requests exceed their budget, 400 if the
 /// connection breaks or the body is not the UTF-16 that its byte-order mark announces.
 pub async fn read(body: Body, limits: &HttpLimits) -> Result<Bytes, HttpError> {
-    unmarked_text(read_raw(body, limits).await?)
+    to_utf8_without_bom(read_raw(body, limits).await?)
 }
 
 /// Like [`read`], but for a binary body.
@@ -51,7 +51,7 @@ pub async fn read_raw(body: Body, limits: &HttpLimits) -> Result<Bytes, HttpErro
 }
 
 /// Converts a body to UTF-8, and removes the byte-order mark that Windows shells and editors put before JSON.
-fn unmarked_text(body: Bytes) -> Result<Bytes, HttpError> {
+fn to_utf8_without_bom(body: Bytes) -> Result<Bytes, HttpError> {
     match unmarked(&body) {
         Ok(Cow::Borrowed(text)) => Ok(body.slice_ref(text)),
         Ok(Cow::Owned(text)) => Ok(text.into()),

@@ -20,18 +20,18 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// The reason a request is rejected before it is read.
 #[derive(Debug, Clone, Copy)]
-pub enum Crowded {
+pub enum HttpOverloadReason {
     Connections,
     Workers,
 }
 
 #[derive(Debug)]
-pub struct Crowding {
+pub struct HttpOverloadLimiter {
     workers: Semaphore,
     counters: Arc<ConnectionCounters>,
 }
 
-impl Crowding {
+impl HttpOverloadLimiter {
     /// Creates the limiter. Workers may use their own connections plus three quarters of the shared ones.
     pub fn new(limits: &HttpLimits, counters: Arc<ConnectionCounters>) -> Self {
         let shared = limits.connections_max - limits.connections_max / 4;
@@ -40,19 +40,19 @@ impl Crowding {
 
     /// Admits a request. A worker holds the returned permit while it waits. `is_kept` means that the connection is
     /// beyond the limit.
-    pub fn admit(&self, path: &str, is_kept: bool) -> Result<Option<SemaphorePermit<'_>>, Crowded> {
+    pub fn admit(&self, path: &str, is_kept: bool) -> Result<Option<SemaphorePermit<'_>>, HttpOverloadReason> {
         if is_kept && !PROBES.contains(&path) {
             self.counters.refuse();
-            return Err(Crowded::Connections);
+            return Err(HttpOverloadReason::Connections);
         }
         let permit = (path == DEQUEUE).then(|| self.workers.try_acquire());
-        permit.transpose().map_err(|_| Crowded::Workers)
+        permit.transpose().map_err(|_| HttpOverloadReason::Workers)
     }
 }
 
-impl Crowded {
+impl HttpOverloadReason {
     /// Returns the error response, in the error format of `path`.
-    pub fn answer(self, path: &str) -> Response {
+    pub fn error_response(self, path: &str) -> Response {
         let message = match self {
             Self::Connections => {
                 "too many connections are open (http.connections_max); try another node, or again later"
@@ -63,7 +63,7 @@ impl Crowded {
         };
         let error = HttpError::new(StatusCode::TOO_MANY_REQUESTS, "overloaded", message);
         let error = HttpError { retry_after: Some(RETRY_AFTER), ..error };
-        closing(match queue::serves(path) {
+        with_connection_close(match queue::serves(path) {
             true => QueueFailure::from(error).into_response(),
             false => error.into_response(),
         })
@@ -71,7 +71,7 @@ impl Crowded {
 }
 
 /// Marks a response as the last one on its connection.
-pub fn closing(mut response: Response) -> Response {
+pub fn with_connection_close(mut response: Response) -> Response {
     response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     response
 }

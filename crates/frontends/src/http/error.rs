@@ -2,7 +2,7 @@
 
 use crate::net::quota::OverQuota;
 use crate::refusal::Refusal;
-use crate::route::{NotRead, NotTaken};
+use crate::route::{RouteReadError, RouteAppendError};
 use axum::Json;
 use axum::extract::rejection::QueryRejection;
 use axum::response::{IntoResponse, Response};
@@ -18,7 +18,7 @@ use tonic::Code;
 
 /// The text that is recorded for the operator when a client sends an invalid request.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Noted {
+pub enum ErrorLogText {
     /// The error message is recorded.
     Message,
     /// This text is recorded instead, because the message quotes the request, which only the client may see.
@@ -34,7 +34,7 @@ pub struct HttpError {
     /// A machine-readable code, more precise than the status.
     pub code: String,
     pub message: String,
-    pub noted: Noted,
+    pub noted: ErrorLogText,
     pub retry_after: Option<Duration>,
 }
 
@@ -42,7 +42,7 @@ impl HttpError {
     /// Creates an error that is not retriable.
     pub fn new(status: StatusCode, code: &str, message: impl Into<String>) -> Self {
         let (code, message) = (code.to_owned(), message.into());
-        Self { status, code, message, noted: Noted::Message, retry_after: None }
+        Self { status, code, message, noted: ErrorLogText::Message, retry_after: None }
     }
 
     /// Creates the error for an invalid request.
@@ -52,13 +52,13 @@ impl HttpError {
 
     /// Creates the error for an invalid JSON body.
     pub fn malformed(error: &serde_json::Error) -> Self {
-        let noted = Noted::Unquoted(without_quotes(error));
+        let noted = ErrorLogText::Unquoted(without_quotes(error));
         Self { noted, ..Self::invalid(error.to_string()) }
     }
 
     /// Creates the error for an invalid query string.
     pub fn query(rejection: &QueryRejection) -> Self {
-        let noted = Noted::Unquoted("the query is not one that this path knows".into());
+        let noted = ErrorLogText::Unquoted("the query is not one that this path knows".into());
         // The parser's own message mentions neither the query nor what it expects.
         let message = rejection
             .body_text()
@@ -89,11 +89,11 @@ pub fn without_quotes(error: &serde_json::Error) -> String {
 
 /// The reason a request was invalid. It is attached to the response within the process, and never sent.
 #[derive(Debug, Clone)]
-pub struct Mistake(pub String);
+pub struct InvalidRequestReason(pub String);
 
 impl HttpError {
     /// Whether the request itself is wrong, and did not just come at the wrong time.
-    fn is_mistake(&self) -> bool {
+    fn is_invalid_request(&self) -> bool {
         self.status.is_client_error()
             && self.status != StatusCode::TOO_MANY_REQUESTS
             && self.code != "out_of_range"
@@ -112,10 +112,10 @@ impl HttpError {
     /// Builds the response from `body`, with the field `error` added.
     pub fn into_response_with(self, mut body: Value) -> Response {
         let mistake = match &self.noted {
-            _ if !self.is_mistake() => None,
-            Noted::Message => Some(Mistake(self.message.clone())),
-            Noted::Unquoted(words) => Some(Mistake(words.clone())),
-            Noted::Nothing => None,
+            _ if !self.is_invalid_request() => None,
+            ErrorLogText::Message => Some(InvalidRequestReason(self.message.clone())),
+            ErrorLogText::Unquoted(words) => Some(InvalidRequestReason(words.clone())),
+            ErrorLogText::Nothing => None,
         };
         body["error"] = self.json();
         let mut response = (self.status, Json(body)).into_response();
@@ -159,7 +159,7 @@ impl From<Refusal> for HttpError {
         };
         let code = refusal.reason.to_ascii_lowercase();
         let Refusal { message, retry_after, .. } = refusal;
-        Self { status, code, message, noted: Noted::Message, retry_after }
+        Self { status, code, message, noted: ErrorLogText::Message, retry_after }
     }
 }
 
@@ -168,7 +168,7 @@ macro_rules! refused {
     ($($error:ty: $noted:ident,)*) => {$(
         impl From<$error> for HttpError {
             fn from(error: $error) -> Self {
-                Self { noted: Noted::$noted, ..Refusal::from(error).into() }
+                Self { noted: ErrorLogText::$noted, ..Refusal::from(error).into() }
             }
         }
     )*};
@@ -178,8 +178,8 @@ refused! {
     TopicError: Message,
     ProduceError: Message,
     ReadError: Message,
-    NotTaken: Message,
-    NotRead: Message,
+    RouteAppendError: Message,
+    RouteReadError: Message,
     OverQuota: Message,
     Denied: Nothing,
     ObserveError: Nothing,

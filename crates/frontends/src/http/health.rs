@@ -1,8 +1,8 @@
 //! The probes. `/livez` reports that the process responds, and `/readyz` that it is able to serve. Neither sends a
 //! message to an actor, so both respond even while a shard hangs.
 
-use super::serve::App;
-use crate::grpc::Client;
+use super::serve::HttpAppState;
+use crate::grpc::ConnectedClient;
 use axum::extract::{Extension, RawQuery, State};
 use axum::response::{IntoResponse, Response};
 use duramen_api::readiness::{Condition, SubsystemStatus};
@@ -20,8 +20,8 @@ pub async fn livez() -> &'static str {
 /// as a quarantined partition that can still be read, only appears in the verbose form, because taking the node out of
 /// service would not help.
 pub async fn readyz(
-    State(app): State<Arc<App>>,
-    Extension(client): Extension<Client>,
+    State(app): State<Arc<HttpAppState>>,
+    Extension(client): Extension<ConnectedClient>,
     RawQuery(query): RawQuery,
 ) -> Response {
     let mut parts = app.backend.readiness.readiness();

@@ -12,9 +12,9 @@ use std::marker::PhantomData;
 
 /// Bytes that are represented in JSON as a string or as a base64 object.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Text(pub Payload);
+pub struct JsonBytes(pub Payload);
 
-impl Serialize for Text {
+impl Serialize for JsonBytes {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match std::str::from_utf8(&self.0) {
             Ok(text) => serializer.serialize_str(text),
@@ -27,30 +27,30 @@ impl Serialize for Text {
     }
 }
 
-impl<'de> Deserialize<'de> for Text {
+impl<'de> Deserialize<'de> for JsonBytes {
     fn deserialize<D: Deserializer<'de>>(decoder: D) -> Result<Self, D::Error> {
-        decoder.deserialize_any(TextVisitor)
+        decoder.deserialize_any(JsonBytesVisitor)
     }
 }
 
-struct TextVisitor;
+struct JsonBytesVisitor;
 
-impl<'de> Visitor<'de> for TextVisitor {
-    type Value = Text;
+impl<'de> Visitor<'de> for JsonBytesVisitor {
+    type Value = JsonBytes;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(r#"a string or {"base64": "…"}"#)
     }
 
-    fn visit_str<E: Error>(self, text: &str) -> Result<Text, E> {
-        Ok(Text(text.as_bytes().to_vec().into()))
+    fn visit_str<E: Error>(self, text: &str) -> Result<JsonBytes, E> {
+        Ok(JsonBytes(text.as_bytes().to_vec().into()))
     }
 
-    fn visit_string<E: Error>(self, text: String) -> Result<Text, E> {
-        Ok(Text(text.into_bytes().into()))
+    fn visit_string<E: Error>(self, text: String) -> Result<JsonBytes, E> {
+        Ok(JsonBytes(text.into_bytes().into()))
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Text, A::Error> {
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<JsonBytes, A::Error> {
         let wrong = || {
             A::Error::custom(r#"expected a string or {"base64": "…"}: send other JSON as a string"#)
         };
@@ -60,7 +60,7 @@ impl<'de> Visitor<'de> for TextVisitor {
             return Err(wrong());
         }
         let bytes = STANDARD.decode(encoded).map_err(A::Error::custom)?;
-        Ok(Text(bytes.into()))
+        Ok(JsonBytes(bytes.into()))
     }
 }
 
@@ -107,21 +107,21 @@ impl<'de, T: Deserialize<'de>> Visitor<'de> for ListVisitor<T> {
 #[serde(deny_unknown_fields)]
 pub struct JsonHeader {
     key: String,
-    value: Option<Text>,
+    value: Option<JsonBytes>,
 }
 
 /// A record as a client sends it.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct InRecord {
-    key: Option<Text>,
-    value: Option<Text>,
+pub struct JsonInputRecord {
+    key: Option<JsonBytes>,
+    value: Option<JsonBytes>,
     #[serde(default)]
     headers: Vec<JsonHeader>,
     timestamp_ms: Option<i64>,
 }
 
-impl InRecord {
+impl JsonInputRecord {
     /// Converts the record; `arrival` is its timestamp if the client gives none.
     pub fn into_record(self, arrival: Timestamp) -> Record {
         let header = |header: JsonHeader| Header {
@@ -139,23 +139,23 @@ impl InRecord {
 
 /// A record as a client receives it.
 #[derive(Debug, Serialize)]
-pub struct OutRecord {
+pub struct JsonOutputRecord {
     offset: u64,
     timestamp_ms: i64,
-    key: Option<Text>,
-    value: Option<Text>,
+    key: Option<JsonBytes>,
+    value: Option<JsonBytes>,
     headers: Vec<JsonHeader>,
 }
 
-impl OutRecord {
+impl JsonOutputRecord {
     /// Converts a stored record.
     pub fn new(offset: Offset, record: Record) -> Self {
-        let header = |header: Header| JsonHeader { key: header.key, value: header.value.map(Text) };
+        let header = |header: Header| JsonHeader { key: header.key, value: header.value.map(JsonBytes) };
         Self {
             offset: offset.0,
             timestamp_ms: record.timestamp.0,
-            key: record.key.map(Text),
-            value: record.value.map(Text),
+            key: record.key.map(JsonBytes),
+            value: record.value.map(JsonBytes),
             headers: record.headers.into_iter().map(header).collect(),
         }
     }
@@ -169,16 +169,16 @@ mod tests {
     proptest! {
         #[test]
         fn bytes_survive_json(bytes in proptest::collection::vec(any::<u8>(), 0..40)) {
-            let text = Text(bytes.into());
+            let text = JsonBytes(bytes.into());
             let json = serde_json::to_string(&text).unwrap();
-            prop_assert_eq!(serde_json::from_str::<Text>(&json).unwrap(), text);
+            prop_assert_eq!(serde_json::from_str::<JsonBytes>(&json).unwrap(), text);
         }
     }
 
     #[test]
     fn other_forms_are_refused_with_a_hint() {
         for json in [r#"7"#, r#"{}"#, r#"{"hex":"00"}"#, r#"{"base64":"?"}"#, r#"["a"]"#] {
-            let error = serde_json::from_str::<Text>(json).unwrap_err().to_string();
+            let error = serde_json::from_str::<JsonBytes>(json).unwrap_err().to_string();
             assert!(error.contains("base64") || error.contains("symbol"), "{json}: {error}");
         }
     }

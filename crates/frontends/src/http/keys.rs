@@ -1,9 +1,9 @@
 //! Serves `/v1/topics/{topic}/keys/{key}`. The body is the raw value, and the `ETag` is its version.
 
 use super::body;
-use super::error::{HttpError, Noted};
-use super::serve::App;
-use crate::keys::Asker;
+use super::error::{HttpError, ErrorLogText};
+use super::serve::HttpAppState;
+use crate::keys::KeyRequestContext;
 use crate::net::authenticator::AuthContext;
 use axum::Json;
 use axum::body::Body;
@@ -34,43 +34,43 @@ const OF_VALUES: [(HeaderName, &str); 4] = [
 /// The query parameters of a GET request.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Get {
+pub struct GetKeyQuery {
     partition: Option<u32>,
     #[serde(default)]
     stale: bool,
 }
 
 /// Returns the topic and the key in a path, still percent-encoded.
-pub fn in_path(path: &str) -> Option<(&str, &str)> {
+pub fn split_key_path(path: &str) -> Option<(&str, &str)> {
     let (topic, rest) = path.strip_prefix("/v1/topics/")?.split_once('/')?;
     Some((topic, rest.strip_prefix("keys/")?))
 }
 
 /// Decodes the topic and the key. The router's own decoding would reject keys that are not UTF-8.
-fn decoded(uri: &Uri) -> (String, Bytes) {
-    let (topic, key) = in_path(uri.path()).unwrap_or_default();
+fn decode_key_path(uri: &Uri) -> (String, Bytes) {
+    let (topic, key) = split_key_path(uri.path()).unwrap_or_default();
     (percent_decode_str(topic).decode_utf8_lossy().into(), percent_decode_str(key).collect())
 }
 
-fn asker<'a>(app: &App, auth: &'a AuthContext) -> Asker<'a> {
-    Asker { auth, time: app.limits.request_deadline, is_forwarded: false, topic_id: None }
+fn request_context<'a>(app: &HttpAppState, auth: &'a AuthContext) -> KeyRequestContext<'a> {
+    KeyRequestContext { auth, time: app.limits.request_deadline, is_forwarded: false, topic_id: None }
 }
 
 pub async fn get(
-    State(app): State<Arc<App>>,
+    State(app): State<Arc<HttpAppState>>,
     Extension(auth): Extension<AuthContext>,
     uri: Uri,
     headers: HeaderMap,
-    query: Result<Query<Get>, QueryRejection>,
+    query: Result<Query<GetKeyQuery>, QueryRejection>,
 ) -> Result<Response, HttpError> {
-    let (topic, key) = decoded(&uri);
+    let (topic, key) = decode_key_path(&uri);
     auth.check(Action::Consume, &topic)?;
-    let Query(Get { partition, stale }) = query.map_err(|error| HttpError::query(&error))?;
-    let by = asker(&app, &auth);
+    let Query(GetKeyQuery { partition, stale }) = query.map_err(|error| HttpError::query(&error))?;
+    let by = request_context(&app, &auth);
     let found =
         app.keys.get(&by, pb::GetKeysRequest { topic, keys: vec![key], partition, stale }).await?;
     let Some(state) = found.into_iter().next().filter(|state| state.found) else {
-        return Err(outcome(StatusCode::NOT_FOUND, "no_such_key", "there is no such key"));
+        return Err(expected_error(StatusCode::NOT_FOUND, "no_such_key", "there is no such key"));
     };
     let matches = |tag: &str| tag == "*" || version_in(tag) == state.version;
     if headers.contains_key(IF_MATCH) && !tags(&headers, IF_MATCH).any(matches) {
@@ -102,12 +102,12 @@ pub async fn get(
 
 /// Serves PUT and DELETE.
 pub async fn write(
-    State(app): State<Arc<App>>,
+    State(app): State<Arc<HttpAppState>>,
     Extension(auth): Extension<AuthContext>,
     (method, uri, headers): (Method, Uri, HeaderMap),
     body: Body,
 ) -> Result<Response, HttpError> {
-    let (topic, key) = decoded(&uri);
+    let (topic, key) = decode_key_path(&uri);
     // Check before reading the body. The write checks the permission again.
     auth.check(Action::Produce, &topic)?;
     if uri.query().is_some_and(|query| !query.is_empty()) {
@@ -124,7 +124,7 @@ pub async fn write(
     let value =
         if method == Method::PUT { Some(body::read_raw(body, &app.limits).await?) } else { None };
     let record = Some(pb::Record { key: Some(key), value, ..Default::default() });
-    let by = asker(&app, &auth);
+    let by = request_context(&app, &auth);
     let written = app
         .keys
         .put(&by, pb::PutKeyRequest { topic, record, condition, ..Default::default() })
@@ -138,7 +138,7 @@ pub async fn write(
         "offset": written.offset,
         "durability": durability_from_wire(written.durability).map(|it| it.name()),
     });
-    Ok(tagged(Json(answer).into_response(), &written.version))
+    Ok(with_etag(Json(answer).into_response(), &written.version))
 }
 
 pub async fn method_not_allowed() -> Response {
@@ -183,8 +183,8 @@ fn condition(headers: &HeaderMap) -> Result<Option<Condition>, HttpError> {
 }
 
 /// Creates an error that is a normal outcome, and is not recorded as an invalid request.
-fn outcome(status: StatusCode, code: &str, message: &str) -> HttpError {
-    HttpError { noted: Noted::Nothing, ..HttpError::new(status, code, message) }
+fn expected_error(status: StatusCode, code: &str, message: &str) -> HttpError {
+    HttpError { noted: ErrorLogText::Nothing, ..HttpError::new(status, code, message) }
 }
 
 fn conflict(current: &str) -> Response {
@@ -195,11 +195,11 @@ fn conflict(current: &str) -> Response {
             Some(version),
         ),
     };
-    let error = outcome(StatusCode::PRECONDITION_FAILED, "conflict", &message);
-    tagged(error.into_response_with(json!({"version": version})), current)
+    let error = expected_error(StatusCode::PRECONDITION_FAILED, "conflict", &message);
+    with_etag(error.into_response_with(json!({"version": version})), current)
 }
 
-fn tagged(mut response: Response, version: &str) -> Response {
+fn with_etag(mut response: Response, version: &str) -> Response {
     if !version.is_empty() {
         set(&mut response, "etag", &format!("\"{version}\""));
     }

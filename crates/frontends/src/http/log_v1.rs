@@ -3,11 +3,11 @@
 //! JSON value are ignored. Errors are plain text.
 
 use super::body;
-use super::error::{HttpError, Mistake, without_quotes};
+use super::error::{HttpError, InvalidRequestReason, without_quotes};
 use super::measured;
-use super::serve::App;
+use super::serve::HttpAppState;
 use crate::net::authenticator::AuthContext;
-use crate::route::{NotRead, NotTaken, ToAppend};
+use crate::route::{RouteReadError, RouteAppendError, AppendPayload};
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
 use base64::Engine;
@@ -27,14 +27,14 @@ const READ_BYTES: usize = 1;
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Produce {
+struct LogV1ProduceBody {
     #[serde(alias = "Record")]
-    record: Option<InRecord>,
+    record: Option<LogV1InputRecord>,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct InRecord {
+struct LogV1InputRecord {
     #[serde(alias = "Value", deserialize_with = "base64_or_null")]
     value: Vec<u8>,
     /// The offset is validated as in the reference server and then ignored, because the server assigns offsets.
@@ -44,30 +44,30 @@ struct InRecord {
 }
 
 #[derive(Serialize)]
-struct Produced {
+struct LogV1ProduceResponse {
     offset: u64,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Consume {
+struct LogV1ConsumeBody {
     #[serde(alias = "Offset")]
     offset: u64,
 }
 
 #[derive(Serialize)]
-struct Consumed {
-    record: OutRecord,
+struct LogV1ConsumeResponse {
+    record: LogV1OutputRecord,
 }
 
 #[derive(Serialize)]
-struct OutRecord {
+struct LogV1OutputRecord {
     value: String,
     offset: u64,
 }
 
 /// Serves `/`.
-pub async fn handle(State(app): State<Arc<App>>, request: Request) -> Response {
+pub async fn handle(State(app): State<Arc<HttpAppState>>, request: Request) -> Response {
     if let Some(response) = super::schemas::root(&request) {
         return response;
     }
@@ -80,7 +80,7 @@ pub async fn handle(State(app): State<Arc<App>>, request: Request) -> Response {
     let auth = AuthContext::of(&head.extensions);
     let action = if head.method == Method::POST { Action::Produce } else { Action::Consume };
     if let Err(denied) = auth.check(action, FIRST_TOPIC) {
-        return refused(denied);
+        return denial_response(denied);
     }
     let limits = &app.limits;
     let body = match body::read(body, limits).await {
@@ -89,7 +89,7 @@ pub async fn handle(State(app): State<Arc<App>>, request: Request) -> Response {
     };
     // Checked again: the permission may be revoked while a slow client sends the body.
     if let Err(denied) = auth.check(action, FIRST_TOPIC) {
-        return refused(denied);
+        return denial_response(denied);
     }
     let answered = if head.method == Method::POST {
         let call = head.extensions.get().copied().unwrap_or_default();
@@ -101,7 +101,7 @@ pub async fn handle(State(app): State<Arc<App>>, request: Request) -> Response {
 }
 
 async fn produce(
-    app: &App,
+    app: &HttpAppState,
     call: Call,
     auth: &AuthContext,
     body: Bytes,
@@ -110,11 +110,11 @@ async fn produce(
     let record = Record::of_value(value, app.backend.clock.wall());
     let proposed = {
         let _for_it = app.calls.enter(call);
-        let what = ToAppend::Records(vec![record]);
+        let what = AppendPayload::Records(vec![record]);
         app.route.append(FIRST_TOPIC, 0, what, Some(auth.name()), Some(auth))
     };
     let pending = proposed.map_err(|error| match error {
-        NotTaken::Quota(error) => temporary(error),
+        RouteAppendError::Quota(error) => temporary_error_response(error),
         other => not_stored(other),
     })?;
     let acknowledged = tokio::time::timeout(app.limits.request_deadline, pending).await;
@@ -124,21 +124,21 @@ async fn produce(
             text(StatusCode::INTERNAL_SERVER_ERROR, message)
         })?
         .map_err(|error| not_stored(error.into()))?;
-    Ok(json(&Produced { offset: ack.base_offset.0 }))
+    Ok(json(&LogV1ProduceResponse { offset: ack.base_offset.0 }))
 }
 
-async fn consume(app: &App, auth: &AuthContext, body: Bytes) -> Result<Response, Response> {
+async fn consume(app: &HttpAppState, auth: &AuthContext, body: Bytes) -> Result<Response, Response> {
     let offset = offset_in(&body).map_err(bad_request)?;
     let not_found = || text(StatusCode::NOT_FOUND, "offset not found");
     let failed = |error: ReadError| match error {
         ReadError::OutOfRange { .. } => not_found(),
-        ReadError::Unavailable { .. } => temporary(error),
+        ReadError::Unavailable { .. } => temporary_error_response(error),
         other => text(StatusCode::INTERNAL_SERVER_ERROR, &other.to_string()),
     };
     let partition = app.route.readable(FIRST_TOPIC, 0, auth).map_err(|error| match error {
-        NotRead::Quota(error) => temporary(error),
-        NotRead::Read(error) => temporary(error),
-        NotRead::Topic(error) => text(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string()),
+        RouteReadError::Quota(error) => temporary_error_response(error),
+        RouteReadError::Read(error) => temporary_error_response(error),
+        RouteReadError::Topic(error) => text(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string()),
     })?;
     partition.readable().map_err(failed)?;
     let read = partition.read_records(Offset(offset), 1, READ_BYTES).await;
@@ -146,12 +146,12 @@ async fn consume(app: &App, auth: &AuthContext, body: Bytes) -> Result<Response,
     let (offset, record) = found.into_iter().next().ok_or_else(not_found)?;
     app.route.quotas.count_read(Some(auth), || record.len_bytes());
     let value = STANDARD.encode(&*record.value.unwrap_or_default());
-    Ok(json(&Consumed { record: OutRecord { value, offset: offset.0 } }))
+    Ok(json(&LogV1ConsumeResponse { record: LogV1OutputRecord { value, offset: offset.0 } }))
 }
 
 /// Returns the response for a failed append. The reference server uses one status for all failures, but the metrics
 /// record a more precise outcome.
-fn not_stored(error: NotTaken) -> Response {
+fn not_stored(error: RouteAppendError) -> Response {
     let mut response = text(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string());
     response.extensions_mut().insert(measured::outcome_of(HttpError::from(error).status));
     response
@@ -159,12 +159,12 @@ fn not_stored(error: NotTaken) -> Response {
 
 /// Parses the value in a produce request.
 pub(super) fn value_in(body: &[u8]) -> serde_json::Result<Vec<u8>> {
-    decode(body).map(|request: Produce| request.record.unwrap_or_default().value)
+    decode(body).map(|request: LogV1ProduceBody| request.record.unwrap_or_default().value)
 }
 
 /// Parses the offset in a consume request.
 pub(super) fn offset_in(body: &[u8]) -> serde_json::Result<u64> {
-    decode(body).map(|request: Consume| request.offset)
+    decode(body).map(|request: LogV1ConsumeBody| request.offset)
 }
 
 /// Decodes the first JSON value of a body; `null` is a request with nothing set.
@@ -175,7 +175,7 @@ fn decode<T: DeserializeOwned + Default>(body: &[u8]) -> serde_json::Result<T> {
 
 fn bad_request(error: serde_json::Error) -> Response {
     let mut response = text(StatusCode::BAD_REQUEST, &error.to_string());
-    response.extensions_mut().insert(Mistake(without_quotes(&error)));
+    response.extensions_mut().insert(InvalidRequestReason(without_quotes(&error)));
     response
 }
 
@@ -194,7 +194,7 @@ fn json(answer: &impl Serialize) -> Response {
 }
 
 /// Returns a denial with the same status as on `/v1`, but in plain text and with the wording of `log.v1`.
-fn refused(denied: Denied) -> Response {
+fn denial_response(denied: Denied) -> Response {
     let error = HttpError::from(denied.of_the_book());
     let mut response = text(error.status, &error.message);
     if error.status == StatusCode::UNAUTHORIZED {
@@ -205,7 +205,7 @@ fn refused(denied: Denied) -> Response {
 }
 
 /// Returns a temporary error as on `/v1`, but in plain text. It must not be 404, because the record may exist.
-fn temporary(error: impl Into<HttpError>) -> Response {
+fn temporary_error_response(error: impl Into<HttpError>) -> Response {
     let error = error.into();
     let after = error.retry_after_seconds();
     let mut response = text(error.status, &error.message);

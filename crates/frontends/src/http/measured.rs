@@ -1,7 +1,7 @@
 //! `/metrics`, and the metrics of each request to the HTTP port.
 
-use super::serve::App;
-use crate::calls::{CallHead, Calls};
+use super::serve::HttpAppState;
+use crate::calls::{CallLabels, CallRecorder};
 use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
@@ -33,14 +33,14 @@ pub static PROTOCOL: Protocol = Protocol {
 };
 
 /// Serves `/metrics`, in Prometheus' text format.
-pub async fn metrics(State(app): State<Arc<App>>) -> impl IntoResponse {
+pub async fn metrics(State(app): State<Arc<HttpAppState>>) -> impl IntoResponse {
     ([(header::CONTENT_TYPE, TEXT_CONTENT_TYPE)], app.measure.snapshot().text())
 }
 
 /// Assigns a request its id and trace context, and records its outcome.
-pub async fn note(State(calls): State<Arc<Calls>>, mut request: Request, next: Next) -> Response {
+pub async fn instrument_request(State(calls): State<Arc<CallRecorder>>, mut request: Request, next: Next) -> Response {
     let method = PROTOCOL.method(method_of(request.method(), request.uri().path()));
-    let open = calls.open(CallHead::new(method, request.headers()));
+    let open = calls.open(CallLabels::new(method, request.headers()));
     request.extensions_mut().insert(open.call());
     let response = next.run(request).await;
     let status = response.status();
@@ -60,7 +60,7 @@ fn method_of(verb: &Method, path: &str) -> &'static str {
         path if super::queue::serves(path) => "queue",
         path if super::schemas::serves(path) => "schemas",
         "/livez" | "/readyz" | "/metrics" => "probe",
-        path if super::keys::in_path(path).is_some() => match *verb {
+        path if super::keys::split_key_path(path).is_some() => match *verb {
             Method::PUT => "put_key",
             Method::DELETE => "delete_key",
             _ => "get_key",

@@ -30,7 +30,7 @@ impl HostNames {
 /// `names` is `None` if TLS or access control already protects against DNS rebinding, in which a web site points its
 /// own name to the node.
 pub fn check(headers: &HeaderMap, names: Option<&HostNames>) -> Result<(), HttpError> {
-    let message = if is_of_other_page(headers) {
+    let message = if is_cross_origin(headers) {
         "requests of other web pages are rejected: Origin differs from Host. A proxy must pass the \
          Host header on unchanged"
     } else if names.is_some_and(|names| uses_foreign_name(headers, |name| names.contains(name))) {
@@ -43,7 +43,7 @@ pub fn check(headers: &HeaderMap, names: Option<&HostNames>) -> Result<(), HttpE
     Err(HttpError::new(StatusCode::FORBIDDEN, "foreign_origin", message))
 }
 
-fn is_of_other_page(headers: &HeaderMap) -> bool {
+fn is_cross_origin(headers: &HeaderMap) -> bool {
     let Some(origin) = headers.get(header::ORIGIN) else { return false };
     let page = origin.to_str().ok().and_then(|origin| origin.split_once("://"));
     let page = page.and_then(|(_, authority)| authority.parse::<Authority>().ok());

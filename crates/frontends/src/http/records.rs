@@ -2,11 +2,11 @@
 
 use super::body;
 use super::error::HttpError;
-use super::json::{InRecord, OutRecord, list_of_at_most};
-use super::serve::App;
-use super::spread::{self, Spread};
+use super::json::{JsonInputRecord, JsonOutputRecord, list_of_at_most};
+use super::serve::HttpAppState;
+use super::spread::{self, MultiPartitionAppend};
 use crate::net::authenticator::AuthContext;
-use crate::route::ToAppend;
+use crate::route::AppendPayload;
 use axum::Json;
 use axum::body::Body;
 use axum::extract::rejection::QueryRejection;
@@ -35,24 +35,24 @@ const ANSWER_BYTES_MAX: usize = 2 << 20;
 /// The body of a POST request.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Append {
+pub struct AppendRequestBody {
     #[serde(deserialize_with = "bounded")]
-    pub(super) records: Vec<InRecord>,
+    pub(super) records: Vec<JsonInputRecord>,
 }
 
 /// The maximum number of records in a request. A record can take three bytes in the body, but a hundred in memory.
 const RECORDS_MAX: usize = 100_000;
 
-fn bounded<'de, D: Deserializer<'de>>(decoder: D) -> Result<Vec<InRecord>, D::Error> {
+fn bounded<'de, D: Deserializer<'de>>(decoder: D) -> Result<Vec<JsonInputRecord>, D::Error> {
     list_of_at_most(RECORDS_MAX, "records", decoder)
 }
 
 /// The query parameters of a POST request.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct AppendTo {
+pub struct AppendQuery {
     #[serde(default)]
-    partition: Partitioning,
+    partition: PartitionParam,
     /// If `false`, a node that is not the leader rejects the request instead of forwarding it.
     forward: Option<bool>,
 }
@@ -60,19 +60,19 @@ pub struct AppendTo {
 /// The choice of partition, with the same values as `duramen produce --partition`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "String")]
-enum Partitioning {
+enum PartitionParam {
     Number(u32),
     Key,
     Any,
 }
 
-impl Default for Partitioning {
+impl Default for PartitionParam {
     fn default() -> Self {
         Self::Number(0)
     }
 }
 
-impl TryFrom<String> for Partitioning {
+impl TryFrom<String> for PartitionParam {
     type Error = &'static str;
 
     fn try_from(text: String) -> Result<Self, Self::Error> {
@@ -87,14 +87,14 @@ impl TryFrom<String> for Partitioning {
 
 /// The response to a POST request for one partition.
 #[derive(Debug, Serialize)]
-pub struct Appended {
+pub struct AppendResponseBody {
     base_offset: u64,
     count: u32,
     timestamp_ms: i64,
     durability: &'static str,
 }
 
-impl From<Ack> for Appended {
+impl From<Ack> for AppendResponseBody {
     fn from(ack: Ack) -> Self {
         Self {
             base_offset: ack.base_offset.0,
@@ -108,7 +108,7 @@ impl From<Ack> for Appended {
 /// The query parameters of a GET request.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Read {
+pub struct ReadRecordsQuery {
     #[serde(default)]
     partition: u32,
     offset: Option<u64>,
@@ -123,34 +123,34 @@ pub struct Read {
 
 /// The response to a GET request.
 #[derive(Debug, Serialize)]
-pub struct Found {
-    records: Vec<OutRecord>,
+pub struct ReadResponseBody {
+    records: Vec<JsonOutputRecord>,
     next_offset: u64,
     high_watermark: u64,
 }
 
 /// Appends the records of one request. Responds once they have reached the `durability` that the response reports.
 pub async fn append(
-    State(app): State<Arc<App>>,
+    State(app): State<Arc<HttpAppState>>,
     Path(topic): Path<String>,
     Extension(call): Extension<Call>,
     auth: Option<Extension<AuthContext>>,
-    query: Result<Query<AppendTo>, QueryRejection>,
+    query: Result<Query<AppendQuery>, QueryRejection>,
     body: Body,
 ) -> Result<Response, HttpError> {
     let auth =
         auth.map_or_else(|| AuthContext::of(&http::Extensions::new()), |Extension(auth)| auth);
     auth.check(Action::Produce, &topic)?;
     // Check the query before reading the body, so that a request to an unknown partition fails early.
-    let Query(AppendTo { partition, forward }) = query.map_err(|error| HttpError::query(&error))?;
-    let number = if let Partitioning::Number(number) = partition { Some(number) } else { None };
+    let Query(AppendQuery { partition, forward }) = query.map_err(|error| HttpError::query(&error))?;
+    let number = if let PartitionParam::Number(number) = partition { Some(number) } else { None };
     catch_up_if_unknown(&app.route.topics, &topic, number.unwrap_or_default()).await?;
     app.route.topics.partition(&topic, number.unwrap_or_default())?;
     let limits = &app.limits;
     let body = body::read(body, limits).await?;
     // Checked again: the permission may be revoked while a slow client sends the body.
     auth.check(Action::Produce, &topic)?;
-    let request: Append =
+    let request: AppendRequestBody =
         serde_json::from_slice(&body).map_err(|error| HttpError::malformed(&error))?;
     // Free the body's memory before waiting for the acknowledgement.
     drop(body);
@@ -161,26 +161,26 @@ pub async fn append(
     let records = request.records.into_iter().map(|record| record.into_record(arrival)).collect();
     let forward_for = forward.unwrap_or(true).then_some(auth.name());
     let Some(partition) = number else {
-        let by_key = partition == Partitioning::Key;
-        let asked = Spread { topic: &topic, by_key, forward_for, auth: &auth, call };
+        let by_key = partition == PartitionParam::Key;
+        let asked = MultiPartitionAppend { topic: &topic, by_key, forward_for, auth: &auth, call };
         return spread::append(&app, asked, records).await;
     };
     let pending = {
         let _for_it = app.calls.enter(call);
-        app.route.append(&topic, partition, ToAppend::Records(records), forward_for, Some(&auth))?
+        app.route.append(&topic, partition, AppendPayload::Records(records), forward_for, Some(&auth))?
     };
     let acknowledged = tokio::time::timeout(limits.request_deadline, pending).await;
     let ack = acknowledged.unwrap_or(Err(ProduceError::Deadline));
     let ack = ack.map_err(|error| app.route.with_address(error))?;
-    Ok(Json(Appended::from(ack)).into_response())
+    Ok(Json(AppendResponseBody::from(ack)).into_response())
 }
 
 /// Reads from an offset, a time or the start; waits for records at the end when asked to.
 pub async fn read(
-    State(app): State<Arc<App>>,
+    State(app): State<Arc<HttpAppState>>,
     Path(topic): Path<String>,
     auth: Option<Extension<AuthContext>>,
-    query: Result<Query<Read>, QueryRejection>,
+    query: Result<Query<ReadRecordsQuery>, QueryRejection>,
 ) -> Result<Response, HttpError> {
     let auth =
         auth.map_or_else(|| AuthContext::of(&http::Extensions::new()), |Extension(auth)| auth);
@@ -229,8 +229,8 @@ pub async fn read(
     };
     let read = || found.iter().map(|(_, record)| record.len_bytes()).sum();
     app.route.quotas.count_read(Some(&auth), read);
-    let records = found.into_iter().map(|(offset, record)| OutRecord::new(offset, record));
-    let found = Found {
+    let records = found.into_iter().map(|(offset, record)| JsonOutputRecord::new(offset, record));
+    let found = ReadResponseBody {
         records: records.collect(),
         next_offset: next.0,
         high_watermark: partition.stable_offset().0,
@@ -241,7 +241,7 @@ pub async fn read(
 
 /// Waits until the stable offset is beyond `from`, the time is up, or the node stops.
 /// Does not wait for an offset beyond the end: reading it is an error at once.
-async fn wait_at_end(app: &App, partition: &Partition, from: Offset, time: Duration) {
+async fn wait_at_end(app: &HttpAppState, partition: &Partition, from: Offset, time: Duration) {
     if time.is_zero() || from > partition.high_watermark() {
         return;
     }
@@ -263,7 +263,7 @@ mod tests {
     #[test]
     fn a_body_of_more_records_than_a_request_may_have_is_refused() {
         let body = |count: usize| format!(r#"{{"records":[{}]}}"#, vec!["{}"; count].join(","));
-        let read = |count| serde_json::from_str::<Append>(&body(count));
+        let read = |count| serde_json::from_str::<AppendRequestBody>(&body(count));
         assert_eq!(read(RECORDS_MAX).unwrap().records.len(), RECORDS_MAX);
         let refused = read(RECORDS_MAX + 1).unwrap_err().to_string();
         assert!(refused.contains("send fewer at once"), "{refused}");

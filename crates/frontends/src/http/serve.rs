@@ -1,27 +1,27 @@
 //! Serves the HTTP port on the current thread's runtime, until its last connection is closed.
 
 use super::admin::AdminRoutes;
-use super::crowding::{Crowding, PROBE_CONNECTIONS, closing};
-use super::error::Mistake;
+use super::crowding::{HttpOverloadLimiter, PROBE_CONNECTIONS, with_connection_close};
+use super::error::InvalidRequestReason;
 use super::measured::PROTOCOL;
 use super::origin::HostNames;
 use super::queue::{enqueue, inspect, namespaces, work};
 use super::{admit, error, health, keys, log_v1, measured, openapi, origin, records};
 use crate::backend::Backend;
-use crate::calls::Calls;
-use crate::grpc::{Client, GrpcFrontend, GrpcWeb};
-use crate::keys::Keys;
+use crate::calls::CallRecorder;
+use crate::grpc::{ConnectedClient, GrpcFrontend, GrpcWeb};
+use crate::keys::KeyRequestHandler;
 use crate::net::authenticator::{Authenticator, Needed};
 use crate::net::connections::ConnectionSlot;
-use crate::net::counted::counted;
+use crate::net::counted::with_byte_counts;
 use crate::net::drain::Drain;
 use crate::net::handshake::HANDSHAKE_MAX;
 use crate::net::listener::{Admitted, Listener};
 use crate::net::request_body::RequestBudget;
 use crate::net::stream::Stream;
 use crate::net::unread::DrainOnDrop;
-use crate::queue::QueueRoute;
-use crate::route::Route;
+use crate::queue::QueueRouter;
+use crate::route::PartitionRouter;
 use axum::Router;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{any, get, post};
@@ -94,15 +94,15 @@ pub struct HttpFrontend {
 }
 
 /// The state shared by all handlers.
-pub struct App {
+pub struct HttpAppState {
     pub backend: Backend,
-    pub route: Route,
-    pub keys: Keys,
+    pub route: PartitionRouter,
+    pub keys: KeyRequestHandler,
     pub limits: HttpLimits,
     pub drain: Drain,
-    pub calls: Arc<Calls>,
+    pub calls: Arc<CallRecorder>,
     pub measure: Arc<dyn Measure>,
-    pub queue: Option<QueueRoute>,
+    pub queue: Option<QueueRouter>,
     /// A request counter, used to spread records without a key over the partitions round-robin.
     pub turn: AtomicU32,
 }
@@ -134,25 +134,25 @@ impl HttpFrontend {
         let metrics = backend.instruments.metrics.protocol(&PROTOCOL);
         let (logger, invalid_requests) =
             (backend.logger.clone(), Arc::clone(&backend.invalid_requests));
-        let calls = Arc::new(Calls::new(backend.instruments.clone(), &PROTOCOL));
+        let calls = Arc::new(CallRecorder::new(backend.instruments.clone(), &PROTOCOL));
         let route = backend.route(limits.forward, 2 * limits.body_bytes_max);
         let wait_max = limits.request_deadline;
         let queue = queue.map(|queue| backend.queue(queue, limits.forward, wait_max, &drain));
         let keys = backend.keys(route.clone());
         let turn = AtomicU32::new(0);
-        let app = App { backend, route, keys, limits, drain, calls, measure, queue, turn };
-        let port = Arc::new(Port {
+        let app = HttpAppState { backend, route, keys, limits, drain, calls, measure, queue, turn };
+        let port = Arc::new(HttpPortHandler {
             authenticator: Arc::clone(&app.backend.authenticator),
             host_names: app.backend.tls.is_none().then(|| app.limits.host_names.clone()),
-            crowding: Crowding::new(&app.limits, Arc::clone(&app.backend.counters)),
+            crowding: HttpOverloadLimiter::new(&app.limits, Arc::clone(&app.backend.counters)),
             web: grpc.map(|grpc| grpc.web(app.drain.clone())),
             router: router(app, admin),
         });
         listener
             .run(|Admitted { stream, peer, caller, drain, slot, is_kept }| {
-                let stream = Accepted { stream, metrics: Arc::clone(&metrics), slot: slot.clone() };
+                let stream = AcceptedHttpConnection { stream, metrics: Arc::clone(&metrics), slot: slot.clone() };
                 let client =
-                    Client { peer, caller, slot, invalid_requests: Arc::clone(&invalid_requests) };
+                    ConnectedClient { peer, caller, slot, invalid_requests: Arc::clone(&invalid_requests) };
                 let port = Arc::clone(&port);
                 let router = service_fn(move |asked| {
                     Arc::clone(&port).admit(client.clone(), is_kept, asked)
@@ -175,18 +175,18 @@ impl HttpFrontend {
 }
 
 /// An accepted connection, with the metrics that count its bytes.
-struct Accepted {
+struct AcceptedHttpConnection {
     stream: Stream,
     metrics: Arc<ProtocolMetrics>,
     slot: ConnectionSlot,
 }
 
-fn router(app: App, admin: Arc<dyn AdminRoutes>) -> Router {
+fn router(app: HttpAppState, admin: Arc<dyn AdminRoutes>) -> Router {
     let admin_routes = admin.router(&app.backend, &app.limits);
     let authenticator = Arc::clone(&app.backend.authenticator);
-    let admission = admit::Admission { authenticator, admin };
+    let admission = admit::AuthMiddlewareState { authenticator, admin };
     let admit = axum::middleware::from_fn_with_state(admission, admit::admit);
-    let note = axum::middleware::from_fn_with_state(Arc::clone(&app.calls), measured::note);
+    let note = axum::middleware::from_fn_with_state(Arc::clone(&app.calls), measured::instrument_request);
     Router::new()
         .route("/", any(log_v1::handle))
         .route("/metrics", get(measured::metrics))
@@ -223,43 +223,43 @@ fn router(app: App, admin: Arc<dyn AdminRoutes>) -> Router {
 }
 
 /// The request handler shared by all connections.
-struct Port {
+struct HttpPortHandler {
     authenticator: Arc<Authenticator>,
     /// `None` with TLS.
     host_names: Option<HostNames>,
-    crowding: Crowding,
+    crowding: HttpOverloadLimiter,
     web: Option<GrpcWeb>,
     router: Router,
 }
 
-impl Port {
+impl HttpPortHandler {
     /// Handles a request if the port has room for it. `is_kept` means that its connection is beyond the limit.
     async fn admit(
         self: Arc<Self>,
-        client: Client,
+        client: ConnectedClient,
         is_kept: bool,
         request: http::Request<Incoming>,
     ) -> Result<Response, Infallible> {
         let _waiting = match self.crowding.admit(request.uri().path(), is_kept) {
             Ok(permit) => permit,
-            Err(crowded) => return Ok(crowded.answer(request.map(DrainOnDrop::new).uri().path())),
+            Err(crowded) => return Ok(crowded.error_response(request.map(DrainOnDrop::new).uri().path())),
         };
-        let mut reply = self.answer(client, request).await?;
+        let mut reply = self.handle_request(client, request).await?;
         // A page that embeds a URL as an image or script sends no Origin, so the browser must withhold the response.
         let policy = http::HeaderValue::from_static("same-origin");
         reply.headers_mut().insert("cross-origin-resource-policy", policy);
-        Ok(if is_kept { closing(reply) } else { reply })
+        Ok(if is_kept { with_connection_close(reply) } else { reply })
     }
 
     /// Passes a request and its client's identity to the handler, and records invalid requests.
-    async fn answer(
+    async fn handle_request(
         &self,
-        client: Client,
+        client: ConnectedClient,
         mut request: http::Request<Incoming>,
     ) -> Result<Response, Infallible> {
         // Wait before checking the host, because that check depends on whether access control is on.
         if self.authenticator.holds_clients()
-            && super::admit::needed(request.uri().path()) != Needed::Nothing
+            && super::admit::required_access(request.uri().path()) != Needed::Nothing
         {
             self.authenticator.until_released().await;
         }
@@ -272,7 +272,7 @@ impl Port {
             request.extensions_mut().insert(client.clone());
             self.router.clone().oneshot(request.map(DrainOnDrop::new)).await?
         };
-        if let Some(Mistake(reason)) = reply.extensions().get() {
+        if let Some(InvalidRequestReason(reason)) = reply.extensions().get() {
             client.invalid_requests.note(client.peer, reason);
         }
         Ok(reply)
@@ -280,7 +280,7 @@ impl Port {
 }
 
 async fn serve_connection<R>(
-    Accepted { stream, metrics, slot }: Accepted,
+    AcceptedHttpConnection { stream, metrics, slot }: AcceptedHttpConnection,
     router: R,
     header_read_max: Duration,
     drain: Drain,
@@ -300,7 +300,7 @@ where
     let mut builder = http1::Builder::new();
     builder.timer(TokioTimer::new()).header_read_timeout(header_read_max).max_buf_size(READ_BYTES);
     let service = TowerToHyperService::new(router);
-    let stream = counted(stream, metrics, slot);
+    let stream = with_byte_counts(stream, metrics, slot);
     let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), service));
     let mut drain = drain.poller();
     let mut is_notified = false;

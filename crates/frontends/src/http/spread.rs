@@ -1,11 +1,11 @@
 //! Appends the records of one request to several partitions, and reports the outcome for each partition.
 
 use super::error::HttpError;
-use super::records::Appended;
-use super::serve::App;
+use super::records::AppendResponseBody;
+use super::serve::HttpAppState;
 use crate::net::authenticator::AuthContext;
 use crate::refusal::Refusal;
-use crate::route::{NotTaken, ToAppend};
+use crate::route::{RouteAppendError, AppendPayload};
 use axum::Json;
 use axum::response::{IntoResponse, Response};
 use duramen_api::partition::ProduceError;
@@ -21,7 +21,7 @@ use std::sync::atomic::Ordering;
 use tokio::time::{Instant, timeout_at};
 
 /// A request whose records may go to several partitions.
-pub struct Spread<'a> {
+pub struct MultiPartitionAppend<'a> {
     pub topic: &'a str,
     /// Whether records are partitioned by key. If `false`, keys are ignored.
     pub by_key: bool,
@@ -32,33 +32,33 @@ pub struct Spread<'a> {
 }
 
 /// The outcome for the records of one partition.
-struct Part {
+struct PartitionAppendResult {
     partition: u32,
     /// The indexes of the records in the request.
     places: Vec<usize>,
-    result: Result<Appended, NotTaken>,
+    result: Result<AppendResponseBody, RouteAppendError>,
 }
 
 #[derive(Serialize)]
-struct ShownPart<'a> {
+struct PartitionResultJson<'a> {
     partition: u32,
     records: &'a [usize],
     outcome: &'static str,
     #[serde(flatten)]
-    appended: Option<&'a Appended>,
+    appended: Option<&'a AppendResponseBody>,
     #[serde(skip_serializing_if = "Option::is_none")]
     error: Option<Value>,
 }
 
 #[derive(Serialize)]
-struct Stored<'a> {
-    partitions: Vec<ShownPart<'a>>,
+struct MultiAppendResponseBody<'a> {
+    partitions: Vec<PartitionResultJson<'a>>,
 }
 
 /// Appends each record to its partition, and waits for all of them.
 pub async fn append(
-    app: &App,
-    Spread { topic, by_key, forward_for, auth, call }: Spread<'_>,
+    app: &HttpAppState,
+    MultiPartitionAppend { topic, by_key, forward_for, auth, call }: MultiPartitionAppend<'_>,
     records: Vec<Record>,
 ) -> Result<Response, HttpError> {
     let (route, partitions) = (&app.route, partitions(&app.route.topics, topic)?);
@@ -76,7 +76,7 @@ pub async fn append(
     let proposed: Vec<_> = {
         let _for_it = app.calls.enter(call);
         let propose = |(partition, (places, records))| {
-            let what = ToAppend::Records(records);
+            let what = AppendPayload::Records(records);
             let pending = route.append_admitted(topic, partition, what, forward_for, Some(auth));
             (partition, places, pending)
         };
@@ -89,13 +89,13 @@ pub async fn append(
             Ok(pending) => {
                 let ack =
                     timeout_at(deadline, pending).await.unwrap_or(Err(ProduceError::Deadline));
-                ack.map(Appended::from).map_err(|error| route.with_address(error).into())
+                ack.map(AppendResponseBody::from).map_err(|error| route.with_address(error).into())
             }
             Err(error) => Err(error),
         };
-        parts.push(Part { partition, places, result });
+        parts.push(PartitionAppendResult { partition, places, result });
     }
-    Ok(answer(&parts))
+    Ok(build_response(&parts))
 }
 
 /// Returns a topic's partition count. Fails if the catalogue is stale, because an outdated count would separate records
@@ -107,12 +107,12 @@ fn partitions(topics: &Topics, topic: &str) -> Result<u32, Refusal> {
     })
 }
 
-fn answer(parts: &[Part]) -> Response {
-    let partitions: Vec<ShownPart<'_>> = parts.iter().map(Part::shown).collect();
+fn build_response(parts: &[PartitionAppendResult]) -> Response {
+    let partitions: Vec<PartitionResultJson<'_>> = parts.iter().map(PartitionAppendResult::to_json).collect();
     let failed = parts.iter().filter_map(|part| Some((part, part.result.as_ref().err()?)));
     // Prefer an unknown outcome, because every other error tells clients that nothing was stored.
     let Some((part, error)) = failed.min_by_key(|(_, error)| is_definite(error)) else {
-        return Json(Stored { partitions }).into_response();
+        return Json(MultiAppendResponseBody { partitions }).into_response();
     };
     let error = if parts.iter().any(|part| part.result.is_ok()) {
         // Do not use the partition's own status, because clients resend the whole request after 429 and 503.
@@ -128,18 +128,18 @@ fn answer(parts: &[Part]) -> Response {
     error.into_response_with(json!({ "partitions": partitions }))
 }
 
-fn is_definite(error: &NotTaken) -> bool {
-    !matches!(error, NotTaken::Produce(error) if !error.is_definite())
+fn is_definite(error: &RouteAppendError) -> bool {
+    !matches!(error, RouteAppendError::Produce(error) if !error.is_definite())
 }
 
-impl Part {
-    fn shown(&self) -> ShownPart<'_> {
+impl PartitionAppendResult {
+    fn to_json(&self) -> PartitionResultJson<'_> {
         let outcome = match &self.result {
             Ok(_) => "stored",
             Err(error) if is_definite(error) => "rejected",
             Err(_) => "unknown",
         };
-        ShownPart {
+        PartitionResultJson {
             partition: self.partition,
             records: &self.places,
             outcome,

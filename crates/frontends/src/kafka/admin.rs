@@ -5,27 +5,27 @@
 
 pub use super::brokers::{broker_id, split};
 pub use super::errors::{
-    Code, KafkaError, OK, code_and_text, of_control, of_denied, of_read, of_topic,
+    Code, KafkaError, OK, code_and_text, control_error_code, denial_error_code, read_error_code, topic_error_code,
 };
-pub use super::fields::Unanswerable;
+pub use super::fields::FatalRequestError;
 pub use super::frame::Request;
-pub use super::groups::Connection;
+pub use super::groups::GroupRequestContext;
 pub use super::metadata::epoch;
 pub use super::sasl::mechanisms;
-pub use super::session::Session;
-pub use super::share::{refusal as share_refusal, unexpected};
-pub use super::table::{Answering, Api};
+pub use super::session::KafkaSession;
+pub use super::share::{share_rejection as share_refusal, unexpected};
+pub use super::table::{KafkaResponseFuture, KafkaApiSpec};
 pub use super::topic_partitions::PARTITIONS_MAX;
 
 /// Serves an administrative request, once all earlier requests of the connection have their responses.
-pub type AdminHandler = for<'s> fn(&'s mut Session, Request, &'static Api) -> Answering<'s>;
+pub type AdminHandler = for<'s> fn(&'s mut KafkaSession, Request, &'static KafkaApiSpec) -> KafkaResponseFuture<'s>;
 
 /// Passes a request to the port's [`AdminHandler`].
-pub(super) fn pass_on<'s>(
-    session: &'s mut Session,
+pub(super) fn dispatch_admin<'s>(
+    session: &'s mut KafkaSession,
     request: Request,
-    api: &'static Api,
-) -> Answering<'s> {
+    api: &'static KafkaApiSpec,
+) -> KafkaResponseFuture<'s> {
     let handler = session.app.admin;
     handler(session, request, api)
 }

@@ -1,6 +1,6 @@
 //! The cluster's nodes as Kafka brokers, each with an address that the client can reach.
 
-use super::session::{App, Session};
+use super::session::{KafkaPortState, KafkaSession};
 use crate::net::bound_socket::BoundSocket;
 use duramen_api::topics::NodeAt;
 use duramen_model::NodeId;
@@ -63,7 +63,7 @@ pub fn broker_id(node: NodeId) -> i32 {
 
 /// The route by which a client reached this node. It determines which broker addresses the client receives.
 pub struct ClientRoute {
-    pub app: Arc<App>,
+    pub app: Arc<KafkaPortState>,
     /// The address that the client connected to.
     pub local: SocketAddr,
     /// The named listener with that address, or `None` for `kafka.addr`.
@@ -73,7 +73,7 @@ pub struct ClientRoute {
 }
 
 impl ClientRoute {
-    pub fn new(app: Arc<App>, peer: SocketAddr, local: SocketAddr) -> Self {
+    pub fn new(app: Arc<KafkaPortState>, peer: SocketAddr, local: SocketAddr) -> Self {
         let listener = app.listeners.iter().find(|named| named.accepts_at(local)).cloned();
         let peer = peer.ip().to_canonical();
         let is_here = peer.is_loopback() || peer == local.ip().to_canonical();
@@ -81,7 +81,7 @@ impl ClientRoute {
     }
 }
 
-impl Session {
+impl KafkaSession {
     /// Returns this node's broker id, or -1 until it has one.
     pub fn own_id(&self) -> i32 {
         self.app.control.node().map_or(-1, broker_id)

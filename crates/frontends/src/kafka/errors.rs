@@ -33,7 +33,7 @@ pub fn outcome_of(code: i16) -> Outcome {
 
 /// Returns the code for a failed topic or partition lookup. Clients retry an unknown one, since it may have just been
 /// created.
-pub fn of_topic(error: &TopicError) -> Code {
+pub fn topic_error_code(error: &TopicError) -> Code {
     match error {
         TopicError::Name(_) => Code::InvalidTopicException,
         TopicError::NotKnownYet { .. } => Code::NotLeaderOrFollower,
@@ -44,7 +44,7 @@ pub fn of_topic(error: &TopicError) -> Code {
 }
 
 /// Returns the code for a failed append. The code is retriable unless a retry cannot help.
-pub fn of_append(error: &AppendError) -> Code {
+pub fn append_error_code(error: &AppendError) -> Code {
     match error {
         AppendError::InvalidTimestamp { .. } => Code::InvalidTimestamp,
         AppendError::Transaction { fault, .. } => match fault {
@@ -52,11 +52,11 @@ pub fn of_append(error: &AppendError) -> Code {
             TransactionFault::NotEnlisted => Code::NotEnoughReplicas,
             TransactionFault::Ended | TransactionFault::Conflict => Code::InvalidTxnState,
         },
-        AppendError::Other(error) => of_produce(error),
+        AppendError::Other(error) => produce_error_code(error),
     }
 }
 
-fn of_produce(error: &ProduceError) -> Code {
+fn produce_error_code(error: &ProduceError) -> Code {
     match error {
         ProduceError::Invalid { .. } => Code::InvalidRecord,
         // Clients split the batch.
@@ -79,7 +79,7 @@ fn of_produce(error: &ProduceError) -> Code {
 }
 
 /// Returns the code for a failed read. Consumers treat unexpected codes here as bugs.
-pub fn of_read(error: &ReadError) -> Code {
+pub fn read_error_code(error: &ReadError) -> Code {
     match error {
         ReadError::OutOfRange { .. } => Code::OffsetOutOfRange,
         ReadError::Corrupt { .. } => Code::CorruptMessage,
@@ -89,7 +89,7 @@ pub fn of_read(error: &ReadError) -> Code {
 }
 
 /// Returns the code for a failed change to the catalogue.
-pub fn of_control(error: &ControlError) -> Code {
+pub fn control_error_code(error: &ControlError) -> Code {
     match error {
         ControlError::Rejected(rejection) => match rejection.kind {
             RejectionKind::Exists => Code::TopicAlreadyExists,
@@ -106,7 +106,7 @@ pub fn of_control(error: &ControlError) -> Code {
 }
 
 /// Returns the code for a denied request. The code is retriable if the node merely cannot decide yet.
-pub fn of_denied(denied: &Denied) -> Code {
+pub fn denial_error_code(denied: &Denied) -> Code {
     match denied {
         Denied::NotKnownYet { .. } => Code::NotLeaderOrFollower,
         _ => Code::TopicAuthorizationFailed,

@@ -15,7 +15,7 @@ const COPIED_BYTES_MAX: usize = 2 << 10;
 
 /// An error that closes the connection, because there is no response that the client would understand.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Unanswerable {
+pub enum FatalRequestError {
     /// The client sent an invalid request.
     #[error("{0}")]
     Invalid(String),
@@ -24,7 +24,7 @@ pub enum Unanswerable {
     NotNow(String),
 }
 
-impl Unanswerable {
+impl FatalRequestError {
     /// Creates the error for a request that access control has denied.
     pub fn denied(denied: &Denied) -> Self {
         match denied {
@@ -33,7 +33,7 @@ impl Unanswerable {
         }
     }
 
-    fn cut_off() -> Self {
+    fn truncated() -> Self {
         Self::Invalid("a request ends before its last field".into())
     }
 }
@@ -58,54 +58,54 @@ impl Reader {
     }
 
     /// Reads the next `count` bytes.
-    pub fn bytes(&mut self, count: usize) -> Result<Bytes, Unanswerable> {
+    pub fn bytes(&mut self, count: usize) -> Result<Bytes, FatalRequestError> {
         if count > self.rest.len() {
-            return Err(Unanswerable::cut_off());
+            return Err(FatalRequestError::truncated());
         }
         Ok(self.rest.split_to(count))
     }
 
     /// Reads a fixed number of bytes.
-    pub fn array<const N: usize>(&mut self) -> Result<[u8; N], Unanswerable> {
-        let array = *self.rest.first_chunk::<N>().ok_or_else(Unanswerable::cut_off)?;
+    pub fn array<const N: usize>(&mut self) -> Result<[u8; N], FatalRequestError> {
+        let array = *self.rest.first_chunk::<N>().ok_or_else(FatalRequestError::truncated)?;
         self.rest.advance(N);
         Ok(array)
     }
 
-    pub fn i8(&mut self) -> Result<i8, Unanswerable> {
+    pub fn i8(&mut self) -> Result<i8, FatalRequestError> {
         self.array().map(i8::from_be_bytes)
     }
 
-    pub fn i16(&mut self) -> Result<i16, Unanswerable> {
+    pub fn i16(&mut self) -> Result<i16, FatalRequestError> {
         self.array().map(i16::from_be_bytes)
     }
 
-    pub fn i32(&mut self) -> Result<i32, Unanswerable> {
+    pub fn i32(&mut self) -> Result<i32, FatalRequestError> {
         self.array().map(i32::from_be_bytes)
     }
 
-    pub fn i64(&mut self) -> Result<i64, Unanswerable> {
+    pub fn i64(&mut self) -> Result<i64, FatalRequestError> {
         self.array().map(i64::from_be_bytes)
     }
 
-    fn varint(&mut self) -> Result<u32, Unanswerable> {
+    fn varint(&mut self) -> Result<u32, FatalRequestError> {
         let mut value = 0_u64;
         for shift in (0..35).step_by(7) {
             let [byte] = self.array()?;
             value |= u64::from(byte & 0x7f) << shift;
             if byte & 0x80 == 0 {
                 return u32::try_from(value)
-                    .map_err(|_| Unanswerable::Invalid("a varint is too large".into()));
+                    .map_err(|_| FatalRequestError::Invalid("a varint is too large".into()));
             }
         }
-        Err(Unanswerable::Invalid("a varint has no end".into()))
+        Err(FatalRequestError::Invalid("a varint has no end".into()))
     }
 
     /// Reads a length, using `plain` if the message is not flexible. Returns `None` for null.
     fn length(
         &mut self,
-        plain: impl FnOnce(&mut Self) -> Result<i32, Unanswerable>,
-    ) -> Result<Option<usize>, Unanswerable> {
+        plain: impl FnOnce(&mut Self) -> Result<i32, FatalRequestError>,
+    ) -> Result<Option<usize>, FatalRequestError> {
         if self.is_flexible {
             return Ok((self.varint()? as usize).checked_sub(1));
         }
@@ -115,36 +115,36 @@ impl Reader {
                 let length = usize::try_from(length);
                 length
                     .map(Some)
-                    .map_err(|_| Unanswerable::Invalid(format!("a length is {length:?}")))
+                    .map_err(|_| FatalRequestError::Invalid(format!("a length is {length:?}")))
             }
         }
     }
 
     /// Reads a nullable string.
-    pub fn text(&mut self) -> Result<Option<StrBytes>, Unanswerable> {
+    pub fn text(&mut self) -> Result<Option<StrBytes>, FatalRequestError> {
         let Some(length) = self.length(|reader| reader.i16().map(i32::from))? else {
             return Ok(None);
         };
         let text = StrBytes::from_utf8(self.bytes(length)?);
-        text.map(Some).map_err(|_| Unanswerable::Invalid("a text is not UTF-8".into()))
+        text.map(Some).map_err(|_| FatalRequestError::Invalid("a text is not UTF-8".into()))
     }
 
     /// Reads nullable bytes.
-    pub fn blob(&mut self) -> Result<Option<Bytes>, Unanswerable> {
+    pub fn blob(&mut self) -> Result<Option<Bytes>, FatalRequestError> {
         let length = self.length(Self::i32)?;
         length.map(|length| self.bytes(length)).transpose()
     }
 
     /// Reads the length of an array. Null counts as empty.
-    pub fn list(&mut self) -> Result<usize, Unanswerable> {
+    pub fn array_len(&mut self) -> Result<usize, FatalRequestError> {
         let count = self.length(Self::i32)?.unwrap_or(0);
         // Every item has at least one byte.
         if count > self.rest.len() {
-            return Err(Unanswerable::cut_off());
+            return Err(FatalRequestError::truncated());
         }
         let left = self.items_left.checked_sub(count);
         self.items_left = left.ok_or_else(|| {
-            Unanswerable::Invalid(format!(
+            FatalRequestError::Invalid(format!(
                 "a request lists more than {ITEMS_MAX} items; ask for fewer at once"
             ))
         })?;
@@ -152,7 +152,7 @@ impl Reader {
     }
 
     /// Skips the tagged fields at the end of a struct.
-    pub fn end(&mut self) -> Result<(), Unanswerable> {
+    pub fn skip_tagged_fields(&mut self) -> Result<(), FatalRequestError> {
         if self.is_flexible {
             for _ in 0..self.varint()? {
                 self.varint()?;
@@ -203,7 +203,7 @@ impl Writer {
     }
 
     /// Writes the length of an array or of bytes. `None` means null.
-    pub fn list(&mut self, count: Option<usize>) {
+    pub fn array_len(&mut self, count: Option<usize>) {
         // Responses are bounded far below 2 GiB.
         let count = count.map(|count| i32::try_from(count).unwrap_or(i32::MAX));
         match self.is_flexible {
@@ -231,7 +231,7 @@ impl Writer {
     /// Writes several buffers as one bytes field.
     pub fn blob(&mut self, pieces: &[Bytes]) {
         let bytes = pieces.iter().map(Bytes::len).sum();
-        self.list(Some(bytes));
+        self.array_len(Some(bytes));
         if bytes <= COPIED_BYTES_MAX {
             pieces.iter().for_each(|piece| self.last.put_slice(piece));
         } else {
@@ -241,14 +241,14 @@ impl Writer {
     }
 
     /// Ends a struct that has no tagged fields.
-    pub fn end(&mut self) {
+    pub fn end_struct(&mut self) {
         if self.is_flexible {
             self.last.put_u8(0);
         }
     }
 
     /// Ends a struct with one tagged field. Only valid in flexible versions.
-    pub fn end_with(&mut self, tag: u32, write: impl FnOnce(&mut Self)) {
+    pub fn end_struct_with_tag(&mut self, tag: u32, write: impl FnOnce(&mut Self)) {
         let mut field = Self::new(true);
         write(&mut field);
         let field = field.finish().concat();
@@ -275,25 +275,25 @@ mod tests {
     fn what_is_written_is_read_back_in_both_forms() {
         for is_flexible in [false, true] {
             let mut writer = Writer::new(is_flexible);
-            writer.list(Some(300));
+            writer.array_len(Some(300));
             writer.text(Some("töpic"));
             writer.text(None);
             writer.blob(&[Bytes::from_static(b"one"), Bytes::from(vec![7; 3_000])]);
             writer.blob(&[Bytes::from_static(b"a"), Bytes::from_static(b"few")]);
             writer.i64(-5);
-            writer.end();
+            writer.end_struct();
             let parts = writer.finish();
             assert_eq!(parts.len(), 4, "only the large pieces stay as they are");
             let mut bytes = parts.concat();
             bytes.resize(bytes.len() + 300, 0);
             let mut reader = Reader::new(bytes.into(), is_flexible);
-            assert_eq!(reader.list(), Ok(300));
+            assert_eq!(reader.array_len(), Ok(300));
             assert_eq!(reader.text().unwrap().as_deref(), Some("töpic"));
             assert_eq!(reader.text(), Ok(None));
             assert_eq!(reader.blob().unwrap().unwrap().len(), 3_003);
             assert_eq!(reader.blob().unwrap().unwrap(), "afew");
             assert_eq!(reader.i64(), Ok(-5));
-            reader.end().unwrap();
+            reader.skip_tagged_fields().unwrap();
             assert_eq!(reader.rest().len(), 300);
         }
     }
@@ -306,12 +306,12 @@ mod tests {
         };
         for is_flexible in [false, true] {
             let reader = Reader::new(huge(is_flexible).into(), is_flexible);
-            assert!(reader.clone().list().is_err());
+            assert!(reader.clone().array_len().is_err());
             assert!(reader.clone().blob().is_err());
             assert!(reader.clone().text().is_err());
         }
         let many = [&(ITEMS_MAX as i32 + 1).to_be_bytes()[..], &vec![0; ITEMS_MAX + 1]].concat();
-        let refused = Reader::new(many.into(), false).list().unwrap_err();
+        let refused = Reader::new(many.into(), false).array_len().unwrap_err();
         assert!(refused.to_string().contains("fewer at once"), "{refused}");
     }
 }

@@ -1,7 +1,7 @@
 //! Lets `Metadata` wait for the first leaders of new partitions. Kafka chooses them when it creates a topic, so its
 //! clients do not expect `LEADER_NOT_AVAILABLE` from a topic that another client has just created.
 
-use super::session::Session;
+use super::session::KafkaSession;
 use duramen_api::topics::TopicView;
 use parking_lot::Mutex;
 use std::time::Duration;
@@ -14,7 +14,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// The period in which requests wait. All connections share it, so that a partition which never gets a leader delays
 /// them only once.
 #[derive(Debug, Default)]
-pub struct FirstElections(Mutex<Option<WaitPeriod>>);
+pub struct FirstLeaderWait(Mutex<Option<WaitPeriod>>);
 
 #[derive(Debug, Clone, Copy)]
 struct WaitPeriod {
@@ -23,7 +23,7 @@ struct WaitPeriod {
     end: Instant,
 }
 
-impl FirstElections {
+impl FirstLeaderWait {
     /// Returns the end of the period. A new one begins if replicas were added to the catalogue since the last began.
     fn deadline(&self, last_incarnation: u32, now: Instant) -> Instant {
         let mut period = self.0.lock();
@@ -32,7 +32,7 @@ impl FirstElections {
     }
 }
 
-impl Session {
+impl KafkaSession {
     /// Waits until the partitions that have never had a leader have one, and updates their topics.
     pub(super) async fn await_first_leaders(&self, views: Vec<&mut TopicView>) {
         let topics = &self.app.topics;
@@ -63,7 +63,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_partition_that_gets_no_leader_delays_requests_only_once() {
-        let elections = FirstElections::default();
+        let elections = FirstLeaderWait::default();
         let start = Instant::now();
         let later = start + 10 * WAIT_MAX;
         assert_eq!(elections.deadline(7, start), start + WAIT_MAX);

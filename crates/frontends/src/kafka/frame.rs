@@ -1,8 +1,8 @@
 //! The framing of requests and responses, each of which consists of a length, a header and a message.
 
-use super::fields::{Reader, Unanswerable, Writer};
-use super::memory::{RequestMemory, Reservation, Reserving, UNRESERVED_BYTES_MAX};
-use crate::net::request_body::{Arriving, BodyError};
+use super::fields::{Reader, FatalRequestError, Writer};
+use super::memory::{RequestMemory, MemoryReservation, ReservationFuture, UNRESERVED_BYTES_MAX};
+use crate::net::request_body::{IncomingRequestLimiter, BodyError};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use duramen_observe::metrics::Outcome;
 use futures_util::FutureExt;
@@ -38,7 +38,7 @@ const SILENCE_LOOK_INTERVAL: Duration = Duration::from_millis(250);
 pub enum FrameError {
     /// The bytes are not a valid request.
     #[error(transparent)]
-    Unanswerable(#[from] Unanswerable),
+    Unanswerable(#[from] FatalRequestError),
     /// The request takes too long or too much memory.
     #[error(transparent)]
     Body(#[from] BodyError),
@@ -52,11 +52,11 @@ pub enum FrameError {
 pub struct Frame {
     pub bytes: Bytes,
     /// The memory reservation of a large request, which must be held until its response is ready.
-    pub reservation: Option<Reservation>,
+    pub reservation: Option<MemoryReservation>,
 }
 
 /// Reads the request frames from a connection.
-pub struct Frames<S> {
+pub struct RequestFrameReader<S> {
     /// The connection, to which responses are written.
     pub stream: S,
     /// Whether the client must authenticate but has not done so yet. Such a client cannot reserve memory that others
@@ -66,19 +66,19 @@ pub struct Frames<S> {
     /// The next frame is a raw SASL token, which has no header and a much lower limit.
     pub expects_raw_token: bool,
     buffer: BytesMut,
-    arriving: Arriving,
+    arriving: IncomingRequestLimiter,
     memory: RequestMemory,
-    reserving: Option<Reserving>,
+    reserving: Option<ReservationFuture>,
     /// The memory reserved for the request that is arriving.
-    reservation: Option<Reservation>,
+    reservation: Option<MemoryReservation>,
     /// A timer that runs while a request with reserved memory is stalled.
     silence: Option<Pin<Box<Sleep>>>,
     bytes_max: usize,
 }
 
-impl<S: AsyncRead + Unpin> Frames<S> {
+impl<S: AsyncRead + Unpin> RequestFrameReader<S> {
     /// Reads requests of at most `bytes_max` bytes.
-    pub fn new(stream: S, arriving: Arriving, memory: RequestMemory, bytes_max: usize) -> Self {
+    pub fn new(stream: S, arriving: IncomingRequestLimiter, memory: RequestMemory, bytes_max: usize) -> Self {
         let (buffer, reserving, reservation) = (BytesMut::new(), None, None);
         Self {
             stream,
@@ -112,7 +112,7 @@ impl<S: AsyncRead + Unpin> Frames<S> {
     }
 
     /// Resolves when the connection closes without a further request. This method is cancel safe.
-    pub async fn ended(&mut self) {
+    pub async fn wait_closed(&mut self) {
         if !self.buffer.is_empty()
             || matches!(self.stream.read_buf(&mut self.buffer).await, Ok(1..))
         {
@@ -122,7 +122,7 @@ impl<S: AsyncRead + Unpin> Frames<S> {
 
     fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Frame>, FrameError>> {
         loop {
-            let wanted = self.wanted()?;
+            let wanted = self.next_frame_len()?;
             let is_large = wanted > UNRESERVED_BYTES_MAX;
             if is_large && !self.is_stranger {
                 ready!(self.poll_reserve(wanted, cx));
@@ -149,14 +149,14 @@ impl<S: AsyncRead + Unpin> Frames<S> {
             match poll_read_buf(Pin::new(&mut self.stream), cx, &mut (&mut self.buffer).limit(most))
             {
                 Poll::Ready(Ok(0)) if self.buffer.is_empty() => return Poll::Ready(Ok(None)),
-                Poll::Ready(Ok(0)) => return Poll::Ready(Err(cut_off(wanted, self.buffer.len()))),
+                Poll::Ready(Ok(0)) => return Poll::Ready(Err(truncated_frame_error(wanted, self.buffer.len()))),
                 Poll::Ready(read) => {
                     read?;
                     self.silence = None;
                 }
                 Poll::Pending if self.buffer.is_empty() => return Poll::Pending,
                 Poll::Pending => {
-                    self.check_silence(wanted - PREFIX_BYTES, cx)?;
+                    self.check_stalled(wanted - PREFIX_BYTES, cx)?;
                     let counted = if self.is_stranger { self.buffer.len() } else { 0 };
                     return Poll::Ready(Err(ready!(self.arriving.poll(counted, cx)).into()));
                 }
@@ -178,14 +178,14 @@ impl<S: AsyncRead + Unpin> Frames<S> {
     }
 
     /// Fails a request of `bytes` that has stalled while others wait for its memory.
-    fn check_silence(&mut self, bytes: usize, cx: &mut Context<'_>) -> Result<(), Unanswerable> {
+    fn check_stalled(&mut self, bytes: usize, cx: &mut Context<'_>) -> Result<(), FatalRequestError> {
         if self.reservation.is_none() {
             return Ok(());
         }
         let silence = self.silence.get_or_insert_with(|| Box::pin(tokio::time::sleep(SILENCE_MAX)));
         while silence.as_mut().poll(cx).is_ready() {
-            if self.memory.is_awaited(bytes) {
-                return Err(Unanswerable::Invalid(format!(
+            if self.memory.has_waiters(bytes) {
+                return Err(FatalRequestError::Invalid(format!(
                     "it sent nothing for {SILENCE_MAX:?} within a request of {bytes} bytes, while others waited \
                      for that memory; send the request again"
                 )));
@@ -196,7 +196,7 @@ impl<S: AsyncRead + Unpin> Frames<S> {
     }
 
     /// Returns the size of the next request including its prefix, or the prefix size if the prefix has not arrived yet.
-    fn wanted(&self) -> Result<usize, Unanswerable> {
+    fn next_frame_len(&self) -> Result<usize, FatalRequestError> {
         let Some(prefix) = self.buffer.first_chunk::<PREFIX_BYTES>() else {
             return Ok(PREFIX_BYTES);
         };
@@ -205,23 +205,23 @@ impl<S: AsyncRead + Unpin> Frames<S> {
             Ok(length @ 1..=RAW_TOKEN_BYTES_MAX) if self.expects_raw_token => {
                 Ok(PREFIX_BYTES + length)
             }
-            _ if self.expects_raw_token => Err(Unanswerable::Invalid(format!(
+            _ if self.expects_raw_token => Err(FatalRequestError::Invalid(format!(
                 "after SaslHandshake 0 it announced a SASL token of {length} bytes, and the limit is 1 to \
                  {RAW_TOKEN_BYTES_MAX}"
             ))),
             Ok(length) if (HEADER_BYTES_MIN..=self.bytes_max).contains(&length) => {
                 Ok(PREFIX_BYTES + length)
             }
-            _ if prefix[..2] == TLS_HANDSHAKE => Err(Unanswerable::Invalid(
+            _ if prefix[..2] == TLS_HANDSHAKE => Err(FatalRequestError::Invalid(
                 "it speaks TLS, and this port does not (--tls-dir)".into(),
             )),
             Ok(length) if length > self.bytes_max && prefix[0] < b' ' => {
-                Err(Unanswerable::Invalid(format!(
+                Err(FatalRequestError::Invalid(format!(
                     "a request has {length} bytes, over the limit of {} (kafka.request_bytes_max); send less at once",
                     self.bytes_max
                 )))
             }
-            _ => Err(Unanswerable::Invalid("it does not speak Kafka's protocol".into())),
+            _ => Err(FatalRequestError::Invalid("it does not speak Kafka's protocol".into())),
         }
     }
 
@@ -237,8 +237,8 @@ impl<S: AsyncRead + Unpin> Frames<S> {
     }
 }
 
-fn cut_off(wanted: usize, has: usize) -> FrameError {
-    Unanswerable::Invalid(format!(
+fn truncated_frame_error(wanted: usize, has: usize) -> FrameError {
+    FatalRequestError::Invalid(format!(
         "the connection ended {} bytes before a request did",
         wanted - has
     ))
@@ -260,51 +260,51 @@ pub struct Request {
 
 impl Request {
     /// Reads the part of the header that all versions have.
-    pub fn of(frame: Bytes) -> Result<Self, Unanswerable> {
+    pub fn of(frame: Bytes) -> Result<Self, FatalRequestError> {
         let mut reader = Reader::new(frame, false);
         let (key, version, correlation_id) = (reader.i16()?, reader.i16()?, reader.i32()?);
         Ok(Self { key, version, correlation_id, rest: reader.rest().clone() })
     }
 
     /// Returns the client id.
-    pub fn client(&self) -> Result<String, Unanswerable> {
+    pub fn client_id(&self) -> Result<String, FatalRequestError> {
         let name = Reader::new(self.rest.clone(), false).text()?;
         Ok(name.map(|name| name.to_string()).unwrap_or_default())
     }
 
     /// Returns a reader for the message that follows the header.
-    pub fn message(&self, is_flexible: bool) -> Result<Reader, Unanswerable> {
+    pub fn message(&self, is_flexible: bool) -> Result<Reader, FatalRequestError> {
         let mut id = Reader::new(self.rest.clone(), false);
         id.text()?;
         let mut message = Reader::new(id.rest().clone(), is_flexible);
-        message.end()?;
+        message.skip_tagged_fields()?;
         Ok(message)
     }
 }
 
 /// An encoded response, ready to be written.
 #[derive(Debug, Clone)]
-pub struct Answer {
+pub struct ResponseFrame {
     parts: VecDeque<Bytes>,
     /// The outcome to record in metrics.
     pub outcome: Outcome,
 }
 
-impl Default for Answer {
+impl Default for ResponseFrame {
     /// Returns an empty response, for a client that expects none.
     fn default() -> Self {
         Self { parts: VecDeque::new(), outcome: Outcome::Ok }
     }
 }
 
-impl Answer {
+impl ResponseFrame {
     /// Frames the response to `request`. `has_tags` selects the newer header format, which has tagged fields.
     pub fn new(request: &Request, has_tags: bool, message: Vec<Bytes>) -> Self {
         let mut head = Writer::new(has_tags);
         let bytes: usize = message.iter().map(Bytes::len).sum();
         head.i32((bytes + 4 + usize::from(has_tags)) as i32);
         head.i32(request.correlation_id);
-        head.end();
+        head.end_struct();
         let parts = head.finish().into_iter().chain(message).collect();
         Self { parts, outcome: Outcome::Ok }
     }
@@ -319,7 +319,7 @@ impl Answer {
 
     /// Sets the outcome.
     #[must_use]
-    pub fn with(self, outcome: Outcome) -> Self {
+    pub fn with_outcome(self, outcome: Outcome) -> Self {
         Self { outcome, ..self }
     }
 
@@ -329,7 +329,7 @@ impl Answer {
     }
 }
 
-impl Buf for Answer {
+impl Buf for ResponseFrame {
     fn remaining(&self) -> usize {
         self.parts.iter().map(Bytes::len).sum()
     }
@@ -377,8 +377,8 @@ mod tests {
         let all = [frame(8), frame(5_000), frame(9), frame(200_000)].concat();
         for piece in [1, 3, 4_099, 1 << 20] {
             let (mut client, server) = duplex(1 << 16);
-            let arriving = RequestBudget::new(usize::MAX).of_frames(&PROTOCOL, LONG);
-            let mut frames = Frames::new(server, arriving, RequestMemory::new(1 << 20), 1 << 20);
+            let arriving = RequestBudget::new(usize::MAX).frame_limiter(&PROTOCOL, LONG);
+            let mut frames = RequestFrameReader::new(server, arriving, RequestMemory::new(1 << 20), 1 << 20);
             let sent = all.clone();
             tokio::spawn(async move {
                 for part in sent.chunks(piece) {
@@ -400,8 +400,8 @@ mod tests {
             (vec![0, 0, 3, 0xe9, 0, 0, 0], "1001 bytes, over the limit of 1000"),
             (frame(20)[..20].to_vec(), "ended 4 bytes before a request did"),
         ] {
-            let arriving = RequestBudget::new(usize::MAX).of_frames(&PROTOCOL, LONG);
-            let mut frames = Frames::new(&sent[..], arriving, RequestMemory::new(1000), 1000);
+            let arriving = RequestBudget::new(usize::MAX).frame_limiter(&PROTOCOL, LONG);
+            let mut frames = RequestFrameReader::new(&sent[..], arriving, RequestMemory::new(1000), 1000);
             let error = frames.next().await.unwrap_err().to_string();
             assert!(error.contains(expected), "{error}");
         }
@@ -412,8 +412,8 @@ mod tests {
         let too_long = RAW_TOKEN_BYTES_MAX + 1;
         for (length, is_read) in [(0, false), (1, true), (too_long - 1, true), (too_long, false)] {
             let sent = frame(length);
-            let arriving = RequestBudget::new(usize::MAX).of_frames(&PROTOCOL, LONG);
-            let mut frames = Frames::new(&sent[..], arriving, RequestMemory::new(1 << 20), 1 << 20);
+            let arriving = RequestBudget::new(usize::MAX).frame_limiter(&PROTOCOL, LONG);
+            let mut frames = RequestFrameReader::new(&sent[..], arriving, RequestMemory::new(1 << 20), 1 << 20);
             frames.expects_raw_token = true;
             match frames.next().await {
                 Ok(token) => assert!(is_read && token.unwrap().bytes.len() == length, "{length}"),
@@ -427,8 +427,8 @@ mod tests {
         let memory = RequestMemory::new(32 << 20);
         let (small, large) = (frame(100), frame(3 << 20));
         let frames = |sent| {
-            let arriving = RequestBudget::new(1 << 20).of_frames(&PROTOCOL, LONG);
-            Frames::<&[u8]>::new(sent, arriving, memory.clone(), 32 << 20)
+            let arriving = RequestBudget::new(1 << 20).frame_limiter(&PROTOCOL, LONG);
+            RequestFrameReader::<&[u8]>::new(sent, arriving, memory.clone(), 32 << 20)
         };
         let taken = memory.reserve(63 << 20).await;
         let mut waiting = frames(&large);
@@ -448,15 +448,15 @@ mod tests {
         let _all = memory.reserve(200 << 20).await;
         assert!(memory.reserve(2 << 20).now_or_never().is_some());
         assert!(memory.reserve((2 << 20) + 1).now_or_never().is_none());
-        assert!(!memory.is_awaited(3 << 20), "who gives up waits no longer");
+        assert!(!memory.has_waiters(3 << 20), "who gives up waits no longer");
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_silent_client_loses_its_memory_only_while_others_wait_for_it() {
         let memory = RequestMemory::new(64 << 20);
         let (mut client, server) = duplex(1 << 16);
-        let arriving = RequestBudget::new(usize::MAX).of_frames(&PROTOCOL, LONG);
-        let mut frames = Frames::new(server, arriving, memory.clone(), 64 << 20);
+        let arriving = RequestBudget::new(usize::MAX).frame_limiter(&PROTOCOL, LONG);
+        let mut frames = RequestFrameReader::new(server, arriving, memory.clone(), 64 << 20);
         client.write_u32(64 << 20).await.unwrap();
         let alone = tokio::time::timeout(5 * SILENCE_MAX, frames.next()).await;
         assert!(alone.is_err(), "nobody waits");
@@ -477,8 +477,8 @@ mod tests {
     async fn an_unauthenticated_client_reserves_nothing_and_is_held_to_the_request_budget() {
         let (large, memory) = (frame(3 << 20), RequestMemory::new(32 << 20));
         let _all = memory.reserve(64 << 20).await;
-        let arriving = RequestBudget::new(1 << 20).of_frames(&PROTOCOL, LONG);
-        let mut frames = Frames::new(&large[..], arriving, memory, 32 << 20);
+        let arriving = RequestBudget::new(1 << 20).frame_limiter(&PROTOCOL, LONG);
+        let mut frames = RequestFrameReader::new(&large[..], arriving, memory, 32 << 20);
         frames.is_stranger = true;
         assert!(matches!(frames.next().await, Err(FrameError::Body(BodyError::OverBudget { .. }))));
     }
@@ -487,7 +487,7 @@ mod tests {
     fn an_answer_is_written_piece_by_piece() {
         let request = Request::of(vec![0, 3, 0, 1, 0, 0, 0, 9].into()).unwrap();
         let message = vec![Bytes::from_static(b"ab"), Bytes::from_static(b"cde")];
-        let mut answer = Answer::new(&request, true, message);
+        let mut answer = ResponseFrame::new(&request, true, message);
         assert_eq!(answer.remaining(), 14);
         answer.advance(3);
         assert_eq!(answer.chunk()[0], 10, "what follows the length");

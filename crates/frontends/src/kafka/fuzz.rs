@@ -2,13 +2,13 @@
 
 use super::admin::AdminHandler;
 use super::fetch::FetchCache;
-use super::frame::{FrameError, Frames};
+use super::frame::{FrameError, RequestFrameReader};
 use super::memory::RequestMemory;
-use super::serve::Conversation;
-use super::session::{App, KafkaLimits, Session};
+use super::serve::KafkaConnection;
+use super::session::{KafkaPortState, KafkaLimits, KafkaSession};
 use super::table::PROTOCOL;
 use super::topics::TopicIds;
-use crate::calls::Calls;
+use crate::calls::CallRecorder;
 use crate::net::authenticator::AuthContext;
 use crate::net::connections::ConnectionSlot;
 use crate::net::drain::Drain;
@@ -24,7 +24,7 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 /// Serves all requests on the stream. No request waits for records or auto-creates a topic.
-pub async fn converse(
+pub async fn serve_stream(
     topics: Topics,
     admin: AdminHandler,
     control: Arc<dyn ControlApi>,
@@ -34,13 +34,13 @@ pub async fn converse(
 ) -> Result<(), FrameError> {
     let limits = KafkaLimits { request_deadline: Duration::ZERO, creates_topics: false, ..limits };
     let (_switch, drain) = Drain::channel();
-    let arriving = limits.request_budget.of_frames(&PROTOCOL, limits.request_deadline);
+    let arriving = limits.request_budget.frame_limiter(&PROTOCOL, limits.request_deadline);
     let memory = RequestMemory::new(limits.request_bytes_max);
-    let frames = Frames::new(stream, arriving, memory, limits.request_bytes_max);
-    let (ids, calls) = (TopicIds::default(), Calls::new(Instruments::default(), &PROTOCOL));
+    let frames = RequestFrameReader::new(stream, arriving, memory, limits.request_bytes_max);
+    let (ids, calls) = (TopicIds::default(), CallRecorder::new(Instruments::default(), &PROTOCOL));
     let (calls, drained) = (Arc::new(calls), drain.clone());
     let quotas = Quotas::default();
-    let app = Arc::new(App {
+    let app = Arc::new(KafkaPortState {
         invalid_requests: None,
         topics,
         control,
@@ -49,7 +49,7 @@ pub async fn converse(
         ends: None,
         shares: Default::default(),
         transactions: None,
-        late_ends: super::transactions::LateEnds::new(
+        late_ends: super::transactions::LateEndTxnCheck::new(
             Arc::new(duramen_model::SystemClock::new()),
             slog::Logger::root(slog::Discard, slog::o!()),
         ),
@@ -65,7 +65,7 @@ pub async fn converse(
     });
     let auth = AuthContext::of(&http::Extensions::new());
     let here = SocketAddr::from((Ipv4Addr::LOCALHOST, 9092));
-    let session = Session::new(app, here, here, auth);
+    let session = KafkaSession::new(app, here, here, auth);
     let (slot, waiting) = (ConnectionSlot::default(), VecDeque::new());
-    Conversation { session, frames, slot, waiting }.run(drained).await
+    KafkaConnection { session, frames, slot, waiting }.run(drained).await
 }

@@ -1,8 +1,8 @@
 //! Checks that this node may serve a consumer: it must lead the partition in the epoch that the consumer knows.
 
-use super::errors::{Code, of_denied, of_read, of_topic};
+use super::errors::{Code, denial_error_code, read_error_code, topic_error_code};
 use super::metadata::epoch;
-use super::session::Session;
+use super::session::KafkaSession;
 use duramen_api::confirm::{ConfirmLeadershipError, confirm_leadership};
 use duramen_api::partition::{Partition, PartitionApi};
 use duramen_api::topics::Found;
@@ -14,7 +14,7 @@ use std::time::Duration;
 /// The leader epoch of a client that knows none.
 pub const NO_EPOCH: i32 = -1;
 
-impl Session {
+impl KafkaSession {
     /// Returns the local leader replica of a partition, after checking the client's permission and leader epoch.
     pub(super) fn leader_to_read(
         &mut self,
@@ -22,15 +22,15 @@ impl Session {
         partition: i32,
         known_epoch: i32,
     ) -> Result<Partition, Code> {
-        let here = self.replica_here(topic, partition)?;
+        let here = self.local_replica(topic, partition)?;
         check_leads(&here, known_epoch).map(|()| here)
     }
 
     /// Returns this node's replica of a partition, after checking that the client may read it.
-    pub(super) fn replica_here(&mut self, topic: &str, partition: i32) -> Result<Partition, Code> {
-        self.pass.check(Action::Consume, topic).map_err(|denied| of_denied(&denied))?;
+    pub(super) fn local_replica(&mut self, topic: &str, partition: i32) -> Result<Partition, Code> {
+        self.pass.check(Action::Consume, topic).map_err(|denied| denial_error_code(&denied))?;
         let partition = u32::try_from(partition).map_err(|_| Code::UnknownTopicOrPartition)?;
-        match self.app.topics.partition(topic, partition).map_err(|error| of_topic(&error))? {
+        match self.app.topics.partition(topic, partition).map_err(|error| topic_error_code(&error))? {
             Found::Here(here) => Ok(here),
             Found::Elsewhere(_) => Err(Code::NotLeaderOrFollower),
         }
@@ -42,7 +42,7 @@ pub fn check_leads(here: &Partition, known_epoch: i32) -> Result<(), Code> {
     if here.is_follower() {
         return Err(Code::NotLeaderOrFollower);
     }
-    here.readable().map_err(|error| of_read(&error))?;
+    here.readable().map_err(|error| read_error_code(&error))?;
     // A replica whose actors are down has no term, but its committed records stay readable.
     let Some(term) = (known_epoch > NO_EPOCH).then(|| here.leads()).flatten() else {
         return Ok(());

@@ -27,15 +27,15 @@ pub fn is_sender_of(request: &Request) -> bool {
 
 /// Names a replica in place of each missing leader, if one is among the `listed` brokers. The partitions keep their
 /// error code, and have no leader epoch. Not for producers: with `acks=0` they would lose what they send there.
-pub fn name_stand_ins(topics: &mut [MetadataResponseTopic], listed: &BTreeSet<i32>) {
+pub fn substitute_missing_leaders(topics: &mut [MetadataResponseTopic], listed: &BTreeSet<i32>) {
     for partition in topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
         if partition.leader_id.0 < 0 {
-            name_stand_in(partition, listed);
+            substitute_missing_leader(partition, listed);
         }
     }
 }
 
-fn name_stand_in(partition: &mut MetadataResponsePartition, listed: &BTreeSet<i32>) {
+fn substitute_missing_leader(partition: &mut MetadataResponsePartition, listed: &BTreeSet<i32>) {
     let candidates = partition.replica_nodes.iter().filter(|node| listed.contains(&node.0));
     if let Some(node) = candidates.min_by_key(|node| partition.offline_replicas.contains(node)) {
         partition.leader_id = *node;

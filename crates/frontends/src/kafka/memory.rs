@@ -16,28 +16,28 @@ const ORDINARY_BYTES_MAX: usize = 2 << 20;
 const SHARE_BYTES_MIN: usize = 64 << 20;
 
 /// Reserved memory, which is free again when this is dropped.
-pub type Reservation = OwnedSemaphorePermit;
+pub type MemoryReservation = OwnedSemaphorePermit;
 
 /// A pending reservation. It keeps its place in the queue until it is dropped.
-pub type Reserving = Pin<Box<dyn Future<Output = Reservation> + Send + Sync>>;
+pub type ReservationFuture = Pin<Box<dyn Future<Output = MemoryReservation> + Send + Sync>>;
 
 /// The memory shared by the requests of all connections. Clones use the same pools.
 #[derive(Debug, Clone)]
 pub struct RequestMemory {
-    ordinary: Arc<Share>,
-    large: Arc<Share>,
+    ordinary: Arc<RequestMemoryPool>,
+    large: Arc<RequestMemoryPool>,
 }
 
 #[derive(Debug)]
-struct Share {
+struct RequestMemoryPool {
     free: Arc<Semaphore>,
     waiters: AtomicUsize,
 }
 
 /// A guard that counts as a waiter for a pool until it is dropped.
-struct Waiter(Arc<Share>);
+struct PoolWaiterGuard(Arc<RequestMemoryPool>);
 
-impl Drop for Waiter {
+impl Drop for PoolWaiterGuard {
     fn drop(&mut self) {
         self.0.waiters.fetch_sub(1, Ordering::Relaxed);
     }
@@ -48,7 +48,7 @@ impl RequestMemory {
     /// stored.
     pub fn new(request_bytes_max: usize) -> Self {
         let share = |bytes| {
-            Arc::new(Share { free: Arc::new(Semaphore::new(bytes)), waiters: AtomicUsize::new(0) })
+            Arc::new(RequestMemoryPool { free: Arc::new(Semaphore::new(bytes)), waiters: AtomicUsize::new(0) })
         };
         Self {
             ordinary: share(SHARE_BYTES_MIN),
@@ -57,8 +57,8 @@ impl RequestMemory {
     }
 
     /// Reserves memory for a request, waiting if necessary. `bytes` must be within the request size limit.
-    pub fn reserve(&self, bytes: usize) -> Reserving {
-        let share = Arc::clone(self.share_of(bytes));
+    pub fn reserve(&self, bytes: usize) -> ReservationFuture {
+        let share = Arc::clone(self.pool_for(bytes));
         let bytes = u32::try_from(bytes).expect("the length of a request has 31 bits");
         Box::pin(async move {
             let free = Arc::clone(&share.free);
@@ -67,17 +67,17 @@ impl RequestMemory {
                 return reservation;
             }
             share.waiters.fetch_add(1, Ordering::Relaxed);
-            let _waiter = Waiter(share);
+            let _waiter = PoolWaiterGuard(share);
             free.acquire_many_owned(bytes).await.expect("the semaphore is never closed")
         })
     }
 
     /// Returns whether others are waiting for the pool that serves requests of this size.
-    pub fn is_awaited(&self, bytes: usize) -> bool {
-        self.share_of(bytes).waiters.load(Ordering::Relaxed) > 0
+    pub fn has_waiters(&self, bytes: usize) -> bool {
+        self.pool_for(bytes).waiters.load(Ordering::Relaxed) > 0
     }
 
-    fn share_of(&self, bytes: usize) -> &Arc<Share> {
+    fn pool_for(&self, bytes: usize) -> &Arc<RequestMemoryPool> {
         if bytes <= ORDINARY_BYTES_MAX { &self.ordinary } else { &self.large }
     }
 }

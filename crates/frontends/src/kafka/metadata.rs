@@ -2,10 +2,10 @@
 
 use super::brokers::broker_id;
 use super::errors::{Code, OK};
-use super::fields::Unanswerable;
-use super::groups::Connection;
+use super::fields::FatalRequestError;
+use super::groups::GroupRequestContext;
 use super::librdkafka;
-use super::session::Session;
+use super::session::KafkaSession;
 use crate::cluster::CATALOGUE_BEHIND;
 use crate::net::authenticator::AuthContext;
 use duramen_api::queue;
@@ -23,27 +23,27 @@ use std::collections::BTreeSet;
 use uuid::Uuid;
 
 /// A topic, or an error code with the requested name and id.
-type Found = Result<TopicView, (Code, Option<StrBytes>, Uuid)>;
+type TopicLookupResult = Result<TopicView, (Code, Option<StrBytes>, Uuid)>;
 
 /// Responds with all topics, or with those that the client names. A missing topic may be auto-created.
 ///
 /// # Errors
 /// Fails if the node does not know its cluster, or if all topics are requested and it does not know them yet. The
 /// response cannot express that a list is incomplete.
-pub async fn answer(
-    session: &mut Session,
+pub async fn handle_metadata(
+    session: &mut KafkaSession,
     asked: MetadataRequest,
-) -> Result<MetadataResponse, Unanswerable> {
-    let informed = session.until_informed().await;
+) -> Result<MetadataResponse, FatalRequestError> {
+    let informed = session.wait_for_metadata().await;
     let is_informed = informed.is_ok();
     let named = asked.topics.filter(|topics| session.version > 0 || !topics.is_empty());
     let may_create = asked.allow_auto_topic_creation && is_informed;
     // A node whose disk has stalled does not learn of new topics.
-    let is_informed = is_informed && !session.is_left_behind();
-    let mut found: Vec<Found> = match named {
+    let is_informed = is_informed && !session.is_disk_stalled();
+    let mut found: Vec<TopicLookupResult> = match named {
         None => {
             informed?;
-            let all = session.all_topics().map_err(|denied| Unanswerable::denied(&denied))?;
+            let all = session.all_topics().map_err(|denied| FatalRequestError::denied(&denied))?;
             all.into_iter().map(Ok).collect()
         }
         Some(named) => session.find_all(named, may_create, is_informed).await,
@@ -51,7 +51,7 @@ pub async fn answer(
     session.await_first_leaders(found.iter_mut().flatten().collect()).await;
     let brokers = session.brokers_and_recent();
     if brokers.is_empty() {
-        return Err(Unanswerable::NotNow(CATALOGUE_BEHIND.into()));
+        return Err(FatalRequestError::NotNow(CATALOGUE_BEHIND.into()));
     }
     let mut there: BTreeSet<i32> = brokers.iter().map(|broker| broker.id).collect();
     for node in session.app.topics.nodes().iter().filter(|node| !node.is_there) {
@@ -82,7 +82,7 @@ pub async fn answer(
     }
     // By default, librdkafka's producers and administrative clients allow the creation of topics, and its consumers do not.
     if session.is_librdkafka && !session.has_produced && !asked.allow_auto_topic_creation {
-        librdkafka::name_stand_ins(
+        librdkafka::substitute_missing_leaders(
             &mut described,
             &brokers.iter().map(|broker| broker.id).collect(),
         );
@@ -113,7 +113,7 @@ fn lacks_leader(topic: &MetadataResponseTopic) -> bool {
     topic.error_code == missing || codes.any(|code| code == missing)
 }
 
-impl Session {
+impl KafkaSession {
     /// Returns the topics that the client may see. The work queue's namespaces are omitted, because a subscription
     /// pattern would match them and its consumer would receive the queue's internal records.
     pub fn all_topics(&self) -> Result<Vec<TopicView>, Denied> {
@@ -127,7 +127,7 @@ impl Session {
     }
 
     /// Whether the other nodes may go on without this one, because its disk has stalled.
-    pub(super) fn is_left_behind(&self) -> bool {
+    pub(super) fn is_disk_stalled(&self) -> bool {
         let topics = &self.app.topics;
         self.app.control.node().is_some_and(|me| topics.condition_of(me).is_disk_stalled)
             && topics.nodes().len() > 1
@@ -146,7 +146,7 @@ impl Session {
         named: Vec<MetadataRequestTopic>,
         may_create: bool,
         is_informed: bool,
-    ) -> Vec<Found> {
+    ) -> Vec<TopicLookupResult> {
         let (mut found, mut seen) = (Vec::new(), BTreeSet::new());
         for topic in named {
             let (name, id) = (topic.name.map(|name| name.0), topic.topic_id);
@@ -192,7 +192,7 @@ impl Session {
             None if duramen_model::TopicName::new(name).is_err() => {
                 Err(Code::InvalidTopicException)
             }
-            None if may_create => self.on_first_use(name).await,
+            None if may_create => self.auto_create_topic(name).await,
             None => Err(Code::UnknownTopicOrPartition),
         }
     }

@@ -1,11 +1,11 @@
 //! Handles `ListOffsets`, which finds a partition's start, its end or the first record since a time, and
 //! `OffsetForLeaderEpoch`, which validates a consumer's position after a leader change.
 
-use super::errors::{Code, OK, of_read};
+use super::errors::{Code, OK, read_error_code};
 use super::fetch::isolation_of;
 use super::leader::confirmed_end;
 use super::metadata::epoch;
-use super::session::Session;
+use super::session::KafkaSession;
 use duramen_api::confirm::ConfirmLeadershipError;
 use duramen_api::partition::{Isolation, Partition, PartitionApi, ReadError};
 use duramen_model::batch::{self, BatchLimits};
@@ -34,7 +34,7 @@ const NONE: (i64, i64) = (-1, -1);
 /// The first version of `ListOffsets` whose clients know `OFFSET_NOT_AVAILABLE`.
 const NOT_AVAILABLE_SINCE: i16 = 5;
 
-pub async fn answer(session: &mut Session, asked: ListOffsetsRequest) -> ListOffsetsResponse {
+pub async fn handle_list_offsets(session: &mut KafkaSession, asked: ListOffsetsRequest) -> ListOffsetsResponse {
     let isolation = isolation_of(asked.isolation_level);
     let mut topics = Vec::with_capacity(asked.topics.len());
     for topic in asked.topics {
@@ -73,8 +73,8 @@ pub async fn answer(session: &mut Session, asked: ListOffsetsRequest) -> ListOff
 
 /// Responds with the partition's end offset, whichever epoch is requested. Consumers continue unless they are beyond
 /// it. That is correct because a readable record is never replaced.
-pub async fn epoch_ends(
-    session: &mut Session,
+pub async fn handle_offset_for_leader_epoch(
+    session: &mut KafkaSession,
     asked: OffsetForLeaderEpochRequest,
 ) -> OffsetForLeaderEpochResponse {
     let mut topics = Vec::with_capacity(asked.topics.len());
@@ -108,7 +108,7 @@ pub async fn epoch_ends(
     OffsetForLeaderEpochResponse::default().with_topics(topics)
 }
 
-impl Session {
+impl KafkaSession {
     /// Returns the leader epoch, or -1 if the request's version has no such field or no leader is known.
     fn epoch(&self, topic: &str, partition: i32) -> i32 {
         if self.version < 4 {
@@ -140,18 +140,18 @@ impl Session {
             let end = if is_committed_only { end.min(here.stable_offset()) } else { end };
             let seen = |found: Result<(i64, i64), ReadError>| match found {
                 Ok((_, offset)) if is_committed_only && offset >= end.0 as i64 => Ok(NONE),
-                found => found.map_err(|error| of_read(&error)),
+                found => found.map_err(|error| read_error_code(&error)),
             };
             match at {
-                EARLIEST => Ok((-1, here.known_start().map_err(|no| of_read(&no))?.0 as i64)),
+                EARLIEST => Ok((-1, here.known_start().map_err(|no| read_error_code(&no))?.0 as i64)),
                 EARLIEST_LOCAL => {
                     let local = here.tiering().map_or(Offset(0), |tiering| tiering.local_start);
                     Ok((-1, here.start_offset().max(local).0 as i64))
                 }
-                LATEST_TIERED => latest_tiered(&here).map_err(|no| of_read(&no)),
+                LATEST_TIERED => latest_tiered(&here).map_err(|no| read_error_code(&no)),
                 LATEST => Ok((-1, end.0 as i64)),
-                NEWEST_TIME => seen(newest(&here).await),
-                time @ 0.. => seen(since(&here, Timestamp(time)).await),
+                NEWEST_TIME => seen(find_max_timestamp(&here).await),
+                time @ 0.. => seen(first_at_or_after(&here, Timestamp(time)).await),
                 _ => Err(Code::UnsupportedVersion),
             }
         };
@@ -170,7 +170,7 @@ fn latest_tiered(partition: &Partition) -> Result<(i64, i64), ReadError> {
 
 /// Finds the first record at or after a time. As in Kafka, markers and aborted records count. A consumer that starts at
 /// one receives the next record that it may see.
-async fn since(partition: &Partition, at: Timestamp) -> Result<(i64, i64), ReadError> {
+async fn first_at_or_after(partition: &Partition, at: Timestamp) -> Result<(i64, i64), ReadError> {
     first_from(partition, partition.find_time(at).await?).await
 }
 
@@ -195,7 +195,7 @@ async fn first_from(partition: &Partition, mut from: Offset) -> Result<(i64, i64
 
 /// Finds the first record with the maximum timestamp. The last record usually has that timestamp, and otherwise it is
 /// found by bisection.
-async fn newest(partition: &Partition) -> Result<(i64, i64), ReadError> {
+async fn find_max_timestamp(partition: &Partition) -> Result<(i64, i64), ReadError> {
     let end = partition.high_watermark();
     if end <= partition.start_offset() {
         return Ok(NONE);
@@ -203,11 +203,11 @@ async fn newest(partition: &Partition) -> Result<(i64, i64), ReadError> {
     let (mut known, _) = first_from(partition, Offset(end.0 - 1)).await?;
     let (mut tried, mut at_most) = (known.saturating_add(1), i64::MAX);
     while known < at_most {
-        match since(partition, Timestamp(tried)).await? {
+        match first_at_or_after(partition, Timestamp(tried)).await? {
             (later, 0..) if later >= tried => known = later,
             _ => at_most = tried - 1,
         }
         tried = known.midpoint(at_most).max(known.saturating_add(1));
     }
-    since(partition, Timestamp(known)).await
+    first_at_or_after(partition, Timestamp(known)).await
 }

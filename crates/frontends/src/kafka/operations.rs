@@ -2,7 +2,7 @@
 //! permissions. Only a failed check is audited, because listing operations does not attempt them.
 
 use super::errors::{Code, KafkaError};
-use super::session::Session;
+use super::session::KafkaSession;
 use duramen_metadata::access::{ANYONE, Action, Denied, Named, Operation};
 use duramen_model::Proof;
 
@@ -15,9 +15,9 @@ fn bits<const N: usize>(operations: [(Operation, bool); N]) -> i32 {
     operations.into_iter().map(|(operation, may)| i32::from(may) << operation as u8).sum()
 }
 
-impl Session {
+impl KafkaSession {
     /// Whether the client may change nothing, because access control is off and it is on another machine.
-    pub fn is_stranger(&self) -> bool {
+    pub fn is_untrusted_remote(&self) -> bool {
         let is_unknown = self.auth.caller().proof == Proof::None && !self.route.is_here;
         is_unknown && !self.auth.is_judged() && !self.app.limits.anyone_may_act
     }
@@ -40,7 +40,7 @@ impl Session {
     /// Checks that the client may change the cluster. Without access control, this is allowed to the same clients that
     /// may change topics.
     pub fn may_administer(&self) -> Result<(), KafkaError> {
-        if self.is_stranger() {
+        if self.is_untrusted_remote() {
             let message =
                 "the cluster can be changed from the node's own machine, or with a certificate";
             return Err((Code::ClusterAuthorizationFailed, message.into()));
@@ -51,7 +51,7 @@ impl Session {
     pub(super) fn topic_operations(&self, topic: &str) -> i32 {
         let may = |action| self.auth.may(action, topic);
         let is_ordinary = !self.app.is_internal(topic);
-        let may_change = |action| is_ordinary && !self.is_stranger() && may(action);
+        let may_change = |action| is_ordinary && !self.is_untrusted_remote() && may(action);
         bits([
             (Operation::Read, may(Action::Consume)),
             (Operation::Write, is_ordinary && may(Action::Produce)),
@@ -82,9 +82,9 @@ impl Session {
     pub fn cluster_operations(&self) -> i32 {
         let is_admin = self.auth.may(Action::Admin, ANYONE);
         let describes = self.auth.may(Action::Describe, ANYONE);
-        let administers = is_admin && !self.is_stranger();
+        let administers = is_admin && !self.is_untrusted_remote();
         let operations = bits([
-            (Operation::Create, self.auth.may(Action::Create, ANY_TOPIC) && !self.is_stranger()),
+            (Operation::Create, self.auth.may(Action::Create, ANY_TOPIC) && !self.is_untrusted_remote()),
             (Operation::Alter, administers),
             (Operation::AlterConfigs, administers),
             (Operation::Describe, describes || is_admin),

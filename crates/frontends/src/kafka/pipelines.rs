@@ -23,43 +23,43 @@ const PIPELINES_MAX: usize = 16_384;
 
 /// The batches of each producer to each partition, on one connection. Clones share them.
 #[derive(Debug, Clone, Default)]
-pub struct Pipelines(Arc<Mutex<Table>>);
+pub struct ProducerPipelines(Arc<Mutex<PipelineTable>>);
 
 #[derive(Debug, Default)]
-struct Table {
+struct PipelineTable {
     /// The pipelines that have an in-flight or rejected batch.
-    pipelines: HashMap<Key, Pipeline>,
+    pipelines: HashMap<PipelineKey, ProducerPipeline>,
     has_overflowed: bool,
 }
 
 /// The hash of the topic's name or id, the partition, and the producer's id.
-type Key = (u64, i32, i64);
+type PipelineKey = (u64, i32, i64);
 
 #[derive(Debug, Default)]
-struct Pipeline {
+struct ProducerPipeline {
     unanswered: usize,
     /// The first rejected batch, and the time at which it stops holding back others.
-    rejected: Option<(Number, Instant)>,
+    rejected: Option<(EpochSequence, Instant)>,
 }
 
 /// A batch's position in its producer's sequence.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Number {
+struct EpochSequence {
     epoch: i16,
     sequence: i32,
 }
 
 /// An idempotent batch that is in flight.
 #[derive(Debug)]
-pub struct Unanswered {
-    pipelines: Pipelines,
-    key: Key,
-    number: Number,
+pub struct InFlightIdempotentBatch {
+    pipelines: ProducerPipelines,
+    key: PipelineKey,
+    number: EpochSequence,
     /// Whether the producer may resume at this batch if the partition does not know the producer.
     pub may_resume: bool,
 }
 
-impl Pipelines {
+impl ProducerPipelines {
     /// Registers a batch that is about to be proposed. Returns `None` if it is not idempotent, or cannot be tracked.
     pub fn begin(
         &self,
@@ -67,12 +67,12 @@ impl Pipelines {
         index: i32,
         batch: &[u8],
         now: Instant,
-    ) -> Option<Unanswered> {
+    ) -> Option<InFlightIdempotentBatch> {
         let (producer, number) = producer_of(batch)?;
         let mut table = self.lock();
-        let Table { pipelines, has_overflowed } = &mut *table;
+        let PipelineTable { pipelines, has_overflowed } = &mut *table;
         if pipelines.len() >= PIPELINES_MAX && !*has_overflowed {
-            pipelines.retain(|_, known| known.unanswered > 0 || known.missing(now).is_some());
+            pipelines.retain(|_, known| known.unanswered > 0 || known.batch_to_retry(now).is_some());
             *has_overflowed = pipelines.len() >= PIPELINES_MAX * 3 / 4;
         }
         if *has_overflowed {
@@ -80,37 +80,37 @@ impl Pipelines {
         }
         let key = (pipelines.hasher().hash_one(topic), index, producer);
         let pipeline = pipelines.entry(key).or_default();
-        let may_resume = match pipeline.missing(now) {
+        let may_resume = match pipeline.batch_to_retry(now) {
             Some(missing) if missing.epoch == number.epoch => missing == number,
             _ => pipeline.unanswered == 0,
         };
         pipeline.unanswered += 1;
-        Some(Unanswered { pipelines: self.clone(), key, number, may_resume })
+        Some(InFlightIdempotentBatch { pipelines: self.clone(), key, number, may_resume })
     }
 
-    fn lock(&self) -> MutexGuard<'_, Table> {
+    fn lock(&self) -> MutexGuard<'_, PipelineTable> {
         self.0.lock()
     }
 }
 
-impl Pipeline {
+impl ProducerPipeline {
     /// Returns the rejected batch that must be retried first, if any.
-    fn missing(&self, now: Instant) -> Option<Number> {
+    fn batch_to_retry(&self, now: Instant) -> Option<EpochSequence> {
         self.rejected.filter(|(_, until)| now < *until).map(|(number, _)| number)
     }
 }
 
-impl Unanswered {
+impl InFlightIdempotentBatch {
     /// Records the batch's outcome. Batches complete in the order in which they began.
     pub fn end(self, is_stored: bool, now: Instant) {
         let mut table = self.pipelines.lock();
         let Some(pipeline) = table.pipelines.get_mut(&self.key) else { return };
         pipeline.unanswered -= 1;
         let is_behind =
-            |missing: Number| missing.epoch == self.number.epoch && missing != self.number;
+            |missing: EpochSequence| missing.epoch == self.number.epoch && missing != self.number;
         if is_stored {
             pipeline.rejected = None;
-        } else if !pipeline.missing(now).is_some_and(is_behind) {
+        } else if !pipeline.batch_to_retry(now).is_some_and(is_behind) {
             pipeline.rejected = Some((self.number, now + REJECTED_FOR));
         }
         if is_stored && pipeline.unanswered == 0 {
@@ -119,12 +119,12 @@ impl Unanswered {
     }
 }
 
-fn producer_of(batch: &[u8]) -> Option<(i64, Number)> {
+fn producer_of(batch: &[u8]) -> Option<(i64, EpochSequence)> {
     let (id, rest) = batch.get(PRODUCER_AT..)?.split_first_chunk()?;
     let (epoch, rest) = rest.split_first_chunk()?;
     let (id, epoch) = (i64::from_be_bytes(*id), i16::from_be_bytes(*epoch));
     let sequence = i32::from_be_bytes(*rest.first_chunk()?);
-    (id >= 0).then_some((id, Number { epoch, sequence }))
+    (id >= 0).then_some((id, EpochSequence { epoch, sequence }))
 }
 
 #[cfg(test)]
@@ -137,7 +137,7 @@ mod tests {
 
     #[test]
     fn only_the_first_batch_that_is_missing_may_resume_its_producer() {
-        let (pipelines, now) = (Pipelines::default(), Instant::now());
+        let (pipelines, now) = (ProducerPipelines::default(), Instant::now());
         let begin = |sequence| pipelines.begin(b"t", 0, &batch(7, sequence), now).unwrap();
         let (first, second) = (begin(10), begin(11));
         assert_eq!((first.may_resume, second.may_resume), (true, false));
@@ -152,7 +152,7 @@ mod tests {
 
     #[test]
     fn a_rejected_batch_holds_back_only_its_own_pipeline_and_not_for_ever() {
-        let (pipelines, now) = (Pipelines::default(), Instant::now());
+        let (pipelines, now) = (ProducerPipelines::default(), Instant::now());
         pipelines.begin(b"t", 0, &batch(7, 10), now).unwrap().end(false, now);
         for (topic, index, producer, at) in [
             (b"u", 0, 7, now),
@@ -166,7 +166,7 @@ mod tests {
 
     #[test]
     fn batches_without_a_producer_and_those_beyond_the_limit_are_not_tracked() {
-        let (pipelines, now) = (Pipelines::default(), Instant::now());
+        let (pipelines, now) = (ProducerPipelines::default(), Instant::now());
         let whole = batch(7, 0);
         assert!((0..whole.len()).all(|length| producer_of(&whole[..length]).is_none()));
         assert!(pipelines.begin(b"t", 0, &batch(-1, -1), now).is_none());

@@ -6,17 +6,17 @@
 //! request's other partitions do not wait for it.
 
 use super::brokers::ClientRoute;
-use super::errors::{Code, OK, of_denied, of_topic};
-use super::faults::{Injected, RequestKind};
-use super::fields::{Unanswerable, Writer};
-use super::frame::{Answer, Request};
+use super::errors::{Code, OK, denial_error_code, topic_error_code};
+use super::faults::{InjectedFaultEffects, RequestKind};
+use super::fields::{FatalRequestError, Writer};
+use super::frame::{ResponseFrame, Request};
 use super::memory::UNRESERVED_BYTES_MAX;
-use super::pipelines::Unanswered;
-use super::redirect::{CurrentLeader, Redirects};
-use super::refusal::NotStored;
-use super::session::Session;
-use super::table::{Answering, Api, Beginning};
-use super::topics::Topic;
+use super::pipelines::InFlightIdempotentBatch;
+use super::redirect::{CurrentLeader, LeaderRedirects};
+use super::refusal::BatchRejection;
+use super::session::KafkaSession;
+use super::table::{KafkaResponseFuture, KafkaApiSpec, RequestStartFuture};
+use super::topics::RequestTopicRef;
 use super::transactions::transactional_producer;
 use bytes::Bytes;
 use duramen_api::append::{AppendError, AppendRequest};
@@ -50,36 +50,36 @@ const ACKS_ALL: i16 = -1;
 const ACKS_LEADER: i16 = 1;
 
 /// A decoded `Produce` request.
-struct ProduceState {
+struct DecodedProduceRequest {
     transactional_id: Option<StrBytes>,
     acks: i16,
     time: Duration,
-    topics: Vec<(Topic, Vec<(i32, Bytes)>)>,
+    topics: Vec<(RequestTopicRef, Vec<(i32, Bytes)>)>,
 }
 
 /// The state of the batches for one partition.
-struct Part {
+struct PartitionProduceState {
     index: i32,
     start: i64,
     /// Whether the records are stamped with their append time.
     sets_timestamps: bool,
     /// The batches, while they are still to be proposed.
     unsent: Option<Bytes>,
-    proposed: Result<PendingAck, NotStored>,
+    proposed: Result<PendingAck, BatchRejection>,
     /// Set for an idempotent batch.
-    numbered: Option<Unanswered>,
-    kind: Kind,
+    numbered: Option<InFlightIdempotentBatch>,
+    kind: BatchProposalKind,
 }
 
-impl Part {
-    fn refuse(&mut self, refusal: NotStored) {
+impl PartitionProduceState {
+    fn reject(&mut self, refusal: BatchRejection) {
         (self.unsent, self.proposed) = (None, Err(refusal));
     }
 }
 
 /// The way in which batches are proposed.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Kind {
+enum BatchProposalKind {
     Plain,
     /// Transactional batches. They belong to the transaction with this number or, if `None`, to the one that is open in
     /// the partition.
@@ -87,24 +87,24 @@ enum Kind {
 }
 
 /// Proposes all batches of a request, and returns the future of its response.
-pub fn propose<'s>(session: &'s mut Session, request: Request, api: &'static Api) -> Beginning<'s> {
+pub fn propose<'s>(session: &'s mut KafkaSession, request: Request, api: &'static KafkaApiSpec) -> RequestStartFuture<'s> {
     session.has_produced = true;
     Box::pin(propose_all(session, api.is_flexible(request.version), request))
 }
 
 async fn propose_all(
-    session: &mut Session,
+    session: &mut KafkaSession,
     is_flexible: bool,
     request: Request,
-) -> Answering<'static> {
-    let ProduceState { transactional_id, acks, time, topics: asked } =
+) -> KafkaResponseFuture<'static> {
+    let DecodedProduceRequest { transactional_id, acks, time, topics: asked } =
         match read(session, &request, is_flexible) {
             Ok(asked) => asked,
             Err(error) => return Box::pin(ready(Err(error))),
         };
     let injected = match session.app.faults.is_armed() {
         true => Box::pin(inject(session, &request, &asked)).await,
-        false => Ok(Injected::default()),
+        false => Ok(InjectedFaultEffects::default()),
     };
     let injected = match injected {
         Ok(injected) => injected,
@@ -117,26 +117,26 @@ async fn propose_all(
     let mut topics = Vec::with_capacity(asked.len());
     for (topic, partitions) in asked {
         let parts =
-            partitions.into_iter().map(|(index, batches)| session.part(&topic, index, batches));
-        let mut parts: Vec<Part> = parts.collect();
+            partitions.into_iter().map(|(index, batches)| session.new_partition_state(&topic, index, batches));
+        let mut parts: Vec<PartitionProduceState> = parts.collect();
         if let Some(code) = injected.error_for(topic.name().ok()) {
             let refusal =
-                NotStored::new(code, "a requested fault; see `duramen fault list`".into());
-            parts.iter_mut().for_each(|part| part.refuse(refusal.clone()));
+                BatchRejection::new(code, "a requested fault; see `duramen fault list`".into());
+            parts.iter_mut().for_each(|part| part.reject(refusal.clone()));
         }
         topics.push((topic, parts));
     }
     if !(ACKS_ALL..=ACKS_LEADER).contains(&acks) {
-        let refusal = NotStored::new(Code::InvalidRequiredAcks, "acks is 0, 1 or all (-1)".into());
+        let refusal = BatchRejection::new(Code::InvalidRequiredAcks, "acks is 0, 1 or all (-1)".into());
         topics
             .iter_mut()
             .flat_map(|(_, parts)| parts)
-            .for_each(|part| part.refuse(refusal.clone()));
+            .for_each(|part| part.reject(refusal.clone()));
     }
     if let Some(id) = transactional_id {
         let adds = request.version >= ADDS_PARTITIONS;
         // Boxed, so that the requests of other producers do not carry its state.
-        Box::pin(session.enlist_parts(&id, &mut topics, adds, until)).await;
+        Box::pin(session.enlist_partitions(&id, &mut topics, adds, until)).await;
     }
     while let Some(pause) = session.propose_unsent(&mut topics, &mut throttle_ms)
         && Instant::now() + pause < until
@@ -144,11 +144,11 @@ async fn propose_all(
     {
         tokio::time::sleep(pause).await;
     }
-    let answering: Answering<'static> = match acks {
-        ACKS_NONE => Box::pin(no_answer(topics, bytes > UNRESERVED_BYTES_MAX, until)),
+    let answering: KafkaResponseFuture<'static> = match acks {
+        ACKS_NONE => Box::pin(complete_without_response(topics, bytes > UNRESERVED_BYTES_MAX, until)),
         _ => {
             let route = Arc::clone(&session.route);
-            Box::pin(answer(route, request, is_flexible, topics, until, throttle_ms))
+            Box::pin(build_response(route, request, is_flexible, topics, until, throttle_ms))
         }
     };
     match injected.loses_answer {
@@ -160,11 +160,11 @@ async fn propose_all(
 /// Applies an injected fault. If the fault closes the connection, no later request is read, because its response would
 /// be lost too.
 async fn inject(
-    session: &mut Session,
+    session: &mut KafkaSession,
     request: &Request,
-    asked: &[(Topic, Vec<(i32, Bytes)>)],
-) -> Result<Injected, Unanswerable> {
-    session.client = request.client()?;
+    asked: &[(RequestTopicRef, Vec<(i32, Bytes)>)],
+) -> Result<InjectedFaultEffects, FatalRequestError> {
+    session.client = request.client_id()?;
     let names = |name: &str| asked.iter().any(|(topic, _)| topic.name() == Ok(name));
     let injected = session.inject(RequestKind::Produce, names).await;
     session.is_ending |= !injected.as_ref().is_ok_and(|injected| !injected.loses_answer);
@@ -172,12 +172,12 @@ async fn inject(
 }
 
 fn read(
-    session: &Session,
+    session: &KafkaSession,
     request: &Request,
     is_flexible: bool,
-) -> Result<ProduceState, Unanswerable> {
+) -> Result<DecodedProduceRequest, FatalRequestError> {
     if request.version < VERSION_MIN {
-        return Err(Unanswerable::Invalid(
+        return Err(FatalRequestError::Invalid(
             "it sends records in a format from before Kafka 0.11".into(),
         ));
     }
@@ -185,14 +185,14 @@ fn read(
     let transactional_id = message.text()?;
     let (acks, time_ms) = (message.i16()?, message.i32()?);
     let mut topics = Vec::new();
-    for _ in 0..message.list()? {
-        let topic = Topic::read(&mut message, request.version >= IDS_SINCE, session)?;
+    for _ in 0..message.array_len()? {
+        let topic = RequestTopicRef::read(&mut message, request.version >= IDS_SINCE, session)?;
         let mut partitions = Vec::new();
-        for _ in 0..message.list()? {
+        for _ in 0..message.array_len()? {
             partitions.push((message.i32()?, message.blob()?.unwrap_or_default()));
-            message.end()?;
+            message.skip_tagged_fields()?;
         }
-        message.end()?;
+        message.skip_tagged_fields()?;
         topics.push((topic, partitions));
     }
     let time_max = session.app.limits.request_deadline;
@@ -200,38 +200,38 @@ fn read(
         ACKS_ALL => Duration::from_millis(u64::try_from(time_ms).unwrap_or(0)).min(time_max),
         _ => time_max,
     };
-    Ok(ProduceState { transactional_id, acks, time, topics })
+    Ok(DecodedProduceRequest { transactional_id, acks, time, topics })
 }
 
 /// Returns a topic's name or id as given in the request. A node that has not yet learned of an id has no name for it.
-fn as_named(topic: &Topic) -> &[u8] {
+fn topic_identifier(topic: &RequestTopicRef) -> &[u8] {
     match topic {
-        Topic::Named(name) => name.as_bytes(),
-        Topic::Identified(id, _) => id,
+        RequestTopicRef::Named(name) => name.as_bytes(),
+        RequestTopicRef::Identified(id, _) => id,
     }
 }
 
-impl Session {
+impl KafkaSession {
     /// Creates the state for one partition's batches, which have not been proposed yet.
-    fn part(&self, topic: &Topic, index: i32, batches: Bytes) -> Part {
-        let numbered = self.pipelines.begin(as_named(topic), index, &batches, Instant::now());
-        let (unsent, proposed) = (Some(batches), Err(NotStored::UNTRIED));
-        Part {
+    fn new_partition_state(&self, topic: &RequestTopicRef, index: i32, batches: Bytes) -> PartitionProduceState {
+        let numbered = self.pipelines.begin(topic_identifier(topic), index, &batches, Instant::now());
+        let (unsent, proposed) = (Some(batches), Err(BatchRejection::UNTRIED));
+        PartitionProduceState {
             index,
             start: -1,
             sets_timestamps: false,
             unsent,
             proposed,
             numbered,
-            kind: Kind::Plain,
+            kind: BatchProposalKind::Plain,
         }
     }
 
     /// Sends the coordinator a single request for all partitions in which the producer has no open transaction.
-    async fn enlist_parts(
+    async fn enlist_partitions(
         &mut self,
         id: &str,
-        topics: &mut [(Topic, Vec<Part>)],
+        topics: &mut [(RequestTopicRef, Vec<PartitionProduceState>)],
         adds: bool,
         until: Instant,
     ) {
@@ -249,7 +249,7 @@ impl Session {
                         waiting.push((part, participant.is_some()));
                         participants.extend(participant);
                     }
-                    Err(code) => part.refuse(NotStored::of_permitted(code, code.to_string())),
+                    Err(code) => part.reject(BatchRejection::of_permitted(code, code.to_string())),
                 }
             }
         }
@@ -259,8 +259,8 @@ impl Session {
         let enlisted = tokio::time::timeout_at(until, enlisting).await.unwrap_or_else(late);
         for (part, is_new) in waiting {
             match &enlisted {
-                Ok(number) => part.kind = Kind::Transactional(number.filter(|_| is_new)),
-                Err((code, message)) => part.refuse(NotStored::new(*code, message.clone())),
+                Ok(number) => part.kind = BatchProposalKind::Transactional(number.filter(|_| is_new)),
+                Err((code, message)) => part.reject(BatchRejection::new(*code, message.clone())),
             }
         }
     }
@@ -268,15 +268,15 @@ impl Session {
     /// Tries once to propose all unsent batches. If any partition was overloaded, returns the delay before a retry.
     fn propose_unsent(
         &mut self,
-        topics: &mut [(Topic, Vec<Part>)],
+        topics: &mut [(RequestTopicRef, Vec<PartitionProduceState>)],
         throttle_ms: &mut i32,
     ) -> Option<Duration> {
-        let mut overloaded: HashMap<(&[u8], i32), NotStored> = HashMap::new();
+        let mut overloaded: HashMap<(&[u8], i32), BatchRejection> = HashMap::new();
         for (topic, parts) in topics {
-            let topic: &Topic = topic;
+            let topic: &RequestTopicRef = topic;
             for part in parts {
                 let Some(batches) = part.unsent.take() else { continue };
-                let (index, place) = (part.index, (as_named(topic), part.index));
+                let (index, place) = (part.index, (topic_identifier(topic), part.index));
                 let may_resume = part.numbered.as_ref().is_some_and(|batch| batch.may_resume);
                 let facts = (&mut part.start, &mut part.sets_timestamps);
                 part.proposed = match overloaded.get(&place) {
@@ -305,47 +305,47 @@ impl Session {
 
     fn try_propose(
         &mut self,
-        topic: &Topic,
+        topic: &RequestTopicRef,
         index: i32,
         batches: &Bytes,
-        (kind, may_resume): (Kind, bool),
+        (kind, may_resume): (BatchProposalKind, bool),
         (start, sets_timestamps): (&mut i64, &mut bool),
-    ) -> Result<PendingAck, NotStored> {
-        let refusal = NotStored::new;
+    ) -> Result<PendingAck, BatchRejection> {
+        let refusal = BatchRejection::new;
         let name = topic.name().map_err(|code| refusal(code, code.to_string()))?;
         self.pass.check(Action::Produce, name).map_err(|denied| match topic {
-            Topic::Named(_) => refusal(of_denied(&denied), denied.to_string()),
+            RequestTopicRef::Named(_) => refusal(denial_error_code(&denied), denied.to_string()),
             // Use a generic message, because topic ids can be computed and the denial would reveal the topic's name.
-            Topic::Identified(..) => refusal(of_denied(&denied), of_denied(&denied).to_string()),
+            RequestTopicRef::Identified(..) => refusal(denial_error_code(&denied), denial_error_code(&denied).to_string()),
         })?;
         let unknown = |_| refusal(Code::UnknownTopicOrPartition, "no such partition".into());
         let partition = u32::try_from(index).map_err(unknown)?;
         let found = self.app.topics.partition(name, partition);
-        match found.map_err(|error| refusal(of_topic(&error), error.to_string()))? {
+        match found.map_err(|error| refusal(topic_error_code(&error), error.to_string()))? {
             Found::Here(here) => {
                 *start = here.start_offset().0 as i64;
                 *sets_timestamps = here.sets_timestamps();
                 let raw = batches.clone();
                 let append = match kind {
-                    Kind::Plain if may_resume => AppendRequest::Resumed(raw),
-                    Kind::Plain => AppendRequest::Batches(raw),
-                    Kind::Transactional(number) => {
+                    BatchProposalKind::Plain if may_resume => AppendRequest::Resumed(raw),
+                    BatchProposalKind::Plain => AppendRequest::Batches(raw),
+                    BatchProposalKind::Transactional(number) => {
                         AppendRequest::Transactional { raw, number, may_resume }
                     }
                 };
                 let proposed = here
                     .propose_append(append)
-                    .map_err(|error| NotStored::of_batches(error, &here, batches));
+                    .map_err(|error| BatchRejection::of_batches(error, &here, batches));
                 proposed.inspect_err(|refusal| self.report_misplaced(name, refusal))
             }
             Found::Elsewhere(there) => {
-                Err(NotStored::of_permitted(Code::NotLeaderOrFollower, there.sentence()))
+                Err(BatchRejection::of_permitted(Code::NotLeaderOrFollower, there.sentence()))
             }
         }
     }
 
     /// librdkafka shows only the error's code, so the node tells the operator which setting is missing.
-    fn report_misplaced(&self, topic: &str, refusal: &NotStored) {
+    fn report_misplaced(&self, topic: &str, refusal: &BatchRejection) {
         let kind = duramen_api::partition::FaultKind::Misplaced;
         if let Some(log) = &self.app.invalid_requests
             && refusal.faults.iter().any(|fault| fault.kind == kind)
@@ -356,16 +356,16 @@ impl Session {
 }
 
 /// Waits for the outcome of the batches for one partition. All partitions of a request share one timer.
-async fn stored(
-    proposed: Result<PendingAck, NotStored>,
-    numbered: Option<Unanswered>,
+async fn wait_for_ack(
+    proposed: Result<PendingAck, BatchRejection>,
+    numbered: Option<InFlightIdempotentBatch>,
     deadline: Pin<&mut Sleep>,
-) -> Result<Ack, NotStored> {
+) -> Result<Ack, BatchRejection> {
     let stored = match proposed {
         Ok(mut pending) => tokio::select! {
             biased;
             stored = poll_fn(|cx| pending.poll_outcome(cx)) => {
-                stored.map_err(|(error, faults)| NotStored::from(error).with_faults(faults))
+                stored.map_err(|(error, faults)| BatchRejection::from(error).with_record_errors(faults))
             }
             () = deadline => Err(AppendError::Other(ProduceError::Deadline).into()),
         },
@@ -379,19 +379,19 @@ async fn stored(
 
 /// Completes a request with `acks=0`. The only way to report rejected records to its client is to close the connection.
 /// The outcome is only awaited where necessary, such as for a large request, which holds its memory until then.
-async fn no_answer(
-    topics: Vec<(Topic, Vec<Part>)>,
+async fn complete_without_response(
+    topics: Vec<(RequestTopicRef, Vec<PartitionProduceState>)>,
     is_large: bool,
     until: Instant,
-) -> Result<Option<Answer>, Unanswerable> {
+) -> Result<Option<ResponseFrame>, FatalRequestError> {
     let mut deadline = pin!(sleep_until(until));
     for (_, parts) in topics {
-        for Part { proposed, numbered, .. } in parts {
+        for PartitionProduceState { proposed, numbered, .. } in parts {
             let refused = match is_large || numbered.is_some() {
-                true => stored(proposed, numbered, deadline.as_mut()).await.err(),
+                true => wait_for_ack(proposed, numbered, deadline.as_mut()).await.err(),
                 false => proposed.err(),
             };
-            if let Some(NotStored { code, message, .. }) = refused {
+            if let Some(BatchRejection { code, message, .. }) = refused {
                 let message = format!("records that are sent without acks were refused: {message}");
                 let is_transient = matches!(
                     code,
@@ -401,8 +401,8 @@ async fn no_answer(
                         | Code::RequestTimedOut
                 );
                 return Err(match is_transient {
-                    true => Unanswerable::NotNow(message),
-                    false => Unanswerable::Invalid(message),
+                    true => FatalRequestError::NotNow(message),
+                    false => FatalRequestError::Invalid(message),
                 });
             }
         }
@@ -410,22 +410,22 @@ async fn no_answer(
     Ok(None)
 }
 
-async fn answer(
+async fn build_response(
     route: Arc<ClientRoute>,
     request: Request,
     is_flexible: bool,
-    topics: Vec<(Topic, Vec<Part>)>,
+    topics: Vec<(RequestTopicRef, Vec<PartitionProduceState>)>,
     until: Instant,
     throttle_ms: i32,
-) -> Result<Option<Answer>, Unanswerable> {
+) -> Result<Option<ResponseFrame>, FatalRequestError> {
     let (mut answer, mut outcome) = (Writer::new(is_flexible), Outcome::Ok);
-    let (mut deadline, mut redirects) = (pin!(sleep_until(until)), Redirects::default());
-    answer.list(Some(topics.len()));
+    let (mut deadline, mut redirects) = (pin!(sleep_until(until)), LeaderRedirects::default());
+    answer.array_len(Some(topics.len()));
     for (topic, parts) in topics {
         topic.write(&mut answer);
-        answer.list(Some(parts.len()));
-        for Part { index, start, sets_timestamps, proposed, numbered, .. } in parts {
-            let stored = stored(proposed, numbered, deadline.as_mut()).await;
+        answer.array_len(Some(parts.len()));
+        for PartitionProduceState { index, start, sets_timestamps, proposed, numbered, .. } in parts {
+            let stored = wait_for_ack(proposed, numbered, deadline.as_mut()).await;
             let (code, message, offset) = match &stored {
                 Ok(ack) => (OK, None, ack.base_offset.0 as i64),
                 Err(refusal) => (refusal.code.code(), Some(&*refusal.message), -1),
@@ -450,23 +450,23 @@ async fn answer(
             }
             if request.version >= 8 {
                 let faults = stored.as_ref().map_or_else(|no| no.faults.as_slice(), |_| &[]);
-                answer.list(Some(faults.len()));
+                answer.array_len(Some(faults.len()));
                 for fault in faults {
                     answer.i32(fault.index.cast_signed());
                     answer.text(Some(fault.kind.sentence()));
-                    answer.end();
+                    answer.end_struct();
                 }
                 answer.text(message);
             }
             CurrentLeader::end(leader.filter(|_| request.version >= NAMES_LEADER), &mut answer, 0);
         }
-        answer.end();
+        answer.end_struct();
     }
     answer.i32(throttle_ms);
     if request.version >= NAMES_LEADER {
         redirects.end(&mut answer)
     } else {
-        answer.end()
+        answer.end_struct()
     }
-    Ok(Some(Answer::new(&request, is_flexible, answer.finish()).with(outcome)))
+    Ok(Some(ResponseFrame::new(&request, is_flexible, answer.finish()).with_outcome(outcome)))
 }

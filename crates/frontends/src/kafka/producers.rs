@@ -1,8 +1,8 @@
 //! `DescribeProducers`: the producers that a partition remembers, and where their open transactions begin.
 
-use super::errors::{Code, of_read};
+use super::errors::{Code, read_error_code};
 use super::leader::{NO_EPOCH, confirmed_end};
-use super::session::Session;
+use super::session::KafkaSession;
 use duramen_api::partition::PartitionApi;
 use duramen_api::producers::ProducerState;
 use kafka_protocol::messages::describe_producers_response::{
@@ -15,7 +15,7 @@ use kafka_protocol::messages::{DescribeProducersRequest, DescribeProducersRespon
 const PRODUCERS_MAX: usize = 200_000;
 
 pub async fn describe(
-    session: &mut Session,
+    session: &mut KafkaSession,
     asked: DescribeProducersRequest,
 ) -> DescribeProducersResponse {
     let (mut topics, mut listed) = (Vec::with_capacity(asked.topics.len()), 0);
@@ -43,12 +43,12 @@ pub async fn describe(
     DescribeProducersResponse::default().with_topics(topics)
 }
 
-impl Session {
+impl KafkaSession {
     async fn producers_of(&mut self, topic: &str, index: i32) -> Result<Vec<ProducerState>, Code> {
         let here = self.leader_to_read(topic, index, NO_EPOCH)?;
         let confirmed = confirmed_end(&here, self.app.limits.request_deadline).await;
         confirmed.map_err(|_| Code::NotLeaderOrFollower)?;
-        here.producers().await.map_err(|error| of_read(&error))
+        here.producers().await.map_err(|error| read_error_code(&error))
     }
 }
 

@@ -3,8 +3,8 @@
 //! has all of them.
 
 use super::brokers::{RACK_LABEL, broker_id};
-use super::errors::{Code, of_read};
-use super::session::Session;
+use super::errors::{Code, read_error_code};
+use super::session::KafkaSession;
 use duramen_api::conditions::Handicap;
 use duramen_api::partition::{Partition, PartitionApi, ReplicaProgress};
 use duramen_model::USERS_SINCE;
@@ -24,23 +24,23 @@ const RETURN_PAUSE: Duration = Duration::from_secs(30);
 const REMEMBERED_MAX: usize = 16_384;
 
 /// A topic id, a partition, and whether this node is a follower.
-type Key = (u32, u32, bool);
+type RackCheckKey = (u32, u32, bool);
 
 /// The times of the next checks for the replicas that one connection reads.
 #[derive(Debug, Default)]
-pub struct RackChecks {
-    due: HashMap<Key, Instant>,
+pub struct RackCheckSchedule {
+    due: HashMap<RackCheckKey, Instant>,
     /// No follower serves before this time, because each further confirmation could take as long as the one that
     /// failed.
     behind_until: Option<Instant>,
 }
 
-impl RackChecks {
-    fn is_due(&self, key: Key) -> bool {
+impl RackCheckSchedule {
+    fn is_due(&self, key: RackCheckKey) -> bool {
         self.due.get(&key).is_none_or(|due| *due <= Instant::now())
     }
 
-    fn postpone(&mut self, key: Key, time: Duration) {
+    fn postpone(&mut self, key: RackCheckKey, time: Duration) {
         if self.due.len() >= REMEMBERED_MAX {
             self.due.clear();
         }
@@ -52,7 +52,7 @@ fn keeps_up(progress: &ReplicaProgress) -> bool {
     progress.is_active && !progress.is_learner && progress.lag <= LAG_MAX
 }
 
-impl Session {
+impl KafkaSession {
     /// Returns this node's rack.
     pub fn own_rack(&self) -> Option<String> {
         let control = &self.app.control;
@@ -67,7 +67,7 @@ impl Session {
         partition: i32,
     ) -> Result<(), Code> {
         let number = partition as u32;
-        here.readable().map_err(|error| of_read(&error))?;
+        here.readable().map_err(|error| read_error_code(&error))?;
         let key = (self.app.topics.topic_id(topic, number), number, true);
         if self.racks.is_due(key) {
             if self.racks.behind_until.is_some_and(|until| Instant::now() < until) {
@@ -83,7 +83,7 @@ impl Session {
     }
 
     /// Returns the preferred read replica for a consumer in another rack, if there is one.
-    pub(super) fn nearer_replica(
+    pub(super) fn preferred_read_replica(
         &mut self,
         topic: &str,
         (partition, known_epoch): (i32, i32),

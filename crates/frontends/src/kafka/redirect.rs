@@ -22,27 +22,27 @@ impl CurrentLeader {
     pub fn write(self, answer: &mut Writer) {
         answer.i32(self.id);
         answer.i32(self.epoch);
-        answer.end();
+        answer.end_struct();
     }
 
     /// Ends a partition's struct, with its leader, if any, as the tagged field `tag`.
     pub fn end(leader: Option<Self>, answer: &mut Writer, tag: u32) {
         match leader {
-            Some(leader) => answer.end_with(tag, |field| leader.write(field)),
-            None => answer.end(),
+            Some(leader) => answer.end_struct_with_tag(tag, |field| leader.write(field)),
+            None => answer.end_struct(),
         }
     }
 }
 
 /// The leaders that one response refers to.
 #[derive(Debug, Default)]
-pub struct Redirects {
+pub struct LeaderRedirects {
     /// The deadline for waiting for elections, shared by all partitions of the response.
     until: Option<Instant>,
     nodes: Vec<Broker>,
 }
 
-impl Redirects {
+impl LeaderRedirects {
     /// Creates redirects that never wait. They are for a response with records, whose permission would not be checked
     /// again after a wait.
     pub fn without_wait() -> Self {
@@ -72,21 +72,21 @@ impl Redirects {
 
     /// Writes the list of the leaders' addresses.
     pub fn write(&self, answer: &mut Writer) {
-        answer.list(Some(self.nodes.len()));
+        answer.array_len(Some(self.nodes.len()));
         for Broker { id, host, port, rack } in &self.nodes {
             answer.i32(*id);
             answer.text(Some(host));
             answer.i32(*port);
             answer.text(rack.as_deref());
-            answer.end();
+            answer.end_struct();
         }
     }
 
     /// Ends a response, with the leaders' addresses as its first tagged field if there are any.
     pub fn end(&self, answer: &mut Writer) {
         match self.nodes.is_empty() {
-            true => answer.end(),
-            false => answer.end_with(0, |field| self.write(field)),
+            true => answer.end_struct(),
+            false => answer.end_struct_with_tag(0, |field| self.write(field)),
         }
     }
 }

@@ -1,6 +1,6 @@
 //! The error for batches that were not stored, including the records that caused it (KIP-467).
 
-use super::errors::{Code, of_append, outcome_of};
+use super::errors::{Code, append_error_code, outcome_of};
 use bytes::Bytes;
 use duramen_api::append::AppendError;
 use duramen_api::partition::{FaultKind, Partition, PartitionApi, ProduceError, RecordFault};
@@ -10,7 +10,7 @@ use std::time::Duration;
 
 /// The reason a partition's batches were not stored.
 #[derive(Clone)]
-pub struct NotStored {
+pub struct BatchRejection {
     pub code: Code,
     pub message: String,
     /// The delay before a retry, set if the partition is only temporarily overloaded.
@@ -22,7 +22,7 @@ pub struct NotStored {
     pub is_misdirected: bool,
 }
 
-impl NotStored {
+impl BatchRejection {
     /// The state of batches before their first attempt.
     pub const UNTRIED: Self = Self::new(Code::RequestTimedOut, String::new());
 
@@ -44,7 +44,7 @@ impl NotStored {
                 Self { code: Code::CorruptMessage, ..refusal }
             }
             Code::InvalidRecord | Code::InvalidTimestamp | Code::MessageTooLarge => {
-                refusal.with_faults(partition.faults_in(raw))
+                refusal.with_record_errors(partition.faults_in(raw))
             }
             _ => refusal,
         }
@@ -52,7 +52,7 @@ impl NotStored {
 
     /// Attaches the record errors that explain the code. As in Kafka, an invalid timestamp among them determines the
     /// code.
-    pub fn with_faults(mut self, mut faults: Vec<RecordFault>) -> Self {
+    pub fn with_record_errors(mut self, mut faults: Vec<RecordFault>) -> Self {
         let is_too_large = self.code == Code::MessageTooLarge;
         faults.retain(|fault| (fault.kind == FaultKind::TooLarge) == is_too_large);
         if faults.iter().any(|fault| fault.kind == FaultKind::Timestamp) {
@@ -71,13 +71,13 @@ impl NotStored {
     }
 }
 
-impl From<AppendError> for NotStored {
+impl From<AppendError> for BatchRejection {
     fn from(error: AppendError) -> Self {
         let room_after = match error {
             AppendError::Other(ProduceError::Overloaded { retry_after, .. }) => Some(retry_after),
             _ => None,
         };
-        Self { room_after, ..Self::of_permitted(of_append(&error), error.to_string()) }
+        Self { room_after, ..Self::of_permitted(append_error_code(&error), error.to_string()) }
     }
 }
 

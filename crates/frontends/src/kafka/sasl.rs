@@ -5,9 +5,9 @@
 //! or an error code. Both forms are verified by [`Session::sign_in`].
 
 use super::errors::{Code, OK};
-use super::fields::Unanswerable;
-use super::frame::Answer;
-use super::session::Session;
+use super::fields::FatalRequestError;
+use super::frame::ResponseFrame;
+use super::session::KafkaSession;
 use crate::cluster::wait_until;
 use crate::net::authenticator::{AuthContext, PendingScram};
 use duramen_metadata::access::scram::{Scram, ScramError};
@@ -28,17 +28,17 @@ const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The SASL state of a connection.
 #[derive(Debug, Default)]
-pub struct Sasl {
+pub struct SaslState {
     mechanism: Option<Mechanism>,
     scram: Option<PendingScram>,
-    framing: Framing,
+    framing: SaslFraming,
     /// Receives the first authentication whose invalidation must close the connection. See [`until_invalid`].
     pub signed_in: Option<oneshot::Sender<AuthContext>>,
 }
 
 /// The framing of SASL messages on a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-enum Framing {
+enum SaslFraming {
     /// In `SaslAuthenticate` requests.
     #[default]
     Requests,
@@ -48,15 +48,15 @@ enum Framing {
     RawCompleted,
 }
 
-impl Sasl {
+impl SaslState {
     /// Whether the next frame is a raw token instead of a request.
     pub fn expects_raw_token(&self) -> bool {
-        self.framing == Framing::RawTokens
+        self.framing == SaslFraming::RawTokens
     }
 }
 
 /// The node's reply to a message that it has accepted.
-struct Reply {
+struct SaslServerMessage {
     message: String,
     /// The time until the client must re-authenticate, if it is able to.
     lifetime: Option<Duration>,
@@ -78,7 +78,7 @@ enum Mechanism {
 
 /// The credentials in a client's message.
 #[cfg_attr(test, derive(Debug, PartialEq))]
-enum Shown<'m> {
+enum PresentedCredentials<'m> {
     Token(&'m str),
     Password { name: &'m str, password: &'m str },
     Scram(Scram, &'m str),
@@ -96,23 +96,23 @@ impl Mechanism {
         }
     }
 
-    fn read(self, message: &str) -> Result<Shown<'_>, String> {
+    fn read(self, message: &str) -> Result<PresentedCredentials<'_>, String> {
         match self {
             // The format is `[authorization id] NUL user name NUL password`. A token identifies the client by itself.
             Self::Plain => match message.splitn(4, '\0').collect::<Vec<_>>()[..] {
-                [_, _, token, ..] if is_token(token) => Ok(Shown::Token(token)),
+                [_, _, token, ..] if is_token(token) => Ok(PresentedCredentials::Token(token)),
                 [identity, name, password, ..] if !password.is_empty() => {
                     let is_own = identity.is_empty() || identity == name;
-                    let shown = is_own.then_some(Shown::Password { name, password });
+                    let shown = is_own.then_some(PresentedCredentials::Password { name, password });
                     shown.ok_or_else(|| ScramError::OtherIdentity.to_string())
                 }
                 _ => Err("the message holds no password".into()),
             },
             Self::OauthBearer => {
-                let token = bearer(message).map(Shown::Token);
+                let token = bearer(message).map(PresentedCredentials::Token);
                 token.ok_or_else(|| "the message holds no `auth=Bearer TOKEN`".into())
             }
-            Self::Scram(scram) => Ok(Shown::Scram(scram, message)),
+            Self::Scram(scram) => Ok(PresentedCredentials::Scram(scram, message)),
         }
     }
 }
@@ -132,7 +132,7 @@ pub fn mechanisms() -> Vec<&'static str> {
 
 /// Agrees on the mechanism.
 pub async fn handshake(
-    session: &mut Session,
+    session: &mut KafkaSession,
     asked: SaslHandshakeRequest,
 ) -> SaslHandshakeResponse {
     let all = mechanisms().into_iter().map(StrBytes::from_static_str);
@@ -141,7 +141,7 @@ pub async fn handshake(
     let is_raw = session.version == RAW_HANDSHAKE;
     let has_signed_in = session.auth.caller().proof == Proof::Token;
     // As in Kafka, raw tokens are only for a connection's one and only sign-in.
-    let is_repeated = session.sasl.framing == Framing::RawCompleted || is_raw && has_signed_in;
+    let is_repeated = session.sasl.framing == SaslFraming::RawCompleted || is_raw && has_signed_in;
     if is_repeated {
         session.is_ending = true;
         return response.with_error_code(Code::IllegalSaslState.code());
@@ -154,7 +154,7 @@ pub async fn handshake(
         return response.with_error_code(Code::UnsupportedSaslMechanism.code());
     }
     if is_raw {
-        session.sasl.framing = Framing::RawTokens;
+        session.sasl.framing = SaslFraming::RawTokens;
     }
     response.with_error_code(OK)
 }
@@ -164,15 +164,15 @@ pub async fn handshake(
 /// # Errors
 /// The node does not know the users yet.
 pub async fn authenticate(
-    session: &mut Session,
+    session: &mut KafkaSession,
     asked: SaslAuthenticateRequest,
-) -> Result<SaslAuthenticateResponse, Unanswerable> {
+) -> Result<SaslAuthenticateResponse, FatalRequestError> {
     match session.sign_in(&asked.auth_bytes).await {
-        Ok(Reply { message, lifetime }) => Ok(SaslAuthenticateResponse::default()
+        Ok(SaslServerMessage { message, lifetime }) => Ok(SaslAuthenticateResponse::default()
             .with_auth_bytes(message.into())
             .with_session_lifetime_ms(lifetime.map_or(0, |left| left.as_millis() as i64))),
-        Err(SignInError::Rejected(code, message)) => Ok(refused(code, message)),
-        Err(SignInError::NotKnownYet(denied)) => Err(Unanswerable::denied(&denied)),
+        Err(SignInError::Rejected(code, message)) => Ok(rejection_response(code, message)),
+        Err(SignInError::NotKnownYet(denied)) => Err(FatalRequestError::denied(&denied)),
     }
 }
 
@@ -180,18 +180,18 @@ pub async fn authenticate(
 ///
 /// # Errors
 /// Any failure. Raw tokens have no error code, so it closes the connection.
-pub async fn authenticate_raw(session: &mut Session, token: &[u8]) -> Result<Answer, Unanswerable> {
+pub async fn authenticate_raw(session: &mut KafkaSession, token: &[u8]) -> Result<ResponseFrame, FatalRequestError> {
     let reply = session.sign_in(token).await.map_err(|error| match error {
         SignInError::Rejected(_, reason) => {
-            Unanswerable::Invalid(format!("its SASL authentication failed: {reason}"))
+            FatalRequestError::Invalid(format!("its SASL authentication failed: {reason}"))
         }
-        SignInError::NotKnownYet(denied) => Unanswerable::denied(&denied),
+        SignInError::NotKnownYet(denied) => FatalRequestError::denied(&denied),
     })?;
     if session.sasl.scram.is_none() {
-        session.sasl.framing = Framing::RawCompleted;
+        session.sasl.framing = SaslFraming::RawCompleted;
         session.sasl.mechanism = None;
     }
-    Ok(Answer::raw_token(reply.message.into()))
+    Ok(ResponseFrame::raw_token(reply.message.into()))
 }
 
 /// Resolves with the reason once an authentication is no longer valid, because the user was deleted, the password
@@ -208,28 +208,28 @@ pub async fn until_invalid(auth: &AuthContext) -> Denied {
     auth.until_signed_out().await
 }
 
-fn refused(code: Code, message: String) -> SaslAuthenticateResponse {
+fn rejection_response(code: Code, message: String) -> SaslAuthenticateResponse {
     let response = SaslAuthenticateResponse::default().with_error_code(code.code());
     response.with_error_message(Some(message.into()))
 }
 
-impl Session {
+impl KafkaSession {
     /// Verifies a message. From then on, the connection acts as the authenticated principal, and any re-authentication
     /// must be for the same principal.
-    async fn sign_in(&mut self, message: &[u8]) -> Result<Reply, SignInError> {
+    async fn sign_in(&mut self, message: &[u8]) -> Result<SaslServerMessage, SignInError> {
         let failed = |reason| SignInError::Rejected(Code::SaslAuthenticationFailed, reason);
         let Some(mechanism) = self.sasl.mechanism else {
             let reason = "SaslHandshake comes first".into();
             return Err(SignInError::Rejected(Code::IllegalSaslState, reason));
         };
         let shown = mechanism.read(str::from_utf8(message).unwrap_or_default()).map_err(failed)?;
-        let (auth, message) = self.verified(&shown).await.map_err(|denied| match denied {
+        let (auth, message) = self.verify_credentials(&shown).await.map_err(|denied| match denied {
             Denied::NotKnownYet { .. } => SignInError::NotKnownYet(denied),
             _ => failed(denied.to_string()),
         })?;
         // Without access control, invalid credentials are ignored.
         let Some(auth) = auth.filter(|auth| auth.caller().proof == Proof::Token) else {
-            return Ok(Reply { message, lifetime: None });
+            return Ok(SaslServerMessage { message, lifetime: None });
         };
         let earlier = self.auth.caller();
         if earlier.proof == Proof::Token && earlier.subject != auth.caller().subject {
@@ -253,29 +253,29 @@ impl Session {
         let lifetime = if is_renewable { auth.token_lifetime() } else { None };
         self.pass = auth.pass(false);
         self.auth = auth;
-        Ok(Reply { message, lifetime })
+        Ok(SaslServerMessage { message, lifetime })
     }
 
     /// Verifies a message. Returns the authenticated client, or `None` if another message must follow, along with the
     /// reply. If too many attempts from this address have failed, it waits, because clients treat a rejection as final.
-    async fn verified(
+    async fn verify_credentials(
         &mut self,
-        shown: &Shown<'_>,
+        shown: &PresentedCredentials<'_>,
     ) -> Result<(Option<AuthContext>, String), Denied> {
         let until = Instant::now() + self.app.limits.request_deadline;
         let (connection, pending) = (&self.connection, self.sasl.scram.take());
-        if !matches!(shown, Shown::Token(_)) {
+        if !matches!(shown, PresentedCredentials::Token(_)) {
             wait_until(|| connection.knows_users()).await;
         }
         let silently = |auth| (auth, String::new());
         loop {
             let verified = match (shown, &pending) {
-                (Shown::Token(token), _) => connection.with_token(token).map(silently),
-                (Shown::Password { name, password }, _) => {
+                (PresentedCredentials::Token(token), _) => connection.with_token(token).map(silently),
+                (PresentedCredentials::Password { name, password }, _) => {
                     connection.with_password(name, password).await.map(silently)
                 }
-                (Shown::Scram(_, last), Some(pending)) => connection.finish_scram(pending, last),
-                (Shown::Scram(mechanism, first), None) => {
+                (PresentedCredentials::Scram(_, last), Some(pending)) => connection.finish_scram(pending, last),
+                (PresentedCredentials::Scram(mechanism, first), None) => {
                     let (pending, answer) = connection.begin_scram(*mechanism, first)?;
                     self.sasl.scram = Some(pending);
                     return Ok((None, answer));
@@ -300,9 +300,9 @@ mod tests {
         let plain = |message| Mechanism::Plain.read(message).ok();
         let token = "eyJhbGciOiJIUzI1NiJ9.e30.c2ln";
         let with_token = format!("root\0anyone\0{token}");
-        assert_eq!(plain(&with_token), Some(Shown::Token(token)));
+        assert_eq!(plain(&with_token), Some(PresentedCredentials::Token(token)));
         for message in ["\0alice\0a.b.c", "alice\0alice\0a.b.c"] {
-            assert_eq!(plain(message), Some(Shown::Password { name: "alice", password: "a.b.c" }));
+            assert_eq!(plain(message), Some(PresentedCredentials::Password { name: "alice", password: "a.b.c" }));
         }
         for odd in ["", "abc", "\0alice\0", "alice\0abc", "root\0alice\0abc"] {
             assert_eq!(plain(odd), None, "{odd:?}");

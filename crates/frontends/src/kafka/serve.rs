@@ -3,19 +3,19 @@
 use super::admin::AdminHandler;
 use super::brokers::NamedListener;
 use super::fetch::FetchCache;
-use super::fields::Unanswerable;
-use super::frame::{Answer, Frame, FrameError, Frames, Request};
-use super::memory::{RequestMemory, Reservation};
+use super::fields::FatalRequestError;
+use super::frame::{ResponseFrame, Frame, FrameError, RequestFrameReader, Request};
+use super::memory::{RequestMemory, MemoryReservation};
 use super::sasl;
-use super::session::{App, KafkaLimits, Session};
-use super::table::{Answering, Api, Beginning, PROTOCOL, Serve};
+use super::session::{KafkaPortState, KafkaLimits, KafkaSession};
+use super::table::{KafkaResponseFuture, KafkaApiSpec, RequestStartFuture, PROTOCOL, ServeMode};
 use super::topics::TopicIds;
-use super::transactions::LateEnds;
+use super::transactions::LateEndTxnCheck;
 use crate::backend::Backend;
-use crate::calls::{CallHead, Calls, OpenCall};
+use crate::calls::{CallLabels, CallRecorder, OpenCall};
 use crate::net::authenticator::{AuthContext, Authenticator, Credentials, Needed};
 use crate::net::connections::{ConnectionCall, ConnectionSlot};
-use crate::net::counted::counted;
+use crate::net::counted::with_byte_counts;
 use crate::net::drain::Drain;
 use crate::net::handshake::HANDSHAKE_MAX;
 use crate::net::listener::Admitted;
@@ -103,9 +103,9 @@ impl KafkaFrontend {
         } = backend;
         let metrics = instruments.metrics.protocol(&PROTOCOL);
         let fetches = FetchCache::new(Arc::clone(&instruments.metrics));
-        let calls = Arc::new(Calls::new(instruments, &PROTOCOL));
+        let calls = Arc::new(CallRecorder::new(instruments, &PROTOCOL));
         let (ids, memory) = (TopicIds::default(), RequestMemory::new(limits.request_bytes_max));
-        let app = Arc::new(App {
+        let app = Arc::new(KafkaPortState {
             invalid_requests: Some(Arc::clone(&invalid_requests)),
             topics,
             control,
@@ -114,7 +114,7 @@ impl KafkaFrontend {
             ends,
             shares: Default::default(),
             transactions,
-            late_ends: LateEnds::new(clock, logger.clone()),
+            late_ends: LateEndTxnCheck::new(clock, logger.clone()),
             ids,
             first_elections: Default::default(),
             fetches,
@@ -131,9 +131,9 @@ impl KafkaFrontend {
                 let (app, invalid_requests) = (Arc::clone(&app), Arc::clone(&invalid_requests));
                 let (authenticator, metrics) = (Arc::clone(&authenticator), Arc::clone(&metrics));
                 async move {
-                    let ended = converse(app, admitted, &authenticator, metrics, memory).await;
+                    let ended = serve_connection(app, admitted, &authenticator, metrics, memory).await;
                     let Err(error) = ended else { return };
-                    if let FrameError::Unanswerable(Unanswerable::Invalid(reason)) = &error {
+                    if let FrameError::Unanswerable(FatalRequestError::Invalid(reason)) = &error {
                         invalid_requests.note(peer, reason);
                     }
                     debug!(logger, "connection ended"; "peer" => %peer, "error" => %error);
@@ -143,42 +143,42 @@ impl KafkaFrontend {
     }
 }
 
-async fn converse(
-    app: Arc<App>,
+async fn serve_connection(
+    app: Arc<KafkaPortState>,
     Admitted { stream, peer, caller, drain, slot, .. }: Admitted,
     authenticator: &Arc<Authenticator>,
     metrics: Arc<ProtocolMetrics>,
     memory: RequestMemory,
 ) -> Result<(), FrameError> {
     let local = stream.tcp().local_addr()?;
-    let stream = counted(stream, metrics, slot.clone());
+    let stream = with_byte_counts(stream, metrics, slot.clone());
     authenticator.until_released().await;
     let auth = authenticator.ask(Credentials::default(), &caller, peer, (&PROTOCOL, "Kafka"));
-    let auth = auth.map_err(|denied| Unanswerable::denied(&denied))?;
+    let auth = auth.map_err(|denied| FatalRequestError::denied(&denied))?;
     let limits = &app.limits;
-    let arriving = limits.request_budget.of_frames(&PROTOCOL, limits.request_deadline);
-    let frames = Frames::new(stream, arriving, memory, limits.request_bytes_max);
-    let session = Session::new(app, peer, local, auth);
-    Conversation { session, frames, slot, waiting: VecDeque::new() }.run(drain).await
+    let arriving = limits.request_budget.frame_limiter(&PROTOCOL, limits.request_deadline);
+    let frames = RequestFrameReader::new(stream, arriving, memory, limits.request_bytes_max);
+    let session = KafkaSession::new(app, peer, local, auth);
+    KafkaConnection { session, frames, slot, waiting: VecDeque::new() }.run(drain).await
 }
 
 /// A connection, with its incoming requests and pending responses.
-pub(super) struct Conversation<S> {
-    pub session: Session,
-    pub frames: Frames<S>,
+pub(super) struct KafkaConnection<S> {
+    pub session: KafkaSession,
+    pub frames: RequestFrameReader<S>,
     pub slot: ConnectionSlot,
     /// The pending responses, in request order.
-    pub waiting: VecDeque<Waiting>,
+    pub waiting: VecDeque<PendingKafkaResponse>,
 }
 
 /// A pending response.
-pub(super) struct Waiting {
-    answer: Answering<'static>,
+pub(super) struct PendingKafkaResponse {
+    answer: KafkaResponseFuture<'static>,
     call: OpenCall,
-    _held: (ConnectionCall, Option<Reservation>),
+    _held: (ConnectionCall, Option<MemoryReservation>),
 }
 
-impl<S: AsyncRead + AsyncWrite + Unpin> Conversation<S> {
+impl<S: AsyncRead + AsyncWrite + Unpin> KafkaConnection<S> {
     /// Serves requests until the client or the drain ends the connection. Requests that precede an unreadable one still
     /// get their responses.
     pub async fn run(mut self, drain: Drain) -> Result<(), FrameError> {
@@ -194,10 +194,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Conversation<S> {
         let ended = tokio::select! {
             biased;
             ended = self.serve_until(drain) => ended,
-            reason = signed_out(user) => return Err(reason.into()),
+            reason = wait_for_auth_expiry(user) => return Err(reason.into()),
         };
         if matches!(ended, Ok(()) | Err(FrameError::Unanswerable(_))) {
-            self.answer_all().await?;
+            self.write_pending_responses().await?;
         }
         ended
     }
@@ -213,8 +213,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Conversation<S> {
             self.frames.expects_raw_token = self.session.sasl.expects_raw_token();
             let frame = tokio::select! {
                 biased;
-                answer = first(&mut self.waiting), if is_due => {
-                    self.answer_with(answer?).await?;
+                answer = wait_for_oldest_response(&mut self.waiting), if is_due => {
+                    self.write_ready_responses(answer?).await?;
                     continue;
                 }
                 () = &mut drained => return Ok(()),
@@ -234,41 +234,41 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Conversation<S> {
     /// Verifies a raw SASL token. It is counted as a `SaslAuthenticate` request, and like that does not protect the
     /// connection from eviction.
     async fn serve_raw_token(&mut self, token: Frame) -> Result<(), FrameError> {
-        let found = Api::find(ApiKey::SaslAuthenticate as i16);
-        let method = found.map_or(Api::ALL.len(), |(method, _)| method);
-        let call = self.session.app.calls.open(CallHead { method, trace: None });
+        let found = KafkaApiSpec::find(ApiKey::SaslAuthenticate as i16);
+        let method = found.map_or(KafkaApiSpec::ALL.len(), |(method, _)| method);
+        let call = self.session.app.calls.open(CallLabels { method, trace: None });
         let _on_connection = self.slot.call();
-        let stops = stopping(self.session.app.drain.clone());
+        let stops = wait_for_shutdown(self.session.app.drain.clone());
         let reply = tokio::select! {
             reply = sasl::authenticate_raw(&mut self.session, &token.bytes) => reply.map(Some),
-            () = stops => Err(Unanswerable::NotNow("the node stops".into())),
+            () = stops => Err(FatalRequestError::NotNow("the node stops".into())),
         };
         Ok(self.write(finish(call, reply)?).await?)
     }
 
     async fn serve(&mut self, Frame { bytes, reservation }: Frame) -> Result<(), FrameError> {
         let request = Request::of(bytes)?;
-        let found = Api::find(request.key);
-        let method = found.map_or(Api::ALL.len(), |(method, _)| method);
-        let call = self.session.app.calls.open(CallHead { method, trace: None });
+        let found = KafkaApiSpec::find(request.key);
+        let method = found.map_or(KafkaApiSpec::ALL.len(), |(method, _)| method);
+        let call = self.session.app.calls.open(CallLabels { method, trace: None });
         let (api, on_connection) = match self.admit(&request, found.map(|(_, api)| api)) {
             Ok(admitted) => admitted,
             Err(error) => return Ok(finish(call, Err(error)).map(drop)?),
         };
         match &api.serve {
-            Serve::AtOnce(begin) => {
+            ServeMode::AtOnce(begin) => {
                 let answer = self.begin(*begin, request, api, &call).await?;
                 let _held = (on_connection, reservation);
-                self.waiting.push_back(Waiting { answer, call, _held });
+                self.waiting.push_back(PendingKafkaResponse { answer, call, _held });
             }
-            Serve::InTurn(answer) => {
-                self.answer_all().await?;
-                let stops = stopping(self.session.app.drain.clone());
+            ServeMode::InTurn(answer) => {
+                self.write_pending_responses().await?;
+                let stops = wait_for_shutdown(self.session.app.drain.clone());
                 let is_gone = (request.key == ApiKey::ShareFetch as i16)
-                    .then(|| Arc::clone(self.session.shares.is_gone()));
+                    .then(|| Arc::clone(self.session.shares.closed_signal()));
                 let watches = async {
                     if let Some(is_gone) = is_gone {
-                        self.frames.ended().await;
+                        self.frames.wait_closed().await;
                         is_gone.notify_one();
                     }
                     std::future::pending().await
@@ -276,7 +276,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Conversation<S> {
                 let answer = tokio::select! {
                     answer = answer(&mut self.session, request, api) => answer,
                     never = watches => never,
-                    () = stops => Err(Unanswerable::NotNow("the node stops".into())),
+                    () = stops => Err(FatalRequestError::NotNow("the node stops".into())),
                 };
                 drop(reservation);
                 self.session.greeting.confirm_unless(|| self.frames.has_input());
@@ -289,11 +289,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Conversation<S> {
     /// Begins a request. While that has to wait, the responses to earlier requests are written.
     async fn begin(
         &mut self,
-        begin: for<'s> fn(&'s mut Session, Request, &'static Api) -> Beginning<'s>,
+        begin: for<'s> fn(&'s mut KafkaSession, Request, &'static KafkaApiSpec) -> RequestStartFuture<'s>,
         request: Request,
-        api: &'static Api,
+        api: &'static KafkaApiSpec,
         call: &OpenCall,
-    ) -> Result<Answering<'static>, FrameError> {
+    ) -> Result<KafkaResponseFuture<'static>, FrameError> {
         let app = &self.session.app;
         let (calls, write_max) = (Arc::clone(&app.calls), app.limits.write_max);
         let mut beginning = begin(&mut self.session, request, api);
@@ -305,7 +305,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Conversation<S> {
             let due = tokio::select! {
                 biased;
                 answer = begun => return Ok(answer),
-                due = first(&mut self.waiting) => due?,
+                due = wait_for_oldest_response(&mut self.waiting) => due?,
             };
             write(&mut self.frames.stream, due, write_max).await?;
         }
@@ -315,14 +315,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Conversation<S> {
     fn admit(
         &self,
         request: &Request,
-        api: Option<&'static Api>,
-    ) -> Result<(&'static Api, ConnectionCall), Unanswerable> {
+        api: Option<&'static KafkaApiSpec>,
+    ) -> Result<(&'static KafkaApiSpec, ConnectionCall), FatalRequestError> {
         let Request { key, version, .. } = *request;
         let is_hello = key == ApiKey::ApiVersions as i16;
-        let Some(api) = api.filter(|api| api.speaks(version) || is_hello) else {
+        let Some(api) = api.filter(|api| api.supports_version(version) || is_hello) else {
             let name =
                 ApiKey::try_from(key).map_or(format!("request {key}"), |key| format!("{key:?}"));
-            return Err(Unanswerable::Invalid(format!(
+            return Err(FatalRequestError::Invalid(format!(
                 "{name} of version {version} is not answered"
             )));
         };
@@ -334,27 +334,27 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Conversation<S> {
         let allowed = auth.is_client().and_then(|()| auth.has(api.needed));
         allowed.map_err(|denied| match denied {
             Denied::Unauthenticated(_) if auth.caller().subject.is_none() => {
-                Unanswerable::Invalid(UNPROVEN.into())
+                FatalRequestError::Invalid(UNPROVEN.into())
             }
-            denied => Unanswerable::denied(&denied),
+            denied => FatalRequestError::denied(&denied),
         })?;
         Ok((api, call.authorized()))
     }
 
-    async fn answer_all(&mut self) -> Result<(), FrameError> {
+    async fn write_pending_responses(&mut self) -> Result<(), FrameError> {
         while !self.waiting.is_empty() {
-            let answer = first(&mut self.waiting).await?;
-            self.answer_with(answer).await?;
+            let answer = wait_for_oldest_response(&mut self.waiting).await?;
+            self.write_ready_responses(answer).await?;
         }
         Ok(())
     }
 
     /// Writes a response, together with any following responses that are also ready.
-    async fn answer_with(&mut self, mut answer: Answer) -> Result<(), FrameError> {
+    async fn write_ready_responses(&mut self, mut answer: ResponseFrame) -> Result<(), FrameError> {
         let mut ended = Ok(());
         while ended.is_ok()
             && !self.waiting.is_empty()
-            && let Some(next) = first(&mut self.waiting).now_or_never()
+            && let Some(next) = wait_for_oldest_response(&mut self.waiting).now_or_never()
         {
             ended = next.map(|next| answer.push(next));
         }
@@ -362,7 +362,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Conversation<S> {
         Ok(ended?)
     }
 
-    async fn write(&mut self, answer: Answer) -> io::Result<()> {
+    async fn write(&mut self, answer: ResponseFrame) -> io::Result<()> {
         write(&mut self.frames.stream, answer, self.session.app.limits.write_max).await
     }
 }
@@ -370,7 +370,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Conversation<S> {
 /// Writes a response. Fails if the client does not read it within `time`.
 async fn write(
     stream: &mut (impl AsyncWrite + Unpin),
-    mut answer: Answer,
+    mut answer: ResponseFrame,
     time: Duration,
 ) -> io::Result<()> {
     let written = async {
@@ -384,7 +384,7 @@ async fn write(
 
 /// Reads the next request, after any quota pause has elapsed. This function is cancel safe.
 async fn next<S: AsyncRead + Unpin>(
-    frames: &mut Frames<S>,
+    frames: &mut RequestFrameReader<S>,
     paused_until: &mut Option<Instant>,
 ) -> Result<Option<Frame>, FrameError> {
     if let Some(until) = *paused_until {
@@ -396,25 +396,25 @@ async fn next<S: AsyncRead + Unpin>(
 
 /// Resolves when a request must be aborted because the node is shutting down. Joining a group, for example, can take
 /// minutes.
-async fn stopping(drain: Drain) {
+async fn wait_for_shutdown(drain: Drain) {
     drain.begun().await;
     tokio::time::sleep(FAREWELL).await;
 }
 
 /// Resolves when the connection must close because its authentication is no longer valid. Further requests are denied
 /// immediately, but one in progress may finish, since it may be the one that changed the password.
-async fn signed_out(user: oneshot::Receiver<AuthContext>) -> Unanswerable {
+async fn wait_for_auth_expiry(user: oneshot::Receiver<AuthContext>) -> FatalRequestError {
     let Ok(user) = user.await else { return std::future::pending().await };
     let reason = sasl::until_invalid(&user).await;
     tokio::time::sleep(FAREWELL).await;
-    Unanswerable::Invalid(reason.to_string())
+    FatalRequestError::Invalid(reason.to_string())
 }
 
 /// Waits for the oldest pending response. This function is cancel safe.
-async fn first(waiting: &mut VecDeque<Waiting>) -> Result<Answer, Unanswerable> {
+async fn wait_for_oldest_response(waiting: &mut VecDeque<PendingKafkaResponse>) -> Result<ResponseFrame, FatalRequestError> {
     let Some(next) = waiting.front_mut() else { return std::future::pending().await };
     let answer = next.answer.as_mut().await;
-    let Some(answered) = waiting.pop_front() else { return Ok(Answer::default()) };
+    let Some(answered) = waiting.pop_front() else { return Ok(ResponseFrame::default()) };
     if answer.is_err() {
         // Drop the later responses, which the client would match to the wrong requests.
         waiting.clear();
@@ -425,8 +425,8 @@ async fn first(waiting: &mut VecDeque<Waiting>) -> Result<Answer, Unanswerable> 
 /// Records a completed request.
 fn finish(
     call: OpenCall,
-    answer: Result<Option<Answer>, Unanswerable>,
-) -> Result<Answer, Unanswerable> {
+    answer: Result<Option<ResponseFrame>, FatalRequestError>,
+) -> Result<ResponseFrame, FatalRequestError> {
     match answer {
         Ok(answer) => {
             let answer = answer.unwrap_or_default();

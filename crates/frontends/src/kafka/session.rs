@@ -4,20 +4,20 @@ use super::admin::AdminHandler;
 use super::brokers::{ClientRoute, NamedListener, broker_id};
 use super::errors::Code;
 use super::faults::KafkaFaults;
-use super::fetch::{FetchCache, KeptFetch};
-use super::fields::Unanswerable;
-use super::first_elections::FirstElections;
-use super::groups::Connection;
-use super::pipelines::Pipelines;
-use super::racks::RackChecks;
-use super::sasl::Sasl;
-use super::share::{OpenedSessions, ShareSessions};
+use super::fetch::{FetchCache, ConnectionFetchCache};
+use super::fields::FatalRequestError;
+use super::first_elections::FirstLeaderWait;
+use super::groups::GroupRequestContext;
+use super::pipelines::ProducerPipelines;
+use super::racks::RackCheckSchedule;
+use super::sasl::SaslState;
+use super::share::{ConnectionShareSessions, ShareSessions};
 use super::topic_defaults::TopicDefaults;
 use super::topics::TopicIds;
-use super::transactions::{Greeting, KnownProducers, LateEnds};
-use crate::calls::Calls;
+use super::transactions::{ApiVersionsTimestamp, KnownProducers, LateEndTxnCheck};
+use crate::calls::CallRecorder;
 use crate::cluster::{CATALOGUE_BEHIND, wait_until};
-use crate::groups::asker;
+use crate::groups::caller_permissions;
 use crate::net::authenticator::{AuthContext, StreamPass};
 use crate::net::drain::Drain;
 use crate::net::quota::Quotas;
@@ -84,7 +84,7 @@ pub struct KafkaLimits {
 }
 
 /// The state shared by all connections.
-pub struct App {
+pub struct KafkaPortState {
     /// Finds partitions and their leaders.
     pub topics: Topics,
     /// The API for reading and changing the catalogue.
@@ -97,9 +97,9 @@ pub struct App {
     pub ends: Option<Arc<dyn EndOffsetsApi>>,
     pub shares: ShareSessions,
     pub transactions: Option<Arc<dyn TransactionsApi>>,
-    pub late_ends: LateEnds,
+    pub late_ends: LateEndTxnCheck,
     pub ids: TopicIds,
-    pub first_elections: FirstElections,
+    pub first_elections: FirstLeaderWait,
     /// Limits the state that connections cache between fetches.
     pub fetches: FetchCache,
     /// Limits what each client appends and reads.
@@ -110,20 +110,20 @@ pub struct App {
     /// Reports errors that a client does not display itself, in the log and in `explain`.
     pub invalid_requests: Option<Arc<duramen_observe::InvalidRequestLog>>,
     /// Counts and traces requests.
-    pub calls: Arc<Calls>,
+    pub calls: Arc<CallRecorder>,
     pub drain: Drain,
 }
 
 /// The state of one client connection.
-pub struct Session {
-    pub app: Arc<App>,
+pub struct KafkaSession {
+    pub app: Arc<KafkaPortState>,
     /// The client's address.
     pub peer: SocketAddr,
     pub route: Arc<ClientRoute>,
     /// The client's identity as established by the connection alone.
     pub connection: AuthContext,
     /// The state of SASL authentication.
-    pub sasl: Sasl,
+    pub sasl: SaslState,
     /// The client's identity as established by its connection, token or password.
     pub auth: AuthContext,
     /// The cached permissions of `auth`, for frequent checks.
@@ -137,45 +137,45 @@ pub struct Session {
     /// Whether to close the connection after the current response.
     pub is_ending: bool,
     /// The connection's idempotent batches that are in flight or were rejected.
-    pub pipelines: Pipelines,
+    pub pipelines: ProducerPipelines,
     /// The connection's transactional producers.
     pub producers: KnownProducers,
     /// The time of the response to the connection's `ApiVersions` request.
-    pub greeting: Greeting,
+    pub greeting: ApiVersionsTimestamp,
     /// Whether the client identified itself as librdkafka in `ApiVersions`.
     pub is_librdkafka: bool,
     /// Whether the client has sent a `Produce` request.
     pub has_produced: bool,
     /// The replica checks for a consumer that names its rack.
-    pub racks: RackChecks,
+    pub racks: RackCheckSchedule,
     /// The connection's fetch session, or the partitions of its last fetch.
-    pub fetch: KeptFetch,
+    pub fetch: ConnectionFetchCache,
     /// The share sessions that end with this connection.
-    pub shares: OpenedSessions,
+    pub shares: ConnectionShareSessions,
 }
 
-impl Session {
-    pub fn new(app: Arc<App>, peer: SocketAddr, local: SocketAddr, auth: AuthContext) -> Self {
+impl KafkaSession {
+    pub fn new(app: Arc<KafkaPortState>, peer: SocketAddr, local: SocketAddr, auth: AuthContext) -> Self {
         Self {
             route: Arc::new(ClientRoute::new(Arc::clone(&app), peer, local)),
-            shares: OpenedSessions::new(app.shares.clone()),
+            shares: ConnectionShareSessions::new(app.shares.clone()),
             app,
             peer,
             connection: auth.clone(),
-            sasl: Sasl::default(),
+            sasl: SaslState::default(),
             pass: auth.pass(false),
             auth,
             version: 0,
             client: String::new(),
             paused_until: None,
             is_ending: false,
-            pipelines: Pipelines::default(),
+            pipelines: ProducerPipelines::default(),
             producers: KnownProducers::default(),
-            greeting: Greeting::default(),
+            greeting: ApiVersionsTimestamp::default(),
             is_librdkafka: false,
             has_produced: false,
-            racks: RackChecks::default(),
-            fetch: KeptFetch::default(),
+            racks: RackCheckSchedule::default(),
+            fetch: ConnectionFetchCache::default(),
         }
     }
 
@@ -202,37 +202,37 @@ impl Session {
     }
 }
 
-impl Session {
+impl KafkaSession {
     /// Waits briefly for a node that has just started to learn all topics and the access policy.
-    pub async fn until_informed(&self) -> Result<(), Unanswerable> {
+    pub async fn wait_for_metadata(&self) -> Result<(), FatalRequestError> {
         let (topics, auth) = (&self.app.topics, &self.auth);
         wait_until(|| topics.is_current() && auth.check_policy_known().is_ok()).await;
-        auth.check_policy_known().map_err(|denied| Unanswerable::denied(&denied))?;
+        auth.check_policy_known().map_err(|denied| FatalRequestError::denied(&denied))?;
         if topics.is_current() {
             Ok(())
         } else {
-            Err(Unanswerable::NotNow(CATALOGUE_BEHIND.into()))
+            Err(FatalRequestError::NotNow(CATALOGUE_BEHIND.into()))
         }
     }
 
     /// Returns the error code for a group request that this node cannot decide yet. Clients either retry here or look
     /// up the coordinator again.
-    pub(super) fn not_known_yet(&self) -> Code {
+    pub(super) fn not_ready_code(&self) -> Code {
         match self.app.topics.is_cut_off() {
             true => Code::NotCoordinator,
             false => Code::CoordinatorLoadInProgress,
         }
     }
 
-    fn not_consumed(&self, denied: &Denied) -> Code {
+    fn consume_denial_code(&self, denied: &Denied) -> Code {
         match denied {
-            Denied::NotKnownYet { .. } => self.not_known_yet(),
+            Denied::NotKnownYet { .. } => self.not_ready_code(),
             _ => Code::TopicAuthorizationFailed,
         }
     }
 }
 
-impl Connection for Session {
+impl GroupRequestContext for KafkaSession {
     fn groups(&self) -> &dyn GroupsApi {
         &*self.app.groups
     }
@@ -255,21 +255,21 @@ impl Connection for Session {
     }
 
     fn send_elsewhere(&mut self) {
-        self.is_ending = self.app.topics.is_cut_off() || self.is_left_behind();
+        self.is_ending = self.app.topics.is_cut_off() || self.is_disk_stalled();
     }
 
     fn asker(&self) -> CallerPermissions {
-        asker(&self.auth)
+        caller_permissions(&self.auth)
     }
 
     fn check_consume(&self, topic: &str) -> Result<(), Code> {
-        self.auth.check(Action::Consume, topic).map_err(|denied| self.not_consumed(&denied))
+        self.auth.check(Action::Consume, topic).map_err(|denied| self.consume_denial_code(&denied))
     }
 
     fn may_consume(&self, topic: Option<&str>) -> Result<bool, Code> {
         let permits = |object: &str| self.auth.permits(&[Action::Consume], object);
         let may = topic.map_or_else(|| permits(&self.auth.some_object(Action::Consume)), permits);
-        may.map_err(|denied| self.not_consumed(&denied))
+        may.map_err(|denied| self.consume_denial_code(&denied))
     }
 
     fn group_operations(&self, group: &str) -> i32 {
@@ -279,7 +279,7 @@ impl Connection for Session {
     fn check_partition(&self, topic: &str, partition: u32) -> Result<(), Code> {
         match self.app.topics.partition(topic, partition) {
             Ok(_) => Ok(()),
-            Err(TopicError::NotKnownYet { .. }) => Err(self.not_known_yet()),
+            Err(TopicError::NotKnownYet { .. }) => Err(self.not_ready_code()),
             Err(_) => Err(Code::UnknownTopicOrPartition),
         }
     }

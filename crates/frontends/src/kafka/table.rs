@@ -1,10 +1,10 @@
 //! The requests that the node serves. A new one needs a handler, a row here, and its fields in `shape/requests.rs`.
 //! `ApiVersions` lists the rows. The handlers of the rows with `admin::pass_on` are in `duramen-admin`.
 
-use super::fields::Unanswerable;
-use super::frame::{Answer, Request};
-use super::session::Session;
-use super::shape::{self, Shape};
+use super::fields::FatalRequestError;
+use super::frame::{ResponseFrame, Request};
+use super::session::KafkaSession;
+use super::shape::{self, RequestLayout};
 use super::{
     admin, faults, fetch, groups, metadata, offsets, produce, producer_id, sasl, share,
     topic_partitions, transactions, versions,
@@ -19,17 +19,17 @@ use std::future::ready;
 use std::pin::Pin;
 
 use Needed::{Known, Nothing, Topic};
-use Serve::{AtOnce, InTurn};
+use ServeMode::{AtOnce, InTurn};
 
 /// The future of a response. It yields `None` if the client expects no response.
-pub type Answering<'s> =
-    Pin<Box<dyn Future<Output = Result<Option<Answer>, Unanswerable>> + Send + 's>>;
+pub type KafkaResponseFuture<'s> =
+    Pin<Box<dyn Future<Output = Result<Option<ResponseFrame>, FatalRequestError>> + Send + 's>>;
 
 /// The part of a request's work that must be done before the next request is read.
-pub type Beginning<'s> = Pin<Box<dyn Future<Output = Answering<'static>> + Send + 's>>;
+pub type RequestStartFuture<'s> = Pin<Box<dyn Future<Output = KafkaResponseFuture<'static>> + Send + 's>>;
 
 /// A supported request type.
-pub struct Api {
+pub struct KafkaApiSpec {
     pub key: ApiKey,
     /// The oldest and the newest supported version.
     pub versions: (i16, i16),
@@ -37,15 +37,15 @@ pub struct Api {
     pub flexible_from: i16,
     /// The permission that the caller needs, checked before anything else is done.
     pub needed: Needed,
-    pub serve: Serve,
+    pub serve: ServeMode,
 }
 
 /// The way in which a request is served.
-pub enum Serve {
+pub enum ServeMode {
     /// The request starts immediately, without waiting for the responses to earlier requests.
-    AtOnce(for<'s> fn(&'s mut Session, Request, &'static Api) -> Beginning<'s>),
+    AtOnce(for<'s> fn(&'s mut KafkaSession, Request, &'static KafkaApiSpec) -> RequestStartFuture<'s>),
     /// The request starts once all earlier requests have their responses.
-    InTurn(for<'s> fn(&'s mut Session, Request, &'static Api) -> Answering<'s>),
+    InTurn(for<'s> fn(&'s mut KafkaSession, Request, &'static KafkaApiSpec) -> KafkaResponseFuture<'s>),
 }
 
 /// Serves a request that `kafka-protocol` decodes, with a handler from request to response. The request's type must
@@ -60,7 +60,7 @@ macro_rules! typed {
         InTurn(|$session, request, api| {
             Box::pin(async move {
                 let $decoded = api.decode(&request)?;
-                $session.client = request.client()?;
+                $session.client = request.client_id()?;
                 $session.version = request.version;
                 let response = $response;
                 api.encode(&request, &response)
@@ -72,7 +72,7 @@ macro_rules! typed {
     };
     (informed, $handler:path) => {
         typed!(@ session, decoded, {
-            session.until_informed().await?;
+            session.wait_for_metadata().await?;
             $handler(session, decoded).await
         })
     };
@@ -98,7 +98,7 @@ macro_rules! apis {
             methods: &[$(($label, concat!("Kafka/", stringify!($key))),)+ ("other", "other")],
         };
 
-        impl Api {
+        impl KafkaApiSpec {
             /// All supported requests, in the order of the protocol's methods.
             pub const ALL: &'static [Self] = &[$(Self {
                 key: ApiKey::$key,
@@ -116,28 +116,28 @@ apis! {
     // compression works.
     Produce "produce" (0, 13), 9, Topic(Action::Produce) => AtOnce(produce::propose);
     Fetch "fetch" (4, 18), 12, Topic(Action::Consume)
-        => InTurn(|session, request, api| Box::pin(fetch::answer(session, request, api)));
-    ListOffsets "list_offsets" (1, 10), 6, Topic(Action::Consume) => typed!(offsets::answer);
+        => InTurn(|session, request, api| Box::pin(fetch::handle_fetch(session, request, api)));
+    ListOffsets "list_offsets" (1, 10), 6, Topic(Action::Consume) => typed!(offsets::handle_list_offsets);
     OffsetForLeaderEpoch "offset_for_leader_epoch" (2, 4), 4, Topic(Action::Consume)
-        => typed!(offsets::epoch_ends);
-    Metadata "metadata" (0, 13), 9, Known => typed!(try, metadata::answer);
+        => typed!(offsets::handle_offset_for_leader_epoch);
+    Metadata "metadata" (0, 13), 9, Known => typed!(try, metadata::handle_metadata);
     ApiVersions "api_versions" (0, 4), 3, Nothing
-        => InTurn(|session, request, _| Box::pin(ready(versions::answer(session, &request))));
+        => InTurn(|session, request, _| Box::pin(ready(versions::handle_api_versions(session, &request))));
     // Never flexible.
     SaslHandshake "sasl_handshake" (0, 1), 2, Nothing => typed!(sasl::handshake);
     SaslAuthenticate "sasl_authenticate" (0, 2), 2, Nothing => typed!(try, sasl::authenticate);
     DescribeUserScramCredentials "describe_user_scram_credentials" (0, 0), 0, Known
-        => InTurn(admin::pass_on);
+        => InTurn(admin::dispatch_admin);
     AlterUserScramCredentials "alter_user_scram_credentials" (0, 0), 0, Known
-        => InTurn(admin::pass_on);
-    InitProducerId "init_producer_id" (0, 5), 2, Known => typed!(producer_id::answer);
+        => InTurn(admin::dispatch_admin);
+    InitProducerId "init_producer_id" (0, 5), 2, Known => typed!(producer_id::handle_init_producer_id);
     FindCoordinator "find_coordinator" (0, 4), 3, Known => typed!(transactions::find_coordinator);
     // Later versions are for brokers only.
     AddPartitionsToTxn "add_partitions_to_txn" (0, 3), 3, Known
         => typed!(transactions::add_partitions);
     AddOffsetsToTxn "add_offsets_to_txn" (0, 4), 3, Known => typed!(transactions::add_group);
     TxnOffsetCommit "txn_offset_commit" (0, 5), 3, Known
-        => typed!(faults, transactions::commit_positions);
+        => typed!(faults, transactions::commit_offsets);
     EndTxn "end_txn" (0, 5), 3, Known => typed!(faults, transactions::end);
     ListTransactions "list_transactions" (0, 1), 0, Known
         => typed!(transactions::list_transactions);
@@ -158,54 +158,54 @@ apis! {
     ListGroups "list_groups" (0, 5), 3, Known => typed!(groups::list_groups);
     DescribeGroups "describe_groups" (0, 5), 5, Known => typed!(groups::describe_groups);
     DeleteGroups "delete_groups" (0, 2), 2, Known => typed!(groups::delete_groups);
-    OffsetDelete "offset_delete" (0, 0), 1, Known => typed!(groups::delete_positions);
+    OffsetDelete "offset_delete" (0, 0), 1, Known => typed!(groups::delete_committed_offsets);
     CreateTopics "create_topics" (2, 7), 5, Topic(Action::Create)
-        => InTurn(admin::pass_on);
+        => InTurn(admin::dispatch_admin);
     DeleteTopics "delete_topics" (1, 6), 4, Topic(Action::Delete)
-        => InTurn(admin::pass_on);
+        => InTurn(admin::dispatch_admin);
     DeleteRecords "delete_records" (0, 2), 2, Topic(Action::Delete)
-        => InTurn(admin::pass_on);
+        => InTurn(admin::dispatch_admin);
     CreatePartitions "create_partitions" (0, 3), 2, Topic(Action::Alter)
-        => InTurn(admin::pass_on);
+        => InTurn(admin::dispatch_admin);
     DescribeConfigs "describe_configs" (1, 4), 4, Known
-        => InTurn(admin::pass_on);
+        => InTurn(admin::dispatch_admin);
     AlterConfigs "alter_configs" (0, 2), 2, Topic(Action::Alter)
-        => InTurn(admin::pass_on);
+        => InTurn(admin::dispatch_admin);
     IncrementalAlterConfigs "incremental_alter_configs" (0, 1), 1, Topic(Action::Alter)
-        => InTurn(admin::pass_on);
+        => InTurn(admin::dispatch_admin);
     DescribeProducers "describe_producers" (0, 0), 0, Topic(Action::Consume)
         => typed!(super::producers::describe);
     DescribeCluster "describe_cluster" (0, 2), 0, Known
-        => InTurn(admin::pass_on);
+        => InTurn(admin::dispatch_admin);
     DescribeTopicPartitions "describe_topic_partitions" (0, 0), 0, Known
         => typed!(try, topic_partitions::describe_topic_partitions);
     // These handlers check `describe` or `admin` on the cluster themselves, so that a denial is reported with an error
     // code.
-    DescribeAcls "describe_acls" (1, 3), 2, Known => InTurn(admin::pass_on);
-    CreateAcls "create_acls" (1, 3), 2, Known => InTurn(admin::pass_on);
-    DeleteAcls "delete_acls" (1, 3), 2, Known => InTurn(admin::pass_on);
+    DescribeAcls "describe_acls" (1, 3), 2, Known => InTurn(admin::dispatch_admin);
+    CreateAcls "create_acls" (1, 3), 2, Known => InTurn(admin::dispatch_admin);
+    DeleteAcls "delete_acls" (1, 3), 2, Known => InTurn(admin::dispatch_admin);
     DescribeLogDirs "describe_log_dirs" (1, 4), 2, Known
-        => InTurn(admin::pass_on);
-    ElectLeaders "elect_leaders" (0, 2), 2, Known => InTurn(admin::pass_on);
+        => InTurn(admin::dispatch_admin);
+    ElectLeaders "elect_leaders" (0, 2), 2, Known => InTurn(admin::dispatch_admin);
     ListPartitionReassignments "list_partition_reassignments" (0, 0), 0, Known
-        => InTurn(admin::pass_on);
+        => InTurn(admin::dispatch_admin);
     AlterPartitionReassignments "alter_partition_reassignments" (0, 1), 0, Known
-        => InTurn(admin::pass_on);
+        => InTurn(admin::dispatch_admin);
     DescribeQuorum "describe_quorum" (0, 2), 0, Known
-        => InTurn(admin::pass_on);
-    UpdateFeatures "update_features" (0, 2), 0, Known => InTurn(admin::pass_on);
+        => InTurn(admin::dispatch_admin);
+    UpdateFeatures "update_features" (0, 2), 0, Known => InTurn(admin::dispatch_admin);
     DescribeClientQuotas "describe_client_quotas" (0, 1), 1, Known
-        => InTurn(admin::pass_on);
+        => InTurn(admin::dispatch_admin);
     AlterClientQuotas "alter_client_quotas" (0, 1), 1, Known
-        => InTurn(admin::pass_on);
+        => InTurn(admin::dispatch_admin);
     ListConfigResources "list_config_resources" (0, 1), 0, Known
-        => InTurn(admin::pass_on);
+        => InTurn(admin::dispatch_admin);
     ShareGroupHeartbeat "share_group_heartbeat" (1, 1), 0, Known => typed!(share::heartbeat);
     ShareGroupDescribe "share_group_describe" (1, 1), 0, Known => typed!(share::describe);
     ShareFetch "share_fetch" (1, 2), 0, Known
-        => InTurn(|session, request, _| Box::pin(share::answer(session, request)));
+        => InTurn(|session, request, _| Box::pin(share::handle_share_request(session, request)));
     ShareAcknowledge "share_acknowledge" (1, 2), 0, Known
-        => InTurn(|session, request, _| Box::pin(share::answer(session, request)));
+        => InTurn(|session, request, _| Box::pin(share::handle_share_request(session, request)));
     DescribeShareGroupOffsets "describe_share_group_offsets" (0, 1), 0, Known
         => InTurn(|session, request, _| Box::pin(share::describe_offsets(session, request)));
     AlterShareGroupOffsets "alter_share_group_offsets" (0, 0), 0, Known
@@ -214,14 +214,14 @@ apis! {
         => typed!(share::delete_offsets);
 }
 
-impl Api {
+impl KafkaApiSpec {
     /// Returns the method index and the table row for an API key.
     pub fn find(key: i16) -> Option<(usize, &'static Self)> {
         Self::ALL.iter().enumerate().find(|(_, api)| api.key as i16 == key)
     }
 
     /// Returns whether this version is supported.
-    pub fn speaks(&self, version: i16) -> bool {
+    pub fn supports_version(&self, version: i16) -> bool {
         (self.versions.0..=self.versions.1).contains(&version)
     }
 
@@ -231,11 +231,11 @@ impl Api {
     }
 
     /// Checks the lengths in a request, and decodes it.
-    pub fn decode<Q: Decodable + Shape>(&self, request: &Request) -> Result<Q, Unanswerable> {
+    pub fn decode<Q: Decodable + RequestLayout>(&self, request: &Request) -> Result<Q, FatalRequestError> {
         let message = request.message(self.is_flexible(request.version))?;
         shape::check(Q::FIELDS, request.version, &mut message.clone())?;
         let decoded = Q::decode(&mut message.rest().clone(), request.version);
-        decoded.map_err(|error| Unanswerable::Invalid(format!("a {:?} request: {error}", self.key)))
+        decoded.map_err(|error| FatalRequestError::Invalid(format!("a {:?} request: {error}", self.key)))
     }
 
     /// Encodes the response to a request.
@@ -243,13 +243,13 @@ impl Api {
         &self,
         request: &Request,
         answer: &A,
-    ) -> Result<Option<Answer>, Unanswerable> {
+    ) -> Result<Option<ResponseFrame>, FatalRequestError> {
         let mut message = BytesMut::new();
         let encoded = answer.encode(&mut message, request.version);
         encoded.map_err(|error| {
-            Unanswerable::Invalid(format!("no answer to {:?}: {error}", self.key))
+            FatalRequestError::Invalid(format!("no answer to {:?}: {error}", self.key))
         })?;
         let has_tags = self.is_flexible(request.version);
-        Ok(Some(Answer::new(request, has_tags, vec![message.freeze()])))
+        Ok(Some(ResponseFrame::new(request, has_tags, vec![message.freeze()])))
     }
 }

@@ -1,8 +1,8 @@
 //! Handles `DescribeTopicPartitions`, a paginated form of the topic data in `Metadata`.
 
-use crate::kafka::fields::Unanswerable;
+use crate::kafka::fields::FatalRequestError;
 use crate::kafka::metadata;
-use crate::kafka::session::Session;
+use crate::kafka::session::KafkaSession;
 use kafka_protocol::messages::describe_topic_partitions_response::{
     Cursor, DescribeTopicPartitionsResponsePartition as Partition,
     DescribeTopicPartitionsResponseTopic as Topic,
@@ -22,9 +22,9 @@ pub const PARTITIONS_MAX: usize = 2_000;
 /// # Errors
 /// Returns the errors of [`metadata::answer`].
 pub async fn describe_topic_partitions(
-    session: &mut Session,
+    session: &mut KafkaSession,
     asked: DescribeTopicPartitionsRequest,
-) -> Result<DescribeTopicPartitionsResponse, Unanswerable> {
+) -> Result<DescribeTopicPartitionsResponse, FatalRequestError> {
     let names: BTreeSet<_> = asked.topics.into_iter().map(|topic| topic.name).collect();
     let named = (!names.is_empty()).then(|| {
         let named = names.into_iter();
@@ -33,7 +33,7 @@ pub async fn describe_topic_partitions(
     let request = MetadataRequest::default()
         .with_topics(named)
         .with_include_topic_authorized_operations(true);
-    let found = metadata::answer(session, request.with_allow_auto_topic_creation(false)).await?;
+    let found = metadata::handle_metadata(session, request.with_allow_auto_topic_creation(false)).await?;
     let from = asked.cursor.unwrap_or_default();
     let mut room = (asked.response_partition_limit.max(1) as usize).min(PARTITIONS_MAX);
     let mut response = DescribeTopicPartitionsResponse::default().with_next_cursor(None);

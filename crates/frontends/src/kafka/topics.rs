@@ -1,8 +1,8 @@
 //! Resolves topics by name or id, and auto-creates topics on first use.
 
-use super::errors::{Code, of_control, of_denied};
-use super::fields::{Reader, Unanswerable, Writer};
-use super::session::{App, KafkaLimits, Session};
+use super::errors::{Code, control_error_code, denial_error_code};
+use super::fields::{Reader, FatalRequestError, Writer};
+use super::session::{KafkaPortState, KafkaLimits, KafkaSession};
 use crate::cluster::{self, wait_until};
 use crate::kafka::topic_uuid::topic_uuid;
 use arc_swap::ArcSwap;
@@ -22,20 +22,20 @@ pub type TopicUuid = [u8; 16];
 
 /// A topic as identified in a request.
 #[derive(Debug, Clone)]
-pub enum Topic {
+pub enum RequestTopicRef {
     /// A topic identified by its name.
     Named(StrBytes),
     /// A topic identified by its id, along with its name if the topic exists.
     Identified(TopicUuid, Option<Arc<str>>),
 }
 
-impl Topic {
+impl RequestTopicRef {
     /// Reads the topic of a request.
     pub fn read(
         request: &mut Reader,
         has_id: bool,
-        session: &Session,
-    ) -> Result<Self, Unanswerable> {
+        session: &KafkaSession,
+    ) -> Result<Self, FatalRequestError> {
         if !has_id {
             return Ok(Self::Named(request.text()?.unwrap_or_default()));
         }
@@ -64,16 +64,16 @@ impl Topic {
 }
 
 /// A cache of topic names and numeric ids by UUID. It is only rebuilt when a lookup misses.
-pub type TopicIds = ArcSwap<IdTable>;
+pub type TopicIds = ArcSwap<TopicIdTable>;
 
 #[derive(Debug, Default)]
-pub struct IdTable {
+pub struct TopicIdTable {
     topics: BTreeMap<TopicUuid, (Arc<str>, u32)>,
     /// The catalogue from which the table was built. The table has all of its topics.
     listed_from: Weak<Catalogue>,
 }
 
-impl App {
+impl KafkaPortState {
     /// Returns the UUID of the topic with this numeric id.
     pub fn id_of(&self, number: u32) -> TopicUuid {
         topic_uuid(&self.control.catalogue().cluster_id, number)
@@ -87,11 +87,11 @@ impl App {
 
     /// Returns the name of the topic with this UUID.
     pub fn name(&self, id: TopicUuid) -> Option<Arc<str>> {
-        self.named(id).map(|(name, _)| name)
+        self.name_and_number(id).map(|(name, _)| name)
     }
 
     /// Returns the name and the numeric id of the topic with this UUID.
-    pub fn named(&self, id: TopicUuid) -> Option<(Arc<str>, u32)> {
+    pub fn name_and_number(&self, id: TopicUuid) -> Option<(Arc<str>, u32)> {
         let (catalogue, table) = (self.control.catalogue(), self.ids.load());
         // Another topic may have the name by now.
         let is_still = |(name, number): &(Arc<str>, u32)| {
@@ -105,32 +105,32 @@ impl App {
         }
         let topics = self.topics.cluster().topics.into_iter();
         let topics = topics.map(|topic| (self.id_of(topic.id), (topic.name.into(), topic.id)));
-        let table = IdTable { topics: topics.collect(), listed_from: Arc::downgrade(&catalogue) };
+        let table = TopicIdTable { topics: topics.collect(), listed_from: Arc::downgrade(&catalogue) };
         let found = table.topics.get(&id).cloned();
         self.ids.store(Arc::new(table));
         found
     }
 }
 
-impl Session {
+impl KafkaSession {
     /// Auto-creates a topic if that is enabled, and waits until it can be used.
-    pub async fn on_first_use(&self, name: &str) -> Result<TopicView, Code> {
+    pub async fn auto_create_topic(&self, name: &str) -> Result<TopicView, Code> {
         let unknown = Code::UnknownTopicOrPartition;
         let topic = TopicName::new(name).map_err(|_| Code::InvalidTopicException)?;
         if !self.app.limits.creates_topics {
             return Err(unknown);
         }
-        self.auth.check(Action::Create, name).map_err(|denied| of_denied(&denied))?;
+        self.auth.check(Action::Create, name).map_err(|denied| denial_error_code(&denied))?;
         let KafkaLimits { partitions, replication_factor, .. } = self.app.limits;
         // Check before the command is appended to the controller's log.
         let catalogue = self.app.control.catalogue_with_restoring();
         catalogue.check_not_restoring(&topic, RejectionKind::Exists).map_err(|_| unknown)?;
-        catalogue.check_room(partitions).map_err(|no| of_control(&no.into()))?;
+        catalogue.check_room(partitions).map_err(|no| control_error_code(&no.into()))?;
         let settings = TopicSettings::default();
         let create = Command::CreateTopic { name: topic, partitions, replication_factor, settings };
         self.change(create).await.or_else(|error| match error {
             ControlError::Rejected(no) if no.kind == RejectionKind::Exists => Ok(()),
-            error => Err(of_control(&error)),
+            error => Err(control_error_code(&error)),
         })?;
         self.until_usable(name).await;
         self.app.topics.topic(name).ok_or(Code::LeaderNotAvailable)

@@ -1,10 +1,10 @@
 //! Handles `ApiVersions`, which lists the requests and versions that this node supports.
 
 use super::errors::{Code, OK};
-use super::fields::Unanswerable;
-use super::frame::{Answer, Request};
-use super::session::Session;
-use super::table::Api;
+use super::fields::FatalRequestError;
+use super::frame::{ResponseFrame, Request};
+use super::session::KafkaSession;
+use super::table::KafkaApiSpec;
 use super::{features, librdkafka, share};
 use bytes::BytesMut;
 use duramen_model::SHARE_GROUPS_SINCE;
@@ -17,11 +17,11 @@ const FEATURES_SINCE: i16 = 3;
 
 /// Responds even if the request's message is malformed. For an unsupported version, the response uses version 0 and has
 /// an error, and the client retries.
-pub fn answer(session: &mut Session, request: &Request) -> Result<Option<Answer>, Unanswerable> {
+pub fn handle_api_versions(session: &mut KafkaSession, request: &Request) -> Result<Option<ResponseFrame>, FatalRequestError> {
     let catalogue = Some(session.app.control.catalogue()).filter(|it| it.is_founded());
     let protocol = catalogue.map(|catalogue| catalogue.protocol);
     let has_shares = protocol.is_none_or(|protocol| protocol >= SHARE_GROUPS_SINCE);
-    let listed = Api::ALL.iter().filter(|api| has_shares || !share::REQUESTS.contains(&api.key));
+    let listed = KafkaApiSpec::ALL.iter().filter(|api| has_shares || !share::REQUESTS.contains(&api.key));
     let versions = listed.map(|api| {
         let (min, max) = api.versions;
         ApiVersion::default()
@@ -29,7 +29,7 @@ pub fn answer(session: &mut Session, request: &Request) -> Result<Option<Answer>
             .with_min_version(min)
             .with_max_version(max)
     });
-    let is_known = Api::find(request.key).is_some_and(|(_, api)| api.speaks(request.version));
+    let is_known = KafkaApiSpec::find(request.key).is_some_and(|(_, api)| api.supports_version(request.version));
     let (version, code) = match is_known {
         true => (request.version, OK),
         false => (0, Code::UnsupportedVersion.code()),
@@ -42,9 +42,9 @@ pub fn answer(session: &mut Session, request: &Request) -> Result<Option<Answer>
     let mut message = BytesMut::new();
     response
         .encode(&mut message, version)
-        .map_err(|error| Unanswerable::Invalid(error.to_string()))?;
+        .map_err(|error| FatalRequestError::Invalid(error.to_string()))?;
     session.is_librdkafka = librdkafka::is_sender_of(request);
-    session.greeting.answered(session.app.late_ends.clock.monotonic());
+    session.greeting.record_response(session.app.late_ends.clock.monotonic());
     // Every version uses the old header format, because the client does not know yet what the node supports.
-    Ok(Some(Answer::new(request, false, vec![message.freeze()])))
+    Ok(Some(ResponseFrame::new(request, false, vec![message.freeze()])))
 }

@@ -26,10 +26,10 @@ pub struct TooManyCalls {
 
 /// The call limit of a port. Clones share it.
 #[derive(Debug, Clone)]
-pub struct CallLimit(Arc<Shared>);
+pub struct CallLimit(Arc<CallLimitState>);
 
 #[derive(Debug)]
-struct Shared {
+struct CallLimitState {
     calls_max: usize,
     /// The number of calls that a connection may always open, even at the limit.
     few: usize,
@@ -39,10 +39,10 @@ struct Shared {
 
 /// The open calls of a connection. Clones share them.
 #[derive(Debug, Clone)]
-pub struct ConnectionCalls(Arc<ConnectionCount>);
+pub struct ConnectionCalls(Arc<ConnectionCallCount>);
 
 #[derive(Debug)]
-struct ConnectionCount {
+struct ConnectionCallCount {
     port: CallLimit,
     taken: AtomicUsize,
 }
@@ -64,17 +64,17 @@ impl CallLimit {
 
     fn with(calls_max: usize, few: usize) -> Self {
         let (taken, refused) = (AtomicUsize::new(0), Counter::default());
-        Self(Arc::new(Shared { calls_max, few, taken, refused }))
+        Self(Arc::new(CallLimitState { calls_max, few, taken, refused }))
     }
 
     /// Creates the call counter for a new connection.
     pub fn of_connection(&self) -> ConnectionCalls {
         let taken = AtomicUsize::new(0);
-        ConnectionCalls(Arc::new(ConnectionCount { port: self.clone(), taken }))
+        ConnectionCalls(Arc::new(ConnectionCallCount { port: self.clone(), taken }))
     }
 
     /// Adds the limit's metrics to a snapshot.
-    pub fn read(&self, snapshot: &mut Snapshot) {
+    pub fn collect_metrics(&self, snapshot: &mut Snapshot) {
         snapshot.number(&of::CALLS_OPEN, &[], self.0.taken.load(Ordering::Relaxed) as f64);
         snapshot.counter(&of::CALLS_REFUSED, &[], &self.0.refused);
     }
@@ -85,9 +85,9 @@ impl ConnectionCalls {
     ///
     /// # Errors
     /// Returns [`TooManyCalls`] if the port is at its limit and this connection has used its guaranteed calls.
-    pub fn take(&self) -> Result<CallPermit, TooManyCalls> {
-        let ConnectionCount { port, taken } = &*self.0;
-        let Shared { calls_max, few, taken: all, refused } = &*port.0;
+    pub fn try_acquire(&self) -> Result<CallPermit, TooManyCalls> {
+        let ConnectionCallCount { port, taken } = &*self.0;
+        let CallLimitState { calls_max, few, taken: all, refused } = &*port.0;
         let own = taken.load(Ordering::Relaxed);
         if own >= *few && all.load(Ordering::Relaxed) >= *calls_max {
             refused.one();
@@ -101,7 +101,7 @@ impl ConnectionCalls {
 
 impl Drop for CallPermit {
     fn drop(&mut self) {
-        let ConnectionCount { port, taken } = &*self.0.0;
+        let ConnectionCallCount { port, taken } = &*self.0.0;
         taken.fetch_sub(1, Ordering::Relaxed);
         port.0.taken.fetch_sub(1, Ordering::Relaxed);
     }
@@ -112,7 +112,7 @@ mod tests {
     use super::*;
 
     fn held(own: &ConnectionCalls, count: usize) -> Vec<CallPermit> {
-        (0..count).map_while(|_| own.take().ok()).collect()
+        (0..count).map_while(|_| own.try_acquire().ok()).collect()
     }
 
     #[test]
@@ -121,7 +121,7 @@ mod tests {
         let (greedy, other) = (places.of_connection(), places.of_connection());
         let all = held(&greedy, 1_000);
         assert_eq!(all.len(), 100);
-        let message = greedy.take().unwrap_err().to_string();
+        let message = greedy.try_acquire().unwrap_err().to_string();
         assert!(
             message.contains("100 calls are open") && message.contains("rpc.calls_max"),
             "{message}"

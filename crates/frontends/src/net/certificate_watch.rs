@@ -17,7 +17,7 @@ use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep, sleep_until};
 
 /// A client's certificate chain, which is empty if it presented none, and the TLS configuration that accepted it.
-pub(super) struct ClientChain {
+pub(super) struct ClientCertificateChain {
     pub chain: Vec<CertificateDer<'static>>,
     pub not_after: Timestamp,
     pub generation: Arc<Generation>,
@@ -26,7 +26,7 @@ pub(super) struct ClientChain {
 /// Watches one connection.
 pub(super) struct CertificateWatch {
     pub secured: Arc<Secured>,
-    pub shown: ClientChain,
+    pub shown: ClientCertificateChain,
     pub peer: SocketAddr,
     pub caller: Caller,
     /// Asks the client to reconnect.
@@ -45,21 +45,21 @@ impl CertificateWatch {
     ) {
         let closed = tokio::select! {
             _ = ended => return,
-            closed = self.until_its_time_is_over(drain) => closed,
+            closed = self.wait_for_close_reason(drain) => closed,
         };
         connection.abort();
         let Self { peer, caller, logger, .. } = self;
         match closed {
-            Closed::Unwanted(reason) => warn!(logger, "a client was disconnected";
+            TlsCloseReason::Unwanted(reason) => warn!(logger, "a client was disconnected";
                 "peer" => %peer, "caller" => %caller, "reason" => reason),
-            Closed::Replaced => {
+            TlsCloseReason::Replaced => {
                 info!(logger, "a connection made with earlier certificates is closed";
                 "peer" => %peer, "caller" => %caller)
             }
         }
     }
 
-    async fn until_its_time_is_over(&mut self, drain: Drain) -> Closed {
+    async fn wait_for_close_reason(&mut self, drain: Drain) -> TlsCloseReason {
         let wall = self.secured.clock.wall();
         let left = u64::try_from(self.shown.not_after.0.saturating_sub(wall.0)).unwrap_or(0);
         let mut expired = pin!(sleep(Duration::from_millis(left)));
@@ -71,7 +71,7 @@ impl CertificateWatch {
             let now = Arc::clone(&changes.borrow_and_update());
             if !Arc::ptr_eq(&now, &self.shown.generation) {
                 if let Err(why) = now.lets_in(&self.shown.chain, self.secured.clock.wall()) {
-                    return Closed::Unwanted(why);
+                    return TlsCloseReason::Unwanted(why);
                 }
                 if deadline.is_none() && !now.serves_as(&self.shown.generation) {
                     self.farewell.begin();
@@ -87,12 +87,12 @@ impl CertificateWatch {
             };
             tokio::select! {
                 changed = changes.changed() => if changed.is_err() {
-                    return Closed::Replaced;
+                    return TlsCloseReason::Replaced;
                 },
                 () = &mut expired => {
-                    return Closed::Unwanted("its certificate has expired".into());
+                    return TlsCloseReason::Unwanted("its certificate has expired".into());
                 }
-                () = replaced => return Closed::Replaced,
+                () = replaced => return TlsCloseReason::Replaced,
                 () = &mut drained, if !is_drained => {
                     is_drained = true;
                     self.farewell.begin();
@@ -102,7 +102,7 @@ impl CertificateWatch {
     }
 }
 
-enum Closed {
+enum TlsCloseReason {
     Unwanted(String),
     Replaced,
 }

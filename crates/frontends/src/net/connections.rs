@@ -5,7 +5,7 @@
 //! then the one that has been idle for longest. If all are in use, the new one is refused.
 
 use super::listener::ConnectionCounters;
-use super::shards::Lease;
+use super::shards::ShardRuntimeLease;
 use duramen_model::{Clock, SystemClock};
 use slog::{Logger, warn};
 use std::sync::Arc;
@@ -18,10 +18,10 @@ const IDLE_MIN: Duration = Duration::from_secs(30);
 
 /// Records how a connection is used. Clones share it.
 #[derive(Debug, Clone)]
-pub struct ConnectionSlot(Arc<Usage>);
+pub struct ConnectionSlot(Arc<ConnectionUsage>);
 
 #[derive(Debug)]
-struct Usage {
+struct ConnectionUsage {
     clock: Arc<dyn Clock>,
     /// The number of open calls.
     open: AtomicUsize,
@@ -40,7 +40,7 @@ impl ConnectionSlot {
     pub fn new(clock: Arc<dyn Clock>) -> Self {
         let (open, authorized) = Default::default();
         let (begun, used_ms, is_closed) = Default::default();
-        Self(Arc::new(Usage { clock, open, begun, authorized, used_ms, is_closed }))
+        Self(Arc::new(ConnectionUsage { clock, open, begun, authorized, used_ms, is_closed }))
     }
 
     /// Records the start of a call, which stays open until the returned guard is dropped.
@@ -103,7 +103,7 @@ impl ConnectionCall {
 
 impl Drop for ConnectionCall {
     fn drop(&mut self) {
-        let Usage { open, authorized, used_ms, .. } = &*self.slot.0;
+        let ConnectionUsage { open, authorized, used_ms, .. } = &*self.slot.0;
         open.fetch_sub(1, Ordering::Relaxed);
         if self.is_authorized {
             authorized.fetch_sub(1, Ordering::Relaxed);
@@ -122,7 +122,7 @@ pub(super) struct OpenConnection {
 impl Drop for OpenConnection {
     fn drop(&mut self) {
         if !self.slot.0.is_closed.swap(true, Ordering::Relaxed) {
-            self.counters.closed();
+            self.counters.record_closed();
         }
     }
 }
@@ -140,7 +140,7 @@ pub(super) enum ConnectionClass {
 pub(super) struct ConnectionTable {
     limit: usize,
     reserved: usize,
-    open: Vec<Entry>,
+    open: Vec<ConnectionTableEntry>,
     /// The most recently evicted connection, if another thread has to release its socket.
     evicted: Option<AbortHandle>,
     counters: Arc<ConnectionCounters>,
@@ -148,12 +148,12 @@ pub(super) struct ConnectionTable {
     logger: Logger,
 }
 
-struct Entry {
+struct ConnectionTableEntry {
     slot: ConnectionSlot,
     connection: AbortHandle,
     class: ConnectionClass,
     /// The lease of the connection's shard, unless that is the acceptor's own shard.
-    lease: Option<Arc<Lease>>,
+    lease: Option<Arc<ShardRuntimeLease>>,
 }
 
 impl ConnectionTable {
@@ -216,9 +216,9 @@ impl ConnectionTable {
             (entry.class == class && is_idle).then_some((used_ms, at))
         });
         let Some((_, at)) = candidates.min() else { return false };
-        let Entry { slot, connection, lease, .. } = self.open.remove(at);
+        let ConnectionTableEntry { slot, connection, lease, .. } = self.open.remove(at);
         connection.abort();
-        self.evicted = lease.filter(|lease| !lease.is_silent()).map(|_| connection);
+        self.evicted = lease.filter(|lease| !lease.is_unresponsive()).map(|_| connection);
         drop(OpenConnection { slot, counters: Arc::clone(&self.counters) });
         let crowded = &self.counters.crowded;
         crowded.one();
@@ -236,16 +236,16 @@ impl ConnectionTable {
 
     /// Closes the connections on shards whose lease has ended. They stop counting as open even if their thread hangs.
     pub fn close_stranded(&mut self) {
-        let is_stranded = |entry: &mut Entry| entry.lease.as_ref().is_some_and(|it| it.has_ended());
-        for Entry { slot, connection, .. } in self.open.extract_if(.., is_stranded) {
+        let is_stranded = |entry: &mut ConnectionTableEntry| entry.lease.as_ref().is_some_and(|it| it.has_ended());
+        for ConnectionTableEntry { slot, connection, .. } in self.open.extract_if(.., is_stranded) {
             connection.abort();
             drop(OpenConnection { slot, counters: Arc::clone(&self.counters) });
         }
     }
 
     /// Counts a new connection as open until the returned value is dropped.
-    pub fn opened(&self, slot: &ConnectionSlot) -> OpenConnection {
-        self.counters.opened();
+    pub fn track_open(&self, slot: &ConnectionSlot) -> OpenConnection {
+        self.counters.record_opened();
         OpenConnection { slot: slot.clone(), counters: Arc::clone(&self.counters) }
     }
 
@@ -255,10 +255,10 @@ impl ConnectionTable {
         slot: ConnectionSlot,
         class: ConnectionClass,
         connection: AbortHandle,
-        lease: Option<Arc<Lease>>,
+        lease: Option<Arc<ShardRuntimeLease>>,
     ) {
         let has_ended = lease.as_ref().is_some_and(|lease| lease.has_ended());
-        self.open.push(Entry { slot, connection, class, lease });
+        self.open.push(ConnectionTableEntry { slot, connection, class, lease });
         if has_ended {
             self.close_stranded();
         }
@@ -272,7 +272,7 @@ mod tests {
     use duramen_model::ManualClock;
 
     /// A port that serves nothing, with two connections reserved beyond its limit.
-    struct Port {
+    struct TestPort {
         table: ConnectionTable,
         counters: Arc<ConnectionCounters>,
         clock: Arc<ManualClock>,
@@ -280,7 +280,7 @@ mod tests {
 
     type Connection = tokio::task::JoinHandle<()>;
 
-    impl Port {
+    impl TestPort {
         fn new(limit: usize, counters: ConnectionCounters) -> Self {
             let (clock, counters) = (Arc::new(ManualClock::default()), Arc::new(counters));
             let logger = Logger::root(slog::Discard, slog::o!());
@@ -292,7 +292,7 @@ mod tests {
         fn connect(&mut self) -> Option<(ConnectionClass, ConnectionSlot, Connection)> {
             let (class, _) = self.table.make_room()?;
             let slot = ConnectionSlot::new(self.clock.clone());
-            let open = self.table.opened(&slot);
+            let open = self.table.track_open(&slot);
             let connection = tokio::spawn(async move {
                 let _open = open;
                 std::future::pending().await
@@ -315,7 +315,7 @@ mod tests {
 
     #[tokio::test]
     async fn at_the_limit_the_oldest_connection_without_an_authorized_call_is_closed() {
-        let mut port = Port::new(3, ConnectionCounters::default());
+        let mut port = TestPort::new(3, ConnectionCounters::default());
         let (user, used) = port.ordinary();
         drop(user.call().authorized());
         let (refused, first) = port.ordinary();
@@ -334,7 +334,7 @@ mod tests {
 
     #[tokio::test]
     async fn at_the_limit_the_connection_idle_for_longest_is_closed_and_none_in_use() {
-        let mut port = Port::new(3, ConnectionCounters::default());
+        let mut port = TestPort::new(3, ConnectionCounters::default());
         let open: Vec<_> = (0..3).map(|_| port.ordinary()).collect();
         port.clock.advance(Duration::from_secs(1));
         let busy = open[0].0.call().authorized();
@@ -357,7 +357,7 @@ mod tests {
 
     #[tokio::test]
     async fn with_all_connections_in_use_only_the_reserved_ones_are_accepted() {
-        let mut port = Port::new(2, ConnectionCounters::default());
+        let mut port = TestPort::new(2, ConnectionCounters::default());
         let mut all = Vec::new();
         for expected in [
             ConnectionClass::Ordinary,
@@ -382,7 +382,7 @@ mod tests {
     async fn where_files_run_short_a_new_connection_closes_an_unused_one_and_takes_no_file_of_a_log()
      {
         let few = Arc::new(OpenFiles::new(|| Some(FileUsage { open: 79, limit: 100 })));
-        let mut port = Port::new(100, ConnectionCounters::sharing(&few, false));
+        let mut port = TestPort::new(100, ConnectionCounters::sharing(&few, false));
         let _open: Vec<_> = (0..5).map(|_| port.ordinary()).collect();
         assert_eq!(port.counters.short_of_files.get(), 0);
         for _ in 0..5 {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_util::io::{InspectReader, InspectWriter};
 
-pub fn counted(
+pub fn with_byte_counts(
     stream: Stream,
     metrics: Arc<ProtocolMetrics>,
     slot: ConnectionSlot,

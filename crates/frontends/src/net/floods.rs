@@ -25,11 +25,11 @@ pub struct Flood {
     partition: PartitionName,
     clock: Arc<dyn Clock>,
     since: Duration,
-    clients: Mutex<Clients>,
+    clients: Mutex<FloodClientUsage>,
 }
 
 #[derive(Debug, Default)]
-struct Clients {
+struct FloodClientUsage {
     /// Bytes by client. `None` is the sum of the requests that other nodes forward.
     bytes: HashMap<Option<QuotaClient>, u64>,
     throttled: Option<(QuotaClient, TokenBucket)>,
@@ -67,7 +67,7 @@ impl Flood {
     pub fn count(&self, client: &AuthContext, bytes: usize) -> Duration {
         let (client, now) =
             (client.quota_client().map(|(client, _)| client), self.clock.monotonic());
-        let Clients { bytes: counted, throttled } = &mut *self.clients();
+        let FloodClientUsage { bytes: counted, throttled } = &mut *self.clients();
         match throttled {
             Some((slowed, bucket)) if client.as_ref() == Some(slowed) => {
                 bucket.take(bytes as u64, now);
@@ -111,7 +111,7 @@ impl Flood {
             Some((client, TokenBucket::new(options, self.clock.monotonic())));
     }
 
-    fn clients(&self) -> MutexGuard<'_, Clients> {
+    fn clients(&self) -> MutexGuard<'_, FloodClientUsage> {
         self.clients.lock()
     }
 }

@@ -6,8 +6,8 @@
 //! how many others keep their handshakes open.
 
 use super::acceptor::Acceptor;
-use super::certificate_watch::ClientChain;
-use super::listener::{ConnectionCounters, accepted};
+use super::certificate_watch::ClientCertificateChain;
+use super::listener::{ConnectionCounters, handle_accept_result};
 use super::stream::Stream;
 use duramen_client::wire::read_ahead::ReadAhead;
 use duramen_guards::tls::{Generation, Identity, Tls, describe, failed_handshake};
@@ -84,19 +84,19 @@ pub(super) struct TlsClient {
     pub stream: Stream,
     pub peer: SocketAddr,
     pub caller: Caller,
-    pub shown: ClientChain,
+    pub shown: ClientCertificateChain,
 }
 
 /// A client that passed the handshake, on its way to the serving thread. Its socket is not registered with any runtime.
-pub(super) struct DetachedClient {
+pub(super) struct DetachedTlsClient {
     tcp: std::net::TcpStream,
     tls: ServerConnection,
     pub peer: SocketAddr,
     caller: Caller,
-    shown: ClientChain,
+    shown: ClientCertificateChain,
 }
 
-impl DetachedClient {
+impl DetachedTlsClient {
     fn new(let_in: FinishedHandshake) -> io::Result<Self> {
         let FinishedHandshake { stream, peer, caller, shown } = let_in;
         let (tcp, tls) = stream.into_inner();
@@ -104,7 +104,7 @@ impl DetachedClient {
     }
 
     /// Moves the connection to the runtime of the caller.
-    pub fn arrive(self) -> io::Result<TlsClient> {
+    pub fn attach_to_runtime(self) -> io::Result<TlsClient> {
         let Self { tcp, tls, peer, caller, shown } = self;
         let tcp = ReadAhead::new(TcpStream::from_std(tcp)?);
         // tokio-rustls has no other way to take a connection whose handshake is done.
@@ -120,12 +120,12 @@ struct FinishedHandshake {
     stream: TlsStream<TcpStream>,
     peer: SocketAddr,
     caller: Caller,
-    shown: ClientChain,
+    shown: ClientCertificateChain,
 }
 
 /// Receives the clients of a port that passed the handshake. Dropping it ends the handshakes and their thread.
 pub(super) struct TlsListener {
-    let_in: mpsc::Receiver<Box<DetachedClient>>,
+    let_in: mpsc::Receiver<Box<DetachedTlsClient>>,
     /// Resolves when the thread has closed its socket.
     gone: oneshot::Receiver<()>,
 }
@@ -144,7 +144,7 @@ impl TlsListener {
         let (sender, let_in) = mpsc::channel(PENDING_CLIENTS_MAX);
         let (held, gone) = oneshot::channel();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let handshakes = Handshakes::new(secured, counters, logger);
+        let handshakes = HandshakeRunner::new(secured, counters, logger);
         let thread = std::thread::Builder::new().name("duramen-shake".into());
         thread.spawn(move || {
             runtime.block_on(handshakes.run(sockets, sender));
@@ -164,18 +164,18 @@ impl TlsListener {
     ///
     /// # Errors
     /// Fails if the handshake thread has exited.
-    pub async fn next(&mut self) -> io::Result<Box<DetachedClient>> {
+    pub async fn next(&mut self) -> io::Result<Box<DetachedTlsClient>> {
         let passed = self.let_in.recv().await;
         passed.ok_or_else(|| io::Error::other("the thread of the handshakes has ended"))
     }
 }
 
 /// The handshakes of a port.
-struct Handshakes {
+struct HandshakeRunner {
     secured: Arc<Secured>,
     log: Arc<HandshakeLog>,
     counters: Arc<ConnectionCounters>,
-    under_way: JoinSet<Option<Box<DetachedClient>>>,
+    under_way: JoinSet<Option<Box<DetachedTlsClient>>>,
     by_age: VecDeque<AbortHandle>,
 }
 
@@ -185,7 +185,7 @@ struct HandshakeLog {
     lines: Mutex<(TokenBucket, u64)>,
 }
 
-impl Handshakes {
+impl HandshakeRunner {
     fn new(secured: Arc<Secured>, counters: Arc<ConnectionCounters>, logger: Logger) -> Self {
         let clock = Arc::clone(&secured.clock);
         let lines = Mutex::new((TokenBucket::new(LINES, clock.monotonic()), 0));
@@ -198,7 +198,7 @@ impl Handshakes {
     async fn run(
         mut self,
         sockets: Vec<std::net::TcpListener>,
-        let_in: mpsc::Sender<Box<DetachedClient>>,
+        let_in: mpsc::Sender<Box<DetachedTlsClient>>,
     ) {
         let mut listener = match Acceptor::new(sockets) {
             Ok(listener) => listener,
@@ -215,7 +215,7 @@ impl Handshakes {
                     return;
                 },
                 found = listener.accept() => {
-                    if let Some((stream, peer)) = accepted(found, &self.counters, &self.log.logger).await {
+                    if let Some((stream, peer)) = handle_accept_result(found, &self.counters, &self.log.logger).await {
                         self.begin(stream, peer);
                     }
                 }
@@ -239,31 +239,31 @@ impl Handshakes {
         let (secured, log) = (Arc::clone(&self.secured), Arc::clone(&self.log));
         let counters = Arc::clone(&self.counters);
         let handle = self.under_way.spawn(async move {
-            let shaking = shake(&secured, stream, peer);
+            let shaking = perform_handshake(&secured, stream, peer);
             let mut left = None;
             let failed = match tokio::time::timeout(secured.handshake_max, shaking).await {
-                Ok(Ok(let_in)) => match DetachedClient::new(let_in) {
+                Ok(Ok(let_in)) => match DetachedTlsClient::new(let_in) {
                     Ok(passed) => {
                         counters.handshakes_ok.one();
                         return Some(Box::new(passed));
                     }
                     Err(error) => format!("its connection cannot be handed over: {error}"),
                 },
-                Ok(Err(Failure::Silent)) => {
+                Ok(Err(HandshakeFailure::Silent)) => {
                     debug!(log.logger, "a connection closed without data"; "peer" => %peer);
                     return None;
                 }
-                Ok(Err(Failure::Reported(reason, stream))) => {
+                Ok(Err(HandshakeFailure::Reported(reason, stream))) => {
                     left = stream;
                     reason
                 }
                 Err(_) => format!("it did not finish within {:?}", secured.handshake_max),
             };
             counters.handshakes_failed.one();
-            log.failed(peer, &failed);
+            log.log_failure(peer, &failed);
             if let Some(stream) = left {
                 // The result does not matter: the client has received the reason, or does not read it.
-                let _ = tokio::time::timeout(FAREWELL_MAX, farewell(stream)).await;
+                let _ = tokio::time::timeout(FAREWELL_MAX, close_gracefully(stream)).await;
             }
             None
         });
@@ -272,7 +272,7 @@ impl Handshakes {
     }
 
     /// Returns the next client that completes the handshake. Never resolves while no handshake is in progress.
-    async fn next(&mut self) -> Box<DetachedClient> {
+    async fn next(&mut self) -> Box<DetachedTlsClient> {
         loop {
             let Some(ended) = self.under_way.join_next().await else {
                 return std::future::pending().await;
@@ -281,26 +281,26 @@ impl Handshakes {
             match ended {
                 Ok(Some(passed)) => return passed,
                 Ok(None) => {}
-                Err(error) => self.gave_way(&error),
+                Err(error) => self.record_aborted(&error),
             }
         }
     }
 
-    fn gave_way(&self, error: &JoinError) {
+    fn record_aborted(&self, error: &JoinError) {
         if error.is_panic() {
-            return self.log.line("a handshake broke; this is a fault of duramen", None);
+            return self.log.log_line("a handshake broke; this is a fault of duramen", None);
         }
         self.counters.handshakes_crowded.one();
-        self.log.line("a handshake was dropped for newer ones: too many are under way", None);
+        self.log.log_line("a handshake was dropped for newer ones: too many are under way", None);
     }
 }
 
 impl HandshakeLog {
-    fn failed(&self, peer: SocketAddr, reason: &str) {
-        self.line(reason, Some(peer));
+    fn log_failure(&self, peer: SocketAddr, reason: &str) {
+        self.log_line(reason, Some(peer));
     }
 
-    fn line(&self, reason: &str, peer: Option<SocketAddr>) {
+    fn log_line(&self, reason: &str, peer: Option<SocketAddr>) {
         let unlogged = {
             let mut lines = self.lines.lock();
             let (bucket, unlogged) = &mut *lines;
@@ -316,28 +316,28 @@ impl HandshakeLog {
     }
 }
 
-enum Failure {
+enum HandshakeFailure {
     /// The client closed the connection without sending anything, as probes do.
     Silent,
     /// The handshake failed for this reason. The connection is included if the client can still receive the reason.
     Reported(String, Option<TcpStream>),
 }
 
-async fn shake(
+async fn perform_handshake(
     secured: &Secured,
     mut stream: TcpStream,
     peer: SocketAddr,
-) -> Result<FinishedHandshake, Failure> {
-    let lost = |error: std::io::Error| Failure::Reported(failed_handshake(&error), None);
+) -> Result<FinishedHandshake, HandshakeFailure> {
+    let lost = |error: std::io::Error| HandshakeFailure::Reported(failed_handshake(&error), None);
     let mut first = [0; 3];
     let seen = stream.peek(&mut first).await.map_err(lost)?;
     match first[..seen] {
-        [] => return Err(Failure::Silent),
+        [] => return Err(HandshakeFailure::Silent),
         [TLS_HANDSHAKE, ..] => {}
         _ => {
             refuse_plaintext(&mut stream, &first).await.map_err(lost)?;
             let reason = "it speaks without TLS on a TLS port; give it --tls-dir, https or security.protocol=ssl";
-            return Err(Failure::Reported(reason.into(), Some(stream)));
+            return Err(HandshakeFailure::Reported(reason.into(), Some(stream)));
         }
     }
     let generation = secured.tls.now();
@@ -346,26 +346,26 @@ async fn shake(
     // Boxed: a handshake needs much more memory than a connection, and would enlarge all futures around it.
     let accepted = Box::pin(accepting.into_fallible()).await;
     let stream = accepted
-        .map_err(|(error, stream)| Failure::Reported(failed_handshake(&error), Some(stream)))?;
+        .map_err(|(error, stream)| HandshakeFailure::Reported(failed_handshake(&error), Some(stream)))?;
     let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
     let (caller, shown) =
-        identify(chain, generation).map_err(|why| Failure::Reported(why, None))?;
+        identify(chain, generation).map_err(|why| HandshakeFailure::Reported(why, None))?;
     Ok(FinishedHandshake { stream, peer, caller, shown })
 }
 
 fn identify(
     chain: &[rustls::pki_types::CertificateDer<'_>],
     generation: Arc<Generation>,
-) -> Result<(Caller, ClientChain), String> {
+) -> Result<(Caller, ClientCertificateChain), String> {
     let Some(own) = chain.first() else {
         let not_after = Timestamp(i64::MAX);
         generation.lets_in(&[], not_after)?;
-        return Ok((Caller::nobody(), ClientChain { chain: Vec::new(), not_after, generation }));
+        return Ok((Caller::nobody(), ClientCertificateChain { chain: Vec::new(), not_after, generation }));
     };
     let caller = Identity::of(own).map_err(|error| error.to_string())?.caller();
     let not_after = describe(own)?.not_after;
     let chain = chain.iter().map(|one| one.clone().into_owned()).collect();
-    Ok((caller, ClientChain { chain, not_after, generation }))
+    Ok((caller, ClientCertificateChain { chain, not_after, generation }))
 }
 
 /// Tells a plaintext client that it needs TLS, in its own protocol if that is recognized.
@@ -379,7 +379,7 @@ async fn refuse_plaintext(stream: &mut TcpStream, first: &[u8]) -> std::io::Resu
 }
 
 /// Closes a connection so that the last bytes sent still arrive.
-async fn farewell(mut stream: TcpStream) -> std::io::Result<()> {
+async fn close_gracefully(mut stream: TcpStream) -> std::io::Result<()> {
     stream.shutdown().await?;
     // Closing with unread bytes would reset the connection, and the client would lose the response.
     let (mut rest, mut left) = ([0; 1 << 10], REST_MAX);

@@ -4,8 +4,8 @@ use super::acceptor::Acceptor;
 use super::certificate_watch::CertificateWatch;
 use super::connections::{ConnectionClass, ConnectionSlot, ConnectionTable};
 use super::drain::Drain;
-use super::handshake::{DetachedClient, Secured, TlsClient, TlsListener};
-use super::shards::{Placed, ShardPool};
+use super::handshake::{DetachedTlsClient, Secured, TlsClient, TlsListener};
+use super::shards::{ShardAssignment, ShardPool};
 use super::stream::Stream;
 use duramen_guards::{FileClaim, OpenFiles};
 use duramen_model::{Caller, Clock};
@@ -90,16 +90,16 @@ pub struct ConnectionCounters {
     pub not_accepted: Counter,
     files: Arc<OpenFiles>,
     is_for_probes: bool,
-    extra: OnceLock<Extra>,
+    extra: OnceLock<ExtraConnectionsFn>,
     shards: OnceLock<Arc<ShardPool>>,
 }
 
 /// A callback that returns how many connections a port currently accepts beyond its `connections_max`.
-struct Extra(Box<dyn Fn() -> usize + Send + Sync>);
+struct ExtraConnectionsFn(Box<dyn Fn() -> usize + Send + Sync>);
 
-impl std::fmt::Debug for Extra {
+impl std::fmt::Debug for ExtraConnectionsFn {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Extra")
+        f.write_str("ExtraConnectionsFn")
     }
 }
 
@@ -112,7 +112,7 @@ impl ConnectionCounters {
 
     /// Lets the port accept as many additional connections as `extra` returns. It is only called at the limit.
     pub fn allow_extra(&self, extra: impl Fn() -> usize + Send + Sync + 'static) {
-        self.extra.get_or_init(|| Extra(Box::new(extra)));
+        self.extra.get_or_init(|| ExtraConnectionsFn(Box::new(extra)));
     }
 
     /// Distributes the port's connections over these shards. Otherwise they stay on the acceptor's runtime.
@@ -122,7 +122,7 @@ impl ConnectionCounters {
 
     /// Returns how many connections the port currently accepts beyond its `connections_max`.
     pub fn extra(&self) -> usize {
-        self.extra.get().map_or(0, |Extra(extra)| extra())
+        self.extra.get().map_or(0, |ExtraConnectionsFn(extra)| extra())
     }
 
     /// Returns whether enough file descriptors are left for one more connection. `is_kept` means a reserved connection.
@@ -140,13 +140,13 @@ impl ConnectionCounters {
         self.open.load(Ordering::Relaxed)
     }
 
-    pub(super) fn opened(&self) {
+    pub(super) fn record_opened(&self) {
         self.open.fetch_add(1, Ordering::Relaxed);
         self.accepted.fetch_add(1, Ordering::Relaxed);
         self.files.connected();
     }
 
-    pub(super) fn closed(&self) {
+    pub(super) fn record_closed(&self) {
         self.open.fetch_sub(1, Ordering::Relaxed);
         self.files.disconnected();
     }
@@ -230,13 +230,13 @@ impl Listener {
         let sockets = std::mem::take(&mut self.sockets);
         sockets.iter().try_for_each(|socket| socket.set_nonblocking(true))?;
         let mut entry = match &self.secured {
-            None => Entry::Open(Acceptor::new(sockets)?),
+            None => ConnectionSource::Open(Acceptor::new(sockets)?),
             Some(secured) => {
                 let (counters, logger) = (Arc::clone(&self.counters), self.logger.clone());
-                Entry::Tls(TlsListener::open(sockets, Arc::clone(secured), counters, logger)?)
+                ConnectionSource::Tls(TlsListener::open(sockets, Arc::clone(secured), counters, logger)?)
             }
         };
-        let mut open = Open {
+        let mut open = ActiveConnections {
             connections: JoinSet::new(),
             table: ConnectionTable::new(
                 (self.connections_max, self.kept),
@@ -247,8 +247,8 @@ impl Listener {
             has_closed: false,
         };
         let shards = self.counters.shards.get().cloned().unwrap_or_default();
-        let (mut placing, mut ended) = (FuturesUnordered::new(), shards.ended());
-        let serve = move |admitted| Box::pin(serve(admitted)) as Connection;
+        let (mut placing, mut ended) = (FuturesUnordered::new(), shards.watch_lease_ends());
+        let serve = move |admitted| Box::pin(serve(admitted)) as ConnectionFuture;
         let mut drained = std::pin::pin!(self.drain.clone().begun());
         loop {
             tokio::select! {
@@ -258,16 +258,16 @@ impl Listener {
                 Some((client, placed)) = placing.next() => self.admit(&mut open, &serve, client, placed),
                 came = entry.next(), if placing.len() < PLACING_MAX => {
                     let client = match came? {
-                        Arrival::Accepted(found) => {
-                            let found = accepted(found, &self.counters, &self.logger).await;
+                        IncomingConnection::Accepted(found) => {
+                            let found = handle_accept_result(found, &self.counters, &self.logger).await;
                             let Some((stream, peer)) = found else { continue };
-                            Client::Plain(stream, peer)
+                            UnassignedConnection::Plain(stream, peer)
                         }
-                        Arrival::TlsClient(client) => Client::Tls(client),
+                        IncomingConnection::TlsClient(client) => UnassignedConnection::Tls(client),
                     };
-                    match shards.only_place() {
+                    match shards.assign_if_single_shard() {
                         Some(placed) => self.admit(&mut open, &serve, client, placed),
-                        None => placing.push(place(client, &shards)),
+                        None => placing.push(assign_shard(client, &shards)),
                     }
                 }
             }
@@ -275,14 +275,14 @@ impl Listener {
         }
         drop(placing);
         entry.close().await;
-        self.farewell(open.connections).await;
+        self.drain_connections(open.connections).await;
         Ok(())
     }
 
     /// Finds room for one more connection, and turns off Nagle's algorithm for it.
     fn make_room(
         &self,
-        open: &mut Open,
+        open: &mut ActiveConnections,
         stream: &TcpStream,
         peer: SocketAddr,
     ) -> Option<ConnectionClass> {
@@ -304,23 +304,23 @@ impl Listener {
         Some(class)
     }
 
-    fn admit(&self, open: &mut Open, serve: Serve<'_>, client: Client, placed: Placed) {
+    fn admit(&self, open: &mut ActiveConnections, serve: ServeConnectionFn<'_>, client: UnassignedConnection, placed: ShardAssignment) {
         // Sockets, timers and tasks belong to the runtime that is current when they are made.
         let runtime = placed.runtime();
         let _entered = runtime.as_ref().map(Handle::enter);
         let (peer, admitted) = match client {
-            Client::Plain(stream, peer) => {
+            UnassignedConnection::Plain(stream, peer) => {
                 let stream = match runtime {
                     Some(_) => stream.into_std().and_then(TcpStream::from_std),
                     None => Ok(stream),
                 };
                 (peer, stream.map(|stream| self.admit_plain(open, serve, stream, peer, placed)))
             }
-            Client::Tls(client) => {
+            UnassignedConnection::Tls(client) => {
                 let peer = client.peer;
                 (
                     peer,
-                    client.arrive().map(|client| self.admit_secured(open, serve, client, placed)),
+                    client.attach_to_runtime().map(|client| self.admit_secured(open, serve, client, placed)),
                 )
             }
         };
@@ -331,11 +331,11 @@ impl Listener {
 
     fn admit_plain(
         &self,
-        open: &mut Open,
-        serve: Serve<'_>,
+        open: &mut ActiveConnections,
+        serve: ServeConnectionFn<'_>,
         stream: TcpStream,
         peer: SocketAddr,
-        placed: Placed,
+        placed: ShardAssignment,
     ) {
         let Some(class) = self.make_room(open, &stream, peer) else { return };
         let (stream, drain, slot) = (Stream::Plain(stream), self.drain.clone(), self.slot());
@@ -345,7 +345,7 @@ impl Listener {
     }
 
     #[allow(clippy::disallowed_methods, reason = "ends with its connection")]
-    fn admit_secured(&self, open: &mut Open, serve: Serve<'_>, client: TlsClient, placed: Placed) {
+    fn admit_secured(&self, open: &mut ActiveConnections, serve: ServeConnectionFn<'_>, client: TlsClient, placed: ShardAssignment) {
         let TlsClient { stream, peer, caller, shown } = client;
         let Some(secured) = self.secured.clone() else { return };
         let Some(class) = self.make_room(open, stream.tcp(), peer) else { return };
@@ -367,7 +367,7 @@ impl Listener {
         ConnectionSlot::new(Arc::clone(&self.clock))
     }
 
-    async fn farewell(&self, mut connections: JoinSet<()>) {
+    async fn drain_connections(&self, mut connections: JoinSet<()>) {
         let all_gone = async { while connections.join_next().await.is_some() {} };
         if tokio::time::timeout(self.grace, all_gone).await.is_err() {
             info!(self.logger, "connections closed at the end of the grace time";
@@ -378,7 +378,7 @@ impl Listener {
 }
 
 /// The connections that are open.
-struct Open {
+struct ActiveConnections {
     connections: JoinSet<()>,
     table: ConnectionTable,
     /// A connection was closed to make room.
@@ -387,20 +387,20 @@ struct Open {
 
 /// The future that serves a connection. It is boxed because the table's abort handle would otherwise keep a closed
 /// connection's memory alive.
-type Connection = Pin<Box<dyn Future<Output = ()> + Send>>;
-type Serve<'a> = &'a dyn Fn(Admitted) -> Connection;
+type ConnectionFuture = Pin<Box<dyn Future<Output = ()> + Send>>;
+type ServeConnectionFn<'a> = &'a dyn Fn(Admitted) -> ConnectionFuture;
 
-impl Open {
+impl ActiveConnections {
     /// Starts to serve a connection on the current runtime. `lives` is dropped when it ends.
     fn begin(
         &mut self,
         slot: ConnectionSlot,
         class: ConnectionClass,
-        placed: Placed,
+        placed: ShardAssignment,
         lives: Option<oneshot::Sender<()>>,
-        connection: Connection,
+        connection: ConnectionFuture,
     ) -> AbortHandle {
-        let (open, lease) = (self.table.opened(&slot), placed.lease());
+        let (open, lease) = (self.table.track_open(&slot), placed.lease());
         let handle = self.connections.spawn(async move {
             let _held = (placed, open, lives);
             connection.await;
@@ -425,31 +425,31 @@ impl Open {
 }
 
 /// A connection that has no shard yet.
-enum Client {
+enum UnassignedConnection {
     Plain(TcpStream, SocketAddr),
-    Tls(Box<DetachedClient>),
+    Tls(Box<DetachedTlsClient>),
 }
 
-async fn place(client: Client, shards: &ShardPool) -> (Client, Placed) {
-    (client, shards.place().await)
+async fn assign_shard(client: UnassignedConnection, shards: &ShardPool) -> (UnassignedConnection, ShardAssignment) {
+    (client, shards.assign().await)
 }
 
 /// The source of new connections: the sockets themselves, or the handshake thread of a TLS port.
-enum Entry {
+enum ConnectionSource {
     Open(Acceptor),
     Tls(TlsListener),
 }
 
-enum Arrival {
+enum IncomingConnection {
     Accepted(io::Result<(TcpStream, SocketAddr)>),
-    TlsClient(Box<DetachedClient>),
+    TlsClient(Box<DetachedTlsClient>),
 }
 
-impl Entry {
-    async fn next(&mut self) -> io::Result<Arrival> {
+impl ConnectionSource {
+    async fn next(&mut self) -> io::Result<IncomingConnection> {
         match self {
-            Self::Open(listener) => Ok(Arrival::Accepted(listener.accept().await)),
-            Self::Tls(listener) => listener.next().await.map(Arrival::TlsClient),
+            Self::Open(listener) => Ok(IncomingConnection::Accepted(listener.accept().await)),
+            Self::Tls(listener) => listener.next().await.map(IncomingConnection::TlsClient),
         }
     }
 
@@ -461,7 +461,7 @@ impl Entry {
 }
 
 /// Returns the accepted connection. Pauses after an error such as "too many open files".
-pub(super) async fn accepted(
+pub(super) async fn handle_accept_result(
     found: io::Result<(TcpStream, SocketAddr)>,
     counters: &ConnectionCounters,
     logger: &Logger,

@@ -15,7 +15,7 @@ const ANSWER_MAX: Duration = Duration::from_millis(100);
 
 /// The shards of a node, shared by all its ports.
 pub struct ShardPool {
-    home: Arc<Lease>,
+    home: Arc<ShardRuntimeLease>,
     /// Shards 1 and up.
     others: Vec<PooledShard>,
     start: Box<dyn Fn(usize) + Send + Sync>,
@@ -25,14 +25,14 @@ pub struct ShardPool {
 }
 
 struct PooledShard {
-    lease: watch::Sender<Option<Arc<Lease>>>,
+    lease: watch::Sender<Option<Arc<ShardRuntimeLease>>>,
     /// Whether the shard has not run yet, and is therefore worth waiting for.
     is_unused: AtomicBool,
 }
 
 /// A shard's runtime, and the connections on it.
 #[derive(Debug, Default)]
-pub(super) struct Lease {
+pub(super) struct ShardRuntimeLease {
     /// The shard's runtime, or `None` for the acceptor's own.
     runtime: Option<Handle>,
     connections: AtomicUsize,
@@ -46,12 +46,12 @@ pub(super) struct Lease {
 pub struct Lent {
     pool: Arc<ShardPool>,
     number: usize,
-    lease: Arc<Lease>,
+    lease: Arc<ShardRuntimeLease>,
 }
 
 /// Counts one connection on a shard until it is dropped.
 #[derive(Debug)]
-pub(super) struct Placed(Arc<Lease>);
+pub(super) struct ShardAssignment(Arc<ShardRuntimeLease>);
 
 /// A snapshot of one shard's connections.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -77,7 +77,7 @@ impl ShardPool {
     /// # Panics
     /// Panics if `number` is 0 or out of range.
     pub fn lend(self: &Arc<Self>, number: usize) -> Lent {
-        let lease = Arc::new(Lease { runtime: Some(Handle::current()), ..Lease::default() });
+        let lease = Arc::new(ShardRuntimeLease { runtime: Some(Handle::current()), ..ShardRuntimeLease::default() });
         let shard = &self.others[number - 1];
         // A thread that hangs cannot end its lease itself.
         if let Some(earlier) = shard.lease.send_replace(Some(Arc::clone(&lease))) {
@@ -89,7 +89,7 @@ impl ShardPool {
 
     /// Returns the connections of each shard, indexed by shard number.
     pub fn connections(&self) -> Vec<ShardConnections> {
-        let read = |lease: Arc<Lease>| ShardConnections {
+        let read = |lease: Arc<ShardRuntimeLease>| ShardConnections {
             open: lease.open(),
             silent_for: lease.silent_since.lock().map(|since| since.elapsed()),
         };
@@ -98,15 +98,15 @@ impl ShardPool {
     }
 
     /// Places a connection immediately if there is only one shard.
-    pub(super) fn only_place(&self) -> Option<Placed> {
-        self.others.is_empty().then(|| Placed::on(Arc::clone(&self.home)))
+    pub(super) fn assign_if_single_shard(&self) -> Option<ShardAssignment> {
+        self.others.is_empty().then(|| ShardAssignment::on(Arc::clone(&self.home)))
     }
 
     /// Places a connection on the responsive shard with the fewest connections.
-    pub(super) async fn place(&self) -> Placed {
+    pub(super) async fn assign(&self) -> ShardAssignment {
         let mut passed_over = Vec::new();
         loop {
-            let number = self.emptiest(&passed_over);
+            let number = self.least_loaded(&passed_over);
             let Some(lease) = self.lease(number) else {
                 // Other connections may be placed on the shard while it starts, so choose again afterwards.
                 if !self.has_started(number).await {
@@ -114,8 +114,8 @@ impl ShardPool {
                 }
                 continue;
             };
-            let placed = Placed::on(lease);
-            if placed.0.answers().await {
+            let placed = ShardAssignment::on(lease);
+            if placed.0.probe().await {
                 return placed;
             }
             passed_over.push(number);
@@ -123,11 +123,11 @@ impl ShardPool {
     }
 
     /// Returns a receiver that is notified whenever a lease ends.
-    pub(super) fn ended(&self) -> watch::Receiver<()> {
+    pub(super) fn watch_lease_ends(&self) -> watch::Receiver<()> {
         self.ended.subscribe()
     }
 
-    fn lease(&self, number: usize) -> Option<Arc<Lease>> {
+    fn lease(&self, number: usize) -> Option<Arc<ShardRuntimeLease>> {
         match number.checked_sub(1) {
             None => Some(Arc::clone(&self.home)),
             Some(at) => self.others[at].lease.borrow().clone(),
@@ -137,12 +137,12 @@ impl ShardPool {
     /// Returns the shard with the fewest connections. Ties go to a running shard, and are then broken at random. With
     /// round-robin, clients that each open an idle and a busy connection would put all the busy ones on the same
     /// shards.
-    fn emptiest(&self, passed_over: &[usize]) -> usize {
+    fn least_loaded(&self, passed_over: &[usize]) -> usize {
         let mut chance = Chance::new(self.draws.fetch_add(1, Ordering::Relaxed));
         let numbers = (0..=self.others.len()).filter(|number| !passed_over.contains(number));
         let ranked = numbers.filter_map(|number| {
             let rank = match self.lease(number) {
-                Some(lease) => (!lease.is_silent()).then(|| (lease.open(), false)),
+                Some(lease) => (!lease.is_unresponsive()).then(|| (lease.open(), false)),
                 None => {
                     self.others[number - 1].is_unused.load(Ordering::Acquire).then_some((0, true))
                 }
@@ -164,7 +164,7 @@ impl ShardPool {
         has_started
     }
 
-    fn end(&self, lease: &Lease) {
+    fn end(&self, lease: &ShardRuntimeLease) {
         lease.has_ended.store(true, Ordering::Release);
         self.ended.send_replace(());
     }
@@ -183,12 +183,12 @@ impl fmt::Debug for ShardPool {
     }
 }
 
-impl Lease {
+impl ShardRuntimeLease {
     pub fn has_ended(&self) -> bool {
         self.has_ended.load(Ordering::Acquire)
     }
 
-    pub fn is_silent(&self) -> bool {
+    pub fn is_unresponsive(&self) -> bool {
         self.silent_since.lock().is_some()
     }
 
@@ -197,7 +197,7 @@ impl Lease {
     }
 
     /// Returns whether the shard's thread runs a task in time. If not, it counts as unresponsive until it does.
-    async fn answers(self: &Arc<Self>) -> bool {
+    async fn probe(self: &Arc<Self>) -> bool {
         let Some(runtime) = &self.runtime else { return true };
         let asked = Instant::now();
         if let Ok(ran) = timeout(ANSWER_MAX, runtime.spawn(async {})).await {
@@ -212,15 +212,15 @@ impl Lease {
 
 impl Drop for Lent {
     fn drop(&mut self) {
-        let is_this = |lease: &mut Arc<Lease>| Arc::ptr_eq(lease, &self.lease);
+        let is_this = |lease: &mut Arc<ShardRuntimeLease>| Arc::ptr_eq(lease, &self.lease);
         let current = &self.pool.others[self.number - 1].lease;
         current.send_if_modified(|lease| lease.take_if(is_this).is_some());
         self.pool.end(&self.lease);
     }
 }
 
-impl Placed {
-    fn on(lease: Arc<Lease>) -> Self {
+impl ShardAssignment {
+    fn on(lease: Arc<ShardRuntimeLease>) -> Self {
         lease.connections.fetch_add(1, Ordering::Relaxed);
         Self(lease)
     }
@@ -231,12 +231,12 @@ impl Placed {
     }
 
     /// Returns the shard's lease, unless it is the acceptor's own shard.
-    pub fn lease(&self) -> Option<Arc<Lease>> {
+    pub fn lease(&self) -> Option<Arc<ShardRuntimeLease>> {
         self.0.runtime.is_some().then(|| Arc::clone(&self.0))
     }
 }
 
-impl Drop for Placed {
+impl Drop for ShardAssignment {
     fn drop(&mut self) {
         self.0.connections.fetch_sub(1, Ordering::Relaxed);
     }

@@ -19,8 +19,8 @@ const FAILURES: TokenBucketOptions = TokenBucketOptions { capacity: 20, refill_p
 const NETWORK: u128 = !0 << 64;
 
 #[derive(Debug, Default)]
-pub struct Sources {
-    failures: HashMap<IpAddr, Failures>,
+pub struct AuthFailureLimiter {
+    failures: HashMap<IpAddr, SourceFailureBuckets>,
     /// The hasher for names and tokens, which are only stored as hashes.
     names: RandomState,
     forgotten: u64,
@@ -28,7 +28,7 @@ pub struct Sources {
 
 /// The allowances of one source.
 #[derive(Debug)]
-struct Failures {
+struct SourceFailureBuckets {
     names: Vec<(u64, TokenBucket)>,
     others: TokenBucket,
 }
@@ -41,9 +41,9 @@ pub(super) fn source(address: IpAddr) -> IpAddr {
     }
 }
 
-impl Failures {
+impl SourceFailureBuckets {
     /// Returns the allowance that applies to this name.
-    fn of(&mut self, name: Option<u64>) -> &mut TokenBucket {
+    fn bucket_for(&mut self, name: Option<u64>) -> &mut TokenBucket {
         let own = self.names.iter_mut().find(|(known, _)| Some(*known) == name);
         own.map_or(&mut self.others, |(_, bucket)| bucket)
     }
@@ -55,7 +55,7 @@ impl Failures {
         if let Some(name) = new.filter(|_| self.names.len() < NAMES_MAX) {
             self.names.push((name, TokenBucket::new(FAILURES, now)));
         }
-        self.of(name).allow(now);
+        self.bucket_for(name).allow(now);
     }
 
     /// Returns the number of attempts that have not been regained yet.
@@ -69,20 +69,20 @@ fn used(bucket: &mut TokenBucket, now: Duration) -> f64 {
     f64::from(FAILURES.capacity) - bucket.tokens(now)
 }
 
-impl Sources {
+impl AuthFailureLimiter {
     /// Returns how long this address must wait before its next attempt with this name or token, which may be zero.
-    pub fn wait(&mut self, address: IpAddr, name: Option<&str>, now: Duration) -> Duration {
+    pub fn retry_delay(&mut self, address: IpAddr, name: Option<&str>, now: Duration) -> Duration {
         let Some(known) = self.failures.get_mut(&source(address)) else { return Duration::ZERO };
-        known.of(name.map(|name| self.names.hash_one(name))).wait(now)
+        known.bucket_for(name.map(|name| self.names.hash_one(name))).wait(now)
     }
 
     /// Records a failed attempt.
-    pub fn failed(&mut self, address: IpAddr, name: Option<&str>, now: Duration) {
+    pub fn record_failure(&mut self, address: IpAddr, name: Option<&str>, now: Duration) {
         let (source, name) = (source(address), name.map(|name| self.names.hash_one(name)));
         if self.failures.len() >= SOURCES_MAX && !self.failures.contains_key(&source) {
             self.make_room(now);
         }
-        let none = || Failures { names: Vec::new(), others: TokenBucket::new(FAILURES, now) };
+        let none = || SourceFailureBuckets { names: Vec::new(), others: TokenBucket::new(FAILURES, now) };
         self.failures.entry(source).or_insert_with(none).count(name, now);
     }
 
@@ -100,12 +100,12 @@ impl Sources {
     }
 
     /// Returns the number of tracked sources.
-    pub fn remembered(&self) -> usize {
+    pub fn tracked_count(&self) -> usize {
         self.failures.len()
     }
 
     /// Returns the number of sources that were forgotten early because the table was full.
-    pub fn forgotten(&self) -> u64 {
+    pub fn evicted_count(&self) -> u64 {
         self.forgotten
     }
 }
@@ -116,19 +116,19 @@ mod tests {
 
     const NOW: Duration = Duration::from_secs(100);
 
-    fn fail(sources: &mut Sources, address: &str, times: u32) {
+    fn fail(sources: &mut AuthFailureLimiter, address: &str, times: u32) {
         for _ in 0..times {
-            sources.failed(address.parse().unwrap(), None, NOW);
+            sources.record_failure(address.parse().unwrap(), None, NOW);
         }
     }
 
-    fn is_heard(sources: &mut Sources, address: &str) -> bool {
-        sources.wait(address.parse().unwrap(), None, NOW).is_zero()
+    fn is_heard(sources: &mut AuthFailureLimiter, address: &str) -> bool {
+        sources.retry_delay(address.parse().unwrap(), None, NOW).is_zero()
     }
 
     #[test]
     fn a_network_of_ipv6_is_one_source_and_an_address_of_ipv4_is() {
-        let mut sources = Sources::default();
+        let mut sources = AuthFailureLimiter::default();
         for host in 0..FAILURES.capacity {
             assert!(is_heard(&mut sources, "2001:db8:0:1::ffff"));
             fail(&mut sources, &format!("2001:db8:0:1:{host:x}::1"), 1);
@@ -141,18 +141,18 @@ mod tests {
             "the same, as a socket of IPv6 has it"
         );
         assert!(is_heard(&mut sources, "192.0.2.2") && is_heard(&mut sources, "::ffff:192.0.2.2"));
-        assert_eq!(sources.remembered(), 2);
-        let later = sources.wait("192.0.2.1".parse().unwrap(), None, NOW + Duration::from_secs(1));
+        assert_eq!(sources.tracked_count(), 2);
+        let later = sources.retry_delay("192.0.2.1".parse().unwrap(), None, NOW + Duration::from_secs(1));
         assert!(later.is_zero(), "one comes back each second");
     }
 
     /// Returns how many of these attempts are admitted, if all of them fail.
-    fn heard(sources: &mut Sources, names: impl Iterator<Item = usize>, now: Duration) -> usize {
+    fn heard(sources: &mut AuthFailureLimiter, names: impl Iterator<Item = usize>, now: Duration) -> usize {
         let address = IpAddr::from([192, 0, 2, 1]);
         let is_heard = |name: &String| {
-            let is_heard = sources.wait(address, Some(name), now).is_zero();
+            let is_heard = sources.retry_delay(address, Some(name), now).is_zero();
             if is_heard {
-                sources.failed(address, Some(name), now);
+                sources.record_failure(address, Some(name), now);
             }
             is_heard
         };
@@ -161,7 +161,7 @@ mod tests {
 
     #[test]
     fn a_few_names_fail_alone_and_all_further_ones_together() {
-        let (sources, allowance) = (&mut Sources::default(), FAILURES.capacity as usize);
+        let (sources, allowance) = (&mut AuthFailureLimiter::default(), FAILURES.capacity as usize);
         for name in 0..NAMES_MAX {
             assert_eq!(heard(sources, std::iter::repeat_n(name, 100), NOW), allowance);
             assert!(is_heard(sources, "192.0.2.1"), "others at the address are not slowed");
@@ -173,22 +173,22 @@ mod tests {
         }
         let later = NOW + Duration::from_secs(100);
         assert_eq!(heard(sources, std::iter::repeat_n(777, 100), later), allowance);
-        assert!(sources.wait([192, 0, 2, 1].into(), None, later).is_zero(), "places come free");
+        assert!(sources.retry_delay([192, 0, 2, 1].into(), None, later).is_zero(), "places come free");
     }
 
     #[test]
     fn the_table_is_bounded_and_filling_it_does_not_clear_a_source() {
-        let mut sources = Sources::default();
+        let mut sources = AuthFailureLimiter::default();
         fail(&mut sources, "192.0.2.1", FAILURES.capacity);
         for i in 0..2 * SOURCES_MAX {
             fail(&mut sources, &format!("10.{}.{}.{}", i >> 16, (i >> 8) & 255, i & 255), 1);
         }
-        assert_eq!(sources.remembered(), SOURCES_MAX);
-        assert_eq!(sources.forgotten() as usize, SOURCES_MAX + 1);
+        assert_eq!(sources.tracked_count(), SOURCES_MAX);
+        assert_eq!(sources.evicted_count() as usize, SOURCES_MAX + 1);
         assert!(!is_heard(&mut sources, "192.0.2.1"));
         // The other sources have all their attempts back, so they are forgotten.
         let later = NOW + Duration::from_secs(2);
-        sources.failed("192.0.2.99".parse().unwrap(), None, later);
-        assert_eq!(sources.remembered(), 2);
+        sources.record_failure("192.0.2.99".parse().unwrap(), None, later);
+        assert_eq!(sources.tracked_count(), 2);
     }
 }

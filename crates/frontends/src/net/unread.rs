@@ -39,7 +39,7 @@ impl DrainOnDrop {
 
     /// Disables draining if `is_endless`, because the client may never stop sending.
     #[must_use]
-    pub fn unless(mut self, is_endless: bool) -> Self {
+    pub fn skip_drain_if(mut self, is_endless: bool) -> Self {
         self.is_endless = is_endless;
         self
     }

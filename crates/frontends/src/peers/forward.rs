@@ -51,12 +51,12 @@ struct Inner {
 #[derive(Debug)]
 struct LeaderStream {
     address: String,
-    jobs: mpsc::UnboundedSender<Job>,
+    jobs: mpsc::UnboundedSender<QueuedForwardRequest>,
 }
 
 /// A request that waits to be sent.
 #[derive(Debug)]
-struct Job {
+struct QueuedForwardRequest {
     request: pb::ProduceRequest,
     answer: AckSender,
     partition: String,
@@ -99,7 +99,7 @@ impl Forwarder {
             return Err(ProduceError::Overloaded { message, retry_after: RETRY_AFTER });
         };
         let (answer, pending) = PendingAck::channel();
-        let mut job = Job { request, answer, partition: partition.to_owned(), permit };
+        let mut job = QueuedForwardRequest { request, answer, partition: partition.to_owned(), permit };
         let streams = self.0.streams.get();
         let mut streams = streams.lock();
         if let Some(stream) =
@@ -126,7 +126,7 @@ impl Forwarder {
 async fn run_stream(
     name: String,
     address: String,
-    mut jobs: mpsc::UnboundedReceiver<Job>,
+    mut jobs: mpsc::UnboundedReceiver<QueuedForwardRequest>,
     inner: Arc<Inner>,
 ) {
     let mut ended = "the connection is closed".to_owned();
@@ -140,7 +140,7 @@ async fn run_stream(
             loop {
                 tokio::select! {
                     job = jobs.recv(), if unanswered.len() < OUTSTANDING_MAX => {
-                        let Some(Job { request, answer, permit, .. }) = job else { break };
+                        let Some(QueuedForwardRequest { request, answer, permit, .. }) = job else { break };
                         // The channel is never full, because it has room for all outstanding requests.
                         if outgoing.try_send(request).is_err() {
                             break;
@@ -170,7 +170,7 @@ async fn run_stream(
     }
     // From here on, the next request opens a new connection.
     jobs.close();
-    while let Some(Job { answer, partition, .. }) = jobs.recv().await {
+    while let Some(QueuedForwardRequest { answer, partition, .. }) = jobs.recv().await {
         let message = format!(
             "{name}, which leads {partition}, cannot be reached ({ended}); nothing was stored"
         );
@@ -178,15 +178,15 @@ async fn run_stream(
     }
 }
 
-type Opened = (mpsc::Sender<pb::ProduceRequest>, Streaming<pb::ProduceResponse>);
+type OpenProduceStream = (mpsc::Sender<pb::ProduceRequest>, Streaming<pb::ProduceResponse>);
 
-async fn open(address: &str, inner: &Inner) -> Result<Opened, String> {
+async fn open(address: &str, inner: &Inner) -> Result<OpenProduceStream, String> {
     let channel = inner.links.connect(address).await?;
     let mut client = LogClient::new(channel)
         .max_encoding_message_size(inner.request_bytes_max)
         .max_decoding_message_size(ANSWER_BYTES_MAX);
     let (outgoing, requests) = mpsc::channel(OUTSTANDING_MAX);
-    let opened = client.produce(inner.links.forwarded(ReceiverStream::new(requests))).await;
+    let opened = client.produce(inner.links.forwarded_request(ReceiverStream::new(requests))).await;
     let responses = opened.map_err(|status| status.message().to_owned())?.into_inner();
     Ok((outgoing, responses))
 }

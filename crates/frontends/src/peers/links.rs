@@ -117,10 +117,10 @@ impl NodeLinks {
         let connecting = connection.get_or_try_init(|| self.connect(address));
         // Calls that share a connection take turns trying to open it, so each needs its own timeout.
         let channel = timeout(CONNECT_MAX, connecting).await;
-        let channel = channel.unwrap_or_else(|_| Err(no_answer(CONNECT_MAX))).cloned();
+        let channel = channel.unwrap_or_else(|_| Err(timeout_message(CONNECT_MAX))).cloned();
         let channel =
             channel.map_err(|reason| CallError::Unreachable { address: address.into(), reason })?;
-        let mut request = self.forwarded(message);
+        let mut request = self.forwarded_request(message);
         request.set_timeout(time);
         let name = MetadataValue::from_bytes(client.as_bytes());
         request.metadata_mut().insert_bin(ON_BEHALF_OF, name);
@@ -131,7 +131,7 @@ impl NodeLinks {
                 Some(cause) => cause,
                 None => return Err(CallError::Refused { address: address.into(), status }),
             },
-            Err(_) => no_answer(time),
+            Err(_) => timeout_message(time),
         };
         // Other calls keep these connections open until they are over.
         self.0.channels.get().lock().remove(address);
@@ -170,7 +170,7 @@ impl NodeLinks {
     }
 
     /// Builds a request with this node's proof, marked so that it is not forwarded again.
-    pub(crate) fn forwarded<Q>(&self, message: Q) -> Request<Q> {
+    pub(crate) fn forwarded_request<Q>(&self, message: Q) -> Request<Q> {
         let mut request = Request::new(message);
         request.metadata_mut().insert(FORWARDED, MetadataValue::from_static("1"));
         self.0.proof.show(&mut request);
@@ -191,7 +191,7 @@ impl NodeLinks {
     }
 }
 
-fn no_answer(time: Duration) -> String {
+fn timeout_message(time: Duration) -> String {
     format!("no answer within {time:.1?}")
 }
 

@@ -12,7 +12,7 @@ pub const CALL_MAX: Duration = Duration::from_secs(5);
 
 /// Another node of this cluster.
 #[derive(Debug)]
-pub struct OtherNode<'l> {
+pub struct RemoteNodeClient<'l> {
     pub links: &'l NodeLinks,
     pub address: String,
     pub cluster_id: String,

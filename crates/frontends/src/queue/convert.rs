@@ -20,7 +20,7 @@ pub fn too_many() -> Refusal {
 }
 
 /// Validates new messages, and returns their total size in bytes.
-pub fn checked(messages: &[pb::QueueMessage]) -> Result<usize, Refusal> {
+pub fn validate_messages(messages: &[pb::QueueMessage]) -> Result<usize, Refusal> {
     if messages.len() > MESSAGES_MAX {
         return Err(too_many());
     }
@@ -87,7 +87,7 @@ pub fn new_message(message: pb::QueueMessage) -> NewMessage {
     }
 }
 
-pub fn delivered(delivery: Delivery) -> pb::DeliveredMessage {
+pub fn wire_delivery(delivery: Delivery) -> pb::DeliveredMessage {
     let Delivery { id, attempt, enqueued, message, status } = delivery;
     let MessageStatus { lease_ends, delay_ends, failure } = status;
     let message = pb::QueueMessage {
@@ -128,7 +128,7 @@ pub fn message_id(text: &str) -> Result<MessageId, Refusal> {
     })
 }
 
-pub fn verdict(message: &pb::SettledMessage) -> Result<SettleMessageRequest, Refusal> {
+pub fn parse_settlement(message: &pb::SettledMessage) -> Result<SettleMessageRequest, Refusal> {
     let id = message_id(&message.id)?;
     let verdict = match message.verdict {
         Some(PbVerdict::Done(true)) => SettleAction::Done,

@@ -1,8 +1,8 @@
 //! Requests about single messages, and lists of those that are delayed or leased.
 
-use super::convert::{delivered, limit, message_id};
-use super::shard::Scope;
-use super::{QueueClient, QueueRoute};
+use super::convert::{wire_delivery, limit, message_id};
+use super::shard::QueueRequestScope;
+use super::{QueueCaller, QueueRouter};
 use crate::refusal::Refusal;
 use duramen_api::queue::{ListCursor, ListRequest, MessageRef, QueueError, QueueSweepKind};
 use duramen_client::wire::pb::duramen::v1 as pb;
@@ -13,20 +13,20 @@ use duramen_model::released_texts::MESSAGE;
 /// The maximum number of empty steps in one list request. After that, the client continues from the returned cursor.
 const LIST_STEPS_MAX: usize = 32;
 
-impl QueueRoute {
+impl QueueRouter {
     /// Handles `GetMessage`.
     pub async fn message(
         &self,
         request: pb::MessageRequest,
-        client: &mut QueueClient,
+        client: &mut QueueCaller,
     ) -> Result<pb::DeliveredMessage, Refusal> {
         let (scope, message) = self.find_message(&request, client).await?;
         if let Some(link) = self.link(&scope, message.id.partition())? {
-            return link.ask(request, async |to, ask| to.get_message(ask).await).await;
+            return link.send_request(request, async |to, ask| to.get_message(ask).await).await;
         }
         let (delivery, current_queue) = self.queue.message(message).await?;
         let namespace = scope.namespace.name.to_string();
-        Ok(pb::DeliveredMessage { current_queue, namespace, ..delivered(delivery) })
+        Ok(pb::DeliveredMessage { current_queue, namespace, ..wire_delivery(delivery) })
     }
 
     /// Handles `DeleteMessage` and `RedriveMessage`.
@@ -34,7 +34,7 @@ impl QueueRoute {
         &self,
         request: pb::MessageRequest,
         sweep: QueueSweepKind,
-        client: &mut QueueClient,
+        client: &mut QueueCaller,
     ) -> Result<pb::SweepQueueResponse, Refusal> {
         let (scope, message) = self.find_message(&request, client).await?;
         let id = message.id;
@@ -48,13 +48,13 @@ impl QueueRoute {
 
     async fn sweep_found(
         &self,
-        scope: &Scope,
+        scope: &QueueRequestScope,
         message: MessageRef,
         request: pb::MessageRequest,
         sweep: QueueSweepKind,
     ) -> Result<pb::SweepQueueResponse, Refusal> {
         if let Some(link) = self.link(scope, message.id.partition())? {
-            let answer = link.ask(request, async |to, ask| match sweep {
+            let answer = link.send_request(request, async |to, ask| match sweep {
                 QueueSweepKind::Purge => to.delete_message(ask).await,
                 QueueSweepKind::Redrive => to.redrive_message(ask).await,
             });
@@ -68,7 +68,7 @@ impl QueueRoute {
     pub async fn list(
         &self,
         mut request: pb::ListMessagesRequest,
-        client: &mut QueueClient,
+        client: &mut QueueCaller,
     ) -> Result<pb::ListMessagesResponse, Refusal> {
         let scope = self.find(&request.namespace, Action::Consume, client).await?;
         if let Some(shard) = scope.forwarded_to {
@@ -94,12 +94,12 @@ impl QueueRoute {
 
     async fn list_at(
         &self,
-        scope: &Scope,
+        scope: &QueueRequestScope,
         shard: u32,
         request: pb::ListMessagesRequest,
     ) -> Result<pb::ListMessagesResponse, Refusal> {
         if let Some(link) = self.link(scope, shard)? {
-            return link.ask(request, async |to, ask| to.list_messages(ask).await).await;
+            return link.send_request(request, async |to, ask| to.list_messages(ask).await).await;
         }
         let pb::ListPosition { leader, due, place, .. } = request.from.unwrap_or_default();
         let (from, limit) = (ListCursor { leader, due, place }, limit(request.limit));
@@ -107,7 +107,7 @@ impl QueueRoute {
         let (deliveries, next) = self.queue.list(&scope.namespace, shard, list).await?;
         let position =
             |ListCursor { leader, due, place }| pb::ListPosition { shard, leader, due, place };
-        let messages = deliveries.into_iter().map(delivered).collect();
+        let messages = deliveries.into_iter().map(wire_delivery).collect();
         Ok(pb::ListMessagesResponse { messages, next: next.map(position) })
     }
 
@@ -115,8 +115,8 @@ impl QueueRoute {
     async fn find_message(
         &self,
         request: &pb::MessageRequest,
-        client: &mut QueueClient,
-    ) -> Result<(Scope, MessageRef), Refusal> {
+        client: &mut QueueCaller,
+    ) -> Result<(QueueRequestScope, MessageRef), Refusal> {
         let named = match request.namespace.as_str() {
             "" => None,
             name => Some(self.find(name, Action::Consume, client).await?.namespace),
@@ -127,7 +127,7 @@ impl QueueRoute {
             let message = format!("{MESSAGE}{id} is not of the namespace {name}");
             return Err(Refusal::not_found(message).because(DetailedReason::QueueMessage));
         }
-        let found = self.confirmed(|| self.queue.namespace_of(id)).await?;
+        let found = self.find_after_catch_up(|| self.queue.namespace_of(id)).await?;
         let scope = client.scope(Action::Consume, found.ok_or(QueueError::UnknownMessage(id))?)?;
         Ok((scope, MessageRef { id, queue: request.queue.clone() }))
     }

@@ -22,10 +22,10 @@ const TURNS_MAX: usize = 1024;
 const FORGET_AFTER: Duration = Duration::from_secs(600);
 
 /// A namespace's id and one of its shards.
-type Shard = (u32, u32);
+type NamespaceShardId = (u32, u32);
 
 #[derive(Debug)]
-enum Late {
+enum ShardDelayState {
     /// The shard was skipped, and its response has not arrived yet.
     Overdue,
     /// The shard's last response was late.
@@ -41,11 +41,11 @@ enum Late {
 
 /// The shards that are late. Times are monotonic.
 #[derive(Debug, Default)]
-pub(super) struct Lateness(BTreeMap<Shard, Late>);
+pub(super) struct SlowShardTracker(BTreeMap<NamespaceShardId, ShardDelayState>);
 
 /// The reason the shards are queried for their offers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Purpose {
+pub(super) enum OfferQueryPurpose {
     /// A dequeue, which takes the turns that are due.
     Dequeue,
     /// A peek, which waits for every slow shard and takes no turn, because it delivers nothing.
@@ -54,7 +54,7 @@ pub(super) enum Purpose {
 
 /// The shards that one request queries for their offers. Each slow shard comes with its timeout.
 #[derive(Debug, Default)]
-pub(super) struct Plan {
+pub(super) struct ShardQueryPlan {
     /// The shards that are queried immediately, and skipped if they are late.
     pub prompt: Vec<u32>,
     /// Slow shards that the request waits for.
@@ -63,24 +63,24 @@ pub(super) struct Plan {
     pub last: Vec<(u32, Duration)>,
 }
 
-impl Lateness {
+impl SlowShardTracker {
     /// Plans a request to a queue.
     pub fn plan(
         &mut self,
-        purpose: Purpose,
+        purpose: OfferQueryPurpose,
         namespace: u32,
         shards: u32,
         queue: &str,
         now: Duration,
-    ) -> Plan {
-        let mut plan = Plan::default();
+    ) -> ShardQueryPlan {
+        let mut plan = ShardQueryPlan::default();
         for shard in 0..shards {
             match self.0.get_mut(&(namespace, shard)) {
                 None => plan.prompt.push(shard),
-                Some(Late::Overdue) => {}
-                Some(Late::Slow { took, turns, .. }) => {
+                Some(ShardDelayState::Overdue) => {}
+                Some(ShardDelayState::Slow { took, turns, .. }) => {
                     let wait = (shard, ANSWER_MAX.min(PATIENCE * *took));
-                    if purpose == Purpose::Peek {
+                    if purpose == OfferQueryPurpose::Peek {
                         plan.due.push(wait);
                     } else if turns.get(queue).is_some_and(|turn| now < *turn) {
                         plan.last.push(wait);
@@ -98,38 +98,38 @@ impl Lateness {
     }
 
     /// Whether new messages should rather go to another shard.
-    pub fn is_late(&self, shard: Shard, now: Duration) -> bool {
+    pub fn is_late(&self, shard: NamespaceShardId, now: Duration) -> bool {
         self.0.get(&shard).is_some_and(|late| match late {
-            Late::Overdue => true,
-            Late::Slow { avoided_until, .. } => now < *avoided_until,
+            ShardDelayState::Overdue => true,
+            ShardDelayState::Slow { avoided_until, .. } => now < *avoided_until,
         })
     }
 
     /// Records that a request has continued without this shard's response.
-    pub fn left_out(&mut self, shard: Shard, now: Duration) {
+    pub fn record_skipped(&mut self, shard: NamespaceShardId, now: Duration) {
         self.0.retain(|_, late| match late {
-            Late::Overdue => true,
-            Late::Slow { avoided_until, .. } => now < *avoided_until + FORGET_AFTER,
+            ShardDelayState::Overdue => true,
+            ShardDelayState::Slow { avoided_until, .. } => now < *avoided_until + FORGET_AFTER,
         });
-        self.0.insert(shard, Late::Overdue);
+        self.0.insert(shard, ShardDelayState::Overdue);
     }
 
     /// Records that a skipped or slow shard has responded to the request sent at time `asked`.
-    pub fn answered(&mut self, shard: Shard, asked: Duration, now: Duration) {
+    pub fn record_response(&mut self, shard: NamespaceShardId, asked: Duration, now: Duration) {
         let took = now.saturating_sub(asked);
         let turns = match self.0.remove(&shard) {
-            Some(Late::Slow { turns, .. }) => turns,
-            Some(Late::Overdue) | None => BTreeMap::new(),
+            Some(ShardDelayState::Slow { turns, .. }) => turns,
+            Some(ShardDelayState::Overdue) | None => BTreeMap::new(),
         };
         if took >= LATE_AFTER {
             let avoided_until = now + TURN_AFTER * took;
-            self.0.insert(shard, Late::Slow { took, avoided_until, turns });
+            self.0.insert(shard, ShardDelayState::Slow { took, avoided_until, turns });
         }
     }
 
     /// Records that a skipped or slow shard has failed to respond. The next request treats it like any other shard, and
     /// may find a new leader.
-    pub fn failed(&mut self, shard: Shard) {
+    pub fn record_failure(&mut self, shard: NamespaceShardId) {
         self.0.remove(&shard);
     }
 }
@@ -138,15 +138,15 @@ impl Lateness {
 mod tests {
     use super::*;
 
-    const SHARD: Shard = (7, 1);
+    const SHARD: NamespaceShardId = (7, 1);
 
     fn ms(millis: u64) -> Duration {
         Duration::from_millis(millis)
     }
 
     /// Describes how a dequeue treats the shard.
-    fn part(lateness: &mut Lateness, queue: &str, millis: u64) -> String {
-        let Plan { prompt, due, last } = lateness.plan(Purpose::Dequeue, 7, 2, queue, ms(millis));
+    fn part(lateness: &mut SlowShardTracker, queue: &str, millis: u64) -> String {
+        let ShardQueryPlan { prompt, due, last } = lateness.plan(OfferQueryPurpose::Dequeue, 7, 2, queue, ms(millis));
         match (&prompt[..], &due[..], &last[..]) {
             ([0, 1], [], []) => "prompt".into(),
             ([0], [], []) => "left out".into(),
@@ -156,25 +156,25 @@ mod tests {
         }
     }
 
-    fn slow_by(millis: u64) -> Lateness {
-        let mut lateness = Lateness::default();
-        lateness.left_out(SHARD, ms(250));
-        lateness.answered(SHARD, ms(0), ms(millis));
+    fn slow_by(millis: u64) -> SlowShardTracker {
+        let mut lateness = SlowShardTracker::default();
+        lateness.record_skipped(SHARD, ms(250));
+        lateness.record_response(SHARD, ms(0), ms(millis));
         lateness
     }
 
     #[test]
     fn a_shard_that_does_not_answer_is_left_out() {
-        let mut lateness = Lateness::default();
-        lateness.left_out(SHARD, ms(250));
+        let mut lateness = SlowShardTracker::default();
+        lateness.record_skipped(SHARD, ms(250));
         assert_eq!(part(&mut lateness, "q", 4000), "left out");
         assert!(lateness.is_late(SHARD, ms(4000)));
         assert_eq!(
-            lateness.plan(Purpose::Dequeue, 8, 2, "q", ms(4000)).prompt,
+            lateness.plan(OfferQueryPurpose::Dequeue, 8, 2, "q", ms(4000)).prompt,
             [0, 1],
             "another namespace"
         );
-        lateness.failed(SHARD);
+        lateness.record_failure(SHARD);
         assert_eq!(part(&mut lateness, "q", 5000), "prompt");
     }
 
@@ -183,7 +183,7 @@ mod tests {
         let mut lateness = slow_by(300);
         assert_eq!(part(&mut lateness, "q", 300), "due, 600ms");
         assert_eq!(part(&mut lateness, "q", 301), "last, 600ms");
-        lateness.answered(SHARD, ms(300), ms(700));
+        lateness.record_response(SHARD, ms(300), ms(700));
         assert_eq!(part(&mut lateness, "q", 1799), "last, 800ms");
         assert_eq!(part(&mut lateness, "q", 1800), "due, 800ms");
         assert!(lateness.is_late(SHARD, ms(2299)) && !lateness.is_late(SHARD, ms(2300)));
@@ -196,7 +196,7 @@ mod tests {
         assert_eq!(part(&mut lateness, "busy", 300), "due, 600ms");
         for asked in [300, 900, 1500] {
             part(&mut lateness, "idle", asked);
-            lateness.answered(SHARD, ms(asked), ms(asked + 300));
+            lateness.record_response(SHARD, ms(asked), ms(asked + 300));
         }
         assert_eq!(part(&mut lateness, "idle", 1800), "due, 600ms");
         assert_eq!(part(&mut lateness, "busy", 1800), "due, 600ms");
@@ -206,7 +206,7 @@ mod tests {
     fn a_peek_waits_for_a_slow_shard_and_leaves_the_turn_to_a_dequeue() {
         let mut lateness = slow_by(300);
         for (millis, dequeue) in [(300, "due, 600ms"), (301, "last, 600ms"), (1800, "due, 600ms")] {
-            assert_eq!(lateness.plan(Purpose::Peek, 7, 2, "q", ms(millis)).due, [(1, ms(600))]);
+            assert_eq!(lateness.plan(OfferQueryPurpose::Peek, 7, 2, "q", ms(millis)).due, [(1, ms(600))]);
             assert_eq!(part(&mut lateness, "q", millis), dequeue);
         }
     }
@@ -214,7 +214,7 @@ mod tests {
     #[test]
     fn an_answer_in_time_ends_the_lateness() {
         let mut lateness = slow_by(300);
-        lateness.answered(SHARD, ms(300), ms(310));
+        lateness.record_response(SHARD, ms(300), ms(310));
         assert_eq!(part(&mut lateness, "q", 310), "prompt");
     }
 
@@ -224,10 +224,10 @@ mod tests {
         for queue in 0..=TURNS_MAX {
             assert_eq!(part(&mut lateness, &queue.to_string(), 300), "due, 600ms");
         }
-        assert!(matches!(&lateness.0[&SHARD], Late::Slow { turns, .. } if turns.len() == 1));
-        lateness.left_out((8, 0), FORGET_AFTER);
+        assert!(matches!(&lateness.0[&SHARD], ShardDelayState::Slow { turns, .. } if turns.len() == 1));
+        lateness.record_skipped((8, 0), FORGET_AFTER);
         assert_eq!(lateness.0.len(), 2);
-        lateness.left_out((8, 0), 2 * FORGET_AFTER);
+        lateness.record_skipped((8, 0), 2 * FORGET_AFTER);
         assert_eq!(Vec::from_iter(lateness.0.into_keys()), [(8, 0)]);
     }
 }

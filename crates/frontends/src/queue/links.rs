@@ -16,7 +16,7 @@ const SHARD: &str = "duramen-shard";
 const ANSWER_BYTES_MAX: usize = 64 << 20;
 
 /// Returns the shard that a forwarded request is for. Nodes of version 0.2 send none, and only know the first shard.
-pub fn shard_asked(headers: &tonic::metadata::MetadataMap) -> u32 {
+pub fn requested_shard(headers: &tonic::metadata::MetadataMap) -> u32 {
     let shard = headers.get(SHARD).and_then(|shard| shard.to_str().ok()?.parse::<u8>().ok());
     shard.map_or(0, u32::from)
 }
@@ -36,7 +36,7 @@ pub(super) struct ShardLink<'r> {
 
 impl ShardLink<'_> {
     /// Sends a request to the leader on the client's behalf.
-    pub async fn ask<Q, A>(
+    pub async fn send_request<Q, A>(
         &self,
         request: Q,
         call: impl AsyncFnOnce(&mut QueueClient<Channel>, Request<Q>) -> Result<Response<A>, Status>,

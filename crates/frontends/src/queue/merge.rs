@@ -5,12 +5,12 @@
 //! While a queue is empty, its requests wait in line. Only the first one watches the shards, so a new message wakes one
 //! request on each node, however many workers are waiting.
 
-use super::QueueRoute;
-use super::convert::{millis, verdict};
-use super::lateness::{Lateness, Purpose};
-use super::offers::in_time;
-use super::order::Order;
-use super::shard::Scope;
+use super::QueueRouter;
+use super::convert::{millis, parse_settlement};
+use super::lateness::{SlowShardTracker, OfferQueryPurpose};
+use super::offers::with_shard_timeout;
+use super::order::ShardDeliveryOrder;
+use super::shard::QueueRequestScope;
 use crate::refusal::Refusal;
 use duramen_api::queue::ANSWER_BYTES_MAX;
 use duramen_client::wire::pb::duramen::v1 as pb;
@@ -33,13 +33,13 @@ const AGAIN_AFTER: Duration = Duration::from_millis(100);
 /// The maximum number of attempts after a request's wait has elapsed, when other workers took the offered messages.
 const OVERTAKEN_MAX: u32 = 3;
 
-type Delivered = Result<Vec<pb::DeliveredMessage>, Refusal>;
+type DequeueResult = Result<Vec<pb::DeliveredMessage>, Refusal>;
 
 /// The state shared by the requests of a front end.
 #[derive(Debug, Default)]
-pub struct Merging {
+pub struct ShardMergeState {
     draws: AtomicU64,
-    pub(super) lateness: Mutex<Lateness>,
+    pub(super) lateness: Mutex<SlowShardTracker>,
     /// The wait lists, by namespace id and queue name.
     wait_lists: Mutex<HashMap<(u32, String), Weak<WaitList>>>,
 }
@@ -52,14 +52,14 @@ struct WaitList {
     woken: Notify,
 }
 
-impl Merging {
+impl ShardMergeState {
     /// Picks one of `shards` at random. With round-robin, clients with a regular pattern would always hit the same
     /// shard.
-    pub(super) fn draw(&self, shards: usize) -> usize {
+    pub(super) fn random_shard(&self, shards: usize) -> usize {
         Chance::new(self.draws.fetch_add(1, Ordering::Relaxed)).below(shards as u64) as usize
     }
 
-    fn wait_list(&self, scope: &Scope, queue: &str) -> Arc<WaitList> {
+    fn wait_list(&self, scope: &QueueRequestScope, queue: &str) -> Arc<WaitList> {
         let mut wait_lists = self.wait_lists.lock();
         if wait_lists.len() == wait_lists.capacity() {
             wait_lists.retain(|_, wait_list| wait_list.strong_count() > 0);
@@ -71,36 +71,36 @@ impl Merging {
     }
 }
 
-impl QueueRoute {
+impl QueueRouter {
     /// Leases the next messages across all shards, waiting for one until the monotonic time `until`.
     pub(super) async fn dequeue_merged(
         &self,
-        mut scope: Scope,
+        mut scope: QueueRequestScope,
         request: &pb::DequeueRequest,
         until: Duration,
-    ) -> Delivered {
+    ) -> DequeueResult {
         let mut overtaken = 0;
         while overtaken < OVERTAKEN_MAX {
             let (mut order, away) =
-                self.look(Purpose::Dequeue, &scope, &request.queue, request.limit).await?;
+                self.poll_shards(OfferQueryPurpose::Dequeue, &scope, &request.queue, request.limit).await?;
             // Report an unreachable shard only to callers that do not wait, which would otherwise conclude that the
             // queue is empty. A waiting worker only learns that nothing arrived in time.
             away.filter(|_| order.is_empty() && request.wait_ms == 0).map_or(Ok(()), Err)?;
             let left = until.saturating_sub(self.clock.monotonic());
             if order.is_empty() {
                 order = tokio::select! {
-                    order = self.wait_in_turn(&mut scope, request), if !left.is_zero() => order?,
+                    order = self.wait_for_offer(&mut scope, request), if !left.is_zero() => order?,
                     () = sleep(left) => break,
                     () = self.drain.clone().begun() => break,
                 };
             }
-            let lease = |shard, limit| -> BoxFuture<'_, Delivered> {
+            let lease = |shard, limit| -> BoxFuture<'_, DequeueResult> {
                 let request = pb::DequeueRequest { limit, wait_ms: 0, ..request.clone() };
                 Box::pin(self.dequeue_at(&scope, shard, request))
             };
             let mut messages = gather(&scope, &order, &lease).await?;
             if !messages.is_empty() {
-                let excess = messages.split_off(fitting(&messages));
+                let excess = messages.split_off(count_fitting(&messages));
                 self.release(&scope, excess).await;
                 return Ok(messages);
             }
@@ -111,25 +111,25 @@ impl QueueRoute {
 
     pub(super) async fn peek_merged(
         &self,
-        scope: &Scope,
+        scope: &QueueRequestScope,
         request: &pb::PeekQueueRequest,
-    ) -> Delivered {
-        let (order, away) = self.look(Purpose::Peek, scope, &request.queue, request.limit).await?;
+    ) -> DequeueResult {
+        let (order, away) = self.poll_shards(OfferQueryPurpose::Peek, scope, &request.queue, request.limit).await?;
         away.filter(|_| order.is_empty()).map_or(Ok(()), Err)?;
-        let peek = |shard, limit| -> BoxFuture<'_, Delivered> {
+        let peek = |shard, limit| -> BoxFuture<'_, DequeueResult> {
             Box::pin(self.peek_at(scope, shard, pb::PeekQueueRequest { limit, ..request.clone() }))
         };
         let mut messages = gather(scope, &order, &peek).await?;
-        messages.truncate(fitting(&messages));
+        messages.truncate(count_fitting(&messages));
         Ok(messages)
     }
 
     /// Waits until a shard offers something.
-    async fn wait_in_turn(
+    async fn wait_for_offer(
         &self,
-        scope: &mut Scope,
+        scope: &mut QueueRequestScope,
         request: &pb::DequeueRequest,
-    ) -> Result<Order, Refusal> {
+    ) -> Result<ShardDeliveryOrder, Refusal> {
         let wait_list = self.merging.get().wait_list(scope, &request.queue);
         let _first = wait_list.first.lock().await;
         loop {
@@ -138,7 +138,7 @@ impl QueueRoute {
             // Check again even without a notification, because an unresponsive shard may have a new leader by now.
             let _ = timeout(WATCH, wait_list.woken.notified()).await;
             let (order, _) =
-                self.look(Purpose::Dequeue, scope, &request.queue, request.limit).await?;
+                self.poll_shards(OfferQueryPurpose::Dequeue, scope, &request.queue, request.limit).await?;
             if !order.is_empty() {
                 return Ok(order);
             }
@@ -148,7 +148,7 @@ impl QueueRoute {
     /// Starts a watch on each shard that wakes the wait list when it has a message. A running watch carries over to the
     /// next request in the list.
     #[allow(clippy::disallowed_methods, reason = "one request to a shard")]
-    fn watch(&self, scope: &Scope, queue: &str, wait_list: &Arc<WaitList>) {
+    fn watch(&self, scope: &QueueRequestScope, queue: &str, wait_list: &Arc<WaitList>) {
         let mut watched = wait_list.watched.lock();
         let workers = Arc::strong_count(wait_list).saturating_sub(watched.len()) as u32;
         let (queue, wait_ms) = (queue.into(), millis(WATCH));
@@ -167,7 +167,7 @@ impl QueueRoute {
     }
 
     /// Releases leased messages that do not fit into the response. If that fails, their leases simply expire.
-    async fn release(&self, scope: &Scope, messages: Vec<pb::DeliveredMessage>) {
+    async fn release(&self, scope: &QueueRequestScope, messages: Vec<pb::DeliveredMessage>) {
         let mut by_shard = vec![(Vec::new(), Vec::new()); scope.shards().len()];
         for pb::DeliveredMessage { id, attempt, .. } in messages {
             let asked = pb::SettledMessage {
@@ -176,7 +176,7 @@ impl QueueRoute {
                 verdict: Some(Verdict::Release(true)),
                 ..Default::default()
             };
-            if let Ok(settle) = verdict(&asked)
+            if let Ok(settle) = parse_settlement(&asked)
                 && let Some(part) = by_shard.get_mut(settle.id.partition() as usize)
             {
                 part.0.push(settle);
@@ -185,7 +185,7 @@ impl QueueRoute {
         }
         for (shard, (messages, asked)) in (0..).zip(by_shard) {
             if !messages.is_empty() {
-                let _ = in_time(self.settle_at(scope, shard, messages, &|| asked.clone())).await;
+                let _ = with_shard_timeout(self.settle_at(scope, shard, messages, &|| asked.clone())).await;
             }
         }
     }
@@ -193,14 +193,14 @@ impl QueueRoute {
 
 /// Takes each shard's share of the messages. A failure is only reported if no other shard delivers.
 async fn gather<'r>(
-    scope: &Scope,
-    order: &Order,
-    take: &(dyn Fn(u32, u32) -> BoxFuture<'r, Delivered> + Sync),
-) -> Delivered {
+    scope: &QueueRequestScope,
+    order: &ShardDeliveryOrder,
+    take: &(dyn Fn(u32, u32) -> BoxFuture<'r, DequeueResult> + Sync),
+) -> DequeueResult {
     let taking = scope.shards().map(|shard| async move {
         match order.share(shard) {
             0 => Ok(Vec::new()),
-            share => in_time(take(shard, share)).await,
+            share => with_shard_timeout(take(shard, share)).await,
         }
     });
     let answers = join_all(taking).await;
@@ -210,7 +210,7 @@ async fn gather<'r>(
 }
 
 /// Returns how many of the messages fit into one response. The first one always does.
-fn fitting(messages: &[pb::DeliveredMessage]) -> usize {
+fn count_fitting(messages: &[pb::DeliveredMessage]) -> usize {
     let mut bytes = 0;
     let excess = messages.iter().position(|message| {
         let length = message.encoded_len();

@@ -13,8 +13,8 @@ mod shard;
 mod spread;
 mod stream;
 
-pub use links::shard_asked;
-pub use merge::Merging;
+pub use links::requested_shard;
+pub use merge::ShardMergeState;
 
 use super::refusal::Refusal;
 use crate::net::authenticator::{AuthContext, StreamPass};
@@ -23,7 +23,7 @@ use crate::net::per_thread::PerThread;
 use crate::net::quota::Quotas;
 use crate::peers::links::NodeLinks;
 use bytes::Bytes;
-use convert::{checked, shard_count, size, time, too_many, verdict, warnings, wire_namespace};
+use convert::{validate_messages, shard_count, size, time, too_many, parse_settlement, warnings, wire_namespace};
 use duramen_api::current_topic::ResolveError;
 use duramen_api::queue::{
     MESSAGES_MAX, Namespace, QueueApi, QueueError, REQUEST_BYTES_MAX, SettleMessageRequest, QueueSweepKind, JobResultRecord,
@@ -36,14 +36,14 @@ use duramen_model::released_texts::NO_TOPIC;
 use duramen_model::{Clock, DetailedReason, Payload, TopicName};
 use duramen_observe::{TraceContext, Tracer};
 use futures_util::future::join_all;
-use shard::Scope;
+use shard::QueueRequestScope;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// A client of the queue.
 #[derive(Debug, Clone)]
-pub struct QueueClient {
+pub struct QueueCaller {
     /// The client's permissions.
     pub pass: StreamPass,
     /// The target shard, if another node forwarded the request.
@@ -56,13 +56,13 @@ pub struct QueueClient {
     pub trace: Option<TraceContext>,
 }
 
-impl QueueClient {
-    fn scope(&mut self, action: Action, namespace: Namespace) -> Result<Scope, Refusal> {
+impl QueueCaller {
+    fn scope(&mut self, action: Action, namespace: Namespace) -> Result<QueueRequestScope, Refusal> {
         let client = self.pass.check_for(&self.on_behalf_of, action, namespace.name.as_str())?;
         if self.namespace_id.is_some_and(|id| id != namespace.id) {
             return Err(ResolveError::Recreated { topic: namespace.name.to_string() }.into());
         }
-        Ok(Scope { namespace, client, forwarded_to: self.forwarded_to })
+        Ok(QueueRequestScope { namespace, client, forwarded_to: self.forwarded_to })
     }
 
     /// Audits a purge or redrive, but only on the node that the client contacted.
@@ -80,7 +80,7 @@ impl QueueClient {
 
 /// Routes requests to the work queue. Cheap to clone.
 #[derive(Debug, Clone)]
-pub struct QueueRoute {
+pub struct QueueRouter {
     /// The work queue's shards that this node leads.
     pub queue: Arc<dyn QueueApi>,
     /// The connections to other nodes, or `None` if requests are not forwarded.
@@ -96,17 +96,17 @@ pub struct QueueRoute {
     /// The clock for message times.
     pub clock: Arc<dyn Clock>,
     /// The per-thread state shared by requests to namespaces with several shards.
-    pub merging: Arc<PerThread<Merging>>,
+    pub merging: Arc<PerThread<ShardMergeState>>,
 }
 
-impl QueueRoute {
+impl QueueRouter {
     /// Looks up a namespace for a client. A client without the permission does not learn whether it exists.
     async fn find(
         &self,
         asked: &str,
         action: Action,
-        client: &mut QueueClient,
-    ) -> Result<Scope, Refusal> {
+        client: &mut QueueCaller,
+    ) -> Result<QueueRequestScope, Refusal> {
         let mut found = self.queue.namespace(asked);
         if found.is_err() {
             client.pass.check_for(&client.on_behalf_of, action, asked)?;
@@ -118,7 +118,7 @@ impl QueueRoute {
     }
 
     /// Looks something up in the catalogue. `None` only if it is still missing after this node has caught up.
-    async fn confirmed<T>(&self, find: impl Fn() -> Option<T>) -> Result<Option<T>, QueueError> {
+    async fn find_after_catch_up<T>(&self, find: impl Fn() -> Option<T>) -> Result<Option<T>, QueueError> {
         if let Some(found) = find() {
             return Ok(Some(found));
         }
@@ -130,7 +130,7 @@ impl QueueRoute {
     pub async fn create_namespace(
         &self,
         request: pb::CreateNamespaceRequest,
-        client: &QueueClient,
+        client: &QueueCaller,
     ) -> Result<pb::Namespace, Refusal> {
         let auth = client.auth();
         auth.check(Action::Create, &request.name)?;
@@ -152,7 +152,7 @@ impl QueueRoute {
     pub async fn resize_namespace(
         &self,
         request: pb::ResizeNamespaceRequest,
-        client: &mut QueueClient,
+        client: &mut QueueCaller,
     ) -> Result<pb::Namespace, Refusal> {
         let Namespace { name, shards, .. } =
             self.find(&request.name, Action::Alter, client).await?.namespace;
@@ -170,11 +170,11 @@ impl QueueRoute {
     pub async fn delete_namespace(
         &self,
         request: pb::DeleteNamespaceRequest,
-        client: &QueueClient,
+        client: &QueueCaller,
     ) -> Result<pb::DeleteNamespaceResponse, Refusal> {
         let auth = client.auth();
         auth.check(Action::Delete, &request.name)?;
-        let namespace = self.confirmed(|| self.queue.namespace(&request.name).ok()).await?;
+        let namespace = self.find_after_catch_up(|| self.queue.namespace(&request.name).ok()).await?;
         let namespace = namespace.ok_or(QueueError::UnknownNamespace)?;
         auth.check(Action::Delete, namespace.name.as_str())?;
         let what = format!("delete the namespace {}", namespace.name);
@@ -186,7 +186,7 @@ impl QueueRoute {
     }
 
     /// Handles `ListNamespaces`.
-    pub fn namespaces(&self, client: &QueueClient) -> Result<Vec<pb::Namespace>, Refusal> {
+    pub fn namespaces(&self, client: &QueueCaller) -> Result<Vec<pb::Namespace>, Refusal> {
         let (all, uses) = (self.queue.namespaces()?, [Action::Produce, Action::Consume]);
         let usable = client.auth().permitted(&uses, all, |namespace| namespace.name.as_str())?;
         Ok(usable.into_iter().map(wire_namespace).collect())
@@ -196,11 +196,11 @@ impl QueueRoute {
     pub async fn enqueue(
         &self,
         request: pb::EnqueueRequest,
-        client: &mut QueueClient,
+        client: &mut QueueCaller,
     ) -> Result<pb::EnqueueResponse, Refusal> {
         let scope = self.find(&request.namespace, Action::Produce, client).await?;
         let mut messages = request.messages;
-        let (bytes, warnings) = (checked(&messages)?, warnings(&messages));
+        let (bytes, warnings) = (validate_messages(&messages)?, warnings(&messages));
         self.quotas.admit_write(client.pass.client(), || bytes)?;
         if let Some(trace) = client.trace.map(|trace| trace.to_string()) {
             let untraced = messages.iter_mut().filter(|message| message.traceparent.is_empty());
@@ -217,12 +217,12 @@ impl QueueRoute {
     pub async fn dequeue(
         &self,
         request: pb::DequeueRequest,
-        client: &mut QueueClient,
+        client: &mut QueueCaller,
     ) -> Result<pb::DequeueResponse, Refusal> {
         let mut scope = self.find(&request.namespace, Action::Consume, client).await?;
         self.quotas.admit_read(client.pass.client())?;
         time("lease", request.lease_ms)?;
-        let until = self.clock.monotonic() + self.wait(request.wait_ms);
+        let until = self.clock.monotonic() + self.capped_wait(request.wait_ms);
         let mut messages = Vec::new();
         if let Some(shard) = scope.only_shard() {
             messages = self.dequeue_at(&scope, shard, request.clone()).await?;
@@ -242,7 +242,7 @@ impl QueueRoute {
     pub async fn offer(
         &self,
         request: pb::GetOfferRequest,
-        client: &mut QueueClient,
+        client: &mut QueueCaller,
     ) -> Result<pb::ShardOffer, Refusal> {
         let scope = self.find(&request.namespace, Action::Consume, client).await?;
         self.quotas.admit_read(client.pass.client())?;
@@ -253,7 +253,7 @@ impl QueueRoute {
     pub async fn settle(
         &self,
         request: pb::SettleRequest,
-        client: &mut QueueClient,
+        client: &mut QueueCaller,
     ) -> Result<pb::SettleResponse, Refusal> {
         if request.messages.len() > MESSAGES_MAX {
             return Err(too_many());
@@ -269,9 +269,9 @@ impl QueueRoute {
         let mut settled = vec![false; request.messages.len()];
         let mut by_shard: BTreeMap<u32, (Vec<usize>, Vec<SettleMessageRequest>)> = BTreeMap::new();
         for (place, message) in request.messages.iter().enumerate() {
-            let mut settle = verdict(message)?;
+            let mut settle = parse_settlement(message)?;
             if let Some(produce) = &message.produce {
-                settle.produce = Some(self.result(produce, client).await?);
+                settle.produce = Some(self.resolve_result_record(produce, client).await?);
             }
             let (places, messages) = by_shard.entry(settle.id.shard).or_default();
             places.push(place);
@@ -304,14 +304,14 @@ impl QueueRoute {
     }
 
     /// Resolves a message's result record, and checks that the client may append it.
-    async fn result(
+    async fn resolve_result_record(
         &self,
         produce: &pb::ProducedResult,
-        client: &mut QueueClient,
+        client: &mut QueueCaller,
     ) -> Result<JobResultRecord, Refusal> {
         let pb::ProducedResult { topic, partition, key, value } = produce;
         let name = client.pass.check_for(&client.on_behalf_of, Action::Produce, topic)?;
-        let target = self.confirmed(|| self.queue.target(topic)).await?;
+        let target = self.find_after_catch_up(|| self.queue.target(topic)).await?;
         let (number, partitions) = target.ok_or_else(|| {
             Refusal::not_found(format!("{NO_TOPIC} {topic:?} to append a result to"))
                 .because(DetailedReason::UnknownTopic)
@@ -337,7 +337,7 @@ impl QueueRoute {
     pub async fn describe(
         &self,
         request: pb::DescribeQueuesRequest,
-        client: &mut QueueClient,
+        client: &mut QueueCaller,
     ) -> Result<pb::DescribeQueuesResponse, Refusal> {
         let scope = self.find(&request.namespace, Action::Consume, client).await?;
         let Some(shard) = scope.only_shard() else { return self.describe_all(&scope).await };
@@ -349,7 +349,7 @@ impl QueueRoute {
     pub async fn peek(
         &self,
         request: pb::PeekQueueRequest,
-        client: &mut QueueClient,
+        client: &mut QueueCaller,
     ) -> Result<pb::DequeueResponse, Refusal> {
         let scope = self.find(&request.namespace, Action::Consume, client).await?;
         let messages = match scope.only_shard() {
@@ -364,7 +364,7 @@ impl QueueRoute {
         &self,
         request: pb::SweepQueueRequest,
         sweep: QueueSweepKind,
-        client: &mut QueueClient,
+        client: &mut QueueCaller,
     ) -> Result<pb::SweepQueueResponse, Refusal> {
         let scope = self.find(&request.namespace, Action::Consume, client).await?;
         let swept = async {

@@ -1,10 +1,10 @@
 //! Asks the shards of a namespace what they would deliver next.
 
-use super::QueueRoute;
+use super::QueueRouter;
 use super::convert::limit;
-use super::lateness::{ANSWER_MAX, LATE_AFTER, Plan, Purpose};
-use super::order::Order;
-use super::shard::Scope;
+use super::lateness::{ANSWER_MAX, LATE_AFTER, ShardQueryPlan, OfferQueryPurpose};
+use super::order::ShardDeliveryOrder;
+use super::shard::QueueRequestScope;
 use crate::refusal::Refusal;
 use duramen_api::queue::QueueError;
 use duramen_client::wire::pb::duramen::v1 as pb;
@@ -17,43 +17,43 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 /// A shard with its offer or error.
-type Answer = (u32, Result<pb::ShardOffer, Refusal>);
+type ShardOfferResult = (u32, Result<pb::ShardOffer, Refusal>);
 
 /// Applies a timeout to a request to one shard, so that an unresponsive shard does not block a request to several.
-pub(super) async fn in_time<T>(
+pub(super) async fn with_shard_timeout<T>(
     asking: impl Future<Output = Result<T, Refusal>>,
 ) -> Result<T, Refusal> {
     let answer = timeout(ANSWER_MAX, asking).await;
     answer.unwrap_or_else(|_| Err(Refusal::unavailable("the shard's leader does not answer")))
 }
 
-impl QueueRoute {
+impl QueueRouter {
     /// Requests a shard's offer. The returned future may outlive the client's request.
     pub(super) fn offer_of(
         &self,
-        scope: &Scope,
+        scope: &QueueRequestScope,
         shard: u32,
         request: pb::GetOfferRequest,
-    ) -> BoxFuture<'static, Answer> {
+    ) -> BoxFuture<'static, ShardOfferResult> {
         let request =
             pb::GetOfferRequest { namespace: scope.namespace.name.to_string(), ..request };
         let (route, scope) = (self.clone(), scope.clone());
-        Box::pin(async move { (shard, in_time(route.offer_at(&scope, shard, request)).await) })
+        Box::pin(async move { (shard, with_shard_timeout(route.offer_at(&scope, shard, request)).await) })
     }
 
     /// Determines which shards have the next messages. Also returns an error value if some shards did not respond, and
     /// fails if none did.
-    pub(super) async fn look(
+    pub(super) async fn poll_shards(
         &self,
-        purpose: Purpose,
-        scope: &Scope,
+        purpose: OfferQueryPurpose,
+        scope: &QueueRequestScope,
         queue: &str,
         asked: u32,
-    ) -> Result<(Order, Option<Refusal>), Refusal> {
+    ) -> Result<(ShardDeliveryOrder, Option<Refusal>), Refusal> {
         let request =
             pb::GetOfferRequest { queue: queue.into(), limit: asked, ..Default::default() };
         let (merging, now) = (self.merging.get(), self.clock.monotonic());
-        let Plan { prompt, due, last } = merging.lateness.lock().plan(
+        let ShardQueryPlan { prompt, due, last } = merging.lateness.lock().plan(
             purpose,
             scope.namespace.id,
             scope.shards().len() as u32,
@@ -61,13 +61,13 @@ impl QueueRoute {
             now,
         );
         let (mut answers, slow) = join(
-            self.ask_prompt(scope, prompt, &request, now),
-            self.ask_slow(scope, due, &request),
+            self.collect_prompt_offers(scope, prompt, &request, now),
+            self.collect_slow_offers(scope, due, &request),
         )
         .await;
         answers.extend(slow);
         if answers.iter().flat_map(|(_, offer)| offer).all(|offer| offer.ranks.is_empty()) {
-            answers.extend(self.ask_slow(scope, last, &request).await);
+            answers.extend(self.collect_slow_offers(scope, last, &request).await);
         }
         let mut offers = vec![pb::ShardOffer::default(); scope.shards().len()];
         let mut silent: Vec<u32> = scope.shards().collect();
@@ -87,18 +87,18 @@ impl QueueRoute {
             );
             Refusal::unavailable(message).because(DetailedReason::ShardUnavailable)
         });
-        answered.map(|()| (Order::of(&offers, merging.draw(offers.len()), limit(asked)), away))
+        answered.map(|()| (ShardDeliveryOrder::of(&offers, merging.random_shard(offers.len()), limit(asked)), away))
     }
 
     /// Collects the offers of these shards, skipping those that are late.
     #[allow(clippy::disallowed_methods, reason = "one request to a shard")]
-    async fn ask_prompt(
+    async fn collect_prompt_offers(
         &self,
-        scope: &Scope,
+        scope: &QueueRequestScope,
         mut missing: Vec<u32>,
         request: &pb::GetOfferRequest,
         asked: Duration,
-    ) -> Vec<Answer> {
+    ) -> Vec<ShardOfferResult> {
         let mut asking: FuturesUnordered<_> =
             missing.iter().map(|shard| self.offer_of(scope, *shard, request.clone())).collect();
         let (mut answers, mut patience) = (Vec::with_capacity(missing.len()), ANSWER_MAX);
@@ -113,15 +113,15 @@ impl QueueRoute {
             let (merging, clock) = (self.merging.get(), Arc::clone(&self.clock));
             let namespace = scope.namespace.id;
             for shard in missing {
-                merging.lateness.lock().left_out((namespace, shard), clock.monotonic());
+                merging.lateness.lock().record_skipped((namespace, shard), clock.monotonic());
                 self.queue.note_lateness(&scope.namespace, shard, true, clock.monotonic());
             }
             tokio::spawn(async move {
                 while let Some((shard, offer)) = asking.next().await {
                     let mut lateness = merging.lateness.lock();
                     match offer {
-                        Ok(_) => lateness.answered((namespace, shard), asked, clock.monotonic()),
-                        Err(_) => lateness.failed((namespace, shard)),
+                        Ok(_) => lateness.record_response((namespace, shard), asked, clock.monotonic()),
+                        Err(_) => lateness.record_failure((namespace, shard)),
                     }
                 }
             });
@@ -130,21 +130,21 @@ impl QueueRoute {
     }
 
     /// Collects the offers of these slow shards, each within its own timeout.
-    async fn ask_slow(
+    async fn collect_slow_offers(
         &self,
-        scope: &Scope,
+        scope: &QueueRequestScope,
         shards: Vec<(u32, Duration)>,
         request: &pb::GetOfferRequest,
-    ) -> Vec<Answer> {
+    ) -> Vec<ShardOfferResult> {
         let asking = shards.into_iter().map(|(shard, patience)| async move {
             let asked = self.clock.monotonic();
             let answer = timeout(patience, self.offer_of(scope, shard, request.clone())).await.ok();
             let (merging, key) = (self.merging.get(), (scope.namespace.id, shard));
             match answer {
                 Some((_, Ok(_))) => {
-                    merging.lateness.lock().answered(key, asked, self.clock.monotonic());
+                    merging.lateness.lock().record_response(key, asked, self.clock.monotonic());
                 }
-                _ => merging.lateness.lock().failed(key),
+                _ => merging.lateness.lock().record_failure(key),
             }
             let now = self.clock.monotonic();
             let is_late = now.saturating_sub(asked) >= LATE_AFTER;

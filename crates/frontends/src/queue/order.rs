@@ -7,9 +7,9 @@ use duramen_client::wire::pb::duramen::v1::ShardOffer;
 
 /// For each message to deliver, the shard that has it.
 #[derive(Debug, Default)]
-pub struct Order(Vec<usize>);
+pub struct ShardDeliveryOrder(Vec<usize>);
 
-impl Order {
+impl ShardDeliveryOrder {
     /// Computes the order. `offers` has an entry for each shard, and `first` is the shard that has the first turn.
     pub fn of(offers: &[ShardOffer], first: usize, limit: usize) -> Self {
         let limit = limit.min(offers.iter().map(|offer| offer.ranks.len()).sum());
@@ -61,13 +61,13 @@ mod tests {
             let mut best = ranks.concat();
             best.sort_unstable();
             best.truncate(limit.into());
-            assert_eq!(Order::of(&offers, first, limit.into()).arrange(ranks.into()), best);
+            assert_eq!(ShardDeliveryOrder::of(&offers, first, limit.into()).arrange(ranks.into()), best);
         }
     }
 
     #[test]
     fn old_messages_of_one_key_hold_up_no_other_key() {
         let offers = [offer(Some("a"), &[1, 2, 3]), offer(Some("b"), &[9]), offer(None, &[0, 0])];
-        assert_eq!(Order::of(&offers, 0, 10).0, [0, 1, 2, 0, 2, 0]);
+        assert_eq!(ShardDeliveryOrder::of(&offers, 0, 10).0, [0, 1, 2, 0, 2, 0]);
     }
 }

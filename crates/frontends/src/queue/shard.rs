@@ -1,7 +1,7 @@
 //! Sends requests to a single shard, either locally or on the node that leads it. Requests have already been validated.
 
-use super::QueueRoute;
-use super::convert::{delivered, limit, new_message, wire_status};
+use super::QueueRouter;
+use super::convert::{wire_delivery, limit, new_message, wire_status};
 use super::links::ShardLink;
 use crate::refusal::Refusal;
 use duramen_api::queue::{
@@ -15,7 +15,7 @@ use std::time::Duration;
 
 /// The namespace of an authorized request.
 #[derive(Debug, Clone)]
-pub struct Scope {
+pub struct QueueRequestScope {
     pub namespace: Namespace,
     /// The name of the client.
     pub client: Arc<str>,
@@ -23,7 +23,7 @@ pub struct Scope {
     pub forwarded_to: Option<u32>,
 }
 
-impl Scope {
+impl QueueRequestScope {
     /// Returns the shards that the request is for.
     pub fn shards(&self) -> Range<u32> {
         self.forwarded_to.map_or(0..self.namespace.shards.used, |shard| shard..shard + 1)
@@ -35,21 +35,21 @@ impl Scope {
     }
 }
 
-impl QueueRoute {
+impl QueueRouter {
     /// Refreshes the namespace's current shards.
-    pub(super) fn refresh(&self, scope: &mut Scope) -> Result<(), Refusal> {
+    pub(super) fn refresh(&self, scope: &mut QueueRequestScope) -> Result<(), Refusal> {
         scope.namespace = self.queue.namespace(scope.namespace.name.as_str())?;
         Ok(())
     }
 
-    pub(super) fn wait(&self, asked_ms: u64) -> Duration {
+    pub(super) fn capped_wait(&self, asked_ms: u64) -> Duration {
         Duration::from_millis(asked_ms).min(self.wait_max)
     }
 
     /// Returns the link over which to forward a request, or `None` if this node handles it.
     pub(super) fn link<'r>(
         &'r self,
-        scope: &'r Scope,
+        scope: &'r QueueRequestScope,
         shard: u32,
     ) -> Result<Option<ShardLink<'r>>, Refusal> {
         let Some(leader) = self.queue.leader_elsewhere(&scope.namespace, shard) else {
@@ -79,14 +79,14 @@ impl QueueRoute {
 
     pub(super) async fn enqueue_at(
         &self,
-        scope: &Scope,
+        scope: &QueueRequestScope,
         shard: u32,
         messages: Vec<pb::QueueMessage>,
     ) -> Result<Vec<pb::EnqueuedMessage>, Refusal> {
         if let Some(link) = self.link(scope, shard)? {
             let request =
                 pb::EnqueueRequest { namespace: scope.namespace.name.to_string(), messages };
-            return Ok(link.ask(request, async |to, ask| to.enqueue(ask).await).await?.messages);
+            return Ok(link.send_request(request, async |to, ask| to.enqueue(ask).await).await?.messages);
         }
         let messages = messages.into_iter().map(new_message).collect();
         let enqueued = self.queue.enqueue(&scope.namespace, shard, messages).await?;
@@ -99,29 +99,29 @@ impl QueueRoute {
 
     pub(super) async fn dequeue_at(
         &self,
-        scope: &Scope,
+        scope: &QueueRequestScope,
         shard: u32,
         request: pb::DequeueRequest,
     ) -> Result<Vec<pb::DeliveredMessage>, Refusal> {
         if let Some(link) = self.link(scope, shard)? {
-            return Ok(link.ask(request, async |to, ask| to.dequeue(ask).await).await?.messages);
+            return Ok(link.send_request(request, async |to, ask| to.dequeue(ask).await).await?.messages);
         }
         let lease = match request.lease_ms {
             0 => LEASE_DEFAULT,
             millis => Duration::from_millis(millis),
         };
-        let (limit, wait) = (limit(request.limit), self.wait(request.wait_ms));
+        let (limit, wait) = (limit(request.limit), self.capped_wait(request.wait_ms));
         let dequeue = LeaseMessagesRequest { queue: request.queue, limit, wait, lease };
         let deliveries = tokio::select! {
             deliveries = self.queue.dequeue(&scope.namespace, shard, dequeue) => deliveries?,
             () = self.drain.clone().begun(), if !wait.is_zero() => Vec::new(),
         };
-        Ok(deliveries.into_iter().map(|delivery| delivered(self.traced(delivery))).collect())
+        Ok(deliveries.into_iter().map(|delivery| wire_delivery(self.record_queue_span(delivery))).collect())
     }
 
     /// Records a message's time in the queue as a span in its producer's trace. The worker's spans become children of
     /// that span.
-    fn traced(&self, mut delivery: Delivery) -> Delivery {
+    fn record_queue_span(&self, mut delivery: Delivery) -> Delivery {
         let above = delivery.message.trace.parse::<TraceContext>();
         if let Some(above) = above.ok().filter(|above| above.sampled && self.tracer.is_on()) {
             let (now, place) = (self.tracer.now(), self.tracer.below(above));
@@ -139,14 +139,14 @@ impl QueueRoute {
 
     pub(super) async fn offer_at(
         &self,
-        scope: &Scope,
+        scope: &QueueRequestScope,
         shard: u32,
         request: pb::GetOfferRequest,
     ) -> Result<pb::ShardOffer, Refusal> {
         if let Some(link) = self.link(scope, shard)? {
-            return link.ask(request, async |to, ask| to.get_offer(ask).await).await;
+            return link.send_request(request, async |to, ask| to.get_offer(ask).await).await;
         }
-        let (limit, wait) = (limit(request.limit), self.wait(request.wait_ms));
+        let (limit, wait) = (limit(request.limit), self.capped_wait(request.wait_ms));
         let look =
             DeliveryPreviewRequest { queue: request.queue, limit, wait, workers: request.workers as usize };
         let ShardDeliveryPreview { ranks, fairness_key } = tokio::select! {
@@ -159,14 +159,14 @@ impl QueueRoute {
     /// Settles messages at a shard. `as_asked` returns the same messages in the form needed for forwarding.
     pub(super) async fn settle_at(
         &self,
-        scope: &Scope,
+        scope: &QueueRequestScope,
         shard: u32,
         messages: Vec<SettleMessageRequest>,
         as_asked: &(dyn Fn() -> Vec<pb::SettledMessage> + Sync),
     ) -> Result<pb::SettleResponse, Refusal> {
         if let Some(link) = self.link(scope, shard)? {
             let request = pb::SettleRequest { messages: as_asked() };
-            return link.ask(request, async |to, ask| to.settle(ask).await).await;
+            return link.send_request(request, async |to, ask| to.settle(ask).await).await;
         }
         let settled = self.queue.settle(&scope.namespace, shard, messages).await?;
         Ok(pb::SettleResponse { settled, stores_errors: true })
@@ -174,12 +174,12 @@ impl QueueRoute {
 
     pub(super) async fn describe_at(
         &self,
-        scope: &Scope,
+        scope: &QueueRequestScope,
         shard: u32,
     ) -> Result<Vec<pb::QueueStatus>, Refusal> {
         if let Some(link) = self.link(scope, shard)? {
             let request = pb::DescribeQueuesRequest { namespace: scope.namespace.name.to_string() };
-            let answer = link.ask(request, async |to, ask| to.describe_queues(ask).await);
+            let answer = link.send_request(request, async |to, ask| to.describe_queues(ask).await);
             return Ok(answer.await?.queues);
         }
         Ok(self.queue.queues(&scope.namespace, shard).await?.into_iter().map(wire_status).collect())
@@ -187,26 +187,26 @@ impl QueueRoute {
 
     pub(super) async fn peek_at(
         &self,
-        scope: &Scope,
+        scope: &QueueRequestScope,
         shard: u32,
         request: pb::PeekQueueRequest,
     ) -> Result<Vec<pb::DeliveredMessage>, Refusal> {
         if let Some(link) = self.link(scope, shard)? {
-            return Ok(link.ask(request, async |to, ask| to.peek_queue(ask).await).await?.messages);
+            return Ok(link.send_request(request, async |to, ask| to.peek_queue(ask).await).await?.messages);
         }
         let peeked = self.queue.peek(&scope.namespace, shard, request.queue, limit(request.limit));
-        Ok(peeked.await?.into_iter().map(delivered).collect())
+        Ok(peeked.await?.into_iter().map(wire_delivery).collect())
     }
 
     pub(super) async fn sweep_at(
         &self,
-        scope: &Scope,
+        scope: &QueueRequestScope,
         shard: u32,
         request: pb::SweepQueueRequest,
         sweep: QueueSweepKind,
     ) -> Result<u64, Refusal> {
         if let Some(link) = self.link(scope, shard)? {
-            let answer = link.ask(request, async |to, ask| match sweep {
+            let answer = link.send_request(request, async |to, ask| match sweep {
                 QueueSweepKind::Purge => to.purge_queue(ask).await,
                 QueueSweepKind::Redrive => to.redrive_queue(ask).await,
             });

@@ -1,8 +1,8 @@
 //! Spreads new messages over the shards of a namespace, and adds up what the shards hold.
 
-use super::QueueRoute;
-use super::offers::in_time;
-use super::shard::Scope;
+use super::QueueRouter;
+use super::offers::with_shard_timeout;
+use super::shard::QueueRequestScope;
 use crate::refusal::Refusal;
 use duramen_api::queue::QueueError;
 use duramen_client::partition_of_key;
@@ -11,12 +11,12 @@ use futures_util::future::join_all;
 use std::collections::BTreeMap;
 use tonic::Code;
 
-impl QueueRoute {
+impl QueueRouter {
     /// Enqueues messages across shards. A message with a unique key goes to that key's shard. All others go to a single
     /// shard and are stored last, so that a request that failed halfway can be retried without storing anything twice.
     pub(super) async fn enqueue_spread(
         &self,
-        scope: &Scope,
+        scope: &QueueRequestScope,
         messages: Vec<pb::QueueMessage>,
     ) -> Result<Vec<pb::EnqueuedMessage>, Refusal> {
         let shard_of = |message: &pb::QueueMessage| {
@@ -37,7 +37,7 @@ impl QueueRoute {
         }
         let mut shards: Vec<u32> = (0..scope.namespace.shards.active).collect();
         let (merging, now) = (self.merging.get(), self.clock.monotonic());
-        shards.rotate_left(merging.draw(scope.namespace.shards.active as usize));
+        shards.rotate_left(merging.random_shard(scope.namespace.shards.active as usize));
         shards.sort_by_cached_key(|shard| {
             merging.lateness.lock().is_late((scope.namespace.id, *shard), now)
         });
@@ -51,7 +51,7 @@ impl QueueRoute {
     /// Stores messages in the first of these shards that accepts them.
     async fn enqueue_at_first(
         &self,
-        scope: &Scope,
+        scope: &QueueRequestScope,
         shards: Vec<u32>,
         messages: Vec<pb::QueueMessage>,
     ) -> Result<Vec<pb::EnqueuedMessage>, Refusal> {
@@ -73,9 +73,9 @@ impl QueueRoute {
     /// Sums up the queues of all shards that respond. Fails if none does.
     pub(super) async fn describe_all(
         &self,
-        scope: &Scope,
+        scope: &QueueRequestScope,
     ) -> Result<pb::DescribeQueuesResponse, Refusal> {
-        let asking = scope.shards().map(|shard| in_time(self.describe_at(scope, shard)));
+        let asking = scope.shards().map(|shard| with_shard_timeout(self.describe_at(scope, shard)));
         let answers = join_all(asking).await;
         if let Some(Err(refusal)) = answers.iter().min_by_key(|answer| answer.is_err()) {
             return Err(refusal.clone());

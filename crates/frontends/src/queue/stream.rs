@@ -1,6 +1,6 @@
 //! Handles `DequeueStream`, which dequeues repeatedly for as long as the worker has credit.
 
-use super::{QueueClient, QueueRoute};
+use super::{QueueCaller, QueueRouter};
 use crate::refusal::Refusal;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_metadata::access::Action;
@@ -12,15 +12,15 @@ use tonic::{Status, Streaming};
 /// The pause after an empty dequeue. A leader that is shutting down returns those immediately.
 const AGAIN_AFTER: Duration = Duration::from_millis(20);
 
-type Answers = mpsc::Sender<Result<pb::DequeueResponse, Status>>;
+type DequeueResponseSender = mpsc::Sender<Result<pb::DequeueResponse, Status>>;
 
-impl QueueRoute {
+impl QueueRouter {
     /// Serves a stream until the worker disconnects, is rejected, or can receive nothing more.
     pub async fn dequeue_stream(
         self,
         requests: Streaming<pb::DequeueStreamRequest>,
-        client: QueueClient,
-        answers: Answers,
+        client: QueueCaller,
+        answers: DequeueResponseSender,
     ) {
         let ended = tokio::select! {
             biased;
@@ -37,8 +37,8 @@ impl QueueRoute {
     async fn deliver(
         &self,
         mut requests: Streaming<pb::DequeueStreamRequest>,
-        mut client: QueueClient,
-        answers: &Answers,
+        mut client: QueueCaller,
+        answers: &DequeueResponseSender,
     ) -> Result<(), Status> {
         let Some(first) = requests.message().await? else { return Ok(()) };
         let pb::DequeueStreamRequest { namespace, queue, lease_ms, mut credit } = first;
@@ -78,8 +78,8 @@ impl QueueRoute {
     async fn send_next(
         &self,
         request: &pb::DequeueRequest,
-        client: &mut QueueClient,
-        answers: &Answers,
+        client: &mut QueueCaller,
+        answers: &DequeueResponseSender,
     ) -> Result<u32, Status> {
         // Lease nothing until there is room to send the response.
         let room = answers.reserve().await.map_err(|_| Status::cancelled("the worker is gone"))?;

@@ -11,7 +11,7 @@ pub(super) use forwarded::produce_error;
 use crate::net::call_limit::{self, TooManyCalls};
 use crate::net::quota::{OverQuota, Quota};
 use crate::net::request_body::{self, BodyError};
-use crate::route::{NotRead, NotTaken};
+use crate::route::{RouteReadError, RouteAppendError};
 use duramen_api::control::ControlError;
 use duramen_api::current_topic::ResolveError;
 use duramen_api::groups::GroupError;
@@ -88,7 +88,7 @@ impl Refusal {
 
     /// Adds the case of an error whose released type keeps it only in the message. `Forbidden` is never a candidate:
     /// its text cannot be told from a missing permission for a name that contains `": "`.
-    fn recognised_among(self, candidates: &[DetailedReason]) -> Self {
+    fn infer_detailed_reason(self, candidates: &[DetailedReason]) -> Self {
         Self { detailed_reason: released_texts::recognise(&self.message, candidates), ..self }
     }
 
@@ -306,7 +306,7 @@ impl From<ProduceError> for Refusal {
             ProduceError::Sequence { fault, .. } => (None, Some(fault)),
             _ => (None, None),
         };
-        let refusal = Self::new(code, reason, message).recognised_among(&[
+        let refusal = Self::new(code, reason, message).infer_detailed_reason(&[
             DetailedReason::InvalidTimestamp,
             DetailedReason::NotEnlisted,
             DetailedReason::TransactionEnded,
@@ -331,7 +331,7 @@ impl From<ReadError> for Refusal {
             ReadError::Io { .. } => (Code::Internal, "IO", None),
         };
         let refusal = Self { retry_after, ..Self::new(code, reason, error.to_string()) };
-        refusal.recognised_among(&[DetailedReason::InObjectStore])
+        refusal.infer_detailed_reason(&[DetailedReason::InObjectStore])
     }
 }
 
@@ -381,7 +381,7 @@ impl From<Denied> for Refusal {
         let refusal = Self { retry_after, ..Self::new(code, reason, denied.to_string()) };
         match denied {
             Denied::Unauthenticated(_) => {
-                refusal.recognised_among(&[DetailedReason::Token, DetailedReason::Password])
+                refusal.infer_detailed_reason(&[DetailedReason::Token, DetailedReason::Password])
             }
             Denied::Forbidden { reason: None, .. } => {
                 refusal.because(DetailedReason::MissingPermission)
@@ -425,22 +425,22 @@ impl From<OverQuota> for Refusal {
     }
 }
 
-impl From<NotTaken> for Refusal {
-    fn from(error: NotTaken) -> Self {
+impl From<RouteAppendError> for Refusal {
+    fn from(error: RouteAppendError) -> Self {
         match error {
-            NotTaken::Quota(error) => error.into(),
-            NotTaken::Topic(error) => error.into(),
-            NotTaken::Produce(error) => ProduceError::from(error).into(),
+            RouteAppendError::Quota(error) => error.into(),
+            RouteAppendError::Topic(error) => error.into(),
+            RouteAppendError::Produce(error) => ProduceError::from(error).into(),
         }
     }
 }
 
-impl From<NotRead> for Refusal {
-    fn from(error: NotRead) -> Self {
+impl From<RouteReadError> for Refusal {
+    fn from(error: RouteReadError) -> Self {
         match error {
-            NotRead::Quota(error) => error.into(),
-            NotRead::Topic(error) => error.into(),
-            NotRead::Read(error) => error.into(),
+            RouteReadError::Quota(error) => error.into(),
+            RouteReadError::Topic(error) => error.into(),
+            RouteReadError::Read(error) => error.into(),
         }
     }
 }
@@ -461,7 +461,7 @@ impl From<ControlError> for Refusal {
             ControlError::Unknown { .. } => (Code::Unknown, "OUTCOME_UNKNOWN"),
             ControlError::Invalid { .. } => (Code::InvalidArgument, "INVALID"),
         };
-        let mut refusal = Self::new(code, reason, message).recognised_among(&[
+        let mut refusal = Self::new(code, reason, message).infer_detailed_reason(&[
             DetailedReason::UnknownTopic,
             DetailedReason::UnknownUser,
             DetailedReason::UnknownQuota,
@@ -508,7 +508,7 @@ impl From<GroupError> for Refusal {
         match error {
             GroupError::UnknownGroup => refusal.because(DetailedReason::UnknownGroup),
             GroupError::NonEmptyGroup => refusal.because(DetailedReason::GroupNotEmpty),
-            GroupError::Denied(_) => refusal.recognised_among(&[
+            GroupError::Denied(_) => refusal.infer_detailed_reason(&[
                 DetailedReason::SubscriptionDenied,
                 DetailedReason::MissingPermission,
             ]),
@@ -539,7 +539,7 @@ impl From<QueueError> for Refusal {
             QueueError::UnknownMessage(_) | QueueError::InOtherQueue { .. } => {
                 refusal.because(DetailedReason::QueueMessage)
             }
-            QueueError::NotNow(_) => refusal.recognised_among(&[DetailedReason::QueueMessage]),
+            QueueError::NotNow(_) => refusal.infer_detailed_reason(&[DetailedReason::QueueMessage]),
             _ => refusal,
         }
     }

@@ -1,6 +1,6 @@
 //! Calls for the compaction of another node's replicas, and for their cold files.
 
-use crate::peers::OtherNode;
+use crate::peers::RemoteNodeClient;
 use crate::peers::links::OWN;
 use bytes::Bytes;
 use duramen_client::wire::pb::duramen::v1 as pb;
@@ -14,7 +14,7 @@ const REPORT_MAX: Duration = Duration::from_secs(2);
 /// The timeout for receiving a chunk of a cold file.
 const PART_MAX: Duration = Duration::from_secs(20);
 
-impl OtherNode<'_> {
+impl RemoteNodeClient<'_> {
     /// Returns the compaction status of the node's replicas of a topic. `start` also requests a compaction run.
     pub async fn compaction(
         &self,

@@ -67,7 +67,7 @@ pub fn phase_named(name: &str) -> Option<TransactionPhase> {
     TransactionPhase::ALL.into_iter().find(|phase| phase.name() == name)
 }
 
-pub fn described_to_pb(described: TransactionDescription, catalogue: &Catalogue) -> pb::Transaction {
+pub fn description_to_pb(described: TransactionDescription, catalogue: &Catalogue) -> pb::Transaction {
     let (mut partitions, mut groups) = (Vec::<pb::TransactionPartition>::new(), Vec::new());
     for participant in described.participants {
         match participant {
@@ -99,7 +99,7 @@ pub fn described_to_pb(described: TransactionDescription, catalogue: &Catalogue)
 }
 
 /// Decodes a transaction's description. Returns `None` if a newer node has sent a value that this one does not know.
-pub fn described_from_pb(sent: pb::Transaction) -> Option<TransactionDescription> {
+pub fn description_from_pb(sent: pb::Transaction) -> Option<TransactionDescription> {
     let partitions = sent.partitions.iter();
     let partitions =
         partitions.map(|at| Participant::Partition(TopicId(at.topic_id), at.partition));

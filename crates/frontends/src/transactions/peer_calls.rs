@@ -1,8 +1,8 @@
 //! Calls to the coordinators of transactions, and to their participants, on another node.
 
 use crate::peers::links::{CallError, OWN};
-use crate::peers::{CALL_MAX, OtherNode};
-use crate::transactions::{described_from_pb, enlisted_from_pb, participant_to_pb};
+use crate::peers::{CALL_MAX, RemoteNodeClient};
+use crate::transactions::{description_from_pb, enlisted_from_pb, participant_to_pb};
 use duramen_api::transactions::{
     TransactionDescription, EnlistParticipants, TransactionFilter, Participant, TransactionCaller, TransactionError,
 };
@@ -13,7 +13,7 @@ use pb::peer_client::PeerClient;
 use pb::transactions_client::TransactionsClient;
 use tonic::Code;
 
-impl OtherNode<'_> {
+impl RemoteNodeClient<'_> {
     pub async fn enlist(
         &self,
         id: String,
@@ -39,7 +39,7 @@ impl OtherNode<'_> {
 
     /// Sends a marker to the participants on the other node. Returns an error for each participant that may not have
     /// stored it.
-    pub async fn mark(&self, marker: Marker, participants: &[Participant]) -> Vec<Option<String>> {
+    pub async fn send_marker(&self, marker: Marker, participants: &[Participant]) -> Vec<Option<String>> {
         let request = pb::MarkRequest {
             cluster_id: self.cluster_id.clone(),
             participants: participants.iter().map(participant_to_pb).collect(),
@@ -79,8 +79,8 @@ impl OtherNode<'_> {
                 let client = TransactionsClient::new(channel);
                 client.max_decoding_message_size(FRAME_BYTES_MAX).list_transactions(request).await
             });
-        let listed = answer.await.map_err(|error| failed(&error))?.transactions;
-        let listed = listed.into_iter().map(described_from_pb);
+        let listed = answer.await.map_err(|error| to_transaction_error(&error))?.transactions;
+        let listed = listed.into_iter().map(description_from_pb);
         listed.collect::<Option<_>>().ok_or(TransactionError::Newer)
     }
 
@@ -94,13 +94,13 @@ impl OtherNode<'_> {
             Some(Code::InvalidArgument) => TransactionError::InvalidId,
             Some(Code::NotFound) => TransactionError::UnknownId,
             Some(Code::FailedPrecondition) => TransactionError::NotOpen,
-            _ => failed(&error),
+            _ => to_transaction_error(&error),
         })
     }
 }
 
 /// Converts a failed call to a retriable error, unless the other node denied access to this one.
-fn failed(error: &CallError) -> TransactionError {
+fn to_transaction_error(error: &CallError) -> TransactionError {
     match error.code() {
         Some(Code::PermissionDenied | Code::Unauthenticated) => TransactionError::NodeDenied,
         _ => TransactionError::Loading,

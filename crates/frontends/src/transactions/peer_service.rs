@@ -1,13 +1,13 @@
 //! The server side of the `duramen.v1.Peer` calls for transactions.
 
-use crate::grpc::{Answer, PeerParts};
+use crate::grpc::{GrpcResult, PeerServiceDeps};
 use crate::transactions::{enlisted_to_pb, participant_from_pb};
 use duramen_api::transactions::{EnlistParticipants, ProducerIdAndEpoch, TransactionCaller, TransactionRequest, TransactionsApi};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::batch::Marker;
 use tonic::{Response, Status};
 
-fn of_cluster<'p>(parts: &'p PeerParts, cluster: &str) -> Result<&'p dyn TransactionsApi, Status> {
+fn transactions_for_cluster<'p>(parts: &'p PeerServiceDeps, cluster: &str) -> Result<&'p dyn TransactionsApi, Status> {
     if parts.me.get().is_none_or(|me| me.cluster_id != cluster) {
         return Err(Status::permission_denied("this node is no member of that cluster"));
     }
@@ -19,8 +19,8 @@ fn epoch(sent: i32) -> Result<i16, Status> {
 }
 
 /// Handles `Peer.Enlist`.
-pub async fn enlist(parts: &PeerParts, asked: pb::EnlistRequest) -> Answer<pb::EnlistResponse> {
-    let transactions = of_cluster(parts, &asked.cluster_id)?;
+pub async fn enlist(parts: &PeerServiceDeps, asked: pb::EnlistRequest) -> GrpcResult<pb::EnlistResponse> {
+    let transactions = transactions_for_cluster(parts, &asked.cluster_id)?;
     let enlist = EnlistParticipants {
         producer: ProducerIdAndEpoch { id: asked.producer_id, epoch: epoch(asked.epoch)? },
         participants: asked.participants.into_iter().map(participant_from_pb).collect(),
@@ -33,8 +33,8 @@ pub async fn enlist(parts: &PeerParts, asked: pb::EnlistRequest) -> Answer<pb::E
 }
 
 /// Handles `Peer.Mark`.
-pub async fn mark(parts: &PeerParts, asked: pb::MarkRequest) -> Answer<pb::MarkResponse> {
-    let transactions = of_cluster(parts, &asked.cluster_id)?;
+pub async fn mark(parts: &PeerServiceDeps, asked: pb::MarkRequest) -> GrpcResult<pb::MarkResponse> {
+    let transactions = transactions_for_cluster(parts, &asked.cluster_id)?;
     let pb::MarkRequest { producer_id, number, commit: is_commit, .. } = asked;
     if producer_id < 0 || !(1..=i32::MAX as u32).contains(&number) {
         return Err(Status::invalid_argument("a marker has a producer id, and a number from 1 on"));

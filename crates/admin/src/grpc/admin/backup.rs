@@ -5,7 +5,7 @@ use super::arguments::{AdminCaller, topic_name};
 use crate::backup::{BackupApi, BackupHoldHandle, RestoreApi};
 use crate::grpc::observe::check_text_length;
 use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_frontends::grpc::{Answer, Answers};
+use duramen_frontends::grpc::{GrpcResult, GrpcResponseStream};
 use duramen_frontends::net::authenticator::AuthContext;
 use duramen_frontends::net::drain::Drain;
 use duramen_frontends::refusal::Refusal;
@@ -58,7 +58,7 @@ fn check_may_back_up(auth: &AuthContext, catalogue: &Catalogue) -> Result<(), Re
 pub(super) async fn hold(
     admin: &AdminService,
     request: Request<Streaming<pb::HoldRequest>>,
-) -> Answer<Answers<pb::HoldResponse>> {
+) -> GrpcResult<GrpcResponseStream<pb::HoldResponse>> {
     let (AdminCaller { auth, .. }, steps) = admin.split_mutating_request(request)?;
     let BackupBackends { api, drain, .. } = admin.backups()?.clone();
     let catalogue = admin.view.whole_catalogue().await.map_err(Refusal::from)?;
@@ -130,7 +130,7 @@ impl HoldCall {
 pub(super) fn read_cut(
     admin: &AdminService,
     request: Request<pb::ReadCutRequest>,
-) -> Answer<Answers<pb::FetchResponse>> {
+) -> GrpcResult<GrpcResponseStream<pb::FetchResponse>> {
     let (AdminCaller { auth, .. }, asked) = admin.split_mutating_request(request)?;
     let name = topic_name(&asked.topic)?;
     auth.check(Action::Consume, name.as_str()).map_err(Refusal::from)?;

@@ -28,8 +28,8 @@ use duramen_api::replicas::ReplicaControl;
 use duramen_api::transactions::TransactionsApi;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_frontends::cluster::health::{self, HealthApi};
-use duramen_frontends::cluster::{self, ClusterView, named};
-use duramen_frontends::grpc::{Answer, Answers, deadline};
+use duramen_frontends::cluster::{self, ClusterView, join_names};
+use duramen_frontends::grpc::{GrpcResult, GrpcResponseStream, deadline};
 use duramen_frontends::net::authenticator::AuthContext;
 use duramen_frontends::refusal::Refusal;
 use duramen_frontends::storage::compaction::CompactionApi;
@@ -119,21 +119,21 @@ impl AdminService {
 
 #[tonic::async_trait]
 impl pb::admin_server::Admin for AdminService {
-    type HoldStream = Answers<pb::HoldResponse>;
-    type ReadCutStream = Answers<pb::FetchResponse>;
+    type HoldStream = GrpcResponseStream<pb::HoldResponse>;
+    type ReadCutStream = GrpcResponseStream<pb::FetchResponse>;
 
-    async fn hold(&self, request: Request<Streaming<pb::HoldRequest>>) -> Answer<Self::HoldStream> {
+    async fn hold(&self, request: Request<Streaming<pb::HoldRequest>>) -> GrpcResult<Self::HoldStream> {
         backup::hold(self, request).await
     }
 
-    async fn read_cut(&self, request: Request<pb::ReadCutRequest>) -> Answer<Self::ReadCutStream> {
+    async fn read_cut(&self, request: Request<pb::ReadCutRequest>) -> GrpcResult<Self::ReadCutStream> {
         backup::read_cut(self, request)
     }
 
     async fn create_topic(
         &self,
         request: Request<pb::CreateTopicRequest>,
-    ) -> Answer<pb::TopicDescription> {
+    ) -> GrpcResult<pb::TopicDescription> {
         let (by, asked) = self.split_mutating_request(request)?;
         let name = topic_name(&asked.name)?;
         by.auth.check(Action::Create, name.as_str()).map_err(Refusal::from)?;
@@ -153,7 +153,7 @@ impl pb::admin_server::Admin for AdminService {
     async fn alter_topic(
         &self,
         request: Request<pb::AlterTopicRequest>,
-    ) -> Answer<pb::TopicDescription> {
+    ) -> GrpcResult<pb::TopicDescription> {
         let (by, asked) = self.split_mutating_request(request)?;
         let name = topic_name(&asked.name)?;
         by.auth.check(Action::Alter, name.as_str()).map_err(Refusal::from)?;
@@ -179,7 +179,7 @@ impl pb::admin_server::Admin for AdminService {
     async fn delete_topic(
         &self,
         request: Request<pb::DeleteTopicRequest>,
-    ) -> Answer<pb::DeleteTopicResponse> {
+    ) -> GrpcResult<pb::DeleteTopicResponse> {
         let (by, asked) = self.split_mutating_request(request)?;
         let name = topic_name(&asked.name)?;
         by.auth.check(Action::Delete, name.as_str()).map_err(Refusal::from)?;
@@ -192,7 +192,7 @@ impl pb::admin_server::Admin for AdminService {
     async fn describe_topic(
         &self,
         request: Request<pb::DescribeTopicRequest>,
-    ) -> Answer<pb::TopicDescription> {
+    ) -> GrpcResult<pb::TopicDescription> {
         let (by, asked) = split_request(request);
         let name = topic_name(&asked.name)?;
         by.auth.check(Action::Describe, name.as_str()).map_err(Refusal::from)?;
@@ -202,7 +202,7 @@ impl pb::admin_server::Admin for AdminService {
     async fn list_topics(
         &self,
         request: Request<pb::ListTopicsRequest>,
-    ) -> Answer<pb::ListTopicsResponse> {
+    ) -> GrpcResult<pb::ListTopicsResponse> {
         let auth = AuthContext::of(request.extensions());
         let catalogue = self.view.whole_catalogue().await.map_err(Refusal::from)?;
         let shown =
@@ -217,7 +217,7 @@ impl pb::admin_server::Admin for AdminService {
     async fn compact_topic(
         &self,
         request: Request<pb::CompactTopicRequest>,
-    ) -> Answer<pb::TopicCompaction> {
+    ) -> GrpcResult<pb::TopicCompaction> {
         let (by, asked) = self.split_mutating_request(request)?;
         let name = topic_name(&asked.name)?;
         by.auth.check(Action::Alter, name.as_str()).map_err(Refusal::from)?;
@@ -229,7 +229,7 @@ impl pb::admin_server::Admin for AdminService {
     async fn describe_compaction(
         &self,
         request: Request<pb::DescribeCompactionRequest>,
-    ) -> Answer<pb::TopicCompaction> {
+    ) -> GrpcResult<pb::TopicCompaction> {
         let (by, asked) = split_request(request);
         let name = topic_name(&asked.name)?;
         // A client that may start compaction runs already gets this report from that call, and needs it to wait for the
@@ -243,7 +243,7 @@ impl pb::admin_server::Admin for AdminService {
     async fn cluster_status(
         &self,
         _: Request<pb::ClusterStatusRequest>,
-    ) -> Answer<pb::ClusterStatus> {
+    ) -> GrpcResult<pb::ClusterStatus> {
         let mut status = health::status(&self.view, &*self.health);
         status.backup_age_ms = self.backups.as_ref().and_then(|backups| backups.api.age_ms());
         Ok(Response::new(status))
@@ -252,7 +252,7 @@ impl pb::admin_server::Admin for AdminService {
     async fn leave_node(
         &self,
         request: Request<pb::LeaveNodeRequest>,
-    ) -> Answer<pb::NodeActionResponse> {
+    ) -> GrpcResult<pb::NodeActionResponse> {
         let (by, asked) = self.split_mutating_request(request)?;
         let (node, name) = self.member(asked.node, self.view.control.node()).await?;
         self.change(&by, Command::Leave { node }).await?;
@@ -272,7 +272,7 @@ impl pb::admin_server::Admin for AdminService {
     async fn replace_node(
         &self,
         request: Request<pb::ReplaceNodeRequest>,
-    ) -> Answer<pb::NodeActionResponse> {
+    ) -> GrpcResult<pb::NodeActionResponse> {
         let (by, asked) = self.split_mutating_request(request)?;
         let (dead, name) = self.member(asked.dead, None).await?;
         let replacement = match asked.replacement {
@@ -295,7 +295,7 @@ impl pb::admin_server::Admin for AdminService {
         if !lost.is_empty() {
             warnings.push(format!(
                 "these have no majority now and stay as they are until another member is back: {}",
-                named(&lost)
+                join_names(&lost)
             ));
         }
         let given = match replacement {
@@ -312,13 +312,13 @@ impl pb::admin_server::Admin for AdminService {
     async fn remove_node(
         &self,
         request: Request<pb::RemoveNodeRequest>,
-    ) -> Answer<pb::NodeActionResponse> {
+    ) -> GrpcResult<pb::NodeActionResponse> {
         let (by, asked) = self.split_mutating_request(request)?;
         let (node, name) = self.member(asked.node, None).await?;
         let lost = self.groups_losing_majority(node);
         let mut warnings = Vec::new();
         if !lost.is_empty() {
-            let which = named(&lost);
+            let which = join_names(&lost);
             if !asked.force {
                 return Err(Refusal::not_now(format!(
                     "without {name} these are left without a majority: {which}; \
@@ -344,7 +344,7 @@ impl pb::admin_server::Admin for AdminService {
     async fn transfer_leader(
         &self,
         request: Request<pb::TransferLeaderRequest>,
-    ) -> Answer<pb::TransferLeaderResponse> {
+    ) -> GrpcResult<pb::TransferLeaderResponse> {
         let (by, asked) = self.split_mutating_request(request)?;
         let leader = self.move_leader(&by, asked).await?;
         Ok(Response::new(pb::TransferLeaderResponse { leader: leader.0 }))
@@ -353,21 +353,21 @@ impl pb::admin_server::Admin for AdminService {
     async fn check_replicas(
         &self,
         request: Request<pb::CheckReplicasRequest>,
-    ) -> Answer<pb::ReplicaChecks> {
+    ) -> GrpcResult<pb::ReplicaChecks> {
         Ok(Response::new(self.check(request).await?))
     }
 
     async fn repair_replica(
         &self,
         request: Request<pb::RepairReplicaRequest>,
-    ) -> Answer<pb::RepairReplicaResponse> {
+    ) -> GrpcResult<pb::RepairReplicaResponse> {
         Ok(Response::new(self.repair(request).await?))
     }
 
     async fn finish_upgrade(
         &self,
         request: Request<pb::FinishUpgradeRequest>,
-    ) -> Answer<pb::FinishUpgradeResponse> {
+    ) -> GrpcResult<pb::FinishUpgradeResponse> {
         let (by, _) = self.split_mutating_request(request)?;
         let catalogue = self.view.whole_catalogue().await.map_err(Refusal::from)?;
         if let Some(protocol) = catalogue.protocol_to_raise() {
@@ -378,7 +378,7 @@ impl pb::admin_server::Admin for AdminService {
         Ok(Response::new(pb::FinishUpgradeResponse { protocol: catalogue.protocol }))
     }
 
-    async fn get_access(&self, request: Request<pb::GetAccessRequest>) -> Answer<pb::AccessState> {
+    async fn get_access(&self, request: Request<pb::GetAccessRequest>) -> GrpcResult<pb::AccessState> {
         let auth = AuthContext::of(request.extensions());
         self.view.whole_catalogue().await.map_err(Refusal::from)?;
         Ok(Response::new(self.access(&auth)))
@@ -387,7 +387,7 @@ impl pb::admin_server::Admin for AdminService {
     async fn change_access(
         &self,
         request: Request<pb::ChangeAccessRequest>,
-    ) -> Answer<pb::AccessState> {
+    ) -> GrpcResult<pb::AccessState> {
         use pb::change_access_request::Change;
         let (by, asked) = self.split_mutating_request(request)?;
         let change = match asked.change {
@@ -412,7 +412,7 @@ impl pb::admin_server::Admin for AdminService {
     async fn test_access(
         &self,
         request: Request<pb::TestAccessRequest>,
-    ) -> Answer<pb::TestAccessResponse> {
+    ) -> GrpcResult<pb::TestAccessResponse> {
         let (by, pb::TestAccessRequest { subject, action, object }) = split_request(request);
         let subject = check_text_length(subject, "subject")?;
         let action: Action = action.parse().map_err(|()| {
@@ -442,46 +442,46 @@ impl pb::admin_server::Admin for AdminService {
         }))
     }
 
-    async fn set_user(&self, request: Request<pb::SetUserRequest>) -> Answer<pb::SetUserResponse> {
+    async fn set_user(&self, request: Request<pb::SetUserRequest>) -> GrpcResult<pb::SetUserResponse> {
         users::set(self, request).await
     }
 
     async fn delete_user(
         &self,
         request: Request<pb::DeleteUserRequest>,
-    ) -> Answer<pb::DeleteUserResponse> {
+    ) -> GrpcResult<pb::DeleteUserResponse> {
         users::delete(self, request).await
     }
 
     async fn list_users(
         &self,
         request: Request<pb::ListUsersRequest>,
-    ) -> Answer<pb::ListUsersResponse> {
+    ) -> GrpcResult<pb::ListUsersResponse> {
         users::list(self, request).await
     }
 
-    async fn set_quota(&self, request: Request<pb::SetQuotaRequest>) -> Answer<pb::UserQuota> {
+    async fn set_quota(&self, request: Request<pb::SetQuotaRequest>) -> GrpcResult<pb::UserQuota> {
         quotas::set(self, request).await
     }
 
     async fn delete_quota(
         &self,
         request: Request<pb::DeleteQuotaRequest>,
-    ) -> Answer<pb::DeleteQuotaResponse> {
+    ) -> GrpcResult<pb::DeleteQuotaResponse> {
         quotas::delete(self, request).await
     }
 
     async fn list_quotas(
         &self,
         request: Request<pb::ListQuotasRequest>,
-    ) -> Answer<pb::ListQuotasResponse> {
+    ) -> GrpcResult<pb::ListQuotasResponse> {
         quotas::list(self, request).await
     }
 
     async fn register_service(
         &self,
         request: Request<pb::RegisterServiceRequest>,
-    ) -> Answer<pb::RegisterServiceResponse> {
+    ) -> GrpcResult<pb::RegisterServiceResponse> {
         let (AdminCaller { auth, metadata }, asked) = self.split_mutating_request(request)?;
         let answer = services::register(self.directory.as_deref(), asked);
         directory::run_if_authorized((&auth, &metadata), Action::Produce, self.wait_max, answer).await
@@ -490,7 +490,7 @@ impl pb::admin_server::Admin for AdminService {
     async fn deregister_service(
         &self,
         request: Request<pb::DeregisterServiceRequest>,
-    ) -> Answer<pb::ServiceRegistrations> {
+    ) -> GrpcResult<pb::ServiceRegistrations> {
         let (AdminCaller { auth, metadata }, asked) = self.split_mutating_request(request)?;
         let answer = services::deregister(self.directory.as_deref(), asked);
         directory::run_if_authorized((&auth, &metadata), Action::Produce, self.wait_max, answer).await
@@ -499,7 +499,7 @@ impl pb::admin_server::Admin for AdminService {
     async fn list_services(
         &self,
         request: Request<pb::ListServicesRequest>,
-    ) -> Answer<pb::ServiceRegistrations> {
+    ) -> GrpcResult<pb::ServiceRegistrations> {
         let (AdminCaller { auth, metadata }, asked) = self.split_mutating_request(request)?;
         let answer = services::list(self.directory.as_deref(), asked);
         directory::run_if_authorized((&auth, &metadata), Action::Describe, self.wait_max, answer).await

@@ -3,7 +3,7 @@
 use super::AdminService;
 use super::arguments::AdminCaller;
 use crate::grpc::observe::check_text_length;
-use duramen_frontends::cluster::named;
+use duramen_frontends::cluster::join_names;
 use duramen_frontends::refusal::Refusal;
 use duramen_metadata::cluster::{
     Catalogue, Command, NodeState, PROTOCOL, ReplicaState, lost_without,
@@ -34,7 +34,7 @@ impl AdminService {
             Err(error @ NodeNotFound::Unknown) => {
                 let members = catalogue.nodes.iter().filter(|(_, n)| n.state != NodeState::Removed);
                 let members: Vec<_> = members.map(|(id, n)| id.named(&n.name)).collect();
-                Err(Refusal::not_found(format!("{error}; there are: {}", named(&members))))
+                Err(Refusal::not_found(format!("{error}; there are: {}", join_names(&members))))
             }
         }
     }
@@ -90,7 +90,7 @@ impl AdminService {
             Refusal::not_now(format!(
                 "{} is no member of partition {name}: its members are {}",
                 catalogue.node_name(node),
-                named(&members)
+                join_names(&members)
             ))
         })
     }

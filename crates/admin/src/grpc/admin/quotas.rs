@@ -4,7 +4,7 @@ use super::AdminService;
 use super::arguments::AdminCaller;
 use crate::users;
 use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_frontends::grpc::{Answer, deadline};
+use duramen_frontends::grpc::{GrpcResult, deadline};
 use duramen_frontends::refusal::Refusal;
 use duramen_metadata::cluster::{ByteRates, QuotaChange, RateChange};
 use tonic::{Request, Response};
@@ -12,7 +12,7 @@ use tonic::{Request, Response};
 pub(super) async fn set(
     admin: &AdminService,
     request: Request<pb::SetQuotaRequest>,
-) -> Answer<pb::UserQuota> {
+) -> GrpcResult<pb::UserQuota> {
     let (by, asked) = admin.split_mutating_request(request)?;
     let user = user_of(asked.user, asked.is_default)?;
     let [write, read] =
@@ -32,7 +32,7 @@ pub(super) async fn set(
 pub(super) async fn delete(
     admin: &AdminService,
     request: Request<pb::DeleteQuotaRequest>,
-) -> Answer<pb::DeleteQuotaResponse> {
+) -> GrpcResult<pb::DeleteQuotaResponse> {
     let (by, asked) = admin.split_mutating_request(request)?;
     let user = user_of(asked.user, asked.is_default)?;
     change(admin, &by, QuotaChange::Delete { user }).await?;
@@ -42,7 +42,7 @@ pub(super) async fn delete(
 pub(super) async fn list(
     admin: &AdminService,
     request: Request<pb::ListQuotasRequest>,
-) -> Answer<pb::ListQuotasResponse> {
+) -> GrpcResult<pb::ListQuotasResponse> {
     let time = deadline::at_most(admin.wait_max, request.metadata());
     let users = users::read_confirmed_users(&*admin.view.control, time).await.map_err(Refusal::from)?;
     let all = users.quotas();

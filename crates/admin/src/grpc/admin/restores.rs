@@ -7,7 +7,7 @@ use duramen_api::groups::share::ShareSettings;
 use duramen_api::groups::{GroupError, GroupsApi, CommittedOffset, RestoredGroupOffsets};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_frontends::cluster::CATALOGUE_BEHIND;
-use duramen_frontends::grpc::{Answer, deadline};
+use duramen_frontends::grpc::{GrpcResult, deadline};
 use duramen_frontends::refusal::Refusal;
 use duramen_metadata::cluster::{
     Catalogue, Command, LOCAL_RETENTION, PARTITIONS_MAX, Placement, RestoreStep, Topic,
@@ -30,7 +30,7 @@ pub struct RestoresService {
     pub groups: Arc<dyn GroupsApi>,
 }
 
-fn done() -> Answer<pb::RestoreStepDone> {
+fn done() -> GrpcResult<pb::RestoreStepDone> {
     Ok(Response::new(pb::RestoreStepDone {}))
 }
 
@@ -59,7 +59,7 @@ impl pb::restores_server::Restores for RestoresService {
     async fn describe_restore(
         &self,
         request: Request<pb::DescribeRestoreRequest>,
-    ) -> Answer<pb::RestoreState> {
+    ) -> GrpcResult<pb::RestoreState> {
         let (_, asked) = self.admin.split_mutating_request(request)?;
         self.admin.backups()?;
         let control = &self.admin.view.control;
@@ -78,7 +78,7 @@ impl pb::restores_server::Restores for RestoresService {
     async fn begin_restore(
         &self,
         request: Request<pb::BeginRestoreRequest>,
-    ) -> Answer<pb::RestoreStepDone> {
+    ) -> GrpcResult<pb::RestoreStepDone> {
         let (by, asked) = self.admin.split_mutating_request(request)?;
         let pb::BeginRestoreRequest { origin, partitions, replication_factor, .. } = asked;
         let (name, term) = (topic_name(&asked.topic)?, Term(asked.term));
@@ -101,7 +101,7 @@ impl pb::restores_server::Restores for RestoresService {
     async fn fill_partition(
         &self,
         request: Request<pb::FillPartitionRequest>,
-    ) -> Answer<pb::FillPartitionResponse> {
+    ) -> GrpcResult<pb::FillPartitionResponse> {
         let (by, asked) = self.admin.split_mutating_request(request)?;
         let (topic, partition) = (TopicId(asked.topic_id), asked.partition);
         let start = Offset(asked.deleted_before);
@@ -122,7 +122,7 @@ impl pb::restores_server::Restores for RestoresService {
     async fn upload_part(
         &self,
         request: Request<pb::UploadPartRequest>,
-    ) -> Answer<pb::RestoreStepDone> {
+    ) -> GrpcResult<pb::RestoreStepDone> {
         let (_, asked) = self.admin.split_mutating_request(request)?;
         self.admin.backups()?.restores.upload(asked).await?;
         done()
@@ -131,7 +131,7 @@ impl pb::restores_server::Restores for RestoresService {
     async fn restore_positions(
         &self,
         request: Request<pb::RestorePositionsRequest>,
-    ) -> Answer<pb::RestoreStepDone> {
+    ) -> GrpcResult<pb::RestoreStepDone> {
         let (by, asked) = self.admin.split_mutating_request(request)?;
         let catalogue = self.admin.view.control.catalogue_with_restoring();
         let found = catalogue.restoring().find(|(_, topic, _)| topic.id.0 == asked.topic_id);
@@ -162,7 +162,7 @@ impl pb::restores_server::Restores for RestoresService {
     async fn finish_restore(
         &self,
         request: Request<pb::FinishRestoreRequest>,
-    ) -> Answer<pb::RestoreStepDone> {
+    ) -> GrpcResult<pb::RestoreStepDone> {
         let (by, asked) = self.admin.split_mutating_request(request)?;
         let topics: Vec<_> = asked.topic_ids.into_iter().map(TopicId).collect();
         if !(1..=PARTITIONS_MAX as usize).contains(&topics.len()) {

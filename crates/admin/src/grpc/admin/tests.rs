@@ -9,7 +9,7 @@ use duramen_api::control::{
 use duramen_api::leadership::Leadership;
 use duramen_api::presence::{Connections, Presence, PresenceBoard, Present, Seen};
 use duramen_client::wire::pb::duramen::v1::admin_server::Admin;
-use duramen_frontends::grpc::Client;
+use duramen_frontends::grpc::ConnectedClient;
 use duramen_frontends::net::connections::ConnectionSlot;
 use duramen_metadata::cluster::PROTOCOL;
 use duramen_metadata::cluster::{Catalogue, NodeReport, NodeState, OnBehalf};
@@ -274,7 +274,7 @@ async fn by_default_only_callers_on_the_nodes_machine_change_the_cluster() {
         let invalid_requests = InvalidRequestLog::new(clock, Logger::root(slog::Discard, o!()));
         let mut request = create("orders");
         let peer = "192.0.2.1:9".parse().unwrap();
-        request.extensions_mut().insert(Client {
+        request.extensions_mut().insert(ConnectedClient {
             peer,
             caller: Caller::nobody(),
             invalid_requests,

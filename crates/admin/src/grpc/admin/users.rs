@@ -4,7 +4,7 @@ use super::AdminService;
 use crate::users;
 use duramen_api::control::ControlError;
 use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_frontends::grpc::{Answer, deadline};
+use duramen_frontends::grpc::{GrpcResult, deadline};
 use duramen_frontends::net::authenticator::alter_user;
 use duramen_frontends::refusal::Refusal;
 use duramen_metadata::access::is_token;
@@ -15,7 +15,7 @@ use tonic::{Request, Response};
 pub(super) async fn set(
     admin: &AdminService,
     request: Request<pb::SetUserRequest>,
-) -> Answer<pb::SetUserResponse> {
+) -> GrpcResult<pb::SetUserResponse> {
     let (by, pb::SetUserRequest { name, password }) = admin.split_mutating_request(request)?;
     check_name(&name)?;
     check_password(&password)?;
@@ -29,7 +29,7 @@ pub(super) async fn set(
 pub(super) async fn delete(
     admin: &AdminService,
     request: Request<pb::DeleteUserRequest>,
-) -> Answer<pb::DeleteUserResponse> {
+) -> GrpcResult<pb::DeleteUserResponse> {
     let (by, pb::DeleteUserRequest { name }) = admin.split_mutating_request(request)?;
     check_name(&name)?;
     let (change, time) =
@@ -41,7 +41,7 @@ pub(super) async fn delete(
 pub(super) async fn list(
     admin: &AdminService,
     request: Request<pb::ListUsersRequest>,
-) -> Answer<pb::ListUsersResponse> {
+) -> GrpcResult<pb::ListUsersResponse> {
     let time = deadline::at_most(admin.wait_max, request.metadata());
     let all = users::read_confirmed_users(&*admin.view.control, time).await.map_err(Refusal::from)?;
     let users = all.by_name.iter().map(|(name, user)| pb::UserDescription {

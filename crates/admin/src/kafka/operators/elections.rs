@@ -4,7 +4,7 @@
 //! after the preferred replica has caught up, and the response waits for that.
 
 use super::until_confirmed;
-use duramen_frontends::kafka::admin::{Code, OK, Session};
+use duramen_frontends::kafka::admin::{Code, OK, KafkaSession};
 use duramen_metadata::cluster::Catalogue;
 use duramen_model::{GroupId, ReplicaId};
 use kafka_protocol::messages::elect_leaders_request::TopicPartitions;
@@ -60,7 +60,7 @@ fn result(partition: i32, failure: Option<ElectionFailure>) -> PartitionResult {
 
 /// Elects the leaders of the partitions that the client names, or of all that need it.
 pub async fn elect_leaders(
-    session: &mut Session,
+    session: &mut KafkaSession,
     asked: ElectLeadersRequest,
 ) -> ElectLeadersResponse {
     let allowed = match session.may_administer() {

@@ -1,11 +1,11 @@
 //! `UpdateFeatures`. Kafka's feature flags follow from the cluster's protocol, so no request sets them.
 
-use duramen_frontends::kafka::admin::{Code, Session, code_and_text};
+use duramen_frontends::kafka::admin::{Code, KafkaSession, code_and_text};
 use kafka_protocol::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
 
 /// Rejects every change.
 pub async fn update_features(
-    session: &mut Session,
+    session: &mut KafkaSession,
     _: UpdateFeaturesRequest,
 ) -> UpdateFeaturesResponse {
     let message = "features follow from the cluster's protocol, which `duramen cluster \

@@ -1,6 +1,6 @@
 //! `DescribeLogDirs`: the sizes of the replicas on this node.
 
-use duramen_frontends::kafka::admin::{OK, Session};
+use duramen_frontends::kafka::admin::{OK, KafkaSession};
 use kafka_protocol::messages::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic,
 };
@@ -23,7 +23,7 @@ async fn disk_bytes(directory: String) -> Option<(i64, i64)> {
 
 /// Describes the node's single data directory, with all replicas or only those that the client names.
 pub async fn describe_log_dirs(
-    session: &mut Session,
+    session: &mut KafkaSession,
     asked: DescribeLogDirsRequest,
 ) -> DescribeLogDirsResponse {
     if let Err((code, _)) = session.may_describe_cluster() {

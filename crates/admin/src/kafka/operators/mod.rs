@@ -17,11 +17,11 @@ pub use quotas::{alter_quotas, describe_quotas};
 pub use reassignments::{alter_reassignments, list_reassignments};
 
 use duramen_api::control::ControlError;
-use duramen_frontends::kafka::admin::{Code, KafkaError, Session, of_control};
+use duramen_frontends::kafka::admin::{Code, KafkaError, KafkaSession, control_error_code};
 
 /// Converts the failure of a cluster-level operation to a Kafka error.
 pub fn cluster_error_to_kafka(error: &ControlError) -> KafkaError {
-    let code = match of_control(error) {
+    let code = match control_error_code(error) {
         Code::TopicAuthorizationFailed => Code::ClusterAuthorizationFailed,
         code => code,
     };
@@ -29,7 +29,7 @@ pub fn cluster_error_to_kafka(error: &ControlError) -> KafkaError {
 }
 
 /// Waits until this node has applied every change that any node has acknowledged.
-pub async fn until_confirmed(session: &Session) -> Result<(), KafkaError> {
+pub async fn until_confirmed(session: &KafkaSession) -> Result<(), KafkaError> {
     let time = session.app.limits.request_deadline;
     match tokio::time::timeout(time, session.app.control.confirm()).await {
         Ok(confirmed) => confirmed.map_err(|error| cluster_error_to_kafka(&error)),

@@ -7,7 +7,7 @@ use duramen_api::groups::{
     SESSION_TIMEOUT_MIN,
 };
 use duramen_api::transactions::{IDLE_MAX, TIMEOUT_MAX};
-use duramen_frontends::kafka::admin::{Code, KafkaError, PARTITIONS_MAX, Session, mechanisms};
+use duramen_frontends::kafka::admin::{Code, KafkaError, PARTITIONS_MAX, KafkaSession, mechanisms};
 use duramen_metadata::cluster::TopicSettings;
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use std::time::Duration;
 type BrokerConfigEntry = (&'static str, ConfigType, String);
 
 /// Returns this node's settings. `name` must be empty or this node's id, because a node knows only its own settings.
-pub fn configs_of_node(session: &Session, name: &str) -> Result<Vec<KafkaConfigEntry>, KafkaError> {
+pub fn configs_of_node(session: &KafkaSession, name: &str) -> Result<Vec<KafkaConfigEntry>, KafkaError> {
     let (id, limits) = (session.own_id(), &session.app.limits);
     if !name.is_empty() && name.parse::<i32>() != Ok(id) {
         let message = format!("this is node {id}: ask each node by its number for its settings");
@@ -38,7 +38,7 @@ pub fn configs_of_node(session: &Session, name: &str) -> Result<Vec<KafkaConfigE
     Ok(all.map(|(name, kind, value)| KafkaConfigEntry::of_node(name, kind, value)).collect())
 }
 
-fn of_node(session: &Session) -> Vec<BrokerConfigEntry> {
+fn of_node(session: &KafkaSession) -> Vec<BrokerConfigEntry> {
     let (id, limits) = (session.own_id(), &session.app.limits);
     let scheme = if limits.has_tls { "SSL" } else { "PLAINTEXT" };
     let mut all = vec![
@@ -64,7 +64,7 @@ fn of_node(session: &Session) -> Vec<BrokerConfigEntry> {
     all
 }
 
-fn of_coordinators(session: &Session) -> Vec<BrokerConfigEntry> {
+fn of_coordinators(session: &KafkaSession) -> Vec<BrokerConfigEntry> {
     let limits = &session.app.limits;
     let ms = |name: &'static str, time: Duration| (name, Int, time.as_millis().to_string());
     vec![

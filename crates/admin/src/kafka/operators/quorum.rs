@@ -3,7 +3,7 @@
 use super::until_confirmed;
 use duramen_api::partition::PartitionStatus;
 use duramen_api::topics::NodeAt;
-use duramen_frontends::kafka::admin::{Code, KafkaError, Session, broker_id, epoch, split};
+use duramen_frontends::kafka::admin::{Code, KafkaError, KafkaSession, broker_id, epoch, split};
 use duramen_model::{Clock, ReplicaId, SystemClock};
 use kafka_protocol::messages::describe_quorum_response::{
     Listener, Node, PartitionData, ReplicaState, TopicData,
@@ -16,7 +16,7 @@ const NODES_SINCE: i16 = 2;
 const UNKNOWN: i64 = -1;
 
 async fn quorum(
-    session: &mut Session,
+    session: &mut KafkaSession,
     asked: &DescribeQuorumRequest,
 ) -> Result<PartitionData, KafkaError> {
     session.may_describe_cluster()?;
@@ -77,7 +77,7 @@ fn to_quorum_node(node: &NodeAt) -> Node {
 
 /// Describes the leader, the voters and the learners.
 pub async fn describe_quorum(
-    session: &mut Session,
+    session: &mut KafkaSession,
     asked: DescribeQuorumRequest,
 ) -> DescribeQuorumResponse {
     let mut response = DescribeQuorumResponse::default();

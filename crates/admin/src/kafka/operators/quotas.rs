@@ -4,7 +4,7 @@
 use super::cluster_error_to_kafka;
 use crate::users;
 use duramen_api::control::ControlError;
-use duramen_frontends::kafka::admin::{Code, KafkaError, Session, code_and_text};
+use duramen_frontends::kafka::admin::{Code, KafkaError, KafkaSession, code_and_text};
 use duramen_metadata::cluster::{ByteRates, QUOTAS_MAX, QuotaChange, RateChange, UserQuotas};
 use kafka_protocol::messages::describe_client_quotas_response::{EntityData, EntryData, ValueData};
 use kafka_protocol::messages::{
@@ -35,7 +35,7 @@ fn invalid(message: &str) -> KafkaError {
 
 /// Shows the quotas that match the filter.
 pub async fn describe_quotas(
-    session: &mut Session,
+    session: &mut KafkaSession,
     asked: DescribeClientQuotasRequest,
 ) -> DescribeClientQuotasResponse {
     let limits = &session.app.limits;
@@ -105,7 +105,7 @@ fn entries(
 
 /// Sets and removes rates. The changes for each user are applied atomically.
 pub async fn alter_quotas(
-    session: &mut Session,
+    session: &mut KafkaSession,
     asked: AlterClientQuotasRequest,
 ) -> AlterClientQuotasResponse {
     let mut allowed = session.may_administer();

@@ -1,7 +1,7 @@
 //! `ListPartitionReassignments` shows the replicas that the controller is moving. `AlterPartitionReassignments` is
 //! rejected: the controller would undo a placement that it did not choose.
 
-use duramen_frontends::kafka::admin::{Code, Session, broker_id, code_and_text};
+use duramen_frontends::kafka::admin::{Code, KafkaSession, broker_id, code_and_text};
 use duramen_metadata::cluster::{Placement, ReplicaState};
 use kafka_protocol::messages::alter_partition_reassignments_response::{
     ReassignablePartitionResponse, ReassignableTopicResponse,
@@ -37,7 +37,7 @@ fn ongoing(partition: i32, placement: &Placement) -> Option<OngoingPartitionReas
 
 /// Lists the reassignments of all partitions, or of those that the client names.
 pub async fn list_reassignments(
-    session: &mut Session,
+    session: &mut KafkaSession,
     asked: ListPartitionReassignmentsRequest,
 ) -> ListPartitionReassignmentsResponse {
     let allowed = session.may_describe_cluster();
@@ -65,7 +65,7 @@ pub async fn list_reassignments(
 
 /// Rejects every requested reassignment.
 pub async fn alter_reassignments(
-    session: &mut Session,
+    session: &mut KafkaSession,
     asked: AlterPartitionReassignmentsRequest,
 ) -> AlterPartitionReassignmentsResponse {
     let refusal =

@@ -13,36 +13,36 @@ pub const TTL: u32 = 300;
 
 /// The parsed record file.
 #[derive(Debug, Default)]
-pub struct Records {
+pub struct DnsRecordFile {
     /// A blocked name has no records.
     by_name: HashMap<Name, Vec<Record>>,
     /// The ancestors of the names in the file.
     branches: HashSet<Name>,
     /// The zones for which the file is authoritative: names with a SOA record, and the parents of wildcards.
     zones: HashSet<Name>,
-    warnings: Vec<RecordError>,
+    warnings: Vec<RecordFileError>,
 }
 
 /// A problem with a line of the record file.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("line {line}: {cause}")]
-pub struct RecordError {
+pub struct RecordFileError {
     /// The line number, starting at 1.
     pub line: usize,
     /// A description of the problem and of the expected input.
     pub cause: String,
 }
 
-impl Records {
+impl DnsRecordFile {
     /// Parses the text of a record file.
     ///
     /// # Errors
     /// Returns an error if a line is invalid.
-    pub fn parse(text: &str) -> Result<Self, RecordError> {
+    pub fn parse(text: &str) -> Result<Self, RecordFileError> {
         let (mut records, mut servers) = (Self::default(), Vec::new());
         let mut reader = parse::Reader::default();
         for (line, entry) in parse::entries(text)? {
-            let at_line = |cause| RecordError { line, cause };
+            let at_line = |cause| RecordFileError { line, cause };
             let read = reader.read(&entry).map_err(at_line)?;
             records.warnings.extend(reader.warnings.drain(..).map(at_line));
             let Some((name, record)) = read else { continue };
@@ -58,14 +58,14 @@ impl Records {
                     "{name} has an NS record and no SOA record, and names cannot be delegated to \
                      other servers: add its SOA record, or remove the line"
                 );
-                Err(RecordError { line, cause })
+                Err(RecordFileError { line, cause })
             }
         }
     }
 
     /// Returns the records of a name, or of the wildcard that matches it (RFC 4592). Returns `None` if the file has
     /// neither.
-    pub fn of(&self, name: &Name) -> Option<&[Record]> {
+    pub fn lookup(&self, name: &Name) -> Option<&[Record]> {
         if let Some(records) = self.by_name.get(name) {
             return Some(records);
         }
@@ -74,13 +74,13 @@ impl Records {
             return Some(&[]);
         }
         let exists = |name: &Name| self.is_branch(name) || self.by_name.contains_key(name);
-        let closest = above(name).find(exists)?;
+        let closest = ancestor_names(name).find(exists)?;
         self.by_name.get(&closest.prepend_label("*").ok()?).map(Vec::as_slice)
     }
 
     /// Returns warnings about lines that were accepted but are probably mistakes. They do not prevent a node from
     /// starting.
-    pub fn warnings(&self) -> &[RecordError] {
+    pub fn warnings(&self) -> &[RecordFileError] {
         &self.warnings
     }
 
@@ -94,7 +94,7 @@ impl Records {
         if self.zones.is_empty() {
             return None;
         }
-        above(name).find(|above| self.zones.contains(above))
+        ancestor_names(name).find(|above| self.zones.contains(above))
     }
 
     /// Returns the file's SOA record for the zone that contains `name`.
@@ -102,7 +102,7 @@ impl Records {
         if self.zones.is_empty() {
             return None;
         }
-        self.own_soa(name).or_else(|| above(name).find_map(|above| self.own_soa(&above)))
+        self.own_soa(name).or_else(|| ancestor_names(name).find_map(|above| self.own_soa(&above)))
     }
 
     fn own_soa(&self, name: &Name) -> Option<&Record> {
@@ -130,7 +130,7 @@ impl Records {
         if record.iter().any(is(RecordType::SOA)) {
             self.zones.insert(name.clone());
         }
-        for above in above(&name) {
+        for above in ancestor_names(&name) {
             if !self.branches.insert(above) {
                 break;
             }
@@ -142,7 +142,7 @@ impl Records {
 
 /// Returns the ancestors of a name, closest first. The iteration stops at the cluster's zone, so that `*.` cannot
 /// shadow that zone.
-fn above(name: &Name) -> impl Iterator<Item = Name> + use<> {
+fn ancestor_names(name: &Name) -> impl Iterator<Item = Name> + use<> {
     let parent = |name: &Name| (!name.is_root() && !is_apex(name)).then(|| name.base_name());
     std::iter::successors(parent(name), parent)
 }

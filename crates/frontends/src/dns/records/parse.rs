@@ -1,7 +1,7 @@
 //! Reads the lines of the record file: `NAME [TTL] [IN] TYPE VALUE` as in zone files (RFC 1035, section 5),
 //! `NAME [TTL] ADDRESS` and `NAME BLOCK`.
 
-use super::{RecordError, TTL};
+use super::{RecordFileError, TTL};
 use duramen_model::{escape, lines_of};
 use hickory_proto::ProtoError;
 use hickory_proto::rr::{Name, RData, Record, RecordType};
@@ -29,7 +29,7 @@ const TTL_MAX: u32 = i32::MAX.unsigned_abs();
 /// Splits the text into entries, each with the number of its first line. Comments are removed. They start at an
 /// unquoted `;` anywhere, or at an unquoted `#` at the beginning of a word. Lines in parentheses are joined, but `(`
 /// only counts at the beginning of a word.
-pub fn entries(text: &str) -> Result<Vec<(usize, String)>, RecordError> {
+pub fn entries(text: &str) -> Result<Vec<(usize, String)>, RecordFileError> {
     let (mut entries, mut entry) = (Vec::new(), String::new());
     let (mut first, mut is_open) = (1, false);
     for (number, line) in (1..).zip(lines_of(text)) {
@@ -59,7 +59,7 @@ pub fn entries(text: &str) -> Result<Vec<(usize, String)>, RecordError> {
         }
     }
     if is_open {
-        return Err(RecordError { line: first, cause: "its ( has no )".into() });
+        return Err(RecordFileError { line: first, cause: "its ( has no )".into() });
     }
     Ok(entries)
 }
@@ -90,12 +90,12 @@ impl Reader {
         }
         let is_indented = entry.starts_with(char::is_whitespace);
         let (name, mut rest) = match &self.last_name {
-            Some(last) if is_indented && follows_a_name(first, rest) => {
+            Some(last) if is_indented && omits_name(first, rest) => {
                 (last.clone(), entry.trim())
             }
             Some(_) if is_indented && type_named(first).is_some() => {
                 let right = "write a type in capitals, and do not indent a name";
-                self.warnings.push(format!("{} is read as a name: {right}", shown(first)));
+                self.warnings.push(format!("{} is read as a name: {right}", quote_for_error(first)));
                 (self.name(first)?, rest)
             }
             _ => (self.name(first)?, rest),
@@ -125,7 +125,7 @@ impl Reader {
             "$TTL" => self.ttl = Some(time(value)?),
             _ => {
                 let known = "the file can have \"$ORIGIN NAME\" and \"$TTL TIME\"";
-                return Err(format!("{} is not supported here: {known}", shown(directive)));
+                return Err(format!("{} is not supported here: {known}", quote_for_error(directive)));
             }
         }
         Ok(())
@@ -138,7 +138,7 @@ impl Reader {
             return self.origin.clone().ok_or_else(missing);
         }
         let odd = |error: ProtoError| {
-            format!("{} is no name: {}", shown(text), escape::one_line(&error.to_string()))
+            format!("{} is no name: {}", quote_for_error(text), escape::one_line(&error.to_string()))
         };
         let mut name = Name::from_str_relaxed(text).map_err(odd)?;
         if let Some(origin) = self.origin.as_ref().filter(|_| !name.is_fqdn()) {
@@ -147,7 +147,7 @@ impl Reader {
         name.set_fqdn(true);
         if name.iter().skip(name.is_wildcard().into()).any(|label| label.contains(&b'*')) {
             let right = "* can only be the whole first part, as in *.example.net.";
-            self.warnings.push(format!("{} is no wildcard: {right}", shown(text)));
+            self.warnings.push(format!("{} is no wildcard: {right}", quote_for_error(text)));
         }
         Ok(name)
     }
@@ -161,15 +161,15 @@ impl Reader {
                 Err(_) if text.eq_ignore_ascii_case(BLOCK) => Ok(None),
                 Err(_) => Err(format!(
                     "expected an address, a type with its value or BLOCK behind the name, not {}",
-                    shown(text)
+                    quote_for_error(text)
                 )),
             };
         }
         let Some((kind, words)) = type_named(first) else {
             let known = TYPES.map(|(kind, _)| kind.to_string()).join(", ");
-            return Err(format!("{} is none of the types {known}", shown(first)));
+            return Err(format!("{} is none of the types {known}", quote_for_error(first)));
         };
-        let odd = |why: String| format!("{} is no value of type {kind}: {why}", shown(rest));
+        let odd = |why: String| format!("{} is no value of type {kind}: {why}", quote_for_error(rest));
         let value = match words {
             Some(words) => self.words(rest, words).map_err(odd)?,
             None => rest.to_owned(),
@@ -191,7 +191,7 @@ impl Reader {
         };
         let mut words = value.split_whitespace().map(spelled).collect::<Result<Vec<_>, _>>()?;
         if words.len() > wanted {
-            let rest = shown(&words.split_off(wanted).join(" "));
+            let rest = quote_for_error(&words.split_off(wanted).join(" "));
             self.warnings.push(format!("{rest} is not used: write one record a line"));
         }
         Ok(words.join(" "))
@@ -205,7 +205,7 @@ fn word(text: &str) -> (&str, &str) {
 }
 
 /// Returns whether an indented line omits its name, as zone files allow. In `mx 10.0.0.7`, `mx` is a name.
-fn follows_a_name(first: &str, rest: &str) -> bool {
+fn omits_name(first: &str, rest: &str) -> bool {
     let has_more = !word(rest).1.is_empty();
     let is_type = TYPES.iter().any(|(kind, _)| kind.to_string() == first);
     is_type || has_more && (is_time(first) || first.eq_ignore_ascii_case("IN"))
@@ -223,10 +223,10 @@ fn is_time(word: &str) -> bool {
 
 fn time(text: &str) -> Result<u32, String> {
     parse_ttl(text).ok().filter(|ttl| *ttl <= TTL_MAX).ok_or_else(|| {
-        format!("{} is no time to live: give up to {TTL_MAX} seconds, or 5m or 1h", shown(text))
+        format!("{} is no time to live: give up to {TTL_MAX} seconds, or 5m or 1h", quote_for_error(text))
     })
 }
 
-fn shown(text: &str) -> String {
+fn quote_for_error(text: &str) -> String {
     format!("\"{}\"", escape::one_line(text))
 }

@@ -3,8 +3,8 @@
 use super::*;
 use duramen_model::Chance;
 
-fn shown_records(records: &Records, name: &str) -> Option<Vec<String>> {
-    let records = records.of(&Name::from_ascii(name).unwrap())?;
+fn shown_records(records: &DnsRecordFile, name: &str) -> Option<Vec<String>> {
+    let records = records.lookup(&Name::from_ascii(name).unwrap())?;
     Some(records.iter().map(|record| format!("{} {}", record.record_type(), record.data)).collect())
 }
 
@@ -18,7 +18,7 @@ fn each_form_of_a_line_is_read_and_comments_are_not() {
         acme.com. TXT \"a; b # c\" d#e\n\
         _sip._tcp.acme.com. SRV 1 2 5060 db.acme.com.\n\
         ads.example. BLOCK\n";
-    let records = Records::parse(text).unwrap();
+    let records = DnsRecordFile::parse(text).unwrap();
     let of = |name| shown_records(&records, name);
     assert_eq!(of("BLOG.acme.com.").unwrap(), ["A 10.0.0.7", "AAAA 2001:db8::7"]);
     assert_eq!(of("db.acme.com.").unwrap(), ["A 10.0.0.8"]);
@@ -26,7 +26,7 @@ fn each_form_of_a_line_is_read_and_comments_are_not() {
     assert_eq!(of("acme.com.").unwrap(), ["TXT a; b # cd#e"]);
     assert_eq!(of("_sip._tcp.acme.com.").unwrap(), ["SRV 1 2 5060 db.acme.com."]);
     assert_eq!((of("ads.example."), of("other.example.")), (Some(Vec::new()), None));
-    let blog = records.of(&Name::from_ascii("blog.acme.com.").unwrap()).unwrap();
+    let blog = records.lookup(&Name::from_ascii("blog.acme.com.").unwrap()).unwrap();
     assert!(blog.iter().all(|record| record.ttl == 300));
 }
 
@@ -50,7 +50,7 @@ fn a_line_that_cannot_be_used_is_named_with_its_cause() {
         ("ok. CNAME db.", "\"ok.\" has two lines"),
         ("a. \u{1b}[2J", "not \"\\u{1b}[2J\""),
     ] {
-        let error = Records::parse(&format!("# first\nok. 10.0.0.1\n{line}\n")).unwrap_err();
+        let error = DnsRecordFile::parse(&format!("# first\nok. 10.0.0.1\n{line}\n")).unwrap_err();
         assert!(error.line == 3 && error.cause.contains(cause), "{line}: {error}");
     }
 }
@@ -68,7 +68,7 @@ fn a_zone_file_is_read() {
         www CNAME @\n\
         other.example. 10 10.0.0.8\n\
         other.example. 10 10.0.0.8\n";
-    let records = Records::parse(text).unwrap();
+    let records = DnsRecordFile::parse(text).unwrap();
     let of = |name| shown_records(&records, name).unwrap();
     let soa = "SOA ns.acme.com. hostmaster.acme.com. 2024010101 86400 7200 2419200 60";
     assert_eq!(of("acme.com."), [soa, "NS ns.acme.com.", "MX 10 mail.example."]);
@@ -76,14 +76,14 @@ fn a_zone_file_is_read() {
     assert_eq!(of("mx.acme.com."), ["A 10.0.0.9"]);
     assert_eq!(of("www.acme.com."), ["CNAME acme.com."]);
     assert_eq!(of("other.example."), ["A 10.0.0.8"]);
-    let blog = records.of(&Name::from_ascii("blog.acme.com.").unwrap()).unwrap();
+    let blog = records.lookup(&Name::from_ascii("blog.acme.com.").unwrap()).unwrap();
     assert_eq!(blog.iter().map(|record| record.ttl).collect::<Vec<_>>(), [60, 300, 3600]);
 }
 
 #[test]
 fn a_wildcard_stands_for_the_names_that_do_not_exist_below_its_parent() {
     let text = "*.acme.com. 10.0.0.7\nblog.acme.com. 10.0.0.8\ndb.eu.acme.com. 10.0.0.9\n";
-    let records = Records::parse(text).unwrap();
+    let records = DnsRecordFile::parse(text).unwrap();
     let of = |name| shown_records(&records, name);
     for name in ["x.acme.com.", "Y.x.ACME.com.", "*.acme.com."] {
         assert_eq!(of(name).unwrap(), ["A 10.0.0.7"], "{name}");
@@ -93,7 +93,7 @@ fn a_wildcard_stands_for_the_names_that_do_not_exist_below_its_parent() {
     for name in ["acme.com.", "com.", "x.blog.acme.com.", "x.eu.acme.com.", "xacme.com."] {
         assert_eq!(of(name), None, "{name}");
     }
-    let all = Records::parse("* BLOCK").unwrap();
+    let all = DnsRecordFile::parse("* BLOCK").unwrap();
     assert_eq!(shown_records(&all, "any.example."), Some(Vec::new()));
     assert_eq!(shown_records(&all, "n1.node.duramen."), None);
 }
@@ -109,7 +109,7 @@ fn any_text_reads_the_same_with_each_line_end() {
         let mut word = || WORDS[chance.next_u64() as usize % WORDS.len()];
         let words: Vec<_> = (0..seed % 12).map(|_| word()).collect();
         let text = format!("c. 10.0.0.1 # first\n{}", words.join(" "));
-        let read = |end| Records::parse(&text.replace('\n', end)).map(|records| records.by_name);
+        let read = |end| DnsRecordFile::parse(&text.replace('\n', end)).map(|records| records.by_name);
         assert_eq!((read("\r"), read("\r\n")), (read("\n"), read("\n")), "seed {seed}");
     }
 }
@@ -117,7 +117,7 @@ fn any_text_reads_the_same_with_each_line_end() {
 #[test]
 fn a_line_that_is_used_in_part_or_literally_gets_a_warning() {
     let text = "a. A 10.0.0.7 10.0.0.8\n*.b. BLOCK\n*db.c. 10.0.0.7\ndb.*.c. 10.0.0.7\n";
-    let records = Records::parse(text).unwrap();
+    let records = DnsRecordFile::parse(text).unwrap();
     assert_eq!(shown_records(&records, "a.").unwrap(), ["A 10.0.0.7"]);
     let [rest, first, second] = records.warnings() else { panic!("{records:?}") };
     assert_eq!(rest.to_string(), "line 1: \"10.0.0.8\" is not used: write one record a line");
@@ -128,7 +128,7 @@ fn a_line_that_is_used_in_part_or_literally_gets_a_warning() {
 #[test]
 fn an_indented_name_that_looks_like_a_type_gets_a_warning() {
     let text = "a. 10.0.0.7\n  aaaa 2001:db8::2\n  db 10.0.0.8\nmx 10.0.0.9\n";
-    let records = Records::parse(text).unwrap();
+    let records = DnsRecordFile::parse(text).unwrap();
     assert_eq!(shown_records(&records, "aaaa.").unwrap(), ["AAAA 2001:db8::2"]);
     let [warning] = records.warnings() else { panic!("{records:?}") };
     assert!(warning.to_string().starts_with("line 2: \"aaaa\" is read as a name"), "{warning}");
@@ -136,7 +136,7 @@ fn an_indented_name_that_looks_like_a_type_gets_a_warning() {
 
 #[test]
 fn a_parenthesis_within_a_word_is_text() {
-    let records = Records::parse("a.test. TXT smile :(\nb.test. 10.0.0.7\n").unwrap();
+    let records = DnsRecordFile::parse("a.test. TXT smile :(\nb.test. 10.0.0.7\n").unwrap();
     assert_eq!(shown_records(&records, "a.test.").unwrap(), ["TXT smile:("]);
     assert_eq!(shown_records(&records, "b.test.").unwrap(), ["A 10.0.0.7"]);
 }

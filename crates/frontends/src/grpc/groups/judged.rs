@@ -8,14 +8,14 @@ use std::time::Duration;
 
 /// A group's lag and diagnoses, as reported in descriptions and lists.
 #[derive(Debug, Default)]
-pub struct Judged {
+pub struct GroupLagReport {
     pub lag: Option<u64>,
     pub unread: Option<u64>,
     pub oldest_unread_ms: Option<u64>,
     pub findings: Vec<pb::GroupFinding>,
 }
 
-impl Judged {
+impl GroupLagReport {
     /// Evaluates a group from fresh measurements of the partitions that the client may see.
     pub fn of(
         name: &str,
@@ -31,7 +31,7 @@ impl Judged {
             lag: partitions.iter().filter_map(GroupPartitionProgress::lag).reduce(u64::saturating_add),
             unread: lag::unread(partitions),
             oldest_unread_ms: lag::oldest(partitions, wall).map(millis),
-            findings: findings.into_iter().map(finding).collect(),
+            findings: findings.into_iter().map(diagnosis_to_pb).collect(),
         }
     }
 }
@@ -50,7 +50,7 @@ pub fn partition(progress: &GroupPartitionProgress, wall: Timestamp) -> pb::Grou
     }
 }
 
-pub fn finding(finding: GroupDiagnosis) -> pb::GroupFinding {
+pub fn diagnosis_to_pb(finding: GroupDiagnosis) -> pb::GroupFinding {
     let GroupDiagnosis { kind, severity, sentence, since, advice, member, partitions } = finding;
     let (kind, severity) = (kind.name().into(), severity.name().into());
     let since_ms = since.map(millis);

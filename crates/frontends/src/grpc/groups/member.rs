@@ -2,8 +2,8 @@
 //! client's behalf, and tells the client which partitions to read. The member leaves when the client's stream ends.
 
 use super::{GroupsService, range};
-use crate::cluster::named;
-use crate::groups::asker;
+use crate::cluster::join_names;
+use crate::groups::caller_permissions;
 use crate::net::authenticator::StreamPass;
 use crate::refusal::Refusal;
 use duramen_api::confirm::catch_up_if_unknown;
@@ -40,7 +40,7 @@ const TRIES_MAX: u32 = 50;
 /// The pause before retrying a request that a rebalance interrupted.
 const AGAIN_AFTER: Duration = Duration::from_millis(50);
 
-pub struct Member {
+pub struct GrpcGroupMember {
     service: GroupsService,
     pass: StreamPass,
     host: String,
@@ -57,7 +57,7 @@ pub struct Member {
 
 /// The reason a client's stream ends.
 #[derive(Debug)]
-enum End {
+enum MemberExitReason {
     /// The client closed the stream or disconnected.
     Left,
     /// An error occurred that must be reported to the client.
@@ -66,13 +66,13 @@ enum End {
     Moved(Refusal),
 }
 
-impl From<Refusal> for End {
+impl From<Refusal> for MemberExitReason {
     fn from(refusal: Refusal) -> Self {
         Self::Refused(refusal)
     }
 }
 
-impl From<Denied> for End {
+impl From<Denied> for MemberExitReason {
     fn from(denied: Denied) -> Self {
         match denied {
             Denied::NotKnownYet { .. } => Self::Moved(denied.into()),
@@ -81,7 +81,7 @@ impl From<Denied> for End {
     }
 }
 
-impl Member {
+impl GrpcGroupMember {
     pub fn new(
         service: GroupsService,
         pass: StreamPass,
@@ -98,34 +98,34 @@ impl Member {
     pub async fn run(mut self) {
         let drain = self.service.drain.clone();
         let end = tokio::select! {
-            end = self.take_part() => match end {
+            end = self.participate() => match end {
                 Err(end) => end,
                 Ok(never) => match never {},
             },
-            () = drain.begun() => End::Moved(Refusal::draining()),
+            () = drain.begun() => MemberExitReason::Moved(Refusal::draining()),
         };
-        if !matches!(end, End::Moved(_)) && !self.id.is_empty() {
+        if !matches!(end, MemberExitReason::Moved(_)) && !self.id.is_empty() {
             let (member, reason) = (self.id.clone(), Some("its stream ended".to_owned()));
             let leave = GroupRequest::Leave(vec![LeavingMember { member, instance: None, reason }]);
             // A member leaves even if its permission was revoked. Before it has joined, its id is only the client's
             // claim, so permissions are checked then.
-            let by = asker(self.pass.auth()).filter(|_| self.generation == 0);
+            let by = caller_permissions(self.pass.auth()).filter(|_| self.generation == 0);
             // If this request fails, the group will notice the missing heartbeats.
             let _ = self.service.parts.groups.ask(&self.asked.group, leave, by).await;
         }
-        if let End::Refused(refusal) | End::Moved(refusal) = end {
+        if let MemberExitReason::Refused(refusal) | MemberExitReason::Moved(refusal) = end {
             // An error means that the client is gone.
             let _ = self.events.send(Err(refusal.into())).await;
         }
     }
 
-    async fn take_part(&mut self) -> Result<Infallible, End> {
+    async fn participate(&mut self) -> Result<Infallible, MemberExitReason> {
         self.begin().await?;
         let mut tries = 0;
         loop {
             let joined = match self.join().await {
                 // The group's coordinator is starting here, or is being elected.
-                Err(End::Moved(no)) if no.retry_after().is_some() && tries < TRIES_MAX => {
+                Err(MemberExitReason::Moved(no)) if no.retry_after().is_some() && tries < TRIES_MAX => {
                     tries += 1;
                     sleep(no.retry_after().unwrap_or_default()).await;
                     continue;
@@ -134,16 +134,16 @@ impl Member {
             };
             tries = 0;
             if let Some(partitions) = self.sync(joined).await? {
-                let partitions = self.with_positions(partitions).await?;
+                let partitions = self.with_committed_offsets(partitions).await?;
                 let (member_id, generation) = (self.id.clone(), self.generation);
-                self.tell(Event::Assigned(Assigned { member_id, generation, partitions })).await?;
-                self.stay().await?;
+                self.send_event(Event::Assigned(Assigned { member_id, generation, partitions })).await?;
+                self.heartbeat_until_rebalance().await?;
             }
         }
     }
 
     /// Reads and checks the first request.
-    async fn begin(&mut self) -> Result<(), End> {
+    async fn begin(&mut self) -> Result<(), MemberExitReason> {
         let Request::Member(asked) = self.next().await? else {
             return Err(Refusal::invalid("the first request must have `member` set").into());
         };
@@ -173,57 +173,57 @@ impl Member {
         Ok(())
     }
 
-    async fn next(&mut self) -> Result<Request, End> {
+    async fn next(&mut self) -> Result<Request, MemberExitReason> {
         read(self.requests.message().await)
     }
 
     /// Sends a request to which the group responds immediately.
-    async fn ask(&self, request: GroupRequest) -> Result<Result<GroupResponse, GroupError>, End> {
-        let by = asker(self.pass.auth());
-        self.unless_moved(self.service.parts.groups.ask(&self.asked.group, request, by).await)
+    async fn send_request(&self, request: GroupRequest) -> Result<Result<GroupResponse, GroupError>, MemberExitReason> {
+        let by = caller_permissions(self.pass.auth());
+        self.check_coordinator_moved(self.service.parts.groups.ask(&self.asked.group, request, by).await)
     }
 
     /// Sends a request whose response depends on other members. The client may leave in the meantime.
-    async fn await_others(
+    async fn send_rebalance_request(
         &mut self,
         request: GroupRequest,
-    ) -> Result<Result<GroupResponse, GroupError>, End> {
-        let by = asker(self.pass.auth());
+    ) -> Result<Result<GroupResponse, GroupError>, MemberExitReason> {
+        let by = caller_permissions(self.pass.auth());
         let mut answering = self.service.parts.groups.ask(&self.asked.group, request, by);
         loop {
             tokio::select! {
-                answer = &mut answering => return self.unless_moved(answer),
+                answer = &mut answering => return self.check_coordinator_moved(answer),
                 request = self.requests.message() => {
                     if let Request::Commit(_) = read(request)? {
                         let error = GroupError::RebalanceInProgress.to_string();
-                        self.tell(Event::Committed(Committed { error })).await?;
+                        self.send_event(Event::Committed(Committed { error })).await?;
                     }
                 }
             }
         }
     }
 
-    fn unless_moved(
+    fn check_coordinator_moved(
         &self,
         answer: Result<GroupResponse, GroupError>,
-    ) -> Result<Result<GroupResponse, GroupError>, End> {
+    ) -> Result<Result<GroupResponse, GroupError>, MemberExitReason> {
         match answer {
             Err(
                 error @ (GroupError::NotCoordinator
                 | GroupError::Loading
                 | GroupError::PolicyUnknown(_)),
-            ) => Err(End::Moved(self.service.refusal(&self.asked.group, error))),
+            ) => Err(MemberExitReason::Moved(self.service.to_rejection(&self.asked.group, error))),
             answer => Ok(answer),
         }
     }
 
-    async fn tell(&self, event: Event) -> Result<(), End> {
+    async fn send_event(&self, event: Event) -> Result<(), MemberExitReason> {
         let event = pb::MemberEvent { event: Some(event) };
-        self.events.send(Ok(event)).await.map_err(|_| End::Left)
+        self.events.send(Ok(event)).await.map_err(|_| MemberExitReason::Left)
     }
 
     /// Checks that the client may still read its topics.
-    fn check_access(&mut self) -> Result<(), End> {
+    fn check_access(&mut self) -> Result<(), MemberExitReason> {
         for topic in &self.topics {
             self.pass.check(Action::Consume, topic.as_str())?;
         }
@@ -231,7 +231,7 @@ impl Member {
     }
 
     /// Joins the group's next generation.
-    async fn join(&mut self) -> Result<JoinGroupOutcome, End> {
+    async fn join(&mut self) -> Result<JoinGroupOutcome, MemberExitReason> {
         let or = |asked: u32, default| match asked {
             0 => default,
             millis => Duration::from_millis(millis.into()),
@@ -252,7 +252,7 @@ impl Member {
                 may_skip_assignment: false,
                 reason: None,
             };
-            match self.await_others(GroupRequest::Join(Box::new(join))).await? {
+            match self.send_rebalance_request(GroupRequest::Join(Box::new(join))).await? {
                 Ok(GroupResponse::Joined(joined)) => {
                     self.id.clone_from(&joined.member);
                     self.generation = joined.generation;
@@ -271,10 +271,10 @@ impl Member {
 
     /// Returns the member's partitions, or `None` if it must rejoin. The group leader first computes the assignment for
     /// all members.
-    async fn sync(&mut self, joined: JoinGroupOutcome) -> Result<Option<Vec<TopicPartition>>, End> {
+    async fn sync(&mut self, joined: JoinGroupOutcome) -> Result<Option<Vec<TopicPartition>>, MemberExitReason> {
         let is_leader = joined.leader == joined.member;
         let topics = if is_leader { range::all_topics(&joined.members) } else { Vec::new() };
-        self.counted = self.count(topics.into_iter());
+        self.counted = self.partition_counts(topics.into_iter());
         let count = |topic: &TopicName| {
             let counted = self.counted.iter().find(|(known, _)| known == topic);
             counted.map_or(0, |(_, count)| *count)
@@ -284,7 +284,7 @@ impl Member {
         let (protocol_type, protocol) = (Some(joined.protocol_type), Some(joined.protocol));
         let by = self.membership();
         let sync = SyncGroup { by, protocol_type, protocol, assignments };
-        match self.await_others(GroupRequest::Sync(sync)).await? {
+        match self.send_rebalance_request(GroupRequest::Sync(sync)).await? {
             Ok(GroupResponse::Synced(synced)) => Ok(Some(consumer::partitions(&synced.assignment))),
             Err(GroupError::InconsistentProtocol) => {
                 Err(Refusal::from(GroupError::InconsistentProtocol).into())
@@ -297,7 +297,7 @@ impl Member {
     }
 
     /// Returns each topic with its partition count.
-    fn count(&self, topics: impl Iterator<Item = TopicName>) -> Vec<(TopicName, u32)> {
+    fn partition_counts(&self, topics: impl Iterator<Item = TopicName>) -> Vec<(TopicName, u32)> {
         let counted = topics.map(|topic| {
             let known = self.service.topics.topic(topic.as_str());
             (topic, known.map_or(0, |known| known.partitions.len() as u32))
@@ -309,11 +309,11 @@ impl Member {
         GroupMemberIdentity { generation: self.generation, member: self.id.clone(), instance: None }
     }
 
-    async fn with_positions(
+    async fn with_committed_offsets(
         &self,
         partitions: Vec<TopicPartition>,
-    ) -> Result<Vec<pb::PartitionPosition>, End> {
-        let found = match self.ask(GroupRequest::Fetch(Some(partitions))).await? {
+    ) -> Result<Vec<pb::PartitionPosition>, MemberExitReason> {
+        let found = match self.send_request(GroupRequest::Fetch(Some(partitions))).await? {
             Ok(GroupResponse::Positions(found)) => found,
             answer => {
                 let error = answer.err().unwrap_or(GroupError::Loading);
@@ -329,7 +329,7 @@ impl Member {
     }
 
     /// Sends heartbeats and commits offsets until the group rebalances and the client has released its partitions.
-    async fn stay(&mut self) -> Result<(), End> {
+    async fn heartbeat_until_rebalance(&mut self) -> Result<(), MemberExitReason> {
         let mut is_revoked = false;
         let (mut heartbeats, mut looks) = (interval(HEARTBEAT_INTERVAL), interval(LOOK_INTERVAL));
         heartbeats.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -337,7 +337,7 @@ impl Member {
             let must_join_again = tokio::select! {
                 _ = heartbeats.tick() => {
                     let heartbeat = GroupRequest::Heartbeat(self.membership());
-                    self.ask(heartbeat).await?.is_err()
+                    self.send_request(heartbeat).await?.is_err()
                 }
                 _ = looks.tick() => self.has_more_partitions(),
                 () = self.pass.news() => {
@@ -359,7 +359,7 @@ impl Member {
             };
             if must_join_again && !is_revoked {
                 is_revoked = true;
-                self.tell(Event::Revoked(Revoked {})).await?;
+                self.send_event(Event::Revoked(Revoked {})).await?;
             }
         }
     }
@@ -367,31 +367,31 @@ impl Member {
     /// Whether this member leads the group, and has yet to assign some partitions.
     fn has_more_partitions(&self) -> bool {
         let topics = self.counted.iter().map(|(topic, _)| topic.clone());
-        self.count(topics) != self.counted
+        self.partition_counts(topics) != self.counted
     }
 
     /// Commits the valid offsets, and reports the others to the client. Their topics may have been deleted.
-    async fn commit(&mut self, commit: pb::Positions) -> Result<(), End> {
+    async fn commit(&mut self, commit: pb::Positions) -> Result<(), MemberExitReason> {
         let (mut positions, mut invalid) = (Vec::new(), Vec::new());
         for wanted in commit.positions {
             self.pass.check(Action::Consume, &wanted.topic)?;
-            match self.service.checked(wanted) {
+            match self.service.validate_offset(wanted) {
                 Ok(position) => positions.push(position),
                 Err(refusal) => invalid.push(refusal.message().to_owned()),
             }
         }
         let commit = CommitOffsets { by: Some(self.membership()), positions };
-        let answer = self.ask(GroupRequest::Commit(commit)).await?;
-        let error = answer.map_or_else(|error| error.to_string(), |_| named(&invalid));
-        self.tell(Event::Committed(Committed { error })).await
+        let answer = self.send_request(GroupRequest::Commit(commit)).await?;
+        let error = answer.map_or_else(|error| error.to_string(), |_| join_names(&invalid));
+        self.send_event(Event::Committed(Committed { error })).await
     }
 }
 
 /// Extracts the client's request. A closed or broken stream means that the client has left.
-fn read(received: Result<Option<pb::MemberRequest>, Status>) -> Result<Request, End> {
+fn read(received: Result<Option<pb::MemberRequest>, Status>) -> Result<Request, MemberExitReason> {
     match received {
         Ok(Some(pb::MemberRequest { request: Some(request) })) => Ok(request),
         Ok(Some(_)) => Err(Refusal::invalid("the request is empty, or of a newer version").into()),
-        Ok(None) | Err(_) => Err(End::Left),
+        Ok(None) | Err(_) => Err(MemberExitReason::Left),
     }
 }

@@ -7,8 +7,8 @@ mod range;
 mod share;
 mod troubles;
 
-use super::{Answer, Answers, Client, deadline};
-use crate::groups::{asker, describe, visible};
+use super::{GrpcResult, GrpcResponseStream, ConnectedClient, deadline};
+use crate::groups::{caller_permissions, describe, visible};
 use crate::net::authenticator::AuthContext;
 use crate::net::drain::Drain;
 use crate::refusal::Refusal;
@@ -25,8 +25,8 @@ use duramen_api::topics::Topics;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_metadata::access::Action;
 use duramen_model::{NodeId, Term, TopicName};
-use judged::{Judged, millis};
-use member::Member;
+use judged::{GroupLagReport, millis};
+use member::GrpcGroupMember;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,7 +41,7 @@ const EVENTS_WAITING_MAX: usize = 16;
 
 /// The components that the `Groups` service uses.
 #[derive(Debug, Clone)]
-pub struct GroupParts {
+pub struct GroupsServiceDeps {
     /// The group coordinator.
     pub groups: Arc<dyn GroupsApi>,
     /// Provides the end offsets of partitions.
@@ -52,7 +52,7 @@ pub struct GroupParts {
 
 #[derive(Debug, Clone)]
 pub struct GroupsService {
-    pub parts: GroupParts,
+    pub parts: GroupsServiceDeps,
     pub topics: Topics,
     /// The maximum time that a unary call waits for its result.
     pub wait_max: Duration,
@@ -61,18 +61,18 @@ pub struct GroupsService {
 
 impl GroupsService {
     /// Sends a request to the group's coordinator. Fails if this node is not the coordinator.
-    async fn ask(
+    async fn send_request(
         &self,
         group: &str,
         request: GroupRequest,
         auth: &AuthContext,
     ) -> Result<GroupResponse, Refusal> {
-        let answer = self.parts.groups.ask(group, request, asker(auth)).await;
-        answer.map_err(|error| self.refusal(group, error))
+        let answer = self.parts.groups.ask(group, request, caller_permissions(auth)).await;
+        answer.map_err(|error| self.to_rejection(group, error))
     }
 
     /// Converts a group error for the client. If another node is the coordinator, the error names it.
-    fn refusal(&self, group: &str, error: GroupError) -> Refusal {
+    fn to_rejection(&self, group: &str, error: GroupError) -> Refusal {
         if error != GroupError::NotCoordinator {
             return error.into();
         }
@@ -99,7 +99,7 @@ impl GroupsService {
         auth: &AuthContext,
     ) -> Result<Vec<GroupPartitionProgress>, Refusal> {
         let GroupResponse::Positions(positions) =
-            self.ask(group, GroupRequest::Fetch(None), auth).await?
+            self.send_request(group, GroupRequest::Fetch(None), auth).await?
         else {
             return Err(GroupError::Loading.into());
         };
@@ -112,8 +112,8 @@ impl GroupsService {
         group: String,
         auth: &AuthContext,
     ) -> Result<pb::GroupDescription, Refusal> {
-        let GroupParts { groups, ends, histories } = &self.parts;
-        let described = describe(&**groups, &group, asker(auth)).await;
+        let GroupsServiceDeps { groups, ends, histories } = &self.parts;
+        let described = describe(&**groups, &group, caller_permissions(auth)).await;
         if described == Err(GroupError::UnknownGroup) {
             let found = self.share_group(&group, auth).await?;
             return Ok(self
@@ -122,7 +122,7 @@ impl GroupsService {
                 .pop()
                 .unwrap_or_default());
         }
-        let (described, details) = described.map_err(|error| self.refusal(&group, error))?;
+        let (described, details) = described.map_err(|error| self.to_rejection(&group, error))?;
         let (kind, state) = match details {
             Some(details) => (GroupType::Consumer, details.state),
             None => (GroupType::Classic, described.state),
@@ -130,14 +130,14 @@ impl GroupsService {
         let mut all = [self.partitions(&group, &described, auth).await?];
         lag::measure(&**ends, &mut all, &mut OffsetTimestampCache::default()).await;
         let ([all], (_, wall)) = (all, histories.now());
-        let Judged { lag, unread, oldest_unread_ms, findings } =
-            Judged::of(&group, &described, &all, &**histories);
+        let GroupLagReport { lag, unread, oldest_unread_ms, findings } =
+            GroupLagReport::of(&group, &described, &all, &**histories);
         let shown = |is_untouched: bool| {
             let some = all.iter().filter(|one| one.is_untouched() == is_untouched);
             some.map(|one| judged::partition(one, wall)).collect::<Vec<_>>()
         };
         let (partitions, other_partitions) = (shown(false), shown(true));
-        let troubles = troubles::of(&described, &partitions);
+        let troubles = troubles::group_problems(&described, &partitions);
         let coordinator = groups.coordinator(&group);
         let DescribedGroup { protocol_type, protocol, generation, .. } = described;
         Ok(pb::GroupDescription {
@@ -162,7 +162,7 @@ impl GroupsService {
     }
 
     /// Returns a listed group with its partitions, or `None` if it has since been deleted or moved.
-    async fn found(
+    async fn find_group(
         &self,
         group: &str,
         auth: &AuthContext,
@@ -193,7 +193,7 @@ impl GroupsService {
         let shares = self.share_descriptions(shares).await.into_iter().map(share::summary);
         let (mut described, mut partitions) = (Vec::new(), Vec::new());
         for (listed, _) in &groups {
-            let (group, own) = self.found(&listed.group, auth).await.unzip();
+            let (group, own) = self.find_group(&listed.group, auth).await.unzip();
             described.push(group);
             partitions.push(own.unwrap_or_default());
         }
@@ -202,8 +202,8 @@ impl GroupsService {
         let all = groups.into_iter().zip(described).zip(partitions);
         let summaries = all.map(|(((listed, kind), described), partitions)| {
             let ListedGroup { group, protocol_type, state, members, .. } = listed;
-            let judge = |known| Judged::of(&group, &known, &partitions, &*self.parts.histories);
-            let Judged { lag, unread, oldest_unread_ms, findings } =
+            let judge = |known| GroupLagReport::of(&group, &known, &partitions, &*self.parts.histories);
+            let GroupLagReport { lag, unread, oldest_unread_ms, findings } =
                 described.map(judge).unwrap_or_default();
             pb::GroupSummary {
                 group,
@@ -223,7 +223,7 @@ impl GroupsService {
     }
 
     /// Validates an offset to commit, and checks that its partition exists.
-    fn checked(
+    fn validate_offset(
         &self,
         wanted: pb::PartitionPosition,
     ) -> Result<(TopicPartition, CommittedOffset), Refusal> {
@@ -252,15 +252,15 @@ fn member(member: DescribedMember) -> pb::GroupMember {
 
 #[tonic::async_trait]
 impl pb::groups_server::Groups for GroupsService {
-    type ListGroupsStream = Answers<pb::ListGroupsResponse>;
+    type ListGroupsStream = GrpcResponseStream<pb::ListGroupsResponse>;
 
     async fn list_groups(
         &self,
         request: Request<pb::ListGroupsRequest>,
-    ) -> Answer<Self::ListGroupsStream> {
+    ) -> GrpcResult<Self::ListGroupsStream> {
         let auth = AuthContext::of(request.extensions());
         let listed = self.parts.groups.list_with_types().await;
-        let mut groups = visible(listed, &asker(&auth)).map_err(Refusal::from)?;
+        let mut groups = visible(listed, &caller_permissions(&auth)).map_err(Refusal::from)?;
         groups.sort_unstable_by(|a, b| b.0.group.cmp(&a.0.group));
         let state = (self.clone(), groups, auth);
         let lists = futures_util::stream::unfold(state, |(service, mut left, auth)| async {
@@ -279,7 +279,7 @@ impl pb::groups_server::Groups for GroupsService {
     async fn describe_group(
         &self,
         request: Request<pb::DescribeGroupRequest>,
-    ) -> Answer<pb::GroupDescription> {
+    ) -> GrpcResult<pb::GroupDescription> {
         let time = deadline::at_most(self.wait_max, request.metadata());
         let auth = AuthContext::of(request.extensions());
         let describing = self.describe(request.into_inner().group, &auth);
@@ -289,7 +289,7 @@ impl pb::groups_server::Groups for GroupsService {
     async fn commit_positions(
         &self,
         request: Request<pb::CommitPositionsRequest>,
-    ) -> Answer<pb::CommitPositionsResponse> {
+    ) -> GrpcResult<pb::CommitPositionsResponse> {
         let time = deadline::at_most(self.wait_max, request.metadata());
         let auth = AuthContext::of(request.extensions());
         let pb::CommitPositionsRequest { group, positions: wanted } = request.into_inner();
@@ -297,17 +297,17 @@ impl pb::groups_server::Groups for GroupsService {
         for one in wanted {
             auth.check(Action::Consume, &one.topic).map_err(Refusal::from)?;
             catch_up_if_unknown(&self.topics, &one.topic, one.partition).await.map_err(Refusal::from)?;
-            positions.push(self.checked(one)?);
+            positions.push(self.validate_offset(one)?);
         }
         let commit =
             GroupRequest::Commit(CommitOffsets { by: None, positions: positions.clone() });
         let committing = async {
-            match self.parts.groups.ask(&group, commit, asker(&auth)).await {
+            match self.parts.groups.ask(&group, commit, caller_permissions(&auth)).await {
                 // The caller is an operator and cannot rejoin like a member, so report that the group is not empty.
                 Err(GroupError::UnknownMember) => Err(GroupError::NonEmptyGroup.into()),
                 // A commit creates a missing group, so this error means that the name belongs to a share group.
-                Err(GroupError::UnknownGroup) => self.set_starts(&group, positions, &auth).await,
-                done => done.map(drop).map_err(|error| self.refusal(&group, error)),
+                Err(GroupError::UnknownGroup) => self.set_start_offsets(&group, positions, &auth).await,
+                done => done.map(drop).map_err(|error| self.to_rejection(&group, error)),
             }
         };
         let committed = deadline::within(time, committing, Refusal::action_deadline).await;
@@ -321,11 +321,11 @@ impl pb::groups_server::Groups for GroupsService {
     async fn delete_group(
         &self,
         request: Request<pb::DeleteGroupRequest>,
-    ) -> Answer<pb::DeleteGroupResponse> {
+    ) -> GrpcResult<pb::DeleteGroupResponse> {
         let time = deadline::at_most(self.wait_max, request.metadata());
         let auth = AuthContext::of(request.extensions());
         let group = request.into_inner().group;
-        let deleting = self.ask(&group, GroupRequest::Delete, &auth);
+        let deleting = self.send_request(&group, GroupRequest::Delete, &auth);
         deadline::within(time, deleting, Refusal::action_deadline).await?;
         Ok(Response::new(pb::DeleteGroupResponse {}))
     }
@@ -336,12 +336,12 @@ impl pb::groups_server::Groups for GroupsService {
     async fn join(
         &self,
         request: Request<Streaming<pb::MemberRequest>>,
-    ) -> Answer<Self::JoinStream> {
+    ) -> GrpcResult<Self::JoinStream> {
         let pass = AuthContext::of(request.extensions()).pass(false);
-        let client = request.extensions().get::<Client>();
+        let client = request.extensions().get::<ConnectedClient>();
         let host = client.map_or_else(String::new, |client| client.peer.ip().to_string());
         let (events, to_client) = mpsc::channel(EVENTS_WAITING_MAX);
-        let member = Member::new(self.clone(), pass, host, request.into_inner(), events);
+        let member = GrpcGroupMember::new(self.clone(), pass, host, request.into_inner(), events);
         // The member needs its own task, because it must leave its group even if nobody reads the responses any more.
         tokio::spawn(member.run());
         Ok(Response::new(ReceiverStream::new(to_client)))

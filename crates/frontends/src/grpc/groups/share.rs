@@ -2,7 +2,7 @@
 
 use super::judged::{self, millis};
 use super::{GroupsService, member};
-use crate::groups::asker;
+use crate::groups::caller_permissions;
 use crate::net::authenticator::AuthContext;
 use crate::refusal::Refusal;
 use duramen_api::groups::assigned::GroupType;
@@ -20,15 +20,15 @@ use std::ops::Range;
 const UNSETTLED_MAX: usize = 100;
 
 impl GroupsService {
-    async fn ask_share(
+    async fn send_share_request(
         &self,
         group: &str,
         request: ShareRequest,
         auth: &AuthContext,
     ) -> Result<ShareGroupResponse, Refusal> {
-        let answer = self.parts.groups.ask_share(group, request, asker(auth)).await;
+        let answer = self.parts.groups.ask_share(group, request, caller_permissions(auth)).await;
         answer.map_err(|error| match error {
-            ShareError::Group(error) => self.refusal(group, error),
+            ShareError::Group(error) => self.to_rejection(group, error),
             ShareError::OtherType => GroupError::UnknownGroup.into(),
             other => Refusal::invalid(other.to_string()),
         })
@@ -41,7 +41,7 @@ impl GroupsService {
         auth: &AuthContext,
     ) -> Result<ShareGroup, Refusal> {
         let ShareGroupResponse::Described(mut found) =
-            self.ask_share(group, ShareRequest::Describe, auth).await?
+            self.send_share_request(group, ShareRequest::Describe, auth).await?
         else {
             return Err(GroupError::Loading.into());
         };
@@ -67,19 +67,19 @@ impl GroupsService {
     }
 
     /// Sets the offsets from which a share group continues.
-    pub(super) async fn set_starts(
+    pub(super) async fn set_start_offsets(
         &self,
         group: &str,
         positions: Vec<(TopicPartition, CommittedOffset)>,
         auth: &AuthContext,
     ) -> Result<(), Refusal> {
         let starts = positions.into_iter().map(|(at, it)| (at, it.offset.cast_unsigned()));
-        self.ask_share(group, ShareRequest::SetStarts(starts.collect()), auth).await.map(drop)
+        self.send_share_request(group, ShareRequest::SetStarts(starts.collect()), auth).await.map(drop)
     }
 }
 
 fn description(share: ShareGroup, measured: &[GroupPartitionProgress], wall: Timestamp) -> pb::GroupDescription {
-    let findings = share::diagnose_share_group(&share, measured).into_iter().map(judged::finding).collect();
+    let findings = share::diagnose_share_group(&share, measured).into_iter().map(judged::diagnosis_to_pb).collect();
     let ShareGroup { group, partitions, terms, .. } = share;
     let partitions =
         partitions.iter().zip(measured).map(|(one, it)| partition(one, it, &terms, wall));

@@ -1,7 +1,7 @@
 //! Computes the released `troubles` field, which lists what currently keeps a group from making progress. This module
 //! is pure. Diagnoses that also consider the group's history are made in `duramen_api::lag`.
 
-use crate::cluster::named;
+use crate::cluster::join_names;
 use duramen_api::groups::{DescribedGroup, GroupState};
 use duramen_api::lag::start_consumers_advice;
 use duramen_client::wire::pb::duramen::v1 as pb;
@@ -11,16 +11,16 @@ use std::time::Duration;
 const SILENCE_MIN: Duration = Duration::from_secs(10);
 
 /// Returns the group's problems, most serious first.
-pub fn of(group: &DescribedGroup, partitions: &[pb::GroupPartition]) -> Vec<pb::GroupTrouble> {
+pub fn group_problems(group: &DescribedGroup, partitions: &[pb::GroupPartition]) -> Vec<pb::GroupTrouble> {
     let mut troubles = Vec::new();
     let mut add = |reason: &str, sentence: String, since: Option<Duration>, advice: String| {
         let since_ms = since.map(|since| u64::try_from(since.as_millis()).unwrap_or(u64::MAX));
         troubles.push(pb::GroupTrouble { reason: reason.into(), sentence, since_ms, advice });
     };
     let leaderless = partitions.iter().filter(|at| at.end.is_none());
-    let leaderless: Vec<_> = leaderless.map(place).collect();
+    let leaderless: Vec<_> = leaderless.map(partition_label).collect();
     if let Some(first) = leaderless.first() {
-        let sentence = format!("no leader answers for {}", named(&leaderless));
+        let sentence = format!("no leader answers for {}", join_names(&leaderless));
         add("no_leader", sentence, None, format!("duramen explain partition {first}"));
     }
     if group.state == GroupState::Empty {
@@ -33,7 +33,7 @@ pub fn of(group: &DescribedGroup, partitions: &[pb::GroupPartition]) -> Vec<pb::
         let awaited: Vec<_> = awaited.map(|member| member.member.clone()).collect();
         let sentence = match &awaited[..] {
             [] => "its members are getting their partitions".into(),
-            awaited => format!("it rebalances, and waits for {}", named(awaited)),
+            awaited => format!("it rebalances, and waits for {}", join_names(awaited)),
         };
         let advice = "wait: members that do not answer are removed".into();
         add("rebalancing", sentence, Some(since), advice);
@@ -46,14 +46,14 @@ pub fn of(group: &DescribedGroup, partitions: &[pb::GroupPartition]) -> Vec<pb::
     let has_lag = |at: &&pb::GroupPartition| at.lag.is_some_and(|lag| lag > 0);
     let is_unread =
         |at: &&pb::GroupPartition| group.state == GroupState::Stable && at.member.is_empty();
-    let unread: Vec<_> = partitions.iter().filter(has_lag).filter(is_unread).map(place).collect();
+    let unread: Vec<_> = partitions.iter().filter(has_lag).filter(is_unread).map(partition_label).collect();
     if !unread.is_empty() {
-        let sentence = format!("no member reads {}", named(&unread));
+        let sentence = format!("no member reads {}", join_names(&unread));
         add("unassigned", sentence, None, "let a member subscribe to this topic".into());
     }
     let lag = partitions.iter().filter_map(|at| at.lag).fold(0, u64::saturating_add);
     if let Some(worst) = partitions.iter().filter(has_lag).max_by_key(|at| at.lag) {
-        let (most, worst) = (worst.lag.unwrap_or(0), place(worst));
+        let (most, worst) = (worst.lag.unwrap_or(0), partition_label(worst));
         let sentence = format!("{lag} records are left to read, most in {worst}: {most}");
         let advice = "if this number grows, add members, or partitions for them".into();
         add("lag", sentence, None, advice);
@@ -61,7 +61,7 @@ pub fn of(group: &DescribedGroup, partitions: &[pb::GroupPartition]) -> Vec<pb::
     troubles
 }
 
-fn place(at: &pb::GroupPartition) -> String {
+fn partition_label(at: &pb::GroupPartition) -> String {
     format!("{}/{}", at.topic, at.partition)
 }
 
@@ -104,7 +104,7 @@ mod tests {
     }
 
     fn reasons(group: &DescribedGroup, partitions: &[pb::GroupPartition]) -> Vec<String> {
-        let troubles = of(group, partitions);
+        let troubles = group_problems(group, partitions);
         troubles.into_iter().map(|trouble| trouble.reason).collect()
     }
 
@@ -125,7 +125,7 @@ mod tests {
             vec![member("late", Duration::ZERO, true), member("m", Duration::ZERO, false)];
         let mut rebalancing = group(GroupState::PreparingRebalance, members);
         rebalancing.rebalances_for = Some(Duration::from_secs(7));
-        let trouble = of(&rebalancing, &[]).remove(0);
+        let trouble = group_problems(&rebalancing, &[]).remove(0);
         assert_eq!((&*trouble.reason, trouble.since_ms), ("rebalancing", Some(7_000)));
         assert_eq!(trouble.sentence, "it rebalances, and waits for late");
     }

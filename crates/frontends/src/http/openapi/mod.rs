@@ -56,21 +56,21 @@ mod tests {
     fn bodies_have_the_fields_that_the_handlers_read() {
         let description = description();
         for (schema, fields) in [
-            ("Append", fields_of::<records::Append>()),
-            ("NewRecord", fields_of::<json::InRecord>()),
+            ("Append", fields_of::<records::AppendRequestBody>()),
+            ("NewRecord", fields_of::<json::JsonInputRecord>()),
             ("Header", fields_of::<json::JsonHeader>()),
             ("NewNamespace", fields_of::<namespaces::NewNamespace>()),
-            ("Resize", fields_of::<namespaces::Resize>()),
-            ("WhichNamespace", fields_of::<namespaces::WhichNamespace>()),
+            ("Resize", fields_of::<namespaces::ResizeRequestBody>()),
+            ("WhichNamespace", fields_of::<namespaces::NamespaceSelector>()),
             ("NewMessage", fields_of::<enqueue::NewMessage>()),
-            ("Dequeue", fields_of::<work::Dequeue>()),
-            ("Ack", fields_of::<work::Ack>()),
+            ("Dequeue", fields_of::<work::DequeueRequestBody>()),
+            ("Ack", fields_of::<work::AckRequestBody>()),
             ("ResultRecord", fields_of::<work::ResultRecord>()),
-            ("Extend", fields_of::<work::Extend>()),
-            ("Peek", fields_of::<inspect::Peek>()),
-            ("List", fields_of::<inspect::List>()),
-            ("WhichQueue", fields_of::<inspect::WhichQueue>()),
-            ("WhichMessage", fields_of::<inspect::WhichMessage>()),
+            ("Extend", fields_of::<work::ExtendRequestBody>()),
+            ("Peek", fields_of::<inspect::PeekRequestBody>()),
+            ("List", fields_of::<inspect::ListRequestBody>()),
+            ("WhichQueue", fields_of::<inspect::QueueSelector>()),
+            ("WhichMessage", fields_of::<inspect::MessageSelector>()),
             ("Delivery", &DELIVERY_FIELDS[..]),
         ] {
             let described = description["components"]["schemas"][schema]["properties"].as_object();
@@ -83,9 +83,9 @@ mod tests {
     fn queries_have_the_parameters_that_the_handlers_read() {
         let description = description();
         for (path, method, fields) in [
-            ("/v1/topics/{topic}/records", "post", fields_of::<records::AppendTo>()),
-            ("/v1/topics/{topic}/records", "get", fields_of::<records::Read>()),
-            ("/v1/topics/{topic}/keys/{key}", "get", fields_of::<keys::Get>()),
+            ("/v1/topics/{topic}/records", "post", fields_of::<records::AppendQuery>()),
+            ("/v1/topics/{topic}/records", "get", fields_of::<records::ReadRecordsQuery>()),
+            ("/v1/topics/{topic}/keys/{key}", "get", fields_of::<keys::GetKeyQuery>()),
         ] {
             let all = description["paths"][path][method]["parameters"].as_array().unwrap();
             let described = all.iter().filter(|one| one["in"] == "query");

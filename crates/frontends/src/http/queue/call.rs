@@ -4,9 +4,9 @@ use crate::http::body;
 use crate::http::error::HttpError;
 use crate::http::fields::fields_of;
 use crate::http::json::list_of_at_most;
-use crate::http::serve::App;
+use crate::http::serve::HttpAppState;
 use crate::net::authenticator::AuthContext;
-use crate::queue::{QueueClient, QueueRoute};
+use crate::queue::{QueueCaller, QueueRouter};
 use crate::refusal::Refusal;
 use axum::Json;
 use axum::extract::{FromRequest, Request};
@@ -25,24 +25,24 @@ use std::sync::Arc;
 /// The default maximum number of messages in a response.
 pub const LIMIT_DEFAULT: u32 = 20;
 
-pub type Answer = Result<Response, QueueFailure>;
+pub type QueueHttpResult = Result<Response, QueueFailure>;
 
 /// A request whose body has arrived.
 pub struct QueueCall {
-    pub route: QueueRoute,
-    pub client: QueueClient,
+    pub route: QueueRouter,
+    pub client: QueueCaller,
     pub body: Bytes,
 }
 
-impl FromRequest<Arc<App>> for QueueCall {
+impl FromRequest<Arc<HttpAppState>> for QueueCall {
     type Rejection = QueueFailure;
 
-    async fn from_request(request: Request, app: &Arc<App>) -> Result<Self, QueueFailure> {
+    async fn from_request(request: Request, app: &Arc<HttpAppState>) -> Result<Self, QueueFailure> {
         let (head, body) = request.into_parts();
         let body = body::read(body, &app.limits).await?;
         let route = app.queue.clone();
         let route = route.ok_or_else(|| Refusal::not_now("this node has no work queue"))?;
-        let client = QueueClient {
+        let client = QueueCaller {
             pass: AuthContext::of(&head.extensions).pass(false),
             forwarded_to: None,
             namespace_id: None,
@@ -76,8 +76,8 @@ impl IntoResponse for QueueFailure {
 }
 
 /// Waits for a result with the same timeout as the gRPC port.
-pub async fn in_time<A>(
-    route: &QueueRoute,
+pub async fn with_timeout<A>(
+    route: &QueueRouter,
     answer: impl Future<Output = Result<A, Refusal>>,
 ) -> Result<A, HttpError> {
     let late = |_| {
@@ -99,53 +99,53 @@ pub fn object<Q: DeserializeOwned>(body: &[u8]) -> Result<Q, HttpError> {
 /// Reads a request that may have unknown fields.
 ///
 /// The field names are read in a second pass, because `serde(flatten)` would decode their values and fail on some.
-pub fn one<Q: DeserializeOwned>(body: &[u8]) -> Result<(Q, Ignored), HttpError> {
+pub fn parse_one<Q: DeserializeOwned>(body: &[u8]) -> Result<(Q, IgnoredFields), HttpError> {
     let request = parse(body)?;
     // A request may be an array of its values, which has no names.
     let fields = serde_json::from_slice(body).unwrap_or_default();
-    Ok((request, Ignored::among([fields], fields_of::<Q>())))
+    Ok((request, IgnoredFields::among([fields], fields_of::<Q>())))
 }
 
 /// Reads a list of requests that may have unknown fields.
-pub fn list<Q: DeserializeOwned>(body: &[u8]) -> Result<(Vec<Q>, Ignored), HttpError> {
-    let Messages(requests) = parse(body)?;
-    let fields: Vec<Fields> = serde_json::from_slice(body).unwrap_or_default();
-    Ok((requests, Ignored::among(fields, fields_of::<Q>())))
+pub fn list<Q: DeserializeOwned>(body: &[u8]) -> Result<(Vec<Q>, IgnoredFields), HttpError> {
+    let BoundedMessageList(requests) = parse(body)?;
+    let fields: Vec<JsonFieldMap> = serde_json::from_slice(body).unwrap_or_default();
+    Ok((requests, IgnoredFields::among(fields, fields_of::<Q>())))
 }
 
 fn parse<Q: DeserializeOwned>(body: &[u8]) -> Result<Q, HttpError> {
     serde_json::from_slice(body).map_err(|error| HttpError::malformed(&error))
 }
 
-struct Messages<Q>(Vec<Q>);
+struct BoundedMessageList<Q>(Vec<Q>);
 
-impl<'de, Q: Deserialize<'de>> Deserialize<'de> for Messages<Q> {
+impl<'de, Q: Deserialize<'de>> Deserialize<'de> for BoundedMessageList<Q> {
     fn deserialize<D: Deserializer<'de>>(decoder: D) -> Result<Self, D::Error> {
         list_of_at_most(MESSAGES_MAX, "messages", decoder).map(Self)
     }
 }
 
 /// The fields of an object, with `None` for `null`.
-type Fields = BTreeMap<String, Option<IgnoredAny>>;
+type JsonFieldMap = BTreeMap<String, Option<IgnoredAny>>;
 
 /// The unrecognized fields of a request. They do not fail the request, but the response lists them.
-pub struct Ignored(pub BTreeSet<String>);
+pub struct IgnoredFields(pub BTreeSet<String>);
 
-impl Ignored {
-    fn among(fields: impl IntoIterator<Item = Fields>, known: &[&str]) -> Self {
+impl IgnoredFields {
+    fn among(fields: impl IntoIterator<Item = JsonFieldMap>, known: &[&str]) -> Self {
         let given = fields.into_iter().flatten().filter_map(|(name, value)| value.map(|_| name));
         Self(given.filter(|name| !known.contains(&name.as_str())).collect())
     }
 
-    pub fn answer(self, status: StatusCode, body: impl Serialize) -> Response {
+    pub fn respond_with(self, status: StatusCode, body: impl Serialize) -> Response {
         #[derive(Serialize)]
-        struct Both<B> {
+        struct BodyWithIgnoredFields<B> {
             #[serde(flatten)]
             body: B,
             #[serde(skip_serializing_if = "BTreeSet::is_empty")]
             ignored: BTreeSet<String>,
         }
-        (status, Json(Both { body, ignored: self.0 })).into_response()
+        (status, Json(BodyWithIgnoredFields { body, ignored: self.0 })).into_response()
     }
 }
 

@@ -1,6 +1,6 @@
 //! The JSON form of a delivered message.
 
-use crate::http::json::Text;
+use crate::http::json::JsonBytes;
 use duramen_api::queue::MessageId;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::Payload;
@@ -27,13 +27,13 @@ pub const FIELDS: [&str; 15] = [
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Delivery {
+pub struct DeliveryJson {
     id: String,
     topic: String,
     namespace: u32,
     priority: i32,
-    payload: Text,
-    metadata: Text,
+    payload: JsonBytes,
+    metadata: JsonBytes,
     attempt: u32,
     enqueued_ms: i64,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -47,26 +47,26 @@ pub struct Delivery {
     #[serde(skip_serializing_if = "String::is_empty")]
     traceparent: String,
     #[serde(skip_serializing_if = "Option::is_none")]
-    dead: Option<Failure>,
+    dead: Option<DeliveryFailureJson>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    last_failure: Option<Failure>,
+    last_failure: Option<DeliveryFailureJson>,
 }
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Failure {
+struct DeliveryFailureJson {
     attempts: u32,
     error: String,
     time_ms: i64,
 }
 
-impl From<pb::MessageFailure> for Failure {
+impl From<pb::MessageFailure> for DeliveryFailureJson {
     fn from(failure: pb::MessageFailure) -> Self {
         Self { attempts: failure.attempts, error: failure.error, time_ms: failure.time_ms }
     }
 }
 
-impl From<pb::DeliveredMessage> for Delivery {
+impl From<pb::DeliveredMessage> for DeliveryJson {
     fn from(delivered: pb::DeliveredMessage) -> Self {
         let message = delivered.message.unwrap_or_default();
         let time = |ms: i64| (ms != 0).then_some(ms);
@@ -75,8 +75,8 @@ impl From<pb::DeliveredMessage> for Delivery {
             id: delivered.id,
             topic: message.queue,
             priority: message.priority,
-            payload: Text(Payload(message.payload)),
-            metadata: Text(Payload(message.metadata)),
+            payload: JsonBytes(Payload(message.payload)),
+            metadata: JsonBytes(Payload(message.metadata)),
             attempt: delivered.attempt,
             enqueued_ms: delivered.enqueued_ms,
             lease_ends_ms: time(delivered.lease_ends_ms),
@@ -84,23 +84,23 @@ impl From<pb::DeliveredMessage> for Delivery {
             unique_key: message.unique_key,
             fairness_key: message.fairness_key,
             traceparent: message.traceparent,
-            dead: delivered.dead.map(Failure::from),
-            last_failure: delivered.last_failure.map(Failure::from),
+            dead: delivered.dead.map(DeliveryFailureJson::from),
+            last_failure: delivered.last_failure.map(DeliveryFailureJson::from),
         }
     }
 }
 
 /// A response that contains messages.
 #[derive(Serialize)]
-pub struct Deliveries {
-    messages: Vec<Delivery>,
+pub struct DeliveriesResponseBody {
+    messages: Vec<DeliveryJson>,
     /// The cursor from which a listing continues.
     #[serde(skip_serializing_if = "Option::is_none")]
     next: Option<String>,
 }
 
-impl Deliveries {
+impl DeliveriesResponseBody {
     pub fn new(messages: Vec<pb::DeliveredMessage>, next: Option<String>) -> Self {
-        Self { messages: messages.into_iter().map(Delivery::from).collect(), next }
+        Self { messages: messages.into_iter().map(DeliveryJson::from).collect(), next }
     }
 }

@@ -1,8 +1,8 @@
 //! `POST /message/enqueue`: one message, or a list of them.
 
-use super::call::{self, Answer, Ignored, NamespaceKey, QueueCall, millis};
+use super::call::{self, QueueHttpResult, IgnoredFields, NamespaceKey, QueueCall, millis};
 use crate::http::error::HttpError;
-use crate::http::json::Text;
+use crate::http::json::JsonBytes;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
@@ -15,8 +15,8 @@ pub struct NewMessage {
     namespace: NamespaceKey,
     topic: String,
     priority: Option<i32>,
-    payload: Option<Text>,
-    metadata: Option<Text>,
+    payload: Option<JsonBytes>,
+    metadata: Option<JsonBytes>,
     deliver_after_seconds: Option<f64>,
     ttl_seconds: Option<f64>,
     #[serde(default)]
@@ -30,10 +30,10 @@ pub struct NewMessage {
 }
 
 #[derive(Serialize)]
-struct Created {
+struct EnqueueResponseBody {
     status: &'static str,
     #[serde(flatten)]
-    ids: Ids,
+    ids: EnqueuedMessageIds,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<String>,
 }
@@ -41,7 +41,7 @@ struct Created {
 /// The ids of the enqueued messages. `existed` is omitted unless a unique key was already in use.
 #[derive(Serialize)]
 #[serde(untagged, rename_all_fields = "camelCase")]
-enum Ids {
+enum EnqueuedMessageIds {
     One {
         msg_id: String,
         #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -58,7 +58,7 @@ fn is_all_new(existed: &[bool]) -> bool {
     !existed.contains(&true)
 }
 
-pub async fn enqueue(QueueCall { route, mut client, body }: QueueCall) -> Answer {
+pub async fn enqueue(QueueCall { route, mut client, body }: QueueCall) -> QueueHttpResult {
     let is_list = is_list(&body);
     let (request, ignored) = read(&body)?;
     // Free the body's memory before waiting for the disk.
@@ -69,12 +69,12 @@ pub async fn enqueue(QueueCall { route, mut client, body }: QueueCall) -> Answer
     };
     let ids = if is_list {
         let (msg_ids, existed) = messages.into_iter().map(|one| (one.id, one.existed)).unzip();
-        Ids::List { msg_ids, existed }
+        EnqueuedMessageIds::List { msg_ids, existed }
     } else {
         let message = messages.pop().unwrap_or_default();
-        Ids::One { msg_id: message.id, existed: message.existed }
+        EnqueuedMessageIds::One { msg_id: message.id, existed: message.existed }
     };
-    Ok(ignored.answer(StatusCode::CREATED, Created { status: "created", ids, warnings }))
+    Ok(ignored.respond_with(StatusCode::CREATED, EnqueueResponseBody { status: "created", ids, warnings }))
 }
 
 /// Whether a body is a list of messages. An array of the values of one message begins with its namespace.
@@ -84,13 +84,13 @@ fn is_list(body: &[u8]) -> bool {
 }
 
 /// Parses the messages in a body.
-pub fn read(body: &[u8]) -> Result<(pb::EnqueueRequest, Ignored), HttpError> {
+pub fn read(body: &[u8]) -> Result<(pb::EnqueueRequest, IgnoredFields), HttpError> {
     let (all, ignored): (Vec<NewMessage>, _) = match is_list(body) {
         true => call::list(body)?,
-        false => call::one(body).map(|(one, ignored)| (vec![one], ignored))?,
+        false => call::parse_one(body).map(|(one, ignored)| (vec![one], ignored))?,
     };
     let mut request = pb::EnqueueRequest::default();
-    let bytes = |text: Option<Text>| text.map(|text| text.0.0).unwrap_or_default();
+    let bytes = |text: Option<JsonBytes>| text.map(|text| text.0.0).unwrap_or_default();
     for asked in all {
         let namespace = String::from(asked.namespace);
         if !request.messages.is_empty() && namespace != request.namespace {

@@ -3,9 +3,9 @@
 //!
 //! These requests reject unknown fields. Otherwise a purge that was given an `id` would delete all messages.
 
-use super::call::{self, Answer, LIMIT_DEFAULT, NamespaceKey, QueueCall, in_time};
-use super::delivery::{Deliveries, Delivery};
-use super::namespaces::WhichNamespace;
+use super::call::{self, QueueHttpResult, LIMIT_DEFAULT, NamespaceKey, QueueCall, with_timeout};
+use super::delivery::{DeliveriesResponseBody, DeliveryJson};
+use super::namespaces::NamespaceSelector;
 use crate::http::error::HttpError;
 use axum::Json;
 use axum::response::{IntoResponse, Response};
@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 #[derive(Serialize)]
-struct Stats {
+struct StatsResponseBody {
     queues: Vec<QueueStats>,
     shards: Vec<pb::ShardStatus>,
 }
@@ -32,10 +32,10 @@ struct QueueStats {
     next_in_ms: Option<u64>,
 }
 
-pub async fn stats(QueueCall { route, mut client, body }: QueueCall) -> Answer {
-    let WhichNamespace { namespace } = call::object(&body)?;
+pub async fn stats(QueueCall { route, mut client, body }: QueueCall) -> QueueHttpResult {
+    let NamespaceSelector { namespace } = call::object(&body)?;
     let request = pb::DescribeQueuesRequest { namespace: namespace.into() };
-    let described = in_time(&route, route.describe(request, &mut client)).await?;
+    let described = with_timeout(&route, route.describe(request, &mut client)).await?;
     let queues = described.queues.into_iter().map(|status| QueueStats {
         topic: status.queue,
         ready: status.ready,
@@ -45,28 +45,28 @@ pub async fn stats(QueueCall { route, mut client, body }: QueueCall) -> Answer {
         ready_for_ms: status.ready_for_ms,
         next_in_ms: status.next_in_ms,
     });
-    Ok(Json(Stats { queues: queues.collect(), shards: described.shards }).into_response())
+    Ok(Json(StatsResponseBody { queues: queues.collect(), shards: described.shards }).into_response())
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Peek {
+pub struct PeekRequestBody {
     namespace: NamespaceKey,
     topic: String,
     limit: Option<u32>,
 }
 
-pub async fn peek(QueueCall { route, mut client, body }: QueueCall) -> Answer {
-    let Peek { namespace, topic, limit } = call::object(&body)?;
+pub async fn peek(QueueCall { route, mut client, body }: QueueCall) -> QueueHttpResult {
+    let PeekRequestBody { namespace, topic, limit } = call::object(&body)?;
     let limit = limit.unwrap_or(LIMIT_DEFAULT);
     let request = pb::PeekQueueRequest { namespace: namespace.into(), queue: topic, limit };
-    let found = in_time(&route, route.peek(request, &mut client)).await?;
-    Ok(Json(Deliveries::new(found.messages, None)).into_response())
+    let found = with_timeout(&route, route.peek(request, &mut client)).await?;
+    Ok(Json(DeliveriesResponseBody::new(found.messages, None)).into_response())
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct List {
+pub struct ListRequestBody {
     namespace: NamespaceKey,
     topic: String,
     state: ListedState,
@@ -83,7 +83,7 @@ enum ListedState {
 
 /// Parses the body of `/queue/list`.
 pub fn read_list(body: &[u8]) -> Result<pb::ListMessagesRequest, HttpError> {
-    let List { namespace, topic, state, limit, from } = call::object(body)?;
+    let ListRequestBody { namespace, topic, state, limit, from } = call::object(body)?;
     let wrong = || HttpError::invalid("from is the next of an earlier answer; or leave it out");
     Ok(pb::ListMessagesRequest {
         namespace: namespace.into(),
@@ -94,10 +94,10 @@ pub fn read_list(body: &[u8]) -> Result<pb::ListMessagesRequest, HttpError> {
     })
 }
 
-pub async fn list(QueueCall { route, mut client, body }: QueueCall) -> Answer {
+pub async fn list(QueueCall { route, mut client, body }: QueueCall) -> QueueHttpResult {
     let request = read_list(&body)?;
-    let found = in_time(&route, route.list(request, &mut client)).await?;
-    Ok(Json(Deliveries::new(found.messages, found.next.map(position_text))).into_response())
+    let found = with_timeout(&route, route.list(request, &mut client)).await?;
+    Ok(Json(DeliveriesResponseBody::new(found.messages, found.next.map(position_text))).into_response())
 }
 
 /// Encodes a listing cursor as a string, because JavaScript would round the numbers.
@@ -117,68 +117,68 @@ fn position(text: &str) -> Option<pb::ListPosition> {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct WhichQueue {
+pub struct QueueSelector {
     namespace: NamespaceKey,
     topic: String,
 }
 
-pub async fn purge(call: QueueCall) -> Answer {
+pub async fn purge(call: QueueCall) -> QueueHttpResult {
     sweep_queue(call, QueueSweepKind::Purge).await
 }
 
-pub async fn redrive(call: QueueCall) -> Answer {
+pub async fn redrive(call: QueueCall) -> QueueHttpResult {
     sweep_queue(call, QueueSweepKind::Redrive).await
 }
 
-async fn sweep_queue(QueueCall { route, mut client, body }: QueueCall, sweep: QueueSweepKind) -> Answer {
-    let WhichQueue { namespace, topic } = call::object(&body)?;
+async fn sweep_queue(QueueCall { route, mut client, body }: QueueCall, sweep: QueueSweepKind) -> QueueHttpResult {
+    let QueueSelector { namespace, topic } = call::object(&body)?;
     let request = pb::SweepQueueRequest { namespace: namespace.into(), queue: topic };
-    Ok(swept(in_time(&route, route.sweep(request, sweep, &mut client)).await?))
+    Ok(sweep_response(with_timeout(&route, route.sweep(request, sweep, &mut client)).await?))
 }
 
-fn swept(answer: pb::SweepQueueResponse) -> Response {
+fn sweep_response(answer: pb::SweepQueueResponse) -> Response {
     Json(json!({ "count": answer.messages })).into_response()
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct WhichMessage {
+pub struct MessageSelector {
     id: String,
     namespace: Option<NamespaceKey>,
     topic: Option<String>,
 }
 
 fn message_request(body: &[u8]) -> Result<pb::MessageRequest, HttpError> {
-    let WhichMessage { id, namespace, topic } = call::object(body)?;
+    let MessageSelector { id, namespace, topic } = call::object(body)?;
     let namespace = namespace.map(String::from).unwrap_or_default();
     Ok(pb::MessageRequest { namespace, queue: topic.unwrap_or_default(), id })
 }
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Found {
-    message: Delivery,
+struct MessageResponseBody {
+    message: DeliveryJson,
     current_topic: String,
 }
 
-pub async fn get_message(QueueCall { route, mut client, body }: QueueCall) -> Answer {
+pub async fn get_message(QueueCall { route, mut client, body }: QueueCall) -> QueueHttpResult {
     let request = message_request(&body)?;
-    let found = in_time(&route, route.message(request, &mut client)).await?;
+    let found = with_timeout(&route, route.message(request, &mut client)).await?;
     let current_topic = found.current_queue.clone();
-    Ok(Json(Found { message: found.into(), current_topic }).into_response())
+    Ok(Json(MessageResponseBody { message: found.into(), current_topic }).into_response())
 }
 
-pub async fn delete_message(call: QueueCall) -> Answer {
+pub async fn delete_message(call: QueueCall) -> QueueHttpResult {
     sweep_message(call, QueueSweepKind::Purge).await
 }
 
-pub async fn redrive_message(call: QueueCall) -> Answer {
+pub async fn redrive_message(call: QueueCall) -> QueueHttpResult {
     sweep_message(call, QueueSweepKind::Redrive).await
 }
 
-async fn sweep_message(QueueCall { route, mut client, body }: QueueCall, sweep: QueueSweepKind) -> Answer {
+async fn sweep_message(QueueCall { route, mut client, body }: QueueCall, sweep: QueueSweepKind) -> QueueHttpResult {
     let request = message_request(&body)?;
-    Ok(swept(in_time(&route, route.sweep_message(request, sweep, &mut client)).await?))
+    Ok(sweep_response(with_timeout(&route, route.sweep_message(request, sweep, &mut client)).await?))
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! `/ns`, `/ns/resize` and `/ns/delete`.
 
-use super::call::{self, Answer, NamespaceKey, QueueCall, in_time};
+use super::call::{self, QueueHttpResult, NamespaceKey, QueueCall, with_timeout};
 use axum::Json;
 use axum::response::IntoResponse;
 use duramen_client::wire::pb::duramen::v1 as pb;
@@ -33,18 +33,18 @@ impl From<pb::Namespace> for Namespace {
     }
 }
 
-pub async fn create(QueueCall { route, client, body }: QueueCall) -> Answer {
-    let (NewNamespace { name, shards }, ignored) = call::one(&body)?;
+pub async fn create(QueueCall { route, client, body }: QueueCall) -> QueueHttpResult {
+    let (NewNamespace { name, shards }, ignored) = call::parse_one(&body)?;
     let request = pb::CreateNamespaceRequest { name, shards: shards.unwrap_or(1) };
     let created = route.create_namespace(request, &client).await?;
     Ok(match shards {
         // An existing namespace may have a different shard count than the request asked for.
-        Some(_) => ignored.answer(StatusCode::OK, Namespace::from(created)),
-        None => ignored.answer(StatusCode::OK, json!({ "id": created.id, "name": created.name })),
+        Some(_) => ignored.respond_with(StatusCode::OK, Namespace::from(created)),
+        None => ignored.respond_with(StatusCode::OK, json!({ "id": created.id, "name": created.name })),
     })
 }
 
-pub async fn list(QueueCall { route, client, .. }: QueueCall) -> Answer {
+pub async fn list(QueueCall { route, client, .. }: QueueCall) -> QueueHttpResult {
     let all = route.namespaces(&client)?.into_iter().take(LISTED_MAX);
     let all = all.map(|known| json!({ "namespace": known.id, "name": known.name }));
     Ok(Json(json!({ "namespaces": all.collect::<Vec<_>>() })).into_response())
@@ -52,27 +52,27 @@ pub async fn list(QueueCall { route, client, .. }: QueueCall) -> Answer {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Resize {
+pub struct ResizeRequestBody {
     namespace: NamespaceKey,
     shards: u32,
 }
 
-pub async fn resize(QueueCall { route, mut client, body }: QueueCall) -> Answer {
-    let Resize { namespace, shards } = call::object(&body)?;
+pub async fn resize(QueueCall { route, mut client, body }: QueueCall) -> QueueHttpResult {
+    let ResizeRequestBody { namespace, shards } = call::object(&body)?;
     let request = pb::ResizeNamespaceRequest { name: namespace.into(), shards };
-    let resized = in_time(&route, route.resize_namespace(request, &mut client)).await?;
+    let resized = with_timeout(&route, route.resize_namespace(request, &mut client)).await?;
     Ok(Json(Namespace::from(resized)).into_response())
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct WhichNamespace {
+pub struct NamespaceSelector {
     pub(super) namespace: NamespaceKey,
 }
 
-pub async fn delete(QueueCall { route, client, body }: QueueCall) -> Answer {
-    let WhichNamespace { namespace } = call::object(&body)?;
+pub async fn delete(QueueCall { route, client, body }: QueueCall) -> QueueHttpResult {
+    let NamespaceSelector { namespace } = call::object(&body)?;
     let request = pb::DeleteNamespaceRequest { name: namespace.into() };
-    in_time(&route, route.delete_namespace(request, &client)).await?;
+    with_timeout(&route, route.delete_namespace(request, &client)).await?;
     Ok(Json(json!({ "status": "ok" })).into_response())
 }

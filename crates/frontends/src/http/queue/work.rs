@@ -1,9 +1,9 @@
 //! The calls of a worker: `POST /message/dequeue`, `/message/ack` and `/message/extend`.
 
-use super::call::{self, Answer, Ignored, LIMIT_DEFAULT, NamespaceKey, QueueCall, millis};
-use super::delivery::{self, Deliveries};
+use super::call::{self, QueueHttpResult, IgnoredFields, LIMIT_DEFAULT, NamespaceKey, QueueCall, millis};
+use super::delivery::{self, DeliveriesResponseBody};
 use crate::http::error::HttpError;
-use crate::http::json::Text;
+use crate::http::json::JsonBytes;
 use duramen_api::queue::LEASE_DEFAULT;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use http::StatusCode;
@@ -15,7 +15,7 @@ const WAIT_DEFAULT: f64 = 30.0;
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Dequeue {
+pub struct DequeueRequestBody {
     namespace: NamespaceKey,
     topic: String,
     limit: Option<u32>,
@@ -23,8 +23,8 @@ pub struct Dequeue {
     lease_seconds: Option<f64>,
 }
 
-pub async fn dequeue(QueueCall { route, mut client, body }: QueueCall) -> Answer {
-    let (asked, ignored): (Dequeue, _) = call::one(&body)?;
+pub async fn dequeue(QueueCall { route, mut client, body }: QueueCall) -> QueueHttpResult {
+    let (asked, ignored): (DequeueRequestBody, _) = call::parse_one(&body)?;
     drop(body);
     let request = pb::DequeueRequest {
         namespace: asked.namespace.into(),
@@ -35,13 +35,13 @@ pub async fn dequeue(QueueCall { route, mut client, body }: QueueCall) -> Answer
     };
     let messages = route.dequeue(request, &mut client).await?.messages;
     let status = if messages.is_empty() { StatusCode::NOT_FOUND } else { StatusCode::OK };
-    Ok(ignored.answer(status, Deliveries::new(messages, None)))
+    Ok(ignored.respond_with(status, DeliveriesResponseBody::new(messages, None)))
 }
 
 /// An acknowledgement. Newer fields have defaults, so that an array of the first two values remains a valid request.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Ack {
+pub struct AckRequestBody {
     id: String,
     ack: bool,
     #[serde(default)]
@@ -61,12 +61,12 @@ pub struct Ack {
 pub struct ResultRecord {
     topic: String,
     partition: Option<u32>,
-    key: Option<Text>,
-    value: Option<Text>,
+    key: Option<JsonBytes>,
+    value: Option<JsonBytes>,
 }
 
-impl Ack {
-    fn settled(self, ignored: &mut Ignored) -> Result<pb::SettledMessage, HttpError> {
+impl AckRequestBody {
+    fn into_settled_message(self, ignored: &mut IgnoredFields) -> Result<pb::SettledMessage, HttpError> {
         let Self { id, ack, attempt, delay_seconds, error, release, produce } = self;
         let of_return = [delay_seconds.map(|_| "delaySeconds"), error.as_ref().map(|_| "error")];
         let mut of_return = of_return.into_iter().flatten();
@@ -86,7 +86,7 @@ impl Ack {
                 return Err(HttpError::invalid(message));
             }
         };
-        let bytes = |text: Option<Text>| text.map(|text| text.0.0);
+        let bytes = |text: Option<JsonBytes>| text.map(|text| text.0.0);
         let produce = produce.map(|ResultRecord { topic, partition, key, value }| {
             pb::ProducedResult { topic, partition, key: bytes(key), value: bytes(value) }
         });
@@ -96,29 +96,29 @@ impl Ack {
 }
 
 /// Parses the acknowledgements in a body of `/message/ack`.
-pub fn read_acks(body: &[u8]) -> Result<(Vec<pb::SettledMessage>, Ignored), HttpError> {
-    let (asked, mut ignored): (Vec<Ack>, _) = call::list(body)?;
-    let messages = asked.into_iter().map(|ack| ack.settled(&mut ignored));
+pub fn read_acks(body: &[u8]) -> Result<(Vec<pb::SettledMessage>, IgnoredFields), HttpError> {
+    let (asked, mut ignored): (Vec<AckRequestBody>, _) = call::list(body)?;
+    let messages = asked.into_iter().map(|ack| ack.into_settled_message(&mut ignored));
     Ok((messages.collect::<Result<_, _>>()?, ignored))
 }
 
-pub async fn ack(call: QueueCall) -> Answer {
+pub async fn ack(call: QueueCall) -> QueueHttpResult {
     let (messages, ignored) = read_acks(&call.body)?;
     settle(call, messages, ignored).await
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Extend {
+pub struct ExtendRequestBody {
     id: String,
     attempt: Option<u32>,
     lease_seconds: Option<f64>,
 }
 
-pub async fn extend(call: QueueCall) -> Answer {
-    let (asked, ignored): (Vec<Extend>, _) = call::list(&call.body)?;
+pub async fn extend(call: QueueCall) -> QueueHttpResult {
+    let (asked, ignored): (Vec<ExtendRequestBody>, _) = call::list(&call.body)?;
     let mut messages = Vec::new();
-    for Extend { id, attempt, lease_seconds } in asked {
+    for ExtendRequestBody { id, attempt, lease_seconds } in asked {
         let lease_ms = Some(millis(lease_seconds)?).filter(|ms| *ms > 0);
         let verdict = Some(Verdict::ExtendMs(lease_ms.unwrap_or(LEASE_DEFAULT.as_millis() as u64)));
         let attempt = attempt.unwrap_or_default();
@@ -129,7 +129,7 @@ pub async fn extend(call: QueueCall) -> Answer {
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Settled {
+struct SettleResponseBody {
     status: &'static str,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     without_effect: Vec<String>,
@@ -138,8 +138,8 @@ struct Settled {
 async fn settle(
     QueueCall { route, mut client, body }: QueueCall,
     messages: Vec<pb::SettledMessage>,
-    mut ignored: Ignored,
-) -> Answer {
+    mut ignored: IgnoredFields,
+) -> QueueHttpResult {
     drop(body);
     ignored.0.retain(|name| !delivery::FIELDS.contains(&name.as_str()));
     let ids: Vec<String> = messages.iter().map(|message| message.id.clone()).collect();
@@ -151,5 +151,5 @@ async fn settle(
     }
     let without_effect = ids.into_iter().zip(settled).filter(|(_, settled)| !settled);
     let without_effect = without_effect.map(|(id, _)| id).collect();
-    Ok(ignored.answer(StatusCode::OK, Settled { status: "ok", without_effect }))
+    Ok(ignored.respond_with(StatusCode::OK, SettleResponseBody { status: "ok", without_effect }))
 }

@@ -1,14 +1,14 @@
 //! Fires the fault for a request. `Produce` and `Fetch` call [`Session::inject`] themselves; other requests reach it
 //! through [`super::wrap()`].
 
-use super::rule::{Effect, RequestKind};
+use super::rule::{KafkaFaultEffect, RequestKind};
 use crate::kafka::errors::Code;
-use crate::kafka::fields::Unanswerable;
-use crate::kafka::session::Session;
+use crate::kafka::fields::FatalRequestError;
+use crate::kafka::session::KafkaSession;
 
 /// The effects of a fault that the request's handler still has to apply. The default has none.
 #[derive(Debug, Default)]
-pub struct Injected {
+pub struct InjectedFaultEffects {
     pub has_fired: bool,
     error: Option<Code>,
     /// The topic that the error is limited to, if any.
@@ -16,7 +16,7 @@ pub struct Injected {
     pub loses_answer: bool,
 }
 
-impl Injected {
+impl InjectedFaultEffects {
     /// Returns the error to report for a topic's partitions, if any.
     pub fn error_for(&self, topic: Option<&str>) -> Option<Code> {
         self.error.filter(|_| self.topic.is_none() || self.topic.as_deref() == topic)
@@ -32,15 +32,15 @@ impl Injected {
     }
 
     /// Returns the response, or an error if the fault drops it.
-    pub fn deliver<A>(&self, answer: A) -> Result<A, Unanswerable> {
+    pub fn deliver<A>(&self, answer: A) -> Result<A, FatalRequestError> {
         match self.loses_answer {
-            true => Err(Unanswerable::NotNow("a requested fault loses the answer".into())),
+            true => Err(FatalRequestError::NotNow("a requested fault loses the answer".into())),
             false => Ok(answer),
         }
     }
 }
 
-impl Session {
+impl KafkaSession {
     /// Applies the first fault that matches a request from [`Session::client`], if any. `names` returns whether the
     /// request includes a given topic.
     ///
@@ -50,17 +50,17 @@ impl Session {
         &self,
         kind: RequestKind,
         names: impl Fn(&str) -> bool,
-    ) -> Result<Injected, Unanswerable> {
+    ) -> Result<InjectedFaultEffects, FatalRequestError> {
         let Some(fault) = self.app.faults.fire(kind, &self.client, names) else {
-            return Ok(Injected::default());
+            return Ok(InjectedFaultEffects::default());
         };
-        let disconnect = || Unanswerable::NotNow("a requested fault closes the connection".into());
-        let fired = Injected { has_fired: true, ..Injected::default() };
+        let disconnect = || FatalRequestError::NotNow("a requested fault closes the connection".into());
+        let fired = InjectedFaultEffects { has_fired: true, ..InjectedFaultEffects::default() };
         match fault.effect {
-            Effect::Error(code) => Ok(Injected { error: Some(code), topic: fault.topic, ..fired }),
-            Effect::LoseAnswer => Ok(Injected { loses_answer: true, ..fired }),
-            Effect::Disconnect => Err(disconnect()),
-            Effect::Delay(delay) => tokio::select! {
+            KafkaFaultEffect::Error(code) => Ok(InjectedFaultEffects { error: Some(code), topic: fault.topic, ..fired }),
+            KafkaFaultEffect::LoseAnswer => Ok(InjectedFaultEffects { loses_answer: true, ..fired }),
+            KafkaFaultEffect::Disconnect => Err(disconnect()),
+            KafkaFaultEffect::Delay(delay) => tokio::select! {
                 () = tokio::time::sleep(delay) => Ok(fired),
                 () = self.app.drain.clone().begun() => Err(disconnect()),
             },

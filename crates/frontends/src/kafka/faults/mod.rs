@@ -11,7 +11,7 @@ mod inject;
 mod rule;
 mod wrap;
 
-pub(super) use inject::Injected;
+pub(super) use inject::InjectedFaultEffects;
 pub(super) use rule::RequestKind;
 pub(super) use wrap::wrap;
 
@@ -19,7 +19,7 @@ use crate::net::authenticator::AuthContext;
 use crate::refusal::Refusal;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use parking_lot::Mutex;
-use rule::Fault;
+use rule::KafkaFaultRule;
 use slog::{Logger, info};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -29,11 +29,11 @@ const FAULTS_MAX: usize = 64;
 
 /// The faults of a node. Clones share them.
 #[derive(Debug, Clone, Default)]
-pub struct KafkaFaults(Option<Arc<Table>>);
+pub struct KafkaFaults(Option<Arc<KafkaFaultTable>>);
 
 #[derive(Debug)]
-struct Table {
-    faults: Mutex<Vec<Fault>>,
+struct KafkaFaultTable {
+    faults: Mutex<Vec<KafkaFaultRule>>,
     /// Whether any fault can still fire. If not, requests skip the lock.
     is_armed: AtomicBool,
     logger: Logger,
@@ -43,7 +43,7 @@ impl KafkaFaults {
     /// Creates the fault table of a node that accepts faults. The default value rejects them.
     pub fn allowed(logger: Logger) -> Self {
         let (faults, is_armed) = Default::default();
-        Self(Some(Arc::new(Table { faults, is_armed, logger })))
+        Self(Some(Arc::new(KafkaFaultTable { faults, is_armed, logger })))
     }
 
     /// Returns all faults, in the order in which they were added.
@@ -54,12 +54,12 @@ impl KafkaFaults {
     /// Adds a fault, and returns all faults.
     pub fn add(&self, asked: pb::KafkaFault, by: &AuthContext) -> Result<pb::KafkaFaults, Refusal> {
         let all = self.change(|faults| {
-            let fault = Fault::read(asked).map_err(Refusal::invalid)?;
+            let fault = KafkaFaultRule::read(asked).map_err(Refusal::invalid)?;
             if faults.len() >= FAULTS_MAX {
                 let full = format!(
                     "{FAULTS_MAX} faults are waiting for requests: remove them with `duramen fault clear`"
                 );
-                let spent = faults.iter().position(Fault::is_spent);
+                let spent = faults.iter().position(KafkaFaultRule::is_spent);
                 faults.remove(spent.ok_or_else(|| Refusal::not_now(full))?);
             }
             faults.push(fault);
@@ -81,7 +81,7 @@ impl KafkaFaults {
 
     fn change(
         &self,
-        change: impl FnOnce(&mut Vec<Fault>) -> Result<(), Refusal>,
+        change: impl FnOnce(&mut Vec<KafkaFaultRule>) -> Result<(), Refusal>,
     ) -> Result<pb::KafkaFaults, Refusal> {
         let table = self.0.as_ref().ok_or_else(|| {
             Refusal::not_now(
@@ -92,7 +92,7 @@ impl KafkaFaults {
         let mut faults = table.faults.lock();
         change(&mut faults)?;
         table.arm(&faults);
-        Ok(pb::KafkaFaults { faults: faults.iter().map(Fault::to_pb).collect() })
+        Ok(pb::KafkaFaults { faults: faults.iter().map(KafkaFaultRule::to_pb).collect() })
     }
 
     /// Returns whether any fault can still fire.
@@ -102,7 +102,7 @@ impl KafkaFaults {
 
     /// Returns the first fault that applies to a request, and counts it as fired. `names` returns whether the request
     /// includes a given topic.
-    fn fire(&self, kind: RequestKind, client: &str, names: impl Fn(&str) -> bool) -> Option<Fault> {
+    fn fire(&self, kind: RequestKind, client: &str, names: impl Fn(&str) -> bool) -> Option<KafkaFaultRule> {
         let table = self.0.as_ref().filter(|_| self.is_armed())?;
         let mut faults = table.faults.lock();
         let fault = faults.iter_mut().find(|fault| fault.applies_to(kind, client, &names))?;
@@ -115,9 +115,9 @@ impl KafkaFaults {
     }
 }
 
-impl Table {
-    fn arm(&self, faults: &[Fault]) {
-        self.is_armed.store(!faults.iter().all(Fault::is_spent), Ordering::Release);
+impl KafkaFaultTable {
+    fn arm(&self, faults: &[KafkaFaultRule]) {
+        self.is_armed.store(!faults.iter().all(KafkaFaultRule::is_spent), Ordering::Release);
     }
 }
 

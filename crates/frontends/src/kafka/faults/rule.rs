@@ -26,7 +26,7 @@ pub enum RequestKind {
 
 /// The effect of a fault on a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Effect {
+pub enum KafkaFaultEffect {
     /// The request fails with this error, and nothing is stored.
     Error(Code),
     /// The request is processed after this delay.
@@ -38,9 +38,9 @@ pub enum Effect {
 }
 
 #[derive(Debug, Clone)]
-pub struct Fault {
+pub struct KafkaFaultRule {
     kind: RequestKind,
-    pub effect: Effect,
+    pub effect: KafkaFaultEffect,
     pub topic: Option<String>,
     client_id: Option<String>,
     times: u32,
@@ -62,7 +62,7 @@ impl RequestKind {
     }
 
     fn read(text: &str) -> Result<Self, String> {
-        Self::ALL.into_iter().find(|kind| is_spelled(kind.name(), text)).ok_or_else(|| {
+        Self::ALL.into_iter().find(|kind| names_match(kind.name(), text)).ok_or_else(|| {
             format!(
                 "a fault is for one of these requests: {}",
                 Self::ALL.map(Self::name).join(", ")
@@ -71,7 +71,7 @@ impl RequestKind {
     }
 }
 
-impl Effect {
+impl KafkaFaultEffect {
     fn read(asked: &pb::KafkaFault) -> Result<Self, String> {
         let given = [
             asked.error.as_deref().map(error_named).transpose()?.map(Self::Error),
@@ -91,10 +91,10 @@ impl Effect {
     }
 }
 
-impl Fault {
+impl KafkaFaultRule {
     /// Validates and converts a fault. The error describes what is wrong with it.
     pub fn read(asked: pb::KafkaFault) -> Result<Self, String> {
-        let (kind, effect) = (RequestKind::read(&asked.request)?, Effect::read(&asked)?);
+        let (kind, effect) = (RequestKind::read(&asked.request)?, KafkaFaultEffect::read(&asked)?);
         let pb::KafkaFault { topic, client_id, times, .. } = asked;
         if let Some(topic) = &topic {
             if matches!(kind, RequestKind::Heartbeat | RequestKind::EndTxn) {
@@ -122,10 +122,10 @@ impl Fault {
             ..Default::default()
         };
         match self.effect {
-            Effect::Error(code) => shown.error = Some(name_of(code)),
-            Effect::Delay(delay) => shown.delay_ms = Some(delay.as_millis() as u64),
-            Effect::LoseAnswer => shown.lose_answer = Some(true),
-            Effect::Disconnect => shown.disconnect = Some(true),
+            KafkaFaultEffect::Error(code) => shown.error = Some(name_of(code)),
+            KafkaFaultEffect::Delay(delay) => shown.delay_ms = Some(delay.as_millis() as u64),
+            KafkaFaultEffect::LoseAnswer => shown.lose_answer = Some(true),
+            KafkaFaultEffect::Disconnect => shown.disconnect = Some(true),
         }
         shown
     }
@@ -151,12 +151,12 @@ impl Fault {
 /// Looks up an error by its name in Kafka's protocol guide, or by its number.
 fn error_named(text: &str) -> Result<Code, String> {
     // This was the error's name before Kafka 2.6, and librdkafka and kafka-python still print it.
-    if is_spelled("NotLeaderForPartition", text) {
+    if names_match("NotLeaderForPartition", text) {
         return Ok(Code::NotLeaderOrFollower);
     }
     let mut known = known_errors();
     let found =
-        known.find(|code| text.parse() == Ok(code.code()) || is_spelled(&code.to_string(), text));
+        known.find(|code| text.parse() == Ok(code.code()) || names_match(&code.to_string(), text));
     found.ok_or_else(|| {
         "Kafka has no such error: give its name in Kafka's protocol guide, such as \
          NOT_LEADER_OR_FOLLOWER or REQUEST_TIMED_OUT, or its number"
@@ -181,7 +181,7 @@ fn name_of(code: Code) -> String {
 }
 
 /// Whether two names differ only in case, hyphens and underscores.
-fn is_spelled(name: &str, text: &str) -> bool {
+fn names_match(name: &str, text: &str) -> bool {
     let letters = |text: &str| text.replace(['-', '_'], "").to_ascii_lowercase();
     letters(name) == letters(text)
 }
@@ -219,7 +219,7 @@ mod tests {
             (pb::KafkaFault { request: "EndTxn".into(), topic: topic("a"), ..lost() }, "no topic"),
             (pb::KafkaFault { topic: topic("a b"), ..lost() }, "topic"),
         ] {
-            let error = Fault::read(asked).unwrap_err();
+            let error = KafkaFaultRule::read(asked).unwrap_err();
             assert!(error.contains(reason), "{error}");
         }
     }

@@ -1,11 +1,11 @@
 //! Applies faults to the requests that the request table marks with `faults`. The table calls [`wrap`] only while a
 //! fault is armed, and the handlers know nothing of faults.
 
-use super::inject::Injected;
+use super::inject::InjectedFaultEffects;
 use super::rule::RequestKind;
 use crate::kafka::errors::Code;
-use crate::kafka::fields::Unanswerable;
-use crate::kafka::session::Session;
+use crate::kafka::fields::FatalRequestError;
+use crate::kafka::session::KafkaSession;
 use futures_util::future::BoxFuture;
 use kafka_protocol::messages::offset_commit_response::{
     OffsetCommitResponsePartition, OffsetCommitResponseTopic,
@@ -20,17 +20,17 @@ use kafka_protocol::messages::{
 };
 
 /// The ordinary handler of a request.
-type Handler<Q, R> = for<'s> fn(&'s mut Session, Q) -> BoxFuture<'s, R>;
+type Handler<Q, R> = for<'s> fn(&'s mut KafkaSession, Q) -> BoxFuture<'s, R>;
 
 /// Calls a request's handler under the first fault that applies to the request.
 ///
 /// # Errors
 /// The fault closes the connection, before or after the handler has run.
 pub async fn wrap<Q: FaultTarget<R>, R>(
-    session: &mut Session,
+    session: &mut KafkaSession,
     request: Q,
     handler: Handler<Q, R>,
-) -> Result<R, Unanswerable> {
+) -> Result<R, FatalRequestError> {
     let injected = session.inject(Q::KIND, |name| request.has_topic(name)).await?;
     let Some(code) = injected.error() else {
         return injected.deliver(handler(session, request).await);
@@ -53,7 +53,7 @@ pub trait FaultTarget<R>: Sized {
     }
 
     /// Returns the response with the injected error, and the part of the request that the error spares.
-    fn fail(self, code: Code, injected: &Injected) -> (R, Option<Self>);
+    fn fail(self, code: Code, injected: &InjectedFaultEffects) -> (R, Option<Self>);
 
     /// Joins the injected errors and the response to the spared part. A request without topics has no such part.
     fn merge(errors: R, _response: R) -> R {
@@ -64,7 +64,7 @@ pub trait FaultTarget<R>: Sized {
 impl FaultTarget<HeartbeatResponse> for HeartbeatRequest {
     const KIND: RequestKind = RequestKind::Heartbeat;
 
-    fn fail(self, code: Code, _: &Injected) -> (HeartbeatResponse, Option<Self>) {
+    fn fail(self, code: Code, _: &InjectedFaultEffects) -> (HeartbeatResponse, Option<Self>) {
         (HeartbeatResponse::default().with_error_code(code.code()), None)
     }
 }
@@ -72,7 +72,7 @@ impl FaultTarget<HeartbeatResponse> for HeartbeatRequest {
 impl FaultTarget<ConsumerGroupHeartbeatResponse> for ConsumerGroupHeartbeatRequest {
     const KIND: RequestKind = RequestKind::Heartbeat;
 
-    fn fail(self, code: Code, _: &Injected) -> (ConsumerGroupHeartbeatResponse, Option<Self>) {
+    fn fail(self, code: Code, _: &InjectedFaultEffects) -> (ConsumerGroupHeartbeatResponse, Option<Self>) {
         (ConsumerGroupHeartbeatResponse::default().with_error_code(code.code()), None)
     }
 }
@@ -80,7 +80,7 @@ impl FaultTarget<ConsumerGroupHeartbeatResponse> for ConsumerGroupHeartbeatReque
 impl FaultTarget<EndTxnResponse> for EndTxnRequest {
     const KIND: RequestKind = RequestKind::EndTxn;
 
-    fn fail(self, code: Code, _: &Injected) -> (EndTxnResponse, Option<Self>) {
+    fn fail(self, code: Code, _: &InjectedFaultEffects) -> (EndTxnResponse, Option<Self>) {
         (EndTxnResponse::default().with_error_code(code.code()), None)
     }
 }
@@ -95,7 +95,7 @@ macro_rules! offset_commit_target {
                 self.topics.iter().any(|topic| topic.name.as_str() == name)
             }
 
-            fn fail(mut self, code: Code, injected: &Injected) -> ($response, Option<Self>) {
+            fn fail(mut self, code: Code, injected: &InjectedFaultEffects) -> ($response, Option<Self>) {
                 let mut errors = <$response>::default();
                 let failed_topics = self.topics.extract_if(.., |topic| {
                     injected.error_for(Some(topic.name.as_str())).is_some()

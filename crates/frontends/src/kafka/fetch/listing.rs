@@ -3,7 +3,7 @@
 //! If a partition is not due, it has nothing to send, its [`Ends`] are current, and its next change will mark it as
 //! due.
 
-use super::request::{TopicKey, Wanted};
+use super::request::{TopicKey, PartitionFetchParams};
 use crate::kafka::errors::OK;
 use crate::kafka::redirect::CurrentLeader;
 use bytes::Bytes;
@@ -22,7 +22,7 @@ const READ_ALL_INTERVAL: Duration = Duration::from_secs(1);
 /// The partitions of a fetch. Each keeps its slot, an index into `parts`, for as long as it is listed.
 #[derive(Debug, Default)]
 pub struct FetchedPartitions {
-    parts: Vec<Option<Part>>,
+    parts: Vec<Option<FetchPartitionState>>,
     free: Vec<u32>,
     /// The slot of each partition. Empty if the listing serves only one request.
     slots: BTreeMap<TopicKey, BTreeMap<i32, u32>>,
@@ -34,13 +34,13 @@ pub struct FetchedPartitions {
     /// The generation of the access policy under which the partitions were read.
     policy: u64,
     read_all_at: Option<Instant>,
-    pub terms: Terms,
+    pub terms: FetchParams,
     pub changes: Arc<ChangeSet>,
 }
 
 /// The parameters of a request that apply to all its partitions.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Terms {
+pub struct FetchParams {
     pub isolation: Isolation,
     pub rack: Option<Box<str>>,
     /// Whether the client is in this node's rack, in which case a follower may serve it.
@@ -49,23 +49,23 @@ pub struct Terms {
 
 /// One listed partition.
 #[derive(Debug)]
-pub struct Part {
+pub struct FetchPartitionState {
     pub topic: TopicKey,
-    pub wanted: Wanted,
+    pub wanted: PartitionFetchParams,
     /// The partition's priority. Lower ranks are read first, and so get room in the response first.
     rank: u64,
     is_answered: bool,
     /// The topic's name and the reader registered with the replica, once the replica has been found.
     pub attached: Option<(Arc<str>, Reader)>,
-    pub ends: Ends,
+    pub ends: FetchPartitionOffsets,
     /// The offsets last reported to the client.
-    reported: Ends,
-    pub found: Found,
+    reported: FetchPartitionOffsets,
+    pub found: FetchReadResult,
 }
 
 /// The offsets that a response reports for a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Ends {
+pub struct FetchPartitionOffsets {
     pub high_watermark: i64,
     pub stable: i64,
     pub start: i64,
@@ -73,7 +73,7 @@ pub struct Ends {
 
 /// The result of reading a partition for the current request.
 #[derive(Debug)]
-pub struct Found {
+pub struct FetchReadResult {
     pub next: Offset,
     pub batches: Vec<Bytes>,
     pub bytes: usize,
@@ -86,18 +86,18 @@ pub struct Found {
     pub leader: Option<CurrentLeader>,
 }
 
-impl Default for Terms {
+impl Default for FetchParams {
     fn default() -> Self {
         Self { isolation: Isolation::Everything, rack: None, is_near: false }
     }
 }
 
-impl Ends {
+impl FetchPartitionOffsets {
     pub const UNKNOWN: Self = Self { high_watermark: -1, stable: -1, start: -1 };
 }
 
-impl Found {
-    pub fn nothing(next: Offset) -> Self {
+impl FetchReadResult {
+    pub fn empty(next: Offset) -> Self {
         let (batches, nearer, leader) = (Vec::new(), None, None);
         Self { next, batches, bytes: 0, code: OK, has_more: false, nearer, leader }
     }
@@ -107,9 +107,9 @@ impl Found {
     }
 }
 
-impl Part {
-    fn new(topic: TopicKey, wanted: Wanted, rank: u64) -> Self {
-        let (ends, found) = (Ends::UNKNOWN, Found::nothing(wanted.offset));
+impl FetchPartitionState {
+    fn new(topic: TopicKey, wanted: PartitionFetchParams, rank: u64) -> Self {
+        let (ends, found) = (FetchPartitionOffsets::UNKNOWN, FetchReadResult::empty(wanted.offset));
         Self {
             topic,
             wanted,
@@ -125,11 +125,11 @@ impl Part {
 
 impl FetchedPartitions {
     /// Creates a listing for a single request without a session.
-    pub fn for_one_request(topics: &[(TopicKey, Vec<Wanted>)]) -> Self {
+    pub fn for_one_request(topics: &[(TopicKey, Vec<PartitionFetchParams>)]) -> Self {
         let mut listing = Self::default();
         for (topic, partitions) in topics {
             for wanted in partitions {
-                let part = Part::new(topic.clone(), *wanted, listing.parts.len() as u64);
+                let part = FetchPartitionState::new(topic.clone(), *wanted, listing.parts.len() as u64);
                 listing.due.push(listing.parts.len() as u32);
                 listing.parts.push(Some(part));
             }
@@ -148,9 +148,9 @@ impl FetchedPartitions {
 
     /// Replaces the listing with these partitions, in this order. Partitions whose parameters are unchanged do not
     /// become due.
-    pub fn replace(&mut self, topics: &[(TopicKey, Vec<Wanted>)]) {
+    pub fn replace(&mut self, topics: &[(TopicKey, Vec<PartitionFetchParams>)]) {
         let first_rank = self.next_rank;
-        self.list(topics, true);
+        self.upsert(topics, true);
         let old = self.parts.iter().flatten().filter(|part| part.rank < first_rank);
         let old: Vec<_> = old.map(|part| (part.topic.clone(), part.wanted.index)).collect();
         for (topic, index) in old {
@@ -161,10 +161,10 @@ impl FetchedPartitions {
     /// Adds or updates the given partitions, and removes the forgotten ones.
     pub fn update(
         &mut self,
-        topics: &[(TopicKey, Vec<Wanted>)],
+        topics: &[(TopicKey, Vec<PartitionFetchParams>)],
         forgotten: &[(TopicKey, Vec<i32>)],
     ) {
-        self.list(topics, false);
+        self.upsert(topics, false);
         for (topic, indexes) in forgotten {
             for index in indexes {
                 self.remove(topic, *index);
@@ -172,7 +172,7 @@ impl FetchedPartitions {
         }
     }
 
-    fn list(&mut self, topics: &[(TopicKey, Vec<Wanted>)], sets_order: bool) {
+    fn upsert(&mut self, topics: &[(TopicKey, Vec<PartitionFetchParams>)], sets_order: bool) {
         for (topic, partitions) in topics.iter().filter(|(_, partitions)| !partitions.is_empty()) {
             let slots = self.slots.entry(topic.clone()).or_default();
             for wanted in partitions {
@@ -186,7 +186,7 @@ impl FetchedPartitions {
                 self.next_rank += 1;
                 let part = self.parts[slot as usize].get_or_insert_with(|| {
                     self.due.push(slot);
-                    Part::new(topic.clone(), *wanted, rank)
+                    FetchPartitionState::new(topic.clone(), *wanted, rank)
                 });
                 if part.wanted != *wanted {
                     (part.wanted, part.found.next) = (*wanted, wanted.offset);
@@ -210,23 +210,23 @@ impl FetchedPartitions {
     }
 
     /// Begins a request.
-    pub fn begin(&mut self, terms: Terms, now: Instant) {
+    pub fn begin(&mut self, terms: FetchParams, now: Instant) {
         let read_all_at = *self.read_all_at.get_or_insert(now + READ_ALL_INTERVAL);
         if self.terms != terms || now >= read_all_at {
             (self.terms, self.read_all_at) = (terms, Some(now + READ_ALL_INTERVAL));
-            self.read_all();
+            self.mark_all_due();
         }
     }
 
     /// Makes all partitions due if the access policy has changed.
     pub fn check_policy(&mut self, generation: u64) {
         if std::mem::replace(&mut self.policy, generation) != generation {
-            self.read_all();
+            self.mark_all_due();
         }
     }
 
     /// Makes all partitions due.
-    pub fn read_all(&mut self) {
+    pub fn mark_all_due(&mut self) {
         self.due.clear();
         self.due.extend(0..self.parts.len() as u32);
     }
@@ -263,7 +263,7 @@ impl FetchedPartitions {
         for (slot, part) in self.parts.iter_mut().enumerate() {
             let Some(part) = part else { continue };
             let Some(code) = code_of(&part.topic) else { continue };
-            part.found = Found { code, ..Found::nothing(part.wanted.offset) };
+            part.found = FetchReadResult { code, ..FetchReadResult::empty(part.wanted.offset) };
             if !std::mem::replace(&mut part.is_answered, true) {
                 self.answered.push(slot as u32);
             }
@@ -271,20 +271,20 @@ impl FetchedPartitions {
     }
 
     /// Returns the partition in a slot, along with the shared state needed to read it.
-    pub fn part(&mut self, slot: u32) -> Option<(&mut Part, &Terms, &Arc<ChangeSet>)> {
+    pub fn partition_mut(&mut self, slot: u32) -> Option<(&mut FetchPartitionState, &FetchParams, &Arc<ChangeSet>)> {
         Some((self.parts[slot as usize].as_mut()?, &self.terms, &self.changes))
     }
 
     /// Returns the partitions to include in the response, sorted by rank. Unless `is_full`, only those with something
     /// new are included.
-    pub fn to_report(&self, is_full: bool) -> Vec<&Part> {
+    pub fn to_report(&self, is_full: bool) -> Vec<&FetchPartitionState> {
         let mut slots = match is_full {
             true => (0..self.parts.len() as u32).collect(),
             false => self.answered.clone(),
         };
         self.sort(&mut slots);
         let parts = slots.iter().filter_map(|slot| self.parts[*slot as usize].as_ref());
-        let has_news = |part: &&Part| part.found.must_be_sent() || part.ends != part.reported;
+        let has_news = |part: &&FetchPartitionState| part.found.must_be_sent() || part.ends != part.reported;
         parts.filter(|part| is_full || has_news(part)).collect()
     }
 
@@ -296,7 +296,7 @@ impl FetchedPartitions {
         for slot in answered.drain(..) {
             let Some(part) = &mut self.parts[slot as usize] else { continue };
             // Only the client advances its fetch offset. If it does not, it receives the same records again.
-            let found = std::mem::replace(&mut part.found, Found::nothing(part.wanted.offset));
+            let found = std::mem::replace(&mut part.found, FetchReadResult::empty(part.wanted.offset));
             if found.must_be_sent() || found.has_more || part.attached.is_none() {
                 self.due.push(slot);
             }
@@ -305,7 +305,7 @@ impl FetchedPartitions {
                 self.next_rank += 1;
             }
             // After an error the partition is reported once more, which tells the client that the error is over.
-            part.reported = if found.code == OK { part.ends } else { Ends::UNKNOWN };
+            part.reported = if found.code == OK { part.ends } else { FetchPartitionOffsets::UNKNOWN };
             part.is_answered = false;
         }
         self.answered = answered;

@@ -21,17 +21,17 @@ mod sessions;
 #[cfg(test)]
 mod tests;
 
-pub use sessions::{FetchCache, KeptFetch};
+pub use sessions::{FetchCache, ConnectionFetchCache};
 
-use super::faults::{Injected, RequestKind};
-use super::fields::Unanswerable;
-use super::frame::{Answer, Request};
-use super::session::Session;
-use super::table::Api;
+use super::faults::{InjectedFaultEffects, RequestKind};
+use super::fields::FatalRequestError;
+use super::frame::{ResponseFrame, Request};
+use super::session::KafkaSession;
+use super::table::KafkaApiSpec;
 use duramen_api::partition::Isolation;
 use duramen_metadata::cluster::Flow;
-use listing::{FetchedPartitions, Terms};
-use read::Progress;
+use listing::{FetchedPartitions, FetchParams};
+use read::FetchResponseProgress;
 use request::{FetchRequest, TopicKey};
 use std::future::poll_fn;
 use std::pin::pin;
@@ -47,11 +47,11 @@ pub fn isolation_of(level: i8) -> Isolation {
 }
 
 /// Responds once enough records are available, an error occurs, or the client's maximum wait has elapsed.
-pub async fn answer(
-    session: &mut Session,
+pub async fn handle_fetch(
+    session: &mut KafkaSession,
     request: Request,
-    api: &'static Api,
-) -> Result<Option<Answer>, Unanswerable> {
+    api: &'static KafkaApiSpec,
+) -> Result<Option<ResponseFrame>, FatalRequestError> {
     let is_flexible = api.is_flexible(request.version);
     let asked = FetchRequest::read(request.message(is_flexible)?, request.version)?;
     let (now, principal) = (Instant::now(), &session.auth.caller().subject);
@@ -59,21 +59,21 @@ pub async fn answer(
         Ok(fetch) => fetch,
         Err(code) => {
             let throttle_ms = session.throttle(Flow::Read, || 0);
-            return Ok(Some(response::of_error(&request, is_flexible, code, throttle_ms)));
+            return Ok(Some(response::write_error(&request, is_flexible, code, throttle_ms)));
         }
     };
     let (mut injected, now) = match session.app.faults.is_armed() {
         true => (Box::pin(session.inject_fetch(&request, &fetch.listing)).await?, Instant::now()),
-        false => (Injected::default(), now),
+        false => (InjectedFaultEffects::default(), now),
     };
     let is_near = asked.rack.is_some() && session.own_rack().as_deref() == asked.rack.as_deref();
-    let terms = Terms { isolation: asked.isolation, rack: asked.rack, is_near };
+    let terms = FetchParams { isolation: asked.isolation, rack: asked.rack, is_near };
     fetch.listing.begin(terms, now);
     let bytes_max = session.app.quotas.answer_bytes_max(&session.auth, asked.bytes_max);
-    let mut progress = Progress::new(asked.bytes_min, bytes_max);
+    let mut progress = FetchResponseProgress::new(asked.bytes_min, bytes_max);
     let wait = asked.wait.min(session.app.limits.request_deadline);
     let wait = if injected.has_error() { Duration::ZERO } else { wait };
-    session.collect(&mut fetch.listing, &mut progress, now, wait).await;
+    session.read_until_ready(&mut fetch.listing, &mut progress, now, wait).await;
     // Check again, because a fault may have been added while an idle consumer's request was waiting.
     if session.app.faults.is_armed() && !injected.has_fired {
         injected = Box::pin(session.inject_fetch(&request, &fetch.listing)).await?;
@@ -89,14 +89,14 @@ pub async fn answer(
     injected.deliver(Some(answer))
 }
 
-impl Session {
+impl KafkaSession {
     /// Applies an injected fault. In a fetch session, a request also covers the topics that it does not list again.
     async fn inject_fetch(
         &mut self,
         request: &Request,
         listing: &FetchedPartitions,
-    ) -> Result<Injected, Unanswerable> {
-        self.client = request.client()?;
+    ) -> Result<InjectedFaultEffects, FatalRequestError> {
+        self.client = request.client_id()?;
         let names =
             |name: &str| listing.topics().any(|topic| self.name_of(topic).as_deref() == Some(name));
         self.inject(RequestKind::Fetch, names).await
@@ -110,10 +110,10 @@ impl Session {
     }
 
     /// Reads and waits until the response can be sent.
-    async fn collect(
+    async fn read_until_ready(
         &mut self,
         listing: &mut FetchedPartitions,
-        progress: &mut Progress,
+        progress: &mut FetchResponseProgress,
         begun: Instant,
         wait: Duration,
     ) {
@@ -134,7 +134,7 @@ impl Session {
             tokio::select! {
                 biased;
                 () = poll_fn(|cx| listing.changes.poll_marked(cx)) => {}
-                () = self.pass.news() => listing.read_all(),
+                () = self.pass.news() => listing.mark_all_due(),
                 () = &mut timeout => is_over = true,
                 () = &mut drained => is_over = true,
             }

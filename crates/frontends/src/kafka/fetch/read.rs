@@ -1,11 +1,11 @@
 //! Reads the partitions of a fetch that are due.
 
-use super::listing::{Ends, FetchedPartitions, Found, Part, Terms};
+use super::listing::{FetchPartitionOffsets, FetchedPartitions, FetchReadResult, FetchPartitionState, FetchParams};
 use super::request::TopicKey;
-use crate::kafka::errors::{Code, OK, of_read};
+use crate::kafka::errors::{Code, OK, read_error_code};
 use crate::kafka::leader::{NO_EPOCH, check_leads, confirmed_end};
-use crate::kafka::redirect::Redirects;
-use crate::kafka::session::Session;
+use crate::kafka::redirect::LeaderRedirects;
+use crate::kafka::session::KafkaSession;
 use duramen_api::changes::ChangeSet;
 use duramen_api::partition::{Isolation, Partition, PartitionApi, ReadError};
 use duramen_api::producers::Marker;
@@ -22,11 +22,11 @@ const MISFITS_MAX: u32 = 4;
 
 /// Tracks how full the response is.
 #[derive(Debug, Default)]
-pub struct Progress {
+pub struct FetchResponseProgress {
     pub bytes: usize,
     /// The number of partition reads.
     pub reads: u64,
-    pub redirects: Redirects,
+    pub redirects: LeaderRedirects,
     bytes_min: usize,
     bytes_max: usize,
     misfits: u32,
@@ -34,7 +34,7 @@ pub struct Progress {
     is_urgent: bool,
 }
 
-impl Progress {
+impl FetchResponseProgress {
     pub fn new(bytes_min: usize, bytes_max: usize) -> Self {
         Self { bytes_min, bytes_max, ..Self::default() }
     }
@@ -44,34 +44,34 @@ impl Progress {
         self.is_urgent || self.bytes >= self.bytes_min.min(self.bytes_max)
     }
 
-    fn room(&self) -> usize {
+    fn remaining_bytes(&self) -> usize {
         if self.misfits < MISFITS_MAX { self.bytes_max.saturating_sub(self.bytes) } else { 0 }
     }
 }
 
-impl Session {
+impl KafkaSession {
     /// Continues reading the partitions that are due.
     pub(super) async fn read_due(
         &mut self,
         listing: &mut FetchedPartitions,
-        progress: &mut Progress,
+        progress: &mut FetchResponseProgress,
     ) {
         for slot in listing.take_due() {
-            let Some((part, terms, changes)) = listing.part(slot) else { continue };
+            let Some((part, terms, changes)) = listing.partition_mut(slot) else { continue };
             progress.reads += 1;
             let read = self.read_partition(part, (changes, slot), terms, progress);
             let Err(mut code) = read.await else { continue };
             if let (Code::UnknownTopicOrPartition, TopicKey::Id(id)) = (code, &part.topic)
-                && self.app.named(*id).is_none()
+                && self.app.name_and_number(*id).is_none()
             {
                 code = Code::UnknownTopicId;
             }
             if code != Code::OffsetOutOfRange {
-                part.ends = Ends::UNKNOWN;
+                part.ends = FetchPartitionOffsets::UNKNOWN;
             }
             // Discard the records read earlier, because the client may have lost its permission for them.
             progress.bytes -= part.found.bytes;
-            part.found = Found { code: code.code(), ..Found::nothing(part.wanted.offset) };
+            part.found = FetchReadResult { code: code.code(), ..FetchReadResult::empty(part.wanted.offset) };
             (part.attached, progress.is_urgent) = (None, true);
             if matches!(code, Code::NotLeaderOrFollower | Code::FencedLeaderEpoch)
                 && let Some(name) = self.name_of(&part.topic)
@@ -86,10 +86,10 @@ impl Session {
     /// Reads one partition, and subscribes to its next change.
     async fn read_partition(
         &mut self,
-        part: &mut Part,
+        part: &mut FetchPartitionState,
         (changes, slot): (&Arc<ChangeSet>, u32),
-        terms: &Terms,
-        progress: &mut Progress,
+        terms: &FetchParams,
+        progress: &mut FetchResponseProgress,
     ) -> Result<(), Code> {
         if part.found.code != OK || part.found.nearer.is_some() {
             return Ok(());
@@ -98,17 +98,17 @@ impl Session {
         let (name, number) = match (&part.attached, &part.topic) {
             (Some((name, _)), _) | (None, TopicKey::Name(name)) => (Arc::clone(name), None),
             (None, TopicKey::Id(id)) => {
-                self.app.named(*id).map(|(name, n)| (name, Some(n))).ok_or(Code::UnknownTopicId)?
+                self.app.name_and_number(*id).map(|(name, n)| (name, Some(n))).ok_or(Code::UnknownTopicId)?
             }
         };
         if let (Some(rack), false, 0) = (&terms.rack, terms.is_near, part.found.bytes) {
-            part.found.nearer = self.nearer_replica(&name, (index, epoch), rack);
+            part.found.nearer = self.preferred_read_replica(&name, (index, epoch), rack);
             if part.found.nearer.is_some() {
-                (part.ends, part.attached, progress.is_urgent) = (Ends::UNKNOWN, None, true);
+                (part.ends, part.attached, progress.is_urgent) = (FetchPartitionOffsets::UNKNOWN, None, true);
                 return Ok(());
             }
         }
-        let here = self.replica_here(&name, index)?;
+        let here = self.local_replica(&name, index)?;
         // The replica may belong to an earlier or a later topic with the same name. An id of 0 means unknown.
         let number_here = || self.app.topics.topic_id(&name, index.cast_unsigned());
         if number.is_some_and(|number| ![0, number].contains(&number_here())) {
@@ -121,14 +121,14 @@ impl Session {
         if let Some((_, reader)) = &part.attached {
             // Subscribe before reading the replica's state, so that any later change wakes the request.
             reader.mark_at_change(changes, slot);
-            reader.gone().map_or(Ok(()), |gone| Err(of_gone(gone, &part.topic)))?;
+            reader.gone().map_or(Ok(()), |gone| Err(gone_error_code(gone, &part.topic)))?;
         }
         match terms.is_near && here.is_follower() {
             true => self.check_follower(&here, &name, index).await?,
             false => check_leads(&here, epoch)?,
         }
         let (from, mut is_confirmed) = (part.found.next, false);
-        while let Err(code) = read_on(&here, part, terms.isolation, progress).await {
+        while let Err(code) = read_batches(&here, part, terms.isolation, progress).await {
             if code != Code::OffsetOutOfRange || is_confirmed {
                 return Err(code);
             }
@@ -140,7 +140,7 @@ impl Session {
             is_confirmed = true;
         }
         if part.found.batches.is_empty() && part.found.next > from {
-            pass_hole(part, progress);
+            skip_hole(part, progress);
         }
         if part.found.batches.is_empty() && !here.is_follower() && here.leads().is_none() {
             // The replica's actors are down. If there are other replicas, new records go to one of them.
@@ -154,7 +154,7 @@ impl Session {
     }
 }
 
-fn of_gone(gone: Gone, topic: &TopicKey) -> Code {
+fn gone_error_code(gone: Gone, topic: &TopicKey) -> Code {
     match (gone, topic) {
         (Gone::Deleted, TopicKey::Name(_)) => Code::UnknownTopicOrPartition,
         (Gone::Deleted, TopicKey::Id(_)) => Code::UnknownTopicId,
@@ -163,11 +163,11 @@ fn of_gone(gone: Gone, topic: &TopicKey) -> Code {
 }
 
 /// Reads a partition until its byte limit is reached, the response is full, or there are no more records.
-async fn read_on(
+async fn read_batches(
     here: &Partition,
-    Part { wanted, ends, found, .. }: &mut Part,
+    FetchPartitionState { wanted, ends, found, .. }: &mut FetchPartitionState,
     isolation: Isolation,
-    progress: &mut Progress,
+    progress: &mut FetchResponseProgress,
 ) -> Result<(), Code> {
     let (mut empty_reads, mut last_bytes) = (0, 0);
     found.has_more = false;
@@ -175,7 +175,7 @@ async fn read_on(
         // Read in this order, so that the reported stable offset never exceeds the high watermark.
         let (stable, written) = (here.stable_offset(), here.high_watermark());
         let start = here.start_offset().0 as i64;
-        *ends = Ends { high_watermark: written.0 as i64, stable: stable.0 as i64, start };
+        *ends = FetchPartitionOffsets { high_watermark: written.0 as i64, stable: stable.0 as i64, start };
         if found.next > here.written_end() {
             return Err(Code::OffsetOutOfRange);
         }
@@ -186,7 +186,7 @@ async fn read_on(
         }
         // The first batch of a response may have any size.
         let is_first = progress.bytes == 0;
-        let room = progress.room().min(wanted.bytes_max.saturating_sub(found.bytes));
+        let room = progress.remaining_bytes().min(wanted.bytes_max.saturating_sub(found.bytes));
         // A read that used most of the remaining room stopped at its limit, so the next batch would be read and not
         // fit.
         if !is_first && (room == 0 || room < last_bytes) || empty_reads == EMPTY_READS_MAX {
@@ -194,7 +194,7 @@ async fn read_on(
         }
         let chunk = match here.read_or_load(found.next, room, isolation).await {
             Err(ReadError::OutOfRange { .. }) if found.bytes > 0 => return Ok(()),
-            read => read.map_err(|error| of_read(&error))?,
+            read => read.map_err(|error| read_error_code(&error))?,
         };
         let Some(chunk) = chunk else {
             // The completed load counts as a change of the partition, and wakes the request.
@@ -209,7 +209,7 @@ async fn read_on(
             return Ok(());
         }
         if chunk.batches.len() > room && !is_first {
-            progress.misfits += u32::from(chunk.batches.len() > progress.room());
+            progress.misfits += u32::from(chunk.batches.len() > progress.remaining_bytes());
             break;
         }
         last_bytes = chunk.batches.len();
@@ -225,12 +225,12 @@ async fn read_on(
 /// Moves the client on to `next` by sending a transaction marker, when there is no batch before `next` to send. A
 /// response without batches would not advance the client's position, and KafkaJS does not skip an empty batch. Every
 /// client skips a marker.
-fn pass_hole(Part { wanted, found, .. }: &mut Part, progress: &mut Progress) {
+fn skip_hole(FetchPartitionState { wanted, found, .. }: &mut FetchPartitionState, progress: &mut FetchResponseProgress) {
     let marker = Marker { producer_id: 0, epoch: 0, number: 1, is_commit: true };
     let Some(batch) = marker.to_batch(Timestamp(0)) else { return };
     // Omit the leader epoch, because clients would adopt it as the epoch of their position.
     let batch = batch.stamped(Offset(found.next.0 - 1), NO_EPOCH.cast_unsigned()).into_bytes();
-    if progress.bytes > 0 && batch.len() > progress.room().min(wanted.bytes_max) {
+    if progress.bytes > 0 && batch.len() > progress.remaining_bytes().min(wanted.bytes_max) {
         (found.has_more, progress.is_urgent) = (true, true);
         return;
     }

@@ -1,7 +1,7 @@
 //! The fields of a `Fetch` request.
 
 use super::isolation_of;
-use crate::kafka::fields::{Reader, Unanswerable};
+use crate::kafka::fields::{Reader, FatalRequestError};
 use crate::kafka::leader::NO_EPOCH;
 use crate::kafka::topics::TopicUuid;
 use duramen_api::partition::Isolation;
@@ -34,7 +34,7 @@ pub struct FetchRequest {
     pub session_id: i32,
     pub session_epoch: i32,
     pub has_ids: bool,
-    pub topics: Vec<(TopicKey, Vec<Wanted>)>,
+    pub topics: Vec<(TopicKey, Vec<PartitionFetchParams>)>,
     /// The partitions that leave the session.
     pub forgotten: Vec<(TopicKey, Vec<i32>)>,
     pub rack: Option<Box<str>>,
@@ -49,7 +49,7 @@ pub enum TopicKey {
 
 /// The fetch parameters of one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Wanted {
+pub struct PartitionFetchParams {
     pub index: i32,
     /// The leader epoch that the client knows.
     pub epoch: i32,
@@ -58,7 +58,7 @@ pub struct Wanted {
 }
 
 impl FetchRequest {
-    pub fn read(mut message: Reader, version: i16) -> Result<Self, Unanswerable> {
+    pub fn read(mut message: Reader, version: i16) -> Result<Self, FatalRequestError> {
         if version <= 14 {
             // Skip the replica id, which only follower brokers set.
             message.i32()?;
@@ -70,7 +70,7 @@ impl FetchRequest {
             true => (message.i32()?, message.i32()?),
             false => (NO_SESSION, CLOSING_EPOCH),
         };
-        let topics = read_topics(&mut message, has_ids, |message| Wanted::read(message, version))?;
+        let topics = read_topics(&mut message, has_ids, |message| PartitionFetchParams::read(message, version))?;
         let forgotten = match has_sessions {
             true => read_topics(&mut message, has_ids, Reader::i32)?,
             false => Vec::new(),
@@ -101,8 +101,8 @@ impl FetchRequest {
     }
 }
 
-impl Wanted {
-    fn read(message: &mut Reader, version: i16) -> Result<Self, Unanswerable> {
+impl PartitionFetchParams {
+    fn read(message: &mut Reader, version: i16) -> Result<Self, FatalRequestError> {
         let index = message.i32()?;
         let epoch = if version >= 9 { message.i32()? } else { NO_EPOCH };
         // A negative offset is beyond every log, and so out of range.
@@ -114,7 +114,7 @@ impl Wanted {
             message.i64()?;
         }
         let bytes_max = positive(message.i32()?);
-        message.end()?;
+        message.skip_tagged_fields()?;
         Ok(Self { index, epoch, offset, bytes_max })
     }
 }
@@ -122,20 +122,20 @@ impl Wanted {
 fn read_topics<P>(
     message: &mut Reader,
     has_ids: bool,
-    read_partition: impl Fn(&mut Reader) -> Result<P, Unanswerable>,
-) -> Result<Vec<(TopicKey, Vec<P>)>, Unanswerable> {
+    read_partition: impl Fn(&mut Reader) -> Result<P, FatalRequestError>,
+) -> Result<Vec<(TopicKey, Vec<P>)>, FatalRequestError> {
     let mut topics = Vec::new();
-    for _ in 0..message.list()? {
+    for _ in 0..message.array_len()? {
         let topic = match has_ids {
             true => TopicKey::Id(message.array()?),
             false => TopicKey::Name(message.text()?.unwrap_or_default().as_str().into()),
         };
-        let count = message.list()?;
+        let count = message.array_len()?;
         let mut partitions = Vec::with_capacity(count);
         for _ in 0..count {
             partitions.push(read_partition(message)?);
         }
-        message.end()?;
+        message.skip_tagged_fields()?;
         topics.push((topic, partitions));
     }
     Ok(topics)

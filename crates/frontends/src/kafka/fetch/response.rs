@@ -1,12 +1,12 @@
 //! Encodes the response to a `Fetch`.
 
-use super::listing::Part;
+use super::listing::FetchPartitionState;
 use super::request::{NO_SESSION, RACK_SINCE, SESSIONS_SINCE, TopicKey};
-use super::sessions::Fetch;
+use super::sessions::KafkaFetchState;
 use crate::kafka::errors::{Code, OK, outcome_of};
 use crate::kafka::fields::Writer;
-use crate::kafka::frame::{Answer, Request};
-use crate::kafka::redirect::{CurrentLeader, Redirects};
+use crate::kafka::frame::{ResponseFrame, Request};
+use crate::kafka::redirect::{CurrentLeader, LeaderRedirects};
 use duramen_api::partition::Isolation;
 use duramen_observe::metrics::Outcome;
 
@@ -17,10 +17,10 @@ const NAMES_LEADER: i16 = 16;
 pub fn write(
     request: &Request,
     is_flexible: bool,
-    fetch: &Fetch,
-    redirects: &Redirects,
+    fetch: &KafkaFetchState,
+    redirects: &LeaderRedirects,
     throttle_ms: i32,
-) -> Answer {
+) -> ResponseFrame {
     let mut answer = Writer::new(is_flexible);
     answer.i32(throttle_ms);
     if request.version >= SESSIONS_SINCE {
@@ -30,39 +30,39 @@ pub fn write(
     let is_committed = fetch.listing.terms.isolation != Isolation::Everything;
     let parts = fetch.listing.to_report(fetch.is_full);
     let topics = || parts.chunk_by(|one, next| one.topic == next.topic);
-    answer.list(Some(topics().count()));
+    answer.array_len(Some(topics().count()));
     for parts in topics() {
         match &parts[0].topic {
             TopicKey::Name(name) => answer.text(Some(name)),
             TopicKey::Id(id) => answer.bytes(id),
         }
-        answer.list(Some(parts.len()));
+        answer.array_len(Some(parts.len()));
         for part in parts {
-            write_part(&mut answer, request.version, part, is_committed);
+            write_partition(&mut answer, request.version, part, is_committed);
         }
-        answer.end();
+        answer.end_struct();
     }
     if request.version >= NAMES_LEADER {
         redirects.end(&mut answer)
     } else {
-        answer.end()
+        answer.end_struct()
     }
     let failed = parts.iter().map(|part| part.found.code).rfind(|code| *code != OK);
-    Answer::new(request, is_flexible, answer.finish()).with(failed.map_or(Outcome::Ok, outcome_of))
+    ResponseFrame::new(request, is_flexible, answer.finish()).with_outcome(failed.map_or(Outcome::Ok, outcome_of))
 }
 
 /// Encodes the error response for a request that does not validly continue a session.
-pub fn of_error(request: &Request, is_flexible: bool, code: Code, throttle_ms: i32) -> Answer {
+pub fn write_error(request: &Request, is_flexible: bool, code: Code, throttle_ms: i32) -> ResponseFrame {
     let mut answer = Writer::new(is_flexible);
     answer.i32(throttle_ms);
     answer.i16(code.code());
     answer.i32(NO_SESSION);
-    answer.list(Some(0));
-    answer.end();
-    Answer::new(request, is_flexible, answer.finish()).with(Outcome::Refused)
+    answer.array_len(Some(0));
+    answer.end_struct();
+    ResponseFrame::new(request, is_flexible, answer.finish()).with_outcome(Outcome::Refused)
 }
 
-fn write_part(answer: &mut Writer, version: i16, part: &Part, is_committed: bool) {
+fn write_partition(answer: &mut Writer, version: i16, part: &FetchPartitionState, is_committed: bool) {
     answer.i32(part.wanted.index);
     answer.i16(part.found.code);
     answer.i64(part.ends.high_watermark);
@@ -70,7 +70,7 @@ fn write_part(answer: &mut Writer, version: i16, part: &Part, is_committed: bool
     if version >= 5 {
         answer.i64(part.ends.start);
     }
-    answer.list(is_committed.then_some(0));
+    answer.array_len(is_committed.then_some(0));
     if version >= RACK_SINCE {
         answer.i32(part.found.nearer.unwrap_or(-1));
     }

@@ -29,47 +29,47 @@ pub const IDLE_MAX: Duration = Duration::from_secs(120);
 const EVICTION_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A connection's cached fetch and the time of its last use. Only eviction contends for the lock.
-type Idle = Mutex<Option<(Fetch, Instant)>>;
+type IdleFetchSlot = Mutex<Option<(KafkaFetchState, Instant)>>;
 
 /// Limits the fetch state cached by all connections of a node.
 #[derive(Debug)]
 pub struct FetchCache {
-    budget: Arc<Budget>,
-    connections: Mutex<Connections>,
+    budget: Arc<FetchCacheBudget>,
+    connections: Mutex<IdleFetchRegistry>,
 }
 
 #[derive(Debug)]
-struct Budget {
+struct FetchCacheBudget {
     free: AtomicUsize,
     metrics: Arc<Metrics>,
 }
 
 #[derive(Debug, Default)]
-struct Connections {
-    idle: Vec<Weak<Idle>>,
+struct IdleFetchRegistry {
+    idle: Vec<Weak<IdleFetchSlot>>,
     next_eviction: Option<Instant>,
 }
 
 /// A number of partitions charged to the budget, and released on drop.
 #[derive(Debug)]
-struct Charge {
-    budget: Arc<Budget>,
+struct FetchCacheCharge {
+    budget: Arc<FetchCacheBudget>,
     partitions: usize,
 }
 
 /// The fetch state cached for one connection.
 #[derive(Debug, Default)]
-pub struct KeptFetch(Option<Arc<Idle>>);
+pub struct ConnectionFetchCache(Option<Arc<IdleFetchSlot>>);
 
 /// The partitions that a request works on.
 #[derive(Debug)]
-pub struct Fetch {
+pub struct KafkaFetchState {
     pub listing: FetchedPartitions,
     /// Whether the response includes all partitions.
     pub is_full: bool,
     session: Option<FetchSession>,
     /// The charge against the cache budget, or `None` if nothing is cached after this request.
-    charge: Option<Charge>,
+    charge: Option<FetchCacheCharge>,
 }
 
 #[derive(Debug)]
@@ -79,16 +79,16 @@ struct FetchSession {
     epoch: i32,
     has_ids: bool,
     principal: Option<Arc<str>>,
-    budget: Arc<Budget>,
+    budget: Arc<FetchCacheBudget>,
 }
 
 impl FetchCache {
     pub fn new(metrics: Arc<Metrics>) -> Self {
-        Self::with_room(KEPT_PARTITIONS_MAX, metrics)
+        Self::with_capacity(KEPT_PARTITIONS_MAX, metrics)
     }
 
-    pub(super) fn with_room(partitions: usize, metrics: Arc<Metrics>) -> Self {
-        let budget = Arc::new(Budget { free: AtomicUsize::new(partitions), metrics });
+    pub(super) fn with_capacity(partitions: usize, metrics: Arc<Metrics>) -> Self {
+        let budget = Arc::new(FetchCacheBudget { free: AtomicUsize::new(partitions), metrics });
         Self { budget, connections: Mutex::default() }
     }
 
@@ -97,14 +97,14 @@ impl FetchCache {
     }
 
     /// Raises a charge to `partitions`, evicting idle fetches if necessary. Returns whether there was room.
-    fn raise(&self, charge: &mut Charge, partitions: usize, now: Instant) -> bool {
+    fn raise(&self, charge: &mut FetchCacheCharge, partitions: usize, now: Instant) -> bool {
         partitions <= SESSION_PARTITIONS_MAX
             && (charge.raise(partitions) || self.evict(now) && charge.raise(partitions))
     }
 
     /// Evicts all fetches that have been idle too long. Returns whether there were any.
     fn evict(&self, now: Instant) -> bool {
-        let idle: Vec<Arc<Idle>> = {
+        let idle: Vec<Arc<IdleFetchSlot>> = {
             let mut connections = self.connections.lock();
             if connections.next_eviction.is_some_and(|next| now < next) {
                 return false;
@@ -112,13 +112,13 @@ impl FetchCache {
             connections.next_eviction = Some(now + EVICTION_INTERVAL);
             connections.idle.iter().filter_map(Weak::upgrade).collect()
         };
-        let evict = |idle: &Arc<Idle>| idle.lock().take_if(|(_, used)| *used + IDLE_MAX <= now);
+        let evict = |idle: &Arc<IdleFetchSlot>| idle.lock().take_if(|(_, used)| *used + IDLE_MAX <= now);
         let evicted = idle.iter().filter_map(evict).count();
         self.metrics().evictions.add(evicted as u64);
         evicted > 0
     }
 
-    fn register(&self) -> Arc<Idle> {
+    fn register(&self) -> Arc<IdleFetchSlot> {
         let (new, idle) = (Arc::default(), &mut self.connections.lock().idle);
         if idle.len() == idle.capacity() {
             idle.retain(|known| known.strong_count() > 0);
@@ -129,7 +129,7 @@ impl FetchCache {
     }
 }
 
-impl Charge {
+impl FetchCacheCharge {
     fn raise(&mut self, partitions: usize) -> bool {
         let more = partitions.saturating_sub(self.partitions);
         if more == 0 {
@@ -145,7 +145,7 @@ impl Charge {
     }
 }
 
-impl Drop for Charge {
+impl Drop for FetchCacheCharge {
     fn drop(&mut self) {
         self.budget.free.fetch_add(self.partitions, Ordering::Relaxed);
         self.budget.metrics.fetches.partitions_released.add(self.partitions as u64);
@@ -167,7 +167,7 @@ impl Drop for FetchSession {
     }
 }
 
-impl Fetch {
+impl KafkaFetchState {
     /// Returns the session id for the response.
     pub fn session_id(&self) -> i32 {
         self.session.as_ref().map_or(NO_SESSION, |session| session.id)
@@ -190,7 +190,7 @@ impl Fetch {
     }
 }
 
-impl KeptFetch {
+impl ConnectionFetchCache {
     /// Begins a request from `principal`, and returns the partitions to fetch.
     ///
     /// # Errors
@@ -201,7 +201,7 @@ impl KeptFetch {
         asked: &FetchRequest,
         principal: &Option<Arc<str>>,
         now: Instant,
-    ) -> Result<Fetch, Code> {
+    ) -> Result<KafkaFetchState, Code> {
         if asked.is_full() {
             return Ok(self.begin_full(cache, asked, principal, now));
         }
@@ -215,7 +215,7 @@ impl KeptFetch {
         asked: &FetchRequest,
         principal: &Option<Arc<str>>,
         now: Instant,
-    ) -> Fetch {
+    ) -> KafkaFetchState {
         let (opens, count) = (asked.session_epoch == OPENING_EPOCH, asked.partitions());
         let old = match &self.0 {
             None => None,
@@ -224,30 +224,30 @@ impl KeptFetch {
                 let id = idle.as_ref().map_or(NO_SESSION, |(old, _)| old.session_id());
                 if !opens && id != NO_SESSION && id != asked.session_id {
                     // The request does not belong to the session, which is left unchanged.
-                    return Fetch::for_one_request(asked);
+                    return KafkaFetchState::for_one_request(asked);
                 }
                 idle.take()
             }
         };
         if count < (if opens { 1 } else { KEPT_PARTITIONS_MIN }) || has_long_name(asked) {
-            return Fetch::for_one_request(asked);
+            return KafkaFetchState::for_one_request(asked);
         }
         // Drop a listing that would be mostly empty, to release its memory.
         let old = old.filter(|(old, _)| old.listing.capacity() <= 2 * count);
         let (mut listing, charge) =
             old.map(|(old, _)| (old.listing, old.charge)).unwrap_or_default();
         let mut charge =
-            charge.unwrap_or_else(|| Charge { budget: Arc::clone(&cache.budget), partitions: 0 });
+            charge.unwrap_or_else(|| FetchCacheCharge { budget: Arc::clone(&cache.budget), partitions: 0 });
         if cache.raise(&mut charge, count, now) {
             listing.replace(&asked.topics);
             if cache.raise(&mut charge, listing.capacity(), now) {
                 let session =
                     opens.then(|| FetchSession::open(cache, asked.has_ids, principal.clone()));
-                return Fetch { listing, is_full: true, session, charge: Some(charge) };
+                return KafkaFetchState { listing, is_full: true, session, charge: Some(charge) };
             }
         }
         cache.metrics().not_kept.one();
-        Fetch::for_one_request(asked)
+        KafkaFetchState::for_one_request(asked)
     }
 
     fn begin_incremental(
@@ -256,7 +256,7 @@ impl KeptFetch {
         asked: &FetchRequest,
         principal: &Option<Arc<str>>,
         now: Instant,
-    ) -> Result<Fetch, Code> {
+    ) -> Result<KafkaFetchState, Code> {
         let unknown = Code::FetchSessionIdNotFound;
         let (mut fetch, _) = {
             let mut idle = self.0.as_ref().ok_or(unknown)?.lock();
@@ -265,7 +265,7 @@ impl KeptFetch {
         };
         fetch.listing.update(&asked.topics, &asked.forgotten);
         if fetch.listing.is_empty() {
-            return Ok(Fetch { session: None, charge: None, ..fetch });
+            return Ok(KafkaFetchState { session: None, charge: None, ..fetch });
         }
         let (capacity, charge) = (fetch.listing.capacity(), fetch.charge.as_mut().ok_or(unknown)?);
         if has_long_name(asked) || !cache.raise(charge, capacity, now) {
@@ -274,11 +274,11 @@ impl KeptFetch {
         if let Some(session) = &mut fetch.session {
             session.epoch = session.epoch.checked_add(1).unwrap_or(1);
         }
-        Ok(Fetch { is_full: false, ..fetch })
+        Ok(KafkaFetchState { is_full: false, ..fetch })
     }
 
     /// Caches the partitions of a completed request for the next one, if there is room for them.
-    pub(super) fn end(&mut self, cache: &FetchCache, mut fetch: Fetch) {
+    pub(super) fn end(&mut self, cache: &FetchCache, mut fetch: KafkaFetchState) {
         if fetch.charge.is_some() {
             fetch.listing.end();
             *self.0.get_or_insert_with(|| cache.register()).lock() = Some((fetch, Instant::now()));

@@ -1,7 +1,7 @@
 //! Tests of request decoding and of the cache limits. The other fetch tests are in `tests/it/frontends/kafka_fetch.rs`.
 
 use super::request::{CLOSING_EPOCH, FetchRequest, NO_SESSION, OPENING_EPOCH, TopicKey};
-use super::sessions::{FetchCache, IDLE_MAX, KeptFetch};
+use super::sessions::{FetchCache, IDLE_MAX, ConnectionFetchCache};
 use crate::kafka::errors::Code;
 use crate::kafka::fields::Reader;
 use bytes::{Bytes, BytesMut};
@@ -35,7 +35,7 @@ fn request(session: (i32, i32), listed: Range<i32>) -> FetchRequest {
 
 /// Runs a request, and returns the session id of its response.
 fn ask(
-    kept: &mut KeptFetch,
+    kept: &mut ConnectionFetchCache,
     cache: &FetchCache,
     asked: &FetchRequest,
     now: Instant,
@@ -68,8 +68,8 @@ fn requests_are_read_in_every_version_and_damaged_ones_do_not_panic() {
 
 #[test]
 fn a_full_cache_evicts_only_idle_sessions_and_gets_all_its_room_back() {
-    let (cache, now) = (FetchCache::with_room(10, Arc::default()), Instant::now());
-    let (mut first, mut second) = (KeptFetch::default(), KeptFetch::default());
+    let (cache, now) = (FetchCache::with_capacity(10, Arc::default()), Instant::now());
+    let (mut first, mut second) = (ConnectionFetchCache::default(), ConnectionFetchCache::default());
     let open = request((NO_SESSION, OPENING_EPOCH), 0..6);
     let id = ask(&mut first, &cache, &open, now).unwrap();
     assert_eq!(ask(&mut second, &cache, &open, now), Ok(NO_SESSION), "served without a session");
@@ -92,7 +92,7 @@ fn a_full_cache_evicts_only_idle_sessions_and_gets_all_its_room_back() {
 #[test]
 fn a_session_serves_only_its_principal_and_keeps_no_overlong_name() {
     let (cache, now) = (FetchCache::new(Arc::default()), Instant::now());
-    let (mut kept, mut open) = (KeptFetch::default(), request((NO_SESSION, OPENING_EPOCH), 0..1));
+    let (mut kept, mut open) = (ConnectionFetchCache::default(), request((NO_SESSION, OPENING_EPOCH), 0..1));
     let id = ask(&mut kept, &cache, &open, now).unwrap();
     let stranger = kept.begin(&cache, &request((id, 1), 0..0), &Some("eve".into()), now);
     assert_eq!(stranger.err(), Some(Code::FetchSessionIdNotFound));

@@ -1,6 +1,6 @@
 //! Lists, describes and deletes groups.
 
-use super::{Connection, OK, client_host, code, done};
+use super::{GroupRequestContext, OK, client_host, code, result_code};
 use crate::groups::{describe, visible};
 use duramen_api::groups::assigned::GroupType;
 use duramen_api::groups::{
@@ -24,7 +24,7 @@ use std::collections::{BTreeMap, BTreeSet};
 const DEAD: &str = "Dead";
 
 /// Lists the groups that this node coordinates, optionally filtered by state and type.
-pub async fn list_groups<C: Connection>(
+pub async fn list_groups<C: GroupRequestContext>(
     from: &mut C,
     asked: ListGroupsRequest,
 ) -> ListGroupsResponse {
@@ -52,7 +52,7 @@ pub async fn list_groups<C: Connection>(
 }
 
 /// Describes classic groups with their members. As in Kafka, groups of other types are reported as unknown.
-pub async fn describe_groups<C: Connection>(
+pub async fn describe_groups<C: GroupRequestContext>(
     from: &mut C,
     asked: DescribeGroupsRequest,
 ) -> DescribeGroupsResponse {
@@ -60,7 +60,7 @@ pub async fn describe_groups<C: Connection>(
     for id in asked.groups {
         let mut group = match describe(from.groups(), &id, from.asker()).await {
             Ok((mut group, None)) => match hide_topics(from, &mut group) {
-                Ok(()) => described(group),
+                Ok(()) => to_kafka_group(group),
                 Err(code) => Described::default().with_error_code(code.code()),
             },
             Ok(_) | Err(GroupError::UnknownGroup) => {
@@ -77,7 +77,7 @@ pub async fn describe_groups<C: Connection>(
 }
 
 /// Removes from the members' subscriptions and assignments the topics that the client may not consume.
-fn hide_topics<C: Connection>(from: &C, group: &mut DescribedGroup) -> Result<(), Code> {
+fn hide_topics<C: GroupRequestContext>(from: &C, group: &mut DescribedGroup) -> Result<(), Code> {
     if !from.may_consume(None)? {
         for member in &mut group.members {
             (member.metadata, member.assignment) = (Payload::default(), Payload::default());
@@ -88,7 +88,7 @@ fn hide_topics<C: Connection>(from: &C, group: &mut DescribedGroup) -> Result<()
     Ok(())
 }
 
-fn hide_topics_of<C: Connection>(from: &C, member: &mut DescribedMember) -> Result<(), Code> {
+fn hide_topics_of<C: GroupRequestContext>(from: &C, member: &mut DescribedMember) -> Result<(), Code> {
     let mut subscribed = consumer::topics(&member.metadata);
     let mut assigned: BTreeMap<TopicName, Vec<u32>> = BTreeMap::new();
     for at in consumer::partitions(&member.assignment) {
@@ -109,7 +109,7 @@ fn hide_topics_of<C: Connection>(from: &C, member: &mut DescribedMember) -> Resu
     Ok(())
 }
 
-fn described(group: DescribedGroup) -> Described {
+fn to_kafka_group(group: DescribedGroup) -> Described {
     let members = group.members.into_iter().map(|member| {
         DescribedGroupMember::default()
             .with_member_id(member.member.into())
@@ -128,13 +128,13 @@ fn described(group: DescribedGroup) -> Described {
 }
 
 /// Deletes groups that have no members.
-pub async fn delete_groups<C: Connection>(
+pub async fn delete_groups<C: GroupRequestContext>(
     from: &mut C,
     asked: DeleteGroupsRequest,
 ) -> DeleteGroupsResponse {
     let mut results = Vec::with_capacity(asked.groups_names.len());
     for id in asked.groups_names {
-        let code = done(&from.ask(&id, GroupRequest::Delete).await);
+        let code = result_code(&from.ask(&id, GroupRequest::Delete).await);
         let result = DeletableGroupResult::default().with_error_code(code);
         results.push(result.with_group_id(id));
     }

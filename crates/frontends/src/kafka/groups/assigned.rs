@@ -1,7 +1,7 @@
 //! The two requests of groups whose coordinator assigns the partitions (KIP-848).
 
-use super::{Connection, OK, client_host, code, text};
-use crate::kafka::session::{App, Session};
+use super::{GroupRequestContext, OK, client_host, code, text};
+use crate::kafka::session::{KafkaPortState, KafkaSession};
 use duramen_api::groups::assigned::{
     HeartbeatAssignment, ConsumerResponse, ConsumerError, ConsumerGroup, ConsumerMember, ConsumerRequest,
     GroupType, ConsumerHeartbeat, TopicIdPartitionSet, TopicPartitions,
@@ -23,7 +23,7 @@ const CONSUMER_MEMBER: i8 = 1;
 
 /// Handles a heartbeat with which a member joins, stays or leaves, and returns its assignment.
 pub async fn consumer_heartbeat(
-    from: &mut Session,
+    from: &mut KafkaSession,
     asked: ConsumerGroupHeartbeatRequest,
 ) -> ConsumerGroupHeartbeatResponse {
     let newest_topic = from.app.control.catalogue().last_topic;
@@ -43,7 +43,7 @@ pub async fn consumer_heartbeat(
         names: asked.subscribed_topic_names.map(valid),
         pattern: text(asked.subscribed_topic_regex),
         assignor: text(asked.server_assignor),
-        owned: asked.topic_partitions.map(|topics| owned(&from.app, &topics)),
+        owned: asked.topic_partitions.map(|topics| owned_partitions(&from.app, &topics)),
         newest_topic,
     };
     let request = ConsumerRequest::Heartbeat(Box::new(beat));
@@ -62,17 +62,17 @@ pub async fn consumer_heartbeat(
 }
 
 /// Returns the partitions that a member reports owning, without topics that this node does not know.
-fn owned(app: &App, topics: &[asked::TopicPartitions]) -> TopicIdPartitionSet {
+fn owned_partitions(app: &KafkaPortState, topics: &[asked::TopicPartitions]) -> TopicIdPartitionSet {
     let mut owned = TopicIdPartitionSet::new();
     for topic in topics {
-        let Some((_, number)) = app.named(topic.topic_id.into_bytes()) else { continue };
+        let Some((_, number)) = app.name_and_number(topic.topic_id.into_bytes()) else { continue };
         let partitions = topic.partitions.iter().filter_map(|index| u32::try_from(*index).ok());
         owned.extend(partitions.map(|partition| (TopicId(number), partition)));
     }
     owned
 }
 
-fn assignment(app: &App, partitions: &TopicIdPartitionSet) -> told::Assignment {
+fn assignment(app: &KafkaPortState, partitions: &TopicIdPartitionSet) -> told::Assignment {
     let all: Vec<_> = partitions.iter().collect();
     let topics = all.chunk_by(|a, b| a.0 == b.0).map(|same| {
         told::TopicPartitions::default()
@@ -84,7 +84,7 @@ fn assignment(app: &App, partitions: &TopicIdPartitionSet) -> told::Assignment {
 
 /// Describes KIP-848 consumer groups. For other groups, clients fall back to `DescribeGroups`.
 pub async fn consumer_describe(
-    from: &mut Session,
+    from: &mut KafkaSession,
     asked: ConsumerGroupDescribeRequest,
 ) -> ConsumerGroupDescribeResponse {
     let mut groups = Vec::with_capacity(asked.group_ids.len());
@@ -94,7 +94,7 @@ pub async fn consumer_describe(
             group.with_error_message(Some(why.into()))
         };
         let mut group = match crate::groups::describe(from.groups(), &id, from.asker()).await {
-            Ok((group, Some(details))) => described(from, group, details)
+            Ok((group, Some(details))) => describe_group(from, group, details)
                 .unwrap_or_else(|code| failed(code, code.to_string())),
             Ok((_, None)) => failed(Code::GroupIdNotFound, "it is a classic group".into()),
             Err(error) => failed(code(&error), error.to_string()),
@@ -107,14 +107,14 @@ pub async fn consumer_describe(
     ConsumerGroupDescribeResponse::default().with_groups(groups)
 }
 
-fn described(
-    from: &Session,
+fn describe_group(
+    from: &KafkaSession,
     group: DescribedGroup,
     details: ConsumerGroup,
 ) -> Result<shown::DescribedGroup, Code> {
     let mut members = Vec::with_capacity(group.members.len());
     for (member, details) in group.members.into_iter().zip(details.members) {
-        members.push(described_member(from, member, details)?);
+        members.push(describe_member(from, member, details)?);
     }
     Ok(shown::DescribedGroup::default()
         .with_error_code(OK)
@@ -126,8 +126,8 @@ fn described(
 }
 
 /// Describes a member, omitting the topics that the client may not consume.
-fn described_member(
-    from: &Session,
+fn describe_member(
+    from: &KafkaSession,
     member: DescribedMember,
     details: ConsumerMember,
 ) -> Result<shown::Member, Code> {
@@ -169,7 +169,7 @@ fn described_member(
 }
 
 /// Checks the epoch of a member of a KIP-848 group. The check always passes for a classic group.
-pub(super) async fn check_epoch<C: Connection>(
+pub(super) async fn check_epoch<C: GroupRequestContext>(
     from: &mut C,
     group: &str,
     by: GroupMemberIdentity,

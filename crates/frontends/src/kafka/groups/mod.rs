@@ -8,7 +8,7 @@ mod tests;
 
 pub use admin::{delete_groups, describe_groups, list_groups};
 pub use assigned::{consumer_describe, consumer_heartbeat};
-pub use positions::{commit, delete_positions, fetch, position};
+pub use positions::{commit, delete_committed_offsets, fetch, validate_offset};
 
 use bytes::Bytes;
 use duramen_api::groups::{
@@ -45,7 +45,7 @@ const LEAVE_HAS_MEMBERS: i16 = 3;
 pub(super) const FIND_HAS_KEYS: i16 = 4;
 
 /// The view of a connection that the group request handlers need.
-pub trait Connection {
+pub trait GroupRequestContext {
     /// Returns the group coordinator.
     fn groups(&self) -> &dyn GroupsApi;
     /// Returns the version of the current request.
@@ -79,7 +79,7 @@ pub trait Connection {
 }
 
 /// Returns the node that coordinates a group.
-pub async fn find_coordinator<C: Connection>(
+pub async fn find_coordinator<C: GroupRequestContext>(
     from: &mut C,
     asked: FindCoordinatorRequest,
 ) -> FindCoordinatorResponse {
@@ -131,12 +131,12 @@ pub fn coordinators_response(
 }
 
 /// Joins a group, and responds when its next generation begins.
-pub async fn join<C: Connection>(from: &mut C, asked: JoinGroupRequest) -> JoinGroupResponse {
+pub async fn join<C: GroupRequestContext>(from: &mut C, asked: JoinGroupRequest) -> JoinGroupResponse {
     let version = from.version();
     let session_timeout = millis(asked.session_timeout_ms);
     let protocols = asked.protocols.into_iter().map(|protocol| AssignmentProtocol {
         name: protocol.name.to_string(),
-        metadata: kept(&protocol.metadata),
+        metadata: copy_payload(&protocol.metadata),
     });
     let join = JoinGroup {
         member: asked.member_id.to_string(),
@@ -164,7 +164,7 @@ pub async fn join<C: Connection>(from: &mut C, asked: JoinGroupRequest) -> JoinG
         _ => asked.member_id,
     };
     JoinGroupResponse::default()
-        .with_error_code(refused(&answer).code())
+        .with_error_code(rejection_code(&answer).code())
         .with_generation_id(NO_GENERATION)
         .with_protocol_name((version < JOIN_HAS_TYPE).then(StrBytes::new))
         .with_member_id(member)
@@ -188,10 +188,10 @@ fn joined_response(joined: JoinGroupOutcome) -> JoinGroupResponse {
 }
 
 /// Responds with the member's assignment once the leader has provided it.
-pub async fn sync<C: Connection>(from: &mut C, asked: SyncGroupRequest) -> SyncGroupResponse {
+pub async fn sync<C: GroupRequestContext>(from: &mut C, asked: SyncGroupRequest) -> SyncGroupResponse {
     let assignments = asked.assignments.into_iter();
     let assignments =
-        assignments.map(|one| (one.member_id.to_string(), kept(&one.assignment))).collect();
+        assignments.map(|one| (one.member_id.to_string(), copy_payload(&one.assignment))).collect();
     let sync = SyncGroup {
         by: membership(asked.generation_id, &asked.member_id, asked.group_instance_id),
         protocol_type: text(asked.protocol_type),
@@ -204,19 +204,19 @@ pub async fn sync<C: Connection>(from: &mut C, asked: SyncGroupRequest) -> SyncG
             .with_protocol_type(Some(synced.protocol_type.into()))
             .with_protocol_name(Some(synced.protocol.into()))
             .with_assignment(synced.assignment.0),
-        answer => response.with_error_code(refused(&answer).code()),
+        answer => response.with_error_code(rejection_code(&answer).code()),
     }
 }
 
 /// Keeps a member's session alive, and reports whether it must rejoin.
-pub async fn heartbeat<C: Connection>(from: &mut C, asked: HeartbeatRequest) -> HeartbeatResponse {
+pub async fn heartbeat<C: GroupRequestContext>(from: &mut C, asked: HeartbeatRequest) -> HeartbeatResponse {
     let by = membership(asked.generation_id, &asked.member_id, asked.group_instance_id);
     let answer = from.ask(&asked.group_id, GroupRequest::Heartbeat(by)).await;
-    HeartbeatResponse::default().with_error_code(done(&answer))
+    HeartbeatResponse::default().with_error_code(result_code(&answer))
 }
 
 /// Removes members from their group.
-pub async fn leave<C: Connection>(from: &mut C, asked: LeaveGroupRequest) -> LeaveGroupResponse {
+pub async fn leave<C: GroupRequestContext>(from: &mut C, asked: LeaveGroupRequest) -> LeaveGroupResponse {
     let has_members = from.version() >= LEAVE_HAS_MEMBERS;
     let members = if has_members {
         let members = asked.members.iter().map(|member| LeavingMember {
@@ -243,7 +243,7 @@ pub async fn leave<C: Connection>(from: &mut C, asked: LeaveGroupRequest) -> Lea
             let error = left.into_iter().find_map(Result::err);
             response.with_error_code(error.map_or(OK, |error| code(&error).code()))
         }
-        answer => response.with_error_code(refused(&answer).code()),
+        answer => response.with_error_code(rejection_code(&answer).code()),
     }
 }
 
@@ -265,17 +265,17 @@ fn millis(millis: i32) -> Duration {
 }
 
 /// Copies bytes that the group will store, so that it does not retain the whole request buffer.
-fn kept(bytes: &Bytes) -> Payload {
+fn copy_payload(bytes: &Bytes) -> Payload {
     Payload(Bytes::copy_from_slice(bytes))
 }
 
 /// Returns the error code for a request whose response only reports success or failure.
-fn done(answer: &Result<GroupResponse, GroupError>) -> i16 {
+fn result_code(answer: &Result<GroupResponse, GroupError>) -> i16 {
     answer.as_ref().map_or_else(|error| code(error).code(), |_| OK)
 }
 
 /// Returns the error code for a result that is not the expected response.
-fn refused(answer: &Result<GroupResponse, GroupError>) -> Code {
+fn rejection_code(answer: &Result<GroupResponse, GroupError>) -> Code {
     answer.as_ref().map_or_else(code, |_| Code::UnknownServerError)
 }
 

@@ -1,7 +1,7 @@
 //! Commits, fetches and deletes the committed offsets of groups.
 
 use super::assigned::check_epoch;
-use super::{Connection, OK, done, membership, refused};
+use super::{GroupRequestContext, OK, result_code, membership, rejection_code};
 use duramen_api::groups::{
     CommitOffsets, GroupResponse, GroupError, GroupRequest, POSITION_TEXT_BYTES_MAX, CommittedOffset,
     TopicPartition,
@@ -38,7 +38,7 @@ const COMMIT_HAS_EPOCH: i16 = 9;
 const NO_POSITION: CommittedOffset = CommittedOffset { offset: -1, leader_epoch: -1, text: String::new() };
 
 /// Commits offsets. Each offset that the client may not commit gets its own error, and the others are stored.
-pub async fn commit<C: Connection>(
+pub async fn commit<C: GroupRequestContext>(
     from: &mut C,
     asked: OffsetCommitRequest,
 ) -> OffsetCommitResponse {
@@ -49,7 +49,7 @@ pub async fn commit<C: Connection>(
     for topic in asked.topics {
         let partitions = topic.partitions.into_iter().map(|partition| {
             let index = partition.partition_index;
-            let code = match position(from, &topic.name, partition) {
+            let code = match validate_offset(from, &topic.name, partition) {
                 Ok(position) => {
                     positions.push(position);
                     OK
@@ -66,7 +66,7 @@ pub async fn commit<C: Connection>(
     }
     if !positions.is_empty() {
         let commit = CommitOffsets { by: (generation >= 0).then(|| by.clone()), positions };
-        let mut code = done(&from.ask(&asked.group_id, GroupRequest::Commit(commit)).await);
+        let mut code = result_code(&from.ask(&asked.group_id, GroupRequest::Commit(commit)).await);
         // A stale member epoch has its own error code, after which clients stay in their group.
         if code == Code::IllegalGeneration.code() && from.version() >= COMMIT_HAS_EPOCH {
             code =
@@ -79,7 +79,7 @@ pub async fn commit<C: Connection>(
 }
 
 /// Validates an offset to commit, and checks that the client may commit it.
-pub fn position<C: Connection>(
+pub fn validate_offset<C: GroupRequestContext>(
     from: &C,
     topic: &str,
     committed: OffsetCommitRequestPartition,
@@ -95,7 +95,7 @@ pub fn position<C: Connection>(
 }
 
 /// Checks that the client may read a topic, and that the name and partition index are well-formed.
-fn readable<C: Connection>(from: &C, topic: &str, index: i32) -> Result<TopicPartition, Code> {
+fn readable<C: GroupRequestContext>(from: &C, topic: &str, index: i32) -> Result<TopicPartition, Code> {
     from.check_consume(topic)?;
     let unknown = Code::UnknownTopicOrPartition;
     let topic = TopicName::new(topic).map_err(|_| unknown)?;
@@ -109,7 +109,7 @@ fn is_undecided(code: Code) -> bool {
 }
 
 /// A topic with the index, error code and committed offset of each partition.
-type Fetched = (Name, Vec<(i32, i16, CommittedOffset)>);
+type TopicCommittedOffsets = (Name, Vec<(i32, i16, CommittedOffset)>);
 
 /// Builds the topics of a response. It is a macro because `kafka-protocol` has distinct types for the two response
 /// layouts.
@@ -131,7 +131,7 @@ macro_rules! answered {
 }
 
 /// Fetches committed offsets.
-pub async fn fetch<C: Connection>(from: &mut C, asked: OffsetFetchRequest) -> OffsetFetchResponse {
+pub async fn fetch<C: GroupRequestContext>(from: &mut C, asked: OffsetFetchRequest) -> OffsetFetchResponse {
     let response = OffsetFetchResponse::default();
     if from.version() < FETCH_HAS_GROUPS {
         let topics = asked.topics.map(|topics| {
@@ -166,12 +166,12 @@ pub async fn fetch<C: Connection>(from: &mut C, asked: OffsetFetchRequest) -> Of
 
 /// Like [`fetch_group`], but with `is_stable`, an offset that is pending in an unfinished transaction gets a retriable
 /// error. Pending offsets are queried first, so that a transaction that ends in between is not missed.
-async fn fetch_stable<C: Connection>(
+async fn fetch_stable<C: GroupRequestContext>(
     from: &mut C,
     group: &str,
     topics: Option<Vec<(Name, Vec<i32>)>>,
     is_stable: bool,
-) -> (i16, Vec<Fetched>) {
+) -> (i16, Vec<TopicCommittedOffsets>) {
     if !is_stable || is_injected(InjectedBug::IgnoreRequireStable) {
         return fetch_group(from, group, topics).await;
     }
@@ -194,13 +194,13 @@ async fn fetch_stable<C: Connection>(
 }
 
 /// Fetches one group's committed offsets for the given topics, or for all topics.
-async fn fetch_group<C: Connection>(
+async fn fetch_group<C: GroupRequestContext>(
     from: &mut C,
     group: &str,
     topics: Option<Vec<(Name, Vec<i32>)>>,
-) -> (i16, Vec<Fetched>) {
+) -> (i16, Vec<TopicCommittedOffsets>) {
     let Some(topics) = topics else {
-        let found = positions(from.ask(group, GroupRequest::Fetch(None)).await);
+        let found = extract_offsets(from.ask(group, GroupRequest::Fetch(None)).await);
         let shown = found.and_then(|found| by_topic(from, found));
         return shown.map_or_else(|code| (code.code(), Vec::new()), |shown| (OK, shown));
     };
@@ -216,7 +216,7 @@ async fn fetch_group<C: Connection>(
     let request = GroupRequest::Fetch(Some(some.into_iter().flatten().collect()));
     let found = match undecided {
         Some(code) => Err(code),
-        None => positions(from.ask(group, request).await),
+        None => extract_offsets(from.ask(group, request).await),
     };
     let (code, found) = found.map_or_else(|code| (code.code(), BTreeMap::new()), |all| (OK, all));
     if code != OK && from.version() >= FETCH_HAS_ERROR {
@@ -233,18 +233,18 @@ async fn fetch_group<C: Connection>(
 }
 
 /// Extracts the committed offsets from a group's response.
-fn positions(
+fn extract_offsets(
     answer: Result<GroupResponse, GroupError>,
 ) -> Result<BTreeMap<TopicPartition, CommittedOffset>, Code> {
-    let Ok(GroupResponse::Positions(found)) = answer else { return Err(refused(&answer)) };
+    let Ok(GroupResponse::Positions(found)) = answer else { return Err(rejection_code(&answer)) };
     Ok(found.into_iter().filter_map(|(at, position)| Some((at, position?))).collect())
 }
 
 /// Groups committed offsets by topic, omitting topics that the client may not consume.
-fn by_topic<C: Connection>(
+fn by_topic<C: GroupRequestContext>(
     from: &C,
     found: BTreeMap<TopicPartition, CommittedOffset>,
-) -> Result<Vec<Fetched>, Code> {
+) -> Result<Vec<TopicCommittedOffsets>, Code> {
     let mut topics: BTreeMap<TopicName, Vec<_>> = BTreeMap::new();
     for (TopicPartition { topic, partition }, position) in found {
         topics.entry(topic).or_default().push((partition as i32, OK, position));
@@ -259,7 +259,7 @@ fn by_topic<C: Connection>(
 }
 
 /// Deletes committed offsets, except for topics that members of the group subscribe to.
-pub async fn delete_positions<C: Connection>(
+pub async fn delete_committed_offsets<C: GroupRequestContext>(
     from: &mut C,
     asked: OffsetDeleteRequest,
 ) -> OffsetDeleteResponse {
@@ -282,7 +282,7 @@ pub async fn delete_positions<C: Connection>(
     }
     let kept = match from.ask(&asked.group_id, GroupRequest::DeletePositions(deleted)).await {
         Ok(GroupResponse::Kept(kept)) => kept,
-        answer => return response.with_error_code(refused(&answer).code()),
+        answer => return response.with_error_code(rejection_code(&answer).code()),
     };
     let read = topics.iter_mut().filter(|topic| kept.contains(topic.name.as_str()));
     for one in read.flat_map(|topic| &mut topic.partitions).filter(|one| one.error_code == OK) {

@@ -20,13 +20,13 @@ use std::ops::RangeInclusive;
 
 /// A fake that returns a fixed response to every request, and records the last request.
 #[derive(Debug)]
-struct Fake {
+struct FakeGroupConnection {
     answer: Result<GroupResponse, GroupError>,
     asked: Mutex<Option<(String, GroupRequest)>>,
     version: i16,
 }
 
-impl GroupsApi for Fake {
+impl GroupsApi for FakeGroupConnection {
     fn ask(
         &self,
         group: &str,
@@ -54,7 +54,7 @@ impl GroupsApi for Fake {
     }
 }
 
-impl Connection for Fake {
+impl GroupRequestContext for FakeGroupConnection {
     fn groups(&self) -> &dyn GroupsApi {
         self
     }
@@ -98,11 +98,11 @@ impl Connection for Fake {
     }
 }
 
-fn fake(version: i16, answer: Result<GroupResponse, GroupError>) -> Fake {
-    Fake { answer, asked: Mutex::new(None), version }
+fn fake(version: i16, answer: Result<GroupResponse, GroupError>) -> FakeGroupConnection {
+    FakeGroupConnection { answer, asked: Mutex::new(None), version }
 }
 
-impl Fake {
+impl FakeGroupConnection {
     fn asked(&self) -> GroupRequest {
         let asked = self.asked.lock().take();
         let (group, request) = asked.expect("a request");
@@ -306,9 +306,9 @@ fn positions() -> GroupResponse {
 }
 
 /// The topic, partition, error code and offset of each committed offset.
-type Flat = Vec<(String, i32, i16, i64)>;
+type CommittedOffsetRows = Vec<(String, i32, i16, i64)>;
 
-fn flat(read: &kafka_protocol::messages::OffsetFetchResponse) -> Flat {
+fn flat(read: &kafka_protocol::messages::OffsetFetchResponse) -> CommittedOffsetRows {
     let old = read.topics.iter().flat_map(|topic| {
         let partitions = topic.partitions.iter();
         partitions
@@ -447,7 +447,7 @@ fn positions_are_deleted() {
         request.with_topics(vec![topic("t"), topic("secret"), topic("read")])
     };
     let kept = GroupResponse::Kept([TopicName::new("read").unwrap()].into());
-    talk!(0..=0, Ok(kept.clone()), delete_positions, request, |_version, fake, read| {
+    talk!(0..=0, Ok(kept.clone()), delete_committed_offsets, request, |_version, fake, read| {
         let GroupRequest::DeletePositions(asked) = fake.asked() else { panic!("another request") };
         assert_eq!(asked.len(), 2);
         let codes = read.topics.iter().map(|topic| topic.partitions[0].error_code);
@@ -456,7 +456,7 @@ fn positions_are_deleted() {
     talk!(
         0..=0,
         Err(GroupError::NonEmptyGroup),
-        delete_positions,
+        delete_committed_offsets,
         request,
         |_version, _fake, read| {
             assert_eq!(read.error_code, 68);

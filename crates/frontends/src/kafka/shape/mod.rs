@@ -10,10 +10,10 @@ mod requests;
 #[cfg(test)]
 mod tests;
 
-use super::fields::{Reader, Unanswerable};
+use super::fields::{Reader, FatalRequestError};
 
 /// A request whose fields are known, so that it can be checked before it is decoded.
-pub trait Shape {
+pub trait RequestLayout {
     /// The fields of all supported versions, in the order in which they are sent.
     const FIELDS: &[Field];
 }
@@ -22,14 +22,14 @@ pub trait Shape {
 #[derive(Debug)]
 pub struct Field {
     name: &'static str,
-    value_type: Type,
+    value_type: WireFieldType,
     first_version: i16,
     last_version: i16,
 }
 
 /// The encoding of a value. Strings, bytes and arrays may be null.
 #[derive(Debug, Clone, Copy)]
-enum Type {
+enum WireFieldType {
     Bool,
     Int8,
     Int16,
@@ -42,7 +42,7 @@ enum Type {
     /// Kafka's `bytes`.
     Blob,
     /// An array of single values.
-    Array(&'static Type),
+    Array(&'static WireFieldType),
     /// An array of structs with these fields.
     Structs(&'static [Field]),
     /// One struct with these fields, after a byte that says whether it is present.
@@ -53,27 +53,27 @@ enum Type {
 ///
 /// # Errors
 /// A field is missing or invalid, or the arrays have too many items.
-pub fn check(fields: &[Field], version: i16, request: &mut Reader) -> Result<(), Unanswerable> {
+pub fn check(fields: &[Field], version: i16, request: &mut Reader) -> Result<(), FatalRequestError> {
     for field in fields.iter().filter(|field| field.exists_in(version)) {
-        skip(field.value_type, version, request).map_err(|error| field.locate(&error))?;
+        skip(field.value_type, version, request).map_err(|error| field.add_to_error(&error))?;
     }
-    request.end()
+    request.skip_tagged_fields()
 }
 
-fn skip(value_type: Type, version: i16, request: &mut Reader) -> Result<(), Unanswerable> {
+fn skip(value_type: WireFieldType, version: i16, request: &mut Reader) -> Result<(), FatalRequestError> {
     match value_type {
-        Type::Bool | Type::Int8 => request.array::<1>().map(drop),
-        Type::Int16 => request.array::<2>().map(drop),
-        Type::Int32 => request.array::<4>().map(drop),
-        Type::Int64 | Type::Float64 => request.array::<8>().map(drop),
-        Type::Uuid => request.array::<16>().map(drop),
-        Type::Text => request.text().map(drop),
-        Type::Blob => request.blob().map(drop),
-        Type::Array(item) => (0..request.list()?).try_for_each(|_| skip(*item, version, request)),
-        Type::Structs(fields) => {
-            (0..request.list()?).try_for_each(|_| check(fields, version, request))
+        WireFieldType::Bool | WireFieldType::Int8 => request.array::<1>().map(drop),
+        WireFieldType::Int16 => request.array::<2>().map(drop),
+        WireFieldType::Int32 => request.array::<4>().map(drop),
+        WireFieldType::Int64 | WireFieldType::Float64 => request.array::<8>().map(drop),
+        WireFieldType::Uuid => request.array::<16>().map(drop),
+        WireFieldType::Text => request.text().map(drop),
+        WireFieldType::Blob => request.blob().map(drop),
+        WireFieldType::Array(item) => (0..request.array_len()?).try_for_each(|_| skip(*item, version, request)),
+        WireFieldType::Structs(fields) => {
+            (0..request.array_len()?).try_for_each(|_| check(fields, version, request))
         }
-        Type::NullableStruct(fields) => {
+        WireFieldType::NullableStruct(fields) => {
             let is_present = request.i8()? == 1;
             if is_present { check(fields, version, request) } else { Ok(()) }
         }
@@ -81,7 +81,7 @@ fn skip(value_type: Type, version: i16, request: &mut Reader) -> Result<(), Unan
 }
 
 /// Declares a field that exists in all versions.
-const fn field(name: &'static str, value_type: Type) -> Field {
+const fn field(name: &'static str, value_type: WireFieldType) -> Field {
     Field { name, value_type, first_version: 0, last_version: i16::MAX }
 }
 
@@ -101,7 +101,7 @@ impl Field {
     }
 
     /// Adds the field's name to an error in its value. Nested fields give the innermost name first.
-    fn locate(&self, error: &Unanswerable) -> Unanswerable {
-        Unanswerable::Invalid(format!("{error}, in `{}`", self.name))
+    fn add_to_error(&self, error: &FatalRequestError) -> FatalRequestError {
+        FatalRequestError::Invalid(format!("{error}, in `{}`", self.name))
     }
 }

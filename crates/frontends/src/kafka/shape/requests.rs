@@ -3,13 +3,13 @@
 //! Names, types and versions follow Kafka's message definitions (`NAMERequest.json`). Only the versions that the
 //! request table accepts are described, and a nested field exists only in the versions of its parent.
 
-use super::Type::{
+use super::WireFieldType::{
     Array, Blob, Bool, Float64, Int8, Int16, Int32, Int64, NullableStruct, Structs, Text, Uuid,
 };
-use super::{Field, Shape, field};
+use super::{Field, RequestLayout, field};
 use kafka_protocol::messages;
 
-impl Shape for messages::ListOffsetsRequest {
+impl RequestLayout for messages::ListOffsetsRequest {
     const FIELDS: &[Field] = &[
         field("replica_id", Int32),
         field("isolation_level", Int8).since(2),
@@ -25,7 +25,7 @@ impl Shape for messages::ListOffsetsRequest {
     ];
 }
 
-impl Shape for messages::OffsetForLeaderEpochRequest {
+impl RequestLayout for messages::OffsetForLeaderEpochRequest {
     const FIELDS: &[Field] = &[
         field("replica_id", Int32).since(3),
         field("topics", Structs(&[
@@ -39,7 +39,7 @@ impl Shape for messages::OffsetForLeaderEpochRequest {
     ];
 }
 
-impl Shape for messages::MetadataRequest {
+impl RequestLayout for messages::MetadataRequest {
     const FIELDS: &[Field] = &[
         field("topics", Structs(&[
             field("topic_id", Uuid).since(10),
@@ -51,19 +51,19 @@ impl Shape for messages::MetadataRequest {
     ];
 }
 
-impl Shape for messages::SaslHandshakeRequest {
+impl RequestLayout for messages::SaslHandshakeRequest {
     const FIELDS: &[Field] = &[
         field("mechanism", Text),
     ];
 }
 
-impl Shape for messages::SaslAuthenticateRequest {
+impl RequestLayout for messages::SaslAuthenticateRequest {
     const FIELDS: &[Field] = &[
         field("auth_bytes", Blob),
     ];
 }
 
-impl Shape for messages::DescribeUserScramCredentialsRequest {
+impl RequestLayout for messages::DescribeUserScramCredentialsRequest {
     const FIELDS: &[Field] = &[
         field("users", Structs(&[
             field("name", Text),
@@ -71,7 +71,7 @@ impl Shape for messages::DescribeUserScramCredentialsRequest {
     ];
 }
 
-impl Shape for messages::AlterUserScramCredentialsRequest {
+impl RequestLayout for messages::AlterUserScramCredentialsRequest {
     const FIELDS: &[Field] = &[
         field("deletions", Structs(&[
             field("name", Text),
@@ -87,7 +87,7 @@ impl Shape for messages::AlterUserScramCredentialsRequest {
     ];
 }
 
-impl Shape for messages::InitProducerIdRequest {
+impl RequestLayout for messages::InitProducerIdRequest {
     const FIELDS: &[Field] = &[
         field("transactional_id", Text),
         field("transaction_timeout_ms", Int32),
@@ -96,7 +96,7 @@ impl Shape for messages::InitProducerIdRequest {
     ];
 }
 
-impl Shape for messages::FindCoordinatorRequest {
+impl RequestLayout for messages::FindCoordinatorRequest {
     const FIELDS: &[Field] = &[
         field("key", Text).until(3),
         field("key_type", Int8).since(1),
@@ -104,7 +104,7 @@ impl Shape for messages::FindCoordinatorRequest {
     ];
 }
 
-impl Shape for messages::AddPartitionsToTxnRequest {
+impl RequestLayout for messages::AddPartitionsToTxnRequest {
     const FIELDS: &[Field] = &[
         field("v3_and_below_transactional_id", Text),
         field("v3_and_below_producer_id", Int64),
@@ -116,7 +116,7 @@ impl Shape for messages::AddPartitionsToTxnRequest {
     ];
 }
 
-impl Shape for messages::AddOffsetsToTxnRequest {
+impl RequestLayout for messages::AddOffsetsToTxnRequest {
     const FIELDS: &[Field] = &[
         field("transactional_id", Text),
         field("producer_id", Int64),
@@ -125,7 +125,7 @@ impl Shape for messages::AddOffsetsToTxnRequest {
     ];
 }
 
-impl Shape for messages::TxnOffsetCommitRequest {
+impl RequestLayout for messages::TxnOffsetCommitRequest {
     const FIELDS: &[Field] = &[
         field("transactional_id", Text),
         field("group_id", Text),
@@ -146,7 +146,7 @@ impl Shape for messages::TxnOffsetCommitRequest {
     ];
 }
 
-impl Shape for messages::EndTxnRequest {
+impl RequestLayout for messages::EndTxnRequest {
     const FIELDS: &[Field] = &[
         field("transactional_id", Text),
         field("producer_id", Int64),
@@ -155,7 +155,7 @@ impl Shape for messages::EndTxnRequest {
     ];
 }
 
-impl Shape for messages::ListTransactionsRequest {
+impl RequestLayout for messages::ListTransactionsRequest {
     const FIELDS: &[Field] = &[
         field("state_filters", Array(&Text)),
         field("producer_id_filters", Array(&Int64)),
@@ -163,13 +163,13 @@ impl Shape for messages::ListTransactionsRequest {
     ];
 }
 
-impl Shape for messages::DescribeTransactionsRequest {
+impl RequestLayout for messages::DescribeTransactionsRequest {
     const FIELDS: &[Field] = &[
         field("transactional_ids", Array(&Text)),
     ];
 }
 
-impl Shape for messages::WriteTxnMarkersRequest {
+impl RequestLayout for messages::WriteTxnMarkersRequest {
     const FIELDS: &[Field] = &[
         field("markers", Structs(&[
             field("producer_id", Int64),
@@ -184,7 +184,7 @@ impl Shape for messages::WriteTxnMarkersRequest {
     ];
 }
 
-impl Shape for messages::JoinGroupRequest {
+impl RequestLayout for messages::JoinGroupRequest {
     const FIELDS: &[Field] = &[
         field("group_id", Text),
         field("session_timeout_ms", Int32),
@@ -200,7 +200,7 @@ impl Shape for messages::JoinGroupRequest {
     ];
 }
 
-impl Shape for messages::SyncGroupRequest {
+impl RequestLayout for messages::SyncGroupRequest {
     const FIELDS: &[Field] = &[
         field("group_id", Text),
         field("generation_id", Int32),
@@ -215,7 +215,7 @@ impl Shape for messages::SyncGroupRequest {
     ];
 }
 
-impl Shape for messages::HeartbeatRequest {
+impl RequestLayout for messages::HeartbeatRequest {
     const FIELDS: &[Field] = &[
         field("group_id", Text),
         field("generation_id", Int32),
@@ -224,7 +224,7 @@ impl Shape for messages::HeartbeatRequest {
     ];
 }
 
-impl Shape for messages::LeaveGroupRequest {
+impl RequestLayout for messages::LeaveGroupRequest {
     const FIELDS: &[Field] = &[
         field("group_id", Text),
         field("member_id", Text).until(2),
@@ -236,7 +236,7 @@ impl Shape for messages::LeaveGroupRequest {
     ];
 }
 
-impl Shape for messages::ConsumerGroupHeartbeatRequest {
+impl RequestLayout for messages::ConsumerGroupHeartbeatRequest {
     const FIELDS: &[Field] = &[
         field("group_id", Text),
         field("member_id", Text),
@@ -254,14 +254,14 @@ impl Shape for messages::ConsumerGroupHeartbeatRequest {
     ];
 }
 
-impl Shape for messages::ConsumerGroupDescribeRequest {
+impl RequestLayout for messages::ConsumerGroupDescribeRequest {
     const FIELDS: &[Field] = &[
         field("group_ids", Array(&Text)),
         field("include_authorized_operations", Bool),
     ];
 }
 
-impl Shape for messages::OffsetCommitRequest {
+impl RequestLayout for messages::OffsetCommitRequest {
     const FIELDS: &[Field] = &[
         field("group_id", Text),
         field("generation_id_or_member_epoch", Int32),
@@ -280,7 +280,7 @@ impl Shape for messages::OffsetCommitRequest {
     ];
 }
 
-impl Shape for messages::OffsetFetchRequest {
+impl RequestLayout for messages::OffsetFetchRequest {
     const FIELDS: &[Field] = &[
         field("group_id", Text).until(7),
         field("topics", Structs(&[
@@ -300,27 +300,27 @@ impl Shape for messages::OffsetFetchRequest {
     ];
 }
 
-impl Shape for messages::ListGroupsRequest {
+impl RequestLayout for messages::ListGroupsRequest {
     const FIELDS: &[Field] = &[
         field("states_filter", Array(&Text)).since(4),
         field("types_filter", Array(&Text)).since(5),
     ];
 }
 
-impl Shape for messages::DescribeGroupsRequest {
+impl RequestLayout for messages::DescribeGroupsRequest {
     const FIELDS: &[Field] = &[
         field("groups", Array(&Text)),
         field("include_authorized_operations", Bool).since(3),
     ];
 }
 
-impl Shape for messages::DeleteGroupsRequest {
+impl RequestLayout for messages::DeleteGroupsRequest {
     const FIELDS: &[Field] = &[
         field("groups_names", Array(&Text)),
     ];
 }
 
-impl Shape for messages::OffsetDeleteRequest {
+impl RequestLayout for messages::OffsetDeleteRequest {
     const FIELDS: &[Field] = &[
         field("group_id", Text),
         field("topics", Structs(&[
@@ -332,7 +332,7 @@ impl Shape for messages::OffsetDeleteRequest {
     ];
 }
 
-impl Shape for messages::CreateTopicsRequest {
+impl RequestLayout for messages::CreateTopicsRequest {
     const FIELDS: &[Field] = &[
         field("topics", Structs(&[
             field("name", Text),
@@ -352,7 +352,7 @@ impl Shape for messages::CreateTopicsRequest {
     ];
 }
 
-impl Shape for messages::DeleteTopicsRequest {
+impl RequestLayout for messages::DeleteTopicsRequest {
     const FIELDS: &[Field] = &[
         field("topics", Structs(&[
             field("name", Text),
@@ -363,7 +363,7 @@ impl Shape for messages::DeleteTopicsRequest {
     ];
 }
 
-impl Shape for messages::DeleteRecordsRequest {
+impl RequestLayout for messages::DeleteRecordsRequest {
     const FIELDS: &[Field] = &[
         field("topics", Structs(&[
             field("name", Text),
@@ -376,7 +376,7 @@ impl Shape for messages::DeleteRecordsRequest {
     ];
 }
 
-impl Shape for messages::CreatePartitionsRequest {
+impl RequestLayout for messages::CreatePartitionsRequest {
     const FIELDS: &[Field] = &[
         field("topics", Structs(&[
             field("name", Text),
@@ -390,7 +390,7 @@ impl Shape for messages::CreatePartitionsRequest {
     ];
 }
 
-impl Shape for messages::DescribeConfigsRequest {
+impl RequestLayout for messages::DescribeConfigsRequest {
     const FIELDS: &[Field] = &[
         field("resources", Structs(&[
             field("resource_type", Int8),
@@ -402,7 +402,7 @@ impl Shape for messages::DescribeConfigsRequest {
     ];
 }
 
-impl Shape for messages::AlterConfigsRequest {
+impl RequestLayout for messages::AlterConfigsRequest {
     const FIELDS: &[Field] = &[
         field("resources", Structs(&[
             field("resource_type", Int8),
@@ -416,7 +416,7 @@ impl Shape for messages::AlterConfigsRequest {
     ];
 }
 
-impl Shape for messages::IncrementalAlterConfigsRequest {
+impl RequestLayout for messages::IncrementalAlterConfigsRequest {
     const FIELDS: &[Field] = &[
         field("resources", Structs(&[
             field("resource_type", Int8),
@@ -431,7 +431,7 @@ impl Shape for messages::IncrementalAlterConfigsRequest {
     ];
 }
 
-impl Shape for messages::DescribeProducersRequest {
+impl RequestLayout for messages::DescribeProducersRequest {
     const FIELDS: &[Field] = &[
         field("topics", Structs(&[
             field("name", Text),
@@ -440,7 +440,7 @@ impl Shape for messages::DescribeProducersRequest {
     ];
 }
 
-impl Shape for messages::DescribeClusterRequest {
+impl RequestLayout for messages::DescribeClusterRequest {
     const FIELDS: &[Field] = &[
         field("include_cluster_authorized_operations", Bool),
         field("endpoint_type", Int8).since(1),
@@ -448,7 +448,7 @@ impl Shape for messages::DescribeClusterRequest {
     ];
 }
 
-impl Shape for messages::DescribeTopicPartitionsRequest {
+impl RequestLayout for messages::DescribeTopicPartitionsRequest {
     const FIELDS: &[Field] = &[
         field("topics", Structs(&[
             field("name", Text),
@@ -461,7 +461,7 @@ impl Shape for messages::DescribeTopicPartitionsRequest {
     ];
 }
 
-impl Shape for messages::DescribeAclsRequest {
+impl RequestLayout for messages::DescribeAclsRequest {
     const FIELDS: &[Field] = &[
         field("resource_type_filter", Int8),
         field("resource_name_filter", Text),
@@ -473,7 +473,7 @@ impl Shape for messages::DescribeAclsRequest {
     ];
 }
 
-impl Shape for messages::CreateAclsRequest {
+impl RequestLayout for messages::CreateAclsRequest {
     const FIELDS: &[Field] = &[
         field("creations", Structs(&[
             field("resource_type", Int8),
@@ -487,7 +487,7 @@ impl Shape for messages::CreateAclsRequest {
     ];
 }
 
-impl Shape for messages::DeleteAclsRequest {
+impl RequestLayout for messages::DeleteAclsRequest {
     const FIELDS: &[Field] = &[
         field("filters", Structs(&[
             field("resource_type_filter", Int8),
@@ -501,7 +501,7 @@ impl Shape for messages::DeleteAclsRequest {
     ];
 }
 
-impl Shape for messages::DescribeLogDirsRequest {
+impl RequestLayout for messages::DescribeLogDirsRequest {
     const FIELDS: &[Field] = &[
         field("topics", Structs(&[
             field("topic", Text),
@@ -510,7 +510,7 @@ impl Shape for messages::DescribeLogDirsRequest {
     ];
 }
 
-impl Shape for messages::ElectLeadersRequest {
+impl RequestLayout for messages::ElectLeadersRequest {
     const FIELDS: &[Field] = &[
         field("election_type", Int8).since(1),
         field("topic_partitions", Structs(&[
@@ -521,7 +521,7 @@ impl Shape for messages::ElectLeadersRequest {
     ];
 }
 
-impl Shape for messages::ListPartitionReassignmentsRequest {
+impl RequestLayout for messages::ListPartitionReassignmentsRequest {
     const FIELDS: &[Field] = &[
         field("timeout_ms", Int32),
         field("topics", Structs(&[
@@ -531,7 +531,7 @@ impl Shape for messages::ListPartitionReassignmentsRequest {
     ];
 }
 
-impl Shape for messages::AlterPartitionReassignmentsRequest {
+impl RequestLayout for messages::AlterPartitionReassignmentsRequest {
     const FIELDS: &[Field] = &[
         field("timeout_ms", Int32),
         field("allow_replication_factor_change", Bool).since(1),
@@ -545,7 +545,7 @@ impl Shape for messages::AlterPartitionReassignmentsRequest {
     ];
 }
 
-impl Shape for messages::DescribeQuorumRequest {
+impl RequestLayout for messages::DescribeQuorumRequest {
     const FIELDS: &[Field] = &[
         field("topics", Structs(&[
             field("topic_name", Text),
@@ -556,7 +556,7 @@ impl Shape for messages::DescribeQuorumRequest {
     ];
 }
 
-impl Shape for messages::UpdateFeaturesRequest {
+impl RequestLayout for messages::UpdateFeaturesRequest {
     const FIELDS: &[Field] = &[
         field("timeout_ms", Int32),
         field("feature_updates", Structs(&[
@@ -569,7 +569,7 @@ impl Shape for messages::UpdateFeaturesRequest {
     ];
 }
 
-impl Shape for messages::DescribeClientQuotasRequest {
+impl RequestLayout for messages::DescribeClientQuotasRequest {
     const FIELDS: &[Field] = &[
         field("components", Structs(&[
             field("entity_type", Text),
@@ -580,7 +580,7 @@ impl Shape for messages::DescribeClientQuotasRequest {
     ];
 }
 
-impl Shape for messages::AlterClientQuotasRequest {
+impl RequestLayout for messages::AlterClientQuotasRequest {
     const FIELDS: &[Field] = &[
         field("entries", Structs(&[
             field("entity", Structs(&[
@@ -597,13 +597,13 @@ impl Shape for messages::AlterClientQuotasRequest {
     ];
 }
 
-impl Shape for messages::ListConfigResourcesRequest {
+impl RequestLayout for messages::ListConfigResourcesRequest {
     const FIELDS: &[Field] = &[
         field("resource_types", Array(&Int8)).since(1),
     ];
 }
 
-impl Shape for messages::ShareGroupHeartbeatRequest {
+impl RequestLayout for messages::ShareGroupHeartbeatRequest {
     const FIELDS: &[Field] = &[
         field("group_id", Text),
         field("member_id", Text),
@@ -613,14 +613,14 @@ impl Shape for messages::ShareGroupHeartbeatRequest {
     ];
 }
 
-impl Shape for messages::ShareGroupDescribeRequest {
+impl RequestLayout for messages::ShareGroupDescribeRequest {
     const FIELDS: &[Field] = &[
         field("group_ids", Array(&Text)),
         field("include_authorized_operations", Bool),
     ];
 }
 
-impl Shape for messages::AlterShareGroupOffsetsRequest {
+impl RequestLayout for messages::AlterShareGroupOffsetsRequest {
     const FIELDS: &[Field] = &[
         field("group_id", Text),
         field("topics", Structs(&[
@@ -633,7 +633,7 @@ impl Shape for messages::AlterShareGroupOffsetsRequest {
     ];
 }
 
-impl Shape for messages::DeleteShareGroupOffsetsRequest {
+impl RequestLayout for messages::DeleteShareGroupOffsetsRequest {
     const FIELDS: &[Field] = &[
         field("group_id", Text),
         field("topics", Structs(&[

@@ -1,8 +1,8 @@
 //! Compares the declared fields with what `kafka-protocol` decodes and encodes.
 
-use super::{Field, Shape, Type, check, field};
-use crate::kafka::fields::{Reader, Unanswerable, Writer};
-use crate::kafka::table::Api;
+use super::{Field, RequestLayout, WireFieldType, check, field};
+use crate::kafka::fields::{Reader, FatalRequestError, Writer};
+use crate::kafka::table::KafkaApiSpec;
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages::{self, ApiKey};
 use kafka_protocol::protocol::{Decodable, Encodable};
@@ -22,32 +22,32 @@ fn write_sample(fields: &[Field], version: i16, writer: &mut Writer) {
     for field in fields.iter().filter(|field| field.exists_in(version)) {
         write_value(field.value_type, version, writer);
     }
-    writer.end();
+    writer.end_struct();
 }
 
-fn write_value(value_type: Type, version: i16, writer: &mut Writer) {
+fn write_value(value_type: WireFieldType, version: i16, writer: &mut Writer) {
     // A decoder that takes one of these bytes for a length runs past the end of the request.
     const FILLER: u8 = 0x7e;
     match value_type {
-        Type::Bool => writer.bytes(&[1]),
-        Type::Int8 => writer.bytes(&[FILLER]),
-        Type::Int16 => writer.bytes(&[FILLER; 2]),
-        Type::Int32 => writer.bytes(&[FILLER; 4]),
-        Type::Int64 | Type::Float64 => writer.bytes(&[FILLER; 8]),
-        Type::Uuid => writer.bytes(&[FILLER; 16]),
-        Type::Text => writer.text(Some("text")),
-        Type::Blob => writer.blob(&[Bytes::from_static(&[0xff; 3])]),
-        Type::Array(item) => {
-            writer.list(Some(2));
+        WireFieldType::Bool => writer.bytes(&[1]),
+        WireFieldType::Int8 => writer.bytes(&[FILLER]),
+        WireFieldType::Int16 => writer.bytes(&[FILLER; 2]),
+        WireFieldType::Int32 => writer.bytes(&[FILLER; 4]),
+        WireFieldType::Int64 | WireFieldType::Float64 => writer.bytes(&[FILLER; 8]),
+        WireFieldType::Uuid => writer.bytes(&[FILLER; 16]),
+        WireFieldType::Text => writer.text(Some("text")),
+        WireFieldType::Blob => writer.blob(&[Bytes::from_static(&[0xff; 3])]),
+        WireFieldType::Array(item) => {
+            writer.array_len(Some(2));
             write_value(*item, version, writer);
             write_value(*item, version, writer);
         }
-        Type::Structs(fields) => {
-            writer.list(Some(2));
+        WireFieldType::Structs(fields) => {
+            writer.array_len(Some(2));
             write_sample(fields, version, writer);
             write_sample(fields, version, writer);
         }
-        Type::NullableStruct(fields) => {
+        WireFieldType::NullableStruct(fields) => {
             writer.bytes(&[1]);
             write_sample(fields, version, writer);
         }
@@ -62,7 +62,7 @@ fn reencode<Q: Decodable + Encodable>(mut request: Bytes, version: i16) -> Resul
     Ok(encoded.freeze())
 }
 
-fn compare(api: &Api, fields: &[Field], reencode: fn(Bytes, i16) -> Result<Bytes, String>) {
+fn compare(api: &KafkaApiSpec, fields: &[Field], reencode: fn(Bytes, i16) -> Result<Bytes, String>) {
     for version in api.versions.0..=api.versions.1 {
         let case = format!("{:?}, version {version}", api.key);
         let is_flexible = api.is_flexible(version);
@@ -85,7 +85,7 @@ fn compare(api: &Api, fields: &[Field], reencode: fn(Bytes, i16) -> Result<Bytes
 fn every_supported_version_has_the_fields_that_kafka_protocol_encodes() {
     macro_rules! compare_all {
         ($($key:ident => $request:ident,)+) => {
-            for api in Api::ALL {
+            for api in KafkaApiSpec::ALL {
                 match api.key {
                     $(ApiKey::$key => {
                         compare(api, messages::$request::FIELDS, reencode::<messages::$request>);
@@ -157,10 +157,10 @@ fn every_supported_version_has_the_fields_that_kafka_protocol_encodes() {
 fn a_field_exists_only_in_its_versions() {
     let versions =
         |field: Field| (0..6).filter(|version| field.exists_in(*version)).collect::<Vec<i16>>();
-    assert_eq!(versions(field("id", Type::Int32)), [0, 1, 2, 3, 4, 5]);
-    assert_eq!(versions(field("id", Type::Int32).since(3)), [3, 4, 5]);
-    assert_eq!(versions(field("id", Type::Int32).until(2)), [0, 1, 2]);
-    assert_eq!(versions(field("id", Type::Int32).since(2).until(3)), [2, 3]);
+    assert_eq!(versions(field("id", WireFieldType::Int32)), [0, 1, 2, 3, 4, 5]);
+    assert_eq!(versions(field("id", WireFieldType::Int32).since(3)), [3, 4, 5]);
+    assert_eq!(versions(field("id", WireFieldType::Int32).until(2)), [0, 1, 2]);
+    assert_eq!(versions(field("id", WireFieldType::Int32).since(2).until(3)), [2, 3]);
 }
 
 #[test]
@@ -173,6 +173,6 @@ fn a_nested_array_that_claims_too_many_items_is_rejected_by_name() {
     let expected = "a request ends before its last field, in `partitions`, in `topics`";
     assert_eq!(
         check(messages::ListOffsetsRequest::FIELDS, 1, &mut reader),
-        Err(Unanswerable::Invalid(expected.into()))
+        Err(FatalRequestError::Invalid(expected.into()))
     );
 }

@@ -11,18 +11,18 @@
 //!
 //! Any node accepts acknowledgements, because the locks are not kept by the partition's leader.
 
-use super::part::{Contents, Part, read_refusal};
-use super::read::{Found, Room};
-use super::request::{Limits, Place, ShareRequest};
-use super::response::{self, Head};
-use super::sessions::{CLOSES, OPENS, Visit};
+use super::part::{SentExchangeSummary, ShareFetchPartition, read_rejection};
+use super::read::{ShareReadResult, ResponseSizeBudget};
+use super::request::{ShareFetchLimits, TopicIdPartition, ShareRequest};
+use super::response::{self, ShareResponseHeader};
+use super::sessions::{CLOSES, OPENS, ShareSessionRequest};
 use super::stored;
-use crate::kafka::errors::{Code, KafkaError, of_denied, of_read};
-use crate::kafka::fields::Unanswerable;
-use crate::kafka::frame::{Answer, Request};
+use crate::kafka::errors::{Code, KafkaError, denial_error_code, read_error_code};
+use crate::kafka::fields::FatalRequestError;
+use crate::kafka::frame::{ResponseFrame, Request};
 use crate::kafka::leader::{NO_EPOCH, check_leads};
-use crate::kafka::redirect::Redirects;
-use crate::kafka::session::Session;
+use crate::kafka::redirect::LeaderRedirects;
+use crate::kafka::session::KafkaSession;
 use bytes::Bytes;
 use duramen_api::groups::share::{
     AckError, ShareOffsetReset, AckAndAcquireRequest, AvailableOffsets, PartitionAckAndAcquire, PartitionAcquireOutcome, RelayError, RelayedShareRequest,
@@ -58,17 +58,17 @@ const QUOTA_WAIT_MAX: Duration = Duration::from_millis(250);
 const THROTTLE_MAX: Duration = Duration::from_millis(100);
 
 /// A request in progress.
-struct Fetch<'r> {
+struct ShareFetchState<'r> {
     group: &'r str,
-    visit: Visit,
-    parts: Vec<Part>,
+    visit: ShareSessionRequest,
+    parts: Vec<ShareFetchPartition>,
     /// The group's settings, as last reported by the coordinator.
     terms: ShareGroupConfig,
     is_client_gone: bool,
 }
 
 /// A partition that this node leads, with the offer made to the coordinator.
-pub struct Led {
+pub struct LeaderPartitionOffer {
     pub part: usize,
     pub here: Partition,
     pub offer: AvailableOffsets,
@@ -79,15 +79,15 @@ pub struct Led {
     pub load_failure: Option<(u64, ReadError)>,
 }
 
-fn refusal(code: Code) -> KafkaError {
+fn rejection_for_code(code: Code) -> KafkaError {
     (code, code.to_string())
 }
 
 /// Handles a `ShareFetch` or `ShareAcknowledge` request.
-pub async fn answer(
-    session: &mut Session,
+pub async fn handle_share_request(
+    session: &mut KafkaSession,
     request: Request,
-) -> Result<Option<Answer>, Unanswerable> {
+) -> Result<Option<ResponseFrame>, FatalRequestError> {
     let is_fetch = request.key == ApiKey::ShareFetch as i16;
     let asked = ShareRequest::read(request.message(true)?, request.version, is_fetch)?;
     let (outcome, lock, mut parts) = match session.serve_share(asked).await {
@@ -95,7 +95,7 @@ pub async fn answer(
         Err(refusal) => (Err(refusal), Default::default(), Vec::new()),
     };
     let has_records = parts.iter().any(|part| !part.batches.is_empty());
-    let mut redirects = if has_records { Redirects::without_wait() } else { Redirects::default() };
+    let mut redirects = if has_records { LeaderRedirects::without_wait() } else { LeaderRedirects::default() };
     for part in &mut parts {
         if matches!(part.fetched, Err((Code::NotLeaderOrFollower, _)))
             && let Some(name) = session.app.name(part.place.0)
@@ -106,15 +106,15 @@ pub async fn answer(
     }
     let throttle = if is_fetch { session.shares.quota_pause() } else { Duration::ZERO };
     let throttle_ms = throttle.min(THROTTLE_MAX).as_millis() as i32;
-    let head = Head { is_fetch, throttle_ms, outcome, lock, redirects };
+    let head = ShareResponseHeader { is_fetch, throttle_ms, outcome, lock, redirects };
     Ok(Some(response::write(&request, &head, parts)))
 }
 
-impl Session {
+impl KafkaSession {
     async fn serve_share(
         &mut self,
         mut asked: ShareRequest,
-    ) -> Result<(ShareGroupConfig, Vec<Part>), KafkaError> {
+    ) -> Result<(ShareGroupConfig, Vec<ShareFetchPartition>), KafkaError> {
         self.check_group(Action::Consume, &asked.group)?;
         let limits = asked.limits.filter(|it| it.records_max > 0 && asked.epoch != CLOSES);
         if asked.renews && limits.is_some() {
@@ -122,22 +122,22 @@ impl Session {
         }
         let (node, now) = (self.app.control.node(), self.app.late_ends.clock.wall());
         let principal = self.auth.caller().subject.clone();
-        let visit = self.shares.visit(principal, &asked, (node.unwrap_or(NodeId(0)), now))?;
-        let parts = self.share_parts(&mut asked, &visit);
-        let mut fetch = Fetch {
+        let visit = self.shares.begin_request(principal, &asked, (node.unwrap_or(NodeId(0)), now))?;
+        let parts = self.share_partition_states(&mut asked, &visit);
+        let mut fetch = ShareFetchState {
             group: &asked.group,
             visit,
             parts,
             terms: ShareGroupConfig::default(),
             is_client_gone: false,
         };
-        self.take_back_unsent().await;
+        self.release_unsent().await;
         match limits {
             Some(limits) => self.fetch_within_quota(&mut fetch, limits).await,
-            None => _ = self.exchange(&mut fetch, 0).await,
+            None => _ = self.sync_with_coordinator(&mut fetch, 0).await,
         }
-        let Fetch { visit, mut parts, terms, .. } = fetch;
-        let unsent: Vec<_> = parts.iter().filter_map(Part::unsent).collect();
+        let ShareFetchState { visit, mut parts, terms, .. } = fetch;
+        let unsent: Vec<_> = parts.iter().filter_map(ShareFetchPartition::unsent).collect();
         if !unsent.is_empty() {
             let exchange = AckAndAcquireRequest { by: visit.by.clone(), records_max: 0, partitions: unsent };
             self.shares.keep_unsent(asked.group.clone(), exchange);
@@ -147,21 +147,21 @@ impl Session {
             let _ = self.relay(&asked.group, RelayedShareRequest::Close(visit.by)).await;
         }
         let has_news =
-            |it: &Part| it.fetched.is_err() || it.acked.is_some() || !it.batches.is_empty();
+            |it: &ShareFetchPartition| it.fetched.is_err() || it.acked.is_some() || !it.batches.is_empty();
         parts.retain(|part| asked.epoch == OPENS || has_news(part));
         Ok((terms, parts))
     }
 
     /// Ends the sessions that this connection has opened, so that their records go to other members at once.
     pub(in crate::kafka) async fn end_share_sessions(&mut self) {
-        self.take_back_unsent().await;
+        self.release_unsent().await;
         let ended = self.shares.end().into_iter();
         let closed = ended.map(async |(group, by)| self.relay(&group, RelayedShareRequest::Close(by)).await);
         closed.collect::<FuturesUnordered<_>>().count().await;
     }
 
     /// Releases the unsent records of earlier requests that had lost contact with the coordinator.
-    async fn take_back_unsent(&mut self) {
+    async fn release_unsent(&mut self) {
         while let Some((group, exchange)) = self.shares.unsent().front() {
             let relayed = self.app.groups.relay(group, RelayedShareRequest::Exchange(exchange.clone()));
             if relayed.await == Err(RelayError::Unavailable) {
@@ -173,18 +173,18 @@ impl Session {
 
     /// Fetches, unless the client is over its quota. The pause for a quota delays only the connection's next locks.
     /// Pausing the connection itself, as after other requests, would hold acknowledgements back until locks expire.
-    async fn fetch_within_quota(&mut self, fetch: &mut Fetch<'_>, limits: Limits) {
+    async fn fetch_within_quota(&mut self, fetch: &mut ShareFetchState<'_>, limits: ShareFetchLimits) {
         let pause = self.shares.quota_pause();
         if !pause.is_zero() {
             let resumes_at = Instant::now() + pause.min(QUOTA_WAIT_MAX);
-            self.exchange(fetch, 0).await;
+            self.sync_with_coordinator(fetch, 0).await;
             sleep_until(resumes_at).await;
             if pause > QUOTA_WAIT_MAX {
                 return;
             }
         }
         let bytes_max = self.app.quotas.answer_bytes_max(&self.auth, limits.bytes_max);
-        self.collect_shared(fetch, Limits { bytes_max, ..limits }).await;
+        self.acquire_and_read(fetch, ShareFetchLimits { bytes_max, ..limits }).await;
         let offsets = fetch.parts.iter().filter_map(|part| Some((part.place, part.next_delivery?)));
         fetch.visit.cursor.next_deliveries = offsets.collect();
         self.shares.save_cursor(&fetch.visit);
@@ -194,7 +194,7 @@ impl Session {
     }
 
     /// Returns the partitions of the session, plus those that the request acknowledges.
-    fn share_parts(&mut self, asked: &mut ShareRequest, visit: &Visit) -> Vec<Part> {
+    fn share_partition_states(&mut self, asked: &mut ShareRequest, visit: &ShareSessionRequest) -> Vec<ShareFetchPartition> {
         let mut acks = BTreeMap::new();
         for (place, own) in asked.partitions.drain(..) {
             let twice = Err("a partition's acknowledgements stand in two places");
@@ -205,7 +205,7 @@ impl Session {
         let mut all: Vec<_> = visit.places.iter().map(|at| (*at, true, acks.remove(at))).collect();
         all.extend(acks.into_iter().map(|(place, acks)| (place, false, Some(acks))));
         let parts = all.into_iter().map(|(place, is_fetched, acks)| {
-            let mut found = self.share_place(place).map_err(refusal);
+            let mut found = self.new_partition_exchange(place).map_err(rejection_for_code);
             let acked = match (acks, &mut found) {
                 (None, _) => None,
                 (Some(_), Err(refused)) => Some(Err(refused.clone())),
@@ -216,7 +216,7 @@ impl Session {
                 }
             };
             let fetched = found.as_ref().err().filter(|_| is_fetched).cloned().map_or(Ok(()), Err);
-            Part {
+            ShareFetchPartition {
                 place,
                 fetched,
                 acked,
@@ -233,18 +233,18 @@ impl Session {
         parts.collect()
     }
 
-    fn share_place(&mut self, (id, index): Place) -> Result<PartitionAckAndAcquire, Code> {
-        let (name, number) = self.app.named(id).ok_or(Code::UnknownTopicId)?;
-        self.pass.check(Action::Consume, &name).map_err(|denied| of_denied(&denied))?;
+    fn new_partition_exchange(&mut self, (id, index): TopicIdPartition) -> Result<PartitionAckAndAcquire, Code> {
+        let (name, number) = self.app.name_and_number(id).ok_or(Code::UnknownTopicId)?;
+        self.pass.check(Action::Consume, &name).map_err(|denied| denial_error_code(&denied))?;
         let unknown = Code::UnknownTopicOrPartition;
         let name = TopicName::new(&name).map_err(|_| unknown)?;
         Ok(PartitionAckAndAcquire::new(name, TopicId(number), index.try_into().map_err(|_| unknown)?))
     }
 
     /// Sends the pending state to the coordinator. Returns the outcome for each partition that had any.
-    async fn exchange(
+    async fn sync_with_coordinator(
         &self,
-        fetch: &mut Fetch<'_>,
+        fetch: &mut ShareFetchState<'_>,
         records_max: u32,
     ) -> BTreeMap<usize, PartitionAcquireOutcome> {
         let (mut asked, mut partitions) = (Vec::new(), Vec::new());
@@ -260,7 +260,7 @@ impl Session {
         if partitions.is_empty() {
             return BTreeMap::new();
         }
-        let contents: Vec<_> = partitions.iter().map(Contents::of).collect();
+        let contents: Vec<_> = partitions.iter().map(SentExchangeSummary::of).collect();
         let request = AckAndAcquireRequest { by: fetch.visit.by.clone(), records_max, partitions };
         let (answer, is_repeated) = self.relay(fetch.group, RelayedShareRequest::Exchange(request)).await;
         let Ok(RelayedShareResponse::Exchanged(exchanged)) = answer else {
@@ -274,23 +274,23 @@ impl Session {
         let outcomes = asked.into_iter().zip(exchanged.partitions);
         let noted = outcomes.inspect(|(index, outcome)| {
             if let Some(acked) = outcome.acked {
-                fetch.parts[*index].acked = Some(acked.map_err(|it| ack_refusal(it, is_repeated)));
+                fetch.parts[*index].acked = Some(acked.map_err(|it| ack_rejection(it, is_repeated)));
             }
         });
         noted.collect()
     }
 
     /// Acquires records, reads them and waits, until the response can be sent.
-    async fn collect_shared(&mut self, fetch: &mut Fetch<'_>, limits: Limits) {
+    async fn acquire_and_read(&mut self, fetch: &mut ShareFetchState<'_>, limits: ShareFetchLimits) {
         let until = Instant::now() + limits.wait.min(self.app.limits.request_deadline);
         let mut late = 0;
         loop {
             let led = self.offers(fetch).await;
-            let outcomes = self.exchange(fetch, limits.records_max).await;
+            let outcomes = self.sync_with_coordinator(fetch, limits.records_max).await;
             note_next_deliveries(&mut fetch.parts, &led, &outcomes);
             let has_locked = outcomes.values().any(|outcome| !outcome.acquired.is_empty());
             let search_max = fetch.terms.lock / SEARCH_SHARE_OF_LOCK;
-            let search = self.find_begins(fetch, &led, &outcomes);
+            let search = self.find_start_offsets(fetch, &led, &outcomes);
             let has_begun = if has_locked {
                 // The search may wait for the object store. Its loads continue after the timeout, so a later fetch
                 // completes it.
@@ -302,7 +302,7 @@ impl Session {
             if fetch.is_client_gone {
                 return;
             }
-            let is_ready = |part: &Part| part.fetched.is_err() || !part.batches.is_empty();
+            let is_ready = |part: &ShareFetchPartition| part.fetched.is_err() || !part.batches.is_empty();
             late += u32::from(Instant::now() >= until);
             if fetch.parts.iter().any(is_ready) || late > LATE_EXCHANGES_MAX || led.is_empty() {
                 return;
@@ -310,7 +310,7 @@ impl Session {
             // A request does not lock again the records that it has released, but it still waits so that its client
             // does not spin.
             if !(has_begun || has_passed)
-                && (late > 0 || !self.wait_shared(fetch, led, &outcomes, until).await || has_locked)
+                && (late > 0 || !self.wait_for_share_records(fetch, led, &outcomes, until).await || has_locked)
             {
                 return;
             }
@@ -323,13 +323,13 @@ impl Session {
     }
 
     /// Prepares an offer for the next exchange for each partition that this node leads.
-    async fn offers(&mut self, fetch: &mut Fetch<'_>) -> Vec<Led> {
+    async fn offers(&mut self, fetch: &mut ShareFetchState<'_>) -> Vec<LeaderPartitionOffer> {
         let mut led = Vec::new();
         for (index, part) in fetch.parts.iter_mut().enumerate().filter(|(_, it)| it.is_fetched) {
             let Some(pending) = &part.pending else { continue };
             match self.offer(pending, index, part.begin) {
                 Ok(one) => led.push(one),
-                Err(code) => part.fetched = Err(refusal(code)),
+                Err(code) => part.fetched = Err(rejection_for_code(code)),
             }
         }
         stored::offer_loaded(&mut led, &fetch.parts).await;
@@ -346,8 +346,8 @@ impl Session {
         of: &PartitionAckAndAcquire,
         part: usize,
         begin: Option<u64>,
-    ) -> Result<Led, Code> {
-        let here = self.replica_here(of.name.as_str(), of.partition.cast_signed())?;
+    ) -> Result<LeaderPartitionOffer, Code> {
+        let here = self.local_replica(of.name.as_str(), of.partition.cast_signed())?;
         check_leads(&here, NO_EPOCH)?;
         // The replica may belong to an earlier or a later topic of this name.
         let number = self.app.topics.topic_id(of.name.as_str(), of.partition);
@@ -356,21 +356,21 @@ impl Session {
         // Subscribe before reading the offsets, so that any later change wakes the request.
         let mut changes = here.watch();
         changes.mark_unchanged();
-        let start = here.known_start().map_err(|error| of_read(&error))?.0;
+        let start = here.known_start().map_err(|error| read_error_code(&error))?.0;
         let (stable, end) = (here.stable_offset().0, here.high_watermark().0);
         let mut disk_start = here.disk_start().map(|at| at.0).filter(|at| *at > start);
         if is_injected(InjectedBug::LockBeforeLoad) {
             disk_start = None;
         }
         let offer = AvailableOffsets { term, start, stable, end, begin, readable_from: disk_start };
-        Ok(Led { part, here, offer, changes, disk_start, load_failure: None })
+        Ok(LeaderPartitionOffer { part, here, offer, changes, disk_start, load_failure: None })
     }
 
     /// Looks up the start offsets of a group that starts at a time. Returns whether any lookup was needed.
-    async fn find_begins(
+    async fn find_start_offsets(
         &self,
-        fetch: &mut Fetch<'_>,
-        led: &[Led],
+        fetch: &mut ShareFetchState<'_>,
+        led: &[LeaderPartitionOffer],
         outcomes: &BTreeMap<usize, PartitionAcquireOutcome>,
     ) -> bool {
         let ShareOffsetReset::Ago(ago) = fetch.terms.begin else { return false };
@@ -388,7 +388,7 @@ impl Session {
                         pending.offer = Some(AvailableOffsets { begin: part.begin, ..one.offer });
                     }
                 }
-                Err(error) => fetch.parts[one.part].fetched = Err(read_refusal(&error)),
+                Err(error) => fetch.parts[one.part].fetched = Err(read_rejection(&error)),
             }
             is_needed = true;
         }
@@ -399,10 +399,10 @@ impl Session {
     /// skipped.
     async fn read_locked(
         &self,
-        fetch: &mut Fetch<'_>,
-        led: &[Led],
+        fetch: &mut ShareFetchState<'_>,
+        led: &[LeaderPartitionOffer],
         outcomes: &BTreeMap<usize, PartitionAcquireOutcome>,
-        limits: Limits,
+        limits: ShareFetchLimits,
     ) -> bool {
         let isolation = if fetch.terms.reads_committed {
             Isolation::CommittedWithMarkers
@@ -418,10 +418,10 @@ impl Session {
         let Some((first, _)) = all_locked.first() else { return false };
         fetch.visit.cursor.last_turn = Some(fetch.parts[first.part].place);
         let mut reading = pin!(async {
-            let mut room = Room { used: 0, max: limits.bytes_max.min(ANSWER_BYTES_MAX) };
+            let mut room = ResponseSizeBudget { used: 0, max: limits.bytes_max.min(ANSWER_BYTES_MAX) };
             let mut all = Vec::with_capacity(all_locked.len());
             for (one, locked) in &all_locked {
-                all.push(Found::read(&one.here, locked, isolation, &mut room).await);
+                all.push(ShareReadResult::read(&one.here, locked, isolation, &mut room).await);
             }
             all
         });
@@ -430,7 +430,7 @@ impl Session {
             read_max = self.app.limits.request_deadline;
         }
         let in_time = timeout(read_max, &mut reading).await.ok();
-        fetch.is_client_gone = self.shares.is_gone().notified().now_or_never().is_some();
+        fetch.is_client_gone = self.shares.closed_signal().notified().now_or_never().is_some();
         let is_sent = in_time.is_some() && !fetch.is_client_gone;
         if !is_sent {
             for (one, _) in &all_locked {
@@ -438,7 +438,7 @@ impl Session {
                     pending.unsent_from = Some(0);
                 }
             }
-            self.exchange(fetch, 0).await;
+            self.sync_with_coordinator(fetch, 0).await;
         }
         let mut all_found = match in_time {
             Some(all_found) => all_found,
@@ -450,7 +450,7 @@ impl Session {
             let may_take_rest = is_sent && !limits.is_strict;
             fetch.parts[one.part].note_read(found, locked, may_take_rest);
         }
-        let later = self.exchange(fetch, 0).await;
+        let later = self.sync_with_coordinator(fetch, 0).await;
         if is_sent {
             for ((one, locked), found) in all_locked.iter().zip(all_found) {
                 fetch.parts[one.part].deliver(found, locked, later.get(&one.part));
@@ -460,10 +460,10 @@ impl Session {
     }
 
     /// Waits until another exchange is worthwhile. Returns `false` if the response must be sent now.
-    async fn wait_shared(
+    async fn wait_for_share_records(
         &mut self,
-        fetch: &Fetch<'_>,
-        led: Vec<Led>,
+        fetch: &ShareFetchState<'_>,
+        led: Vec<LeaderPartitionOffer>,
         outcomes: &BTreeMap<usize, PartitionAcquireOutcome>,
         until: Instant,
     ) -> bool {
@@ -493,10 +493,10 @@ impl Session {
         tokio::select! {
             biased;
             () = sleep_until(until) => false,
-            () = self.shares.is_gone().notified() => false,
+            () = self.shares.closed_signal().notified() => false,
             () = self.app.drain.clone().begun() => false,
             changed = changes.next(), if has_changes => matches!(changed, Some(Ok(()))),
-            () = stored::any_load_ends(&led, &fetch.parts) => true,
+            () = stored::wait_for_any_load(&led, &fetch.parts) => true,
             () = released => true,
         }
     }
@@ -504,8 +504,8 @@ impl Session {
 
 /// Notes where the group continues in the offered partitions, and fails those where that offset cannot be loaded.
 fn note_next_deliveries(
-    parts: &mut [Part],
-    led: &[Led],
+    parts: &mut [ShareFetchPartition],
+    led: &[LeaderPartitionOffer],
     outcomes: &BTreeMap<usize, PartitionAcquireOutcome>,
 ) {
     for one in led {
@@ -516,12 +516,12 @@ fn note_next_deliveries(
             && outcome.next_delivery == Some(*offset)
             && outcome.acquired.is_empty()
         {
-            part.fetched = Err(read_refusal(error));
+            part.fetched = Err(read_rejection(error));
         }
     }
 }
 
-fn ack_refusal(error: AckError, is_repeated: bool) -> KafkaError {
+fn ack_rejection(error: AckError, is_repeated: bool) -> KafkaError {
     match error {
         AckError::NotLocked if is_repeated => {
             let why =

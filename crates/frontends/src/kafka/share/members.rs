@@ -1,9 +1,9 @@
 //! Handles `ShareGroupHeartbeat` and `ShareGroupDescribe`.
 
-use super::{refusal, unexpected};
+use super::{share_rejection, unexpected};
 use crate::kafka::errors::KafkaError;
-use crate::kafka::groups::{Connection, client_host};
-use crate::kafka::session::Session;
+use crate::kafka::groups::{GroupRequestContext, client_host};
+use crate::kafka::session::KafkaSession;
 use duramen_api::groups::DescribedMember;
 use duramen_api::groups::assigned::{HeartbeatAssignment, TopicIdPartitionSet};
 use duramen_api::groups::share::{
@@ -20,7 +20,7 @@ use uuid::Uuid;
 
 /// Handles a heartbeat with which a member joins, stays or leaves, and returns its assignment.
 pub async fn heartbeat(
-    from: &mut Session,
+    from: &mut KafkaSession,
     asked: ShareGroupHeartbeatRequest,
 ) -> ShareGroupHeartbeatResponse {
     // Drop invalid names, which cannot match any topic. Clients learn of the error from `Metadata`.
@@ -44,19 +44,19 @@ pub async fn heartbeat(
                 .with_assignment(partitions.map(|all| from.share_assignment(&all)));
         }
         Ok(_) => unexpected(),
-        Err(error) => refusal(&error),
+        Err(error) => share_rejection(&error),
     };
     response.with_error_code(code.code()).with_error_message(Some(why.into()))
 }
 
 /// Describes share groups with their members.
 pub async fn describe(
-    from: &mut Session,
+    from: &mut KafkaSession,
     asked: ShareGroupDescribeRequest,
 ) -> ShareGroupDescribeResponse {
     let mut groups = Vec::with_capacity(asked.group_ids.len());
     for id in asked.group_ids {
-        let found = from.share_group(&id).await.and_then(|group| from.shown_share_group(group));
+        let found = from.share_group(&id).await.and_then(|group| from.describe_share_group(group));
         let group = match found {
             Ok(group) if asked.include_authorized_operations => {
                 group.with_authorized_operations(from.group_operations(&id))
@@ -71,17 +71,17 @@ pub async fn describe(
     ShareGroupDescribeResponse::default().with_groups(groups)
 }
 
-impl Session {
+impl KafkaSession {
     pub(super) async fn share_group(&self, id: &str) -> Result<ShareGroup, KafkaError> {
         match self.groups().ask_share(id, ShareRequest::Describe, self.asker()).await {
             Ok(ShareGroupResponse::Described(group)) => Ok(*group),
             Ok(_) => Err(unexpected()),
-            Err(error) => Err(refusal(&error)),
+            Err(error) => Err(share_rejection(&error)),
         }
     }
 
     /// Returns whether responses to this client may mention the topic.
-    pub(super) fn shows(&self, topic: &TopicName) -> Result<bool, KafkaError> {
+    pub(super) fn may_reveal_topic(&self, topic: &TopicName) -> Result<bool, KafkaError> {
         self.may_consume(Some(topic.as_str())).map_err(|code| (code, code.to_string()))
     }
 
@@ -95,10 +95,10 @@ impl Session {
         told::Assignment::default().with_topic_partitions(topics.collect())
     }
 
-    fn shown_share_group(&self, share: ShareGroup) -> Result<shown::DescribedGroup, KafkaError> {
+    fn describe_share_group(&self, share: ShareGroup) -> Result<shown::DescribedGroup, KafkaError> {
         let ShareGroup { group, members, .. } = share;
         let members = group.members.into_iter().zip(members);
-        let members = members.map(|(member, details)| self.shown_share_member(member, details));
+        let members = members.map(|(member, details)| self.describe_share_member(member, details));
         Ok(shown::DescribedGroup::default()
             .with_group_state(group.state.name().into())
             .with_group_epoch(group.generation)
@@ -108,7 +108,7 @@ impl Session {
     }
 
     /// Describes a member, omitting the topics that the client may not consume.
-    fn shown_share_member(
+    fn describe_share_member(
         &self,
         member: DescribedMember,
         details: ShareMember,
@@ -116,12 +116,12 @@ impl Session {
         let name = |topic: TopicName| Name(String::from(topic).into());
         let (mut names, mut assigned) = (Vec::new(), Vec::new());
         for topic in details.names {
-            if self.shows(&topic)? {
+            if self.may_reveal_topic(&topic)? {
                 names.push(name(topic));
             }
         }
         for (TopicId(number), topic, partitions) in details.assigned {
-            if self.shows(&topic)? {
+            if self.may_reveal_topic(&topic)? {
                 let one = shown::TopicPartitions::default()
                     .with_topic_id(Uuid::from_bytes(self.app.id_of(number)))
                     .with_partitions(partitions.into_iter().map(|at| at as i32).collect());

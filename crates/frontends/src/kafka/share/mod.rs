@@ -23,14 +23,14 @@ mod response;
 mod sessions;
 mod stored;
 
-pub use fetch::answer;
+pub use fetch::handle_share_request;
 pub use members::{describe, heartbeat};
 pub use offsets::{alter_offsets, delete_offsets, describe_offsets};
-pub use sessions::{OpenedSessions, ShareSessions};
+pub use sessions::{ConnectionShareSessions, ShareSessions};
 
 use super::errors::{Code, KafkaError};
-use super::groups::{Connection, code};
-use super::session::Session;
+use super::groups::{GroupRequestContext, code};
+use super::session::KafkaSession;
 use duramen_api::groups::GroupError;
 use duramen_api::groups::share::{RelayError, RelayedShareRequest, RelayedShareResponse, ShareError};
 use duramen_metadata::access::{Action, Named};
@@ -54,7 +54,7 @@ const ELECTION_MAX: Duration = Duration::from_secs(5);
 /// The pause before retrying a request to the coordinator.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
-impl Session {
+impl KafkaSession {
     /// Sends a request to a group's coordinator, and retries for as long as an election may take. Also returns whether
     /// an earlier attempt may have taken effect.
     pub async fn relay(
@@ -78,12 +78,12 @@ impl Session {
     /// Checks the ACLs for a group.
     pub fn check_group(&self, action: Action, group: &str) -> Result<(), KafkaError> {
         let checked = self.asker().map_or(Ok(()), |by| by.check_named(action, Named::Group, group));
-        checked.map_err(|error| refusal(&error.into()))
+        checked.map_err(|error| share_rejection(&error.into()))
     }
 }
 
 /// Returns the error code and message for a share group error.
-pub fn refusal(error: &ShareError) -> KafkaError {
+pub fn share_rejection(error: &ShareError) -> KafkaError {
     let code = match error {
         ShareError::Group(error) => code(error),
         ShareError::OtherType => Code::GroupIdNotFound,

@@ -1,11 +1,11 @@
 //! Describes, alters and deletes a share group's start offsets. All records before a start offset are settled.
 
-use super::{refusal, unexpected};
+use super::{share_rejection, unexpected};
 use crate::kafka::errors::{Code, KafkaError, code_and_text};
-use crate::kafka::fields::{Reader, Unanswerable, Writer};
-use crate::kafka::frame::{Answer, Request};
-use crate::kafka::groups::Connection;
-use crate::kafka::session::Session;
+use crate::kafka::fields::{Reader, FatalRequestError, Writer};
+use crate::kafka::frame::{ResponseFrame, Request};
+use crate::kafka::groups::GroupRequestContext;
+use crate::kafka::session::KafkaSession;
 use duramen_api::groups::TopicPartition;
 use duramen_api::groups::share::{ShareGroupResponse, ShareGroup, SharePartition, ShareRequest};
 use duramen_model::TopicName;
@@ -24,36 +24,36 @@ const LAG_SINCE: i16 = 1;
 const SHOWN_MAX: usize = 100_000;
 
 /// The requested topics, each with its partitions.
-type Asked = Vec<(StrBytes, Vec<i32>)>;
+type RequestedTopics = Vec<(StrBytes, Vec<i32>)>;
 /// The start offset and the lag of partitions, where they are known.
-type Starts = BTreeMap<(StrBytes, i32), (u64, Option<u64>)>;
+type ShareStartOffsets = BTreeMap<(StrBytes, i32), (u64, Option<u64>)>;
 
 /// Reads the topics requested for one group. `None` means all topics.
-fn asked_topics(message: &mut Reader) -> Result<Option<Asked>, Unanswerable> {
+fn read_requested_topics(message: &mut Reader) -> Result<Option<RequestedTopics>, FatalRequestError> {
     let is_null = message.rest().first() == Some(&0);
     let mut topics = Vec::new();
-    for _ in 0..message.list()? {
+    for _ in 0..message.array_len()? {
         let name = message.text()?.unwrap_or_default();
-        topics.push((name, (0..message.list()?).map(|_| message.i32()).collect::<Result<_, _>>()?));
-        message.end()?;
+        topics.push((name, (0..message.array_len()?).map(|_| message.i32()).collect::<Result<_, _>>()?));
+        message.skip_tagged_fields()?;
     }
-    message.end()?;
+    message.skip_tagged_fields()?;
     Ok((!is_null).then_some(topics))
 }
 
 /// Handles `DescribeShareGroupOffsets`. It is decoded and encoded by hand, because `kafka-protocol` lacks the version
 /// with the lag.
 pub async fn describe_offsets(
-    session: &mut Session,
+    session: &mut KafkaSession,
     request: Request,
-) -> Result<Option<Answer>, Unanswerable> {
+) -> Result<Option<ResponseFrame>, FatalRequestError> {
     let (mut message, mut answer) = (request.message(true)?, Writer::new(true));
-    let (groups, mut shown) = (message.list()?, 0);
+    let (groups, mut shown) = (message.array_len()?, 0);
     answer.i32(0);
-    answer.list(Some(groups));
+    answer.array_len(Some(groups));
     for _ in 0..groups {
-        let (group, asked) = (message.text()?.unwrap_or_default(), asked_topics(&mut message)?);
-        let starts = session.starts(&group, request.version >= LAG_SINCE).await;
+        let (group, asked) = (message.text()?.unwrap_or_default(), read_requested_topics(&mut message)?);
+        let starts = session.share_start_offsets(&group, request.version >= LAG_SINCE).await;
         let (code, why) = code_and_text(&starts);
         let topics = match &starts {
             Ok(starts) => asked.unwrap_or_else(|| all_of(starts)),
@@ -63,35 +63,35 @@ pub async fn describe_offsets(
         if shown > SHOWN_MAX {
             let why =
                 format!("the groups have more than {SHOWN_MAX} offsets; ask for fewer at once");
-            return Err(Unanswerable::Invalid(why));
+            return Err(FatalRequestError::Invalid(why));
         }
         answer.text(Some(&group));
-        session.write_starts(&mut answer, &topics, &starts.unwrap_or_default(), request.version);
+        session.write_start_offsets(&mut answer, &topics, &starts.unwrap_or_default(), request.version);
         answer.i16(code);
         answer.text(why.as_deref());
-        answer.end();
+        answer.end_struct();
     }
-    answer.end();
-    Ok(Some(Answer::new(&request, true, answer.finish())))
+    answer.end_struct();
+    Ok(Some(ResponseFrame::new(&request, true, answer.finish())))
 }
 
-fn all_of(starts: &Starts) -> Asked {
+fn all_of(starts: &ShareStartOffsets) -> RequestedTopics {
     let all: Vec<_> = starts.keys().collect();
     let topics = all.chunk_by(|a, b| a.0 == b.0);
     topics.map(|same| (same[0].0.clone(), same.iter().map(|at| at.1).collect())).collect()
 }
 
-impl Session {
+impl KafkaSession {
     /// Returns a group's start offsets in the topics that the client may consume. As in Kafka, a nonexistent group has
     /// none.
-    async fn starts(&self, group: &str, with_lag: bool) -> Result<Starts, KafkaError> {
+    async fn share_start_offsets(&self, group: &str, with_lag: bool) -> Result<ShareStartOffsets, KafkaError> {
         let ShareGroup { partitions, terms, .. } = match self.share_group(group).await {
-            Err((Code::GroupIdNotFound, _)) => return Ok(Starts::new()),
+            Err((Code::GroupIdNotFound, _)) => return Ok(ShareStartOffsets::new()),
             found => found?,
         };
         let mut shown: Vec<SharePartition> = Vec::new();
         for one in partitions {
-            if one.next.is_some() && self.shows(&one.at.topic)? {
+            if one.next.is_some() && self.may_reveal_topic(&one.at.topic)? {
                 shown.push(one);
             }
         }
@@ -110,13 +110,13 @@ impl Session {
         Ok(starts.collect())
     }
 
-    fn write_starts(&self, answer: &mut Writer, topics: &Asked, starts: &Starts, version: i16) {
-        answer.list(Some(topics.len()));
+    fn write_start_offsets(&self, answer: &mut Writer, topics: &RequestedTopics, starts: &ShareStartOffsets, version: i16) {
+        answer.array_len(Some(topics.len()));
         for (topic, partitions) in topics {
             let denied = self.check_consume(topic).err();
             answer.text(Some(topic));
             answer.bytes(self.uuid_of(topic, denied.is_none()).as_bytes());
-            answer.list(Some(partitions.len()));
+            answer.array_len(Some(partitions.len()));
             for partition in partitions {
                 let (start, lag) = starts.get(&(topic.clone(), *partition)).copied().unzip();
                 answer.i32(*partition);
@@ -127,9 +127,9 @@ impl Session {
                 }
                 answer.i16(denied.map_or(0, |code| code.code()));
                 answer.text(None);
-                answer.end();
+                answer.end_struct();
             }
-            answer.end();
+            answer.end_struct();
         }
     }
 
@@ -161,13 +161,13 @@ impl Session {
         let answer = self.groups().ask_share(group, request, self.asker()).await;
         let outcome = answer.as_ref().map_or_else(ToString::to_string, |_| "done".into());
         self.auth.changed(format!("{what} of the share group {group:?}"), outcome);
-        answer.map_err(|error| refusal(&error))
+        answer.map_err(|error| share_rejection(&error))
     }
 }
 
 /// Sets the start offsets of a group that has no members.
 pub async fn alter_offsets(
-    session: &mut Session,
+    session: &mut KafkaSession,
     asked: AlterShareGroupOffsetsRequest,
 ) -> AlterShareGroupOffsetsResponse {
     let (mut starts, mut topics) = (Vec::new(), Vec::new());
@@ -199,7 +199,7 @@ pub async fn alter_offsets(
 
 /// Deletes the offsets for some topics from a group that has no members.
 pub async fn delete_offsets(
-    session: &mut Session,
+    session: &mut KafkaSession,
     asked: DeleteShareGroupOffsetsRequest,
 ) -> DeleteShareGroupOffsetsResponse {
     let found = asked.topics.iter().map(|topic| session.share_partition(&topic.topic_name, 0));

@@ -1,9 +1,9 @@
 //! The state of one partition in a `ShareFetch` or `ShareAcknowledge`: what remains to be sent to the coordinator, and
 //! the response.
 
-use super::read::Found;
-use super::request::Place;
-use crate::kafka::errors::{Code, KafkaError, of_read};
+use super::read::ShareReadResult;
+use super::request::TopicIdPartition;
+use crate::kafka::errors::{Code, KafkaError, read_error_code};
 use crate::kafka::redirect::CurrentLeader;
 use bytes::Bytes;
 use duramen_api::groups::share::{AcquiredRecordRange, PartitionAckAndAcquire, PartitionAcquireOutcome, RelayError};
@@ -11,8 +11,8 @@ use duramen_api::partition::ReadError;
 
 /// One partition of a request.
 #[derive(Debug)]
-pub struct Part {
-    pub place: Place,
+pub struct ShareFetchPartition {
+    pub place: TopicIdPartition,
     pub fetched: Result<(), KafkaError>,
     /// The result of the acknowledgements, or `None` if there are none or they have not been sent yet.
     pub acked: Option<Result<(), KafkaError>>,
@@ -32,13 +32,13 @@ pub struct Part {
 
 /// A summary of what an exchange sent for one partition.
 #[derive(Clone, Copy)]
-pub struct Contents {
+pub struct SentExchangeSummary {
     has_acks: bool,
     has_offer: bool,
     changes_locks: bool,
 }
 
-impl Contents {
+impl SentExchangeSummary {
     pub fn of(sent: &PartitionAckAndAcquire) -> Self {
         let has_offer = sent.offer.is_some();
         let changes_locks = has_offer || sent.unsent_from.is_some() || sent.rest_of_batch.is_some();
@@ -46,9 +46,9 @@ impl Contents {
     }
 }
 
-impl Part {
+impl ShareFetchPartition {
     /// Prepares the exchange that follows a read.
-    pub fn note_read(&mut self, found: &mut Found, locked: &[AcquiredRecordRange], may_take_rest: bool) {
+    pub fn note_read(&mut self, found: &mut ShareReadResult, locked: &[AcquiredRecordRange], may_take_rest: bool) {
         let Some(pending) = &mut self.pending else { return };
         pending.holes = std::mem::take(&mut found.holes);
         pending.unsent_from = found.unsent_from;
@@ -61,14 +61,14 @@ impl Part {
         match found.error.take() {
             // Retention has just removed the offset, so the next fetch starts later.
             None | Some(ReadError::OutOfRange { .. }) => {}
-            Some(error) if found.batches.is_empty() => self.fetched = Err(read_refusal(&error)),
+            Some(error) if found.batches.is_empty() => self.fetched = Err(read_rejection(&error)),
             Some(_) => {}
         }
     }
 
     /// Puts the records that were read into the response, with the rest of the last batch if `later` has locked it.
     /// They are sent even if their locks have expired meanwhile, because the delivery has been counted.
-    pub fn deliver(&mut self, found: Found, locked: &[AcquiredRecordRange], later: Option<&PartitionAcquireOutcome>) {
+    pub fn deliver(&mut self, found: ShareReadResult, locked: &[AcquiredRecordRange], later: Option<&PartitionAcquireOutcome>) {
         let end = locked.last().map_or(0, |AcquiredRecordRange(offsets, _)| offsets.end);
         let rest = later
             .and_then(|outcome| outcome.acquired.last())
@@ -93,7 +93,7 @@ impl Part {
     }
 
     /// Records a failed exchange.
-    pub fn fail(&mut self, error: &RelayError, sent: Contents) {
+    pub fn fail(&mut self, error: &RelayError, sent: SentExchangeSummary) {
         self.may_hold_unsent |= sent.changes_locks && *error == RelayError::Unavailable;
         // Clients treat unexpected codes here as bugs.
         let (of_acks, of_fetch) = match error {
@@ -112,6 +112,6 @@ impl Part {
     }
 }
 
-pub fn read_refusal(error: &ReadError) -> KafkaError {
-    (of_read(error), error.to_string())
+pub fn read_rejection(error: &ReadError) -> KafkaError {
+    (read_error_code(error), error.to_string())
 }

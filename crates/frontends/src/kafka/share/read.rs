@@ -15,14 +15,14 @@ const HOLE_READS_MAX: u32 = 64;
 
 /// The used and maximum size of a response, in bytes.
 #[derive(Debug, Clone, Copy)]
-pub struct Room {
+pub struct ResponseSizeBudget {
     pub used: usize,
     pub max: usize,
 }
 
 /// The result of reading the locked offsets of one partition.
 #[derive(Debug, Default)]
-pub struct Found {
+pub struct ShareReadResult {
     /// Whole batches, each with its offsets.
     pub batches: Vec<(ShareOffsetRange, Bytes)>,
     pub holes: Vec<ShareOffsetRange>,
@@ -35,17 +35,17 @@ pub struct Found {
     next: u64,
 }
 
-impl Found {
+impl ShareReadResult {
     /// Reads what is on the disk or in the cache. It does not wait for the object store, because the locks are expiring.
     pub async fn read(
         here: &Partition,
         locked: &[AcquiredRecordRange],
         isolation: Isolation,
-        room: &mut Room,
+        room: &mut ResponseSizeBudget,
     ) -> Self {
         let (mut found, mut hole_reads) = (Self::default(), 0);
         while found.unsent_from.is_none() {
-            let wanted = found.first_wanted(locked);
+            let wanted = found.first_unread_range(locked);
             let is_in_hole = found.batches.is_empty()
                 && found.holes.last().is_some_and(|hole| hole.end == found.next);
             if wanted.is_none() && !(is_in_hole && hole_reads < HOLE_READS_MAX) {
@@ -62,7 +62,7 @@ impl Found {
             };
             match read {
                 Ok(Some(chunk)) if chunk.next.0 > from => {
-                    if found.take(&chunk.batches, chunk.next.0, locked, room).is_none() {
+                    if found.add_batches(&chunk.batches, chunk.next.0, locked, room).is_none() {
                         hole_reads = HOLE_READS_MAX;
                         // Stop if the read made no progress, so that it is not repeated forever.
                         found.unsent_from =
@@ -76,12 +76,12 @@ impl Found {
                 }
             }
         }
-        found.unsent_from = found.unsent_from.filter(|_| found.first_wanted(locked).is_some());
+        found.unsent_from = found.unsent_from.filter(|_| found.first_unread_range(locked).is_some());
         found
     }
 
     /// Returns the first range of locked offsets that is not accounted for yet.
-    fn first_wanted(&self, locked: &[AcquiredRecordRange]) -> Option<ShareOffsetRange> {
+    fn first_unread_range(&self, locked: &[AcquiredRecordRange]) -> Option<ShareOffsetRange> {
         let first = locked.get(locked.partition_point(|one| one.0.end <= self.next))?;
         Some(first.0.start.max(self.next)..first.0.end)
     }
@@ -103,7 +103,7 @@ impl Found {
     }
 
     /// Adds the batches of one read, which ends at `end`. Returns `None` if it stopped at a batch with records.
-    fn take(&mut self, read: &Bytes, end: u64, locked: &[AcquiredRecordRange], room: &mut Room) -> Option<()> {
+    fn add_batches(&mut self, read: &Bytes, end: u64, locked: &[AcquiredRecordRange], room: &mut ResponseSizeBudget) -> Option<()> {
         for batch in batch::batches(read) {
             let (header, bytes): (BatchHeader, _) = batch.ok()?;
             let offsets = header.base_offset.0..header.next_offset().0;
@@ -111,7 +111,7 @@ impl Found {
                 continue;
             }
             self.hole_until(offsets.start);
-            let wanted = self.first_wanted(locked)?;
+            let wanted = self.first_unread_range(locked)?;
             if wanted.start < offsets.end {
                 // The first batch of a response may have any size.
                 if room.used > 0 && room.used + bytes.len() > room.max {

@@ -1,6 +1,6 @@
 //! Decodes `ShareFetch` and `ShareAcknowledge` by hand, because `kafka-protocol` lacks their version 2.
 
-use crate::kafka::fields::{Reader, Unanswerable};
+use crate::kafka::fields::{Reader, FatalRequestError};
 use crate::kafka::topics::TopicUuid;
 use duramen_api::groups::share::{ShareAcknowledgement, ShareAckKind};
 use std::time::Duration;
@@ -17,9 +17,9 @@ const ACKS_MAX: usize = 50_000;
 const RECORDS_MAX: u32 = 8_000;
 
 /// A topic id and a partition index.
-pub type Place = (TopicUuid, i32);
+pub type TopicIdPartition = (TopicUuid, i32);
 /// A partition's acknowledgements, or the reason they are invalid.
-pub type Acks = Result<Vec<ShareAcknowledgement>, &'static str>;
+pub type PartitionAcks = Result<Vec<ShareAcknowledgement>, &'static str>;
 
 #[derive(Debug, Default)]
 pub struct ShareRequest {
@@ -27,15 +27,15 @@ pub struct ShareRequest {
     pub member: String,
     pub epoch: i32,
     /// `None` in a `ShareAcknowledge`.
-    pub limits: Option<Limits>,
+    pub limits: Option<ShareFetchLimits>,
     pub renews: bool,
-    pub partitions: Vec<(Place, Acks)>,
-    pub forgotten: Vec<Place>,
+    pub partitions: Vec<(TopicIdPartition, PartitionAcks)>,
+    pub forgotten: Vec<TopicIdPartition>,
 }
 
 /// The limits of a fetch.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Limits {
+pub struct ShareFetchLimits {
     pub wait: Duration,
     pub bytes_max: usize,
     pub records_max: u32,
@@ -44,8 +44,8 @@ pub struct Limits {
 }
 
 impl ShareRequest {
-    pub fn read(mut message: Reader, version: i16, is_fetch: bool) -> Result<Self, Unanswerable> {
-        let mut text = || Ok::<_, Unanswerable>(message.text()?.unwrap_or_default().to_string());
+    pub fn read(mut message: Reader, version: i16, is_fetch: bool) -> Result<Self, FatalRequestError> {
+        let mut text = || Ok::<_, FatalRequestError>(message.text()?.unwrap_or_default().to_string());
         let (group, member) = (text()?, text()?);
         let mut asked = Self { group, member, epoch: message.i32()?, ..Self::default() };
         if is_fetch {
@@ -56,25 +56,25 @@ impl ShareRequest {
             let is_strict = version >= RENEWS_SINCE && message.i8()? == RECORD_LIMIT;
             let (wait, bytes_max) = (Duration::from_millis(wait.into()), bytes_max as usize);
             let records_max = records_max.min(RECORDS_MAX);
-            asked.limits = Some(Limits { wait, bytes_max, records_max, is_strict });
+            asked.limits = Some(ShareFetchLimits { wait, bytes_max, records_max, is_strict });
         }
         asked.renews = version >= RENEWS_SINCE && message.i8()? != 0;
         let mut room = ACKS_MAX;
-        for _ in 0..message.list()? {
+        for _ in 0..message.array_len()? {
             let topic = message.array()?;
-            for _ in 0..message.list()? {
+            for _ in 0..message.array_len()? {
                 let place = (topic, message.i32()?);
                 asked.partitions.push((place, read_acks(&mut message, asked.renews, &mut room)?));
-                message.end()?;
+                message.skip_tagged_fields()?;
             }
-            message.end()?;
+            message.skip_tagged_fields()?;
         }
-        for _ in 0..if is_fetch { message.list()? } else { 0 } {
+        for _ in 0..if is_fetch { message.array_len()? } else { 0 } {
             let topic = message.array()?;
-            for _ in 0..message.list()? {
+            for _ in 0..message.array_len()? {
                 asked.forgotten.push((topic, message.i32()?));
             }
-            message.end()?;
+            message.skip_tagged_fields()?;
         }
         Ok(asked)
     }
@@ -84,12 +84,12 @@ impl ShareRequest {
     }
 }
 
-fn read_acks(message: &mut Reader, renews: bool, room: &mut usize) -> Result<Acks, Unanswerable> {
+fn read_acks(message: &mut Reader, renews: bool, room: &mut usize) -> Result<PartitionAcks, FatalRequestError> {
     let mut acks = Ok(Vec::new());
-    for _ in 0..message.list()? {
+    for _ in 0..message.array_len()? {
         // An array of `int8` has the same encoding as a bytes field.
         let (first, last, kinds) = (message.i64()?, message.i64()?, message.blob()?);
-        message.end()?;
+        message.skip_tagged_fields()?;
         acks = acks.and_then(|mut all| {
             add(&mut all, (first, last), &kinds.unwrap_or_default(), renews, room).map(|()| all)
         });
@@ -130,7 +130,7 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn read(batch: (i64, i64), kinds: &[u8], renews: bool) -> Acks {
+    fn read(batch: (i64, i64), kinds: &[u8], renews: bool) -> PartitionAcks {
         let (mut acks, mut room) = (vec![ShareAcknowledgement(0..2, ShareAckKind::Accept)], ACKS_MAX);
         add(&mut acks, batch, kinds, renews, &mut room).map(|()| acks.split_off(1))
     }

@@ -1,22 +1,22 @@
 //! Encodes the responses to `ShareFetch` and `ShareAcknowledge`.
 
-use super::part::Part;
+use super::part::ShareFetchPartition;
 use super::request::RENEWS_SINCE;
 use crate::kafka::errors::{Code, KafkaError, code_and_text, outcome_of};
 use crate::kafka::fields::Writer;
-use crate::kafka::frame::{Answer, Request};
-use crate::kafka::redirect::{CurrentLeader, Redirects};
+use crate::kafka::frame::{ResponseFrame, Request};
+use crate::kafka::redirect::{CurrentLeader, LeaderRedirects};
 use duramen_api::groups::share::AcquiredRecordRange;
 use std::time::Duration;
 
 /// The top-level fields of a response.
 #[derive(Debug)]
-pub struct Head {
+pub struct ShareResponseHeader {
     pub is_fetch: bool,
     pub throttle_ms: i32,
     pub outcome: Result<(), KafkaError>,
     pub lock: Duration,
-    pub redirects: Redirects,
+    pub redirects: LeaderRedirects,
 }
 
 fn write_outcome(answer: &mut Writer, outcome: &Result<(), KafkaError>) -> i16 {
@@ -26,7 +26,7 @@ fn write_outcome(answer: &mut Writer, outcome: &Result<(), KafkaError>) -> i16 {
     code
 }
 
-pub fn write(request: &Request, head: &Head, mut parts: Vec<Part>) -> Answer {
+pub fn write(request: &Request, head: &ShareResponseHeader, mut parts: Vec<ShareFetchPartition>) -> ResponseFrame {
     parts.sort_by_key(|part| part.place);
     let mut answer = Writer::new(true);
     answer.i32(head.throttle_ms);
@@ -35,21 +35,21 @@ pub fn write(request: &Request, head: &Head, mut parts: Vec<Part>) -> Answer {
         answer.i32(head.lock.as_millis() as i32);
     }
     let topics = || parts.chunk_by(|a, b| a.place.0 == b.place.0);
-    answer.list(Some(topics().count()));
+    answer.array_len(Some(topics().count()));
     for same in topics() {
         answer.bytes(&same[0].place.0);
-        answer.list(Some(same.len()));
+        answer.array_len(Some(same.len()));
         codes.extend(same.iter().map(|part| write_partition(&mut answer, part, head.is_fetch)));
-        answer.end();
+        answer.end_struct();
     }
     head.redirects.write(&mut answer);
-    answer.end();
+    answer.end_struct();
     let code = codes.into_iter().find(|code| *code != 0).unwrap_or(0);
-    Answer::new(request, true, answer.finish()).with(outcome_of(code))
+    ResponseFrame::new(request, true, answer.finish()).with_outcome(outcome_of(code))
 }
 
 /// Writes one partition, and returns its first error code.
-fn write_partition(answer: &mut Writer, part: &Part, is_fetch: bool) -> i16 {
+fn write_partition(answer: &mut Writer, part: &ShareFetchPartition, is_fetch: bool) -> i16 {
     answer.i32(part.place.1);
     let fetched = if is_fetch { write_outcome(answer, &part.fetched) } else { 0 };
     let acked = write_outcome(answer, part.acked.as_ref().unwrap_or(&Ok(())));
@@ -60,19 +60,19 @@ fn write_partition(answer: &mut Writer, part: &Part, is_fetch: bool) -> i16 {
         None if code == Code::NotLeaderOrFollower.code() => CurrentLeader::UNKNOWN.write(answer),
         None => {
             answer.i64(0);
-            answer.end();
+            answer.end_struct();
         }
     }
     if is_fetch {
         answer.blob(&part.batches);
-        answer.list(Some(part.acquired.len()));
+        answer.array_len(Some(part.acquired.len()));
         for AcquiredRecordRange(offsets, count) in &part.acquired {
             answer.i64(offsets.start.cast_signed());
             answer.i64(offsets.end.cast_signed() - 1);
             answer.i16(count.cast_signed());
-            answer.end();
+            answer.end_struct();
         }
     }
-    answer.end();
+    answer.end_struct();
     code
 }

@@ -1,7 +1,7 @@
 //! Share sessions: the partitions that a member reads at this node, and the epoch of its next request. A session ends with
 //! the connection that opened it, though others may use it.
 
-use super::request::{Place, ShareRequest};
+use super::request::{TopicIdPartition, ShareRequest};
 use crate::kafka::errors::{Code, KafkaError};
 use duramen_api::groups::share::{AckAndAcquireRequest, ShareFetchId, PARTITIONS_MAX};
 use duramen_model::{Chance, NodeId, Timestamp};
@@ -29,53 +29,53 @@ const COUNTER_BITS: u32 = 10;
 const NODE_BITS: u32 = 10;
 
 /// The principal, the group and the member.
-type Key = (Option<Arc<str>>, String, String);
+type ShareSessionKey = (Option<Arc<str>>, String, String);
 
 /// The share sessions of one node. Cheap to clone.
 #[derive(Debug, Clone, Default)]
-pub struct ShareSessions(Arc<Mutex<Table>>);
+pub struct ShareSessions(Arc<Mutex<ShareSessionTable>>);
 
 #[derive(Debug, Default)]
-struct Table {
-    sessions: BTreeMap<Key, Kept>,
+struct ShareSessionTable {
+    sessions: BTreeMap<ShareSessionKey, ShareSessionState>,
     places: usize,
     /// The last stamp, without the node id.
     ticks: u64,
 }
 
 #[derive(Debug)]
-struct Kept {
+struct ShareSessionState {
     id: u64,
     epoch: i32,
-    places: BTreeSet<Place>,
-    cursor: Cursor,
+    places: BTreeSet<TopicIdPartition>,
+    cursor: ShareSessionCursor,
 }
 
 /// The position from which a session's next fetch continues.
 #[derive(Debug, Clone, Default)]
-pub struct Cursor {
+pub struct ShareSessionCursor {
     /// The first partition that returned records in the last fetch. The next fetch starts after it, so that each
     /// partition with records comes first in turn, regardless of other requests or empty partitions in between.
-    pub last_turn: Option<Place>,
+    pub last_turn: Option<TopicIdPartition>,
     /// The offsets at which the group continues in tiered partitions.
-    pub next_deliveries: BTreeMap<Place, u64>,
+    pub next_deliveries: BTreeMap<TopicIdPartition, u64>,
 }
 
 /// A request that has been validated against its session.
 #[derive(Debug)]
-pub struct Visit {
+pub struct ShareSessionRequest {
     pub by: ShareFetchId,
     /// The partitions to fetch from, in round-robin order.
-    pub places: Vec<Place>,
-    pub cursor: Cursor,
-    key: Key,
+    pub places: Vec<TopicIdPartition>,
+    pub cursor: ShareSessionCursor,
+    key: ShareSessionKey,
 }
 
 /// The sessions that one connection has opened. They end when it is dropped.
 #[derive(Debug)]
-pub struct OpenedSessions {
+pub struct ConnectionShareSessions {
     all: ShareSessions,
-    own: BTreeMap<Key, u64>,
+    own: BTreeMap<ShareSessionKey, u64>,
     is_gone: Arc<Notify>,
     /// The connection locks no records before this time, because its client is over a quota.
     paused_until: Option<Instant>,
@@ -83,17 +83,17 @@ pub struct OpenedSessions {
     unsent: VecDeque<(String, AckAndAcquireRequest)>,
 }
 
-impl Table {
-    fn remove(&mut self, key: &Key) -> Option<Kept> {
+impl ShareSessionTable {
+    fn remove(&mut self, key: &ShareSessionKey) -> Option<ShareSessionState> {
         self.sessions.remove(key).inspect(|kept| self.places -= kept.places.len())
     }
 
-    fn is_open(&self, key: &Key, id: u64) -> bool {
+    fn is_open(&self, key: &ShareSessionKey, id: u64) -> bool {
         self.sessions.get(key).is_some_and(|kept| kept.id == id)
     }
 
     /// Removes and returns the session that a request continues, or creates the one that it opens.
-    fn take(&mut self, key: &Key, asked: &ShareRequest, stamp: u64) -> Result<Kept, KafkaError> {
+    fn take(&mut self, key: &ShareSessionKey, asked: &ShareRequest, stamp: u64) -> Result<ShareSessionState, KafkaError> {
         let unknown = || (Code::ShareSessionNotFound, "there is no such share session".into());
         let wrong = |why: &str| Err((Code::InvalidShareSessionEpoch, why.into()));
         match asked.epoch {
@@ -103,11 +103,11 @@ impl Table {
             }
             OPENS => {
                 self.remove(key);
-                Ok(Kept {
+                Ok(ShareSessionState {
                     id: stamp,
                     epoch: OPENS,
                     places: BTreeSet::new(),
-                    cursor: Cursor::default(),
+                    cursor: ShareSessionCursor::default(),
                 })
             }
             epoch
@@ -121,7 +121,7 @@ impl Table {
     }
 }
 
-impl OpenedSessions {
+impl ConnectionShareSessions {
     pub fn new(all: ShareSessions) -> Self {
         Self {
             all,
@@ -134,17 +134,17 @@ impl OpenedSessions {
 
     /// Returns the signal that tells a waiting fetch that the connection has closed. Without it, the fetch would keep
     /// the member's locks and acquire more.
-    pub fn is_gone(&self) -> &Arc<Notify> {
+    pub fn closed_signal(&self) -> &Arc<Notify> {
         &self.is_gone
     }
 
     /// Opens, continues or closes the session of a request.
-    pub(super) fn visit(
+    pub(super) fn begin_request(
         &mut self,
         principal: Option<Arc<str>>,
         asked: &ShareRequest,
         (node, now): (NodeId, Timestamp),
-    ) -> Result<Visit, KafkaError> {
+    ) -> Result<ShareSessionRequest, KafkaError> {
         if [&asked.group, &asked.member].iter().any(|it| !(1..=NAME_BYTES_MAX).contains(&it.len()))
         {
             let why = format!("the ids of group and member have 1 to {NAME_BYTES_MAX} bytes");
@@ -158,9 +158,9 @@ impl OpenedSessions {
         let by = ShareFetchId { member: asked.member.clone(), session: kept.id, stamp };
         if asked.epoch == CLOSES {
             self.own.remove(&key);
-            return Ok(Visit { by, places: Vec::new(), cursor: Cursor::default(), key });
+            return Ok(ShareSessionRequest { by, places: Vec::new(), cursor: ShareSessionCursor::default(), key });
         }
-        let mut places: Vec<Place> = Vec::new();
+        let mut places: Vec<TopicIdPartition> = Vec::new();
         if asked.limits.is_some() {
             kept.places.extend(asked.partitions.iter().map(|(place, _)| *place));
             asked.forgotten.iter().for_each(|place| _ = kept.places.remove(place));
@@ -189,11 +189,11 @@ impl OpenedSessions {
         table.places += kept.places.len();
         let cursor = kept.cursor.clone();
         table.sessions.insert(key.clone(), kept);
-        Ok(Visit { by, places, cursor, key })
+        Ok(ShareSessionRequest { by, places, cursor, key })
     }
 
     /// Keeps the cursor of a finished fetch for the next one of its session.
-    pub(super) fn save_cursor(&self, visit: &Visit) {
+    pub(super) fn save_cursor(&self, visit: &ShareSessionRequest) {
         let mut table = self.all.0.lock();
         if let Some(kept) = table.sessions.get_mut(&visit.key)
             && kept.id == visit.by.session
@@ -226,7 +226,7 @@ impl OpenedSessions {
     }
 
     /// Returns whether a request's session is still open.
-    pub(super) fn is_open(&self, visit: &Visit) -> bool {
+    pub(super) fn is_open(&self, visit: &ShareSessionRequest) -> bool {
         self.all.0.lock().is_open(&visit.key, visit.by.session)
     }
 
@@ -241,7 +241,7 @@ impl OpenedSessions {
     }
 }
 
-impl Drop for OpenedSessions {
+impl Drop for ConnectionShareSessions {
     fn drop(&mut self) {
         self.end();
     }
@@ -249,25 +249,25 @@ impl Drop for OpenedSessions {
 
 #[cfg(test)]
 mod tests {
-    use super::super::request::Limits;
+    use super::super::request::ShareFetchLimits;
     use super::*;
 
-    fn visit(on: &mut OpenedSessions, principal: &str, epoch: i32) -> Result<Visit, Code> {
+    fn visit(on: &mut ConnectionShareSessions, principal: &str, epoch: i32) -> Result<ShareSessionRequest, Code> {
         let asked = ShareRequest {
             group: "g".into(),
             member: "m".into(),
             epoch,
-            limits: Some(Limits::default()),
+            limits: Some(ShareFetchLimits::default()),
             partitions: vec![(([0; 16], epoch), Ok(Vec::new()))],
             ..ShareRequest::default()
         };
-        on.visit(Some(principal.into()), &asked, (NodeId(1), Timestamp(7))).map_err(|no| no.0)
+        on.begin_request(Some(principal.into()), &asked, (NodeId(1), Timestamp(7))).map_err(|no| no.0)
     }
 
     #[test]
     fn a_session_is_of_its_principal_and_ends_with_the_connection_that_opened_it() {
         let all = ShareSessions::default();
-        let [mut first, mut second] = [0, 1].map(|_| OpenedSessions::new(all.clone()));
+        let [mut first, mut second] = [0, 1].map(|_| ConnectionShareSessions::new(all.clone()));
         let opened = visit(&mut first, "alice", OPENS).unwrap();
         assert_eq!(visit(&mut second, "bob", 1).unwrap_err(), Code::ShareSessionNotFound);
         assert_eq!(visit(&mut second, "alice", 2).unwrap_err(), Code::InvalidShareSessionEpoch);
@@ -282,7 +282,7 @@ mod tests {
     #[test]
     fn a_connection_does_not_end_the_session_that_has_replaced_its_own() {
         let all = ShareSessions::default();
-        let [mut first, mut second] = [0, 1].map(|_| OpenedSessions::new(all.clone()));
+        let [mut first, mut second] = [0, 1].map(|_| ConnectionShareSessions::new(all.clone()));
         visit(&mut first, "alice", OPENS).unwrap();
         let again = visit(&mut second, "alice", OPENS).unwrap();
         assert_eq!(first.end(), []);

@@ -4,8 +4,8 @@
 //! An offer for a tiered partition covers only the records on the leader's disk. The coordinator responds with the
 //! offset at which the group continues. Once the node has loaded that offset, its offers begin there.
 
-use super::fetch::Led;
-use super::part::Part;
+use super::fetch::LeaderPartitionOffer;
+use super::part::ShareFetchPartition;
 use duramen_api::partition::{Isolation, PartitionApi, ReadError};
 use duramen_model::Offset;
 use futures_util::stream::{FuturesUnordered, StreamExt};
@@ -14,16 +14,16 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 /// partitions of a large session would evict records from the cache before they are delivered.
 const LOADS_MAX: usize = 4;
 
-impl Led {
+impl LeaderPartitionOffer {
     /// Returns the offset at which the group continues, if only the object store has it.
-    pub fn stored_offset(&self, parts: &[Part]) -> Option<u64> {
+    pub fn stored_offset(&self, parts: &[ShareFetchPartition]) -> Option<u64> {
         let disk_start = self.disk_start?;
         parts[self.part].next_delivery.filter(|offset| *offset < disk_start)
     }
 }
 
 /// Starts the loads that are due, and extends the offers by the records that have arrived. Does not wait for the store.
-pub async fn offer_loaded(led: &mut [Led], parts: &[Part]) {
+pub async fn offer_loaded(led: &mut [LeaderPartitionOffer], parts: &[ShareFetchPartition]) {
     let mut loads = 0;
     for one in led {
         let Some(offset) = one.stored_offset(parts) else { continue };
@@ -45,7 +45,7 @@ pub async fn offer_loaded(led: &mut [Led], parts: &[Part]) {
 }
 
 /// Resolves when one of the loads that are due has succeeded or failed; never if there is none.
-pub async fn any_load_ends(led: &[Led], parts: &[Part]) {
+pub async fn wait_for_any_load(led: &[LeaderPartitionOffer], parts: &[ShareFetchPartition]) {
     let mut loads = FuturesUnordered::new();
     for one in led {
         if loads.len() < LOADS_MAX

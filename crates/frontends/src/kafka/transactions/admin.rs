@@ -2,7 +2,7 @@
 
 use super::code;
 use crate::kafka::errors::{Code, OK};
-use crate::kafka::session::Session;
+use crate::kafka::session::KafkaSession;
 use crate::refusal::Refusal;
 use crate::transactions::audit_abort;
 use duramen_api::partition::PartitionApi;
@@ -24,15 +24,15 @@ use kafka_protocol::protocol::StrBytes;
 /// Kafka transaction states that never occur here.
 const UNUSED_STATES: [&str; 2] = ["Dead", "PrepareEpochFence"];
 
-impl Session {
-    async fn listed(&self, filter: TransactionFilter, scope: CoordinatorScope) -> Result<Vec<TransactionDescription>, Code> {
+impl KafkaSession {
+    async fn list_transactional_ids(&self, filter: TransactionFilter, scope: CoordinatorScope) -> Result<Vec<TransactionDescription>, Code> {
         let Ok(transactions) = self.transactions() else { return Ok(Vec::new()) };
         transactions.list(filter, scope).await.map_err(|error| code(error, true))
     }
 
     /// Returns whether the client may see a transactional id. It may see its own ids, those that an ACL grants it, and
     /// all ids if it may describe the cluster.
-    fn sees_id(&self, described: &TransactionDescription) -> Result<bool, Code> {
+    fn may_see_transactional_id(&self, described: &TransactionDescription) -> Result<bool, Code> {
         let (auth, id) = (&self.auth, &described.id);
         let sees = || -> Result<bool, Denied> {
             let is_own = described.owner == auth.name()
@@ -43,14 +43,14 @@ impl Session {
         sees().map_err(|denied| self.denied_as(&denied, Code::TransactionalIdAuthorizationFailed))
     }
 
-    async fn described(&self, id: &str) -> Result<TransactionDescription, Code> {
+    async fn describe_transaction(&self, id: &str) -> Result<TransactionDescription, Code> {
         let denied = Code::TransactionalIdAuthorizationFailed;
         let checked = self.auth.check_named(Action::Describe, Named::Transaction, id);
         checked.map_err(|why| self.denied_as(&why, denied))?;
         let filter = TransactionFilter { id: Some(id.into()), ..TransactionFilter::default() };
-        let found = self.listed(filter, CoordinatorScope::Here).await?.pop();
+        let found = self.list_transactional_ids(filter, CoordinatorScope::Here).await?.pop();
         let found = found.ok_or(Code::TransactionalIdNotFound)?;
-        if self.sees_id(&found)? { Ok(found) } else { Err(denied) }
+        if self.may_see_transactional_id(&found)? { Ok(found) } else { Err(denied) }
     }
 
     /// Aborts the whole transaction that is open in a partition, through its coordinator. A marker in only one
@@ -62,7 +62,7 @@ impl Session {
         }
         let (producer_id, phases) = (marker.producer_id.0, TransactionPhase::UNFINISHED.into());
         let filter = TransactionFilter { producers: vec![producer_id], phases, ..TransactionFilter::default() };
-        let found = self.listed(filter, CoordinatorScope::Cluster).await?.pop();
+        let found = self.list_transactional_ids(filter, CoordinatorScope::Cluster).await?.pop();
         let partition = u32::try_from(index).map_err(|_| Code::UnknownTopicOrPartition)?;
         let here = match self.app.topics.partition(topic, partition) {
             Ok(Found::Here(here)) if !here.is_follower() => here,
@@ -81,7 +81,7 @@ impl Session {
 
 /// Lists the transactional ids that this node coordinates.
 pub async fn list_transactions(
-    session: &mut Session,
+    session: &mut KafkaSession,
     asked: ListTransactionsRequest,
 ) -> ListTransactionsResponse {
     let phase = |name: &StrBytes| TransactionPhase::ALL.into_iter().find(|one| one.kafka_name() == &**name);
@@ -94,12 +94,12 @@ pub async fn list_transactions(
         return response;
     }
     let producers = asked.producer_id_filters.iter().map(|id| id.0).collect();
-    let listed = session.listed(TransactionFilter { phases, producers, ..TransactionFilter::default() }, CoordinatorScope::Here);
+    let listed = session.list_transactional_ids(TransactionFilter { phases, producers, ..TransactionFilter::default() }, CoordinatorScope::Here);
     let shown = listed.await.and_then(|all| {
         let mut shown = Vec::new();
         for one in all {
             let age_ms = one.began.map_or(0, |(_, age)| age.as_millis() as i64);
-            if age_ms > asked.duration_filter && session.sees_id(&one)? {
+            if age_ms > asked.duration_filter && session.may_see_transactional_id(&one)? {
                 let state = list_transactions_response::TransactionState::default()
                     .with_transactional_id(StrBytes::from(one.id).into())
                     .with_producer_id(one.producer.id.into());
@@ -115,7 +115,7 @@ pub async fn list_transactions(
 }
 
 pub async fn describe_transactions(
-    session: &mut Session,
+    session: &mut KafkaSession,
     asked: DescribeTransactionsRequest,
 ) -> DescribeTransactionsResponse {
     let mut states = Vec::with_capacity(asked.transactional_ids.len());
@@ -123,7 +123,7 @@ pub async fn describe_transactions(
     for id in asked.transactional_ids {
         // Wait for a missing coordinator only once per request.
         let loading = Code::CoordinatorLoadInProgress;
-        let found = if is_loading { Err(loading) } else { session.described(&id).await };
+        let found = if is_loading { Err(loading) } else { session.describe_transaction(&id).await };
         is_loading = found.as_ref().err() == Some(&loading);
         let state = describe_transactions_response::TransactionState::default();
         let state = state.with_transactional_id(id);
@@ -142,7 +142,7 @@ pub async fn describe_transactions(
 }
 
 /// Returns the participating partitions, limited to the topics that the client may see.
-fn topics(session: &Session, participants: &[Participant]) -> Vec<TopicData> {
+fn topics(session: &KafkaSession, participants: &[Participant]) -> Vec<TopicData> {
     let partitions = participants.iter().filter_map(|one| match one {
         Participant::Partition(topic, partition) => Some((*topic, partition.cast_signed())),
         Participant::Group(_) => None,
@@ -160,7 +160,7 @@ fn topics(session: &Session, participants: &[Participant]) -> Vec<TopicData> {
 
 /// `WriteTxnMarkers`, as `kafka-transactions abort` sends it. Only the first partition of a request is tried.
 pub async fn write_markers(
-    session: &mut Session,
+    session: &mut KafkaSession,
     asked: WriteTxnMarkersRequest,
 ) -> WriteTxnMarkersResponse {
     let (mut markers, mut is_first) = (Vec::new(), true);

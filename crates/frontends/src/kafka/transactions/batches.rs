@@ -4,7 +4,7 @@
 
 use super::code;
 use crate::kafka::errors::Code;
-use crate::kafka::session::Session;
+use crate::kafka::session::KafkaSession;
 use duramen_api::partition::PartitionApi;
 use duramen_api::topics::Found;
 use duramen_api::transactions::{EnlistParticipants, Participant, ProducerIdAndEpoch, TransactionError};
@@ -17,7 +17,7 @@ pub fn transactional_producer(batch: &[u8]) -> Option<ProducerIdAndEpoch> {
     Some(ProducerIdAndEpoch { id: header.producer_id, epoch: header.producer_epoch })
 }
 
-impl Session {
+impl KafkaSession {
     /// Returns the participant to enlist before a batch is proposed. Returns `None` if the batch joins the partition's
     /// open transaction, or if proposing it will fail anyway.
     pub(in crate::kafka) fn to_enlist(
@@ -37,7 +37,7 @@ impl Session {
         if here.is_follower() {
             return Err(Code::NotLeaderOrFollower);
         }
-        self.participant(topic, index).map(Some).map_err(of_batch)
+        self.participant(topic, index).map(Some).map_err(batch_error_code)
     }
 
     /// Checks the ACLs for the transactional id, and enlists the participants, if any. Returns the transaction's
@@ -47,15 +47,15 @@ impl Session {
         id: &str,
         enlist: EnlistParticipants,
     ) -> Result<Option<u32>, (Code, String)> {
-        let by = self.requester(id).map_err(|code| (of_batch(code), code.to_string()))?;
+        let by = self.requester(id).map_err(|code| (batch_error_code(code), code.to_string()))?;
         if enlist.participants.is_empty() {
             return Ok(None);
         }
         let producer_id = enlist.producer.id;
         let enlisted = async { self.transactions()?.enlist(id, enlist, by).await }.await;
         let number = enlisted.map_err(|error: TransactionError| {
-            self.note_refusal(id, error);
-            (of_batch(code(error, false)), error.to_string())
+            self.audit_rejection(id, error);
+            (batch_error_code(code(error, false)), error.to_string())
         })?;
         self.producers.number_mut(producer_id);
         Ok(Some(number))
@@ -64,7 +64,7 @@ impl Session {
 
 /// Maps the coordinator's retriable codes, which producers do not expect for a batch, to a code that makes them resend
 /// it.
-fn of_batch(code: Code) -> Code {
+fn batch_error_code(code: Code) -> Code {
     match code {
         Code::ConcurrentTransactions
         | Code::CoordinatorLoadInProgress

@@ -13,14 +13,14 @@ const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The state that all connections share for this check.
 #[derive(Debug)]
-pub struct LateEnds {
+pub struct LateEndTxnCheck {
     /// The clock of this node's coordinators.
     pub clock: Arc<dyn Clock>,
     logger: Logger,
     logged: Mutex<LogThrottle>,
 }
 
-impl LateEnds {
+impl LateEndTxnCheck {
     pub fn new(clock: Arc<dyn Clock>, logger: Logger) -> Self {
         Self { clock, logger, logged: Mutex::default() }
     }
@@ -40,13 +40,13 @@ impl LateEnds {
 /// A connection that is delayed as a whole delivers its `ApiVersions` and its `EndTxn` together. So the time is only
 /// confirmed once a response is sent while no further request has arrived.
 #[derive(Debug, Default)]
-pub struct Greeting {
+pub struct ApiVersionsTimestamp {
     unconfirmed: Option<Duration>,
     confirmed: Option<Duration>,
 }
 
-impl Greeting {
-    pub fn answered(&mut self, now: Duration) {
+impl ApiVersionsTimestamp {
+    pub fn record_response(&mut self, now: Duration) {
         self.unconfirmed = Some(now);
     }
 
@@ -57,7 +57,7 @@ impl Greeting {
         }
     }
 
-    pub(super) fn at(&self) -> Option<Duration> {
+    pub(super) fn confirmed_at(&self) -> Option<Duration> {
         self.confirmed
     }
 }

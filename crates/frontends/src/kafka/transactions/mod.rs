@@ -10,12 +10,12 @@ mod positions;
 
 pub use admin::{describe_transactions, list_transactions, write_markers};
 pub use batches::transactional_producer;
-pub use late_ends::{Greeting, LateEnds};
-pub use positions::commit_positions;
+pub use late_ends::{ApiVersionsTimestamp, LateEndTxnCheck};
+pub use positions::commit_offsets;
 
-use super::errors::{Code, OK, of_topic};
-use super::groups::{self, Connection};
-use super::session::{App, Session};
+use super::errors::{Code, OK, topic_error_code};
+use super::groups::{self, GroupRequestContext};
+use super::session::{KafkaPortState, KafkaSession};
 use duramen_api::transactions::{
     EndTransaction, EndTransactionGuard, EnlistParticipants, TransactionGrant, Participant, ProducerIdAndEpoch, TransactionCaller, TransactionError,
     TransactionRequest, TransactionsApi,
@@ -90,14 +90,14 @@ fn code(error: TransactionError, knows_fenced: bool) -> Code {
     }
 }
 
-impl Session {
+impl KafkaSession {
     fn transactions(&self) -> Result<&dyn TransactionsApi, TransactionError> {
         self.app.transactions.as_deref().ok_or(TransactionError::Mirror)
     }
 
     /// Returns `code` for a denial, or a retriable code if the node merely cannot decide yet.
     fn denied_as(&self, denied: &Denied, code: Code) -> Code {
-        if matches!(denied, Denied::NotKnownYet { .. }) { self.not_known_yet() } else { code }
+        if matches!(denied, Denied::NotKnownYet { .. }) { self.not_ready_code() } else { code }
     }
 
     /// Checks that the client may produce with this id. Its coordinator checks who owns it.
@@ -120,8 +120,8 @@ impl Session {
         let checked = self.auth.check(Action::Produce, topic);
         checked.map_err(|denied| self.denied_as(&denied, Code::TopicAuthorizationFailed))?;
         let partition = u32::try_from(index).map_err(|_| Code::UnknownTopicOrPartition)?;
-        self.app.topics.partition(topic, partition).map_err(|error| match of_topic(&error) {
-            Code::NotLeaderOrFollower => self.not_known_yet(),
+        self.app.topics.partition(topic, partition).map_err(|error| match topic_error_code(&error) {
+            Code::NotLeaderOrFollower => self.not_ready_code(),
             _ => Code::UnknownTopicOrPartition,
         })?;
         let catalogue = self.app.control.catalogue();
@@ -146,7 +146,7 @@ impl Session {
     }
 
     /// Audits the attempt to use the id of another subject.
-    fn note_refusal(&self, id: &str, error: TransactionError) {
+    fn audit_rejection(&self, id: &str, error: TransactionError) {
         if error == TransactionError::NotOwner {
             let what = format!("{} {}", Action::Produce, Named::Transaction.object(id));
             self.auth.was_denied(what, error.to_string());
@@ -154,7 +154,7 @@ impl Session {
     }
 
     /// Sends a request to the id's coordinator. Fails if this node is not the coordinator.
-    async fn ask_coordinator(
+    async fn call_coordinator(
         &mut self,
         id: &str,
         request: TransactionRequest,
@@ -181,7 +181,7 @@ impl Session {
                 self.app.late_ends.note_rejection(id, &self.client, self.peer);
                 *self.producers.number_mut(producer.id) = number;
             }
-            Err(error) => self.note_refusal(id, error),
+            Err(error) => self.audit_rejection(id, error),
             Ok(_) => {}
         }
         answer.map_err(|error| code(error, knows_fenced))
@@ -189,7 +189,7 @@ impl Session {
 
     async fn add(&mut self, id: &str, producer: ProducerIdAndEpoch, participants: Vec<Participant>) -> i16 {
         let request = TransactionRequest::Enlist(EnlistParticipants { producer, participants, adds: true });
-        let added = self.ask_coordinator(id, request, self.version >= KNOWS_FENCED).await;
+        let added = self.call_coordinator(id, request, self.version >= KNOWS_FENCED).await;
         added.map_or_else(|code| code.code(), |_| OK)
     }
 
@@ -210,7 +210,7 @@ impl Session {
 
 /// Returns the node that coordinates a transactional id or a group.
 pub async fn find_coordinator(
-    session: &mut Session,
+    session: &mut KafkaSession,
     asked: FindCoordinatorRequest,
 ) -> FindCoordinatorResponse {
     let has_keys = session.version >= groups::FIND_HAS_KEYS;
@@ -251,8 +251,8 @@ pub async fn find_coordinator(
 
 /// Waits until these groups have coordinators. librdkafka's `send_offsets_to_transaction` can hang forever once it has
 /// been told that there is none (librdkafka#5511).
-async fn until_elected(session: &Session, groups: &[StrBytes]) {
-    let App { topics, groups: api, limits, .. } = &*session.app;
+async fn until_elected(session: &KafkaSession, groups: &[StrBytes]) {
+    let KafkaPortState { topics, groups: api, limits, .. } = &*session.app;
     let mut missing = groups;
     let elected = async {
         while let Some(first) = missing.iter().position(|group| api.coordinator(group).is_none())
@@ -268,7 +268,7 @@ async fn until_elected(session: &Session, groups: &[StrBytes]) {
 
 /// `InitProducerId` with a transactional id.
 pub async fn init(
-    session: &mut Session,
+    session: &mut KafkaSession,
     id: &str,
     asked: &InitProducerIdRequest,
 ) -> InitProducerIdResponse {
@@ -277,7 +277,7 @@ pub async fn init(
     let granted = if (current.id < 0) == (current.epoch < 0) {
         let request =
             TransactionRequest::Init { timeout, current: (current.id >= 0).then_some(current) };
-        session.ask_coordinator(id, request, session.version >= INIT_KNOWS_FENCED).await
+        session.call_coordinator(id, request, session.version >= INIT_KNOWS_FENCED).await
     } else {
         Err(Code::InvalidRequest)
     };
@@ -292,7 +292,7 @@ fn outcome(granted: Result<TransactionGrant, Code>) -> (i16, ProducerIdAndEpoch)
 
 /// Adds all partitions of the request, or none.
 pub async fn add_partitions(
-    session: &mut Session,
+    session: &mut KafkaSession,
     asked: AddPartitionsToTxnRequest,
 ) -> AddPartitionsToTxnResponse {
     let (id, topics) = (&asked.v3_and_below_transactional_id, asked.v3_and_below_topics);
@@ -322,7 +322,7 @@ pub async fn add_partitions(
 
 /// Adds a group to a transaction.
 pub async fn add_group(
-    session: &mut Session,
+    session: &mut KafkaSession,
     asked: AddOffsetsToTxnRequest,
 ) -> AddOffsetsToTxnResponse {
     let id = &asked.transactional_id;
@@ -336,10 +336,10 @@ pub async fn add_group(
 }
 
 /// Commits or aborts. Success means that every participant has its marker on a majority.
-pub async fn end(session: &mut Session, asked: EndTxnRequest) -> EndTxnResponse {
+pub async fn end(session: &mut KafkaSession, asked: EndTxnRequest) -> EndTxnResponse {
     let producer = ProducerIdAndEpoch { id: asked.producer_id.0, epoch: asked.producer_epoch };
     let number = session.producers.0.get(&producer.id).copied().unwrap_or(0);
-    let guard = match session.greeting.at() {
+    let guard = match session.greeting.confirmed_at() {
         _ if session.version >= END_RAISES_EPOCH => EndTransactionGuard::NewEpoch,
         _ if !session.app.limits.rejects_late_ends => EndTransactionGuard::Off,
         Some(at) => EndTransactionGuard::NumberOrTime(number, at),
@@ -348,7 +348,7 @@ pub async fn end(session: &mut Session, asked: EndTxnRequest) -> EndTxnResponse 
     let request = TransactionRequest::End(EndTransaction { producer, is_commit: asked.committed, guard });
     let knows_fenced = session.version >= KNOWS_FENCED;
     let (code, next) =
-        outcome(session.ask_coordinator(&asked.transactional_id, request, knows_fenced).await);
+        outcome(session.call_coordinator(&asked.transactional_id, request, knows_fenced).await);
     let next = if guard == EndTransactionGuard::NewEpoch { next } else { NO_PRODUCER };
     let response = EndTxnResponse::default().with_error_code(code);
     response.with_producer_id(next.id.into()).with_producer_epoch(next.epoch)

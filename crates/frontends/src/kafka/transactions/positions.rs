@@ -1,8 +1,8 @@
 //! Handles `TxnOffsetCommit`, whose offsets take effect when their transaction commits.
 
 use crate::kafka::errors::{Code, OK};
-use crate::kafka::groups::{self, Connection};
-use crate::kafka::session::Session;
+use crate::kafka::groups::{self, GroupRequestContext};
+use crate::kafka::session::KafkaSession;
 use duramen_api::groups::{CommitOffsets, GroupMemberIdentity, CommittedOffset, TopicPartition};
 use duramen_api::transactions::{EnlistParticipants, TxnOffsetsRequest, ProducerIdAndEpoch};
 use kafka_protocol::messages::offset_commit_request::OffsetCommitRequestPartition;
@@ -16,8 +16,8 @@ const ADDS_GROUP: i16 = 5;
 
 /// Commits offsets in a transaction. Each offset that the client may not commit gets its own error, and the others are
 /// stored.
-pub async fn commit_positions(
-    session: &mut Session,
+pub async fn commit_offsets(
+    session: &mut KafkaSession,
     asked: TxnOffsetCommitRequest,
 ) -> TxnOffsetCommitResponse {
     let may_use = session.requester(&asked.transactional_id).map(drop);
@@ -29,7 +29,7 @@ pub async fn commit_positions(
                 .with_committed_offset(sent.committed_offset)
                 .with_committed_leader_epoch(sent.committed_leader_epoch)
                 .with_committed_metadata(sent.committed_metadata.clone());
-            let position = may_use.and_then(|()| groups::position(session, &topic.name, plain));
+            let position = may_use.and_then(|()| groups::validate_offset(session, &topic.name, plain));
             let code = position.map(|one| positions.push(one)).map_or_else(|no| no.code(), |()| OK);
             let answer = TxnOffsetCommitResponsePartition::default();
             answer.with_partition_index(sent.partition_index).with_error_code(code)
@@ -47,7 +47,7 @@ pub async fn commit_positions(
 }
 
 async fn store(
-    session: &mut Session,
+    session: &mut KafkaSession,
     asked: &TxnOffsetCommitRequest,
     positions: Vec<(TopicPartition, CommittedOffset)>,
 ) -> Result<(), Code> {

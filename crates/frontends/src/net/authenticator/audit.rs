@@ -10,43 +10,43 @@ const NO_CREDENTIALS: &str = "the client has shown no certificate, password or t
 
 impl AuthContext {
     /// Counts and audits a denial, and returns it.
-    pub(super) fn refused(&self, mut denied: Denied, what: &str) -> Denied {
+    pub(super) fn record_denial(&self, mut denied: Denied, what: &str) -> Denied {
         if self.has_tls() && denied == Denied::nobody() {
             denied = Denied::Unauthenticated(NO_CREDENTIALS.into());
         }
         if let Some(authenticator) = &self.authenticator {
             authenticator.denials.denied(self.from.1, &denied);
         }
-        self.note("denied", what.to_owned(), denied.to_string());
+        self.write_audit_entry("denied", what.to_owned(), denied.to_string());
         denied
     }
 
     /// Like [`AuthContext::refused`], for a failed authentication. The entry has no subject, because the name was not
     /// verified.
-    pub(super) fn refused_sign_in(&self, FailedSignIn { denied, user }: FailedSignIn) -> Denied {
+    pub(super) fn record_failed_sign_in(&self, FailedSignIn { denied, user }: FailedSignIn) -> Denied {
         match user {
-            Some(user) => self.refused(denied, &format!("authenticate as {user}")),
-            None => self.refused(denied, "authenticate"),
+            Some(user) => self.record_denial(denied, &format!("authenticate as {user}")),
+            None => self.record_denial(denied, "authenticate"),
         }
     }
 
     /// Audits a command that was denied at the time it was applied.
     pub fn was_denied(&self, what: String, outcome: String) {
-        self.note("denied", what, outcome);
+        self.write_audit_entry("denied", what, outcome);
     }
 
     /// Audits an administrative command and its outcome.
     pub fn acted(&self, what: String, outcome: String) {
-        self.note("act", what, outcome);
+        self.write_audit_entry("act", what, outcome);
     }
 
     /// Audits a change that producers or consumers may make. As with denials, the number of entries per client is
     /// limited.
     pub fn changed(&self, what: String, outcome: String) {
-        self.note("change", what, outcome);
+        self.write_audit_entry("change", what, outcome);
     }
 
-    fn note(&self, kind: &'static str, what: String, outcome: String) {
+    fn write_audit_entry(&self, kind: &'static str, what: String, outcome: String) {
         let Some(audit) =
             self.authenticator.as_ref().and_then(|authenticator| authenticator.audit.as_ref())
         else {

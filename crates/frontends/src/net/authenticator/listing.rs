@@ -14,7 +14,7 @@ impl AuthContext {
     /// The node cannot decide: it does not know the policy or cannot use it, or the token has expired.
     pub fn permits(&self, actions: &[Action], object: &str) -> Result<bool, Denied> {
         let Some(authenticator) = &self.authenticator else { return Ok(true) };
-        self.is_proven()?;
+        self.check_credentials_valid()?;
         let mut forbidden = None;
         for action in actions {
             match authenticator.gate.check(&self.caller, *action, object) {

@@ -17,7 +17,7 @@ pub use stream_pass::StreamPass;
 
 use super::denials::Denials;
 use super::quota::QuotaClient;
-use super::sources::Sources;
+use super::sources::AuthFailureLimiter;
 use arc_swap::ArcSwapOption;
 use duramen_client::wire::peer::PeerProof;
 use duramen_metadata::access::{
@@ -31,7 +31,7 @@ use duramen_observe::metrics::catalogue as of;
 use duramen_observe::metrics::{Protocol, Snapshot};
 use http::Extensions;
 use parking_lot::{Mutex, MutexGuard};
-use passwords::{FailedSignIn, Passwords};
+use passwords::{FailedSignIn, PasswordVerifier};
 use slog::{Discard, Logger, o};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -76,14 +76,14 @@ pub type TokenShelf = Arc<ArcSwapOption<TokenKeys>>;
 pub struct Authenticator {
     gate: Gate,
     tokens: TokenShelf,
-    passwords: Passwords,
+    passwords: PasswordVerifier,
     proof: PeerProof,
     /// Whether the ports use TLS. Then only a certificate authenticates a node, even where clients need none.
     has_tls: bool,
     clock: Arc<dyn Clock>,
     audit: Option<Arc<dyn AuditSink>>,
     good: Mutex<TokenCache>,
-    failures: Mutex<Sources>,
+    failures: Mutex<AuthFailureLimiter>,
     denials: Denials,
     /// A semaphore without permits, which is closed when clients may proceed.
     start: Semaphore,
@@ -105,7 +105,7 @@ impl Authenticator {
         logger: Logger,
     ) -> Arc<Self> {
         let (good, failures, denials) = (Mutex::default(), Mutex::default(), Denials::default());
-        let passwords = Passwords::default();
+        let passwords = PasswordVerifier::default();
         Arc::new(Self {
             gate,
             tokens,
@@ -198,7 +198,7 @@ impl Authenticator {
                 user.name
             }),
             (None, Some(shown)) => {
-                self.proven(shown, peer.ip()).map_err(FailedSignIn::from).map(|token| {
+                self.verify_token(shown, peer.ip()).map_err(FailedSignIn::from).map(|token| {
                     auth.token = Some((token.until, token.key));
                     token.subject
                 })
@@ -215,7 +215,7 @@ impl Authenticator {
                 }
                 // Without access control invalid credentials do no harm.
                 if !self.gate.is_open() {
-                    return Err(auth.refused_sign_in(failed));
+                    return Err(auth.record_failed_sign_in(failed));
                 }
             }
         }
@@ -223,15 +223,15 @@ impl Authenticator {
     }
 
     /// Rejects an attempt if too many attempts from that address have failed with this name or token.
-    fn may_fail(&self, source: IpAddr, name: Option<&str>) -> Result<(), Denied> {
+    fn check_failure_limit(&self, source: IpAddr, name: Option<&str>) -> Result<(), Denied> {
         let now = self.clock.monotonic();
-        match self.failures().wait(source, name, now) {
+        match self.failures().retry_delay(source, name, now) {
             Duration::ZERO => Ok(()),
             retry_after => Err(Denied::TooOften { retry_after }),
         }
     }
 
-    fn failures(&self) -> MutexGuard<'_, Sources> {
+    fn failures(&self) -> MutexGuard<'_, AuthFailureLimiter> {
         self.failures.lock()
     }
 
@@ -245,7 +245,7 @@ impl Authenticator {
         self.denials.read(snapshot, protocols);
         let (remembered, forgotten) = {
             let failures = self.failures();
-            (failures.remembered(), failures.forgotten())
+            (failures.tracked_count(), failures.evicted_count())
         };
         let AuditCounts { written, lost } =
             self.audit.as_ref().map(|audit| audit.counts()).unwrap_or_default();
@@ -311,13 +311,13 @@ impl AuthContext {
     /// As [`Authenticator::ask`].
     pub fn with_token(&self, token: &str) -> Result<Self, Denied> {
         let authorization = format!("Bearer {token}");
-        self.with(Credentials {
+        self.with_credentials(Credentials {
             authorization: Some(authorization.as_bytes()),
             ..Credentials::default()
         })
     }
 
-    fn with(&self, credentials: Credentials<'_>) -> Result<Self, Denied> {
+    fn with_credentials(&self, credentials: Credentials<'_>) -> Result<Self, Denied> {
         let Some(authenticator) = &self.authenticator else { return Ok(self.clone()) };
         let (peer, protocol, call) = &*self.from;
         authenticator.ask(credentials, &self.caller, *peer, (protocol, call))
@@ -375,7 +375,7 @@ impl AuthContext {
     /// # Errors
     /// [`Denied::OnlyNode`].
     pub fn is_client(&self) -> Result<(), Denied> {
-        if self.is_client { Ok(()) } else { Err(self.refused(Denied::OnlyNode, "be a client")) }
+        if self.is_client { Ok(()) } else { Err(self.record_denial(Denied::OnlyNode, "be a client")) }
     }
 
     /// Checks the permission that a method requires. Topic permissions are left to the method's handler.
@@ -386,7 +386,7 @@ impl AuthContext {
         match needed {
             Needed::Nothing => Ok(()),
             Needed::Known | Needed::Topic(_) if self.is_node => Ok(()),
-            Needed::Known | Needed::Topic(_) => self.is_known(),
+            Needed::Known | Needed::Topic(_) => self.check_authenticated(),
             Needed::Whole(action) => self.check(action, duramen_metadata::access::ANYONE),
             Needed::Node => {
                 if self.is_node {
@@ -394,7 +394,7 @@ impl AuthContext {
                 }
                 if self.is_secured {
                     let subject = self.caller.to_string();
-                    return Err(self.refused(Denied::NotNode { subject }, "be a node"));
+                    return Err(self.record_denial(Denied::NotNode { subject }, "be a node"));
                 }
                 // No ACL can make a node out of a user, or out of a client without a certificate on a TLS port.
                 if self.user.is_some() || self.has_tls() {
@@ -404,7 +404,7 @@ impl AuthContext {
                         object: duramen_metadata::access::ANYONE.into(),
                         reason: Some("only nodes may call this".into()),
                     };
-                    return Err(self.refused(denied, "be a node"));
+                    return Err(self.record_denial(denied, "be a node"));
                 }
                 let has_secret = self
                     .authenticator
@@ -418,7 +418,7 @@ impl AuthContext {
                 if has_secret && !self.is_judged() {
                     let reason = "only nodes may call this, and the caller does not show that it \
                                 has the gossip.key of this cluster: give it the same --gossip-key-file";
-                    return Err(self.refused(Denied::Unauthenticated(reason.into()), "be a node"));
+                    return Err(self.record_denial(Denied::Unauthenticated(reason.into()), "be a node"));
                 }
                 self.check(Action::Peer, duramen_metadata::access::ANYONE)
             }
@@ -429,14 +429,14 @@ impl AuthContext {
         self.authenticator.as_ref().is_some_and(|authenticator| authenticator.has_tls)
     }
 
-    fn is_known(&self) -> Result<(), Denied> {
+    fn check_authenticated(&self) -> Result<(), Denied> {
         let Some(authenticator) = &self.authenticator else { return Ok(()) };
-        let known = self.is_proven().and_then(|()| authenticator.gate.check_known(&self.caller));
-        known.map_err(|denied| self.refused(denied, "authenticate"))
+        let known = self.check_credentials_valid().and_then(|()| authenticator.gate.check_known(&self.caller));
+        known.map_err(|denied| self.record_denial(denied, "authenticate"))
     }
 
     /// Checks that the request's token or password, if it has one, is still valid.
-    fn is_proven(&self) -> Result<(), Denied> {
+    fn check_credentials_valid(&self) -> Result<(), Denied> {
         if self.user.is_some() {
             return if self.is_judged() { self.check_user() } else { Ok(()) };
         }
@@ -464,14 +464,14 @@ impl AuthContext {
     pub fn check(&self, action: Action, object: &str) -> Result<(), Denied> {
         let Some(authenticator) = &self.authenticator else { return Ok(()) };
         let judged =
-            self.is_proven().and_then(|()| authenticator.gate.check(&self.caller, action, object));
-        judged.map_err(|denied| self.refused(denied, &format!("{action} {}", nameable(object))))
+            self.check_credentials_valid().and_then(|()| authenticator.gate.check(&self.caller, action, object));
+        judged.map_err(|denied| self.record_denial(denied, &format!("{action} {}", nameable(object))))
     }
 
     /// Whether the caller has a permission. A missing one is neither counted nor audited.
     pub fn may(&self, action: Action, object: &str) -> bool {
         self.authenticator.as_ref().is_none_or(|authenticator| {
-            self.is_proven().is_ok()
+            self.check_credentials_valid().is_ok()
                 && authenticator.gate.check(&self.caller, action, object).is_ok()
         })
     }

@@ -10,8 +10,8 @@ impl AuthContext {
     /// # Errors
     /// [`Denied`].
     pub fn check_named(&self, action: Action, named: Named, name: &str) -> Result<(), Denied> {
-        let judged = self.judge_named(action, named, name);
-        judged.map_err(|denied| self.refused(denied, &format!("{action} {}", named.object(name))))
+        let judged = self.evaluate_named(action, named, name);
+        judged.map_err(|denied| self.record_denial(denied, &format!("{action} {}", named.object(name))))
     }
 
     /// Returns whether the caller has a permission on a group or transactional id. A denial is neither counted nor
@@ -20,7 +20,7 @@ impl AuthContext {
     /// # Errors
     /// The node cannot decide.
     pub fn permits_named(&self, action: Action, named: Named, name: &str) -> Result<bool, Denied> {
-        match self.judge_named(action, named, name) {
+        match self.evaluate_named(action, named, name) {
             Err(Denied::Forbidden { reason: None, .. }) => Ok(false),
             judged => judged.map(|()| true),
         }
@@ -29,7 +29,7 @@ impl AuthContext {
     /// Returns whether ACLs explicitly grant the permission, as opposed to no ACL matching the name.
     pub fn is_granted(&self, action: Action, named: Named, name: &str) -> bool {
         let Some(authenticator) = &self.authenticator else { return false };
-        authenticator.gate.reserves(named, name) && self.judge_named(action, named, name).is_ok()
+        authenticator.gate.reserves(named, name) && self.evaluate_named(action, named, name).is_ok()
     }
 
     /// Checks the permission of another subject, as if it had authenticated.
@@ -47,9 +47,9 @@ impl AuthContext {
         authenticator.gate.check_named(&caller, action, named, name)
     }
 
-    fn judge_named(&self, action: Action, named: Named, name: &str) -> Result<(), Denied> {
+    fn evaluate_named(&self, action: Action, named: Named, name: &str) -> Result<(), Denied> {
         let Some(authenticator) = &self.authenticator else { return Ok(()) };
-        self.is_proven()?;
+        self.check_credentials_valid()?;
         authenticator.gate.check_named(&self.caller, action, named, name)
     }
 }

@@ -59,28 +59,28 @@ impl From<Denied> for FailedSignIn {
 /// The result of verifying a name and a password.
 pub type PasswordVerdict = Result<VerifiedUser, FailedSignIn>;
 
-type Digest = [u8; 32];
+type PasswordDigest = [u8; 32];
 
 /// The users, and the cache of their verified passwords.
-pub(super) struct Passwords {
+pub(super) struct PasswordVerifier {
     /// The current users, or `None` while this node does not know them.
     pub users: ArcSwapOption<Users>,
     waiting: Semaphore,
     turn: Arc<Semaphore>,
     /// The key of the digests, which never leaves this process.
     key: OnceLock<hmac::Key>,
-    right: Mutex<RightPasswords>,
+    right: Mutex<VerifiedPasswordCache>,
     /// Throttles the logging of failures, per user.
     logged: Mutex<HashMap<Arc<str>, LogThrottle>>,
 }
 
 #[derive(Default)]
-struct RightPasswords {
-    users: HashMap<Digest, VerifiedUser>,
-    connections: HashMap<SocketAddr, Digest>,
+struct VerifiedPasswordCache {
+    users: HashMap<PasswordDigest, VerifiedUser>,
+    connections: HashMap<SocketAddr, PasswordDigest>,
 }
 
-impl Default for Passwords {
+impl Default for PasswordVerifier {
     fn default() -> Self {
         Self {
             users: ArcSwapOption::from_pointee(Users::default()),
@@ -93,9 +93,9 @@ impl Default for Passwords {
     }
 }
 
-impl fmt::Debug for Passwords {
+impl fmt::Debug for PasswordVerifier {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Passwords")
+        f.write_str("PasswordVerifier")
     }
 }
 
@@ -113,15 +113,15 @@ pub(super) fn random<const N: usize>() -> [u8; N] {
     bytes
 }
 
-impl Passwords {
+impl PasswordVerifier {
     /// Returns the current users.
-    pub fn known(&self) -> Result<Arc<Users>, Denied> {
+    pub fn current_users(&self) -> Result<Arc<Users>, Denied> {
         self.users.load_full().ok_or_else(users_not_known)
     }
 
     /// Returns the name if such a user exists.
     pub fn existing(&self, name: Option<&str>) -> Option<Arc<str>> {
-        let users = self.known().ok()?;
+        let users = self.current_users().ok()?;
         name.filter(|name| users.by_name.contains_key(*name)).map(Arc::from)
     }
 
@@ -136,7 +136,7 @@ impl Passwords {
 
     /// Runs password hashing work, one job at a time. Work that has begun runs to completion even if the future is
     /// dropped.
-    pub async fn in_turn<T: Send + 'static>(
+    pub async fn run_serialized<T: Send + 'static>(
         &self,
         work: Box<dyn FnOnce() -> T + Send>,
     ) -> Result<T, Denied> {
@@ -150,13 +150,13 @@ impl Passwords {
         done.await.map_err(|_| busy())
     }
 
-    fn digest(&self, name: &str, password: &str) -> Digest {
+    fn digest(&self, name: &str, password: &str) -> PasswordDigest {
         let key = self.key.get_or_init(|| hmac::Key::new(hmac::HMAC_SHA256, &random::<32>()));
         let mut context = hmac::Context::with_key(key);
         for part in [&name.len().to_be_bytes(), name.as_bytes(), password.as_bytes()] {
             context.update(part);
         }
-        let mut digest = Digest::default();
+        let mut digest = PasswordDigest::default();
         digest.copy_from_slice(context.sign().as_ref());
         digest
     }
@@ -167,8 +167,8 @@ pub(super) fn users_not_known() -> Denied {
     Denied::NotKnownYet { subject: "a user".into(), reason }
 }
 
-impl RightPasswords {
-    fn user(&self, digest: &Digest, users: &Users) -> Option<VerifiedUser> {
+impl VerifiedPasswordCache {
+    fn user(&self, digest: &PasswordDigest, users: &Users) -> Option<VerifiedUser> {
         self.users
             .get(digest)
             .filter(|user| users.is_unchanged(&user.name, user.generation))
@@ -177,10 +177,10 @@ impl RightPasswords {
 
     /// Returns the user if the connection repeats its last password. A different password clears the connection's
     /// entry.
-    fn repeated(
+    fn user_if_repeated(
         &mut self,
         peer: SocketAddr,
-        digest: &Digest,
+        digest: &PasswordDigest,
         users: &Users,
     ) -> Option<VerifiedUser> {
         if self.connections.get(&peer) == Some(digest) {
@@ -190,7 +190,7 @@ impl RightPasswords {
         None
     }
 
-    fn insert(&mut self, peer: SocketAddr, digest: Digest, user: &VerifiedUser, users: &Users) {
+    fn insert(&mut self, peer: SocketAddr, digest: PasswordDigest, user: &VerifiedUser, users: &Users) {
         if self.users.len() >= 2 * USERS_MAX {
             self.users.retain(|_, user| users.is_unchanged(&user.name, user.generation));
         }
@@ -239,17 +239,17 @@ impl Authenticator {
         password: &str,
         peer: SocketAddr,
     ) -> Result<VerifiedUser, Denied> {
-        let users = self.passwords.known()?;
+        let users = self.passwords.current_users()?;
         let digest = self.passwords.digest(name, password);
-        if let Some(user) = self.passwords.right.lock().repeated(peer, &digest, &users) {
+        if let Some(user) = self.passwords.right.lock().user_if_repeated(peer, &digest, &users) {
             return Ok(user);
         }
-        self.may_fail(peer.ip(), Some(name))?;
+        self.check_failure_limit(peer.ip(), Some(name))?;
         if users.by_name.is_empty() || name.len().max(password.len()) > PASSWORD_BYTES_MAX {
-            return Err(self.failed(peer, Some(name), ScramError::Wrong));
+            return Err(self.record_failure(peer, Some(name), ScramError::Wrong));
         }
         let (own, name, password) = (Arc::clone(self), Arc::from(name), password.to_owned());
-        self.passwords.in_turn(Box::new(move || own.verify(name, &password, digest, peer))).await?
+        self.passwords.run_serialized(Box::new(move || own.verify(name, &password, digest, peer))).await?
     }
 
     /// Verifies a password, and blocks while hashing it. Calls are serialized, so that each failure is counted before
@@ -258,11 +258,11 @@ impl Authenticator {
         &self,
         name: Arc<str>,
         password: &str,
-        digest: Digest,
+        digest: PasswordDigest,
         peer: SocketAddr,
     ) -> Result<VerifiedUser, Denied> {
-        self.may_fail(peer.ip(), Some(&name))?;
-        let users = self.passwords.known()?;
+        self.check_failure_limit(peer.ip(), Some(&name))?;
+        let users = self.passwords.current_users()?;
         let remembered = self.passwords.right.lock().user(&digest, &users);
         let user = remembered.or_else(|| {
             // An unknown name takes as long as a known one.
@@ -271,15 +271,15 @@ impl Authenticator {
             let name = Arc::clone(&name);
             generation.filter(|_| is_right).map(|generation| VerifiedUser { name, generation })
         });
-        let user = user.ok_or_else(|| self.failed(peer, Some(&name), ScramError::Wrong))?;
+        let user = user.ok_or_else(|| self.record_failure(peer, Some(&name), ScramError::Wrong))?;
         self.passwords.right.lock().insert(peer, digest, &user, &users);
         Ok(user)
     }
 
     /// Counts a failed attempt. Existing and unknown names are counted alike.
-    pub(super) fn failed(&self, peer: SocketAddr, name: Option<&str>, error: ScramError) -> Denied {
+    pub(super) fn record_failure(&self, peer: SocketAddr, name: Option<&str>, error: ScramError) -> Denied {
         let now = self.clock.monotonic();
-        self.failures().failed(peer.ip(), name, now);
+        self.failures().record_failure(peer.ip(), name, now);
         if let Some(user) = self.passwords.existing(name)
             && self.passwords.is_log_due(&user, now)
         {

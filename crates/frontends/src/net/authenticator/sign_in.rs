@@ -25,7 +25,7 @@ pub struct PendingScram {
 }
 
 impl AuthContext {
-    fn of_node(&self) -> Result<&std::sync::Arc<Authenticator>, Denied> {
+    fn require_authenticator(&self) -> Result<&std::sync::Arc<Authenticator>, Denied> {
         let none = || Denied::Unauthenticated("there are no users here".into());
         self.authenticator.as_ref().ok_or_else(none)
     }
@@ -35,8 +35,8 @@ impl AuthContext {
     /// # Errors
     /// As [`Authenticator::ask`].
     pub async fn with_password(&self, name: &str, password: &str) -> Result<Self, Denied> {
-        let verdict = self.of_node()?.check_password(name, password, self.from.0).await;
-        self.with(Credentials { password: Some(&verdict), ..Credentials::default() })
+        let verdict = self.require_authenticator()?.check_password(name, password, self.from.0).await;
+        self.with_credentials(Credentials { password: Some(&verdict), ..Credentials::default() })
     }
 
     /// Responds to the first SCRAM message, in the same way for known and unknown names.
@@ -48,7 +48,7 @@ impl AuthContext {
         mechanism: Scram,
         message: &str,
     ) -> Result<(PendingScram, String), Denied> {
-        let users = self.of_node()?.passwords.known()?;
+        let users = self.require_authenticator()?.passwords.current_users()?;
         let first = ClientFirst::read(message).map_err(|error| self.failed_scram(None, error))?;
         let (keys, generation) = users.keys_of(&first.name, Some(mechanism));
         let (exchange, answer) =
@@ -66,12 +66,12 @@ impl AuthContext {
         pending: &PendingScram,
         message: &str,
     ) -> Result<(Self, String), Denied> {
-        let authenticator = self.of_node()?;
-        let users = authenticator.passwords.known()?;
+        let authenticator = self.require_authenticator()?;
+        let users = authenticator.passwords.current_users()?;
         let (PendingScram { exchange, name, generation }, source) = (pending, self.from.0.ip());
-        if let Err(denied) = authenticator.may_fail(source, Some(name)) {
+        if let Err(denied) = authenticator.check_failure_limit(source, Some(name)) {
             let user = authenticator.passwords.existing(Some(name));
-            return Err(self.refused_sign_in(FailedSignIn { denied, user }));
+            return Err(self.record_failed_sign_in(FailedSignIn { denied, user }));
         }
         let answer =
             exchange.finish(message).map_err(|error| self.failed_scram(Some(name), error))?;
@@ -80,17 +80,17 @@ impl AuthContext {
             generation.ok_or_else(|| self.failed_scram(Some(name), ScramError::Wrong))?;
         let user = VerifiedUser { name: name.as_str().into(), generation };
         Ok((
-            self.with(Credentials { password: Some(&Ok(user)), ..Credentials::default() })?,
+            self.with_credentials(Credentials { password: Some(&Ok(user)), ..Credentials::default() })?,
             answer,
         ))
     }
 
     fn failed_scram(&self, name: Option<&str>, error: ScramError) -> Denied {
-        match self.of_node() {
+        match self.require_authenticator() {
             Ok(authenticator) => {
                 authenticator.denials.failed_token(self.from.1);
-                let denied = authenticator.failed(self.from.0, name, error);
-                self.refused_sign_in(FailedSignIn {
+                let denied = authenticator.record_failure(self.from.0, name, error);
+                self.record_failed_sign_in(FailedSignIn {
                     denied,
                     user: authenticator.passwords.existing(name),
                 })
@@ -125,7 +125,7 @@ impl AuthContext {
 
     /// Resolves, with the reason, when the caller's user is deleted or gets another password.
     pub async fn until_signed_out(&self) -> Denied {
-        let Ok(authenticator) = self.of_node() else { return std::future::pending().await };
+        let Ok(authenticator) = self.require_authenticator() else { return std::future::pending().await };
         let mut changes = authenticator.gate.watch();
         loop {
             if let Err(denied @ Denied::Unauthenticated(_)) = self.check_user() {
@@ -138,7 +138,7 @@ impl AuthContext {
 
     /// Waits until this generation of the users, or a newer one, is in force on this node.
     pub async fn until_users_in_force(&self, generation: u64) {
-        let Ok(authenticator) = self.of_node() else { return };
+        let Ok(authenticator) = self.require_authenticator() else { return };
         let users = &authenticator.passwords.users;
         let is_in_force =
             |_: &u64| users.load().as_ref().is_some_and(|users| users.generation >= generation);
@@ -155,7 +155,7 @@ impl AuthContext {
                 |mechanism| SaltedKeys::of_password(mechanism, &password, &random::<SALT_BYTES>());
             Vec::from(Scram::ALL.map(keys))
         };
-        self.of_node()?.passwords.in_turn(Box::new(hash)).await
+        self.require_authenticator()?.passwords.run_serialized(Box::new(hash)).await
     }
 }
 

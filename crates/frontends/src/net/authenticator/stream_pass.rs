@@ -41,8 +41,8 @@ impl StreamPass {
     pub fn check(&mut self, action: Action, object: &str) -> Result<(), Denied> {
         let Some((pass, _)) = &mut self.given else { return Ok(()) };
         let auth = &self.auth;
-        let judged = auth.is_proven().and_then(|()| pass.check(&auth.caller, action, object));
-        judged.map_err(|denied| auth.refused(denied, &format!("{action} {}", nameable(object))))
+        let judged = auth.check_credentials_valid().and_then(|()| pass.check(&auth.caller, action, object));
+        judged.map_err(|denied| auth.record_denial(denied, &format!("{action} {}", nameable(object))))
     }
 
     /// Returns a value that changes whenever the policy does.
@@ -104,7 +104,7 @@ impl StreamPass {
         let judged = pass.check(&caller, action, object);
         let on_behalf = || AuthContext { caller: caller.clone(), ..self.auth.clone() };
         judged.map_err(|denied| {
-            on_behalf().refused(denied, &format!("{action} {}", nameable(object)))
+            on_behalf().record_denial(denied, &format!("{action} {}", nameable(object)))
         })?;
         Ok(subject.unwrap_or_default())
     }
@@ -124,7 +124,7 @@ impl StreamPass {
         let over = async {
             match left {
                 Some(left) if !left.is_zero() => tokio::time::sleep(left).await,
-                Some(_) if auth.is_proven().is_err() => {}
+                Some(_) if auth.check_credentials_valid().is_err() => {}
                 // The token has expired, but access control is off, so only a policy change matters.
                 _ => std::future::pending().await,
             }

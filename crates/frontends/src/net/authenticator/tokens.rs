@@ -18,7 +18,7 @@ pub(super) struct TokenCache {
 }
 
 impl Authenticator {
-    pub(super) fn proven(&self, shown: &[u8], source: IpAddr) -> Result<VerifiedToken, Denied> {
+    pub(super) fn verify_token(&self, shown: &[u8], source: IpAddr) -> Result<VerifiedToken, Denied> {
         let odd = |what: &str| Denied::Unauthenticated(what.into());
         let keys = self.tokens.load();
         let keys = keys.as_ref().ok_or_else(|| odd("this node accepts no tokens"))?;
@@ -27,8 +27,8 @@ impl Authenticator {
             scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
         });
         let Some(token) = token else {
-            self.may_fail(source, None)?;
-            self.failures().failed(source, None, self.clock.monotonic());
+            self.check_failure_limit(source, None)?;
+            self.failures().record_failure(source, None, self.clock.monotonic());
             return Err(odd("the authorization is neither \"Bearer TOKEN\" nor Basic"));
         };
         let now = self.clock.wall();
@@ -45,7 +45,7 @@ impl Authenticator {
             }
         }
         // Throttle per token, so that a client that repeats an expired token does not slow others down.
-        self.may_fail(source, Some(token))?;
+        self.check_failure_limit(source, Some(token))?;
         match keys.verify(token, now) {
             Ok(proven) => {
                 let mut good = self.good.lock();
@@ -58,7 +58,7 @@ impl Authenticator {
                 Ok(proven)
             }
             Err(error) => {
-                self.failures().failed(source, Some(token), self.clock.monotonic());
+                self.failures().record_failure(source, Some(token), self.clock.monotonic());
                 Err(Denied::Unauthenticated(error.to_string()))
             }
         }

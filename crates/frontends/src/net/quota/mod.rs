@@ -16,7 +16,7 @@ use duramen_model::{Clock, SystemClock};
 use duramen_observe::metrics::catalogue as of;
 use duramen_observe::metrics::{Protocol, Snapshot, Tally};
 use parking_lot::Mutex;
-use slowed::SlowedClients;
+use slowed::ThrottledClients;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -26,10 +26,10 @@ use tokio::sync::watch;
 ///
 /// Other nodes and this process are exempt from quotas, as is a client passed as `None`.
 #[derive(Debug, Clone)]
-pub struct Quotas(Arc<Shared>);
+pub struct Quotas(Arc<QuotasState>);
 
 #[derive(Debug)]
-struct Shared {
+struct QuotasState {
     /// Whether the settings or any user have a quota.
     is_on: AtomicBool,
     has_settings: bool,
@@ -39,14 +39,14 @@ struct Shared {
     /// Reports changes of `users`.
     changes: watch::Sender<()>,
     usage: Mutex<QuotaUsage>,
-    slowed: Mutex<SlowedClients>,
+    slowed: Mutex<ThrottledClients>,
     clock: Arc<dyn Clock>,
     rejected: Tally,
     floods: Floods,
 }
 
 /// A client that is subject to a quota.
-struct Limited {
+struct ClientQuotaLimits {
     client: QuotaClient,
     rate: Option<UserRate>,
     protocol: &'static Protocol,
@@ -63,7 +63,7 @@ impl Quotas {
     /// Creates quotas with the limits from the settings, and no user quotas yet.
     pub fn new(limits: QuotaLimits, clock: Arc<dyn Clock>) -> Self {
         let has_settings = limits != QuotaLimits::default();
-        Self(Arc::new(Shared {
+        Self(Arc::new(QuotasState {
             is_on: AtomicBool::new(has_settings),
             has_settings,
             bytes_per_second: limits.bytes,
@@ -85,8 +85,8 @@ impl Quotas {
         }
         shared.users.store(Arc::new(quotas.clone()));
         shared.is_on.store(shared.has_settings || !quotas.is_empty(), Ordering::Release);
-        shared.usage.lock().keep_to(quotas);
-        shared.slowed.lock().keep_to(quotas, shared.clock.monotonic());
+        shared.usage.lock().apply_quota_change(quotas);
+        shared.slowed.lock().apply_quota_change(quotas, shared.clock.monotonic());
         shared.changes.send_replace(());
     }
 
@@ -104,7 +104,7 @@ impl Quotas {
         client: Option<&AuthContext>,
         bytes: impl FnOnce() -> usize,
     ) -> Result<(), OverQuota> {
-        self.limited(client, Flow::Write).map_or(Ok(()), |limited| self.admit(limited, bytes()))
+        self.limits_for(client, Flow::Write).map_or(Ok(()), |limited| self.admit(limited, bytes()))
     }
 
     /// Admits and counts a request that reads. The caller then counts its bytes with [`Quotas::count_read`].
@@ -112,12 +112,12 @@ impl Quotas {
     /// # Errors
     /// [`OverQuota`].
     pub fn admit_read(&self, client: Option<&AuthContext>) -> Result<(), OverQuota> {
-        self.limited(client, Flow::Read).map_or(Ok(()), |limited| self.admit(limited, 0))
+        self.limits_for(client, Flow::Read).map_or(Ok(()), |limited| self.admit(limited, 0))
     }
 
     /// Counts bytes that were read. If they exceed the quota, the client's next request has to wait.
     pub fn count_read(&self, client: Option<&AuthContext>, bytes: impl FnOnce() -> usize) {
-        if let Some(Limited { client, rate, .. }) = self.limited(client, Flow::Read) {
+        if let Some(ClientQuotaLimits { client, rate, .. }) = self.limits_for(client, Flow::Read) {
             let (bytes, now) = (bytes() as u64, self.0.clock.monotonic());
             self.0.usage.lock().throttle(client, rate, 0, bytes, now);
         }
@@ -131,13 +131,13 @@ impl Quotas {
         requests: u32,
         bytes: impl FnOnce() -> usize,
     ) -> Duration {
-        let Some(Limited { client, rate, .. }) = self.limited(client, flow) else {
+        let Some(ClientQuotaLimits { client, rate, .. }) = self.limits_for(client, flow) else {
             return Duration::ZERO;
         };
         let (bytes, now) = (bytes() as u64, self.0.clock.monotonic());
         let over = self.0.usage.lock().throttle(client.clone(), rate, requests, bytes, now);
         over.map_or(Duration::ZERO, |over| {
-            self.0.slowed.lock().note(client, over, now);
+            self.0.slowed.lock().record(client, over, now);
             over.retry_after
         })
     }
@@ -145,7 +145,7 @@ impl Quotas {
     /// Waits until the client may continue reading. A change of its quota can end the wait early.
     pub async fn until_readable(&self, client: Option<&AuthContext>) {
         let mut changes = self.0.changes.subscribe();
-        while let Some(Limited { client, rate, .. }) = self.limited(client, Flow::Read) {
+        while let Some(ClientQuotaLimits { client, rate, .. }) = self.limits_for(client, Flow::Read) {
             let over = self.0.usage.lock().throttle(client, rate, 0, 0, self.0.clock.monotonic());
             let Some(over) = over else { return };
             if tokio::time::timeout(over.retry_after, changes.changed()).await.is_err() {
@@ -157,7 +157,7 @@ impl Quotas {
     /// Caps the size of a response at what the client may read per second, under both its user's quota and the
     /// settings.
     pub fn answer_bytes_max(&self, client: &AuthContext, asked: usize) -> usize {
-        let Some(limited) = self.limited(Some(client), Flow::Read) else { return asked };
+        let Some(limited) = self.limits_for(Some(client), Flow::Read) else { return asked };
         let rates =
             [limited.rate.map(|rate| rate.per_second), self.0.bytes_per_second.map(u64::from)];
         let lowest = rates.into_iter().flatten().min().and_then(|rate| usize::try_from(rate).ok());
@@ -173,27 +173,27 @@ impl Quotas {
     pub fn read(&self, snapshot: &mut Snapshot, protocols: &[&'static Protocol]) {
         let quotas = Quota::ALL.map(Quota::name);
         self.0.rejected.read(snapshot, &of::QUOTA_REJECTED, protocols, &quotas);
-        self.0.slowed.lock().read(snapshot, self.0.clock.monotonic());
+        self.0.slowed.lock().collect_metrics(snapshot, self.0.clock.monotonic());
     }
 
     /// Returns the limits that apply to a client, if any. It takes no lock, so that clients without a quota never wait
     /// for those with one.
     #[inline]
-    fn limited(&self, client: Option<&AuthContext>, flow: Flow) -> Option<Limited> {
+    fn limits_for(&self, client: Option<&AuthContext>, flow: Flow) -> Option<ClientQuotaLimits> {
         if !self.0.is_on.load(Ordering::Acquire) {
             return None;
         }
         let (client, protocol) = client?.quota_client()?;
         let rate = client.rate(&self.0.users.load(), flow);
-        (self.0.has_settings || rate.is_some()).then_some(Limited { client, rate, protocol })
+        (self.0.has_settings || rate.is_some()).then_some(ClientQuotaLimits { client, rate, protocol })
     }
 
-    fn admit(&self, limited: Limited, bytes: usize) -> Result<(), OverQuota> {
-        let (Limited { client, rate, protocol }, now) = (limited, self.0.clock.monotonic());
+    fn admit(&self, limited: ClientQuotaLimits, bytes: usize) -> Result<(), OverQuota> {
+        let (ClientQuotaLimits { client, rate, protocol }, now) = (limited, self.0.clock.monotonic());
         let admitted = self.0.usage.lock().admit(client.clone(), rate, bytes as u64, now);
         admitted.inspect_err(|over| {
             self.0.rejected.one(&of::QUOTA_REJECTED, protocol, over.quota.name());
-            self.0.slowed.lock().note(client, *over, now);
+            self.0.slowed.lock().record(client, *over, now);
         })
     }
 }

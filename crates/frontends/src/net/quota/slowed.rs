@@ -29,13 +29,13 @@ pub struct SlowedClient {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct SlowedClients {
-    named: BTreeMap<(QuotaClient, Quota), Slowed>,
+pub(super) struct ThrottledClients {
+    named: BTreeMap<(QuotaClient, Quota), ThrottleStats>,
     others: BTreeMap<Quota, u64>,
 }
 
 #[derive(Debug, Default)]
-struct Slowed {
+struct ThrottleStats {
     requests: u64,
     per_second: u64,
     since: Duration,
@@ -43,9 +43,9 @@ struct Slowed {
     until: Duration,
 }
 
-impl SlowedClients {
+impl ThrottledClients {
     /// Counts a request that was rejected or delayed.
-    pub fn note(&mut self, client: QuotaClient, over: OverQuota, now: Duration) {
+    pub fn record(&mut self, client: QuotaClient, over: OverQuota, now: Duration) {
         let key = (client, over.quota);
         if self.named.len() >= NAMED_MAX && !self.named.contains_key(&key) {
             let idle = self.named.iter().filter(|(_, slowed)| slowed.until <= now);
@@ -65,7 +65,7 @@ impl SlowedClients {
     }
 
     /// Stops counting clients as throttled if the rate that throttled them has changed.
-    pub fn keep_to(&mut self, quotas: &UserQuotas, now: Duration) {
+    pub fn apply_quota_change(&mut self, quotas: &UserQuotas, now: Duration) {
         for ((client, quota), slowed) in &mut self.named {
             let Some(flow) = quota.flow() else { continue };
             if client.rate(quotas, flow).is_none_or(|rate| rate.per_second != slowed.per_second) {
@@ -89,7 +89,7 @@ impl SlowedClients {
         all
     }
 
-    pub fn read(&mut self, snapshot: &mut Snapshot, now: Duration) {
+    pub fn collect_metrics(&mut self, snapshot: &mut Snapshot, now: Duration) {
         self.named.retain(|_, slowed| slowed.until + KEPT > now);
         // A subject may be named like an address, and a series must not appear twice.
         let mut series: BTreeMap<(String, Quota), u64> = BTreeMap::new();
@@ -118,24 +118,24 @@ mod tests {
         QuotaClient::Subject(name.into())
     }
 
-    fn metrics(slowed: &mut SlowedClients, now: Duration) -> String {
+    fn metrics(slowed: &mut ThrottledClients, now: Duration) -> String {
         let mut snapshot = Snapshot::default();
-        slowed.read(&mut snapshot, now);
+        slowed.collect_metrics(&mut snapshot, now);
         snapshot.text()
     }
 
     #[test]
     fn a_client_is_listed_while_it_is_slowed_down_and_its_rate_stays() {
-        let mut slowed = SlowedClients::default();
-        slowed.note(client("ada"), OVER, SECOND);
-        slowed.note(client("ada"), OVER, 3 * SECOND);
+        let mut slowed = ThrottledClients::default();
+        slowed.record(client("ada"), OVER, SECOND);
+        slowed.record(client("ada"), OVER, 3 * SECOND);
         assert_eq!(slowed.list(4 * SECOND)[0].lasts, 3 * SECOND);
         assert_eq!(slowed.list(4 * SECOND + RECENT), []);
         let mut quotas = UserQuotas::default();
         quotas.default.write = Some(5);
-        slowed.keep_to(&quotas, 4 * SECOND);
+        slowed.apply_quota_change(&quotas, 4 * SECOND);
         assert_eq!(slowed.list(4 * SECOND).len(), 1);
-        slowed.keep_to(&UserQuotas::default(), 4 * SECOND);
+        slowed.apply_quota_change(&UserQuotas::default(), 4 * SECOND);
         assert_eq!(slowed.list(4 * SECOND), []);
         let series = r#"duramen_quota_throttled_total{client="ada",quota="write_bytes"} 2"#;
         assert!(metrics(&mut slowed, 5 * SECOND).contains(series));
@@ -144,14 +144,14 @@ mod tests {
 
     #[test]
     fn further_clients_are_summed_until_a_named_one_is_idle() {
-        let mut slowed = SlowedClients::default();
+        let mut slowed = ThrottledClients::default();
         for number in 0..NAMED_MAX + 3 {
-            slowed.note(client(&number.to_string()), OVER, SECOND);
+            slowed.record(client(&number.to_string()), OVER, SECOND);
         }
         let series = r#"{client="(other)",quota="write_bytes"} 3"#;
         assert!(metrics(&mut slowed, SECOND).contains(series));
         let later = 2 * SECOND + RECENT;
-        slowed.note(client("late"), OVER, later);
+        slowed.record(client("late"), OVER, later);
         assert_eq!(slowed.list(later)[0].client, client("late"));
         assert_eq!(slowed.named.len(), NAMED_MAX);
     }

@@ -142,12 +142,12 @@ impl fmt::Display for QuotaClient {
 #[derive(Debug)]
 pub struct QuotaUsage {
     limits: QuotaLimits,
-    clients: HashMap<QuotaClient, Used>,
+    clients: HashMap<QuotaClient, ClientQuotaUsage>,
     swept_at: Duration,
 }
 
 #[derive(Debug)]
-struct Used {
+struct ClientQuotaUsage {
     /// The window of recent requests, with its limit.
     requests: Option<(SlidingWindow, u64)>,
     bytes: Option<ByteBucket>,
@@ -216,7 +216,7 @@ impl ByteBucket {
     }
 }
 
-impl Used {
+impl ClientQuotaUsage {
     fn new(limits: QuotaLimits, now: Duration) -> Self {
         Self {
             requests: limits
@@ -279,7 +279,7 @@ impl QuotaUsage {
         bytes: u64,
         now: Duration,
     ) -> Result<(), OverQuota> {
-        let used = self.used(client, now);
+        let used = self.usage_of(client, now);
         let requests = used.requests.as_mut();
         let over = requests
             .and_then(|(window, max)| OverQuota::of(Quota::Requests, *max, window.wait(now)))
@@ -301,11 +301,11 @@ impl QuotaUsage {
         bytes: u64,
         now: Duration,
     ) -> Option<OverQuota> {
-        self.used(client, now).add(rate, requests, bytes, now)
+        self.usage_of(client, now).add(rate, requests, bytes, now)
     }
 
     /// Discards usage that was counted against rates that no longer apply.
-    pub fn keep_to(&mut self, quotas: &UserQuotas) {
+    pub fn apply_quota_change(&mut self, quotas: &UserQuotas) {
         for (client, used) in &mut self.clients {
             for (bucket, flow) in [(&mut used.written, Flow::Write), (&mut used.read, Flow::Read)] {
                 let rate = client.rate(quotas, flow).map(|rate| rate.per_second);
@@ -314,7 +314,7 @@ impl QuotaUsage {
         }
     }
 
-    fn used(&mut self, client: QuotaClient, now: Duration) -> &mut Used {
+    fn usage_of(&mut self, client: QuotaClient, now: Duration) -> &mut ClientQuotaUsage {
         // Sweep once a second, so that idle clients take no memory.
         if now >= self.swept_at + SECOND {
             self.clients.retain(|_, used| used.until > now);
@@ -327,7 +327,7 @@ impl QuotaUsage {
             self.clients.retain(|_, used| used.until > oldest);
         }
         let limits = self.limits;
-        self.clients.entry(client).or_insert_with(|| Used::new(limits, now))
+        self.clients.entry(client).or_insert_with(|| ClientQuotaUsage::new(limits, now))
     }
 }
 
@@ -387,7 +387,7 @@ mod tests {
     fn a_changed_rate_holds_at_once_however_large_it_is() {
         let (mut usage, slow) = (usage(0, 0), rate(Flow::Write, 1));
         assert_eq!(pause(usage.throttle(client(1), slow, 1, 1001, ms(0))), ms(1_000_000));
-        usage.keep_to(&UserQuotas::default());
+        usage.apply_quota_change(&UserQuotas::default());
         assert_eq!(usage.admit(client(1), slow, 1001, ms(0)), Ok(()), "deleted and set again");
         let fast = rate(Flow::Write, 6 << 30);
         assert_eq!(pause(usage.throttle(client(1), fast, 1, 18 << 30, ms(0))), ms(2000));

@@ -1,6 +1,6 @@
 //! Applies the budget and the time limit to the body of an HTTP request or a gRPC call.
 
-use super::framing::Framing;
+use super::framing::GrpcFrameTracker;
 use super::{BodyError, LATE, RequestBudget};
 use bytes::Bytes;
 use duramen_observe::metrics::Protocol;
@@ -14,7 +14,7 @@ use tokio::time::Sleep;
 
 /// The maximum size of a gRPC message, in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum MessageMax {
+pub enum MessageSizeLimit {
     /// Limited by a setting.
     Set(usize),
     /// Limited by the method.
@@ -24,7 +24,7 @@ pub enum MessageMax {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Shape {
+enum BodyFramingKind {
     /// Any body: its bytes count until it is dropped.
     Unframed,
     /// One gRPC message.
@@ -42,9 +42,9 @@ pub struct RequestBody<B> {
     time: Duration,
     /// When the current message or body must be complete; set at the first wait.
     pub(super) until: Option<Pin<Box<Sleep>>>,
-    shape: Shape,
-    message_max: MessageMax,
-    framing: Framing,
+    shape: BodyFramingKind,
+    message_max: MessageSizeLimit,
+    framing: GrpcFrameTracker,
     /// The request's id in the budget, while it uses some of it.
     number: Option<u64>,
 }
@@ -56,10 +56,10 @@ impl RequestBudget {
         protocol: &'static Protocol,
         body: B,
         time: Duration,
-        message_max: MessageMax,
+        message_max: MessageSizeLimit,
         is_stream: bool,
     ) -> RequestBody<B> {
-        let shape = if is_stream { Shape::Messages } else { Shape::Message };
+        let shape = if is_stream { BodyFramingKind::Messages } else { BodyFramingKind::Message };
         RequestBody::new((self, protocol), body, time, shape, message_max)
     }
 
@@ -70,7 +70,7 @@ impl RequestBudget {
         body: B,
         time: Duration,
     ) -> RequestBody<B> {
-        RequestBody::new((self, protocol), body, time, Shape::Unframed, MessageMax::Other)
+        RequestBody::new((self, protocol), body, time, BodyFramingKind::Unframed, MessageSizeLimit::Other)
     }
 }
 
@@ -79,10 +79,10 @@ impl<B> RequestBody<B> {
         (budget, protocol): (&RequestBudget, &'static Protocol),
         body: B,
         time: Duration,
-        shape: Shape,
-        message_max: MessageMax,
+        shape: BodyFramingKind,
+        message_max: MessageSizeLimit,
     ) -> Self {
-        let (budget, framing) = (budget.clone(), Framing::default());
+        let (budget, framing) = (budget.clone(), GrpcFrameTracker::default());
         Self {
             budget,
             protocol,
@@ -98,15 +98,15 @@ impl<B> RequestBody<B> {
 
     /// Counts bytes that have arrived, and rejects the request if they are too many.
     fn count(&mut self, bytes: &[u8], reader: &Waker) -> Result<(), BodyError> {
-        if self.shape == Shape::Unframed {
+        if self.shape == BodyFramingKind::Unframed {
             self.framing.arrived += bytes.len();
-        } else if self.framing.pass(bytes) {
+        } else if self.framing.advance(bytes) {
             self.until = None;
         }
         let bytes = self.framing.longest;
         match self.message_max {
-            MessageMax::Set(bytes_max) | MessageMax::Fixed(bytes_max) if bytes > bytes_max => {
-                let is_setting = self.message_max == MessageMax::Set(bytes_max);
+            MessageSizeLimit::Set(bytes_max) | MessageSizeLimit::Fixed(bytes_max) if bytes > bytes_max => {
+                let is_setting = self.message_max == MessageSizeLimit::Set(bytes_max);
                 return Err(BodyError::TooLarge { bytes, bytes_max, is_setting });
             }
             _ => {}
@@ -117,10 +117,10 @@ impl<B> RequestBody<B> {
 
     /// Checks the time limit and the budget while no data is arriving.
     fn wait(&mut self, cx: &mut Context<'_>) -> Poll<BodyError> {
-        if self.number.is_some_and(|number| !self.budget.wait(number, cx.waker())) {
+        if self.number.is_some_and(|number| !self.budget.register_waker(number, cx.waker())) {
             return Poll::Ready(self.budget.exceeded(self.protocol));
         }
-        if self.shape == Shape::Messages && self.framing.arrived == 0 {
+        if self.shape == BodyFramingKind::Messages && self.framing.arrived == 0 {
             return Poll::Pending;
         }
         let time = self.time;
@@ -158,9 +158,9 @@ where
                 Poll::Ready(Some(Err(error))) => {
                     return Poll::Ready(Some(Err(BodyError::Broken(error.into()))));
                 }
-                Poll::Ready(None) if this.shape != Shape::Unframed && this.framing.arrived > 0 => {
+                Poll::Ready(None) if this.shape != BodyFramingKind::Unframed && this.framing.arrived > 0 => {
                     let missing = this.framing.missing();
-                    this.framing = Framing::default();
+                    this.framing = GrpcFrameTracker::default();
                     return Poll::Ready(Some(Err(BodyError::CutOff { missing })));
                 }
                 Poll::Ready(None) => return Poll::Ready(None),
@@ -175,7 +175,7 @@ where
     }
 
     fn is_end_stream(&self) -> bool {
-        (self.shape == Shape::Unframed || self.framing.arrived == 0) && self.body.is_end_stream()
+        (self.shape == BodyFramingKind::Unframed || self.framing.arrived == 0) && self.body.is_end_stream()
     }
 
     fn size_hint(&self) -> SizeHint {

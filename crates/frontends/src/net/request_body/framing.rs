@@ -4,7 +4,7 @@
 pub(super) const PREFIX_BYTES: usize = 5;
 
 #[derive(Debug, Default)]
-pub(super) struct Framing {
+pub(super) struct GrpcFrameTracker {
     prefix: [u8; PREFIX_BYTES],
     /// Bytes received of the current message, with its prefix.
     pub arrived: usize,
@@ -12,21 +12,21 @@ pub(super) struct Framing {
     pub longest: usize,
 }
 
-impl Framing {
+impl GrpcFrameTracker {
     /// Counts received bytes. Returns whether they complete a message.
-    pub fn pass(&mut self, mut bytes: &[u8]) -> bool {
+    pub fn advance(&mut self, mut bytes: &[u8]) -> bool {
         let mut is_complete = false;
         while !bytes.is_empty() {
             let is_prefix = self.arrived < PREFIX_BYTES;
-            let end = if is_prefix { PREFIX_BYTES } else { self.end() };
+            let end = if is_prefix { PREFIX_BYTES } else { self.message_len() };
             let (part, rest) = bytes.split_at(bytes.len().min(end - self.arrived));
             if is_prefix {
                 self.prefix[self.arrived..self.arrived + part.len()].copy_from_slice(part);
             }
             (self.arrived, bytes) = (self.arrived + part.len(), rest);
             if self.arrived >= PREFIX_BYTES {
-                self.longest = self.longest.max(self.end() - PREFIX_BYTES);
-                if self.arrived == self.end() {
+                self.longest = self.longest.max(self.message_len() - PREFIX_BYTES);
+                if self.arrived == self.message_len() {
                     (self.arrived, is_complete) = (0, true);
                 }
             }
@@ -39,12 +39,12 @@ impl Framing {
         if self.arrived < PREFIX_BYTES {
             PREFIX_BYTES - self.arrived
         } else {
-            self.end() - self.arrived
+            self.message_len() - self.arrived
         }
     }
 
     /// The length of the current message, with its prefix.
-    fn end(&self) -> usize {
+    fn message_len(&self) -> usize {
         let [_, length @ ..] = self.prefix;
         PREFIX_BYTES + u32::from_be_bytes(length) as usize
     }
@@ -72,13 +72,13 @@ mod tests {
             let mut all: Vec<u8> = sizes.iter().flat_map(|bytes| message(*bytes)).collect();
             let whole = all.len();
             all.extend(&message(40)[..rest]);
-            let (mut framing, mut at) = (Framing::default(), 0);
+            let (mut framing, mut at) = (GrpcFrameTracker::default(), 0);
             for cut in cuts.iter().cycle() {
                 if at == all.len() {
                     break;
                 }
                 let end = all.len().min(at + cut);
-                framing.pass(&all[at..end]);
+                framing.advance(&all[at..end]);
                 at = end;
             }
             prop_assert_eq!(framing.arrived, all.len() - whole);

@@ -5,7 +5,7 @@
 mod body;
 mod framing;
 
-pub use body::{MessageMax, RequestBody};
+pub use body::{MessageSizeLimit, RequestBody};
 
 use duramen_observe::metrics::catalogue as of;
 use duramen_observe::metrics::{Protocol, Snapshot, Tally};
@@ -65,26 +65,26 @@ pub enum BodyError {
 
 /// The memory budget shared by all incomplete requests. Clones share it.
 #[derive(Debug, Clone)]
-pub struct RequestBudget(Arc<Shared>);
+pub struct RequestBudget(Arc<RequestBudgetState>);
 
 #[derive(Debug)]
-struct Shared {
+struct RequestBudgetState {
     bytes_max: usize,
-    incomplete: Mutex<Incomplete>,
+    incomplete: Mutex<IncompleteRequests>,
     rejected: Tally,
 }
 
 #[derive(Debug, Default)]
-struct Incomplete {
+struct IncompleteRequests {
     bytes: usize,
     /// The next request id. Ids only grow, so the first entry of `by_age` is the oldest request.
     next: u64,
-    by_age: BTreeMap<u64, Share>,
+    by_age: BTreeMap<u64, RequestBudgetEntry>,
 }
 
 /// One request's share of the budget.
 #[derive(Debug)]
-struct Share {
+struct RequestBudgetEntry {
     bytes: usize,
     /// The task that waits for more of the request.
     reader: Waker,
@@ -94,18 +94,18 @@ impl RequestBudget {
     /// Creates a budget of `bytes_max`, which must fit the largest request.
     pub fn new(bytes_max: usize) -> Self {
         let (incomplete, rejected) = (Mutex::default(), Tally::default());
-        Self(Arc::new(Shared { bytes_max, incomplete, rejected }))
+        Self(Arc::new(RequestBudgetState { bytes_max, incomplete, rejected }))
     }
 
     /// Adds the budget's metrics to a snapshot.
-    pub fn read(&self, snapshot: &mut Snapshot, protocols: &[&'static Protocol]) {
+    pub fn collect_metrics(&self, snapshot: &mut Snapshot, protocols: &[&'static Protocol]) {
         let bytes = self.incomplete().bytes;
         snapshot.number(&of::INCOMING_BYTES, &[], bytes as f64);
         let reasons = [OVER_BUDGET, LATE];
         self.0.rejected.read(snapshot, &of::INCOMING_REFUSED, protocols, &reasons);
     }
 
-    fn incomplete(&self) -> MutexGuard<'_, Incomplete> {
+    fn incomplete(&self) -> MutexGuard<'_, IncompleteRequests> {
         self.0.incomplete.lock()
     }
 
@@ -119,7 +119,7 @@ impl RequestBudget {
         let own = *number.get_or_insert_with(|| {
             let own = incomplete.next;
             incomplete.next += 1;
-            incomplete.by_age.insert(own, Share { bytes: 0, reader: reader.clone() });
+            incomplete.by_age.insert(own, RequestBudgetEntry { bytes: 0, reader: reader.clone() });
             own
         });
         let Some(share) = incomplete.by_age.get_mut(&own) else { return false };
@@ -140,7 +140,7 @@ impl RequestBudget {
     }
 
     /// Registers the task that waits for the rest of a request. Returns `false` if the request was rejected.
-    fn wait(&self, number: u64, reader: &Waker) -> bool {
+    fn register_waker(&self, number: u64, reader: &Waker) -> bool {
         let mut incomplete = self.incomplete();
         let share = incomplete.by_age.get_mut(&number);
         share.map(|share| share.reader.clone_from(reader)).is_some()
@@ -154,8 +154,8 @@ impl RequestBudget {
     }
 
     /// Creates the tracker for the requests of a connection that does not use HTTP.
-    pub fn of_frames(&self, protocol: &'static Protocol, time: Duration) -> Arriving {
-        Arriving { budget: self.clone(), protocol, time, until: None, number: None }
+    pub fn frame_limiter(&self, protocol: &'static Protocol, time: Duration) -> IncomingRequestLimiter {
+        IncomingRequestLimiter { budget: self.clone(), protocol, time, until: None, number: None }
     }
 
     fn exceeded(&self, protocol: &Protocol) -> BodyError {
@@ -166,7 +166,7 @@ impl RequestBudget {
 
 /// Applies the budget and the time limit to the successive requests of a connection that does not use HTTP.
 #[derive(Debug)]
-pub struct Arriving {
+pub struct IncomingRequestLimiter {
     budget: RequestBudget,
     protocol: &'static Protocol,
     time: Duration,
@@ -175,12 +175,12 @@ pub struct Arriving {
     number: Option<u64>,
 }
 
-impl Arriving {
+impl IncomingRequestLimiter {
     /// Polls the limits of the current request, of which `bytes` have arrived. Resolves with an error if the request
     /// must be abandoned.
     pub fn poll(&mut self, bytes: usize, cx: &mut Context<'_>) -> Poll<BodyError> {
         if !self.budget.set(&mut self.number, bytes, cx.waker())
-            || self.number.is_some_and(|number| !self.budget.wait(number, cx.waker()))
+            || self.number.is_some_and(|number| !self.budget.register_waker(number, cx.waker()))
         {
             return Poll::Ready(self.budget.exceeded(self.protocol));
         }
@@ -200,7 +200,7 @@ impl Arriving {
     }
 }
 
-impl Drop for Arriving {
+impl Drop for IncomingRequestLimiter {
     fn drop(&mut self) {
         self.complete();
     }

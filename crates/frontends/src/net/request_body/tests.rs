@@ -23,14 +23,14 @@ fn message(bytes: usize) -> Vec<u8> {
     framed
 }
 
-type Sent = Result<Frame<Bytes>, std::io::Error>;
+type BodyFrameResult = Result<Frame<Bytes>, std::io::Error>;
 
-fn pipe() -> (Sender<Sent>, StreamBody<ReceiverStream<Sent>>) {
+fn pipe() -> (Sender<BodyFrameResult>, StreamBody<ReceiverStream<BodyFrameResult>>) {
     let (sender, receiver) = channel(8);
     (sender, StreamBody::new(ReceiverStream::new(receiver)))
 }
 
-async fn send(sender: &Sender<Sent>, bytes: &[u8]) {
+async fn send(sender: &Sender<BodyFrameResult>, bytes: &[u8]) {
     sender.send(Ok(Frame::data(Bytes::copy_from_slice(bytes)))).await.unwrap();
 }
 
@@ -51,8 +51,8 @@ async fn over_the_budget_the_oldest_incomplete_request_is_rejected_and_complete_
     let budget = RequestBudget::new(100);
     let (one, first) = pipe();
     let (other, second) = pipe();
-    let mut first = budget.of_call(&MAIL, first, LONG, MessageMax::Other, true);
-    let mut second = budget.of_call(&MAIL, second, LONG, MessageMax::Other, true);
+    let mut first = budget.of_call(&MAIL, first, LONG, MessageSizeLimit::Other, true);
+    let mut second = budget.of_call(&MAIL, second, LONG, MessageSizeLimit::Other, true);
     send(&one, &message(500)).await;
     send(&one, &message(80)[..60]).await;
     assert_eq!(bytes_of(&mut first).await, PREFIX_BYTES + 500);
@@ -81,7 +81,7 @@ async fn bodies_are_passed_on_as_they_arrive_and_a_message_that_is_cut_off_is_an
     for piece in [1, 2, 7, 100, 4_999, 10_000] {
         let (sender, body) = pipe();
         let mut call =
-            RequestBudget::new(AMPLE_BYTES).of_call(&MAIL, body, LONG, MessageMax::Other, true);
+            RequestBudget::new(AMPLE_BYTES).of_call(&MAIL, body, LONG, MessageSizeLimit::Other, true);
         let sent = all[..cut_off].to_vec();
         tokio::spawn(async move {
             for part in sent.chunks(piece) {
@@ -124,7 +124,7 @@ async fn a_request_that_does_not_come_is_given_up_and_a_stream_may_rest_between_
     let soon = Duration::from_millis(1);
     let silent = |is_stream| {
         let (sender, body) = pipe();
-        (sender, budget.of_call(&MAIL, body, soon, MessageMax::Other, is_stream))
+        (sender, budget.of_call(&MAIL, body, soon, MessageSizeLimit::Other, is_stream))
     };
     let (_open, mut call) = silent(false);
     assert!(matches!(call.frame().await, Some(Err(BodyError::Late(_)))));
@@ -147,7 +147,7 @@ async fn a_request_that_does_not_come_is_given_up_and_a_stream_may_rest_between_
 #[tokio::test]
 async fn a_message_is_refused_by_what_it_says_of_its_length() {
     for (bytes_max, word) in
-        [(MessageMax::Set(9), "rpc.message_bytes_max"), (MessageMax::Fixed(9), "this method")]
+        [(MessageSizeLimit::Set(9), "rpc.message_bytes_max"), (MessageSizeLimit::Fixed(9), "this method")]
     {
         let (sender, body) = pipe();
         let mut call = RequestBudget::new(AMPLE_BYTES).of_call(&MAIL, body, LONG, bytes_max, true);
