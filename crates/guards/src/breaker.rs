@@ -64,7 +64,7 @@ pub struct Admission {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Mode {
+enum BreakerMode {
     Closed { failures: u32 },
     Open { until: Duration },
     HalfOpen { successes: u32, is_trying: bool },
@@ -74,22 +74,22 @@ enum Mode {
 #[derive(Debug, Clone)]
 pub struct CircuitBreaker {
     options: BreakerOptions,
-    mode: Mode,
+    mode: BreakerMode,
     turns: u64,
 }
 
 impl CircuitBreaker {
     /// Creates a closed breaker.
     pub const fn new(options: BreakerOptions) -> Self {
-        Self { options, mode: Mode::Closed { failures: 0 }, turns: 0 }
+        Self { options, mode: BreakerMode::Closed { failures: 0 }, turns: 0 }
     }
 
     /// Returns the current state. An open breaker stays open until a probe call is admitted.
     pub const fn state(&self) -> BreakerState {
         match self.mode {
-            Mode::Closed { .. } => BreakerState::Closed,
-            Mode::Open { .. } => BreakerState::Open,
-            Mode::HalfOpen { .. } => BreakerState::HalfOpen,
+            BreakerMode::Closed { .. } => BreakerState::Closed,
+            BreakerMode::Open { .. } => BreakerState::Open,
+            BreakerMode::HalfOpen { .. } => BreakerState::HalfOpen,
         }
     }
 
@@ -97,17 +97,17 @@ impl CircuitBreaker {
     pub fn admit(&mut self, now: Duration) -> (Result<Admission, BreakerOpen>, Option<Transition>) {
         let mut turn = None;
         match &mut self.mode {
-            Mode::Closed { .. } => {}
-            Mode::Open { until } if now < *until => {
+            BreakerMode::Closed { .. } => {}
+            BreakerMode::Open { until } if now < *until => {
                 return (Err(BreakerOpen { retry_after: *until - now }), None);
             }
-            Mode::Open { .. } => {
-                turn = self.turn(Mode::HalfOpen { successes: 0, is_trying: true });
+            BreakerMode::Open { .. } => {
+                turn = self.transition_to(BreakerMode::HalfOpen { successes: 0, is_trying: true });
             }
-            Mode::HalfOpen { is_trying: true, .. } => {
+            BreakerMode::HalfOpen { is_trying: true, .. } => {
                 return (Err(BreakerOpen { retry_after: Duration::ZERO }), None);
             }
-            Mode::HalfOpen { is_trying, .. } => *is_trying = true,
+            BreakerMode::HalfOpen { is_trying, .. } => *is_trying = true,
         }
         (Ok(Admission { since_transition: self.turns }), turn)
     }
@@ -118,13 +118,13 @@ impl CircuitBreaker {
             return None;
         }
         match &mut self.mode {
-            Mode::Closed { failures } => *failures = 0,
-            Mode::Open { .. } => {}
-            Mode::HalfOpen { successes, is_trying } => {
+            BreakerMode::Closed { failures } => *failures = 0,
+            BreakerMode::Open { .. } => {}
+            BreakerMode::HalfOpen { successes, is_trying } => {
                 *is_trying = false;
                 *successes += 1;
                 if *successes >= self.options.successes_to_close {
-                    return self.turn(Mode::Closed { failures: 0 });
+                    return self.transition_to(BreakerMode::Closed { failures: 0 });
                 }
             }
         }
@@ -136,27 +136,27 @@ impl CircuitBreaker {
         if call.since_transition != self.turns {
             return None;
         }
-        let open = Mode::Open { until: now + self.options.open_for };
+        let open = BreakerMode::Open { until: now + self.options.open_for };
         match &mut self.mode {
-            Mode::Closed { failures } => {
+            BreakerMode::Closed { failures } => {
                 *failures += 1;
-                if *failures < self.options.failures_max { None } else { self.turn(open) }
+                if *failures < self.options.failures_max { None } else { self.transition_to(open) }
             }
-            Mode::Open { .. } => None,
-            Mode::HalfOpen { .. } => self.turn(open),
+            BreakerMode::Open { .. } => None,
+            BreakerMode::HalfOpen { .. } => self.transition_to(open),
         }
     }
 
     /// Records that the caller abandoned an admitted call, which counts as neither success nor failure.
     pub fn abandoned(&mut self, call: Admission) {
         if call.since_transition == self.turns
-            && let Mode::HalfOpen { is_trying, .. } = &mut self.mode
+            && let BreakerMode::HalfOpen { is_trying, .. } = &mut self.mode
         {
             *is_trying = false;
         }
     }
 
-    fn turn(&mut self, to: Mode) -> Option<Transition> {
+    fn transition_to(&mut self, to: BreakerMode) -> Option<Transition> {
         let from = self.state();
         self.mode = to;
         self.turns += 1;
@@ -164,16 +164,16 @@ impl CircuitBreaker {
     }
 }
 
-type OnChange = Box<dyn Fn(BreakerState, BreakerState) + Send + Sync>;
+type StateChangeCallback = Box<dyn Fn(BreakerState, BreakerState) + Send + Sync>;
 
 /// A circuit breaker with a clock. Clones share it.
 #[derive(Clone)]
-pub struct Breaker(Arc<Shared>);
+pub struct Breaker(Arc<BreakerInner>);
 
-struct Shared {
+struct BreakerInner {
     breaker: Mutex<CircuitBreaker>,
     clock: Arc<dyn Clock>,
-    on_change: Option<OnChange>,
+    on_change: Option<StateChangeCallback>,
 }
 
 impl fmt::Debug for Breaker {
@@ -198,9 +198,9 @@ impl Breaker {
         Self::with(options, clock, Some(Box::new(on_change)))
     }
 
-    fn with(options: BreakerOptions, clock: Arc<dyn Clock>, on_change: Option<OnChange>) -> Self {
+    fn with(options: BreakerOptions, clock: Arc<dyn Clock>, on_change: Option<StateChangeCallback>) -> Self {
         let breaker = Mutex::new(CircuitBreaker::new(options));
-        Self(Arc::new(Shared { breaker, clock, on_change }))
+        Self(Arc::new(BreakerInner { breaker, clock, on_change }))
     }
 
     /// The current state.

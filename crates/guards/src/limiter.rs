@@ -7,10 +7,10 @@ use std::sync::Arc;
 
 /// A token bucket with a clock. Clones share it.
 #[derive(Debug, Clone)]
-pub struct Limiter(Arc<Shared>);
+pub struct Limiter(Arc<LimiterInner>);
 
 #[derive(Debug)]
-struct Shared {
+struct LimiterInner {
     bucket: Mutex<TokenBucket>,
     clock: Arc<dyn Clock>,
     /// Serves waiting callers in the order in which they came.
@@ -24,7 +24,7 @@ impl Limiter {
     /// Panics like [`TokenBucket::new`].
     pub fn new(options: TokenBucketOptions, clock: Arc<dyn Clock>) -> Self {
         let bucket = Mutex::new(TokenBucket::new(options, clock.monotonic()));
-        Self(Arc::new(Shared { bucket, clock, turn: tokio::sync::Mutex::new(()) }))
+        Self(Arc::new(LimiterInner { bucket, clock, turn: tokio::sync::Mutex::new(()) }))
     }
 
     /// Takes a token if one is available, without waiting. Returns whether it did.

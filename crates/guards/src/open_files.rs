@@ -99,7 +99,7 @@ impl OpenFiles {
                 .map(|usage| (now, Usage { open: usage.open + opening, limit: usage.limit }));
         }
         let Some((_, usage)) = &mut *known else { return true };
-        let kept = claim.kept(usage.limit, self.connections.load(Ordering::Relaxed));
+        let kept = claim.reserved_files(usage.limit, self.connections.load(Ordering::Relaxed));
         let is_admitted = usage.limit.saturating_sub(usage.open) > kept;
         usage.open += if is_admitted { claim.files() } else { 0 };
         is_admitted
@@ -130,7 +130,7 @@ impl FileClaim {
     }
 
     /// Returns the number of descriptors that this kind of claim must leave free.
-    fn kept(self, limit: usize, connections: usize) -> usize {
+    fn reserved_files(self, limit: usize, connections: usize) -> usize {
         let kept = (limit / KEPT_SHARE).clamp(KEPT_MIN, KEPT_MAX);
         match self {
             Self::Client => kept,
@@ -159,7 +159,7 @@ mod tests {
                 files.admit(claim, now)
             })
         };
-        let kept = [FileClaim::Client, FileClaim::Node, FileClaim::Probe].map(|c| c.kept(800, 0));
+        let kept = [FileClaim::Client, FileClaim::Node, FileClaim::Probe].map(|c| c.reserved_files(800, 0));
         assert_eq!(kept, [100, 75, 50]);
         assert_eq!(admitted(674), [true, true, true]);
         assert_eq!(admitted(675), [true, true, false], "connections may still come");

@@ -3,9 +3,9 @@
 //!
 //! Revocation lists are matched to a CA by its name (RFC 5280, section 6.3.3), so each CA has a unique name.
 
-use super::credentials::parts;
+use super::credentials::parse_pem_sections;
 use super::describe::{Described, describe, revoked_in};
-use super::files::{TlsError, lines_of};
+use super::files::{TlsError, normalize_pem};
 use super::identity::{CLIENT, PEER};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -171,8 +171,8 @@ impl Authority {
     /// # Errors
     /// One of the files cannot be used.
     pub fn read(cert: (&Path, &[u8]), key: (&Path, &[u8])) -> Result<Self, IssueError> {
-        let chain: Vec<CertificateDer<'static>> = parts(cert, "the certificate of a CA")?;
-        let pem = lines_of(key.0, key.1)?;
+        let chain: Vec<CertificateDer<'static>> = parse_pem_sections(cert, "the certificate of a CA")?;
+        let pem = normalize_pem(key.0, key.1)?;
         let pair = KeyPair::from_pem(&String::from_utf8_lossy(&pem)).map_err(|_| {
             TlsError::content(key.0, "it does not hold a private key (PKCS 8) in PEM")
         })?;
@@ -250,14 +250,14 @@ impl Authority {
     ) -> Result<(String, Vec<Described>), IssueError> {
         let (_, own) = x509_parser::parse_x509_certificate(&self.certificate)
             .map_err(|error| TlsError::content(Path::new("ca.pem"), error))?;
-        let mut lists = Lists::default();
+        let mut lists = ExistingRevocationLists::default();
         for file in before {
             lists.read(*file, &own)?;
         }
-        let Lists { mut revoked, number, others } = lists;
+        let ExistingRevocationLists { mut revoked, number, others } = lists;
         let mut added = Vec::new();
         for file in certificates {
-            let chain: Vec<CertificateDer<'static>> = parts(*file, "a certificate")?;
+            let chain: Vec<CertificateDer<'static>> = parse_pem_sections(*file, "a certificate")?;
             let described = describe(&chain[0]).map_err(|what| TlsError::content(file.0, what))?;
             let path = file.0.to_owned();
             if described.is_ca {
@@ -273,10 +273,10 @@ impl Authority {
             revoked.entry(described.serial_bytes.clone()).or_insert(now);
             added.push(described);
         }
-        let at = |time: Timestamp| moment(time.0.div_euclid(1000));
+        let at = |time: Timestamp| datetime_from_unix(time.0.div_euclid(1000));
         let params = CertificateRevocationListParams {
-            this_update: moment(now.0.div_euclid(1000) - BACKDATED),
-            next_update: moment(now.0.div_euclid(1000) + CRL_DAYS * DAY),
+            this_update: datetime_from_unix(now.0.div_euclid(1000) - BACKDATED),
+            next_update: datetime_from_unix(now.0.div_euclid(1000) + CRL_DAYS * DAY),
             crl_number: SerialNumber::from_slice(&serial(number.saturating_add(1))),
             issuing_distribution_point: None,
             revoked_certs: revoked
@@ -300,7 +300,7 @@ impl Authority {
 
 /// The content of the existing revocation lists.
 #[derive(Default)]
-struct Lists {
+struct ExistingRevocationLists {
     /// The entries of this CA's lists: serial numbers, and when they were revoked.
     revoked: BTreeMap<Vec<u8>, Timestamp>,
     /// The highest number of this CA's lists.
@@ -309,10 +309,10 @@ struct Lists {
     others: BTreeMap<String, (u128, CertificateRevocationListDer<'static>)>,
 }
 
-impl Lists {
+impl ExistingRevocationLists {
     fn read(&mut self, file: (&Path, &[u8]), own: &X509Certificate<'_>) -> Result<(), IssueError> {
         let what = "a list of revoked certificates";
-        for list in parts::<CertificateRevocationListDer<'static>>(file, what)? {
+        for list in parse_pem_sections::<CertificateRevocationListDer<'static>>(file, what)? {
             let read = revoked_in(&list).map_err(|what| TlsError::content(file.0, what))?;
             let (_, parsed) = CertificateRevocationList::from_der(&list)
                 .map_err(|error| TlsError::content(file.0, error))?;
@@ -363,7 +363,7 @@ pub(super) fn list_as_pem(list: &[u8]) -> String {
     pem + "-----END X509 CRL-----\n"
 }
 
-fn moment(seconds: i64) -> OffsetDateTime {
+fn datetime_from_unix(seconds: i64) -> OffsetDateTime {
     OffsetDateTime::from_unix_timestamp(seconds).unwrap_or(OffsetDateTime::UNIX_EPOCH)
 }
 
@@ -371,7 +371,7 @@ fn validity(now: Timestamp, days: u32) -> CertificateParams {
     let now = now.0.div_euclid(1000);
     let mut params = CertificateParams::default();
     params.distinguished_name.remove(DnType::CommonName);
-    params.not_before = moment(now - BACKDATED);
-    params.not_after = moment(now + i64::from(days) * DAY);
+    params.not_before = datetime_from_unix(now - BACKDATED);
+    params.not_after = datetime_from_unix(now + i64::from(days) * DAY);
     params
 }

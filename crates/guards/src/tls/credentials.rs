@@ -1,7 +1,7 @@
 //! The certificate, key, CAs and revocation lists of one end of a connection, checked to belong together.
 
 use super::describe::{ExpiredAuthority, describe, revoked_in, unfit};
-use super::files::{TlsError, TlsFiles, lines_of};
+use super::files::{TlsError, TlsFiles, normalize_pem};
 use super::identity::Identity;
 use super::live::Generation;
 use super::reason::in_words;
@@ -27,7 +27,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 /// A file's path and contents.
-type Named<'a> = (&'a Path, &'a [u8]);
+type PemFileContents<'a> = (&'a Path, &'a [u8]);
 
 /// The certificate, key, CAs and revocation lists of one end of a connection, checked to belong together.
 pub struct Credentials {
@@ -49,8 +49,8 @@ pub(super) fn unix_time(time: Timestamp) -> UnixTime {
 }
 
 /// Parses all sections of one kind in a PEM file. Fails if there is none.
-pub(super) fn parts<T: PemObject>((file, pem): Named<'_>, what: &str) -> Result<Vec<T>, TlsError> {
-    let parts: Result<Vec<T>, _> = T::pem_slice_iter(&lines_of(file, pem)?).collect();
+pub(super) fn parse_pem_sections<T: PemObject>((file, pem): PemFileContents<'_>, what: &str) -> Result<Vec<T>, TlsError> {
+    let parts: Result<Vec<T>, _> = T::pem_slice_iter(&normalize_pem(file, pem)?).collect();
     let parts = parts.map_err(|error| {
         TlsError::content(file, format!("it is not sound PEM text: {error}; expected {what}"))
     })?;
@@ -116,7 +116,7 @@ pub enum Side {
 }
 
 /// Describes a problem with the local certificate on one side of a connection.
-fn of_own(error: &rustls::Error, side: &str) -> String {
+fn describe_own_certificate_error(error: &rustls::Error, side: &str) -> String {
     use rustls::{CertificateError as C, Error::InvalidCertificate};
     match error {
         InvalidCertificate(C::InvalidPurpose | C::InvalidPurposeContext { .. }) => {
@@ -133,16 +133,16 @@ impl Credentials {
     /// # Errors
     /// A file has unexpected content, or does not match the others.
     pub fn read(
-        ca: Named<'_>,
-        cert: Named<'_>,
-        key: Named<'_>,
-        crl: Option<Named<'_>>,
+        ca: PemFileContents<'_>,
+        cert: PemFileContents<'_>,
+        key: PemFileContents<'_>,
+        crl: Option<PemFileContents<'_>>,
     ) -> Result<Self, TlsError> {
-        let authorities: Vec<CertificateDer<'static>> = parts(ca, "certificates of a CA")?;
+        let authorities: Vec<CertificateDer<'static>> = parse_pem_sections(ca, "certificates of a CA")?;
         let roots = roots_of(ca.0, &authorities)?;
-        let chain: Vec<CertificateDer<'static>> = parts(cert, "a certificate")?;
+        let chain: Vec<CertificateDer<'static>> = parse_pem_sections(cert, "a certificate")?;
         let identity = Identity::of(&chain[0]).map_err(|error| TlsError::content(cert.0, error))?;
-        let private = PrivateKeyDer::from_pem_slice(&lines_of(key.0, key.1)?).map_err(|_| {
+        let private = PrivateKeyDer::from_pem_slice(&normalize_pem(key.0, key.1)?).map_err(|_| {
             // The error must not quote the text, because it may still be a key.
             TlsError::content(key.0, "it does not hold a private key in PEM without a password")
         })?;
@@ -228,7 +228,7 @@ impl Credentials {
     ///
     /// # Errors
     /// Returns a description of the list that is missing or older.
-    pub(super) fn still_honours(&self, before: &Self) -> Result<(), String> {
+    pub(super) fn check_crls_retained(&self, before: &Self) -> Result<(), String> {
         let numbers = |of: &Self| {
             let lists = of.crls.iter().rev().filter_map(|list| revoked_in(list).ok());
             // Reversed, so that the first and newest list of each CA wins.
@@ -263,7 +263,7 @@ impl Credentials {
     /// Returns the reasons why peers with the same CAs would reject the local certificate at `now`, on the given sides
     /// of a connection. The result is empty if they would accept it.
     pub fn faults(&self, now: Timestamp, sides: &[Side]) -> Vec<String> {
-        let of = |side: &Side| self.faults_of(self.chain(), now, *side);
+        let of = |side: &Side| self.rejection_reasons(self.chain(), now, *side);
         let mut faults: Vec<String> = sides.iter().flat_map(of).collect();
         faults.dedup();
         faults
@@ -271,7 +271,7 @@ impl Credentials {
 
     /// Returns the reasons why an endpoint with these credentials would reject `chain` at `now`, if it were presented
     /// by the given side. The result is empty if the chain would be accepted.
-    pub(super) fn faults_of(
+    pub(super) fn rejection_reasons(
         &self,
         chain: &[CertificateDer<'_>],
         now: Timestamp,
@@ -289,7 +289,7 @@ impl Credentials {
                 self.client_verifier(false)
                     .and_then(|verifier| {
                         let verified = verifier.verify_client_cert(own, others, now);
-                        verified.map(|_| ()).map_err(|error| of_own(&error, "client"))
+                        verified.map(|_| ()).map_err(|error| describe_own_certificate_error(&error, "client"))
                     })
                     .err(),
             ),
@@ -308,7 +308,7 @@ impl Credentials {
                 for host in &hosts {
                     let verified = verifier.as_ref().map_err(Clone::clone).and_then(|verifier| {
                         let verified = verifier.verify_server_cert(own, others, host, &[], now);
-                        verified.map(|_| ()).map_err(|error| of_own(&error, "server"))
+                        verified.map(|_| ()).map_err(|error| describe_own_certificate_error(&error, "server"))
                     });
                     faults.extend(verified.err());
                 }
@@ -335,7 +335,7 @@ impl Credentials {
     }
 
     /// Whether both have the same certificate and the same CAs. Revocation lists are not compared.
-    pub(super) fn shows_the_same(&self, other: &Self) -> bool {
+    pub(super) fn has_same_certificates(&self, other: &Self) -> bool {
         self.chain() == other.chain() && self.authorities == other.authorities
     }
 
@@ -473,7 +473,7 @@ impl ClientTls {
             let left = u64::try_from(expires / 1000).unwrap_or(0).saturating_sub(now);
             let mut expired = pin!(tokio::time::sleep(Duration::from_secs(left)));
             loop {
-                let judged = renewed.borrow_and_update().trusts(&chain, &name, UnixTime::now());
+                let judged = renewed.borrow_and_update().verify_server(&chain, &name, UnixTime::now());
                 if let Err(why) = judged {
                     return why;
                 }

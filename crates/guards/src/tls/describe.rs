@@ -1,6 +1,6 @@
 //! Human-readable descriptions of certificates and revocation lists.
 
-use super::credentials::parts;
+use super::credentials::parse_pem_sections;
 use super::files::{TlsError, read};
 use super::identity::Identity;
 use super::reason::VERSION_1;
@@ -98,7 +98,7 @@ pub fn unfit(certificate: &CertificateDer<'_>) -> Option<String> {
 /// # Errors
 /// The file cannot be read, or contains no certificate.
 pub fn certificates_in(file: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    parts((file, &read(file)?), "a certificate")
+    parse_pem_sections((file, &read(file)?), "a certificate")
 }
 
 /// Reads a certificate.
@@ -190,7 +190,7 @@ pub struct RevokedList {
 /// # Errors
 /// The file cannot be read, or contains no revocation list.
 pub fn lists_in(file: &Path) -> Result<Vec<RevokedList>, TlsError> {
-    let lists = parts::<CertificateRevocationListDer>(
+    let lists = parse_pem_sections::<CertificateRevocationListDer>(
         (file, &read(file)?),
         "a list of revoked certificates",
     )?;

@@ -138,7 +138,7 @@ impl TlsFiles {
 /// Normalises PEM text for the parser: removes a byte-order mark, and starts each section on a new line. If a file does
 /// not end with a line break, `cat` joins it to the next one as `-----END …----------BEGIN …-----`, and the parser
 /// would silently skip the second section.
-pub(super) fn lines_of(file: &Path, pem: &[u8]) -> Result<Vec<u8>, TlsError> {
+pub(super) fn normalize_pem(file: &Path, pem: &[u8]) -> Result<Vec<u8>, TlsError> {
     const BEGIN: &[u8] = b"-----BEGIN ";
     let pem = unmarked(pem).map_err(|error| TlsError::content(file, error))?;
     let (mut lines, mut rest) = (Vec::with_capacity(pem.len()), &*pem);

@@ -67,14 +67,14 @@ impl Identity {
                 clients.push(client);
             }
         }
-        let peer = only(&peers, "name of a node")?;
-        let subject = match only(&clients, "name of a client")? {
+        let peer = single_name(&peers, "name of a node")?;
+        let subject = match single_name(&clients, "name of a client")? {
             None if peer.is_none() => {
                 let common = certificate.subject().iter_common_name();
                 let common: Result<Vec<&str>, _> = common.map(|name| name.as_str()).collect();
                 let common =
                     common.map_err(|error| IdentityError::Unreadable(error.to_string()))?;
-                only(&common, "common name")?
+                single_name(&common, "common name")?
             }
             named => named,
         };
@@ -88,7 +88,7 @@ impl Identity {
     }
 }
 
-fn only(names: &[&str], what: &'static str) -> Result<Option<Arc<str>>, IdentityError> {
+fn single_name(names: &[&str], what: &'static str) -> Result<Option<Arc<str>>, IdentityError> {
     match names {
         [] => Ok(None),
         [name] => {

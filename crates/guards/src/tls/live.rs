@@ -5,7 +5,7 @@ use super::authority::list_as_pem;
 use super::credentials::{ClientTls, Credentials, Side, unix_time};
 use super::describe::ExpiredAuthority;
 use super::files::{TlsError, TlsFiles};
-use super::node_files::{NodeFiles, PeerIdentity, Stamps, Update, lost_list};
+use super::node_files::{NodeFiles, PeerIdentity, WatchedFileStamps, TlsReloadOutcome, lost_list};
 use super::reason::in_words;
 use arc_swap::ArcSwap;
 use duramen_model::Timestamp;
@@ -93,7 +93,7 @@ impl Generation {
     ///
     /// # Errors
     /// Returns the reason that the certificate is rejected.
-    pub(super) fn trusts(
+    pub(super) fn verify_server(
         &self,
         chain: &[CertificateDer<'_>],
         name: &ServerName<'_>,
@@ -108,7 +108,7 @@ impl Generation {
 
     /// Whether new connections get the same certificate and CAs as with `before`.
     pub fn serves_as(&self, before: &Self) -> bool {
-        self.served.shows_the_same(&before.served)
+        self.served.has_same_certificates(&before.served)
     }
 
     /// Returns the active revocation lists as PEM text, which is empty if there is none.
@@ -119,7 +119,7 @@ impl Generation {
 
     fn is_same_as(&self, other: &Self) -> bool {
         self.serves_as(other)
-            && self.dialed().shows_the_same(other.dialed())
+            && self.dialed().has_same_certificates(other.dialed())
             && self.served.crls() == other.served.crls()
     }
 }
@@ -155,7 +155,7 @@ pub struct Faults {
 pub struct Tls {
     files: NodeFiles,
     /// The files' metadata at the last load attempt, even if that failed.
-    seen: Mutex<Stamps>,
+    seen: Mutex<WatchedFileStamps>,
     now: watch::Sender<Arc<Generation>>,
     client: Arc<ArcSwap<ClientConfig>>,
 }
@@ -224,8 +224,8 @@ impl Tls {
             [served, dialed].iter().filter_map(|files| files.open_key()).collect();
         keys.dedup();
         Faults {
-            served: named(served, other.faults_of(own.chain(), now, Side::Server)),
-            dialed: named(dialed, own.faults_of(other.chain(), now, Side::Client)),
+            served: named(served, other.rejection_reasons(own.chain(), now, Side::Server)),
+            dialed: named(dialed, own.rejection_reasons(other.chain(), now, Side::Client)),
             keys,
         }
     }
@@ -263,7 +263,7 @@ impl Tls {
             (self.files.dialed.as_ref(), generation.dialed.as_ref(), before.dialed.as_ref()),
         ] {
             let (Some(files), Some(now), Some(before)) = (files, now, before) else { continue };
-            now.still_honours(before).map_err(|what| lost_list(files, &what))?;
+            now.check_crls_retained(before).map_err(|what| lost_list(files, &what))?;
         }
         self.install(generation);
         Ok(Reloaded::Changed)
@@ -288,7 +288,7 @@ impl Tls {
         }
         *seen = stamps;
         let before = self.now();
-        let Update { generation, problem } = self.files.update(&before, now, peers);
+        let TlsReloadOutcome { generation, problem } = self.files.update(&before, now, peers);
         if let Some(generation) = generation.filter(|new| !new.is_same_as(&before)) {
             self.install(generation);
         }

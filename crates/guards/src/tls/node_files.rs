@@ -37,7 +37,7 @@ pub struct PeerIdentity {
 }
 
 /// The metadata of all files that are watched.
-pub(super) type Stamps = Vec<Option<FileStamp>>;
+pub(super) type WatchedFileStamps = Vec<Option<FileStamp>>;
 
 /// The set of files to reload. The others keep their current contents.
 #[derive(Debug, Clone, Copy)]
@@ -48,7 +48,7 @@ enum ReloadScope {
 }
 
 /// The outcome of reading changed files.
-pub(super) struct Update {
+pub(super) struct TlsReloadOutcome {
     /// The credentials to install, or `None` if nothing can be applied.
     pub generation: Option<Generation>,
     /// The reason that the files were not applied in full.
@@ -66,7 +66,7 @@ impl NodeFiles {
         }
     }
 
-    pub(super) fn stamps(&self) -> Stamps {
+    pub(super) fn stamps(&self) -> WatchedFileStamps {
         let files = std::iter::once(&self.served).chain(&self.dialed);
         let second_crl = self.second_crl.as_deref().and_then(FileStamp::of);
         files.flat_map(TlsFiles::stamps).chain([second_crl]).collect()
@@ -108,15 +108,15 @@ impl NodeFiles {
         in_force: &Generation,
         now: Timestamp,
         peers: Option<&PeerIdentity>,
-    ) -> Update {
+    ) -> TlsReloadOutcome {
         let lists_only = self.reread(in_force, ReloadScope::Lists).ok();
         let lists_only = lists_only.map(|(generation, _)| generation);
         // A check that already fails with the old files is no reason to keep them. That includes the revocation of the
         // old certificate.
-        let failing = self.objections(lists_only.as_ref().unwrap_or(in_force), now, peers);
+        let failing = self.peer_rejection_reasons(lists_only.as_ref().unwrap_or(in_force), now, peers);
         let attempt = |scope| -> Result<(Generation, Option<TlsError>), TlsError> {
             let (generation, problem) = self.reread(in_force, scope)?;
-            let objections = self.objections(&generation, now, peers).into_iter().zip(&failing);
+            let objections = self.peer_rejection_reasons(&generation, now, peers).into_iter().zip(&failing);
             let mut new_objections = objections.filter(|(_, before)| before.is_none());
             match new_objections.find_map(|(objection, _)| objection) {
                 Some(objection) => Err(objection),
@@ -124,11 +124,11 @@ impl NodeFiles {
             }
         };
         match attempt(ReloadScope::Everything) {
-            Ok((generation, problem)) => Update { generation: Some(generation), problem },
+            Ok((generation, problem)) => TlsReloadOutcome { generation: Some(generation), problem },
             Err(problem) => {
                 let with_cas = attempt(ReloadScope::CasAndLists).ok();
                 let generation = with_cas.map(|(generation, _)| generation).or(lists_only);
-                Update { generation, problem: Some(problem) }
+                TlsReloadOutcome { generation, problem: Some(problem) }
             }
         }
     }
@@ -168,7 +168,7 @@ impl NodeFiles {
 
     /// Returns the reasons why peers with the same CAs would reject a node with these credentials. Each check has a
     /// fixed position in the array.
-    fn objections(
+    fn peer_rejection_reasons(
         &self,
         generation: &Generation,
         now: Timestamp,
@@ -182,9 +182,9 @@ impl NodeFiles {
         };
         let of_served = |reason| objection(&self.served, reason);
         let of_dialed = |reason| objection(self.dialed.as_ref().unwrap_or(&self.served), reason);
-        let as_server = dialed.faults_of(served.chain(), now, Side::Server).pop().map(of_served);
+        let as_server = dialed.rejection_reasons(served.chain(), now, Side::Server).pop().map(of_served);
         let Some(PeerIdentity { name, host }) = peers else { return [as_server, None, None, None] };
-        let as_client = served.faults_of(dialed.chain(), now, Side::Client).pop().map(of_dialed);
+        let as_client = served.rejection_reasons(dialed.chain(), now, Side::Client).pop().map(of_dialed);
         let is_this_node =
             |own: &Credentials| own.identity().peer.as_deref() == Some(name.as_str());
         let not_this_node = format!("it is not the certificate of the node {name}");
@@ -195,7 +195,7 @@ impl NodeFiles {
         };
         let wrong_host = ServerName::try_from(host.as_str())
             .ok()
-            .and_then(|host| generation.trusts(served.chain(), &host, unix_time(now)).err());
+            .and_then(|host| generation.verify_server(served.chain(), &host, unix_time(now)).err());
         [as_server, as_client, wrong_name, wrong_host.map(of_served)]
     }
 }
@@ -218,7 +218,7 @@ fn keep_lists_in_force(
     read: Credentials,
     in_force: &Credentials,
 ) -> Result<(Credentials, Option<TlsError>), TlsError> {
-    let Err(what) = read.still_honours(in_force) else { return Ok((read, None)) };
+    let Err(what) = read.check_crls_retained(in_force) else { return Ok((read, None)) };
     let lost = revocation::not_superseded(in_force.crls(), read.crls());
     let mut known = revocation::subjects(read.authorities());
     known.extend(revocation::issuers(read.crls()));

@@ -1,7 +1,7 @@
 //! Sets of revocation lists. A list is matched to its CA by issuer name, and each CA's list with the highest number
 //! applies.
 
-use super::credentials::parts;
+use super::credentials::parse_pem_sections;
 use super::describe::{describe, revoked_in};
 use super::files::{TlsError, read_if_present};
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer};
@@ -14,7 +14,7 @@ pub(super) type Crl = CertificateRevocationListDer<'static>;
 
 /// Parses the lists of a PEM file, and returns them newest first.
 pub(super) fn parse(file: (&Path, &[u8])) -> Result<Vec<Crl>, TlsError> {
-    parts(file, "a list of revoked certificates").map(newest_first)
+    parse_pem_sections(file, "a list of revoked certificates").map(newest_first)
 }
 
 /// Reads the lists of a file that need not exist.

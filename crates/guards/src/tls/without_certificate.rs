@@ -1,6 +1,6 @@
 //! TLS for a client that verifies the node, and proves its own name by a password or a token.
 
-use super::credentials::{ClientTls, parts, provider, roots_of, server_verifier};
+use super::credentials::{ClientTls, parse_pem_sections, provider, roots_of, server_verifier};
 use super::files::{TlsError, TlsFiles, read};
 use rustls::ClientConfig;
 use rustls::client::Resumption;
@@ -15,7 +15,7 @@ impl ClientTls {
     /// A file cannot be used. The error names the file and the reason.
     pub fn without_certificate(files: &TlsFiles) -> Result<Self, TlsError> {
         let ca = files.ca.as_path();
-        let authorities: Vec<CertificateDer<'_>> = parts((ca, &read(ca)?), "certificates of a CA")?;
+        let authorities: Vec<CertificateDer<'_>> = parse_pem_sections((ca, &read(ca)?), "certificates of a CA")?;
         let roots = Arc::new(roots_of(ca, &authorities)?);
         let verifier = server_verifier(roots, &authorities, &files.crls()?)
             .map_err(|error| TlsError::content(files.crl_or_ca(), error))?;

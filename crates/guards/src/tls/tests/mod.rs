@@ -274,7 +274,7 @@ fn the_error_for_a_wrong_host_lists_the_hosts_of_the_certificate() {
     let tls = Tls::open(TlsFiles::in_dir(dir.path(), "node"), None).unwrap();
     let n2 = chain(&authority.issue(&node("n2"), NOW, 30).unwrap());
     let trusts =
-        |host: &str| tls.now().trusts(&n2, &host.to_owned().try_into().unwrap(), unix_time(NOW));
+        |host: &str| tls.now().verify_server(&n2, &host.to_owned().try_into().unwrap(), unix_time(NOW));
     trusts("localhost").unwrap();
     assert_eq!(
         trusts("node2").unwrap_err(),
