@@ -69,7 +69,7 @@ impl EdgeCache {
         request: Request<Body>,
         answer_max: Duration,
     ) -> Result<(response::Parts, Incoming), OriginError> {
-        let (mut head, body) = self.origin.ask(request, answer_max).await?.into_parts();
+        let (mut head, body) = self.origin.send_request(request, answer_max).await?.into_parts();
         remove_hop_by_hop(&mut head.headers);
         rewrite_location(&mut head.headers, &asked.head, self.origin.address());
         let is_refused = matches!(head.status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN);

@@ -49,12 +49,12 @@ pub enum OriginError {
 
 /// A client for one HTTP server. Clones share the connection pool.
 #[derive(Debug, Clone)]
-pub struct Origin {
+pub struct OriginClient {
     address: Uri,
     client: Client<HttpsConnector<HttpConnector>, Body>,
 }
 
-impl Origin {
+impl OriginClient {
     /// Creates a client for the server at `address`, which must have a scheme and a host. The client connects on the
     /// first request. A TLS server's certificate must be signed by a CA in `ca_file` or, without that file, by a CA
     /// that this machine trusts.
@@ -91,7 +91,7 @@ impl Origin {
     ///
     /// # Errors
     /// The server is unreachable, or does not respond within `answer_max`.
-    pub async fn ask(
+    pub async fn send_request(
         &self,
         request: Request<Body>,
         answer_max: Duration,

@@ -12,7 +12,7 @@ use duramen_commands::{FailureClass, Failure, block_on};
 use duramen_edge::{CacheListing, EdgeCache, LIST_PATH};
 use duramen_frontends::net::drain::Drain;
 use duramen_frontends::net::listener::listen;
-use duramen_http_client::{Origin, OriginError};
+use duramen_http_client::{OriginClient, OriginError};
 use duramen_model::{SystemClock, with_causes};
 use duramen_ops::logger;
 use duramen_ops::settings::{ByteSize, LoggerSettings};
@@ -108,7 +108,7 @@ async fn serve_clients(args: EdgeArgs, logger: &Logger) -> Result<(), Failure> {
     let mut signals =
         Signals::listen().map_err(|error| Failure::io("cannot listen for signals", &error))?;
     let address_of_origin = origin.expect("clap demands it");
-    let origin = Origin::new(address_of_origin.clone(), origin_ca.as_deref()).map_err(|error| {
+    let origin = OriginClient::new(address_of_origin.clone(), origin_ca.as_deref()).map_err(|error| {
         let file = origin_ca.as_ref().map(|file| format!(" from {}", file.display()));
         let what = format!("cannot read the certificates of CAs{}", file.unwrap_or_default());
         Failure::io(what, &error).advice(
@@ -158,10 +158,10 @@ async fn fetch_listing(address: SocketAddr) -> Result<CacheListing, Failure> {
             .advice("give the address of an edge on this machine as --listen HOST:PORT")
     };
     let uri = Uri::try_from(format!("http://{address}")).expect("an address is a host and a port");
-    let edge = Origin::new(uri, None).map_err(|error| failed(error.to_string()))?;
+    let edge = OriginClient::new(uri, None).map_err(|error| failed(error.to_string()))?;
     let body = Empty::<Bytes>::new().map_err(|never| match never {}).boxed_unsync();
     let request = Request::get(LIST_PATH).body(body).expect("it is a path");
-    let answer = edge.ask(request, LIST_MAX).await;
+    let answer = edge.send_request(request, LIST_MAX).await;
     // Prefer the error's source, because its own message refers to an origin server.
     let cause = |error: OriginError| error.source().map_or_else(|| error.to_string(), with_causes);
     let answer = answer.map_err(|error| failed(cause(error)))?;

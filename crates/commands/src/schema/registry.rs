@@ -9,7 +9,7 @@ use bytes::Bytes;
 use clap::Args;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::{Client, ClusterClient};
-use duramen_http_client::Origin;
+use duramen_http_client::OriginClient;
 use duramen_model::{Clock, SystemClock, with_causes};
 use duramen_schemas::{Definition, Reference, Schema};
 use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, RETRY_AFTER};
@@ -69,7 +69,7 @@ impl RegistryArgs {
 
 enum Transport {
     Cluster(ClusterAddress, OnceCell<ClusterClient>),
-    Http { origin: Origin, prefix: String, authorization: Option<String> },
+    Http { origin: OriginClient, prefix: String, authorization: Option<String> },
 }
 
 /// A blocking registry client. It has its own runtime, so it must not be called from asynchronous code.
@@ -180,7 +180,7 @@ impl RegistryClient {
         let authorization =
             user.filter(|it| !it.is_empty()).map(|it| format!("Basic {}", STANDARD.encode(it)));
         let prefix = uri.path().trim_end_matches('/').to_owned();
-        let origin = Origin::new(uri, ca)
+        let origin = OriginClient::new(uri, ca)
             .map_err(|error| Failure::io("cannot read the registry's CA", &error))?;
         Self::new(Transport::Http { origin, prefix, authorization })
     }
@@ -396,7 +396,7 @@ impl Transport {
                 let request =
                     request.body(Full::new(body).map_err(|never| match never {}).boxed_unsync());
                 let answer = origin
-                    .ask(request.map_err(|error| unreachable(error.to_string()))?, PATIENCE)
+                    .send_request(request.map_err(|error| unreachable(error.to_string()))?, PATIENCE)
                     .await;
                 let answer = answer.map_err(|error| {
                     unreachable(
