@@ -4,8 +4,8 @@
 //! Every [`QueuePass`] completes exactly once for its replica: with the outcome of the run, or with a dropped reply if
 //! the actor stops before the run has begun. The replica's state machine then decides when to retry.
 
-use crate::history::PassOutcome;
-use crate::history::runner::pass::PassTask;
+use crate::history::CompactionRunOutcome;
+use crate::history::runner::pass::CompactionRunTask;
 use actix::prelude::*;
 use duramen_observe::{Mail, MailLoad, Recorder, Stamp};
 use duramen_supervision::{
@@ -79,8 +79,8 @@ struct SharedCompactorState {
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct QueuePass {
-    pub task: PassTask,
-    pub reply: Reply<PassOutcome>,
+    pub task: CompactionRunTask,
+    pub reply: Reply<CompactionRunOutcome>,
 }
 
 /// Cancels a queued compaction run immediately. An active run checks its cancel flag itself.
@@ -151,7 +151,7 @@ impl CompactorActor {
             }
         });
         if let Err(error) = started {
-            request.reply.send(request.task.not_started(error));
+            request.reply.send(request.task.report_spawn_failure(error));
             return;
         }
         self.last_cancel = Some(Arc::clone(&request.task.cancel));
@@ -177,7 +177,7 @@ impl Drop for CompactorActor {
         if let Some(cancel) = &self.last_cancel {
             cancel.store(true, Ordering::SeqCst);
         }
-        let tasks: Vec<PassTask> = self.queue.drain(..).map(|request| request.task).collect();
+        let tasks: Vec<CompactionRunTask> = self.queue.drain(..).map(|request| request.task).collect();
         if !tasks.is_empty() {
             drop_in_background(tasks);
         }
@@ -187,14 +187,14 @@ impl Drop for CompactorActor {
 impl QueuePass {
     /// Replies that the run was cancelled before it began.
     fn abandon(self) {
-        self.reply.send(PassOutcome::Abandoned { has_changed: false });
+        self.reply.send(CompactionRunOutcome::Abandoned { has_changed: false });
         drop_in_background(vec![self.task]);
     }
 }
 
 /// Drops tasks on the blocking pool. They may hold the last references to a deleted partition's files, and closing those
 /// can block.
-fn drop_in_background(tasks: Vec<PassTask>) {
+fn drop_in_background(tasks: Vec<CompactionRunTask>) {
     if let Ok(runtime) = tokio::runtime::Handle::try_current() {
         runtime.spawn_blocking(move || drop(tasks));
     }
@@ -273,7 +273,7 @@ impl CompactionThread {
         match result {
             Ok(outcome) => reply.send(outcome),
             Err(exit) => {
-                reply.send(task.panicked(&exit));
+                reply.send(task.report_panic(&exit));
                 actor.complete(PassPanicked { exit });
             }
         }

@@ -139,7 +139,7 @@ impl HousekeepingActor {
                 view.as_ref().is_some_and(|it| !it.is_empty()) || cold.view().is_some();
             let is_turn = (*has_age_limit || *has_excess)
                 && (is_short || round.is_multiple_of(AGE_ROUNDS) || cold.state().awaits_settings());
-            let is_due = (is_turn || cold.state().wants_reminder()) && has_records
+            let is_due = (is_turn || cold.state().needs_periodic_housekeeping()) && has_records
                 || published.transactions().needs_housekeeping();
             let is_changed = before.flushes != now.flushes;
             let has_unneeded = view.as_ref().is_some_and(|view| unneeded > view.start());

@@ -11,7 +11,7 @@ use crate::diagnosis::explain::{
 use crate::history::runner::HistoryContext;
 use crate::hosting::groups::metrics::GroupMetrics;
 use crate::hosting::queues::failures::ResultFailures;
-use crate::integrity::Checker;
+use crate::integrity::IntegrityChecker;
 use crate::log::journal::LogKey;
 use crate::metrics::space::DiskSpace;
 use crate::metrics::throughput::Throughput;
@@ -62,7 +62,7 @@ pub(crate) struct NodeExplainer {
     pub tree: TreeHandle,
     pub hub: Arc<Hub>,
     pub partitions: Registry,
-    pub checker: Arc<Checker>,
+    pub checker: Arc<IntegrityChecker>,
     pub groups: GroupHealth,
     pub consumer_groups: Arc<GroupMetrics>,
     pub history: Arc<HistoryContext>,

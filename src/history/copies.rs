@@ -1,7 +1,7 @@
 //! Decides when a follower copies the cold files that its leader's snapshot names. The raft actor drops the snapshot
 //! until all of them are here, and the leader keeps resending it.
 
-use super::{Command, Facts, History, Trouble};
+use super::{Command, HistoryInputs, HistoryStateMachine, CompactionFailure};
 use crate::log::cold::ColdList;
 use duramen_api::compaction::CompactionState;
 use duramen_model::{GroupId, NodeId};
@@ -14,18 +14,18 @@ const OFFER_PATIENCE: Duration = Duration::from_secs(60);
 
 /// Cold files of a replica on another node.
 #[derive(PartialEq, Eq)]
-pub struct ColdSource {
+pub struct ColdCopySource {
     pub node: NodeId,
     pub group: GroupId,
     pub list: ColdList,
 }
 
-impl ColdSource {
+impl ColdCopySource {
     /// A sentinel for the read position, which asks the sender to check the file.
     pub const ARRIVED_DAMAGED: u64 = u64::MAX;
 }
 
-impl fmt::Debug for ColdSource {
+impl fmt::Debug for ColdCopySource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} cold files of node {}", self.list.files.len(), self.node)
     }
@@ -34,22 +34,22 @@ impl fmt::Debug for ColdSource {
 #[derive(Debug)]
 pub enum CopyOutcome {
     /// All these files are here, and synced.
-    Copied(Arc<ColdSource>),
+    Copied(Arc<ColdCopySource>),
     Cancelled,
     /// The other node did not send a part, for the given reason.
     Unsent(String),
-    Failed(Trouble),
+    Failed(CompactionFailure),
 }
 
 #[derive(Debug, Clone)]
-pub(super) struct Wanted {
-    source: Arc<ColdSource>,
+pub(super) struct PendingColdCopy {
+    source: Arc<ColdCopySource>,
     pub is_copied: bool,
     /// The last time that a snapshot named the files.
     offered_at: Duration,
 }
 
-impl History {
+impl HistoryStateMachine {
     /// Whether all files of a snapshot are here.
     pub fn has_copied(&self, list: &ColdList) -> bool {
         self.wanted.as_ref().is_some_and(|it| it.is_copied && it.source.list == *list)
@@ -59,18 +59,18 @@ impl History {
         self.is_copying
     }
 
-    pub(super) fn offered(
+    pub(super) fn on_snapshot_offered(
         &mut self,
-        source: Arc<ColdSource>,
-        facts: &Facts<'_>,
+        source: Arc<ColdCopySource>,
+        facts: &HistoryInputs<'_>,
         out: &mut Vec<Command>,
     ) {
         let is_copied = self.has_copied(&source.list);
         let is_known = self.wanted.as_ref().is_some_and(|wanted| wanted.source == source);
-        let wanted = Some(Wanted { source: Arc::clone(&source), is_copied, offered_at: facts.now });
+        let wanted = Some(PendingColdCopy { source: Arc::clone(&source), is_copied, offered_at: facts.now });
         match is_known {
             true => self.wanted = wanted,
-            false => self.want(wanted, out),
+            false => self.set_pending_copy(wanted, out),
         }
         self.wants_reminder = true;
         // A cancelled compaction run or copy finishes soon. The next snapshot then starts this copy.
@@ -80,30 +80,30 @@ impl History {
         self.is_copying = true;
         let reason =
             format!("the replica copies the cold files of {}", facts.names.of(source.node));
-        self.enter(CompactionState::Copying, reason);
+        self.enter_state(CompactionState::Copying, reason);
         out.push(Command::Copy(source));
     }
 
     /// Cancels all work on the list of cold files, which is about to be replaced.
-    pub(super) fn want(&mut self, wanted: Option<Wanted>, out: &mut Vec<Command>) {
+    pub(super) fn set_pending_copy(&mut self, wanted: Option<PendingColdCopy>, out: &mut Vec<Command>) {
         self.wanted = wanted;
-        self.cancel_pass(out);
+        self.cancel_compaction(out);
         out.extend(self.is_copying.then_some(Command::Cancel));
     }
 
-    pub(super) fn copy_ended(&mut self, outcome: CopyOutcome, facts: &Facts<'_>) {
+    pub(super) fn on_copy_ended(&mut self, outcome: CopyOutcome, facts: &HistoryInputs<'_>) {
         self.is_copying = false;
         match (outcome, &mut self.wanted) {
-            (CopyOutcome::Failed(trouble), _) => self.failed(trouble, facts.now),
+            (CopyOutcome::Failed(trouble), _) => self.record_failure(trouble, facts.now),
             (CopyOutcome::Copied(source), Some(wanted)) => {
                 wanted.is_copied = wanted.source.list == source.list;
             }
-            (CopyOutcome::Unsent(why), Some(Wanted { source, .. })) => {
+            (CopyOutcome::Unsent(why), Some(PendingColdCopy { source, .. })) => {
                 let reason = format!(
                     "the copy of cold files waits for {}: {why}",
                     facts.names.of(source.node)
                 );
-                self.enter(CompactionState::Copying, reason);
+                self.enter_state(CompactionState::Copying, reason);
             }
             _ => {}
         }
@@ -113,7 +113,7 @@ impl History {
     /// entries. Returns whether the copies should be removed.
     pub(super) fn forget_stale_copies(&mut self, now: Duration) -> bool {
         let is_quiet = !self.is_copying && self.pass.is_none();
-        let is_stale = |it: &mut Wanted| now.saturating_sub(it.offered_at) >= OFFER_PATIENCE;
+        let is_stale = |it: &mut PendingColdCopy| now.saturating_sub(it.offered_at) >= OFFER_PATIENCE;
         self.wanted.take_if(|wanted| is_quiet && is_stale(wanted)).is_some()
     }
 }

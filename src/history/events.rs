@@ -1,9 +1,9 @@
 //! The inputs and outputs of the state machine: events, facts and commands.
 
-use super::{ColdSource, CopyOutcome, ExpiryLimit, Housekept, PassOutcome, Policy};
+use super::{ColdCopySource, CopyOutcome, TombstoneExpiryLimit, HousekeepingOutcome, CompactionRunOutcome, HistoryPolicy};
 use crate::log::cold::ColdList;
 use crate::log::{Local, LogError};
-use crate::tiering::{Note, StoreAnswer, StoreRequest, TierSettings};
+use crate::tiering::{TieringLogEvent, ObjectStoreResponse, StoreRequest, TierSettings};
 use duramen_api::compaction::CompactionState;
 use duramen_api::names::Names;
 use duramen_model::{Offset, ReplicaId, Term, Timestamp, with_causes};
@@ -18,7 +18,7 @@ pub enum Event {
     },
     /// The topic's settings have changed.
     SettingsChanged {
-        policy: Policy,
+        policy: HistoryPolicy,
         /// `None` if the topic is not tiered.
         tier: Option<TierSettings>,
         /// Whether compaction would now keep or remove different records than before.
@@ -28,11 +28,11 @@ pub enum Event {
     TieringBegan {
         floor: Option<Offset>,
     },
-    Housekept(Housekept),
+    Housekept(HousekeepingOutcome),
     PassBegan,
-    PassEnded(PassOutcome),
+    PassEnded(CompactionRunOutcome),
     /// A snapshot of the leader names these files.
-    Offered(Arc<ColdSource>),
+    Offered(Arc<ColdCopySource>),
     CopyEnded(CopyOutcome),
     /// The log is about to be reset to a snapshot.
     Resetting,
@@ -44,7 +44,7 @@ pub enum Event {
     ReplicasAre(Vec<ReplicaId>),
     /// The response to [`Command::AskReplicas`], with the replicas that were queried, because [`Event::ReplicasAre`]
     /// may have been lost.
-    ExpiryAllowed(ExpiryLimit, Vec<ReplicaId>),
+    ExpiryAllowed(TombstoneExpiryLimit, Vec<ReplicaId>),
     /// The timer set by [`Command::LookIn`] has expired.
     Look,
     /// The response to [`Command::AwaitTurn`].
@@ -52,7 +52,7 @@ pub enum Event {
         may_upload: bool,
     },
     /// The response to [`Command::Store`].
-    Store(StoreAnswer),
+    Store(ObjectStoreResponse),
     /// A reader found no object for its offset.
     ObjectUnlisted,
     /// A part of an object was fetched for a reader. Holds the error if the fetch failed.
@@ -99,7 +99,7 @@ pub enum Command {
         until: Offset,
         kept_from: Offset,
     },
-    Copy(Arc<ColdSource>),
+    Copy(Arc<ColdCopySource>),
     /// Cancel the compaction run or the copy. [`Event::PassEnded`] or [`Event::CopyEnded`] still follows.
     Cancel,
     /// Send [`Event::Look`] after this time at the latest.
@@ -114,12 +114,12 @@ pub enum Command {
     /// Wake the readers that wait for the store, or at the partition's start.
     WakeReaders,
     /// Write a line to the node's log.
-    Note(Note),
+    Note(TieringLogEvent),
 }
 
 /// The external state at the time of an event.
 #[derive(Clone, Copy)]
-pub struct Facts<'f> {
+pub struct HistoryInputs<'f> {
     /// The node's monotonic time.
     pub now: Duration,
     pub wall: Timestamp,
@@ -176,19 +176,19 @@ impl LocalRecords for Local {
 
 /// A failure of a compaction run or a copy, as the status shows it.
 #[derive(Debug, Clone)]
-pub struct Trouble {
+pub struct CompactionFailure {
     pub(super) state: CompactionState,
     pub(super) reason: String,
 }
 
-impl Trouble {
+impl CompactionFailure {
     /// A failure whose cause is neither the disk nor a damaged file.
     pub(crate) fn failed(reason: String) -> Self {
         Self { state: CompactionState::Failed, reason }
     }
 
     /// Describes a failure. `what` names the operation that failed, such as "the pass".
-    pub fn of(what: &str, error: &LogError) -> Self {
+    pub fn from_log_error(what: &str, error: &LogError) -> Self {
         let cause = with_causes(error);
         let (state, reason) = match error {
             LogError::DiskFull { .. } => (
@@ -196,7 +196,7 @@ impl Trouble {
                 format!("{what} stopped: {cause}; it is tried again when the disk has room"),
             ),
             LogError::Corrupt { .. } | LogError::Undecodable { .. } => {
-                (CompactionState::Damaged, with_repair(&format!("{what} stopped: {cause}")))
+                (CompactionState::Damaged, with_repair_advice(&format!("{what} stopped: {cause}")))
             }
             _ => (CompactionState::Failed, format!("{what} failed, and is tried again: {cause}")),
         };
@@ -205,7 +205,7 @@ impl Trouble {
 }
 
 /// Appends repair advice to the description of a damaged file.
-pub(super) fn with_repair(damage: &str) -> String {
+pub(super) fn with_repair_advice(damage: &str) -> String {
     format!(
         "{damage}; the damaged records are not served, and `duramen partition repair` replaces a \
          damaged replica"

@@ -15,14 +15,14 @@ const ANSWER_AGE_MAX: Duration = Duration::from_secs(30);
 
 /// The limit that the other replicas place on tombstone expiry.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ExpiryLimit {
+pub struct TombstoneExpiryLimit {
     /// No tombstone from this offset on expires.
     pub kept_from: Offset,
     /// The human-readable reason, which completes "tombstones stay because".
     pub reason: String,
 }
 
-impl ExpiryLimit {
+impl TombstoneExpiryLimit {
     /// No tombstone expires.
     pub fn not_yet(reason: impl Into<String>) -> Self {
         Self { kept_from: Offset(0), reason: reason.into() }
@@ -31,17 +31,17 @@ impl ExpiryLimit {
 
 /// One replica's request for an expiry limit, and the response. Times are monotonic.
 #[derive(Debug, Clone, Default)]
-pub struct Expiry {
+pub struct TombstoneExpiryState {
     asked_at: Option<Duration>,
-    answer: Option<(ExpiryLimit, Duration)>,
+    answer: Option<(TombstoneExpiryLimit, Duration)>,
     replicas: Vec<ReplicaId>,
     /// The last time that a replica was seen to leave the partition. Until then it may have served deleted keys.
     left_at: Option<Duration>,
 }
 
-impl Expiry {
+impl TombstoneExpiryState {
     /// Whether the replica is waiting for a response.
-    pub fn is_asked(&self) -> bool {
+    pub fn is_awaiting_response(&self) -> bool {
         self.asked_at.is_some()
     }
 
@@ -50,12 +50,12 @@ impl Expiry {
         &self.replicas
     }
 
-    pub(super) fn answer(&mut self, limit: ExpiryLimit, now: Duration) {
+    pub(super) fn record_response(&mut self, limit: TombstoneExpiryLimit, now: Duration) {
         (self.asked_at, self.answer) = (None, Some((limit, now)));
     }
 
     /// Notes the replicas that the catalogue lists.
-    pub(super) fn replicas_are(&mut self, replicas: Vec<ReplicaId>, now: Duration) {
+    pub(super) fn set_replicas(&mut self, replicas: Vec<ReplicaId>, now: Duration) {
         if self.replicas.iter().any(|known| !replicas.contains(known)) {
             self.left_at = Some(now);
         }
@@ -63,15 +63,15 @@ impl Expiry {
     }
 
     /// Discards the response, so that the next [`Expiry::take`] makes a new request.
-    pub(super) fn forget_answer(&mut self) {
+    pub(super) fn discard_response(&mut self) {
         self.answer = None;
     }
 
     /// Takes the response, which is valid for one decision. Returns `None` while the request is pending.
-    pub(super) fn take(&mut self, retention: Duration, now: Duration) -> Option<ExpiryLimit> {
+    pub(super) fn take(&mut self, retention: Duration, now: Duration) -> Option<TombstoneExpiryLimit> {
         let age = |since: Duration| now.saturating_sub(since);
         if self.left_at.is_some_and(|at| age(at) < retention) {
-            return Some(ExpiryLimit::not_yet(
+            return Some(TombstoneExpiryLimit::not_yet(
                 "a replica left the partition less than delete.retention.ms ago",
             ));
         }
@@ -79,7 +79,7 @@ impl Expiry {
             return Some(limit);
         }
         (age(*self.asked_at.get_or_insert(now)) >= ANSWER_WAIT)
-            .then(|| ExpiryLimit::not_yet("the other replicas have not reported yet"))
+            .then(|| TombstoneExpiryLimit::not_yet("the other replicas have not reported yet"))
     }
 }
 
@@ -90,16 +90,16 @@ mod tests {
 
     #[test]
     fn tombstones_stay_without_an_answer_and_after_a_replica_has_left() {
-        let (mut expiry, at) = (Expiry::default(), Duration::from_secs);
-        let kept_from = |expiry: &mut Expiry, now| Some(expiry.take(at(60), at(now))?.kept_from.0);
-        let allowed = ExpiryLimit { kept_from: Offset(9), reason: String::new() };
+        let (mut expiry, at) = (TombstoneExpiryState::default(), Duration::from_secs);
+        let kept_from = |expiry: &mut TombstoneExpiryState, now| Some(expiry.take(at(60), at(now))?.kept_from.0);
+        let allowed = TombstoneExpiryLimit { kept_from: Offset(9), reason: String::new() };
         let on = |nodes: [u32; 2]| nodes.map(|node| ReplicaId::new(NodeId(node), node)).to_vec();
-        expiry.replicas_are(on([1, 2]), at(0));
+        expiry.set_replicas(on([1, 2]), at(0));
         assert_eq!([0, 4, 5].map(|now| kept_from(&mut expiry, now)), [None, None, Some(0)]);
-        expiry.answer(allowed.clone(), at(6));
+        expiry.record_response(allowed.clone(), at(6));
         assert_eq!([6, 6].map(|now| kept_from(&mut expiry, now)), [Some(9), None]);
-        expiry.replicas_are(on([1, 3]), at(10));
-        expiry.answer(allowed, at(69));
+        expiry.set_replicas(on([1, 3]), at(10));
+        expiry.record_response(allowed, at(69));
         assert_eq!([69, 70].map(|now| kept_from(&mut expiry, now)), [Some(0), Some(9)]);
     }
 }

@@ -10,20 +10,20 @@ const PATIENCE: Duration = Duration::from_secs(60);
 
 /// The followers that have responded to this leader.
 #[derive(Debug, Clone, Default)]
-pub struct Followers(Vec<Follower>);
+pub struct FollowerTracker(Vec<TrackedFollower>);
 
 #[derive(Debug, Clone)]
-struct Follower {
+struct TrackedFollower {
     replica: ReplicaId,
     matched: RaftIndex,
     answered_at: Duration,
     is_connected: bool,
 }
 
-impl Followers {
+impl FollowerTracker {
     /// Records the progress of the other replicas, and whether each is connected. `others` is empty unless this replica
     /// leads.
-    pub fn are(
+    pub fn update_progress(
         &mut self,
         others: &mut dyn Iterator<Item = (&ReplicaProgress, bool)>,
         now: Duration,
@@ -33,15 +33,15 @@ impl Followers {
             // `is_active` is reset at every election timeout, even for a follower that responds.
             let earlier = before.iter().find(|known| known.replica == replica);
             let answered_at = if is_active { Some(now) } else { earlier.map(|it| it.answered_at) };
-            let follower = |answered_at| Follower { replica, matched, answered_at, is_connected };
+            let follower = |answered_at| TrackedFollower { replica, matched, answered_at, is_connected };
             self.0.extend(answered_at.map(follower));
         }
     }
 
     /// Returns the follower that is furthest behind, and its last entry. A compaction that a client has requested does
     /// not wait for disconnected followers.
-    pub(super) fn last(&self, is_requested: bool, now: Duration) -> Option<(NodeId, RaftIndex)> {
-        let counts = |follower: &&Follower| {
+    pub(super) fn furthest_behind(&self, is_requested: bool, now: Duration) -> Option<(NodeId, RaftIndex)> {
+        let counts = |follower: &&TrackedFollower| {
             now.saturating_sub(follower.answered_at) < PATIENCE
                 && (follower.is_connected || !is_requested)
         };

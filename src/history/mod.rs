@@ -15,18 +15,18 @@ pub(crate) mod runner;
 #[cfg(test)]
 mod tests;
 
-pub use copies::{ColdSource, CopyOutcome};
-pub use events::{Command, Event, Facts, LocalRecords, Trouble};
-pub use expiry::{Expiry, ExpiryLimit};
-pub use followers::Followers;
-pub use passes::{Housekeeping, Housekept, Measure, Measured, PassOutcome, Removal};
+pub use copies::{ColdCopySource, CopyOutcome};
+pub use events::{Command, Event, HistoryInputs, LocalRecords, CompactionFailure};
+pub use expiry::{TombstoneExpiryState, TombstoneExpiryLimit};
+pub use followers::FollowerTracker;
+pub use passes::{HousekeepingPlan, HousekeepingOutcome, BacklogMeasurementPlan, BacklogMeasurement, CompactionRunOutcome, RemovalConstraints};
 
 use crate::log::cold::ColdList;
 use crate::tiering::{TierSettings, TierState};
-use copies::Wanted;
+use copies::PendingColdCopy;
 use duramen_api::compaction::{CompactionState, CompactionStatus};
 use duramen_metadata::injected;
-use passes::{Measuring, PassState, Request};
+use passes::{PendingBacklogMeasurement, CompactionRunState, CompactionRequestState};
 use std::time::Duration;
 
 /// The delay after a failure before a compaction run or copy starts automatically.
@@ -34,7 +34,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(30);
 
 /// The topic's settings that concern compaction.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Policy {
+pub struct HistoryPolicy {
     /// Whether all closed segments become cold files. Otherwise compaction runs only if there are too many aborted
     /// transactions.
     pub has_passes: bool,
@@ -46,19 +46,19 @@ pub struct Policy {
 
 /// The state of one replica. Times are monotonic.
 #[derive(Debug, Clone, Default)]
-pub struct History {
-    policy: Policy,
+pub struct HistoryStateMachine {
+    policy: HistoryPolicy,
     /// The compaction status, without the fields that come from the list of cold files.
     status: CompactionStatus,
     /// Set while housekeeping measures the backlog, as long as the result will still be valid.
-    measuring: Option<Measuring>,
-    pass: Option<PassState>,
-    request: Request,
+    measuring: Option<PendingBacklogMeasurement>,
+    pass: Option<CompactionRunState>,
+    request: CompactionRequestState,
     /// The number of client requests for compaction that have been accepted.
     requests_taken: u64,
     /// The leader's files that this replica needs. Meanwhile its own list stays unchanged, because it may name some of
     /// them.
-    wanted: Option<Wanted>,
+    wanted: Option<PendingColdCopy>,
     is_copying: bool,
     /// The earliest time to retry after a failure.
     retry_at: Duration,
@@ -70,12 +70,12 @@ pub struct History {
     wants_reminder: bool,
     /// The last housekeeping run did not apply the retention limits: see [`Facts::has_current_settings`].
     awaits_settings: bool,
-    expiry: Expiry,
+    expiry: TombstoneExpiryState,
     tier: Option<TierState>,
 }
 
-impl History {
-    pub fn new(policy: Policy, tier: Option<TierState>) -> Self {
+impl HistoryStateMachine {
+    pub fn new(policy: HistoryPolicy, tier: Option<TierState>) -> Self {
         Self { policy, tier, ..Self::default() }
     }
 
@@ -93,7 +93,7 @@ impl History {
 
     /// Takes over a topic's settings. While work may be running, use [`Event::SettingsChanged`] instead. A tiered
     /// replica stays tiered, because the store may have the only copy of its old records.
-    pub fn set_settings(&mut self, policy: Policy, tier: Option<TierSettings>) {
+    pub fn set_settings(&mut self, policy: HistoryPolicy, tier: Option<TierSettings>) {
         self.policy = policy;
         let Some(settings) = tier else { return };
         match &mut self.tier {
@@ -103,8 +103,8 @@ impl History {
     }
 
     /// Cancels the work that was decided under the old rules, and lets the next housekeeping decide again.
-    fn rules_changed(&mut self, facts: &Facts<'_>, out: &mut Vec<Command>) {
-        self.cancel_pass(out);
+    fn on_rules_changed(&mut self, facts: &HistoryInputs<'_>, out: &mut Vec<Command>) {
+        self.cancel_compaction(out);
         self.retry_at = Duration::ZERO;
         self.pause_until = Duration::ZERO;
         if !self.is_busy() {
@@ -112,31 +112,31 @@ impl History {
         }
     }
 
-    pub fn step(&mut self, event: Event, facts: &Facts<'_>) -> Vec<Command> {
+    pub fn step(&mut self, event: Event, facts: &HistoryInputs<'_>) -> Vec<Command> {
         let mut commands = Vec::new();
         let out = &mut commands;
         match event {
             Event::Opened { floor } => {
                 self.start_clean(facts);
-                self.with_tier(|tier| tier.opened(floor, facts, out));
+                self.with_tier(|tier| tier.on_log_opened(floor, facts, out));
             }
             Event::SettingsChanged { policy, tier, has_new_rules } => {
                 self.set_settings(policy, tier);
                 if has_new_rules {
-                    self.rules_changed(facts, out);
+                    self.on_rules_changed(facts, out);
                 }
-                self.with_tier(|tier| tier.look(facts, out));
+                self.with_tier(|tier| tier.check_for_work(facts, out));
             }
-            Event::TieringBegan { floor } => self.with_tier(|tier| tier.opened(floor, facts, out)),
+            Event::TieringBegan { floor } => self.with_tier(|tier| tier.on_log_opened(floor, facts, out)),
             Event::Housekept(done) => {
-                self.with_tier(|tier| tier.housekept(done.wanted, facts, out));
-                self.housekept(done, facts, out);
+                self.with_tier(|tier| tier.on_housekeeping_done(done.wanted, facts, out));
+                self.on_housekeeping_done(done, facts, out);
             }
-            Event::PassBegan => self.pass_began(),
-            Event::PassEnded(outcome) => self.pass_ended(outcome, facts, out),
-            Event::Offered(source) => self.offered(source, facts, out),
-            Event::CopyEnded(outcome) => self.copy_ended(outcome, facts),
-            Event::Resetting => self.want(None, out),
+            Event::PassBegan => self.on_compaction_started(),
+            Event::PassEnded(outcome) => self.on_compaction_ended(outcome, facts, out),
+            Event::Offered(source) => self.on_snapshot_offered(source, facts, out),
+            Event::CopyEnded(outcome) => self.on_copy_ended(outcome, facts),
+            Event::Resetting => self.set_pending_copy(None, out),
             Event::Reset => {
                 self.damage = None;
                 if self.wanted.is_none() {
@@ -144,20 +144,20 @@ impl History {
                 }
             }
             Event::ColdFileDamaged(reason) => self.damage = Some(reason),
-            Event::ReplicasAre(replicas) => self.expiry.replicas_are(replicas, facts.now),
+            Event::ReplicasAre(replicas) => self.expiry.set_replicas(replicas, facts.now),
             Event::ExpiryAllowed(limit, replicas) => {
-                self.expiry.replicas_are(replicas, facts.now);
-                self.expiry.answer(limit, facts.now);
+                self.expiry.set_replicas(replicas, facts.now);
+                self.expiry.record_response(limit, facts.now);
                 out.push(Command::Housekeep);
             }
-            Event::Look => self.with_tier(|tier| tier.look(facts, out)),
+            Event::Look => self.with_tier(|tier| tier.check_for_work(facts, out)),
             Event::StoreTurn { may_upload } => {
-                self.with_tier(|tier| tier.begin_turn(may_upload, facts, out));
+                self.with_tier(|tier| tier.begin_cycle(may_upload, facts, out));
             }
-            Event::Store(answer) => self.with_tier(|tier| tier.answered(answer, facts, out)),
-            Event::ObjectUnlisted => self.with_tier(|tier| tier.doubt(facts, out)),
-            Event::ObjectLoaded(failure) => self.with_tier(|tier| tier.loaded(failure, facts, out)),
-            Event::ObjectRead(at, damage) => self.with_tier(|tier| tier.checked(at, damage, out)),
+            Event::Store(answer) => self.with_tier(|tier| tier.on_store_response(answer, facts, out)),
+            Event::ObjectUnlisted => self.with_tier(|tier| tier.mark_listing_suspect(facts, out)),
+            Event::ObjectLoaded(failure) => self.with_tier(|tier| tier.on_load_finished(failure, facts, out)),
+            Event::ObjectRead(at, damage) => self.with_tier(|tier| tier.on_object_checked(at, damage, out)),
         }
         injected::check_invariants(|| self.invariants());
         commands
@@ -179,22 +179,22 @@ impl History {
         }
     }
 
-    fn start_clean(&mut self, facts: &Facts<'_>) {
+    fn start_clean(&mut self, facts: &HistoryInputs<'_>) {
         self.wants_reminder = self.policy.has_passes || !facts.cold.is_empty();
-        self.enter(CompactionState::Clean, String::new());
+        self.enter_state(CompactionState::Clean, String::new());
     }
 
-    fn enter(&mut self, state: CompactionState, reason: impl Into<String>) {
+    fn enter_state(&mut self, state: CompactionState, reason: impl Into<String>) {
         (self.status.state, self.status.reason) = (state, reason.into());
     }
 
     /// Reports a failure, which has changed nothing, and delays the next attempt.
-    fn failed(&mut self, Trouble { state, reason }: Trouble, now: Duration) {
+    fn record_failure(&mut self, CompactionFailure { state, reason }: CompactionFailure, now: Duration) {
         (self.retry_at, self.wants_reminder) = (now + RETRY_AFTER, true);
-        self.enter(state, reason);
+        self.enter_state(state, reason);
     }
 
-    pub fn policy(&self) -> Policy {
+    pub fn policy(&self) -> HistoryPolicy {
         self.policy
     }
 
@@ -203,12 +203,12 @@ impl History {
         self.tier.as_ref()
     }
 
-    pub fn expiry(&self) -> &Expiry {
+    pub fn expiry(&self) -> &TombstoneExpiryState {
         &self.expiry
     }
 
     /// Whether housekeeping should run in every round, even without writes.
-    pub fn wants_reminder(&self) -> bool {
+    pub fn needs_periodic_housekeeping(&self) -> bool {
         self.wants_reminder
     }
 
@@ -239,7 +239,7 @@ impl History {
         let Some(list) = list else { return Some(status) };
         let is_listed = |damage: &&String| list.files.iter().any(|it| damage.contains(&it.name()));
         if let Some(damage) = self.damage.as_ref().filter(is_listed) {
-            (status.state, status.reason) = (CompactionState::Damaged, events::with_repair(damage));
+            (status.state, status.reason) = (CompactionState::Damaged, events::with_repair_advice(damage));
         }
         Some(CompactionStatus {
             cold_bytes: list.size_bytes(),

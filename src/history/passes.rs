@@ -1,6 +1,6 @@
 //! Decides what housekeeping may remove and whether a replica needs compaction, and records why compaction is waiting.
 
-use super::{Command, ExpiryLimit, Facts, Followers, History, Trouble};
+use super::{Command, TombstoneExpiryLimit, HistoryInputs, FollowerTracker, HistoryStateMachine, CompactionFailure};
 use crate::log::compact::{Backlog, Verdict, Wait};
 use crate::tiering::TierState;
 use duramen_api::compaction::CompactionState as State;
@@ -15,19 +15,19 @@ const RETRY_AFTER_REJECTION: Duration = Duration::from_secs(2);
 
 /// The steps of one housekeeping run, which the open log executes in this order.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Housekeeping {
+pub struct HousekeepingPlan {
     /// Remove all cold files that are not listed.
     pub discards_copies: bool,
     /// `None` while a backup reads.
-    pub removal: Option<Removal>,
+    pub removal: Option<RemovalConstraints>,
     /// Close the open segment, for a client's request.
     pub closes_segment: bool,
-    pub measure: Option<Measure>,
+    pub measure: Option<BacklogMeasurementPlan>,
 }
 
 /// The constraints on the removal of old records.
 #[derive(Debug, Clone, Copy)]
-pub struct Removal {
+pub struct RemovalConstraints {
     /// The list of cold files must stay as it is.
     pub keeps_list: bool,
     /// A compaction run is queued or active. Retention would then leave a gap behind the files that the run writes. It
@@ -43,7 +43,7 @@ pub struct Removal {
 
 /// The parameters for measuring the compaction backlog.
 #[derive(Debug, Clone, Copy)]
-pub struct Measure {
+pub struct BacklogMeasurementPlan {
     /// No tombstone from this offset on expires.
     pub kept_from: Offset,
     /// The follower that is furthest behind, and its last entry.
@@ -52,7 +52,7 @@ pub struct Measure {
 
 /// The result of a housekeeping run.
 #[derive(Debug, Default)]
-pub struct Housekept {
+pub struct HousekeepingOutcome {
     /// Nothing was removed, because a backup is reading.
     pub is_held: bool,
     /// In a tiered replica: local retention would remove the records below this offset.
@@ -60,12 +60,12 @@ pub struct Housekept {
     /// The log's end offset when the open segment was closed for a request.
     pub closed_at: Option<Offset>,
     /// The measured backlog, or `None` if the replica needs no compaction at all.
-    pub measured: Option<Box<Measured>>,
-    pub trouble: Option<Trouble>,
+    pub measured: Option<Box<BacklogMeasurement>>,
+    pub trouble: Option<CompactionFailure>,
 }
 
 #[derive(Debug)]
-pub struct Measured {
+pub struct BacklogMeasurement {
     pub backlog: Backlog,
     pub verdict: Verdict,
     pub stable: Offset,
@@ -76,7 +76,7 @@ pub struct Measured {
 }
 
 #[derive(Debug)]
-pub enum PassOutcome {
+pub enum CompactionRunOutcome {
     Finished {
         took: Duration,
         has_changed: bool,
@@ -85,15 +85,15 @@ pub enum PassOutcome {
     Abandoned {
         has_changed: bool,
     },
-    Failed(Trouble),
+    Failed(CompactionFailure),
     /// The compactor ended while the pass was queued.
     Dropped,
     /// The compactor is out of service.
-    Rejected(Trouble),
+    Rejected(CompactionFailure),
 }
 
 #[derive(Debug, Clone)]
-pub(super) struct Measuring {
+pub(super) struct PendingBacklogMeasurement {
     kept_from: Offset,
     /// The reason why tombstones stay even though they are old enough on this replica.
     held: Option<String>,
@@ -101,7 +101,7 @@ pub(super) struct Measuring {
 
 /// A compaction run that is queued or active.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct PassState {
+pub(super) struct CompactionRunState {
     /// Whether a client requested this run.
     is_requested: bool,
     pub is_cancelled: bool,
@@ -109,7 +109,7 @@ pub(super) struct PassState {
 
 /// The state of a client's request for compaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(super) enum Request {
+pub(super) enum CompactionRequestState {
     #[default]
     None,
     /// The open segment is not closed yet.
@@ -120,21 +120,21 @@ pub(super) enum Request {
     Passed,
 }
 
-impl History {
+impl HistoryStateMachine {
     /// Plans a housekeeping run. [`Event::Housekept`](super::Event::Housekept) arrives before the next call.
-    pub fn housekeeping(
+    pub fn plan_housekeeping(
         &mut self,
-        followers: &Followers,
-        facts: &Facts<'_>,
-    ) -> (Housekeeping, Vec<Command>) {
-        let (mut plan, mut commands) = (Housekeeping::default(), Vec::new());
+        followers: &FollowerTracker,
+        facts: &HistoryInputs<'_>,
+    ) -> (HousekeepingPlan, Vec<Command>) {
+        let (mut plan, mut commands) = (HousekeepingPlan::default(), Vec::new());
         if facts.is_held {
             return (plan, commands);
         }
         plan.discards_copies = self.forget_stale_copies(facts.now);
         // A tiered replica removes only copies of what the store has.
         self.awaits_settings = !facts.has_current_settings && self.tier.is_none();
-        plan.removal = Some(Removal {
+        plan.removal = Some(RemovalConstraints {
             applies_limits: !self.awaits_settings,
             keeps_list: self.wanted.is_some() || self.is_copying,
             is_passing: self.pass.is_some(),
@@ -142,7 +142,7 @@ impl History {
         });
         if !self.is_busy() {
             self.take_request(facts.requests);
-            plan.closes_segment = self.request == Request::New;
+            plan.closes_segment = self.request == CompactionRequestState::New;
             plan.measure = self.plan_measure(followers, facts, &mut commands);
         }
         (plan, commands)
@@ -154,7 +154,7 @@ impl History {
     }
 
     /// Cancels the compaction run, and discards any measurement that could lead to one.
-    pub(super) fn cancel_pass(&mut self, out: &mut Vec<Command>) {
+    pub(super) fn cancel_compaction(&mut self, out: &mut Vec<Command>) {
         self.measuring = None;
         if let Some(pass) = self.pass.as_mut().filter(|pass| !pass.is_cancelled) {
             pass.is_cancelled = true;
@@ -168,7 +168,7 @@ impl History {
     }
 
     pub(super) fn is_requested(&self, requests: u64) -> bool {
-        self.request != Request::None || requests > self.requests_taken
+        self.request != CompactionRequestState::None || requests > self.requests_taken
     }
 
     pub(super) fn is_busy(&self) -> bool {
@@ -178,82 +178,82 @@ impl History {
     /// Accepts new client requests. A request that arrives during a compaction run gets a run of its own.
     fn take_request(&mut self, requests: u64) {
         if requests > self.requests_taken {
-            (self.request, self.requests_taken) = (Request::New, requests);
-            self.expiry.forget_answer();
-        } else if self.request == Request::Passed && self.status.state.is_trouble() {
+            (self.request, self.requests_taken) = (CompactionRequestState::New, requests);
+            self.expiry.discard_response();
+        } else if self.request == CompactionRequestState::Passed && self.status.state.is_trouble() {
             // The requested run has failed. The status keeps showing the failure.
-            self.request = Request::None;
+            self.request = CompactionRequestState::None;
         }
     }
 
     fn plan_measure(
         &mut self,
-        followers: &Followers,
-        facts: &Facts<'_>,
+        followers: &FollowerTracker,
+        facts: &HistoryInputs<'_>,
         out: &mut Vec<Command>,
-    ) -> Option<Measure> {
-        if !matches!(self.request, Request::New | Request::Upto(_)) && facts.now < self.retry_at {
+    ) -> Option<BacklogMeasurementPlan> {
+        if !matches!(self.request, CompactionRequestState::New | CompactionRequestState::Upto(_)) && facts.now < self.retry_at {
             return None;
         }
-        let Some(measuring) = self.tombstones_kept(facts, out) else {
+        let Some(measuring) = self.resolve_tombstone_limit(facts, out) else {
             // The response triggers another housekeeping run.
             self.wants_reminder = true;
             return None;
         };
         if !(self.policy.has_passes || facts.wants_purge) {
             // Compaction may have been turned off after a client requested it.
-            self.request = Request::None;
-            self.wait(not_compacted(), measuring.held);
+            self.request = CompactionRequestState::None;
+            self.record_wait_reason(not_compacted(), measuring.held);
             return None;
         }
         if !facts.is_current || !facts.has_current_settings {
             let reason = "passes wait until the node has caught up with its cluster's catalogue";
-            self.wait((State::Queued, reason.into()), measuring.held);
+            self.record_wait_reason((State::Queued, reason.into()), measuring.held);
             return None;
         }
-        let follower = followers.last(self.request != Request::None, facts.now);
-        Some(Measure { kept_from: self.measuring.insert(measuring).kept_from, follower })
+        let follower = followers.furthest_behind(self.request != CompactionRequestState::None, facts.now);
+        Some(BacklogMeasurementPlan { kept_from: self.measuring.insert(measuring).kept_from, follower })
     }
 
     /// Determines which tombstones must be kept. Returns `None` while waiting for the other replicas.
-    fn tombstones_kept(&mut self, facts: &Facts<'_>, out: &mut Vec<Command>) -> Option<Measuring> {
+    fn resolve_tombstone_limit(&mut self, facts: &HistoryInputs<'_>, out: &mut Vec<Command>) -> Option<PendingBacklogMeasurement> {
         let due = |retention| Some((retention, facts.cold.oldest_due(retention, facts.wall)?));
         let Some((retention, due)) = self.policy.tombstone_retention.and_then(due) else {
-            return Some(Measuring { kept_from: Offset(0), held: None });
+            return Some(PendingBacklogMeasurement { kept_from: Offset(0), held: None });
         };
         let limit = self.expiry.take(retention, facts.now);
-        out.extend(self.expiry.is_asked().then_some(Command::AskReplicas));
-        let ExpiryLimit { kept_from, reason } = limit?;
-        Some(Measuring { kept_from, held: (kept_from < due).then_some(reason) })
+        out.extend(self.expiry.is_awaiting_response().then_some(Command::AskReplicas));
+        let TombstoneExpiryLimit { kept_from, reason } = limit?;
+        Some(PendingBacklogMeasurement { kept_from, held: (kept_from < due).then_some(reason) })
     }
 
-    pub(super) fn housekept(&mut self, done: Housekept, facts: &Facts<'_>, out: &mut Vec<Command>) {
+    pub(super) fn on_housekeeping_done(&mut self, done: HousekeepingOutcome, facts: &HistoryInputs<'_>, out: &mut Vec<Command>) {
         let measuring = self.measuring.take();
         if let Some(end) = done.closed_at {
-            self.request = Request::Upto(end);
+            self.request = CompactionRequestState::Upto(end);
         }
         if let Some(trouble) = done.trouble {
-            self.request = Request::None;
-            return self.failed(trouble, facts.now);
+            self.request = CompactionRequestState::None;
+            return self.record_failure(trouble, facts.now);
         }
         if done.is_held || facts.is_held {
-            return self.wait_for_backup();
+            return self.defer_for_backup();
         }
-        let Some(Measuring { kept_from, held }) = measuring else { return };
+        let Some(PendingBacklogMeasurement { kept_from, held }) = measuring else { return };
         let decided = done.measured.ok_or_else(not_compacted);
         match decided.and_then(|measured| self.decide(&measured, facts)) {
             Ok((until, _)) if until > facts.compactable => {
                 let reason = "passes wait until the index of keys has read the closed segments";
-                self.wait((State::Queued, reason.into()), held);
+                self.record_wait_reason((State::Queued, reason.into()), held);
             }
             Ok((until, is_requested)) => {
-                self.pass = Some(PassState { is_requested, is_cancelled: false });
+                self.pass = Some(CompactionRunState { is_requested, is_cancelled: false });
                 self.retry_at = Duration::ZERO;
-                self.enter(State::Queued, "a pass waits for those of other partitions");
+                self.enter_state(State::Queued, "a pass waits for those of other partitions");
                 self.end_request();
                 out.push(Command::Pass { until, kept_from });
             }
-            Err(why) => self.wait(why, held),
+            Err(why) => self.record_wait_reason(why, held),
         }
     }
 
@@ -261,8 +261,8 @@ impl History {
     /// due.
     fn decide(
         &mut self,
-        it: &Measured,
-        facts: &Facts<'_>,
+        it: &BacklogMeasurement,
+        facts: &HistoryInputs<'_>,
     ) -> Result<(Offset, bool), (State, String)> {
         let (backlog, now) = (&it.backlog, facts.now);
         self.status.dirty_bytes =
@@ -280,7 +280,7 @@ impl History {
         };
         let held_by = it.follower.filter(|_| needed < it.stable).map(|(node, _)| node);
         // The end of the log may have been truncated since the request.
-        if matches!(self.request, Request::Upto(end) if end.min(it.log_end) <= it.committed.min(needed))
+        if matches!(self.request, CompactionRequestState::Upto(end) if end.min(it.log_end) <= it.committed.min(needed))
         {
             return Ok((backlog.until, true));
         }
@@ -300,62 +300,62 @@ impl History {
     }
 
     /// Records why compaction is waiting, and why tombstones stay if other replicas hold them back.
-    fn wait(&mut self, (state, reason): (State, String), held: Option<String>) {
+    fn record_wait_reason(&mut self, (state, reason): (State, String), held: Option<String>) {
         let is_soon = matches!(state, State::Follower | State::Transaction | State::Queued);
         self.wants_reminder = is_soon || self.policy.has_short_times;
         match (state, held) {
-            (_, None) => self.enter(state, reason),
+            (_, None) => self.enter_state(state, reason),
             (State::Clean, Some(held)) => {
-                self.enter(State::Tombstones, format!("tombstones stay because {held}"));
+                self.enter_state(State::Tombstones, format!("tombstones stay because {held}"));
             }
             (_, Some(held)) => {
-                self.enter(state, format!("{reason}; tombstones stay because {held}"));
+                self.enter_state(state, format!("{reason}; tombstones stay because {held}"));
             }
         }
         self.end_request();
     }
 
     /// Records that a backup has deferred housekeeping, so that it runs again even without new writes.
-    fn wait_for_backup(&mut self) {
+    fn defer_for_backup(&mut self) {
         self.wants_reminder = true;
         if self.policy.has_passes && !self.status.state.is_trouble() {
-            self.enter(State::Queued, "passes wait until a backup has ended");
+            self.enter_state(State::Queued, "passes wait until a backup has ended");
         }
     }
 
     fn end_request(&mut self) {
-        if self.request == Request::Passed {
-            self.request = Request::None;
+        if self.request == CompactionRequestState::Passed {
+            self.request = CompactionRequestState::None;
         }
     }
 
-    pub(super) fn pass_began(&mut self) {
+    pub(super) fn on_compaction_started(&mut self) {
         if self.may_list() {
-            self.enter(State::Running, "a pass runs");
+            self.enter_state(State::Running, "a pass runs");
         }
     }
 
-    pub(super) fn pass_ended(
+    pub(super) fn on_compaction_ended(
         &mut self,
-        outcome: PassOutcome,
-        facts: &Facts<'_>,
+        outcome: CompactionRunOutcome,
+        facts: &HistoryInputs<'_>,
         out: &mut Vec<Command>,
     ) {
         let Some(pass) = self.pass.take() else { return };
         let (has_ended, needs_pause) = match outcome {
-            PassOutcome::Finished { took, has_changed } => {
+            CompactionRunOutcome::Finished { took, has_changed } => {
                 self.status.passes += 1;
                 (self.status.last_pass, self.status.last_pass_took) = (Some(facts.wall), took);
                 (true, !has_changed)
             }
-            PassOutcome::Abandoned { has_changed } => (false, !has_changed),
-            PassOutcome::Failed(trouble) => {
-                self.failed(trouble, facts.now);
+            CompactionRunOutcome::Abandoned { has_changed } => (false, !has_changed),
+            CompactionRunOutcome::Failed(trouble) => {
+                self.record_failure(trouble, facts.now);
                 (true, false)
             }
-            PassOutcome::Dropped => (false, false),
-            PassOutcome::Rejected(trouble) => {
-                self.failed(trouble, facts.now);
+            CompactionRunOutcome::Dropped => (false, false),
+            CompactionRunOutcome::Rejected(trouble) => {
+                self.record_failure(trouble, facts.now);
                 self.retry_at = facts.now + RETRY_AFTER_REJECTION;
                 (true, false)
             }
@@ -364,7 +364,7 @@ impl History {
             self.pause_until = facts.now + PAUSE;
         }
         if pass.is_requested && has_ended {
-            self.request = Request::Passed;
+            self.request = CompactionRequestState::Passed;
         }
         out.push(Command::Housekeep);
     }

@@ -4,7 +4,7 @@
 use super::*;
 use crate::log::LogError;
 use crate::log::compact::{Backlog, Verdict, Wait};
-use crate::tiering::{Listing, Object, Retention, StoreAnswer, StoreRequest};
+use crate::tiering::{PartitionObjectListing, TieredObject, TieredRetentionLimits, ObjectStoreResponse, StoreRequest};
 use duramen_model::{Chance, GroupId, NodeId, Offset, Term, Timestamp};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,12 +13,12 @@ use std::time::Instant;
 /// Records in a segment, and in an object.
 const SEGMENT: u64 = 10;
 
-struct Disk {
+struct FakeLocalRecords {
     start: Offset,
     closed_end: Offset,
 }
 
-impl LocalRecords for Disk {
+impl LocalRecords for FakeLocalRecords {
     fn start(&self) -> Offset {
         self.start
     }
@@ -34,19 +34,19 @@ impl LocalRecords for Disk {
 
 /// The work that commands have started.
 #[derive(Default)]
-struct Running {
-    housekeeping: Option<Housekeeping>,
+struct WorkInProgress {
+    housekeeping: Option<HousekeepingPlan>,
     pass: bool,
-    copy: Option<Arc<ColdSource>>,
+    copy: Option<Arc<ColdCopySource>>,
     turns: Vec<bool>,
     request: Option<StoreRequest>,
 }
 
-struct World {
-    history: History,
-    running: Running,
-    disk: Disk,
-    store: Listing,
+struct HistorySimulation {
+    history: HistoryStateMachine,
+    running: WorkInProgress,
+    disk: FakeLocalRecords,
+    store: PartitionObjectListing,
     is_held: bool,
     has_current_settings: bool,
     leads: bool,
@@ -58,15 +58,15 @@ struct World {
     counts: BTreeMap<&'static str, u32>,
 }
 
-impl World {
+impl HistorySimulation {
     fn new(seed: u64, is_tiered: bool) -> Self {
-        let retention = Retention { age_max: None, bytes_max: Some(5 * SEGMENT) };
-        let policy = Policy { has_passes: !is_tiered, ..Policy::default() };
+        let retention = TieredRetentionLimits { age_max: None, bytes_max: Some(5 * SEGMENT) };
+        let policy = HistoryPolicy { has_passes: !is_tiered, ..HistoryPolicy::default() };
         let mut world = Self {
-            history: History::new(policy, is_tiered.then(|| TierState::new(retention, true))),
-            running: Running::default(),
-            disk: Disk { start: Offset(0), closed_end: Offset(0) },
-            store: Listing::default(),
+            history: HistoryStateMachine::new(policy, is_tiered.then(|| TierState::new(retention, true))),
+            running: WorkInProgress::default(),
+            disk: FakeLocalRecords { start: Offset(0), closed_end: Offset(0) },
+            store: PartitionObjectListing::default(),
             is_held: false,
             has_current_settings: true,
             leads: true,
@@ -81,8 +81,8 @@ impl World {
         world
     }
 
-    fn decide<T>(&mut self, decide: impl FnOnce(&mut History, &Facts<'_>) -> T) -> T {
-        let facts = Facts {
+    fn decide<T>(&mut self, decide: impl FnOnce(&mut HistoryStateMachine, &HistoryInputs<'_>) -> T) -> T {
+        let facts = HistoryInputs {
             now: self.now,
             wall: Timestamp(0),
             instant: self.began + self.now,
@@ -135,13 +135,13 @@ impl World {
         self.has_faults && self.chance.below(one_in) == 0
     }
 
-    fn trouble() -> Trouble {
-        Trouble::of("the work", &LogError::FileMissing { file: "x".into() })
+    fn trouble() -> CompactionFailure {
+        CompactionFailure::from_log_error("the work", &LogError::FileMissing { file: "x".into() })
     }
 
     fn change_settings(&mut self, has_passes: bool) {
-        let policy = Policy { has_passes, ..Policy::default() };
-        let retention = Retention { age_max: None, bytes_max: Some(5 * SEGMENT) };
+        let policy = HistoryPolicy { has_passes, ..HistoryPolicy::default() };
+        let retention = TieredRetentionLimits { age_max: None, bytes_max: Some(5 * SEGMENT) };
         let tier = self.history.tier().map(|_| TierSettings { retention, has_store: true });
         self.tell(Event::SettingsChanged { policy, tier, has_new_rules: true });
         assert!(!self.history.may_list(), "a pass goes on with the old rules");
@@ -156,12 +156,12 @@ impl World {
             3 if self.fault(4) => {
                 let mut list = ColdList::default();
                 list.end = Offset(1 + self.chance.below(2));
-                let source = ColdSource { node: NodeId(2), group: GroupId::CONTROLLER, list };
+                let source = ColdCopySource { node: NodeId(2), group: GroupId::CONTROLLER, list };
                 self.tell(Event::Offered(Arc::new(source)));
             }
             4 if self.fault(2) => self.tell(Event::Resetting),
             5 if self.fault(10) => {
-                (self.history, self.running) = (self.history.restarted(), Running::default());
+                (self.history, self.running) = (self.history.restarted(), WorkInProgress::default());
                 self.tell(Event::Opened { floor: None });
             }
             6..=8 => self.disk.closed_end.0 += SEGMENT,
@@ -191,22 +191,22 @@ impl World {
         event.into_iter().for_each(|event| self.tell(event));
     }
 
-    fn pass_outcome(&mut self) -> PassOutcome {
+    fn pass_outcome(&mut self) -> CompactionRunOutcome {
         match self.history.may_list() {
             true if self.fault(5) => match self.chance.below(3) {
-                0 => PassOutcome::Failed(Self::trouble()),
-                1 => PassOutcome::Rejected(Self::trouble()),
-                _ => PassOutcome::Dropped,
+                0 => CompactionRunOutcome::Failed(Self::trouble()),
+                1 => CompactionRunOutcome::Rejected(Self::trouble()),
+                _ => CompactionRunOutcome::Dropped,
             },
-            true => PassOutcome::Finished { took: Duration::ZERO, has_changed: true },
-            false => PassOutcome::Abandoned { has_changed: false },
+            true => CompactionRunOutcome::Finished { took: Duration::ZERO, has_changed: true },
+            false => CompactionRunOutcome::Abandoned { has_changed: false },
         }
     }
 
     fn housekeep(&mut self) -> Option<Event> {
         let Some(plan) = self.running.housekeeping.take() else {
-            let followers = Followers::default();
-            let (plan, _) = self.decide(|history, facts| history.housekeeping(&followers, facts));
+            let followers = FollowerTracker::default();
+            let (plan, _) = self.decide(|history, facts| history.plan_housekeeping(&followers, facts));
             assert_eq!(plan.removal.is_none(), self.is_held);
             assert!(plan.removal.is_none_or(|it| it.is_passing == self.running.pass));
             let is_copying = self.running.copy.is_some();
@@ -218,14 +218,14 @@ impl World {
         };
         let (end, granted) = (self.disk.closed_end, plan.removal.and_then(|it| it.granted));
         if let Some(granted) = granted {
-            assert!(granted <= self.store.reach(self.store.start()), "records are lost");
+            assert!(granted <= self.store.contiguous_end(self.store.start()), "records are lost");
             self.disk.start = self.disk.start.max(granted);
         }
         let verdict = if self.fault(2) { Verdict::Due } else { Verdict::Wait(Wait::NothingNew) };
         let (backlog, follower) = (Backlog::default(), None);
         let measured =
-            Measured { backlog, verdict, stable: end, committed: end, log_end: end, follower };
-        Some(Event::Housekept(Housekept {
+            BacklogMeasurement { backlog, verdict, stable: end, committed: end, log_end: end, follower };
+        Some(Event::Housekept(HousekeepingOutcome {
             is_held: plan.removal.is_none(),
             wanted: granted.map(|_| end),
             closed_at: plan.closes_segment.then_some(end),
@@ -234,25 +234,25 @@ impl World {
         }))
     }
 
-    fn answer(&mut self, request: StoreRequest) -> StoreAnswer {
+    fn answer(&mut self, request: StoreRequest) -> ObjectStoreResponse {
         if self.fault(10) {
-            return StoreAnswer::Unanswered;
+            return ObjectStoreResponse::Unanswered;
         }
         let (store, answer) = match request {
-            StoreRequest::Check => (self.store.clone(), StoreAnswer::Checked),
-            StoreRequest::Confirm => (self.store.clone(), StoreAnswer::Confirmed(!self.fault(3))),
+            StoreRequest::Check => (self.store.clone(), ObjectStoreResponse::Checked),
+            StoreRequest::Confirm => (self.store.clone(), ObjectStoreResponse::Confirmed(!self.fault(3))),
             StoreRequest::List { .. } => {
-                (self.store.clone(), StoreAnswer::Listed(Box::new(self.store.clone())))
+                (self.store.clone(), ObjectStoreResponse::Listed(Box::new(self.store.clone())))
             }
-            StoreRequest::StartAt(at) => (self.store.starting_at(at), StoreAnswer::Started(at)),
+            StoreRequest::StartAt(at) => (self.store.starting_at(at), ObjectStoreResponse::Started(at)),
             StoreRequest::Delete(names) => {
-                (self.store.without(&names), StoreAnswer::Deleted(names))
+                (self.store.without(&names), ObjectStoreResponse::Deleted(names))
             }
             StoreRequest::Upload(offsets) => {
                 let base = offsets.start.0;
                 let name = format!("{base:020}-{:020}-7-0123abcd.cold", base + SEGMENT);
-                let object = Object::parse(&name, SEGMENT).unwrap();
-                (self.store.with(object), StoreAnswer::Uploaded(object))
+                let object = TieredObject::parse(&name, SEGMENT).unwrap();
+                (self.store.with(object), ObjectStoreResponse::Uploaded(object))
             }
         };
         // A request that fails may have had its effect.
@@ -260,7 +260,7 @@ impl World {
         if !has_failed || self.chance.coin() {
             self.store = store;
         }
-        if has_failed { StoreAnswer::Failed("no".into()) } else { answer }
+        if has_failed { ObjectStoreResponse::Failed("no".into()) } else { answer }
     }
 
     /// Runs with faults, and then without any until `is_done`.
@@ -282,10 +282,10 @@ fn some_instant() -> Instant {
     Instant::now()
 }
 
-fn search(is_tiered: bool, seen: &[&str], is_done: impl Fn(&World) -> bool) {
+fn search(is_tiered: bool, seen: &[&str], is_done: impl Fn(&HistorySimulation) -> bool) {
     let mut counts = BTreeMap::<_, u32>::new();
     for seed in 0..100 {
-        let mut world = World::new(seed, is_tiered);
+        let mut world = HistorySimulation::new(seed, is_tiered);
         assert!(world.run(&is_done), "seed {seed}: {:#?}", world.history);
         world.counts.into_iter().for_each(|(name, n)| *counts.entry(name).or_default() += n);
     }
@@ -302,19 +302,19 @@ fn passes_and_copies_never_meet_and_every_request_ends() {
 #[test]
 fn local_records_go_only_when_stored_and_the_store_ends_within_its_limit() {
     search(true, &["Uploaded", "ObjectsDeleted", "StoreFailed"], |world| {
-        let World { store, disk, .. } = world;
-        let is_tidy = store.bytes() <= 5 * SEGMENT && store.needless(1).is_empty();
+        let HistorySimulation { store, disk, .. } = world;
+        let is_tidy = store.bytes() <= 5 * SEGMENT && store.obsolete_names(1).is_empty();
         is_tidy && store.end() == disk.closed_end && disk.start == disk.closed_end
     });
 }
 
 #[test]
 fn neither_retention_nor_a_pass_runs_on_settings_that_may_be_outdated() {
-    let mut world = World::new(1, false);
+    let mut world = HistorySimulation::new(1, false);
     for is_current in [false, true] {
         world.has_current_settings = is_current;
-        let followers = Followers::default();
-        let (plan, _) = world.decide(|history, facts| history.housekeeping(&followers, facts));
+        let followers = FollowerTracker::default();
+        let (plan, _) = world.decide(|history, facts| history.plan_housekeeping(&followers, facts));
         assert_eq!(plan.removal.unwrap().applies_limits, is_current);
         assert_eq!(plan.measure.is_some(), is_current);
         assert_eq!(world.history.awaits_settings(), !is_current);
@@ -323,12 +323,12 @@ fn neither_retention_nor_a_pass_runs_on_settings_that_may_be_outdated() {
 
 #[test]
 fn no_object_is_deleted_until_the_controller_confirms_the_settings() {
-    let mut world = World::new(1, true);
+    let mut world = HistorySimulation::new(1, true);
     world.has_faults = false;
     world.disk.closed_end = Offset(10 * SEGMENT);
     for _ in 0..5_000 {
         if world.running.request.take_if(|it| matches!(it, StoreRequest::Confirm)).is_some() {
-            world.tell(Event::Store(StoreAnswer::Confirmed(false)));
+            world.tell(Event::Store(ObjectStoreResponse::Confirmed(false)));
         }
         world.step();
     }
@@ -338,13 +338,13 @@ fn no_object_is_deleted_until_the_controller_confirms_the_settings() {
 
 #[test]
 fn a_confirmation_does_not_count_for_settings_that_came_meanwhile() {
-    let mut world = World::new(1, true);
+    let mut world = HistorySimulation::new(1, true);
     world.has_faults = false;
     world.disk.closed_end = Offset(10 * SEGMENT);
     for _ in 0..5_000 {
         if world.running.request.take_if(|it| matches!(it, StoreRequest::Confirm)).is_some() {
             world.change_settings(false);
-            world.tell(Event::Store(StoreAnswer::Confirmed(true)));
+            world.tell(Event::Store(ObjectStoreResponse::Confirmed(true)));
         }
         world.step();
     }

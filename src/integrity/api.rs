@@ -1,6 +1,6 @@
 //! Serves requests from clients and other nodes to start checks and to report their results.
 
-use super::{Checker, Request, Target};
+use super::{IntegrityChecker, CheckRequestState, IntegrityCheckTarget};
 use crate::replicas::topics::NodeTopics;
 use duramen_api::partition::{PartitionApi, PartitionState};
 use duramen_api::topics::TopicsApi;
@@ -19,27 +19,27 @@ use std::time::Duration;
 const REPORT_MAX: Duration = Duration::from_secs(3);
 
 #[derive(Debug)]
-pub(crate) struct NodeIntegrity {
-    checker: Arc<Checker>,
+pub(crate) struct NodeIntegrityService {
+    checker: Arc<IntegrityChecker>,
     topics: NodeTopics,
     links: NodeLinks,
 }
 
-impl NodeIntegrity {
-    pub fn new(checker: Arc<Checker>, topics: NodeTopics, links: NodeLinks) -> Self {
+impl NodeIntegrityService {
+    pub fn new(checker: Arc<IntegrityChecker>, topics: NodeTopics, links: NodeLinks) -> Self {
         Self { checker, topics, links }
     }
 
-    fn report(&self, target: &Target) -> pb::ReplicaCheck {
+    fn report(&self, target: &IntegrityCheckTarget) -> pb::ReplicaCheck {
         let request = self.checker.requests.lock().get(&target.key).cloned();
         let status = target.handle.as_ref().map(PartitionApi::describe);
         let size_bytes = status.as_ref().map_or(0, |status| status.size_bytes);
         let (check, checked_bytes, check_error) = match request {
             None => ("", 0, String::new()),
-            Some(Request::Waiting) => ("running", 0, String::new()),
-            Some(Request::Running { done_bytes }) => ("running", done_bytes, String::new()),
-            Some(Request::Ended(Ok(()))) => ("done", size_bytes, String::new()),
-            Some(Request::Ended(Err(why))) => ("failed", 0, why),
+            Some(CheckRequestState::Waiting) => ("running", 0, String::new()),
+            Some(CheckRequestState::Running { done_bytes }) => ("running", done_bytes, String::new()),
+            Some(CheckRequestState::Ended(Ok(()))) => ("done", size_bytes, String::new()),
+            Some(CheckRequestState::Ended(Err(why))) => ("failed", 0, why),
         };
         let copying = target.handle.as_ref().and_then(|handle| handle.compaction());
         pb::ReplicaCheck {
@@ -57,7 +57,7 @@ impl NodeIntegrity {
         }
     }
 
-    async fn ask(
+    async fn request_remote_check(
         &self,
         address: &str,
         request: pb::CheckRequest,
@@ -70,14 +70,14 @@ impl NodeIntegrity {
     }
 }
 
-impl IntegrityApi for NodeIntegrity {
+impl IntegrityApi for NodeIntegrityService {
     fn here(&self, groups: RangeInclusive<u64>, start: bool) -> Vec<pb::ReplicaCheck> {
         let mut targets = self.checker.targets();
         let mut requests = self.checker.requests.lock();
         requests.retain(|key, _| targets.binary_search_by_key(key, |target| target.key).is_ok());
         targets.retain(|target| groups.contains(&target.key.0));
         if start {
-            requests.extend(targets.iter().map(|target| (target.key, Request::Waiting)));
+            requests.extend(targets.iter().map(|target| (target.key, CheckRequestState::Waiting)));
             self.checker.requested.notify_one();
         }
         drop(requests);
@@ -99,7 +99,7 @@ impl IntegrityApi for NodeIntegrity {
             let (first_group, last_group) = groups.into_inner();
             let request = pb::CheckRequest { cluster_id, first_group, last_group, start };
             let address = self.topics.address_of(node);
-            let answer = self.ask(&address, request).await;
+            let answer = self.request_remote_check(&address, request).await;
             let failed = |why| format!("{} cannot be asked: {why}", self.topics.name_of(node));
             Ok(answer.map_err(failed)?.replicas)
         })

@@ -9,7 +9,7 @@ mod record;
 mod report;
 mod rounds;
 
-pub(crate) use api::NodeIntegrity;
+pub(crate) use api::NodeIntegrityService;
 
 use crate::actors::log::RunRetention;
 use crate::log::disk::Disk;
@@ -24,7 +24,7 @@ use duramen_observe::metrics::Counter;
 use duramen_ops::settings::CheckSettings;
 use duramen_supervision::{State, Supervisor, TreeHandle};
 use parking_lot::Mutex;
-use record::Record;
+use record::PersistedCheckState;
 use slog::{Logger, o};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -36,11 +36,11 @@ use tokio::sync::Notify;
 const SUSPECTS_PAUSE: Duration = Duration::from_millis(500);
 
 /// The raw id of a group, and the incarnation of its replica on this node.
-type Key = (u64, u32);
+type CheckedReplicaKey = (u64, u32);
 
 /// Checks the files of a node's replicas. Each node has one.
 #[derive(Debug)]
-pub(crate) struct Checker {
+pub(crate) struct IntegrityChecker {
     partitions: Registry,
     controller: Arc<OnceLock<PartitionHandle>>,
     suspects: Arc<Suspects>,
@@ -50,11 +50,11 @@ pub(crate) struct Checker {
     logger: Logger,
     /// The path of the file that stores `record`.
     path: PathBuf,
-    record: Mutex<Record>,
+    record: Mutex<PersistedCheckState>,
     /// Held while the record is written.
     saving: Arc<tokio::sync::Mutex<()>>,
     /// The requested checks, at most one per replica.
-    requests: Mutex<BTreeMap<Key, Request>>,
+    requests: Mutex<BTreeMap<CheckedReplicaKey, CheckRequestState>>,
     requested: Notify,
     read_bytes: Counter,
     tree: TreeHandle,
@@ -62,7 +62,7 @@ pub(crate) struct Checker {
 
 /// A client's request for a check of one replica.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Request {
+enum CheckRequestState {
     Waiting,
     Running {
         done_bytes: u64,
@@ -73,14 +73,14 @@ enum Request {
 
 /// A replica on this node.
 #[derive(Debug, Clone)]
-struct Target {
-    key: Key,
+struct IntegrityCheckTarget {
+    key: CheckedReplicaKey,
     handle: Option<PartitionHandle>,
     /// `None` for the controller's replica.
     local: Option<Arc<LocalReplica>>,
 }
 
-impl Target {
+impl IntegrityCheckTarget {
     fn of(local: Arc<LocalReplica>) -> Self {
         let key = (local.plan.group.raw(), local.plan.me.incarnation());
         let handle = local.started().map(|started| started.handle.clone());
@@ -114,7 +114,7 @@ impl Target {
     }
 }
 
-impl Checker {
+impl IntegrityChecker {
     /// Loads the results of earlier checks and spawns the task below `root`. Blocks on disk I/O.
     pub fn spawn(
         root: &Supervisor,
@@ -131,7 +131,7 @@ impl Checker {
             settings: context.settings.check.clone(),
             disk: Arc::clone(&context.disk),
             clock: Arc::clone(&context.clock),
-            record: Mutex::new(Record::load(&*context.disk, &path, &logger)),
+            record: Mutex::new(PersistedCheckState::load(&*context.disk, &path, &logger)),
             logger,
             path,
             saving: Arc::default(),
@@ -159,45 +159,45 @@ impl Checker {
             "the node's checks are out of service ({reason}): type `duramen actor release check` there"
         );
         for request in self.requests.lock().values_mut() {
-            if !matches!(request, Request::Ended(_)) {
-                *request = Request::Ended(Err(why.clone()));
+            if !matches!(request, CheckRequestState::Ended(_)) {
+                *request = CheckRequestState::Ended(Err(why.clone()));
             }
         }
     }
 
     /// Returns all local replicas, sorted by group.
-    fn targets(&self) -> Vec<Target> {
-        let partitions = self.partitions.all().into_iter().map(|(_, _, local)| Target::of(local));
-        let mut all: Vec<Target> = self.controller_target().into_iter().chain(partitions).collect();
+    fn targets(&self) -> Vec<IntegrityCheckTarget> {
+        let partitions = self.partitions.all().into_iter().map(|(_, _, local)| IntegrityCheckTarget::of(local));
+        let mut all: Vec<IntegrityCheckTarget> = self.controller_target().into_iter().chain(partitions).collect();
         all.sort_unstable_by_key(|target| target.key);
         all
     }
 
-    fn controller_target(&self) -> Option<Target> {
+    fn controller_target(&self) -> Option<IntegrityCheckTarget> {
         let handle = Some(self.controller.get()?.clone());
         // Replicas of the controller always have incarnation 1.
-        Some(Target { key: (GroupId::CONTROLLER.raw(), 1), handle, local: None })
+        Some(IntegrityCheckTarget { key: (GroupId::CONTROLLER.raw(), 1), handle, local: None })
     }
 
     /// Looks the replica up again, in case `target` is stale. Returns `None` if the replica has left the node.
-    fn current(&self, target: &Target) -> Option<Target> {
+    fn current(&self, target: &IntegrityCheckTarget) -> Option<IntegrityCheckTarget> {
         let Some((topic, partition)) = target.local.as_ref().and_then(|it| it.plan.place.as_ref())
         else {
             return self.controller_target();
         };
-        let now = Target::of(self.partitions.local(topic.as_str(), *partition)?);
+        let now = IntegrityCheckTarget::of(self.partitions.local(topic.as_str(), *partition)?);
         (now.key == target.key).then_some(now)
     }
 
     async fn run_requests(&self) {
         // If this task has restarted, the check that it was running starts over.
         for request in self.requests.lock().values_mut() {
-            if matches!(request, Request::Running { .. }) {
-                *request = Request::Waiting;
+            if matches!(request, CheckRequestState::Running { .. }) {
+                *request = CheckRequestState::Waiting;
             }
         }
         loop {
-            if self.requests.lock().values().any(|request| *request == Request::Waiting) {
+            if self.requests.lock().values().any(|request| *request == CheckRequestState::Waiting) {
                 for target in self.targets() {
                     self.serve_request(&target).await;
                 }
@@ -206,26 +206,26 @@ impl Checker {
         }
     }
 
-    async fn serve_request(&self, target: &Target) {
+    async fn serve_request(&self, target: &IntegrityCheckTarget) {
         match self.requests.lock().get_mut(&target.key) {
-            Some(request @ Request::Waiting) => *request = Request::Running { done_bytes: 0 },
+            Some(request @ CheckRequestState::Waiting) => *request = CheckRequestState::Running { done_bytes: 0 },
             _ => return,
         }
         let count = |bytes| {
-            if let Some(Request::Running { done_bytes }) = self.requests.lock().get_mut(&target.key)
+            if let Some(CheckRequestState::Running { done_bytes }) = self.requests.lock().get_mut(&target.key)
             {
                 *done_bytes += bytes;
             }
         };
         let outcome = self.check_replica(target, &count).await;
         // A request that arrived in the meantime gets its own check.
-        if let Some(request @ Request::Running { .. }) = self.requests.lock().get_mut(&target.key) {
-            *request = Request::Ended(outcome);
+        if let Some(request @ CheckRequestState::Running { .. }) = self.requests.lock().get_mut(&target.key) {
+            *request = CheckRequestState::Ended(outcome);
         }
     }
 
     /// Checks all files of a replica. If any cannot be read, returns the first error.
-    async fn check_replica(&self, target: &Target, count: &dyn Fn(u64)) -> Result<(), String> {
+    async fn check_replica(&self, target: &IntegrityCheckTarget, count: &dyn Fn(u64)) -> Result<(), String> {
         let (mut outcome, rate) = (Ok(()), self.settings.urgent_bytes_per_second);
         for file in self.files_of(target).await?.map(|files| files.list()).unwrap_or_default() {
             outcome = outcome.and(self.check_file(target, &file, rate, count).await);

@@ -1,7 +1,7 @@
 //! Checks one file at a limited read rate, and records the result.
 
-use super::record::Finding;
-use super::{Checker, Target};
+use super::record::FileDamageRecord;
+use super::{IntegrityChecker, IntegrityCheckTarget};
 use crate::actors::log::Work;
 use crate::log::scrub::{FileCheck, Files, Listed, Step, Verdict};
 use crate::tree::task::{self, blocking};
@@ -19,14 +19,14 @@ const ATTEMPTS_MAX: u32 = 3;
 /// The interval and the maximum number of polls while waiting for a replica's recovery.
 const RECOVERY_LOOKS: (Duration, u32) = (Duration::from_millis(200), 3000);
 
-impl Checker {
+impl IntegrityChecker {
     /// Waits until a replica is not recovering, and returns its files. Returns `None` if there is nothing to read,
     /// because the replica has left the node or failed to start. A failed start is reported separately.
-    pub(super) async fn files_of(&self, target: &Target) -> Result<Option<Files>, String> {
+    pub(super) async fn files_of(&self, target: &IntegrityCheckTarget) -> Result<Option<Files>, String> {
         let (pause, looks) = RECOVERY_LOOKS;
         for _ in 0..looks {
             let Some(target) = self.current(target) else { return Ok(None) };
-            if is_steady(&target) {
+            if has_stable_files(&target) {
                 return Ok(target.files());
             }
             tokio::time::sleep(pause).await;
@@ -38,7 +38,7 @@ impl Checker {
     /// determined whether the file is intact.
     pub(super) fn check_file<'a>(
         &'a self,
-        target: &'a Target,
+        target: &'a IntegrityCheckTarget,
         file: &'a Listed,
         rate: ByteSize,
         count: &'a dyn Fn(u64),
@@ -57,7 +57,7 @@ impl Checker {
 
     async fn check_with_retries(
         &self,
-        target: &Target,
+        target: &IntegrityCheckTarget,
         file: &Listed,
         rate: ByteSize,
         count: &dyn Fn(u64),
@@ -67,9 +67,9 @@ impl Checker {
             let Some(check) = files.check(&file.name) else { return Ok(()) };
             let (verdict, check) = self.read(check, rate, count).await;
             // A recovery may have changed the files, which a view from before the recovery would not show.
-            let now = self.current(target).filter(is_steady);
+            let now = self.current(target).filter(has_stable_files);
             let is_same =
-                |now: &Target| now.files().is_some_and(|it| Arc::ptr_eq(&it.log, &files.log));
+                |now: &IntegrityCheckTarget| now.files().is_some_and(|it| Arc::ptr_eq(&it.log, &files.log));
             let Some(now) = now.filter(is_same) else { continue };
             let found = match verdict {
                 Verdict::Replaced => continue,
@@ -90,10 +90,10 @@ impl Checker {
                 }
                 Verdict::Damaged { offset, reason } => {
                     let (name, end) = (file.name.clone(), file.offsets.end.max(offset));
-                    Some(Finding { replica: now.key, name, offset, end, reason })
+                    Some(FileDamageRecord { replica: now.key, name, offset, end, reason })
                 }
             };
-            self.note(&now, &file.name, found).await;
+            self.record_file_result(&now, &file.name, found).await;
             return Ok(());
         }
         Err(format!("{} kept changing while it was read", file.name))
@@ -123,12 +123,12 @@ impl Checker {
     }
 
     /// Records the result for a file, replacing any earlier result.
-    async fn note(&self, target: &Target, file: &str, found: Option<Finding>) {
+    async fn record_file_result(&self, target: &IntegrityCheckTarget, file: &str, found: Option<FileDamageRecord>) {
         if !self.record.lock().set(target.key, file, found.clone()) {
             return;
         }
         match found {
-            Some(Finding { offset, reason, .. }) => {
+            Some(FileDamageRecord { offset, reason, .. }) => {
                 error!(self.logger, "a file is damaged"; "partition" => target.name(), "file" => file,
                     "offset" => offset.0, "reason" => reason);
             }
@@ -142,7 +142,7 @@ impl Checker {
 }
 
 /// Returns whether the replica's files are stable, meaning that no recovery or reset is changing them.
-fn is_steady(target: &Target) -> bool {
+fn has_stable_files(target: &IntegrityCheckTarget) -> bool {
     match target.state().0 {
         PartitionState::Serving => !target
             .handle

@@ -1,6 +1,6 @@
 //! The check state that survives restarts: the progress of the current round, and the damage found so far.
 
-use super::{Checker, Key};
+use super::{IntegrityChecker, CheckedReplicaKey};
 use crate::log::disk::Disk;
 use crate::log::{LogError, stable};
 use crate::tree::task::blocking;
@@ -18,20 +18,20 @@ const VERSION: u32 = 1;
 const FINDINGS_MAX: usize = 32;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Record {
+pub(super) struct PersistedCheckState {
     /// The start of the latest round, in wall-clock milliseconds, or 0 if there was none.
     pub began_ms: i64,
     /// The end of the last round that could read all files, or 0 if there was none.
     pub finished_ms: i64,
     /// The position of the round in progress, if any.
-    pub cursor: Option<Cursor>,
-    pub findings: Vec<Finding>,
+    pub cursor: Option<CheckRoundCursor>,
+    pub findings: Vec<FileDamageRecord>,
 }
 
 /// The position of a round. It has checked all groups before `group`, and those files of `group` that end at or before
 /// `offset`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Cursor {
+pub(super) struct CheckRoundCursor {
     pub group: u64,
     pub offset: Offset,
     /// Whether some file could not be read.
@@ -40,8 +40,8 @@ pub(super) struct Cursor {
 
 /// The first damage in a file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Finding {
-    pub replica: Key,
+pub(super) struct FileDamageRecord {
+    pub replica: CheckedReplicaKey,
     /// The file's name in the replica's directory.
     pub name: String,
     /// The first offset that cannot be read.
@@ -51,7 +51,7 @@ pub(super) struct Finding {
     pub reason: String,
 }
 
-impl Record {
+impl PersistedCheckState {
     /// Loads the record, blocking on disk I/O. If the file is unreadable, the record is empty, so a round is due and
     /// finds the damage again.
     pub fn load(disk: &dyn Disk, path: &Path, logger: &Logger) -> Self {
@@ -66,12 +66,12 @@ impl Record {
         })
     }
 
-    pub fn has(&self, replica: Key, file: &str) -> bool {
+    pub fn has(&self, replica: CheckedReplicaKey, file: &str) -> bool {
         self.findings.iter().any(|known| known.replica == replica && known.name == file)
     }
 
     /// Sets or clears the finding of a file. Returns whether that has changed anything.
-    pub fn set(&mut self, replica: Key, file: &str, found: Option<Finding>) -> bool {
+    pub fn set(&mut self, replica: CheckedReplicaKey, file: &str, found: Option<FileDamageRecord>) -> bool {
         if self.has(replica, file) == found.is_some() {
             return false;
         }
@@ -86,7 +86,7 @@ impl Record {
     }
 }
 
-impl Checker {
+impl IntegrityChecker {
     /// Saves the record. If that fails, the record stays in memory and is saved by the next write.
     pub(super) async fn save(&self) {
         let (disk, path, saving) =

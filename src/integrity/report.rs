@@ -1,6 +1,6 @@
 //! Reports the known damage for `explain`, alerts, metrics and leader selection, without reading any file.
 
-use super::{Checker, Target};
+use super::{IntegrityChecker, IntegrityCheckTarget};
 use crate::diagnosis::explain::DamagedReplicaInfo;
 use duramen_api::partition::PartitionState;
 use duramen_client::wire::pb::duramen::v1 as pb;
@@ -13,10 +13,10 @@ use duramen_observe::metrics::catalogue as of;
 /// The maximum number of files that one sentence names.
 const NAMED_MAX: usize = 3;
 
-impl Checker {
+impl IntegrityChecker {
     /// Returns the damaged files that a replica still has. If the replica failed to start, returns a single entry
     /// without a file name.
-    pub(super) fn damage_of(&self, target: &Target) -> Vec<pb::DamagedFile> {
+    pub(super) fn damage_of(&self, target: &IntegrityCheckTarget) -> Vec<pb::DamagedFile> {
         let files = target.files();
         if files.is_none()
             && let (PartitionState::Quarantined, reason) = target.state()
@@ -37,8 +37,8 @@ impl Checker {
         found.collect()
     }
 
-    fn damaged(&self) -> Vec<(Target, Vec<pb::DamagedFile>)> {
-        let partitions = self.partitions.all().into_iter().map(|(_, _, local)| Target::of(local));
+    fn damaged(&self) -> Vec<(IntegrityCheckTarget, Vec<pb::DamagedFile>)> {
+        let partitions = self.partitions.all().into_iter().map(|(_, _, local)| IntegrityCheckTarget::of(local));
         let all = self.controller_target().into_iter().chain(partitions);
         let all = all.map(|target| (self.damage_of(&target), target));
         all.filter(|(damage, _)| !damage.is_empty())
@@ -48,7 +48,7 @@ impl Checker {
 
     /// Returns the facts of each damaged replica.
     pub fn facts(&self) -> Vec<DamagedReplicaInfo> {
-        let facts = |(target, damage): (Target, Vec<pb::DamagedFile>)| {
+        let facts = |(target, damage): (IntegrityCheckTarget, Vec<pb::DamagedFile>)| {
             let partition = target.name();
             let advice = match target.local {
                 Some(_) => format!(
@@ -62,7 +62,7 @@ impl Checker {
             };
             let is_out_of_service = damage[0].file.is_empty();
             DamagedReplicaInfo {
-                sentence: sentence(&partition, &damage),
+                sentence: describe_damage(&partition, &damage),
                 partition,
                 advice,
                 is_out_of_service,
@@ -86,7 +86,7 @@ impl Checker {
     pub fn label(&self) -> Option<String> {
         let damaged = self.damaged();
         let replicas =
-            damaged.iter().filter_map(|(Target { key: (group, incarnation), .. }, _)| {
+            damaged.iter().filter_map(|(IntegrityCheckTarget { key: (group, incarnation), .. }, _)| {
                 Some((GroupId::from_raw(*group)?, *incarnation))
             });
         damaged_label(&replicas.collect::<Vec<_>>())
@@ -95,7 +95,7 @@ impl Checker {
     /// Makes damaged leaders hand over once the controller prefers another replica. Otherwise they would wait for the
     /// preferred replica to catch up, which it cannot do if it needs the damaged records.
     pub fn hand_over(&self, catalogue: &Catalogue) {
-        for (Target { handle, local, .. }, _) in self.damaged() {
+        for (IntegrityCheckTarget { handle, local, .. }, _) in self.damaged() {
             let (Some(handle), Some(local)) = (handle, local) else { continue };
             let (group, me) = (local.plan.group, local.plan.me);
             let wanted = catalogue.placement(group).map(Placement::wanted).unwrap_or_default();
@@ -114,7 +114,7 @@ impl Checker {
         }
     }
 
-    pub fn measure(&self, snapshot: &mut Snapshot) {
+    pub fn add_to_snapshot(&self, snapshot: &mut Snapshot) {
         let files: usize = self.damaged().iter().map(|(_, damage)| damage.len()).sum();
         snapshot.number(&of::DAMAGED_FILES, &[], files as f64);
         snapshot.counter(&of::CHECKED_BYTES, &[], &self.read_bytes);
@@ -122,7 +122,7 @@ impl Checker {
     }
 }
 
-fn sentence(partition: &str, damage: &[pb::DamagedFile]) -> String {
+fn describe_damage(partition: &str, damage: &[pb::DamagedFile]) -> String {
     let named = damage.iter().take(NAMED_MAX).map(|one| match &*one.file {
         "" => format!("it is out of service since the node's start: {}", one.reason),
         file => format!(

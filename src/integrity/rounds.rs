@@ -1,7 +1,7 @@
 //! The background check: one round over all files in each `check.interval`, resumed after a restart.
 
-use super::record::{Cursor, Record};
-use super::{Checker, Target};
+use super::record::{CheckRoundCursor, PersistedCheckState};
+use super::{IntegrityChecker, IntegrityCheckTarget};
 use crate::log::scrub::Listed;
 use duramen_model::{Offset, Timestamp};
 use slog::{info, warn};
@@ -12,18 +12,18 @@ const START_PAUSE: Duration = Duration::from_secs(60);
 /// The minimum interval between saves of the cursor. It is saved only between files.
 const SAVE_INTERVAL: Duration = Duration::from_secs(10);
 
-impl Checker {
+impl IntegrityChecker {
     pub(super) async fn run_rounds(&self) {
         let Some(interval) = self.settings.interval else { return };
         let mut least = START_PAUSE.min(interval);
         loop {
-            let wait = until_due(&self.record.lock(), interval, self.clock.wall());
+            let wait = time_until_next_round(&self.record.lock(), interval, self.clock.wall());
             tokio::time::sleep(wait.max(std::mem::take(&mut least))).await;
-            self.round().await;
+            self.run_round().await;
         }
     }
 
-    async fn round(&self) {
+    async fn run_round(&self) {
         let mut cursor = {
             let mut record = self.record.lock();
             if record.cursor.is_none() {
@@ -56,7 +56,7 @@ impl Checker {
         self.save().await;
     }
 
-    fn skip(&self, target: &Target, why: &str, cursor: &mut Cursor) {
+    fn skip(&self, target: &IntegrityCheckTarget, why: &str, cursor: &mut CheckRoundCursor) {
         warn!(self.logger, "files were not checked"; "partition" => target.name(), "reason" => why);
         cursor.has_skipped = true;
     }
@@ -82,7 +82,7 @@ impl Checker {
 }
 
 /// Returns the time until the next round. The result never exceeds `interval`, even if the wall clock was set back.
-fn until_due(record: &Record, interval: Duration, now: Timestamp) -> Duration {
+fn time_until_next_round(record: &PersistedCheckState, interval: Duration, now: Timestamp) -> Duration {
     if record.cursor.is_some() || record.began_ms == 0 {
         return Duration::ZERO;
     }
@@ -91,7 +91,7 @@ fn until_due(record: &Record, interval: Duration, now: Timestamp) -> Duration {
 }
 
 /// Whether a round that was resumed at `cursor` has yet to check this file of `group`.
-fn is_ahead(cursor: Cursor, group: u64, file: &Listed) -> bool {
+fn is_ahead(cursor: CheckRoundCursor, group: u64, file: &Listed) -> bool {
     group > cursor.group || cursor.offset == Offset(0) || file.offsets.end > cursor.offset
 }
 
@@ -103,9 +103,9 @@ mod tests {
     fn a_restart_neither_puts_off_a_round_nor_begins_it_again() {
         let (second, now) = (Duration::from_secs(1), Timestamp(100_000));
         let due = |began_ms, cursor| {
-            until_due(&Record { began_ms, cursor, ..Record::default() }, 10 * second, now).as_secs()
+            time_until_next_round(&PersistedCheckState { began_ms, cursor, ..PersistedCheckState::default() }, 10 * second, now).as_secs()
         };
-        let cursor = Cursor { group: 7, offset: Offset(20), has_skipped: false };
+        let cursor = CheckRoundCursor { group: 7, offset: Offset(20), has_skipped: false };
         assert_eq!([due(0, None), due(97_000, None), due(50_000, None)], [0, 7, 0]);
         assert_eq!(due(900_000, None), 10, "the clock was set back");
         assert_eq!(due(97_000, Some(cursor)), 0);

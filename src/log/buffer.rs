@@ -19,12 +19,12 @@ thread_local! {
 
 /// A buffer to read into. Until it is filled, it holds bytes of earlier reads.
 #[derive(Debug)]
-pub(super) struct Buffer {
+pub(super) struct PooledReadBuffer {
     memory: Vec<u8>,
     len: usize,
 }
 
-impl Buffer {
+impl PooledReadBuffer {
     /// Returns a buffer of `len` bytes with arbitrary content.
     pub fn take(len: usize) -> Self {
         let fits = |memory: &Vec<u8>| memory.len() >= len;
@@ -45,7 +45,7 @@ impl Buffer {
     }
 }
 
-impl Deref for Buffer {
+impl Deref for PooledReadBuffer {
     type Target = [u8];
 
     fn deref(&self) -> &[u8] {
@@ -53,19 +53,19 @@ impl Deref for Buffer {
     }
 }
 
-impl DerefMut for Buffer {
+impl DerefMut for PooledReadBuffer {
     fn deref_mut(&mut self) -> &mut [u8] {
         &mut self.memory[..self.len]
     }
 }
 
-impl AsRef<[u8]> for Buffer {
+impl AsRef<[u8]> for PooledReadBuffer {
     fn as_ref(&self) -> &[u8] {
         self
     }
 }
 
-impl Drop for Buffer {
+impl Drop for PooledReadBuffer {
     fn drop(&mut self) {
         let memory = std::mem::take(&mut self.memory);
         if memory.len() > KEPT_BYTES_MAX {
@@ -91,22 +91,22 @@ mod tests {
 
     #[test]
     fn memory_comes_back_when_the_last_user_is_done_and_serves_again() {
-        let mut buffer = Buffer::take(1000);
+        let mut buffer = PooledReadBuffer::take(1000);
         buffer.copy_from_slice(&[7; 1000]);
         let place = buffer.as_ptr();
         let shared = buffer.share(10..20);
         assert_eq!((&shared[..], kept()), (&[7; 10][..], vec![]));
         drop(shared);
         assert_eq!(kept(), [1000]);
-        let again = Buffer::take(600);
+        let again = PooledReadBuffer::take(600);
         assert_eq!((again.as_ptr(), again.len(), kept()), (place, 600, vec![]));
     }
 
     #[test]
     fn a_thread_keeps_few_buffers_and_no_large_one() {
-        drop((0..20).map(|_| Buffer::take(4096)).collect::<Vec<_>>());
+        drop((0..20).map(|_| PooledReadBuffer::take(4096)).collect::<Vec<_>>());
         assert_eq!(kept(), [4096; KEPT_MAX]);
-        drop(Buffer::take(KEPT_BYTES_MAX + 1));
+        drop(PooledReadBuffer::take(KEPT_BYTES_MAX + 1));
         assert!(kept().iter().all(|bytes| *bytes <= KEPT_BYTES_MAX), "{:?}", kept());
     }
 }

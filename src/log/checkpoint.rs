@@ -16,7 +16,7 @@ const TIMES_OF_RECORDS: u64 = 1 << 32;
 
 /// A position between two frames, up to which the log is synced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(super) struct Mark {
+pub(super) struct DurableLogPosition {
     /// The segment's base offset.
     pub base: Offset,
     /// The position in the segment at which the next frame begins.
@@ -32,7 +32,7 @@ pub(super) struct Mark {
 /// The checkpoint file's content.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Checkpoint {
-    pub mark: Mark,
+    pub mark: DurableLogPosition,
     /// The first offset that may be read.
     pub log_start: Offset,
     /// The first Raft entry present.
@@ -92,7 +92,7 @@ impl Checkpoint {
             u64::from_be_bytes(fixed[number * 8..][..8].try_into().expect("8 of 96 bytes"))
         };
         let checkpoint = Self {
-            mark: Mark {
+            mark: DurableLogPosition {
                 base: Offset(field(0)),
                 position_bytes: field(1),
                 entries: field(2),

@@ -3,14 +3,14 @@
 //! costs no copy.
 
 use super::batch::BatchHeader;
-use super::buffer::Buffer;
+use super::buffer::PooledReadBuffer;
 use super::entry::Chunk;
 use super::frame::{self, FrameFault, FrameKind, HEADER_BYTES};
 use duramen_model::{Offset, RaftIndex, Timestamp};
 
 /// The expected start of a run of frames, and the range of offsets to return from it.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Wanted {
+pub(super) struct BatchExtractionRange {
     /// The Raft index of the first frame.
     pub index: RaftIndex,
     /// The record that the read begins at.
@@ -21,7 +21,7 @@ pub(super) struct Wanted {
 
 /// The result of extracting the batches from a run.
 #[derive(Debug)]
-pub(super) struct Extracted {
+pub(super) struct ExtractedBatches {
     /// The batches, when there were any.
     pub chunk: Option<Chunk>,
     /// The number of whole frames that were read.
@@ -34,9 +34,9 @@ pub(super) struct Extracted {
 }
 
 /// Checks the frames in `run` and moves their batches together, next to the first.
-pub(super) fn extract_batches(mut run: Buffer, wanted: Wanted) -> Extracted {
+pub(super) fn extract_batches(mut run: PooledReadBuffer, wanted: BatchExtractionRange) -> ExtractedBatches {
     let (mut source, mut shown) = (0, 0..0);
-    let mut out = Extracted { chunk: None, frames: 0, fault: None, bounded: false };
+    let mut out = ExtractedBatches { chunk: None, frames: 0, fault: None, bounded: false };
     let (mut base, mut next): (Option<Offset>, Option<Offset>) = (None, None);
     while source < run.len() {
         let header = match frame::verify(&run[source..]) {
@@ -81,7 +81,7 @@ pub(super) fn extract_batches(mut run: Buffer, wanted: Wanted) -> Extracted {
 }
 
 /// Truncates a verified chunk to the batches that fit into `max_bytes`. Keeps at least one batch.
-pub(super) fn shortened(mut chunk: Chunk, max_bytes: usize) -> Chunk {
+pub(super) fn truncate_chunk(mut chunk: Chunk, max_bytes: usize) -> Chunk {
     if chunk.batches.len() <= max_bytes {
         return chunk;
     }
@@ -110,7 +110,7 @@ fn skip_below(batches: &[u8], base: Offset, from: Offset) -> (usize, Offset) {
 }
 
 /// Returns the newest timestamp in a verified data frame, and its number of batches.
-pub(super) fn batch_facts(frame: &[u8]) -> (Option<Timestamp>, u32) {
+pub(super) fn newest_timestamp_and_batch_count(frame: &[u8]) -> (Option<Timestamp>, u32) {
     let (mut at, mut newest, mut count) = (HEADER_BYTES, None, 0);
     while at < frame.len() {
         let header = BatchHeader::parse(&frame[at..]).expect("the frame was verified");

@@ -4,19 +4,19 @@
 //! Invariants: Raft indexes are contiguous over all segments; offsets are dense; there are no gaps between frames;
 //! readers see a frame only when it is completely written; after a failed write or sync no call changes anything.
 
-use super::checkpoint::{Checkpoint, Mark};
+use super::checkpoint::{Checkpoint, DurableLogPosition};
 use super::control::{InjectedBug, is_injected};
 use super::disk::Disk;
 use super::entry::{Appended, Entry, EntryPayload, Placed, Recovered, Synced, Written};
 use super::error::{LogError, is_full};
-use super::frame::{self, Encoder};
+use super::frame::{self, FrameEncoder};
 use super::index::IndexEntry;
-use super::journal::Member;
+use super::journal::JournalMembership;
 use super::options::LogOptions;
 use super::recovery;
-use super::segment::{Extent, Segment};
+use super::segment::{SegmentExtent, Segment};
 use super::space::{Priority, SpaceAccount};
-use super::spare::Spare;
+use super::spare::SpareSegmentFile;
 use super::view::LogView;
 use super::zeros;
 use duramen_model::{Clock, Offset, RaftIndex, Term, Timestamp};
@@ -30,7 +30,7 @@ const ZERO_STEP_BYTES: u64 = 4 << 10;
 
 /// The segment that is being written, with the writer's own state.
 #[derive(Debug)]
-pub(super) struct Active {
+pub(super) struct ActiveSegment {
     pub segment: Arc<Segment>,
     /// The end of the zeros that were written ahead.
     pub zeroed_bytes: u64,
@@ -41,7 +41,7 @@ pub(super) struct Active {
     pub may_have_remains: bool,
 }
 
-impl Active {
+impl ActiveSegment {
     pub fn new(segment: Arc<Segment>, zeroed_bytes: u64, since: Timestamp) -> Self {
         Self {
             segment,
@@ -53,10 +53,10 @@ impl Active {
     }
 
     /// Returns the position after the segment's last frame.
-    pub fn mark(&self) -> Mark {
-        let Extent { entries, bytes, next } = self.segment.extent();
+    pub fn mark(&self) -> DurableLogPosition {
+        let SegmentExtent { entries, bytes, next } = self.segment.extent();
         let base = self.segment.base;
-        Mark { base, position_bytes: bytes, entries, index: self.segment.last_index(), next }
+        DurableLogPosition { base, position_bytes: bytes, entries, index: self.segment.last_index(), next }
     }
 }
 
@@ -68,29 +68,29 @@ pub struct Log {
     pub(super) directory: PathBuf,
     pub(super) options: LogOptions,
     pub(super) view: Arc<LogView>,
-    pub(super) active: Active,
+    pub(super) active: ActiveSegment,
     pub(super) last_term: Term,
     pub(super) previous_term: Term,
     /// The position that the last sync covered.
-    pub(super) durable: Mark,
+    pub(super) durable: DurableLogPosition,
     /// The content of the checkpoint file.
     pub(super) persisted: Checkpoint,
     pub(super) space: Arc<SpaceAccount>,
     /// The priority of the change in progress.
     pub(super) priority: Priority,
-    pub(super) spare: Option<Spare>,
-    pub(super) encoder: Encoder,
+    pub(super) spare: Option<SpareSegmentFile>,
+    pub(super) encoder: FrameEncoder,
     /// The log's membership in a journal, if it has joined one.
-    pub(super) member: Option<Member>,
+    pub(super) member: Option<JournalMembership>,
     /// The last entry that may be removed from the front of the log.
     pub(super) removable_index: RaftIndex,
     poison: Option<String>,
 }
 
 /// The state that recovery hands to the writer.
-pub(super) struct Ready {
+pub(super) struct RecoveredLogState {
     pub segments: Vec<Arc<Segment>>,
-    pub active: Active,
+    pub active: ActiveSegment,
     pub persisted: Checkpoint,
     pub previous_term: Term,
     pub identity: u32,
@@ -141,7 +141,7 @@ impl Log {
             space: Arc::new(space),
             priority: Priority::Records,
             spare: None,
-            encoder: Encoder::new(ready.identity),
+            encoder: FrameEncoder::new(ready.identity),
             member: None,
             removable_index: RaftIndex(u64::MAX),
             poison: None,
@@ -234,7 +234,7 @@ impl Log {
         if self.durable != self.active.mark() {
             self.sync_active().map_err(|error| self.poison(error))?;
         }
-        self.member.iter_mut().for_each(Member::segment_synced);
+        self.member.iter_mut().for_each(JournalMembership::segment_synced);
         Ok(Synced::new(self.durable.index, self.durable.next))
     }
 
@@ -250,7 +250,7 @@ impl Log {
     /// [`LogError::DiskFull`]: the old checkpoint stays valid. Other errors poison the log.
     pub fn checkpoint(&mut self) -> Result<(), LogError> {
         self.check_alive()?;
-        let mended = self.mend_indexes().and_then(|()| self.save_times());
+        let mended = self.rebuild_suspect_indexes().and_then(|()| self.save_times());
         let outcome = mended.and_then(|()| self.write_checkpoint(false));
         self.poison_unless_full(outcome)
     }
@@ -325,10 +325,10 @@ impl Log {
     fn append_runs(&mut self, entries: &[Entry], out: &mut Appended) -> Result<(), LogError> {
         let mut rest = entries;
         while !rest.is_empty() {
-            let mut count = self.fitting(rest);
+            let mut count = self.count_fitting_entries(rest);
             if count == 0 {
                 self.roll()?;
-                count = self.fitting(rest).max(1);
+                count = self.count_fitting_entries(rest).max(1);
             }
             self.encode_run(&rest[..count]);
             self.write_run(out)?;
@@ -340,7 +340,7 @@ impl Log {
 
     /// True when an entry needs a new segment. A segment without records accepts any
     /// entry: the new one would begin at the same offset, and have the same name.
-    fn is_full_for(&self, frame_bytes: u64, records: u64, extent: Extent) -> bool {
+    fn is_full_for(&self, frame_bytes: u64, records: u64, extent: SegmentExtent) -> bool {
         let relative_end = extent.next.0 + records - self.active.segment.base.0;
         // Only entries with records close a segment early. Otherwise an election could leave the log without any
         // records.
@@ -353,7 +353,7 @@ impl Log {
     }
 
     /// Returns how many of `entries` fit into the active segment before a new one must begin.
-    pub(crate) fn fitting(&self, entries: &[Entry]) -> usize {
+    pub(crate) fn count_fitting_entries(&self, entries: &[Entry]) -> usize {
         // A write that uses the disk reserve ignores the age, because a new segment would cost more space than the
         // entries.
         if self.is_aged() && self.priority == Priority::Records {
@@ -405,7 +405,7 @@ impl Log {
         segment
             .index
             .append(extent.entries, entries)
-            .map_err(|source| self.failed("write", &segment.index.path, source))?;
+            .map_err(|source| self.io_error("write", &segment.index.path, source))?;
         self.write_parts(&segment, extent.bytes)?;
         let times = segment.times().expect("the active segment's times are in memory");
         for frame in self.encoder.frames() {
@@ -449,7 +449,7 @@ impl Log {
                     .map_err(|source| write_failed("cut", &segment.path, source))?;
                 (self.active.zeroed_bytes, self.active.may_have_remains) = (position, true);
             }
-            return Err(self.failed("write", &segment.path, source));
+            return Err(self.io_error("write", &segment.path, source));
         }
         self.active.zeroed_bytes = self.active.zeroed_bytes.max(zeroed);
         if ahead > 0 {
@@ -478,7 +478,7 @@ impl Log {
         let segment = &self.active.segment;
         segment.store.sync_data().map_err(|source| sync_failed(&segment.path, source))?;
         (self.durable, self.active.may_have_remains) = (mark, false);
-        self.member.iter_mut().for_each(Member::segment_synced);
+        self.member.iter_mut().for_each(JournalMembership::segment_synced);
         Ok(())
     }
 
@@ -489,7 +489,7 @@ impl Log {
         if same {
             // Recovery starts at the mark only if the index up to it is on disk.
             let index = &segment.index;
-            index.flush().map_err(|source| self.failed("write", &index.path, source))?;
+            index.flush().map_err(|source| self.io_error("write", &index.path, source))?;
             index.sync().map_err(|source| sync_failed(&index.path, source))?;
         }
         let relative_end = self.durable.next.0.saturating_sub(segment.base.0);
@@ -513,7 +513,7 @@ impl Log {
     }
 
     /// Converts an I/O error, and reports a full disk as `DiskFull`.
-    pub(super) fn failed(&self, action: &'static str, path: &Path, source: io::Error) -> LogError {
+    pub(super) fn io_error(&self, action: &'static str, path: &Path, source: io::Error) -> LogError {
         if !is_full(&source) {
             return write_failed(action, path, source);
         }

@@ -18,7 +18,7 @@ pub(crate) fn segment_bytes_for(retention_bytes: u64) -> u64 {
 }
 
 #[derive(Debug, Clone, Copy)]
-pub(super) struct EarlyRoll {
+pub(super) struct EarlyRollLimit {
     bytes: u64,
     /// The base of the segment that was already larger than `bytes` when the limit was set.
     except: Option<Offset>,
@@ -31,7 +31,7 @@ impl Log {
             return;
         }
         let except = self.has_outgrown(bytes).then_some(self.active.segment.base);
-        self.view.early_roll.store(Some(Arc::new(EarlyRoll { bytes, except })));
+        self.view.early_roll.store(Some(Arc::new(EarlyRollLimit { bytes, except })));
     }
 
     /// The size at which the active segment is closed.
@@ -69,7 +69,7 @@ impl LogView {
         })
     }
 
-    fn early_roll(&self) -> Option<EarlyRoll> {
+    fn early_roll(&self) -> Option<EarlyRollLimit> {
         self.early_roll.load().as_deref().copied()
     }
 

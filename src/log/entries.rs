@@ -24,7 +24,7 @@ impl LogView {
         let segments = self.segments.load();
         let (mut next, mut left, mut count) = (low, bytes_max, 0);
         while next < high
-            && let Some(segment) = holding(&segments, next)
+            && let Some(segment) = segment_containing(&segments, next)
         {
             let (extent, number) = (segment.extent(), next.0 - segment.first_index.0);
             let index = segment.index.entries(extent.entries);
@@ -40,7 +40,7 @@ impl LogView {
                 break;
             }
         }
-        let is_present = low < high && holding(&segments, low).is_some();
+        let is_present = low < high && segment_containing(&segments, low).is_some();
         count.max(u64::from(is_present))
     }
 
@@ -53,7 +53,7 @@ impl LogView {
         if index.next() == first.first_index {
             return Some(first.base);
         }
-        let segment = holding(&segments, index)?;
+        let segment = segment_containing(&segments, index)?;
         let (extent, next) = (segment.extent(), index.next().0 - segment.first_index.0);
         if next >= extent.entries {
             return Some(extent.next);
@@ -67,8 +67,8 @@ impl LogView {
     /// # Errors
     /// [`LogError::IndexOutOfRange`], [`LogError::Corrupt`], [`LogError::ReadFailed`].
     pub fn entry(&self, index: RaftIndex) -> Result<StoredEntry, LogError> {
-        self.steadily(|segments| {
-            let segment = holding(segments, index).ok_or_else(|| out_of_range(segments, index))?;
+        self.read_with_retry(|segments| {
+            let segment = segment_containing(segments, index).ok_or_else(|| out_of_range(segments, index))?;
             read_one(segment, index)
         })
     }
@@ -92,7 +92,7 @@ impl LogView {
         while (found.len() as u64) < wanted.max(1) {
             let next = first.plus(found.len() as u64);
             let left = wanted.max(1) - found.len() as u64;
-            match self.steadily(|segments| read_run(segments, next, left, bytes_max)) {
+            match self.read_with_retry(|segments| read_run(segments, next, left, bytes_max)) {
                 Ok(run) => found.extend(run),
                 Err(error) if found.is_empty() => return Err(error),
                 Err(_) => break,
@@ -103,7 +103,7 @@ impl LogView {
 
     /// Runs `read` on the current list of segments. If it fails, and the list has
     /// changed meanwhile, runs it again on the new list.
-    fn steadily<T>(&self, read: impl Fn(&Segments) -> Result<T, LogError>) -> Result<T, LogError> {
+    fn read_with_retry<T>(&self, read: impl Fn(&Segments) -> Result<T, LogError>) -> Result<T, LogError> {
         loop {
             let segments = self.segments.load_full();
             let outcome = read(&segments);
@@ -114,7 +114,7 @@ impl LogView {
     }
 }
 
-fn holding(segments: &Segments, index: RaftIndex) -> Option<&Segment> {
+fn segment_containing(segments: &Segments, index: RaftIndex) -> Option<&Segment> {
     let place = segments.partition_point(|segment| segment.first_index <= index);
     let segment = &segments[place.checked_sub(1)?];
     (index <= segment.last_index()).then_some(segment)
@@ -134,7 +134,7 @@ fn read_run(
     most: u64,
     bytes_max: u64,
 ) -> Result<Vec<StoredEntry>, LogError> {
-    let segment = holding(segments, first).ok_or_else(|| out_of_range(segments, first))?;
+    let segment = segment_containing(segments, first).ok_or_else(|| out_of_range(segments, first))?;
     let (extent, number) = (segment.extent(), first.0 - segment.first_index.0);
     let index = segment.index.entries(extent.entries);
     let count = index.fit(number, most, bytes_max, extent.bytes);
@@ -161,7 +161,7 @@ fn read_run(
         match frame::verify(&bytes[at..]) {
             Ok(header) if header.index == wanted => {
                 let frame_end = at + header.frame_bytes as usize;
-                found.push(stored(&header, bytes.slice(at + HEADER_BYTES..frame_end)));
+                found.push(to_stored_entry(&header, bytes.slice(at + HEADER_BYTES..frame_end)));
                 at = frame_end;
             }
             // The next call starts with this entry, and returns its error.
@@ -197,10 +197,10 @@ fn read_one(segment: &Segment, index: RaftIndex) -> Result<StoredEntry, LogError
     if !right(&header) {
         return Err(segment.corrupt(position, "a frame of another place"));
     }
-    Ok(stored(&header, Bytes::from(bytes).slice(HEADER_BYTES..)))
+    Ok(to_stored_entry(&header, Bytes::from(bytes).slice(HEADER_BYTES..)))
 }
 
-fn stored(header: &FrameHeader, payload: Bytes) -> StoredEntry {
+fn to_stored_entry(header: &FrameHeader, payload: Bytes) -> StoredEntry {
     StoredEntry {
         term: header.term,
         index: header.index,

@@ -234,7 +234,7 @@ fn verify_head(frame: &[u8], header: &FrameHeader) -> Result<(), FrameFault> {
 /// fills the buffer from a position relative to the frame's start, or returns false.
 ///
 /// This lets a search for frames after damage avoid reading the 32 MiB that a header may claim.
-pub(super) fn head_holds(
+pub(super) fn is_head_checksum_valid(
     head: &[u8],
     header: &FrameHeader,
     mut read: impl FnMut(u64, &mut [u8]) -> bool,
@@ -289,7 +289,7 @@ pub(super) struct EncodedFrame {
 }
 
 #[derive(Debug)]
-enum Part {
+enum VectoredWriteSlice {
     /// A range of the head buffer.
     Head { start: usize, end: usize },
     /// User bytes, not copied.
@@ -298,15 +298,15 @@ enum Part {
 
 /// Encodes entries into the parts of one vectored write. Kept between writes to reuse its buffers.
 #[derive(Debug, Default)]
-pub(super) struct Encoder {
+pub(super) struct FrameEncoder {
     head: Vec<u8>,
-    parts: Vec<Part>,
+    parts: Vec<VectoredWriteSlice>,
     frames: Vec<EncodedFrame>,
     bytes: u64,
     identity: u32,
 }
 
-impl Encoder {
+impl FrameEncoder {
     /// An encoder for the log of this identity.
     pub fn new(identity: u32) -> Self {
         Self { identity, ..Self::default() }
@@ -344,8 +344,8 @@ impl Encoder {
     /// The parts to write, in order.
     pub fn parts(&self) -> Vec<&[u8]> {
         let part = |part| match part {
-            &Part::Head { start, end } => &self.head[start..end],
-            Part::User(bytes) => &bytes[..],
+            &VectoredWriteSlice::Head { start, end } => &self.head[start..end],
+            VectoredWriteSlice::User(bytes) => &bytes[..],
         };
         self.parts.iter().map(part).collect()
     }
@@ -415,7 +415,7 @@ impl Encoder {
         self.head.extend_from_slice(&bytes[..copied]);
         self.close_head_part(start);
         if copied < bytes.len() {
-            self.parts.push(Part::User(bytes.slice(copied..)));
+            self.parts.push(VectoredWriteSlice::User(bytes.slice(copied..)));
         }
         start
     }
@@ -424,9 +424,9 @@ impl Encoder {
     fn close_head_part(&mut self, start: usize) {
         let upto = self.head.len();
         match self.parts.last_mut() {
-            Some(Part::Head { end, .. }) if *end == start => *end = upto,
+            Some(VectoredWriteSlice::Head { end, .. }) if *end == start => *end = upto,
             _ if start == upto => {}
-            _ => self.parts.push(Part::Head { start, end: upto }),
+            _ => self.parts.push(VectoredWriteSlice::Head { start, end: upto }),
         }
     }
 }

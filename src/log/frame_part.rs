@@ -6,7 +6,7 @@
 //! reports the damage.
 
 use super::batch::{self, BatchHeader};
-use super::buffer::Buffer;
+use super::buffer::PooledReadBuffer;
 use super::entry::{Chunk, ReadMode, ReadOutcome};
 use super::frame::{self, FrameHeader, HEADER_BYTES};
 use super::segment::Segment;
@@ -25,13 +25,13 @@ const READ_ENDS_MAX: usize = 16;
 /// The high half of each value is an offset relative to the segment's base, and the low half is the position of its
 /// batch in the frame.
 #[derive(Debug, Default)]
-pub(super) struct ReadEnds {
+pub(super) struct ReadPositionCache {
     ends: [AtomicU64; READ_ENDS_MAX],
     count: AtomicUsize,
 }
 
-impl ReadEnds {
-    fn note(&self, relative: u64, at: usize) {
+impl ReadPositionCache {
+    fn record_end(&self, relative: u64, at: usize) {
         let slot = self.count.fetch_add(1, Ordering::Relaxed) % READ_ENDS_MAX;
         self.ends[slot].store((relative << 32) | at as u64, Ordering::Relaxed);
     }
@@ -45,13 +45,13 @@ impl ReadEnds {
 }
 
 /// The reason why a partial read was abandoned.
-enum Stop {
+enum PartialReadAbort {
     NeedsBlocking,
     ReadWhole,
 }
 
 /// A frame in its segment.
-struct Frame<'s> {
+struct PartialFrameReader<'s> {
     segment: &'s Segment,
     position: u64,
     bytes: usize,
@@ -75,40 +75,40 @@ pub(super) fn read(
     if bytes <= max_bytes.max(WHOLE_BYTES_MAX) || end > extent.bytes {
         return None;
     }
-    let frame = Frame { segment, position: entry.position_bytes, bytes, mode };
+    let frame = PartialFrameReader { segment, position: entry.position_bytes, bytes, mode };
     let is_wanted = |header: &FrameHeader| {
         (header.frame_bytes, header.version) == (bytes as u64, frame::VERSION)
             && header.index.0 == segment.first_index.0 + number
             && header.base == segment.base.plus(entry.relative.into())
             && header.next_offset() <= until
     };
-    let header = frame.header().and_then(|it| Some(it).filter(is_wanted).ok_or(Stop::ReadWhole));
+    let header = frame.header().and_then(|it| Some(it).filter(is_wanted).ok_or(PartialReadAbort::ReadWhole));
     match header.and_then(|header| frame.read(&header, from, max_bytes)) {
         Ok(chunk) => Some(ReadOutcome::Chunk(chunk)),
-        Err(Stop::NeedsBlocking) => Some(ReadOutcome::NeedsBlocking),
-        Err(Stop::ReadWhole) => None,
+        Err(PartialReadAbort::NeedsBlocking) => Some(ReadOutcome::NeedsBlocking),
+        Err(PartialReadAbort::ReadWhole) => None,
     }
 }
 
-impl Frame<'_> {
-    fn header(&self) -> Result<FrameHeader, Stop> {
+impl PartialFrameReader<'_> {
+    fn header(&self) -> Result<FrameHeader, PartialReadAbort> {
         let mut bytes = [0; HEADER_BYTES];
         self.fill(&mut bytes, 0)?;
-        FrameHeader::parse(&bytes).map_err(|_| Stop::ReadWhole)
+        FrameHeader::parse(&bytes).map_err(|_| PartialReadAbort::ReadWhole)
     }
 
-    fn read(&self, header: &FrameHeader, from: Offset, max_bytes: usize) -> Result<Chunk, Stop> {
+    fn read(&self, header: &FrameHeader, from: Offset, max_bytes: usize) -> Result<Chunk, PartialReadAbort> {
         let (start, first) = self.find(header, from)?;
         let (left, first_bytes) = (self.bytes - start, first.length_bytes);
         if first_bytes > left || HEADER_BYTES + first_bytes == self.bytes {
-            return Err(Stop::ReadWhole);
+            return Err(PartialReadAbort::ReadWhole);
         }
         if self.mode == ReadMode::Cached && first_bytes as u64 > TRUSTED_BYTES_MAX {
-            return Err(Stop::NeedsBlocking);
+            return Err(PartialReadAbort::NeedsBlocking);
         }
         // Batches tend to have similar sizes, so reading a multiple of the first one wastes little on a partial batch
         // at the end.
-        let mut bytes = Buffer::take((first_bytes * (max_bytes / first_bytes).max(1)).min(left));
+        let mut bytes = PooledReadBuffer::take((first_bytes * (max_bytes / first_bytes).max(1)).min(left));
         self.fill(&mut bytes, start)?;
         let (base, epoch) = (first.base_offset, (header.term.0 & i32::MAX as u64) as u32);
         let (mut end, mut next) = (0, base);
@@ -120,16 +120,16 @@ impl Frame<'_> {
             (end, next) = (end + batch.length_bytes, batch.next_offset());
         }
         if next <= from {
-            return Err(Stop::ReadWhole);
+            return Err(PartialReadAbort::ReadWhole);
         }
         if end < left {
-            self.segment.read_ends.note(next.0 - self.segment.base.0, start + end);
+            self.segment.read_ends.record_end(next.0 - self.segment.base.0, start + end);
         }
         Ok(Chunk { batches: bytes.share(0..end), base, next, records: next.0 - base.0 })
     }
 
     /// The position and the unchecked header of the batch that holds `from`.
-    fn find(&self, header: &FrameHeader, from: Offset) -> Result<(usize, BatchHeader), Stop> {
+    fn find(&self, header: &FrameHeader, from: Offset) -> Result<(usize, BatchHeader), PartialReadAbort> {
         let Segment { base, read_ends, .. } = self.segment;
         let known = read_ends.before(from.0 - base.0).map(|(offset, at)| (base.plus(offset), at));
         let known = known.filter(|(offset, _)| *offset > header.base);
@@ -141,20 +141,20 @@ impl Frame<'_> {
                 self.fill(&mut window[..held.len()], at)?;
             }
             let batch = BatchHeader::parse(&window[at - held.start..]).ok();
-            let batch = batch.filter(|it| it.base_offset == offset).ok_or(Stop::ReadWhole)?;
+            let batch = batch.filter(|it| it.base_offset == offset).ok_or(PartialReadAbort::ReadWhole)?;
             if batch.next_offset() > from {
                 return Ok((at, batch));
             }
             (offset, at) = (batch.next_offset(), at + batch.length_bytes);
         }
-        Err(Stop::ReadWhole)
+        Err(PartialReadAbort::ReadWhole)
     }
 
-    fn fill(&self, bytes: &mut [u8], at: usize) -> Result<(), Stop> {
+    fn fill(&self, bytes: &mut [u8], at: usize) -> Result<(), PartialReadAbort> {
         match fill(self.segment, bytes, self.position + at as u64, self.mode) {
             Ok(true) => Ok(()),
-            Ok(false) => Err(Stop::NeedsBlocking),
-            Err(_) => Err(Stop::ReadWhole),
+            Ok(false) => Err(PartialReadAbort::NeedsBlocking),
+            Err(_) => Err(PartialReadAbort::ReadWhole),
         }
     }
 }

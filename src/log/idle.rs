@@ -3,7 +3,7 @@
 
 use super::commit_log::{Log, write_failed};
 use super::error::{LogError, is_full};
-use super::spare::{self, Spare};
+use super::spare::{self, SpareSegmentFile};
 use super::zeros;
 
 /// The maximum number of bytes that one step writes, so that it stays short.
@@ -61,7 +61,7 @@ impl Log {
         let room = self.active_bytes_max() - self.active.zeroed_bytes;
         let step = budget.min(self.options.zero_ahead_bytes).min(room);
         zeros::write_after(&*segment.store, &[], step, self.active.zeroed_bytes)
-            .map_err(|source| self.failed("write", &segment.path, source))?;
+            .map_err(|source| self.io_error("write", &segment.path, source))?;
         self.active.zeroed_bytes += step;
         // Sync now, so that the next append's sync is fast.
         self.sync_active()?;
@@ -82,7 +82,7 @@ impl Log {
         let step = || {
             let mut spare = match taken {
                 Some(spare) => spare,
-                None => Spare::create(self.disk.as_ref(), &self.directory)?,
+                None => SpareSegmentFile::create(self.disk.as_ref(), &self.directory)?,
             };
             let more = spare.extend(budget, target)?;
             Ok((spare, more))
@@ -94,7 +94,7 @@ impl Log {
             }
             Err(error) if is_full(&error) => {
                 self.remove_spare_file()?;
-                Err(self.failed("write", &path, error))
+                Err(self.io_error("write", &path, error))
             }
             Err(error) => Err(write_failed("write", &path, error)),
         }

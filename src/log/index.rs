@@ -49,34 +49,34 @@ pub(super) const HELD_ENTRIES_MAX: usize = HELD_BYTES_MAX as usize / INDEX_ENTRY
 
 /// The newest entries, which are not in the file yet. A crash loses them, like all entries after the checkpoint.
 #[derive(Debug, Clone, Default)]
-struct Held {
+struct BufferedIndexEntries {
     first: u64,
     bytes: Vec<u8>,
 }
 
 /// An index file. One writer; readers look only at entries published to them.
-pub(super) struct Index {
+pub(super) struct SegmentIndex {
     pub path: PathBuf,
     file: Arc<dyn DiskFile>,
     map: ArcSwap<Box<dyn Map>>,
     /// Never locked during a disk call.
-    held: Mutex<Held>,
+    held: Mutex<BufferedIndexEntries>,
     /// The published entries below this one are in the file.
     written: AtomicU64,
     /// False once the segment was truncated: earlier readers may still look beyond the new end.
     may_trim: bool,
 }
 
-impl fmt::Debug for Index {
+impl fmt::Debug for SegmentIndex {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Index({})", self.path.display())
+        write!(f, "SegmentIndex({})", self.path.display())
     }
 }
 
-impl Index {
+impl SegmentIndex {
     /// Opens the file as it is, which takes no space: a log must open on a full disk.
     pub fn open(path: PathBuf, file: Arc<dyn DiskFile>) -> io::Result<Self> {
-        let map = ArcSwap::from_pointee(look_at(&file, file.len()?));
+        let map = ArcSwap::from_pointee(map_or_fall_back(&file, file.len()?));
         let (held, written) = (Mutex::default(), AtomicU64::new(u64::MAX));
         Ok(Self { path, file, map, held, written, may_trim: true })
     }
@@ -101,7 +101,7 @@ impl Index {
         }
         let grown = entries.max(held as u64 * 2) * INDEX_ENTRY_BYTES as u64;
         self.file.set_len(grown)?;
-        self.map.store(Arc::new(look_at(&self.file, grown)));
+        self.map.store(Arc::new(map_or_fall_back(&self.file, grown)));
         Ok(())
     }
 
@@ -126,12 +126,12 @@ impl Index {
 
     /// Writes the buffered entries. If that fails, they stay buffered.
     pub fn flush(&self) -> io::Result<()> {
-        let Held { first, bytes } = self.held.lock().clone();
+        let BufferedIndexEntries { first, bytes } = self.held.lock().clone();
         if !bytes.is_empty() {
             self.file.write_at(&[&bytes], first * INDEX_ENTRY_BYTES as u64)?;
         }
         self.written.store(u64::MAX, Ordering::Release);
-        *self.held.lock() = Held::default();
+        *self.held.lock() = BufferedIndexEntries::default();
         Ok(())
     }
 
@@ -141,7 +141,7 @@ impl Index {
     }
 
     /// Returns an entry from the buffer, if it is there.
-    fn held(&self, number: u64) -> Option<IndexEntry> {
+    fn buffered_entry(&self, number: u64) -> Option<IndexEntry> {
         let held = self.held.lock();
         let at = number.checked_sub(held.first)? as usize * INDEX_ENTRY_BYTES;
         held.bytes.get(at..at + INDEX_ENTRY_BYTES).map(IndexEntry::decode)
@@ -156,8 +156,8 @@ impl Index {
     }
 
     /// The first `count` entries, for look-ups.
-    pub fn entries(&self, count: u64) -> Entries<'_> {
-        Entries { index: self, written: self.written(), map: self.map.load(), count }
+    pub fn entries(&self, count: u64) -> SegmentIndexView<'_> {
+        SegmentIndexView { index: self, written: self.written(), map: self.map.load(), count }
     }
 
     /// Makes the entries in the file durable, so that recovery may begin after them.
@@ -182,19 +182,19 @@ impl Index {
 
 /// Maps the file's first bytes. Where that fails (some network and shared file systems,
 /// or too many maps), the result reads the file instead.
-fn look_at(file: &Arc<dyn DiskFile>, len_bytes: u64) -> Box<dyn Map> {
-    let unmapped = || Box::new(Unmapped { file: file.clone(), len_bytes: len_bytes as usize });
+fn map_or_fall_back(file: &Arc<dyn DiskFile>, len_bytes: u64) -> Box<dyn Map> {
+    let unmapped = || Box::new(UnmappedIndexFile { file: file.clone(), len_bytes: len_bytes as usize });
     file.map(len_bytes as usize).unwrap_or_else(|_| unmapped())
 }
 
 /// The fallback of [`look_at`], which reads the file instead of mapping it.
 #[derive(Debug)]
-struct Unmapped {
+struct UnmappedIndexFile {
     file: Arc<dyn DiskFile>,
     len_bytes: usize,
 }
 
-impl Map for Unmapped {
+impl Map for UnmappedIndexFile {
     fn len(&self) -> usize {
         self.len_bytes
     }
@@ -216,19 +216,19 @@ impl Map for Unmapped {
 }
 
 /// A reader's view of an index.
-pub(super) struct Entries<'i> {
-    index: &'i Index,
+pub(super) struct SegmentIndexView<'i> {
+    index: &'i SegmentIndex,
     written: u64,
     map: Guard<Arc<Box<dyn Map>>>,
     count: u64,
 }
 
-impl Entries<'_> {
+impl SegmentIndexView<'_> {
     /// Entry `number`; it must be below the count. Zeros where the file is too short,
     /// because a full disk prevented its repair.
     pub fn get(&self, number: u64) -> IndexEntry {
         assert!(number < self.count, "entry {number} of {}", self.count);
-        if let Some(entry) = (number >= self.written).then(|| self.index.held(number)).flatten() {
+        if let Some(entry) = (number >= self.written).then(|| self.index.buffered_entry(number)).flatten() {
             return entry;
         }
         let (at, mut bytes) = (number as usize * INDEX_ENTRY_BYTES, [0; INDEX_ENTRY_BYTES]);
@@ -244,7 +244,7 @@ impl Entries<'_> {
 
     /// The last entry that begins at or before a relative offset: the one that holds that record.
     pub fn holding(&self, relative: u32) -> Option<u64> {
-        let above = partition(0, self.count, |entry| self.get(entry).relative <= relative);
+        let above = partition_point(0, self.count, |entry| self.get(entry).relative <= relative);
         above.checked_sub(1)
     }
 
@@ -253,7 +253,7 @@ impl Entries<'_> {
     pub fn fit(&self, first: u64, most: u64, bytes_max: u64, end: u64) -> u64 {
         let limit = self.get(first).position_bytes.saturating_add(bytes_max);
         let high = first.saturating_add(most).min(self.count);
-        partition(first, high, |number| self.end_of(number, end) <= limit) - first
+        partition_point(first, high, |number| self.end_of(number, end) <= limit) - first
     }
 
     /// Returns the position at which an entry's frame ends.
@@ -278,12 +278,12 @@ impl Entries<'_> {
             low += stride;
             stride *= 2;
         }
-        partition(low, (low + stride).min(self.count), fits)
+        partition_point(low, (low + stride).min(self.count), fits)
     }
 }
 
 /// The first number in `[low, high)` for which `below` is false.
-pub(super) fn partition(mut low: u64, mut high: u64, below: impl Fn(u64) -> bool) -> u64 {
+pub(super) fn partition_point(mut low: u64, mut high: u64, below: impl Fn(u64) -> bool) -> u64 {
     while low < high {
         let middle = low + (high - low) / 2;
         if below(middle) {
@@ -304,7 +304,7 @@ mod tests {
     fn entries_are_read_alike_before_and_after_they_reach_the_file() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("index");
-        let mut index = Index::open(path.clone(), RealDisk.create_new(&path).unwrap()).unwrap();
+        let mut index = SegmentIndex::open(path.clone(), RealDisk.create_new(&path).unwrap()).unwrap();
         let (mut chance, mut expected) = (duramen_model::Chance::new(7), Vec::new());
         let mut writes = 0;
         for position_bytes in 0..2_000 {

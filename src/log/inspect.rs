@@ -6,9 +6,9 @@ use super::disk::{Disk, DiskFile};
 use super::error::LogError;
 use super::frame::{self, FrameHeader, HEADER_BYTES};
 use super::options::{INDEX_ENTRY_BYTES, LogOptions};
-use super::scan::{self, Scan};
-use super::segment::Part;
-use super::survey::Surveyor;
+use super::scan::{self, FrameScanResult};
+use super::segment::SegmentFileKind;
+use super::survey::LogDirectoryInspector;
 use bytes::Bytes;
 use duramen_model::{Offset, RaftIndex, Term, Timestamp};
 use std::path::{Path, PathBuf};
@@ -72,7 +72,7 @@ pub fn verify(disk: &dyn Disk, path: &Path) -> Result<Vec<StoreReport>, LogError
     for (place, (base, store)) in stores.iter().enumerate() {
         let before = reports.last().and_then(|report| report.entries);
         let durable = mark.filter(|mark| mark.base == *base).map(|mark| mark.index);
-        let from = scan::From {
+        let from = scan::FrameScanStart {
             position_bytes: 0,
             index: before.map(|(_, last)| last.next()),
             next: *base,
@@ -81,7 +81,7 @@ pub fn verify(disk: &dyn Disk, path: &Path) -> Result<Vec<StoreReport>, LogError
             identity: None,
         };
         let is_open = place + 1 == stores.len();
-        let written = is_open.then(|| covered(disk, store));
+        let written = is_open.then(|| last_checkpointed_index(disk, store));
         let mut report = report(disk, *base, store, from, written)?;
         if let Some((next, _)) = stores.get(place + 1) {
             let reason = match &report.tail {
@@ -99,18 +99,18 @@ pub fn verify(disk: &dyn Disk, path: &Path) -> Result<Vec<StoreReport>, LogError
     }
     let is_sound = |report: &StoreReport| matches!(report.tail, Tail::End | Tail::Torn { .. });
     if !is_file && reports.iter().all(is_sound) {
-        add_refusal(disk, path, &mut reports)?;
+        mark_rejected_store(disk, path, &mut reports)?;
     }
     Ok(reports)
 }
 
 /// Marks the store for which recovery would reject the log, if any. A missing store gets an empty report.
-fn add_refusal(
+fn mark_rejected_store(
     disk: &dyn Disk,
     directory: &Path,
     reports: &mut Vec<StoreReport>,
 ) -> Result<(), LogError> {
-    let surveyor = Surveyor {
+    let surveyor = LogDirectoryInspector {
         disk,
         directory,
         segment_bytes: LogOptions::default().segment_bytes_max,
@@ -124,7 +124,7 @@ fn add_refusal(
         surveyed => return surveyed.map(drop),
     };
     let path = PathBuf::from(&file);
-    let Some((_, base)) = path.file_name().and_then(|name| Part::parse(name.to_str()?)) else {
+    let Some((_, base)) = path.file_name().and_then(|name| SegmentFileKind::parse(name.to_str()?)) else {
         return Err(LogError::Corrupt { file, position_bytes, reason });
     };
     let tail = Tail::Corrupt { reason };
@@ -181,11 +181,11 @@ pub struct Dump {
     disk: Arc<dyn Disk>,
     /// The stores that have not been read yet, in reverse order.
     stores: Vec<(Offset, PathBuf)>,
-    open: Option<OpenStore>,
+    open: Option<OpenSegmentFile>,
 }
 
 #[derive(Debug)]
-struct OpenStore {
+struct OpenSegmentFile {
     path: PathBuf,
     file: Arc<dyn DiskFile>,
     len_bytes: u64,
@@ -210,7 +210,7 @@ impl Iterator for Dump {
             let (_, path) = self.stores.pop()?;
             match open(self.disk.as_ref(), &path) {
                 Ok((file, len_bytes)) => {
-                    self.open = Some(OpenStore { path, file, len_bytes, position: 0 });
+                    self.open = Some(OpenSegmentFile { path, file, len_bytes, position: 0 });
                 }
                 Err(error) => return Some(Err(error)),
             }
@@ -218,7 +218,7 @@ impl Iterator for Dump {
     }
 }
 
-impl OpenStore {
+impl OpenSegmentFile {
     fn advance(&mut self) -> Result<Option<DumpedFrame>, LogError> {
         let position_bytes = self.position;
         let failed = |source| LogError::ReadFailed {
@@ -247,12 +247,12 @@ impl OpenStore {
 /// The stores at a path: the file itself, or those in the directory.
 fn stores(disk: &dyn Disk, path: &Path) -> Result<Vec<(Offset, PathBuf)>, LogError> {
     let name = path.file_name().map(|name| name.to_string_lossy().into_owned());
-    let parsed = name.as_deref().and_then(Part::parse);
+    let parsed = name.as_deref().and_then(SegmentFileKind::parse);
     let missing = || LogError::FileMissing { file: path.display().to_string() };
     if let Some((part, base)) = parsed {
-        let store = path.with_file_name(Part::Store.name(base));
+        let store = path.with_file_name(SegmentFileKind::Store.name(base));
         let exists = disk.exists(&store).unwrap_or(false);
-        return if exists && part == Part::Store {
+        return if exists && part == SegmentFileKind::Store {
             Ok(vec![(base, store)])
         } else {
             Err(missing())
@@ -265,9 +265,9 @@ fn stores(disk: &dyn Disk, path: &Path) -> Result<Vec<(Offset, PathBuf)>, LogErr
             LogError::ReadFailed { file, position_bytes: 0, source }
         }
     })?;
-    let found = names.iter().filter_map(|name| Part::parse(name));
-    let stores = found.filter(|(part, _)| *part == Part::Store);
-    let mut stores: Vec<_> = stores.map(|(_, base)| (base, Part::Store.path(path, base))).collect();
+    let found = names.iter().filter_map(|name| SegmentFileKind::parse(name));
+    let stores = found.filter(|(part, _)| *part == SegmentFileKind::Store);
+    let mut stores: Vec<_> = stores.map(|(_, base)| (base, SegmentFileKind::Store.path(path, base))).collect();
     stores.sort_unstable();
     if stores.is_empty() { Err(missing()) } else { Ok(stores) }
 }
@@ -289,7 +289,7 @@ fn report(
     disk: &dyn Disk,
     base: Offset,
     path: &Path,
-    from: scan::From,
+    from: scan::FrameScanStart,
     written: Option<RaftIndex>,
 ) -> Result<StoreReport, LogError> {
     let (file, file_bytes) = open(disk, path)?;
@@ -314,7 +314,7 @@ fn report(
 }
 
 /// The last entry that the checkpoint beside a store covers.
-fn covered(disk: &dyn Disk, store: &Path) -> RaftIndex {
+fn last_checkpointed_index(disk: &dyn Disk, store: &Path) -> RaftIndex {
     let checkpoint = store.parent().and_then(|folder| Checkpoint::read(disk, folder).ok()?);
     checkpoint.map_or(RaftIndex(0), |found| found.mark.index)
 }
@@ -325,10 +325,10 @@ fn index_is_right(
     disk: &dyn Disk,
     store: &Path,
     base: Offset,
-    scan: &Scan,
+    scan: &FrameScanResult,
     written: Option<RaftIndex>,
 ) -> bool {
-    let path = store.with_file_name(Part::Index.name(base));
+    let path = store.with_file_name(SegmentFileKind::Index.name(base));
     let newest = scan.frames.iter().rev().take(super::index::HELD_ENTRIES_MAX);
     let unwritten =
         newest.take_while(|found| written.is_some_and(|it| found.header.index > it)).count();

@@ -50,35 +50,35 @@ impl Local {
         self.bytes_from(self.cold.end())
     }
 
-    pub(crate) fn reader(&self) -> LocalReader<'_> {
-        LocalReader { log: &self.log, cold: &self.cold }
+    pub(crate) fn reader(&self) -> LocalRecordReader<'_> {
+        LocalRecordReader { log: &self.log, cold: &self.cold }
     }
 }
 
 /// Reads from the cold files below their end, and from the log after it. Blocks.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct LocalReader<'l> {
+pub(crate) struct LocalRecordReader<'l> {
     pub log: &'l LogView,
     pub cold: &'l ColdView,
 }
 
 /// Batches that were read, and the offsets that they cover.
-pub(crate) struct Batches {
+pub(crate) struct LocalBatchRange {
     pub offsets: Range<Offset>,
     pub bytes: Bytes,
 }
 
-impl LocalReader<'_> {
+impl LocalRecordReader<'_> {
     /// Reads about `bytes_max` of batches, starting at the one that holds `from`. Returns no batches at a hole, and
     /// `None` at the end.
-    pub fn read(self, from: Offset, bytes_max: usize) -> Result<Option<Batches>, LogError> {
+    pub fn read(self, from: Offset, bytes_max: usize) -> Result<Option<LocalBatchRange>, LogError> {
         // The log is read without a bound, because a bound between a frame's batches would exclude the whole frame.
         let outcome = match from < self.cold.end() {
             true => self.cold.read(from, self.cold.end(), bytes_max, ReadMode::Blocking),
             false => self.log.read(from, Offset(u64::MAX), bytes_max, ReadMode::Blocking),
         };
         let ReadOutcome::Chunk(chunk) = outcome? else { return Ok(None) };
-        Ok(Some(Batches { offsets: chunk.base..chunk.next, bytes: chunk.batches }))
+        Ok(Some(LocalBatchRange { offsets: chunk.base..chunk.next, bytes: chunk.batches }))
     }
 
     /// Estimates the number of bytes that the log has in `range`.
@@ -101,7 +101,7 @@ impl LocalReader<'_> {
 
 /// Reads from the log, and from the current cold files before its start. A read in the log does not touch `cold`.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct LiveReader<'l> {
+pub(crate) struct LiveRecordReader<'l> {
     pub log: &'l LogView,
     /// Empty until the log has been recovered once.
     pub cold: &'l ArcSwapOption<ColdStore>,
@@ -120,7 +120,7 @@ pub(crate) enum LiveReadError {
     Log(LogError),
 }
 
-impl LiveReader<'_> {
+impl LiveRecordReader<'_> {
     /// Reads the batches from the one that holds `from`, up to `until`. Only a single batch exceeds `max_bytes`. At a
     /// hole the chunk has no batches.
     pub fn read(
@@ -169,7 +169,7 @@ impl LiveReader<'_> {
     }
 }
 
-impl Batches {
+impl LocalBatchRange {
     /// Returns an iterator over the batches and their headers.
     pub fn each(&self) -> impl Iterator<Item = Result<(BatchHeader, Bytes), LogError>> {
         let mut offset = self.offsets.start;

@@ -88,11 +88,11 @@ pub use entry::{
 };
 pub use error::LogError;
 pub use local::Local;
-pub(crate) use local::{LiveReadError, LiveReader, LocalReader};
+pub(crate) use local::{LiveReadError, LiveRecordReader, LocalRecordReader};
 pub use options::LogOptions;
 pub(crate) use space::RESUME_BYTES;
 #[doc(hidden)]
-pub(crate) use space::SpaceWait;
+pub(crate) use space::FreeSpaceWaiter;
 pub use space::{Priority, SpaceAccount, SpaceClaim};
 pub use view::LogView;
 

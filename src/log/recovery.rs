@@ -2,17 +2,17 @@
 //! the log is used. If a crash interrupts a step, the next survey finds it necessary again.
 
 use super::checkpoint::Checkpoint;
-use super::commit_log::{Active, Ready, sync_failed, write_failed};
+use super::commit_log::{ActiveSegment, RecoveredLogState, sync_failed, write_failed};
 use super::control::{InjectedBug, is_injected};
 use super::disk::{Disk, DiskFile};
 use super::entry::Recovered;
 use super::error::{LogError, is_full};
-use super::index::{Index, IndexEntry};
+use super::index::{SegmentIndex, IndexEntry};
 use super::options::LogOptions;
 use super::producers;
-use super::roll::{self, BLOCK_BYTES, Start};
-use super::segment::{Part, Segment};
-use super::survey::{Facts, Survey, Surveyor};
+use super::roll::{self, BLOCK_BYTES, SegmentStart};
+use super::segment::{SegmentFileKind, Segment};
+use super::survey::{SegmentInspection, LogRecoveryPlan, LogDirectoryInspector};
 use duramen_model::{Clock, Offset, RaftIndex, Term};
 use std::io;
 use std::path::Path;
@@ -26,9 +26,9 @@ pub(super) fn recover(
     directory: &Path,
     options: &LogOptions,
     progress: &mut dyn FnMut(u64, u64),
-) -> Result<(Ready, Recovered), LogError> {
+) -> Result<(RecoveredLogState, Recovered), LogError> {
     disk.create_dir_all(directory).map_err(|source| write_failed("creation", directory, source))?;
-    let surveyor = Surveyor {
+    let surveyor = LogDirectoryInspector {
         disk,
         directory,
         segment_bytes: options.segment_bytes_max,
@@ -64,19 +64,19 @@ impl Recovery<'_> {
     }
 
     /// Creates the first segment of a new log, or of one whose reset was interrupted by a crash.
-    fn begin(&self, clock: &dyn Clock, survey: Survey) -> Result<(Ready, Recovered), LogError> {
+    fn begin(&self, clock: &dyn Clock, survey: LogRecoveryPlan) -> Result<(RecoveredLogState, Recovered), LogError> {
         let anew = survey.checkpoint.as_ref().filter(|found| found.begins_anew);
         let (base, first_index, previous_term) = match anew {
             Some(found) => (found.log_start, found.first_index, found.previous_term),
             None => (Offset(0), RaftIndex(1), Term(0)),
         };
         if anew.is_some() {
-            producers::take_turn(self.disk, self.directory)?;
-            super::cold::take_turn(self.disk, self.directory)?;
+            producers::install_snapshot_table(self.disk, self.directory)?;
+            super::cold::install_snapshot_list(self.disk, self.directory)?;
         }
-        let start = Start { base, first_index, since: clock.wall() };
+        let start = SegmentStart { base, first_index, since: clock.wall() };
         let active = roll::create(self.disk, self.directory, self.options, start, None)
-            .map_err(|source| self.failed("creation", self.directory, source))?;
+            .map_err(|source| self.io_error("creation", self.directory, source))?;
         let mut persisted = survey.checkpoint.unwrap_or_default();
         if persisted.begins_anew {
             persisted.begins_anew = false;
@@ -97,10 +97,10 @@ impl Recovery<'_> {
         };
         let segments = vec![active.segment.clone()];
         let identity = self.identity(clock, survey.identity);
-        Ok((Ready { segments, active, persisted, previous_term, identity }, recovered))
+        Ok((RecoveredLogState { segments, active, persisted, previous_term, identity }, recovered))
     }
 
-    fn restore(&self, clock: &dyn Clock, survey: Survey) -> Result<(Ready, Recovered), LogError> {
+    fn restore(&self, clock: &dyn Clock, survey: LogRecoveryPlan) -> Result<(RecoveredLogState, Recovered), LogError> {
         let first_index = survey.segments[0].first_index;
         let last = survey.segments.last().expect("checked by the caller");
         let mut recovered = Recovered {
@@ -124,7 +124,7 @@ impl Recovery<'_> {
                 .map_err(|source| sync_failed(self.directory, source))?;
         }
         if survey.torn {
-            recovered.cut_bytes = self.cut(last)?;
+            recovered.cut_bytes = self.truncate_torn_tail(last)?;
         }
         if let Some((from, to)) = survey.unsynced {
             recovered.rewritten_bytes = self.rewrite(last, from, to)?;
@@ -139,21 +139,21 @@ impl Recovery<'_> {
                 }
             }
             let is_active = facts.base == active_base;
-            segments.push(Arc::new(self.segment(facts, is_active, &mut recovered)?));
+            segments.push(Arc::new(self.open_segment(facts, is_active, &mut recovered)?));
         }
         let known = survey.checkpoint.as_ref().filter(|known| known.mark.base == active_base);
         let since = known.map_or_else(|| clock.wall(), |known| known.segment_since);
         let segment = segments.last().expect("at least the active one").clone();
         // The previous writer may have crashed in the middle of a truncation.
         let may_have_remains = !is_injected(InjectedBug::IgnoreRemains);
-        let active = Active { may_have_remains, ..Active::new(segment, zeroed_bytes, since) };
+        let active = ActiveSegment { may_have_remains, ..ActiveSegment::new(segment, zeroed_bytes, since) };
         let persisted = survey.checkpoint.unwrap_or_else(|| Checkpoint {
             log_start: recovered.log_start,
             ..Checkpoint::default()
         });
         let previous_term = survey.previous_term;
         let identity = self.identity(clock, survey.identity);
-        Ok((Ready { segments, active, persisted, previous_term, identity }, recovered))
+        Ok((RecoveredLogState { segments, active, persisted, previous_term, identity }, recovered))
     }
 
     /// Returns the log's identity, or creates one. It only has to be unlikely that two logs share an identity.
@@ -165,7 +165,7 @@ impl Recovery<'_> {
     }
 
     /// Truncates a torn tail, so that its remains never follow a later frame.
-    fn cut(&self, facts: &Facts) -> Result<u64, LogError> {
+    fn truncate_torn_tail(&self, facts: &SegmentInspection) -> Result<u64, LogError> {
         let (path, file) = &facts.store;
         file.set_len(facts.extent.bytes).map_err(|source| write_failed("cut", path, source))?;
         file.sync_data().map_err(|source| sync_failed(path, source))?;
@@ -174,7 +174,7 @@ impl Recovery<'_> {
 
     /// Rewrites the bytes that may not have been synced. After a failed sync, the page cache may mark pages as clean
     /// that never reached the disk.
-    fn rewrite(&self, facts: &Facts, from: u64, to: u64) -> Result<u64, LogError> {
+    fn rewrite(&self, facts: &SegmentInspection, from: u64, to: u64) -> Result<u64, LogError> {
         let (path, file) = &facts.store;
         let mut position = from;
         let mut is_room_left = true;
@@ -189,20 +189,20 @@ impl Recovery<'_> {
         }
         file.sync_data().map_err(|source| sync_failed(path, source))?;
         if !is_room_left && !is_on_disk(facts, position, to)? {
-            return Err(self.failed("write", path, io::ErrorKind::StorageFull.into()));
+            return Err(self.io_error("write", path, io::ErrorKind::StorageFull.into()));
         }
         Ok(position - from)
     }
 
     /// Opens a segment as the survey describes it; rebuilds its index where that is needed.
-    fn segment(
+    fn open_segment(
         &self,
-        facts: Facts,
+        facts: SegmentInspection,
         is_active: bool,
         recovered: &mut Recovered,
     ) -> Result<Segment, LogError> {
-        let path = Part::Index.path(self.directory, facts.base);
-        let failed = |source| self.failed("repair", &path, source);
+        let path = SegmentFileKind::Index.path(self.directory, facts.base);
+        let failed = |source| self.io_error("repair", &path, source);
         let exists = self.disk.exists(&path).map_err(failed)?;
         let file = match exists {
             true => self.disk.open(&path),
@@ -221,11 +221,11 @@ impl Recovery<'_> {
         let (store, bytes) = (&facts.store, facts.extent.bytes);
         if !is_active && facts.rebuilt.is_some() {
             // Trim the zeros written ahead: a crash prevented that before.
-            roll::unless_full(store.1.set_len(bytes))
+            roll::ignore_disk_full(store.1.set_len(bytes))
                 .map_err(|source| write_failed("trim", &store.0, source))?;
         }
-        let index = Index::open(path.clone(), file).map_err(failed)?;
-        let Facts { base, first_index, extent, store, times, .. } = facts;
+        let index = SegmentIndex::open(path.clone(), file).map_err(failed)?;
+        let SegmentInspection { base, first_index, extent, store, times, .. } = facts;
         let segment = Segment::new(base, first_index, store, index, times, extent);
         segment.suspect.store(is_behind, Ordering::Relaxed);
         Ok(segment)
@@ -254,7 +254,7 @@ impl Recovery<'_> {
         Ok(is_changed)
     }
 
-    fn failed(&self, action: &'static str, path: &Path, source: io::Error) -> LogError {
+    fn io_error(&self, action: &'static str, path: &Path, source: io::Error) -> LogError {
         if !is_full(&source) {
             return write_failed(action, path, source);
         }
@@ -264,7 +264,7 @@ impl Recovery<'_> {
 }
 
 /// The next MiB of a store, at most up to `to`.
-fn read(facts: &Facts, position_bytes: u64, to: u64) -> Result<Vec<u8>, LogError> {
+fn read(facts: &SegmentInspection, position_bytes: u64, to: u64) -> Result<Vec<u8>, LogError> {
     let (path, file) = &facts.store;
     let mut bytes = vec![0; (to - position_bytes).min(1 << 20) as usize];
     file.read_at(&mut bytes, position_bytes).map_err(|source| LogError::ReadFailed {
@@ -276,7 +276,7 @@ fn read(facts: &Facts, position_bytes: u64, to: u64) -> Result<Vec<u8>, LogError
 }
 
 /// Whether the disk itself holds what the page cache shows.
-fn is_on_disk(facts: &Facts, from: u64, to: u64) -> Result<bool, LogError> {
+fn is_on_disk(facts: &SegmentInspection, from: u64, to: u64) -> Result<bool, LogError> {
     let checksum = || {
         let (mut sum, mut position) = (0, from);
         while position < to {

@@ -5,14 +5,14 @@
 //! checkpoint that the reset is finished. The first checkpoint decides: before it, recovery finds the old log
 //! unchanged; after it, recovery finishes the reset. Nothing is appended before the last one.
 
-use super::checkpoint::{Checkpoint, Mark};
+use super::checkpoint::{Checkpoint, DurableLogPosition};
 use super::commit_log::{Log, sync_failed, write_failed};
 use super::control::{InjectedBug, is_injected};
 use super::entry::ResetTo;
 use super::error::LogError;
 use super::producers;
-use super::roll::{self, Start};
-use super::segment::{Part, Segment};
+use super::roll::{self, SegmentStart};
+use super::segment::{SegmentFileKind, Segment};
 use std::sync::Arc;
 
 impl Log {
@@ -30,7 +30,7 @@ impl Log {
         let ResetTo { index, term, offset } = start;
         let since = self.clock.wall();
         let checkpoint = Checkpoint {
-            mark: Mark { base: offset, position_bytes: 0, entries: 0, index, next: offset },
+            mark: DurableLogPosition { base: offset, position_bytes: 0, entries: 0, index, next: offset },
             log_start: offset,
             first_index: index.next(),
             previous_term: term,
@@ -44,7 +44,7 @@ impl Log {
         if is_injected(InjectedBug::DropBeforeCheckpoint) {
             self.remove_segments(&going)?;
         }
-        let outcome = self.persist_with_care(checkpoint, &going);
+        let outcome = self.persist_before_removal(checkpoint, &going);
         self.poison_unless_full(outcome)?;
         self.finish_reset(start, &going).map_err(|error| {
             // The old log is dropped: now even a full disk can only be handled by recovery.
@@ -65,17 +65,17 @@ impl Log {
     fn finish_reset(&mut self, start: ResetTo, going: &[Arc<Segment>]) -> Result<(), LogError> {
         self.remove_segments(going)?;
         self.drop_spare()?;
-        producers::take_turn(self.disk.as_ref(), &self.directory)?;
-        super::cold::take_turn(self.disk.as_ref(), &self.directory)?;
+        producers::install_snapshot_table(self.disk.as_ref(), &self.directory)?;
+        super::cold::install_snapshot_list(self.disk.as_ref(), &self.directory)?;
         self.disk
             .sync_dir(&self.directory)
             .map_err(|source| sync_failed(&self.directory, source))?;
         let since = self.persisted.segment_since;
-        let begin = Start { base: start.offset, first_index: start.index.next(), since };
+        let begin = SegmentStart { base: start.offset, first_index: start.index.next(), since };
         let active = roll::create(self.disk.as_ref(), &self.directory, &self.options, begin, None)
             .map_err(|source| {
-                let path = Part::Store.path(&self.directory, begin.base);
-                self.failed("creation", &path, source)
+                let path = SegmentFileKind::Store.path(&self.directory, begin.base);
+                self.io_error("creation", &path, source)
             })?;
         let checkpoint = Checkpoint { begins_anew: false, ..self.persisted.clone() };
         checkpoint.write(self.disk.as_ref(), &self.directory)?;

@@ -4,13 +4,13 @@
 //! then trim the old files and continue writing. So a segment with a successor is known to
 //! be synced, and a crash between any two steps leaves a log that recovery can read.
 
-use super::commit_log::{Active, Log, sync_failed, write_failed};
+use super::commit_log::{ActiveSegment, Log, sync_failed, write_failed};
 use super::disk::Disk;
 use super::error::{LogError, is_full};
-use super::index::Index;
+use super::index::SegmentIndex;
 use super::options::{INDEX_ENTRY_BYTES, LogOptions};
-use super::segment::{Extent, Part, Segment, StoreFile, TIME_MAGIC, TIME_VERSION};
-use super::spare::Spare;
+use super::segment::{SegmentExtent, SegmentFileKind, Segment, StoreFile, TIME_MAGIC, TIME_VERSION};
+use super::spare::SpareSegmentFile;
 use super::stable;
 use super::time_index::TimeIndex;
 use duramen_model::{Offset, RaftIndex, Timestamp};
@@ -24,7 +24,7 @@ pub(super) const BLOCK_BYTES: u64 = 4096;
 
 /// Where a segment begins.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Start {
+pub(super) struct SegmentStart {
     pub base: Offset,
     pub first_index: RaftIndex,
     pub since: Timestamp,
@@ -44,13 +44,13 @@ impl Log {
         let old = self.active.segment.clone();
         let since = self.clock.wall();
         let start =
-            Start { base: self.next_offset(), first_index: self.last_index().next(), since };
+            SegmentStart { base: self.next_offset(), first_index: self.last_index().next(), since };
         let spare = self.spare.take_if(|spare| spare.is_ready());
         let disk = self.disk.clone();
         let active = match create(disk.as_ref(), &self.directory, &self.options, start, spare) {
             Ok(active) => active,
             Err(error) => {
-                let path = Part::Store.path(&self.directory, start.base);
+                let path = SegmentFileKind::Store.path(&self.directory, start.base);
                 if is_full(&error) {
                     // Remove the new files durably before the old segment grows: a
                     // segment with a successor must not grow.
@@ -59,7 +59,7 @@ impl Log {
                     disk.sync_dir(&self.directory)
                         .map_err(|source| sync_failed(&self.directory, source))?;
                 }
-                return Err(self.failed("creation", &path, error));
+                return Err(self.io_error("creation", &path, error));
             }
         };
         self.seal(&old)?;
@@ -75,9 +75,9 @@ impl Log {
     /// here: it only makes the next start slower.
     fn seal(&self, old: &Segment) -> Result<(), LogError> {
         let extent = old.extent();
-        unless_full(old.index.seal(extent.entries))
+        ignore_disk_full(old.index.seal(extent.entries))
             .map_err(|source| write_failed("trim", &old.index.path, source))?;
-        unless_full(old.store.set_len(extent.bytes))
+        ignore_disk_full(old.store.set_len(extent.bytes))
             .map_err(|source| write_failed("trim", &old.path, source))?;
         self.write_times(old)?;
         old.store.sync_data().map_err(|source| sync_failed(&old.path, source))
@@ -92,10 +92,10 @@ impl Log {
     }
 
     fn write_times(&self, sealed: &Segment) -> Result<(), LogError> {
-        let path = Part::Time.path(&self.directory, sealed.base);
+        let path = SegmentFileKind::Time.path(&self.directory, sealed.base);
         let Some(times) = sealed.times() else { return Ok(()) };
         let content = times.encode(sealed.extent().next.0 - sealed.base.0);
-        unless_full(self.write_time_file(&path, &content))
+        ignore_disk_full(self.write_time_file(&path, &content))
             .map_err(|source| write_failed("write", &path, source))
     }
 
@@ -109,7 +109,7 @@ impl Log {
     }
 }
 
-pub(super) fn unless_full(outcome: io::Result<()>) -> io::Result<()> {
+pub(super) fn ignore_disk_full(outcome: io::Result<()>) -> io::Result<()> {
     outcome.or_else(|error| if is_full(&error) { Ok(()) } else { Err(error) })
 }
 
@@ -118,22 +118,22 @@ pub(super) fn create(
     disk: &dyn Disk,
     directory: &Path,
     options: &LogOptions,
-    start: Start,
-    spare: Option<Spare>,
-) -> io::Result<Active> {
-    let path = Part::Store.path(directory, start.base);
+    start: SegmentStart,
+    spare: Option<SpareSegmentFile>,
+) -> io::Result<ActiveSegment> {
+    let path = SegmentFileKind::Store.path(directory, start.base);
     let (file, zeroed_bytes) = match spare {
         Some(spare) => spare.become_store(disk, directory, &path)?,
         None => (disk.create_new(&path)?, 0),
     };
-    let index_path = Part::Index.path(directory, start.base);
+    let index_path = SegmentFileKind::Index.path(directory, start.base);
     let index_file = disk.create_new(&index_path)?;
     index_file.set_len(u64::from(options.index_entries_step) * INDEX_ENTRY_BYTES as u64)?;
-    let index = Index::open(index_path, index_file)?;
+    let index = SegmentIndex::open(index_path, index_file)?;
     disk.sync_dir(directory)?;
-    let extent = Extent { entries: 0, bytes: 0, next: start.base };
+    let extent = SegmentExtent { entries: 0, bytes: 0, next: start.base };
     let times = TimeIndex::new(options.segment_bytes_max);
     let store: StoreFile = (path, file);
     let segment = Segment::new(start.base, start.first_index, store, index, Some(times), extent);
-    Ok(Active::new(Arc::new(segment), zeroed_bytes, start.since))
+    Ok(ActiveSegment::new(Arc::new(segment), zeroed_bytes, start.since))
 }

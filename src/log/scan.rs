@@ -6,7 +6,7 @@
 //! entry `i` or higher, states `i` or more, then entry `i` was durable: corruption. If there is none, entry `i`
 //! may never have been acknowledged: the tail is torn. Frames with a lower index are stale and prove nothing.
 
-use super::chunk::batch_facts;
+use super::chunk::newest_timestamp_and_batch_count;
 use super::control::{InjectedBug, is_injected};
 use super::disk::DiskFile;
 use super::frame::{self, FrameFault, FrameHeader, FrameKind, HEADER_BYTES};
@@ -18,7 +18,7 @@ static ZEROS: [u8; 4096] = [0; 4096];
 
 /// The start position of a scan, and the frame that is expected there.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct From {
+pub(super) struct FrameScanStart {
     pub position_bytes: u64,
     /// The index of the first entry; `None` when it is unknown.
     pub index: Option<RaftIndex>,
@@ -33,7 +33,7 @@ pub(super) struct From {
 
 /// A whole frame.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Found {
+pub(super) struct ScannedFrame {
     pub position_bytes: u64,
     pub header: FrameHeader,
     /// The newest record's time.
@@ -57,8 +57,8 @@ pub enum Tail {
 
 /// The result of a scan.
 #[derive(Debug)]
-pub(super) struct Scan {
-    pub frames: Vec<Found>,
+pub(super) struct FrameScanResult {
+    pub frames: Vec<ScannedFrame>,
     /// The position at which the intact frames end.
     pub end_bytes: u64,
     /// The highest entry that a frame here claims to have been synced.
@@ -70,11 +70,11 @@ pub(super) struct Scan {
 pub(super) fn scan(
     file: &dyn DiskFile,
     len_bytes: u64,
-    from: From,
+    from: FrameScanStart,
     progress: &mut dyn FnMut(u64),
-) -> io::Result<Scan> {
-    let mut window = Window::new(file, len_bytes);
-    let mut scan = Scan {
+) -> io::Result<FrameScanResult> {
+    let mut window = FileScanWindow::new(file, len_bytes);
+    let mut scan = FrameScanResult {
         frames: Vec::new(),
         end_bytes: from.position_bytes,
         durable: from.durable,
@@ -111,7 +111,7 @@ pub(super) fn scan(
         scan.end_bytes = dropped.position_bytes;
     }
     let wanted = ExpectedFrame { index: expected, next, durable: scan.durable, identity };
-    scan.tail = judge(&mut window, scan.end_bytes, wanted, fault)?;
+    scan.tail = classify_tail(&mut window, scan.end_bytes, wanted, fault)?;
     Ok(scan)
 }
 
@@ -124,8 +124,8 @@ struct ExpectedFrame {
 }
 
 /// Decides what is wrong at the first bad position.
-fn judge(
-    window: &mut Window<'_>,
+fn classify_tail(
+    window: &mut FileScanWindow<'_>,
     place: u64,
     wanted: ExpectedFrame,
     fault: FrameFault,
@@ -163,14 +163,14 @@ fn judge(
 }
 
 /// A moving window over a file, read in large steps.
-struct Window<'f> {
+struct FileScanWindow<'f> {
     file: &'f dyn DiskFile,
     len_bytes: u64,
     start: u64,
     bytes: Vec<u8>,
 }
 
-impl<'f> Window<'f> {
+impl<'f> FileScanWindow<'f> {
     fn new(file: &'f dyn DiskFile, len_bytes: u64) -> Self {
         Self { file, len_bytes, start: 0, bytes: Vec::new() }
     }
@@ -191,7 +191,7 @@ impl<'f> Window<'f> {
     }
 
     /// The whole, verified frame at `position`.
-    fn frame(&mut self, position: u64) -> io::Result<Result<Found, FrameFault>> {
+    fn frame(&mut self, position: u64) -> io::Result<Result<ScannedFrame, FrameFault>> {
         let header = match FrameHeader::parse(self.get(position, HEADER_BYTES)?) {
             Ok(header) => header,
             Err(fault) => return Ok(Err(fault)),
@@ -202,8 +202,8 @@ impl<'f> Window<'f> {
         let bytes = self.get(position, header.frame_bytes as usize)?;
         Ok(frame::verify(bytes).map(|header| {
             let is_data = header.kind == FrameKind::Data;
-            let (newest, batches) = if is_data { batch_facts(bytes) } else { (None, 0) };
-            Found { position_bytes: position, header, newest, batches }
+            let (newest, batches) = if is_data { newest_timestamp_and_batch_count(bytes) } else { (None, 0) };
+            ScannedFrame { position_bytes: position, header, newest, batches }
         }))
     }
 
@@ -241,7 +241,7 @@ impl<'f> Window<'f> {
                 if bytes[at + 13] == frame::VERSION && bytes[at + 14] == 0 {
                     let begin = position + at as u64;
                     let head = &bytes[at..at + HEADER_BYTES];
-                    if let Some(header) = plausible(file, len_bytes, begin, head)
+                    if let Some(header) = verified_header_at(file, len_bytes, begin, head)
                         && wanted(&header)
                     {
                         return Ok(Some((begin, header)));
@@ -256,11 +256,11 @@ impl<'f> Window<'f> {
 }
 
 /// Returns the header at `begin` if the frame's own checksum matches.
-fn plausible(file: &dyn DiskFile, len_bytes: u64, begin: u64, head: &[u8]) -> Option<FrameHeader> {
+fn verified_header_at(file: &dyn DiskFile, len_bytes: u64, begin: u64, head: &[u8]) -> Option<FrameHeader> {
     let header = FrameHeader::parse(head).ok()?;
     if header.frame_bytes > len_bytes - begin {
         return None;
     }
     let read = |at: u64, target: &mut [u8]| file.read_at(target, begin + at).is_ok();
-    frame::head_holds(head, &header, read).then_some(header)
+    frame::is_head_checksum_valid(head, &header, read).then_some(header)
 }

@@ -5,7 +5,7 @@ use super::disk::Disk;
 use super::entry::{ReadMode, ReadOutcome};
 use super::error::LogError;
 use super::frame::{self, HEADER_BYTES};
-use super::segment::{Part, Segment, TIME_MAGIC, TIME_VERSION};
+use super::segment::{SegmentFileKind, Segment, TIME_MAGIC, TIME_VERSION};
 use super::stable;
 use super::time_index::TimeIndex;
 use super::view::LogView;
@@ -105,7 +105,7 @@ pub(super) fn times_of<'s>(
         return Ok(times);
     }
     let extent = segment.extent();
-    let path = Part::Time.path(directory, segment.base);
+    let path = SegmentFileKind::Time.path(directory, segment.base);
     let loaded = stable::read(disk, &path, TIME_MAGIC, TIME_VERSION).ok();
     let current = loaded.filter(|(version, _)| *version == TIME_VERSION);
     let decoded =
@@ -137,7 +137,7 @@ fn covers_first_batch(times: &TimeIndex, segment: &Segment) -> bool {
 
 /// Returns the newest timestamp in a time index of version 1, if the segment has no newer index yet. It is a lower
 /// bound for the newest record's timestamp, and needs no read of the segment.
-pub(super) fn former_newest(
+pub(super) fn legacy_newest_timestamp(
     disk: &dyn Disk,
     segment: &Segment,
     directory: &Path,
@@ -145,7 +145,7 @@ pub(super) fn former_newest(
     if segment.times().is_some() {
         return None;
     }
-    let path = Part::Time.path(directory, segment.base);
+    let path = SegmentFileKind::Time.path(directory, segment.base);
     let (version, bytes) = stable::read(disk, &path, TIME_MAGIC, TIME_VERSION).ok()?;
     let end_bytes = segment.extent().bytes;
     (version < TIME_VERSION).then(|| TimeIndex::decode(&bytes, end_bytes, end_bytes)?.newest())?

@@ -6,8 +6,8 @@
 use super::disk::{Disk, DiskFile};
 use super::error::LogError;
 use super::frame::{FrameHeader, HEADER_BYTES};
-use super::frame_part::ReadEnds;
-use super::index::{Entries, Index, IndexEntry};
+use super::frame_part::ReadPositionCache;
+use super::index::{SegmentIndexView, SegmentIndex, IndexEntry};
 use super::time_index::TimeIndex;
 use duramen_model::{Offset, RaftIndex};
 use std::io;
@@ -17,13 +17,13 @@ use std::sync::{Arc, OnceLock};
 
 /// The kinds of file that make up a segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Part {
+pub(super) enum SegmentFileKind {
     Store,
     Index,
     Time,
 }
 
-impl Part {
+impl SegmentFileKind {
     pub const ALL: [Self; 3] = [Self::Index, Self::Time, Self::Store];
 
     fn extension(self) -> &'static str {
@@ -68,45 +68,45 @@ pub(super) struct Segment {
     pub first_index: RaftIndex,
     pub path: PathBuf,
     pub store: Arc<dyn DiskFile>,
-    pub index: Index,
+    pub index: SegmentIndex,
     /// The time index. It is loaded on first use, and always present for the active segment.
     times: OnceLock<TimeIndex>,
     /// Set by a reader that found the index pointing at the wrong place.
     pub suspect: AtomicBool,
     /// Set when the time index was rebuilt, and its file must be written.
     pub has_new_times: AtomicBool,
-    pub read_ends: ReadEnds,
-    published: Published,
+    pub read_ends: ReadPositionCache,
+    published: AtomicSegmentExtent,
 }
 
 /// An extent that one writer replaces and readers load as a whole, without a lock. The writer fills the half that
 /// readers do not use. A reader that races with the writer retries.
 #[derive(Debug)]
-struct Published {
+struct AtomicSegmentExtent {
     turn: AtomicU64,
     halves: [[AtomicU64; 3]; 2],
 }
 
-impl Published {
-    fn new(extent: Extent) -> Self {
+impl AtomicSegmentExtent {
+    fn new(extent: SegmentExtent) -> Self {
         let published = Self { turn: AtomicU64::new(0), halves: Default::default() };
         published.store(extent);
         published
     }
 
-    fn load(&self) -> Extent {
+    fn load(&self) -> SegmentExtent {
         loop {
             let turn = self.turn.load(Ordering::Acquire);
             // Acquire keeps the second load of `turn` after these loads.
             let half = &self.halves[(turn % 2) as usize];
             let [entries, bytes, next] = half.each_ref().map(|word| word.load(Ordering::Acquire));
             if self.turn.load(Ordering::Acquire) == turn {
-                return Extent { entries, bytes, next: Offset(next) };
+                return SegmentExtent { entries, bytes, next: Offset(next) };
             }
         }
     }
 
-    fn store(&self, extent: Extent) {
+    fn store(&self, extent: SegmentExtent) {
         let turn = self.turn.load(Ordering::Relaxed) + 1;
         let words = [extent.entries, extent.bytes, extent.next.0];
         for (word, value) in self.halves[(turn % 2) as usize].iter().zip(words) {
@@ -118,7 +118,7 @@ impl Published {
 
 /// The written part of a segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Extent {
+pub(super) struct SegmentExtent {
     pub entries: u64,
     pub bytes: u64,
     pub next: Offset,
@@ -129,9 +129,9 @@ impl Segment {
         base: Offset,
         first_index: RaftIndex,
         store: StoreFile,
-        index: Index,
+        index: SegmentIndex,
         times: Option<TimeIndex>,
-        extent: Extent,
+        extent: SegmentExtent,
     ) -> Self {
         let cell = OnceLock::new();
         if let Some(times) = times {
@@ -146,23 +146,23 @@ impl Segment {
             times: cell,
             suspect: AtomicBool::new(false),
             has_new_times: AtomicBool::new(false),
-            read_ends: ReadEnds::default(),
-            published: Published::new(extent),
+            read_ends: ReadPositionCache::default(),
+            published: AtomicSegmentExtent::new(extent),
         }
     }
 
     /// The published extent.
-    pub fn extent(&self) -> Extent {
+    pub fn extent(&self) -> SegmentExtent {
         self.published.load()
     }
 
     /// Publishes a longer extent. Only the writer may do so.
-    pub fn publish(&self, extent: Extent) {
+    pub fn publish(&self, extent: SegmentExtent) {
         self.published.store(extent);
     }
 
     /// The index as published.
-    pub fn entries(&self) -> Entries<'_> {
+    pub fn entries(&self) -> SegmentIndexView<'_> {
         self.index.entries(self.extent().entries)
     }
 
@@ -239,7 +239,7 @@ impl Segment {
 
     /// Removes the segment's files. Open handles can still read them.
     pub fn remove_files(disk: &dyn Disk, directory: &Path, base: Offset) -> io::Result<()> {
-        for part in Part::ALL {
+        for part in SegmentFileKind::ALL {
             let path = part.path(directory, base);
             if disk.exists(&path)? {
                 disk.remove(&path)?;

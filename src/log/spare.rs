@@ -12,13 +12,13 @@ pub(super) const NAME: &str = "spare.store";
 
 /// A file that is zero up to `zeroed_bytes`.
 #[derive(Debug)]
-pub(super) struct Spare {
+pub(super) struct SpareSegmentFile {
     file: Arc<dyn DiskFile>,
     zeroed_bytes: u64,
     synced: bool,
 }
 
-impl Spare {
+impl SpareSegmentFile {
     pub fn create(disk: &dyn Disk, directory: &Path) -> io::Result<Self> {
         let file = disk.create_new(&directory.join(NAME))?;
         Ok(Self { file, zeroed_bytes: 0, synced: false })

@@ -33,28 +33,28 @@ pub(super) fn decode(
     magic: [u8; 4],
     version_max: u32,
     bytes: &[u8],
-) -> Result<(u32, Vec<u8>), Damage> {
+) -> Result<(u32, Vec<u8>), StableFileDecodeError> {
     if bytes.len() < HEADER_BYTES {
-        return Err(Damage::Reason("it is too short"));
+        return Err(StableFileDecodeError::Reason("it is too short"));
     }
     let word = |at: usize| u32::from_be_bytes(bytes[at..at + 4].try_into().expect("4 bytes"));
     if bytes[..4] != magic {
-        return Err(Damage::Reason("it is a file of another kind"));
+        return Err(StableFileDecodeError::Reason("it is a file of another kind"));
     }
     if word(16) != checksum(bytes) {
-        return Err(Damage::Reason("its checksum does not match"));
+        return Err(StableFileDecodeError::Reason("its checksum does not match"));
     }
     let length = u64::from_be_bytes(bytes[8..16].try_into().expect("8 bytes"));
     if length != (bytes.len() - HEADER_BYTES) as u64 || word(20) != 0 {
-        return Err(Damage::Reason("its length does not match"));
+        return Err(StableFileDecodeError::Reason("its length does not match"));
     }
     if word(4) > version_max || word(4) == 0 {
-        return Err(Damage::Version(word(4)));
+        return Err(StableFileDecodeError::Version(word(4)));
     }
     Ok((word(4), bytes[HEADER_BYTES..].to_vec()))
 }
 
-pub(super) enum Damage {
+pub(super) enum StableFileDecodeError {
     Reason(&'static str),
     Version(u32),
 }
@@ -77,7 +77,7 @@ pub fn write(
     content: &[u8],
 ) -> Result<(), LogError> {
     let bytes = encode(magic, version, content);
-    let temporary = temporary(path);
+    let temporary = temporary_path(path);
     let failed = |action| {
         let file = path.display().to_string();
         move |source: io::Error| LogError::WriteFailed { action, file, source }
@@ -155,13 +155,13 @@ pub fn read(
     let mut bytes = vec![0; length as usize];
     handle.read_at(&mut bytes, 0).map_err(failed)?;
     decode(magic, version_max, &bytes).map_err(|damage| match damage {
-        Damage::Reason(reason) => LogError::FileDamaged { file, reason: reason.into() },
-        Damage::Version(found) => LogError::UnknownVersion { file, found, supported: version_max },
+        StableFileDecodeError::Reason(reason) => LogError::FileDamaged { file, reason: reason.into() },
+        StableFileDecodeError::Version(found) => LogError::UnknownVersion { file, found, supported: version_max },
     })
 }
 
 /// The temporary name of a stable file, before its rename.
-fn temporary(path: &Path) -> PathBuf {
+fn temporary_path(path: &Path) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(".tmp");
     PathBuf::from(name)

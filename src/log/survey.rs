@@ -1,7 +1,7 @@
 //! The first half of recovery: inspects every file of a log and decides which repairs are needed, without changing
 //! anything. A directory that cannot be recovered stays byte for byte as it was.
 
-use super::checkpoint::{Checkpoint, Mark};
+use super::checkpoint::{Checkpoint, DurableLogPosition};
 use super::control::{InjectedBug, is_injected};
 use super::disk::Disk;
 use super::error::LogError;
@@ -9,8 +9,8 @@ use super::frame::{self, FrameHeader, HEADER_BYTES};
 use super::index::IndexEntry;
 use super::options::INDEX_ENTRY_BYTES;
 use super::producers;
-use super::scan::{self, Found, Scan, Tail};
-use super::segment::{Extent, Part, StoreFile};
+use super::scan::{self, ScannedFrame, FrameScanResult, Tail};
+use super::segment::{SegmentExtent, SegmentFileKind, StoreFile};
 use super::spare;
 use super::time_index::TimeIndex;
 use duramen_model::{Offset, RaftIndex, Term, Timestamp};
@@ -19,10 +19,10 @@ use std::path::{Path, PathBuf};
 
 /// The content of one segment, and the repairs that its files need.
 #[derive(Debug)]
-pub(super) struct Facts {
+pub(super) struct SegmentInspection {
     pub base: Offset,
     pub first_index: RaftIndex,
-    pub extent: Extent,
+    pub extent: SegmentExtent,
     pub store: StoreFile,
     /// The length of the store file; more than the extent where zeros or a torn tail follow.
     pub store_bytes: u64,
@@ -32,7 +32,7 @@ pub(super) struct Facts {
     pub terms: Vec<(RaftIndex, Term)>,
 }
 
-impl Facts {
+impl SegmentInspection {
     pub fn last_index(&self) -> RaftIndex {
         RaftIndex(self.first_index.0 + self.extent.entries - 1)
     }
@@ -40,12 +40,12 @@ impl Facts {
 
 /// The result of a survey, which lists the work that recovery has to do.
 #[derive(Debug)]
-pub(super) struct Survey {
+pub(super) struct LogRecoveryPlan {
     pub checkpoint: Option<Checkpoint>,
     pub log_start: Offset,
     pub previous_term: Term,
     /// Empty only for a new log or an interrupted reset; the last one is active.
-    pub segments: Vec<Facts>,
+    pub segments: Vec<SegmentInspection>,
     /// The active segment's frames after the last known sync: they are written again.
     pub unsynced: Option<(u64, u64)>,
     /// True when a torn tail must be cut off the active segment.
@@ -59,7 +59,7 @@ pub(super) struct Survey {
 }
 
 /// Surveys one log directory.
-pub(super) struct Surveyor<'a> {
+pub(super) struct LogDirectoryInspector<'a> {
     pub disk: &'a dyn Disk,
     pub directory: &'a Path,
     pub segment_bytes: u64,
@@ -69,13 +69,13 @@ pub(super) struct Surveyor<'a> {
     pub identity: Option<u32>,
 }
 
-impl Surveyor<'_> {
+impl LogDirectoryInspector<'_> {
     /// Reads the directory, and decides what recovery has to do.
     ///
     /// # Errors
     /// [`LogError::Corrupt`], [`LogError::UnknownVersion`], [`LogError::FileDamaged`] (the
     /// checkpoint), [`LogError::ReadFailed`].
-    pub fn survey(mut self) -> Result<Survey, LogError> {
+    pub fn survey(mut self) -> Result<LogRecoveryPlan, LogError> {
         let checkpoint = Checkpoint::read(self.disk, self.directory)?;
         self.identity = checkpoint.as_ref().map(|found| found.identity);
         let (bases, leftovers) = self.list(checkpoint.as_ref())?;
@@ -83,7 +83,7 @@ impl Surveyor<'_> {
         let first = bases.first().copied();
         let log_start = checkpoint.as_ref().map_or(first.unwrap_or_default(), |c| c.log_start);
         self.check_presence(&bases, checkpoint.as_ref(), log_start)?;
-        let mut survey = Survey {
+        let mut survey = LogRecoveryPlan {
             previous_term,
             log_start,
             segments: Vec::new(),
@@ -102,7 +102,7 @@ impl Surveyor<'_> {
             (None, _) => None,
         };
         for (place, base) in sealed.iter().enumerate() {
-            let facts = self.sealed(*base, expected)?;
+            let facts = self.inspect_sealed_segment(*base, expected)?;
             if facts.extent.next != bases[place + 1] {
                 let reason = format!(
                     "records end at {}, the next segment begins at {}",
@@ -114,7 +114,7 @@ impl Surveyor<'_> {
             expected = Some(facts.last_index().next());
             survey.segments.push(facts);
         }
-        self.active(*active, expected, &mut survey)?;
+        self.inspect_active_segment(*active, expected, &mut survey)?;
         survey.scanned_bytes = self.scanned_bytes;
         survey.identity = self.identity;
         Ok(survey)
@@ -130,8 +130,8 @@ impl Surveyor<'_> {
             position_bytes: 0,
             source,
         })?;
-        let parts: Vec<_> = names.iter().filter_map(|name| Part::parse(name)).collect();
-        let stores = parts.iter().filter(|(part, _)| *part == Part::Store);
+        let parts: Vec<_> = names.iter().filter_map(|name| SegmentFileKind::parse(name)).collect();
+        let stores = parts.iter().filter(|(part, _)| *part == SegmentFileKind::Store);
         let mut bases: Vec<Offset> = stores.map(|(_, base)| *base).collect();
         bases.sort_unstable();
         if let Some(checkpoint) = checkpoint {
@@ -160,7 +160,7 @@ impl Surveyor<'_> {
     ) -> Result<(), LogError> {
         let Some(checkpoint) = checkpoint else { return Ok(()) };
         let missing = |base: Offset| !bases.contains(&base);
-        let is_new = checkpoint.begins_anew || checkpoint.mark == Mark::default();
+        let is_new = checkpoint.begins_anew || checkpoint.mark == DurableLogPosition::default();
         if is_new && bases.is_empty() {
             return Ok(());
         }
@@ -173,17 +173,17 @@ impl Surveyor<'_> {
     }
 
     /// Surveys a segment with a successor. All of it was synced before the next one was created.
-    fn sealed(&mut self, base: Offset, expected: Option<RaftIndex>) -> Result<Facts, LogError> {
+    fn inspect_sealed_segment(&mut self, base: Offset, expected: Option<RaftIndex>) -> Result<SegmentInspection, LogError> {
         let (store, store_bytes) = self.open_store(base)?;
-        let looked = self.outline(base, &store, store_bytes, None);
-        if let Some(Outline { first_index, entries, last: end, terms }) = looked
+        let looked = self.summarize_segment(base, &store, store_bytes, None);
+        if let Some(SegmentSummary { first_index, entries, last: end, terms }) = looked
             && expected.is_none_or(|index| index == first_index)
             && self.identity.is_none_or(|identity| identity == end.identity)
         {
             self.identity = Some(end.identity);
-            let extent = Extent { entries, bytes: store_bytes, next: end.next_offset() };
+            let extent = SegmentExtent { entries, bytes: store_bytes, next: end.next_offset() };
             let (rebuilt, times) = (None, None);
-            return Ok(Facts {
+            return Ok(SegmentInspection {
                 base,
                 first_index,
                 extent,
@@ -194,7 +194,7 @@ impl Surveyor<'_> {
                 terms,
             });
         }
-        let from = scan::From {
+        let from = scan::FrameScanStart {
             position_bytes: 0,
             index: expected,
             next: base,
@@ -206,7 +206,7 @@ impl Surveyor<'_> {
         if scan.tail != Tail::End {
             let reason = match scan.tail {
                 Tail::Torn { reason } | Tail::Corrupt { reason } => reason,
-                Tail::UnknownVersion { found } => return Err(unknown(&store.0, found)),
+                Tail::UnknownVersion { found } => return Err(unknown_version_error(&store.0, found)),
                 Tail::End => unreachable!("checked above"),
             };
             return Err(self.corrupt(base, scan.end_bytes, reason));
@@ -214,15 +214,15 @@ impl Surveyor<'_> {
         let Some(first) = scan.frames.first() else {
             return Err(self.corrupt(base, 0, "no frame in a segment that others follow"));
         };
-        Ok(self.facts(base, first.header.index, store, store_bytes, scan, None))
+        Ok(self.build_inspection(base, first.header.index, store, store_bytes, scan, None))
     }
 
     /// Surveys the segment that was written last.
-    fn active(
+    fn inspect_active_segment(
         &mut self,
         base: Offset,
         expected: Option<RaftIndex>,
-        survey: &mut Survey,
+        survey: &mut LogRecoveryPlan,
     ) -> Result<(), LogError> {
         let (store, store_bytes) = self.open_store(base)?;
         let checkpoint = survey.checkpoint.clone();
@@ -232,12 +232,12 @@ impl Surveyor<'_> {
             let reason = format!("it ends here, but was durable to byte {}", mark.position_bytes);
             return Err(self.corrupt(base, store_bytes, reason));
         }
-        let before = survey.segments.last().map_or(RaftIndex(0), Facts::last_index);
+        let before = survey.segments.last().map_or(RaftIndex(0), SegmentInspection::last_index);
         let floor = checkpoint.as_ref().map_or(before, |found| found.mark.index.max(before));
-        let shortcut = mark.and_then(|mark| self.shortcut(base, &store, mark, &checkpoint));
+        let shortcut = mark.and_then(|mark| self.checkpointed_prefix(base, &store, mark, &checkpoint));
         let known = shortcut.as_ref().map(|(mark, ..)| *mark);
         let from = match &shortcut {
-            Some((mark, _, terms, _)) => scan::From {
+            Some((mark, _, terms, _)) => scan::FrameScanStart {
                 position_bytes: mark.position_bytes,
                 index: Some(mark.index.next()),
                 next: mark.next,
@@ -245,7 +245,7 @@ impl Surveyor<'_> {
                 durable: floor,
                 identity: self.identity,
             },
-            None => scan::From {
+            None => scan::FrameScanStart {
                 position_bytes: 0,
                 index: expected,
                 next: base,
@@ -259,7 +259,7 @@ impl Surveyor<'_> {
             Tail::End => {}
             Tail::Torn { .. } => survey.torn = true,
             Tail::Corrupt { reason } => return Err(self.corrupt(base, scan.end_bytes, reason)),
-            Tail::UnknownVersion { found } => return Err(unknown(&store.0, *found)),
+            Tail::UnknownVersion { found } => return Err(unknown_version_error(&store.0, *found)),
         }
         let first = expected.or(scan.frames.first().map(|found| found.header.index));
         let Some(first) = first else {
@@ -271,7 +271,7 @@ impl Surveyor<'_> {
         survey.clean = ends_clean && checkpoint.is_some_and(|c| c.clean) && at_mark;
         let unsynced = scan.frames.iter().find(|found| found.header.index > scan.durable);
         survey.unsynced = unsynced.map(|found| (found.position_bytes, scan.end_bytes));
-        let facts = self.facts(base, first, store, store_bytes, scan, shortcut);
+        let facts = self.build_inspection(base, first, store, store_bytes, scan, shortcut);
         if floor > facts.last_index() {
             let reason =
                 format!("entry {floor} was durable, but the log ends at {}", facts.last_index());
@@ -283,19 +283,19 @@ impl Surveyor<'_> {
 
     /// Returns the part of the segment that need not be scanned, thanks to the checkpoint. Returns `None` if the index
     /// and the store do not confirm the checkpoint.
-    fn shortcut(
+    fn checkpointed_prefix(
         &self,
         base: Offset,
         store: &StoreFile,
-        mark: Mark,
+        mark: DurableLogPosition,
         checkpoint: &Option<Checkpoint>,
-    ) -> Option<Shortcut> {
+    ) -> Option<CheckpointedSegmentPrefix> {
         let checkpoint = checkpoint.as_ref()?;
         if mark.entries == 0 {
             return None;
         }
-        let Outline { first_index, terms, .. } =
-            self.outline(base, store, mark.position_bytes, Some(mark))?;
+        let SegmentSummary { first_index, terms, .. } =
+            self.summarize_segment(base, store, mark.position_bytes, Some(mark))?;
         (first_index.0 + mark.entries == mark.index.0 + 1).then_some(())?;
         let entries = self.read_index(base, Some(mark.entries))?;
         let bytes = mark.position_bytes;
@@ -306,13 +306,13 @@ impl Surveyor<'_> {
 
     /// Checks what can be checked without reading everything: the index ascends, the first
     /// and last frames are where it says, the last ends at `end_bytes`, terms ascend.
-    fn outline(
+    fn summarize_segment(
         &self,
         base: Offset,
         store: &StoreFile,
         end_bytes: u64,
-        mark: Option<Mark>,
-    ) -> Option<Outline> {
+        mark: Option<DurableLogPosition>,
+    ) -> Option<SegmentSummary> {
         let entries = self.read_index(base, mark.map(|mark| mark.entries))?;
         let ascends = entries.windows(2).all(|pair| {
             pair[0].position_bytes < pair[1].position_bytes && pair[0].relative <= pair[1].relative
@@ -344,12 +344,12 @@ impl Surveyor<'_> {
         }
         let mut terms = vec![(first.index, first.term)];
         term_changes(&header, (0, first.term), (count - 1, last.term), &mut terms)?;
-        Some(Outline { first_index: first.index, entries: count as u64, last, terms })
+        Some(SegmentSummary { first_index: first.index, entries: count as u64, last, terms })
     }
 
     /// The index file's entries: `count` of them, or all.
     fn read_index(&self, base: Offset, count: Option<u64>) -> Option<Vec<IndexEntry>> {
-        let path = Part::Index.path(self.directory, base);
+        let path = SegmentFileKind::Index.path(self.directory, base);
         let file = self.disk.open(&path).ok()?;
         let length = file.len().ok()?;
         let wanted =
@@ -368,15 +368,15 @@ impl Surveyor<'_> {
         store.1.read_at(&mut bytes, position).ok()?;
         let header = FrameHeader::parse(&bytes).ok()?;
         let read = |at: u64, target: &mut [u8]| store.1.read_at(target, position + at).is_ok();
-        frame::head_holds(&bytes, &header, read).then_some(header)
+        frame::is_head_checksum_valid(&bytes, &header, read).then_some(header)
     }
 
     fn scan(
         &mut self,
         store: &StoreFile,
         store_bytes: u64,
-        from: scan::From,
-    ) -> Result<Scan, LogError> {
+        from: scan::FrameScanStart,
+    ) -> Result<FrameScanResult, LogError> {
         let (begin, done) = (from.position_bytes, self.scanned_bytes);
         let total = done + store_bytes - begin;
         let mut reported = 0;
@@ -396,21 +396,21 @@ impl Surveyor<'_> {
     }
 
     /// Combines what a scan found with what was known before it.
-    fn facts(
+    fn build_inspection(
         &self,
         base: Offset,
         first_index: RaftIndex,
         store: StoreFile,
         store_bytes: u64,
-        scan: Scan,
-        shortcut: Option<Shortcut>,
-    ) -> Facts {
+        scan: FrameScanResult,
+        shortcut: Option<CheckpointedSegmentPrefix>,
+    ) -> SegmentInspection {
         let (mut entries, mut terms, times, next) = match shortcut {
             Some((mark, entries, terms, times)) => (entries, terms, times, mark.next),
             None => (Vec::new(), Vec::new(), TimeIndex::new(self.segment_bytes), base),
         };
         let next = scan.frames.last().map_or(next, |found| found.header.next_offset());
-        for Found { position_bytes, header, newest, .. } in &scan.frames {
+        for ScannedFrame { position_bytes, header, newest, .. } in &scan.frames {
             let relative = (header.base.0 - base.0) as u32;
             entries.push(IndexEntry { relative, position_bytes: *position_bytes });
             if terms.last().is_none_or(|(_, term)| *term != header.term) {
@@ -421,13 +421,13 @@ impl Surveyor<'_> {
                 times.note(*newest, relative, position_bytes + header.frame_bytes);
             }
         }
-        let extent = Extent { entries: entries.len() as u64, bytes: scan.end_bytes, next };
+        let extent = SegmentExtent { entries: entries.len() as u64, bytes: scan.end_bytes, next };
         let (rebuilt, times) = (Some(entries), Some(times));
-        Facts { base, first_index, extent, store, store_bytes, rebuilt, times, terms }
+        SegmentInspection { base, first_index, extent, store, store_bytes, rebuilt, times, terms }
     }
 
     fn open_store(&self, base: Offset) -> Result<(StoreFile, u64), LogError> {
-        let path = Part::Store.path(self.directory, base);
+        let path = SegmentFileKind::Store.path(self.directory, base);
         let open = || {
             let file = self.disk.open(&path)?;
             let length = file.len()?;
@@ -438,13 +438,13 @@ impl Surveyor<'_> {
     }
 
     fn corrupt(&self, base: Offset, position_bytes: u64, reason: impl ToString) -> LogError {
-        let file = Part::Store.path(self.directory, base).display().to_string();
+        let file = SegmentFileKind::Store.path(self.directory, base).display().to_string();
         LogError::Corrupt { file, position_bytes, reason: reason.to_string() }
     }
 }
 
 /// A summary of a segment, derived from its index and a few of its frames.
-struct Outline {
+struct SegmentSummary {
     first_index: RaftIndex,
     entries: u64,
     /// The last frame.
@@ -453,9 +453,9 @@ struct Outline {
 }
 
 /// A confirmed mark, with the index entries, terms and times before it.
-type Shortcut = (Mark, Vec<IndexEntry>, Vec<(RaftIndex, Term)>, TimeIndex);
+type CheckpointedSegmentPrefix = (DurableLogPosition, Vec<IndexEntry>, Vec<(RaftIndex, Term)>, TimeIndex);
 
-fn last_term(facts: &Facts) -> Term {
+fn last_term(facts: &SegmentInspection) -> Term {
     facts.terms.last().map_or(Term(0), |(_, term)| *term)
 }
 
@@ -463,7 +463,7 @@ fn read_failed(path: &Path, position_bytes: u64, source: io::Error) -> LogError 
     LogError::ReadFailed { file: path.display().to_string(), position_bytes, source }
 }
 
-fn unknown(path: &Path, found: u8) -> LogError {
+fn unknown_version_error(path: &Path, found: u8) -> LogError {
     LogError::UnknownVersion {
         file: path.display().to_string(),
         found: u32::from(found),

@@ -5,7 +5,7 @@
 //! search for a time begins at the last slot whose `max` is older, and misses nothing.
 //! Readers and the one writer share it without a lock: raising the count publishes a slot.
 
-use super::index::partition;
+use super::index::partition_point;
 use duramen_model::Timestamp;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, AtomicUsize, Ordering};
@@ -19,14 +19,14 @@ const STEP_BYTES_MIN: u64 = 64 << 10;
 const SLOT_BYTES: usize = 12;
 
 #[derive(Debug, Default)]
-struct Slot {
+struct TimeIndexSlot {
     max: AtomicI64,
     relative: AtomicU32,
 }
 
 #[derive(Debug)]
 pub(super) struct TimeIndex {
-    chunks: [OnceLock<Box<[Slot]>>; CHUNKS],
+    chunks: [OnceLock<Box<[TimeIndexSlot]>>; CHUNKS],
     count: AtomicUsize,
     max: AtomicI64,
     step_bytes: u64,
@@ -54,14 +54,14 @@ impl TimeIndex {
         index
     }
 
-    fn slot(&self, number: usize) -> Option<&Slot> {
+    fn slot(&self, number: usize) -> Option<&TimeIndexSlot> {
         self.chunks.get(number / CHUNK_SLOTS)?.get()?.get(number % CHUNK_SLOTS)
     }
 
     /// As [`TimeIndex::slot`], but allocates the slot; `None` after the last one.
-    fn room(&self, number: usize) -> Option<&Slot> {
+    fn allocate_slot(&self, number: usize) -> Option<&TimeIndexSlot> {
         let chunk = self.chunks.get(number / CHUNK_SLOTS)?;
-        let chunk = chunk.get_or_init(|| (0..CHUNK_SLOTS).map(|_| Slot::default()).collect());
+        let chunk = chunk.get_or_init(|| (0..CHUNK_SLOTS).map(|_| TimeIndexSlot::default()).collect());
         chunk.get(number % CHUNK_SLOTS)
     }
 
@@ -71,7 +71,7 @@ impl TimeIndex {
         self.max.store(max, Ordering::Relaxed);
         let count = self.count.load(Ordering::Relaxed);
         let due = end_bytes >= self.noted_bytes.load(Ordering::Relaxed) + self.step_bytes;
-        if due && let Some(slot) = self.room(count) {
+        if due && let Some(slot) = self.allocate_slot(count) {
             slot.max.store(max, Ordering::Relaxed);
             slot.relative.store(relative_next, Ordering::Relaxed);
             self.noted_bytes.store(end_bytes, Ordering::Relaxed);
@@ -90,7 +90,7 @@ impl TimeIndex {
         let count = self.count.load(Ordering::Acquire);
         let slot = |number: u64| self.slot(number as usize);
         let older = |n| slot(n).is_some_and(|slot| slot.max.load(Ordering::Relaxed) < at.0);
-        let above = partition(0, count as u64, older);
+        let above = partition_point(0, count as u64, older);
         let last = above.checked_sub(1).and_then(slot);
         last.map_or(0, |last| last.relative.load(Ordering::Relaxed))
     }
@@ -120,7 +120,7 @@ impl TimeIndex {
         let index = Self::new(segment_bytes);
         index.max.store(i64::from_be_bytes(*max), Ordering::Relaxed);
         for (number, stored) in slots.chunks_exact(SLOT_BYTES).enumerate() {
-            let slot = index.room(number)?;
+            let slot = index.allocate_slot(number)?;
             let max = i64::from_be_bytes(stored[..8].try_into().expect("8 of 12 bytes"));
             let relative = u32::from_be_bytes(stored[8..].try_into().expect("4 of 12 bytes"));
             slot.max.store(max, Ordering::Relaxed);

@@ -7,14 +7,14 @@
 //! The checkpoint is written before anything is removed. So after a crash no record
 //! counts as lost, and the start never goes back.
 
-use super::checkpoint::{Checkpoint, Mark};
-use super::commit_log::{Active, Log, sync_failed, write_failed};
+use super::checkpoint::{Checkpoint, DurableLogPosition};
+use super::commit_log::{ActiveSegment, Log, sync_failed, write_failed};
 use super::entry::Removed;
 use super::error::LogError;
 use super::frame::FrameHeader;
 use super::index::IndexEntry;
-use super::seek::{former_newest, times_of};
-use super::segment::{Extent, Part, Segment};
+use super::seek::{legacy_newest_timestamp, times_of};
+use super::segment::{SegmentExtent, SegmentFileKind, Segment};
 use super::space::Priority;
 use super::time_index::TimeIndex;
 use duramen_model::{Offset, RaftIndex, Timestamp};
@@ -87,7 +87,7 @@ impl Log {
     pub fn retain(&mut self, committed: Offset) -> Result<Removed, LogError> {
         self.check_alive()?;
         if self.is_aged() {
-            self.roll_if_room()?;
+            self.roll_if_space_allows()?;
         }
         let (count, unjudged) = self.count_to_drop(committed);
         let outcome = self.drop_front(count);
@@ -128,7 +128,7 @@ impl Log {
     }
 
     /// Closes the active segment if it holds records and the disk has room. Blocks.
-    pub(crate) fn roll_if_room(&mut self) -> Result<(), LogError> {
+    pub(crate) fn roll_if_space_allows(&mut self) -> Result<(), LogError> {
         self.try_roll(false)
     }
 
@@ -213,7 +213,7 @@ impl Log {
         }
         let now = self.clock.wall();
         let is_old = |newest| self.exceeds_retention_age(newest, now);
-        let earliest = former_newest(self.disk.as_ref(), segment, &self.directory);
+        let earliest = legacy_newest_timestamp(self.disk.as_ref(), segment, &self.directory);
         if earliest.is_some_and(|newest| !is_old(newest)) {
             return Some(false);
         }
@@ -252,11 +252,11 @@ impl Log {
         if checkpoint.mark.base < rest[0].base {
             let (base, first) = (rest[0].base, rest[0].first_index);
             let index = RaftIndex(first.0 - 1);
-            checkpoint.mark = Mark { base, position_bytes: 0, entries: 0, index, next: base };
+            checkpoint.mark = DurableLogPosition { base, position_bytes: 0, entries: 0, index, next: base };
             checkpoint.segment_since = self.active.since;
             checkpoint.times.clear();
         }
-        self.persist_with_care(checkpoint, gone)?;
+        self.persist_before_removal(checkpoint, gone)?;
         self.previous_term = removed.previous_term;
         self.view.set_start(removed.log_start);
         self.view.segments.store(Arc::new(rest.to_vec()));
@@ -275,7 +275,7 @@ impl Log {
     /// Writes a checkpoint, before the segments in `going` are removed. Deleting must
     /// work even on a disk without a free block. There, zeros written ahead are given
     /// up first, and the time indexes of `going`, which can be rebuilt; then the ballast.
-    pub(super) fn persist_with_care(
+    pub(super) fn persist_before_removal(
         &mut self,
         checkpoint: Checkpoint,
         going: &[Arc<Segment>],
@@ -302,7 +302,7 @@ impl Log {
     }
 
     fn remove_time_file(&self, segment: &Segment) -> Result<(), LogError> {
-        let path = Part::Time.path(&self.directory, segment.base);
+        let path = SegmentFileKind::Time.path(&self.directory, segment.base);
         let failed = |source| write_failed("removal", &path, source);
         if self.disk.exists(&path).map_err(failed)? {
             self.disk.remove(&path).map_err(failed)?;
@@ -321,7 +321,7 @@ impl Log {
         }
         let kept = &segments[place];
         let extent = self.extent_up_to(kept, index)?;
-        let mark = Mark {
+        let mark = DurableLogPosition {
             base: kept.base,
             position_bytes: extent.bytes,
             entries: extent.entries,
@@ -339,9 +339,9 @@ impl Log {
             let mut checkpoint = self.persisted.clone();
             (checkpoint.mark, checkpoint.clean) = (mark, false);
             (checkpoint.segment_since, checkpoint.times) = (since, times.clone());
-            self.persist_with_care(checkpoint, &segments[place + 1..])?;
+            self.persist_before_removal(checkpoint, &segments[place + 1..])?;
         }
-        let segment = self.reopened(kept, extent, &times)?;
+        let segment = self.reopen_truncated(kept, extent, &times)?;
         let mut list = segments[..place].to_vec();
         list.push(segment.clone());
         self.view.segments.store(Arc::new(list));
@@ -356,34 +356,34 @@ impl Log {
                 .sync_dir(&self.directory)
                 .map_err(|source| sync_failed(&self.directory, source))?;
         }
-        for end_bytes in steps_down(kept, extent) {
+        for end_bytes in truncation_steps(kept, extent) {
             let store = &segment.store;
             store
                 .set_len(end_bytes)
                 .map_err(|source| write_failed("cut", &segment.path, source))?;
             store.sync_data().map_err(|source| sync_failed(&segment.path, source))?;
         }
-        self.active = Active::new(segment, extent.bytes, since);
+        self.active = ActiveSegment::new(segment, extent.bytes, since);
         self.durable = mark;
         Ok(())
     }
 
     /// A segment's extent when it ends with entry `index`.
-    fn extent_up_to(&self, segment: &Segment, index: RaftIndex) -> Result<Extent, LogError> {
+    fn extent_up_to(&self, segment: &Segment, index: RaftIndex) -> Result<SegmentExtent, LogError> {
         let entries = index.0 + 1 - segment.first_index.0;
         let extent = segment.extent();
         if entries == extent.entries {
             return Ok(extent);
         }
         let (bytes, header) = locate(segment, index.next())?;
-        Ok(Extent { entries, bytes, next: header.base })
+        Ok(SegmentExtent { entries, bytes, next: header.base })
     }
 
     /// The shortened segment, open for writing, with an index that can grow.
-    fn reopened(
+    fn reopen_truncated(
         &self,
         segment: &Segment,
-        extent: Extent,
+        extent: SegmentExtent,
         times: &[u8],
     ) -> Result<Arc<Segment>, LogError> {
         let index = segment
@@ -399,7 +399,7 @@ impl Log {
     }
 
     /// Rebuilds the indexes that readers found pointing at the wrong place.
-    pub(super) fn mend_indexes(&mut self) -> Result<(), LogError> {
+    pub(super) fn rebuild_suspect_indexes(&mut self) -> Result<(), LogError> {
         for segment in self.view.segments.load_full().iter() {
             if !segment.suspect.swap(false, Ordering::Relaxed) {
                 continue;
@@ -416,7 +416,7 @@ impl Log {
             let (path, count) = (&segment.index.path, entries.len() as u64);
             segment.index.write(0, entries.into_iter()).map_err(|source| {
                 segment.suspect.store(true, Ordering::Relaxed);
-                self.failed("repair", path, source)
+                self.io_error("repair", path, source)
             })?;
             let is_active = segment.base == self.active.segment.base;
             let synced = if is_active { segment.index.sync() } else { segment.index.seal(count) };
@@ -428,7 +428,7 @@ impl Log {
 
 /// The positions at which to cut a segment, one after another, down to `extent`. A crash may damage
 /// all that a cut removes: so none of these frames may claim that another of them was durable.
-fn steps_down(segment: &Segment, extent: Extent) -> Vec<u64> {
+fn truncation_steps(segment: &Segment, extent: SegmentExtent) -> Vec<u64> {
     let mut steps = Vec::new();
     let (mut claimed, mut end_bytes) = (RaftIndex(0), 0);
     for number in (extent.entries..segment.extent().entries).rev() {

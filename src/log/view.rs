@@ -4,10 +4,10 @@
 //! files open, so retention never takes bytes from under a read.
 
 use super::batch::BatchLimits;
-use super::buffer::Buffer;
-use super::chunk::{Extracted, Wanted, extract_batches, shortened};
+use super::buffer::PooledReadBuffer;
+use super::chunk::{ExtractedBatches, BatchExtractionRange, extract_batches, truncate_chunk};
 use super::disk::Disk;
-use super::early_roll::EarlyRoll;
+use super::early_roll::EarlyRollLimit;
 use super::entry::{ReadMode, ReadOutcome};
 use super::error::LogError;
 use super::frame_part;
@@ -26,7 +26,7 @@ pub struct LogView {
     pub(super) disk: Arc<dyn Disk>,
     pub(super) directory: PathBuf,
     pub(super) limits: BatchLimits,
-    pub(super) early_roll: ArcSwapOption<EarlyRoll>,
+    pub(super) early_roll: ArcSwapOption<EarlyRollLimit>,
     start: AtomicU64,
     damage: DamageSink,
 }
@@ -36,7 +36,7 @@ pub(super) const TRUSTED_BYTES_MAX: u64 = 4 << 20;
 
 /// The byte range of a segment to read next.
 #[derive(Debug, Clone, Copy)]
-struct Run {
+struct SegmentReadRange {
     first: u64,
     position: u64,
     bytes: usize,
@@ -145,7 +145,7 @@ impl LogView {
                 return Ok(part);
             }
             Ok(match read_segment(segment, from, until, max_bytes, mode)? {
-                ReadOutcome::Chunk(chunk) => ReadOutcome::Chunk(shortened(chunk, max_bytes)),
+                ReadOutcome::Chunk(chunk) => ReadOutcome::Chunk(truncate_chunk(chunk, max_bytes)),
                 other => other,
             })
         })
@@ -195,13 +195,13 @@ fn read_segment(
                 None => return Ok(ReadOutcome::AtEnd),
             },
         };
-        let mut bytes = Buffer::take(run.bytes);
+        let mut bytes = PooledReadBuffer::take(run.bytes);
         if !fill(segment, &mut bytes, run.position, mode)? {
             return Ok(ReadOutcome::NeedsBlocking);
         }
         let index = RaftIndex(segment.first_index.0 + run.first);
-        let Extracted { chunk, frames, fault, bounded } =
-            extract_batches(bytes, Wanted { index, from, until });
+        let ExtractedBatches { chunk, frames, fault, bounded } =
+            extract_batches(bytes, BatchExtractionRange { index, from, until });
         if let Some(chunk) = chunk {
             return Ok(ReadOutcome::Chunk(chunk));
         }
@@ -246,7 +246,7 @@ fn plan(
     until: Offset,
     max_bytes: usize,
     mode: ReadMode,
-) -> Option<Run> {
+) -> Option<SegmentReadRange> {
     let relative = u32::try_from(from.0 - segment.base.0).ok()?;
     let first = segment.entries().holding(relative)?;
     plan_at(segment, first, until, max_bytes, mode)
@@ -258,7 +258,7 @@ fn plan_at(
     until: Offset,
     max_bytes: usize,
     mode: ReadMode,
-) -> Option<Run> {
+) -> Option<SegmentReadRange> {
     let extent = segment.extent();
     let entries = segment.index.entries(extent.entries);
     if first >= entries.count() {
@@ -287,14 +287,14 @@ fn plan_at(
     if bytes > extent.bytes - position {
         return None;
     }
-    Some(Run { first, position, bytes: bytes as usize, walked: false })
+    Some(SegmentReadRange { first, position, bytes: bytes as usize, walked: false })
 }
 
 /// Finds the frame that holds `from` without the index, and marks the index for a rebuild.
-fn walk_to(segment: &Segment, from: Offset) -> Result<Option<Run>, LogError> {
+fn walk_to(segment: &Segment, from: Offset) -> Result<Option<SegmentReadRange>, LogError> {
     segment.suspect.store(true, Ordering::Relaxed);
     let found = segment.walk(|_, _, header| header.next_offset() > from)?;
-    Ok(found.map(|(first, position, header)| Run {
+    Ok(found.map(|(first, position, header)| SegmentReadRange {
         first,
         position,
         bytes: header.frame_bytes as usize,

@@ -58,7 +58,7 @@ const WHOLE_MAX: usize = 20;
 
 pub(crate) struct NodeMetrics {
     pub partitions: Registry,
-    pub checker: Arc<crate::integrity::Checker>,
+    pub checker: Arc<crate::integrity::IntegrityChecker>,
     pub instruments: Instruments,
     pub hub: Arc<Hub>,
     pub log_control: Option<LogControl>,
@@ -228,7 +228,7 @@ impl Measure for NodeMetrics {
         self.read_connections(&mut snapshot);
         let kinds = self.read_tree(&mut snapshot);
         self.read_partitions(&mut snapshot);
-        self.checker.measure(&mut snapshot);
+        self.checker.add_to_snapshot(&mut snapshot);
         self.peers.read(&mut snapshot);
         self.groups.read(&mut snapshot);
         self.queue.read(&mut snapshot);

@@ -5,9 +5,9 @@ use super::table::Table;
 use crate::actors::raft::EntryLimits;
 use crate::history::runner::PublishedHistory;
 use crate::log::scrub::DamageSink;
-use crate::log::{LogView, SpaceWait};
+use crate::log::{LogView, FreeSpaceWaiter};
 use crate::raft::Membership;
-use crate::tiering::{Tier, TierConfig};
+use crate::tiering::{TieredReplica, TierConfig};
 use crate::transactions::settled::PublishedTransactions;
 use arc_swap::ArcSwapOption;
 use duramen_api::partition::{ReplicaProgress, ReplicaRole};
@@ -86,12 +86,12 @@ pub struct Published {
     raft_wait: Arc<WaitCell>,
     readers: Arc<Readers>,
     history: PublishedHistory,
-    tier: OnceLock<Box<Tier>>,
+    tier: OnceLock<Box<TieredReplica>>,
     /// The table state. It is kept when the topic stops being a table, because it can become one again.
     table: OnceLock<Arc<Table>>,
     is_table: AtomicBool,
     entry_limits: ArcSwapOption<EntryLimits>,
-    space_wait: ArcSwapOption<SpaceWait>,
+    space_wait: ArcSwapOption<FreeSpaceWaiter>,
     damage: DamageSink,
     transactions: PublishedTransactions,
 }
@@ -255,13 +255,13 @@ impl Published {
     }
 
     /// Returns the replica's tiering, or `None` if its topic is not tiered.
-    pub(crate) fn tier(&self) -> Option<&Tier> {
+    pub(crate) fn tier(&self) -> Option<&TieredReplica> {
         self.tier.get().map(|tier| &**tier)
     }
 
     /// Makes the replica tiered, or gives a tiered one new settings.
     pub(crate) fn set_tier(&self, config: &Arc<TierConfig>) {
-        let tier = self.tier.get_or_init(|| Box::new(Tier::new(config)));
+        let tier = self.tier.get_or_init(|| Box::new(TieredReplica::new(config)));
         tier.config.store(Arc::clone(config));
     }
 
@@ -291,7 +291,7 @@ impl Published {
         self.entry_limits.store(Some(Arc::new(limits)));
     }
 
-    pub(crate) fn set_space_wait(&self, wait: Option<SpaceWait>) {
+    pub(crate) fn set_space_wait(&self, wait: Option<FreeSpaceWaiter>) {
         self.space_wait.store(wait.map(Arc::new));
     }
 

@@ -3,10 +3,10 @@
 
 use super::partition::{PartitionContext, PartitionPlan, frame_bytes_max, log_options};
 use crate::actors::log::LogConfig;
-use crate::history::Policy;
+use crate::history::HistoryPolicy;
 use crate::log::compact::{Mode, Rules};
 use crate::log::{FILES_PER_RETENTION, LogOptions, segment_bytes_for};
-use crate::tiering::{Retention, TierConfig};
+use crate::tiering::{TieredRetentionLimits, TierConfig};
 use duramen_metadata::cluster::{LOCAL_RETENTION, LOCAL_RETENTION_BYTES, TopicSettings};
 use duramen_ops::settings::LogSettings;
 use std::sync::Arc;
@@ -41,7 +41,7 @@ pub(super) fn log_config(
     let tombstones = Some(rules.tombstone_retention);
     let times =
         [lag_min, rules.lag_max, tombstones, options.segment_age_max, rules.retention_age_max];
-    let policy = Policy {
+    let policy = HistoryPolicy {
         has_passes,
         tombstone_retention: (rules.mode == Mode::ByKey).then_some(rules.tombstone_retention),
         has_short_times: has_passes && times.into_iter().flatten().any(|time| time < SHORT),
@@ -83,7 +83,7 @@ fn tier(
         topic,
         partition,
         settings: settings.clone(),
-        retention: Retention { age_max, bytes_max },
+        retention: TieredRetentionLimits { age_max, bytes_max },
         segment_bytes_max: options.segment_bytes_max,
         access: context.store.clone(),
     }))

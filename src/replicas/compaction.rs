@@ -3,7 +3,7 @@
 use super::topics::NodeTopics;
 use super::{LocalReplica, ReplicaSlot, tombstones};
 use crate::actors::log::RunRetention;
-use crate::history::ColdSource;
+use crate::history::ColdCopySource;
 use crate::history::runner::ColdPeers;
 use crate::tree::task::blocking;
 use bytes::Bytes;
@@ -65,7 +65,7 @@ fn report(local: &LocalReplica, start: bool) -> Result<Option<pb::Compaction>, S
         return Err(format!("the replica is {}: {reason}", state.name()));
     };
     if start {
-        if !started.handle.published().history().request_pass() {
+        if !started.handle.published().history().request_compaction() {
             return Err("the replica does not have the topic's new settings yet; try again".into());
         }
         // A log that is down sees the request at its first housekeeping run.
@@ -137,7 +137,7 @@ impl CompactionApi for NodeCompaction {
             let _turn = self.reading.acquire().await;
             let part = blocking(move || store.read_raw(&file, position_bytes, PART_BYTES)).await;
             match &part {
-                Ok(_) if position_bytes == ColdSource::ARRIVED_DAMAGED => damage.suspect(path),
+                Ok(_) if position_bytes == ColdCopySource::ARRIVED_DAMAGED => damage.suspect(path),
                 Ok(_) => {}
                 Err(error) => damage.note(error),
             }

@@ -250,7 +250,7 @@ impl Partitions {
             self.0.context.io_pool.journal().inspect(|journal| journal.allow());
         }
         if catalogue.protocol >= duramen_model::COLD_FILES_SINCE {
-            self.0.context.history.allow();
+            self.0.context.history.allow_cold_files();
         }
         let reconfigured = self.reconfigure(changed).await;
         let mut failed = dropped.and(reconfigured);

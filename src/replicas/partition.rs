@@ -12,7 +12,7 @@ use crate::actors::plugins::Plugins;
 use crate::actors::raft::{self as raft_actor, EntryLimits, RaftActor, RaftOptions, RaftPlan};
 use crate::actors::tiering::StoreAccess;
 use crate::backup::restore::uploads::Uploads;
-use crate::history::History;
+use crate::history::HistoryStateMachine;
 use crate::history::runner::HistoryContext;
 use crate::log::batch::BatchLimits;
 use crate::log::disk::Disk;
@@ -222,7 +222,7 @@ impl Partition {
         let limits = config.options.batch;
         let published = Arc::new(Published::default());
         let tier = config.tier_settings().map(|it| TierState::new(it.retention, it.has_store));
-        published.history().begin(History::new(config.policy, tier));
+        published.history().begin(HistoryStateMachine::new(config.policy, tier));
         if let Some(tier) = &config.tier {
             published.set_tier(tier);
         }

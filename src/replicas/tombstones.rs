@@ -4,7 +4,7 @@ use super::partition::Partition;
 use super::topics::NodeTopics;
 use crate::actors::task::TaskStep;
 use crate::history::runner::HistoryContext;
-use crate::history::{Event, ExpiryLimit};
+use crate::history::{Event, TombstoneExpiryLimit};
 use crate::replicas::group_health::name_of;
 use crate::tree::task;
 use duramen_api::topics::TopicsApi;
@@ -81,9 +81,9 @@ async fn answer(
             let history = started.handle.published().history();
             let state = history.state();
             if state.expiry().replicas() != replicas {
-                history.tell(Event::ReplicasAre(replicas.clone()));
+                history.send_event(Event::ReplicasAre(replicas.clone()));
             }
-            asking.extend(state.expiry().is_asked().then(|| (number, started.clone(), replicas)));
+            asking.extend(state.expiry().is_awaiting_response().then(|| (number, started.clone(), replicas)));
         }
     }
     if asking.is_empty() {
@@ -97,7 +97,7 @@ async fn answer(
         let same = reports[first..].iter().take_while(|one| one.partition == number);
         let limit = limit(catalogue, same.filter(|one| one.node != replica.plan.me.node().0));
         // A log that is down repeats its request.
-        replica.handle.published().history().tell(Event::ExpiryAllowed(limit, replicas));
+        replica.handle.published().history().send_event(Event::ExpiryAllowed(limit, replicas));
     }
 }
 
@@ -105,28 +105,28 @@ async fn answer(
 fn limit<'r>(
     catalogue: &Catalogue,
     others: impl Iterator<Item = &'r pb::ReplicaCompaction>,
-) -> ExpiryLimit {
+) -> TombstoneExpiryLimit {
     let limits = others.map(|other| {
         let node = name_of(catalogue, NodeId(other.node));
         match other.compaction.as_ref().map(|status| status.tombstones_due_before) {
-            Some(Some(offset)) => ExpiryLimit {
+            Some(Some(offset)) => TombstoneExpiryLimit {
                 kept_from: Offset(offset),
                 reason: format!(
                     "the replica on {node} still has the older records, or had them less than \
                      delete.retention.ms ago"
                 ),
             },
-            Some(None) => ExpiryLimit::not_yet(format!(
+            Some(None) => TombstoneExpiryLimit::not_yet(format!(
                 "{node} runs an older version, which does not report what it has removed"
             )),
             None if other.error.is_empty() => {
-                ExpiryLimit::not_yet(format!("the replica on {node} does not compact yet"))
+                TombstoneExpiryLimit::not_yet(format!("the replica on {node} does not compact yet"))
             }
-            None => ExpiryLimit::not_yet(format!("{node} is absent or not ready: {}", other.error)),
+            None => TombstoneExpiryLimit::not_yet(format!("{node} is absent or not ready: {}", other.error)),
         }
     });
     let strictest = limits.min_by_key(|limit| limit.kept_from);
-    strictest.unwrap_or(ExpiryLimit { kept_from: Offset(u64::MAX), reason: String::new() })
+    strictest.unwrap_or(TombstoneExpiryLimit { kept_from: Offset(u64::MAX), reason: String::new() })
 }
 
 #[cfg(test)]

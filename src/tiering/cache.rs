@@ -2,7 +2,7 @@
 
 use crate::log::cold::{ColdIndex, ColdPart, ColdReader};
 use crate::partition::published::Published;
-use crate::tiering::Object;
+use crate::tiering::TieredObject;
 use duramen_api::partition::ReadError;
 use duramen_model::{GroupId, Offset, Timestamp};
 use parking_lot::Mutex;
@@ -30,7 +30,7 @@ const UNUSED_MAX: Duration = Duration::from_secs(60);
 
 /// A part of an object, in memory.
 #[derive(Debug)]
-pub(crate) struct Piece {
+pub(crate) struct CachedObjectRange {
     pub index: Arc<ColdIndex>,
     pub part: ColdPart,
     pub reader: ColdReader,
@@ -38,9 +38,9 @@ pub(crate) struct Piece {
 
 /// A part that a reader wants.
 #[derive(Debug, Clone)]
-pub(crate) struct Load {
+pub(crate) struct ObjectRangeLoad {
     pub group: GroupId,
-    pub object: Object,
+    pub object: TieredObject,
     pub from: Offset,
     /// If set, blocks with only older records are skipped.
     pub at: Option<Timestamp>,
@@ -48,13 +48,13 @@ pub(crate) struct Load {
     pub published: Weak<Published>,
 }
 
-impl Load {
+impl ObjectRangeLoad {
     /// Returns the offset at which the reader continues.
     pub fn offset(&self, index: &ColdIndex) -> Offset {
         self.at.map_or(self.from, |at| index.skip_older(at, self.from))
     }
 
-    fn key(&self) -> Key {
+    fn key(&self) -> ObjectCacheKey {
         (self.group, self.object)
     }
 
@@ -63,44 +63,44 @@ impl Load {
     }
 }
 
-type Key = (GroupId, Object);
+type ObjectCacheKey = (GroupId, TieredObject);
 
 #[derive(Debug)]
-struct Entry {
-    key: Key,
-    piece: Arc<Piece>,
+struct ObjectCacheEntry {
+    key: ObjectCacheKey,
+    piece: Arc<CachedObjectRange>,
     used_at: Instant,
     /// Whether the last reader has reached the end of the part.
     is_spent: bool,
 }
 
-impl Entry {
+impl ObjectCacheEntry {
     fn bytes(&self) -> u64 {
         (self.piece.part.bytes.end - self.piece.part.bytes.start).max(PART_BYTES_MIN)
     }
 }
 
 #[derive(Debug, Default)]
-struct Content {
-    entries: Vec<Entry>,
+struct ObjectCacheState {
+    entries: Vec<ObjectCacheEntry>,
     /// The queued loads. Each object has at most one queued or running load.
-    waiting: VecDeque<Load>,
-    running: Vec<Load>,
-    failures: VecDeque<(Key, Instant, ReadError)>,
+    waiting: VecDeque<ObjectRangeLoad>,
+    running: Vec<ObjectRangeLoad>,
+    failures: VecDeque<(ObjectCacheKey, Instant, ReadError)>,
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Cache {
-    content: Mutex<Content>,
+pub(crate) struct TieredObjectCache {
+    content: Mutex<ObjectCacheState>,
     /// Wakes the tiering actor.
     pub asked: Notify,
     /// Wakes all waiting readers when a load has completed.
     pub loaded: Notify,
 }
 
-impl Cache {
+impl TieredObjectCache {
     /// Returns the part and the offset at which to read in it, or `None` while it is being fetched.
-    pub fn get(&self, wanted: Load) -> Result<Option<(Arc<Piece>, Offset)>, ReadError> {
+    pub fn get(&self, wanted: ObjectRangeLoad) -> Result<Option<(Arc<CachedObjectRange>, Offset)>, ReadError> {
         let (mut content, key, now) = (self.content.lock(), wanted.key(), Instant::now());
         for entry in content.entries.iter_mut().filter(|entry| entry.key == key) {
             let (offset, held) = (wanted.offset(&entry.piece.index), &entry.piece.part.offsets);
@@ -122,28 +122,28 @@ impl Cache {
     }
 
     /// Notes that a reader has reached the end of a part.
-    pub fn spent(&self, piece: &Arc<Piece>) {
+    pub fn mark_consumed(&self, piece: &Arc<CachedObjectRange>) {
         let mut content = self.content.lock();
         let entry = content.entries.iter_mut().find(|entry| Arc::ptr_eq(&entry.piece, piece));
         entry.into_iter().for_each(|entry| entry.is_spent = true);
     }
 
     /// Drops a damaged part, so that a repaired object is fetched again.
-    pub fn reject(&self, group: GroupId, object: Object, error: &ReadError) {
+    pub fn reject(&self, group: GroupId, object: TieredObject, error: &ReadError) {
         let mut content = self.content.lock();
         content.entries.retain(|entry| entry.key != (group, object));
         content.fail((group, object), error.clone());
     }
 
     /// Starts the next load if there is room for it. Returns it with the index of its object, if that is known.
-    pub fn begin(&self) -> Option<(Load, Option<Arc<ColdIndex>>)> {
+    pub fn begin(&self) -> Option<(ObjectRangeLoad, Option<Arc<ColdIndex>>)> {
         let (mut content, now) = (self.content.lock(), Instant::now());
         content.entries.retain(|entry| now - entry.used_at < UNUSED_MAX);
         let load = content.waiting.front()?.clone();
         let same = content.entries.iter().find(|entry| entry.key == load.key());
         let index = same.map(|entry| Arc::clone(&entry.piece.index));
-        let reserved = load.bytes() + content.running.iter().map(Load::bytes).sum::<u64>();
-        while reserved + content.entries.iter().map(Entry::bytes).sum::<u64>() > CACHE_BYTES_MAX {
+        let reserved = load.bytes() + content.running.iter().map(ObjectRangeLoad::bytes).sum::<u64>();
+        while reserved + content.entries.iter().map(ObjectCacheEntry::bytes).sum::<u64>() > CACHE_BYTES_MAX {
             let all = content.entries.iter().enumerate();
             let free = all.filter(|(_, entry)| entry.is_spent || now - entry.used_at >= GRACE);
             let (oldest, _) = free.min_by_key(|(_, entry)| entry.used_at)?;
@@ -155,12 +155,12 @@ impl Cache {
     }
 
     /// Completes a load, and wakes its readers.
-    pub fn end(&self, load: &Load, outcome: Result<Piece, ReadError>) {
+    pub fn end(&self, load: &ObjectRangeLoad, outcome: Result<CachedObjectRange, ReadError>) {
         let (mut content, key) = (self.content.lock(), load.key());
         content.running.retain(|running| running.key() != key);
         match outcome.map(Arc::new) {
             Ok(piece) => {
-                content.entries.push(Entry {
+                content.entries.push(ObjectCacheEntry {
                     key,
                     piece,
                     used_at: Instant::now(),
@@ -187,8 +187,8 @@ impl Cache {
     }
 }
 
-impl Content {
-    fn fail(&mut self, key: Key, error: ReadError) {
+impl ObjectCacheState {
+    fn fail(&mut self, key: ObjectCacheKey, error: ReadError) {
         if self.failures.len() >= WAITING_MAX {
             self.failures.pop_front();
         }

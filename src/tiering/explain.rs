@@ -10,7 +10,7 @@ const MEANWHILE: &str = "appends and reads of local records go on, and no local 
 
 /// Explains a tiered partition while the node's tiering actor is quarantined. Readers of old records wait for that
 /// actor, even if the replica has no request of its own.
-pub(crate) fn quarantined(known: &PartitionFacts, facts: &NodeObservations) -> Option<Explanation> {
+pub(crate) fn explain_quarantined(known: &PartitionFacts, facts: &NodeObservations) -> Option<Explanation> {
     known.tiering.as_ref()?;
     let path = facts.tree.path.child("tiering");
     let actor = facts.tree.children.iter().find(|child| child.path == path)?;
@@ -24,7 +24,7 @@ pub(crate) fn quarantined(known: &PartitionFacts, facts: &NodeObservations) -> O
 }
 
 /// Explains a partition's tiering status. It counts as normal housekeeping unless an operator must act.
-pub(crate) fn tiering(known: &PartitionFacts) -> Option<Explanation> {
+pub(crate) fn explain_tiering(known: &PartitionFacts) -> Option<Explanation> {
     let status = known.tiering.as_ref()?;
     let (next, advice) = match status.state {
         State::NoStore => (MEANWHILE, "give it the store.url of the others, and start it again"),

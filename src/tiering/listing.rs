@@ -1,7 +1,7 @@
 //! The objects that the store has of a partition. There is no manifest, because the object names carry all the
 //! information.
 
-use super::object::{Object, conflict_name, parse_conflict, parse_start, start_name};
+use super::object::{TieredObject, conflict_name, parse_conflict, parse_start, start_name};
 use crate::log::cold::is_older;
 use crate::log::segment_bytes_for;
 use duramen_model::{Offset, Timestamp};
@@ -11,7 +11,7 @@ use std::time::Duration;
 
 /// The retention limits of a partition, for the store and the local disk together.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Retention {
+pub struct TieredRetentionLimits {
     /// The maximum age of a record, measured from its timestamp.
     pub age_max: Option<Duration>,
     /// The maximum total size.
@@ -20,24 +20,24 @@ pub struct Retention {
 
 /// The objects of a partition. They may overlap, because two leaders may have uploaded the same records.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Listing {
-    all: Vec<Object>,
+pub struct PartitionObjectListing {
+    all: Vec<TieredObject>,
     /// The stored start offsets in ascending order. The last one is in effect.
     starts: Vec<Offset>,
     /// The objects that end after the start and lie within no other object. Their bases and ends ascend.
-    needed: Vec<Object>,
+    needed: Vec<TieredObject>,
     /// The offset ranges that `needed` covers. There is a gap between any two ranges.
     covered: Vec<Range<Offset>>,
     bytes: u64,
     conflict: Option<Offset>,
 }
 
-impl Listing {
+impl PartitionObjectListing {
     /// Builds a listing from the names and lengths of the objects. Unknown names are ignored.
     pub fn new(entries: &mut dyn Iterator<Item = (&str, u64)>) -> Self {
         let (mut all, mut starts, mut conflict) = (Vec::new(), Vec::new(), None);
         for (name, bytes) in entries {
-            all.extend(Object::parse(name, bytes));
+            all.extend(TieredObject::parse(name, bytes));
             starts.extend(parse_start(name));
             conflict = conflict.or(parse_conflict(name));
         }
@@ -46,7 +46,7 @@ impl Listing {
         Self { conflict, ..Self::of(all, starts) }
     }
 
-    fn of(mut all: Vec<Object>, mut starts: Vec<Offset>) -> Self {
+    fn of(mut all: Vec<TieredObject>, mut starts: Vec<Offset>) -> Self {
         all.sort_unstable_by_key(|object| (object.base, Reverse(object.end)));
         starts.sort_unstable();
         let mut listing = Self { starts, ..Self::default() };
@@ -68,13 +68,13 @@ impl Listing {
 
     /// Returns this listing with an uploaded object added.
     #[must_use]
-    pub fn with(&self, object: Object) -> Self {
+    pub fn with(&self, object: TieredObject) -> Self {
         Self::of([&self.all[..], &[object]].concat(), self.starts.clone())
     }
 
     /// Completes a listing that began at `from` with the objects of an earlier listing that begin below it.
     #[must_use]
-    pub fn continuing(self, earlier: &Self, from: Offset) -> Self {
+    pub fn merged_with_earlier(self, earlier: &Self, from: Offset) -> Self {
         let older = earlier.all.iter().filter(|object| object.base < from);
         let all = older.copied().chain(self.all).collect();
         Self { conflict: self.conflict, ..Self::of(all, self.starts) }
@@ -82,14 +82,14 @@ impl Listing {
 
     /// Returns the name of an object that an earlier listing had and this one lacks, although nothing has made it
     /// obsolete.
-    pub fn lacks(&self, earlier: &Self) -> Option<String> {
+    pub fn find_missing_object(&self, earlier: &Self) -> Option<String> {
         if let Some(end) = earlier.conflict.filter(|_| self.conflict.is_none()) {
             return Some(conflict_name(end));
         } else if self.start() < earlier.start() {
             return Some(start_name(earlier.start()));
         }
-        let is_lacking = |it: &&Object| self.reach(it.base.max(self.start())) < it.end;
-        earlier.needed.iter().find(is_lacking).map(Object::name)
+        let is_lacking = |it: &&TieredObject| self.contiguous_end(it.base.max(self.start())) < it.end;
+        earlier.needed.iter().find(is_lacking).map(TieredObject::name)
     }
 
     /// Returns this listing with a higher start offset.
@@ -124,7 +124,7 @@ impl Listing {
     }
 
     /// The objects that readers need, in the order of their offsets.
-    pub fn objects(&self) -> &[Object] {
+    pub fn objects(&self) -> &[TieredObject] {
         &self.needed
     }
 
@@ -134,27 +134,27 @@ impl Listing {
     }
 
     /// The object that covers an offset.
-    pub fn holding(&self, offset: Offset) -> Option<Object> {
+    pub fn object_containing(&self, offset: Offset) -> Option<TieredObject> {
         let at = self.needed.partition_point(|object| object.end <= offset);
         self.needed.get(at).copied().filter(|object| object.base <= offset)
     }
 
     /// Returns the end of the contiguous range that the objects cover from `from` on, or `from` if no object covers it.
-    pub fn reach(&self, from: Offset) -> Offset {
+    pub fn contiguous_end(&self, from: Offset) -> Offset {
         let at = self.covered.partition_point(|run| run.end <= from);
         self.covered.get(at).filter(|run| run.start <= from).map_or(from, |run| run.end)
     }
 
     /// Returns the first range within `offsets` that no object covers.
     pub fn gap(&self, offsets: Range<Offset>) -> Option<Range<Offset>> {
-        let from = self.reach(offsets.start);
+        let from = self.contiguous_end(offsets.start);
         let next = self.covered.iter().map(|run| run.start).find(|start| *start > from);
         (from < offsets.end).then(|| from..next.unwrap_or(offsets.end).min(offsets.end))
     }
 
     /// Returns the start offset that retention requires. `local_bytes` is the size of the records that are not in the
     /// store yet.
-    pub fn retained(&self, limits: Retention, local_bytes: u64, now: Timestamp) -> Offset {
+    pub fn retention_start(&self, limits: TieredRetentionLimits, local_bytes: u64, now: Timestamp) -> Offset {
         let (mut size, mut start) = (self.bytes.saturating_add(local_bytes), self.start());
         for object in &self.needed {
             let is_too_old = limits.age_max.is_some_and(|age| is_older(object.newest, age, now));
@@ -168,9 +168,9 @@ impl Listing {
     }
 
     /// Returns the names of up to `count` objects that the start offset has made obsolete.
-    pub fn needless(&self, count: usize) -> Vec<String> {
+    pub fn obsolete_names(&self, count: usize) -> Vec<String> {
         let below = self.all.iter().take_while(|object| object.base < self.start());
-        let objects = below.filter(|object| object.end <= self.start()).map(Object::name);
+        let objects = below.filter(|object| object.end <= self.start()).map(TieredObject::name);
         let starts = self.starts.iter().filter(|start| **start < self.start());
         objects.chain(starts.copied().map(start_name)).take(count).collect()
     }
@@ -179,7 +179,7 @@ impl Listing {
 /// Whether size retention removes the oldest object of a partition that has `size` bytes. An object that is larger than
 /// the segments made for this limit, which restored records can produce, is removed only if at least `limit` bytes
 /// remain without it.
-fn is_surplus(oldest: &Object, size: u64, limit: u64) -> bool {
+fn is_surplus(oldest: &TieredObject, size: u64, limit: u64) -> bool {
     if oldest.bytes <= segment_bytes_for(limit) {
         size > limit
     } else {

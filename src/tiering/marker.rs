@@ -5,11 +5,11 @@ use duramen_store::{Store, StoreError};
 
 /// A store's marker. The object is empty, and its name carries all the information.
 #[derive(Debug)]
-pub(crate) struct Marker {
+pub(crate) struct StoreIdentityMarker {
     key: String,
 }
 
-impl Marker {
+impl StoreIdentityMarker {
     pub fn new(cluster_id: &str, id: &str) -> Self {
         Self { key: format!("{cluster_id}/marker-{id}") }
     }
@@ -32,7 +32,7 @@ impl Marker {
     }
 
     /// Returns the error message for a store that lacks the marker, with advice.
-    pub fn missing_from(&self, store: &Store) -> String {
+    pub fn missing_marker_message(&self, store: &Store) -> String {
         format!(
             "the marker {} is missing, so this is not the cluster's store: mount its disk, or \
              correct its URL; only if the store is meant to be a new one, create an empty file of \

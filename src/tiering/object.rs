@@ -8,7 +8,7 @@ const CONFLICT: &str = "conflict-";
 
 /// A cold file in the store, as described by a listing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Object {
+pub struct TieredObject {
     /// The first offset that it covers; it need not hold a record there.
     pub base: Offset,
     /// The offset after the last that it covers.
@@ -20,7 +20,7 @@ pub struct Object {
     crc: u32,
 }
 
-impl Object {
+impl TieredObject {
     /// Parses an object's name. Returns `None` if it is not the name of a cold file.
     pub fn parse(name: &str, bytes: u64) -> Option<Self> {
         let mut parts = name.strip_suffix(".cold")?.split('-');

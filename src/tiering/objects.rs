@@ -1,6 +1,6 @@
 //! Lists a partition's objects, and copies them to another cluster's prefix.
 
-use crate::tiering::{Listing, partition_prefix, start_name};
+use crate::tiering::{PartitionObjectListing, partition_prefix, start_name};
 use bytes::Bytes;
 use duramen_model::{GroupId, Offset};
 use duramen_store::{Store, StoreError};
@@ -13,7 +13,7 @@ pub async fn list_objects(
     store: &Store,
     cluster_id: &str,
     group: GroupId,
-) -> Result<Listing, StoreError> {
+) -> Result<PartitionObjectListing, StoreError> {
     let prefix = partition_prefix(cluster_id, group);
     Ok(listing_of(&prefix, &store.list(&prefix).await?))
 }
@@ -26,30 +26,30 @@ pub async fn list_again(
     store: &Store,
     cluster_id: &str,
     group: GroupId,
-    known: &Listing,
+    known: &PartitionObjectListing,
     from: Option<Offset>,
-) -> Result<Listing, StoreError> {
+) -> Result<PartitionObjectListing, StoreError> {
     let prefix = partition_prefix(cluster_id, group);
     if let Some(from) = from {
         // Starts and conflicts sort after all cold files.
         let newer = store.list_after(&prefix, &format!("{prefix}/{:020}", from.0)).await?;
-        let listing = listing_of(&prefix, &newer).continuing(known, from);
-        if listing.lacks(known).is_none() {
+        let listing = listing_of(&prefix, &newer).merged_with_earlier(known, from);
+        if listing.find_missing_object(known).is_none() {
             return Ok(listing);
         }
     }
     let listing = list_objects(store, cluster_id, group).await?;
-    match listing.lacks(known).map(|name| format!("{prefix}/{name}")) {
+    match listing.find_missing_object(known).map(|name| format!("{prefix}/{name}")) {
         Some(key) if store.has(&key).await? => Err(StoreError::unlisted(store.name(&key))),
         _ => Ok(listing),
     }
 }
 
-fn listing_of(prefix: &str, listed: &[duramen_store::Object]) -> Listing {
+fn listing_of(prefix: &str, listed: &[duramen_store::Object]) -> PartitionObjectListing {
     let mut entries = listed.iter().filter_map(|object| {
         Some((object.key.strip_prefix(prefix)?.strip_prefix('/')?, object.bytes))
     });
-    Listing::new(&mut entries)
+    PartitionObjectListing::new(&mut entries)
 }
 
 /// Lists twice, and returns the second listing after checking it against the first.
@@ -57,7 +57,7 @@ async fn list_twice(
     store: &Store,
     cluster_id: &str,
     group: GroupId,
-) -> Result<Listing, StoreError> {
+) -> Result<PartitionObjectListing, StoreError> {
     let first = list_objects(store, cluster_id, group).await?;
     list_again(store, cluster_id, group, &first, None).await
 }

@@ -2,7 +2,7 @@
 
 use super::TierState;
 use super::state::PAUSE_MIN;
-use crate::history::{Command, Facts};
+use crate::history::{Command, HistoryInputs};
 use duramen_model::Offset;
 use std::ops::Range;
 use std::time::Duration;
@@ -18,7 +18,7 @@ const LOOK_AT_REST: Duration = Duration::from_secs(5);
 
 /// The work that is due. A listing comes first, and may change the rest. Only a leader changes the store.
 #[derive(Debug, Default)]
-pub(super) struct Due {
+pub(super) struct DueTieringWork {
     pub lists: bool,
     /// The start offset to store because the records before it were already gone when tiering began.
     pub begins_at: Option<Offset>,
@@ -32,7 +32,7 @@ pub(super) struct Due {
     is_at_rest: bool,
 }
 
-impl Due {
+impl DueTieringWork {
     /// Whether there is more to do than an upload.
     pub fn has_upkeep(&self) -> bool {
         self.lists || self.deletes || self.begins_at.or(self.starts_at).is_some()
@@ -45,11 +45,11 @@ impl TierState {
     pub const LOOK_SOON: Duration = Duration::from_millis(500);
 
     /// Requests the turns that the replica needs, and schedules the next check.
-    pub(crate) fn look(&mut self, facts: &Facts<'_>, out: &mut Vec<Command>) {
+    pub(crate) fn check_for_work(&mut self, facts: &HistoryInputs<'_>, out: &mut Vec<Command>) {
         if !self.has_store || !self.is_open {
             return;
         }
-        let due = self.due(facts);
+        let due = self.due_work(facts);
         let needs = [due.has_upkeep(), due.uploads.is_some()];
         for may_upload in [false, true].into_iter().filter(|_| self.turn.is_none()) {
             let kind = usize::from(may_upload);
@@ -63,58 +63,58 @@ impl TierState {
 
     /// Returns the offset at which the next listing begins, which is that of the oldest object whose records are also
     /// local. Returns `None` if all objects must be listed.
-    pub(super) fn begin_listing(&mut self, local: Offset, facts: &Facts<'_>) -> Option<Offset> {
+    pub(super) fn begin_listing(&mut self, local: Offset, facts: &HistoryInputs<'_>) -> Option<Offset> {
         let is_routine = self.listed_whole.is_some_and(|at| facts.instant - at < REFRESH)
             && self.listed.is_some_and(|(_, listed_as)| listed_as == facts.led)
             && !self.is_doubted
             && self.suspected.is_none()
             && self.failure.is_none();
         let long = Some(&self.listing).filter(|it| is_routine && it.objects().len() > PAGE_OBJECTS);
-        let first = long.and_then(|it| it.holding(local).or(it.objects().last().copied()));
+        let first = long.and_then(|it| it.object_containing(local).or(it.objects().last().copied()));
         if first.is_none() {
             self.listed_whole = Some(facts.instant);
         }
         first.map(|object| object.base)
     }
 
-    pub(super) fn due(&self, facts: &Facts<'_>) -> Due {
-        let (Facts { instant: now, deleted, led, .. }, listing) = (*facts, &self.listing);
+    pub(super) fn due_work(&self, facts: &HistoryInputs<'_>) -> DueTieringWork {
+        let (HistoryInputs { instant: now, deleted, led, .. }, listing) = (*facts, &self.listing);
         let Some(local) = facts.local.filter(|_| self.retry_at.is_none_or(|at| at <= now)) else {
-            return Due::default();
+            return DueTieringWork::default();
         };
         let (Some((listed_at, listed_as)), Some(start)) = (self.listed, self.start) else {
-            return Due { lists: true, ..Due::default() };
+            return DueTieringWork { lists: true, ..DueTieringWork::default() };
         };
         if listing.conflict().is_some() {
-            return Due { lists: now - listed_at >= REFRESH_WITH_GAP, ..Due::default() };
+            return DueTieringWork { lists: now - listed_at >= REFRESH_WITH_GAP, ..DueTieringWork::default() };
         }
         let first = start.max(deleted);
-        let (covered, from) = (listing.reach(first), listing.reach(first.max(local.start())));
+        let (covered, from) = (listing.contiguous_end(first), listing.contiguous_end(first.max(local.start())));
         let pending = self.retention.bytes_max.map_or(0, |_| local.bytes_from(from));
         // An object that one listing lacks may exist, and be younger than those after it.
         let seen = if self.gap.is_some() { listing.end() } else { covered };
-        let retained = listing.retained(self.retention, pending, facts.wall).min(seen).max(deleted);
+        let retained = listing.retention_start(self.retention, pending, facts.wall).min(seen).max(deleted);
         let awaits_leader = led.is_none() && (self.wanted > covered || retained > first);
-        let pause = self.pause(covered, local.start(), awaits_leader);
+        let pause = self.listing_interval(covered, local.start(), awaits_leader);
         let lists =
             now - listed_at >= pause || self.listed_whole.is_some_and(|at| now - at >= REFRESH);
         let is_at_rest = pause == REFRESH && self.retention.age_max.is_none_or(|age| age > REFRESH);
         if led.is_none() {
-            return Due { lists, is_at_rest, ..Due::default() };
+            return DueTieringWork { lists, is_at_rest, ..DueTieringWork::default() };
         }
         let (until, reached) = (local.closed_end().min(facts.stable), from.max(self.searched));
-        Due {
+        DueTieringWork {
             lists: lists || listed_as != led,
             begins_at: Some(start).filter(|start| *start > listing.start()),
             starts_at: Some(retained).filter(|retained| *retained > start),
-            deletes: !listing.needless(1).is_empty(),
+            deletes: !listing.obsolete_names(1).is_empty(),
             uploads: (until > reached).then_some(from..until),
             is_at_rest: is_at_rest && local.closed_end() <= reached,
         }
     }
 
     /// Returns the time between the last listing and the next.
-    fn pause(&self, covered: Offset, local_start: Offset, awaits_leader: bool) -> Duration {
+    fn listing_interval(&self, covered: Offset, local_start: Offset, awaits_leader: bool) -> Duration {
         // Local records are removed only after a new listing, so none is removed while the store is unreachable.
         let may_release = self.wanted.min(covered) > self.granted.max(local_start);
         let is_behind = covered < local_start && self.gap.is_none();

@@ -4,7 +4,7 @@ use crate::history::Event;
 use crate::log::cold::first_since;
 use crate::log::{LogView, ReadMode, ReadOutcome};
 use crate::partition::handle::PartitionHandle;
-use crate::tiering::{Cache, Load, Object, Piece, Tier};
+use crate::tiering::{TieredObjectCache, ObjectRangeLoad, TieredObject, CachedObjectRange, TieredReplica};
 use bytes::Bytes;
 use duramen_api::partition::{Chunk, PartitionApi, ReadError};
 use duramen_model::{Offset, Timestamp, with_causes};
@@ -29,7 +29,7 @@ impl PartitionHandle {
     }
 
     /// Returns the replica's tiering if this offset can only be in the store.
-    pub(crate) fn tier_for(&self, offset: Offset) -> Option<&Tier> {
+    pub(crate) fn tier_for(&self, offset: Offset) -> Option<&TieredReplica> {
         let tier = self.inner.published.tier()?;
         (offset < self.local_start(&*self.inner.published.view()?)).then_some(tier)
     }
@@ -59,13 +59,13 @@ impl PartitionHandle {
     /// Reads from one part of one object. The chunk is empty at a gap in the offsets.
     pub(crate) async fn read_tiered(
         &self,
-        tier: &Tier,
+        tier: &TieredReplica,
         from: Offset,
         until: Offset,
         max_bytes: usize,
     ) -> Result<Chunk, ReadError> {
         let object = self.inner.published.object_holding(from)?;
-        let (piece, _) = piece(tier, self.load(tier, object, from, None)).await?;
+        let (piece, _) = wait_for_cached_range(tier, self.load(tier, object, from, None)).await?;
         let end = piece.part.offsets.end;
         let chunk = match piece.reader.read(from, until, max_bytes, ReadMode::Cached) {
             Ok(Some(ReadOutcome::Chunk(crate::log::Chunk { batches, base, next, records }))) => {
@@ -81,13 +81,13 @@ impl PartitionHandle {
                 cache_of(tier)?.reject(tier.group, object, &error);
                 self.inner
                     .published
-                    .report_of_store(Event::ObjectRead(from, Some(error.to_string())));
+                    .report_store_event(Event::ObjectRead(from, Some(error.to_string())));
                 return Err(error);
             }
         };
-        self.inner.published.report_of_store(Event::ObjectRead(from, None));
+        self.inner.published.report_store_event(Event::ObjectRead(from, None));
         if chunk.next >= end {
-            cache_of(tier)?.spent(&piece);
+            cache_of(tier)?.mark_consumed(&piece);
         }
         Ok(chunk)
     }
@@ -95,7 +95,7 @@ impl PartitionHandle {
     /// The first record from `from` to `until` in the store whose timestamp is `at` or later.
     pub(crate) async fn find_tiered(
         &self,
-        tier: &Tier,
+        tier: &TieredReplica,
         at: Timestamp,
         mut from: Offset,
         until: Offset,
@@ -106,7 +106,7 @@ impl PartitionHandle {
                 from = object.end;
                 continue;
             }
-            from = piece(tier, self.load(tier, object, from, Some(at))).await?.1;
+            from = wait_for_cached_range(tier, self.load(tier, object, from, Some(at))).await?.1;
             if from >= object.end.min(until) {
                 continue;
             }
@@ -120,8 +120,8 @@ impl PartitionHandle {
         Ok(None)
     }
 
-    fn load(&self, tier: &Tier, object: Object, from: Offset, at: Option<Timestamp>) -> Load {
-        Load {
+    fn load(&self, tier: &TieredReplica, object: TieredObject, from: Offset, at: Option<Timestamp>) -> ObjectRangeLoad {
+        ObjectRangeLoad {
             group: tier.group,
             object,
             from,
@@ -131,13 +131,13 @@ impl PartitionHandle {
     }
 }
 
-fn cache_of(tier: &Tier) -> Result<&Cache, ReadError> {
-    let access = tier.access.as_ref().ok_or_else(|| Tier::not_now("this node has no store.url"))?;
+fn cache_of(tier: &TieredReplica) -> Result<&TieredObjectCache, ReadError> {
+    let access = tier.access.as_ref().ok_or_else(|| TieredReplica::retriable_error("this node has no store.url"))?;
     Ok(&access.cache)
 }
 
 /// Waits until the cache has a part.
-async fn piece(tier: &Tier, wanted: Load) -> Result<(Arc<Piece>, Offset), ReadError> {
+async fn wait_for_cached_range(tier: &TieredReplica, wanted: ObjectRangeLoad) -> Result<(Arc<CachedObjectRange>, Offset), ReadError> {
     let (cache, until) = (cache_of(tier)?, Instant::now() + WAIT_MAX);
     loop {
         let mut loaded = pin!(cache.loaded.notified());
@@ -146,12 +146,12 @@ async fn piece(tier: &Tier, wanted: Load) -> Result<(Arc<Piece>, Offset), ReadEr
             return Ok(found);
         }
         if timeout_at(until, loaded).await.is_err() {
-            return Err(Tier::not_now(why_not_loaded(tier)));
+            return Err(TieredReplica::retriable_error(why_not_loaded(tier)));
         }
     }
 }
 
-fn why_not_loaded(tier: &Tier) -> &'static str {
+fn why_not_loaded(tier: &TieredReplica) -> &'static str {
     let actor = tier.access.as_ref().and_then(|access| access.actor());
     match actor.map(ActorRef::state) {
         Some(State::Quarantined { .. }) => {

@@ -3,7 +3,7 @@
 use crate::actors::tiering::StoreAccess;
 use crate::history::{Event, LocalRecords};
 use crate::partition::published::Published;
-use crate::tiering::{Object, Retention};
+use crate::tiering::{TieredObject, TieredRetentionLimits};
 use arc_swap::ArcSwap;
 use duramen_api::partition::ReadError;
 use duramen_api::tiering::TieringStatus;
@@ -29,7 +29,7 @@ pub(crate) struct TierConfig {
     pub partition: u32,
     /// The topic's settings, which the controller must confirm before records are deleted from the store.
     pub settings: TopicSettings,
-    pub retention: Retention,
+    pub retention: TieredRetentionLimits,
     pub segment_bytes_max: u64,
     /// `None` on a node without a store.
     pub access: Option<Arc<StoreAccess>>,
@@ -42,7 +42,7 @@ impl TierConfig {
 }
 
 #[derive(Debug)]
-pub(crate) struct Tier {
+pub(crate) struct TieredReplica {
     pub group: GroupId,
     /// The partition's name, as `TOPIC/N`.
     pub name: String,
@@ -56,7 +56,7 @@ pub(crate) struct Tier {
     start: AtomicU64,
 }
 
-impl Tier {
+impl TieredReplica {
     pub fn new(config: &Arc<TierConfig>) -> Self {
         Self {
             group: config.group,
@@ -79,7 +79,7 @@ impl Tier {
     }
 
     /// Returns the retriable error for old records that cannot be read now.
-    pub fn not_now(why: &str) -> ReadError {
+    pub fn retriable_error(why: &str) -> ReadError {
         let message = format!("{IN_OBJECT_STORE}, and {why}");
         ReadError::Unavailable { message, retry_after: RETRY_AFTER }
     }
@@ -98,25 +98,25 @@ impl Published {
     }
 
     /// Returns the object that holds `offset`, which must be below the local start and not below the partition's start.
-    pub(crate) fn object_holding(&self, offset: Offset) -> Result<Object, ReadError> {
+    pub(crate) fn object_holding(&self, offset: Offset) -> Result<TieredObject, ReadError> {
         let state = self.history().state();
-        if let Some(object) = state.tier().and_then(|tier| tier.holding(offset)) {
+        if let Some(object) = state.tier().and_then(|tier| tier.object_containing(offset)) {
             return Ok(object);
         }
-        self.report_of_store(Event::ObjectUnlisted);
-        let lost = state.tier().and_then(|tier| tier.lost(offset));
+        self.report_store_event(Event::ObjectUnlisted);
+        let lost = state.tier().and_then(|tier| tier.lost_object_message(offset));
         Err(lost.map_or_else(|| self.not_listed(), |message| ReadError::Corrupt { message }))
     }
 
     /// Returns the error for a reader of old records whose object is not listed.
     pub(crate) fn not_listed(&self) -> ReadError {
-        Tier::not_now(self.history().state().tier().map_or("", |tier| tier.why_unlisted()))
+        TieredReplica::retriable_error(self.history().state().tier().map_or("", |tier| tier.why_unlisted()))
     }
 
     /// Reports a reader's observation to the log actor, unless it is already known.
-    pub(crate) fn report_of_store(&self, event: Event) {
-        if self.history().state().tier().is_some_and(|tier| tier.is_news(&event)) {
-            self.history().tell(event);
+    pub(crate) fn report_store_event(&self, event: Event) {
+        if self.history().state().tier().is_some_and(|tier| tier.would_change_state(&event)) {
+            self.history().send_event(event);
         }
     }
 }

@@ -1,9 +1,9 @@
 //! A tiered replica's knowledge of its objects. `plan` decides which requests to the store it needs, and `turn` issues
 //! them one after another.
 
-use super::turn::Turn;
-use crate::history::{Command, Facts};
-use crate::tiering::{Listing, Retention};
+use super::turn::TieringSyncCycle;
+use crate::history::{Command, HistoryInputs};
+use crate::tiering::{PartitionObjectListing, TieredRetentionLimits};
 use duramen_model::{Offset, Term};
 use std::ops::Range;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ const POLL_MAX: Duration = Duration::from_secs(60);
 
 /// An event that is written to the node's log for operators.
 #[derive(Debug)]
-pub enum Note {
+pub enum TieringLogEvent {
     /// Requests to the store have begun to fail.
     Failing(String),
     Working,
@@ -31,13 +31,13 @@ pub enum Note {
 /// The tiering settings of a topic and its node.
 #[derive(Debug, Clone, Copy)]
 pub struct TierSettings {
-    pub retention: Retention,
+    pub retention: TieredRetentionLimits,
     pub has_store: bool,
 }
 
 #[derive(Debug, Clone, Default)]
 pub struct TierState {
-    pub(super) retention: Retention,
+    pub(super) retention: TieredRetentionLimits,
     pub(super) has_store: bool,
     /// Whether this incarnation's log is open.
     pub(super) is_open: bool,
@@ -45,7 +45,7 @@ pub struct TierState {
     floor: Offset,
     /// The partition's start offset, ignoring deletions by clients, or `None` before the first listing.
     pub(super) start: Option<Offset>,
-    pub(super) listing: Arc<Listing>,
+    pub(super) listing: Arc<PartitionObjectListing>,
     /// The time at which the last listing completed, and the term in which the replica led when it began.
     pub(super) listed: Option<(Instant, Option<Term>)>,
     /// The time at which the last full listing began.
@@ -68,7 +68,7 @@ pub struct TierState {
     pub(super) judged_end: Offset,
     /// Whether the replica waits for a turn without an upload, and for a turn with one, respectively.
     pub(super) awaited: [bool; 2],
-    pub(super) turn: Option<Turn>,
+    pub(super) turn: Option<TieringSyncCycle>,
     /// The error of the last turn, if it failed.
     pub(super) failure: Option<String>,
     /// The number of consecutive failed turns.
@@ -81,11 +81,11 @@ pub struct TierState {
 }
 
 impl TierState {
-    pub fn new(retention: Retention, has_store: bool) -> Self {
+    pub fn new(retention: TieredRetentionLimits, has_store: bool) -> Self {
         Self { retention, has_store, ..Self::default() }
     }
 
-    pub(crate) fn set_retention(&mut self, retention: Retention) {
+    pub(crate) fn set_retention(&mut self, retention: TieredRetentionLimits) {
         self.retention = retention;
         if let Some(turn) = &mut self.turn {
             turn.has_new_settings = true;
@@ -114,36 +114,36 @@ impl TierState {
         self.granted
     }
 
-    pub(crate) fn opened(
+    pub(crate) fn on_log_opened(
         &mut self,
         floor: Option<Offset>,
-        facts: &Facts<'_>,
+        facts: &HistoryInputs<'_>,
         out: &mut Vec<Command>,
     ) {
         (self.is_open, self.floor) = (true, floor.unwrap_or(self.floor));
-        self.look(facts, out);
+        self.check_for_work(facts, out);
     }
 
-    pub(crate) fn housekept(
+    pub(crate) fn on_housekeeping_done(
         &mut self,
         wanted: Option<Offset>,
-        facts: &Facts<'_>,
+        facts: &HistoryInputs<'_>,
         out: &mut Vec<Command>,
     ) {
         if wanted > Some(self.wanted) {
             self.poll = Duration::ZERO;
         }
         self.wanted = wanted.unwrap_or(self.wanted);
-        self.look(facts, out);
+        self.check_for_work(facts, out);
     }
 
     /// Adopts a listing that began when the local records started at `local_start`. Returns whether more local records
     /// may be removed now.
     pub(super) fn take_listing(
         &mut self,
-        listing: Listing,
+        listing: PartitionObjectListing,
         (local_start, led): (Offset, Option<Term>),
-        facts: &Facts<'_>,
+        facts: &HistoryInputs<'_>,
     ) -> bool {
         let is_same = self.listed.is_some() && *self.listing == listing;
         self.poll = if is_same { (2 * self.poll).clamp(PAUSE_MIN, POLL_MAX) } else { PAUSE_MIN };
@@ -153,46 +153,46 @@ impl TierState {
         self.judged_end = local_start;
         let before = std::mem::replace(&mut self.suspected, gap.clone());
         self.gap = gap.filter(|gap| before.is_some_and(|before| before.contains(&gap.start)));
-        let (before, covered) = (self.granted, self.listing.reach(start));
+        let (before, covered) = (self.granted, self.listing.contiguous_end(start));
         self.granted = self.listing.conflict().map_or(self.wanted.min(covered), |_| Offset(0));
         self.granted > before.max(local_start)
     }
 
     /// Replaces the listing, and returns the partition's start offset.
-    pub(super) fn set_listing(&mut self, listing: Listing) -> Offset {
+    pub(super) fn set_listing(&mut self, listing: PartitionObjectListing) -> Offset {
         // Records that retention removed here before tiering began do not count as lost, even if another replica still
         // had them.
-        let is_below_floor = listing.reach(listing.start()) < self.floor;
+        let is_below_floor = listing.contiguous_end(listing.start()) < self.floor;
         let start = if is_below_floor { self.floor } else { listing.start() };
         (self.listing, self.start) = (Arc::new(listing), Some(start));
         start
     }
 
-    pub(crate) fn doubt(&mut self, facts: &Facts<'_>, out: &mut Vec<Command>) {
+    pub(crate) fn mark_listing_suspect(&mut self, facts: &HistoryInputs<'_>, out: &mut Vec<Command>) {
         self.is_doubted = true;
-        self.look(facts, out);
+        self.check_for_work(facts, out);
     }
 
-    pub(crate) fn loaded(
+    pub(crate) fn on_load_finished(
         &mut self,
         failure: Option<String>,
-        facts: &Facts<'_>,
+        facts: &HistoryInputs<'_>,
         out: &mut Vec<Command>,
     ) {
         let news = failure.clone().filter(|_| self.load_failure.is_none());
-        out.extend(news.map(|why| Command::Note(Note::LoadFailed(why))));
+        out.extend(news.map(|why| Command::Note(TieringLogEvent::LoadFailed(why))));
         self.is_doubted |= failure.is_some();
         self.load_failure = failure.map(|failure| (facts.instant, failure));
-        self.look(facts, out);
+        self.check_for_work(facts, out);
     }
 
-    pub(crate) fn checked(&mut self, at: Offset, damage: Option<String>, out: &mut Vec<Command>) {
+    pub(crate) fn on_object_checked(&mut self, at: Offset, damage: Option<String>, out: &mut Vec<Command>) {
         let Some(damage) = damage else {
             self.damage.take_if(|(known, _)| *known == at);
             return;
         };
         if self.damage.replace((at, damage.clone())).is_none() {
-            out.push(Command::Note(Note::ObjectDamaged(damage)));
+            out.push(Command::Note(TieringLogEvent::ObjectDamaged(damage)));
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use super::TierState;
 use crate::history::{Event, LocalRecords};
-use crate::tiering::Object;
+use crate::tiering::TieredObject;
 use duramen_api::tiering::{TieringState as State, TieringStatus};
 use duramen_model::Offset;
 use std::ops::Range;
@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 const LOAD_FAILURE_SHOWN: Duration = Duration::from_secs(30);
 const REPAIR: &str = "docs/runbooks.md (\"An object is missing or damaged\") says what to do";
 
-fn lacks(gap: &Range<Offset>) -> String {
+fn describe_gap(gap: &Range<Offset>) -> String {
     format!(
         "the object store lacks the records {} to {}: an object was lost or is not listed, or \
          store.url differs between the nodes; {REPAIR}",
@@ -23,15 +23,15 @@ fn lacks(gap: &Range<Offset>) -> String {
 
 impl TierState {
     /// Returns the object that holds `offset`, which must be below the local start and not below the partition's start.
-    pub fn holding(&self, offset: Offset) -> Option<Object> {
-        self.listing.holding(offset)
+    pub fn object_containing(&self, offset: Offset) -> Option<TieredObject> {
+        self.listing.object_containing(offset)
     }
 
     /// Returns the error message for an offset without an object, if the object is certainly lost.
-    pub fn lost(&self, offset: Offset) -> Option<String> {
+    pub fn lost_object_message(&self, offset: Offset) -> Option<String> {
         // The last listings before a failure may have been incomplete.
         let is_sure = self.gap.is_some() && self.failure.is_none();
-        self.listing.gap(offset..self.judged_end).filter(|_| is_sure).map(|gap| lacks(&gap))
+        self.listing.gap(offset..self.judged_end).filter(|_| is_sure).map(|gap| describe_gap(&gap))
     }
 
     /// Returns the reason why the objects of old records are not listed.
@@ -44,7 +44,7 @@ impl TierState {
     }
 
     /// Whether a reader's report would change anything.
-    pub fn is_news(&self, report: &Event) -> bool {
+    pub fn would_change_state(&self, report: &Event) -> bool {
         let damaged_at = self.damage.as_ref().map(|(at, _)| *at);
         match report {
             Event::ObjectUnlisted => !self.is_doubted,
@@ -64,7 +64,7 @@ impl TierState {
             ));
         }
         let first = self.start.unwrap_or_default().max(deleted);
-        self.gap.as_ref().filter(|gap| gap.end > first).map(lacks)
+        self.gap.as_ref().filter(|gap| gap.end > first).map(describe_gap)
     }
 
     /// Returns the tiering status, without the counters of uploaded and downloaded bytes.
@@ -76,7 +76,7 @@ impl TierState {
     ) -> TieringStatus {
         let local_start = local.map_or(Offset(0), |local| local.start());
         let first = self.start.unwrap_or_default().max(deleted);
-        let stored_end = self.listing.reach(first);
+        let stored_end = self.listing.contiguous_end(first);
         let damage = self.damage.as_ref().filter(|(offset, _)| *offset >= first);
         let load = self.load_failure.as_ref().filter(|(at, _)| now - *at < LOAD_FAILURE_SHOWN);
         let (state, reason) = if !self.has_store {
@@ -102,7 +102,7 @@ impl TierState {
         status.is_start_known = self.start.is_some() || local.is_some() && local_start <= deleted;
         (status.local_start, status.stored_end) = (local_start, stored_end);
         status.stored_bytes = self.listing.bytes();
-        let from = self.listing.reach(first.max(local_start));
+        let from = self.listing.contiguous_end(first.max(local_start));
         status.pending_bytes = local.map_or(0, |local| local.bytes_from(from));
         status
     }

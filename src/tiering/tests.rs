@@ -13,8 +13,8 @@ fn name(base: u64, end: u64) -> String {
     format!("{base:020}-{end:020}-{end}-0000abcd.cold")
 }
 
-fn listing(names: &[String]) -> Listing {
-    Listing::new(&mut names.iter().map(|name| (name.as_str(), 10)))
+fn listing(names: &[String]) -> PartitionObjectListing {
+    PartitionObjectListing::new(&mut names.iter().map(|name| (name.as_str(), 10)))
 }
 
 #[test]
@@ -29,12 +29,12 @@ fn any_overlapping_objects_cover_just_the_offsets_that_one_of_them_has() {
         let mut names = ranges.clone().map(|range| name(range.start, range.end)).to_vec();
         names.extend([start_name(Offset(start)), start_name(Offset(start / 2)), "other".into()]);
         let listed = listing(&names);
-        let rest = listed.without(&listed.needless(usize::MAX));
-        assert!(rest.needless(1).is_empty() && rest.start() == Offset(start), "seed {seed}");
+        let rest = listed.without(&listed.obsolete_names(usize::MAX));
+        assert!(rest.obsolete_names(1).is_empty() && rest.start() == Offset(start), "seed {seed}");
         let is_there = |offset: &u64| ranges.iter().any(|range| range.contains(offset));
         for offset in start..60 {
             let reach = (offset..).find(|offset| !is_there(offset)).unwrap();
-            let holder = rest.holding(Offset(offset));
+            let holder = rest.object_containing(Offset(offset));
             assert_eq!(holder.is_some(), is_there(&offset), "seed {seed}");
             assert!(holder.is_none_or(|it| (it.base.0..it.end.0).contains(&offset)), "seed {seed}");
             let gap = rest.gap(Offset(offset)..Offset(99)).unwrap();
@@ -48,8 +48,8 @@ fn any_overlapping_objects_cover_just_the_offsets_that_one_of_them_has() {
 fn retention_counts_local_bytes_too_and_an_object_within_another_not_at_all() {
     let listed = listing(&[name(0, 10), name(2, 8), name(10, 20), name(20, 30)]);
     let start = |age: Option<u64>, bytes_max, local_bytes| {
-        let limits = Retention { age_max: age.map(Duration::from_millis), bytes_max };
-        listed.retained(limits, local_bytes, Timestamp(100)).0
+        let limits = TieredRetentionLimits { age_max: age.map(Duration::from_millis), bytes_max };
+        listed.retention_start(limits, local_bytes, Timestamp(100)).0
     };
     assert_eq!(
         [start(None, None, 9), start(None, Some(30), 0), start(None, Some(30), 1)],
@@ -61,9 +61,9 @@ fn retention_counts_local_bytes_too_and_an_object_within_another_not_at_all() {
 #[test]
 fn a_large_object_goes_only_if_the_whole_limit_remains_without_it() {
     let names = [name(0, 10), name(10, 20)];
-    let listed = Listing::new(&mut names.iter().map(|name| (name.as_str(), 1_000_000)));
-    let limits = Retention { age_max: None, bytes_max: Some(600_000) };
-    let start = |local_bytes| listed.retained(limits, local_bytes, Timestamp(100)).0;
+    let listed = PartitionObjectListing::new(&mut names.iter().map(|name| (name.as_str(), 1_000_000)));
+    let limits = TieredRetentionLimits { age_max: None, bytes_max: Some(600_000) };
+    let start = |local_bytes| listed.retention_start(limits, local_bytes, Timestamp(100)).0;
     assert_eq!([0, 599_999, 600_000].map(start), [10, 10, 20]);
 }
 
@@ -74,7 +74,7 @@ fn a_changed_name_is_ignored_or_read_back_as_it_is() {
         let at = chance.below(bytes.len() as u64) as usize;
         bytes[at] = b"0189+-aF./"[chance.below(10) as usize];
         let changed = String::from_utf8(bytes).unwrap();
-        let object = Object::parse(&changed, 1);
+        let object = TieredObject::parse(&changed, 1);
         assert!(object.is_none_or(|it| it.name() == changed && it.base < it.end), "{changed}");
     }
 }
@@ -97,7 +97,7 @@ fn every_offset_of_an_object_is_read_from_the_part_that_its_index_names() {
     let bytes = encoded();
     let (file, table) = ColdIndex::header("o", &bytes, bytes.len() as u64).unwrap();
     let index = ColdIndex::new("o", file, &bytes[table.start as usize..]).unwrap();
-    assert_eq!(Object::of(&file).unwrap().name(), file.name());
+    assert_eq!(TieredObject::of(&file).unwrap().name(), file.name());
     for offset in (7..70).map(Offset) {
         let part = index.part(offset, 200_000);
         assert!(part.offsets.contains(&offset) && part.bytes.end - part.bytes.start < 300_000);

@@ -1,9 +1,9 @@
 //! One turn of a replica: it lists its objects, and if it leads, moves the start, deletes, and uploads one object.
 
 use super::TierState;
-use super::state::{Note, PAUSE_MIN};
-use crate::history::{Command, Facts};
-use crate::tiering::{Listing, Object};
+use super::state::{TieringLogEvent, PAUSE_MIN};
+use crate::history::{Command, HistoryInputs};
+use crate::tiering::{PartitionObjectListing, TieredObject};
 use duramen_guards::RetryPolicy;
 use duramen_model::{Offset, Term};
 use std::fmt;
@@ -16,7 +16,7 @@ const DELETIONS_MAX: usize = 64;
 const RETRIES: RetryPolicy = RetryPolicy::doubling(PAUSE_MIN, Duration::from_secs(16));
 
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Turn {
+pub(super) struct TieringSyncCycle {
     may_upload: bool,
     /// The local start when its listing began, and the term in which the replica led.
     before: (Offset, Option<Term>),
@@ -29,7 +29,7 @@ pub enum StoreRequest {
     Check,
     /// List the objects from `from` on, or all. For a leader, also make sure that they end within the partition.
     List {
-        known: Arc<Listing>,
+        known: Arc<PartitionObjectListing>,
         from: Option<Offset>,
         leads: bool,
     },
@@ -43,13 +43,13 @@ pub enum StoreRequest {
     Upload(Range<Offset>),
 }
 
-pub enum StoreAnswer {
+pub enum ObjectStoreResponse {
     Checked,
-    Listed(Box<Listing>),
+    Listed(Box<PartitionObjectListing>),
     Confirmed(bool),
     Started(Offset),
     Deleted(Vec<String>),
-    Uploaded(Object),
+    Uploaded(TieredObject),
     /// Only aborted records wait for an upload, up to this offset.
     Searched(Offset),
     /// The request failed. Holds a human-readable clause that can complete a sentence.
@@ -85,7 +85,7 @@ impl fmt::Debug for StoreRequest {
     }
 }
 
-impl StoreAnswer {
+impl ObjectStoreResponse {
     /// Returns the response's name in taps.
     pub fn name(&self) -> &'static str {
         match self {
@@ -102,7 +102,7 @@ impl StoreAnswer {
     }
 }
 
-impl fmt::Debug for StoreAnswer {
+impl fmt::Debug for ObjectStoreResponse {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.name())?;
         match self {
@@ -118,46 +118,46 @@ impl fmt::Debug for StoreAnswer {
 }
 
 impl TierState {
-    pub(crate) fn begin_turn(
+    pub(crate) fn begin_cycle(
         &mut self,
         may_upload: bool,
-        facts: &Facts<'_>,
+        facts: &HistoryInputs<'_>,
         out: &mut Vec<Command>,
     ) {
         self.awaited[usize::from(may_upload)] = false;
-        let due = self.due(facts);
+        let due = self.due_work(facts);
         if let Some(turn) = &mut self.turn {
             turn.may_upload |= may_upload;
         } else if due.has_upkeep() || may_upload && due.uploads.is_some() {
             self.turn =
-                Some(Turn { may_upload, before: (Offset(0), None), has_new_settings: false });
+                Some(TieringSyncCycle { may_upload, before: (Offset(0), None), has_new_settings: false });
             out.push(Command::Store(StoreRequest::Check));
         } else {
             out.push(Command::EndTurn);
         }
     }
 
-    pub(crate) fn answered(
+    pub(crate) fn on_store_response(
         &mut self,
-        answer: StoreAnswer,
-        facts: &Facts<'_>,
+        answer: ObjectStoreResponse,
+        facts: &HistoryInputs<'_>,
         out: &mut Vec<Command>,
     ) {
         let Some(turn) = self.turn else { return };
-        let has_uploaded = matches!(answer, StoreAnswer::Uploaded(_) | StoreAnswer::Searched(_));
-        let is_unanswered = matches!(answer, StoreAnswer::Unanswered);
+        let has_uploaded = matches!(answer, ObjectStoreResponse::Uploaded(_) | ObjectStoreResponse::Searched(_));
+        let is_unanswered = matches!(answer, ObjectStoreResponse::Unanswered);
         let failure = match self.next_request(answer, turn, facts, out) {
             // If uploads fail, only an upload can show that they work again.
-            Ok(Some(StoreRequest::Upload(_))) if !turn.may_upload => return self.break_off(out),
-            Ok(None) if is_unanswered => return self.break_off(out),
+            Ok(Some(StoreRequest::Upload(_))) if !turn.may_upload => return self.abort_cycle(out),
+            Ok(None) if is_unanswered => return self.abort_cycle(out),
             Ok(Some(request)) => return out.push(Command::Store(request)),
             Ok(None) => None,
             Err(why) => Some(why),
         };
-        self.end_turn(failure, facts, out);
+        self.end_cycle(failure, facts, out);
         // Without a pause, upkeep that stays due would call the store in a tight loop.
         match has_uploaded {
-            true => self.look(facts, out),
+            true => self.check_for_work(facts, out),
             false => out.push(Command::LookIn(Self::LOOK_SOON)),
         }
     }
@@ -165,58 +165,58 @@ impl TierState {
     /// Applies a response, and returns the next request, or `None` to end the turn.
     fn next_request(
         &mut self,
-        answer: StoreAnswer,
-        turn: Turn,
-        facts: &Facts<'_>,
+        answer: ObjectStoreResponse,
+        turn: TieringSyncCycle,
+        facts: &HistoryInputs<'_>,
         out: &mut Vec<Command>,
     ) -> Result<Option<StoreRequest>, String> {
         Ok(match answer {
-            StoreAnswer::Checked => self.list(turn, facts).or_else(|| self.confirm(facts)),
-            StoreAnswer::Listed(listing) => {
-                self.listed(*listing, turn, facts, out)?;
+            ObjectStoreResponse::Checked => self.list(turn, facts).or_else(|| self.confirm(facts)),
+            ObjectStoreResponse::Listed(listing) => {
+                self.on_listing_received(*listing, turn, facts, out)?;
                 self.confirm(facts)
             }
-            StoreAnswer::Confirmed(is_so) => {
+            ObjectStoreResponse::Confirmed(is_so) => {
                 self.move_start(is_so && !facts.is_held && !turn.has_new_settings, facts)
             }
-            StoreAnswer::Started(start) => {
+            ObjectStoreResponse::Started(start) => {
                 self.set_listing(self.listing.starting_at(start));
-                out.extend([Command::WakeReaders, Command::Note(Note::Starts(start))]);
+                out.extend([Command::WakeReaders, Command::Note(TieringLogEvent::Starts(start))]);
                 self.delete(facts)
             }
-            StoreAnswer::Deleted(names) => {
+            ObjectStoreResponse::Deleted(names) => {
                 self.set_listing(self.listing.without(&names));
                 self.upload(facts)
             }
-            StoreAnswer::Uploaded(object) => {
+            ObjectStoreResponse::Uploaded(object) => {
                 self.set_listing(self.listing.with(object));
                 None
             }
-            StoreAnswer::Searched(end) => {
+            ObjectStoreResponse::Searched(end) => {
                 self.searched = end;
                 None
             }
-            StoreAnswer::Failed(why) => return Err(why),
-            StoreAnswer::Unanswered => None,
+            ObjectStoreResponse::Failed(why) => return Err(why),
+            ObjectStoreResponse::Unanswered => None,
         })
     }
 
-    fn list(&mut self, turn: Turn, facts: &Facts<'_>) -> Option<StoreRequest> {
-        let local_start = facts.local.filter(|_| self.due(facts).lists)?.start();
-        self.turn = Some(Turn { before: (local_start, facts.led), ..turn });
+    fn list(&mut self, turn: TieringSyncCycle, facts: &HistoryInputs<'_>) -> Option<StoreRequest> {
+        let local_start = facts.local.filter(|_| self.due_work(facts).lists)?.start();
+        self.turn = Some(TieringSyncCycle { before: (local_start, facts.led), ..turn });
         let (known, from) = (Arc::clone(&self.listing), self.begin_listing(local_start, facts));
         Some(StoreRequest::List { known, from, leads: facts.led.is_some() })
     }
 
-    fn listed(
+    fn on_listing_received(
         &mut self,
-        listing: Listing,
-        turn: Turn,
-        facts: &Facts<'_>,
+        listing: PartitionObjectListing,
+        turn: TieringSyncCycle,
+        facts: &HistoryInputs<'_>,
         out: &mut Vec<Command>,
     ) -> Result<(), String> {
         // SeaweedFS lists nothing while it shuts down. Treating that as damage would make consumers fail.
-        if listing == Listing::default() && self.expects_objects(turn.before.0, facts.deleted) {
+        if listing == PartitionObjectListing::default() && self.expects_objects(turn.before.0, facts.deleted) {
             let why = "the store lists no object of this partition: it is starting or stopping, \
                        has lost them, or store.url is wrong";
             return Err(why.into());
@@ -224,44 +224,44 @@ impl TierState {
         let was_whole = self.damage_in_store(facts.deleted).is_none();
         out.extend(self.take_listing(listing, turn.before, facts).then_some(Command::Housekeep));
         let damage = self.damage_in_store(facts.deleted).filter(|_| was_whole);
-        out.extend(damage.map(|why| Command::Note(Note::Damaged(why))));
+        out.extend(damage.map(|why| Command::Note(TieringLogEvent::Damaged(why))));
         out.push(Command::WakeReaders);
         Ok(())
     }
 
-    fn confirm(&self, facts: &Facts<'_>) -> Option<StoreRequest> {
-        match self.due(facts).starts_at.is_some() && !facts.is_held {
+    fn confirm(&self, facts: &HistoryInputs<'_>) -> Option<StoreRequest> {
+        match self.due_work(facts).starts_at.is_some() && !facts.is_held {
             true => Some(StoreRequest::Confirm),
             false => self.move_start(false, facts),
         }
     }
 
-    fn move_start(&self, may_remove: bool, facts: &Facts<'_>) -> Option<StoreRequest> {
-        let due = self.due(facts);
+    fn move_start(&self, may_remove: bool, facts: &HistoryInputs<'_>) -> Option<StoreRequest> {
+        let due = self.due_work(facts);
         let start = due.starts_at.filter(|_| may_remove).or(due.begins_at);
         start.map(StoreRequest::StartAt).or_else(|| self.delete(facts))
     }
 
-    fn delete(&self, facts: &Facts<'_>) -> Option<StoreRequest> {
-        match self.due(facts).deletes && !facts.is_held {
-            true => Some(StoreRequest::Delete(self.listing.needless(DELETIONS_MAX))),
+    fn delete(&self, facts: &HistoryInputs<'_>) -> Option<StoreRequest> {
+        match self.due_work(facts).deletes && !facts.is_held {
+            true => Some(StoreRequest::Delete(self.listing.obsolete_names(DELETIONS_MAX))),
             false => self.upload(facts),
         }
     }
 
-    fn upload(&self, facts: &Facts<'_>) -> Option<StoreRequest> {
-        self.due(facts).uploads.map(StoreRequest::Upload)
+    fn upload(&self, facts: &HistoryInputs<'_>) -> Option<StoreRequest> {
+        self.due_work(facts).uploads.map(StoreRequest::Upload)
     }
 
     /// Ends a turn that has neither failed nor succeeded.
-    fn break_off(&mut self, out: &mut Vec<Command>) {
+    fn abort_cycle(&mut self, out: &mut Vec<Command>) {
         self.turn = None;
         out.extend([Command::EndTurn, Command::LookIn(Self::LOOK_SOON)]);
     }
 
-    fn end_turn(&mut self, failure: Option<String>, facts: &Facts<'_>, out: &mut Vec<Command>) {
+    fn end_cycle(&mut self, failure: Option<String>, facts: &HistoryInputs<'_>, out: &mut Vec<Command>) {
         if failure.is_some() != self.failure.is_some() {
-            out.push(Command::Note(failure.clone().map_or(Note::Working, Note::Failing)));
+            out.push(Command::Note(failure.clone().map_or(TieringLogEvent::Working, TieringLogEvent::Failing)));
         }
         self.retry_at = failure.as_ref().map(|_| facts.instant + RETRIES.pause(self.failures, 0.0));
         self.failures = failure.as_ref().map_or(0, |_| self.failures.saturating_add(1));

@@ -130,7 +130,7 @@ impl OpenLog {
                 "first" => first.index.0, "last" => self.log.last_index().0);
             self.log.truncate_after(RaftIndex(first.index.0 - 1))?;
         }
-        let rolls = self.log.fitting(entries) < entries.len();
+        let rolls = self.log.count_fitting_entries(entries) < entries.len();
         let _running = rolls.then(|| self.plan.begin_background_work(Work::NewSegment));
         let appended = self.append_entries(entries)?;
         self.plan.metrics.appended_bytes.add(appended.bytes);

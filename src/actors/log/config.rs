@@ -7,7 +7,7 @@ use super::jobs::LogJob;
 use super::open_log::OpenLog;
 use super::worker::LogWorkerFailure;
 use super::{LogActor, LogPlan};
-use crate::history::{Event, Policy};
+use crate::history::{Event, HistoryPolicy};
 use crate::log::LogOptions;
 use crate::log::compact::{Mode, Rules};
 use crate::tiering::{TierConfig, TierSettings};
@@ -30,7 +30,7 @@ pub(crate) struct LogConfig {
     /// The compaction rules. An ordinary topic uses [`Mode::DropAborted`], and is compacted only if it has too many
     /// aborted transactions.
     pub rules: Rules,
-    pub policy: Policy,
+    pub policy: HistoryPolicy,
     /// `None` if the topic is not tiered.
     pub tier: Option<Arc<TierConfig>>,
 }
@@ -44,7 +44,7 @@ impl LogConfig {
             durability,
             early_roll_bytes: None,
             rules: Rules::new(Mode::DropAborted),
-            policy: Policy::default(),
+            policy: HistoryPolicy::default(),
             tier: None,
         }
     }
@@ -82,7 +82,7 @@ impl LogPlan {
     pub(crate) fn set_config(&self, config: LogConfig) {
         let has_passes = config.policy.has_passes;
         self.config_cell().store(Arc::new(config));
-        self.published.history().set_has_passes(has_passes);
+        self.published.history().set_compaction_enabled(has_passes);
     }
 
     pub(super) fn is_newest(&self, config: &Arc<LogConfig>) -> bool {

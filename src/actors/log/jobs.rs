@@ -3,8 +3,8 @@
 use super::plan::CounterGuard;
 use super::{Append, LogConfig, timers};
 use crate::actors::raft::LogReady;
-use crate::history::runner::{CopyTask, Session, WrittenFile};
-use crate::history::{Housekeeping, Housekept};
+use crate::history::runner::{ColdCopyTask, HistorySession, WrittenFile};
+use crate::history::{HousekeepingPlan, HousekeepingOutcome};
 use crate::log::producers::ProducerTable;
 use crate::log::{Entry, EntryPayload};
 use actix::Message;
@@ -29,11 +29,11 @@ pub(crate) enum LogJob {
     /// Switch to new settings of the topic.
     Configure(Arc<LogConfig>),
     /// Run housekeeping, after saving the producer table if one is given.
-    RunRetention(Option<(RaftIndex, ProducerTable)>, Housekeeping),
+    RunRetention(Option<(RaftIndex, ProducerTable)>, HousekeepingPlan),
     /// Add the file that a compaction run has written to the list of cold files.
     SwitchCold(WrittenFile),
     /// Copy a leader's cold files, on this runtime.
-    CopyCold(Box<CopyTask>, Handle),
+    CopyCold(Box<ColdCopyTask>, Handle),
 }
 
 /// A report from the open log to its actor.
@@ -41,9 +41,9 @@ pub(crate) enum LogJob {
 #[rtype(result = "()")]
 pub(crate) enum Report {
     /// The log is open.
-    Recovered(Box<LogReady>, Arc<Session>),
+    Recovered(Box<LogReady>, Arc<HistorySession>),
     /// Housekeeping is done.
-    RetentionDone(RetentionDone, Housekept),
+    RetentionDone(RetentionDone, HousekeepingOutcome),
     /// A compaction run has written a file, and waits until it is listed.
     ColdFileWritten(WrittenFile),
     /// The log has failed and cannot continue.

@@ -37,8 +37,8 @@ pub(crate) use rounds::JournalHost;
 pub use {plan::SharedLogState as Lives, pool::IoPool as Crew};
 
 use super::raft::{LogReady, RaftActor, RetentionDue};
-use crate::history::runner::Runner;
-use crate::history::{Event, Followers};
+use crate::history::runner::HistoryRunner;
+use crate::history::{Event, FollowerTracker};
 use crate::log::cold::ColdList;
 use crate::log::producers::ProducerTable;
 use crate::log::{Entry, ResetTo};
@@ -146,7 +146,7 @@ pub struct RunRetention;
 pub struct SaveAndRetain {
     /// The state of idempotent producers up to this entry; `None` if the saved one is recent enough.
     pub producers: Option<(RaftIndex, ProducerTable)>,
-    pub followers: Followers,
+    pub followers: FollowerTracker,
 }
 
 #[derive(Debug)]
@@ -166,7 +166,7 @@ pub struct LogActor {
     request_poll: Option<SpawnHandle>,
     /// Cancels this incarnation's compaction run or copy of cold files.
     pub(crate) is_over: Arc<AtomicBool>,
-    pub(crate) history: Runner,
+    pub(crate) history: HistoryRunner,
 }
 
 impl LogActor {
@@ -176,7 +176,7 @@ impl LogActor {
         let (log, is_over) = (env.addr(context), Arc::<AtomicBool>::default());
         let reports = ReportRecipients { log, raft: Arc::clone(&raft), is_over: Arc::clone(&is_over) };
         let config = plan.config();
-        let history = Runner::new(&plan, &config, &env);
+        let history = HistoryRunner::new(&plan, &config, &env);
         let jobs = opening::start(Arc::clone(&plan), Arc::clone(&config), &env, reports);
         Self {
             env,

@@ -16,8 +16,8 @@ use super::rounds::JournalRoundWaiter;
 use super::saved::{recover_producers, read_hard_state};
 use super::worker::{LogWorkerFailure, Worker};
 use crate::actors::raft::{LogReady, WaitOver};
-use crate::history::runner::Session;
-use crate::log::{Log, Priority, RESUME_BYTES, Recovered, SpaceWait};
+use crate::history::runner::HistorySession;
+use crate::log::{Log, Priority, RESUME_BYTES, Recovered, FreeSpaceWaiter};
 use crate::partition::published::Phase;
 use crate::raft::TermRuns;
 use duramen_model::LogThrottle;
@@ -40,7 +40,7 @@ pub(crate) struct OpenLog {
     pub config: Arc<LogConfig>,
     pub fence: FencePass,
     pub log: Log,
-    pub cold: Arc<Session>,
+    pub cold: Arc<HistorySession>,
     /// The append that waits for a round of the journal. No other job begins before it is reported.
     pub(super) staged: Option<StagedAppend>,
     /// The time of the oldest unsynced write, if the durability is `interval`.
@@ -175,7 +175,7 @@ impl OpenLog {
             None => 0,
         };
         log.reconfigure(&config.running_options(), config.early_roll_bytes)?;
-        let cold = Session::open(&worker, &fence, &log)?;
+        let cold = HistorySession::open(&worker, &fence, &log)?;
         let hard_state = read_hard_state(&plan)?;
         let producers = recover_producers(&plan, &log.view(), &recovered)?;
         drop(fenced);
@@ -239,7 +239,7 @@ impl OpenLog {
                     _ => self.plan.options.reserve_free_bytes + needed_bytes.max(RESUME_BYTES),
                 };
                 self.awaiting_space = Some((free_bytes, self.plan.clock.monotonic()));
-                let wait = SpaceWait::new(self.log.space(), free_bytes);
+                let wait = FreeSpaceWaiter::new(self.log.space(), free_bytes);
                 self.plan.published.set_space_wait(wait);
             }
             LogJob::Configure(config) => self.configure(config)?,

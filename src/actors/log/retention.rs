@@ -4,7 +4,7 @@ use super::background::Work;
 use super::jobs::{Report, RetentionDone};
 use super::open_log::OpenLog;
 use super::worker::LogWorkerFailure;
-use crate::history::{Housekeeping, Housekept, Removal};
+use crate::history::{HousekeepingPlan, HousekeepingOutcome, RemovalConstraints};
 use crate::log::cold::ColdList;
 use crate::log::producers::ProducerTable;
 use crate::log::{LogError, Priority, Removed};
@@ -20,7 +20,7 @@ impl OpenLog {
     pub fn run_retention(
         &mut self,
         producers: Option<(RaftIndex, ProducerTable)>,
-        plan: &Housekeeping,
+        plan: &HousekeepingPlan,
     ) -> Result<(), LogWorkerFailure> {
         let fence = self.fence.clone();
         let _fenced = fence.enter()?;
@@ -37,7 +37,7 @@ impl OpenLog {
             let discarded = self.cold.store.discard_copies(&ColdList::default());
             self.unless_fatal(discarded, "copies of cold files stay on disk")?;
         }
-        let mut done = Housekept::default();
+        let mut done = HousekeepingOutcome::default();
         match plan.removal.filter(|_| !self.cold.is_held()) {
             Some(removal) => done.wanted = self.remove_old(removal)?,
             None => done.is_held = true,
@@ -51,7 +51,7 @@ impl OpenLog {
             self.unless_fatal(written, "no checkpoint written")?;
         }
         if !done.is_held {
-            self.prepare_pass(plan, &mut done)?;
+            self.prepare_compaction(plan, &mut done)?;
         }
         let first_index = self.log.first_index();
         self.worker
@@ -63,7 +63,7 @@ impl OpenLog {
 
     /// Removes old records. In a tiered replica, returns the offset up to which retention would remove records if the
     /// store had them.
-    fn remove_old(&mut self, mut removal: Removal) -> Result<Option<Offset>, LogError> {
+    fn remove_old(&mut self, mut removal: RemovalConstraints) -> Result<Option<Offset>, LogError> {
         // A node with a full disk may be unable to learn newer settings until retention has made room.
         removal.applies_limits = removal.applies_limits || self.is_short_of_space();
         // Newer settings may have raised the limits. Another housekeeping follows once they are adopted.
@@ -124,7 +124,7 @@ impl OpenLog {
     ) -> Result<Removed, LogError> {
         let Some(granted) = granted else { return self.log.retain(committed) };
         if self.plan.excess().is_some_and(|excess| excess.closes_for_store) {
-            self.log.roll_if_room()?;
+            self.log.roll_if_space_allows()?;
         }
         let removed = self.log.retain(committed.min(granted))?;
         *wanted = Some(self.log.expired_end(committed));

@@ -42,7 +42,7 @@ pub use plan::{RaftOptions, RaftPlan};
 
 use super::log::{Append, Attach, AwaitSpace, SnapshotInstall, LogActor, WaitAwhile};
 use super::partition::ProduceError;
-use crate::history::Followers;
+use crate::history::FollowerTracker;
 use crate::log::{Entry, EntryPayload, LogView, Placed, ResetTo};
 use crate::partition::gather::Verdict;
 use crate::partition::published::Phase;
@@ -135,7 +135,7 @@ pub struct RaftActor {
     hand_over: Option<Box<send::DeferredHandOver>>,
     hand_over_attempts: sick_node::HandOverAttempts,
     /// The progress of followers, tracked only while the replica has or creates cold files.
-    followers: Followers,
+    followers: FollowerTracker,
     pump_queued: bool,
     wait_asked: bool,
     waited: bool,
@@ -156,7 +156,7 @@ impl RaftActor {
             log,
             plan,
             raft: None,
-            followers: Followers::default(),
+            followers: FollowerTracker::default(),
             view: None,
             tail: Rc::new(RefCell::new(tail)),
             staged: BTreeMap::new(),

@@ -3,7 +3,7 @@
 
 use super::RaftActor;
 use crate::history::runner::HistoryEvent;
-use crate::history::{ColdSource, Event};
+use crate::history::{ColdCopySource, Event};
 use crate::log::cold::ColdList;
 use crate::log::producers::{ProducerTable, read_snapshot_state};
 use bytes::{Buf, BufMut, Bytes};
@@ -45,7 +45,7 @@ impl RaftActor {
             return Ok(true);
         }
         let is_copied = self.plan.published.history().state().has_copied(&list);
-        let source = ColdSource { node: message.from.node(), group: self.plan.group, list };
+        let source = ColdCopySource { node: message.from.node(), group: self.plan.group, list };
         self.send_to_log(HistoryEvent(Event::Offered(Arc::new(source))));
         Ok(is_copied)
     }
@@ -54,7 +54,7 @@ impl RaftActor {
     pub(super) fn note_followers(&mut self, progress: &[ReplicaProgress]) {
         let others = progress.iter().filter(|one| one.replica != self.plan.me);
         let mut others = others.map(|one| (one, self.plan.post.reaches(one.replica.node())));
-        self.followers.are(&mut others, self.env.clock().monotonic());
+        self.followers.update_progress(&mut others, self.env.clock().monotonic());
     }
 }
 

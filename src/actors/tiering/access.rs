@@ -3,7 +3,7 @@
 
 use super::activities::ActiveStoreRequests;
 use super::{TieringActor, UPLOADS_MAX};
-use crate::tiering::Cache;
+use crate::tiering::TieredObjectCache;
 use duramen_supervision::ActorRef;
 use std::sync::{Arc, OnceLock};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -14,7 +14,7 @@ const UPKEEP_MAX: usize = 8;
 /// Access to the object store. There is one per node with a store, and it outlives restarts of the tiering actor.
 #[derive(Debug)]
 pub(crate) struct StoreAccess {
-    pub cache: Cache,
+    pub cache: TieredObjectCache,
     pub activities: ActiveStoreRequests,
     /// Set after the partitions are built, because the actor needs their registry, and before any actor runs.
     actor: OnceLock<ActorRef<TieringActor>>,
@@ -25,7 +25,7 @@ pub(crate) struct StoreAccess {
 impl Default for StoreAccess {
     fn default() -> Self {
         Self {
-            cache: Cache::default(),
+            cache: TieredObjectCache::default(),
             activities: ActiveStoreRequests::default(),
             actor: OnceLock::new(),
             upkeep: Arc::new(Semaphore::new(UPKEEP_MAX)),

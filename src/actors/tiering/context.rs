@@ -2,7 +2,7 @@
 
 use super::StoreAccess;
 use super::marking::ProposedMarkerId;
-use crate::history::runner::Holds;
+use crate::history::runner::BackupHoldCounter;
 use crate::partition::handle::PartitionHandle;
 use duramen_api::control::ControlApi;
 use duramen_model::{Clock, with_causes};
@@ -26,7 +26,7 @@ pub(crate) struct TieringContext {
     /// Lists the replicas that run on this node.
     pub replicas: Arc<dyn Fn() -> Vec<PartitionHandle> + Send + Sync>,
     pub control: Arc<dyn ControlApi>,
-    pub holds: Holds,
+    pub holds: BackupHoldCounter,
     pub clock: Arc<dyn Clock>,
     pub logger: Logger,
 }

@@ -6,7 +6,7 @@ use crate::history::Event;
 use crate::log::LogError;
 use crate::log::cold::ColdIndex;
 use crate::partition::published::Published;
-use crate::tiering::{Load, Object, PART_BYTES, Piece, Tier, partition_prefix};
+use crate::tiering::{ObjectRangeLoad, TieredObject, PART_BYTES, CachedObjectRange, TieredReplica, partition_prefix};
 use bytes::Bytes;
 use duramen_api::partition::ReadError;
 use duramen_model::with_causes;
@@ -54,7 +54,7 @@ impl TieringContext {
         }
     }
 
-    async fn load(&self, cluster: &str, load: Load, index: Option<Arc<ColdIndex>>) {
+    async fn load(&self, cluster: &str, load: ObjectRangeLoad, index: Option<Arc<ColdIndex>>) {
         let key = format!("{}/{}", partition_prefix(cluster, load.group), load.object.name());
         let description = format!("LoadObject({key}, from {})", load.from);
         let step = TaskStep::begin("LoadObject", || description.clone());
@@ -67,7 +67,7 @@ impl TieringContext {
         }
         let outcome = outcome.map_err(|failure| match failure {
             // This includes a missing object: the next listing shows whether retention has removed it.
-            ObjectLoadError::Store(why) => Tier::not_now(&why),
+            ObjectLoadError::Store(why) => TieredReplica::retriable_error(&why),
             ObjectLoadError::Damage(message) => ReadError::Corrupt { message },
         });
         self.access.cache.end(&load, outcome);
@@ -76,25 +76,25 @@ impl TieringContext {
     async fn fetch(
         &self,
         key: &str,
-        load: &Load,
+        load: &ObjectRangeLoad,
         index: Option<Arc<ColdIndex>>,
-    ) -> Result<Piece, ObjectLoadError> {
+    ) -> Result<CachedObjectRange, ObjectLoadError> {
         let index = match index {
             Some(index) => index,
             None => Arc::new(self.fetch_index(key, load.object).await?),
         };
         let part = index.part(load.offset(&index), PART_BYTES);
         let reader = index.reader(&part, self.fetch_range(key, part.bytes.clone()).await?);
-        Ok(Piece { index, part, reader })
+        Ok(CachedObjectRange { index, part, reader })
     }
 
-    async fn fetch_index(&self, key: &str, object: Object) -> Result<ColdIndex, ObjectLoadError> {
+    async fn fetch_index(&self, key: &str, object: TieredObject) -> Result<ColdIndex, ObjectLoadError> {
         let header = match object.bytes < ColdIndex::HEADER.end {
             true => Bytes::new(),
             false => self.fetch_range(key, ColdIndex::HEADER).await?,
         };
         let (file, table) = ColdIndex::header(key, &header, object.bytes)?;
-        if Object::of(&file) != Some(object) {
+        if TieredObject::of(&file) != Some(object) {
             return Err(ObjectLoadError::Damage(format!("the object {key} has the content of another")));
         }
         Ok(ColdIndex::new(key, file, &self.fetch_range(key, table).await?)?)
@@ -107,11 +107,11 @@ impl TieringContext {
     }
 }
 
-fn report(published: &Published, load: &Load, outcome: &Result<Piece, ObjectLoadError>) {
-    if let Some((tier, Piece { part, .. })) = published.tier().zip(outcome.as_ref().ok()) {
+fn report(published: &Published, load: &ObjectRangeLoad, outcome: &Result<CachedObjectRange, ObjectLoadError>) {
+    if let Some((tier, CachedObjectRange { part, .. })) = published.tier().zip(outcome.as_ref().ok()) {
         tier.downloaded_bytes.fetch_add(part.bytes.end - part.bytes.start, Ordering::Relaxed);
     }
-    published.report_of_store(match outcome {
+    published.report_store_event(match outcome {
         Ok(_) => Event::ObjectLoaded(None),
         Err(ObjectLoadError::Store(why)) => Event::ObjectLoaded(Some(why.clone())),
         Err(ObjectLoadError::Damage(why)) => Event::ObjectRead(load.from, Some(why.clone())),

@@ -4,7 +4,7 @@
 //! The marker is stored before the catalogue learns its id. So a store that lacks it is never the right one.
 
 use super::context::{LONG_REQUEST_MAX, REQUEST_MAX, TieringContext, request};
-use crate::tiering::{Listing, Marker, TierState, list_objects};
+use crate::tiering::{PartitionObjectListing, StoreIdentityMarker, TierState, list_objects};
 use bytes::Bytes;
 use duramen_api::control::until_catalogue;
 use duramen_api::partition::PartitionState;
@@ -49,10 +49,10 @@ impl TieringContext {
             Some(id) => id.to_owned(),
             None => self.write_marker(cluster).await?,
         };
-        let marker = Marker::new(cluster, &id);
+        let marker = StoreIdentityMarker::new(cluster, &id);
         match request(REQUEST_MAX, Box::pin(marker.is_in(&self.store))).await? {
             true => Ok(()),
-            false => Err(marker.missing_from(&self.store)),
+            false => Err(marker.missing_marker_message(&self.store)),
         }
     }
 
@@ -118,7 +118,7 @@ impl TieringContext {
             return Ok(id);
         }
         self.check_earlier_objects(cluster).await?;
-        let marker = Marker::new(cluster, &own);
+        let marker = StoreIdentityMarker::new(cluster, &own);
         request(REQUEST_MAX, Box::pin(marker.write(&self.store))).await?;
         let changed = self.control.change(Command::keep_store_marker(&own)).await;
         changed.map_err(|error| format!("{}: {}", unanswered(), with_causes(&error)))?;
@@ -147,7 +147,7 @@ impl TieringContext {
             let known = state.tier().zip(published.local());
             if known.is_some_and(|(state, local)| state.expects_objects(local.start(), deleted)) {
                 let listed = list_objects(&self.store, cluster, tier.group);
-                if request(LONG_REQUEST_MAX, Box::pin(listed)).await? != Listing::default() {
+                if request(LONG_REQUEST_MAX, Box::pin(listed)).await? != PartitionObjectListing::default() {
                     return Ok(());
                 }
                 lacking = Some(tier.name.clone());

@@ -17,7 +17,7 @@ pub(crate) use context::TieringContext;
 
 use super::task::{self, TaskStep, with_recorder};
 use crate::partition::published::Published;
-use crate::tiering::{StoreAnswer, StoreRequest};
+use crate::tiering::{ObjectStoreResponse, StoreRequest};
 use actix::prelude::*;
 use duramen_observe::Mail;
 use duramen_supervision::{ActorEnv, Admission, ChildSpec, Reply, receives};
@@ -50,7 +50,7 @@ pub(crate) fn spec(shutdown_grace: Duration) -> ChildSpec {
 pub(crate) struct CallStore {
     pub request: StoreRequest,
     pub replica: Arc<Published>,
-    pub reply: Reply<StoreAnswer>,
+    pub reply: Reply<ObjectStoreResponse>,
 }
 
 impl Mail for CallStore {
@@ -107,8 +107,8 @@ impl TieringActorState {
         }
     }
 
-    async fn execute(&self, request: StoreRequest, replica: &Arc<Published>) -> StoreAnswer {
-        let Some(cluster_id) = self.cluster_id().await else { return StoreAnswer::Unanswered };
+    async fn execute(&self, request: StoreRequest, replica: &Arc<Published>) -> ObjectStoreResponse {
+        let Some(cluster_id) = self.cluster_id().await else { return ObjectStoreResponse::Unanswered };
         let _upload_permit = match &request {
             StoreRequest::Upload(_) => self.uploads.acquire().await.ok(),
             _ => None,
@@ -147,12 +147,12 @@ impl Handler<CallStore> for TieringActor {
                 if reply.is_awaited() {
                     execution.as_mut().poll(task_context)
                 } else {
-                    Poll::Ready(StoreAnswer::Unanswered)
+                    Poll::Ready(ObjectStoreResponse::Unanswered)
                 }
             })
             .await;
             drop(activity);
-            step.end(!matches!(response, StoreAnswer::Failed(_)));
+            step.end(!matches!(response, ObjectStoreResponse::Failed(_)));
             reply.send(response);
         };
         context.spawn(work.into_actor(self));

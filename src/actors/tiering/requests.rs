@@ -4,7 +4,7 @@ use super::context::{LONG_REQUEST_MAX, REQUEST_MAX, TieringContext, request};
 use crate::actors::task::blocking;
 use crate::partition::published::Published;
 use crate::tiering::{
-    Listing, Object, StoreAnswer, StoreRequest, Tier, conflict_name, list_again, partition_prefix,
+    PartitionObjectListing, TieredObject, ObjectStoreResponse, StoreRequest, TieredReplica, conflict_name, list_again, partition_prefix,
     start_name,
 };
 use bytes::Bytes;
@@ -25,10 +25,10 @@ impl TieringContext {
         cluster: &str,
         request: StoreRequest,
         published: &Arc<Published>,
-    ) -> StoreAnswer {
-        let Some(tier) = published.tier() else { return StoreAnswer::Unanswered };
+    ) -> ObjectStoreResponse {
+        let Some(tier) = published.tier() else { return ObjectStoreResponse::Unanswered };
         let work = StoreRequestExecutor { node: self, cluster, published, tier };
-        work.execute(request).await.unwrap_or_else(StoreAnswer::Failed)
+        work.execute(request).await.unwrap_or_else(ObjectStoreResponse::Failed)
     }
 }
 
@@ -36,33 +36,33 @@ struct StoreRequestExecutor<'w> {
     node: &'w TieringContext,
     cluster: &'w str,
     published: &'w Arc<Published>,
-    tier: &'w Tier,
+    tier: &'w TieredReplica,
 }
 
 impl StoreRequestExecutor<'_> {
-    async fn execute(&self, asked: StoreRequest) -> Result<StoreAnswer, String> {
+    async fn execute(&self, asked: StoreRequest) -> Result<ObjectStoreResponse, String> {
         Ok(match asked {
             StoreRequest::Check => {
                 self.node.check_store(self.cluster).await?;
-                StoreAnswer::Checked
+                ObjectStoreResponse::Checked
             }
             StoreRequest::List { known, from, leads } => {
-                StoreAnswer::Listed(Box::new(self.list(&known, from, leads).await?))
+                ObjectStoreResponse::Listed(Box::new(self.list(&known, from, leads).await?))
             }
-            StoreRequest::Confirm => StoreAnswer::Confirmed(self.has_current_settings().await),
+            StoreRequest::Confirm => ObjectStoreResponse::Confirmed(self.has_current_settings().await),
             // A backup may have begun since these were decided.
             StoreRequest::StartAt(_) | StoreRequest::Delete(_) if self.conflicts_with_backup(&asked) => {
-                StoreAnswer::Unanswered
+                ObjectStoreResponse::Unanswered
             }
             StoreRequest::StartAt(start) => {
                 self.put_empty(&start_name(start)).await?;
-                StoreAnswer::Started(start)
+                ObjectStoreResponse::Started(start)
             }
             StoreRequest::Delete(names) => {
                 for name in &names {
                     request(REQUEST_MAX, Box::pin(self.node.store.delete(&self.key(name)))).await?;
                 }
-                StoreAnswer::Deleted(names)
+                ObjectStoreResponse::Deleted(names)
             }
             StoreRequest::Upload(offsets) => self.upload(offsets).await?,
         })
@@ -84,10 +84,10 @@ impl StoreRequestExecutor<'_> {
 
     async fn list(
         &self,
-        known: &Listing,
+        known: &PartitionObjectListing,
         from: Option<Offset>,
         leads: bool,
-    ) -> Result<Listing, String> {
+    ) -> Result<PartitionObjectListing, String> {
         let listed = list_again(&self.node.store, self.cluster, self.tier.group, known, from);
         let listing = request(LONG_REQUEST_MAX, Box::pin(listed)).await?;
         // Check the store again, because local records are removed on the strength of this listing.
@@ -102,7 +102,7 @@ impl StoreRequestExecutor<'_> {
     /// copy of their directories. Their new records would count as stored, and be removed. The conflict is recorded in
     /// the store, because followers cannot distinguish it from their own lag, and it is no longer visible once the log
     /// has grown.
-    async fn check_not_ahead(&self, listing: &Listing) -> Result<(), String> {
+    async fn check_not_ahead(&self, listing: &PartitionObjectListing) -> Result<(), String> {
         if listing.end() <= self.published.high_watermark() {
             return Ok(());
         }
@@ -134,10 +134,10 @@ impl StoreRequestExecutor<'_> {
         topic.is_some_and(|topic| topic.settings.for_replica(catalogue.protocol) == config.settings)
     }
 
-    async fn upload(&self, offsets: Range<Offset>) -> Result<StoreAnswer, String> {
+    async fn upload(&self, offsets: Range<Offset>) -> Result<ObjectStoreResponse, String> {
         // Take this before reading the log, so that it has the outcome of all transactions below its stable offset.
         let aborted = self.published.settled().aborted;
-        let Some(local) = self.published.local() else { return Ok(StoreAnswer::Unanswered) };
+        let Some(local) = self.published.local() else { return Ok(ObjectStoreResponse::Unanswered) };
         let (end, bytes_max, now) =
             (offsets.end, self.tier.config.load().object_bytes_max(), self.node.clock.wall());
         let made = blocking(move || local.object(offsets, &aborted, bytes_max, now)).await;
@@ -145,11 +145,11 @@ impl StoreRequestExecutor<'_> {
             self.published.damage().note(&error);
             format!("local records cannot be read for the store: {}", with_causes(&error))
         })?;
-        let made = made.and_then(|(file, bytes)| Some((Object::of(&file)?, Bytes::from(bytes))));
-        let Some((object, bytes)) = made else { return Ok(StoreAnswer::Searched(end)) };
+        let made = made.and_then(|(file, bytes)| Some((TieredObject::of(&file)?, Bytes::from(bytes))));
+        let Some((object, bytes)) = made else { return Ok(ObjectStoreResponse::Searched(end)) };
         let key = self.key(&object.name());
         request(LONG_REQUEST_MAX, Box::pin(self.node.store.put(&key, bytes))).await?;
         self.tier.uploaded_bytes.fetch_add(object.bytes, Ordering::Relaxed);
-        Ok(StoreAnswer::Uploaded(object))
+        Ok(ObjectStoreResponse::Uploaded(object))
     }
 }

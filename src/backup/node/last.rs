@@ -1,6 +1,6 @@
 //! Tracks the time of the last backup. The client reports it to every node, which stores it in its data directory.
 
-use crate::history::runner::Holds;
+use crate::history::runner::BackupHoldCounter;
 use crate::log::disk::Disk;
 use crate::log::{LogError, stable};
 use crate::replicas::partition::PartitionContext;
@@ -19,7 +19,7 @@ pub(crate) struct LastBackup {
     disk: Arc<dyn Disk>,
     path: PathBuf,
     clock: Arc<dyn Clock>,
-    holds: Holds,
+    holds: BackupHoldCounter,
     at: Mutex<Option<Timestamp>>,
     writing: Mutex<()>,
 }

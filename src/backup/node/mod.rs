@@ -9,7 +9,7 @@ pub(crate) use last::LastBackup;
 pub(crate) use restores::NodeRestores;
 
 use crate::actors::log::Work;
-use crate::history::runner::{Holds, RecordsHold};
+use crate::history::runner::{BackupHoldCounter, RecordsHold};
 use crate::log::disk::Disk;
 use crate::partition::handle::PartitionHandle;
 use crate::replicas::partition::PartitionContext;
@@ -52,7 +52,7 @@ pub(crate) struct NodeBackups(Arc<Inner>);
 struct Inner {
     topics: NodeTopics,
     transactions: NodeTransactions,
-    holds: Holds,
+    holds: BackupHoldCounter,
     last: Arc<LastBackup>,
     noted: CutHistory,
     access: pb::AccessSetting,
@@ -231,7 +231,7 @@ async fn cut_of(
 
 impl BackupApi for NodeBackups {
     fn hold(&self) -> Box<dyn BackupHoldHandle> {
-        Box::new(BackupHoldSession { node: self.clone(), _records: self.0.holds.take(), pause: None })
+        Box::new(BackupHoldSession { node: self.clone(), _records: self.0.holds.acquire(), pause: None })
     }
 
     fn age_ms(&self) -> Option<u64> {

@@ -158,10 +158,10 @@ impl<'s> Survivor<'s> {
         let is_needed = self.catalogue.topics.values().any(|topic| topic.settings.is_tiered());
         let marked = self.tier.zip(self.catalogue.store_marker()).filter(|_| is_needed);
         let Some(((store, runtime), id)) = marked else { return Ok(()) };
-        let marker = tiering::Marker::new(&self.catalogue.cluster_id, id);
+        let marker = tiering::StoreIdentityMarker::new(&self.catalogue.cluster_id, id);
         match runtime.block_on(marker.is_in(store))? {
             true => Ok(()),
-            false => Err(StoreError::invalid("--store", marker.missing_from(store)).into()),
+            false => Err(StoreError::invalid("--store", marker.missing_marker_message(store)).into()),
         }
     }
 

@@ -1,6 +1,6 @@
 //! A node's automatic reactions to its alerts.
 
-use crate::integrity::Checker;
+use crate::integrity::IntegrityChecker;
 use duramen_api::control::ControlApi;
 use duramen_frontends::net::quota::Quotas;
 use duramen_metadata::cluster::{
@@ -31,12 +31,12 @@ pub(super) struct HandOverLeadership {
     /// Whether a slow disk is labelled. If not, a label left over from before the node's start is removed.
     is_on: bool,
     control: Arc<dyn ControlApi>,
-    checker: Arc<Checker>,
+    checker: Arc<IntegrityChecker>,
     changing: JoinSet<()>,
 }
 
 impl HandOverLeadership {
-    pub fn new(is_on: bool, control: Arc<dyn ControlApi>, checker: Arc<Checker>) -> Self {
+    pub fn new(is_on: bool, control: Arc<dyn ControlApi>, checker: Arc<IntegrityChecker>) -> Self {
         Self { is_on, control, checker, changing: JoinSet::new() }
     }
 }

@@ -70,8 +70,8 @@ pub(super) fn partition_at(
     found.extend(super::retention::explain_future_timestamp(known));
     found.extend(super::journal::explain_retained_file(known.name(), facts));
     let too_large = super::retention::too_large(known, facts);
-    let mut tiering = crate::tiering::explain::quarantined(known, facts)
-        .or_else(|| crate::tiering::explain::tiering(known));
+    let mut tiering = crate::tiering::explain::explain_quarantined(known, facts)
+        .or_else(|| crate::tiering::explain::explain_tiering(known));
     found.extend(tiering.take_if(|finding| !finding.reason.is_well()));
     let mut index = super::table::explain_missing_index(known);
     found.extend(index.take_if(|finding| !finding.reason.is_well()));

@@ -87,7 +87,7 @@ fn alert_kind_of(
         }
         Reason::ServiceFailing if is_damage() => return None,
         Reason::ServiceFailing if is_from(&partition::service) => &kinds::OUT_OF_SERVICE,
-        Reason::ServiceFailing if is_from(&tiering::explain::tiering) => &kinds::STORE_AWAY,
+        Reason::ServiceFailing if is_from(&tiering::explain::explain_tiering) => &kinds::STORE_AWAY,
         Reason::ServiceFailing => &kinds::DEGRADED,
         Reason::Overloaded => &kinds::OVERLOADED,
         Reason::ConnectionsFull => &kinds::CONNECTIONS_FULL,

@@ -4,7 +4,7 @@
 mod lag;
 mod problems;
 
-use crate::integrity::Checker;
+use crate::integrity::IntegrityChecker;
 use crate::log::SpaceAccount;
 use crate::partition::handle::PartitionHandle;
 use crate::partition::published::Phase;
@@ -50,7 +50,7 @@ pub(crate) struct HealthCheck {
     pub groups: GroupHealth,
     partitions: Registry,
     tree: TreeHandle,
-    checker: Arc<Checker>,
+    checker: Arc<IntegrityChecker>,
     space: Arc<SpaceAccount>,
     /// The log end samples of the groups that this node leads.
     log_ends: Mutex<BTreeMap<GroupId, LogEndSamples>>,
@@ -67,7 +67,7 @@ impl HealthCheck {
         groups: GroupHealth,
         partitions: Registry,
         tree: TreeHandle,
-        checker: Arc<Checker>,
+        checker: Arc<IntegrityChecker>,
         space: Arc<SpaceAccount>,
     ) -> Self {
         Self { groups, partitions, tree, checker, space, log_ends: Mutex::default() }

@@ -1,26 +1,26 @@
 //! The log actor's requests to the compactor and to the tiering actor. Each completes with exactly one outcome, even if
 //! the other actor crashes or is quarantined.
 
-use super::pass::PassTask;
+use super::pass::CompactionRunTask;
 use crate::actors::compactor::{CompactorActor, QueuePass};
 use crate::actors::tiering::{CallStore, TieringActor};
-use crate::history::{PassOutcome, Trouble};
+use crate::history::{CompactionRunOutcome, CompactionFailure};
 use crate::partition::published::Published;
-use crate::tiering::{StoreAnswer, StoreRequest};
+use crate::tiering::{ObjectStoreResponse, StoreRequest};
 use duramen_observe::Mail;
 use duramen_supervision::{ActorRef, AskError, Receives, Refused, Reply};
 use std::sync::Arc;
 
 /// Asks the compactor to execute a compaction run.
-pub(super) async fn run_pass(compactor: ActorRef<CompactorActor>, task: PassTask) -> PassOutcome {
+pub(super) async fn run_compaction(compactor: ActorRef<CompactorActor>, task: CompactionRunTask) -> CompactionRunOutcome {
     match call(compactor, |reply| QueuePass { task, reply }).await {
         Ok(outcome) => outcome,
         // The run fails instead of waiting, because retention is blocked while a run is queued.
         Err(AskError::Refused(refused)) if refused.retry_after().is_none() => {
-            PassOutcome::Rejected(Trouble::failed(format!("no pass can run: {refused}")))
+            CompactionRunOutcome::Rejected(CompactionFailure::failed(format!("no pass can run: {refused}")))
         }
         // The pass has not begun: one that has always gets a reply from its thread.
-        Err(_) => PassOutcome::Dropped,
+        Err(_) => CompactionRunOutcome::Dropped,
     }
 }
 
@@ -29,13 +29,13 @@ pub(super) async fn call_store(
     tiering: ActorRef<TieringActor>,
     request: StoreRequest,
     replica: Arc<Published>,
-) -> StoreAnswer {
+) -> ObjectStoreResponse {
     match call(tiering, |reply| CallStore { request, replica, reply }).await {
         Ok(response) => response,
         Err(AskError::Refused(refused @ Refused::Quarantined { .. })) => {
-            StoreAnswer::Failed(format!("no request reaches the store: {refused}"))
+            ObjectStoreResponse::Failed(format!("no request reaches the store: {refused}"))
         }
-        Err(_) => StoreAnswer::Unanswered,
+        Err(_) => ObjectStoreResponse::Unanswered,
     }
 }
 

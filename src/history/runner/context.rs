@@ -34,7 +34,7 @@ pub(crate) trait ColdPeers: Send + Sync {
 pub(crate) struct HistoryContext {
     /// `None` for a log outside a node. Such a log has no cluster either, and so never requests compaction.
     pub compactor: Option<Compactor>,
-    pub holds: Holds,
+    pub holds: BackupHoldCounter,
     pub names: Names,
     /// Weak, because the cluster's components hold the replicas, which hold this context.
     peers: OnceLock<Weak<dyn ColdPeers>>,
@@ -61,7 +61,7 @@ impl HistoryContext {
     }
 
     /// Allows cold files from now on. Called once the cluster's protocol and the data directory's format support them.
-    pub fn allow(&self) {
+    pub fn allow_cold_files(&self) {
         self.is_allowed.store(true, Ordering::Release);
     }
 
@@ -102,14 +102,14 @@ impl fmt::Debug for HistoryContext {
 
 /// Counts the backups that read. Meanwhile no replica of the node removes or compacts records.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Holds(Arc<AtomicUsize>);
+pub(crate) struct BackupHoldCounter(Arc<AtomicUsize>);
 
 /// Keeps all records of the node until it is dropped.
 #[derive(Debug)]
-pub(crate) struct RecordsHold(Holds);
+pub(crate) struct RecordsHold(BackupHoldCounter);
 
-impl Holds {
-    pub fn take(&self) -> RecordsHold {
+impl BackupHoldCounter {
+    pub fn acquire(&self) -> RecordsHold {
         self.0.fetch_add(1, Ordering::SeqCst);
         RecordsHold(self.clone())
     }

@@ -1,8 +1,8 @@
 //! Copies the cold files that a leader's snapshot names. An interrupted copy resumes where it stopped.
 
-use super::{ColdPeers, Session};
+use super::{ColdPeers, HistorySession};
 use crate::actors::log::Work;
-use crate::history::{ColdSource, CopyOutcome, Event};
+use crate::history::{ColdCopySource, CopyOutcome, Event};
 use crate::log::LogError;
 use crate::log::cold::ColdFile;
 use crate::log::compact::Progress;
@@ -14,21 +14,21 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Poll;
 
-pub(crate) struct CopyTask {
-    pub(super) session: Arc<Session>,
+pub(crate) struct ColdCopyTask {
+    pub(super) session: Arc<HistorySession>,
     pub(crate) cancel: Arc<AtomicBool>,
     pub(super) peers: Arc<dyn ColdPeers>,
-    pub(super) source: Arc<ColdSource>,
+    pub(super) source: Arc<ColdCopySource>,
 }
 
-impl fmt::Debug for CopyTask {
+impl fmt::Debug for ColdCopyTask {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.source.fmt(f)
     }
 }
 
 /// The reason why a copy stopped early.
-enum Interrupted {
+enum ColdCopyInterruption {
     /// The files are no longer wanted, or the log actor has stopped.
     Unwanted,
     /// The other node did not send a part.
@@ -36,7 +36,7 @@ enum Interrupted {
     Failed(LogError),
 }
 
-impl CopyTask {
+impl ColdCopyTask {
     /// Runs the copy on behalf of the log actor. A panic in it crashes that actor.
     pub async fn run(self) {
         let mut task = pin!(self.copy());
@@ -55,18 +55,18 @@ impl CopyTask {
         let _running = self.session.worker.plan.begin_background_work(Work::Copy);
         let outcome = match self.copy_missing().await {
             Ok(()) => CopyOutcome::Copied(Arc::clone(&self.source)),
-            Err(Interrupted::Unwanted) => CopyOutcome::Cancelled,
-            Err(Interrupted::Unsent(why)) => CopyOutcome::Unsent(why),
-            Err(Interrupted::Failed(error)) => {
+            Err(ColdCopyInterruption::Unwanted) => CopyOutcome::Cancelled,
+            Err(ColdCopyInterruption::Unsent(why)) => CopyOutcome::Unsent(why),
+            Err(ColdCopyInterruption::Failed(error)) => {
                 let name = self.session.node().names.of(self.source.node);
                 let what = format!("the copy of cold files from {name}");
-                CopyOutcome::Failed(self.session.trouble(&what, &error))
+                CopyOutcome::Failed(self.session.report_failure(&what, &error))
             }
         };
         self.session.report(Event::CopyEnded(outcome));
     }
 
-    async fn copy_missing(&self) -> Result<(), Interrupted> {
+    async fn copy_missing(&self) -> Result<(), ColdCopyInterruption> {
         let (source, wanted) = (&self.source, Arc::clone(&self.source));
         let missing = self.blocking(move |session| {
             session.store.discard_copies(&wanted.list)?;
@@ -90,17 +90,17 @@ impl CopyTask {
         Ok(())
     }
 
-    async fn copy_file(&self, file: ColdFile, before: Progress) -> Result<(), Interrupted> {
+    async fn copy_file(&self, file: ColdFile, before: Progress) -> Result<(), ColdCopyInterruption> {
         let read =
             |position| self.peers.read(self.source.node, self.source.group, file.name(), position);
         let mut incoming = self.blocking(move |session| session.store.receive(&file)).await?;
         while !incoming.is_complete() {
             let position_bytes = incoming.position_bytes();
             let done_bytes = before.done_bytes + position_bytes;
-            self.session.published().progressed(Progress { done_bytes, ..before });
-            let part = read(position_bytes).await.map_err(Interrupted::Unsent)?;
+            self.session.published().set_progress(Progress { done_bytes, ..before });
+            let part = read(position_bytes).await.map_err(ColdCopyInterruption::Unsent)?;
             if part.is_empty() {
-                return Err(Interrupted::Unsent(format!("its file {} ends early", file.name())));
+                return Err(ColdCopyInterruption::Unsent(format!("its file {} ends early", file.name())));
             }
             let written = self.blocking(move |session| {
                 incoming.write(&part, session.worker.plan.options.reserve_free_bytes)?;
@@ -109,9 +109,9 @@ impl CopyTask {
             incoming = written.await?;
         }
         let finished = self.blocking(move |_| incoming.finish()).await;
-        if matches!(finished, Err(Interrupted::Failed(LogError::Corrupt { .. }))) {
+        if matches!(finished, Err(ColdCopyInterruption::Failed(LogError::Corrupt { .. }))) {
             // Tell the sender, which does not check what it sends. If it misses this, the next attempt tells it again.
-            let _ = read(ColdSource::ARRIVED_DAMAGED).await;
+            let _ = read(ColdCopySource::ARRIVED_DAMAGED).await;
         }
         finished
     }
@@ -119,24 +119,24 @@ impl CopyTask {
     /// Works on the replica's directory, inside the fence and off the runtime, if the files are still wanted.
     async fn blocking<T: Send + 'static>(
         &self,
-        work: impl FnOnce(&Session) -> Result<T, LogError> + Send + 'static,
-    ) -> Result<T, Interrupted> {
+        work: impl FnOnce(&HistorySession) -> Result<T, LogError> + Send + 'static,
+    ) -> Result<T, ColdCopyInterruption> {
         if self.cancel.load(Ordering::SeqCst) {
-            return Err(Interrupted::Unwanted);
+            return Err(ColdCopyInterruption::Unwanted);
         }
         let session = Arc::clone(&self.session);
         let done = tokio::task::spawn_blocking(move || {
             // This value remains after a panic, which stops the log.
-            let mut done = Err(Interrupted::Unwanted);
+            let mut done = Err(ColdCopyInterruption::Unwanted);
             session.worker.run(|| {
                 if let Some(_inside) = session.enter() {
-                    done = work(&session).map_err(Interrupted::Failed);
+                    done = work(&session).map_err(ColdCopyInterruption::Failed);
                 }
                 Ok(())
             });
             done
         });
         // An error means that the runtime is shutting down.
-        done.await.unwrap_or(Err(Interrupted::Unwanted))
+        done.await.unwrap_or(Err(ColdCopyInterruption::Unwanted))
     }
 }

@@ -3,7 +3,7 @@
 use super::WrittenFile;
 use crate::actors::log::open_log::OpenLog;
 use crate::actors::log::worker::LogWorkerFailure;
-use crate::history::{Event, Removal};
+use crate::history::{Event, RemovalConstraints};
 use crate::log::cold::{Change, ColdList};
 use crate::log::{Local, LogError, Removed, ResetTo};
 use duramen_model::{Disposition, Offset};
@@ -33,7 +33,7 @@ impl OpenLog {
     pub(crate) fn trim_cold(
         &self,
         deleted: Offset,
-        removal: Removal,
+        removal: RemovalConstraints,
     ) -> Result<Option<Offset>, LogError> {
         if removal.keeps_list || self.cold.store.view().is_empty() {
             return Ok(None);
@@ -99,7 +99,7 @@ impl OpenLog {
             let source = std::io::Error::other("the snapshot's cold files are not all here");
             return Err(LogError::ReadFailed { file, position_bytes: 0, source });
         }
-        store.save_ahead(&list.taken_at(self.plan.clock.wall()))?;
+        store.save_ahead(&list.adopted_at(self.plan.clock.wall()))?;
         state.set_installing(true);
         self.plan.published.table().inspect(|table| table.discard());
         // If anything but a full disk fails from here on, recovery publishes the list.

@@ -1,19 +1,19 @@
 //! Runs the state machine in the log actor: gathers the facts for each event, publishes the state, and starts the work.
 
-use super::pass::PassTask;
-use super::{CopyTask, Session, WrittenFile, calls};
+use super::pass::CompactionRunTask;
+use super::{ColdCopyTask, HistorySession, WrittenFile, calls};
 use crate::actors::compactor::{CancelPass, CompactorActor};
 use crate::actors::log::jobs::LogJob;
 use crate::actors::log::{LogActor, LogConfig, LogPlan};
 use crate::actors::tiering::StoreAccess;
 use crate::history::{
-    ColdSource, Command, CopyOutcome, Event, Facts, Followers, History, Housekeeping, LocalRecords,
-    PassOutcome,
+    ColdCopySource, Command, CopyOutcome, Event, HistoryInputs, FollowerTracker, HistoryStateMachine, HousekeepingPlan, LocalRecords,
+    CompactionRunOutcome,
 };
 use crate::log::cold::ColdList;
 use crate::log::compact::Progress;
 use crate::partition::published::Phase;
-use crate::tiering::{Note, StoreRequest, TierState};
+use crate::tiering::{TieringLogEvent, StoreRequest, TierState};
 use actix::prelude::*;
 use duramen_model::Offset;
 use duramen_observe::Mail;
@@ -63,11 +63,11 @@ impl Handler<HistoryEvent> for LogActor {
 }
 
 #[derive(Debug)]
-pub(crate) struct Runner {
-    state: Arc<History>,
+pub(crate) struct HistoryRunner {
+    state: Arc<HistoryStateMachine>,
     me: Arc<ActorRef<LogActor>>,
     /// Set once the log is open.
-    session: Option<Arc<Session>>,
+    session: Option<Arc<HistorySession>>,
     /// The cancel flag of the compaction run or the copy. At most one of them is active.
     cancel: Option<Arc<AtomicBool>>,
     /// The permit for requests to the store that the current turn holds.
@@ -76,7 +76,7 @@ pub(crate) struct Runner {
     look: Option<(SpawnHandle, Duration)>,
 }
 
-impl Runner {
+impl HistoryRunner {
     pub fn new(plan: &LogPlan, config: &LogConfig, env: &ActorEnv<LogActor>) -> Self {
         let me = Arc::new(env.me().clone());
         if let Some(tier) = &config.tier {
@@ -94,21 +94,21 @@ impl Runner {
 impl LogActor {
     pub(crate) fn step(&mut self, event: Event, context: &mut Context<Self>) {
         let commands = self.decide(|history, facts| history.step(event, facts));
-        self.carry_out(commands, context);
+        self.execute_commands(commands, context);
     }
 
-    pub(crate) fn history_opened(&mut self, session: Arc<Session>, context: &mut Context<Self>) {
+    pub(crate) fn history_opened(&mut self, session: Arc<HistorySession>, context: &mut Context<Self>) {
         let floor = self.history.session.insert(session).floor;
         self.step(Event::Opened { floor }, context);
     }
 
     pub(crate) fn plan_housekeeping(
         &mut self,
-        followers: &Followers,
+        followers: &FollowerTracker,
         context: &mut Context<Self>,
-    ) -> Housekeeping {
-        let (plan, commands) = self.decide(|history, facts| history.housekeeping(followers, facts));
-        self.carry_out(commands, context);
+    ) -> HousekeepingPlan {
+        let (plan, commands) = self.decide(|history, facts| history.plan_housekeeping(followers, facts));
+        self.execute_commands(commands, context);
         plan
     }
 
@@ -120,7 +120,7 @@ impl LogActor {
         }
         // The append may close a segment, or be the first entry of a new leader.
         if self.history.look.is_some() {
-            self.look_in(TierState::LOOK_SOON, context);
+            self.schedule_check(TierState::LOOK_SOON, context);
         }
         resets && self.history.state.is_copying()
     }
@@ -138,12 +138,12 @@ impl LogActor {
         }
     }
 
-    fn decide<T>(&mut self, decide: impl FnOnce(&mut History, &Facts<'_>) -> T) -> T {
+    fn decide<T>(&mut self, decide: impl FnOnce(&mut HistoryStateMachine, &HistoryInputs<'_>) -> T) -> T {
         let (plan, published) = (&self.plan, &self.plan.published);
         let (node, local, no_files) =
             (&plan.shared.history, published.local(), ColdList::default());
         let settled = published.settled();
-        let facts = Facts {
+        let facts = HistoryInputs {
             now: plan.clock.monotonic(),
             wall: plan.clock.wall(),
             instant: tokio::time::Instant::now().into_std(),
@@ -163,7 +163,7 @@ impl LogActor {
                 !matches!(*published.phase(), Phase::Recovering { .. } | Phase::Down { .. })
             }),
         };
-        let Runner { state, me, .. } = &mut self.history;
+        let HistoryRunner { state, me, .. } = &mut self.history;
         let decided = decide(Arc::make_mut(state), &facts);
         published.history().publish(me, state);
         if let Some((tier, start)) = published.tier().zip(state.tier().and_then(TierState::start)) {
@@ -172,36 +172,36 @@ impl LogActor {
         decided
     }
 
-    fn carry_out(&mut self, commands: Vec<Command>, context: &mut Context<Self>) {
+    fn execute_commands(&mut self, commands: Vec<Command>, context: &mut Context<Self>) {
         for command in commands {
             match command {
                 Command::Housekeep => self.run_retention(),
                 Command::AskReplicas => self.plan.shared.history.expiry_asked.notify_one(),
-                Command::Pass { until, kept_from } => self.queue_pass(until, kept_from, context),
+                Command::Pass { until, kept_from } => self.queue_compaction(until, kept_from, context),
                 Command::Copy(source) => self.queue_copy(source, context),
                 Command::Cancel => self.cancel(),
-                Command::LookIn(time) => self.look_in(time, context),
-                Command::AwaitTurn { may_upload } => self.await_turn(may_upload, context),
+                Command::LookIn(time) => self.schedule_check(time, context),
+                Command::AwaitTurn { may_upload } => self.await_store_permit(may_upload, context),
                 Command::Store(request) => self.call_store(request, context),
                 Command::EndTurn => self.history.room.clear(),
                 Command::WakeReaders => self.plan.published.readers().changed(),
-                Command::Note(note) => self.note(note),
+                Command::Note(note) => self.log_note(note),
             }
         }
     }
 
     /// Prepares a new compaction run or copy, and returns its session and cancel flag.
-    fn begin_work(&mut self) -> Option<(Arc<Session>, Arc<AtomicBool>)> {
-        self.plan.published.history().progressed(Progress::default());
+    fn begin_work(&mut self) -> Option<(Arc<HistorySession>, Arc<AtomicBool>)> {
+        self.plan.published.history().set_progress(Progress::default());
         let cancel = Arc::clone(self.history.cancel.insert(Arc::default()));
         Some((self.history.session.clone()?, cancel))
     }
 
-    fn queue_pass(&mut self, until: Offset, kept_from: Offset, context: &mut Context<Self>) {
-        let Some(compactor) = self.compactor().cloned() else { return self.end_pass(context) };
+    fn queue_compaction(&mut self, until: Offset, kept_from: Offset, context: &mut Context<Self>) {
+        let Some(compactor) = self.compactor().cloned() else { return self.end_compaction(context) };
         let Some(((session, cancel), log)) = self.begin_work().zip(self.plan.published.view())
         else {
-            return self.end_pass(context);
+            return self.end_compaction(context);
         };
         // Take this before the run reads the log. It has the outcome of all transactions below `until`.
         let aborted = self.plan.published.settled().aborted;
@@ -209,8 +209,8 @@ impl LogActor {
         let kept_from = kept_from.min(self.plan.published.compactable());
         let rules = self.config.rules.clone();
         let partition = self.partition_name().to_owned();
-        let task = PassTask { partition, session, cancel, log, rules, until, kept_from, aborted };
-        self.report_when_done(calls::run_pass(compactor, task), Event::PassEnded, context);
+        let task = CompactionRunTask { partition, session, cancel, log, rules, until, kept_from, aborted };
+        self.report_when_done(calls::run_compaction(compactor, task), Event::PassEnded, context);
     }
 
     fn compactor(&self) -> Option<&ActorRef<CompactorActor>> {
@@ -237,16 +237,16 @@ impl LogActor {
         context.spawn(report.into_actor(self));
     }
 
-    fn end_pass(&self, context: &mut Context<Self>) {
-        let outcome = PassOutcome::Abandoned { has_changed: false };
+    fn end_compaction(&self, context: &mut Context<Self>) {
+        let outcome = CompactionRunOutcome::Abandoned { has_changed: false };
         self.env.notify(context, HistoryEvent(Event::PassEnded(outcome)));
     }
 
     /// Queues the copy as a job, so that it begins after all earlier changes to the list of cold files.
-    fn queue_copy(&mut self, source: Arc<ColdSource>, context: &mut Context<Self>) {
+    fn queue_copy(&mut self, source: Arc<ColdCopySource>, context: &mut Context<Self>) {
         match self.begin_work().zip(self.plan.shared.history.peers()) {
             Some(((session, cancel), peers)) => {
-                let task = CopyTask { session, cancel, peers, source };
+                let task = ColdCopyTask { session, cancel, peers, source };
                 self.send(LogJob::CopyCold(Box::new(task), Handle::current()));
             }
             None => {
@@ -268,7 +268,7 @@ impl LogActor {
         }
     }
 
-    fn look_in(&mut self, time: Duration, context: &mut Context<Self>) {
+    fn schedule_check(&mut self, time: Duration, context: &mut Context<Self>) {
         if self.history.look.is_some_and(|(_, set_to)| set_to <= time) {
             return;
         }
@@ -285,7 +285,7 @@ impl LogActor {
         self.plan.published.tier()?.access.as_ref()
     }
 
-    fn await_turn(&mut self, may_upload: bool, context: &mut Context<Self>) {
+    fn await_store_permit(&mut self, may_upload: bool, context: &mut Context<Self>) {
         let Some(room) = self.store_access().map(|access| access.acquire_permit(may_upload)) else { return };
         context.spawn(room.into_actor(self).map(move |room, actor, context| {
             actor.history.room.extend(room);
@@ -299,22 +299,22 @@ impl LogActor {
         self.report_when_done(call, Event::Store, context);
     }
 
-    fn note(&self, note: Note) {
+    fn log_note(&self, note: TieringLogEvent) {
         let logger = &self.plan.logger;
         let partition = self.plan.published.tier().map_or("", |tier| &tier.name);
         match note {
-            Note::Failing(why) => {
+            TieringLogEvent::Failing(why) => {
                 warn!(logger, "tiering fails; no local record is removed meanwhile";
                 "partition" => partition, "error" => why)
             }
-            Note::Working => info!(logger, "tiering works again"; "partition" => partition),
-            Note::Damaged(why) => error!(logger, "the store lacks records, or has wrong ones";
+            TieringLogEvent::Working => info!(logger, "tiering works again"; "partition" => partition),
+            TieringLogEvent::Damaged(why) => error!(logger, "the store lacks records, or has wrong ones";
                 "partition" => partition, "error" => why),
-            Note::LoadFailed(why) => warn!(logger, "old records cannot be fetched"; "error" => why),
-            Note::ObjectDamaged(why) => {
+            TieringLogEvent::LoadFailed(why) => warn!(logger, "old records cannot be fetched"; "error" => why),
+            TieringLogEvent::ObjectDamaged(why) => {
                 error!(logger, "an object in the store is damaged"; "error" => why);
             }
-            Note::Starts(start) => info!(logger, "the records in the store start later";
+            TieringLogEvent::Starts(start) => info!(logger, "the records in the store start later";
                 "partition" => partition, "log_start" => start.0),
         }
     }

@@ -1,7 +1,7 @@
 //! The housekeeping step that prepares compaction: it closes the open segment if needed, and measures the backlog.
 
 use crate::actors::log::open_log::OpenLog;
-use crate::history::{Housekeeping, Housekept, Measure, Measured};
+use crate::history::{HousekeepingPlan, HousekeepingOutcome, BacklogMeasurementPlan, BacklogMeasurement};
 use crate::log::LogError;
 use crate::log::compact::{Backlog, Verdict, Wait};
 use duramen_model::Offset;
@@ -9,17 +9,17 @@ use duramen_model::Offset;
 impl OpenLog {
     /// # Errors
     /// Fails only if the log cannot continue.
-    pub(crate) fn prepare_pass(
+    pub(crate) fn prepare_compaction(
         &mut self,
-        plan: &Housekeeping,
-        done: &mut Housekept,
+        plan: &HousekeepingPlan,
+        done: &mut HousekeepingOutcome,
     ) -> Result<(), LogError> {
         if plan.closes_segment {
             let end = self.log.next_offset();
             match self.log.close_segment() {
                 Ok(()) => done.closed_at = Some(end),
                 Err(error) if error.is_disk_full() => {
-                    done.trouble = Some(self.cold.trouble("the pass", &error));
+                    done.trouble = Some(self.cold.report_failure("the pass", &error));
                     return Ok(());
                 }
                 Err(error) => return Err(error),
@@ -34,12 +34,12 @@ impl OpenLog {
             None => {}
             Some(Ok(measured)) => done.measured = Some(Box::new(measured)),
             Some(Err(error)) if self.log.is_poisoned() => return Err(error),
-            Some(Err(error)) => done.trouble = Some(self.cold.trouble("the pass", &error)),
+            Some(Err(error)) => done.trouble = Some(self.cold.report_failure("the pass", &error)),
         }
         Ok(())
     }
 
-    fn measure(&mut self, Measure { kept_from, follower }: Measure) -> Result<Measured, LogError> {
+    fn measure(&mut self, BacklogMeasurementPlan { kept_from, follower }: BacklogMeasurementPlan) -> Result<BacklogMeasurement, LogError> {
         let config = &self.config;
         let settled = self.plan.published.settled();
         let (stable, committed) = (settled.stable, settled.high_watermark);
@@ -64,6 +64,6 @@ impl OpenLog {
             backlog = measure()?;
         }
         let (verdict, log_end) = (backlog.verdict(&config.rules, now), log.next_offset());
-        Ok(Measured { backlog, verdict, stable, committed, log_end, follower })
+        Ok(BacklogMeasurement { backlog, verdict, stable, committed, log_end, follower })
     }
 }

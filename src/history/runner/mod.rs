@@ -17,10 +17,10 @@ pub(crate) mod pass;
 mod published;
 mod session;
 
-pub(crate) use context::{ColdPeers, HistoryContext, Holds, RecordsHold};
-pub(crate) use copy::CopyTask;
+pub(crate) use context::{ColdPeers, HistoryContext, BackupHoldCounter, RecordsHold};
+pub(crate) use copy::ColdCopyTask;
 pub(crate) use log_actor::HistoryEvent;
-pub(crate) use log_actor::Runner;
+pub(crate) use log_actor::HistoryRunner;
 pub(crate) use pass::WrittenFile;
 pub(crate) use published::PublishedHistory;
-pub(crate) use session::Session;
+pub(crate) use session::HistorySession;

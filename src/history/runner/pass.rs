@@ -1,9 +1,9 @@
 //! Executes one compaction run of a replica, on a thread that the compactor starts.
 
-use super::Session;
+use super::HistorySession;
 use crate::actors::log::Work;
 use crate::actors::log::jobs::Report;
-use crate::history::{Event, PassOutcome, Trouble};
+use crate::history::{Event, CompactionRunOutcome, CompactionFailure};
 use crate::log::cold::Change;
 use crate::log::compact::{Pass, Rules, Step};
 use crate::log::producers::Aborted;
@@ -33,10 +33,10 @@ pub(crate) struct WrittenFile {
 }
 
 /// A compaction run that waits for the compactor.
-pub(crate) struct PassTask {
+pub(crate) struct CompactionRunTask {
     /// The partition's name, as `TOPIC/N`.
     pub partition: String,
-    pub session: Arc<Session>,
+    pub session: Arc<HistorySession>,
     pub cancel: Arc<AtomicBool>,
     pub log: Arc<LogView>,
     /// The compaction rules. The run is cancelled if they change.
@@ -48,41 +48,41 @@ pub(crate) struct PassTask {
     pub aborted: Aborted,
 }
 
-impl fmt::Debug for PassTask {
+impl fmt::Debug for CompactionRunTask {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} until {}", self.partition, self.until)
     }
 }
 
-impl PassTask {
+impl CompactionRunTask {
     /// Runs the compaction inside the replica's fence. Blocks. A run writes only files that are not listed, so a panic
     /// in it leaves the replica intact.
-    pub fn run(&self) -> PassOutcome {
+    pub fn run(&self) -> CompactionRunOutcome {
         match self.session.enter() {
             Some(_inside) => self.run_inside(),
-            None => PassOutcome::Abandoned { has_changed: false },
+            None => CompactionRunOutcome::Abandoned { has_changed: false },
         }
     }
 
     /// Logs that the compaction thread could not be started, and returns the outcome for the replica.
-    pub fn not_started(&self, source: io::Error) -> PassOutcome {
+    pub fn report_spawn_failure(&self, source: io::Error) -> CompactionRunOutcome {
         let file = self.session.worker.plan.directory.display().to_string();
         let error = LogError::WriteFailed { action: "start of a thread", file, source };
-        PassOutcome::Failed(self.session.trouble("the pass", &error))
+        CompactionRunOutcome::Failed(self.session.report_failure("the pass", &error))
     }
 
     /// Logs a panic of the compaction run, and returns the outcome for the replica.
-    pub fn panicked(&self, exit: &ExitReason) -> PassOutcome {
+    pub fn report_panic(&self, exit: &ExitReason) -> CompactionRunOutcome {
         error!(self.session.worker.plan.logger, "the pass panicked"; "error" => %exit);
-        PassOutcome::Failed(Trouble::failed(format!(
+        CompactionRunOutcome::Failed(CompactionFailure::failed(format!(
             "the pass failed, and is tried again: it {exit}"
         )))
     }
 
-    fn run_inside(&self) -> PassOutcome {
+    fn run_inside(&self) -> CompactionRunOutcome {
         let (plan, before) = (&self.session.worker.plan, self.extent());
         let (begun, _running) = (plan.clock.monotonic(), plan.begin_background_work(Work::Compaction));
-        let outcome = if self.is_wanted() { self.steps() } else { Ok(false) };
+        let outcome = if self.is_wanted() { self.run_steps() } else { Ok(false) };
         let has_changed = self.extent() != before;
         match if self.is_wanted() { outcome } else { Ok(false) } {
             Ok(true) => {
@@ -90,10 +90,10 @@ impl PassTask {
                     (plan.clock.monotonic().saturating_sub(begun), self.extent());
                 info!(plan.logger, "a pass ended"; "cold_end" => end.0, "cold_bytes" => bytes,
                     "elapsed_ms" => took.as_millis() as u64);
-                PassOutcome::Finished { took, has_changed }
+                CompactionRunOutcome::Finished { took, has_changed }
             }
-            Ok(false) => PassOutcome::Abandoned { has_changed },
-            Err(error) => PassOutcome::Failed(self.session.trouble("the pass", &error)),
+            Ok(false) => CompactionRunOutcome::Abandoned { has_changed },
+            Err(error) => CompactionRunOutcome::Failed(self.session.report_failure("the pass", &error)),
         }
     }
 
@@ -104,11 +104,11 @@ impl PassTask {
     }
 
     fn is_wanted(&self) -> bool {
-        !(self.session.is_over() || self.session.is_held() || self.cancel.load(Ordering::SeqCst))
+        !(self.session.has_stopped() || self.session.is_held() || self.cancel.load(Ordering::SeqCst))
     }
 
     /// Executes the steps of the run. Returns whether it ran to completion.
-    fn steps(&self) -> Result<bool, LogError> {
+    fn run_steps(&self) -> Result<bool, LogError> {
         let session = &*self.session;
         session.report(Event::PassBegan);
         let (log, store) = (Arc::clone(&self.log), Arc::clone(&session.store));
@@ -116,7 +116,7 @@ impl PassTask {
         let pass = Pass::new(log, store, self.rules.clone(), self.until);
         let mut pass = pass.keeping_tombstones_from(self.kept_from);
         let mut go_on = |progress| {
-            session.published().progressed(progress);
+            session.published().set_progress(progress);
             self.is_wanted()
         };
         loop {
@@ -141,7 +141,7 @@ impl PassTask {
         let outcome = loop {
             match answered.recv_timeout(LOOK_INTERVAL) {
                 Ok(outcome) => break outcome,
-                Err(RecvTimeoutError::Timeout) if !self.session.is_over() => {}
+                Err(RecvTimeoutError::Timeout) if !self.session.has_stopped() => {}
                 Err(_) => break Ok(false),
             }
         };

@@ -2,10 +2,10 @@
 
 use super::HistoryEvent;
 use crate::actors::log::{LogActor, LogConfig};
-use crate::history::{Event, History};
+use crate::history::{Event, HistoryStateMachine};
 use crate::log::cold::{ColdStore, ColdView};
 use crate::log::compact::Progress;
-use crate::log::{LiveReader, Local, LogView};
+use crate::log::{LiveRecordReader, Local, LogView};
 use crate::partition::published::Published;
 use arc_swap::ArcSwapOption;
 use duramen_api::compaction::{CompactionState, CompactionStatus};
@@ -27,25 +27,25 @@ pub(crate) struct PublishedHistory {
     /// The completed and total bytes of the active compaction run or copy.
     progress: [AtomicU64; 2],
     /// The state after the newest event, and the only actor that may replace it.
-    current: RwLock<(Arc<History>, Weak<ActorRef<LogActor>>)>,
+    current: RwLock<(Arc<HistoryStateMachine>, Weak<ActorRef<LogActor>>)>,
 }
 
 impl PublishedHistory {
     /// Sets the initial state. Called once, before the log is opened.
-    pub fn begin(&self, history: History) {
+    pub fn begin(&self, history: HistoryStateMachine) {
         self.current.write().0 = Arc::new(history);
     }
 
-    pub(crate) fn set_has_passes(&self, has_passes: bool) {
+    pub(crate) fn set_compaction_enabled(&self, has_passes: bool) {
         self.has_passes.store(has_passes, Ordering::Relaxed);
     }
 
-    pub fn state(&self) -> Arc<History> {
+    pub fn state(&self) -> Arc<HistoryStateMachine> {
         Arc::clone(&self.current.read().0)
     }
 
     /// Sends an event to the log actor. The event is lost if the actor is down or overloaded.
-    pub fn tell(&self, event: Event) {
+    pub fn send_event(&self, event: Event) {
         let actor = self.current.read().1.upgrade();
         let _ = actor.map(|actor| actor.tell(HistoryEvent(event)));
     }
@@ -56,8 +56,8 @@ impl PublishedHistory {
     }
 
     /// Returns a reader of this log and of the cold files before it.
-    pub fn reader<'a>(&'a self, log: &'a LogView) -> LiveReader<'a> {
-        LiveReader { log, cold: &self.store }
+    pub fn reader<'a>(&'a self, log: &'a LogView) -> LiveRecordReader<'a> {
+        LiveRecordReader { log, cold: &self.store }
     }
 
     /// The listed files; `None` if they cover no offset.
@@ -81,7 +81,7 @@ impl PublishedHistory {
     }
 
     /// Requests compaction at the next housekeeping run. Returns `false` if the replica is not compacted.
-    pub fn request_pass(&self) -> bool {
+    pub fn request_compaction(&self) -> bool {
         let has_passes = self.has_passes.load(Ordering::Relaxed);
         self.requests.fetch_add(u64::from(has_passes), Ordering::SeqCst);
         has_passes
@@ -109,7 +109,7 @@ impl PublishedHistory {
         &self,
         actor: &Arc<ActorRef<LogActor>>,
         config: &LogConfig,
-    ) -> Arc<History> {
+    ) -> Arc<HistoryStateMachine> {
         let mut current = self.current.write();
         let mut state = current.0.restarted();
         state.set_settings(config.policy, config.tier_settings());
@@ -118,7 +118,7 @@ impl PublishedHistory {
     }
 
     /// Publishes a new state, unless it comes from an actor whose thread has hung and was replaced.
-    pub(super) fn publish(&self, actor: &Arc<ActorRef<LogActor>>, state: &Arc<History>) {
+    pub(super) fn publish(&self, actor: &Arc<ActorRef<LogActor>>, state: &Arc<HistoryStateMachine>) {
         let mut current = self.current.write();
         if current.1.as_ptr() == Arc::as_ptr(actor) {
             current.0 = Arc::clone(state);
@@ -126,7 +126,7 @@ impl PublishedHistory {
     }
 
     /// Publishes the cold files that a new incarnation of the log has opened.
-    pub(super) fn opened(&self, store: Arc<ColdStore>) {
+    pub(super) fn publish_store(&self, store: Arc<ColdStore>) {
         self.store.store(Some(store));
         self.set_installing(false);
     }
@@ -135,7 +135,7 @@ impl PublishedHistory {
         self.is_installing.store(is_installing, Ordering::SeqCst);
     }
 
-    pub(super) fn progressed(&self, Progress { done_bytes, total_bytes }: Progress) {
+    pub(super) fn set_progress(&self, Progress { done_bytes, total_bytes }: Progress) {
         self.progress[1].store(total_bytes, Ordering::Relaxed);
         self.progress[0].store(done_bytes, Ordering::Relaxed);
     }

@@ -3,17 +3,17 @@
 use super::{HistoryContext, HistoryEvent, PublishedHistory};
 use crate::actors::log::plan::{CounterGuard, LogPlan};
 use crate::actors::log::worker::Worker;
-use crate::history::{Event, Trouble};
+use crate::history::{Event, CompactionFailure};
 use crate::log::cold::ColdStore;
 use crate::log::{Log, LogError};
-use crate::tiering::{floor, save_floor};
+use crate::tiering::{read_floor, save_floor};
 use duramen_model::{Offset, with_causes};
 use duramen_supervision::{FenceGuard, FencePass};
 use slog::warn;
 use std::fmt;
 use std::sync::Arc;
 
-pub(crate) struct Session {
+pub(crate) struct HistorySession {
     pub(super) worker: Worker,
     fence: FencePass,
     pub store: Arc<ColdStore>,
@@ -21,13 +21,13 @@ pub(crate) struct Session {
     pub(super) floor: Option<Offset>,
 }
 
-impl fmt::Debug for Session {
+impl fmt::Debug for HistorySession {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Session")
+        f.write_str("HistorySession")
     }
 }
 
-impl Session {
+impl HistorySession {
     /// Opens the cold files and publishes them. Blocks; call it inside the fence, after the log is open.
     pub(crate) fn open(
         worker: &Worker,
@@ -38,7 +38,7 @@ impl Session {
         let store = ColdStore::open(Arc::clone(&plan.disk), &plan.directory)?;
         let store = Arc::new(store.with_space(Arc::clone(log.space())));
         let floor = load_floor(plan, store.view().start_with(log.view().start()));
-        plan.published.history().opened(Arc::clone(&store));
+        plan.published.history().publish_store(Arc::clone(&store));
         Ok(Arc::new(Self { worker: worker.clone(), fence: fence.clone(), store, floor }))
     }
 
@@ -68,7 +68,7 @@ impl Session {
     }
 
     /// Whether the log actor has stopped.
-    pub(super) fn is_over(&self) -> bool {
+    pub(super) fn has_stopped(&self) -> bool {
         self.worker.reports.is_actor_stopped()
     }
 
@@ -77,15 +77,15 @@ impl Session {
     pub(super) fn enter(&self) -> Option<(FenceGuard<'_>, CounterGuard)> {
         // Count first, because the log is closed only after its actor has stopped.
         let open = self.worker.plan.count_open();
-        let fenced = self.fence.enter().ok().filter(|_| !self.is_over())?;
+        let fenced = self.fence.enter().ok().filter(|_| !self.has_stopped())?;
         Some((fenced, open))
     }
 
     /// Logs a failure of `what`, and schedules a check of any damaged files.
-    pub(super) fn trouble(&self, what: &str, error: &LogError) -> Trouble {
+    pub(super) fn report_failure(&self, what: &str, error: &LogError) -> CompactionFailure {
         self.worker.plan.published.damage().note(error);
         warn!(self.worker.plan.logger, "{what} failed"; "error" => with_causes(error));
-        Trouble::of(what, error)
+        CompactionFailure::from_log_error(what, error)
     }
 }
 
@@ -94,7 +94,7 @@ impl Session {
 fn load_floor(plan: &LogPlan, local_start: Offset) -> Option<Offset> {
     plan.published.tier()?;
     let (disk, directory, mut found) = (&*plan.disk, &plan.directory, None);
-    let outcome = floor(disk, directory).and_then(|saved| {
+    let outcome = read_floor(disk, directory).and_then(|saved| {
         found = Some(saved.unwrap_or(local_start));
         saved.map_or_else(|| save_floor(disk, directory, local_start), |_| Ok(()))
     });

@@ -2,7 +2,7 @@
 
 use super::list::names;
 use super::{ColdFile, ColdList, ColdReader, ColdStore};
-use super::{SYNC_BYTES, corrupt, not_written, read_failed, remove};
+use super::{SYNC_BYTES, corrupt, write_error, read_failed, remove};
 use crate::log::disk::DiskFile;
 use crate::log::{LogError, ReadMode};
 use bytes::Bytes;
@@ -43,7 +43,7 @@ impl ColdStore {
         let start = position_bytes.min(listed.file.bytes);
         let bytes = (listed.file.bytes - start).min(max_bytes.min(RAW_BYTES_MAX) as u64);
         let read =
-            listed.open(self.disk.as_ref())?.fill(start..start + bytes, ReadMode::Blocking)?;
+            listed.open(self.disk.as_ref())?.read_unverified(start..start + bytes, ReadMode::Blocking)?;
         Ok(read.map(|read| read.share(0..bytes as usize)).unwrap_or_default())
     }
 
@@ -76,7 +76,7 @@ impl ColdStore {
                 let opened =
                     if self.exists(&partial)? { disk.open(&path) } else { disk.create_new(&path) };
                 let handle =
-                    opened.map_err(|source| not_written(disk, &path, file.bytes, source))?;
+                    opened.map_err(|source| write_error(disk, &path, file.bytes, source))?;
                 let length = handle.len().map_err(|source| read_failed(&path, 0, source))?;
                 (Some(handle), length.min(file.bytes))
             }
@@ -125,7 +125,7 @@ impl Incoming {
             return Err(corrupt(&self.path, self.file.bytes, "more was sent than the file has"));
         };
         let _claim = self.store.space.claim_above(count, reserve_bytes)?;
-        let failed = |source| not_written(disk, &self.path, count, source);
+        let failed = |source| write_error(disk, &self.path, count, source);
         handle.write_at(&[bytes], self.position_bytes).map_err(failed)?;
         if end / SYNC_BYTES > self.position_bytes / SYNC_BYTES {
             self.sync(handle.as_ref())?;
@@ -148,7 +148,7 @@ impl Incoming {
             return Err(error);
         }
         let _changing = self.store.changing.lock();
-        self.store.place(&self.path, &self.file)
+        self.store.rename_into_place(&self.path, &self.file)
     }
 
     /// Syncs the partial file. Removes it if the sync fails, because its content on disk is then unknown and the copy
@@ -157,6 +157,6 @@ impl Incoming {
         let disk = self.store.disk.as_ref();
         let Err(source) = handle.sync_data() else { return Ok(()) };
         remove(disk, &self.path)?;
-        Err(not_written(disk, &self.path, self.file.bytes, source))
+        Err(write_error(disk, &self.path, self.file.bytes, source))
     }
 }

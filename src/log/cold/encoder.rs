@@ -1,7 +1,7 @@
 //! Builds a cold file of batches in memory, for destinations other than the node's disk.
 
-use super::file::{ColdFile, HEADER_BYTES, Layout, NUMBER_MAX};
-use super::table::{self, Block};
+use super::file::{ColdFile, HEADER_BYTES, ColdFileLayout, NUMBER_MAX};
+use super::table::{self, ColdBlockEntry};
 use super::writer::BLOCK_BYTES;
 use crate::log::LogError;
 use crate::log::batch::BatchHeader;
@@ -17,7 +17,7 @@ pub struct ColdEncoder {
     next: Offset,
     records: u64,
     bytes: Vec<u8>,
-    blocks: Vec<Block>,
+    blocks: Vec<ColdBlockEntry>,
     block_at: usize,
     block_newest: Timestamp,
 }
@@ -87,7 +87,7 @@ impl ColdEncoder {
             newest: if newest < Timestamp(0) { now } else { newest },
             records: self.records,
             bytes: self.bytes(),
-            layout: Layout::Batches { blocks: self.blocks.len() as u32 },
+            layout: ColdFileLayout::Batches { blocks: self.blocks.len() as u32 },
             content_crc: crc32c::crc32c(&table),
         };
         self.bytes[..HEADER_BYTES].copy_from_slice(&file.encode());
@@ -99,7 +99,7 @@ impl ColdEncoder {
         if block.is_empty() {
             return;
         }
-        self.blocks.push(Block {
+        self.blocks.push(ColdBlockEntry {
             next: self.next,
             newest: self.block_newest,
             position_bytes: self.block_at as u64,

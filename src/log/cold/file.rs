@@ -1,6 +1,6 @@
 //! The header of a cold file. It also serves as the file's entry in the list and determines its name.
 
-use super::rows::Rows;
+use super::rows::FixedRowLayout;
 use super::table::ENTRY_BYTES;
 use bytes::{Buf, BufMut};
 use duramen_model::{Offset, Timestamp};
@@ -25,18 +25,18 @@ pub struct ColdFile {
     pub records: u64,
     /// The length of the file.
     pub bytes: u64,
-    pub(super) layout: Layout,
+    pub(super) layout: ColdFileLayout,
     /// CRC-32C of the table, or of the checksums of all blocks of rows.
     pub(super) content_crc: u32,
 }
 
 /// The layout of the data after the header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Layout {
+pub(super) enum ColdFileLayout {
     /// Blocks of record batches, and their table.
     Batches { blocks: u32 },
     /// Blocks of fixed-length rows.
-    Rows(Rows),
+    Rows(FixedRowLayout),
 }
 
 impl ColdFile {
@@ -54,15 +54,15 @@ impl ColdFile {
     /// The length of each value, if the file holds rows.
     pub fn record_bytes(&self) -> Option<u32> {
         match self.layout {
-            Layout::Batches { .. } => None,
-            Layout::Rows(rows) => Some(rows.record_bytes),
+            ColdFileLayout::Batches { .. } => None,
+            ColdFileLayout::Rows(rows) => Some(rows.record_bytes),
         }
     }
 
     pub(super) fn encode(&self) -> Vec<u8> {
         let (kind, record_bytes, count) = match self.layout {
-            Layout::Batches { blocks } => (0, 0, blocks),
-            Layout::Rows(rows) => {
+            ColdFileLayout::Batches { blocks } => (0, 0, blocks),
+            ColdFileLayout::Rows(rows) => {
                 (1 + u16::from(rows.has_append_time), rows.record_bytes, rows.per_block)
             }
         };
@@ -104,14 +104,14 @@ impl ColdFile {
         if base >= end || end.max(bytes) > NUMBER_MAX || !(1..=end - base).contains(&records) {
             return Err("the header has impossible offsets");
         }
-        let rows = Rows { record_bytes, per_block: count, has_append_time: kind == 2 };
+        let rows = FixedRowLayout { record_bytes, per_block: count, has_append_time: kind == 2 };
         let table_bytes = u64::from(count) * ENTRY_BYTES as u64;
         let layout = match kind {
             0 if record_bytes == 0 && count > 0 && HEADER_BYTES as u64 + table_bytes < bytes => {
-                Layout::Batches { blocks: count }
+                ColdFileLayout::Batches { blocks: count }
             }
             1 | 2 if records == end - base && rows.file_bytes(records) == Some(bytes) => {
-                Layout::Rows(rows)
+                ColdFileLayout::Rows(rows)
             }
             _ => return Err("the header has an impossible layout"),
         };

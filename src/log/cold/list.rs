@@ -183,7 +183,7 @@ impl ColdList {
 
     /// Returns this list as adopted by another replica at `now`. Tombstone times are moved up to `now`, because that
     /// replica may have served deleted keys until then.
-    pub(crate) fn taken_at(&self, now: Timestamp) -> Self {
+    pub(crate) fn adopted_at(&self, now: Timestamp) -> Self {
         let times = self.tombstone_times.iter().map(|(offset, at)| (*offset, now.max(*at)));
         Self { tombstone_times: times.collect(), ..self.clone() }
     }
@@ -207,7 +207,7 @@ pub(crate) fn is_older(at: Timestamp, age: Duration, now: Timestamp) -> bool {
 
 /// Renames a snapshot's list into place during a reset. Does nothing if there is no such list or it was already
 /// renamed. The caller makes the rename durable.
-pub(in crate::log) fn take_turn(disk: &dyn Disk, directory: &Path) -> Result<(), LogError> {
+pub(in crate::log) fn install_snapshot_list(disk: &dyn Disk, directory: &Path) -> Result<(), LogError> {
     let ahead = directory.join(AHEAD);
     match disk.exists(&ahead) {
         Ok(true) => disk.rename(&ahead, &directory.join(NAME)),

@@ -28,8 +28,8 @@ pub use store::{Change, ColdStore};
 pub use view::{ColdView, first_since};
 
 pub(crate) use list::is_older;
-pub(super) use list::{AHEAD, take_turn};
-pub(super) use writer::{Finished, Shape, Writer};
+pub(super) use list::{AHEAD, install_snapshot_list};
+pub(super) use writer::{UnlistedColdFile, ColdWriterLimits, ColdFileWriter};
 
 use super::LogError;
 use super::commit_log::write_failed;
@@ -56,7 +56,7 @@ fn read_failed(path: &Path, position_bytes: u64, source: io::Error) -> LogError 
 }
 
 /// Converts the failure of a write or sync of a file that is not listed yet.
-fn not_written(disk: &dyn Disk, path: &Path, needed_bytes: u64, source: io::Error) -> LogError {
+fn write_error(disk: &dyn Disk, path: &Path, needed_bytes: u64, source: io::Error) -> LogError {
     if !is_full(&source) {
         return write_failed("write", path, source);
     }

@@ -15,18 +15,18 @@ use std::sync::{Arc, Weak};
 pub(super) const OPEN_FILES_MAX: usize = 64;
 
 /// The open files. The next candidate for closing is at the front.
-static OPEN: Mutex<VecDeque<Weak<ListedFile>>> = Mutex::new(VecDeque::new());
+static OPEN: Mutex<VecDeque<Weak<ColdFileHandle>>> = Mutex::new(VecDeque::new());
 
 /// A file of the list, shared by the views that name it. Closed when the last of them is dropped.
 #[derive(Debug)]
-pub(super) struct ListedFile {
+pub(super) struct ColdFileHandle {
     pub file: ColdFile,
     pub path: PathBuf,
     reader: ArcSwapOption<ColdReader>,
     was_read: AtomicBool,
 }
 
-impl ListedFile {
+impl ColdFileHandle {
     pub fn new(directory: &Path, file: ColdFile) -> Arc<Self> {
         let (path, reader) = (directory.join(file.name()), ArcSwapOption::empty());
         Arc::new(Self { file, path, reader, was_read: AtomicBool::new(false) })
@@ -45,7 +45,7 @@ impl ListedFile {
         }
         let reader = Arc::new(ColdReader::open(disk, &self.path, Some(&self.file))?);
         if self.reader.swap(Some(reader.clone())).is_none()
-            && let Some(unused) = admit(self)
+            && let Some(unused) = register_open_file(self)
         {
             unused.reader.store(None);
         }
@@ -55,7 +55,7 @@ impl ListedFile {
 
 /// Registers `opened` as open. At the limit, returns a file to close, preferably one that has not been read since it
 /// was last considered.
-fn admit(opened: &Arc<ListedFile>) -> Option<Arc<ListedFile>> {
+fn register_open_file(opened: &Arc<ColdFileHandle>) -> Option<Arc<ColdFileHandle>> {
     let mut open = OPEN.lock();
     open.retain(|file| file.strong_count() > 0);
     let mut unused = None;

@@ -1,8 +1,8 @@
 //! Reads a cold file of batches that is not on a local disk. This module computes byte ranges, and the caller fetches
 //! them.
 
-use super::file::{ColdFile, HEADER_BYTES, Layout};
-use super::table::{self, Block, ENTRY_BYTES};
+use super::file::{ColdFile, HEADER_BYTES, ColdFileLayout};
+use super::table::{self, ColdBlockEntry, ENTRY_BYTES};
 use super::{ColdReader, corrupt};
 use crate::log::LogError;
 use bytes::Bytes;
@@ -16,7 +16,7 @@ pub struct ColdIndex {
     path: PathBuf,
     file: ColdFile,
     /// The file's blocks. There is at least one.
-    blocks: Vec<Block>,
+    blocks: Vec<ColdBlockEntry>,
 }
 
 /// Neighbouring blocks, which are fetched together.
@@ -48,10 +48,10 @@ impl ColdIndex {
         let file = ColdFile::decode(header).map_err(damaged)?;
         match file.layout {
             _ if file.bytes != bytes => Err(damaged("its length is not that in its header")),
-            Layout::Batches { blocks } => {
+            ColdFileLayout::Batches { blocks } => {
                 Ok((file, bytes - u64::from(blocks) * ENTRY_BYTES as u64..bytes))
             }
-            Layout::Rows(_) => Err(damaged("it holds rows, not batches")),
+            ColdFileLayout::Rows(_) => Err(damaged("it holds rows, not batches")),
         }
     }
 
@@ -81,7 +81,7 @@ impl ColdIndex {
     pub fn part(&self, offset: Offset, part_bytes: u64) -> ColdPart {
         let all = &self.blocks;
         let holding = all.partition_point(|block| block.next <= offset).min(all.len() - 1);
-        let number = |block: &Block| block.position_bytes / part_bytes;
+        let number = |block: &ColdBlockEntry| block.position_bytes / part_bytes;
         let wanted = number(&all[holding]);
         let first = all.partition_point(|block| number(block) < wanted);
         let end = all.partition_point(|block| number(block) <= wanted);

@@ -1,11 +1,11 @@
 //! Reads one cold file. No byte is returned before the checksum of its block has been verified.
 
-use super::file::{ColdFile, HEADER_BYTES, Layout, VERSION};
-use super::rows::{self, Rows};
-use super::table::{self, Block, ENTRY_BYTES};
+use super::file::{ColdFile, HEADER_BYTES, ColdFileLayout, VERSION};
+use super::rows::{self, FixedRowLayout};
+use super::table::{self, ColdBlockEntry, ENTRY_BYTES};
 use super::{corrupt, read_failed};
 use crate::log::batch::{self, BatchHeader};
-use crate::log::buffer::Buffer;
+use crate::log::buffer::PooledReadBuffer;
 use crate::log::disk::{Disk, DiskFile};
 use crate::log::{Chunk, LogError, ReadMode, ReadOutcome};
 use bytes::Bytes;
@@ -25,14 +25,14 @@ const DAMAGED: &str = "the checksum of the block does not match";
 #[derive(Debug)]
 pub struct ColdReader {
     path: PathBuf,
-    source: Source,
+    source: ColdReaderSource,
     file: ColdFile,
     /// The block table. Empty for a file of rows.
-    blocks: Vec<Block>,
+    blocks: Vec<ColdBlockEntry>,
 }
 
 #[derive(Debug)]
-enum Source {
+enum ColdReaderSource {
     Disk(Arc<dyn DiskFile>),
     /// The file's bytes from this position on.
     Memory(u64, Bytes),
@@ -43,11 +43,11 @@ impl ColdReader {
     pub(super) fn in_memory(
         path: PathBuf,
         file: ColdFile,
-        blocks: Vec<Block>,
+        blocks: Vec<ColdBlockEntry>,
         position_bytes: u64,
         bytes: Bytes,
     ) -> Self {
-        Self { path, source: Source::Memory(position_bytes, bytes), file, blocks }
+        Self { path, source: ColdReaderSource::Memory(position_bytes, bytes), file, blocks }
     }
 
     /// Opens a file, and checks its header and table. If `listed` is given, the header must match it. Blocks.
@@ -84,13 +84,13 @@ impl ColdReader {
             return Err(corrupt(path, length.min(file.bytes), reason));
         }
         let mut blocks = Vec::new();
-        if let Layout::Batches { blocks: count } = file.layout {
+        if let ColdFileLayout::Batches { blocks: count } = file.layout {
             let mut table = vec![0; count as usize * ENTRY_BYTES];
             let at = length - table.len() as u64;
             handle.read_at(&mut table, at).map_err(|source| read_failed(path, at, source))?;
             blocks = table::decode(&file, &table).map_err(|reason| corrupt(path, at, reason))?;
         }
-        Ok(Self { path: path.to_owned(), source: Source::Disk(handle), file, blocks })
+        Ok(Self { path: path.to_owned(), source: ColdReaderSource::Disk(handle), file, blocks })
     }
 
     /// Returns the description in the file's header.
@@ -111,8 +111,8 @@ impl ColdReader {
         mode: ReadMode,
     ) -> Result<Option<ReadOutcome>, LogError> {
         let read = |max_bytes: usize| match self.file.layout {
-            Layout::Batches { .. } => self.read_batches(from, until, max_bytes, mode),
-            Layout::Rows(rows) => self.read_rows(rows, from, until, max_bytes, mode),
+            ColdFileLayout::Batches { .. } => self.read_batches(from, until, max_bytes, mode),
+            ColdFileLayout::Rows(rows) => self.read_rows(rows, from, until, max_bytes, mode),
         };
         match read(max_bytes.min(READ_BYTES_MAX)) {
             // The bad sector may lie in a later block, so retry with only the first one.
@@ -127,8 +127,8 @@ impl ColdReader {
     /// [`LogError::Corrupt`], [`LogError::ReadFailed`].
     pub fn verify(&self) -> Result<(), LogError> {
         let adds_up = match self.file.layout {
-            Layout::Batches { .. } => self.count_records()? == self.file.records,
-            Layout::Rows(rows) => {
+            ColdFileLayout::Batches { .. } => self.count_records()? == self.file.records,
+            ColdFileLayout::Rows(rows) => {
                 let mut all = 0;
                 for block in 0..rows.blocks(self.file.records) {
                     all = crc32c::crc32c_append(all, &self.trailer(rows, block)?.1.to_be_bytes());
@@ -144,7 +144,7 @@ impl ColdReader {
     /// Skips the blocks that are older than `at`. Returns an offset, `from` or later, such that all records between
     /// `from` and it are older than `at`. Blocks.
     pub(super) fn skip_older(&self, at: Timestamp, from: Offset) -> Result<Offset, LogError> {
-        let Layout::Rows(rows) = self.file.layout else {
+        let ColdFileLayout::Rows(rows) = self.file.layout else {
             let first = self.blocks.partition_point(|block| block.next <= from);
             let older = self.blocks[first..].iter().take_while(|block| block.newest < at);
             return Ok(older.last().map_or(from, |block| block.next));
@@ -162,16 +162,16 @@ impl ColdReader {
 
     /// Reads the bytes in `range` without verifying them. Returns `None` if the read would block and `mode` forbids
     /// that.
-    pub(super) fn fill(
+    pub(super) fn read_unverified(
         &self,
         range: Range<u64>,
         mode: ReadMode,
-    ) -> Result<Option<Buffer>, LogError> {
-        let mut bytes = Buffer::take((range.end - range.start) as usize);
+    ) -> Result<Option<PooledReadBuffer>, LogError> {
+        let mut bytes = PooledReadBuffer::take((range.end - range.start) as usize);
         let is_read = match (&self.source, mode) {
-            (Source::Disk(file), ReadMode::Cached) => file.read_cached_at(&mut bytes, range.start),
-            (Source::Disk(file), _) => file.read_at(&mut bytes, range.start).map(|()| true),
-            (Source::Memory(at, held), _) => {
+            (ColdReaderSource::Disk(file), ReadMode::Cached) => file.read_cached_at(&mut bytes, range.start),
+            (ColdReaderSource::Disk(file), _) => file.read_at(&mut bytes, range.start).map(|()| true),
+            (ColdReaderSource::Memory(at, held), _) => {
                 let mut rest = held.get((range.start - at) as usize..).unwrap_or_default();
                 rest.read_exact(&mut bytes).map(|()| true)
             }
@@ -193,10 +193,10 @@ impl ColdReader {
             pair[0].next < until && pair[1].end_bytes() - start <= max_bytes as u64
         });
         let blocks = &blocks[..=more.count()];
-        let Some(bytes) = self.fill(start..blocks[blocks.len() - 1].end_bytes(), mode)? else {
+        let Some(bytes) = self.read_unverified(start..blocks[blocks.len() - 1].end_bytes(), mode)? else {
             return Ok(Some(ReadOutcome::NeedsBlocking));
         };
-        let within = |block: &Block| {
+        let within = |block: &ColdBlockEntry| {
             (block.position_bytes - start) as usize..(block.end_bytes() - start) as usize
         };
         let intact =
@@ -242,7 +242,7 @@ impl ColdReader {
             let damaged = |reason: &dyn ToString| {
                 corrupt(&self.path, block.position_bytes, reason.to_string())
             };
-            let bytes = self.fill(block.position_bytes..block.end_bytes(), ReadMode::Blocking)?;
+            let bytes = self.read_unverified(block.position_bytes..block.end_bytes(), ReadMode::Blocking)?;
             let mut rest = bytes.as_deref().unwrap_or_default();
             if crc32c::crc32c(rest) != block.crc {
                 return Err(damaged(&DAMAGED));
@@ -264,7 +264,7 @@ impl ColdReader {
 
     fn read_rows(
         &self,
-        rows: Rows,
+        rows: FixedRowLayout,
         from: Offset,
         until: Offset,
         max_bytes: usize,
@@ -282,7 +282,7 @@ impl ColdReader {
             (max_bytes as u64 / rows.row_bytes()).clamp(1, until.min(self.file.end).0 - first.0);
         let block = row / per_block;
         let range = self.range_of(rows, block..rows.blocks(row + count));
-        let Some(bytes) = self.fill(range.clone(), mode)? else {
+        let Some(bytes) = self.read_unverified(range.clone(), mode)? else {
             return Ok(Some(ReadOutcome::NeedsBlocking));
         };
         let intact_bytes: usize = (block..)
@@ -299,18 +299,18 @@ impl ColdReader {
         Ok(Some(ReadOutcome::Chunk(chunk)))
     }
 
-    fn first_row(&self, rows: Rows, block: u64) -> Offset {
+    fn first_row(&self, rows: FixedRowLayout, block: u64) -> Offset {
         self.file.base.plus(block * u64::from(rows.per_block))
     }
 
-    fn range_of(&self, rows: Rows, blocks: Range<u64>) -> Range<u64> {
+    fn range_of(&self, rows: FixedRowLayout, blocks: Range<u64>) -> Range<u64> {
         rows.position_bytes(blocks.start)..rows.position_bytes(blocks.end).min(self.file.bytes)
     }
 
     /// Checks a block of rows. Returns the newest timestamp up to its end, and its checksum.
-    fn trailer(&self, rows: Rows, block: u64) -> Result<(Timestamp, u32), LogError> {
+    fn trailer(&self, rows: FixedRowLayout, block: u64) -> Result<(Timestamp, u32), LogError> {
         let range = self.range_of(rows, block..block + 1);
-        let bytes = self.fill(range.clone(), ReadMode::Blocking)?;
+        let bytes = self.read_unverified(range.clone(), ReadMode::Blocking)?;
         let checked = bytes.and_then(|bytes| rows::check(self.first_row(rows, block), &bytes));
         checked.ok_or_else(|| corrupt(&self.path, range.start, DAMAGED))
     }

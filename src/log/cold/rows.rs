@@ -22,7 +22,7 @@ const NO_EPOCH: u32 = u32::MAX;
 
 /// The shape of the rows of one file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Rows {
+pub(super) struct FixedRowLayout {
     pub record_bytes: u32,
     /// The number of rows in each block but the last.
     pub per_block: u32,
@@ -30,7 +30,7 @@ pub(super) struct Rows {
     pub has_append_time: bool,
 }
 
-impl Rows {
+impl FixedRowLayout {
     pub fn row_bytes(&self) -> u64 {
         TIMESTAMP_BYTES as u64 + u64::from(self.record_bytes)
     }
@@ -148,7 +148,7 @@ mod tests {
         }
         block.extend([0; TRAILER_BYTES]);
         for has_append_time in [false, true] {
-            let rows = Rows { record_bytes: 1, per_block: ROWS, has_append_time };
+            let rows = FixedRowLayout { record_bytes: 1, per_block: ROWS, has_append_time };
             let chunk = rows.to_chunk(&block, 0..ROWS as usize, Offset(0), 200_000);
             assert!((199_000..=200_000).contains(&chunk.batches.len()), "{}", chunk.batches.len());
             let mut next = Offset(0);

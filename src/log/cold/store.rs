@@ -3,9 +3,9 @@
 use super::copy::PARTIAL;
 use super::file::EXTENSION;
 use super::list::{AHEAD, NAME, names};
-use super::open_files::ListedFile;
+use super::open_files::ColdFileHandle;
 use super::writer::TEMPORARY;
-use super::{ColdFile, ColdList, ColdView, Finished, Shape, Writer, remove};
+use super::{ColdFile, ColdList, ColdView, UnlistedColdFile, ColdWriterLimits, ColdFileWriter, remove};
 use crate::log::commit_log::{sync_failed, write_failed};
 use crate::log::disk::Disk;
 use crate::log::{LogError, Priority, ReadMode, ReadOutcome, SpaceAccount};
@@ -36,11 +36,11 @@ pub struct Change {
     /// The generation of the view that the change was made from.
     generation: u64,
     list: ColdList,
-    added: Option<Box<Finished>>,
+    added: Option<Box<UnlistedColdFile>>,
 }
 
 impl Change {
-    pub(in crate::log) fn new(from: &ColdView, list: ColdList, added: Option<Finished>) -> Self {
+    pub(in crate::log) fn new(from: &ColdView, list: ColdList, added: Option<UnlistedColdFile>) -> Self {
         Self { generation: from.generation, list, added: added.map(Box::new) }
     }
 
@@ -118,7 +118,7 @@ impl ColdStore {
         // A file with a listed name has the same bytes as the listed one.
         let added = added.filter(|added| !old.list.files.contains(&added.file));
         if let Some(added) = &added {
-            self.place(&added.temporary.path, &added.file)?;
+            self.rename_into_place(&added.temporary.path, &added.file)?;
         }
         let priority = if added.is_none() { Priority::Freeing } else { Priority::Records };
         let written =
@@ -176,19 +176,19 @@ impl ColdStore {
     }
 
     /// Starts a file for [`Change::new`].
-    pub(in crate::log) fn writer(&self, base: Offset, shape: Shape) -> Writer {
-        Writer::new(self, base, shape)
+    pub(in crate::log) fn writer(&self, base: Offset, shape: ColdWriterLimits) -> ColdFileWriter {
+        ColdFileWriter::new(self, base, shape)
     }
 
     /// Durably renames a complete, synced file to its final name. The caller holds `changing`.
-    pub(super) fn place(&self, from: &Path, file: &ColdFile) -> Result<(), LogError> {
+    pub(super) fn rename_into_place(&self, from: &Path, file: &ColdFile) -> Result<(), LogError> {
         // Write the list first. A cold file without a list then always means damage, and is never mistaken for a
         // leftover at start-up.
         if !self.exists(NAME)? {
             self.view().list.write(self.disk.as_ref(), &self.directory.join(NAME))?;
         }
         let renamed = self.disk.rename(from, &self.directory.join(file.name()));
-        renamed.map_err(|source| super::not_written(self.disk.as_ref(), from, 0, source))?;
+        renamed.map_err(|source| super::write_error(self.disk.as_ref(), from, 0, source))?;
         self.sync_directory()
     }
 
@@ -207,9 +207,9 @@ impl ColdStore {
     }
 
     /// Publishes `list` to readers. Those of its files that are in `known` stay open.
-    fn publish(&self, list: ColdList, known: &[Arc<ListedFile>]) -> Arc<ColdView> {
+    fn publish(&self, list: ColdList, known: &[Arc<ColdFileHandle>]) -> Arc<ColdView> {
         let listed = |file: &ColdFile| {
-            find(known, file).cloned().unwrap_or_else(|| ListedFile::new(&self.directory, *file))
+            find(known, file).cloned().unwrap_or_else(|| ColdFileHandle::new(&self.directory, *file))
         };
         let (files, generation) =
             (list.files.iter().map(listed).collect(), self.view().generation + 1);
@@ -233,7 +233,7 @@ impl ColdStore {
     }
 }
 
-fn find<'f>(files: &'f [Arc<ListedFile>], file: &ColdFile) -> Option<&'f Arc<ListedFile>> {
+fn find<'f>(files: &'f [Arc<ColdFileHandle>], file: &ColdFile) -> Option<&'f Arc<ColdFileHandle>> {
     let place = files.partition_point(|listed| listed.file.base < file.base);
     files.get(place).filter(|listed| listed.file == *file)
 }

@@ -8,7 +8,7 @@ pub(super) const ENTRY_BYTES: usize = 24;
 
 /// A run of whole batches under one checksum.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Block {
+pub(super) struct ColdBlockEntry {
     /// The offset after its last record.
     pub next: Offset,
     pub newest: Timestamp,
@@ -18,13 +18,13 @@ pub(super) struct Block {
     pub crc: u32,
 }
 
-impl Block {
+impl ColdBlockEntry {
     pub fn end_bytes(&self) -> u64 {
         self.position_bytes + u64::from(self.bytes)
     }
 }
 
-pub(super) fn encode(blocks: &[Block]) -> Vec<u8> {
+pub(super) fn encode(blocks: &[ColdBlockEntry]) -> Vec<u8> {
     let mut table = Vec::with_capacity(blocks.len() * ENTRY_BYTES);
     for block in blocks {
         table.put_u64(block.next.0);
@@ -36,7 +36,7 @@ pub(super) fn encode(blocks: &[Block]) -> Vec<u8> {
 }
 
 /// Reads the table of `file`. Accepted blocks ascend, and fill the file between header and table.
-pub(super) fn decode(file: &ColdFile, table: &[u8]) -> Result<Vec<Block>, &'static str> {
+pub(super) fn decode(file: &ColdFile, table: &[u8]) -> Result<Vec<ColdBlockEntry>, &'static str> {
     if crc32c::crc32c(table) != file.content_crc {
         return Err("the checksum of the table does not match");
     }
@@ -45,7 +45,7 @@ pub(super) fn decode(file: &ColdFile, table: &[u8]) -> Result<Vec<Block>, &'stat
     for mut entry in table.chunks_exact(ENTRY_BYTES) {
         let (next, newest) = (Offset(entry.get_u64()), Timestamp(entry.get_i64()));
         let block =
-            Block { next, newest, position_bytes, bytes: entry.get_u32(), crc: entry.get_u32() };
+            ColdBlockEntry { next, newest, position_bytes, bytes: entry.get_u32(), crc: entry.get_u32() };
         if next <= before || next > file.end || block.bytes == 0 || block.end_bytes() > file.bytes {
             return Err("the table has an impossible block");
         }

@@ -1,6 +1,6 @@
 //! The cold files of a replica at one moment, for any number of readers.
 
-use super::open_files::ListedFile;
+use super::open_files::ColdFileHandle;
 use super::reader::{STEP_BYTES, hole};
 use super::{Change, ColdList, is_older};
 use crate::log::batch::{self, Unpacked};
@@ -18,7 +18,7 @@ pub struct ColdView {
     pub(super) disk: Arc<dyn Disk>,
     pub(super) list: ColdList,
     /// One entry for each file of the list.
-    pub(super) files: Vec<Arc<ListedFile>>,
+    pub(super) files: Vec<Arc<ColdFileHandle>>,
     /// A counter that grows with each view that the store publishes.
     pub(in crate::log) generation: u64,
 }
@@ -177,7 +177,7 @@ impl ColdView {
         })
     }
 
-    fn files_within(&self, from: Offset, until: Offset) -> impl Iterator<Item = &Arc<ListedFile>> {
+    fn files_within(&self, from: Offset, until: Offset) -> impl Iterator<Item = &Arc<ColdFileHandle>> {
         let first = self.files.partition_point(|listed| listed.file.end <= from);
         self.files[first..].iter().take_while(move |listed| from.max(listed.file.base) < until)
     }

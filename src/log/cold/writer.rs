@@ -1,9 +1,9 @@
 //! Writes one cold file under a temporary name. The file is removed on drop unless it has been added to the list.
 
-use super::file::{ColdFile, EXTENSION, HEADER_BYTES, Layout};
-use super::rows::{self, Rows};
-use super::table::{self, Block};
-use super::{ColdStore, SYNC_BYTES, not_written};
+use super::file::{ColdFile, EXTENSION, HEADER_BYTES, ColdFileLayout};
+use super::rows::{self, FixedRowLayout};
+use super::table::{self, ColdBlockEntry};
+use super::{ColdStore, SYNC_BYTES, write_error};
 use crate::log::LogError;
 use crate::log::batch::BatchHeader;
 use crate::log::disk::{Disk, DiskFile};
@@ -28,7 +28,7 @@ static STARTED: AtomicU64 = AtomicU64::new(0);
 
 /// The size limits of a writer.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::log) struct Shape {
+pub(in crate::log) struct ColdWriterLimits {
     /// The maximum file size. Small files get smaller blocks.
     pub file_bytes_max: u64,
     pub reserve_free_bytes: u64,
@@ -36,12 +36,12 @@ pub(in crate::log) struct Shape {
 
 /// A file under a temporary name, which is removed on drop.
 #[derive(Debug)]
-pub(super) struct Temporary {
+pub(super) struct TemporaryColdFile {
     disk: Arc<dyn Disk>,
     pub path: PathBuf,
 }
 
-impl Drop for Temporary {
+impl Drop for TemporaryColdFile {
     fn drop(&mut self) {
         let _ = super::remove(self.disk.as_ref(), &self.path); // the next start removes a leftover
     }
@@ -49,17 +49,17 @@ impl Drop for Temporary {
 
 /// A complete, synced file that is not listed yet.
 #[derive(Debug)]
-pub(in crate::log) struct Finished {
+pub(in crate::log) struct UnlistedColdFile {
     pub file: ColdFile,
-    pub(super) temporary: Temporary,
+    pub(super) temporary: TemporaryColdFile,
 }
 
 /// The writer of a cold file. It accepts either batches or rows, in the order of their offsets.
-pub(in crate::log) struct Writer {
-    temporary: Temporary,
+pub(in crate::log) struct ColdFileWriter {
+    temporary: TemporaryColdFile,
     /// Created by the first write.
     handle: Option<Arc<dyn DiskFile>>,
-    shape: Shape,
+    shape: ColdWriterLimits,
     space: Arc<SpaceAccount>,
     base: Offset,
     /// The offset after the last record.
@@ -72,19 +72,19 @@ pub(in crate::log) struct Writer {
     block_newest: Timestamp,
     written_bytes: u64,
     synced_bytes: u64,
-    blocks: Vec<Block>,
-    rows: Option<Rows>,
+    blocks: Vec<ColdBlockEntry>,
+    rows: Option<FixedRowLayout>,
     rows_crc: u32,
 }
 
-impl Writer {
+impl ColdFileWriter {
     /// Starts a file that covers the offsets from `base` on. Does not touch the disk.
-    pub fn new(store: &ColdStore, base: Offset, shape: Shape) -> Self {
+    pub fn new(store: &ColdStore, base: Offset, shape: ColdWriterLimits) -> Self {
         let ColdStore { disk, directory, space, .. } = store;
         let number = STARTED.fetch_add(1, Ordering::Relaxed);
         let path = directory.join(format!("{:020}-{number}{EXTENSION}{TEMPORARY}", base.0));
         Self {
-            temporary: Temporary { disk: Arc::clone(disk), path },
+            temporary: TemporaryColdFile { disk: Arc::clone(disk), path },
             handle: None,
             shape,
             space: Arc::clone(space),
@@ -128,16 +128,16 @@ impl Writer {
 
     /// Returns whether a row with this offset and this kind of timestamp can be appended next.
     pub fn takes_row(&self, offset: Offset, has_append_time: bool) -> bool {
-        let is_alike = |rows: Rows| rows.has_append_time == has_append_time;
+        let is_alike = |rows: FixedRowLayout| rows.has_append_time == has_append_time;
         offset == self.next && self.rows.map_or(self.records == 0, is_alike)
     }
 
     /// Adds a row, in memory: see [`Writer::takes_row`] and [`Writer::write_if_due`].
     pub fn push_row(&mut self, timestamp: Timestamp, value: &[u8], has_append_time: bool) {
         let rows = self.rows.unwrap_or_else(|| {
-            let one = Rows { record_bytes: value.len() as u32, per_block: 1, has_append_time };
+            let one = FixedRowLayout { record_bytes: value.len() as u32, per_block: 1, has_append_time };
             let per_block = self.block_bytes(ROW_BLOCK_BYTES) / one.row_bytes();
-            Rows { per_block: per_block.max(1) as u32, ..one }
+            FixedRowLayout { per_block: per_block.max(1) as u32, ..one }
         });
         assert_eq!(value.len(), rows.record_bytes as usize, "rows have one length");
         self.rows = Some(rows);
@@ -157,17 +157,17 @@ impl Writer {
     }
 
     /// Completes and syncs the file, which covers the offsets up to `end`. `None` when it holds no record.
-    pub fn finish(mut self, end: Offset, now: Timestamp) -> Result<Option<Finished>, LogError> {
+    pub fn finish(mut self, end: Offset, now: Timestamp) -> Result<Option<UnlistedColdFile>, LogError> {
         if self.records == 0 {
             return Ok(None);
         }
         self.close_block();
         let (layout, content_crc) = match self.rows {
-            Some(rows) => (Layout::Rows(rows), self.rows_crc),
+            Some(rows) => (ColdFileLayout::Rows(rows), self.rows_crc),
             None => {
                 let table = table::encode(&self.blocks);
                 self.pending.extend_from_slice(&table);
-                (Layout::Batches { blocks: self.blocks.len() as u32 }, crc32c::crc32c(&table))
+                (ColdFileLayout::Batches { blocks: self.blocks.len() as u32 }, crc32c::crc32c(&table))
             }
         };
         // Kafka's clients write -1 for "no timestamp". Retention then counts from now.
@@ -179,10 +179,10 @@ impl Writer {
         self.block_at = self.pending.len();
         self.write_closed()?;
         let handle = self.handle.as_ref().expect("the blocks were written");
-        let Temporary { disk, path } = &self.temporary;
+        let TemporaryColdFile { disk, path } = &self.temporary;
         let synced = handle.write_at(&[&header], 0).and_then(|()| handle.sync_data());
-        synced.map_err(|source| not_written(disk.as_ref(), path, bytes, source))?;
-        Ok(Some(Finished { file, temporary: self.temporary }))
+        synced.map_err(|source| write_error(disk.as_ref(), path, bytes, source))?;
+        Ok(Some(UnlistedColdFile { file, temporary: self.temporary }))
     }
 
     fn block_bytes(&self, most: u64) -> u64 {
@@ -203,7 +203,7 @@ impl Writer {
                 self.pending.put_u32(crc);
                 self.rows_crc = crc32c::crc32c_append(self.rows_crc, &crc.to_be_bytes());
             }
-            None => self.blocks.push(Block {
+            None => self.blocks.push(ColdBlockEntry {
                 next: self.next,
                 newest: self.block_newest,
                 position_bytes: self.written_bytes + self.block_at as u64,
@@ -215,10 +215,10 @@ impl Writer {
     }
 
     fn write_closed(&mut self) -> Result<(), LogError> {
-        let Temporary { disk, path } = &self.temporary;
+        let TemporaryColdFile { disk, path } = &self.temporary;
         let (disk, bytes) = (disk.as_ref(), self.block_at as u64);
         let _claim = self.space.claim_above(bytes, self.shape.reserve_free_bytes)?;
-        let failed = |source| not_written(disk, path, bytes, source);
+        let failed = |source| write_error(disk, path, bytes, source);
         let handle = match &self.handle {
             Some(handle) => handle,
             None => &*self.handle.insert(disk.create_new(path).map_err(failed)?),

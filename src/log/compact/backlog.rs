@@ -5,7 +5,7 @@ use crate::log::batch::BatchHeader;
 use crate::log::cold::{ColdView, is_older};
 use crate::log::local::bytes_from;
 use crate::log::seek::times_of;
-use crate::log::{LocalReader, LogError, LogView};
+use crate::log::{LocalRecordReader, LogError, LogView};
 use duramen_model::{Offset, Timestamp};
 use std::fmt;
 
@@ -179,7 +179,7 @@ fn first_timestamp(
     mut from: Offset,
 ) -> Result<Option<Timestamp>, LogError> {
     loop {
-        match (LocalReader { log, cold }).read(from, 0) {
+        match (LocalRecordReader { log, cold }).read(from, 0) {
             Ok(Some(batches)) if batches.bytes.is_empty() => from = batches.offsets.end,
             Ok(Some(batches)) => {
                 return Ok(BatchHeader::parse(&batches.bytes).ok().map(|header| header.newest()));

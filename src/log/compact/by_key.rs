@@ -3,8 +3,8 @@
 
 use super::Rules;
 use super::key_map::KeyMap;
-use super::pass::Rewritten;
-use super::source::{Source, Stop, undecodable};
+use super::pass::RewrittenOffsetRange;
+use super::source::{CompactionBatchScanner, CompactionStopReason, undecodable};
 use crate::log::LogError;
 use crate::log::batch::{BatchHeader, RawRecord, Unpacked};
 use crate::log::cold::{ColdFile, ColdList, ColdStore};
@@ -12,7 +12,7 @@ use bytes::Bytes;
 use duramen_model::{Offset, Timestamp};
 use std::ops::Range;
 
-pub(super) struct Round {
+pub(super) struct KeyCompactionRound {
     map: KeyMap,
     /// The records whose keys are in the map.
     dirty: Range<Offset>,
@@ -26,23 +26,23 @@ pub(super) struct Round {
 
 /// The outcome of compacting a batch.
 #[derive(PartialEq, Eq)]
-enum Fate {
+enum BatchCompactionOutcome {
     Copied,
     Dropped,
     /// Replaced by the batch in the caller's buffer.
     Rebuilt,
 }
 
-impl Round {
+impl KeyCompactionRound {
     /// Maps the keys from the compacted offset on, up to `until` or until the map is full.
     /// No tombstone from `kept_from` on expires.
     pub fn begin(
-        source: &mut Source<'_>,
+        source: &mut CompactionBatchScanner<'_>,
         list: &ColdList,
         rules: &Rules,
         (until, kept_from): (Offset, Offset),
         now: Timestamp,
-    ) -> Result<Self, Stop> {
+    ) -> Result<Self, CompactionStopReason> {
         let (from, is_aborted) = (list.compacted, source.is_aborted);
         let until = until.max(from);
         let mut map = KeyMap::new(rules.map_bytes_max, until.0 - from.0, now.0 as u64);
@@ -71,28 +71,28 @@ impl Round {
     /// round is complete.
     pub fn advance(
         &mut self,
-        source: &mut Source<'_>,
+        source: &mut CompactionBatchScanner<'_>,
         store: &ColdStore,
         list: &mut ColdList,
         rules: &Rules,
         now: Timestamp,
-    ) -> Result<Option<Rewritten>, Stop> {
+    ) -> Result<Option<RewrittenOffsetRange>, CompactionStopReason> {
         let tombstones_at = self.map.has_tombstones().then_some(now);
         let mut rebuilt = Vec::new();
-        while let Some((files, range)) = self.next_part(source, list, rules) {
+        while let Some((files, range)) = self.next_merge_range(source, list, rules) {
             let mut unchanged = range.start;
             if let [only] = files
                 && (only.base..only.end) == range
             {
                 unchanged = source.scan(range.clone(), &mut |header, batch| {
-                    Ok(self.judge(header, batch, &mut rebuilt)? == Fate::Copied)
+                    Ok(self.compact_batch(header, batch, &mut rebuilt)? == BatchCompactionOutcome::Copied)
                 })?;
                 if unchanged == range.end {
                     self.done = range.end;
                     continue;
                 }
             }
-            let mut writer = store.writer(range.start, rules.shape());
+            let mut writer = store.writer(range.start, rules.writer_limits());
             let mut read_bytes = files.iter().map(|file| file.bytes).sum::<u64>();
             let mut read_records = 0;
             let end = source.scan(range.clone(), &mut |header, batch| {
@@ -104,13 +104,13 @@ impl Round {
                 }
                 read_records += u64::from(header.record_count);
                 let fate = match header.next_offset() <= unchanged {
-                    true => Fate::Copied,
-                    false => self.judge(header, batch, &mut rebuilt)?,
+                    true => BatchCompactionOutcome::Copied,
+                    false => self.compact_batch(header, batch, &mut rebuilt)?,
                 };
                 match fate {
-                    Fate::Copied => writer.push_batch(header, batch)?,
-                    Fate::Dropped => {}
-                    Fate::Rebuilt => {
+                    BatchCompactionOutcome::Copied => writer.push_batch(header, batch)?,
+                    BatchCompactionOutcome::Dropped => {}
+                    BatchCompactionOutcome::Rebuilt => {
                         let parsed = BatchHeader::parse(&rebuilt);
                         let header = parsed.map_err(undecodable(header.base_offset))?;
                         writer.push_batch(&header, &rebuilt)?;
@@ -127,7 +127,7 @@ impl Round {
             let added = writer.finish(end, now)?;
             self.done = end;
             list.compact_to(end.min(self.dirty.end), tombstones_at);
-            return Ok(Some(Rewritten {
+            return Ok(Some(RewrittenOffsetRange {
                 offsets: range.start..end,
                 added,
                 read_bytes,
@@ -141,9 +141,9 @@ impl Round {
 
     /// Returns the adjacent files that are merged into the next file, and the offsets that it covers. The range extends
     /// into the log if there is room.
-    fn next_part<'l>(
+    fn next_merge_range<'l>(
         &self,
-        source: &Source<'_>,
+        source: &CompactionBatchScanner<'_>,
         list: &'l ColdList,
         rules: &Rules,
     ) -> Option<(&'l [ColdFile], Range<Offset>)> {
@@ -165,29 +165,29 @@ impl Round {
         Some((files, first.base.max(list.start)..if is_joined { new.end } else { last.end }))
     }
 
-    fn judge(
+    fn compact_batch(
         &self,
         header: &BatchHeader,
         batch: &Bytes,
         rebuilt: &mut Vec<u8>,
-    ) -> Result<Fate, LogError> {
+    ) -> Result<BatchCompactionOutcome, LogError> {
         let next = header.next_offset();
         let fate_of = |staying| match staying {
-            0 => Fate::Dropped,
-            _ if staying == header.record_count => Fate::Copied,
-            _ => Fate::Rebuilt,
+            0 => BatchCompactionOutcome::Dropped,
+            _ if staying == header.record_count => BatchCompactionOutcome::Copied,
+            _ => BatchCompactionOutcome::Rebuilt,
         };
         if next > self.dirty.end {
-            return Ok(Fate::Copied);
+            return Ok(BatchCompactionOutcome::Copied);
         }
         if header.is_control() {
-            return Ok(if next == self.end { Fate::Copied } else { Fate::Dropped });
+            return Ok(if next == self.end { BatchCompactionOutcome::Copied } else { BatchCompactionOutcome::Dropped });
         }
         // Aborted records were not inserted into the map, so none of them is kept.
         let is_dirty = next > self.dirty.start;
         if is_dirty {
             let fate = fate_of(self.map.count_staying(header.base_offset..next));
-            if fate != Fate::Rebuilt {
+            if fate != BatchCompactionOutcome::Rebuilt {
                 return Ok(fate);
             }
         }

@@ -1,24 +1,24 @@
 //! The compaction step for modes that keep all committed records: one segment becomes one cold file. These files are
 //! never merged, so that retention removes them as it would have removed the segments.
 
-use super::pass::Rewritten;
-use super::source::{Source, Stop, undecodable};
+use super::pass::RewrittenOffsetRange;
+use super::source::{CompactionBatchScanner, CompactionStopReason, undecodable};
 use super::{Mode, Rules};
 use crate::log::LogError;
 use crate::log::batch::{BatchHeader, Unpacked};
-use crate::log::cold::Writer;
+use crate::log::cold::ColdFileWriter;
 use bytes::Bytes;
 use duramen_model::{Offset, Timestamp};
 use std::ops::Range;
 
 /// Converts the beginning of `range` into a cold file, at most up to the end of its first segment.
 pub(super) fn convert(
-    source: &mut Source<'_>,
-    mut writer: Writer,
+    source: &mut CompactionBatchScanner<'_>,
+    mut writer: ColdFileWriter,
     rules: &Rules,
     range: Range<Offset>,
     now: Timestamp,
-) -> Result<Rewritten, Stop> {
+) -> Result<RewrittenOffsetRange, CompactionStopReason> {
     let is_aborted = source.is_aborted;
     let (mut read_bytes, mut read_records) = (0, 0);
     let end = source.records.segment_end(range.start).min(range.end);
@@ -45,12 +45,12 @@ pub(super) fn convert(
         Ok(true)
     })?;
     let added = writer.finish(end, now)?;
-    Ok(Rewritten { offsets: range.start..end, added, read_bytes, read_records })
+    Ok(RewrittenOffsetRange { offsets: range.start..end, added, read_bytes, read_records })
 }
 
 /// Adds the records of a batch as rows. Returns false and adds nothing if the rows would lose any information.
 fn push_rows(
-    writer: &mut Writer,
+    writer: &mut ColdFileWriter,
     header: &BatchHeader,
     batch: &Bytes,
     record_bytes: u32,

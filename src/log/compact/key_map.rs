@@ -12,14 +12,14 @@ use std::ops::Range;
 const GROUP_KEYS: usize = 32;
 
 /// Four words of the hash, followed by the offset relative to `origin` plus one. A slot of zeros is free.
-type Slot = [u32; 5];
+type KeyMapSlot = [u32; 5];
 
 pub(super) struct KeyMap {
     bytes_max: usize,
     /// The maximum number of offsets that the round may have to cover.
     span: u64,
     /// A hash table with linear probing, at most four fifths full. It is allocated for the first batch.
-    slots: Vec<Slot>,
+    slots: Vec<KeyMapSlot>,
     keys: usize,
     /// An odd multiplier that spreads hashes over the slots, so that crafted keys cannot cause long probe sequences.
     salt: u64,
@@ -49,7 +49,7 @@ impl KeyMap {
         let slots_for = |keys: usize| keys + keys / 4 + 1;
         if self.slots.is_empty() {
             let span = self.span.min(offsets_max) as usize;
-            let slots = slots_for(span).min(self.bytes_max / 8 * 7 / size_of::<Slot>());
+            let slots = slots_for(span).min(self.bytes_max / 8 * 7 / size_of::<KeyMapSlot>());
             self.slots = vec![[0; 5]; slots.max(slots_for(count))];
             self.stays.reserve_exact(span / 64 + 1);
             self.origin = header.base_offset;
@@ -82,7 +82,7 @@ impl KeyMap {
     }
 
     pub fn contains(&self, key: &[u8]) -> bool {
-        self.keys > 0 && self.slots[self.place(&key_hash(key))][4] != 0
+        self.keys > 0 && self.slots[self.find_slot(&key_hash(key))][4] != 0
     }
 
     /// Returns whether any inserted record has a key but no value.
@@ -103,11 +103,11 @@ impl KeyMap {
         (offsets.start.0..offsets.end.0).filter(|offset| self.stays(Offset(*offset))).count() as u32
     }
 
-    fn store(&mut self, group: &[Slot]) {
+    fn store(&mut self, group: &[KeyMapSlot]) {
         // These loads do not depend on each other, so their cache misses overlap.
-        black_box(group.iter().fold(0, |all, slot| all | self.slots[self.home(slot)][4]));
+        black_box(group.iter().fold(0, |all, slot| all | self.slots[self.home_slot(slot)][4]));
         for slot in group {
-            let place = self.place(&slot[..4]);
+            let place = self.find_slot(&slot[..4]);
             match self.slots[place][4].checked_sub(1) {
                 Some(older) => self.stays[older as usize / 64] &= !(1 << (older % 64)),
                 None => self.keys += 1,
@@ -117,14 +117,14 @@ impl KeyMap {
     }
 
     /// The slot at which the search for `hash` begins.
-    fn home(&self, hash: &[u32]) -> usize {
+    fn home_slot(&self, hash: &[u32]) -> usize {
         let spread = (u64::from(hash[0]) << 32 | u64::from(hash[1])).wrapping_mul(self.salt);
         ((u128::from(spread) * self.slots.len() as u128) >> 64) as usize
     }
 
     /// The slot that holds `hash`, or the free one that would.
-    fn place(&self, hash: &[u32]) -> usize {
-        let mut place = self.home(hash);
+    fn find_slot(&self, hash: &[u32]) -> usize {
+        let mut place = self.home_slot(hash);
         while self.slots[place][4] != 0 && self.slots[place][..4] != *hash {
             place = if place + 1 == self.slots.len() { 0 } else { place + 1 };
         }

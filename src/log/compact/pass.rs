@@ -1,12 +1,12 @@
 //! A compaction run, which proceeds in steps.
 
-use super::by_key::Round;
+use super::by_key::KeyCompactionRound;
 use super::convert::convert;
-use super::source::{Source, Stop};
+use super::source::{CompactionBatchScanner, CompactionStopReason};
 use super::{Mode, Rules};
 use crate::log::batch::BatchHeader;
-use crate::log::cold::{Change, ColdList, ColdStore, Finished, is_older};
-use crate::log::{LocalReader, LogError, LogView};
+use crate::log::cold::{Change, ColdList, ColdStore, UnlistedColdFile, is_older};
+use crate::log::{LocalRecordReader, LogError, LogView};
 use duramen_model::{Offset, Timestamp};
 use std::fmt;
 use std::ops::Range;
@@ -22,7 +22,7 @@ pub struct Pass {
     kept_from: Offset,
     /// The generation and the list that the next step must find.
     expected: Option<(u64, ColdList)>,
-    round: Option<Round>,
+    round: Option<KeyCompactionRound>,
     rounds: u32,
     progress: Progress,
 }
@@ -50,15 +50,15 @@ pub struct Progress {
 }
 
 /// A compacted range of offsets, and the file that holds its remaining records.
-pub(super) struct Rewritten {
+pub(super) struct RewrittenOffsetRange {
     pub offsets: Range<Offset>,
-    pub added: Option<Finished>,
+    pub added: Option<UnlistedColdFile>,
     pub read_bytes: u64,
     pub read_records: u64,
 }
 
 /// A new list, and the file that it adds.
-type Next = Option<(ColdList, Option<Finished>)>;
+type NextColdList = Option<(ColdList, Option<UnlistedColdFile>)>;
 
 impl Pass {
     /// Creates a run up to `until`, which must be sealed and stable, as [`super::Backlog::until`] is. Does not touch
@@ -124,8 +124,8 @@ impl Pass {
             list.remove_before(log_start);
         }
         let progress = self.progress;
-        let records = LocalReader { log: &log, cold: &view };
-        let mut source = Source { records, is_aborted, go_on, progress };
+        let records = LocalRecordReader { log: &log, cold: &view };
+        let mut source = CompactionBatchScanner { records, is_aborted, go_on, progress };
         let next = match self.rules.mode {
             Mode::ByKey => self.next_by_key(&mut source, list, now),
             Mode::Rows { .. } | Mode::DropAborted => self.next_converted(&mut source, list, now),
@@ -138,36 +138,36 @@ impl Pass {
                 Ok(Step::Switch(Change::new(&view, list, added)))
             }
             Ok(None) => Ok(Step::Finished),
-            Err(Stop::Cancelled) => Ok(Step::Cancelled),
-            Err(Stop::Failed(LogError::OffsetOutOfRange { .. })) => Ok(Step::Superseded),
+            Err(CompactionStopReason::Cancelled) => Ok(Step::Cancelled),
+            Err(CompactionStopReason::Failed(LogError::OffsetOutOfRange { .. })) => Ok(Step::Superseded),
             Err(_) if self.cold.view().generation != view.generation => Ok(Step::Superseded),
-            Err(Stop::Failed(error)) => Err(error),
+            Err(CompactionStopReason::Failed(error)) => Err(error),
         }
     }
 
     fn next_converted(
         &self,
-        source: &mut Source<'_>,
+        source: &mut CompactionBatchScanner<'_>,
         list: ColdList,
         now: Timestamp,
-    ) -> Result<Next, Stop> {
+    ) -> Result<NextColdList, CompactionStopReason> {
         let range = list.end..self.until;
         if range.is_empty() {
             return Ok(None);
         }
         source.progress.total_bytes =
             source.progress.done_bytes + source.records.log_bytes(range.clone());
-        let writer = self.cold.writer(range.start, self.rules.shape());
+        let writer = self.cold.writer(range.start, self.rules.writer_limits());
         let rewritten = convert(source, writer, &self.rules, range, now)?;
         Ok((!rewritten.offsets.is_empty()).then(|| rewritten.apply(list)))
     }
 
     fn next_by_key(
         &mut self,
-        source: &mut Source<'_>,
+        source: &mut CompactionBatchScanner<'_>,
         mut list: ColdList,
         now: Timestamp,
-    ) -> Result<Next, Stop> {
+    ) -> Result<NextColdList, CompactionStopReason> {
         if let Some(age) = self.rules.retention_age_max.filter(|_| self.expected.is_none()) {
             // Do not move the start past a hole. A consumer positioned there has missed nothing, and must not be reset.
             let mut start = list.start;
@@ -190,7 +190,7 @@ impl Pass {
                         list.size_bytes() + 2 * source.records.log_bytes(list.end..self.until);
                     source.progress.total_bytes = source.progress.done_bytes + to_read;
                     let bounds = (self.until, self.kept_from);
-                    let round = Round::begin(source, &list, &self.rules, bounds, now)?;
+                    let round = KeyCompactionRound::begin(source, &list, &self.rules, bounds, now)?;
                     if round.is_idle() {
                         self.until = list.compacted;
                     }
@@ -212,9 +212,9 @@ impl Pass {
     }
 }
 
-impl Rewritten {
+impl RewrittenOffsetRange {
     /// Replaces the files that held these offsets.
-    fn apply(self, mut list: ColdList) -> (ColdList, Option<Finished>) {
+    fn apply(self, mut list: ColdList) -> (ColdList, Option<UnlistedColdFile>) {
         let file = self.added.as_ref().map(|added| added.file);
         let first = list.files.partition_point(|old| old.end <= self.offsets.start);
         let last = list.files.partition_point(|old| old.base < self.offsets.end);

@@ -1,6 +1,6 @@
 //! The settings and limits of compaction.
 
-use crate::log::cold::Shape;
+use crate::log::cold::ColdWriterLimits;
 use std::time::Duration;
 
 /// The way in which compaction treats records. Every mode drops aborted batches, and all markers but the last.
@@ -56,7 +56,7 @@ impl Rules {
         }
     }
 
-    pub(super) fn shape(&self) -> Shape {
-        Shape { file_bytes_max: self.file_bytes_max, reserve_free_bytes: self.reserve_free_bytes }
+    pub(super) fn writer_limits(&self) -> ColdWriterLimits {
+        ColdWriterLimits { file_bytes_max: self.file_bytes_max, reserve_free_bytes: self.reserve_free_bytes }
     }
 }

@@ -2,7 +2,7 @@
 
 use super::Progress;
 use crate::log::batch::{BatchError, BatchHeader};
-use crate::log::{LocalReader, LogError};
+use crate::log::{LocalRecordReader, LogError};
 use bytes::Bytes;
 use duramen_model::Offset;
 use std::ops::Range;
@@ -11,36 +11,36 @@ use std::ops::Range;
 const STEP_BYTES: usize = 256 << 10;
 
 /// The reason why a step stopped without a result.
-pub(super) enum Stop {
+pub(super) enum CompactionStopReason {
     Cancelled,
     Failed(LogError),
 }
 
-impl From<LogError> for Stop {
+impl From<LogError> for CompactionStopReason {
     fn from(error: LogError) -> Self {
         Self::Failed(error)
     }
 }
 
 /// A callback that consumes a batch, or returns false to stop the scan before that batch.
-pub(super) type Take<'t> = &'t mut dyn FnMut(&BatchHeader, &Bytes) -> Result<bool, LogError>;
+pub(super) type BatchConsumerFn<'t> = &'t mut dyn FnMut(&BatchHeader, &Bytes) -> Result<bool, LogError>;
 
-pub(super) struct Source<'s> {
-    pub records: LocalReader<'s>,
+pub(super) struct CompactionBatchScanner<'s> {
+    pub records: LocalRecordReader<'s>,
     pub is_aborted: &'s dyn Fn(&BatchHeader) -> bool,
     pub go_on: &'s mut dyn FnMut(Progress) -> bool,
     pub progress: Progress,
 }
 
-impl Source<'_> {
+impl CompactionBatchScanner<'_> {
     /// Gives `take` the batches that end within `range`, in order. Returns the offset that was reached:
     /// the end of `range`, or the start of the first batch that was not taken.
-    pub fn scan(&mut self, range: Range<Offset>, take: Take<'_>) -> Result<Offset, Stop> {
+    pub fn scan(&mut self, range: Range<Offset>, take: BatchConsumerFn<'_>) -> Result<Offset, CompactionStopReason> {
         let mut from = range.start;
         while from < range.end {
             self.progress.total_bytes = self.progress.total_bytes.max(self.progress.done_bytes);
             if !(self.go_on)(self.progress) {
-                return Err(Stop::Cancelled);
+                return Err(CompactionStopReason::Cancelled);
             }
             let Some(batches) = self.records.read(from, STEP_BYTES)? else { return Ok(from) };
             for one in batches.each() {

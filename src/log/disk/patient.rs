@@ -22,7 +22,7 @@ const PARENTS: usize = 3;
 #[derive(Debug, Clone, Copy, Default)]
 pub struct PatientDisk<D>(pub D);
 
-fn patiently<T>(mut call: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+fn retry_while_out_of_files<T>(mut call: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     for _ in 1..TRIES_MAX {
         match call() {
             Err(error) if is_out_of_files(&error) => std::thread::sleep(PAUSE),
@@ -35,7 +35,7 @@ fn patiently<T>(mut call: impl FnMut() -> io::Result<T>) -> io::Result<T> {
 impl<D: Disk> Disk for PatientDisk<D> {
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
         let mut was_short = false;
-        patiently(|| {
+        retry_while_out_of_files(|| {
             let made = self.0.create_dir_all(path);
             was_short |= made.is_err();
             made
@@ -48,15 +48,15 @@ impl<D: Disk> Disk for PatientDisk<D> {
     }
 
     fn list(&self, directory: &Path) -> io::Result<Vec<String>> {
-        patiently(|| self.0.list(directory))
+        retry_while_out_of_files(|| self.0.list(directory))
     }
 
     fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        patiently(|| self.0.open(path))
+        retry_while_out_of_files(|| self.0.open(path))
     }
 
     fn create_new(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        patiently(|| self.0.create_new(path))
+        retry_while_out_of_files(|| self.0.create_new(path))
     }
 
     fn exists(&self, path: &Path) -> io::Result<bool> {
@@ -72,7 +72,7 @@ impl<D: Disk> Disk for PatientDisk<D> {
     }
 
     fn sync_dir(&self, directory: &Path) -> io::Result<()> {
-        patiently(|| self.0.sync_dir(directory))
+        retry_while_out_of_files(|| self.0.sync_dir(directory))
     }
 
     fn free_bytes(&self, path: &Path) -> io::Result<u64> {
@@ -88,7 +88,7 @@ mod tests {
     #[test]
     fn a_call_that_finds_too_many_open_files_is_made_again_and_others_are_not() {
         let mut answers = vec![Err(Errno::NOSPC), Ok(7), Err(Errno::NFILE), Err(Errno::MFILE)];
-        let mut call = || patiently(|| Ok(answers.pop().expect("no further call")?));
+        let mut call = || retry_while_out_of_files(|| Ok(answers.pop().expect("no further call")?));
         assert_eq!(call().unwrap(), 7);
         assert_eq!(call().unwrap_err().kind(), io::ErrorKind::StorageFull);
         assert!(answers.is_empty());

@@ -1,7 +1,7 @@
 //! The machine's file system. On macOS syncs are `F_FULLFSYNC` wherever the file system has it: a plain `fsync`
 //! leaves the data in the drive's cache there.
 
-use super::write_behind::WriteBehind;
+use super::write_behind::WriteBackTracker;
 use super::{Disk, DiskFile, Map, page_cache};
 use duramen_model::{offers_no_directory_sync, sync_all, sync_data};
 use parking_lot::Mutex;
@@ -113,7 +113,7 @@ impl Disk for RealDisk {
 #[derive(Debug)]
 struct RealFile {
     file: File,
-    behind: Mutex<WriteBehind>,
+    behind: Mutex<WriteBackTracker>,
 }
 
 impl DiskFile for RealFile {
@@ -156,7 +156,7 @@ impl DiskFile for RealFile {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        *self.behind.lock() = WriteBehind::default();
+        *self.behind.lock() = WriteBackTracker::default();
         sync_data(&self.file)
     }
 

@@ -11,10 +11,10 @@ use std::sync::Arc;
 /// Their age is counted in the watcher's rounds, so a call reads no clock, and a pause of the whole process is not
 /// mistaken for a stall.
 #[derive(Debug, Default)]
-pub(crate) struct PendingWrites(Mutex<Rounds>);
+pub(crate) struct PendingWrites(Mutex<PendingWriteRounds>);
 
 #[derive(Debug, Default)]
-struct Rounds {
+struct PendingWriteRounds {
     current: u64,
     /// The round in which each pending call began. There is at most one for each thread.
     began: Vec<u64>,
@@ -29,19 +29,19 @@ impl PendingWrites {
         age
     }
 
-    fn during<T>(&self, call: impl FnOnce() -> T) -> T {
-        let _pending = PendingCall::begin(self);
+    fn track_call<T>(&self, call: impl FnOnce() -> T) -> T {
+        let _pending = PendingDiskCallGuard::begin(self);
         call()
     }
 }
 
 /// Counts a call as pending until it returns or panics.
-struct PendingCall<'a> {
+struct PendingDiskCallGuard<'a> {
     writes: &'a PendingWrites,
     round: u64,
 }
 
-impl<'a> PendingCall<'a> {
+impl<'a> PendingDiskCallGuard<'a> {
     fn begin(writes: &'a PendingWrites) -> Self {
         let mut rounds = writes.0.lock();
         let round = rounds.current;
@@ -50,7 +50,7 @@ impl<'a> PendingCall<'a> {
     }
 }
 
-impl Drop for PendingCall<'_> {
+impl Drop for PendingDiskCallGuard<'_> {
     fn drop(&mut self) {
         let mut rounds = self.writes.0.lock();
         if let Some(index) = rounds.began.iter().position(|round| *round == self.round) {
@@ -61,20 +61,20 @@ impl Drop for PendingCall<'_> {
 
 /// Wraps a disk, a file or a mapping, and records its changing calls in [`PendingWrites`].
 #[derive(Debug)]
-pub(crate) struct WatchedDisk<T> {
+pub(crate) struct StallTrackingDisk<T> {
     inner: T,
     pending: Arc<PendingWrites>,
 }
 
-impl<T> WatchedDisk<T> {
+impl<T> StallTrackingDisk<T> {
     pub(crate) fn new(inner: T, pending: &Arc<PendingWrites>) -> Self {
         Self { inner, pending: Arc::clone(pending) }
     }
 }
 
-impl Disk for WatchedDisk<Arc<dyn Disk>> {
+impl Disk for StallTrackingDisk<Arc<dyn Disk>> {
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
-        self.pending.during(|| self.inner.create_dir_all(path))
+        self.pending.track_call(|| self.inner.create_dir_all(path))
     }
 
     fn list(&self, directory: &Path) -> io::Result<Vec<String>> {
@@ -82,37 +82,37 @@ impl Disk for WatchedDisk<Arc<dyn Disk>> {
     }
 
     fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        Ok(Arc::new(WatchedDisk::new(self.inner.open(path)?, &self.pending)))
+        Ok(Arc::new(StallTrackingDisk::new(self.inner.open(path)?, &self.pending)))
     }
 
     fn create_new(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        let file = self.pending.during(|| self.inner.create_new(path))?;
-        Ok(Arc::new(WatchedDisk::new(file, &self.pending)))
+        let file = self.pending.track_call(|| self.inner.create_new(path))?;
+        Ok(Arc::new(StallTrackingDisk::new(file, &self.pending)))
     }
 
     fn exists(&self, path: &Path) -> io::Result<bool> {
-        self.pending.during(|| self.inner.exists(path))
+        self.pending.track_call(|| self.inner.exists(path))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.pending.during(|| self.inner.rename(from, to))
+        self.pending.track_call(|| self.inner.rename(from, to))
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
-        self.pending.during(|| self.inner.remove(path))
+        self.pending.track_call(|| self.inner.remove(path))
     }
 
     fn sync_dir(&self, directory: &Path) -> io::Result<()> {
-        self.pending.during(|| self.inner.sync_dir(directory))
+        self.pending.track_call(|| self.inner.sync_dir(directory))
     }
 
     fn free_bytes(&self, path: &Path) -> io::Result<u64> {
         // An append may begin with this call, and on a network file system it is the first to hang.
-        self.pending.during(|| self.inner.free_bytes(path))
+        self.pending.track_call(|| self.inner.free_bytes(path))
     }
 }
 
-impl DiskFile for WatchedDisk<Arc<dyn DiskFile>> {
+impl DiskFile for StallTrackingDisk<Arc<dyn DiskFile>> {
     fn len(&self) -> io::Result<u64> {
         self.inner.len()
     }
@@ -130,11 +130,11 @@ impl DiskFile for WatchedDisk<Arc<dyn DiskFile>> {
     }
 
     fn write_at(&self, parts: &[&[u8]], position_bytes: u64) -> io::Result<()> {
-        self.pending.during(|| self.inner.write_at(parts, position_bytes))
+        self.pending.track_call(|| self.inner.write_at(parts, position_bytes))
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        self.pending.during(|| self.inner.sync_data())
+        self.pending.track_call(|| self.inner.sync_data())
     }
 
     fn drop_cache(&self) -> io::Result<()> {
@@ -142,19 +142,19 @@ impl DiskFile for WatchedDisk<Arc<dyn DiskFile>> {
     }
 
     fn set_len(&self, len_bytes: u64) -> io::Result<()> {
-        self.pending.during(|| self.inner.set_len(len_bytes))
+        self.pending.track_call(|| self.inner.set_len(len_bytes))
     }
 
     fn allocate(&self, len_bytes: u64) -> io::Result<()> {
-        self.pending.during(|| self.inner.allocate(len_bytes))
+        self.pending.track_call(|| self.inner.allocate(len_bytes))
     }
 
     fn map(&self, len_bytes: usize) -> io::Result<Box<dyn Map>> {
-        Ok(Box::new(WatchedDisk::new(self.inner.map(len_bytes)?, &self.pending)))
+        Ok(Box::new(StallTrackingDisk::new(self.inner.map(len_bytes)?, &self.pending)))
     }
 }
 
-impl Map for WatchedDisk<Box<dyn Map>> {
+impl Map for StallTrackingDisk<Box<dyn Map>> {
     fn len(&self) -> usize {
         self.inner.len()
     }
@@ -168,7 +168,7 @@ impl Map for WatchedDisk<Box<dyn Map>> {
     }
 
     fn sync(&self) -> io::Result<()> {
-        self.pending.during(|| self.inner.sync())
+        self.pending.track_call(|| self.inner.sync())
     }
 
     fn rest(&self) -> io::Result<()> {
@@ -186,7 +186,7 @@ mod tests {
         let disk = SimDisk::new();
         let pending = Arc::<PendingWrites>::default();
         let inner: Arc<dyn Disk> = Arc::new(disk.clone());
-        let watched = WatchedDisk::new(inner, &pending);
+        let watched = StallTrackingDisk::new(inner, &pending);
         watched.create_dir_all(Path::new("/data")).unwrap();
         let stalled = watched.create_new(Path::new("/data/stalled")).unwrap();
         let other = watched.create_new(Path::new("/data/other")).unwrap();

@@ -12,12 +12,12 @@ const TAIL_BYTES: u64 = 64 << 10;
 
 /// The writes since the last sync or write-back.
 #[derive(Debug, Default)]
-pub(super) struct WriteBehind {
+pub(super) struct WriteBackTracker {
     lowest: Option<u64>,
     bytes: u64,
 }
 
-impl WriteBehind {
+impl WriteBackTracker {
     /// Records a write. Returns a range of earlier writes to write back, if enough have accumulated. The current write
     /// is excluded, so a write that is synced at once costs no further call.
     pub fn wrote(&mut self, written: Range<u64>) -> Option<Range<u64>> {
@@ -38,7 +38,7 @@ mod tests {
 
     #[test]
     fn appends_are_written_back_in_steps_without_a_gap_or_their_last_block() {
-        let (mut behind, mut started) = (WriteBehind::default(), 100);
+        let (mut behind, mut started) = (WriteBackTracker::default(), 100);
         for at in (100..10_000_000).step_by(3_000) {
             if let Some(step) = behind.wrote(at..at + 3_000) {
                 assert_eq!(step.start, started);
@@ -51,8 +51,8 @@ mod tests {
 
     #[test]
     fn a_single_write_and_writes_within_one_block_start_nothing() {
-        assert_eq!(WriteBehind::default().wrote(0..8 << 20), None);
-        let mut behind = WriteBehind::default();
+        assert_eq!(WriteBackTracker::default().wrote(0..8 << 20), None);
+        let mut behind = WriteBackTracker::default();
         assert!((0..1_000).all(|_| behind.wrote(4_096..8_192).is_none()));
     }
 }

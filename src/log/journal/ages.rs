@@ -6,7 +6,7 @@ use super::FILES_MAX;
 use std::time::Duration;
 
 #[derive(Debug, Default)]
-pub(super) struct Ages {
+pub(super) struct JournalFileAges {
     /// A bit for each file that may hold copies.
     written: u8,
     /// A bit for each file that has expired and must be erased.
@@ -15,7 +15,7 @@ pub(super) struct Ages {
     since: [Option<Duration>; FILES_MAX],
 }
 
-impl Ages {
+impl JournalFileAges {
     /// Returns the state for files found at start-up. Their age is unknown, so they count as expired.
     pub fn found(slots: u8) -> Self {
         Self { written: slots, expired: slots, ..Self::default() }

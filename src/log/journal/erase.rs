@@ -3,7 +3,7 @@
 //! A file is erased only when no log needs it, and after the list has stopped naming it.
 
 use super::ages::slots_in;
-use super::writer::{Journal, Writing};
+use super::writer::{Journal, JournalWriterState};
 use super::{FOLDER, LogKey, file_path};
 use crate::log::LogError;
 use crate::log::commit_log::{sync_failed, write_failed};
@@ -46,14 +46,14 @@ impl Journal {
     pub fn close(&self) -> Result<(), LogError> {
         self.forbid();
         let mut writing = self.writing.lock();
-        *writing = Writing::default();
+        *writing = JournalWriterState::default();
         let written = self.state.lock().ages.written();
         self.erase(&mut writing, written)
     }
 
     /// Stops writing rounds to these files, and erases those that no log needs. A log only begins to need a file during
     /// a round, and holding `writing` excludes rounds.
-    pub(super) fn erase(&self, writing: &mut Writing, slots: u8) -> Result<(), LogError> {
+    pub(super) fn erase(&self, writing: &mut JournalWriterState, slots: u8) -> Result<(), LogError> {
         writing.current.take_if(|current| slots & 1 << current.open.listed.slot != 0);
         let state = self.state.lock();
         let going = slots & !state.pins.slots();

@@ -3,8 +3,8 @@
 //!
 //! A round is written only after the one before it was synced. So a bad round with a round after it is damage.
 
-use super::list::{List, Listed};
-use super::round::{self, ALIGN_BYTES, EntryCopy, HEADER_BYTES, Header};
+use super::list::{JournalFileList, JournalListEntry};
+use super::round::{self, ALIGN_BYTES, JournalEntryCopy, HEADER_BYTES, Header};
 use super::{FILES_MAX, LogKey, file_path};
 use crate::log::disk::{Disk, DiskFile};
 use crate::log::{Entry, LogError};
@@ -18,7 +18,7 @@ const READ_BYTES: u64 = 1 << 20;
 
 /// The location of an entry's copy in the journal.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Place {
+pub(super) struct JournalEntryLocation {
     pub slot: u8,
     position_bytes: u32,
     len_bytes: u32,
@@ -28,8 +28,8 @@ pub(super) struct Place {
 
 /// A listed file.
 #[derive(Debug, Clone)]
-pub(super) struct OpenFile {
-    pub listed: Listed,
+pub(super) struct OpenJournalFile {
+    pub listed: JournalListEntry,
     pub path: PathBuf,
     pub file: Arc<dyn DiskFile>,
 }
@@ -38,9 +38,9 @@ pub(super) struct OpenFile {
 #[derive(Debug, Default)]
 pub struct JournalFiles {
     /// The listed files, oldest first.
-    pub(super) files: Vec<OpenFile>,
+    pub(super) files: Vec<OpenJournalFile>,
     /// The locations of each log's copies, in the order of its appends.
-    pub(super) places: HashMap<LogKey, Vec<Place>>,
+    pub(super) places: HashMap<LogKey, Vec<JournalEntryLocation>>,
     /// The last salt that was issued, or `None` if there never was a journal.
     pub(super) salt: Option<u64>,
 }
@@ -51,10 +51,10 @@ impl JournalFiles {
     /// # Errors
     /// [`LogError::FileDamaged`] if a part is missing or damaged, [`LogError::ReadFailed`].
     pub fn read(disk: &dyn Disk, data_dir: &Path) -> Result<Self, LogError> {
-        let Some(list) = List::read(disk, data_dir)? else {
+        let Some(list) = JournalFileList::read(disk, data_dir)? else {
             let mut paths = (0..FILES_MAX).map(|slot| file_path(data_dir, slot));
             return match paths.find(|path| disk.exists(path).unwrap_or(false)) {
-                Some(_) => Err(damaged(&List::path(data_dir), "it is missing")),
+                Some(_) => Err(damaged(&JournalFileList::path(data_dir), "it is missing")),
                 None => Ok(Self::default()),
             };
         };
@@ -65,18 +65,18 @@ impl JournalFiles {
                 return Err(damaged(&path, "it is missing"));
             }
             let file = disk.open(&path).map_err(|source| read_failed(&path, 0, source))?;
-            files.push(OpenFile { listed, path, file });
+            files.push(OpenJournalFile { listed, path, file });
         }
         Ok(Self { salt: Some(list.salt), ..Self::scan(files, None)? })
     }
 
     /// Finds the copies of all logs, or of `only` one.
-    pub(super) fn scan(files: Vec<OpenFile>, only: Option<LogKey>) -> Result<Self, LogError> {
-        let mut places = HashMap::<LogKey, Vec<Place>>::new();
+    pub(super) fn scan(files: Vec<OpenJournalFile>, only: Option<LogKey>) -> Result<Self, LogError> {
+        let mut places = HashMap::<LogKey, Vec<JournalEntryLocation>>::new();
         for file in &files {
-            let mut found = |position_bytes: u64, copy: EntryCopy<'_>| {
+            let mut found = |position_bytes: u64, copy: JournalEntryCopy<'_>| {
                 if only.is_none_or(|key| key == copy.key) {
-                    places.entry(copy.key).or_default().push(Place {
+                    places.entry(copy.key).or_default().push(JournalEntryLocation {
                         slot: file.listed.slot as u8,
                         position_bytes: position_bytes as u32,
                         len_bytes: copy.len_bytes() as u32,
@@ -96,12 +96,12 @@ impl JournalFiles {
     }
 
     /// Reads one copy again.
-    pub(super) fn entry(&self, place: &Place) -> Result<Entry, LogError> {
+    pub(super) fn entry(&self, place: &JournalEntryLocation) -> Result<Entry, LogError> {
         let file = self.files.iter().find(|file| file.listed.slot == usize::from(place.slot));
-        let OpenFile { path, file, .. } = file.expect("places lie in listed files");
+        let OpenJournalFile { path, file, .. } = file.expect("places lie in listed files");
         let (mut bytes, at) = (vec![0; place.len_bytes as usize], u64::from(place.position_bytes));
         file.read_at(&mut bytes, at).map_err(|source| read_failed(path, at, source))?;
-        let entry = EntryCopy::parse(&bytes).and_then(|copy| copy.entry());
+        let entry = JournalEntryCopy::parse(&bytes).and_then(|copy| copy.entry());
         let entry = entry.filter(|entry| entry.index == place.index);
         entry.ok_or_else(|| damaged(path, &format!("the entry at byte {at} is not readable")))
     }
@@ -109,14 +109,14 @@ impl JournalFiles {
 
 /// Reads one file from its start, in large pieces.
 struct Reader<'a> {
-    open: &'a OpenFile,
+    open: &'a OpenJournalFile,
     len_bytes: u64,
     piece: Vec<u8>,
     piece_at: u64,
 }
 
 impl<'a> Reader<'a> {
-    fn new(open: &'a OpenFile) -> Result<Self, LogError> {
+    fn new(open: &'a OpenJournalFile) -> Result<Self, LogError> {
         let len_bytes = open.file.len().map_err(|source| read_failed(&open.path, 0, source))?;
         let len_bytes = len_bytes.min(open.listed.end_bytes.unwrap_or(u64::from(u32::MAX)));
         Ok(Self { open, len_bytes, piece: Vec::new(), piece_at: 0 })
@@ -139,7 +139,7 @@ impl<'a> Reader<'a> {
         Ok(Header::parse(self.bytes(at, HEADER_BYTES)?, salt, at))
     }
 
-    fn scan(mut self, found: &mut dyn FnMut(u64, EntryCopy<'_>)) -> Result<(), LogError> {
+    fn scan(mut self, found: &mut dyn FnMut(u64, JournalEntryCopy<'_>)) -> Result<(), LogError> {
         let (open, mut at) = (self.open, 0);
         let bad_round = |at: u64| damaged(&open.path, &format!("the round at byte {at} is bad"));
         while let Some(header) = self.header(at)? {

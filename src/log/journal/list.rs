@@ -14,7 +14,7 @@ const OPEN: u64 = u64::MAX;
 
 /// One use of a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Listed {
+pub(super) struct JournalListEntry {
     /// The number in the file's name.
     pub slot: usize,
     /// A value that distinguishes the rounds of this use from those of earlier ones.
@@ -24,13 +24,13 @@ pub(super) struct Listed {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(super) struct List {
+pub(super) struct JournalFileList {
     /// The last salt that was issued.
     pub salt: u64,
-    pub files: Vec<Listed>,
+    pub files: Vec<JournalListEntry>,
 }
 
-impl List {
+impl JournalFileList {
     pub fn path(data_dir: &Path) -> PathBuf {
         data_dir.join("JOURNAL")
     }
@@ -54,7 +54,7 @@ impl List {
                 return None;
             }
             let (salt, end) = (bytes.try_get_u64().ok()?, bytes.try_get_u64().ok()?);
-            list.files.push(Listed { slot, salt, end_bytes: (end != OPEN).then_some(end) });
+            list.files.push(JournalListEntry { slot, salt, end_bytes: (end != OPEN).then_some(end) });
         }
         Some(list)
     }

@@ -3,7 +3,7 @@
 //! Copies stay in the journal's files after a cut has removed their entries. Each copy therefore records the number of
 //! cuts before it, and only copies with the log's current count are replayed.
 
-use super::writer::Ticket;
+use super::writer::JournalSyncedFlag;
 use super::{Journal, JournalFiles, LogKey};
 use crate::log::control::{InjectedBug, is_injected};
 use crate::log::{Entry, Log, LogError, Priority, Recovered, Synced, stable};
@@ -19,15 +19,15 @@ const REPLAYED_AT_ONCE: usize = 64;
 
 /// A log's membership in a journal.
 #[derive(Debug)]
-pub(in crate::log) struct Member {
+pub(in crate::log) struct JournalMembership {
     journal: Arc<Journal>,
     key: LogKey,
     cuts: u64,
     /// The last staged entry and its round, until the segment is synced.
-    staged: Option<(RaftIndex, Ticket)>,
+    staged: Option<(RaftIndex, JournalSyncedFlag)>,
 }
 
-impl Member {
+impl JournalMembership {
     /// Releases the log's copies. Call this once the segment holds all entries durably.
     pub fn segment_synced(&mut self) {
         if self.staged.take().is_some() {
@@ -36,7 +36,7 @@ impl Member {
     }
 
     /// The last entry that is durable in the journal.
-    fn covered(&self) -> Option<RaftIndex> {
+    fn last_durable_index(&self) -> Option<RaftIndex> {
         let (index, ticket) = self.staged.as_ref()?;
         ticket.load(Ordering::Acquire).then_some(*index)
     }
@@ -66,7 +66,7 @@ impl Log {
         }
         // Recovery has synced all that it found.
         journal.release(key);
-        self.member = Some(Member { journal: Arc::clone(journal), key, cuts, staged: None });
+        self.member = Some(JournalMembership { journal: Arc::clone(journal), key, cuts, staged: None });
         let replayed = self.last_index().0 - before.0;
         (recovered.last_index, recovered.next_offset) = (self.last_index(), self.next_offset());
         recovered.clean &= replayed == 0;
@@ -81,7 +81,7 @@ impl Log {
         let (last, durable) = (self.last_index(), self.durable_index());
         let (Some(member), Some(first)) = (&mut self.member, entries.first()) else { return false };
         // At a weaker durability, earlier entries are neither synced nor in the journal.
-        let is_rest_durable = durable.max(member.covered().unwrap_or_default()).next()
+        let is_rest_durable = durable.max(member.last_durable_index().unwrap_or_default()).next()
             >= first.index
             || is_injected(InjectedBug::JournalAfterGap);
         // Remains of truncated frames in the segment would be recovered instead of the copies.
@@ -101,7 +101,7 @@ impl Log {
     /// Whether the journal has synced all entries that the segment has not.
     #[doc(hidden)]
     pub fn is_covered(&self) -> bool {
-        self.member.as_ref().and_then(Member::covered) == Some(self.last_index())
+        self.member.as_ref().and_then(JournalMembership::last_durable_index) == Some(self.last_index())
     }
 
     /// Whether the log has staged entries since it last synced its segment.

@@ -15,7 +15,7 @@ mod round;
 mod writer;
 
 pub use files::JournalFiles;
-pub(super) use member::Member;
+pub(super) use member::JournalMembership;
 pub use writer::{Journal, JournalStatus, JournalTrouble};
 
 use duramen_model::{GroupId, ReplicaId};

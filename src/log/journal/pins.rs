@@ -17,7 +17,7 @@ const STEPS: u64 = 256;
 const CHECKED_MAX: usize = 64;
 
 #[derive(Debug, Clone, Copy)]
-struct Pin {
+struct JournalFilePin {
     /// A bit for each file with copies that the log's segment may lack.
     slots: u8,
     due_at_bytes: u64,
@@ -27,15 +27,15 @@ struct Pin {
 
 /// The logs that have not synced their segments since their last copy.
 #[derive(Debug, Default)]
-pub(super) struct Pins {
-    by_log: HashMap<LogKey, Pin>,
+pub(super) struct JournalFilePins {
+    by_log: HashMap<LogKey, JournalFilePin>,
     /// The logs that have not been notified yet, ordered by when they are due.
     by_due: BTreeSet<(u64, LogKey)>,
     /// The total number of bytes that the journal has written since start-up.
     written_bytes: u64,
 }
 
-impl Pins {
+impl JournalFilePins {
     /// Records that a log has copies up to `last` in the files `slots`. If `slots` is 0, the copies are in a round that
     /// is not written yet.
     pub fn add(&mut self, key: LogKey, last: RaftIndex, slots: u8, journal_bytes: u64) {
@@ -46,7 +46,7 @@ impl Pins {
             let step_bytes = (journal_bytes / STEPS).max(1);
             let due_at_bytes = (self.written_bytes / step_bytes + steps) * step_bytes;
             self.by_due.insert((due_at_bytes, key));
-            Pin { slots: 0, due_at_bytes, last }
+            JournalFilePin { slots: 0, due_at_bytes, last }
         });
         (pin.slots, pin.last) = (pin.slots | slots, pin.last.max(last));
         self.check();
@@ -99,7 +99,7 @@ impl Pins {
             let is_pinned = |(at, key): &(u64, LogKey)| {
                 self.by_log.get(key).is_some_and(|pin| pin.due_at_bytes == *at)
             };
-            let is_told = |(key, pin): (&LogKey, &Pin)| {
+            let is_told = |(key, pin): (&LogKey, &JournalFilePin)| {
                 pin.due_at_bytes <= self.written_bytes
                     || self.by_due.contains(&(pin.due_at_bytes, *key))
             };

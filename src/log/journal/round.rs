@@ -76,7 +76,7 @@ pub(super) fn push_copy(body: &mut Vec<u8>, key: LogKey, cuts: u64, entry: &Entr
 
 /// The copy of one entry.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct EntryCopy<'a> {
+pub(super) struct JournalEntryCopy<'a> {
     pub key: LogKey,
     /// The number of truncations and resets of the log before the entry was appended.
     pub cuts: u64,
@@ -86,7 +86,7 @@ pub(super) struct EntryCopy<'a> {
     payload: &'a [u8],
 }
 
-impl<'a> EntryCopy<'a> {
+impl<'a> JournalEntryCopy<'a> {
     /// Reads the copy at the start of `bytes`.
     pub fn parse(bytes: &'a [u8]) -> Option<Self> {
         let (mut header, rest) = bytes.split_at_checked(COPY_HEADER_BYTES)?;
@@ -123,10 +123,10 @@ impl<'a> EntryCopy<'a> {
 }
 
 /// Calls `visit` with each copy in the body of a round, and its position there. False if the body is not whole copies.
-pub(super) fn each_copy(body: &[u8], mut visit: impl FnMut(usize, EntryCopy<'_>)) -> bool {
+pub(super) fn each_copy(body: &[u8], mut visit: impl FnMut(usize, JournalEntryCopy<'_>)) -> bool {
     let mut at = 0;
     while at < body.len() {
-        let Some(copy) = EntryCopy::parse(&body[at..]) else { return false };
+        let Some(copy) = JournalEntryCopy::parse(&body[at..]) else { return false };
         visit(at, copy);
         at += copy.len_bytes();
     }

@@ -1,9 +1,9 @@
 //! The journal, open for writing. Any thread stages copies; one at a time writes and syncs them as a round.
 
-use super::ages::Ages;
-use super::files::{JournalFiles, OpenFile};
-use super::list::{List, Listed};
-use super::pins::Pins;
+use super::ages::JournalFileAges;
+use super::files::{JournalFiles, OpenJournalFile};
+use super::list::{JournalFileList, JournalListEntry};
+use super::pins::JournalFilePins;
 use super::round::{self, COPY_HEADER_BYTES, HEADER_BYTES, Header};
 use super::{FILES_MAX, FOLDER, JournalOptions, LogKey, file_path};
 use crate::log::commit_log::{sync_failed, write_failed};
@@ -65,22 +65,22 @@ pub struct JournalStatus {
 }
 
 /// A flag that is set once the round with a log's copies is synced.
-pub(super) type Ticket = Arc<AtomicBool>;
+pub(super) type JournalSyncedFlag = Arc<AtomicBool>;
 
 /// Copies that wait for their round.
 #[derive(Debug, Default)]
-struct Staged {
+struct StagedJournalRound {
     body: Vec<u8>,
     logs: Vec<LogKey>,
-    ticket: Ticket,
+    ticket: JournalSyncedFlag,
 }
 
 /// The shared state. Its lock is never held during a disk call.
 #[derive(Debug, Default)]
-pub(super) struct State {
-    staged: Staged,
-    pub pins: Pins,
-    pub ages: Ages,
+pub(super) struct JournalSharedState {
+    staged: StagedJournalRound,
+    pub pins: JournalFilePins,
+    pub ages: JournalFileAges,
     /// The listed files, with the current one up to its last synced round, and the locations of the copies of logs that
     /// are not open yet.
     pub held: JournalFiles,
@@ -91,16 +91,16 @@ pub(super) struct State {
 
 /// The file that takes the next round. It is the last listed one.
 #[derive(Debug)]
-pub(super) struct Current {
-    pub open: OpenFile,
+pub(super) struct ActiveJournalFile {
+    pub open: OpenJournalFile,
     end_bytes: u64,
     len_bytes: u64,
 }
 
 /// The state that only the thread that writes a round uses.
 #[derive(Debug, Default)]
-pub(super) struct Writing {
-    pub current: Option<Current>,
+pub(super) struct JournalWriterState {
+    pub current: Option<ActiveJournalFile>,
     /// The buffer of the previous round, kept for reuse.
     spare: Vec<u8>,
 }
@@ -115,8 +115,8 @@ pub struct Journal {
     is_allowed: AtomicBool,
     files_begun: AtomicU64,
     /// This lock is taken before `state`.
-    pub(super) writing: Mutex<Writing>,
-    pub(super) state: Mutex<State>,
+    pub(super) writing: Mutex<JournalWriterState>,
+    pub(super) state: Mutex<JournalSharedState>,
 }
 
 impl Journal {
@@ -131,10 +131,10 @@ impl Journal {
         options: JournalOptions,
         exists: impl Fn(LogKey) -> bool,
     ) -> Result<Self, LogError> {
-        let mut state = State { held: JournalFiles::read(&*disk, data_dir)?, ..State::default() };
+        let mut state = JournalSharedState { held: JournalFiles::read(&*disk, data_dir)?, ..JournalSharedState::default() };
         let is_there = |slot: &usize| disk.exists(&file_path(data_dir, *slot)).unwrap_or(true);
         let found = (0..FILES_MAX).filter(|slot| state.held.salt.is_some() && is_there(slot));
-        state.ages = Ages::found(found.fold(0, |slots, slot| slots | 1 << slot));
+        state.ages = JournalFileAges::found(found.fold(0, |slots, slot| slots | 1 << slot));
         state.held.places.retain(|key, _| exists(*key));
         for (key, places) in &state.held.places {
             let slots = places.iter().fold(0, |slots, place| slots | 1 << place.slot);
@@ -190,7 +190,7 @@ impl Journal {
     }
 
     /// Copies entries into the next round; `None` if the log must sync its segment instead.
-    pub(super) fn stage(&self, key: LogKey, cuts: u64, entries: &[Entry]) -> Option<Ticket> {
+    pub(super) fn stage(&self, key: LogKey, cuts: u64, entries: &[Entry]) -> Option<JournalSyncedFlag> {
         if !self.is_allowed.load(Ordering::SeqCst) {
             return None;
         }
@@ -215,12 +215,12 @@ impl Journal {
     /// the logs of the round sync their own segments. Returns the logs that should sync theirs soon, to free a file.
     pub fn sync(&self) -> Vec<LogKey> {
         let mut writing = self.writing.lock();
-        let next = Staged { body: std::mem::take(&mut writing.spare), ..Staged::default() };
+        let next = StagedJournalRound { body: std::mem::take(&mut writing.spare), ..StagedJournalRound::default() };
         let (staged, has_failed) = {
             let mut state = self.state.lock();
             (std::mem::replace(&mut state.staged, next), state.has_failed())
         };
-        let Staged { mut body, logs, ticket } = staged;
+        let StagedJournalRound { mut body, logs, ticket } = staged;
         let mut due = Vec::new();
         if !logs.is_empty() && !has_failed {
             let outcome = self.write_round(&mut writing, &body, &logs);
@@ -244,7 +244,7 @@ impl Journal {
 
     fn write_round(
         &self,
-        writing: &mut Writing,
+        writing: &mut JournalWriterState,
         body: &[u8],
         logs: &[LogKey],
     ) -> Result<(), JournalTrouble> {
@@ -253,20 +253,20 @@ impl Journal {
             Some(current) if current.end_bytes + bytes <= file_bytes => current,
             _ => self.next_file(writing)?,
         };
-        let Current { open, end_bytes, len_bytes } = writing.current.insert(current);
-        let OpenFile { listed, path, file } = open;
+        let ActiveJournalFile { open, end_bytes, len_bytes } = writing.current.insert(current);
+        let OpenJournalFile { listed, path, file } = open;
         let end = *end_bytes + bytes;
         let grown = end.next_multiple_of(ZERO_STEP_BYTES).min(file_bytes).max(end);
         let upto = if end > *len_bytes { grown } else { end };
         let zeros = upto - *end_bytes - (HEADER_BYTES + body.len()) as u64;
         let claim =
             (upto > *len_bytes).then(|| self.space.claim(upto - *len_bytes, Priority::Optional));
-        let _claim = claim.transpose().map_err(trouble_of)?;
+        let _claim = claim.transpose().map_err(to_journal_failure)?;
         let header = Header::encode(listed.salt, *end_bytes, body);
         zeros::write_after(&**file, &[&header, body], zeros, *end_bytes)
-            .map_err(|source| trouble_of(write_failed("write", path, source)))?;
+            .map_err(|source| to_journal_failure(write_failed("write", path, source)))?;
         if !is_injected(InjectedBug::JournalNotSynced) {
-            file.sync_data().map_err(|source| trouble_of(sync_failed(path, source)))?;
+            file.sync_data().map_err(|source| to_journal_failure(sync_failed(path, source)))?;
         }
         (*end_bytes, *len_bytes) = (end, upto.max(*len_bytes));
         let mut state = self.state.lock();
@@ -284,9 +284,9 @@ impl Journal {
     }
 
     /// Lists the files that logs still need, and one more for the next rounds.
-    fn next_file(&self, writing: &mut Writing) -> Result<Current, JournalTrouble> {
+    fn next_file(&self, writing: &mut JournalWriterState) -> Result<ActiveJournalFile, JournalTrouble> {
         self.files_begun.fetch_add(1, Ordering::Relaxed);
-        let (mut files, last_salt) = self.needed();
+        let (mut files, last_salt) = self.needed_files();
         let is_free = |slot: &usize| files.iter().all(|file| file.listed.slot != *slot);
         let Some(slot) = (0..FILES_MAX).find(is_free) else {
             let oldest = 1 << files[0].listed.slot;
@@ -296,9 +296,9 @@ impl Journal {
         };
         // Erase the file if it has expired. Otherwise a busy journal might reuse it forever.
         let expired = self.state.lock().ages.expired();
-        self.erase(writing, expired & 1 << slot).map_err(trouble_of)?;
+        self.erase(writing, expired & 1 << slot).map_err(to_journal_failure)?;
         let (disk, path) = (&*self.disk, file_path(&self.data_dir, slot));
-        let failed = |source| trouble_of(write_failed("creation", &path, source));
+        let failed = |source| to_journal_failure(write_failed("creation", &path, source));
         let is_reused = disk.exists(&path).map_err(failed)?;
         let wanted_bytes = self.options.reserve_free_bytes + 2 * self.options.bytes_max;
         if !is_reused && disk.free_bytes(&self.data_dir).map_err(failed)? < wanted_bytes {
@@ -306,20 +306,20 @@ impl Journal {
         }
         if last_salt.is_none() {
             // Write the list first, because files without a list would look as if the list had been lost.
-            List::default().write(disk, &self.data_dir).map_err(trouble_of)?;
+            JournalFileList::default().write(disk, &self.data_dir).map_err(to_journal_failure)?;
         }
         let folder = self.data_dir.join(FOLDER);
         disk.create_dir_all(&folder).map_err(failed)?;
         let file = if is_reused { disk.open(&path) } else { disk.create_new(&path) };
         let file = file.map_err(failed)?;
         // Sync even if the file already existed: a process may have exited before its name was durable.
-        disk.sync_dir(&folder).map_err(|source| trouble_of(sync_failed(&folder, source)))?;
+        disk.sync_dir(&folder).map_err(|source| to_journal_failure(sync_failed(&folder, source)))?;
         let len_bytes = file.len().map_err(failed)?;
         let salt = next_salt(last_salt.unwrap_or(0), self.options.seed);
-        let open = OpenFile { listed: Listed { slot, salt, end_bytes: None }, path, file };
+        let open = OpenJournalFile { listed: JournalListEntry { slot, salt, end_bytes: None }, path, file };
         files.push(open.clone());
         self.state.lock().ages.write(slot);
-        self.write_list(&files, salt).map_err(trouble_of)?;
+        self.write_list(&files, salt).map_err(to_journal_failure)?;
         if let Some(last) = files.last_mut() {
             last.listed.end_bytes = Some(0);
         }
@@ -332,13 +332,13 @@ impl Journal {
         let file_bytes = self.options.file_bytes();
         if len_bytes > file_bytes {
             let cut = open.file.set_len(file_bytes);
-            cut.map_err(|source| trouble_of(write_failed("trim", &open.path, source)))?;
+            cut.map_err(|source| to_journal_failure(write_failed("trim", &open.path, source)))?;
         }
-        Ok(Current { open, end_bytes: 0, len_bytes: len_bytes.min(file_bytes) })
+        Ok(ActiveJournalFile { open, end_bytes: 0, len_bytes: len_bytes.min(file_bytes) })
     }
 
     /// The files that logs need, and the last salt.
-    fn needed(&self) -> (Vec<OpenFile>, Option<u64>) {
+    fn needed_files(&self) -> (Vec<OpenJournalFile>, Option<u64>) {
         let state = self.state.lock();
         let slots = match is_injected(InjectedBug::ReuseNeededFiles) {
             true => 0,
@@ -348,9 +348,9 @@ impl Journal {
         (files.cloned().collect(), state.held.salt)
     }
 
-    pub(super) fn write_list(&self, files: &[OpenFile], salt: u64) -> Result<(), LogError> {
+    pub(super) fn write_list(&self, files: &[OpenJournalFile], salt: u64) -> Result<(), LogError> {
         let files = files.iter().map(|file| file.listed).collect();
-        List { salt, files }.write(&*self.disk, &self.data_dir)
+        JournalFileList { salt, files }.write(&*self.disk, &self.data_dir)
     }
 
     /// Notes that a log needs none of its copies: it has synced its segment, or it was deleted.
@@ -385,13 +385,13 @@ impl Journal {
     }
 }
 
-impl State {
+impl JournalSharedState {
     fn has_failed(&self) -> bool {
         matches!(self.status.trouble, Some(JournalTrouble::Failed(_)))
     }
 }
 
-fn trouble_of(error: LogError) -> JournalTrouble {
+fn to_journal_failure(error: LogError) -> JournalTrouble {
     match &error {
         LogError::DiskFull { .. } => JournalTrouble::NoRoom,
         LogError::WriteFailed { source, .. } if is_full(source) => JournalTrouble::NoRoom,

@@ -18,7 +18,7 @@ pub(super) struct AbortedRange {
 }
 
 #[derive(Clone)]
-struct Block {
+struct AbortedRangeBlock {
     /// The lowest first offset of the block's ranges.
     first: Offset,
     /// The ranges. There is at least one.
@@ -28,7 +28,7 @@ struct Block {
 /// A partition's aborted transactions, in the order of their markers.
 #[derive(Clone, Default)]
 pub struct Aborted {
-    blocks: Option<Arc<Vec<Block>>>,
+    blocks: Option<Arc<Vec<AbortedRangeBlock>>>,
     len: usize,
 }
 
@@ -81,7 +81,7 @@ impl Aborted {
                 last.first = last.first.min(range.first);
                 Arc::make_mut(&mut last.ranges).push(range);
             }
-            None => blocks.push(Block { first: range.first, ranges: Arc::new(vec![range]) }),
+            None => blocks.push(AbortedRangeBlock { first: range.first, ranges: Arc::new(vec![range]) }),
         }
         self.len += 1;
     }
@@ -101,9 +101,9 @@ impl Aborted {
     }
 
     /// The blocks with a marker at or after `offset`.
-    fn blocks_from(&self, offset: Offset) -> &[Block] {
+    fn blocks_from(&self, offset: Offset) -> &[AbortedRangeBlock] {
         let blocks = self.blocks.as_deref().map_or(&[][..], Vec::as_slice);
-        let is_before = |block: &Block| block.ranges.last().is_none_or(|last| last.marker < offset);
+        let is_before = |block: &AbortedRangeBlock| block.ranges.last().is_none_or(|last| last.marker < offset);
         &blocks[blocks.partition_point(is_before)..]
     }
 }

@@ -5,8 +5,8 @@
 //! base offset u64, latest timestamp i64. That is format 1. Once a partition has seen a transaction its table has
 //! format 2, in which [`super::transactions_codec`] follows.
 
-use super::table::{BATCHES_KEPT, Producer, ProducerTable, RecentBatch};
-use super::transactions::Transactions;
+use super::table::{BATCHES_KEPT, ProducerSequenceState, ProducerTable, RecentBatch};
+use super::transactions::PartitionTransactionTable;
 use crate::log::stable;
 use bytes::{Buf, BufMut, Bytes, BytesMut, TryGetError};
 use duramen_model::{Offset, Timestamp};
@@ -104,14 +104,14 @@ impl ProducerTable {
                 return Err(damaged("its producers are not in order"));
             }
             before = id;
-            let (producer, last) = producer(&mut bytes, applied)?;
+            let (producer, last) = decode_producer(&mut bytes, applied)?;
             table.producers.insert(id, producer);
             if table.by_position.insert(last, id).is_some() {
                 return Err(damaged("two producers share a place in the log"));
             }
         }
         if !bytes.is_empty() {
-            table.transactions = Transactions::decode(&mut bytes, applied)?;
+            table.transactions = PartitionTransactionTable::decode(&mut bytes, applied)?;
             table.by_position.retain(|_, id| !table.transactions.producers.contains_key(id));
         }
         if table.by_position.len() > producers_max as usize {
@@ -125,7 +125,7 @@ impl ProducerTable {
 }
 
 /// Decodes one producer, and the offset of its last batch.
-fn producer(bytes: &mut &[u8], applied: Offset) -> Result<(Producer, Offset), ProducersError> {
+fn decode_producer(bytes: &mut &[u8], applied: Offset) -> Result<(ProducerSequenceState, Offset), ProducersError> {
     let epoch = bytes.try_get_i16()?;
     let count = bytes.try_get_u8()?;
     if epoch < 0 || !(1..=BATCHES_KEPT).contains(&usize::from(count)) {
@@ -149,7 +149,7 @@ fn producer(bytes: &mut &[u8], applied: Offset) -> Result<(Producer, Offset), Pr
         next = batch.base_offset.next();
         kept.push_back(batch);
     }
-    Ok((Producer { epoch, kept }, Offset(next.0 - 1)))
+    Ok((ProducerSequenceState { epoch, kept }, Offset(next.0 - 1)))
 }
 
 /// Encodes the state that a follower needs to start from a snapshot, besides index and term: the offset of the next
@@ -169,8 +169,8 @@ pub fn snapshot_state(offset: Offset, table: &ProducerTable) -> Bytes {
 pub fn read_snapshot_state(bytes: Bytes) -> Result<(Offset, ProducerTable), ProducersError> {
     let (version, content) =
         stable::decode(SNAPSHOT_MAGIC, VERSION, &bytes).map_err(|damage| match damage {
-            stable::Damage::Reason(reason) => damaged(reason),
-            stable::Damage::Version(found) => {
+            stable::StableFileDecodeError::Reason(reason) => damaged(reason),
+            stable::StableFileDecodeError::Version(found) => {
                 ProducersError::UnknownVersion { found, supported: VERSION }
             }
         })?;

@@ -100,7 +100,7 @@ fn or_empty(
 
 /// Puts the table of [`save_ahead`] in place during a reset, unless that is done
 /// already. The caller makes the name durable.
-pub(in crate::log) fn take_turn(disk: &dyn Disk, directory: &Path) -> Result<(), LogError> {
+pub(in crate::log) fn install_snapshot_table(disk: &dyn Disk, directory: &Path) -> Result<(), LogError> {
     let ahead = directory.join(AHEAD);
     let rename = || match disk.exists(&ahead)? {
         true => disk.rename(&ahead, &directory.join(NAME)),

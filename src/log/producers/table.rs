@@ -1,6 +1,6 @@
 //! The producer table, which checks the sequences of new batches and remembers the batches that were stored.
 
-use super::transactions::Transactions;
+use super::transactions::PartitionTransactionTable;
 use crate::log::batch::{BatchFacts, sequence_after};
 use duramen_model::{Offset, Timestamp};
 use std::collections::{BTreeMap, VecDeque};
@@ -50,13 +50,13 @@ pub(super) struct RecentBatch {
 
 /// The state of one producer, which has at least one batch.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Producer {
+pub(super) struct ProducerSequenceState {
     pub epoch: i16,
     /// The last batches, oldest first.
     pub kept: VecDeque<RecentBatch>,
 }
 
-impl Producer {
+impl ProducerSequenceState {
     fn newest(&self) -> &RecentBatch {
         self.kept.back().expect("a producer is remembered for a batch")
     }
@@ -69,10 +69,10 @@ pub struct ProducerTable {
     pub(super) producers_max: u32,
     /// All batches below this offset are applied.
     pub(super) applied: Offset,
-    pub(super) producers: BTreeMap<i64, Producer>,
+    pub(super) producers: BTreeMap<i64, ProducerSequenceState>,
     /// The producers' ids, by the base offset of their last batch; without those that use transactions.
     pub(super) by_position: BTreeMap<Offset, i64>,
-    pub(super) transactions: Transactions,
+    pub(super) transactions: PartitionTransactionTable,
 }
 
 impl Default for ProducerTable {
@@ -93,7 +93,7 @@ impl ProducerTable {
             applied: Offset(0),
             producers: BTreeMap::new(),
             by_position: BTreeMap::new(),
-            transactions: Transactions::default(),
+            transactions: PartitionTransactionTable::default(),
         }
     }
 
@@ -149,7 +149,7 @@ impl ProducerTable {
             base_offset,
             max_timestamp: batch.max_timestamp,
         };
-        let fresh = || Producer { epoch: batch.epoch, kept: VecDeque::new() };
+        let fresh = || ProducerSequenceState { epoch: batch.epoch, kept: VecDeque::new() };
         let producer = self.producers.entry(batch.producer_id).or_insert_with(fresh);
         if let Some(newest) = producer.kept.back() {
             self.by_position.remove(&newest.base_offset);

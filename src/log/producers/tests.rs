@@ -23,13 +23,13 @@ fn facts(producer_id: i64, epoch: i16, first_sequence: i32, record_count: u32) -
 
 /// A partition that stores new batches, with its producer table.
 #[derive(Default)]
-struct Partition {
+struct ModelPartition {
     table: ProducerTable,
     stored: Vec<(Offset, BatchFacts)>,
     next: Offset,
 }
 
-impl Partition {
+impl ModelPartition {
     fn with_limit(producers_max: u32) -> Self {
         Self { table: ProducerTable::new(producers_max), ..Self::default() }
     }
@@ -47,7 +47,7 @@ impl Partition {
 
 #[test]
 fn a_batch_is_new_once_and_a_retry_tells_where_it_is() {
-    let mut partition = Partition::default();
+    let mut partition = ModelPartition::default();
     assert_eq!(partition.send(facts(1, 0, 0, 3)), Verdict::New);
     assert_eq!(partition.send(facts(2, 0, 0, 1)), Verdict::New);
     assert_eq!(partition.send(facts(1, 0, 3, 2)), Verdict::New);
@@ -61,7 +61,7 @@ fn a_batch_is_new_once_and_a_retry_tells_where_it_is() {
 
 #[test]
 fn a_later_life_of_a_producer_begins_at_0_and_fences_the_earlier() {
-    let mut partition = Partition::default();
+    let mut partition = ModelPartition::default();
     assert_eq!(partition.send(facts(1, 3, 0, 2)), Verdict::New);
     assert_eq!(partition.send(facts(1, 4, 2, 2)), Verdict::OutOfOrder { expected: 0 });
     assert_eq!(partition.send(facts(1, 4, 0, 2)), Verdict::New, "no retry of the earlier life's");
@@ -72,7 +72,7 @@ fn a_later_life_of_a_producer_begins_at_0_and_fences_the_earlier() {
 
 #[test]
 fn sequences_go_on_at_0_behind_the_largest() {
-    let mut partition = Partition::default();
+    let mut partition = ModelPartition::default();
     let mut next = 0;
     for count in [i32::MAX as u32 - 1, 5, 3] {
         assert_eq!(partition.send(facts(1, 0, next, count)), Verdict::New, "at {next}");
@@ -86,7 +86,7 @@ fn sequences_go_on_at_0_behind_the_largest() {
 
 #[test]
 fn the_producer_unused_for_longest_is_forgotten_and_refused() {
-    let mut partition = Partition::with_limit(2);
+    let mut partition = ModelPartition::with_limit(2);
     for (id, sequence) in [(1, 0), (2, 0), (1, 1), (3, 0)] {
         assert_eq!(partition.send(facts(id, 0, sequence, 1)), Verdict::New);
     }
@@ -97,7 +97,7 @@ fn the_producer_unused_for_longest_is_forgotten_and_refused() {
 
 /// An action of a client.
 #[derive(Debug, Clone)]
-enum Step {
+enum ProducerTestAction {
     /// The next batch of a producer, with this many records.
     Send(i64, u32),
     /// The last batch, or this many before it, again.
@@ -110,19 +110,19 @@ enum Step {
     Recover(usize),
 }
 
-fn step() -> impl Strategy<Value = Step> {
+fn step() -> impl Strategy<Value = ProducerTestAction> {
     let id = 0i64..4;
     prop_oneof![
-        8 => (id.clone(), 1u32..4).prop_map(|(id, count)| Step::Send(id, count)),
-        4 => (id.clone(), 0usize..7).prop_map(|(id, back)| Step::Retry(id, back)),
-        2 => (id.clone(), 1i32..9).prop_map(|(id, gap)| Step::Skip(id, gap)),
-        1 => id.prop_map(Step::Restart),
-        2 => (0usize..=100).prop_map(Step::Recover),
+        8 => (id.clone(), 1u32..4).prop_map(|(id, count)| ProducerTestAction::Send(id, count)),
+        4 => (id.clone(), 0usize..7).prop_map(|(id, back)| ProducerTestAction::Retry(id, back)),
+        2 => (id.clone(), 1i32..9).prop_map(|(id, gap)| ProducerTestAction::Skip(id, gap)),
+        1 => id.prop_map(ProducerTestAction::Restart),
+        2 => (0usize..=100).prop_map(ProducerTestAction::Recover),
     ]
 }
 
 /// A client whose sequence starts just below the wrap-around, with its stored batches.
-struct Client {
+struct ModelProducer {
     epoch: i16,
     next: i32,
     sent: Vec<(BatchFacts, Offset)>,
@@ -130,16 +130,16 @@ struct Client {
 
 const NEAR_WRAP: i32 = i32::MAX - 12;
 
-fn begin(partition: &mut Partition, id: i64, epoch: i16) -> Client {
+fn begin(partition: &mut ModelPartition, id: i64, epoch: i16) -> ModelProducer {
     let first = facts(id, epoch, 0, NEAR_WRAP as u32);
     let base = partition.next;
     assert_eq!(partition.send(first), Verdict::New);
-    Client { epoch, next: NEAR_WRAP, sent: vec![(first, base)] }
+    ModelProducer { epoch, next: NEAR_WRAP, sent: vec![(first, base)] }
 }
 
-fn take(step: &Step, partition: &mut Partition, clients: &mut [Client]) {
+fn take(step: &ProducerTestAction, partition: &mut ModelPartition, clients: &mut [ModelProducer]) {
     match *step {
-        Step::Send(id, count) => {
+        ProducerTestAction::Send(id, count) => {
             let client = &mut clients[id as usize];
             let batch = facts(id, client.epoch, client.next, count);
             let base = partition.next;
@@ -147,7 +147,7 @@ fn take(step: &Step, partition: &mut Partition, clients: &mut [Client]) {
             client.next = sequence_after(client.next, count);
             client.sent.push((batch, base));
         }
-        Step::Retry(id, back) => {
+        ProducerTestAction::Retry(id, back) => {
             let client = &clients[id as usize];
             // Not the first batch: after the wrap-around its sequence may be the next one again.
             let Some(place @ 1..) = client.sent.len().checked_sub(back + 1) else { return };
@@ -158,19 +158,19 @@ fn take(step: &Step, partition: &mut Partition, clients: &mut [Client]) {
             };
             assert_eq!(partition.send(batch), wanted);
         }
-        Step::Skip(id, gap) => {
+        ProducerTestAction::Skip(id, gap) => {
             let client = &clients[id as usize];
             let batch = facts(id, client.epoch, sequence_after(client.next, gap as u32), 40);
             let wanted = Verdict::OutOfOrder { expected: client.next };
             assert_eq!(partition.send(batch), wanted);
         }
-        Step::Restart(id) => {
+        ProducerTestAction::Restart(id) => {
             let epoch = clients[id as usize].epoch + 1;
             clients[id as usize] = begin(partition, id, epoch);
             let old = facts(id, epoch - 1, 0, 1);
             assert_eq!(partition.send(old), Verdict::Fenced { epoch });
         }
-        Step::Recover(share) => {
+        ProducerTestAction::Recover(share) => {
             let mut table = ProducerTable::decode(&partition.table.encode()).unwrap();
             assert_eq!(table, partition.table);
             for (base, batch) in &partition.stored[partition.stored.len() * share / 100..] {
@@ -187,7 +187,7 @@ proptest! {
     fn each_batch_is_stored_once_whatever_is_sent_again(
         steps in proptest::collection::vec(step(), 1..80),
     ) {
-        let mut partition = Partition::default();
+        let mut partition = ModelPartition::default();
         let mut clients: Vec<_> = (0..4).map(|id| begin(&mut partition, id, 0)).collect();
         for step in &steps {
             take(step, &mut partition, &mut clients);
@@ -208,7 +208,7 @@ proptest! {
         saved in 0usize..60,
         replayed in 0usize..60,
     ) {
-        let mut partition = Partition::with_limit(4);
+        let mut partition = ModelPartition::with_limit(4);
         let mut tables = vec![partition.table.encode()];
         for id in ids {
             let newest = partition.table.producers.get(&id).and_then(|known| known.kept.back());
@@ -236,7 +236,7 @@ proptest! {
 }
 
 fn some_table() -> ProducerTable {
-    let mut partition = Partition::with_limit(10);
+    let mut partition = ModelPartition::with_limit(10);
     for batch in [facts(4, 1, 0, 2), facts(9, 0, 0, 3), facts(4, 1, 2, 1)] {
         assert_eq!(partition.send(batch), Verdict::New);
     }

@@ -19,7 +19,7 @@ const UNDATED: Timestamp = Timestamp(i64::MIN);
 
 /// The state of a producer that has used transactions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Transactor {
+pub(super) struct TransactionalProducerEntry {
     /// The highest epoch of the producer's transactional batches and markers.
     pub epoch: i16,
     /// The number of the producer's last marker, or 0 if it has none yet.
@@ -28,8 +28,8 @@ pub(super) struct Transactor {
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Transactions {
-    pub producers: BTreeMap<i64, Transactor>,
+pub(super) struct PartitionTransactionTable {
+    pub producers: BTreeMap<i64, TransactionalProducerEntry>,
     /// The producers without an open transaction, ordered by the time of their last marker.
     pub idle: BTreeSet<(Timestamp, i64)>,
     /// The open transactions, by ascending producer id. They are shared with readers' views.
@@ -76,14 +76,14 @@ pub(crate) struct TransactionView {
     pub aborted: Aborted,
 }
 
-impl Transactions {
+impl PartitionTransactionTable {
     fn find_open(&self, id: i64) -> Result<usize, usize> {
         self.open.binary_search_by_key(&id, |open| open.producer_id)
     }
 
     /// Records the epoch of a batch or marker, and removes the producer from the idle set.
-    fn touch(&mut self, facts: &BatchFacts) -> &mut Transactor {
-        let new = Transactor { epoch: facts.epoch, last_marker: 0, marked_at: Timestamp(0) };
+    fn touch(&mut self, facts: &BatchFacts) -> &mut TransactionalProducerEntry {
+        let new = TransactionalProducerEntry { epoch: facts.epoch, last_marker: 0, marked_at: Timestamp(0) };
         let known = self.producers.entry(facts.producer_id).or_insert(new);
         self.idle.remove(&(known.marked_at, facts.producer_id));
         known.epoch = known.epoch.max(facts.epoch);
@@ -150,7 +150,7 @@ impl ProducerTable {
     /// While the table is over its limit, forgets producers whose last marker is an hour old, or of any age beyond
     /// `MARKERS_MAX`. Returns whether it forgot any.
     pub(crate) fn forget_idle(&mut self, now: Timestamp) -> bool {
-        let Transactions { producers, idle, .. } = &mut self.transactions;
+        let PartitionTransactionTable { producers, idle, .. } = &mut self.transactions;
         let before = idle.len();
         while idle.len() > self.producers_max as usize
             && let Some(&(marked_at, id)) = idle.first()
@@ -174,7 +174,7 @@ impl ProducerTable {
     }
 
     /// Records `now` as the start time of the transactions that were opened since the last call.
-    pub(crate) fn date_open(&mut self, now: Timestamp) {
+    pub(crate) fn stamp_open_transactions(&mut self, now: Timestamp) {
         let open = &mut self.transactions.open;
         if open.iter().any(|one| one.since == UNDATED) {
             let undated = Arc::make_mut(open).iter_mut().filter(|one| one.since == UNDATED);
@@ -196,7 +196,7 @@ impl ProducerTable {
 
     /// Returns a snapshot of the transactions for readers, without copying any list.
     pub(crate) fn transaction_view(&self) -> TransactionView {
-        let Transactions { open, aborted, .. } = &self.transactions;
+        let PartitionTransactionTable { open, aborted, .. } = &self.transactions;
         TransactionView {
             applied: self.applied,
             first_open: open.iter().map(|one| one.first_offset).min(),

@@ -6,13 +6,13 @@
 
 use super::aborted::AbortedRange;
 use super::codec::{ProducersError, damaged};
-use super::transactions::{Transactions, Transactor};
+use super::transactions::{PartitionTransactionTable, TransactionalProducerEntry};
 use crate::log::batch::OpenTransaction;
 use bytes::{Buf, BufMut, BytesMut};
 use duramen_model::{Offset, Timestamp};
 use std::sync::Arc;
 
-impl Transactions {
+impl PartitionTransactionTable {
     pub(super) fn encode(&self, bytes: &mut BytesMut) {
         bytes.put_u32(self.producers.len() as u32);
         let mut all_open = self.open.iter().peekable();
@@ -42,7 +42,7 @@ impl Transactions {
         let (mut all, mut before) = (Self::default(), -1);
         for _ in 0..bytes.try_get_u32()? {
             let producer_id = bytes.try_get_i64()?;
-            let producer = Transactor {
+            let producer = TransactionalProducerEntry {
                 epoch: bytes.try_get_i16()?,
                 last_marker: bytes.try_get_u32()?,
                 marked_at: Timestamp(bytes.try_get_i64()?),

@@ -1,6 +1,6 @@
 //! Checks a cold file by reading all its blocks as a reader does.
 
-use super::uncached::Uncached;
+use super::uncached::UncachedFile;
 use super::{STEP_BYTES, Step, Verdict};
 use crate::log::cold::{ColdFile, ColdReader, ColdStore};
 use crate::log::{LogError, LogView, ReadMode, ReadOutcome};
@@ -8,7 +8,7 @@ use duramen_model::Offset;
 use std::sync::Arc;
 
 #[derive(Debug)]
-pub(super) struct ColdCheck {
+pub(super) struct ColdFileCheck {
     log: Arc<LogView>,
     store: Arc<ColdStore>,
     file: ColdFile,
@@ -17,7 +17,7 @@ pub(super) struct ColdCheck {
     pub next: Offset,
 }
 
-impl ColdCheck {
+impl ColdFileCheck {
     pub fn new(log: &Arc<LogView>, store: &Arc<ColdStore>, name: &str) -> Option<Self> {
         let file = *store.view().list().files.iter().find(|file| file.name() == name)?;
         let (log, store) = (Arc::clone(log), Arc::clone(store));
@@ -35,7 +35,7 @@ impl ColdCheck {
             Some(reader) => reader,
             none => {
                 let path = self.log.directory.join(self.file.name());
-                let handle = Arc::new(Uncached::open(&*self.log.disk, &path)?);
+                let handle = Arc::new(UncachedFile::open(&*self.log.disk, &path)?);
                 none.insert(ColdReader::of_handle(handle, &path, Some(&self.file))?)
             }
         };

@@ -12,9 +12,9 @@ mod uncached;
 pub use suspects::{DamageSink, Suspects};
 
 use super::cold::ColdStore;
-use super::segment::Part;
+use super::segment::SegmentFileKind;
 use super::{LogError, LogView};
-use cold::ColdCheck;
+use cold::ColdFileCheck;
 use duramen_model::{Offset, with_causes};
 use rustix::io::Errno;
 use segment::SegmentCheck;
@@ -47,12 +47,12 @@ pub struct Listed {
 
 /// The check of one file.
 #[derive(Debug)]
-pub struct FileCheck(Kind);
+pub struct FileCheck(FileCheckKind);
 
 #[derive(Debug)]
-enum Kind {
+enum FileCheckKind {
     Segment(SegmentCheck),
-    Cold(ColdCheck),
+    Cold(ColdFileCheck),
 }
 
 /// The result of one step.
@@ -103,7 +103,7 @@ impl Files {
             }
         }
         for segment in self.log.segments.load().iter() {
-            let (name, extent) = (Part::Store.name(segment.base), segment.extent());
+            let (name, extent) = (SegmentFileKind::Store.name(segment.base), segment.extent());
             if extent.bytes > 0 {
                 all.push(Listed { name, offsets: segment.base..extent.next, bytes: extent.bytes });
             }
@@ -113,9 +113,9 @@ impl Files {
 
     /// Prepares the check of a file. Returns `None` if the replica does not have the file. Does no I/O.
     pub fn check(&self, name: &str) -> Option<FileCheck> {
-        let kind = match Part::parse(name) {
-            Some((_, base)) => Kind::Segment(SegmentCheck::new(&self.log, base)?),
-            None => Kind::Cold(ColdCheck::new(&self.log, self.cold.as_ref()?, name)?),
+        let kind = match SegmentFileKind::parse(name) {
+            Some((_, base)) => FileCheckKind::Segment(SegmentCheck::new(&self.log, base)?),
+            None => FileCheckKind::Cold(ColdFileCheck::new(&self.log, self.cold.as_ref()?, name)?),
         };
         Some(FileCheck(kind))
     }
@@ -135,8 +135,8 @@ impl FileCheck {
             Err(error) => error,
         };
         let offset = match &self.0 {
-            Kind::Segment(check) => check.next,
-            Kind::Cold(check) => check.next,
+            FileCheckKind::Segment(check) => check.next,
+            FileCheckKind::Cold(check) => check.next,
         };
         Step::Ended(match damage_in(&error) {
             _ if !self.is_current() => Verdict::Replaced,
@@ -149,21 +149,21 @@ impl FileCheck {
     /// again after a reset.
     pub fn is_current(&self) -> bool {
         match &self.0 {
-            Kind::Segment(check) => check.is_current(),
-            Kind::Cold(check) => check.is_current(),
+            FileCheckKind::Segment(check) => check.is_current(),
+            FileCheckKind::Cold(check) => check.is_current(),
         }
     }
 
     /// Whether the check has rebuilt the segment's time index, which the log's next checkpoint writes. That is no sign
     /// of damage: the file is never synced, so a power cut can leave it incomplete.
     pub fn has_rebuilt_times(&self) -> bool {
-        matches!(&self.0, Kind::Segment(check) if check.has_new_times)
+        matches!(&self.0, FileCheckKind::Segment(check) if check.has_new_times)
     }
 
     fn read(&mut self) -> Result<Step, LogError> {
         match &mut self.0 {
-            Kind::Segment(check) => check.step(),
-            Kind::Cold(check) => check.step(),
+            FileCheckKind::Segment(check) => check.step(),
+            FileCheckKind::Cold(check) => check.step(),
         }
     }
 }

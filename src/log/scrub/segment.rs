@@ -1,13 +1,13 @@
 //! Checks the frames of a segment, and compares its indexes with them.
 
-use super::uncached::Uncached;
+use super::uncached::UncachedFile;
 use super::{STEP_BYTES, Step, Verdict, damage_in};
-use crate::log::buffer::Buffer;
+use crate::log::buffer::PooledReadBuffer;
 use crate::log::disk::DiskFile;
 use crate::log::frame::{self, FrameFault, FrameHeader};
 use crate::log::index::IndexEntry;
 use crate::log::options::INDEX_ENTRY_BYTES;
-use crate::log::segment::{Extent, Part, Segment, TIME_MAGIC, TIME_VERSION};
+use crate::log::segment::{SegmentExtent, SegmentFileKind, Segment, TIME_MAGIC, TIME_VERSION};
 use crate::log::{LogError, LogView, seek, stable};
 use duramen_model::Offset;
 use std::sync::Arc;
@@ -21,8 +21,8 @@ pub(super) struct SegmentCheck {
     log: Arc<LogView>,
     segment: Arc<Segment>,
     /// The segment's extent when the check began.
-    extent: Extent,
-    store: Option<Uncached>,
+    extent: SegmentExtent,
+    store: Option<UncachedFile>,
     /// The number of frames found intact. The next two fields are their end position and the offset after their
     /// records.
     frames: u64,
@@ -62,7 +62,7 @@ impl SegmentCheck {
         let bytes = self.read_frames()?;
         let (mut at, mut index) = (0, Vec::new());
         while at < bytes.len() {
-            let header = match frame::verify(&bytes[at..]).and_then(|header| self.follows(header)) {
+            let header = match frame::verify(&bytes[at..]).and_then(|header| self.check_continuity(header)) {
                 Ok(header) => header,
                 Err(fault) if at == 0 => return Err(self.segment.corrupt(start, fault)),
                 // The next step begins with this frame.
@@ -79,7 +79,7 @@ impl SegmentCheck {
         Ok(Step::Read(at as u64))
     }
 
-    fn follows(&self, header: FrameHeader) -> Result<FrameHeader, FrameFault> {
+    fn check_continuity(&self, header: FrameHeader) -> Result<FrameHeader, FrameFault> {
         let is_next = header.index == self.segment.first_index.plus(self.frames)
             && header.base == self.next
             && self.frames < self.extent.entries;
@@ -87,14 +87,14 @@ impl SegmentCheck {
     }
 
     /// Reads the bytes for one step, which include at least the whole next frame.
-    fn read_frames(&mut self) -> Result<Buffer, LogError> {
+    fn read_frames(&mut self) -> Result<PooledReadBuffer, LogError> {
         let (segment, start) = (&self.segment, self.position_bytes);
         let store = match &mut self.store {
             Some(store) => store,
-            none => none.insert(Uncached::open(&*self.log.disk, &segment.path)?),
+            none => none.insert(UncachedFile::open(&*self.log.disk, &segment.path)?),
         };
         let read = |count: u64| {
-            let mut bytes = Buffer::take(count as usize);
+            let mut bytes = PooledReadBuffer::take(count as usize);
             let outcome = store.read_at(&mut bytes, start);
             outcome.map(|()| bytes).map_err(|source| segment.read_failed(start, source))
         };
@@ -115,7 +115,7 @@ impl SegmentCheck {
         let expected = &expected[..written_bytes.min(expected.len() as u64) as usize];
         let mut found = vec![0; expected.len()];
         let position_bytes = first * INDEX_ENTRY_BYTES as u64;
-        match Uncached::open(&*self.log.disk, &self.segment.index.path) {
+        match UncachedFile::open(&*self.log.disk, &self.segment.index.path) {
             Ok(file) => file.read_at(&mut found, position_bytes).is_err() || found != expected,
             // The next start rebuilds a missing index; writing to the open handle would not bring it back.
             Err(_) => false,
@@ -124,8 +124,8 @@ impl SegmentCheck {
 
     /// Returns whether the segment's time index file fails its checksum.
     fn has_invalid_times(&self) -> bool {
-        let path = Part::Time.path(&self.log.directory, self.segment.base);
-        let Ok(file) = Uncached::open(&*self.log.disk, &path) else { return false };
+        let path = SegmentFileKind::Time.path(&self.log.directory, self.segment.base);
+        let Ok(file) = UncachedFile::open(&*self.log.disk, &path) else { return false };
         let mut bytes = vec![0; file.len().unwrap_or(0).min(TIMES_BYTES_MAX) as usize];
         match file.read_at(&mut bytes, 0) {
             Ok(()) => stable::decode(TIME_MAGIC, TIME_VERSION, &bytes).is_err(),

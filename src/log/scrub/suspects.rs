@@ -15,10 +15,10 @@ const SUSPECTS_MAX: usize = 256;
 
 /// The files that are suspected to be damaged. Each node has one such set.
 #[derive(Debug, Default)]
-pub struct Suspects(Mutex<Waiting>);
+pub struct Suspects(Mutex<SuspectFileQueue>);
 
 #[derive(Debug, Default)]
-struct Waiting {
+struct SuspectFileQueue {
     files: BTreeSet<PathBuf>,
     taker: Option<Waker>,
 }

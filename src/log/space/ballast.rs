@@ -19,7 +19,7 @@ pub(super) const NAME: &str = "BALLAST";
 pub(super) const STEP_BYTES: u64 = 512 << 10;
 
 #[derive(Debug)]
-pub(super) struct Ballast {
+pub(super) struct BallastFile {
     disk: Arc<dyn Disk>,
     path: PathBuf,
     wanted_bytes: u64,
@@ -28,7 +28,7 @@ pub(super) struct Ballast {
     resizing: Mutex<()>,
 }
 
-impl Ballast {
+impl BallastFile {
     /// Reads the size of the ballast file. A file that is missing or cannot be read counts as empty. Blocks.
     pub fn open(disk: Arc<dyn Disk>, directory: &Path, wanted_bytes: u64) -> Self {
         let path = directory.join(NAME);

@@ -12,7 +12,7 @@ use super::disk::Disk;
 use super::entry::{Appended, Entry};
 use super::error::{LogError, is_full};
 use super::roll::BLOCK_BYTES;
-use ballast::Ballast;
+use ballast::BallastFile;
 use parking_lot::Mutex;
 use std::error::Error;
 use std::io;
@@ -54,17 +54,17 @@ pub struct SpaceAccount {
     disk: Arc<dyn Disk>,
     directory: PathBuf,
     reserve_bytes: u64,
-    ballast: Option<Ballast>,
+    ballast: Option<BallastFile>,
     /// Never locked during a disk call.
-    ledger: Mutex<Ledger>,
+    ledger: Mutex<DiskSpaceLedger>,
 }
 
 #[derive(Debug, Default)]
-struct Ledger {
+struct DiskSpaceLedger {
     /// The sum of all claims so far. `settled_bytes` is the sum of those whose writes have completed.
     claimed_bytes: u64,
     settled_bytes: u64,
-    measurement: Option<Measurement>,
+    measurement: Option<FreeSpaceMeasurement>,
     /// Whether the next claim must measure the free space again.
     is_stale: bool,
     /// Records were refused, and too little has been freed since for appends to resume.
@@ -72,7 +72,7 @@ struct Ledger {
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Measurement {
+struct FreeSpaceMeasurement {
     free_bytes: u64,
     /// The value of [`Ledger::settled_bytes`] before the measurement. `free_bytes` may not reflect any later write.
     settled_bytes: u64,
@@ -88,12 +88,12 @@ pub struct SpaceClaim {
 
 /// An amount of free space that a full replica waits for.
 #[derive(Debug)]
-pub(crate) struct SpaceWait {
+pub(crate) struct FreeSpaceWaiter {
     account: Arc<SpaceAccount>,
     free_bytes: u64,
 }
 
-impl SpaceWait {
+impl FreeSpaceWaiter {
     /// Returns `None` if the account does not show a shortage, because it then cannot detect the end of the shortage
     /// either.
     pub fn new(account: &Arc<SpaceAccount>, free_bytes: u64) -> Option<Self> {
@@ -114,15 +114,15 @@ impl Drop for SpaceClaim {
     }
 }
 
-impl Ledger {
+impl DiskSpaceLedger {
     /// The bytes that are still free if all claims are written.
     fn free_bytes(&self) -> Option<u64> {
-        let Measurement { free_bytes, settled_bytes } = self.measurement?;
+        let FreeSpaceMeasurement { free_bytes, settled_bytes } = self.measurement?;
         Some(free_bytes.saturating_sub(self.claimed_bytes - settled_bytes))
     }
 
     fn is_fresh(&self) -> bool {
-        let is_recent = |last: Measurement| self.claimed_bytes - last.settled_bytes < REFRESH_BYTES;
+        let is_recent = |last: FreeSpaceMeasurement| self.claimed_bytes - last.settled_bytes < REFRESH_BYTES;
         !self.is_stale && self.measurement.is_some_and(is_recent)
     }
 }
@@ -137,14 +137,14 @@ impl SpaceAccount {
     /// Adds a ballast file of this size, which [`SpaceAccount::maintain`] creates. Reads the size of an existing one.
     #[must_use]
     pub fn with_ballast(self, bytes: u64) -> Self {
-        let ballast = Ballast::open(Arc::clone(&self.disk), &self.directory, bytes);
+        let ballast = BallastFile::open(Arc::clone(&self.disk), &self.directory, bytes);
         Self { ballast: Some(ballast), ..self }
     }
 
     /// Returns whether there is no room for records, as of the last measurement. Does not block.
     pub fn is_full(&self) -> bool {
         let ledger = self.ledger.lock();
-        let is_below = |last: Measurement| last.free_bytes < self.reserve_bytes;
+        let is_below = |last: FreeSpaceMeasurement| last.free_bytes < self.reserve_bytes;
         ledger.is_refusing || ledger.measurement.is_some_and(is_below)
     }
 
@@ -272,7 +272,7 @@ impl SpaceAccount {
         let mut ledger = self.ledger.lock();
         // Another thread may have measured later and finished earlier.
         if ledger.measurement.is_none_or(|last| last.settled_bytes <= settled_bytes) {
-            ledger.measurement = Some(Measurement { free_bytes, settled_bytes });
+            ledger.measurement = Some(FreeSpaceMeasurement { free_bytes, settled_bytes });
         }
         ledger.is_stale = false;
         ledger.is_refusing &= free_bytes < self.reserve_bytes.saturating_add(RESUME_BYTES);

@@ -73,8 +73,8 @@ fn a_removal_ends_the_wait_for_space_at_once() {
     let disk = disk_with(RESERVE + MIB);
     let account = open(&disk, 0);
     assert!(account.claim(2 * MIB, Priority::Records).is_err());
-    assert!(SpaceWait::new(&account, RESERVE).is_none());
-    let wait = SpaceWait::new(&account, RESERVE + RESUME_BYTES).unwrap();
+    assert!(FreeSpaceWaiter::new(&account, RESERVE).is_none());
+    let wait = FreeSpaceWaiter::new(&account, RESERVE + RESUME_BYTES).unwrap();
     account.note_removal();
     assert!(!wait.is_over());
     disk.set_capacity(RESERVE + RESUME_BYTES);

@@ -4,7 +4,7 @@ use super::harness::*;
 use crate::log::LogOptions;
 use crate::log::control::{InjectedBug, with_injected};
 use crate::log::disk::SimDisk;
-use crate::log::segment::Part;
+use crate::log::segment::SegmentFileKind;
 use duramen_model::{Chance, ManualClock, Offset, Timestamp};
 
 /// One segment of entries, each synced by itself, as a crash leaves it.
@@ -45,7 +45,7 @@ fn closed(files: &Files, options: &LogOptions) -> Files {
 }
 
 fn store(base: u64) -> String {
-    Part::Store.name(Offset(base))
+    SegmentFileKind::Store.name(Offset(base))
 }
 
 /// Returns the start of each frame in a store, and the end of the last one.
@@ -63,7 +63,7 @@ fn frame_places(store: &[u8]) -> Vec<usize> {
 
 /// The content after the last byte that reached the disk.
 #[derive(Clone, Copy)]
-enum Behind {
+enum TrailingFileContent {
     /// The file's end.
     Nothing,
     /// Zeros: the length reached the disk before the bytes.
@@ -72,7 +72,7 @@ enum Behind {
 
 /// Tears the store at every byte of its last three entries. Fails when recovery finds
 /// anything but the longest whole prefix.
-fn tear_all(behind: Behind) -> Result<(), String> {
+fn tear_all(behind: TrailingFileContent) -> Result<(), String> {
     let (files, model, options) = one_segment(12);
     let name = store(0);
     let places = frame_places(&files[&name]);
@@ -81,8 +81,8 @@ fn tear_all(behind: Behind) -> Result<(), String> {
         let mut torn = files.clone();
         let bytes = torn.get_mut(&name).unwrap();
         match behind {
-            Behind::Nothing => bytes.truncate(cut),
-            Behind::Zeros => bytes[cut..].fill(0),
+            TrailingFileContent::Nothing => bytes.truncate(cut),
+            TrailingFileContent::Zeros => bytes[cut..].fill(0),
         }
         let is_whole = |frame: &&[usize]| {
             bytes.get(frame[0]..frame[1]) == files[&name].get(frame[0]..frame[1])
@@ -99,16 +99,16 @@ fn tear_all(behind: Behind) -> Result<(), String> {
 
 #[test]
 fn a_store_torn_at_any_byte_of_its_last_entries_keeps_the_longest_whole_prefix() {
-    tear_all(Behind::Nothing).unwrap();
-    tear_all(Behind::Zeros).unwrap();
+    tear_all(TrailingFileContent::Nothing).unwrap();
+    tear_all(TrailingFileContent::Zeros).unwrap();
 }
 
 /// Negative controls: a recovery that keeps half an entry, and one that drops a whole one.
 #[test]
 fn a_recovery_that_keeps_more_or_less_than_the_whole_prefix_is_caught() {
-    let kept = with_injected(InjectedBug::IgnoreChecksums, || tear_all(Behind::Zeros));
+    let kept = with_injected(InjectedBug::IgnoreChecksums, || tear_all(TrailingFileContent::Zeros));
     assert!(kept.is_err());
-    for behind in [Behind::Nothing, Behind::Zeros] {
+    for behind in [TrailingFileContent::Nothing, TrailingFileContent::Zeros] {
         let dropped = with_injected(InjectedBug::DropWholeFrame, || tear_all(behind));
         assert!(dropped.is_err());
     }

@@ -52,7 +52,7 @@ fn only_a_segment_beyond_the_limit_is_closed_into_the_reserve() {
         append(&mut log, &[700, 700]);
         disk.set_capacity(disk.used_bytes() + reserve_free_bytes);
         log.space.forget();
-        log.roll_if_room().unwrap();
+        log.roll_if_space_allows().unwrap();
         assert_eq!(log.view().segments(), segments);
         log.append(&[data(3, 1, &[value(3, 700)])]).unwrap_err();
     }

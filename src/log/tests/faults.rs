@@ -4,7 +4,7 @@ use super::harness::*;
 use crate::log::control::{InjectedBug, with_injected};
 use crate::log::disk::sim::{CrashMode, DiskCall, Errno, Fault, ReadDamage};
 use crate::log::disk::{Disk, SimDisk};
-use crate::log::segment::Part;
+use crate::log::segment::SegmentFileKind;
 use crate::log::{Log, LogError, LogOptions, ReadMode, ReadOutcome};
 use duramen_model::{Disposition, Offset, RaftIndex};
 use std::time::Duration;
@@ -321,7 +321,7 @@ fn retention_makes_room_though_the_disk_is_too_full_to_close_the_aged_segment() 
 fn a_time_file_that_cannot_be_read_does_not_hold_up_retention() {
     let disk = SimDisk::new();
     let (mut log, _) = expired(&disk);
-    let first = Part::Time.path(directory(), bases(&log)[0]);
+    let first = SegmentFileKind::Time.path(directory(), bases(&log)[0]);
     let all = 0..u64::MAX;
     disk.damage_reads(first, all, ReadDamage::Fail(Errno::Io));
     log.retain(Offset(u64::MAX)).unwrap();
@@ -335,7 +335,7 @@ fn a_segment_that_cannot_be_read_goes_with_the_next_one_that_has_expired() {
     let (mut log, mut model) = expired(&disk);
     let bases = bases(&log);
     let hide = |base: Offset| {
-        for part in [Part::Time, Part::Store] {
+        for part in [SegmentFileKind::Time, SegmentFileKind::Store] {
             let file = part.path(directory(), base);
             disk.damage_reads(file, 0..u64::MAX, ReadDamage::Fail(Errno::Io));
         }

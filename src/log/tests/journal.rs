@@ -18,7 +18,7 @@ const OPTIONS: JournalOptions = JournalOptions { bytes_max: 8192, reserve_free_b
 const AGE_MAX: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Clone, Copy)]
-enum Step {
+enum JournalTestAction {
     /// These logs append and share a round. Logs that the journal names then sync.
     Round(&'static [u64]),
     /// An append that syncs its own segment.
@@ -37,8 +37,8 @@ enum Step {
 }
 
 /// Log 3 is new in the middle, log 2 is deleted, and log 1 is never told to sync before its truncation.
-fn script() -> Vec<Step> {
-    use Step::*;
+fn script() -> Vec<JournalTestAction> {
+    use JournalTestAction::*;
     let all = Round(&[0, 1, 2]);
     let mut steps = vec![all, all, Round(&[0]), Truncate(1), Round(&[0, 2]), Weak(0), all];
     steps.extend([Alone(2), all, Checkpoint(0), Round(&[0, 3]), Reset(2), Round(&[2, 3]), all]);
@@ -52,24 +52,24 @@ fn script() -> Vec<Step> {
 }
 
 /// The term and the value of each entry, by index.
-type Entries = BTreeMap<u64, (u64, Vec<u8>)>;
+type EntriesByIndex = BTreeMap<u64, (u64, Vec<u8>)>;
 
 /// The entries that one log must hold after a crash, and those that it may hold.
 #[derive(Debug, Clone, Default)]
-struct Expected {
-    entries: Entries,
+struct ExpectedLogContent {
+    entries: EntriesByIndex,
     /// The last entry that must be there.
     acknowledged: u64,
     term: u64,
     /// While a truncation or reset is under way: the entries before it, which may still be found.
-    before: Option<Entries>,
+    before: Option<EntriesByIndex>,
 }
 
-struct Machine {
+struct JournalTestMachine {
     disk: SimDisk,
     journal: Arc<Journal>,
     logs: BTreeMap<u64, Log>,
-    expected: BTreeMap<u64, Expected>,
+    expected: BTreeMap<u64, ExpectedLogContent>,
     values: u64,
 }
 
@@ -81,8 +81,8 @@ fn directory(number: u64) -> PathBuf {
     Path::new(DATA_DIR).join(format!("log-{number}"))
 }
 
-impl Machine {
-    fn start(disk: &SimDisk, expected: BTreeMap<u64, Expected>) -> Result<Self, LogError> {
+impl JournalTestMachine {
+    fn start(disk: &SimDisk, expected: BTreeMap<u64, ExpectedLogContent>) -> Result<Self, LogError> {
         let exists = |found| expected.keys().any(|number| key(*number) == found);
         let journal = Journal::open(Arc::new(disk.clone()), Path::new(DATA_DIR), OPTIONS, exists)?;
         journal.allow();
@@ -149,29 +149,29 @@ impl Machine {
         Ok(())
     }
 
-    fn take(&mut self, step: Step) -> Result<(), LogError> {
+    fn take(&mut self, step: JournalTestAction) -> Result<(), LogError> {
         match step {
-            Step::Round(numbers) => self.round(numbers)?,
-            Step::Alone(number) => self.append(number).and_then(|_| self.acknowledge(number))?,
-            Step::Weak(number) => drop(self.append(number)?),
-            Step::Truncate(number) | Step::Reset(number) => {
+            JournalTestAction::Round(numbers) => self.round(numbers)?,
+            JournalTestAction::Alone(number) => self.append(number).and_then(|_| self.acknowledge(number))?,
+            JournalTestAction::Weak(number) => drop(self.append(number)?),
+            JournalTestAction::Truncate(number) | JournalTestAction::Reset(number) => {
                 let kept = self.log(number)?.last_index().0 - 2;
-                self.cut(number, kept, matches!(step, Step::Reset(_)))?;
+                self.cut(number, kept, matches!(step, JournalTestAction::Reset(_)))?;
             }
-            Step::Checkpoint(number) => self.log(number)?.checkpoint()?,
-            Step::Delete(number) => {
+            JournalTestAction::Checkpoint(number) => self.log(number)?.checkpoint()?,
+            JournalTestAction::Delete(number) => {
                 self.logs.remove(&number);
                 self.expected.remove(&number);
                 self.journal.release(key(number));
             }
-            Step::Restart(number) => drop(self.logs.remove(&number)),
-            Step::Look(second) if self.journal.expire(Duration::from_secs(second), AGE_MAX) => {
+            JournalTestAction::Restart(number) => drop(self.logs.remove(&number)),
+            JournalTestAction::Look(second) if self.journal.expire(Duration::from_secs(second), AGE_MAX) => {
                 let _tried_again = self.journal.erase_expired();
                 let holders = self.journal.holders_of_expired();
                 let mut told = self.logs.iter_mut().filter(|it| holders.contains(&key(*it.0)));
                 told.try_for_each(|(_, log)| log.release_copies())?;
             }
-            Step::Look(_) => {}
+            JournalTestAction::Look(_) => {}
         }
         Ok(())
     }
@@ -182,7 +182,7 @@ impl Machine {
         for (number, expected) in self.expected.clone() {
             let log = self.log(number).map_err(|error| format!("log {number}: {error}"))?;
             let (found, last) = (entries_of(log), log.last_index().0);
-            let is_start_of = |all: &Entries| found.iter().eq(all.range(..=last));
+            let is_start_of = |all: &EntriesByIndex| found.iter().eq(all.range(..=last));
             let is_right =
                 is_start_of(&expected.entries) || expected.before.iter().any(is_start_of);
             if last < expected.acknowledged || !is_right {
@@ -191,7 +191,7 @@ impl Machine {
             }
             let (entries, term) = (found, expected.term + 1);
             self.expected
-                .insert(number, Expected { entries, acknowledged: last, term, before: None });
+                .insert(number, ExpectedLogContent { entries, acknowledged: last, term, before: None });
         }
         Ok(())
     }
@@ -205,7 +205,7 @@ impl Machine {
     }
 }
 
-fn entries_of(log: &Log) -> Entries {
+fn entries_of(log: &Log) -> EntriesByIndex {
     let read = |index| {
         let entry = log.view().entry(RaftIndex(index)).unwrap();
         let (_, record) =
@@ -215,10 +215,10 @@ fn entries_of(log: &Log) -> Entries {
     (log.first_index().0..=log.last_index().0).map(read).collect()
 }
 
-fn new_machine() -> Machine {
+fn new_machine() -> JournalTestMachine {
     let disk = SimDisk::new();
     disk.create_dir_all(Path::new(DATA_DIR)).unwrap();
-    Machine::start(&disk, BTreeMap::new()).unwrap()
+    JournalTestMachine::start(&disk, BTreeMap::new()).unwrap()
 }
 
 /// Cuts the power at every `stride`-th change of the disk. Returns the entries that were replayed, or the first loss.
@@ -269,7 +269,7 @@ fn control_each_rule_of_the_journal_is_needed() {
 }
 
 /// Log 1 has an entry in the first file, and is not open when it should sync.
-fn quiet_log_among_busy_ones() -> Result<Machine, String> {
+fn quiet_log_among_busy_ones() -> Result<JournalTestMachine, String> {
     let mut machine = new_machine();
     machine.round(&[0, 1]).unwrap();
     machine.logs.remove(&1);
@@ -330,12 +330,12 @@ fn a_truncation_that_a_kill_left_unsynced_is_not_undone_by_a_later_power_cut() {
     power_cut_after_an_unsynced_truncation().unwrap();
 }
 
-fn power_cut_after_an_unsynced_truncation() -> Result<Machine, String> {
+fn power_cut_after_an_unsynced_truncation() -> Result<JournalTestMachine, String> {
     let mut machine = new_machine();
-    machine.take(Step::Alone(0)).unwrap();
-    machine.take(Step::Checkpoint(0)).unwrap();
+    machine.take(JournalTestAction::Alone(0)).unwrap();
+    machine.take(JournalTestAction::Checkpoint(0)).unwrap();
     let kept_bytes = machine.log(0).unwrap().view().size_bytes();
-    machine.take(Step::Alone(0)).unwrap();
+    machine.take(JournalTestAction::Alone(0)).unwrap();
     // All steps of a truncation but the last sync.
     machine.logs.remove(&0).unwrap().count_cut().unwrap();
     let store = directory(0).join("00000000000000000000.store");
@@ -384,12 +384,12 @@ fn an_orderly_stop_leaves_nothing_to_read() {
     assert_eq!((next.journal.status().files, files(&next)), (0, vec![]));
 }
 
-fn files(machine: &Machine) -> Vec<String> {
+fn files(machine: &JournalTestMachine) -> Vec<String> {
     machine.disk.list(&Path::new(DATA_DIR).join("journal")).unwrap()
 }
 
 /// Whether a file of the journal has the value of this number.
-fn has_copy(machine: &Machine, number: u64) -> bool {
+fn has_copy(machine: &JournalTestMachine, number: u64) -> bool {
     files(machine).iter().any(|name| {
         let file = machine.disk.open(&Path::new(DATA_DIR).join("journal").join(name)).unwrap();
         let mut bytes = vec![0; file.len().unwrap() as usize];
@@ -401,16 +401,16 @@ fn has_copy(machine: &Machine, number: u64) -> bool {
 #[test]
 fn a_file_is_erased_at_its_age_unless_a_log_that_is_not_open_needs_it() {
     let mut machine = new_machine();
-    for step in [Step::Round(&[0, 1]), Step::Restart(1), Step::Look(0), Step::Look(4)] {
+    for step in [JournalTestAction::Round(&[0, 1]), JournalTestAction::Restart(1), JournalTestAction::Look(0), JournalTestAction::Look(4)] {
         machine.take(step).unwrap();
     }
     assert_eq!(machine.journal.holders_of_expired(), []);
-    (5..8).for_each(|second| machine.take(Step::Look(second)).unwrap());
+    (5..8).for_each(|second| machine.take(JournalTestAction::Look(second)).unwrap());
     assert_eq!((machine.journal.holders_of_expired(), has_copy(&machine, 1)), (vec![key(1)], true));
 
     // After a restart, the age of the files is unknown.
     let mut machine = machine.after_crash(0, CrashMode::Lost).unwrap();
-    machine.take(Step::Look(0)).unwrap();
+    machine.take(JournalTestAction::Look(0)).unwrap();
     assert!(files(&machine).is_empty());
     assert!(!machine.journal.expire(Duration::MAX, AGE_MAX), "nothing is left to do");
     machine.after_crash(0, CrashMode::Lost).unwrap();
@@ -420,9 +420,9 @@ fn a_file_is_erased_at_its_age_unless_a_log_that_is_not_open_needs_it() {
 fn a_busy_journal_erases_its_files_too() {
     let mut machine = new_machine();
     for second in 0..40 {
-        machine.take(Step::Round(&[0])).unwrap();
+        machine.take(JournalTestAction::Round(&[0])).unwrap();
         assert!(has_copy(&machine, machine.values));
-        machine.take(Step::Look(second)).unwrap();
+        machine.take(JournalTestAction::Look(second)).unwrap();
         // Each second has one value.
         let old = machine.values.saturating_sub(AGE_MAX.as_secs() + 1);
         assert!(!has_copy(&machine, old), "at {second} s");

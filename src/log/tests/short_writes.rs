@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 /// The fate of the remaining bytes after a short write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Rest {
+enum ShortWriteRemainder {
     /// They are written, by the loop that the real disk uses.
     Written,
     /// The injected bug: a short write is taken for a complete one.
@@ -23,23 +23,23 @@ enum Rest {
 
 /// A disk whose files take some bytes at a time and are interrupted in between.
 #[derive(Debug, Clone)]
-struct Stuttering {
+struct ShortWriteDisk {
     disk: SimDisk,
     dice: Arc<Mutex<Chance>>,
-    rest: Rest,
+    rest: ShortWriteRemainder,
 }
 
-impl Stuttering {
-    fn new(disk: &SimDisk, seed: u64, rest: Rest) -> Self {
+impl ShortWriteDisk {
+    fn new(disk: &SimDisk, seed: u64, rest: ShortWriteRemainder) -> Self {
         Self { disk: disk.clone(), dice: Arc::new(Mutex::new(Chance::new(seed))), rest }
     }
 
     fn file(&self, inner: Arc<dyn DiskFile>) -> Arc<dyn DiskFile> {
-        Arc::new(StutteringFile { inner, dice: self.dice.clone(), rest: self.rest })
+        Arc::new(ShortWriteFile { inner, dice: self.dice.clone(), rest: self.rest })
     }
 }
 
-impl Disk for Stuttering {
+impl Disk for ShortWriteDisk {
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
         self.disk.create_dir_all(path)
     }
@@ -78,13 +78,13 @@ impl Disk for Stuttering {
 }
 
 #[derive(Debug)]
-struct StutteringFile {
+struct ShortWriteFile {
     inner: Arc<dyn DiskFile>,
     dice: Arc<Mutex<Chance>>,
-    rest: Rest,
+    rest: ShortWriteRemainder,
 }
 
-impl StutteringFile {
+impl ShortWriteFile {
     /// As `pwritev`: returns how many bytes it took, or that it was interrupted before the first.
     fn take(&self, parts: &[IoSlice<'_>], position_bytes: u64) -> io::Result<usize> {
         let bytes: Vec<u8> = parts.iter().flat_map(|part| part.to_vec()).collect();
@@ -99,7 +99,7 @@ impl StutteringFile {
     }
 }
 
-impl DiskFile for StutteringFile {
+impl DiskFile for ShortWriteFile {
     fn len(&self) -> io::Result<u64> {
         self.inner.len()
     }
@@ -115,7 +115,7 @@ impl DiskFile for StutteringFile {
     fn write_at(&self, parts: &[&[u8]], position_bytes: u64) -> io::Result<()> {
         let mut is_first = true;
         write_all(parts, position_bytes, |slices, position| {
-            if self.rest == Rest::Forgotten && !std::mem::take(&mut is_first) {
+            if self.rest == ShortWriteRemainder::Forgotten && !std::mem::take(&mut is_first) {
                 return Ok(slices.iter().map(|slice| slice.len()).sum());
             }
             self.take(slices, position)
@@ -155,11 +155,11 @@ fn run(disk: Arc<dyn Disk>, seed: u64) -> Result<Model, String> {
 }
 
 /// Compares the files of a stuttering device with those of a smooth one, byte by byte.
-fn effect_of_stutter(seed: u64, rest: Rest) -> Result<(), String> {
+fn effect_of_stutter(seed: u64, rest: ShortWriteRemainder) -> Result<(), String> {
     let (smooth, rough) = (SimDisk::new(), SimDisk::new());
     run(Arc::new(smooth.clone()), seed)?;
-    let mut model = run(Arc::new(Stuttering::new(&rough, seed, rest)), seed)?;
-    if rest == Rest::Written && rough.calls(DiskCall::Write) < 2 * smooth.calls(DiskCall::Write) {
+    let mut model = run(Arc::new(ShortWriteDisk::new(&rough, seed, rest)), seed)?;
+    if rest == ShortWriteRemainder::Written && rough.calls(DiskCall::Write) < 2 * smooth.calls(DiskCall::Write) {
         return Err("hardly a write was split".into());
     }
     let (wanted, found) = (files_of(&smooth), files_of(&rough));
@@ -175,7 +175,7 @@ fn effect_of_stutter(seed: u64, rest: Rest) -> Result<(), String> {
 #[test]
 fn short_and_interrupted_writes_leave_the_same_bytes_as_whole_ones() {
     for seed in 1..=20 {
-        effect_of_stutter(seed, Rest::Written)
+        effect_of_stutter(seed, ShortWriteRemainder::Written)
             .unwrap_or_else(|error| panic!("seed {seed}: {error}"));
     }
 }
@@ -184,7 +184,7 @@ fn short_and_interrupted_writes_leave_the_same_bytes_as_whole_ones() {
 #[test]
 fn a_writer_that_leaves_half_a_frame_is_caught() {
     for seed in 1..=10 {
-        assert!(effect_of_stutter(seed, Rest::Forgotten).is_err(), "seed {seed}");
+        assert!(effect_of_stutter(seed, ShortWriteRemainder::Forgotten).is_err(), "seed {seed}");
     }
 }
 
@@ -192,13 +192,13 @@ fn a_writer_that_leaves_half_a_frame_is_caught() {
 fn a_crash_between_two_pieces_of_a_write_loses_nothing_acknowledged() {
     for seed in 1..=2 {
         let disk = SimDisk::new();
-        run(Arc::new(Stuttering::new(&disk, seed, Rest::Written)), seed).unwrap();
+        run(Arc::new(ShortWriteDisk::new(&disk, seed, ShortWriteRemainder::Written)), seed).unwrap();
         for stop in 1..=disk.mutations() {
             let mode = CrashMode::ALL[((stop + seed) % 3) as usize];
             let disk = SimDisk::new();
             disk.stop_after(stop);
             let mut model = Model::default();
-            let rough = Arc::new(Stuttering::new(&disk, seed, Rest::Written));
+            let rough = Arc::new(ShortWriteDisk::new(&disk, seed, ShortWriteRemainder::Written));
             if let Ok((mut log, _)) = open_on(rough, &small(), clock()) {
                 let ack_policy = AckPolicy::AcknowledgesAfterSync;
                 let _ = workload(&mut log, &mut model, seed, ack_policy);
@@ -234,7 +234,7 @@ fn a_disk_that_is_full_after_some_pieces_leaves_nothing_of_them() {
     for n in 3..=80 {
         let disk = SimDisk::new();
         let mut model = Model { term: 1, ..Model::default() };
-        let rough = Arc::new(Stuttering::new(&disk, n, Rest::Written));
+        let rough = Arc::new(ShortWriteDisk::new(&disk, n, ShortWriteRemainder::Written));
         let (mut log, _) = open_on(rough, &small(), clock()).unwrap();
         disk.fail(Fault::every(DiskCall::Write).during(n..n + 2).with(Errno::NoSpace));
         refused += append_all(&mut log, &mut model);

@@ -5,7 +5,7 @@ use super::harness::*;
 use crate::log::batch::{self, BatchLimits, ValidBatches};
 use crate::log::disk::sim::{CrashMode, DiskCall};
 use crate::log::disk::{Disk, SimDisk};
-use crate::log::segment::{Part, TIME_MAGIC, TIME_VERSION};
+use crate::log::segment::{SegmentFileKind, TIME_MAGIC, TIME_VERSION};
 use crate::log::{Entry, EntryPayload, Log, LogOptions, frame, stable};
 use bytes::Bytes;
 use duramen_model::{ManualClock, Offset, RaftIndex, Term, Timestamp};
@@ -91,7 +91,7 @@ fn replace(disk: &SimDisk, path: &Path, content: &[u8]) {
 fn time_indexes_of_older_versions_are_rebuilt_once() {
     let (disk, log, clock) = two_segments(stored_before);
     drop(log);
-    let path = Part::Time.path(directory(), Offset(0));
+    let path = SegmentFileKind::Time.path(directory(), Offset(0));
     replace(&disk, &path, &stable::encode(TIME_MAGIC, 1, &believed()));
     let (mut log, _) = open_at(&disk, &a_day(), clock).unwrap();
     assert_eq!(removed(&mut log), 0);
@@ -109,7 +109,7 @@ fn the_time_file_of_an_earlier_segment_does_not_make_records_expire() {
     let last_week = Timestamp(NOW.0 - 7 * 24 * 3_600_000);
     let (disk, log, clock) = two_segments(|index| record_at(index, NOW));
     log.close().unwrap();
-    let path = Part::Time.path(directory(), Offset(0));
+    let path = SegmentFileKind::Time.path(directory(), Offset(0));
     replace(&disk, &path, &stable::encode(TIME_MAGIC, TIME_VERSION, &last_week.0.to_be_bytes()));
     let (mut log, _) = open_at(&disk, &a_day(), clock).unwrap();
     assert_eq!(removed(&mut log), 0);
@@ -137,7 +137,7 @@ fn a_crash_does_not_bring_back_the_time_file_from_before_a_truncation() {
     let _ = log.sync().unwrap();
     log.checkpoint().unwrap();
     // As the operating system does by itself after a while.
-    let path = Part::Time.path(directory(), Offset(0));
+    let path = SegmentFileKind::Time.path(directory(), Offset(0));
     disk.open(&path).unwrap().sync_data().unwrap();
     log.truncate_after(RaftIndex(1)).unwrap();
     log.append(&[2, 3].map(|index| record_at(index, later))).unwrap();
@@ -199,10 +199,10 @@ fn records_without_any_time_are_as_old_as_the_first_look_at_them() {
 fn an_upgraded_log_reads_no_segment_again_to_learn_that_its_records_are_young() {
     let (disk, log, clock) = two_segments(sent);
     log.close().unwrap();
-    let path = Part::Time.path(directory(), Offset(0));
+    let path = SegmentFileKind::Time.path(directory(), Offset(0));
     replace(&disk, &path, &stable::encode(TIME_MAGIC, 1, &NOW.0.to_be_bytes()));
     let (mut log, _) = open_at(&disk, &a_day(), clock.clone()).unwrap();
-    let store = Part::Store.path(directory(), Offset(0));
+    let store = SegmentFileKind::Store.path(directory(), Offset(0));
     let reads = disk.calls_on(DiskCall::Read, &store);
     assert_eq!(removed(&mut log), 0);
     assert_eq!(disk.calls_on(DiskCall::Read, &store), reads);

@@ -5,7 +5,7 @@ use crate::clustering::Cluster;
 use crate::clustering::membership::advertised_rpc;
 use crate::clustering::usage::UsageMeter;
 use crate::diagnosis::health::HealthCheck;
-use crate::integrity::NodeIntegrity;
+use crate::integrity::NodeIntegrityService;
 use crate::metrics::NodeMetrics;
 use crate::ports::{FrontendContext, Sockets};
 use crate::replicas::compaction::NodeCompaction;
@@ -61,7 +61,7 @@ impl Base {
         history.connect(Arc::downgrade(&compaction) as _);
         tombstones::spawn(&self.root, topics.clone(), Arc::clone(&compaction) as _, history);
         let checker = Arc::clone(&metrics.checker);
-        (compaction, Arc::new(NodeIntegrity::new(checker, topics.clone(), self.links.clone())))
+        (compaction, Arc::new(NodeIntegrityService::new(checker, topics.clone(), self.links.clone())))
     }
 
     pub(super) fn peer_service(

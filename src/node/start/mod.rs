@@ -23,9 +23,9 @@ use crate::diagnosis::health::HealthCheck;
 use crate::diagnosis::observer::NodeObserver;
 use crate::history::runner::HistoryContext;
 use crate::hosting::groups::metrics::GroupMetrics;
-use crate::integrity::Checker;
+use crate::integrity::IntegrityChecker;
 use crate::log::SpaceAccount;
-use crate::log::disk::{Disk, PendingWrites, WatchedDisk};
+use crate::log::disk::{Disk, PendingWrites, StallTrackingDisk};
 use crate::metrics::space::DiskSpace;
 use crate::metrics::{NodeMetrics, instruments, open_files};
 use crate::mirror;
@@ -210,7 +210,7 @@ impl Base {
     ) -> Result<Self, NodeError> {
         let Surroundings { disk, clock, logger, log_control, seed, mirror: _ } = surroundings;
         let pending_writes = Arc::<PendingWrites>::default();
-        let disk: Arc<dyn Disk> = Arc::new(WatchedDisk::new(disk, &pending_writes));
+        let disk: Arc<dyn Disk> = Arc::new(StallTrackingDisk::new(disk, &pending_writes));
         let own = logger.new(o!("actor" => "node"));
         let rpc_addr = ports.addr("rpc").unwrap_or(settings.rpc.addr);
         let settings = Arc::new(advertise::settled(settings, rpc_addr, &ports.addresses(), &own));
@@ -460,7 +460,7 @@ impl Base {
         let metrics = Arc::new(NodeMetrics {
             partitions: registry.clone(),
             instruments: self.instruments.clone(),
-            checker: Checker::spawn(&self.root, context, registry.clone(), controller),
+            checker: IntegrityChecker::spawn(&self.root, context, registry.clone(), controller),
             hub: Arc::clone(&self.hub),
             log_control: self.log_control.clone(),
             ports: self.ports.clone(),

@@ -113,7 +113,7 @@ impl PartitionHandle {
         if let Err(ReadError::Corrupt { message }) = &outcome {
             let history = self.inner.published.history();
             if !history.state().knows_damage(message) {
-                history.tell(Event::ColdFileDamaged(message.clone()));
+                history.send_event(Event::ColdFileDamaged(message.clone()));
             }
         }
         outcome

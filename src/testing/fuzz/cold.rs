@@ -4,7 +4,7 @@ use crate::log::batch::{self, BatchBuilder, Unpacked};
 use crate::log::cold::{ColdIndex, ColdList, ColdReader};
 use crate::log::disk::{Disk, SimDisk};
 use crate::log::{LogError, ReadMode, ReadOutcome};
-use crate::tiering::Listing;
+use crate::tiering::PartitionObjectListing;
 use bytes::{BufMut, Bytes};
 use duramen_model::{Offset, Timestamp};
 use std::path::Path;
@@ -36,8 +36,8 @@ fn both(bytes: &[u8]) {
 /// Treats the bytes as object names in the store, and as an object that is read by ranges.
 fn object(bytes: &[u8]) {
     if let Ok(name) = std::str::from_utf8(bytes) {
-        let listing = Listing::new(&mut name.lines().map(|name| (name, 1)));
-        assert!(listing.objects().iter().all(|it| listing.reach(it.base) >= it.end));
+        let listing = PartitionObjectListing::new(&mut name.lines().map(|name| (name, 1)));
+        assert!(listing.objects().iter().all(|it| listing.contiguous_end(it.base) >= it.end));
     }
     let Ok((file, table)) = ColdIndex::header("o", bytes, bytes.len() as u64) else { return };
     let Ok(index) = ColdIndex::new("o", file, &bytes[table.start as usize..]) else { return };

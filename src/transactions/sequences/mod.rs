@@ -187,7 +187,7 @@ impl Sequences {
     /// Returns the view of transactions for readers, if it has changed since the last call.
     pub fn take_unpublished(&mut self, now: impl FnOnce() -> Timestamp) -> Option<TransactionView> {
         std::mem::take(&mut self.is_unpublished).then(|| {
-            self.committed.date_open(now());
+            self.committed.stamp_open_transactions(now());
             self.committed.transaction_view()
         })
     }

@@ -16,7 +16,7 @@ use duramen::model::{Offset, Record, Timestamp};
 use duramen::ops::settings::Settings;
 use duramen::partition::handle::PartitionHandle;
 use duramen::testing::{TestNode, block_on};
-use duramen::tiering::Object;
+use duramen::tiering::TieredObject;
 use duramen::wire::client::{Client, ClientOptions};
 use duramen::wire::pb::duramen::v1 as pb;
 use duramen_store::{Faults, Store};
@@ -101,10 +101,10 @@ fn numbers(node: &TestNode) -> Vec<u64> {
 }
 
 /// The cold files in the store, with their keys.
-fn objects(store: &Store) -> Vec<(String, Object)> {
+fn objects(store: &Store) -> Vec<(String, TieredObject)> {
     let all = block_on(store.list("")).unwrap().into_iter();
     let parsed = all.filter_map(|it| {
-        let object = Object::parse(it.key.rsplit('/').next()?, it.bytes)?;
+        let object = TieredObject::parse(it.key.rsplit('/').next()?, it.bytes)?;
         Some((it.key, object))
     });
     parsed.collect()

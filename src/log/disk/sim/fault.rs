@@ -106,7 +106,7 @@ impl Fault {
     }
 
     /// Counts a call; returns the error if it is to fail.
-    pub(super) fn strikes(&mut self, call: DiskCall, path: &Path) -> Option<Errno> {
+    pub(super) fn error_for_call(&mut self, call: DiskCall, path: &Path) -> Option<Errno> {
         let matches = self.file.as_ref().is_none_or(|file| path.ends_with(file));
         if call != self.call || !matches {
             return None;
@@ -127,15 +127,15 @@ pub enum ReadDamage {
 
 /// A damaged range of a file.
 #[derive(Debug, Clone)]
-pub(super) struct BadPlace {
+pub(super) struct DamagedFileRange {
     pub(super) file: PathBuf,
     pub(super) range: Range<u64>,
     pub(super) damage: ReadDamage,
 }
 
-impl BadPlace {
+impl DamagedFileRange {
     /// Applies the damage to what was read from `at`.
-    pub(super) fn spoil(&self, path: &Path, at: u64, buffer: &mut [u8]) -> Result<(), Errno> {
+    pub(super) fn apply_damage(&self, path: &Path, at: u64, buffer: &mut [u8]) -> Result<(), Errno> {
         let end = at + buffer.len() as u64;
         let (from, to) = (self.range.start.max(at), self.range.end.min(end));
         if !path.ends_with(&self.file) || from >= to {

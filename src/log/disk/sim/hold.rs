@@ -6,17 +6,17 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 /// Blocks all syncs of its disk while it exists. Dropping it releases them, so that a failing test does not hang.
 #[derive(Debug)]
 pub struct SyncHold {
-    gate: Arc<Gate>,
+    gate: Arc<SyncHoldGate>,
 }
 
 #[derive(Debug, Default)]
-struct Gate {
-    state: Mutex<State>,
+struct SyncHoldGate {
+    state: Mutex<SyncGateState>,
     changed: Condvar,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct SyncGateState {
     open: bool,
     /// The number of syncs that may pass although the gate is shut.
     passes: u64,
@@ -67,12 +67,12 @@ impl Drop for SyncHold {
     }
 }
 
-impl Gate {
-    fn lock(&self) -> MutexGuard<'_, State> {
+impl SyncHoldGate {
+    fn lock(&self) -> MutexGuard<'_, SyncGateState> {
         self.state.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
     }
 
-    fn wait<'a>(&self, state: MutexGuard<'a, State>) -> MutexGuard<'a, State> {
+    fn wait<'a>(&self, state: MutexGuard<'a, SyncGateState>) -> MutexGuard<'a, SyncGateState> {
         self.changed.wait(state).unwrap_or_else(|poisoned| poisoned.into_inner())
     }
 

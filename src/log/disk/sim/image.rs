@@ -12,12 +12,12 @@ type Page = [u8; PAGE_BYTES as usize];
 
 /// The bytes `[0, len)` of a file. Missing pages read as zeros.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Image {
+pub(super) struct SparseFileImage {
     len: u64,
     pages: BTreeMap<u64, Arc<Page>>,
 }
 
-impl Image {
+impl SparseFileImage {
     pub(super) fn len(&self) -> u64 {
         self.len
     }
@@ -120,27 +120,27 @@ mod tests {
     use proptest::prelude::*;
 
     #[derive(Debug, Clone)]
-    enum Step {
+    enum FileImageOperation {
         Write(u64, Vec<u8>),
         SetLen(u64),
     }
 
-    fn step() -> impl Strategy<Value = Step> {
+    fn step() -> impl Strategy<Value = FileImageOperation> {
         let bytes = proptest::collection::vec(any::<u8>(), 0..5000);
         prop_oneof![
-            (0u64..10_000, bytes).prop_map(|(at, bytes)| Step::Write(at, bytes)),
-            (0u64..12_000).prop_map(Step::SetLen),
+            (0u64..10_000, bytes).prop_map(|(at, bytes)| FileImageOperation::Write(at, bytes)),
+            (0u64..12_000).prop_map(FileImageOperation::SetLen),
         ]
     }
 
     proptest! {
         #[test]
         fn an_image_holds_what_a_plain_vector_would(steps in proptest::collection::vec(step(), 1..12)) {
-            let mut image = Image::default();
+            let mut image = SparseFileImage::default();
             let mut plain: Vec<u8> = Vec::new();
             for step in steps {
                 match step {
-                    Step::Write(at, bytes) => {
+                    FileImageOperation::Write(at, bytes) => {
                         image.write(at, &bytes);
                         let end = at as usize + bytes.len();
                         if !bytes.is_empty() && plain.len() < end {
@@ -150,7 +150,7 @@ mod tests {
                             plain[at as usize..end].copy_from_slice(&bytes);
                         }
                     }
-                    Step::SetLen(len) => {
+                    FileImageOperation::SetLen(len) => {
                         image.set_len(len);
                         plain.resize(len as usize, 0);
                     }

@@ -14,13 +14,13 @@ pub use fault::{DiskCall, Errno, Fault, ReadDamage};
 pub use hold::SyncHold;
 
 use super::{Disk, DiskFile, Map};
-use fault::BadPlace;
+use fault::DamagedFileRange;
 use std::fmt;
 use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
-use world::{FileId, World};
+use world::{FileId, SimFileSystem};
 
 /// The unit that the simulated device writes atomically.
 pub const SECTOR_BYTES: u64 = 512;
@@ -58,26 +58,26 @@ pub type SyncHook = Arc<dyn Fn(&Path) + Send + Sync>;
 /// A simulated disk. Clones are the same disk.
 #[derive(Clone, Default)]
 pub struct SimDisk {
-    shared: Arc<Shared>,
+    shared: Arc<SimDiskInner>,
 }
 
-struct Shared {
-    world: Mutex<World>,
+struct SimDiskInner {
+    world: Mutex<SimFileSystem>,
     sync_hook: Mutex<Option<SyncHook>>,
 }
 
-impl Default for Shared {
+impl Default for SimDiskInner {
     fn default() -> Self {
-        Self::of(World::of_capacity(u64::MAX))
+        Self::of(SimFileSystem::of_capacity(u64::MAX))
     }
 }
 
-impl Shared {
-    fn of(world: World) -> Self {
+impl SimDiskInner {
+    fn of(world: SimFileSystem) -> Self {
         Self { world: Mutex::new(world), sync_hook: Mutex::new(None) }
     }
 
-    fn world(&self) -> MutexGuard<'_, World> {
+    fn world(&self) -> MutexGuard<'_, SimFileSystem> {
         // A panic under the lock is a failed test assertion. The test's clean-up may continue.
         self.world.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
     }
@@ -117,7 +117,7 @@ impl SimDisk {
 
     /// Damages reads that touch `range` of the files whose path ends in `file`.
     pub fn damage_reads(&self, file: impl Into<PathBuf>, range: Range<u64>, damage: ReadDamage) {
-        self.shared.world().bad_places.push(BadPlace { file: file.into(), range, damage });
+        self.shared.world().bad_places.push(DamagedFileRange { file: file.into(), range, damage });
     }
 
     /// Inverts a bit that is on the medium: it stays inverted after a crash.
@@ -192,8 +192,8 @@ impl SimDisk {
     /// Returns the disk that [`SimDisk::crash`] would return, but keeps this machine running.
     #[must_use]
     pub fn after_crash(&self, seed: u64, mode: CrashMode) -> Self {
-        let world = self.shared.world().survivors(seed, mode);
-        Self { shared: Arc::new(Shared::of(world)) }
+        let world = self.shared.world().state_after_crash(seed, mode);
+        Self { shared: Arc::new(SimDiskInner::of(world)) }
     }
 
     /// Calls `hook` in every sync: to delay it, or to look at the disk just before.
@@ -208,7 +208,7 @@ impl SimDisk {
         hold
     }
 
-    fn file(&self, world: &mut World, id: FileId) -> Arc<dyn DiskFile> {
+    fn file(&self, world: &mut SimFileSystem, id: FileId) -> Arc<dyn DiskFile> {
         Arc::new(SimFile::new(self.shared.clone(), world, id))
     }
 }
@@ -237,7 +237,7 @@ impl Disk for SimDisk {
 
     fn list(&self, directory: &Path) -> io::Result<Vec<String>> {
         let world = self.shared.world();
-        alive(&world)?;
+        check_not_crashed(&world)?;
         if !world.is_dir(directory) {
             return Err(io::ErrorKind::NotFound.into());
         }
@@ -271,7 +271,7 @@ impl Disk for SimDisk {
 
     fn exists(&self, path: &Path) -> io::Result<bool> {
         let world = self.shared.world();
-        alive(&world)?;
+        check_not_crashed(&world)?;
         Ok(world.names.contains_key(path) || world.is_dir(path))
     }
 
@@ -299,23 +299,23 @@ impl Disk for SimDisk {
 
     fn free_bytes(&self, _path: &Path) -> io::Result<u64> {
         let world = self.shared.world();
-        alive(&world)?;
+        check_not_crashed(&world)?;
         Ok(world.capacity_bytes.saturating_sub(world.used_bytes()))
     }
 }
 
-fn alive(world: &World) -> io::Result<()> {
-    if world.crashed { Err(world::Denied::Crashed.into()) } else { Ok(()) }
+fn check_not_crashed(world: &SimFileSystem) -> io::Result<()> {
+    if world.crashed { Err(world::SimDiskCallError::Crashed.into()) } else { Ok(()) }
 }
 
 /// A handle. Keeps its file alive after its name is gone.
 struct SimFile {
-    shared: Arc<Shared>,
+    shared: Arc<SimDiskInner>,
     id: FileId,
 }
 
 impl SimFile {
-    fn new(shared: Arc<Shared>, world: &mut World, id: FileId) -> Self {
+    fn new(shared: Arc<SimDiskInner>, world: &mut SimFileSystem, id: FileId) -> Self {
         world.node(id).handles += 1;
         Self { shared, id }
     }
@@ -329,7 +329,7 @@ impl Drop for SimFile {
     fn drop(&mut self) {
         let mut world = self.shared.world();
         world.node(self.id).handles -= 1;
-        world.collect(self.id);
+        world.remove_if_unreferenced(self.id);
     }
 }
 
@@ -342,7 +342,7 @@ impl fmt::Debug for SimFile {
 impl DiskFile for SimFile {
     fn len(&self) -> io::Result<u64> {
         let mut world = self.shared.world();
-        alive(&world)?;
+        check_not_crashed(&world)?;
         Ok(world.node(self.id).seen.len())
     }
 
@@ -359,7 +359,7 @@ impl DiskFile for SimFile {
         }
         node.seen.read(position_bytes, buffer);
         for place in &world.bad_places {
-            place.spoil(&path, position_bytes, buffer)?;
+            place.apply_damage(&path, position_bytes, buffer)?;
         }
         Ok(())
     }
@@ -388,7 +388,7 @@ impl DiskFile for SimFile {
 
     fn drop_cache(&self) -> io::Result<()> {
         let mut world = self.shared.world();
-        alive(&world)?;
+        check_not_crashed(&world)?;
         world.node(self.id).drop_cache();
         Ok(())
     }

@@ -3,8 +3,8 @@
 //! Invariant: a crash leaves the durable state and a subset of the pending changes
 //! (dirty sectors, new lengths, name changes). Only syncs make pending changes durable.
 
-use super::fault::{BadPlace, DiskCall, Errno, Fault};
-use super::image::{Image, PAGE_BYTES};
+use super::fault::{DamagedFileRange, DiskCall, Errno, Fault};
+use super::image::{SparseFileImage, PAGE_BYTES};
 use super::{CrashMode, Operation, SECTOR_BYTES};
 use duramen_model::Chance;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -16,29 +16,29 @@ pub(super) type FileId = u64;
 
 /// The reason why a call failed.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Denied {
+pub(super) enum SimDiskCallError {
     /// The simulated machine has crashed or was stopped.
     Crashed,
     /// A planned fault, or no free space.
     Fault(Errno),
 }
 
-impl From<Denied> for io::Error {
-    fn from(denied: Denied) -> Self {
+impl From<SimDiskCallError> for io::Error {
+    fn from(denied: SimDiskCallError) -> Self {
         match denied {
-            Denied::Crashed => Self::other("crashed: the simulated machine is down"),
-            Denied::Fault(errno) => errno.into(),
+            SimDiskCallError::Crashed => Self::other("crashed: the simulated machine is down"),
+            SimDiskCallError::Fault(errno) => errno.into(),
         }
     }
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Node {
+pub(super) struct SimInode {
     pub(super) path: PathBuf,
     /// The content that programs read, as in the page cache.
-    pub(super) seen: Image,
+    pub(super) seen: SparseFileImage,
     /// The content that is certain to be on the medium.
-    durable: Image,
+    durable: SparseFileImage,
     /// Sectors written since the last sync. A failed sync empties it without writing.
     dirty: BTreeSet<u64>,
     /// Pages reserved from the start of the file.
@@ -46,7 +46,7 @@ pub(super) struct Node {
     pub(super) handles: usize,
 }
 
-impl Node {
+impl SimInode {
     fn charged_bytes(&self) -> u64 {
         (self.allocated_pages + self.seen.pages_from(self.allocated_pages)) * PAGE_BYTES
     }
@@ -89,7 +89,7 @@ impl Node {
     }
 
     /// Returns the content that a crash leaves of this file.
-    fn survivor(&self, random: &mut Chance, mode: CrashMode) -> Image {
+    fn content_after_crash(&self, random: &mut Chance, mode: CrashMode) -> SparseFileImage {
         let mut image = self.durable.clone();
         if mode == CrashMode::Lost {
             return image;
@@ -110,13 +110,13 @@ impl Node {
 
 /// A change of names that no `sync_dir` has made durable.
 #[derive(Debug, Clone)]
-enum NameChange {
+enum UnsyncedDirectoryChange {
     Create { path: PathBuf, id: FileId },
     Rename { from: PathBuf, to: PathBuf, id: FileId },
     Remove { path: PathBuf, id: FileId },
 }
 
-impl NameChange {
+impl UnsyncedDirectoryChange {
     fn is_in(&self, directory: &Path) -> bool {
         let within = |path: &Path| path.parent() == Some(directory);
         match self {
@@ -146,17 +146,17 @@ impl NameChange {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct World {
-    nodes: HashMap<FileId, Node>,
+pub(super) struct SimFileSystem {
+    nodes: HashMap<FileId, SimInode>,
     next_id: FileId,
     pub(super) names: BTreeMap<PathBuf, FileId>,
     durable_names: BTreeMap<PathBuf, FileId>,
-    pending_names: Vec<NameChange>,
+    pending_names: Vec<UnsyncedDirectoryChange>,
     /// The directories. They are durable as soon as they exist, as `create_dir_all` guarantees.
     directories: BTreeSet<PathBuf>,
     pub(super) capacity_bytes: u64,
     pub(super) faults: Vec<Fault>,
-    pub(super) bad_places: Vec<BadPlace>,
+    pub(super) bad_places: Vec<DamagedFileRange>,
     pub(super) calls: HashMap<DiskCall, u64>,
     pub(super) calls_by_file: HashMap<(DiskCall, PathBuf), u64>,
     pub(super) mutations: u64,
@@ -168,7 +168,7 @@ pub(super) struct World {
     pub(super) copy_on_write: bool,
 }
 
-impl World {
+impl SimFileSystem {
     pub(super) fn of_capacity(capacity_bytes: u64) -> Self {
         Self { capacity_bytes, ..Self::default() }
     }
@@ -184,14 +184,14 @@ impl World {
         call: DiskCall,
         path: &Path,
         range: Range<u64>,
-    ) -> Result<(), Denied> {
+    ) -> Result<(), SimDiskCallError> {
         if self.crashed {
-            return Err(Denied::Crashed);
+            return Err(SimDiskCallError::Crashed);
         }
         if call.is_mutation() {
             if self.stop_after.is_some_and(|last| self.mutations >= last) {
                 self.crashed = true;
-                return Err(Denied::Crashed);
+                return Err(SimDiskCallError::Crashed);
             }
             self.mutations += 1;
         }
@@ -203,11 +203,11 @@ impl World {
             operations.push(Operation { call, file: path.to_owned(), range });
         }
         // Every fault counts the call, even if an earlier fault makes it fail.
-        let struck = self.faults.iter_mut().filter_map(|fault| fault.strikes(call, path)).last();
-        struck.map_or(Ok(()), |errno| Err(Denied::Fault(errno)))
+        let struck = self.faults.iter_mut().filter_map(|fault| fault.error_for_call(call, path)).last();
+        struck.map_or(Ok(()), |errno| Err(SimDiskCallError::Fault(errno)))
     }
 
-    pub(super) fn node(&mut self, id: FileId) -> &mut Node {
+    pub(super) fn node(&mut self, id: FileId) -> &mut SimInode {
         self.nodes.get_mut(&id).expect("a node lives as long as a handle or a name")
     }
 
@@ -227,23 +227,23 @@ impl World {
         self.names.values().map(|id| self.nodes[id].charged_bytes()).sum()
     }
 
-    fn reserve(&self, more_pages: u64) -> Result<(), Denied> {
+    fn reserve(&self, more_pages: u64) -> Result<(), SimDiskCallError> {
         let needed = more_pages * PAGE_BYTES;
         if more_pages > 0 && self.used_bytes() + needed > self.capacity_bytes {
-            return Err(Denied::Fault(Errno::NoSpace));
+            return Err(SimDiskCallError::Fault(Errno::NoSpace));
         }
         Ok(())
     }
 
-    pub(super) fn create(&mut self, path: &Path) -> Result<FileId, Denied> {
+    pub(super) fn create(&mut self, path: &Path) -> Result<FileId, SimDiskCallError> {
         if self.used_bytes() >= self.capacity_bytes {
-            return Err(Denied::Fault(Errno::NoSpace));
+            return Err(SimDiskCallError::Fault(Errno::NoSpace));
         }
         let id = self.next_id;
         self.next_id += 1;
-        self.nodes.insert(id, Node { path: path.to_owned(), ..Node::default() });
+        self.nodes.insert(id, SimInode { path: path.to_owned(), ..SimInode::default() });
         self.names.insert(path.to_owned(), id);
-        self.pending_names.push(NameChange::Create { path: path.to_owned(), id });
+        self.pending_names.push(UnsyncedDirectoryChange::Create { path: path.to_owned(), id });
         Ok(id)
     }
 
@@ -255,17 +255,17 @@ impl World {
         let replaced = self.names.insert(to.to_owned(), id);
         self.node(id).path = to.to_owned();
         let (from, to) = (from.to_owned(), to.to_owned());
-        self.pending_names.push(NameChange::Rename { from, to, id });
+        self.pending_names.push(UnsyncedDirectoryChange::Rename { from, to, id });
         if let Some(replaced) = replaced.filter(|replaced| *replaced != id) {
-            self.collect(replaced);
+            self.remove_if_unreferenced(replaced);
         }
         Ok(())
     }
 
     pub(super) fn remove(&mut self, path: &Path) -> io::Result<()> {
         let id = self.names.remove(path).ok_or(io::ErrorKind::NotFound)?;
-        self.pending_names.push(NameChange::Remove { path: path.to_owned(), id });
-        self.collect(id);
+        self.pending_names.push(UnsyncedDirectoryChange::Remove { path: path.to_owned(), id });
+        self.remove_if_unreferenced(id);
         Ok(())
     }
 
@@ -279,31 +279,31 @@ impl World {
         }
         let all: Vec<FileId> = self.nodes.keys().copied().collect();
         for id in all {
-            self.collect(id);
+            self.remove_if_unreferenced(id);
         }
     }
 
     /// Removes a file that no handle or name refers to, and that no crash could bring back.
-    pub(super) fn collect(&mut self, id: FileId) {
+    pub(super) fn remove_if_unreferenced(&mut self, id: FileId) {
         let named = |names: &BTreeMap<PathBuf, FileId>| names.values().any(|named| *named == id);
         let unused = self.nodes.get(&id).is_some_and(|node| node.handles == 0);
         let pending = self.pending_names.iter().any(|change| match change {
-            NameChange::Create { id: of, .. } | NameChange::Rename { id: of, .. } => *of == id,
-            NameChange::Remove { .. } => false,
+            UnsyncedDirectoryChange::Create { id: of, .. } | UnsyncedDirectoryChange::Rename { id: of, .. } => *of == id,
+            UnsyncedDirectoryChange::Remove { .. } => false,
         });
         if unused && !pending && !named(&self.names) && !named(&self.durable_names) {
             self.nodes.remove(&id);
         }
     }
 
-    pub(super) fn write(&mut self, id: FileId, parts: &[&[u8]], at: u64) -> Result<(), Denied> {
+    pub(super) fn write(&mut self, id: FileId, parts: &[&[u8]], at: u64) -> Result<(), SimDiskCallError> {
         let bytes = parts.concat();
         let end = at + bytes.len() as u64;
         let path = self.node(id).path.clone();
         let begun = self.begin(DiskCall::Write, &path, at..end);
         if let Err(denied) = begun {
             // A failed write is half done, as on a real device.
-            if matches!(denied, Denied::Fault(Errno::Io | Errno::NoSpace)) {
+            if matches!(denied, SimDiskCallError::Fault(Errno::Io | Errno::NoSpace)) {
                 self.node(id).write(at, &bytes[..bytes.len() / 2]);
             }
             return Err(denied);
@@ -313,7 +313,7 @@ impl World {
         Ok(())
     }
 
-    fn reserve_for_write(&self, id: FileId, at: u64, end: u64) -> Result<(), Denied> {
+    fn reserve_for_write(&self, id: FileId, at: u64, end: u64) -> Result<(), SimDiskCallError> {
         let node = &self.nodes[&id];
         let is_there = |page| page < node.allocated_pages || node.seen.has_page(page);
         let pages = at / PAGE_BYTES..end.div_ceil(PAGE_BYTES);
@@ -333,26 +333,26 @@ impl World {
 
     /// Syncs a file's content, through the file or a map. A failure marks the pages clean, as the
     /// kernel does: reads still show them, the medium does not have them, and a second sync succeeds.
-    pub(super) fn sync(&mut self, id: FileId, call: DiskCall) -> Result<(), Denied> {
+    pub(super) fn sync(&mut self, id: FileId, call: DiskCall) -> Result<(), SimDiskCallError> {
         let path = self.node(id).path.clone();
         let len = self.node(id).seen.len();
         let begun = self.begin(call, &path, 0..len);
         match begun {
             Ok(()) => self.node(id).sync(),
-            Err(Denied::Fault(_)) => self.node(id).dirty.clear(),
-            Err(Denied::Crashed) => {}
+            Err(SimDiskCallError::Fault(_)) => self.node(id).dirty.clear(),
+            Err(SimDiskCallError::Crashed) => {}
         }
         begun
     }
 
-    pub(super) fn set_len(&mut self, id: FileId, len: u64) -> Result<(), Denied> {
+    pub(super) fn set_len(&mut self, id: FileId, len: u64) -> Result<(), SimDiskCallError> {
         let path = self.node(id).path.clone();
         self.begin(DiskCall::SetLen, &path, 0..len)?;
         self.node(id).set_len(len);
         Ok(())
     }
 
-    pub(super) fn allocate(&mut self, id: FileId, len: u64) -> Result<(), Denied> {
+    pub(super) fn allocate(&mut self, id: FileId, len: u64) -> Result<(), SimDiskCallError> {
         let path = self.node(id).path.clone();
         self.begin(DiskCall::Allocate, &path, 0..len)?;
         let pages = len.div_ceil(PAGE_BYTES);
@@ -381,7 +381,7 @@ impl World {
     }
 
     /// The state after a crash at this moment. Counters, faults and handles are reset; damaged ranges stay.
-    pub(super) fn survivors(&self, seed: u64, mode: CrashMode) -> Self {
+    pub(super) fn state_after_crash(&self, seed: u64, mode: CrashMode) -> Self {
         let mut random = Chance::new(seed);
         let mut names = self.durable_names.clone();
         for change in &self.pending_names {
@@ -397,11 +397,11 @@ impl World {
         let mut nodes = HashMap::new();
         for (path, id) in &names {
             let old = &self.nodes[id];
-            let image = old.survivor(&mut random, mode);
+            let image = old.content_after_crash(&mut random, mode);
             let allocated_pages = old.allocated_pages.min(image.len().div_ceil(PAGE_BYTES));
             let path = path.clone();
             let (seen, durable) = (image.clone(), image);
-            nodes.insert(*id, Node { path, seen, durable, allocated_pages, ..Node::default() });
+            nodes.insert(*id, SimInode { path, seen, durable, allocated_pages, ..SimInode::default() });
         }
         Self {
             nodes,

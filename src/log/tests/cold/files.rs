@@ -170,7 +170,7 @@ fn a_replica_lets_tombstones_expire_only_a_while_after_it_has_compacted_or_copie
     list.compact_to(Offset(30), None);
     let due = |list: &ColdList, hour| list.tombstones_due_before(HOUR, hours(hour)).0;
     assert_eq!([0, 1, 2].map(|hour| due(&list, hour)), [0, 10, 30]);
-    let copied = list.taken_at(hours(5));
+    let copied = list.adopted_at(hours(5));
     assert_eq!([5, 6].map(|hour| due(&copied, hour)), [0, 30]);
 }
 
