@@ -30,7 +30,7 @@ use duramen_api::control::{Answering, ControlApi};
 use duramen_api::presence::PresenceBoard;
 use duramen_client::wire::peer::PeerProof;
 use duramen_metadata::cluster::{
-    AccessChange, Command, NodeReport, PROTOCOL_MIN, TopicSettings, Usage,
+    AccessChange, Command, NodeReport, PROTOCOL_MIN, TopicSettings, PartitionUsage,
 };
 use duramen_metadata::injected::{InjectedBug, is_injected};
 use duramen_model::{GroupId, NodeId, ReplicaId, with_causes};
@@ -340,7 +340,7 @@ impl ReplicaControl for Acts {
         self.of(group)?.raft.tell(Transfer { to }).map_err(|refused| refused.to_string())
     }
 
-    fn usage(&self) -> Answering<BTreeMap<GroupId, Usage>> {
+    fn usage(&self) -> Answering<BTreeMap<GroupId, PartitionUsage>> {
         let meter = self.1.get().cloned();
         Box::pin(async move {
             let Some(meter) = meter else { return Ok(BTreeMap::new()) };

@@ -4,7 +4,7 @@
 use super::partition::log_options;
 use duramen_metadata::cluster::{
     INTERNAL, LOCAL_RENAMED, LOCAL_RETENTION, LOCAL_RETENTION_BYTES, NO_STORE, REMOTE_STORAGE,
-    TopicSettings, UNLIMITED, is_storable, is_topic_only, renamed, topic_setting_names,
+    TopicSettings, UNLIMITED, is_storable, is_topic_only, native_setting_name, topic_setting_names,
 };
 use duramen_ops::settings::fields::{self, Field};
 use duramen_ops::settings::{LogSettings, Settings};
@@ -26,7 +26,7 @@ fn declaration(name: &str) -> Option<&'static Field> {
 pub(crate) fn to_store(name: &str, value: &str) -> Result<String, String> {
     let local = LOCAL_RENAMED.iter().find(|(kafka, _)| *kafka == name).map(|(_, ours)| *ours);
     let local = local.or((name == REMOTE_STORAGE).then_some(LOCAL_RETENTION));
-    if let Some(ours) = renamed(name).or(local.filter(|_| !value.is_empty())) {
+    if let Some(ours) = native_setting_name(name).or(local.filter(|_| !value.is_empty())) {
         return Err(format!("{name} is Kafka's name: set {ours}, with a unit"));
     }
     // The local limits have the same syntax as the overall limits.

@@ -1,7 +1,7 @@
 //! The interfaces that deliver peer messages and control requests to the replicas on this node.
 
 use super::control::Answering;
-use duramen_metadata::cluster::Usage;
+use duramen_metadata::cluster::PartitionUsage;
 use duramen_model::{CommitNotice, GroupId, PeerMessage, ReplicaId};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -52,7 +52,7 @@ pub trait ReplicaControl: Send + Sync + fmt::Debug {
     fn transfer(&self, group: GroupId, to: Option<ReplicaId>) -> Result<(), String>;
 
     /// Returns the size and load of the cluster's partitions, as far as they can be determined.
-    fn usage(&self) -> Answering<BTreeMap<GroupId, Usage>> {
+    fn usage(&self) -> Answering<BTreeMap<GroupId, PartitionUsage>> {
         Box::pin(std::future::ready(Ok(BTreeMap::new())))
     }
 }

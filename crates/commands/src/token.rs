@@ -4,7 +4,7 @@ use crate::support::path::path;
 use crate::support::stdout;
 use crate::{FailureClass, Failure};
 use clap::{Args, Subcommand, ValueEnum};
-use duramen_metadata::access::{KeyKind, Secret, TokenTerms, new_token};
+use duramen_metadata::access::{KeyKind, SigningKeys, TokenTerms, new_token};
 use duramen_model::{Clock, SystemClock, text_of};
 use duramen_ops::settings::parse_duration;
 use std::fs::{self, File};
@@ -82,7 +82,7 @@ pub fn run(commands: TokenCommands) -> Result<(), Failure> {
         TokenSubcommand::Keys(TokenKeysArgs { new: Some(file), kid, kind, .. }) => make(&file, kid, kind),
         TokenSubcommand::Keys(TokenKeysArgs { public, .. }) if !public.is_empty() => {
             let sets = public.iter().map(|file| read(file)).collect::<Result<Vec<_>, _>>()?;
-            let all = Secret::together(sets).map_err(|error| bad_input(error.to_string()))?;
+            let all = SigningKeys::merge_sets(sets).map_err(|error| bad_input(error.to_string()))?;
             stdout::write(format!("{}\n", all.for_nodes()).as_bytes())
         }
         TokenSubcommand::Keys(_) => Err(bad_input("give --new or --public")
@@ -107,10 +107,10 @@ fn token(new: &TokenNewArgs) -> Result<(), Failure> {
 }
 
 #[allow(clippy::disallowed_methods, reason = "the edge where keys of tokens are read")]
-fn read(file: &Path) -> Result<Secret, Failure> {
+fn read(file: &Path) -> Result<SigningKeys, Failure> {
     let what = || format!("cannot read the keys from {}", file.display());
     let text = fs::read(file).and_then(text_of).map_err(|error| Failure::io(what(), &error))?;
-    Secret::read(&text).map_err(|error| bad_input(format!("{}: {error}", file.display())))
+    SigningKeys::read(&text).map_err(|error| bad_input(format!("{}: {error}", file.display())))
 }
 
 #[allow(clippy::disallowed_methods, reason = "the edge where keys of tokens are written")]
@@ -120,7 +120,7 @@ fn make(file: &Path, kid: Option<String>, kind: KeyAlgorithmArg) -> Result<(), F
         KeyAlgorithmArg::Hs256 => KeyKind::Hs256,
     };
     let kid = kid.unwrap_or_else(|| uuid::Uuid::new_v4().to_string());
-    let secret = Secret::generate(kind, &kid).map_err(|error| bad_input(error.to_string()))?;
+    let secret = SigningKeys::generate(kind, &kid).map_err(|error| bad_input(error.to_string()))?;
     let written =
         File::options().write(true).create_new(true).mode(0o600).open(file).and_then(|mut file| {
             file.write_all(secret.text().as_bytes()).and_then(|()| duramen_model::sync_all(&file))

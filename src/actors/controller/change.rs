@@ -12,8 +12,8 @@ use duramen_api::leadership::Leadership;
 use duramen_api::partition::{PartitionApi, PendingAck, ProduceError, ReadError};
 use duramen_api::presence::{PresenceBoard, Seen};
 use duramen_metadata::cluster::{
-    Answer, Catalogue, CatalogueRecord, Command, NodeState, OnBehalf, Outcome, QuotaChange,
-    Rejection, Replay, UserChange, Users, controller_group,
+    ForwardedCommandResponse, Catalogue, CatalogueRecord, Command, NodeState, OnBehalf, Outcome, QuotaChange,
+    Rejection, CatalogueReplay, UserChange, Users, controller_group,
 };
 use duramen_model::{Clock, GroupId, NodeId, Offset, Record, with_causes};
 use parking_lot::Mutex;
@@ -174,7 +174,7 @@ impl ControllerHandle {
     }
 
     /// Publishes the applied state. The outcomes go first, because callers read them when `applied` changes.
-    pub(super) fn publish(&self, replay: &Replay, outcomes: Vec<(Offset, CommandApplyResult)>) {
+    pub(super) fn publish(&self, replay: &CatalogueReplay, outcomes: Vec<(Offset, CommandApplyResult)>) {
         let mut kept = self.0.outcomes.lock();
         kept.extend(outcomes);
         while kept.len() > OUTCOMES_MAX {
@@ -275,7 +275,7 @@ impl ControllerHandle {
         &self,
         by: Option<OnBehalf>,
         commands: Vec<Command>,
-    ) -> Result<Vec<Answer>, ControlError> {
+    ) -> Result<Vec<ForwardedCommandResponse>, ControlError> {
         let catalogue = self.catalogue();
         if catalogue.is_founded() {
             commands.iter().try_for_each(|command| catalogue.check_protocol(command))?;
@@ -289,7 +289,7 @@ impl ControllerHandle {
     }
 
     /// Proposes encoded records, and waits until they are applied here.
-    pub(super) async fn commit(&self, records: Vec<Bytes>) -> Result<Vec<Answer>, ControlError> {
+    pub(super) async fn commit(&self, records: Vec<Bytes>) -> Result<Vec<ForwardedCommandResponse>, ControlError> {
         let count = records.len() as u64;
         let ack = self.propose(records)?.await.map_err(not_proposed)?;
         self.wait_for_applied_offset(ack.base_offset.plus(count)).await?;
@@ -304,7 +304,7 @@ impl ControllerHandle {
                               cluster status`"
                                 .into(),
                     })?;
-                Ok(Answer { offset, outcome })
+                Ok(ForwardedCommandResponse { offset, outcome })
             })
             .collect()
     }

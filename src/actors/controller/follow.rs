@@ -3,7 +3,7 @@
 use super::change::ControllerHandle;
 use crate::partition::handle::PartitionHandle;
 use duramen_api::partition::{PartitionApi, ReadError};
-use duramen_metadata::cluster::{Folded, Replay, ReplayError};
+use duramen_metadata::cluster::{ReplayOutcome, CatalogueReplay, ReplayError};
 use duramen_model::{Offset, Record};
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ pub(super) async fn follow(control: ControllerHandle) -> ReplayError {
     let handle = control.group().await;
     let mut committed = handle.watch();
     wait_readable(&handle).await;
-    let mut replay = Replay::from(handle.start_offset());
+    let mut replay = CatalogueReplay::from(handle.start_offset());
     let mut snapshot_asked = Offset(0);
     loop {
         let end = *committed.borrow_and_update();
@@ -41,12 +41,12 @@ pub(super) async fn follow(control: ControllerHandle) -> ReplayError {
                 if let Err(error) = apply_records(&control, &mut replay, records) {
                     return error;
                 }
-                if let Some(written_at) = replay.written_at() {
+                if let Some(written_at) = replay.snapshot_offset() {
                     handle.release_before(written_at);
                 }
             }
             Err(ReadError::OutOfRange { start, .. }) if start > replay.next() => {
-                replay = Replay::from(start);
+                replay = CatalogueReplay::from(start);
             }
             Err(error) => {
                 control.read_failed(&error);
@@ -71,16 +71,16 @@ pub(super) async fn follow(control: ControllerHandle) -> ReplayError {
 
 fn apply_records(
     control: &ControllerHandle,
-    replay: &mut Replay,
+    replay: &mut CatalogueReplay,
     records: Vec<(Offset, Record)>,
 ) -> Result<(), ReplayError> {
     let mut outcomes = Vec::new();
     let mut stopped = Ok(());
     for (offset, record) in records {
         let value = record.value.unwrap_or_default();
-        match replay.fold(offset, &value) {
-            Ok(Folded::Applied(outcome)) => outcomes.push((offset, outcome)),
-            Ok(Folded::Passed) => {}
+        match replay.apply_record(offset, &value) {
+            Ok(ReplayOutcome::Applied(outcome)) => outcomes.push((offset, outcome)),
+            Ok(ReplayOutcome::Passed) => {}
             Err(error) => {
                 stopped = Err(error);
                 break;

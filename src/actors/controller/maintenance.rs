@@ -6,8 +6,8 @@ use crate::raft::Membership;
 use duramen_api::control::{ControlApi, ControlError};
 use duramen_api::presence::Seen;
 use duramen_metadata::cluster::{
-    Balance, Balancer, Catalogue, Command, GroupReport, Liveness, Placement, Replica, ReplicaState,
-    Scope, controller_group, plan_with,
+    BalanceParameters, Balancer, Catalogue, Command, GroupReport, NodeLiveness, Placement, Replica, ReplicaState,
+    BalanceScope, controller_group, plan_with,
 };
 use duramen_model::{Clock, GroupId, NodeId, ReplicaId, Term};
 use slog::{Logger, debug, info, warn};
@@ -76,7 +76,7 @@ pub(super) async fn run(
         desired: None,
         settled: None,
         balancer: Balancer::default(),
-        balance: Balance::default(),
+        balance: BalanceParameters::default(),
         measured_at: None,
     };
     loop {
@@ -103,9 +103,9 @@ struct Maintenance {
     /// The members that were last set for group 0, with the group's term at that time.
     desired: Option<(Term, Vec<ReplicaId>)>,
     /// The state for which the last plan had no steps. While it stays the same, there is nothing to plan.
-    settled: Option<(Arc<Catalogue>, Liveness)>,
+    settled: Option<(Arc<Catalogue>, NodeLiveness)>,
     balancer: Balancer,
-    balance: Balance,
+    balance: BalanceParameters,
     /// The time at which the usage in `balance` was requested.
     measured_at: Option<Duration>,
 }
@@ -160,7 +160,7 @@ impl Maintenance {
         }
     }
 
-    fn log(&self, step: &Command, catalogue: &Catalogue, sight: &Liveness) {
+    fn log(&self, step: &Command, catalogue: &Catalogue, sight: &NodeLiveness) {
         let node = match step {
             Command::AddReplica { node, .. }
             | Command::Leave { node }
@@ -182,11 +182,11 @@ impl Maintenance {
     async fn plan_steps(
         &mut self,
         catalogue: &Catalogue,
-        sight: &Liveness,
+        sight: &NodeLiveness,
         now: Duration,
     ) -> Vec<Command> {
-        let repairs = plan_with(catalogue, sight, &Scope::Nothing.into(), STEPS_MAX);
-        if !repairs.is_empty() || self.balance.scope == Scope::Nothing {
+        let repairs = plan_with(catalogue, sight, &BalanceScope::Nothing.into(), STEPS_MAX);
+        if !repairs.is_empty() || self.balance.scope == BalanceScope::Nothing {
             return repairs;
         }
         let moves = plan_with(catalogue, sight, &self.balance, STEPS_MAX);
@@ -214,7 +214,7 @@ impl Maintenance {
         catalogue: &Catalogue,
         now: Duration,
         options: &MaintenanceOptions,
-    ) -> Liveness {
+    ) -> NodeLiveness {
         let presence = self.control.dependencies().presence.now();
         let me = self.control.node();
         let seen: Vec<(NodeId, Seen)> = presence
@@ -229,7 +229,7 @@ impl Maintenance {
             Some(node) == me || !gossips || seen.iter().any(here)
         };
         self.silent.retain(|node, _| catalogue.nodes.contains_key(node) && !is_there(*node));
-        let mut sight = Liveness::default();
+        let mut sight = NodeLiveness::default();
         for node in catalogue.nodes.keys().copied() {
             if is_there(node) {
                 sight.alive.insert(node);

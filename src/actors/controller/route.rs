@@ -5,7 +5,7 @@ use bytes::Bytes;
 use duramen_api::control::{Answered, ControlApi, ControlError, Joined, NodeJoinRequest};
 use duramen_client::wire::notes::two_replicas_warning;
 use duramen_metadata::cluster::{
-    Answer, CatalogueRecord, Command, NodeState, Outcome, Rejection, RejectionKind,
+    ForwardedCommandResponse, CatalogueRecord, Command, NodeState, Outcome, Rejection, RejectionKind,
 };
 use duramen_model::{NodeId, Offset};
 use slog::{debug, warn};
@@ -46,7 +46,7 @@ impl ControllerHandle {
             let sent = tokio::time::timeout(left, self.change_once(record.clone())).await;
             match sent {
                 // A rejected command changes nothing, so there is nothing to wait for.
-                Ok(Ok(Answer { outcome: Err(no), .. })) => return Err(no.into()),
+                Ok(Ok(ForwardedCommandResponse { outcome: Err(no), .. })) => return Err(no.into()),
                 Ok(Ok(answer)) => {
                     // Neither Kafka's responses nor gRPC's can carry a warning.
                     if let Some(warning) = two_replicas_warning(replication_set_by(&record)) {
@@ -92,7 +92,7 @@ impl ControllerHandle {
     }
 
     /// Makes one attempt at the change on the controller's leader, which may be this node.
-    async fn change_once(&self, record: CatalogueRecord) -> Result<Answer, ControlError> {
+    async fn change_once(&self, record: CatalogueRecord) -> Result<ForwardedCommandResponse, ControlError> {
         let founds =
             matches!(record, CatalogueRecord::Command { command: Command::Found { .. }, .. });
         if !self.catalogue().is_founded() && !founds {
@@ -131,7 +131,7 @@ impl ControllerHandle {
             match calls.change(addr, cluster_id.clone(), me, record.clone()).await? {
                 Answered::AskAt(elsewhere) => addr = elsewhere,
                 Answered::Here(bytes) => {
-                    return Answer::decode(&bytes).ok_or_else(|| ControlError::Unknown {
+                    return ForwardedCommandResponse::decode(&bytes).ok_or_else(|| ControlError::Unknown {
                         message: "the controller's answer cannot be read: the change may be made; \
                                   look at `duramen cluster status`"
                             .into(),
@@ -143,7 +143,7 @@ impl ControllerHandle {
     }
 
     /// Makes the change at this node, which leads the controller.
-    async fn change_here_once(&self, record: CatalogueRecord) -> Result<Answer, ControlError> {
+    async fn change_here_once(&self, record: CatalogueRecord) -> Result<ForwardedCommandResponse, ControlError> {
         let answers = match record {
             CatalogueRecord::Command { command, by, .. } => {
                 self.change_all(by, vec![command]).await?

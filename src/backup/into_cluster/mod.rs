@@ -299,7 +299,7 @@ impl ClusterRestoreRun<'_> {
                 Some(topic) if topic.origin == beginning.origin => {}
                 Some(topic) if topic.origin.is_empty() => taken.push(topic.name.clone()),
                 Some(topic) => {
-                    return Err(failed(duramen_metadata::cluster::being_restored(
+                    return Err(failed(duramen_metadata::cluster::restoring_message(
                         wanted.name,
                         &topic.origin,
                     )));

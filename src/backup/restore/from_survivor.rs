@@ -18,7 +18,7 @@ use crate::log::journal::{JournalFiles, LogKey};
 use crate::replicas::files::{CONTROLLER, Mark, PARTITIONS};
 use crate::security::MARK;
 use crate::tiering;
-use duramen_metadata::cluster::{Catalogue, Replay, ReplicaState, Topic, Users};
+use duramen_metadata::cluster::{Catalogue, CatalogueReplay, ReplicaState, Topic, Users};
 use duramen_model::{GroupId, NodeId, Offset, ReplicaId, Term, TopicName};
 use duramen_ops::data_dir;
 use duramen_services::groups;
@@ -344,14 +344,14 @@ fn read_catalogue(
     let failed = |source| unreadable("the catalogue", source);
     let invalid = |reason: &dyn ToString| RestoreError::Catalogue { reason: reason.to_string() };
     let log = SurvivorLog::open(&path.join(CONTROLLER), (journal, key), Offset(0)).map_err(failed)?;
-    let (mut from, mut replay) = (log.offsets.start, Replay::from(log.offsets.start));
+    let (mut from, mut replay) = (log.offsets.start, CatalogueReplay::from(log.offsets.start));
     let most = usize::MAX;
     let limits =
         BatchLimits { batch_bytes_max: most, record_bytes_max: most, ..BatchLimits::default() };
     while let Some(batches) = log.next_batches(&mut from).map_err(failed)? {
         for read in batches.into_iter().flat_map(|(_, batch)| batch::records(batch, limits)) {
             let (offset, record) = read.map_err(|error| invalid(&error))?;
-            let folded = replay.fold(offset, &record.value.unwrap_or_default());
+            let folded = replay.apply_record(offset, &record.value.unwrap_or_default());
             folded.map_err(|error| invalid(&error))?;
         }
     }

@@ -49,7 +49,7 @@ impl Node {
 #[allow(clippy::disallowed_methods, reason = "tests write files of access control")]
 mod tests {
     use super::*;
-    use duramen_metadata::access::{KeyKind, Secret};
+    use duramen_metadata::access::{KeyKind, SigningKeys};
     use duramen_model::NodeId;
     use duramen_ops::data_dir::{Cluster, DataDir};
     use std::fs;
@@ -92,7 +92,7 @@ mod tests {
         );
         assert_eq!(problems.len(), 2);
 
-        let keys = Secret::generate(KeyKind::EdDsa, "k1").unwrap().for_nodes();
+        let keys = SigningKeys::generate(KeyKind::EdDsa, "k1").unwrap().for_nodes();
         fs::write(file("keys.json"), &keys).unwrap();
         let model = "[request_definition]\nr = sub, obj, act\n[policy_definition]\np = sub, obj, act\n\
             [policy_effect]\ne = some(where (p.eft == allow))\n[matchers]\n\

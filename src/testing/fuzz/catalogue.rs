@@ -1,8 +1,8 @@
 //! The records of the controller's group, which every node applies to its catalogue.
 
 use duramen_metadata::cluster::{
-    Answer, Catalogue, CatalogueRecord, Command, Folded, Liveness, NodeReport, PROTOCOL,
-    PROTOCOL_MIN, Replay, TopicSettings, plan,
+    ForwardedCommandResponse, Catalogue, CatalogueRecord, Command, ReplayOutcome, NodeLiveness, NodeReport, PROTOCOL,
+    PROTOCOL_MIN, CatalogueReplay, TopicSettings, plan,
 };
 use duramen_model::{NodeId, Offset, ReplicaId, Term, TopicName};
 use duramen_ops::settings::{ByteSize, Value};
@@ -11,21 +11,21 @@ use std::time::Duration;
 
 /// Decodes a record from each line, and applies it to two catalogues, which must stay equal.
 pub(super) fn run(bytes: &[u8]) {
-    let (mut one, mut other) = (Replay::from(Offset(0)), Replay::from(Offset(0)));
+    let (mut one, mut other) = (CatalogueReplay::from(Offset(0)), CatalogueReplay::from(Offset(0)));
     for line in bytes.split(|byte| *byte == b'\n') {
-        if let Some(answer) = Answer::decode(line) {
-            assert_eq!(Answer::decode(&answer.encode()), Some(answer), "written and read again");
+        if let Some(answer) = ForwardedCommandResponse::decode(line) {
+            assert_eq!(ForwardedCommandResponse::decode(&answer.encode()), Some(answer), "written and read again");
         }
         if let Ok(record) = CatalogueRecord::decode(line) {
             let again = CatalogueRecord::decode(&record.encode());
             assert_eq!(again, Ok(record), "written and read again");
         }
         let (next, before) = (one.next(), one.catalogue().cloned());
-        let folded = one.fold(next, line);
-        assert_eq!(folded, other.fold(next, line), "two nodes, one answer");
+        let folded = one.apply_record(next, line);
+        assert_eq!(folded, other.apply_record(next, line), "two nodes, one answer");
         assert_eq!(one.catalogue(), other.catalogue(), "two nodes, one catalogue");
         match folded {
-            Ok(Folded::Applied(Err(_))) | Err(_) => {
+            Ok(ReplayOutcome::Applied(Err(_))) | Err(_) => {
                 assert_eq!(one.catalogue(), before.as_ref(), "refused, and changed");
             }
             Ok(_) => sound(one.catalogue().expect("it begins at the beginning")),
@@ -58,7 +58,7 @@ fn sound(catalogue: &Catalogue) {
 /// terminate.
 pub(super) fn placement(bytes: &[u8]) {
     let mut catalogue = founded();
-    let mut sight = Liveness { alive: BTreeSet::from([NodeId(1)]), ..Liveness::default() };
+    let mut sight = NodeLiveness { alive: BTreeSet::from([NodeId(1)]), ..NodeLiveness::default() };
     let mut joined = 1;
     for [operation, number] in bytes.as_chunks().0.iter().take(40) {
         let node = NodeId(1 + u32::from(*number) % joined);
@@ -217,7 +217,7 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
         let on = Command::Access(AccessChange::Switch { on: true });
         seeds.push([line(found()), line(load), line(on)].join(&b'\n'));
     }
-    let answer = Answer {
+    let answer = ForwardedCommandResponse {
         offset: Offset(9),
         outcome: Ok(duramen_metadata::cluster::Outcome::Node(NodeId(3))),
     };

@@ -5,7 +5,7 @@ use crate::log::disk::{Disk, SimDisk};
 use crate::log::producers::{self, ProducerTable};
 use crate::log::{LogError, stable};
 use crate::raft::{HARD_STATE_MAGIC, HARD_STATE_VERSION, HardState, Membership};
-use duramen_metadata::access::{AuditEntry, Chain, verify_line};
+use duramen_metadata::access::{AuditEntry, AuditHashChain, verify_line};
 use duramen_model::{NodeId, RaftIndex, ReplicaId, Term};
 use duramen_ops::data_dir::{Cluster, MirrorOf, Replicas};
 use serde::Serialize;
@@ -99,7 +99,7 @@ fn audit(bytes: &[u8]) {
     let Ok(line) = std::str::from_utf8(bytes) else { return };
     let Ok(entry) = verify_line(&mut None, line) else { return };
     let before = entry.number.checked_sub(1).expect("lines are counted from 1");
-    let mut chain = Some(Chain { number: before, hash: entry.previous.clone() });
+    let mut chain = Some(AuditHashChain { number: before, hash: entry.previous.clone() });
     assert_eq!(chain.clone().expect("just made").append(entry.clone()), line, "as it was written");
     assert_eq!(verify_line(&mut chain, line), Ok(entry), "it follows the line before it");
     assert!(verify_line(&mut chain, line).is_err(), "no line follows itself");
@@ -144,7 +144,7 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
         times: 1,
         previous: String::new(),
     };
-    let mut chain = Chain::default();
+    let mut chain = AuditHashChain::default();
     let lines = [chain.append(entry.clone()), chain.append(entry)];
     let mut seeds = vec![
         super::of_kind(0, &vote),

@@ -3,7 +3,7 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use duramen_metadata::access::scram::{ClientFirst, SaltedKeys, Scram};
+use duramen_metadata::access::scram::{ClientFirstMessage, SaltedKeys, Scram};
 use std::sync::LazyLock;
 
 const BARE: &str = "n=user,r=rOprNGfwEbeRWgbNEkqO";
@@ -19,7 +19,7 @@ static KEYS: LazyLock<SaltedKeys> = LazyLock::new(|| {
 pub(super) fn run(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
     let (first, last) = text.split_once('\n').unwrap_or((&text, ""));
-    let finished = ClientFirst::read(first).and_then(|read| {
+    let finished = ClientFirstMessage::read(first).and_then(|read| {
         let (exchange, answer) = read.challenge(KEYS.clone(), SERVER_NONCE);
         assert_eq!(answer.matches(',').count(), 2, "a client adds no field to the answer");
         exchange.finish(last)

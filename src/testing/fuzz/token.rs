@@ -3,7 +3,7 @@
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use duramen_metadata::access::{
-    Secret, TokenError, TokenKeys, TokenTerms, VerifiedToken, is_subject, new_token,
+    SigningKeys, TokenError, TokenKeys, TokenTerms, VerifiedToken, is_subject, new_token,
 };
 use duramen_model::Timestamp;
 use ring::hmac;
@@ -18,9 +18,9 @@ const SECRET: [u8; 32] = *b"a secret that only this file has";
 const SIGNED_FOR: &str = "alice";
 
 /// An HS256 and an Ed25519 key, the same each time.
-fn secret() -> &'static Secret {
-    static KEYS: OnceLock<Secret> = OnceLock::new();
-    KEYS.get_or_init(|| Secret::read(&keys_text()).expect("a set of keys"))
+fn secret() -> &'static SigningKeys {
+    static KEYS: OnceLock<SigningKeys> = OnceLock::new();
+    KEYS.get_or_init(|| SigningKeys::read(&keys_text()).expect("a set of keys"))
 }
 
 fn keys_text() -> String {
@@ -109,8 +109,8 @@ fn keys_file(bytes: &[u8]) {
     };
     let first_summary = summary(read);
     assert_eq!(first_summary, summary(again), "two looks at the same keys");
-    if let Ok(secret) = Secret::read(text) {
-        let again = Secret::read(&secret.text()).expect("written by us");
+    if let Ok(secret) = SigningKeys::read(text) {
+        let again = SigningKeys::read(&secret.text()).expect("written by us");
         assert_eq!(again.text(), secret.text(), "written and read again");
         // Nodes must never receive the private half of a key.
         let private = |text: &str| text.contains("\"d\":");
@@ -122,10 +122,10 @@ fn keys_file(bytes: &[u8]) {
 pub(super) fn seeds() -> Vec<Vec<u8>> {
     let terms = TokenTerms::default();
     let token =
-        |keys: &Secret| new_token(keys, SIGNED_FOR, &terms, NOW, LIFE).expect("a key and a name");
+        |keys: &SigningKeys| new_token(keys, SIGNED_FOR, &terms, NOW, LIFE).expect("a key and a name");
     let set: Value = serde_json::from_str(&keys_text()).expect("JSON");
     let edwards = serde_json::json!({ "keys": [set["keys"][0]] }).to_string();
-    let edwards = token(&Secret::read(&edwards).expect("a key"));
+    let edwards = token(&SigningKeys::read(&edwards).expect("a key"));
     let none = URL_SAFE_NO_PAD.encode(r#"{"alg":"none","kid":"k1"}"#);
     let claims = |exp: u64, sub: &str| {
         format!(r#"{{"sub":"{sub}","iss":"duramen","aud":"duramen","exp":{exp}}}"#)

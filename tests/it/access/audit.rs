@@ -2,7 +2,7 @@
 
 use super::{Issuer, batch, code};
 use crate::harness::binary;
-use duramen::access::{AUDIT_TOPIC, Chain, verify_line};
+use duramen::access::{AUDIT_TOPIC, AuditHashChain, verify_line};
 use duramen::ops::audit;
 use duramen::ops::settings::{Settings, Value};
 use duramen::testing::{Cluster, TestNode, block_on, until};
@@ -101,7 +101,7 @@ fn the_topic_has_the_entries_of_each_node_and_reveals_a_recreated_file() {
 
     // The file is rewritten with a valid chain: its own verification finds nothing.
     let own = place.join(audit::DIRECTORY).join("current.jsonl");
-    let (mut chain, mut anew) = (Chain::default(), String::new());
+    let (mut chain, mut anew) = (AuditHashChain::default(), String::new());
     for line in fs::read_to_string(&own).unwrap().lines() {
         let mut entry = verify_line(&mut None, line).unwrap();
         entry.subject = entry.subject.map(|subject| subject.replace("mallory", "alice"));

@@ -23,7 +23,7 @@ mod transactions;
 mod unknown_policy;
 mod without_rules;
 
-use duramen::access::{KeyKind, Secret, TokenTerms, new_token};
+use duramen::access::{KeyKind, SigningKeys, TokenTerms, new_token};
 use duramen::model::{Clock, SystemClock};
 use duramen::ops::settings::Settings;
 use duramen::testing::{block_on, until};
@@ -50,13 +50,13 @@ const FOLLOW: FetchOptions = FetchOptions {
 /// Issues tokens, and has the key file by which nodes check them.
 pub struct Issuer {
     directory: TempDir,
-    secret: Secret,
+    secret: SigningKeys,
 }
 
 impl Issuer {
     pub fn new() -> Self {
         let directory = tempfile::tempdir().unwrap();
-        let secret = Secret::generate(KeyKind::EdDsa, "k1").unwrap();
+        let secret = SigningKeys::generate(KeyKind::EdDsa, "k1").unwrap();
         std::fs::write(directory.path().join("keys.json"), secret.for_nodes()).unwrap();
         Self { directory, secret }
     }

@@ -1,7 +1,7 @@
 // Balancing: which partitions a new node gets, and that stored commands are still answered as they were.
 
 use super::*;
-use duramen::cluster::Replay;
+use duramen::cluster::CatalogueReplay;
 use duramen::model::NodeId;
 use duramen_sim::simulate;
 use serde_json::{Value, json};
@@ -9,12 +9,12 @@ use serde_json::{Value, json};
 /// `tests/fixtures/make-controller-log` has made both files.
 #[test]
 fn a_controllers_log_of_765f2046_gives_the_same_replicas() {
-    let (mut replay, mut placed) = (Replay::from(Offset(0)), 0);
+    let (mut replay, mut placed) = (CatalogueReplay::from(Offset(0)), 0);
     for record in include_str!("../../fixtures/controller-log/records.jsonl").lines() {
-        replay.fold(replay.next(), record.as_bytes()).unwrap();
+        replay.apply_record(replay.next(), record.as_bytes()).unwrap();
     }
     let catalogue = replay.catalogue().unwrap();
-    assert_eq!((catalogue.protocol, replay.written_at()), (11, None), "no snapshot hides a change");
+    assert_eq!((catalogue.protocol, replay.snapshot_offset()), (11, None), "no snapshot hides a change");
     let mut expected = include_str!("../../fixtures/controller-log/replicas.jsonl").lines();
     for (group, .., placement) in catalogue.partitions() {
         let ids = placement.replicas.iter().map(|one| [one.id.node().0, one.id.incarnation()]);

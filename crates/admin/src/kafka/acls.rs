@@ -4,7 +4,7 @@
 use super::operators::{cluster_error_to_kafka, until_confirmed};
 use duramen_api::control::ControlError;
 use duramen_frontends::kafka::admin::{Code, KafkaError, OK, KafkaSession, code_and_text};
-use duramen_metadata::access::{ANYONE, Acl, Effect, Named, Operation, Policy, Resource, Rule};
+use duramen_metadata::access::{ANYONE, KafkaAcl, Effect, Named, Operation, Policy, Resource, Rule};
 use duramen_metadata::cluster::{AccessChange, Command, RejectionKind};
 use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::create_acls_response::AclCreationResult;
@@ -80,14 +80,14 @@ fn acl_from_creation(asked: &AclCreation) -> Result<Rule, KafkaError> {
         (_, PREFIXED) if !name.is_empty() => format!("{name}{ANYONE}"),
         _ => return Err(invalid("a rule has a name, and the pattern LITERAL or PREFIXED")),
     };
-    let rule = Acl { resource, pattern: &pattern, operation }.rule(subject, effect);
+    let rule = KafkaAcl { resource, pattern: &pattern, operation }.rule(subject, effect);
     rule.check().map_err(|error| (Code::InvalidRequest, error.to_string()))?;
     Ok(rule)
 }
 
 /// Converts a stored ACL back to the binding that the client created. Returns `None` if it is not a Kafka ACL.
 fn binding_of(rule: &Rule) -> Option<Binding> {
-    let Acl { resource, pattern, operation } = Acl::of(rule)?;
+    let KafkaAcl { resource, pattern, operation } = KafkaAcl::of(rule)?;
     let (name, pattern_type) = match pattern.strip_suffix(ANYONE) {
         _ if resource == Resource::Cluster => (CLUSTER_NAME, LITERAL),
         Some("") | None => (pattern, LITERAL),

@@ -309,7 +309,7 @@ impl AuditLogCopies {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use duramen_metadata::access::Chain;
+    use duramen_metadata::access::AuditHashChain;
 
     fn entry(what: &str) -> AuditEntry {
         AuditEntry {
@@ -327,7 +327,7 @@ mod tests {
     }
 
     /// Appends lines to a chain.
-    fn lines(chain: &mut Chain, count: u64, what: &str) -> Vec<String> {
+    fn lines(chain: &mut AuditHashChain, count: u64, what: &str) -> Vec<String> {
         (0..count).map(|_| chain.append(entry(what))).collect()
     }
 
@@ -339,11 +339,11 @@ mod tests {
 
     /// Returns a node's own lines in the form that `compare` takes.
     fn own(lines: &[String]) -> Vec<(u64, u64)> {
-        let mut chain = Some(Chain::default());
+        let mut chain = Some(AuditHashChain::default());
         let mut own = Vec::new();
         for line in lines {
             verify_line(&mut chain, line).unwrap();
-            let Chain { number, hash } = chain.as_ref().unwrap();
+            let AuditHashChain { number, hash } = chain.as_ref().unwrap();
             own.push((*number, hash_fingerprint(hash)));
         }
         own
@@ -351,7 +351,7 @@ mod tests {
 
     #[test]
     fn a_log_that_ends_before_its_copies_shows_and_one_that_is_ahead_of_them_is_right() {
-        let mut chain = Chain::default();
+        let mut chain = AuditHashChain::default();
         let (copied, next) = (lines(&mut chain, 41, "a"), lines(&mut chain, 2, "a"));
         let mut copies = AuditLogCopies::default();
         assert_eq!(take(&mut copies, &copied).len(), 41);
@@ -364,7 +364,7 @@ mod tests {
 
     #[test]
     fn a_log_that_went_on_from_before_what_was_copied_is_one_fault_and_its_lines_are_shown() {
-        let mut before = Chain::default();
+        let mut before = AuditHashChain::default();
         let kept = lines(&mut before, 20, "a");
         let (gone, anew) = (lines(&mut before.clone(), 21, "a"), lines(&mut before, 30, "b"));
         let mut copies = AuditLogCopies::default();
@@ -384,8 +384,8 @@ mod tests {
     #[test]
     fn a_log_that_began_anew_where_its_first_copies_are_gone_is_one_fault() {
         let mut copies = AuditLogCopies::default();
-        take(&mut copies, &lines(&mut Chain::default(), 9, "a")[4..]);
-        let anew = lines(&mut Chain::default(), 3, "b");
+        take(&mut copies, &lines(&mut AuditHashChain::default(), 9, "a")[4..]);
+        let anew = lines(&mut AuditHashChain::default(), 3, "b");
         assert_eq!(take(&mut copies, &anew), [1, 2, 3]);
         assert_eq!(copies.compare(&own(&anew)).unwrap().1, 3);
         let cause = copies.report().unwrap_err().cause.unwrap();

@@ -10,7 +10,7 @@ use crate::support::stdout;
 use crate::{FailureClass, ClusterAddress, Failure, NodeDirectory, block_on};
 use clap::{Args, Subcommand};
 use copies::{AuditLogCopies, hash_fingerprint};
-use duramen_metadata::access::{AuditEntry, Chain};
+use duramen_metadata::access::{AuditEntry, AuditHashChain};
 use duramen_model::{Timestamp, escape};
 use duramen_ops::audit;
 use serde::Serialize;
@@ -85,10 +85,10 @@ impl AuditDirArgs {
         Ok(directory)
     }
 
-    fn read(&self, each: impl FnMut(AuditEntry)) -> Result<Chain, Failure> {
+    fn read(&self, each: impl FnMut(AuditEntry)) -> Result<AuditHashChain, Failure> {
         let directory = self.directory()?;
         if !directory.is_dir() {
-            return Ok(Chain::default());
+            return Ok(AuditHashChain::default());
         }
         audit::read(&directory, each).map_err(|(file, line, what)| {
             Failure::new(FailureClass::Io, format!("{} line {line}: {what}", file.display()))
@@ -124,7 +124,7 @@ pub fn run(args: AuditArgs) -> Result<(), Failure> {
             // before it copies it.
             let copied = audit::copied(&place.directory()?);
             let (mut first, mut count) = (None, 0u64);
-            let Chain { number: last, .. } = place.read(|entry| {
+            let AuditHashChain { number: last, .. } = place.read(|entry| {
                 first.get_or_insert(entry.number);
                 count += 1;
             })?;

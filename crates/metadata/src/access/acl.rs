@@ -6,7 +6,7 @@
 
 use super::action::{Action, Actions};
 use super::audit::AUDIT_TOPIC;
-use super::policy::{ANYONE, Effect, Policy, PolicyError, Rule, is_field, is_object, shown};
+use super::policy::{ANYONE, Effect, Policy, PolicyError, Rule, is_field, is_object, sanitize_name};
 
 /// The object of an ACL for every topic. Unlike `*`, it does not cover the cluster.
 pub(super) const ALL_TOPICS: &str = "topic:*";
@@ -117,14 +117,14 @@ impl Operation {
 
 /// The resource and the operation of a Kafka ACL.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Acl<'r> {
+pub struct KafkaAcl<'r> {
     pub resource: Resource,
     /// A name, a prefix and `*`, or `*` for all names.
     pub pattern: &'r str,
     pub operation: Operation,
 }
 
-impl<'r> Acl<'r> {
+impl<'r> KafkaAcl<'r> {
     /// Returns the Kafka ACL that `rule` stores, or `None` if it stores none.
     pub fn of(rule: &'r Rule) -> Option<Self> {
         let (operation, object) = rule.object.split_once(' ')?;
@@ -198,7 +198,7 @@ impl<'r> Acl<'r> {
         let is_name = !pattern.is_empty() && name.len() <= NAME_BYTES_MAX && is_field(pattern);
         let fault = match self.resource {
             Resource::Topic if !is_object(pattern) => {
-                format!("{:?} is neither a topic's name nor the beginning of one", shown(pattern))
+                format!("{:?} is neither a topic's name nor the beginning of one", sanitize_name(pattern))
             }
             Resource::Topic if pattern == AUDIT_TOPIC => {
                 format!("rules do not apply to {AUDIT_TOPIC}: reading it needs observe on '*'")
@@ -207,7 +207,7 @@ impl<'r> Acl<'r> {
             Resource::Named(_) if !is_name || name.ends_with(ANYONE) => format!(
                 "a rule cannot name the {kind} {:?}: give 1 to {NAME_BYTES_MAX} bytes without \
                  commas, quotes, #, control characters, and blanks at the ends; or a prefix",
-                shown(pattern)
+                sanitize_name(pattern)
             ),
             _ if self.own_actions().is_none() => {
                 format!("a {kind} has no operation {}", operation.name())
@@ -238,13 +238,13 @@ impl Rule {
         effect: Effect,
     ) -> Result<Self, PolicyError> {
         let unknown = |known: &[&str]| {
-            let (action, known) = (shown(action), known.join(", "));
+            let (action, known) = (sanitize_name(action), known.join(", "));
             PolicyError(format!("there is no action {action:?}; there are {known}, and * for all"))
         };
         let rule = if let Some((resource, pattern)) = Resource::split(object) {
             let operation = Operation::read(action);
             let operation = operation.ok_or_else(|| unknown(&Operation::ALL.map(|one| one.1)))?;
-            Acl { resource, pattern, operation }.rule(subject, effect)
+            KafkaAcl { resource, pattern, operation }.rule(subject, effect)
         } else {
             let action = action.parse().map_err(|()| unknown(&Action::ALL.map(Action::name)))?;
             // Reject the stored form of a Kafka ACL, which is not a valid object in a policy's text.
@@ -258,13 +258,13 @@ impl Rule {
 impl Policy {
     /// Returns whether the policy contains a Kafka ACL.
     pub fn has_acls(&self) -> bool {
-        self.rules.iter().any(|rule| Acl::of(rule).is_some())
+        self.rules.iter().any(|rule| KafkaAcl::of(rule).is_some())
     }
 
     /// Returns the ACLs that match a group or a transactional id, for any subject.
     pub fn naming(&self, named: Named, name: &str) -> Vec<&Rule> {
         let names =
-            |acl: Acl<'_>| acl.resource == Resource::Named(named) && matches(acl.pattern, name);
-        self.rules.iter().filter(|rule| Acl::of(rule).is_some_and(names)).collect()
+            |acl: KafkaAcl<'_>| acl.resource == Resource::Named(named) && matches(acl.pattern, name);
+        self.rules.iter().filter(|rule| KafkaAcl::of(rule).is_some_and(names)).collect()
     }
 }

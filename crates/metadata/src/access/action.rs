@@ -44,7 +44,7 @@ impl Action {
 
     /// Returns whether the action applies to topics. The other actions apply to the node or the cluster, and their
     /// object in an ACL is `*`.
-    pub(crate) fn is_of_topics(self) -> bool {
+    pub(crate) fn applies_to_topics(self) -> bool {
         !matches!(self, Self::Observe | Self::Admin | Self::Peer)
     }
 

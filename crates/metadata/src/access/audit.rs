@@ -78,7 +78,7 @@ struct HashedEntry {
 
 /// The reason why a line does not continue the chain.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum AuditFault {
+pub enum AuditChainError {
     /// The text is not a line of an audit log, or is incomplete.
     #[error("it is no whole line of an audit log")]
     Unreadable,
@@ -98,14 +98,14 @@ pub enum AuditFault {
 
 /// The end of a chain.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Chain {
+pub struct AuditHashChain {
     /// The number of the last line, or 0 if there is none.
     pub number: u64,
     /// The hash of the last line.
     pub hash: String,
 }
 
-impl Default for Chain {
+impl Default for AuditHashChain {
     fn default() -> Self {
         Self { number: 0, hash: BEGINNING.into() }
     }
@@ -116,7 +116,7 @@ fn hash_of(entry: &AuditEntry) -> String {
     STANDARD_NO_PAD.encode(digest(&SHA256, &bytes))
 }
 
-impl Chain {
+impl AuditHashChain {
     /// Appends `entry` to the chain, filling in its number and the previous hash. Returns the line without a line
     /// break.
     pub fn append(&mut self, mut entry: AuditEntry) -> String {
@@ -133,20 +133,20 @@ impl Chain {
 ///
 /// # Errors
 /// [`AuditFault`].
-pub fn verify_line(chain: &mut Option<Chain>, line: &str) -> Result<AuditEntry, AuditFault> {
+pub fn verify_line(chain: &mut Option<AuditHashChain>, line: &str) -> Result<AuditEntry, AuditChainError> {
     let HashedEntry { entry, hash } =
-        serde_json::from_str(line).map_err(|_| AuditFault::Unreadable)?;
+        serde_json::from_str(line).map_err(|_| AuditChainError::Unreadable)?;
     if hash_of(&entry) != hash {
-        return Err(AuditFault::Changed);
+        return Err(AuditChainError::Changed);
     }
     let follows = chain
         .as_ref()
         .is_none_or(|chain| chain.number + 1 == entry.number && chain.hash == entry.previous);
     if !follows {
         let is_first = chain.as_ref().is_some_and(|chain| chain.number == 0);
-        let headless = AuditFault::Headless { number: entry.number };
-        return Err(if is_first { headless } else { AuditFault::Broken });
+        let headless = AuditChainError::Headless { number: entry.number };
+        return Err(if is_first { headless } else { AuditChainError::Broken });
     }
-    *chain = Some(Chain { number: entry.number, hash });
+    *chain = Some(AuditHashChain { number: entry.number, hash });
     Ok(entry)
 }

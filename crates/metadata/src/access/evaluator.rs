@@ -7,7 +7,7 @@
 //! request, an unknown effect panics, and a line with too few fields is an error only when it is
 //! reached. All of this is rejected before casbin is called, and an error of casbin is a denial.
 
-use super::acl::{Acl, Named, Resource, matches};
+use super::acl::{KafkaAcl, Named, Resource, matches};
 use super::action::{Action, Actions};
 use super::csv;
 use super::policy::{ANYONE, Effect, Policy, covers, is_name, is_subject};
@@ -51,12 +51,12 @@ pub enum Evaluator {
 pub struct Index {
     rules: HashMap<String, Vec<(String, Actions, Effect)>>,
     roles: HashMap<String, Vec<String>>,
-    named: Vec<NamedRule>,
+    named: Vec<NamedResourceAcl>,
 }
 
 /// A rule for groups or transactional ids.
 #[derive(Debug)]
-struct NamedRule {
+struct NamedResourceAcl {
     kind: Named,
     pattern: String,
     subject: String,
@@ -84,7 +84,7 @@ fn broken(what: &str, error: impl fmt::Display) -> BrokenPolicy {
 
 /// Runs a casbin future to completion with a single poll. It never waits, because the model and the policy are in
 /// memory.
-fn at_once<T>(
+fn poll_once<T>(
     what: &str,
     work: impl Future<Output = casbin::Result<T>>,
 ) -> Result<T, BrokenPolicy> {
@@ -109,12 +109,12 @@ impl Evaluator {
         for rule in &policy.rules {
             let of_subject: &mut Vec<_> = rules.entry(rule.subject.clone()).or_default();
             let effect = rule.effect;
-            match Acl::of(rule) {
+            match KafkaAcl::of(rule) {
                 None => of_subject.push((rule.object.clone(), rule.action, effect)),
-                Some(acl @ Acl { resource: Resource::Named(kind), pattern, .. }) => {
+                Some(acl @ KafkaAcl { resource: Resource::Named(kind), pattern, .. }) => {
                     let (pattern, subject) = (pattern.to_owned(), rule.subject.clone());
                     let actions = acl.actions(effect).collect();
-                    named.push(NamedRule { kind, pattern, subject, actions, effect });
+                    named.push(NamedResourceAcl { kind, pattern, subject, actions, effect });
                 }
                 Some(acl) => of_subject.extend(acl.actions(effect).filter_map(|action| {
                     Some((acl.object(action)?.to_owned(), Actions::One(action), effect))
@@ -148,7 +148,7 @@ impl Evaluator {
                 }
             }
         }
-        let read = at_once("the model", DefaultModel::from_str(model))?;
+        let read = poll_once("the model", DefaultModel::from_str(model))?;
         let definition = |section: &str| {
             let found = read.get_model().get(section).and_then(|all| all.get(section));
             found.ok_or_else(|| broken("the model", format!("it defines no {section}")))
@@ -305,11 +305,11 @@ pub(super) fn enforcer(
     rules: Vec<Vec<String>>,
     roles: Vec<Vec<String>>,
 ) -> Result<Enforcer, BrokenPolicy> {
-    let model = at_once("the model", DefaultModel::from_str(model))?;
+    let model = poll_once("the model", DefaultModel::from_str(model))?;
     let mut adapter = MemoryAdapter::default();
-    at_once("the policy", adapter.add_policies("p", "p", rules))?;
+    poll_once("the policy", adapter.add_policies("p", "p", rules))?;
     if !roles.is_empty() {
-        at_once("the policy", adapter.add_policies("g", "g", roles))?;
+        poll_once("the policy", adapter.add_policies("g", "g", roles))?;
     }
-    at_once("the policy", Enforcer::new(model, adapter))
+    poll_once("the policy", Enforcer::new(model, adapter))
 }

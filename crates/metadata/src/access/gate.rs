@@ -116,7 +116,7 @@ impl Denied {
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct AuthorizerState {
     policies: Policies,
     is_open: bool,
 }
@@ -142,7 +142,7 @@ impl Policies {
 
 /// Truncates an object to the maximum length of a topic name. A longer object cannot name a topic, and the excess is
 /// neither stored nor echoed in errors.
-pub fn nameable(object: &str) -> &str {
+pub fn truncate_object(object: &str) -> &str {
     &object[..object.floor_char_boundary(TOPIC_BYTES_MAX)]
 }
 
@@ -168,11 +168,11 @@ fn denied_to_all(caller: &Caller, action: Action) -> Denied {
 
 /// Authorizes requests against the policies in force on this node. Clones share their state.
 #[derive(Debug, Clone)]
-pub struct Gate(Arc<Shared>);
+pub struct Gate(Arc<AuthorizerInner>);
 
 #[derive(Debug)]
-struct Shared {
-    state: ArcSwap<State>,
+struct AuthorizerInner {
+    state: ArcSwap<AuthorizerState>,
     generation: AtomicU64,
     changes: watch::Sender<u64>,
 }
@@ -186,16 +186,16 @@ impl Default for Gate {
 impl Gate {
     /// A gate with these policies.
     pub fn new(policies: Policies) -> Self {
-        let state = State { is_open: policies.are_off(), policies };
+        let state = AuthorizerState { is_open: policies.are_off(), policies };
         let (generation, changes) = (AtomicU64::new(0), watch::Sender::new(0));
-        Self(Arc::new(Shared { state: ArcSwap::from_pointee(state), generation, changes }))
+        Self(Arc::new(AuthorizerInner { state: ArcSwap::from_pointee(state), generation, changes }))
     }
 
     /// Replaces the policies. Must not be called from two threads at once.
     pub fn set(&self, policies: Policies) {
         let generation = self.generation() + 1;
         let is_open = policies.are_off();
-        self.0.state.store(Arc::new(State { policies, is_open }));
+        self.0.state.store(Arc::new(AuthorizerState { policies, is_open }));
         // Store the generation after the state, so that a thread that sees the new generation also sees the new
         // policies.
         self.0.generation.store(generation, Ordering::Release);
@@ -388,7 +388,7 @@ impl Gate {
     }
 }
 
-impl State {
+impl AuthorizerState {
     fn unknown(&self) -> Option<String> {
         let policies = [&self.policies.cluster, &self.policies.files];
         policies.iter().find_map(|policy| match policy {
@@ -425,7 +425,7 @@ impl State {
             PolicyState::InForce(evaluator) => evaluator.object_of(object),
             _ => object,
         });
-        Denied::Forbidden { subject, action, object: nameable(object).to_owned(), reason }
+        Denied::Forbidden { subject, action, object: truncate_object(object).to_owned(), reason }
     }
 }
 

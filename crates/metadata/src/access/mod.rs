@@ -14,18 +14,18 @@ mod policy;
 pub mod scram;
 mod token;
 
-pub use acl::{Acl, Named, Operation, Resource};
+pub use acl::{KafkaAcl, Named, Operation, Resource};
 pub use action::{Action, Actions};
 pub use audit::{
-    AUDIT_TOPIC, AuditCounts, AuditEntry, AuditFault, AuditNote, AuditSink, Chain, verify_line,
+    AUDIT_TOPIC, AuditCounts, AuditEntry, AuditChainError, AuditNote, AuditSink, AuditHashChain, verify_line,
 };
 pub use evaluator::{BrokenPolicy, Evaluator};
-pub use gate::{DecisionCache, Denied, Gate, OPEN_TO_ALL, Policies, PolicyState, nameable};
+pub use gate::{DecisionCache, Denied, Gate, OPEN_TO_ALL, Policies, PolicyState, truncate_object};
 pub use policy::{
     ANYONE, Effect, Membership, Policy, PolicyError, ROLE_PREFIX, RULES_MAX, Rule, is_subject,
 };
 pub use token::{
-    KeyFingerprint, KeyKind, Secret, TokenError, TokenKeys, TokenKeysError, TokenTerms,
+    KeyFingerprint, KeyKind, SigningKeys, TokenError, TokenKeys, TokenKeysError, TokenTerms,
     VerifiedToken, is_token, new_token,
 };
 

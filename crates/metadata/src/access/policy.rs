@@ -1,7 +1,7 @@
 //! A policy consists of ACL rules for topics and of the roles of subjects. Its content is validated here, because every
 //! node stores it permanently, and because commas and line breaks are significant in its text form.
 
-use super::acl::{ALL_TOPICS, Acl, CLUSTER};
+use super::acl::{ALL_TOPICS, KafkaAcl, CLUSTER};
 use super::action::{Action, Actions};
 use super::audit::AUDIT_TOPIC;
 use duramen_model::Disposition;
@@ -123,7 +123,7 @@ pub(super) fn check_object(text: &str) -> Result<(), PolicyError> {
     }
     Err(PolicyError(format!(
         "{:?} is no object: give a topic, the beginning of topics' names and * (orders-*), or *",
-        shown(text)
+        sanitize_name(text)
     )))
 }
 
@@ -145,14 +145,14 @@ impl Rule {
     /// [`PolicyError`], for its author.
     pub fn check(&self) -> Result<(), PolicyError> {
         if self.subject != ANYONE && !is_subject(&self.subject) && !is_role(&self.subject) {
-            return Err(odd_subject(&self.subject));
+            return Err(invalid_subject_error(&self.subject));
         }
-        Acl::of(self).map_or_else(|| check_object(&self.object), |acl| acl.check(self.effect))
+        KafkaAcl::of(self).map_or_else(|| check_object(&self.object), |acl| acl.check(self.effect))
     }
 
     /// Returns whether the rule applies to this action on a topic or the cluster.
-    fn decides(&self, action: Action, object: &str) -> bool {
-        let Some(acl) = Acl::of(self) else {
+    fn applies_to(&self, action: Action, object: &str) -> bool {
+        let Some(acl) = KafkaAcl::of(self) else {
             return self.action.cover(action) && covers(&self.object, object);
         };
         acl.actions(self.effect).any(|own| own == action)
@@ -172,7 +172,7 @@ impl Rule {
             )));
         }
         let action = match self.action {
-            Actions::One(action) if !action.is_of_topics() && self.object != ANYONE => action,
+            Actions::One(action) if !action.applies_to_topics() && self.object != ANYONE => action,
             _ => return Ok(()),
         };
         Err(PolicyError(format!(
@@ -193,16 +193,16 @@ impl Membership {
             return Err(PolicyError(format!(
                 "{:?} cannot be given a role: roles are played by names, not by other roles nor by \
                  everybody; give it the rules instead",
-                shown(&self.subject)
+                sanitize_name(&self.subject)
             )));
         }
         if !is_subject(&self.subject) {
-            return Err(odd_subject(&self.subject));
+            return Err(invalid_subject_error(&self.subject));
         }
         if !is_role(&self.role) {
             return Err(PolicyError(format!(
                 "{:?} is no role: write role:NAME; roles are played by names, not by other roles",
-                shown(&self.role)
+                sanitize_name(&self.role)
             )));
         }
         Ok(())
@@ -210,15 +210,15 @@ impl Membership {
 }
 
 /// Sanitizes and truncates an unvalidated name so that errors can quote it.
-pub(super) fn shown(text: &str) -> String {
+pub(super) fn sanitize_name(text: &str) -> String {
     text.chars().filter(|c| !c.is_control()).take(60).collect()
 }
 
-fn odd_subject(subject: &str) -> PolicyError {
+fn invalid_subject_error(subject: &str) -> PolicyError {
     PolicyError(format!(
         "{:?} is no subject: give a name of 1 to {SUBJECT_BYTES_MAX} bytes without commas, quotes, # \
          and control characters, role:NAME, or * for everybody who has proved a name",
-        shown(subject)
+        sanitize_name(subject)
     ))
 }
 
@@ -253,7 +253,7 @@ impl Policy {
     }
 
     /// Whether a rule names this subject, one of its roles, or `*`.
-    fn is_about(&self, rule: &Rule, subject: &str) -> bool {
+    fn matches_subject(&self, rule: &Rule, subject: &str) -> bool {
         let plays = |role: &str| {
             let membership = Membership { subject: subject.to_owned(), role: role.to_owned() };
             self.members.contains(&membership)
@@ -265,7 +265,7 @@ impl Policy {
 
     /// Returns the rules that apply to a request. If there are none, the request is denied.
     pub fn speaking(&self, subject: &str, action: Action, object: &str) -> Vec<&Rule> {
-        let speaks = |rule: &&Rule| rule.decides(action, object) && self.is_about(rule, subject);
+        let speaks = |rule: &&Rule| rule.applies_to(action, object) && self.matches_subject(rule, subject);
         if !is_subject(subject) {
             return Vec::new();
         }
@@ -280,11 +280,11 @@ impl Policy {
 
     /// Returns whether any subject can still change the policy, whether or not the policy names that subject.
     pub fn has_admin(&self) -> bool {
-        let decides = |rule: &&Rule| rule.decides(Action::Admin, ANYONE);
+        let decides = |rule: &&Rule| rule.applies_to(Action::Admin, ANYONE);
         let deciding: Vec<&Rule> = self.rules.iter().filter(decides).collect();
         let is_admin = |subject: &str| {
             let mut speaking =
-                deciding.iter().filter(|rule| self.is_about(rule, subject)).peekable();
+                deciding.iter().filter(|rule| self.matches_subject(rule, subject)).peekable();
             speaking.peek().is_some() && speaking.all(|rule| rule.effect == Effect::Allow)
         };
         let of_rules = deciding.iter().map(|rule| rule.subject.as_str());
@@ -303,7 +303,7 @@ impl Policy {
 impl fmt::Display for Rule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { subject, object, action, effect } = self;
-        if let Some((object, operation)) = Acl::of(self).map(|acl| acl.fields()) {
+        if let Some((object, operation)) = KafkaAcl::of(self).map(|acl| acl.fields()) {
             return write!(f, "p, {subject}, {object}, {operation}, {}", effect.name());
         }
         write!(f, "p, {subject}, {object}, {action}, {}", effect.name())

@@ -4,7 +4,7 @@
 use super::catalogue::{Catalogue, Placement, ReplicaState, SLOW_DISK_LABEL, Topic};
 use super::command::Command;
 use super::damage::DAMAGED_LABEL;
-use super::placement::{Liveness, Plan, rack_mates};
+use super::placement::{NodeLiveness, PlacementPlanner, rack_mates};
 use duramen_model::{GroupId, NodeId};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -21,7 +21,7 @@ const COORDINATORS: [&str; 2] = ["groups", "transactions"];
 
 /// The extent to which the cluster is currently being balanced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
-pub enum Scope {
+pub enum BalanceScope {
     /// Only repairs are planned.
     #[default]
     Nothing,
@@ -33,7 +33,7 @@ pub enum Scope {
 
 /// The size and activity of a partition, which determine the cost of moving it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Usage {
+pub struct PartitionUsage {
     /// The approximate size of a replica.
     pub bytes: u64,
     /// Whether no record was appended lately.
@@ -42,14 +42,14 @@ pub struct Usage {
 
 /// The balancing parameters of a plan.
 #[derive(Debug, Clone, Default)]
-pub struct Balance {
-    pub scope: Scope,
+pub struct BalanceParameters {
+    pub scope: BalanceScope,
     /// The usage of each partition. A partition that is missing here counts as busy.
-    pub usage: BTreeMap<GroupId, Usage>,
+    pub usage: BTreeMap<GroupId, PartitionUsage>,
 }
 
-impl From<Scope> for Balance {
-    fn from(scope: Scope) -> Self {
+impl From<BalanceScope> for BalanceParameters {
+    fn from(scope: BalanceScope) -> Self {
         Self { scope, usage: BTreeMap::new() }
     }
 }
@@ -60,15 +60,15 @@ impl From<Scope> for Balance {
 /// starts with a fresh balancer.
 #[derive(Debug, Default)]
 pub struct Balancer {
-    scope: Scope,
+    scope: BalanceScope,
     /// `None` before the first update.
-    nodes: Option<Nodes>,
+    nodes: Option<BalancerNodeSets>,
     /// The time since which each scope has had an imbalance beyond the margin.
-    uneven_since: BTreeMap<Scope, Duration>,
+    uneven_since: BTreeMap<BalanceScope, Duration>,
 }
 
 #[derive(Debug)]
-struct Nodes {
+struct BalancerNodeSets {
     /// The nodes that have been alive at some point, and have therefore been offered their share.
     known: BTreeSet<NodeId>,
     /// The nodes that were able to lead at the last update.
@@ -83,12 +83,12 @@ impl Balancer {
 
     /// Returns the scope to balance now. Call this after each change of the arguments, and whenever it [is
     /// due](Self::is_due).
-    pub fn update(&mut self, catalogue: &Catalogue, liveness: &Liveness, now: Duration) -> Scope {
-        let plan = Plan::new(catalogue, liveness);
-        let blind = Balance::default();
+    pub fn update(&mut self, catalogue: &Catalogue, liveness: &NodeLiveness, now: Duration) -> BalanceScope {
+        let plan = PlacementPlanner::new(catalogue, liveness);
+        let blind = BalanceParameters::default();
         for (scope, step) in [
-            (Scope::Leaders, plan.balance_leaders(&blind, margin)),
-            (Scope::All, plan.balance_replicas(&blind, margin)),
+            (BalanceScope::Leaders, plan.balance_leaders(&blind, margin)),
+            (BalanceScope::All, plan.balance_replicas(&blind, margin)),
         ] {
             if step.is_some() {
                 self.uneven_since.entry(scope).or_insert(now);
@@ -98,47 +98,47 @@ impl Balancer {
         }
         let for_nodes = self.note_nodes(&plan, liveness);
         self.scope = self.scope.max(for_nodes).max(self.due(now));
-        let is_over = |scope: Scope| {
-            (scope < Scope::All || plan.is_quiet()) && plan.next_step(&scope.into()).is_none()
+        let is_over = |scope: BalanceScope| {
+            (scope < BalanceScope::All || plan.has_no_replica_moves()) && plan.next_step(&scope.into()).is_none()
         };
-        if self.scope > Scope::Nothing && is_over(self.scope) {
-            self.scope = Scope::Nothing;
+        if self.scope > BalanceScope::Nothing && is_over(self.scope) {
+            self.scope = BalanceScope::Nothing;
         }
         self.scope
     }
 
-    fn due(&self, now: Duration) -> Scope {
+    fn due(&self, now: Duration) -> BalanceScope {
         let has_waited = |since: Duration| now.saturating_sub(since) >= BALANCE_AFTER;
         let due = self.uneven_since.iter().filter(|(_, since)| has_waited(**since));
         due.map(|(scope, _)| *scope).max().unwrap_or_default()
     }
 
     /// Records the current nodes, and returns the scope that their changes since the last update require.
-    fn note_nodes(&mut self, plan: &Plan<'_>, liveness: &Liveness) -> Scope {
+    fn note_nodes(&mut self, plan: &PlacementPlanner<'_>, liveness: &NodeLiveness) -> BalanceScope {
         let fit = plan.catalogue.active_nodes().filter(|(id, node)| {
             (plan.is_alive(*id) || liveness.doubtful.contains(id))
                 && !node.labels.contains_key(SLOW_DISK_LABEL)
                 && !node.labels.contains_key(DAMAGED_LABEL)
         });
-        let (fit, takers): (BTreeSet<_>, _) = (fit.map(|(id, _)| id).collect(), plan.takers());
+        let (fit, takers): (BTreeSet<_>, _) = (fit.map(|(id, _)| id).collect(), plan.eligible_nodes());
         let before = self.nodes.take().unwrap_or_else(|| {
             // The last leader of the controller may have stopped in the middle of its work.
-            let (all, is_quiet) = (plan.catalogue.nodes.keys().copied(), plan.is_quiet());
+            let (all, is_quiet) = (plan.catalogue.nodes.keys().copied(), plan.has_no_replica_moves());
             let known = all.filter(|node| is_quiet && plan.loads.replicas(*node) > 0);
-            Nodes { known: known.collect(), fit: BTreeSet::new() }
+            BalancerNodeSets { known: known.collect(), fit: BTreeSet::new() }
         });
         let scope = match (takers.is_subset(&before.known), fit.is_subset(&before.fit)) {
-            (false, _) => Scope::All,
-            (true, false) => Scope::Leaders,
-            (true, true) => Scope::Nothing,
+            (false, _) => BalanceScope::All,
+            (true, false) => BalanceScope::Leaders,
+            (true, true) => BalanceScope::Nothing,
         };
-        self.nodes = Some(Nodes { known: &before.known | &takers, fit });
+        self.nodes = Some(BalancerNodeSets { known: &before.known | &takers, fit });
         scope
     }
 }
 
 /// Returns how far other nodes may fall below a node with the given count.
-type Tolerance = fn(usize) -> usize;
+type ImbalanceTolerance = fn(usize) -> usize;
 
 fn margin(most: usize) -> usize {
     MARGIN_MIN.max(most * MARGIN_PERCENT / 100)
@@ -150,7 +150,7 @@ fn even(_: usize) -> usize {
 
 /// The order in which partitions move.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Class {
+enum MoveCostClass {
     Idle,
     Busy,
     Coordinator,
@@ -159,42 +159,42 @@ enum Class {
     Crowding,
 }
 
-impl Balance {
+impl BalanceParameters {
     /// The class of a partition, and its size.
-    fn cost(&self, group: GroupId, topic: &Topic) -> (Class, u64) {
+    fn cost(&self, group: GroupId, topic: &Topic) -> (MoveCostClass, u64) {
         let usage = self.usage.get(&group);
         let class = match topic.internal() {
-            Some(service) if COORDINATORS.contains(&service) => Class::Coordinator,
-            _ if usage.is_some_and(|usage| usage.is_idle) => Class::Idle,
-            _ => Class::Busy,
+            Some(service) if COORDINATORS.contains(&service) => MoveCostClass::Coordinator,
+            _ if usage.is_some_and(|usage| usage.is_idle) => MoveCostClass::Idle,
+            _ => MoveCostClass::Busy,
         };
         (class, usage.map_or(u64::MAX, |usage| usage.bytes))
     }
 }
 
 /// The cheapest leadership transfer for each pair of source node and target node.
-type Ways = BTreeMap<NodeId, BTreeMap<NodeId, ((Class, u64), Command)>>;
+type LeaderTransfers = BTreeMap<NodeId, BTreeMap<NodeId, ((MoveCostClass, u64), Command)>>;
 
-impl Plan<'_> {
-    pub(super) fn balance(&self, balance: &Balance) -> Option<Command> {
+impl PlacementPlanner<'_> {
+    pub(super) fn balance(&self, balance: &BalanceParameters) -> Option<Command> {
         let leaders = || self.balance_leaders(balance, even);
         match balance.scope {
-            Scope::Nothing => None,
-            Scope::Leaders => leaders(),
-            Scope::All => leaders().or_else(|| self.balance_replicas(balance, even)),
+            BalanceScope::Nothing => None,
+            BalanceScope::Leaders => leaders(),
+            BalanceScope::All => leaders().or_else(|| self.balance_replicas(balance, even)),
         }
     }
 
     /// Returns whether no replica is joining or leaving.
-    fn is_quiet(&self) -> bool {
+    fn has_no_replica_moves(&self) -> bool {
         let mut replicas = self.catalogue.partitions().flat_map(|(.., it)| &it.replicas);
         replicas.all(|replica| replica.state == ReplicaState::Member)
     }
 
     /// Moves one leadership if a node leads too many more partitions than
     /// another one that can take over from it, directly or through other nodes.
-    fn balance_leaders(&self, balance: &Balance, tolerance: Tolerance) -> Option<Command> {
-        let (ways, load) = (self.ways(balance), |node: &NodeId| self.loads.leaders(*node));
+    fn balance_leaders(&self, balance: &BalanceParameters, tolerance: ImbalanceTolerance) -> Option<Command> {
+        let (ways, load) = (self.cheapest_transfers(balance), |node: &NodeId| self.loads.leaders(*node));
         let direct = ways.iter().flat_map(|(from, ways)| {
             ways.iter().filter_map(move |(to, ((class, bytes), step))| {
                 let gap = load(from).saturating_sub(load(to));
@@ -206,10 +206,10 @@ impl Plan<'_> {
         }
         let mut from: Vec<NodeId> = ways.keys().copied().collect();
         from.sort_by_key(|node| Reverse(load(node)));
-        from.into_iter().find_map(|node| self.hand_over(node, &ways, tolerance))
+        from.into_iter().find_map(|node| self.find_leader_transfer(node, &ways, tolerance))
     }
 
-    fn ways(&self, balance: &Balance) -> Ways {
+    fn cheapest_transfers(&self, balance: &BalanceParameters) -> LeaderTransfers {
         let led = self.catalogue.partitions().filter_map(|(group, _, topic, placement)| {
             let first = placement.staying().next().filter(|first| self.can_lead(first))?;
             Some((group, placement, first.id.node(), balance.cost(group, topic)))
@@ -217,16 +217,16 @@ impl Plan<'_> {
         let led: Vec<_> = led.collect();
         let mut busy: BTreeMap<NodeId, usize> = BTreeMap::new();
         for (_, _, node, (class, _)) in &led {
-            *busy.entry(*node).or_default() += usize::from(*class == Class::Busy);
+            *busy.entry(*node).or_default() += usize::from(*class == MoveCostClass::Busy);
         }
         let busy = |node: NodeId| busy.get(&node).copied().unwrap_or_default();
-        let mut ways = Ways::new();
+        let mut ways = LeaderTransfers::new();
         for (group, placement, from, (class, bytes)) in led {
             let others = placement.staying().skip(1);
-            for other in others.filter(|r| self.can_lead(r) && self.handicap(group, r.id) == 0) {
+            for other in others.filter(|r| self.can_lead(r) && self.leader_penalty(group, r.id) == 0) {
                 let to = other.id.node();
-                let crowds = class == Class::Busy && busy(to) >= busy(from);
-                let cost = (if crowds { Class::Crowding } else { class }, bytes);
+                let crowds = class == MoveCostClass::Busy && busy(to) >= busy(from);
+                let cost = (if crowds { MoveCostClass::Crowding } else { class }, bytes);
                 let known = ways.entry(from).or_default();
                 if known.get(&to).is_none_or(|(least, _)| cost < *least) {
                     let step = Command::PreferLeader { group: group.raw(), replica: other.id };
@@ -239,7 +239,7 @@ impl Plan<'_> {
 
     /// Returns the last step of the shortest chain of transfers from `start` to a node that leads too few partitions.
     /// Taking that step does not lengthen the rest of the chain.
-    fn hand_over(&self, start: NodeId, ways: &Ways, tolerance: Tolerance) -> Option<Command> {
+    fn find_leader_transfer(&self, start: NodeId, ways: &LeaderTransfers, tolerance: ImbalanceTolerance) -> Option<Command> {
         let most = self.loads.leaders(start);
         let (mut seen, mut queue) = (BTreeSet::from([start]), VecDeque::from([start]));
         while let Some(node) = queue.pop_front() {
@@ -257,12 +257,12 @@ impl Plan<'_> {
 
     /// Starts moving one replica to a node that has too few. A later repair step removes the surplus replica. Only one
     /// replica moves at a time, because a move copies data without making it safer.
-    fn balance_replicas(&self, balance: &Balance, tolerance: Tolerance) -> Option<Command> {
-        if !self.is_quiet() {
+    fn balance_replicas(&self, balance: &BalanceParameters, tolerance: ImbalanceTolerance) -> Option<Command> {
+        if !self.has_no_replica_moves() {
             return None;
         }
         let load = |node: &NodeId| self.loads.replicas(*node);
-        let mut by_load: Vec<NodeId> = self.takers().into_iter().collect();
+        let mut by_load: Vec<NodeId> = self.eligible_nodes().into_iter().collect();
         by_load.sort_by_key(load);
         // A node that is alone in its rack may be the most loaded one, and unable to give anything away.
         let moves = by_load.iter().rev().filter_map(|most| {
@@ -277,10 +277,10 @@ impl Plan<'_> {
     /// rack.
     fn move_replica(
         &self,
-        balance: &Balance,
+        balance: &BalanceParameters,
         most: NodeId,
         least: NodeId,
-    ) -> Option<(Class, Command)> {
+    ) -> Option<(MoveCostClass, Command)> {
         let is_movable = |topic: &Topic, placement: &Placement| {
             placement.on(most).is_some()
                 && placement.on(least).is_none()

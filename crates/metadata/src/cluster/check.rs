@@ -26,7 +26,7 @@ const REPLICA_LIST_BYTES_MAX: usize = 4096;
 
 /// The type of a topic's setting.
 #[derive(Clone, Copy)]
-pub(super) enum Kind {
+pub(super) enum TopicSettingKind {
     Size,
     Age,
     Durability,
@@ -50,16 +50,16 @@ pub(super) enum Kind {
 ///
 /// Rejected commands stay in the controller's log and are validated again at every start. If a newer version accepted
 /// one of them, later topics would get different ids. A new setting therefore needs a new protocol version.
-const SETTINGS: [(&str, Kind, u32); 9] = [
-    ("retention_bytes", Kind::Size, PROTOCOL_MIN),
-    ("retention_age", Kind::Age, PROTOCOL_MIN),
-    ("segment_bytes_max", Kind::Size, PROTOCOL_MIN),
-    ("durability", Kind::Durability, PROTOCOL_MIN),
-    ("segment_age_max", Kind::Age, 4),
-    (INTERNAL, Kind::Service, INTERNAL_SINCE),
-    ("plugins", Kind::Plugins, 6),
-    ("plugin_deadline", Kind::Age, 6),
-    ("plugin_unavailable", Kind::OneOf(&["reject", "skip"]), 6),
+const SETTINGS: [(&str, TopicSettingKind, u32); 9] = [
+    ("retention_bytes", TopicSettingKind::Size, PROTOCOL_MIN),
+    ("retention_age", TopicSettingKind::Age, PROTOCOL_MIN),
+    ("segment_bytes_max", TopicSettingKind::Size, PROTOCOL_MIN),
+    ("durability", TopicSettingKind::Durability, PROTOCOL_MIN),
+    ("segment_age_max", TopicSettingKind::Age, 4),
+    (INTERNAL, TopicSettingKind::Service, INTERNAL_SINCE),
+    ("plugins", TopicSettingKind::Plugins, 6),
+    ("plugin_deadline", TopicSettingKind::Age, 6),
+    ("plugin_unavailable", TopicSettingKind::OneOf(&["reject", "skip"]), 6),
 ];
 
 /// The values that express unlimited retention, which are the largest values that a node accepts.
@@ -110,7 +110,7 @@ fn is_name(name: &str) -> bool {
 }
 
 /// Checks what a node reports about itself.
-pub fn node(node: &NodeReport) -> Result<(), Rejection> {
+pub fn check_node_report(node: &NodeReport) -> Result<(), Rejection> {
     if !is_name(&node.name) {
         return Err(Rejection::invalid(
             "the node's name is not valid: 1 to 255 of the characters A-Z a-z 0-9 . _ - (and \
@@ -140,7 +140,7 @@ pub fn node(node: &NodeReport) -> Result<(), Rejection> {
 }
 
 /// Checks that a node supports the cluster's protocol.
-pub fn protocol(node: &NodeReport, cluster: u32) -> Result<(), Rejection> {
+pub fn check_node_protocol(node: &NodeReport, cluster: u32) -> Result<(), Rejection> {
     let NodeReport { name, protocol_min: min, protocol_max: max, version, .. } = node;
     if (*min..=*max).contains(&cluster) {
         return Ok(());
@@ -159,7 +159,7 @@ pub fn protocol(node: &NodeReport, cluster: u32) -> Result<(), Rejection> {
 ///
 /// # Errors
 /// Fails if the factor is 0 or too large.
-pub fn replication(factor: u32) -> Result<(), Rejection> {
+pub fn check_replication_factor(factor: u32) -> Result<(), Rejection> {
     if (1..=REPLICATION_MAX).contains(&factor) {
         return Ok(());
     }
@@ -175,18 +175,18 @@ pub fn topic_setting_names() -> Vec<&'static str> {
 
 /// Whether a cluster with the newest protocol stores this value for a topic's setting.
 pub fn is_storable(name: &str, value: &str) -> bool {
-    settings(&TopicSettings([(name.into(), value.into())].into()), false, PROTOCOL).is_ok()
+    check_topic_settings(&TopicSettings([(name.into(), value.into())].into()), false, PROTOCOL).is_ok()
 }
 
 impl TopicSettings {
     /// The value of a setting that is a size, in bytes.
     pub fn bytes(&self, name: &str) -> Option<u64> {
-        quantity(self.0.get(name)?, &SIZE_UNITS)
+        parse_quantity(self.0.get(name)?, &SIZE_UNITS)
     }
 
     /// The value of a setting that is a time.
     pub fn duration(&self, name: &str) -> Option<Duration> {
-        quantity(self.0.get(name)?, &AGE_UNITS).map(Duration::from_nanos)
+        parse_quantity(self.0.get(name)?, &AGE_UNITS).map(Duration::from_nanos)
     }
 }
 
@@ -195,7 +195,7 @@ impl TopicSettings {
 ///
 /// # Errors
 /// Rejects the first setting that is unknown, invalid, or too new for `protocol`.
-pub fn settings(
+pub fn check_topic_settings(
     settings: &TopicSettings,
     may_remove: bool,
     protocol: u32,
@@ -231,33 +231,33 @@ pub fn settings(
 }
 
 /// Returns a description of the expected values if `value` is not valid for `kind`.
-fn expected_instead(kind: Kind, value: &str) -> Option<String> {
+fn expected_instead(kind: TopicSettingKind, value: &str) -> Option<String> {
     let integer = value.parse::<i64>().ok().filter(|_| is_text(value));
     let (is_sound, expected) = match kind {
-        Kind::Size => (quantity(value, &SIZE_UNITS).is_some(), "a size, as 64MiB"),
-        Kind::Age => (quantity(value, &AGE_UNITS).is_some(), "a time, as 7d or 12h"),
-        Kind::Durability => {
+        TopicSettingKind::Size => (parse_quantity(value, &SIZE_UNITS).is_some(), "a size, as 64MiB"),
+        TopicSettingKind::Age => (parse_quantity(value, &AGE_UNITS).is_some(), "a time, as 7d or 12h"),
+        TopicSettingKind::Durability => {
             let levels = [Durability::Fsync, Durability::Interval, Durability::Os];
             (levels.iter().any(|level| level.name() == value), "fsync, interval or os")
         }
-        Kind::Service => (is_name(value), "the name of a service"),
-        Kind::Plugins => {
+        TopicSettingKind::Service => (is_name(value), "the name of a service"),
+        TopicSettingKind::Plugins => {
             let are_names = value.split(',').all(|name| is_name(name.trim()));
             (is_text(value) && are_names, "names of plugins, as schema,redact")
         }
-        Kind::OneOf(choices) => return (!choices.contains(&value)).then(|| choices.join(" or ")),
-        Kind::Integer => (integer.is_some(), "a whole number"),
-        Kind::Count => (integer.is_some() && !value.starts_with('-'), "a whole number from 0"),
-        Kind::Length => {
+        TopicSettingKind::OneOf(choices) => return (!choices.contains(&value)).then(|| choices.join(" or ")),
+        TopicSettingKind::Integer => (integer.is_some(), "a whole number"),
+        TopicSettingKind::Count => (integer.is_some() && !value.starts_with('-'), "a whole number from 0"),
+        TopicSettingKind::Length => {
             let fits = integer.is_some_and(|n| (1..=i64::from(RECORD_BYTES_MAX)).contains(&n));
             (fits, "a number of bytes from 1 to 1048576, without a unit")
         }
-        Kind::Ratio => {
+        TopicSettingKind::Ratio => {
             let is_ratio = value.parse::<f64>().is_ok_and(|ratio| (0.0..=1.0).contains(&ratio));
             (is_text(value) && is_ratio, "a number from 0 to 1")
         }
-        Kind::Version => (is_name(value), "a version, as 3.0-IV1"),
-        Kind::Replicas => {
+        TopicSettingKind::Version => (is_name(value), "a version, as 3.0-IV1"),
+        TopicSettingKind::Replicas => {
             let is_list =
                 value.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b':' | b',' | b'*'));
             let fits = (1..=REPLICA_LIST_BYTES_MAX).contains(&value.len());
@@ -269,7 +269,7 @@ fn expected_instead(kind: Kind, value: &str) -> Option<String> {
 
 /// Parses a decimal number followed by a unit. Returns `None` for malformed text, for fractions of the smallest unit,
 /// and for values that are too large.
-fn quantity(text: &str, units: &[(&str, u64)]) -> Option<u64> {
+fn parse_quantity(text: &str, units: &[(&str, u64)]) -> Option<u64> {
     let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit() && c != '.')?);
     let (whole, fraction) = number.split_once('.').unwrap_or((number, "0"));
     let each = units.iter().find(|(name, _)| *name == unit).map(|(_, each)| u128::from(*each));

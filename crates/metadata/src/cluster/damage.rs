@@ -17,7 +17,7 @@ pub fn damaged_label(replicas: &[(GroupId, u32)]) -> Option<String> {
     match replicas.len() {
         0 => None,
         1..=LISTED_MAX => {
-            let words = replicas.iter().map(|(group, incarnation)| word(*group, *incarnation));
+            let words = replicas.iter().map(|(group, incarnation)| replica_token(*group, *incarnation));
             Some(words.collect::<Vec<_>>().join(","))
         }
         _ => Some(ALL.into()),
@@ -26,7 +26,7 @@ pub fn damaged_label(replicas: &[(GroupId, u32)]) -> Option<String> {
 
 /// Returns the word that identifies a replica in the label. Incarnations are unique across all partitions, but all of
 /// the controller's replicas have the first incarnation.
-fn word(group: GroupId, incarnation: u32) -> String {
+fn replica_token(group: GroupId, incarnation: u32) -> String {
     if group == GroupId::CONTROLLER { "controller".into() } else { incarnation.to_string() }
 }
 
@@ -35,7 +35,7 @@ impl Catalogue {
     pub fn is_damaged(&self, group: GroupId, replica: ReplicaId) -> bool {
         let label = self.nodes.get(&replica.node()).and_then(|node| node.labels.get(DAMAGED_LABEL));
         label.is_some_and(|label| {
-            let own = word(group, replica.incarnation());
+            let own = replica_token(group, replica.incarnation());
             label == ALL || label.split(',').any(|listed| listed == own)
         })
     }

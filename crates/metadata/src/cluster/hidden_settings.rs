@@ -4,7 +4,7 @@
 //! library.
 
 use super::catalogue::{Catalogue, TopicSettings};
-use super::check::Kind;
+use super::check::TopicSettingKind;
 use super::command::Command;
 use super::tables::TABLE_PARTITIONS;
 use duramen_model::{FIRST_TOPIC, TABLES_SINCE, TopicName};
@@ -28,11 +28,11 @@ pub fn is_hidden_setting(name: &str) -> bool {
 }
 
 /// The type of a key, and the first protocol that accepts it.
-pub(super) fn kind_of(name: &str) -> Option<(Kind, u32)> {
+pub(super) fn kind_of(name: &str) -> Option<(TopicSettingKind, u32)> {
     match name {
-        STORE_MARKER => Some((Kind::Service, STORE_MARKER_SINCE)),
-        EARLY_ROLL => Some((Kind::OneOf(&["true"]), EARLY_ROLL_SINCE)),
-        TABLE_PARTITIONS => Some((Kind::Count, TABLES_SINCE)),
+        STORE_MARKER => Some((TopicSettingKind::Service, STORE_MARKER_SINCE)),
+        EARLY_ROLL => Some((TopicSettingKind::OneOf(&["true"]), EARLY_ROLL_SINCE)),
+        TABLE_PARTITIONS => Some((TopicSettingKind::Count, TABLES_SINCE)),
         _ => None,
     }
 }

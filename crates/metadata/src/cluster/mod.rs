@@ -24,14 +24,14 @@ mod topic_settings;
 mod users;
 
 pub use access::{Access, AccessChange, OnBehalf};
-pub use balance::{BALANCE_AFTER, Balance, Balancer, Scope, Usage};
+pub use balance::{BALANCE_AFTER, BalanceParameters, Balancer, BalanceScope, PartitionUsage};
 pub use catalogue::{
     Catalogue, GroupMembers, Hosted, INTERNAL, INTERNAL_SINCE, Node, NodeState, Placement, Replica,
     ReplicaState, SLOW_DISK_LABEL, Topic, TopicSettings,
 };
 pub use check::{
     LABELS_MAX, PARTITIONS_MAX, REPLICATION_MAX, UNLIMITED, is_storable,
-    replication as check_replication, settings as check_settings, topic_setting_names,
+    check_replication_factor as check_replication, check_topic_settings as check_settings, topic_setting_names,
 };
 pub use command::{Command, GroupReport, NodeReport, Outcome, Rejection, RejectionKind};
 pub use compaction::{CompactionSettings, MAY_COMPACT, RECORD_BYTES};
@@ -39,13 +39,13 @@ pub use damage::{DAMAGED_LABEL, damaged_label};
 pub use hidden_settings::{STORE_MARKER_SINCE, is_hidden_setting};
 pub use internal_topics::INTERNAL_REPLICATION_MIN;
 pub use internal_topics::{GROUPS_SERVICE, QUEUE_SERVICE, TRANSACTIONS_SERVICE};
-pub use placement::{Liveness, controller_group, lost_without, next_step, plan, plan_with};
+pub use placement::{NodeLiveness, controller_group, lost_without, next_step, plan, plan_with};
 pub use quotas::{
     ANONYMOUS_USER, ByteRates, Flow, QUOTAS_MAX, QuotaChange, RateChange, UserQuotas,
 };
-pub use record::{Answer, CatalogueRecord, PROTOCOL, PROTOCOL_MIN, RecordError};
-pub use replay::{Folded, Replay, ReplayError};
-pub use restoring::{RESTORING, RestoreStep, being_restored};
+pub use record::{ForwardedCommandResponse, CatalogueRecord, PROTOCOL, PROTOCOL_MIN, RecordError};
+pub use replay::{ReplayOutcome, CatalogueReplay, ReplayError};
+pub use restoring::{RESTORING, RestoreStep, restoring_message};
 pub use shards::{SHARDS_SINCE, Shards};
 pub use tables::KEY_INDEX;
 pub use tiering::{
@@ -53,7 +53,7 @@ pub use tiering::{
 };
 pub use topic_settings::{
     CLEANUP, CLEANUP_KEEP, CLEANUP_NONE, CLEANUP_SINCE, MESSAGE_BYTES_MAX, RENAMED, RecordRules,
-    has_no_effect, is_topic_only, kafka_settings, renamed,
+    has_no_effect, is_topic_only, kafka_settings, native_setting_name,
 };
 pub use users::{SEED_BYTES, USERS_MAX, User, UserChange, Users, check_user_name};
 
@@ -61,7 +61,7 @@ pub use users::{SEED_BYTES, USERS_MAX, User, UserChange, Users, check_user_name}
 #[doc(hidden)]
 pub use GroupReport as GroupNews;
 #[doc(hidden)]
-pub use Liveness as Sight;
+pub use NodeLiveness as Sight;
 #[doc(hidden)]
 pub use NodeReport as NodeSelf;
 

@@ -1,7 +1,7 @@
 //! Plans where replicas should be, one step at a time. Each step is safe by itself, and so is the state
 //! after it. This module changes nothing: the controller's leader proposes the steps as commands.
 
-use super::balance::{Balance, Scope};
+use super::balance::{BalanceParameters, BalanceScope};
 use super::catalogue::{
     Catalogue, Node, NodeState, Placement, Replica, ReplicaState, SLOW_DISK_LABEL, Topic,
 };
@@ -19,7 +19,7 @@ const RACK: &str = "rack";
 
 /// The state of the nodes, as the planner sees it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Liveness {
+pub struct NodeLiveness {
     /// Nodes that are alive.
     pub alive: BTreeSet<NodeId>,
     /// Nodes that became unreachable only recently. They get no new replicas, but remain preferred leaders.
@@ -30,26 +30,26 @@ pub struct Liveness {
 
 /// Returns the next step towards a balanced placement, or `None` if the placement is balanced or no step is possible
 /// now.
-pub fn next_step(catalogue: &Catalogue, liveness: &Liveness) -> Option<Command> {
-    Plan::new(catalogue, liveness).next_step(&Balance::from(Scope::All))
+pub fn next_step(catalogue: &Catalogue, liveness: &NodeLiveness) -> Option<Command> {
+    PlacementPlanner::new(catalogue, liveness).next_step(&BalanceParameters::from(BalanceScope::All))
 }
 
 /// Returns up to `steps_max` consecutive steps towards a balanced placement that can be taken now.
-pub fn plan(catalogue: &Catalogue, liveness: &Liveness, steps_max: usize) -> Vec<Command> {
-    plan_with(catalogue, liveness, &Balance::from(Scope::All), steps_max)
+pub fn plan(catalogue: &Catalogue, liveness: &NodeLiveness, steps_max: usize) -> Vec<Command> {
+    plan_with(catalogue, liveness, &BalanceParameters::from(BalanceScope::All), steps_max)
 }
 
 /// Like [`plan`], with all repairs but only as much balancing as `balance` allows.
 pub fn plan_with(
     catalogue: &Catalogue,
-    liveness: &Liveness,
-    balance: &Balance,
+    liveness: &NodeLiveness,
+    balance: &BalanceParameters,
     steps_max: usize,
 ) -> Vec<Command> {
     let mut ahead = Cow::Borrowed(catalogue);
     let mut steps = Vec::new();
     while steps.len() < steps_max {
-        let Some(step) = Plan::new(&ahead, liveness).next_step(balance) else { break };
+        let Some(step) = PlacementPlanner::new(&ahead, liveness).next_step(balance) else { break };
         // Do not propose a step that the catalogue rejects, because it would be planned again forever.
         if ahead.to_mut().apply(&step).is_err() {
             break;
@@ -99,13 +99,13 @@ pub(super) fn voters(placement: &Placement) -> Vec<ReplicaId> {
 
 /// The numbers of replicas and leaders on each node. [`Catalogue::apply`] uses this type to place new partitions during
 /// every replay, so its results must never change.
-pub(super) struct Loads {
+pub(super) struct NodeLoads {
     replicas: BTreeMap<NodeId, usize>,
     leaders: BTreeMap<NodeId, usize>,
     joining: Vec<NodeId>,
 }
 
-impl Loads {
+impl NodeLoads {
     pub fn of(catalogue: &Catalogue) -> Self {
         let mut loads =
             Self { replicas: BTreeMap::new(), leaders: BTreeMap::new(), joining: Vec::new() };
@@ -170,21 +170,21 @@ pub(super) fn rack_mates(
     others.filter(|other| rack(Some(other)) == Some(own)).count()
 }
 
-pub(super) struct Plan<'a> {
+pub(super) struct PlacementPlanner<'a> {
     pub catalogue: &'a Catalogue,
-    liveness: &'a Liveness,
-    pub loads: Loads,
+    liveness: &'a NodeLiveness,
+    pub loads: NodeLoads,
 }
 
-impl<'a> Plan<'a> {
-    pub fn new(catalogue: &'a Catalogue, liveness: &'a Liveness) -> Self {
-        Self { catalogue, liveness, loads: Loads::of(catalogue) }
+impl<'a> PlacementPlanner<'a> {
+    pub fn new(catalogue: &'a Catalogue, liveness: &'a NodeLiveness) -> Self {
+        Self { catalogue, liveness, loads: NodeLoads::of(catalogue) }
     }
 
-    pub fn next_step(&self, balance: &Balance) -> Option<Command> {
-        self.take_out()
+    pub fn next_step(&self, balance: &BalanceParameters) -> Option<Command> {
+        self.next_node_removal()
             .or_else(|| self.catalogue.raise_shared_topic())
-            .or_else(|| self.mend_all())
+            .or_else(|| self.next_repair())
             .or_else(|| self.balance(balance))
     }
 
@@ -206,14 +206,14 @@ impl<'a> Plan<'a> {
     }
 
     /// Nodes that can be given a replica now.
-    pub fn takers(&self) -> BTreeSet<NodeId> {
+    pub fn eligible_nodes(&self) -> BTreeSet<NodeId> {
         let active = self.catalogue.active_nodes().map(|(id, _)| id);
         active.filter(|id| self.is_alive(*id)).collect()
     }
 
     /// Removes a node that has handed over all its replicas, or a node that was declared lost and that no group needs
     /// for its majority.
-    fn take_out(&self) -> Option<Command> {
+    fn next_node_removal(&self) -> Option<Command> {
         let others = |id: NodeId| self.catalogue.active_nodes().any(|(other, _)| other != id);
         let goes = |(id, node): &(&NodeId, &Node)| {
             let is_out = node.state == NodeState::Leaving
@@ -229,15 +229,15 @@ impl<'a> Plan<'a> {
         Some(Command::Remove { node: *node })
     }
 
-    fn mend_all(&self) -> Option<Command> {
-        let (takers, active) = (self.takers(), self.catalogue.active_nodes().count());
+    fn next_repair(&self) -> Option<Command> {
+        let (takers, active) = (self.eligible_nodes(), self.catalogue.active_nodes().count());
         self.catalogue.partitions().find_map(|(group, _, topic, placement)| {
-            self.mend(group, topic, placement, &takers, active)
+            self.repair_partition(group, topic, placement, &takers, active)
         })
     }
 
     /// Returns the next repair step for one partition. No repair is possible without a majority.
-    fn mend(
+    fn repair_partition(
         &self,
         group: GroupId,
         topic: &Topic,
@@ -270,11 +270,11 @@ impl<'a> Plan<'a> {
             return Some(Command::PreferLeader { group: raw, replica });
         }
         // Wait until any surplus replica is dropped. If that is the only fast replica, it must hand over to a slow one.
-        let handicap = self.handicap(group, first.id);
+        let handicap = self.leader_penalty(group, first.id);
         if handicap > 0
             && has <= factor
             && let Some(replica) = self.successor(group, placement, None)
-            && self.handicap(group, replica) < handicap
+            && self.leader_penalty(group, replica) < handicap
         {
             return Some(Command::PreferLeader { group: raw, replica });
         }
@@ -290,8 +290,8 @@ impl<'a> Plan<'a> {
             return None;
         }
         let goes = self
-            .leaver(placement, goal, taker.is_none())
-            .or_else(|| (has > factor).then(|| self.spare(placement)).flatten())?;
+            .leaving_replica(placement, goal, taker.is_none())
+            .or_else(|| (has > factor).then(|| self.surplus_replica(placement)).flatten())?;
         let left = placement
             .staying()
             .filter(|replica| replica.state == ReplicaState::Member && replica.id != goes.id);
@@ -315,7 +315,7 @@ impl<'a> Plan<'a> {
 
     /// Returns a score for how unsuitable a replica is as a leader, which is 0 for a healthy replica. Damage is worse
     /// than a slow disk.
-    pub fn handicap(&self, group: GroupId, replica: ReplicaId) -> u8 {
+    pub fn leader_penalty(&self, group: GroupId, replica: ReplicaId) -> u8 {
         let node = self.catalogue.nodes.get(&replica.node());
         let is_slow = node.is_some_and(|node| node.labels.contains_key(SLOW_DISK_LABEL));
         2 * u8::from(self.catalogue.is_damaged(group, replica)) + u8::from(is_slow)
@@ -331,11 +331,11 @@ impl<'a> Plan<'a> {
     ) -> Option<ReplicaId> {
         let able = placement.staying().filter(|r| self.can_lead(r) && Some(r.id) != besides);
         able.map(|replica| replica.id)
-            .min_by_key(|id| (self.handicap(group, *id), self.loads.leaders(id.node()), *id))
+            .min_by_key(|id| (self.leader_penalty(group, *id), self.loads.leaders(id.node()), *id))
     }
 
     /// A replica on a leaving node that is no longer needed there.
-    fn leaver<'p>(
+    fn leaving_replica<'p>(
         &self,
         placement: &'p Placement,
         goal: usize,
@@ -348,7 +348,7 @@ impl<'a> Plan<'a> {
     }
 
     /// The surplus replica that is needed least.
-    fn spare<'p>(&self, placement: &'p Placement) -> Option<&'p Replica> {
+    fn surplus_replica<'p>(&self, placement: &'p Placement) -> Option<&'p Replica> {
         placement.staying().max_by_key(|replica| {
             let node = replica.id.node();
             let mates = rack_mates(self.catalogue, placement, node, None);

@@ -196,7 +196,7 @@ impl UserQuotas {
     }
 
     /// Returns whether a sequence of valid changes could have produced these quotas.
-    pub(super) fn are_possible(&self) -> bool {
+    pub(super) fn are_valid(&self) -> bool {
         let is_possible = |(name, rates): (&String, &ByteRates)| {
             is_subject(name) && !rates.is_empty() && rates.are_positive()
         };
@@ -210,7 +210,7 @@ impl UserQuotas {
 mod tests {
     use super::RateChange::{Keep, Remove, Set};
     use super::*;
-    use crate::cluster::{CatalogueRecord, Folded, OnBehalf, Replay, Users};
+    use crate::cluster::{CatalogueRecord, ReplayOutcome, OnBehalf, CatalogueReplay, Users};
     use duramen_model::Offset;
 
     fn alter(user: Option<&str>, write: RateChange, read: RateChange) -> QuotaChange {
@@ -248,7 +248,7 @@ mod tests {
         }
         assert!(quotas.apply(&alter(Some("more"), Set(1), Keep)).is_err());
         assert_eq!(quotas.apply(&alter(Some("0"), Set(2), Keep)), Ok(true));
-        assert!(quotas.are_possible());
+        assert!(quotas.are_valid());
     }
 
     fn snapshot(protocol: u32, users: &Users) -> bytes::Bytes {
@@ -256,19 +256,19 @@ mod tests {
         CatalogueRecord::Snapshot { catalogue, users: users.clone(), at: Offset(5) }.encode()
     }
 
-    fn replay(protocol: u32, users: &Users) -> Replay {
-        let mut replay = Replay::from(Offset(5));
-        replay.fold(Offset(5), &snapshot(protocol, users)).unwrap();
+    fn replay(protocol: u32, users: &Users) -> CatalogueReplay {
+        let mut replay = CatalogueReplay::from(Offset(5));
+        replay.apply_record(Offset(5), &snapshot(protocol, users)).unwrap();
         replay
     }
 
     #[test]
     fn quotas_need_the_protocol_and_the_permission_and_are_in_snapshots() {
-        let rejection = |replay: &mut Replay, change, by| {
+        let rejection = |replay: &mut CatalogueReplay, change, by| {
             let record = CatalogueRecord::Quota { change, by };
-            match replay.fold(replay.next(), &record.encode()).unwrap() {
-                Folded::Applied(outcome) => outcome.err(),
-                Folded::Passed => panic!("a change is applied or rejected"),
+            match replay.apply_record(replay.next(), &record.encode()).unwrap() {
+                ReplayOutcome::Applied(outcome) => outcome.err(),
+                ReplayOutcome::Passed => panic!("a change is applied or rejected"),
             }
         };
         let (set, none) = (alter(Some("ada"), Set(5), Keep), Users::default());

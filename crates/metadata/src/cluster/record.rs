@@ -59,7 +59,7 @@ pub enum CatalogueRecord {
 /// A node's response to another node whose command it has executed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Answer {
+pub struct ForwardedCommandResponse {
     /// The offset of the command in the controller's log.
     pub offset: Offset,
     /// The catalogue's result.
@@ -92,14 +92,14 @@ pub enum RecordError {
 }
 
 #[derive(Deserialize)]
-struct Version {
+struct RecordFormatVersion {
     v: u32,
 }
 
 /// The serialized form of a record. It is flat because `serde(flatten)` cannot read maps with numeric keys.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Written<C, S> {
+struct SerializedCatalogueRecord<C, S> {
     v: u32,
     #[serde(skip_serializing_if = "Option::is_none")]
     command: Option<C>,
@@ -133,7 +133,7 @@ fn read<T: for<'a> Deserialize<'a>>(bytes: &[u8]) -> Result<T, RecordError> {
     let unreadable = |error: serde_json::Error| {
         unknown(format!("line {}, column {}", error.line(), error.column()))
     };
-    let Version { v } = serde_json::from_slice(bytes).map_err(unreadable)?;
+    let RecordFormatVersion { v } = serde_json::from_slice(bytes).map_err(unreadable)?;
     if v != FORMAT {
         return Err(RecordError::Newer { theirs: v });
     }
@@ -156,7 +156,7 @@ impl CatalogueRecord {
     pub fn encode(&self) -> Bytes {
         let (command, absent, by, snapshot, at, user_change, quota_change, users) =
             Default::default();
-        let mut written = Written {
+        let mut written = SerializedCatalogueRecord {
             v: FORMAT,
             command,
             absent,
@@ -193,7 +193,7 @@ impl CatalogueRecord {
     pub fn decode(bytes: &[u8]) -> Result<Self, RecordError> {
         let unknown =
             |reason: &str| RecordError::Unknown { bytes: bytes.len(), reason: reason.to_owned() };
-        let Written { v: _, command, absent, by, snapshot, at, user_change, quota_change, users } =
+        let SerializedCatalogueRecord { v: _, command, absent, by, snapshot, at, user_change, quota_change, users } =
             read(bytes)?;
         match (command, user_change, snapshot, at) {
             (None, None, None, None) if users.is_none() => quota_change
@@ -211,7 +211,7 @@ impl CatalogueRecord {
                 let (catalogue, users): (Catalogue, _) = (snapshot, users.unwrap_or_default());
                 match catalogue.fault() {
                     Some(fault) => Err(unknown(&fault)),
-                    None if !users.are_possible() => Err(unknown("the users are not possible")),
+                    None if !users.are_valid() => Err(unknown("the users are not possible")),
                     None => Ok(Self::Snapshot { catalogue, users, at }),
                 }
             }
@@ -220,7 +220,7 @@ impl CatalogueRecord {
     }
 }
 
-impl Answer {
+impl ForwardedCommandResponse {
     /// Encodes the response.
     pub fn encode(&self) -> Bytes {
         json(self)

@@ -14,7 +14,7 @@ const SNAPSHOT_BYTES: u64 = 1 << 20;
 
 /// Folds records into a catalogue, in the order of their offsets.
 #[derive(Debug, Clone)]
-pub struct Replay {
+pub struct CatalogueReplay {
     /// `None` until the first snapshot, if the log does not start at offset 0.
     catalogue: Option<Catalogue>,
     users: Users,
@@ -27,7 +27,7 @@ pub struct Replay {
 
 /// The effect of applying a record.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Folded {
+pub enum ReplayOutcome {
     /// A command, with the catalogue's result.
     Applied(Result<Outcome, Rejection>),
     /// The record changed nothing.
@@ -71,7 +71,7 @@ impl ReplayError {
     }
 }
 
-impl Replay {
+impl CatalogueReplay {
     /// Starts to read a log at `start`.
     pub fn from(start: Offset) -> Self {
         let catalogue = (start == Offset(0)).then(Catalogue::default);
@@ -101,7 +101,7 @@ impl Replay {
     }
 
     /// The offset of the newest snapshot: a reader that starts there or earlier misses nothing.
-    pub fn written_at(&self) -> Option<Offset> {
+    pub fn snapshot_offset(&self) -> Option<Offset> {
         self.written_at
     }
 
@@ -109,7 +109,7 @@ impl Replay {
     ///
     /// # Errors
     /// [`ReplayError`]: neither this record nor a later one can be applied.
-    pub fn fold(&mut self, offset: Offset, record: &[u8]) -> Result<Folded, ReplayError> {
+    pub fn apply_record(&mut self, offset: Offset, record: &[u8]) -> Result<ReplayOutcome, ReplayError> {
         if offset != self.next {
             return Err(ReplayError::Gap { expected: self.next, found: offset });
         }
@@ -118,15 +118,15 @@ impl Replay {
         let folded = match (decoded, &mut self.catalogue) {
             (CatalogueRecord::Command { command, absent, by }, Some(catalogue)) => {
                 (self.commands, self.bytes) = (self.commands + 1, self.bytes + record.len() as u64);
-                let judged = by.map_or(Ok(()), |by| catalogue.access.judge(&by, &command));
-                Folded::Applied(judged.and_then(|()| catalogue.apply_avoiding(&command, &absent)))
+                let judged = by.map_or(Ok(()), |by| catalogue.access.authorize_command(&by, &command));
+                ReplayOutcome::Applied(judged.and_then(|()| catalogue.apply_avoiding(&command, &absent)))
             }
             (CatalogueRecord::Users { change, by }, Some(catalogue)) => {
                 (self.commands, self.bytes) = (self.commands + 1, self.bytes + record.len() as u64);
                 let judged =
                     by.map_or(Ok(()), |by| catalogue.access.check(&by, Action::Admin, ANYONE));
                 let allowed = judged.and_then(|()| catalogue.check_stores_users());
-                Folded::Applied(
+                ReplayOutcome::Applied(
                     allowed.and_then(|()| self.users.apply(&change)).map(|()| Outcome::Done),
                 )
             }
@@ -135,7 +135,7 @@ impl Replay {
                 let judged =
                     by.map_or(Ok(()), |by| catalogue.access.check(&by, Action::Admin, ANYONE));
                 let allowed = judged.and_then(|()| catalogue.check_stores_quotas());
-                Folded::Applied(
+                ReplayOutcome::Applied(
                     allowed.and_then(|()| self.users.apply_quota(&change)).map(|()| Outcome::Done),
                 )
             }
@@ -144,8 +144,8 @@ impl Replay {
                 | CatalogueRecord::Users { .. }
                 | CatalogueRecord::Quota { .. },
                 None,
-            ) => Folded::Passed,
-            (CatalogueRecord::Snapshot { at, .. }, _) if at != offset => Folded::Passed,
+            ) => ReplayOutcome::Passed,
+            (CatalogueRecord::Snapshot { at, .. }, _) if at != offset => ReplayOutcome::Passed,
             (CatalogueRecord::Snapshot { catalogue, users, .. }, Some(ours))
                 if catalogue != *ours || users != self.users =>
             {
@@ -155,7 +155,7 @@ impl Replay {
                 self.users = users;
                 (self.catalogue, self.written_at) = (Some(catalogue), Some(offset));
                 (self.commands, self.bytes) = (0, 0);
-                Folded::Passed
+                ReplayOutcome::Passed
             }
         };
         self.next = offset.next();

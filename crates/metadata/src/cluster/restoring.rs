@@ -70,7 +70,7 @@ impl Placement {
     }
 }
 
-fn given_up() -> Rejection {
+fn restore_abandoned() -> Rejection {
     let message = "the topic was deleted while it was being restored";
     Rejection::new(RejectionKind::NotFound, message)
 }
@@ -124,7 +124,7 @@ impl Catalogue {
         kind: RejectionKind,
     ) -> Result<(), Rejection> {
         let origin = self.topics.get(name).and_then(|topic| topic.settings.restoring());
-        origin.map_or(Ok(()), |origin| Err(Rejection::new(kind, being_restored(name, origin))))
+        origin.map_or(Ok(()), |origin| Err(Rejection::new(kind, restoring_message(name, origin))))
     }
 
     pub(super) fn restore(&mut self, step: &RestoreStep) -> Result<Outcome, Rejection> {
@@ -180,9 +180,9 @@ impl Catalogue {
         if self.nodes.get(&node).is_none_or(|known| known.state != NodeState::Active) {
             return Err(not_now(format!("{} accepts no replicas", self.node_name(node))));
         }
-        let topic = self.topics.values_mut().find(|it| it.id == topic).ok_or_else(given_up)?;
+        let topic = self.topics.values_mut().find(|it| it.id == topic).ok_or_else(restore_abandoned)?;
         let is_hidden = topic.settings.restoring().is_some();
-        let placement = topic.partitions.get_mut(partition as usize).ok_or_else(given_up)?;
+        let placement = topic.partitions.get_mut(partition as usize).ok_or_else(restore_abandoned)?;
         if !is_hidden || placement.is_filled() {
             return Ok(());
         }
@@ -211,7 +211,7 @@ impl Catalogue {
 
     fn finish_restore(&mut self, topics: &[TopicId]) -> Result<(), Rejection> {
         if topics.iter().any(|id| self.topic_name(*id).is_none()) {
-            return Err(given_up());
+            return Err(restore_abandoned());
         }
         for (name, topic, _) in self.restoring().filter(|(_, it, _)| topics.contains(&it.id)) {
             let lacking = topic.partitions.iter().position(|it| !self.is_replicated(topic, it));
@@ -227,7 +227,7 @@ impl Catalogue {
 }
 
 /// Returns the message that tells a user that a topic is hidden while it is being restored.
-pub fn being_restored(name: &TopicName, origin: &str) -> String {
+pub fn restoring_message(name: &TopicName, origin: &str) -> String {
     format!(
         "the topic {name} is being restored ({origin}), and is hidden until it is whole: if that \
          command has ended, repeat it with these flags, or give it up with `duramen topic delete \

@@ -2,7 +2,7 @@
 //! them, and their effect is derived here.
 
 use super::catalogue::TopicSettings;
-use super::check::{Kind, UNLIMITED};
+use super::check::{TopicSettingKind, UNLIMITED};
 use super::compaction::{MAY_COMPACT, RECORD_BYTES};
 use super::hidden_settings;
 use super::restoring::RESTORING;
@@ -57,44 +57,44 @@ pub(super) const WITH_EFFECT: [&str; 5] =
 
 const LONG_MAX: Option<&str> = Some("9223372036854775807");
 const FALSE: Option<&str> = Some("false");
-const FLAG: Kind = Kind::OneOf(&["true", "false"]);
-const CODECS: Kind = Kind::OneOf(&["producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"]);
+const FLAG: TopicSettingKind = TopicSettingKind::OneOf(&["true", "false"]);
+const CODECS: TopicSettingKind = TopicSettingKind::OneOf(&["producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"]);
 
 /// The other settings of a topic in Kafka 4.3, and three of earlier versions, with their defaults. Those without a
 /// default depend on the node, or are shown only where they are set.
-const KAFKA: [(&str, Kind, Option<&str>); 33] = [
-    ("compression.gzip.level", Kind::Integer, Some("-1")),
-    ("compression.lz4.level", Kind::Integer, Some("9")),
+const KAFKA: [(&str, TopicSettingKind, Option<&str>); 33] = [
+    ("compression.gzip.level", TopicSettingKind::Integer, Some("-1")),
+    ("compression.lz4.level", TopicSettingKind::Integer, Some("9")),
     ("compression.type", CODECS, Some("producer")),
-    ("compression.zstd.level", Kind::Integer, Some("3")),
-    ("delete.retention.ms", Kind::Integer, Some("86400000")),
-    ("file.delete.delay.ms", Kind::Integer, Some("60000")),
-    ("flush.messages", Kind::Integer, LONG_MAX),
-    ("flush.ms", Kind::Integer, LONG_MAX),
-    ("follower.replication.throttled.replicas", Kind::Replicas, Some("")),
-    ("index.interval.bytes", Kind::Integer, Some("4096")),
-    ("internal.segment.bytes", Kind::Integer, None),
-    ("leader.replication.throttled.replicas", Kind::Replicas, Some("")),
-    ("local.retention.bytes", Kind::Integer, Some("-2")),
-    ("local.retention.ms", Kind::Integer, Some("-2")),
-    ("max.compaction.lag.ms", Kind::Integer, LONG_MAX),
-    ("max.decompressed.message.bytes", Kind::Integer, Some("2147483639")),
-    (MESSAGE_BYTES_MAX, Kind::Count, None),
+    ("compression.zstd.level", TopicSettingKind::Integer, Some("3")),
+    ("delete.retention.ms", TopicSettingKind::Integer, Some("86400000")),
+    ("file.delete.delay.ms", TopicSettingKind::Integer, Some("60000")),
+    ("flush.messages", TopicSettingKind::Integer, LONG_MAX),
+    ("flush.ms", TopicSettingKind::Integer, LONG_MAX),
+    ("follower.replication.throttled.replicas", TopicSettingKind::Replicas, Some("")),
+    ("index.interval.bytes", TopicSettingKind::Integer, Some("4096")),
+    ("internal.segment.bytes", TopicSettingKind::Integer, None),
+    ("leader.replication.throttled.replicas", TopicSettingKind::Replicas, Some("")),
+    ("local.retention.bytes", TopicSettingKind::Integer, Some("-2")),
+    ("local.retention.ms", TopicSettingKind::Integer, Some("-2")),
+    ("max.compaction.lag.ms", TopicSettingKind::Integer, LONG_MAX),
+    ("max.decompressed.message.bytes", TopicSettingKind::Integer, Some("2147483639")),
+    (MESSAGE_BYTES_MAX, TopicSettingKind::Count, None),
     ("message.downconversion.enable", FLAG, None),
-    ("message.format.version", Kind::Version, None),
-    (AFTER_MAX, Kind::Count, LONG_MAX),
-    (BEFORE_MAX, Kind::Count, LONG_MAX),
-    (DIFFERENCE_MAX, Kind::Count, None),
-    (TIMESTAMP_TYPE, Kind::OneOf(&["CreateTime", APPEND_TIME]), Some("CreateTime")),
-    ("min.cleanable.dirty.ratio", Kind::Ratio, Some("0.5")),
-    ("min.compaction.lag.ms", Kind::Integer, Some("0")),
-    ("min.insync.replicas", Kind::Integer, None),
+    ("message.format.version", TopicSettingKind::Version, None),
+    (AFTER_MAX, TopicSettingKind::Count, LONG_MAX),
+    (BEFORE_MAX, TopicSettingKind::Count, LONG_MAX),
+    (DIFFERENCE_MAX, TopicSettingKind::Count, None),
+    (TIMESTAMP_TYPE, TopicSettingKind::OneOf(&["CreateTime", APPEND_TIME]), Some("CreateTime")),
+    ("min.cleanable.dirty.ratio", TopicSettingKind::Ratio, Some("0.5")),
+    ("min.compaction.lag.ms", TopicSettingKind::Integer, Some("0")),
+    ("min.insync.replicas", TopicSettingKind::Integer, None),
     ("preallocate", FLAG, FALSE),
     ("remote.log.copy.disable", FLAG, FALSE),
     ("remote.log.delete.on.disable", FLAG, FALSE),
     ("remote.storage.enable", FLAG, FALSE),
-    ("segment.index.bytes", Kind::Integer, Some("10485760")),
-    ("segment.jitter.ms", Kind::Integer, Some("0")),
+    ("segment.index.bytes", TopicSettingKind::Integer, Some("10485760")),
+    ("segment.jitter.ms", TopicSettingKind::Integer, Some("0")),
     ("unclean.leader.election.enable", FLAG, FALSE),
 ];
 
@@ -121,7 +121,7 @@ pub fn kafka_settings() -> impl Iterator<Item = (&'static str, Option<&'static s
 }
 
 /// Returns our name for the Kafka setting `name`, if it corresponds to a setting of the `log` section.
-pub fn renamed(name: &str) -> Option<&'static str> {
+pub fn native_setting_name(name: &str) -> Option<&'static str> {
     RENAMED.iter().find(|(kafka, _)| *kafka == name).map(|(_, ours)| *ours)
 }
 
@@ -136,16 +136,16 @@ pub fn is_topic_only(name: &str) -> bool {
 }
 
 /// The type of a setting in a cluster that speaks `protocol`, and the first protocol that accepts the setting.
-pub(super) fn kind_of(name: &str, protocol: u32) -> Option<(Kind, u32)> {
+pub(super) fn kind_of(name: &str, protocol: u32) -> Option<(TopicSettingKind, u32)> {
     let kind = match name {
-        RECORD_BYTES => return Some((Kind::Length, COLD_FILES_SINCE)),
+        RECORD_BYTES => return Some((TopicSettingKind::Length, COLD_FILES_SINCE)),
         KEY_INDEX => return Some((FLAG, TABLES_SINCE)),
-        LOCAL_RETENTION => return Some((Kind::Age, TIERING_SINCE)),
-        LOCAL_RETENTION_BYTES => return Some((Kind::Size, TIERING_SINCE)),
-        CLEANUP if protocol < COLD_FILES_SINCE => Kind::OneOf(&CLEANUPS[..FIRST_CLEANUPS]),
-        CLEANUP => Kind::OneOf(CLEANUPS),
+        LOCAL_RETENTION => return Some((TopicSettingKind::Age, TIERING_SINCE)),
+        LOCAL_RETENTION_BYTES => return Some((TopicSettingKind::Size, TIERING_SINCE)),
+        CLEANUP if protocol < COLD_FILES_SINCE => TopicSettingKind::OneOf(&CLEANUPS[..FIRST_CLEANUPS]),
+        CLEANUP => TopicSettingKind::OneOf(CLEANUPS),
         _ if hidden_settings::is_hidden_setting(name) => return hidden_settings::kind_of(name),
-        _ if renamed(name).is_some() => Kind::Integer,
+        _ if native_setting_name(name).is_some() => TopicSettingKind::Integer,
         _ => KAFKA.iter().find(|(known, ..)| *known == name)?.1,
     };
     Some((kind, CLEANUP_SINCE))

@@ -179,7 +179,7 @@ impl Users {
     }
 
     /// Returns whether a sequence of valid changes could have produced these users.
-    pub(super) fn are_possible(&self) -> bool {
+    pub(super) fn are_valid(&self) -> bool {
         let is_possible = |(name, user): (&String, &User)| {
             check_user_name(name).is_ok()
                 && user.generation <= self.generation
@@ -188,7 +188,7 @@ impl Users {
         };
         self.by_name.len() <= USERS_MAX
             && self.by_name.iter().all(is_possible)
-            && self.quotas.are_possible()
+            && self.quotas.are_valid()
     }
 }
 
@@ -216,7 +216,7 @@ fn altered(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::{CatalogueRecord, Folded, OnBehalf, Replay};
+    use crate::cluster::{CatalogueRecord, ReplayOutcome, OnBehalf, CatalogueReplay};
     use duramen_model::Offset;
 
     fn set(name: &str, mechanism: Scram, version: u8) -> UserChange {
@@ -249,21 +249,21 @@ mod tests {
     }
 
     /// Returns a replay that starts from a snapshot with this protocol and these users.
-    fn replay(protocol: u32, users: &Users) -> Replay {
+    fn replay(protocol: u32, users: &Users) -> CatalogueReplay {
         let catalogue = Catalogue { cluster_id: "c".into(), protocol, ..Catalogue::default() };
         let (users, at) = (users.clone(), Offset(5));
-        let mut replay = Replay::from(at);
-        replay.fold(at, &CatalogueRecord::Snapshot { catalogue, users, at }.encode()).unwrap();
+        let mut replay = CatalogueReplay::from(at);
+        replay.apply_record(at, &CatalogueRecord::Snapshot { catalogue, users, at }.encode()).unwrap();
         replay
     }
 
     #[test]
     fn users_need_the_protocol_and_the_permission_and_are_in_snapshots() {
-        let rejection = |replay: &mut Replay, by| {
+        let rejection = |replay: &mut CatalogueReplay, by| {
             let record = CatalogueRecord::Users { change: set("ada", Scram::Sha256, 1), by };
-            match replay.fold(replay.next(), &record.encode()).unwrap() {
-                Folded::Applied(outcome) => outcome.err(),
-                Folded::Passed => panic!("a change is applied or rejected"),
+            match replay.apply_record(replay.next(), &record.encode()).unwrap() {
+                ReplayOutcome::Applied(outcome) => outcome.err(),
+                ReplayOutcome::Passed => panic!("a change is applied or rejected"),
             }
         };
         let early = rejection(&mut replay(USERS_SINCE - 1, &Users::default()), None).unwrap();

@@ -17,7 +17,7 @@ pub use copied::{copied, set_copied};
 pub use read::{AuditTail, end, files, read};
 
 use crate::data_dir::sync_directory;
-use duramen_metadata::access::{AuditCounts, AuditEntry, AuditNote, AuditSink, Chain, verify_line};
+use duramen_metadata::access::{AuditCounts, AuditEntry, AuditNote, AuditSink, AuditHashChain, verify_line};
 use duramen_model::Clock;
 use duramen_observe::metrics::Counter;
 use parking_lot::{Condvar, Mutex, MutexGuard};
@@ -275,7 +275,7 @@ impl Shared {
 
     fn append(
         &self,
-        open: &mut Option<(File, Chain, u64)>,
+        open: &mut Option<(File, AuditHashChain, u64)>,
         notes: Vec<(AuditNote, i64, u64)>,
         lost: u64,
     ) -> io::Result<()> {
@@ -314,7 +314,7 @@ impl Shared {
 
     /// Opens the current file and removes an incomplete last line, which was being written when the machine stopped.
     #[allow(clippy::disallowed_methods, reason = "the edge where the audit log is written")]
-    fn open(&self) -> io::Result<(File, Chain, u64)> {
+    fn open(&self) -> io::Result<(File, AuditHashChain, u64)> {
         fs::create_dir_all(&self.directory)?;
         let path = self.directory.join(CURRENT);
         let mut file = File::options().read(true).append(true).create(true).open(&path)?;

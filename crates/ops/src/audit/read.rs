@@ -2,7 +2,7 @@
 //! follows the one before, or continuously while lines are written.
 
 use super::{CURRENT, FILE_BYTES_MAX, FILES_MAX};
-use duramen_metadata::access::{AuditEntry, Chain, verify_line};
+use duramen_metadata::access::{AuditEntry, AuditHashChain, verify_line};
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
@@ -149,7 +149,7 @@ pub fn files(directory: &Path) -> io::Result<Vec<PathBuf>> {
 pub fn read(
     directory: &Path,
     each: impl FnMut(AuditEntry),
-) -> Result<Chain, (PathBuf, usize, String)> {
+) -> Result<AuditHashChain, (PathBuf, usize, String)> {
     read_kept(directory, (FILE_BYTES_MAX, FILES_MAX), each)
 }
 
@@ -159,10 +159,10 @@ pub(super) fn read_kept(
     directory: &Path,
     limits: (u64, usize),
     mut each: impl FnMut(AuditEntry),
-) -> Result<Chain, (PathBuf, usize, String)> {
+) -> Result<AuditHashChain, (PathBuf, usize, String)> {
     let odd = |path: &Path, line: usize, what: String| (path.to_owned(), line, what);
     let all = files(directory).map_err(|error| odd(directory, 0, error.to_string()))?;
-    let mut chain = (!old_ones_went(&all, limits)).then(Chain::default);
+    let mut chain = (!old_ones_went(&all, limits)).then(AuditHashChain::default);
     for (place, path) in all.iter().enumerate() {
         let file = File::open(path).map_err(|error| odd(path, 0, error.to_string()))?;
         let mut file = BufReader::new(file);

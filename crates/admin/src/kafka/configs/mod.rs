@@ -16,7 +16,7 @@ use duramen_frontends::kafka::admin::{Code, KafkaError};
 use duramen_metadata::cluster::{
     CLEANUP, CLEANUP_KEEP, CLEANUP_NONE, CLEANUP_SINCE, MESSAGE_BYTES_MAX, RENAMED, RecordRules,
     TopicSettings, UNLIMITED, check_settings, has_no_effect, is_topic_only, kafka_settings,
-    renamed,
+    native_setting_name,
 };
 use std::collections::BTreeMap;
 
@@ -146,7 +146,7 @@ impl TopicConfigs<'_> {
                 let cleanup = self.stored.0.get(CLEANUP)?;
                 Some(cleanup.replace(CLEANUP_NONE, "").replace(CLEANUP_KEEP, COMPACT))
             }
-            _ if renamed(name).is_some() => numbers::read(self.stored, name, self.defaults),
+            _ if native_setting_name(name).is_some() => numbers::read(self.stored, name, self.defaults),
             _ if tiering::is_setting(name) => tiering::read(self.stored, name, self.defaults),
             _ => self.stored.0.get(name).cloned(),
         };
@@ -161,7 +161,7 @@ impl TopicConfigs<'_> {
             // A record is committed once a majority has it. Kafka's tools compare this value with the number of
             // available replicas.
             "min.insync.replicas" => Some((self.replicas / 2 + 1).to_string()),
-            _ if renamed(name).is_some() => Some(numbers::inherited(name, self.defaults)),
+            _ if native_setting_name(name).is_some() => Some(numbers::inherited(name, self.defaults)),
             _ => kafka_settings().find(|(known, _)| *known == name)?.1.map(String::from),
         }
     }
@@ -206,7 +206,7 @@ impl TopicConfigs<'_> {
         for name in names().filter(|name| own.get(name) != wanted.get(name)) {
             after.0.retain(|key, _| key != name && key != key_of(name));
             let Some(value) = wanted.get(name) else { continue };
-            if renamed(name).is_some() {
+            if native_setting_name(name).is_some() {
                 numbers::write(&mut after, name, value, self.defaults);
             } else {
                 let value = if value.is_empty() { CLEANUP_NONE } else { value };
@@ -271,7 +271,7 @@ fn names() -> impl Iterator<Item = &'static str> {
 
 /// The catalogue's key for a setting.
 fn key_of(name: &str) -> &str {
-    if name == CLEANUP_POLICY { CLEANUP } else { renamed(name).unwrap_or(name) }
+    if name == CLEANUP_POLICY { CLEANUP } else { native_setting_name(name).unwrap_or(name) }
 }
 
 fn invalid(message: String) -> KafkaError {

@@ -22,7 +22,7 @@ use arc_swap::ArcSwapOption;
 use duramen_client::wire::peer::PeerProof;
 use duramen_metadata::access::{
     Action, AuditCounts, AuditSink, Denied, Gate, KeyFingerprint, Policies, TokenError, TokenKeys,
-    nameable,
+    truncate_object,
 };
 use duramen_metadata::cluster::{OnBehalf, Users};
 use duramen_model::released_texts::THE_TOKEN;
@@ -465,7 +465,7 @@ impl AuthContext {
         let Some(authenticator) = &self.authenticator else { return Ok(()) };
         let judged =
             self.check_credentials_valid().and_then(|()| authenticator.gate.check(&self.caller, action, object));
-        judged.map_err(|denied| self.record_denial(denied, &format!("{action} {}", nameable(object))))
+        judged.map_err(|denied| self.record_denial(denied, &format!("{action} {}", truncate_object(object))))
     }
 
     /// Whether the caller has a permission. A missing one is neither counted nor audited.

@@ -6,7 +6,7 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use duramen_metadata::access::Denied;
 use duramen_metadata::access::scram::{
-    ClientFirst, Exchange, SALT_BYTES, SaltedKeys, Scram, ScramError, SecretBytes,
+    ClientFirstMessage, ScramServerExchange, SALT_BYTES, SaltedKeys, Scram, ScramError, SecretBytes,
 };
 use duramen_metadata::cluster::{SEED_BYTES, UserChange};
 use duramen_model::released_texts::THE_PASSWORD;
@@ -17,7 +17,7 @@ const NONCE_BYTES: usize = 24;
 /// A SCRAM exchange that waits for the client's proof.
 #[derive(Debug)]
 pub struct PendingScram {
-    exchange: Exchange,
+    exchange: ScramServerExchange,
     /// The name that the client has given.
     name: String,
     /// The user's generation, or `None` if there is no such user. The client is not told the difference.
@@ -49,7 +49,7 @@ impl AuthContext {
         message: &str,
     ) -> Result<(PendingScram, String), Denied> {
         let users = self.require_authenticator()?.passwords.current_users()?;
-        let first = ClientFirst::read(message).map_err(|error| self.failed_scram(None, error))?;
+        let first = ClientFirstMessage::read(message).map_err(|error| self.failed_scram(None, error))?;
         let (keys, generation) = users.keys_of(&first.name, Some(mechanism));
         let (exchange, answer) =
             first.challenge(keys, &URL_SAFE_NO_PAD.encode(random::<NONCE_BYTES>()));

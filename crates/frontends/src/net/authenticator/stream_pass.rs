@@ -1,7 +1,7 @@
 //! Checks the permissions of the many requests of one stream.
 
 use super::{AuthContext, Authenticator, Needed};
-use duramen_metadata::access::{AUDIT_TOPIC, Action, DecisionCache, Denied, nameable};
+use duramen_metadata::access::{AUDIT_TOPIC, Action, DecisionCache, Denied, truncate_object};
 use duramen_model::Caller;
 use std::sync::Arc;
 use std::time::Duration;
@@ -42,7 +42,7 @@ impl StreamPass {
         let Some((pass, _)) = &mut self.given else { return Ok(()) };
         let auth = &self.auth;
         let judged = auth.check_credentials_valid().and_then(|()| pass.check(&auth.caller, action, object));
-        judged.map_err(|denied| auth.record_denial(denied, &format!("{action} {}", nameable(object))))
+        judged.map_err(|denied| auth.record_denial(denied, &format!("{action} {}", truncate_object(object))))
     }
 
     /// Returns a value that changes whenever the policy does.
@@ -104,7 +104,7 @@ impl StreamPass {
         let judged = pass.check(&caller, action, object);
         let on_behalf = || AuthContext { caller: caller.clone(), ..self.auth.clone() };
         judged.map_err(|denied| {
-            on_behalf().record_denial(denied, &format!("{action} {}", nameable(object)))
+            on_behalf().record_denial(denied, &format!("{action} {}", truncate_object(object)))
         })?;
         Ok(subject.unwrap_or_default())
     }

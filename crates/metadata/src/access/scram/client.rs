@@ -1,6 +1,6 @@
 //! The client side of a SCRAM exchange, for authenticating to Apache Kafka.
 
-use super::exchange::{field, limited};
+use super::exchange::{field, check_length};
 use super::{ITERATIONS, Scram, ScramError};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -31,7 +31,7 @@ impl ScramClient {
     /// # Errors
     /// The server's first message cannot be read, or asks for too few or too many iterations.
     pub fn prove(&self, password: &str, challenge: &str) -> Result<(String, String), ScramError> {
-        let mut fields = limited(challenge)?.split(',');
+        let mut fields = check_length(challenge)?.split(',');
         let (nonce, salt) = (field(fields.next(), "r=")?, field(fields.next(), "s=")?);
         let salt = STANDARD.decode(salt).map_err(|_| ScramError::Unreadable)?;
         let iterations = field(fields.next(), "i=")?.parse().ok();

@@ -25,7 +25,7 @@ pub enum ScramError {
 }
 
 /// A client's first message.
-pub struct ClientFirst<'m> {
+pub struct ClientFirstMessage<'m> {
     /// The name that the client claims.
     pub name: String,
     header: &'m str,
@@ -35,7 +35,7 @@ pub struct ClientFirst<'m> {
 }
 
 /// An exchange that waits for the client's proof.
-pub struct Exchange {
+pub struct ScramServerExchange {
     keys: SaltedKeys,
     /// The header of the first message, in the encoding in which the final message must repeat it.
     binding: String,
@@ -46,25 +46,25 @@ pub struct Exchange {
 }
 
 /// Hides the name, which could be a password that was typed into the wrong field.
-impl fmt::Debug for ClientFirst<'_> {
+impl fmt::Debug for ClientFirstMessage<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("ClientFirst")
+        f.write_str("ClientFirstMessage")
     }
 }
 
-impl fmt::Debug for Exchange {
+impl fmt::Debug for ScramServerExchange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Exchange")
+        f.write_str("ScramServerExchange")
     }
 }
 
-impl<'m> ClientFirst<'m> {
+impl<'m> ClientFirstMessage<'m> {
     /// Reads `n,[a=NAME],n=NAME,r=NONCE[,EXTENSIONS]`.
     ///
     /// # Errors
     /// [`ScramError`].
     pub fn read(message: &'m str) -> Result<Self, ScramError> {
-        let mut parts = limited(message)?.splitn(3, ',');
+        let mut parts = check_length(message)?.splitn(3, ',');
         let (Some(binding), Some(identity), Some(bare)) =
             (parts.next(), parts.next(), parts.next())
         else {
@@ -87,10 +87,10 @@ impl<'m> ClientFirst<'m> {
 
     /// Starts the exchange with these keys, and returns it with the server's first message. `server_nonce` must be
     /// printable, and must not contain a comma.
-    pub fn challenge(&self, keys: SaltedKeys, server_nonce: &str) -> (Exchange, String) {
+    pub fn challenge(&self, keys: SaltedKeys, server_nonce: &str) -> (ScramServerExchange, String) {
         let nonce = format!("{}{server_nonce}", self.nonce);
         let answer = format!("r={nonce},s={},i={}", STANDARD.encode(&keys.salt.0), keys.iterations);
-        let exchange = Exchange {
+        let exchange = ScramServerExchange {
             keys,
             binding: STANDARD.encode(self.header),
             client_nonce: self.nonce.into(),
@@ -101,13 +101,13 @@ impl<'m> ClientFirst<'m> {
     }
 }
 
-impl Exchange {
+impl ScramServerExchange {
     /// Verifies `c=BINDING,r=NONCE[,EXTENSIONS],p=PROOF`, and returns the server's last message.
     ///
     /// # Errors
     /// [`ScramError`].
     pub fn finish(&self, message: &str) -> Result<String, ScramError> {
-        let (signed, proof) = limited(message)?.rsplit_once(",p=").ok_or(ScramError::Unreadable)?;
+        let (signed, proof) = check_length(message)?.rsplit_once(",p=").ok_or(ScramError::Unreadable)?;
         let proof = STANDARD.decode(proof).map_err(|_| ScramError::Unreadable)?;
         let mut fields = signed.split(',');
         let (binding, nonce) = (field(fields.next(), "c=")?, field(fields.next(), "r=")?);
@@ -121,14 +121,14 @@ impl Exchange {
         let transcript = format!("{},{signed}", self.transcript);
         let signature = mechanism.hmac(&stored_key.0, transcript.as_bytes());
         let client_key: Vec<u8> = proof.iter().zip(&signature).map(|(a, b)| a ^ b).collect();
-        if proof.len() != signature.len() || !self.keys.accept_client_key(&client_key) {
+        if proof.len() != signature.len() || !self.keys.matches_client_key(&client_key) {
             return Err(ScramError::Wrong);
         }
         Ok(format!("v={}", STANDARD.encode(mechanism.hmac(&server_key.0, transcript.as_bytes()))))
     }
 }
 
-pub(super) fn limited(message: &str) -> Result<&str, ScramError> {
+pub(super) fn check_length(message: &str) -> Result<&str, ScramError> {
     if message.len() > MESSAGE_BYTES_MAX { Err(ScramError::Unreadable) } else { Ok(message) }
 }
 

@@ -6,7 +6,7 @@ mod client;
 mod exchange;
 
 pub use client::ScramClient;
-pub use exchange::{ClientFirst, Exchange, ScramError};
+pub use exchange::{ClientFirstMessage, ScramServerExchange, ScramError};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -53,7 +53,7 @@ impl Scram {
     }
 
     /// Returns the length of this mechanism's hashes and keys.
-    fn bytes(self) -> usize {
+    fn hash_len(self) -> usize {
         self.algorithms().0.digest_algorithm().output_len()
     }
 
@@ -67,7 +67,7 @@ impl Scram {
 
     /// Hashes a password. Takes milliseconds of processor time.
     pub fn salted_password(self, password: &[u8], salt: &[u8], iterations: u32) -> Vec<u8> {
-        let mut salted = vec![0; self.bytes()];
+        let mut salted = vec![0; self.hash_len()];
         let iterations = NonZeroU32::new(iterations).unwrap_or(NonZeroU32::MIN);
         pbkdf2::derive(self.algorithms().1, iterations, salt, password, &mut salted);
         salted
@@ -127,8 +127,8 @@ impl SaltedKeys {
         salt: &[u8],
         salted: &[u8],
     ) -> Result<Self, String> {
-        if salted.len() != mechanism.bytes() {
-            let (name, bytes) = (mechanism.name(), mechanism.bytes());
+        if salted.len() != mechanism.hash_len() {
+            let (name, bytes) = (mechanism.name(), mechanism.hash_len());
             return Err(format!("a salted password of {name} has {bytes} bytes"));
         }
         let keys = Self::derive(mechanism, iterations, salt, salted);
@@ -139,7 +139,7 @@ impl SaltedKeys {
     /// distinguished from a real salt without knowing `seed`.
     pub fn false_ones(mechanism: Scram, name: &str, seed: &SecretBytes) -> Self {
         let salt = mechanism.hmac(&seed.0, name.as_bytes());
-        let no_hash = SecretBytes(vec![0; mechanism.bytes()]);
+        let no_hash = SecretBytes(vec![0; mechanism.hash_len()]);
         Self {
             mechanism,
             iterations: ITERATIONS_DEFAULT,
@@ -170,7 +170,7 @@ impl SaltedKeys {
         if !(1..=SALT_BYTES_MAX).contains(&self.salt.0.len()) {
             return Err(format!("a salt has 1 to {SALT_BYTES_MAX} bytes"));
         }
-        let bytes = self.mechanism.bytes();
+        let bytes = self.mechanism.hash_len();
         if self.stored_key.0.len() != bytes || self.server_key.0.len() != bytes {
             return Err(format!("a key of {} has {bytes} bytes", self.mechanism.name()));
         }
@@ -181,11 +181,11 @@ impl SaltedKeys {
     pub fn accept(&self, password: &str) -> bool {
         let Self { mechanism, iterations, salt, .. } = self;
         let salted = mechanism.salted_password(password.as_bytes(), &salt.0, *iterations);
-        self.accept_client_key(&mechanism.hmac(&salted, b"Client Key"))
+        self.matches_client_key(&mechanism.hmac(&salted, b"Client Key"))
     }
 
     /// Compares the hash of `client_key` with the stored key in constant time.
-    fn accept_client_key(&self, client_key: &[u8]) -> bool {
+    fn matches_client_key(&self, client_key: &[u8]) -> bool {
         let (shown, stored) = (self.mechanism.hash(client_key), &self.stored_key.0);
         let difference = shown.iter().zip(stored).fold(0, |all, (one, other)| all | (one ^ other));
         shown.len() == stored.len() && std::hint::black_box(difference) == 0

@@ -13,17 +13,17 @@ fn keys(mechanism: Scram) -> SaltedKeys {
 }
 
 fn exchange(keys: &SaltedKeys, first: &str, last: &str) -> Result<String, ScramError> {
-    ClientFirst::read(first)?.challenge(keys.clone(), SERVER_NONCE).0.finish(last)
+    ClientFirstMessage::read(first)?.challenge(keys.clone(), SERVER_NONCE).0.finish(last)
 }
 
 #[test]
 fn the_example_of_the_rfc_is_reproduced() {
     let keys = keys(Scram::Sha256);
-    let (begun, answer) = ClientFirst::read(FIRST).unwrap().challenge(keys.clone(), SERVER_NONCE);
+    let (begun, answer) = ClientFirstMessage::read(FIRST).unwrap().challenge(keys.clone(), SERVER_NONCE);
     assert_eq!(answer, format!("r=rOprNGfwEbeRWgbNEkqO{SERVER_NONCE},s={SALT},i=4096"));
     assert_eq!(begun.finish(LAST).unwrap(), "v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=");
     assert!(keys.accept("pencil") && !keys.accept("pencil "));
-    let (later, _) = ClientFirst::read(FIRST).unwrap().challenge(keys, "another");
+    let (later, _) = ClientFirstMessage::read(FIRST).unwrap().challenge(keys, "another");
     assert_eq!(later.finish(LAST), Err(ScramError::OtherExchange), "a proof is not replayed");
 }
 
@@ -40,7 +40,7 @@ fn the_same_example_with_sha_512() {
 
 #[test]
 fn first_messages_are_read_by_the_grammar() {
-    let name = |message| ClientFirst::read(message).map(|first| first.name);
+    let name = |message| ClientFirstMessage::read(message).map(|first| first.name);
     assert_eq!(name("y,a=a=2Cb=3D,n=a=2Cb=3D,r=x,more=1").unwrap(), "a,b=");
     assert_eq!(name("n,a=root,n=ada,r=x"), Err(ScramError::OtherIdentity));
     for unsupported in ["p=tls-unique,,n=ada,r=x", "n,,m=1,n=ada,r=x"] {

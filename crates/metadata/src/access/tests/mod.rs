@@ -325,7 +325,7 @@ fn a_refusal_repeats_as_much_of_a_name_as_a_topic_may_have() {
     assert_eq!(message_on(&format!("{longest}n")), message_on(&longest));
     // The limit must not split a character.
     let odd = format!("{}é", "n".repeat(248));
-    assert_eq!(nameable(&odd), "n".repeat(248));
+    assert_eq!(truncate_object(&odd), "n".repeat(248));
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! JSON Web Keys (RFC 7517), and which of them can verify tokens.
 
-use super::{TokenKeysError, odd};
+use super::{TokenKeysError, keys_error};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use jsonwebtoken::Algorithm;
@@ -67,8 +67,8 @@ impl Jwk {
     }
 
     /// The algorithm and the key that verify signatures.
-    pub fn checks_with(&self) -> Result<(Algorithm, Vec<u8>), TokenKeysError> {
-        let odd = |what: &str| odd(format!("key {} {what}", self.name()));
+    pub fn verification_key(&self) -> Result<(Algorithm, Vec<u8>), TokenKeysError> {
+        let odd = |what: &str| keys_error(format!("key {} {what}", self.name()));
         match self.algorithm() {
             Some(Algorithm::EdDSA) => {
                 let public = bytes(self, self.x.as_ref())?;
@@ -147,7 +147,7 @@ pub(super) struct JwkSet {
 
 pub(super) fn bytes(jwk: &Jwk, text: Option<&String>) -> Result<Vec<u8>, TokenKeysError> {
     let decoded = text.and_then(|text| URL_SAFE_NO_PAD.decode(text.trim_end_matches('=')).ok());
-    decoded.ok_or_else(|| odd(format!("key {} is incomplete, or not base64url", jwk.name())))
+    decoded.ok_or_else(|| keys_error(format!("key {} is incomplete, or not base64url", jwk.name())))
 }
 
 /// Parses all keys of a set, including keys that cannot be used.
@@ -157,14 +157,14 @@ pub(super) fn read_set(text: &str) -> Result<Vec<Jwk>, TokenKeysError> {
         keys: Vec<Value>,
     }
     if text.len() > KEYS_BYTES_MAX {
-        return Err(odd(format!("over {KEYS_BYTES_MAX} bytes")));
+        return Err(keys_error(format!("over {KEYS_BYTES_MAX} bytes")));
     }
     // Report only the position, because serde's own message could quote a secret.
     let Set { keys } = serde_json::from_str(text).map_err(|error| {
-        odd(format!("no set of JSON Web Keys (line {}, column {})", error.line(), error.column()))
+        keys_error(format!("no set of JSON Web Keys (line {}, column {})", error.line(), error.column()))
     })?;
     if keys.is_empty() || keys.len() > KEYS_MAX {
-        return Err(odd(format!("a set has 1 to {KEYS_MAX} keys")));
+        return Err(keys_error(format!("a set has 1 to {KEYS_MAX} keys")));
     }
     let keys = keys.into_iter().map(|key| serde_json::from_value(key).ok());
     // A key whose fields have unexpected types is of an unsupported kind.

@@ -128,7 +128,7 @@ pub enum KeyKind {
     Hs256,
 }
 
-struct Key {
+struct VerificationKey {
     kid: Option<String>,
     algorithm: Algorithm,
     key: DecodingKey,
@@ -137,7 +137,7 @@ struct Key {
 
 /// The keys by which tokens are verified.
 pub struct TokenKeys {
-    keys: Vec<Key>,
+    keys: Vec<VerificationKey>,
     terms: TokenTerms,
     /// Whether the set also holds private keys.
     with_private: bool,
@@ -164,7 +164,7 @@ struct Claims {
 
 /// The header fields that are checked.
 #[derive(Deserialize)]
-struct ShownHead {
+struct PresentedHeader {
     alg: String,
     kid: Option<String>,
     crit: Option<IgnoredAny>,
@@ -172,7 +172,7 @@ struct ShownHead {
 
 /// The claims that are checked in a token from any issuer (RFC 7519, sections 2 and 4.1).
 #[derive(Deserialize)]
-struct ShownClaims {
+struct PresentedClaims {
     sub: String,
     iss: String,
     aud: OneOrMany,
@@ -189,7 +189,7 @@ enum OneOrMany {
 }
 
 /// Decodes the header or the claims of a token.
-fn part<T: DeserializeOwned>(text: &str) -> Result<T, TokenError> {
+fn decode_segment<T: DeserializeOwned>(text: &str) -> Result<T, TokenError> {
     let bytes = URL_SAFE_NO_PAD.decode(text).map_err(|_| TokenError::Unreadable)?;
     serde_json::from_slice(&bytes).map_err(|_| TokenError::Unreadable)
 }
@@ -197,10 +197,10 @@ fn part<T: DeserializeOwned>(text: &str) -> Result<T, TokenError> {
 /// Returns whether `text` has the form of a token, valid or not. No password has this form.
 pub fn is_token(text: &str) -> bool {
     let head = text.split('.').next().unwrap_or_default();
-    text.matches('.').count() == 2 && part::<ShownHead>(head).is_ok()
+    text.matches('.').count() == 2 && decode_segment::<PresentedHeader>(head).is_ok()
 }
 
-fn odd(message: impl Into<String>) -> TokenKeysError {
+fn keys_error(message: impl Into<String>) -> TokenKeysError {
     TokenKeysError(message.into())
 }
 
@@ -213,7 +213,7 @@ impl TokenKeys {
         provider::install();
         let mut own = Self { keys: Vec::new(), terms, with_private: false, left_out: Vec::new() };
         for jwk in read_set(text)? {
-            let (algorithm, bytes) = match jwk.checks_with() {
+            let (algorithm, bytes) = match jwk.verification_key() {
                 Ok(found) => found,
                 Err(TokenKeysError(reason)) => {
                     own.left_out.push(reason);
@@ -229,11 +229,11 @@ impl TokenKeys {
                 Algorithm::ES256 => DecodingKey::from_ec_der(&bytes),
                 _ => DecodingKey::from_secret(&bytes),
             };
-            own.keys.push(Key { kid: jwk.kid, algorithm, key, mark });
+            own.keys.push(VerificationKey { kid: jwk.kid, algorithm, key, mark });
         }
         if own.keys.is_empty() {
             let why = own.left_out.first().map_or("no key has a type (kty)", String::as_str);
-            return Err(odd(format!(
+            return Err(keys_error(format!(
                 "none of them is one that tokens are checked with here: {why}"
             )));
         }
@@ -270,12 +270,12 @@ impl TokenKeys {
         }
         let (content, signature) = token.rsplit_once('.').ok_or(TokenError::Unreadable)?;
         let (head, claims) = content.split_once('.').ok_or(TokenError::Unreadable)?;
-        let head: ShownHead = part(head)?;
+        let head: PresentedHeader = decode_segment(head)?;
         if head.crit.is_some() {
             return Err(TokenError::Critical);
         }
         let mark = self.signer(&head, content, signature)?;
-        let ShownClaims { sub, iss, aud, exp, nbf } = part(claims)?;
+        let PresentedClaims { sub, iss, aud, exp, nbf } = decode_segment(claims)?;
         let is_for_us = match &aud {
             OneOrMany::One(one) => *one == self.terms.audience,
             OneOrMany::Many(many) => many.contains(&self.terms.audience),
@@ -303,11 +303,11 @@ impl TokenKeys {
     /// the unnamed keys.
     fn signer(
         &self,
-        head: &ShownHead,
+        head: &PresentedHeader,
         content: &str,
         signature: &str,
     ) -> Result<KeyFingerprint, TokenError> {
-        let of = |kid: &Option<String>| -> Vec<&Key> {
+        let of = |kid: &Option<String>| -> Vec<&VerificationKey> {
             self.keys.iter().filter(|key| key.kid == *kid).collect()
         };
         let mut keys = of(&head.kid);
@@ -321,7 +321,7 @@ impl TokenKeys {
         if keys.is_empty() {
             return Err(TokenError::Algorithm);
         }
-        let has_signed = |key: &&&Key| {
+        let has_signed = |key: &&&VerificationKey| {
             let verified = crypto::verify(signature, content.as_bytes(), &key.key, key.algorithm);
             verified.is_ok_and(|is_its| is_its)
         };
@@ -330,9 +330,9 @@ impl TokenKeys {
 }
 
 /// Keys that sign tokens. Never printed.
-pub struct Secret(Vec<Jwk>);
+pub struct SigningKeys(Vec<Jwk>);
 
-impl Secret {
+impl SigningKeys {
     /// Generates a key with this name.
     ///
     /// # Errors
@@ -340,11 +340,11 @@ impl Secret {
     pub fn generate(kind: KeyKind, kid: &str) -> Result<Self, TokenKeysError> {
         if !(1..=KID_CHARS_MAX).contains(&kid.chars().count()) || kid.chars().any(char::is_control)
         {
-            return Err(odd(format!("a key's name (kid) has 1 to {KID_CHARS_MAX} characters")));
+            return Err(keys_error(format!("a key's name (kid) has 1 to {KID_CHARS_MAX} characters")));
         }
         let mut seed = [0; 32];
         let filled = SystemRandom::new().fill(&mut seed);
-        filled.map_err(|_| odd("the machine gives no random numbers"))?;
+        filled.map_err(|_| keys_error("the machine gives no random numbers"))?;
         let (kid, usage) = (Some(kid.to_owned()), None);
         let text = URL_SAFE_NO_PAD.encode(seed);
         let jwk = match kind {
@@ -358,7 +358,7 @@ impl Secret {
             },
             KeyKind::EdDsa => {
                 let pair = Ed25519KeyPair::from_seed_unchecked(&seed);
-                let pair = pair.map_err(|_| odd("the key cannot be made"))?;
+                let pair = pair.map_err(|_| keys_error("the key cannot be made"))?;
                 let public = URL_SAFE_NO_PAD.encode(pair.public_key());
                 Jwk {
                     kid,
@@ -383,7 +383,7 @@ impl Secret {
         let mut keys = read_set(text)?;
         keys.retain(|jwk| jwk.algorithm().is_some());
         if keys.is_empty() {
-            Err(odd("none of them is for Ed25519, RS256, ES256 or HS256"))
+            Err(keys_error("none of them is for Ed25519, RS256, ES256 or HS256"))
         } else {
             Ok(Self(keys))
         }
@@ -393,14 +393,14 @@ impl Secret {
     ///
     /// # Errors
     /// Two keys have the same name, or there are too many.
-    pub fn together(sets: Vec<Self>) -> Result<Self, TokenKeysError> {
+    pub fn merge_sets(sets: Vec<Self>) -> Result<Self, TokenKeysError> {
         let all: Vec<Jwk> = sets.into_iter().flat_map(|set| set.0).collect();
         if all.len() > KEYS_MAX {
-            return Err(odd(format!("a set has 1 to {KEYS_MAX} keys")));
+            return Err(keys_error(format!("a set has 1 to {KEYS_MAX} keys")));
         }
         let mut names = BTreeSet::new();
         match all.iter().find(|jwk| jwk.kid.is_some() && !names.insert(&jwk.kid)) {
-            Some(jwk) => Err(odd(format!("two keys have the name (kid) {}", jwk.name()))),
+            Some(jwk) => Err(keys_error(format!("two keys have the name (kid) {}", jwk.name()))),
             None => Ok(Self(all)),
         }
     }
@@ -423,7 +423,7 @@ impl Secret {
 /// # Errors
 /// The key cannot sign, or the subject is not a valid name.
 pub fn new_token(
-    secret: &Secret,
+    secret: &SigningKeys,
     subject: &str,
     terms: &TokenTerms,
     now: Timestamp,
@@ -431,11 +431,11 @@ pub fn new_token(
 ) -> Result<String, TokenKeysError> {
     provider::install();
     if !is_subject(subject) {
-        return Err(odd("the subject cannot be anybody's name"));
+        return Err(keys_error("the subject cannot be anybody's name"));
     }
     let signs = |jwk: &&Jwk| matches!(jwk.algorithm(), Some(Algorithm::EdDSA | Algorithm::HS256));
     let jwk = secret.0.iter().rfind(signs);
-    let jwk = jwk.ok_or_else(|| odd("only Ed25519 and HS256 keys sign tokens here"))?;
+    let jwk = jwk.ok_or_else(|| keys_error("only Ed25519 and HS256 keys sign tokens here"))?;
     let (algorithm, key) = match jwk.algorithm() {
         Some(Algorithm::HS256) => {
             (Algorithm::HS256, EncodingKey::from_secret(&bytes(jwk, jwk.k.as_ref())?))
@@ -451,7 +451,7 @@ pub fn new_token(
         nbf: now,
     };
     let header = Header { kid: jwk.kid.clone(), ..Header::new(algorithm) };
-    jsonwebtoken::encode(&header, &claims, &key).map_err(|error| odd(error.to_string()))
+    jsonwebtoken::encode(&header, &claims, &key).map_err(|error| keys_error(error.to_string()))
 }
 
 #[cfg(test)]

@@ -24,7 +24,7 @@ pub(super) fn install() {
 }
 
 struct Hs256(hmac::Key);
-struct SignEd(Ed25519KeyPair);
+struct Ed25519Signer(Ed25519KeyPair);
 struct PublicKey(Algorithm, UnparsedPublicKey<Vec<u8>>);
 
 fn signer(algorithm: &Algorithm, key: &EncodingKey) -> Result<Box<dyn JwtSigner>> {
@@ -34,7 +34,7 @@ fn signer(algorithm: &Algorithm, key: &EncodingKey) -> Result<Box<dyn JwtSigner>
         }
         (Algorithm::EdDSA, AlgorithmFamily::Ed) => {
             let pair = Ed25519KeyPair::from_seed_unchecked(key.as_bytes());
-            Ok(Box::new(SignEd(pair.map_err(|_| ErrorKind::InvalidEddsaKey)?)))
+            Ok(Box::new(Ed25519Signer(pair.map_err(|_| ErrorKind::InvalidEddsaKey)?)))
         }
         _ => Err(ErrorKind::InvalidAlgorithm.into()),
     }
@@ -80,13 +80,13 @@ impl JwtVerifier for Hs256 {
     }
 }
 
-impl Signer<Vec<u8>> for SignEd {
+impl Signer<Vec<u8>> for Ed25519Signer {
     fn try_sign(&self, message: &[u8]) -> std::result::Result<Vec<u8>, Error> {
         Ok(self.0.sign(message).as_ref().to_vec())
     }
 }
 
-impl JwtSigner for SignEd {
+impl JwtSigner for Ed25519Signer {
     fn algorithm(&self) -> Algorithm {
         Algorithm::EdDSA
     }

@@ -2,7 +2,7 @@ use super::*;
 
 const NOW: Timestamp = Timestamp(1_700_000_000_000);
 
-fn token_of(secret: &Secret, terms: &TokenTerms) -> String {
+fn token_of(secret: &SigningKeys, terms: &TokenTerms) -> String {
     new_token(secret, "alice", terms, NOW, Duration::from_secs(60)).unwrap()
 }
 
@@ -14,7 +14,7 @@ fn later(seconds: i64) -> Timestamp {
 fn a_token_proves_its_subject_until_it_expires() {
     let terms = TokenTerms::default();
     for kind in [KeyKind::EdDsa, KeyKind::Hs256] {
-        let secret = Secret::generate(kind, "k1").unwrap();
+        let secret = SigningKeys::generate(kind, "k1").unwrap();
         let keys = TokenKeys::read(&secret.for_nodes(), terms.clone()).unwrap();
         let token = token_of(&secret, &terms);
         let proven = keys.verify(&token, NOW).unwrap();
@@ -23,7 +23,7 @@ fn a_token_proves_its_subject_until_it_expires() {
         assert_eq!(keys.verify(&token, later(90)), Err(TokenError::Expired));
         assert_eq!(keys.verify(&token, later(-31)), Err(TokenError::TooEarly));
         assert!(!format!("{keys:?}").contains(&token));
-        let again = Secret::read(&secret.text()).unwrap();
+        let again = SigningKeys::read(&secret.text()).unwrap();
         assert!(keys.verify(&token_of(&again, &terms), NOW).is_ok());
     }
 }
@@ -31,22 +31,22 @@ fn a_token_proves_its_subject_until_it_expires() {
 #[test]
 fn keys_of_several_files_are_one_set_and_each_has_a_name_of_its_own() {
     let terms = TokenTerms::default();
-    let secret = |kid: &str| Secret::generate(KeyKind::EdDsa, kid).unwrap();
+    let secret = |kid: &str| SigningKeys::generate(KeyKind::EdDsa, kid).unwrap();
     let (old, new) = (secret("old"), secret("new"));
     let tokens = [&old, &new].map(|secret| token_of(secret, &terms));
     let text = old.text();
-    let both = Secret::together(vec![old, new]).unwrap();
+    let both = SigningKeys::merge_sets(vec![old, new]).unwrap();
     let keys = TokenKeys::read(&both.for_nodes(), terms.clone()).unwrap();
     for token in &tokens {
         keys.verify(token, NOW).unwrap();
     }
     assert!(keys.verify(&token_of(&both, &terms), NOW).is_ok(), "the last one signs");
-    let twice = vec![Secret::read(&text).unwrap(), secret("old")];
-    assert!(Secret::together(twice).is_err_and(|error| error.to_string().contains("\"old\"")));
+    let twice = vec![SigningKeys::read(&text).unwrap(), secret("old")];
+    assert!(SigningKeys::merge_sets(twice).is_err_and(|error| error.to_string().contains("\"old\"")));
     let many = (0..=KEYS_MAX).map(|number| secret(&number.to_string())).collect();
-    assert!(Secret::together(many).is_err());
+    assert!(SigningKeys::merge_sets(many).is_err());
     for kid in ["", "a\nb", &"x".repeat(65)] {
-        assert!(Secret::generate(KeyKind::EdDsa, kid).is_err(), "{kid:?}");
+        assert!(SigningKeys::generate(KeyKind::EdDsa, kid).is_err(), "{kid:?}");
     }
 }
 
@@ -54,8 +54,8 @@ fn keys_of_several_files_are_one_set_and_each_has_a_name_of_its_own() {
 fn a_key_set_says_whether_it_can_sign_tokens() {
     let read = |text: &str| TokenKeys::read(text, TokenTerms::default()).unwrap();
     let (pair, shared) = (
-        Secret::generate(KeyKind::EdDsa, "k1").unwrap(),
-        Secret::generate(KeyKind::Hs256, "k2").unwrap(),
+        SigningKeys::generate(KeyKind::EdDsa, "k1").unwrap(),
+        SigningKeys::generate(KeyKind::Hs256, "k2").unwrap(),
     );
     let can = |keys: TokenKeys| (keys.come_with_private_halves(), keys.hold_a_secret());
     assert_eq!(can(read(&pair.for_nodes())), (false, false));
@@ -65,8 +65,8 @@ fn a_key_set_says_whether_it_can_sign_tokens() {
 
 #[test]
 fn the_public_half_cannot_make_tokens() {
-    let secret = Secret::generate(KeyKind::EdDsa, "k1").unwrap();
-    let public = Secret::read(&secret.for_nodes()).unwrap();
+    let secret = SigningKeys::generate(KeyKind::EdDsa, "k1").unwrap();
+    let public = SigningKeys::read(&secret.for_nodes()).unwrap();
     assert!(
         new_token(&public, "alice", &TokenTerms::default(), NOW, Duration::from_secs(60)).is_err()
     );
@@ -75,11 +75,11 @@ fn the_public_half_cannot_make_tokens() {
 #[test]
 fn tokens_of_others_for_others_or_changed_prove_nothing() {
     let terms = TokenTerms::default();
-    let secret = Secret::generate(KeyKind::EdDsa, "k1").unwrap();
+    let secret = SigningKeys::generate(KeyKind::EdDsa, "k1").unwrap();
     let keys = TokenKeys::read(&secret.for_nodes(), terms.clone()).unwrap();
-    let other = Secret::generate(KeyKind::EdDsa, "k1").unwrap();
+    let other = SigningKeys::generate(KeyKind::EdDsa, "k1").unwrap();
     assert_eq!(keys.verify(&token_of(&other, &terms), NOW), Err(TokenError::Signature));
-    let renamed = Secret::generate(KeyKind::EdDsa, "k2").unwrap();
+    let renamed = SigningKeys::generate(KeyKind::EdDsa, "k2").unwrap();
     assert_eq!(keys.verify(&token_of(&renamed, &terms), NOW), Err(TokenError::UnknownKey));
     let theirs = TokenTerms { issuer: "mallory".into(), ..terms.clone() };
     assert_eq!(keys.verify(&token_of(&secret, &theirs), NOW), Err(TokenError::Foreign));
@@ -105,7 +105,7 @@ fn the_algorithm_is_the_keys_and_never_the_tokens() {
     use base64::Engine;
     let b64 = |text: &str| base64::engine::general_purpose::URL_SAFE_NO_PAD.encode(text);
     let terms = TokenTerms::default();
-    let secret = Secret::generate(KeyKind::EdDsa, "k1").unwrap();
+    let secret = SigningKeys::generate(KeyKind::EdDsa, "k1").unwrap();
     let keys = TokenKeys::read(&secret.for_nodes(), terms.clone()).unwrap();
     let claims = token_of(&secret, &terms).split('.').nth(1).unwrap().to_owned();
     let none = format!("{}.{claims}.", b64(r#"{"alg":"none","kid":"k1"}"#));
@@ -114,7 +114,7 @@ fn the_algorithm_is_the_keys_and_never_the_tokens() {
     let public: serde_json::Value = serde_json::from_str(&secret.for_nodes()).unwrap();
     let x = public["keys"][0]["x"].as_str().unwrap();
     let confused = format!(r#"{{"keys":[{{"kid":"k1","kty":"oct","alg":"HS256","k":"{x}"}}]}}"#);
-    let confused = token_of(&Secret::read(&confused).unwrap(), &terms);
+    let confused = token_of(&SigningKeys::read(&confused).unwrap(), &terms);
     assert_eq!(keys.verify(&confused, NOW), Err(TokenError::Algorithm));
     let no_kid = format!("{}.{claims}.AAAA", b64(r#"{"alg":"EdDSA"}"#));
     assert_eq!(keys.verify(&no_kid, NOW), Err(TokenError::UnknownKey));
@@ -124,10 +124,10 @@ fn the_algorithm_is_the_keys_and_never_the_tokens() {
 fn keys_are_changed_by_adding_the_new_one_first() {
     let terms = TokenTerms::default();
     let (old, new) = (
-        Secret::generate(KeyKind::EdDsa, "old").unwrap(),
-        Secret::generate(KeyKind::Hs256, "new").unwrap(),
+        SigningKeys::generate(KeyKind::EdDsa, "old").unwrap(),
+        SigningKeys::generate(KeyKind::Hs256, "new").unwrap(),
     );
-    let key = |secret: &Secret| {
+    let key = |secret: &SigningKeys| {
         let set: serde_json::Value = serde_json::from_str(&secret.for_nodes()).unwrap();
         set["keys"][0].to_string()
     };
@@ -141,7 +141,7 @@ fn keys_are_changed_by_adding_the_new_one_first() {
     let proven = [&old, &new].map(|by| both.verify(&token_of(by, &terms), NOW).unwrap().key);
     assert_eq!(proven.map(|key| both.hold(&key)), [true, true]);
     assert_eq!(proven.map(|key| only_new.hold(&key)), [false, true]);
-    let renewed = Secret::generate(KeyKind::Hs256, "new").unwrap();
+    let renewed = SigningKeys::generate(KeyKind::Hs256, "new").unwrap();
     let renewed = TokenKeys::read(&renewed.for_nodes(), terms.clone()).unwrap();
     assert!(!renewed.hold(&proven[1]), "another key of the same name");
     for odd in [
@@ -234,7 +234,7 @@ fn a_key_without_a_name_or_an_algorithm_checks_tokens_and_foreign_keys_beside_it
 #[test]
 fn an_ed25519_key_goes_by_both_names_of_its_algorithm() {
     let terms = TokenTerms::default();
-    let secret = Secret::generate(KeyKind::EdDsa, "k1").unwrap();
+    let secret = SigningKeys::generate(KeyKind::EdDsa, "k1").unwrap();
     let keys = secret.for_nodes().replace("EdDSA", "Ed25519");
     let keys = TokenKeys::read(&keys, terms.clone()).unwrap();
     assert!(keys.verify(&token_of(&secret, &terms), NOW).is_ok());
@@ -273,7 +273,7 @@ fn tokens_of_identity_providers_are_verified() {
         r#"{{"keys":[{{"kty":"RSA","kid":"r","use":"sig","n":"{MODULUS}","e":"AQAB"}},
             {{"kty":"EC","kid":"e","alg":"ES256","crv":"P-256","x":"{x}","y":"{y}"}}]}}"#
     );
-    let (terms, set) = (TokenTerms::default(), Secret::read(&text).unwrap());
+    let (terms, set) = (TokenTerms::default(), SigningKeys::read(&text).unwrap());
     assert!(new_token(&set, "alice", &terms, NOW, Duration::ZERO).is_err());
     let keys = TokenKeys::read(&set.for_nodes(), terms).unwrap();
     for (token, kid) in [(RS256, "r"), (ES256, "e")] {
@@ -293,7 +293,7 @@ fn tokens_of_identity_providers_are_verified() {
 
 #[test]
 fn a_token_beyond_the_limit_is_called_too_long() {
-    let secret = Secret::generate(KeyKind::EdDsa, "k1").unwrap();
+    let secret = SigningKeys::generate(KeyKind::EdDsa, "k1").unwrap();
     let keys = TokenKeys::read(&secret.for_nodes(), TokenTerms::default()).unwrap();
     let error = keys.verify(&"a".repeat(5000), NOW).unwrap_err();
     assert!(error.to_string().contains("too long: at most 4096 bytes"), "{error}");

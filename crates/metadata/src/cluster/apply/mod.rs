@@ -12,7 +12,7 @@ use super::command::{Command, Outcome, Rejection, RejectionKind};
 use duramen_model::{NodeId, ReplicaId};
 use std::collections::BTreeSet;
 
-type Applied = Result<Outcome, Rejection>;
+type ApplyResult = Result<Outcome, Rejection>;
 
 fn not_found(message: impl Into<String>) -> Rejection {
     Rejection::new(RejectionKind::NotFound, message)
@@ -39,7 +39,7 @@ impl Catalogue {
     ///
     /// # Errors
     /// Returns a [`Rejection`] and leaves the catalogue unchanged.
-    pub fn apply(&mut self, command: &Command) -> Applied {
+    pub fn apply(&mut self, command: &Command) -> ApplyResult {
         self.apply_avoiding(command, &[])
     }
 
@@ -47,15 +47,15 @@ impl Catalogue {
     ///
     /// # Errors
     /// Returns a [`Rejection`] and leaves the catalogue unchanged.
-    pub fn apply_avoiding(&mut self, command: &Command, absent: &[NodeId]) -> Applied {
+    pub fn apply_avoiding(&mut self, command: &Command, absent: &[NodeId]) -> ApplyResult {
         if let Command::Found { cluster_id, node } = command {
-            return self.found(cluster_id, node);
+            return self.found_cluster(cluster_id, node);
         }
         if !self.is_founded() {
             return Err(not_now("there is no cluster yet: its first node is still founding it"));
         }
         self.check_protocol(command)?;
-        self.check_leaves_restores(command)?;
+        self.check_no_restoring_topic(command)?;
         match command {
             Command::Found { .. } => unreachable!("answered above"),
             Command::Register(node) => self.register(node),
@@ -83,9 +83,9 @@ impl Catalogue {
             Command::DropReplica { group, replica } => self.drop_replica(*group, *replica),
             Command::PreferLeader { group, replica } => self.prefer_leader(*group, *replica),
             Command::GroupIs { group, term, voters, learners } => {
-                self.group_is(*group, *term, voters, learners)
+                self.apply_group_report(*group, *term, voters, learners)
             }
-            Command::GroupsAre { groups } => self.groups_are(groups),
+            Command::GroupsAre { groups } => self.apply_group_reports(groups),
             Command::Leave { node } => self.leave(*node),
             Command::Remove { node } => self.remove(*node),
             Command::RaiseProtocol { protocol } => self.raise_protocol(*protocol),
@@ -95,7 +95,7 @@ impl Catalogue {
     }
 
     /// Rejects commands that would change a topic while it is being restored. Such a topic can only be deleted.
-    fn check_leaves_restores(&self, command: &Command) -> Result<(), Rejection> {
+    fn check_no_restoring_topic(&self, command: &Command) -> Result<(), Rejection> {
         match command {
             Command::CreateTopic { name, .. } | Command::CreateTopicOn { name, .. } => {
                 self.check_not_restoring(name, RejectionKind::Exists)

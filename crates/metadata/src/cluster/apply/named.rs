@@ -1,7 +1,7 @@
 //! Applies the commands that create partitions on nodes that a client has named.
 
 use super::topics::unknown_topic;
-use super::{Applied, ids_exhausted};
+use super::{ApplyResult, ids_exhausted};
 use crate::cluster::catalogue::{
     Catalogue, NodeState, Placement, Replica, ReplicaState, Topic, TopicSettings,
 };
@@ -16,7 +16,7 @@ impl Catalogue {
         nodes: &[Vec<NodeId>],
         settings: &TopicSettings,
         absent: &[NodeId],
-    ) -> Applied {
+    ) -> ApplyResult {
         let factor = nodes.first().map_or(0, Vec::len) as u32;
         let topic = self.new_topic(name, (nodes.len() as u32, factor), settings)?;
         self.check_named(nodes, factor as usize, absent)?;
@@ -32,7 +32,7 @@ impl Catalogue {
         partitions: u32,
         nodes: &[Vec<NodeId>],
         absent: &[NodeId],
-    ) -> Applied {
+    ) -> ApplyResult {
         let mut topic = self.topics.get(name).ok_or_else(|| unknown_topic(name))?.clone();
         self.check_named_more(&topic, partitions, nodes, absent)?;
         self.check_room(nodes.len() as u32)?;
@@ -76,7 +76,7 @@ impl Catalogue {
         replicas: usize,
         absent: &[NodeId],
     ) -> Result<(), Rejection> {
-        check::replication(u32::try_from(replicas).unwrap_or(u32::MAX))?;
+        check::check_replication_factor(u32::try_from(replicas).unwrap_or(u32::MAX))?;
         let takes_replicas = |node: &NodeId| {
             self.nodes.get(node).is_some_and(|node| node.state == NodeState::Active)
         };

@@ -1,6 +1,6 @@
 //! Applies the commands that found a cluster, change its nodes, and raise its protocol.
 
-use super::{Applied, foreign, not_found, not_now};
+use super::{ApplyResult, foreign, not_found, not_now};
 use crate::cluster::catalogue::{
     Catalogue, Node, NodeState, Placement, Replica, ReplicaState, Topic, TopicSettings,
 };
@@ -13,7 +13,7 @@ use duramen_model::{FIRST_TOPIC, NodeId, ReplicaId, TopicId, TopicName};
 const FIRST_REPLICATION: u32 = 3;
 
 impl Catalogue {
-    pub(super) fn found(&mut self, cluster_id: &str, node: &NodeReport) -> Applied {
+    pub(super) fn found_cluster(&mut self, cluster_id: &str, node: &NodeReport) -> ApplyResult {
         let first = NodeId(1);
         if self.is_founded() {
             let is_again = self.cluster_id == cluster_id
@@ -28,11 +28,11 @@ impl Catalogue {
                 )))
             };
         }
-        check::node(node)?;
+        check::check_node_report(node)?;
         if cluster_id.is_empty() || cluster_id.len() > 64 {
             return Err(Rejection::invalid("a cluster's identity has 1 to 64 bytes"));
         }
-        check::protocol(node, PROTOCOL_MIN)?;
+        check::check_node_protocol(node, PROTOCOL_MIN)?;
         self.cluster_id = cluster_id.to_owned();
         self.protocol = node.protocol_max;
         self.nodes.insert(first, node_of(node, NodeState::Active));
@@ -50,9 +50,9 @@ impl Catalogue {
         Ok(Outcome::Node(first))
     }
 
-    pub(super) fn register(&mut self, node: &NodeReport) -> Applied {
-        check::node(node)?;
-        check::protocol(node, self.protocol)?;
+    pub(super) fn register(&mut self, node: &NodeReport) -> ApplyResult {
+        check::check_node_report(node)?;
+        check::check_node_protocol(node, self.protocol)?;
         if let Some((id, known)) = self.nodes.iter().find(|(_, known)| known.uuid == node.uuid)
             && known.state == NodeState::Removed
         {
@@ -102,7 +102,7 @@ impl Catalogue {
         })
     }
 
-    pub(super) fn leave(&mut self, node: NodeId) -> Applied {
+    pub(super) fn leave(&mut self, node: NodeId) -> ApplyResult {
         self.expect_node(node)?;
         if !self.active_nodes().any(|(other, _)| other != node) {
             return Err(not_now(format!(
@@ -117,7 +117,7 @@ impl Catalogue {
         Ok(Outcome::Node(node))
     }
 
-    pub(super) fn remove(&mut self, node: NodeId) -> Applied {
+    pub(super) fn remove(&mut self, node: NodeId) -> ApplyResult {
         if self.nodes.get(&node).is_some_and(|known| known.state == NodeState::Removed) {
             return Ok(Outcome::Node(node));
         }
@@ -154,7 +154,7 @@ impl Catalogue {
         Ok(Outcome::Node(node))
     }
 
-    pub(super) fn raise_protocol(&mut self, protocol: u32) -> Applied {
+    pub(super) fn raise_protocol(&mut self, protocol: u32) -> ApplyResult {
         let members = self.nodes.iter().filter(|(_, node)| node.state != NodeState::Removed);
         if let Some((id, node)) = members.into_iter().find(|(_, node)| node.protocol_max < protocol)
         {

@@ -1,6 +1,6 @@
 //! Applies the commands that add and drop replicas, and the reports of leaders about their groups.
 
-use super::{Applied, exists, ids_exhausted, not_found, not_now};
+use super::{ApplyResult, exists, ids_exhausted, not_found, not_now};
 use crate::cluster::catalogue::{
     Catalogue, GroupMembers, NodeState, Placement, Replica, ReplicaState,
 };
@@ -21,7 +21,7 @@ impl Catalogue {
         Ok((group, placement))
     }
 
-    pub(super) fn add_replica(&mut self, group: u64, node: NodeId) -> Applied {
+    pub(super) fn add_replica(&mut self, group: u64, node: NodeId) -> ApplyResult {
         self.expect_node(node)?;
         let name = self.node_name(node);
         if self.nodes.get(&node).is_none_or(|known| known.state != NodeState::Active) {
@@ -41,7 +41,7 @@ impl Catalogue {
         Ok(Outcome::Replica(id))
     }
 
-    pub(super) fn drop_replica(&mut self, group: u64, replica: ReplicaId) -> Applied {
+    pub(super) fn drop_replica(&mut self, group: u64, replica: ReplicaId) -> ApplyResult {
         let node = self.node_name(replica.node());
         let (group, placement) = self.placement_mut(group)?;
         // The group survives only if another voting member stays.
@@ -61,7 +61,7 @@ impl Catalogue {
         Ok(Outcome::Replica(replica))
     }
 
-    pub(super) fn prefer_leader(&mut self, group: u64, replica: ReplicaId) -> Applied {
+    pub(super) fn prefer_leader(&mut self, group: u64, replica: ReplicaId) -> ApplyResult {
         let node = self.node_name(replica.node());
         let (group, placement) = self.placement_mut(group)?;
         let index = placement
@@ -76,13 +76,13 @@ impl Catalogue {
         Ok(Outcome::Done)
     }
 
-    pub(super) fn group_is(
+    pub(super) fn apply_group_report(
         &mut self,
         group: u64,
         term: Term,
         voters: &[ReplicaId],
         learners: &[ReplicaId],
-    ) -> Applied {
+    ) -> ApplyResult {
         let all = || voters.iter().chain(learners);
         let is_sound = all().count() <= 4 * REPLICAS_MAX && !voters.is_empty();
         if !is_sound || all().any(|replica| ReplicaId::from_raw(replica.raw()).is_none()) {
@@ -102,14 +102,14 @@ impl Catalogue {
         Ok(Outcome::Done)
     }
 
-    pub(super) fn groups_are(&mut self, groups: &[GroupReport]) -> Applied {
+    pub(super) fn apply_group_reports(&mut self, groups: &[GroupReport]) -> ApplyResult {
         if groups.len() > REPORTS_MAX {
             let message = format!("at most {REPORTS_MAX} groups are reported at once");
             return Err(Rejection::invalid(message));
         }
         for GroupReport { group, term, voters, learners } in groups {
             // A group may have been deleted meanwhile.
-            let _ = self.group_is(*group, *term, voters, learners);
+            let _ = self.apply_group_report(*group, *term, voters, learners);
         }
         Ok(Outcome::Done)
     }

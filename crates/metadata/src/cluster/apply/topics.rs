@@ -1,12 +1,12 @@
 //! Applies the commands that create, alter and delete topics.
 
-use super::{Applied, exists, ids_exhausted, not_found, not_now};
+use super::{ApplyResult, exists, ids_exhausted, not_found, not_now};
 use crate::cluster::catalogue::{
     Catalogue, Placement, Replica, ReplicaState, Topic, TopicSettings,
 };
 use crate::cluster::check::{self, PARTITIONS_MAX};
 use crate::cluster::command::{Outcome, Rejection};
-use crate::cluster::placement::Loads;
+use crate::cluster::placement::NodeLoads;
 use duramen_model::released_texts::NO_TOPIC;
 use duramen_model::{FIRST_TOPIC, NodeId, Offset, ReplicaId, TopicId, TopicName};
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,7 +21,7 @@ impl Catalogue {
         (partitions, replication_factor): (u32, u32),
         settings: &TopicSettings,
         absent: &[NodeId],
-    ) -> Applied {
+    ) -> ApplyResult {
         let topic = self.new_topic(name, (partitions, replication_factor), settings)?;
         let placed = self.place(&topic, partitions, absent)?;
         self.last_topic = topic.id.0;
@@ -41,8 +41,8 @@ impl Catalogue {
                 "the topic {name} exists already: `duramen topic describe {name}` shows it"
             )));
         }
-        check::replication(replication_factor)?;
-        check::settings(settings, false, self.protocol)?;
+        check::check_replication_factor(replication_factor)?;
+        check::check_topic_settings(settings, false, self.protocol)?;
         settings.check_together(None, self.protocol)?;
         self.check_room(partitions)?;
         let id = TopicId(self.last_topic.checked_add(1).ok_or_else(ids_exhausted)?);
@@ -63,7 +63,7 @@ impl Catalogue {
         (partitions, replication_factor): (Option<u32>, Option<u32>),
         settings: &TopicSettings,
         absent: &[NodeId],
-    ) -> Applied {
+    ) -> ApplyResult {
         let Some(topic) = self.topics.get(name) else { return Err(unknown_topic(name)) };
         let has = topic.partitions.len() as u32;
         let wanted = partitions.unwrap_or(has);
@@ -74,9 +74,9 @@ impl Catalogue {
             )));
         }
         if let Some(factor) = replication_factor {
-            check::replication(factor)?;
+            check::check_replication_factor(factor)?;
         }
-        check::settings(settings, true, self.protocol)?;
+        check::check_topic_settings(settings, true, self.protocol)?;
         let settings = topic.settings.changed(settings, self.protocol);
         settings.check_together(Some(&topic.settings), self.protocol)?;
         settings.check_table_partitions(has, wanted)?;
@@ -91,7 +91,7 @@ impl Catalogue {
         Ok(Outcome::Done)
     }
 
-    pub(super) fn delete_topic(&mut self, name: &TopicName) -> Applied {
+    pub(super) fn delete_topic(&mut self, name: &TopicName) -> ApplyResult {
         if name.as_str() == FIRST_TOPIC {
             return Err(Rejection::invalid(format!(
                 "the topic {FIRST_TOPIC} is the one that log.v1 serves: it stays"
@@ -104,7 +104,7 @@ impl Catalogue {
         &mut self,
         name: &TopicName,
         before: &BTreeMap<u32, Offset>,
-    ) -> Applied {
+    ) -> ApplyResult {
         let topic = self.topics.get_mut(name).ok_or_else(|| unknown_topic(name))?;
         if topic.settings.is_table() {
             return Err(not_now(format!(
@@ -151,7 +151,7 @@ impl Catalogue {
         partitions: u32,
         absent: &[NodeId],
     ) -> Result<Vec<Placement>, Rejection> {
-        let mut loads = Loads::of(self);
+        let mut loads = NodeLoads::of(self);
         let needed = partitions.checked_mul(topic.replication_factor).ok_or_else(ids_exhausted)?;
         let last = self.last_incarnation;
         last.checked_add(needed).ok_or_else(ids_exhausted)?;

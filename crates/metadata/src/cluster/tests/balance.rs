@@ -5,16 +5,16 @@ use std::time::Duration;
 
 /// A controller's leader, and the time that it sees.
 struct Controller {
-    world: World,
+    world: CatalogueHarness,
     balancer: Balancer,
-    usage: BTreeMap<GroupId, Usage>,
+    usage: BTreeMap<GroupId, PartitionUsage>,
     now: Duration,
 }
 
 impl Controller {
     fn of(nodes: u32, topics: &[Command]) -> Self {
         let (balancer, usage, now) = Default::default();
-        let mut controller = Self { world: World::of(nodes), balancer, usage, now };
+        let mut controller = Self { world: CatalogueHarness::of(nodes), balancer, usage, now };
         for topic in topics {
             controller.world.catalogue.apply(topic).unwrap();
         }
@@ -32,9 +32,9 @@ impl Controller {
         let mut taken = Vec::new();
         while taken.len() < 5_000 {
             self.world.groups_follow();
-            let World { catalogue, liveness, .. } = &mut self.world;
+            let CatalogueHarness { catalogue, liveness, .. } = &mut self.world;
             let scope = self.balancer.update(catalogue, liveness, self.now);
-            let balance = Balance { scope, usage: self.usage.clone() };
+            let balance = BalanceParameters { scope, usage: self.usage.clone() };
             let Some(step) = plan_with(catalogue, liveness, &balance, 1).pop() else {
                 return taken;
             };
@@ -46,7 +46,7 @@ impl Controller {
 
     fn uses(&mut self, name: &str, bytes: u64, is_idle: bool) {
         let own = self.world.catalogue.partitions().filter(|(_, of, ..)| of.as_str() == name);
-        self.usage.extend(own.map(|(group, ..)| (group, Usage { bytes, is_idle })));
+        self.usage.extend(own.map(|(group, ..)| (group, PartitionUsage { bytes, is_idle })));
     }
 
     /// Returns the topics that these steps affect, in order and without consecutive duplicates.

@@ -228,8 +228,8 @@ fn what_a_newer_program_wrote_stops_the_reader_and_is_never_skipped() {
         let unknown = CatalogueRecord::decode(bytes).unwrap_err();
         assert!(matches!(unknown, RecordError::Unknown { .. }), "{unknown:?}");
         assert!(!unknown.to_string().contains("secret"), "{unknown}");
-        let mut replay = Replay::from(Offset(0));
-        replay.fold(Offset(0), bytes).unwrap_err();
+        let mut replay = CatalogueReplay::from(Offset(0));
+        replay.apply_record(Offset(0), bytes).unwrap_err();
         assert_eq!(replay.next(), Offset(0));
     }
 }
@@ -280,9 +280,9 @@ fn command() -> impl Strategy<Value = Command> {
 }
 
 /// The latest topic id, node id and replica incarnation.
-type Given = (u32, u32, u32);
+type LatestIds = (u32, u32, u32);
 
-fn given(catalogue: &Catalogue) -> Given {
+fn given(catalogue: &Catalogue) -> LatestIds {
     let last_node = catalogue.nodes.last_key_value().map_or(0, |(id, _)| id.0);
     (catalogue.last_topic, last_node, catalogue.last_incarnation)
 }
@@ -296,24 +296,24 @@ proptest! {
         written_at in 0..60usize,
     ) {
         let node = node_self(1, None);
-        let mut first = Replay::from(Offset(0));
+        let mut first = CatalogueReplay::from(Offset(0));
         let mut records = Vec::new();
         let found = Command::Found { cluster_id: "c1".into(), node };
         for (place, command) in std::iter::once(found).chain(commands).enumerate() {
             if place == written_at {
                 let catalogue = first.catalogue().unwrap().clone();
                 let snapshot = CatalogueRecord::Snapshot { catalogue, users: Default::default(), at: first.next() }.encode();
-                prop_assert_eq!(first.fold(first.next(), &snapshot), Ok(Folded::Passed));
+                prop_assert_eq!(first.apply_record(first.next(), &snapshot), Ok(ReplayOutcome::Passed));
                 records.push(snapshot);
             }
             let before = (first.catalogue().unwrap().clone(), given(first.catalogue().unwrap()));
             let record = CatalogueRecord::Command { command, absent: vec![NodeId(2)], by: None };
             let bytes = record.encode();
             prop_assert_eq!(CatalogueRecord::decode(&bytes), Ok(record));
-            let folded = first.fold(first.next(), &bytes).unwrap();
+            let folded = first.apply_record(first.next(), &bytes).unwrap();
             let after = first.catalogue().unwrap();
             prop_assert_eq!(after.fault(), None);
-            if matches!(folded, Folded::Applied(Err(_))) {
+            if matches!(folded, ReplayOutcome::Applied(Err(_))) {
                 prop_assert_eq!(after, &before.0);
             }
             let (topics, nodes, replicas) = given(after);
@@ -321,13 +321,13 @@ proptest! {
             records.push(bytes);
         }
         for start in 0..records.len() {
-            let mut other = Replay::from(Offset(start as u64));
+            let mut other = CatalogueReplay::from(Offset(start as u64));
             for (offset, record) in records.iter().enumerate().skip(start) {
-                other.fold(Offset(offset as u64), record).unwrap();
+                other.apply_record(Offset(offset as u64), record).unwrap();
             }
             let knows = start == 0 || start <= written_at && written_at < records.len() - 1;
             // A reader that starts at the reported snapshot misses nothing: the log may begin there.
-            let found_at = other.written_at();
+            let found_at = other.snapshot_offset();
             prop_assert!(found_at.is_none_or(|found_at| found_at == Offset(written_at as u64)));
             prop_assert_eq!(found_at.is_some(), start <= written_at && written_at < records.len() - 1);
             if knows {
@@ -339,32 +339,32 @@ proptest! {
     #[test]
     fn no_bytes_make_the_reader_panic(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
         let _ = CatalogueRecord::decode(&bytes);
-        let _ = Answer::decode(&bytes);
+        let _ = ForwardedCommandResponse::decode(&bytes);
     }
 }
 
 #[test]
 fn a_snapshot_that_came_late_is_passed_over_and_a_wrong_one_stops_the_reader() {
-    let mut replay = Replay::from(Offset(0));
+    let mut replay = CatalogueReplay::from(Offset(0));
     let node = node_self(1, None);
     let found = Command::Found { cluster_id: "c1".into(), node };
     let found = CatalogueRecord::Command { command: found, absent: Vec::new(), by: None }.encode();
-    replay.fold(Offset(0), &found).unwrap();
+    replay.apply_record(Offset(0), &found).unwrap();
     let late = CatalogueRecord::Snapshot {
         catalogue: Catalogue::default(),
         users: Default::default(),
         at: Offset(0),
     };
-    assert_eq!(replay.fold(Offset(1), &late.encode()), Ok(Folded::Passed));
+    assert_eq!(replay.apply_record(Offset(1), &late.encode()), Ok(ReplayOutcome::Passed));
     assert!(replay.catalogue().unwrap().is_founded());
     let wrong = CatalogueRecord::Snapshot {
         catalogue: Catalogue::default(),
         users: Default::default(),
         at: Offset(2),
     };
-    let diverged = replay.fold(Offset(2), &wrong.encode());
+    let diverged = replay.apply_record(Offset(2), &wrong.encode());
     assert_eq!(diverged, Err(ReplayError::Diverged { offset: Offset(2) }));
-    let gap = replay.fold(Offset(7), &found);
+    let gap = replay.apply_record(Offset(7), &found);
     assert!(matches!(gap, Err(ReplayError::Gap { .. })), "{gap:?}");
 }
 

@@ -5,8 +5,8 @@ use super::*;
 const SHARED: [&str; 3] = ["groups", "transactions", "_audit"];
 
 /// Three nodes, with an internal topic for each service, named after it.
-fn world() -> World {
-    let mut world = World::of(3);
+fn world() -> CatalogueHarness {
+    let mut world = CatalogueHarness::of(3);
     for (service, replication_factor) in
         [("groups", 3), ("transactions", 3), ("queue", 3), ("schemas", 7)]
     {
@@ -24,7 +24,7 @@ fn world() -> World {
     world
 }
 
-fn factors(world: &World) -> [u32; 3] {
+fn factors(world: &CatalogueHarness) -> [u32; 3] {
     SHARED.map(|name| world.catalogue.topics[name].replication_factor)
 }
 

@@ -7,13 +7,13 @@ use duramen_model::Offset;
 
 /// A log from which a catalogue is built.
 struct Log {
-    replay: Replay,
+    replay: CatalogueReplay,
     records: Vec<bytes::Bytes>,
 }
 
 impl Log {
     fn new() -> Self {
-        let mut log = Self { replay: Replay::from(Offset(0)), records: Vec::new() };
+        let mut log = Self { replay: CatalogueReplay::from(Offset(0)), records: Vec::new() };
         let found = Command::Found { cluster_id: "c1".into(), node: node_self(1, None) };
         log.fold(found, None).unwrap();
         log
@@ -25,9 +25,9 @@ impl Log {
         let bytes = record.encode();
         assert_eq!(CatalogueRecord::decode(&bytes), Ok(record));
         self.records.push(bytes.clone());
-        match self.replay.fold(self.replay.next(), &bytes).unwrap() {
-            Folded::Applied(outcome) => outcome,
-            Folded::Passed => panic!("a command is applied"),
+        match self.replay.apply_record(self.replay.next(), &bytes).unwrap() {
+            ReplayOutcome::Applied(outcome) => outcome,
+            ReplayOutcome::Passed => panic!("a command is applied"),
         }
     }
 
@@ -66,9 +66,9 @@ fn a_right_counts_until_the_record_that_takes_it() {
     let topics = &log.replay.catalogue().unwrap().topics;
     assert_eq!(topics.keys().map(|name| name.as_str()).collect::<Vec<_>>(), ["a-1", "log"]);
     // Another reader of the same records decides the same.
-    let mut other = Replay::from(Offset(0));
+    let mut other = CatalogueReplay::from(Offset(0));
     for record in &log.records {
-        other.fold(other.next(), record).unwrap();
+        other.apply_record(other.next(), record).unwrap();
     }
     assert_eq!(other.catalogue(), log.replay.catalogue());
 }

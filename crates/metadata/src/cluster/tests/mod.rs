@@ -44,16 +44,16 @@ fn founded() -> Catalogue {
 }
 
 #[derive(Clone)]
-struct World {
+struct CatalogueHarness {
     catalogue: Catalogue,
-    liveness: Liveness,
+    liveness: NodeLiveness,
     /// The voters of each group, which the catalogue may not know yet.
     voters: BTreeMap<GroupId, Vec<ReplicaId>>,
 }
 
-impl World {
+impl CatalogueHarness {
     fn of(nodes: u32) -> Self {
-        let liveness = Liveness { alive: BTreeSet::from([NodeId(1)]), ..Liveness::default() };
+        let liveness = NodeLiveness { alive: BTreeSet::from([NodeId(1)]), ..NodeLiveness::default() };
         let mut world = Self { catalogue: founded(), liveness, voters: BTreeMap::new() };
         for number in 2..=nodes {
             world.join(number, None);

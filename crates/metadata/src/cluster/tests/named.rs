@@ -22,7 +22,7 @@ fn placed(catalogue: &Catalogue) -> Vec<Vec<NodeId>> {
 
 #[test]
 fn replicas_lie_on_the_named_nodes_in_their_order() {
-    let mut catalogue = World::of(4).catalogue;
+    let mut catalogue = CatalogueHarness::of(4).catalogue;
     catalogue.apply(&create_on(&[&[4, 2], &[4, 1]])).unwrap();
     catalogue.apply(&add_on(3, &[&[3, 4]])).unwrap();
     assert_eq!(placed(&catalogue), lists(&[&[4, 2], &[4, 1], &[3, 4]]));
@@ -32,7 +32,7 @@ fn replicas_lie_on_the_named_nodes_in_their_order() {
 
 #[test]
 fn an_impossible_placement_changes_nothing() {
-    let mut catalogue = World::of(4).catalogue;
+    let mut catalogue = CatalogueHarness::of(4).catalogue;
     catalogue.apply(&Command::Leave { node: NodeId(4) }).unwrap();
     let assert_rejected = |catalogue: &mut Catalogue, command: Command| {
         let before = catalogue.clone();

@@ -9,7 +9,7 @@ fn nodes_of(placement: &Placement) -> BTreeSet<u32> {
 
 #[test]
 fn the_first_topic_of_a_lone_node_is_spread_as_others_join() {
-    let mut world = World::of(1);
+    let mut world = CatalogueHarness::of(1);
     assert_eq!(world.converge(), 0, "there is nobody to share with");
     world.join(2, None);
     world.join(3, None);
@@ -20,7 +20,7 @@ fn the_first_topic_of_a_lone_node_is_spread_as_others_join() {
 
 #[test]
 fn replicas_and_leaders_are_balanced_and_stay_so_as_nodes_join() {
-    let mut world = World::of(3);
+    let mut world = CatalogueHarness::of(3);
     world.catalogue.apply(&create("orders", 30, 3)).unwrap();
     world.converge();
     world.assert_whole();
@@ -36,7 +36,7 @@ fn replicas_and_leaders_are_balanced_and_stay_so_as_nodes_join() {
 
 #[test]
 fn a_node_with_a_slow_disk_leads_nothing_unless_all_disks_are_slow() {
-    let mut world = World::of(3);
+    let mut world = CatalogueHarness::of(3);
     world.catalogue.apply(&create("orders", 11, 3)).unwrap();
     let mut led_by_1 = |slow: &[u32]| {
         for number in 1..=3 {
@@ -56,7 +56,7 @@ fn a_node_with_a_slow_disk_leads_nothing_unless_all_disks_are_slow() {
 
 #[test]
 fn replicas_move_to_a_node_with_a_slow_disk_without_going_round_in_circles() {
-    let mut world = World::of(1);
+    let mut world = CatalogueHarness::of(1);
     world.catalogue.apply(&create("single", 6, 1)).unwrap();
     world.join(2, None);
     let mut node = node_self(2, None);
@@ -68,7 +68,7 @@ fn replicas_move_to_a_node_with_a_slow_disk_without_going_round_in_circles() {
 
 #[test]
 fn replicas_are_on_different_racks_where_there_are_enough() {
-    let mut world = World::of(0);
+    let mut world = CatalogueHarness::of(0);
     world.catalogue = Catalogue::default();
     let node = node_self(1, Some("a"));
     world.catalogue.apply(&Command::Found { cluster_id: "c1".into(), node }).unwrap();
@@ -93,7 +93,7 @@ fn replicas_are_on_different_racks_where_there_are_enough() {
 
 #[test]
 fn new_nodes_share_the_load_of_their_racks_while_another_rack_has_one_node() {
-    let mut world = World::of(1);
+    let mut world = CatalogueHarness::of(1);
     world.join(2, Some("b"));
     world.join(3, Some("c"));
     world.catalogue.apply(&Command::Register(node_self(1, Some("a")))).unwrap();
@@ -108,7 +108,7 @@ fn new_nodes_share_the_load_of_their_racks_while_another_rack_has_one_node() {
 
 #[test]
 fn a_leaving_node_hands_over_everything_and_is_taken_out() {
-    let mut world = World::of(4);
+    let mut world = CatalogueHarness::of(4);
     world.catalogue.apply(&create("orders", 8, 3)).unwrap();
     world.converge();
     world.catalogue.apply(&Command::Leave { node: NodeId(1) }).unwrap();
@@ -120,7 +120,7 @@ fn a_leaving_node_hands_over_everything_and_is_taken_out() {
 
 #[test]
 fn a_node_leaves_even_if_no_other_can_take_its_replicas() {
-    let mut world = World::of(3);
+    let mut world = CatalogueHarness::of(3);
     world.converge();
     world.catalogue.apply(&Command::Leave { node: NodeId(1) }).unwrap();
     world.converge();
@@ -130,7 +130,7 @@ fn a_node_leaves_even_if_no_other_can_take_its_replicas() {
 
 #[test]
 fn a_dead_node_is_not_taken_out_because_it_is_silent() {
-    let mut world = World::of(3);
+    let mut world = CatalogueHarness::of(3);
     world.catalogue.apply(&create("orders", 6, 3)).unwrap();
     world.converge();
     world.liveness.alive.remove(&NodeId(3));
@@ -145,7 +145,7 @@ fn a_dead_node_is_not_taken_out_because_it_is_silent() {
 
 #[test]
 fn a_short_silence_changes_nothing() {
-    let mut world = World::of(3);
+    let mut world = CatalogueHarness::of(3);
     world.catalogue.apply(&create("orders", 6, 3)).unwrap();
     world.converge();
     world.liveness.alive.remove(&NodeId(3));
@@ -157,7 +157,7 @@ fn a_short_silence_changes_nothing() {
 
 #[test]
 fn a_replica_that_never_came_up_does_not_hold_up_a_leave() {
-    let mut world = World::of(2);
+    let mut world = CatalogueHarness::of(2);
     let added = next_step(&world.catalogue, &world.liveness).unwrap();
     world.catalogue.apply(&added).unwrap();
     world.catalogue.apply(&Command::Leave { node: NodeId(2) }).unwrap();
@@ -170,7 +170,7 @@ fn a_replica_that_never_came_up_does_not_hold_up_a_leave() {
 
 #[test]
 fn a_dead_node_is_given_up_only_where_each_of_its_groups_goes_on() {
-    let mut world = World::of(4);
+    let mut world = CatalogueHarness::of(4);
     world.catalogue.apply(&create("orders", 4, 3)).unwrap();
     world.converge();
     world.liveness.alive.remove(&NodeId(4));
@@ -189,7 +189,7 @@ fn a_dead_node_is_given_up_only_where_each_of_its_groups_goes_on() {
 
 #[test]
 fn a_living_replica_stays_in_a_group_that_needs_it() {
-    let mut world = World::of(3);
+    let mut world = CatalogueHarness::of(3);
     world.converge();
     world.catalogue.apply(&Command::Leave { node: NodeId(2) }).unwrap();
     world.liveness.alive.remove(&NodeId(3));
@@ -203,7 +203,7 @@ fn a_living_replica_stays_in_a_group_that_needs_it() {
 
 #[test]
 fn a_smaller_replication_factor_takes_replicas_away_one_by_one() {
-    let mut world = World::of(5);
+    let mut world = CatalogueHarness::of(5);
     world.catalogue.apply(&create("orders", 10, 5)).unwrap();
     world.converge();
     let settings = TopicSettings::default();
@@ -221,7 +221,7 @@ fn a_smaller_replication_factor_takes_replicas_away_one_by_one() {
 
 #[test]
 fn what_is_planned_ahead_is_taken_step_by_step() {
-    let mut world = World::of(3);
+    let mut world = CatalogueHarness::of(3);
     world.catalogue.apply(&create("orders", 40, 1)).unwrap();
     let settings = TopicSettings::default();
     let (name, partitions) = (topic("orders"), None);
@@ -261,7 +261,7 @@ fn events() -> impl Strategy<Value = Vec<Event>> {
     prop::collection::vec(event, 1..30)
 }
 
-fn happen(world: &mut World, number: u32, event: Event) {
+fn happen(world: &mut CatalogueHarness, number: u32, event: Event) {
     match event {
         Event::Join(rack) => world.join(100 + number, rack),
         Event::Die(node) => drop(world.liveness.alive.remove(&NodeId(node))),
@@ -297,7 +297,7 @@ proptest! {
     fn whatever_happens_groups_keep_their_majorities_and_everything_is_whole_in_the_end(
         events in events(),
     ) {
-        let mut world = World::of(2);
+        let mut world = CatalogueHarness::of(2);
         world.converge();
         for (number, event) in (0..).zip(events) {
             happen(&mut world, number, event);

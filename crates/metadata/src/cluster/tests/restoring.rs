@@ -18,7 +18,7 @@ fn kind(catalogue: &mut Catalogue, command: &Command) -> Option<RejectionKind> {
 
 #[test]
 fn a_topic_is_hidden_and_holds_its_name_until_a_majority_has_it() {
-    let mut world = World::of(3);
+    let mut world = CatalogueHarness::of(3);
     world.converge();
     let catalogue = &mut world.catalogue;
     assert_eq!([begin("one"), begin("one")].map(|it| kind(catalogue, &it)), [None; 2]);
@@ -56,7 +56,7 @@ fn a_topic_is_hidden_and_holds_its_name_until_a_majority_has_it() {
 
 #[test]
 fn a_partition_whose_only_node_is_removed_is_filled_again() {
-    let mut world = World::of(3);
+    let mut world = CatalogueHarness::of(3);
     world.converge();
     let catalogue = &mut world.catalogue;
     catalogue.apply(&begin("one")).unwrap();
@@ -78,7 +78,7 @@ fn a_partition_whose_only_node_is_removed_is_filled_again() {
 
 #[test]
 fn a_majority_of_the_replicas_is_enough_only_while_the_other_node_is_down() {
-    let mut world = World::of(3);
+    let mut world = CatalogueHarness::of(3);
     world.converge();
     world.catalogue.apply(&create("orders", 1, 3)).unwrap();
     let (catalogue, topic) = (&world.catalogue, &world.catalogue.topics[&topic("orders")]);
