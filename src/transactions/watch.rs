@@ -131,7 +131,7 @@ impl NodeTransactions {
             if let Some((participant, error)) = unmarked.first().filter(|_| lasts >= REPORTED_AFTER)
             {
                 let (participant, error) = (self.named(participant), error.clone());
-                if logged.take(since + lasts, LOG_INTERVAL) {
+                if logged.try_report(since + lasts, LOG_INTERVAL) {
                     warn!(self.0.logger, "a transaction cannot end: a marker is not stored";
                         "id" => &*id, "participant" => &participant, "error" => &error);
                 }

@@ -13,15 +13,15 @@ impl LogThrottle {
     }
 
     /// Records a report.
-    pub fn tell(&mut self, now: Duration) {
+    pub fn record_report(&mut self, now: Duration) {
         self.0 = Some(now);
     }
 
     /// Whether a report is due; if so, records it.
-    pub fn take(&mut self, now: Duration, every: Duration) -> bool {
+    pub fn try_report(&mut self, now: Duration, every: Duration) -> bool {
         let is_due = self.is_due(now, every);
         if is_due {
-            self.tell(now);
+            self.record_report(now);
         }
         is_due
     }
@@ -35,9 +35,9 @@ mod tests {
     fn the_first_report_is_due_at_once_and_the_next_after_the_interval() {
         let at = Duration::from_millis;
         let (mut throttle, every) = (LogThrottle::default(), at(1000));
-        assert!(throttle.take(at(0), every));
-        assert!(!throttle.take(at(999), every));
-        assert!(throttle.is_due(at(1000), every) && throttle.take(at(1000), every));
+        assert!(throttle.try_report(at(0), every));
+        assert!(!throttle.try_report(at(999), every));
+        assert!(throttle.is_due(at(1000), every) && throttle.try_report(at(1000), every));
         assert!(!throttle.is_due(at(1500), every), "counted from the last time");
     }
 }

@@ -1,7 +1,7 @@
 //! Collects the schemas that a schema refers to.
 
 use crate::limits::{IMPORTS_BYTES_MAX, IMPORTS_MAX};
-use crate::{Definition, Error, Reference};
+use crate::{SchemaDefinition, Error, SchemaReference};
 use std::collections::BTreeSet;
 
 /// A schema, under the name by which another one refers to it.
@@ -17,8 +17,8 @@ pub struct Import {
 /// # Errors
 /// `fetch` fails, there are too many references, or a reference has a different format.
 pub fn imports<E: From<Error>>(
-    definition: &Definition,
-    fetch: &mut dyn FnMut(&Reference) -> Result<Definition, E>,
+    definition: &SchemaDefinition,
+    fetch: &mut dyn FnMut(&SchemaReference) -> Result<SchemaDefinition, E>,
 ) -> Result<Vec<Import>, E> {
     let (mut found, mut names, mut bytes) = (Vec::new(), BTreeSet::new(), 0);
     let mut open = vec![(None, definition.references.clone().into_iter())];
@@ -30,7 +30,7 @@ pub fn imports<E: From<Error>>(
         if !names.insert(reference.name.clone()) {
             continue;
         }
-        let Definition { format, text, references } = fetch(&reference)?;
+        let SchemaDefinition { format, text, references } = fetch(&reference)?;
         bytes += text.len();
         if names.len().max(definition.references.len()) > IMPORTS_MAX || bytes > IMPORTS_BYTES_MAX {
             let limit = format!(

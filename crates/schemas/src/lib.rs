@@ -19,7 +19,7 @@ mod tests;
 
 pub use avro::without_comments;
 pub use decoder::{Decoded, Decoder, schema_id};
-pub use duramen_model::schema::{Definition, Format, Level, Reference};
+pub use duramen_model::schema::{SchemaDefinition, SchemaFormat, CompatibilityLevel, SchemaReference};
 pub use error::Error;
 pub use imports::{Import, imports};
 pub use input::TopLevel;
@@ -55,25 +55,25 @@ impl Schema {
     ///
     /// # Errors
     /// The schema is invalid, or exceeds a limit.
-    pub fn parse(format: Format, text: &str, imports: &[Import]) -> Result<Self, Error> {
+    pub fn parse(format: SchemaFormat, text: &str, imports: &[Import]) -> Result<Self, Error> {
         if text.len() > SCHEMA_BYTES_MAX {
             return Err(Error::limit(format!("a schema has at most {SCHEMA_BYTES_MAX} bytes")));
         }
         let text = text.trim_start_matches('\u{feff}');
         let schema = match format {
-            Format::Avro => avro::parse(text, imports),
-            Format::Json => json::parse(text, imports),
-            Format::Protobuf => protobuf::parse(text, imports),
+            SchemaFormat::Avro => avro::parse(text, imports),
+            SchemaFormat::Json => json::parse(text, imports),
+            SchemaFormat::Protobuf => protobuf::parse(text, imports),
         }?;
         let bytes = text.len() + imports.iter().map(|import| import.text.len()).sum::<usize>();
         Ok(Self { bytes: bytes.max(schema.bytes), ..schema })
     }
 
-    pub fn format(&self) -> Format {
+    pub fn format(&self) -> SchemaFormat {
         match self.parsed {
-            Parsed::Avro(_) => Format::Avro,
-            Parsed::Json(_) => Format::Json,
-            Parsed::Protobuf(_) => Format::Protobuf,
+            Parsed::Avro(_) => SchemaFormat::Avro,
+            Parsed::Json(_) => SchemaFormat::Json,
+            Parsed::Protobuf(_) => SchemaFormat::Protobuf,
         }
     }
 

@@ -112,7 +112,7 @@ mod tests {
     use super::*;
     use duramen_api::schemas::{SchemaIdCounter, Mode, SubjectVersion};
     use duramen_model::Timestamp;
-    use duramen_model::schema::Level;
+    use duramen_model::schema::CompatibilityLevel;
 
     const NOW: Moment = Moment { monotonic: Duration::ZERO, wall: Timestamp(0) };
 
@@ -139,7 +139,7 @@ mod tests {
         assert_eq!(registry.version("a/b", 2), Some(SubjectVersion { id: 7, deleted: true }));
         assert_eq!(
             (registry.level("a"), registry.mode("a")),
-            (Level::FullTransitive, Mode::ReadOnlyOverride)
+            (CompatibilityLevel::FullTransitive, Mode::ReadOnlyOverride)
         );
         assert!(registry.referrers("s", 1).eq([7]) && registry.ids(&"d".into()).eq([7]));
         RECORDS.iter().for_each(|(key, _)| service.apply(key.as_bytes(), None));

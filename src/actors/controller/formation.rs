@@ -298,7 +298,7 @@ impl FormationTask {
 
     /// Whether it is time to log the reason for waiting again.
     fn is_log_due(&mut self) -> bool {
-        self.last_logged.take(self.clock.monotonic(), self.options.told_every)
+        self.last_logged.try_report(self.clock.monotonic(), self.options.told_every)
     }
 
     fn log_waiting(&mut self, what: &str) {

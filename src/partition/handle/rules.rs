@@ -4,7 +4,7 @@ use super::PartitionHandle;
 use super::check::{encoded_bytes_max, invalid};
 use crate::actors::raft::ProposalBody;
 use crate::log::batch::{
-    self, BatchBuilder, BatchError, BatchLimits, RecordShape, Unpacked, ValidBatches,
+    self, BatchBuilder, BatchError, BatchLimits, RecordShape, UnpackedBatch, ValidBatches,
 };
 use crate::partition::table::Placement;
 use bytes::Bytes;
@@ -175,7 +175,7 @@ fn misplaced(placement: Placement, batches: &Bytes) -> Result<Vec<(u32, u32)>, B
     let (mut found, mut index) = (Vec::new(), 0);
     for one in batch::batches(batches) {
         let (header, bytes) = one?;
-        Unpacked::new(&header, &bytes)?.each(&mut |record| {
+        UnpackedBatch::new(&header, &bytes)?.each(&mut |record| {
             let other = record.key.and_then(|key| placement.elsewhere(key));
             found.extend(
                 other.filter(|_| found.len() < RECORD_FAULTS_MAX).map(|other| (index, other)),

@@ -3,7 +3,7 @@
 //! It has two parts. One has the committed records below the stable offset. The other has all records from there on,
 //! so that an open transaction holds back only the keys that transactions have written.
 
-use crate::log::batch::{self, BatchError, Unpacked};
+use crate::log::batch::{self, BatchError, UnpackedBatch};
 use crate::log::compact::key_hash;
 use bytes::Bytes;
 use duramen_model::Offset;
@@ -48,7 +48,7 @@ pub fn keyed_records(batches: &Bytes, from: Offset) -> Result<Vec<KeyedRecord>, 
         if header.is_control() {
             continue;
         }
-        Unpacked::new(&header, &bytes)?.each(&mut |record| {
+        UnpackedBatch::new(&header, &bytes)?.each(&mut |record| {
             all.extend(record.key.filter(|_| record.offset >= from).map(|key| KeyedRecord {
                 key: KeyHash::of(key),
                 offset: record.offset,

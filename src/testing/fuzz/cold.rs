@@ -1,6 +1,6 @@
 //! Cold files, of batches and of rows, and their list.
 
-use crate::log::batch::{self, BatchBuilder, Unpacked};
+use crate::log::batch::{self, BatchBuilder, UnpackedBatch};
 use crate::log::cold::{ColdIndex, ColdList, ColdReader};
 use crate::log::disk::{Disk, SimDisk};
 use crate::log::{LogError, ReadMode, ReadOutcome};
@@ -84,7 +84,7 @@ fn rebuild(bytes: Bytes) {
     if header.compression() != Ok(batch::Compression::None) {
         return;
     }
-    let unpacked = Unpacked::new(&header, &batch).expect("nothing to decompress");
+    let unpacked = UnpackedBatch::new(&header, &batch).expect("nothing to decompress");
     let (mut target, mut kept, mut keeps) = (Vec::new(), Vec::new(), false);
     let mut every_other = |record: &batch::RawRecord<'_>| {
         keeps = !keeps;
@@ -97,7 +97,7 @@ fn rebuild(bytes: Bytes) {
         return;
     }
     let (header, mut found) = (batch::verify_crc(&target).expect("it was sealed"), Vec::new());
-    let again = Unpacked::new(&header, &target.into()).expect("nothing to decompress");
+    let again = UnpackedBatch::new(&header, &target.into()).expect("nothing to decompress");
     again.each(&mut |record| found.push((record.offset, record.timestamp))).expect("written by us");
     assert_eq!(found, kept);
 }

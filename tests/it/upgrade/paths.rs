@@ -110,7 +110,7 @@ use duramen::guards::{
 use duramen::log::batch::{
     BatchBuilder as _, BatchError as _, BatchFacts as _, BatchHeader as _, BatchLimits as _,
     Batches as _, Compression as _, HEADER_BYTES as _, HEADERS_MAX as _, PREFIX_BYTES as _,
-    Producers as _, Records as _, UnknownCompressionName as _, ValidBatches as _, batches as _,
+    BatchProducerIter as _, Records as _, UnknownCompressionName as _, ValidBatches as _, batches as _,
     producers_of as _, receive as _, records as _, sequence_after as _, stamp as _, validate as _,
     verify_crc as _,
 };

@@ -9,7 +9,7 @@ use super::register::CandidateSchema;
 use super::request::RegistryOperation;
 use super::work::{RegistryResult, RegistryRequestContext};
 use duramen_api::schemas::{StoredSchema, SubjectVersion};
-use duramen_schemas::{Budget, Definition, Format, Schema};
+use duramen_schemas::{Budget, SchemaDefinition, SchemaFormat, Schema};
 use std::collections::BTreeSet;
 
 /// The result of searching a subject for a schema.
@@ -69,7 +69,7 @@ impl RegistryRequestContext<'_> {
             return false;
         }
         // Only a Protobuf digest omits something that records depend on: the message indexes.
-        if stored.definition.format != Format::Protobuf {
+        if stored.definition.format != SchemaFormat::Protobuf {
             return true;
         }
         let Some(schema) = candidate.parsed() else { return false };
@@ -165,13 +165,13 @@ impl RegistryRequestContext<'_> {
 }
 
 /// Returns whether `requested` can be another spelling of `stored`, judging by their formats and references.
-fn may_be_respelled(stored: &Definition, requested: &Definition) -> bool {
+fn may_be_respelled(stored: &SchemaDefinition, requested: &SchemaDefinition) -> bool {
     let has_same_references =
         BTreeSet::from_iter(&stored.references) == BTreeSet::from_iter(&requested.references);
     match (stored.format, requested.format) {
         // Java's serializer sends no references: it inlines the referenced types.
-        (Format::Avro, Format::Avro) => has_same_references || requested.references.is_empty(),
-        (Format::Protobuf, Format::Protobuf) => has_same_references,
+        (SchemaFormat::Avro, SchemaFormat::Avro) => has_same_references || requested.references.is_empty(),
+        (SchemaFormat::Protobuf, SchemaFormat::Protobuf) => has_same_references,
         // The digest of a JSON Schema covers all of its spellings.
         _ => false,
     }

@@ -1,6 +1,6 @@
 //! The content of the schema registry, with its indexes. `docs/formats/schemas.md` describes its records.
 
-use duramen_model::schema::{Definition, Level};
+use duramen_model::schema::{SchemaDefinition, CompatibilityLevel};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,7 +13,7 @@ pub const GLOBAL: &str = "";
 pub struct StoredSchema {
     /// The schema as it was registered.
     #[serde(flatten)]
-    pub definition: Definition,
+    pub definition: SchemaDefinition,
     /// A digest that is equal for equivalent schemas.
     pub digest: Arc<str>,
 }
@@ -47,7 +47,7 @@ pub enum Mode {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Config {
     /// The compatibility level.
-    pub level: Option<Level>,
+    pub level: Option<CompatibilityLevel>,
     /// The mode.
     pub mode: Option<Mode>,
     /// Whether requests are treated as if they had `normalize=true`.
@@ -208,7 +208,7 @@ impl Registry {
     }
 
     /// Returns the effective compatibility level of a subject.
-    pub fn level(&self, subject: &str) -> Level {
+    pub fn level(&self, subject: &str) -> CompatibilityLevel {
         self.config(subject).level.or(self.config(GLOBAL).level).unwrap_or_default()
     }
 

@@ -16,7 +16,7 @@ use crate::{FailureClass, ClusterAddress, Failure};
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
 use duramen_model::escape::one_line;
-use duramen_schemas::{Definition, Format};
+use duramen_schemas::{SchemaDefinition, SchemaFormat};
 use file::SchemaFile;
 use http::Method;
 use registry::{Rejection, escaped};
@@ -210,7 +210,7 @@ fn list(with_deleted: bool, about: &SchemaCommonArgs) -> Result<(), Failure> {
 fn show(SchemaShowArgs { subject, version, id, raw, about }: &SchemaShowArgs) -> Result<(), Failure> {
     let registry = about.registry()?;
     let (shown, head, definition) = if let Some(id) = id {
-        let definition: Definition = registry.get(&format!("/schemas/ids/{id}"))?;
+        let definition: SchemaDefinition = registry.get(&format!("/schemas/ids/{id}"))?;
         let mut shown = json!(definition);
         shown["id"] = (*id).into();
         (shown, format!("id {id}"), definition)
@@ -224,9 +224,9 @@ fn show(SchemaShowArgs { subject, version, id, raw, about }: &SchemaShowArgs) ->
             found.definition,
         )
     };
-    let Definition { format, text, references } = definition;
+    let SchemaDefinition { format, text, references } = definition;
     // An imported schema can be any text, so it may not be valid JSON.
-    let is_json = format != Format::Protobuf && serde_json::from_str::<IgnoredAny>(&text).is_ok();
+    let is_json = format != SchemaFormat::Protobuf && serde_json::from_str::<IgnoredAny>(&text).is_ok();
     let text = if is_json { indented(&text) } else { text };
     let text = format!("{}\n", text.trim_end());
     if *raw {
@@ -237,7 +237,7 @@ fn show(SchemaShowArgs { subject, version, id, raw, about }: &SchemaShowArgs) ->
         };
     }
     about.shape.print(&shown, |_| {
-        let line = |it: &duramen_schemas::Reference| {
+        let line = |it: &duramen_schemas::SchemaReference| {
             format!("{} is version {} of {}\n", one_line(&it.name), it.version, it.subject)
         };
         format!("{head}, {format}\n{}\n{text}", references.iter().map(line).collect::<String>())
@@ -275,7 +275,7 @@ fn indented(json: &str) -> String {
     text
 }
 
-fn check(subject: &str, definition: &Definition, about: &SchemaCommonArgs) -> Result<(), Failure> {
+fn check(subject: &str, definition: &SchemaDefinition, about: &SchemaCommonArgs) -> Result<(), Failure> {
     let target = format!("/compatibility/subjects/{}/versions?verbose=true", escaped(subject));
     let registry = about.registry()?;
     let verdict: Value = registry.send_or_fail(Method::POST, &target, &json!(definition))?;

@@ -19,13 +19,13 @@ pub struct BatchBuilder {
     max_timestamp: Timestamp,
     compression: Compression,
     limits: BatchLimits,
-    producer: Option<Producer>,
+    producer: Option<BatchProducerState>,
     is_transactional: bool,
 }
 
 /// An idempotent producer, and the sequence of the next batch's first record.
 #[derive(Debug, Clone, Copy)]
-struct Producer {
+struct BatchProducerState {
     id: i64,
     epoch: i16,
     sequence: i32,
@@ -66,7 +66,7 @@ impl BatchBuilder {
     #[must_use]
     pub fn with_producer(self, id: i64, epoch: i16, first_sequence: i32) -> Self {
         assert!(id >= 0 && epoch >= 0 && first_sequence >= 0, "negative is nobody");
-        Self { producer: Some(Producer { id, epoch, sequence: first_sequence }), ..self }
+        Self { producer: Some(BatchProducerState { id, epoch, sequence: first_sequence }), ..self }
     }
 
     /// Makes each batch from the next [`BatchBuilder::finish`] on a part of its producer's transaction.
@@ -135,7 +135,7 @@ impl BatchBuilder {
             let (record, problem) = (self.record_count, TOO_MANY_HEADERS);
             return Err(BatchError::MalformedRecord { record, problem });
         }
-        self.make_room(body_bytes)?;
+        self.reserve_record(body_bytes)?;
 
         let start = self.buffer.len();
         varint::write(&mut self.buffer, body_bytes as i64);
@@ -182,8 +182,8 @@ impl BatchBuilder {
         }
         let plain = self.buffer.split();
         let (compression, mut batch) = self.compressed(plain);
-        let nobody = Producer { id: -1, epoch: -1, sequence: -1 };
-        let Producer { id, epoch, sequence } = self.producer.unwrap_or(nobody);
+        let nobody = BatchProducerState { id: -1, epoch: -1, sequence: -1 };
+        let BatchProducerState { id, epoch, sequence } = self.producer.unwrap_or(nobody);
         if let Some(producer) = &mut self.producer {
             producer.sequence = sequence_after(sequence, self.record_count);
         }
@@ -210,7 +210,7 @@ impl BatchBuilder {
 
     /// Checks the limits and reserves space for a record of `body_bytes` and its
     /// length; before the first record also for the batch header.
-    fn make_room(&mut self, body_bytes: usize) -> Result<(), BatchError> {
+    fn reserve_record(&mut self, body_bytes: usize) -> Result<(), BatchError> {
         let record_bytes_max = self.limits.record_bytes_max;
         let bytes_max = self.limits.batch_bytes_max.min(self.limits.decompressed_bytes_max);
         let needed = varint::len(body_bytes as i64) + body_bytes;

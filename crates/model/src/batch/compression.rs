@@ -92,8 +92,8 @@ impl Compression {
     /// [`BatchError::DecompressedTooLarge`], [`BatchError::Undecompressable`].
     pub(super) fn decompress(self, packed: &Bytes, bytes_max: usize) -> Result<Bytes, BatchError> {
         match self.open(packed, bytes_max, bytes_max)? {
-            Plain::Whole(plain) => Ok(plain),
-            Plain::Parts(decoder) => self.drain(decoder, bytes_max).map(Bytes::from),
+            DecompressedRecords::Whole(plain) => Ok(plain),
+            DecompressedRecords::Parts(decoder) => self.drain(decoder, bytes_max).map(Bytes::from),
         }
     }
 
@@ -107,10 +107,10 @@ impl Compression {
         packed: &Bytes,
         bytes_max: usize,
         block_bytes_max: usize,
-    ) -> Result<Plain<'_>, BatchError> {
+    ) -> Result<DecompressedRecords<'_>, BatchError> {
         let decoder: Box<dyn Read + '_> = match self {
             Self::None if packed.len() > bytes_max => return Err(too_large(bytes_max)),
-            Self::None => return Ok(Plain::Whole(packed.clone())),
+            Self::None => return Ok(DecompressedRecords::Whole(packed.clone())),
             Self::Snappy if packed.starts_with(&XERIAL_HEADER[..XERIAL_MAGIC_BYTES]) => {
                 let rest = packed.get(XERIAL_HEADER.len()..).ok_or(self.undecompressable())?;
                 Box::new(XerialBlocks { rest, block: io::Cursor::default(), block_bytes_max })
@@ -118,7 +118,7 @@ impl Compression {
             Self::Snappy if snappy_length(packed)? > bytes_max => return Err(too_large(bytes_max)),
             Self::Snappy => {
                 let plain = decompress_snappy_block(packed, block_bytes_max)?;
-                return Ok(Plain::Whole(plain.into()));
+                return Ok(DecompressedRecords::Whole(plain.into()));
             }
             Self::Gzip => Box::new(flate2::bufread::MultiGzDecoder::new(&packed[..])),
             Self::Lz4 if !ends_as_lz4_frame(packed) => return Err(self.undecompressable()),
@@ -130,7 +130,7 @@ impl Compression {
                 Err(_) => return Err(self.undecompressable()),
             },
         };
-        Ok(Plain::Parts(decoder))
+        Ok(DecompressedRecords::Parts(decoder))
     }
 
     /// Reads a decoder to its end, or to one byte past the limit.
@@ -162,7 +162,7 @@ impl Compression {
 }
 
 /// A batch's records while they are decompressed.
-pub(super) enum Plain<'p> {
+pub(super) enum DecompressedRecords<'p> {
     /// All records, decompressed.
     Whole(Bytes),
     /// Records to read from a decoder. The caller enforces the limit.

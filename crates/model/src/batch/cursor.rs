@@ -23,7 +23,7 @@ pub(super) struct RecordSpan {
 
 /// A position in the records of one batch.
 #[derive(Debug, Clone)]
-pub(super) struct Cursor {
+pub(super) struct RecordCursor {
     position: usize,
     /// The index of the next record.
     record: u32,
@@ -37,7 +37,7 @@ pub(super) struct Cursor {
     record_bytes_max: usize,
 }
 
-impl Cursor {
+impl RecordCursor {
     /// Creates a cursor at the first record of the batch. Offsets must increase and stay within the header's span, so
     /// they are dense if the header states as many records as offsets. Compaction leaves batches with fewer records.
     pub(super) fn new(header: &BatchHeader, record_bytes_max: usize) -> Self {
@@ -70,7 +70,7 @@ impl Cursor {
 
     /// Returns whether [`Cursor::next`] has enough input for the next record, because the record is complete or its
     /// length is already invalid.
-    pub(super) fn is_there(&self, records: &[u8]) -> bool {
+    pub(super) fn has_next_record(&self, records: &[u8]) -> bool {
         let mut at = self.position;
         if self.is_done() || records.len() - at < RECORD_BYTES_MIN {
             return false;
@@ -87,7 +87,7 @@ impl Cursor {
     }
 
     /// Resets the position to 0, for a caller that drops the bytes parsed so far. Returns the number of those bytes.
-    pub(super) fn drop_walked(&mut self) -> usize {
+    pub(super) fn discard_parsed(&mut self) -> usize {
         std::mem::take(&mut self.position)
     }
 
@@ -112,7 +112,7 @@ impl Cursor {
             return Err(malformed("longer than the batch"));
         }
         let end = at + length;
-        let span = self.walk(&records[..end], at).map_err(malformed)?;
+        let span = self.parse_body(&records[..end], at).map_err(malformed)?;
         self.position = end;
         self.record += 1;
         self.next_delta = span.offset_delta + 1;
@@ -130,7 +130,7 @@ impl Cursor {
     }
 
     /// Walks the record whose body is `bytes[at..]`.
-    fn walk(&self, bytes: &[u8], mut at: usize) -> Result<RecordSpan, &'static str> {
+    fn parse_body(&self, bytes: &[u8], mut at: usize) -> Result<RecordSpan, &'static str> {
         at += 1; // The attributes of a record are unused.
         let delta = varint::read_i64(bytes, &mut at).ok_or("bad timestamp delta")?;
         let timestamp = self.base_timestamp.0.checked_add(delta).ok_or("timestamp out of range")?;

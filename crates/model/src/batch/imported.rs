@@ -1,7 +1,7 @@
 //! Converts batches from another broker's log into the form that a node stores.
 
-use super::cursor::Cursor;
-use super::{BatchError, BatchHeader, BatchLimits, HEADER_BYTES, Unpacked, verify_crc};
+use super::cursor::RecordCursor;
+use super::{BatchError, BatchHeader, BatchLimits, HEADER_BYTES, UnpackedBatch, verify_crc};
 use crate::Offset;
 use bytes::Bytes;
 
@@ -17,7 +17,7 @@ const DELETE_HORIZON_BIT: u16 = 0b100_0000;
 ///
 /// # Errors
 /// Returns the first defect or exceeded limit.
-pub fn imported(
+pub fn import_batch(
     batch: &Bytes,
     from: Offset,
     limits: &BatchLimits,
@@ -36,7 +36,7 @@ pub fn imported(
     }
     let packed = batch.slice(HEADER_BYTES..);
     let records = header.compression()?.decompress(&packed, limits.decompressed_bytes_max)?;
-    let mut cursor = Cursor::new(&header, limits.record_bytes_max);
+    let mut cursor = RecordCursor::new(&header, limits.record_bytes_max);
     while !cursor.is_done() {
         cursor.next(&records)?;
     }
@@ -45,5 +45,5 @@ pub fn imported(
     if header == found && is_dense && header.base_offset >= from {
         return Ok(Some(batch.clone()));
     }
-    Unpacked::new(&header, batch)?.starting_at(from)
+    UnpackedBatch::new(&header, batch)?.starting_at(from)
 }

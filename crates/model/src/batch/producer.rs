@@ -46,19 +46,19 @@ pub const fn sequence_after(sequence: i32, count: u32) -> i32 {
 
 /// The batches that name an idempotent producer, in order. `checked` holds valid batches: a
 /// [`super::ValidBatches`], or the payload of a stored data entry. Reads only the headers.
-pub fn producers_of(checked: &Bytes) -> Producers {
-    Producers { batches: batches(checked), passed: 0 }
+pub fn producers_of(checked: &Bytes) -> BatchProducerIter {
+    BatchProducerIter { batches: batches(checked), passed: 0 }
 }
 
 /// See [`producers_of`].
 #[derive(Debug, Clone)]
-pub struct Producers {
+pub struct BatchProducerIter {
     batches: Batches,
     /// The number of records in the batches scanned so far.
     passed: u64,
 }
 
-impl Iterator for Producers {
+impl Iterator for BatchProducerIter {
     type Item = BatchFacts;
 
     fn next(&mut self) -> Option<BatchFacts> {

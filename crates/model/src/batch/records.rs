@@ -1,6 +1,6 @@
 //! Decodes batches into records.
 
-use super::cursor::{Cursor, RecordSpan, header};
+use super::cursor::{RecordCursor, RecordSpan, header};
 use super::{BatchError, BatchHeader, BatchLimits, Batches, HEADER_BYTES, batches};
 use crate::{Header, Offset, Payload, Record};
 use bytes::Bytes;
@@ -27,7 +27,7 @@ struct OpenBatch {
     header: BatchHeader,
     /// The decompressed records.
     records: Bytes,
-    cursor: Cursor,
+    cursor: RecordCursor,
 }
 
 impl Iterator for Records {
@@ -67,7 +67,7 @@ impl OpenBatch {
     ) -> Result<Self, BatchError> {
         let packed = batch.slice(HEADER_BYTES..);
         let records = header.compression()?.decompress(&packed, limits.decompressed_bytes_max)?;
-        let cursor = Cursor::new(&header, limits.record_bytes_max);
+        let cursor = RecordCursor::new(&header, limits.record_bytes_max);
         Ok(Self { header, records, cursor })
     }
 

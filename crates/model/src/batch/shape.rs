@@ -1,7 +1,7 @@
 //! Reports which parts each record of a batch has, so that a topic's constraints can be checked. Nothing is allocated
 //! per record.
 
-use super::cursor::{Cursor, RecordSpan};
+use super::cursor::{RecordCursor, RecordSpan};
 use super::{BatchError, BatchLimits, HEADER_BYTES, ValidBatches, batches, verify_crc};
 use crate::{Record, Timestamp};
 use bytes::Bytes;
@@ -52,7 +52,7 @@ pub fn each_shape(
         verify_crc(&batch)?;
         let plain = header.compression()?.decompress(&batch.slice(HEADER_BYTES..), bytes_left)?;
         bytes_left = bytes_left.saturating_sub(plain.len());
-        let mut cursor = Cursor::new(&header, usize::MAX);
+        let mut cursor = RecordCursor::new(&header, usize::MAX);
         while !cursor.is_done() {
             let length = cursor.stated_length(&plain).unwrap_or(0);
             let span = cursor.next(&plain)?;
@@ -76,7 +76,7 @@ impl ValidBatches {
         for (header, batch) in self.batches() {
             let packed = batch.slice(HEADER_BYTES..);
             let plain = header.compression()?.decompress(&packed, limits.decompressed_bytes_max)?;
-            let mut cursor = Cursor::new(&header, limits.record_bytes_max);
+            let mut cursor = RecordCursor::new(&header, limits.record_bytes_max);
             while !cursor.is_done() {
                 let shape = RecordShape::of_span(&cursor.next(&plain)?);
                 if !accepts(shape) {

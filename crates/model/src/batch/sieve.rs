@@ -11,7 +11,7 @@ use bytes::{Bytes, BytesMut};
 const DECOMPRESSED_BYTES_MAX: usize = 1 << 30;
 
 /// A stored batch with its records decompressed.
-pub struct Unpacked {
+pub struct UnpackedBatch {
     header: BatchHeader,
     records: Bytes,
 }
@@ -34,7 +34,7 @@ pub struct RawRecord<'b> {
     content: &'b [u8],
 }
 
-impl Unpacked {
+impl UnpackedBatch {
     /// Decompresses `batch`, which `header` was parsed from. Uncompressed records are not copied.
     ///
     /// # Errors

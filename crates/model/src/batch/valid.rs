@@ -1,7 +1,7 @@
 //! Validated batches, which are the only way for raw bytes to enter the log.
 
-use super::compression::{Plain, too_large};
-use super::cursor::Cursor;
+use super::compression::{DecompressedRecords, too_large};
+use super::cursor::RecordCursor;
 use super::header::{set_append_time, set_max_timestamp};
 use super::{
     BatchError, BatchFacts, BatchHeader, BatchLimits, HEADER_BYTES, Marker, ProducerBatch, batches,
@@ -66,7 +66,7 @@ fn validate_as(
 ) -> Result<ValidBatches, BatchError> {
     let mut decompressed_bytes_left = limits.decompressed_bytes_max;
     let (mut at, mut wrong) = (0, Vec::new());
-    let mut valid = take_over(bytes, |header, batch| {
+    let mut valid = check_each_batch(bytes, |header, batch| {
         check_whole(header, batch, limits)?;
         if header.is_log_append_time()
             || header.is_control()
@@ -100,11 +100,11 @@ fn validate_as(
 /// # Cost
 /// One CRC; no allocation.
 pub fn receive(bytes: Bytes, limits: &BatchLimits) -> Result<ValidBatches, BatchError> {
-    take_over(bytes, |header, batch| check_whole(header, batch, limits).map(|()| header.newest()))
+    check_each_batch(bytes, |header, batch| check_whole(header, batch, limits).map(|()| header.newest()))
 }
 
 /// Splits the bytes, checks each batch, and adds up their counts. `check` returns a batch's latest timestamp.
-fn take_over(
+fn check_each_batch(
     bytes: Bytes,
     mut check: impl FnMut(&BatchHeader, &Bytes) -> Result<Timestamp, BatchError>,
 ) -> Result<ValidBatches, BatchError> {
@@ -317,18 +317,18 @@ fn check_records(
         return Err(BatchError::BadHeader { field, value });
     }
     let packed = batch.slice(HEADER_BYTES..);
-    let mut cursor = Cursor::new(header, limits.record_bytes_max);
+    let mut cursor = RecordCursor::new(header, limits.record_bytes_max);
     let compression = header.compression()?;
     let block_bytes_max = limits.record_bytes_max.saturating_add(BLOCK_BYTES_MORE);
     match compression.open(&packed, *decompressed_bytes_left, block_bytes_max)? {
-        Plain::Whole(records) => {
+        DecompressedRecords::Whole(records) => {
             *decompressed_bytes_left -= records.len();
             while !cursor.is_done() {
                 cursor.next(&records)?;
             }
             cursor.finish(&records)?;
         }
-        Plain::Parts(decoder) => {
+        DecompressedRecords::Parts(decoder) => {
             let damaged = |error| compression.damaged(error);
             check_parts(decoder, &mut cursor, decompressed_bytes_left, damaged)?;
         }
@@ -340,7 +340,7 @@ fn check_records(
 /// decompression bomb cannot exhaust memory.
 fn check_parts(
     mut decoder: impl Read,
-    cursor: &mut Cursor,
+    cursor: &mut RecordCursor,
     decompressed_bytes_left: &mut usize,
     damaged: impl Fn(std::io::Error) -> BatchError,
 ) -> Result<(), BatchError> {
@@ -350,10 +350,10 @@ fn check_parts(
         *decompressed_bytes_left =
             decompressed_bytes_left.checked_sub(read).ok_or(too_large(bytes_max))?;
         let is_end = read == 0;
-        while cursor.is_there(&held) || (is_end && !cursor.is_done()) {
+        while cursor.has_next_record(&held) || (is_end && !cursor.is_done()) {
             cursor.next(&held)?;
         }
-        held.drain(..cursor.drop_walked());
+        held.drain(..cursor.discard_parsed());
         if is_end || (cursor.is_done() && !held.is_empty()) {
             return cursor.finish(&held);
         }

@@ -1,7 +1,7 @@
 //! Avro's records, names and spellings.
 
 use super::{obstacles, schema, with_imports};
-use crate::Format::Avro;
+use crate::SchemaFormat::Avro;
 use crate::limits::DEPTH_MAX;
 
 fn quoted(short: &str) -> String {

@@ -1,7 +1,7 @@
 //! Lines with bare strings, and rows of CSV.
 
 use super::schema;
-use crate::Format::{Avro, Json, Protobuf};
+use crate::SchemaFormat::{Avro, Json, Protobuf};
 
 fn quoted(short: &str) -> String {
     short.replace('\'', "\"")

@@ -1,9 +1,9 @@
 //! Input at and beyond each limit.
 
 use super::{obstacles, schema, with_imports};
-use crate::Format::{Avro, Json, Protobuf};
+use crate::SchemaFormat::{Avro, Json, Protobuf};
 use crate::limits::{DEPTH_MAX, IMPORTS_MAX, RECORD_BYTES_MAX, SCHEMA_BYTES_MAX, STACK_BYTES};
-use crate::{Definition, Error, Import, Reference, Schema, imports};
+use crate::{SchemaDefinition, Error, Import, SchemaReference, Schema, imports};
 use prost::encoding::encode_varint;
 
 fn nested(open: &str, inner: &str, close: &str, levels: usize) -> String {
@@ -41,13 +41,13 @@ fn schemas_that_are_too_large_or_too_deep_are_rejected() {
 fn chains_of_references_end() {
     let referring = |to: i32| {
         let reference =
-            Reference { name: format!("{to}.proto"), subject: String::new(), version: to };
+            SchemaReference { name: format!("{to}.proto"), subject: String::new(), version: to };
         let text = format!(r#"syntax = "proto3"; import "{to}.proto";"#);
-        Definition { format: Protobuf, text, references: vec![reference] }
+        SchemaDefinition { format: Protobuf, text, references: vec![reference] }
     };
     let chain = |length: usize| {
         imports::<Error>(&referring(1), &mut |it| match it.version == length as i32 {
-            true => Ok(Definition { format: Protobuf, ..Definition::default() }),
+            true => Ok(SchemaDefinition { format: Protobuf, ..SchemaDefinition::default() }),
             false => Ok(referring(it.version + 1)),
         })
     };

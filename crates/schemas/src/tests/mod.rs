@@ -10,11 +10,11 @@ mod random_protobuf;
 mod records;
 mod released;
 
-use crate::{Budget, Format, Import, Schema};
+use crate::{Budget, SchemaFormat, Import, Schema};
 use regex::{Captures, Regex};
 
 /// Expands the short forms of `pairs.txt`.
-fn expanded(format: Format, short: &str) -> String {
+fn expanded(format: SchemaFormat, short: &str) -> String {
     let replace = |text: &str, pattern: &str, with: &dyn Fn(&str) -> String| {
         Regex::new(pattern)
             .unwrap()
@@ -25,16 +25,16 @@ fn expanded(format: Format, short: &str) -> String {
         field.split_once('=').map(|(name, of)| format!("{{'name':'{name}','type':{of}}}"))
     };
     let text = match format {
-        Format::Avro => replace(short, r"\bR\((.*)\)", &|fields| {
+        SchemaFormat::Avro => replace(short, r"\bR\((.*)\)", &|fields| {
             let fields: Vec<_> = fields.split("; ").filter_map(field).collect();
             format!("{{'type':'record','name':'R','fields':[{}]}}", fields.join(","))
         }),
-        Format::Protobuf => {
+        SchemaFormat::Protobuf => {
             let syntax = if short.starts_with("syntax") { "" } else { "syntax = 'proto3'; " };
             syntax.to_owned()
                 + &replace(short, r"\bM\((.*?)\)", &|body| format!("message M {{ {body} }}"))
         }
-        Format::Json => {
+        SchemaFormat::Json => {
             let object = |properties: &str, rest| {
                 format!("{{'type':'object','properties':{{{properties}}}{rest}}}")
             };
@@ -47,14 +47,14 @@ fn expanded(format: Format, short: &str) -> String {
     text.replace('\'', "\"")
 }
 
-fn with_imports(format: Format, short: &str, imports: &[(&str, &str)]) -> Result<Schema, String> {
+fn with_imports(format: SchemaFormat, short: &str, imports: &[(&str, &str)]) -> Result<Schema, String> {
     let import =
         |(name, text): &(&str, &str)| Import { name: (*name).into(), text: expanded(format, text) };
     let imports: Vec<_> = imports.iter().map(import).collect();
     Schema::parse(format, &expanded(format, short), &imports).map_err(|error| error.to_string())
 }
 
-fn schema(format: Format, short: &str) -> Schema {
+fn schema(format: SchemaFormat, short: &str) -> Schema {
     with_imports(format, short, &[]).unwrap_or_else(|error| panic!("{short}: {error}"))
 }
 
@@ -65,12 +65,12 @@ fn obstacles(reader: &Schema, writer: &Schema) -> String {
 
 #[test]
 fn each_pair_of_the_table_has_its_verdict_and_each_schema_reads_itself() {
-    let (mut format, mut pairs, mut wrong) = (Format::Avro, 0, Vec::new());
+    let (mut format, mut pairs, mut wrong) = (SchemaFormat::Avro, 0, Vec::new());
     for line in
         include_str!("pairs.txt").lines().filter(|line| !line.is_empty() && !line.starts_with('#'))
     {
         let [reader, writer, verdict] = line.split(" | ").collect::<Vec<_>>()[..] else {
-            format = Format::ALL.into_iter().find(|format| line == format!("[{format}]")).unwrap();
+            format = SchemaFormat::ALL.into_iter().find(|format| line == format!("[{format}]")).unwrap();
             continue;
         };
         let (reader, writer) = (schema(format, reader), schema(format, writer));
@@ -89,15 +89,15 @@ fn each_pair_of_the_table_has_its_verdict_and_each_schema_reads_itself() {
 #[test]
 fn a_change_in_a_reference_or_of_the_format_is_an_obstacle() {
     for (format, root, name, [old, new]) in [
-        (Format::Avro, "['null','R']", "R", ["R(x='long')", "R(x='int')"]),
+        (SchemaFormat::Avro, "['null','R']", "R", ["R(x='long')", "R(x='int')"]),
         (
-            Format::Protobuf,
+            SchemaFormat::Protobuf,
             "import 'm.proto'; message N { M m = 1; }",
             "m.proto",
             ["M(int32 x = 1;)", "M(string x = 1;)"],
         ),
         (
-            Format::Json,
+            SchemaFormat::Json,
             "{'$ref':'m.json'}",
             "m.json",
             ["OPEN('x':{'type':'number'})", "OPEN('x':{'type':'integer'})"],
@@ -109,7 +109,7 @@ fn a_change_in_a_reference_or_of_the_format_is_an_obstacle() {
         assert!(with_imports(format, root, &[]).unwrap_err().contains("reference"), "{format}");
     }
     assert_eq!(
-        obstacles(&schema(Format::Json, "{}"), &schema(Format::Avro, "'int'")),
+        obstacles(&schema(SchemaFormat::Json, "{}"), &schema(SchemaFormat::Avro, "'int'")),
         "JSON cannot read AVRO"
     );
 }

@@ -1,5 +1,5 @@
 use super::{schema, with_imports};
-use crate::Format::{Avro, Json, Protobuf};
+use crate::SchemaFormat::{Avro, Json, Protobuf};
 use crate::Schema;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;

@@ -1,7 +1,7 @@
 //! Protobuf's message indexes, map entries and spellings.
 
 use super::{schema, with_imports};
-use crate::Format::Protobuf;
+use crate::SchemaFormat::Protobuf;
 use crate::Schema;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;

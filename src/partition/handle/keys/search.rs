@@ -1,7 +1,7 @@
 //! Finds keys without an index, by reading the partition from its end in ranges that double.
 
 use super::{KeyError, PartitionHandle, RETRY_AFTER, WAIT_MAX};
-use crate::log::batch::{self, BatchError, Unpacked};
+use crate::log::batch::{self, BatchError, UnpackedBatch};
 use bytes::Bytes;
 use duramen_api::partition::{Isolation, PartitionApi, ReadError, until_stable};
 use duramen_model::Offset;
@@ -144,7 +144,7 @@ fn hits(
         if header.is_control() || header.base_offset >= offsets.end {
             continue;
         }
-        Unpacked::new(&header, &bytes)?.each(&mut |record| {
+        UnpackedBatch::new(&header, &bytes)?.each(&mut |record| {
             if let Some(place) =
                 record.key.and_then(place_of).filter(|_| offsets.contains(&record.offset))
             {

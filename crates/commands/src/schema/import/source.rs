@@ -7,7 +7,7 @@
 use super::note;
 use crate::schema::registry::{RegistryClient, escaped};
 use crate::{FailureClass, Failure};
-use duramen_schemas::{Format, Reference};
+use duramen_schemas::{SchemaFormat, SchemaReference};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -41,7 +41,7 @@ pub struct SourceVersion {
     id: u32,
     schema: String,
     schema_type: Option<String>,
-    references: Option<Vec<Reference>>,
+    references: Option<Vec<SchemaReference>>,
     #[serde(skip_deserializing)]
     pub deleted: bool,
     #[serde(skip_deserializing)]
@@ -302,7 +302,7 @@ impl Reader<'_> {
             return Ok(has_uses);
         }
         let name = schema.schema_type.as_deref().unwrap_or_default();
-        if name.is_empty() || Format::ALL.iter().any(|format| format.to_string() == name) {
+        if name.is_empty() || SchemaFormat::ALL.iter().any(|format| format.to_string() == name) {
             note(&format!(
                 "the source has the id {id} without a subject; it is kept in the deleted subject {UNLISTED_SUBJECT}"
             ));
