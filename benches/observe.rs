@@ -14,7 +14,7 @@ fn a_message(c: &mut Criterion) {
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
     let hub = Hub::new(Logger::root(Discard, o!()), None, HubLimits::default());
     let recorder = hub.recorder("node/partitions/log/0/raft", &clock);
-    let mailbox = Mailbox::of_new_life(&recorder);
+    let mailbox = Mailbox::for_new_incarnation(&recorder);
     let load = MailLoad { items: 1, bytes: 100 };
     let mut group = c.benchmark_group("observe");
     group.throughput(Throughput::Elements(1));

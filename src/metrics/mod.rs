@@ -32,7 +32,7 @@ use duramen_frontends::net::authenticator::Authenticator;
 use duramen_model::{Timestamp, TopicName};
 use duramen_observe::alerts::Alerts;
 use duramen_observe::metrics::catalogue as of;
-use duramen_observe::metrics::{LogMetrics, Measure, Snapshot};
+use duramen_observe::metrics::{LogMetrics, MetricsSource, Snapshot};
 use duramen_observe::{Hub, Instruments};
 use duramen_ops::crash::{CrashCounts, CrashStore};
 use duramen_ops::logger::LogControl;
@@ -220,7 +220,7 @@ impl NodeMetrics {
     }
 }
 
-impl Measure for NodeMetrics {
+impl MetricsSource for NodeMetrics {
     fn snapshot(&self) -> Snapshot {
         let mut snapshot = Snapshot::default();
         self.read_process(&mut snapshot);

@@ -4,7 +4,7 @@ use super::reports::NodeReports;
 use super::{FrontendContext, NodeBackend, NodeError, Port, Socket, grpc, port_limits};
 use duramen_admin::http::HttpRoutes;
 use duramen_frontends::http::{HostNames, HttpFrontend, HttpLimits, PROTOCOL};
-use duramen_observe::metrics::Measure;
+use duramen_observe::metrics::MetricsSource;
 use duramen_ops::settings::Settings;
 use std::sync::Arc;
 
@@ -28,7 +28,7 @@ fn frontend(context: &FrontendContext, backend: NodeBackend) -> HttpFrontend {
         host_names: host_names(context),
         ..port_limits::http(&context.settings)
     };
-    let measure = Arc::clone(&context.metrics) as Arc<dyn Measure>;
+    let measure = Arc::clone(&context.metrics) as Arc<dyn MetricsSource>;
     let queue = context.queue.clone();
     let directory = context.admin.directory.clone();
     let grpc = Some(grpc::frontend(context, backend.clone()));

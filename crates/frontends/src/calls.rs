@@ -5,7 +5,7 @@ use crate::net::authenticator::{Credentials, is_basic};
 use duramen_client::wire::peer::PeerProof;
 use duramen_observe::metrics::{Outcome, Protocol, ProtocolMetrics};
 use duramen_observe::{
-    Begun, Call, Instruments, PathId, Scope, ScopeGuard, TraceContext, enter as enter_scope,
+    Begun, Call, Instruments, PathId, WorkScope, ScopeGuard, TraceContext, enter as enter_scope,
 };
 use http::header::AUTHORIZATION;
 use http::{HeaderMap, HeaderValue};
@@ -67,7 +67,7 @@ impl CallRecorder {
     /// Until the guard is dropped, messages that this thread sends are
     /// attributed to this request. Do not hold it across an `await`.
     pub fn enter(&self, call: Call) -> ScopeGuard {
-        enter_scope(Scope::of_call(self.frontend, call))
+        enter_scope(WorkScope::of_call(self.frontend, call))
     }
 
     /// Records a completed request. `why` builds the error text, which is only needed if a traced request failed.

@@ -170,14 +170,14 @@ impl Serialize for RecorderDump {
         struct Shown<'a> {
             path: &'a str,
             #[serde(skip_serializing_if = "Option::is_none")]
-            wait: Option<Waited>,
-            messages: Vec<Message>,
+            wait: Option<SerializedWait>,
+            messages: Vec<SerializedRecorderEntry>,
         }
         let wait = self.wait.map(|(wait, since)| {
             let since_ns = u64::try_from(since.as_nanos()).unwrap_or(u64::MAX);
-            Waited { what: wait.name(), since: self.wall(since_ns), since_ns }
+            SerializedWait { what: wait.name(), since: self.wall(since_ns), since_ns }
         });
-        let message = |entry| Message::of(entry, self.origin);
+        let message = |entry| SerializedRecorderEntry::of(entry, self.origin);
         let messages = self.entries.iter().map(message).collect();
         Shown { path: &self.path, wait, messages }.serialize(serializer)
     }
@@ -185,7 +185,7 @@ impl Serialize for RecorderDump {
 
 /// The serialized form of a [`Wait`].
 #[derive(Serialize)]
-struct Waited {
+struct SerializedWait {
     #[serde(rename = "for")]
     what: &'static str,
     since: String,
@@ -194,7 +194,7 @@ struct Waited {
 
 /// The serialized form of an [`Entry`].
 #[derive(Serialize)]
-struct Message {
+struct SerializedRecorderEntry {
     id: u64,
     cause: u64,
     request: u64,
@@ -213,7 +213,7 @@ struct Message {
     bytes: u64,
 }
 
-impl Message {
+impl SerializedRecorderEntry {
     fn of(entry: &Entry, origin: Timestamp) -> Self {
         let sender: PathId = entry.sender;
         Self {
@@ -259,15 +259,15 @@ impl Serialize for Frames {
 }
 
 #[derive(Debug, PartialEq, Eq, Serialize)]
-struct Frame {
+struct BacktraceFrame {
     function: String,
     /// `file:line:column`; empty where that is not known.
     at: String,
 }
 
 /// Parses a backtrace printed by the standard library: `12: function`, then perhaps `at file:line`.
-fn frames_of(text: &str) -> Vec<Frame> {
-    let mut frames: Vec<Frame> = Vec::new();
+fn frames_of(text: &str) -> Vec<BacktraceFrame> {
+    let mut frames: Vec<BacktraceFrame> = Vec::new();
     for line in text.lines().map(str::trim) {
         if let Some(at) = line.strip_prefix("at ") {
             if let Some(frame) = frames.last_mut() {
@@ -276,7 +276,7 @@ fn frames_of(text: &str) -> Vec<Frame> {
         } else if let Some((number, function)) = line.split_once(": ")
             && number.bytes().all(|digit| digit.is_ascii_digit())
         {
-            frames.push(Frame { function: function.into(), at: String::new() });
+            frames.push(BacktraceFrame { function: function.into(), at: String::new() });
         }
     }
     frames

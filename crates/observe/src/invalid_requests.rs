@@ -43,7 +43,7 @@ struct ClientEntry {
 }
 
 #[derive(Debug, Default)]
-struct Clients {
+struct InvalidRequestClients {
     known: HashMap<IpAddr, ClientEntry>,
     /// When the log last mentioned any client.
     last_logged: LogThrottle,
@@ -55,7 +55,7 @@ struct Clients {
 pub struct InvalidRequestLog {
     clock: Arc<dyn Clock>,
     logger: Logger,
-    clients: Mutex<Clients>,
+    clients: Mutex<InvalidRequestClients>,
 }
 
 impl InvalidRequestLog {
@@ -71,7 +71,7 @@ impl InvalidRequestLog {
         let reason = one_line(&reason).into_owned();
         debug!(self.logger, "a request makes no sense"; "peer" => %peer, "reason" => &reason);
         let mut clients = self.clients.lock();
-        let Clients { known, last_logged, unlogged } = &mut *clients;
+        let InvalidRequestClients { known, last_logged, unlogged } = &mut *clients;
         let client = peer.ip().to_canonical();
         if known.len() >= CLIENTS_MAX && !known.contains_key(&client) {
             let quiet = known.iter().min_by_key(|(_, known)| known.invalid.last);

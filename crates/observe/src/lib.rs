@@ -29,14 +29,14 @@ pub use crash::{
     REPORT_MESSAGES_MAX, REPORT_RECORDERS_MAX, RecorderDump,
 };
 pub use invalid_requests::{InvalidRequestLog, InvalidRequests};
-pub use mailbox::{Mailbox, Posted};
+pub use mailbox::{Mailbox, QueuedMessageGuard};
 pub use message::{Mail, MailLoad, MessageId, Stamp};
 pub use path::PathId;
 pub use pattern::Pattern;
 pub use recorder::{
     Answer, Entry, Handled, KindStats, MessageFault, Outcome, Reading, Receipt, Recorder,
 };
-pub use scope::{Scope, ScopeGuard, current, enter};
+pub use scope::{WorkScope, ScopeGuard, current, enter};
 pub use span::{Attribute, Begun, Instruments, SpanKind, SpanRecord, SpanSink, Tracer};
 pub use tap::{
     Attention, Hub, HubLimits, MessageFilter, Tap, TapFilter, TappedMessage, TooManyTaps,

@@ -16,9 +16,9 @@ pub struct Mailbox {
 
 impl Mailbox {
     /// Creates the mailbox of a new incarnation. From now on, the recorder reports this mailbox's count.
-    pub fn of_new_life(recorder: &Arc<Recorder>) -> Arc<Self> {
+    pub fn for_new_incarnation(recorder: &Arc<Recorder>) -> Arc<Self> {
         let waiting = Arc::<AtomicI64>::default();
-        recorder.count_in(&waiting);
+        recorder.set_mailbox_counter(&waiting);
         Arc::new(Self { recorder: Arc::clone(recorder), waiting })
     }
 
@@ -28,20 +28,20 @@ impl Mailbox {
     }
 
     /// Counts a message that is being put into the mailbox, until the guard is dropped.
-    pub fn post(self: &Arc<Self>) -> Posted {
+    pub fn post(self: &Arc<Self>) -> QueuedMessageGuard {
         self.waiting.fetch_add(1, Ordering::Relaxed);
-        Posted(Some(Arc::clone(self)))
+        QueuedMessageGuard(Some(Arc::clone(self)))
     }
 }
 
 /// Counts a message as waiting. Dropped with the message, whether that is handled, rejected or lost.
 #[derive(Debug)]
 #[must_use = "the message counts as waiting until this is dropped"]
-pub struct Posted(Option<Arc<Mailbox>>);
+pub struct QueuedMessageGuard(Option<Arc<Mailbox>>);
 
-impl Posted {
+impl QueuedMessageGuard {
     /// Stops counting a message that was dequeued, and returns its mailbox.
-    pub fn leave(mut self) -> Arc<Mailbox> {
+    pub fn dequeue(mut self) -> Arc<Mailbox> {
         self.end().expect("only this method and the drop end the wait")
     }
 
@@ -52,7 +52,7 @@ impl Posted {
     }
 }
 
-impl Drop for Posted {
+impl Drop for QueuedMessageGuard {
     fn drop(&mut self) {
         self.end();
     }

@@ -29,7 +29,7 @@ impl MessageLog {
     }
 
     /// Queues a message. Returns false if the queue is full.
-    pub fn take(&self, seen: TappedMessage) -> bool {
+    pub fn try_enqueue(&self, seen: TappedMessage) -> bool {
         self.messages.as_ref().is_some_and(|messages| messages.try_send(seen).is_ok())
     }
 }

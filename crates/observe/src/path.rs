@@ -11,15 +11,15 @@ use std::sync::{Arc, LazyLock};
 pub struct PathId(u32);
 
 #[derive(Default)]
-struct Table {
+struct PathInterner {
     paths: Vec<Arc<str>>,
     ids: HashMap<Arc<str>, u32>,
 }
 
-static TABLE: LazyLock<RwLock<Table>> = LazyLock::new(|| {
+static TABLE: LazyLock<RwLock<PathInterner>> = LazyLock::new(|| {
     let nobody: Arc<str> = "".into();
     let ids = HashMap::from([(Arc::clone(&nobody), 0)]);
-    RwLock::new(Table { paths: vec![nobody], ids })
+    RwLock::new(PathInterner { paths: vec![nobody], ids })
 });
 
 impl PathId {

@@ -8,11 +8,11 @@ use std::fmt;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Pattern {
     text: Box<str>,
-    steps: Box<[Step]>,
+    steps: Box<[PatternSegment]>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Step {
+enum PatternSegment {
     /// `**`
     Any,
     /// `*`
@@ -28,11 +28,11 @@ impl Pattern {
     pub fn new(text: &str) -> Option<Self> {
         let text = text.trim_matches('/');
         let step = |step: &str| match step {
-            "**" => Step::Any,
-            "*" => Step::Some,
-            name => Step::One(name.into()),
+            "**" => PatternSegment::Any,
+            "*" => PatternSegment::Some,
+            name => PatternSegment::One(name.into()),
         };
-        let steps: Box<[Step]> = text.split('/').map(step).collect();
+        let steps: Box<[PatternSegment]> = text.split('/').map(step).collect();
         let is_sound = !text.is_empty() && steps.len() <= STEPS_MAX;
         is_sound.then(|| Self { text: text.into(), steps })
     }
@@ -51,7 +51,7 @@ impl Pattern {
 
     /// Returns whether the pattern's first step is `name`.
     pub fn begins_with(&self, name: &str) -> bool {
-        matches!(self.steps.first(), Some(Step::One(step)) if **step == *name)
+        matches!(self.steps.first(), Some(PatternSegment::One(step)) if **step == *name)
     }
 
     /// Tracks all possible matches at once, like an NFA: bit n is set while the first n steps of the pattern have
@@ -72,12 +72,12 @@ impl Pattern {
                     continue;
                 }
                 next |= match step {
-                    Step::Any => here,
-                    Step::Some => here | here << 1,
-                    Step::One(pattern) if step_matches(pattern.as_bytes(), name.as_bytes()) => {
+                    PatternSegment::Any => here,
+                    PatternSegment::Some => here | here << 1,
+                    PatternSegment::One(pattern) if step_matches(pattern.as_bytes(), name.as_bytes()) => {
                         here << 1
                     }
-                    Step::One(_) => 0,
+                    PatternSegment::One(_) => 0,
                 };
             }
             reached = self.past_any(next);
@@ -88,7 +88,7 @@ impl Pattern {
     /// Adds the states that are reachable without consuming a step of the path, because `**` may match nothing.
     fn past_any(&self, mut reached: u64) -> u64 {
         for (at, step) in self.steps.iter().enumerate() {
-            if *step == Step::Any {
+            if *step == PatternSegment::Any {
                 reached |= (reached & (1 << at)) << 1;
             }
         }

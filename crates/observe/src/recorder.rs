@@ -3,9 +3,9 @@
 //! It is always on and survives restarts of the actor. The actor's thread writes it; any thread may read it.
 
 use super::ring::{PackedEntry, RecorderState};
-use super::tap::{Hub, Interest, TappedMessage};
+use super::tap::{Hub, TapInterest, TappedMessage};
 use super::{
-    MailLoad, MessageId, PathId, Scope, ScopeGuard, Stamp, Wait, WaitCell, current, enter,
+    MailLoad, MessageId, PathId, WorkScope, ScopeGuard, Stamp, Wait, WaitCell, current, enter,
 };
 use duramen_model::Clock;
 use parking_lot::Mutex;
@@ -238,7 +238,7 @@ impl Recorder {
     }
 
     /// Sets the counter of the actor's new mailbox, at each start.
-    pub(super) fn count_in(&self, waiting: &Arc<AtomicI64>) {
+    pub(super) fn set_mailbox_counter(&self, waiting: &Arc<AtomicI64>) {
         *self.mailbox.lock() = Arc::clone(waiting);
     }
 
@@ -277,19 +277,19 @@ impl Recorder {
                 outcome: Outcome::Handling,
                 answer: None,
             };
-            let slot = state.keep(packed, self.entries_max.min(self.hub.entries_each()));
+            let slot = state.keep(packed, self.entries_max.min(self.hub.entries_per_recorder()));
             (slot, kind, interest)
         };
-        let (interest, is_shown) = self.hub.choose(self.hub.admit(interest, taken_ns));
+        let (interest, is_shown) = self.hub.apply_sampling(self.hub.admit(interest, taken_ns));
         let shown = is_shown.then(show);
-        let scope = enter(Scope {
+        let scope = enter(WorkScope {
             actor: self.path,
             message: stamp.id,
             name: message,
             slot: slot as u32,
             call: stamp.call,
         });
-        let at = Some(InProgress { slot, kind, id: stamp.id, taken_ns, interest, shown });
+        let at = Some(ActiveHandler { slot, kind, id: stamp.id, taken_ns, interest, shown });
         Handled { at, recorder: self, _scope: scope }
     }
 
@@ -328,7 +328,7 @@ impl Recorder {
             let packed = *packed;
             let entry = state.entry(&packed);
             let (_, interest) = state.kind(entry.message, &self.hub, &self.text);
-            let (interest, _) = self.hub.choose(self.hub.admit(interest, now_ns));
+            let (interest, _) = self.hub.apply_sampling(self.hub.admit(interest, now_ns));
             if interest.any() {
                 let (path, shown) = (Arc::clone(&self.text), String::new());
                 self.hub.publish(interest, TappedMessage { path, entry, shown });
@@ -417,9 +417,9 @@ impl Recorder {
         Some(fault)
     }
 
-    fn ended(&self, at: InProgress, outcome: Outcome) {
+    fn record_handler_end(&self, at: ActiveHandler, outcome: Outcome) {
         let now_ns = self.now_ns();
-        let InProgress { slot, kind, id, taken_ns, interest, shown } = at;
+        let ActiveHandler { slot, kind, id, taken_ns, interest, shown } = at;
         let handled_ns = now_ns.saturating_sub(taken_ns);
         let mut state = self.state.lock();
         // An abandoned thread may get here long after the actor was restarted.
@@ -464,12 +464,12 @@ impl fmt::Debug for Recorder {
     }
 }
 
-struct InProgress {
+struct ActiveHandler {
     slot: usize,
     kind: usize,
     id: MessageId,
     taken_ns: u64,
-    interest: Interest,
+    interest: TapInterest,
     /// The message's `Debug` output, if a tap or the log needs it.
     shown: Option<String>,
 }
@@ -477,7 +477,7 @@ struct InProgress {
 /// A message that is being handled. If its handler panics, the guard records that when it is dropped.
 #[must_use = "the message counts as handled when this is dropped"]
 pub struct Handled<'a> {
-    at: Option<InProgress>,
+    at: Option<ActiveHandler>,
     recorder: &'a Recorder,
     _scope: ScopeGuard,
 }
@@ -486,7 +486,7 @@ impl Handled<'_> {
     /// Records that a test dropped the message.
     pub fn dropped(mut self) {
         if let Some(at) = self.at.take() {
-            self.recorder.ended(at, Outcome::Dropped);
+            self.recorder.record_handler_end(at, Outcome::Dropped);
         }
     }
 }
@@ -495,7 +495,7 @@ impl Drop for Handled<'_> {
     fn drop(&mut self) {
         if let Some(at) = self.at.take() {
             let panics = std::thread::panicking();
-            self.recorder.ended(at, if panics { Outcome::Panicked } else { Outcome::Done });
+            self.recorder.record_handler_end(at, if panics { Outcome::Panicked } else { Outcome::Done });
         }
     }
 }

@@ -1,7 +1,7 @@
 //! The data of a recorder: the latest messages of an actor, and totals over all of them.
 
 use super::recorder::{Answer, Entry, KindStats, Outcome};
-use super::tap::{Hub, Interest};
+use super::tap::{Hub, TapInterest};
 use super::{MessageId, PathId};
 
 /// The window over which messages per second are counted.
@@ -13,18 +13,18 @@ const SLOWEST_WINDOW_NS: u64 = 60_000_000_000;
 pub(super) struct MessageKind {
     pub stats: KindStats,
     /// The cached interest of taps and the log in these messages, which is valid for `epoch`.
-    pub interest: Interest,
+    pub interest: TapInterest,
     pub epoch: u64,
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Window {
+pub(super) struct MessageRateWindow {
     pub since_ns: u64,
     pub handled: u64,
     pub per_second: u64,
 }
 
-impl Window {
+impl MessageRateWindow {
     pub fn count(&mut self, now_ns: u64) {
         let passed = now_ns.saturating_sub(self.since_ns);
         if passed >= RATE_WINDOW_NS {
@@ -45,13 +45,13 @@ impl Window {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Slowest {
+pub(super) struct SlowestMessageTracker {
     pub since_ns: u64,
     pub present: Option<(&'static str, u64)>,
     pub before: Option<(&'static str, u64)>,
 }
 
-impl Slowest {
+impl SlowestMessageTracker {
     pub fn note(&mut self, message: &'static str, took_ns: u64, now_ns: u64) {
         if now_ns.saturating_sub(self.since_ns) >= SLOWEST_WINDOW_NS {
             self.since_ns = now_ns;
@@ -94,8 +94,8 @@ pub(super) struct RecorderState {
     pub handled: u64,
     pub kinds: Vec<MessageKind>,
     pub handling: Option<(&'static str, MessageId, u64)>,
-    pub window: Window,
-    pub slowest: Slowest,
+    pub window: MessageRateWindow,
+    pub slowest: SlowestMessageTracker,
 }
 
 impl RecorderState {
@@ -141,13 +141,13 @@ impl RecorderState {
         slot
     }
 
-    pub fn kind(&mut self, message: &'static str, hub: &Hub, path: &str) -> (usize, Interest) {
+    pub fn kind(&mut self, message: &'static str, hub: &Hub, path: &str) -> (usize, TapInterest) {
         let epoch = hub.epoch();
         let known = self.kinds.iter().position(|kind| kind.stats.message == message);
         let known = known.unwrap_or_else(|| {
             let stats = KindStats { message, handled: 0, busy_ns: 0, slowest_ns: 0 };
             self.kinds.reserve_exact(1); // there are few, and thousands of recorders
-            self.kinds.push(MessageKind { stats, interest: Interest::default(), epoch: u64::MAX });
+            self.kinds.push(MessageKind { stats, interest: TapInterest::default(), epoch: u64::MAX });
             self.kinds.len() - 1
         });
         let kind = &mut self.kinds[known];

@@ -6,7 +6,7 @@ use std::cell::Cell;
 
 /// The actor, message and request that a thread works for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Scope {
+pub struct WorkScope {
     /// The actor that is working.
     pub actor: PathId,
     /// The message that it is handling.
@@ -19,7 +19,7 @@ pub struct Scope {
     pub call: Call,
 }
 
-impl Scope {
+impl WorkScope {
     /// Work of an actor outside of any message: its start, its timers, its futures.
     pub fn of_actor(actor: PathId) -> Self {
         Self { actor, ..Self::default() }
@@ -32,8 +32,8 @@ impl Scope {
 }
 
 thread_local! {
-    static CURRENT: Cell<Scope> = const {
-        Cell::new(Scope {
+    static CURRENT: Cell<WorkScope> = const {
+        Cell::new(WorkScope {
             actor: PathId::NOBODY,
             message: MessageId(0),
             name: "",
@@ -44,21 +44,21 @@ thread_local! {
 }
 
 /// Returns the calling thread's scope.
-pub fn current() -> Scope {
+pub fn current() -> WorkScope {
     CURRENT.get()
 }
 
 /// Changes the scope until the guard is dropped. Do not hold the guard
 /// over an `await`: other tasks of the thread would run in this scope.
 #[must_use = "the scope ends when the guard is dropped"]
-pub fn enter(scope: Scope) -> ScopeGuard {
+pub fn enter(scope: WorkScope) -> ScopeGuard {
     ScopeGuard { before: CURRENT.replace(scope), _here: std::marker::PhantomData }
 }
 
 /// See [`enter`].
 #[derive(Debug)]
 pub struct ScopeGuard {
-    before: Scope,
+    before: WorkScope,
     /// Keeps the guard on its thread.
     _here: std::marker::PhantomData<*const ()>,
 }
@@ -75,15 +75,15 @@ mod tests {
 
     #[test]
     fn scopes_nest_and_end_with_their_guard() {
-        assert_eq!(current(), Scope::default());
+        assert_eq!(current(), WorkScope::default());
         let call = Call { request: 7, trace: None };
-        let outer = enter(Scope::of_call(PathId::of("node/frontends/grpc"), call));
+        let outer = enter(WorkScope::of_call(PathId::of("node/frontends/grpc"), call));
         {
-            let _inner = enter(Scope { name: "Append", ..current() });
+            let _inner = enter(WorkScope { name: "Append", ..current() });
             assert_eq!((current().name, current().call.request), ("Append", 7));
         }
         assert_eq!(current().name, "");
         drop(outer);
-        assert_eq!(current(), Scope::default());
+        assert_eq!(current(), WorkScope::default());
     }
 }

@@ -92,7 +92,7 @@ struct TapSender {
     bit: u16,
     filter: TapFilter,
     queue: mpsc::Sender<Arc<TappedMessage>>,
-    counts: Arc<Counts>,
+    counts: Arc<TapCounters>,
 }
 
 impl TapSender {
@@ -104,7 +104,7 @@ impl TapSender {
 }
 
 #[derive(Debug, Default)]
-struct Counts {
+struct TapCounters {
     seen: AtomicU64,
     dropped: AtomicU64,
 }
@@ -113,7 +113,7 @@ struct Counts {
 pub struct Tap {
     number: u64,
     queue: mpsc::Receiver<Arc<TappedMessage>>,
-    counts: Arc<Counts>,
+    counts: Arc<TapCounters>,
     hub: Arc<Hub>,
 }
 
@@ -164,14 +164,14 @@ impl Default for HubLimits {
 
 /// Limits the messages that are logged in each tenth of a second.
 #[derive(Debug, Default)]
-struct LineRate {
+struct LogLineLimiter {
     window: AtomicU64,
     lines: AtomicU64,
     refused: AtomicU64,
     reported: AtomicU64,
 }
 
-impl LineRate {
+impl LogLineLimiter {
     fn refuse(&self) {
         self.refused.fetch_add(1, Ordering::Relaxed);
     }
@@ -205,7 +205,7 @@ pub struct Hub {
     filter: Option<Arc<dyn MessageFilter>>,
     attention: Arc<Attention>,
     limits: HubLimits,
-    rate: LineRate,
+    rate: LogLineLimiter,
     /// The logging thread, which is started for the first logged message.
     message_log: OnceLock<io::Result<MessageLog>>,
     recorders: Mutex<BTreeMap<Arc<str>, Weak<Recorder>>>,
@@ -239,7 +239,7 @@ impl Hub {
             filter,
             attention,
             limits,
-            rate: LineRate::default(),
+            rate: LogLineLimiter::default(),
             message_log: OnceLock::new(),
             recorders: Mutex::default(),
             entries_each: AtomicUsize::new(usize::MAX),
@@ -255,7 +255,7 @@ impl Hub {
     /// When too many are open.
     pub fn tap(self: &Arc<Self>, filter: TapFilter) -> Result<Tap, TooManyTaps> {
         let (sender, queue) = mpsc::channel(filter.queue_len.max(1));
-        let counts = Arc::<Counts>::default();
+        let counts = Arc::<TapCounters>::default();
         let number = self.taps_opened.fetch_add(1, Ordering::Relaxed);
         let mut senders = self.taps.lock();
         if senders.len() >= TAPS_MAX {
@@ -293,7 +293,7 @@ impl Hub {
     }
 
     /// The limit of messages for each recorder, which keeps the memory of many recorders bounded.
-    pub(super) fn entries_each(&self) -> usize {
+    pub(super) fn entries_per_recorder(&self) -> usize {
         self.entries_each.load(Ordering::Relaxed)
     }
 
@@ -328,20 +328,20 @@ impl Hub {
     }
 
     /// Returns the interest of the taps and the log in messages of this name from this actor.
-    pub(super) fn interest(&self, path: &str, message: &str) -> Interest {
+    pub(super) fn interest(&self, path: &str, message: &str) -> TapInterest {
         let log = match &self.filter {
             Some(filter) => filter.wants(path, message),
             None => self.logger.is_trace_enabled(),
         };
         let senders = self.taps.lock();
         let wanting = senders.iter().filter(|tap| tap.filter.wants(path, message));
-        Interest { log, taps: wanting.fold(0, |taps, tap| taps | tap.bit) }
+        TapInterest { log, taps: wanting.fold(0, |taps, tap| taps | tap.bit) }
     }
 
     /// Lets the taps that sample choose whether they want this message. Returns the remaining
     /// interest, and whether the message's `Debug` output is needed. Taps for slow messages
     /// choose later, when the duration is known. No `Debug` output is made for them alone.
-    pub(super) fn choose(&self, interest: Interest) -> (Interest, bool) {
+    pub(super) fn apply_sampling(&self, interest: TapInterest) -> (TapInterest, bool) {
         let (mut taps, mut is_shown) = (0, interest.log);
         if interest.taps != 0 {
             for tap in self.taps.lock().iter().filter(|tap| tap.bit & interest.taps != 0) {
@@ -353,17 +353,17 @@ impl Hub {
                 }
             }
         }
-        (Interest { taps, ..interest }, is_shown)
+        (TapInterest { taps, ..interest }, is_shown)
     }
 
     /// Removes the log from an interest if the log has reached its limit for now.
-    pub(super) fn admit(&self, interest: Interest, now_ns: u64) -> Interest {
+    pub(super) fn admit(&self, interest: TapInterest, now_ns: u64) -> TapInterest {
         if !interest.log {
             return interest;
         }
         let (is_admitted, unreported) = self.rate.admit(self.limits.lines_per_second_max, now_ns);
         self.warn_of_unlogged(unreported);
-        Interest { log: is_admitted, ..interest }
+        TapInterest { log: is_admitted, ..interest }
     }
 
     fn warn_of_unlogged(&self, unreported: u64) {
@@ -385,7 +385,7 @@ impl Hub {
     }
 
     /// Passes a message to the log and taps that want it, after [`Hub::choose`].
-    pub(super) fn publish(&self, interest: Interest, seen: TappedMessage) {
+    pub(super) fn publish(&self, interest: TapInterest, seen: TappedMessage) {
         match (interest.log, interest.taps) {
             (true, 0) => return self.log(seen),
             (false, 0) => return,
@@ -411,7 +411,7 @@ impl Hub {
 
     fn log(&self, seen: TappedMessage) {
         let started = self.message_log.get_or_init(|| MessageLog::start(self.logger.clone()));
-        if !started.as_ref().is_ok_and(|message_log| message_log.take(seen)) {
+        if !started.as_ref().is_ok_and(|message_log| message_log.try_enqueue(seen)) {
             self.rate.refuse();
         }
     }
@@ -425,13 +425,13 @@ impl fmt::Debug for Hub {
 
 /// Whether the log and which taps want messages of one name from one actor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(super) struct Interest {
+pub(super) struct TapInterest {
     pub(super) log: bool,
     /// A bit for each tap.
     pub(super) taps: u16,
 }
 
-impl Interest {
+impl TapInterest {
     pub(super) fn any(self) -> bool {
         self.log || self.taps != 0
     }

@@ -3,7 +3,7 @@
 
 use super::env::Child;
 use actix::Handler;
-use duramen_observe::{Mail, Mailbox, MessageFault, Posted, Stamp};
+use duramen_observe::{Mail, Mailbox, MessageFault, QueuedMessageGuard, Stamp};
 use std::fmt;
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use std::sync::Arc;
 pub struct Envelope<M> {
     stamp: Stamp,
     /// Counts the message as queued in its mailbox.
-    posted: Posted,
+    posted: QueuedMessageGuard,
     message: M,
 }
 
@@ -34,7 +34,7 @@ impl<M: Mail> Envelope<M> {
         M: actix::Message<Result = ()>,
     {
         let Self { stamp, posted, message } = self;
-        let mailbox = posted.leave();
+        let mailbox = posted.dequeue();
         let recorder = mailbox.recorder();
         let name = Mail::name(&message);
         let show = || format!("{message:?}");

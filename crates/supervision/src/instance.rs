@@ -13,7 +13,7 @@ use super::{ActorRef, Admission, ExitReason, Load};
 use actix::dev::ContextFut;
 use actix::fut::{ActorStreamExt, wrap_stream};
 use actix::{ActorContext, AsyncContext, Context};
-use duramen_observe::{Mailbox, Reading, Recorder, Scope};
+use duramen_observe::{Mailbox, Reading, Recorder, WorkScope};
 use futures_channel::mpsc;
 use parking_lot::Mutex;
 use slog::{Logger, o};
@@ -174,7 +174,7 @@ impl<A: Child> Runner for TypedRunner<A> {
                 state: Arc::clone(&state),
                 inbox: inbox.clone(),
             },
-            mailbox: Mailbox::of_new_life(self.slot.state.recorder()),
+            mailbox: Mailbox::for_new_incarnation(self.slot.state.recorder()),
             control: received,
             killed,
             progress: Arc::clone(&progress),
@@ -276,7 +276,7 @@ impl<A: Child> InstanceInit<A> {
         let built = contain(|| {
             let _run = run_as(state.account.instance_id());
             let _scope =
-                duramen_observe::enter(Scope::of_actor(exit_guard.slot.state.recorder().path()));
+                duramen_observe::enter(WorkScope::of_actor(exit_guard.slot.state.recorder().path()));
             let _in = progress.enter();
             let mut ctx = Context::<A>::new();
             ctx.set_mailbox_capacity(mailbox_len_max);
@@ -397,7 +397,7 @@ impl<A: Child> Future for Instance<A> {
         let this = &mut *self;
         let _run = run_as(this.exit_guard.state.account.instance_id());
         let _scope =
-            duramen_observe::enter(Scope::of_actor(this.exit_guard.slot.state.recorder().path()));
+            duramen_observe::enter(WorkScope::of_actor(this.exit_guard.slot.state.recorder().path()));
         let progress = Arc::clone(&this.progress);
         let _in = progress.enter();
         if this.is_killed(cx) {

@@ -9,7 +9,7 @@ use crate::log::producers::ProducerTable;
 use crate::log::{Entry, EntryPayload};
 use actix::Message;
 use duramen_model::{Disposition, RaftIndex};
-use duramen_observe::{Handled, Mail, MailLoad, Mailbox, Posted, Recorder, Stamp};
+use duramen_observe::{Handled, Mail, MailLoad, Mailbox, QueuedMessageGuard, Recorder, Stamp};
 use duramen_supervision::mail;
 use std::fmt;
 use std::sync::Arc;
@@ -113,7 +113,7 @@ pub(super) struct QueuedJob {
     stamp: Stamp,
     job: LogJob,
     /// Counts the job as waiting.
-    posted: Posted,
+    posted: QueuedMessageGuard,
     /// The deadline of a `Wait` job.
     pub not_before: Option<Instant>,
     /// Counts an append among those that could use the journal.

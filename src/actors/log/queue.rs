@@ -73,7 +73,7 @@ pub(super) fn channel(
 ) -> (LogJobSender, Arc<LogJobQueue>) {
     let (io_pool, is_urgent) = (Arc::clone(&plan.io_pool), plan.is_urgent);
     let queue = Arc::new(LogJobQueue { state: Mutex::default(), io_pool, is_urgent });
-    let mailbox = Mailbox::of_new_life(recorder);
+    let mailbox = Mailbox::for_new_incarnation(recorder);
     let mut jobs = LogJobSender { queue: Arc::clone(&queue), mailbox, may_share_syncs: false };
     jobs.set_durability(plan, durability);
     (jobs, queue)

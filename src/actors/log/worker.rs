@@ -6,7 +6,7 @@ use super::{LogActor, LogConfig, AttachedRaftAddr};
 use crate::actors::raft::RaftActor;
 use crate::log::LogError;
 use duramen_model::{Disposition, with_causes};
-use duramen_observe::{Mail, Recorder, Scope};
+use duramen_observe::{Mail, Recorder, WorkScope};
 use duramen_supervision::{ActorEnv, FenceError, InstanceAddr, Receives};
 use std::io::ErrorKind;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 impl Worker {
     /// Runs work for the log actor, and reports to the actor if it fails.
     pub fn run(&self, work: impl FnOnce() -> Result<(), LogWorkerFailure>) {
-        let _scope = duramen_observe::enter(Scope::of_actor(self.recorder.path()));
+        let _scope = duramen_observe::enter(WorkScope::of_actor(self.recorder.path()));
         let ended = duramen_supervision::contain(work).unwrap_or_else(|exit| {
             let reason = format!("thread of the pool {exit}");
             // The report below carries only text, so the panic's location and backtrace are noted here.

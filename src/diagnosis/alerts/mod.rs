@@ -16,7 +16,7 @@ use duramen_model::{Clock, RaftIndex, ReplicaId};
 use duramen_observe::Wait;
 use duramen_observe::alerts::kinds::Kind;
 use duramen_observe::alerts::{
-    Alerts, Cause, Condition, Finding, PartitionWatch, PlannedStops, Sample, ServiceAlert, Symptoms,
+    Alerts, Cause, Condition, Finding, PartitionBaselines, PlannedStops, ReplicaCounterSample, ServiceAlert, SymptomTracker,
 };
 use duramen_ops::settings::AlertSettings;
 use duramen_supervision::Supervisor;
@@ -88,7 +88,7 @@ impl Alerter {
         }
     }
 
-    async fn poll_symptoms(&self, symptoms: &RefCell<Symptoms>) {
+    async fn poll_symptoms(&self, symptoms: &RefCell<SymptomTracker>) {
         loop {
             self.until_next_check().await;
             // With thousands of partitions, this takes too long to run on the actors' thread.
@@ -99,7 +99,7 @@ impl Alerter {
         }
     }
 
-    async fn evaluate_alerts(&self, symptoms: &RefCell<Symptoms>) {
+    async fn evaluate_alerts(&self, symptoms: &RefCell<SymptomTracker>) {
         let (mut watches, mut reactions) = (BTreeMap::new(), self.reactions());
         let mut stops = PlannedStops::default();
         loop {
@@ -149,7 +149,7 @@ impl Alerter {
 
     fn diagnose_partitions(
         &self,
-        watches: &mut BTreeMap<ReplicaId, Box<PartitionWatch>>,
+        watches: &mut BTreeMap<ReplicaId, Box<PartitionBaselines>>,
         stops: &PlannedStops,
     ) -> Vec<Finding> {
         let (mut before, mut found) = (std::mem::take(watches), Vec::new());
@@ -157,12 +157,12 @@ impl Alerter {
         for (topic, number, local) in self.metrics.partitions.all() {
             let (Some(partition), me) = (local.started(), local.plan.me) else { continue };
             let mut sample = sample(partition, me, now);
-            sample.followers.retain(|(node, _)| !stops.excuses(*node));
+            sample.followers.retain(|(node, _)| !stops.explains_lag(*node));
             // Start learning a baseline only at first use, so that an empty partition takes no memory and its first
             // load does not count as a flood.
             let is_used = sample.records + sample.errors + sample.restarts > 0;
             let since = now.saturating_sub(self.settings.interval);
-            let new = || is_used.then(|| Box::new(PartitionWatch::new((topic, number), since)));
+            let new = || is_used.then(|| Box::new(PartitionBaselines::new((topic, number), since)));
             if let Some(mut watch) = before.remove(&me).or_else(new) {
                 found.extend(watch.observe(sample, now));
                 watches.insert(me, watch);
@@ -172,12 +172,12 @@ impl Alerter {
     }
 }
 
-fn sample(Partition { handle, metrics, .. }: &Partition, me: ReplicaId, now: Duration) -> Sample {
+fn sample(Partition { handle, metrics, .. }: &Partition, me: ReplicaId, now: Duration) -> ReplicaCounterSample {
     let (replica, (wait, since)) =
         (handle.published().replica(), handle.published().flush_wait().get());
     let (flushes, flush_time) = metrics.flush_totals();
     let followers = replica.progress.iter().filter(|one| one.replica != me && !one.is_learner);
-    Sample {
+    ReplicaCounterSample {
         records: metrics.appended_records.get(),
         bytes: metrics.appended_bytes.get(),
         flushes,

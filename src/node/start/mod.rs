@@ -54,7 +54,7 @@ use duramen_frontends::peers::links::NodeLinks;
 use duramen_guards::tls::{ExpectedServer, Tls};
 use duramen_guards::{OpenFiles, chance_of_machine};
 use duramen_model::Clock;
-use duramen_observe::metrics::Measure;
+use duramen_observe::metrics::MetricsSource;
 use duramen_observe::{CrashSink, Hub, HubLimits, Instruments, InvalidRequestLog, MessageFilter};
 use duramen_ops::audit::AuditLog;
 use duramen_ops::crash::CrashStore;
@@ -485,7 +485,7 @@ impl Base {
             plugins: Arc::clone(&self.partition_context.plugins),
         });
         if let Some(telemetry) = &self.telemetry {
-            telemetry.measure(Arc::clone(&metrics) as Arc<dyn Measure>);
+            telemetry.measure(Arc::clone(&metrics) as Arc<dyn MetricsSource>);
         }
         metrics
     }

@@ -26,7 +26,7 @@ use axum::Router;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{any, get, post};
 use duramen_api::queue::QueueApi;
-use duramen_observe::metrics::{Measure, ProtocolMetrics};
+use duramen_observe::metrics::{MetricsSource, ProtocolMetrics};
 use futures_util::future::BoxFuture;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
@@ -84,7 +84,7 @@ pub struct HttpFrontend {
     /// The limits for clients.
     pub limits: HttpLimits,
     /// The source of the data for `/metrics`.
-    pub measure: Arc<dyn Measure>,
+    pub measure: Arc<dyn MetricsSource>,
     /// The work queue, if the node has one.
     pub queue: Option<Arc<dyn QueueApi>>,
     /// The services offered as gRPC-Web, if any.
@@ -101,7 +101,7 @@ pub struct HttpAppState {
     pub limits: HttpLimits,
     pub drain: Drain,
     pub calls: Arc<CallRecorder>,
-    pub measure: Arc<dyn Measure>,
+    pub measure: Arc<dyn MetricsSource>,
     pub queue: Option<QueueRouter>,
     /// A request counter, used to spread records without a key over the partitions round-robin.
     pub turn: AtomicU32,

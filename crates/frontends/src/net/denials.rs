@@ -2,14 +2,14 @@
 
 use duramen_metadata::access::{Action, Denied};
 use duramen_observe::metrics::catalogue as of;
-use duramen_observe::metrics::{Counter, Protocol, Snapshot, Tally};
+use duramen_observe::metrics::{Counter, Protocol, Snapshot, LabeledCounters};
 
 const REASONS: [&str; 6] =
     ["unauthenticated", "forbidden", "only_node", "not_node", "too_often", "not_known_yet"];
 
 #[derive(Debug, Default)]
 pub struct Denials {
-    rejected: Tally,
+    rejected: LabeledCounters,
     /// The number of policies and token keys that could not be used.
     pub unusable_files: Counter,
 }
@@ -28,15 +28,15 @@ fn reason(denied: &Denied) -> &'static str {
 impl Denials {
     /// Counts a rejected request.
     pub fn denied(&self, protocol: &Protocol, denied: &Denied) {
-        self.rejected.one(&of::DENIED, protocol, reason(denied));
+        self.rejected.increment(&of::DENIED, protocol, reason(denied));
         if let Denied::Forbidden { action, .. } = denied {
-            self.rejected.one(&of::FORBIDDEN, protocol, action.name());
+            self.rejected.increment(&of::FORBIDDEN, protocol, action.name());
         }
     }
 
     /// Counts an invalid token or a wrong password.
     pub fn failed_token(&self, protocol: &Protocol) {
-        self.rejected.one(&of::FAILED_TOKENS, protocol, "");
+        self.rejected.increment(&of::FAILED_TOKENS, protocol, "");
     }
 
     /// Adds these counters to a snapshot.

@@ -32,7 +32,7 @@ impl Culprit {
     }
 
     /// Returns the aggregate that replaces this culprit when there are too many to name.
-    fn summed(self) -> Self {
+    fn to_aggregate(self) -> Self {
         match self {
             Self::Node(_) => self,
             Self::Topic(_) => Self::Topic(OTHERS.into()),
@@ -54,7 +54,7 @@ impl Alerts {
         let mut series = BTreeSet::new();
         for (kind, culprits) in self.culprits() {
             for (rank, culprit) in culprits.into_iter().enumerate() {
-                let culprit = if rank < NAMED_MAX { culprit } else { culprit.map(Culprit::summed) };
+                let culprit = if rank < NAMED_MAX { culprit } else { culprit.map(Culprit::to_aggregate) };
                 series.insert((kind, labels(culprit, own, names)));
             }
         }
@@ -112,7 +112,7 @@ fn labels(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::alerts::{Part, Symptom, Symptoms};
+    use crate::alerts::{Part, Symptom, SymptomTracker};
     use duramen_model::Timestamp;
     use std::time::Duration;
 
@@ -120,7 +120,7 @@ mod tests {
     fn series(found: Vec<(&'static Kind, Part)>) -> Vec<String> {
         let symptom = |(kind, part)| Symptom { kind, part, sentence: "".into(), advice: "".into() };
         let found: Vec<Symptom> = found.into_iter().map(symptom).collect();
-        let mut symptoms = Symptoms::default();
+        let mut symptoms = SymptomTracker::default();
         symptoms.observe(found.clone(), Duration::ZERO);
         symptoms.observe(found, Duration::from_secs(600));
         let mut alerts = Alerts::default();

@@ -45,13 +45,13 @@ pub struct Symptom {
 }
 
 #[derive(Debug)]
-struct Seen {
+struct TrackedSymptom {
     symptom: Symptom,
     first: Duration,
     last: Duration,
 }
 
-impl Seen {
+impl TrackedSymptom {
     fn has_lasted(&self) -> bool {
         self.last.saturating_sub(self.first) >= self.symptom.kind.after
     }
@@ -59,15 +59,15 @@ impl Seen {
 
 /// The current symptoms of a node, each with the time at which it was first seen.
 #[derive(Debug, Default)]
-pub struct Symptoms(BTreeMap<(&'static str, Part), Seen>);
+pub struct SymptomTracker(BTreeMap<(&'static str, Part), TrackedSymptom>);
 
-impl Symptoms {
+impl SymptomTracker {
     /// Records all symptoms of one check. If two have the same kind and subject, the text of the later one is kept.
     pub fn observe(&mut self, symptoms: Vec<Symptom>, now: Duration) {
         for symptom in symptoms {
             let key = (symptom.kind.name, symptom.part.clone());
             let first = self.0.get(&key).map_or(now, |seen| seen.first);
-            self.0.insert(key, Seen { symptom, first, last: now });
+            self.0.insert(key, TrackedSymptom { symptom, first, last: now });
         }
         self.0.retain(|_, seen| {
             seen.last == now || seen.has_lasted() && now.saturating_sub(seen.last) < GONE_MIN
@@ -113,7 +113,7 @@ mod tests {
 
     /// Returns the alert sentences after each check. Checks are ten seconds apart.
     fn play(looks: &[&[u32]]) -> Vec<String> {
-        let mut symptoms = Symptoms::default();
+        let mut symptoms = SymptomTracker::default();
         let look = |(number, partitions): (u64, &&[u32])| {
             let found = partitions.iter().map(leaderless).collect();
             symptoms.observe(found, Duration::from_secs(10 * number));

@@ -20,8 +20,8 @@ mod tests;
 mod wording;
 
 pub use culprits::Culprit;
-pub use lasting::{Part, Symptom, Symptoms};
-pub use partition::{PartitionWatch, Sample};
+pub use lasting::{Part, Symptom, SymptomTracker};
+pub use partition::{PartitionBaselines, ReplicaCounterSample};
 pub use services::{Condition, DAMAGE, DEAD_LETTERS, STUCK_GROUP, ServiceAlert, ServiceAlerts};
 pub use signal::{Departure, Quantity};
 pub use space::SpaceTrend;

@@ -1,6 +1,6 @@
 //! Derives signals from the counters of one replica, and reports their deviations as findings.
 
-use super::signal::{Quantity, Signal};
+use super::signal::{Quantity, RollingBaseline};
 use super::{Cause, Finding, PartitionName};
 use duramen_model::{NodeId, RaftIndex};
 use std::collections::{BTreeMap, VecDeque};
@@ -15,7 +15,7 @@ const ENDS_MAX: usize = 64;
 
 /// A snapshot of a replica's counters, which are totals since its start.
 #[derive(Debug, Clone, PartialEq, Default)]
-pub struct Sample {
+pub struct ReplicaCounterSample {
     /// Records appended.
     pub records: u64,
     /// Bytes appended.
@@ -38,41 +38,41 @@ pub struct Sample {
 
 /// The learned baselines of one replica.
 #[derive(Debug)]
-pub struct PartitionWatch {
+pub struct PartitionBaselines {
     name: PartitionName,
-    last: (Duration, Sample),
+    last: (Duration, ReplicaCounterSample),
     /// The leader's last entry in earlier rounds, and when it was first seen.
     ends: VecDeque<(RaftIndex, Duration)>,
-    lags: BTreeMap<NodeId, Signal>,
-    flush_time: Signal,
-    records: Signal,
-    bytes: Signal,
-    errors: Signal,
-    restarts: Signal,
+    lags: BTreeMap<NodeId, RollingBaseline>,
+    flush_time: RollingBaseline,
+    records: RollingBaseline,
+    bytes: RollingBaseline,
+    errors: RollingBaseline,
+    restarts: RollingBaseline,
 }
 
-impl PartitionWatch {
+impl PartitionBaselines {
     /// Starts watching a replica whose counters were zero at `since`.
     pub fn new(name: PartitionName, since: Duration) -> Self {
         Self {
             name,
-            last: (since, Sample::default()),
+            last: (since, ReplicaCounterSample::default()),
             ends: VecDeque::new(),
             lags: BTreeMap::new(),
-            flush_time: Signal::new(Quantity::FlushTime),
-            records: Signal::new(Quantity::Records),
-            bytes: Signal::new(Quantity::Bytes),
-            errors: Signal::new(Quantity::Errors),
-            restarts: Signal::new(Quantity::Restarts),
+            flush_time: RollingBaseline::new(Quantity::FlushTime),
+            records: RollingBaseline::new(Quantity::Records),
+            bytes: RollingBaseline::new(Quantity::Bytes),
+            errors: RollingBaseline::new(Quantity::Errors),
+            restarts: RollingBaseline::new(Quantity::Restarts),
         }
     }
 
     /// Records the sample of a round, and returns the current findings.
-    pub fn observe(&mut self, sample: Sample, now: Duration) -> Vec<Finding> {
-        self.follow(&sample, now);
+    pub fn observe(&mut self, sample: ReplicaCounterSample, now: Duration) -> Vec<Finding> {
+        self.track_log_end(&sample, now);
         let (then, last) = &self.last;
         let round = now.saturating_sub(*then).max(Duration::from_millis(1));
-        let grown = |count: fn(&Sample) -> u64| count(&sample).saturating_sub(count(last)) as f32;
+        let grown = |count: fn(&ReplicaCounterSample) -> u64| count(&sample).saturating_sub(count(last)) as f32;
         let rate = |count| Some(grown(count) / round.as_secs_f32());
         let flush_time = if sample.flushes > last.flushes {
             let time = sample.flush_time.saturating_sub(last.flush_time).as_secs_f32();
@@ -89,7 +89,7 @@ impl PartitionWatch {
         // Followers learn the rates for when they lead. A follower that receives much may only be catching up.
         if flood.is_some() && sample.leads_up_to.is_none() {
             (self.records, self.bytes) =
-                (Signal::new(Quantity::Records), Signal::new(Quantity::Bytes));
+                (RollingBaseline::new(Quantity::Records), RollingBaseline::new(Quantity::Bytes));
         }
         found.extend(sample.leads_up_to.and(flood).map(|d| (Cause::Flood(name()), d)));
         let restarts = self.restarts.observe(Some(grown(|s| s.restarts)));
@@ -97,7 +97,7 @@ impl PartitionWatch {
         for (node, has) in &sample.followers {
             let lacked = self.ends.iter().find(|(end, _)| end > has);
             let lag = lacked.map_or(0.0, |(_, at)| now.saturating_sub(*at).as_secs_f32());
-            let signal = self.lags.entry(*node).or_insert_with(|| Signal::new(Quantity::Lag));
+            let signal = self.lags.entry(*node).or_insert_with(|| RollingBaseline::new(Quantity::Lag));
             found.extend(signal.observe(Some(lag)).map(|d| (Cause::LaggingFollower(*node), d)));
         }
         let errors = self.errors.observe(rate(|s| s.errors)).filter(|_| found.is_empty());
@@ -108,7 +108,7 @@ impl PartitionWatch {
     }
 
     /// Records the end of the leader's log, and drops the ends that all followers have reached.
-    fn follow(&mut self, sample: &Sample, now: Duration) {
+    fn track_log_end(&mut self, sample: &ReplicaCounterSample, now: Duration) {
         self.lags.retain(|node, _| sample.followers.iter().any(|(follower, _)| follower == node));
         self.ends.retain(|(end, _)| sample.followers.iter().any(|(_, has)| has < end));
         let is_new = |end: &RaftIndex| self.ends.back().is_none_or(|(known, _)| known < end);

@@ -35,7 +35,7 @@ pub enum Quantity {
 }
 
 /// The criteria by which the values of a quantity count as a departure.
-struct Rule {
+struct DeviationCriteria {
     /// The minimum ratio of a value to the median.
     factor: f32,
     /// The minimum absolute distance above the median, because a large multiple of almost zero is still harmless.
@@ -45,7 +45,7 @@ struct Rule {
 }
 
 impl Quantity {
-    fn rule(self) -> Rule {
+    fn rule(self) -> DeviationCriteria {
         let (factor, margin, rounds) = match self {
             Self::FlushTime => (4.0, 0.02, 7),
             Self::Lag => (2.0, 1.0, 7),
@@ -54,7 +54,7 @@ impl Quantity {
             Self::Errors => (4.0, 1.0, 7),
             Self::Restarts => (2.0, 0.5, 1),
         };
-        Rule { factor, margin, rounds }
+        DeviationCriteria { factor, margin, rounds }
     }
 
     /// Returns whether any steady level of this quantity can be healthy. The other quantities have a baseline that
@@ -79,7 +79,7 @@ pub struct Departure {
 }
 
 #[derive(Debug)]
-pub(super) struct Signal {
+pub(super) struct RollingBaseline {
     latest: Departure,
     history: VecDeque<f32>,
     learned: usize,
@@ -89,7 +89,7 @@ pub(super) struct Signal {
     rounds: Option<(u32, u32)>,
 }
 
-impl Signal {
+impl RollingBaseline {
     pub fn new(quantity: Quantity) -> Self {
         let threshold =
             if quantity.has_any_level() { f32::INFINITY } else { quantity.rule().margin };
@@ -130,7 +130,7 @@ impl Signal {
         self.history.push_back(value);
         self.learned = (self.learned + 1) % LEARNING_LEN;
         if self.learned == 0 {
-            let Rule { factor, margin, .. } = self.latest.quantity.rule();
+            let DeviationCriteria { factor, margin, .. } = self.latest.quantity.rule();
             let usual = median(self.history.iter().copied());
             let deviation = median(self.history.iter().map(|value| (value - usual).abs()));
             self.latest.usual = usual;

@@ -24,7 +24,7 @@ impl PlannedStops {
     }
 
     /// Returns whether a recent planned stop explains why the node lags.
-    pub fn excuses(&self, node: NodeId) -> bool {
+    pub fn explains_lag(&self, node: NodeId) -> bool {
         self.recent.contains_key(&node)
     }
 }
@@ -41,7 +41,7 @@ mod tests {
         let excused = looks.map(|(minute, has_left)| {
             let stopped = has_left.then_some(NodeId(2)).into_iter().collect();
             stops.observe(stopped, Duration::from_secs(60 * minute));
-            stops.excuses(NodeId(2))
+            stops.explains_lag(NodeId(2))
         });
         assert_eq!(excused, [false, true, true, false, false, true, true]);
     }

@@ -29,17 +29,17 @@ const USUAL: Load = Load {
 };
 
 #[derive(Default)]
-struct World {
-    watches: Vec<PartitionWatch>,
-    sample: Sample,
+struct AlertHarness {
+    watches: Vec<PartitionBaselines>,
+    sample: ReplicaCounterSample,
     now: Duration,
     alerts: Alerts,
 }
 
-impl World {
+impl AlertHarness {
     /// Creates partitions that have had the usual load for a minute.
     fn of(partitions: u32) -> Self {
-        let watch = |n| PartitionWatch::new((TopicName::new("orders").unwrap(), n), Duration::ZERO);
+        let watch = |n| PartitionBaselines::new((TopicName::new("orders").unwrap(), n), Duration::ZERO);
         let mut world = Self { watches: (0..partitions).map(watch).collect(), ..Self::default() };
         world.run(MINUTE, USUAL);
         world
@@ -74,7 +74,7 @@ impl World {
 
 #[test]
 fn a_day_of_noise_short_spikes_and_slow_growth_raises_nothing() {
-    let (mut world, mut chance) = (World::of(1), Chance::new(1));
+    let (mut world, mut chance) = (AlertHarness::of(1), Chance::new(1));
     for round in 0..u64::from(24 * 60 * MINUTE) {
         let spike = if round % 100 < 4 { 100 } else { 1 };
         let load = Load {
@@ -90,7 +90,7 @@ fn a_day_of_noise_short_spikes_and_slow_growth_raises_nothing() {
 
 #[test]
 fn a_slow_disk_is_one_alert_for_all_partitions_and_the_errors_that_it_causes() {
-    let mut world = World::of(3);
+    let mut world = AlertHarness::of(3);
     assert_eq!(
         world.run(MINUTE, Load { flush_ms: 80, errors: 50, ..USUAL }),
         ["a flush of orders/0 takes 80 ms, usually 2.0 ms; 3 partitions are affected"]
@@ -101,12 +101,12 @@ fn a_slow_disk_is_one_alert_for_all_partitions_and_the_errors_that_it_causes() {
 #[test]
 fn large_batches_are_a_flood_and_no_slow_disk() {
     let large = Load { record_bytes: 1 << 20, flush_ms: 150, ..USUAL };
-    assert_eq!(World::of(1).run(MINUTE, large), ["orders/0 receives 100.0 MiB/s, usually 0.0"]);
+    assert_eq!(AlertHarness::of(1).run(MINUTE, large), ["orders/0 receives 100.0 MiB/s, usually 0.0"]);
 }
 
 #[test]
 fn a_value_around_the_threshold_is_one_alert() {
-    let mut world = World::of(1);
+    let mut world = AlertHarness::of(1);
     for records in [2400, 2000, 2400, 2000] {
         let alerts = world.run(MINUTE, Load { records, ..USUAL });
         assert_eq!(alerts, ["orders/0 receives 1200 records/s, usually 100"]);
@@ -117,14 +117,14 @@ fn a_value_around_the_threshold_is_one_alert() {
 fn lasting_traffic_becomes_usual_but_a_stuck_follower_does_not() {
     let load = Load { records: 50_000, is_follower_stuck: true, ..USUAL };
     assert_eq!(
-        World::of(1).run(60 * MINUTE, load),
+        AlertHarness::of(1).run(60 * MINUTE, load),
         ["node 2 is 3600 s behind the leader of orders/0, usually 0 s", "flood ended"]
     );
 }
 
 #[test]
 fn restarts_and_unexplained_errors_raise_alerts() {
-    let mut world = World::of(1);
+    let mut world = AlertHarness::of(1);
     assert_eq!(world.run(1, Load { restarts: 1, ..USUAL }), ["orders/0 has restarted"]);
     assert_eq!(
         world.run(MINUTE, Load { errors: 10, ..USUAL }),
@@ -134,14 +134,14 @@ fn restarts_and_unexplained_errors_raise_alerts() {
 
 #[test]
 fn a_follower_that_catches_up_and_then_leads_has_no_flood() {
-    let mut world = World::of(1);
+    let mut world = AlertHarness::of(1);
     world.run(MINUTE, Load { records: 50_000, leads: false, ..USUAL });
     assert_eq!(world.run(MINUTE, USUAL), [""; 0]);
 }
 
 #[test]
 fn a_flood_is_no_longer_current_while_its_alert_lingers() {
-    let mut world = World::of(1);
+    let mut world = AlertHarness::of(1);
     let during = world.run(MINUTE, Load { records: 50_000, ..USUAL });
     assert!(world.alerts.list()[0].worst.departure.is_current);
     assert_eq!(world.run(1, USUAL), during);

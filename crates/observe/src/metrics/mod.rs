@@ -9,7 +9,7 @@ mod snapshot;
 
 pub use fetches::FetchMetrics;
 pub use primitives::{Counter, Distribution, Histogram};
-pub use protocol::{Outcome, Protocol, ProtocolMetrics, Tally};
+pub use protocol::{Outcome, Protocol, ProtocolMetrics, LabeledCounters};
 pub use snapshot::{Sample, Snapshot, TEXT_CONTENT_TYPE, Value};
 
 use catalogue as of;
@@ -199,13 +199,13 @@ pub struct Metrics {
 }
 
 /// Reads all metrics of a node, from any thread and without asking an actor.
-pub trait Measure: Send + Sync + 'static {
+pub trait MetricsSource: Send + Sync + 'static {
     /// All metrics at this moment.
     fn snapshot(&self) -> Snapshot;
 }
 
 /// Lets a front end serve metrics without a node.
-impl Measure for Metrics {
+impl MetricsSource for Metrics {
     fn snapshot(&self) -> Snapshot {
         let mut snapshot = Snapshot::default();
         self.read(&mut snapshot);
@@ -217,7 +217,7 @@ impl Metrics {
     /// Registers a protocol and returns its metrics, which are exposed from then on. A front end calls this when it is
     /// built, and gets the same metrics again after a restart.
     pub fn protocol(&self, protocol: &'static Protocol) -> Arc<ProtocolMetrics> {
-        let mut known = self.known();
+        let mut known = self.lock_protocols();
         if let Some(known) = known.iter().find(|known| known.protocol.name == protocol.name) {
             return Arc::clone(known);
         }
@@ -228,10 +228,10 @@ impl Metrics {
 
     /// Returns all protocols, in the order of their registration.
     pub fn protocols(&self) -> Vec<&'static Protocol> {
-        self.known().iter().map(|known| known.protocol).collect()
+        self.lock_protocols().iter().map(|known| known.protocol).collect()
     }
 
-    fn known(&self) -> MutexGuard<'_, Vec<Arc<ProtocolMetrics>>> {
+    fn lock_protocols(&self) -> MutexGuard<'_, Vec<Arc<ProtocolMetrics>>> {
         self.protocols.lock()
     }
 
@@ -247,7 +247,7 @@ impl Metrics {
 
     /// Adds these metrics to a snapshot.
     pub fn read(&self, snapshot: &mut Snapshot) {
-        for (at, protocol) in self.known().iter().enumerate() {
+        for (at, protocol) in self.lock_protocols().iter().enumerate() {
             protocol.read(snapshot, at == 0);
         }
         for reason in RefusedFor::ALL {

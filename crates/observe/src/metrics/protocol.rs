@@ -121,11 +121,11 @@ impl ProtocolMetrics {
 /// Counts rare events, such as rejections, by protocol and one more label. It takes a lock, but does not need to know
 /// the protocols in advance.
 #[derive(Debug, Default)]
-pub struct Tally(Mutex<BTreeMap<[&'static str; 3], u64>>);
+pub struct LabeledCounters(Mutex<BTreeMap<[&'static str; 3], u64>>);
 
-impl Tally {
+impl LabeledCounters {
     /// Increments a count. `label` is empty if the metric has only the label `protocol`.
-    pub fn one(&self, family: &'static Family, protocol: &Protocol, label: &'static str) {
+    pub fn increment(&self, family: &'static Family, protocol: &Protocol, label: &'static str) {
         *self.counts().entry([family.name, protocol.name, label]).or_default() += 1;
     }
 

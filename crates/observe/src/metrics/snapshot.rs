@@ -112,12 +112,12 @@ fn series(family: &Family, sample: &Sample) -> proto::Metric {
             gauge.set_value(*number);
             series.set_gauge(gauge);
         }
-        Value::Distribution(distribution) => series.set_histogram(cumulated(distribution)),
+        Value::Distribution(distribution) => series.set_histogram(to_cumulative_histogram(distribution)),
     }
     series
 }
 
-fn cumulated(distribution: &Distribution) -> proto::Histogram {
+fn to_cumulative_histogram(distribution: &Distribution) -> proto::Histogram {
     let mut made = proto::Histogram::default();
     let mut count = 0;
     let buckets = distribution.bounds.iter().zip(&distribution.counts).map(|(bound, of_bucket)| {

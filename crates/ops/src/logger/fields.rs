@@ -1,7 +1,7 @@
 //! The fields that a log line sets itself, and those that it inherits from its thread: the actor that wrote it, the
 //! message that was being handled, and the client request.
 
-use duramen_observe::{PathId, Scope};
+use duramen_observe::{PathId, WorkScope};
 use slog::{KV, Key, OwnedKVList, Record, Serializer};
 use std::cell::Cell;
 use std::fmt::{self, Write};
@@ -99,7 +99,7 @@ impl Serializer for LineFields {
 /// line that names a message gets none, as it may be about another message.
 pub struct Added<'a> {
     /// The context of the line's thread.
-    pub scope: &'a Scope,
+    pub scope: &'a WorkScope,
     /// The fields that the line sets itself.
     pub named: &'a LineFields,
 }

@@ -24,7 +24,7 @@ use crate::output;
 use crate::settings::{LogFormat, LoggerSettings};
 use arc_swap::ArcSwap;
 use duramen_model::Clock;
-use duramen_observe::{Attention, MessageFilter, Scope};
+use duramen_observe::{Attention, MessageFilter, WorkScope};
 use fields::{Added, LineFields};
 use lines::TIME_KEY;
 use parking_lot::Mutex;
@@ -288,7 +288,7 @@ impl Drain for Filtered {
         }
         let scope = duramen_observe::current();
         let spec = self.shared.spec.load();
-        let named = (spec.has_patterns() || scope != Scope::default())
+        let named = (spec.has_patterns() || scope != WorkScope::default())
             .then(|| LineFields::by(record, values));
         if spec.has_patterns()
             && let Some(named) = &named
@@ -308,7 +308,7 @@ impl Drain for Filtered {
 }
 
 /// Returns the level for a line, based on the actor and message that it names, or else on those of its thread.
-fn level_of(spec: &LevelSpec, named: &LineFields, scope: &Scope) -> slog::FilterLevel {
+fn level_of(spec: &LevelSpec, named: &LineFields, scope: &WorkScope) -> slog::FilterLevel {
     let message = if named.message.is_empty() { scope.name } else { &named.message };
     if named.actor.is_empty() && scope.actor != duramen_observe::PathId::NOBODY {
         return spec.level_of_message(&scope.actor.path(), message);

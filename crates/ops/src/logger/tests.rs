@@ -94,7 +94,7 @@ fn an_actors_own_level_holds_for_it_alone() {
 fn handling(message: &'static str, request: u64) -> duramen_observe::ScopeGuard {
     let actor = duramen_observe::PathId::of("node/partitions/log/0/log");
     let call = duramen_observe::Call { request, trace: None };
-    let mut scope = Scope::of_call(actor, call);
+    let mut scope = WorkScope::of_call(actor, call);
     (scope.message, scope.name) = (duramen_observe::MessageId(77), message);
     duramen_observe::enter(scope)
 }

@@ -14,7 +14,7 @@ pub mod process;
 mod tests;
 
 use duramen_model::Clock;
-use duramen_observe::metrics::{Measure, Metrics};
+use duramen_observe::metrics::{MetricsSource, Metrics};
 use duramen_observe::{SpanRecord, SpanSink};
 use files::Files;
 use otlp::Collector;
@@ -79,7 +79,7 @@ pub enum TelemetryError {
 /// A running exporter. Dropping it stops the exporter without waiting.
 pub struct Telemetry {
     spans: Arc<SpanQueue>,
-    measure: Arc<OnceLock<Arc<dyn Measure>>>,
+    measure: Arc<OnceLock<Arc<dyn MetricsSource>>>,
     stop: watch::Sender<bool>,
     done: watch::Receiver<bool>,
 }
@@ -107,7 +107,7 @@ impl Telemetry {
         let (spans, queue) = mpsc::channel(QUEUE_MAX);
         let (stop, stopping) = watch::channel(false);
         let (finished, done) = watch::channel(false);
-        let measure = Arc::<OnceLock<Arc<dyn Measure>>>::default();
+        let measure = Arc::<OnceLock<Arc<dyn MetricsSource>>>::default();
         let exporter = Exporter {
             queue,
             files,
@@ -133,7 +133,7 @@ impl Telemetry {
     }
 
     /// Sets the source of the metrics. Only the first call counts.
-    pub fn measure(&self, measure: Arc<dyn Measure>) {
+    pub fn measure(&self, measure: Arc<dyn MetricsSource>) {
         self.measure.get_or_init(|| measure);
     }
 
@@ -177,7 +177,7 @@ struct Exporter {
     files: Option<Files>,
     collector: Option<Collector>,
     counts: Arc<Metrics>,
-    measure: Arc<OnceLock<Arc<dyn Measure>>>,
+    measure: Arc<OnceLock<Arc<dyn MetricsSource>>>,
     clock: Arc<dyn Clock>,
     logger: Logger,
 }

@@ -14,7 +14,7 @@ use arc_swap::ArcSwap;
 use duramen_metadata::cluster::{Flow, UserQuotas};
 use duramen_model::{Clock, SystemClock};
 use duramen_observe::metrics::catalogue as of;
-use duramen_observe::metrics::{Protocol, Snapshot, Tally};
+use duramen_observe::metrics::{Protocol, Snapshot, LabeledCounters};
 use parking_lot::Mutex;
 use slowed::ThrottledClients;
 use std::sync::Arc;
@@ -41,7 +41,7 @@ struct QuotasState {
     usage: Mutex<QuotaUsage>,
     slowed: Mutex<ThrottledClients>,
     clock: Arc<dyn Clock>,
-    rejected: Tally,
+    rejected: LabeledCounters,
     floods: Floods,
 }
 
@@ -72,7 +72,7 @@ impl Quotas {
             usage: Mutex::new(QuotaUsage::new(limits)),
             slowed: Mutex::default(),
             clock,
-            rejected: Tally::default(),
+            rejected: LabeledCounters::default(),
             floods: Floods::default(),
         }))
     }
@@ -192,7 +192,7 @@ impl Quotas {
         let (ClientQuotaLimits { client, rate, protocol }, now) = (limited, self.0.clock.monotonic());
         let admitted = self.0.usage.lock().admit(client.clone(), rate, bytes as u64, now);
         admitted.inspect_err(|over| {
-            self.0.rejected.one(&of::QUOTA_REJECTED, protocol, over.quota.name());
+            self.0.rejected.increment(&of::QUOTA_REJECTED, protocol, over.quota.name());
             self.0.slowed.lock().record(client, *over, now);
         })
     }

@@ -126,7 +126,7 @@ impl<B> RequestBody<B> {
         let time = self.time;
         let until = self.until.get_or_insert_with(|| Box::pin(tokio::time::sleep(time)));
         std::task::ready!(until.as_mut().poll(cx));
-        self.budget.0.rejected.one(&of::INCOMING_REFUSED, self.protocol, LATE);
+        self.budget.0.rejected.increment(&of::INCOMING_REFUSED, self.protocol, LATE);
         Poll::Ready(BodyError::Late(time))
     }
 }

@@ -8,7 +8,7 @@ mod framing;
 pub use body::{MessageSizeLimit, RequestBody};
 
 use duramen_observe::metrics::catalogue as of;
-use duramen_observe::metrics::{Protocol, Snapshot, Tally};
+use duramen_observe::metrics::{Protocol, Snapshot, LabeledCounters};
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -71,7 +71,7 @@ pub struct RequestBudget(Arc<RequestBudgetState>);
 struct RequestBudgetState {
     bytes_max: usize,
     incomplete: Mutex<IncompleteRequests>,
-    rejected: Tally,
+    rejected: LabeledCounters,
 }
 
 #[derive(Debug, Default)]
@@ -93,7 +93,7 @@ struct RequestBudgetEntry {
 impl RequestBudget {
     /// Creates a budget of `bytes_max`, which must fit the largest request.
     pub fn new(bytes_max: usize) -> Self {
-        let (incomplete, rejected) = (Mutex::default(), Tally::default());
+        let (incomplete, rejected) = (Mutex::default(), LabeledCounters::default());
         Self(Arc::new(RequestBudgetState { bytes_max, incomplete, rejected }))
     }
 
@@ -159,7 +159,7 @@ impl RequestBudget {
     }
 
     fn exceeded(&self, protocol: &Protocol) -> BodyError {
-        self.0.rejected.one(&of::INCOMING_REFUSED, protocol, OVER_BUDGET);
+        self.0.rejected.increment(&of::INCOMING_REFUSED, protocol, OVER_BUDGET);
         BodyError::OverBudget { bytes_max: self.0.bytes_max }
     }
 }
@@ -187,7 +187,7 @@ impl IncomingRequestLimiter {
         let time = self.time;
         let until = self.until.get_or_insert_with(|| Box::pin(tokio::time::sleep(time)));
         std::task::ready!(until.as_mut().poll(cx));
-        self.budget.0.rejected.one(&of::INCOMING_REFUSED, self.protocol, LATE);
+        self.budget.0.rejected.increment(&of::INCOMING_REFUSED, self.protocol, LATE);
         Poll::Ready(BodyError::Late(time))
     }
 
