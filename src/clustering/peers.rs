@@ -6,7 +6,7 @@ use crate::partition::groups::Groups;
 use crate::tree::task::{TaskStep, blocking};
 use duramen_api::addresses::{Addresses, NodeLocation};
 use duramen_model::NodeId;
-use duramen_ops::data_dir::write_whole;
+use duramen_ops::data_dir::write_atomically;
 use duramen_supervision::{
     ActorThread, Exhausted, Intensity, Order, Strategy, Supervisor, SupervisorSpec, TreeError,
 };
@@ -73,7 +73,7 @@ impl KnownMembers {
     /// The file cannot be written.
     pub fn save(&self, members: &Members) -> io::Result<()> {
         let directory = self.0.parent().unwrap_or(Path::new("."));
-        write_whole(directory, MEMBERS, &serde_json::to_vec_pretty(members)?)
+        write_atomically(directory, MEMBERS, &serde_json::to_vec_pretty(members)?)
     }
 }
 

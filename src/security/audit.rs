@@ -10,7 +10,7 @@ use duramen_guards::RetryPolicy;
 use duramen_metadata::access::{AUDIT_TOPIC, AuditNote, AuditSink, Gate};
 use duramen_metadata::cluster::{Command, TopicSettings};
 use duramen_model::{Clock, NodeId, Payload, Record, TopicName, with_causes};
-use duramen_ops::audit::{AuditLog, AuditTail, copied, end, set_copied};
+use duramen_ops::audit::{AuditLog, AuditTail, last_copied_line, end, set_copied};
 use duramen_supervision::Supervisor;
 use slog::{Logger, error, warn};
 use std::path::Path;
@@ -92,7 +92,7 @@ impl AuditCopy {
     /// Copies the next lines. Returns `false` if there are none.
     async fn copy(&self, me: NodeId, tail: &mut Option<AuditTail>) -> Result<bool, String> {
         let directory = self.audit.directory();
-        let tail = tail.get_or_insert_with(|| self.audit.tail(copied(directory)));
+        let tail = tail.get_or_insert_with(|| self.audit.tail(last_copied_line(directory)));
         let lines = tail.read(COPY_BYTES).map_err(|error| error.to_string())?;
         let Some(last) = lines.last().map(|(number, _)| *number) else {
             return Ok(false);
@@ -133,7 +133,7 @@ impl AuditCopy {
 /// Call this before anything is written to the audit log, because new lines could fill the gap in the numbers and hide
 /// it.
 pub(crate) fn report_cut_off(audit: &AuditLog, data_dir: &Path, logger: &Logger) {
-    let (directory, copied) = (audit.directory(), copied(audit.directory()));
+    let (directory, copied) = (audit.directory(), last_copied_line(audit.directory()));
     let go_on = |end: u64| {
         if end >= copied {
             return Ok(());
@@ -200,7 +200,7 @@ mod tests {
         assert!(cut_off.flush(PATIENCE));
         let expected = "lines behind 1 are missing: line 3 was copied before";
         assert_eq!(whats(&cut_off), ["a", expected, "d"]);
-        let mut tail = cut_off.tail(copied(cut_off.directory()));
+        let mut tail = cut_off.tail(last_copied_line(cut_off.directory()));
         let to_copy = tail.read(COPY_BYTES).unwrap();
         assert_eq!(to_copy.iter().map(|(number, _)| *number).collect::<Vec<_>>(), [2, 3]);
         // It is reported only once.

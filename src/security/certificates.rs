@@ -9,7 +9,7 @@ use duramen_guards::tls::{
 use duramen_metadata::cluster::{Catalogue, NodeState};
 use duramen_model::Clock;
 use duramen_observe::metrics::Counter;
-use duramen_ops::data_dir::write_whole;
+use duramen_ops::data_dir::write_atomically;
 use duramen_ops::settings::{ClientCertificates, Settings};
 use duramen_supervision::Supervisor;
 use parking_lot::Mutex;
@@ -282,7 +282,7 @@ fn save_crl(directory: &Path, pem: &str) -> io::Result<()> {
     } else if pem.is_empty() {
         std::fs::remove_file(file)
     } else {
-        write_whole(directory, SAVED_CRL, pem.as_bytes())
+        write_atomically(directory, SAVED_CRL, pem.as_bytes())
     }
 }
 

@@ -6,7 +6,7 @@ use crate::support::stdout;
 use clap::{Args, Subcommand};
 use duramen_model::escape::one_line;
 use duramen_ops::settings::fields::{self, FIELDS};
-use duramen_ops::settings::{CLIENTS_VARIABLE, Loaded, SERVERS_VARIABLE, Sources, sample_file};
+use duramen_ops::settings::{CLIENTS_VARIABLE, Loaded, SERVERS_VARIABLE, SettingSources, sample_file};
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
 
@@ -56,15 +56,15 @@ pub fn run(args: ConfigArgs) -> Result<(), Failure> {
 }
 
 fn load(config: Option<&Path>) -> Result<Loaded, Failure> {
-    let mut sources = Sources::gather(Vec::new(), config)?;
-    if let Some(nodes) = sources.take_out_nodes_of_clients() {
+    let mut sources = SettingSources::gather(Vec::new(), config)?;
+    if let Some(nodes) = sources.take_client_rpc_addr() {
         eprintln!(
             "warning: {SERVERS_VARIABLE} is \"{}\": a node cannot listen there and would not \
              start; use {CLIENTS_VARIABLE} to give commands the addresses of the nodes",
             one_line(&nodes)
         );
     }
-    let loaded = sources.layer()?;
+    let loaded = sources.merge_and_validate()?;
     for warning in &loaded.warnings {
         eprintln!("warning: {warning}");
     }
@@ -103,11 +103,11 @@ mod tests {
     fn what_is_shown_reads_back_as_the_same_settings() {
         let text = "[log]\ndurability = \"os\"\n[logger]\nspec = \"info,a/*:trace\"\n";
         let file = Some(("node.toml".into(), text.to_owned()));
-        let loaded = Sources { file, ..Sources::default() }.layer().unwrap();
+        let loaded = SettingSources { file, ..SettingSources::default() }.merge_and_validate().unwrap();
         for origin in [false, true] {
             let shown = show(&loaded, origin);
             let file = Some(("shown.toml".into(), shown));
-            let again = Sources { file, ..Sources::default() }.layer().unwrap();
+            let again = SettingSources { file, ..SettingSources::default() }.merge_and_validate().unwrap();
             assert_eq!(again.settings, loaded.settings);
         }
         let shown = show(&loaded, true);

@@ -45,7 +45,7 @@ impl fmt::Display for StopSignal {
 ///
 /// The process exits at most ten seconds after the signal, even if the caller's thread is blocked in a write that
 /// nobody reads.
-pub async fn stopped() -> StopSignal {
+pub async fn wait_for_stop_signal() -> StopSignal {
     static WATCHDOG: Once = Once::new();
     WATCHDOG.call_once(|| {
         // Without the thread, the command still handles signals itself.
@@ -75,7 +75,7 @@ async fn next_stop_signal() -> StopSignal {
 
 /// The action that a signal requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Request {
+pub enum SignalAction {
     /// Finish requests in progress, flush, and exit.
     Drain(StopSignal),
     /// Exit immediately, because this is the second stop signal.
@@ -116,23 +116,23 @@ impl Signals {
     }
 
     /// Waits for the next signal, and returns the action that it requests. This method is cancel safe.
-    pub async fn next(&mut self) -> Request {
+    pub async fn next(&mut self) -> SignalAction {
         // The signal streams never close, so every completed `recv` is a signal.
         tokio::select! {
             biased;
             _ = self.interrupt.recv() => self.stop(StopSignal::Interrupt),
             _ = self.terminate.recv() => self.stop(StopSignal::Terminate),
-            _ = self.quit.recv() => Request::DumpTree,
-            _ = self.hangup.recv() => Request::Reload,
-            _ = self.user_one.recv() => Request::ReopenFiles,
+            _ = self.quit.recv() => SignalAction::DumpTree,
+            _ = self.hangup.recv() => SignalAction::Reload,
+            _ = self.user_one.recv() => SignalAction::ReopenFiles,
         }
     }
 
-    fn stop(&mut self, signal: StopSignal) -> Request {
+    fn stop(&mut self, signal: StopSignal) -> SignalAction {
         if std::mem::replace(&mut self.draining, true) {
-            Request::LeaveNow(signal)
+            SignalAction::LeaveNow(signal)
         } else {
-            Request::Drain(signal)
+            SignalAction::Drain(signal)
         }
     }
 }
@@ -148,11 +148,11 @@ mod tests {
         runtime.block_on(async {
             let mut signals = Signals::listen().unwrap();
             for (number, asked) in [
-                (Number::HUP, Request::Reload),
-                (Number::QUIT, Request::DumpTree),
-                (Number::USR1, Request::ReopenFiles),
-                (Number::TERM, Request::Drain(StopSignal::Terminate)),
-                (Number::INT, Request::LeaveNow(StopSignal::Interrupt)),
+                (Number::HUP, SignalAction::Reload),
+                (Number::QUIT, SignalAction::DumpTree),
+                (Number::USR1, SignalAction::ReopenFiles),
+                (Number::TERM, SignalAction::Drain(StopSignal::Terminate)),
+                (Number::INT, SignalAction::LeaveNow(StopSignal::Interrupt)),
             ] {
                 kill_process(getpid(), number).unwrap();
                 assert_eq!(signals.next().await, asked);

@@ -118,7 +118,7 @@ impl<'s> Survivor<'s> {
             return Err(RestoreError::Unknown { what: "partition", name: name.clone() });
         }
         let mut replicas = BTreeMap::new();
-        for known in data_dir::recorded(path)?.1.replicas {
+        for known in data_dir::read_cluster_and_replicas(path)?.1.replicas {
             let name = format!("{}/{}", known.topic, known.partition);
             if without.contains(&name) {
                 continue;

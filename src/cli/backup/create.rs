@@ -11,7 +11,7 @@ use duramen_client::wire::notes::two_replicas_warning;
 use duramen_commands::support::path;
 use duramen_commands::{FailureClass, ClusterAddress, Failure};
 use duramen_ops::settings::ByteSize;
-use duramen_ops::signals::stopped;
+use duramen_ops::signals::wait_for_stop_signal;
 use duramen_store::Store;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -126,7 +126,7 @@ pub(super) async fn run(args: CreateArgs) -> Result<(), Failure> {
         None => note("without --keep, no backup is ever deleted"),
     }
     tokio::select! {
-        _ = stopped() => Ok(()),
+        _ = wait_for_stop_signal() => Ok(()),
         failure = runs.every(interval) => Err(failure),
     }
 }

@@ -16,7 +16,7 @@ use duramen_http_client::{OriginClient, OriginError};
 use duramen_model::{SystemClock, with_causes};
 use duramen_ops::logger;
 use duramen_ops::settings::{ByteSize, LoggerSettings};
-use duramen_ops::signals::{Request as Asked, Signals};
+use duramen_ops::signals::{SignalAction as Asked, Signals};
 use http::{Request, Uri};
 use http_body_util::{BodyExt, Empty};
 use purges::{PurgeFollower, PurgeArgs, PurgeTopic};

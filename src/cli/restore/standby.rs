@@ -11,7 +11,7 @@ use duramen_commands::support::stdout;
 use duramen_commands::{FailureClass, Failure};
 use duramen_guards::Backoff;
 use duramen_model::Timestamp;
-use duramen_ops::signals::stopped;
+use duramen_ops::signals::wait_for_stop_signal;
 use duramen_store::Store;
 use serde_json::json;
 use std::cell::Cell;
@@ -99,7 +99,7 @@ pub(super) async fn follow(
         note("`duramen restore --finish` takes the directory, so the following ends");
     };
     tokio::select! {
-        _ = stopped() => Ok(()),
+        _ = wait_for_stop_signal() => Ok(()),
         () = asked_to_end => Ok(()),
         failure = metrics => Err(failure),
         failed = Box::pin(keep_current(args, store, (&standby, &mut follower), &figures)) => failed,

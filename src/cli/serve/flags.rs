@@ -2,14 +2,14 @@
 
 use super::ServeArgs;
 use duramen_commands::Failure;
-use duramen_ops::settings::Flag;
+use duramen_ops::settings::SettingFlag;
 use std::path::Path;
 
 /// The multicast group of --discover.
 const MULTICAST_GROUP: &str = "239.255.84.0:8402";
 
 impl ServeArgs {
-    pub(super) fn flags(&self) -> Result<Vec<Flag>, Failure> {
+    pub(super) fn flags(&self) -> Result<Vec<SettingFlag>, Failure> {
         let insecure = self.insecure_listen.then(|| "true".to_owned());
         let faults = self.allow_faults.then(|| "true".to_owned());
         let debug_dir = self.debug.then(|| std::env::temp_dir().display().to_string());
@@ -58,7 +58,7 @@ impl ServeArgs {
         ];
         let given = flags.into_iter();
         Ok(given
-            .filter_map(|(name, key, value)| Some(Flag { name, key, value: value.clone()? }))
+            .filter_map(|(name, key, value)| Some(SettingFlag { name, key, value: value.clone()? }))
             .collect())
     }
 }
@@ -76,7 +76,7 @@ fn read_key(file: &Path) -> Result<String, Failure> {
 mod tests {
     use super::*;
     use clap::Parser;
-    use duramen_ops::settings::{GossipKey, HostPort, Settings, Sources};
+    use duramen_ops::settings::{GossipKey, HostPort, Settings, SettingSources};
     use std::path::PathBuf;
 
     #[derive(Debug, Parser)]
@@ -85,7 +85,7 @@ mod tests {
         serve: ServeArgs,
     }
 
-    fn flags(line: &[&str]) -> Result<Vec<Flag>, Failure> {
+    fn flags(line: &[&str]) -> Result<Vec<SettingFlag>, Failure> {
         let line = ["duramen"].iter().chain(line);
         TestCli::try_parse_from(line).unwrap().serve.flags()
     }
@@ -107,7 +107,7 @@ mod tests {
             "--gossip-key-file",
             &key_file,
         ]);
-        let loaded = Sources { flags: flags.unwrap(), ..Sources::default() }.layer().unwrap();
+        let loaded = SettingSources { flags: flags.unwrap(), ..SettingSources::default() }.merge_and_validate().unwrap();
         let Settings { gossip, node, cluster, .. } = &loaded.settings;
         assert_eq!(gossip.addr, "127.0.0.1:1".parse().unwrap());
         assert_eq!(gossip.join.len(), 3);
@@ -140,8 +140,8 @@ mod tests {
     fn flags_with_the_books_names_set_what_its_file_sets() {
         let line = BOOKS.map(|name| format!("--{name}=/etc/{name}"));
         let flags = flags(&line.each_ref().map(String::as_str)).unwrap();
-        let of_flags = Sources { flags, ..Sources::default() }.layer().unwrap();
-        let of_file = Sources { file: books_file("/etc"), ..Sources::default() }.layer().unwrap();
+        let of_flags = SettingSources { flags, ..SettingSources::default() }.merge_and_validate().unwrap();
+        let of_file = SettingSources { file: books_file("/etc"), ..SettingSources::default() }.merge_and_validate().unwrap();
         assert_eq!(of_flags.settings, of_file.settings);
         assert!(of_flags.settings.tls.is_on());
     }
@@ -152,8 +152,8 @@ mod tests {
         let environment = ["CERT_FILE", "KEY_FILE", "PEER_CA_FILE"]
             .map(|key| (format!("DURAMEN_TLS_{key}"), "/environment".to_owned()));
         let (flags, environment, file) = (given, environment.into(), books_file("/file"));
-        let sources = Sources { flags, environment, file, ..Sources::default() };
-        let loaded = sources.layer().unwrap();
+        let sources = SettingSources { flags, environment, file, ..SettingSources::default() };
+        let loaded = sources.merge_and_validate().unwrap();
         let tls = &loaded.settings.tls;
         assert_eq!(tls.cert_file.as_deref(), Some(Path::new("/flag")));
         assert_eq!(tls.key_file.as_deref(), Some(Path::new("/environment")));

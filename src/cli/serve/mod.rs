@@ -15,7 +15,7 @@ use duramen_commands::{FailureClass, Failure};
 use duramen_model::SystemClock;
 use duramen_ops::logger;
 use duramen_ops::settings::fields::addresses;
-use duramen_ops::settings::{Loaded, Settings, Sources};
+use duramen_ops::settings::{Loaded, Settings, SettingSources};
 use reload::Reloader;
 use running::serve;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -151,14 +151,14 @@ pub fn run(args: ServeArgs) -> Result<(), Failure> {
 
 /// Like [`run`], but runs a mirror if `mirror` is given. This function blocks.
 pub(super) fn run_as(args: ServeArgs, mirror: Option<MirrorPlan>) -> Result<(), Failure> {
-    let mut sources = Sources::gather(args.flags()?, args.config.as_deref())?;
+    let mut sources = SettingSources::gather(args.flags()?, args.config.as_deref())?;
     let startup = args.temporary.is_on.then(|| Startup::of(&args.temporary));
     // The temporary directory is removed at the end of this function, after the node's threads have exited.
     let ((_directory, ignored), input) = match args.temporary.is_on {
         true => (temporary::isolate(&args, &mut sources)?, StdinWatcher::watch()?),
         false => ((None, Vec::new()), StdinWatcher::IGNORED),
     };
-    let mut loaded = sources.layer()?;
+    let mut loaded = sources.merge_and_validate()?;
     loaded.warnings.extend(ignored);
     if args.dry_run {
         return dry_run(&loaded);

@@ -3,21 +3,21 @@
 
 use duramen_ops::logger::LoggerHandle;
 use duramen_ops::settings::fields::{self, Applies};
-use duramen_ops::settings::{Flag, Loaded, Settings, SettingsError, Sources};
+use duramen_ops::settings::{SettingFlag, Loaded, Settings, SettingsError, SettingSources};
 use slog::{Logger, error, info, warn};
 use std::path::PathBuf;
 
 /// Reloads the configuration from the same sources as at startup.
 #[derive(Debug)]
 pub struct Reloader {
-    flags: Vec<Flag>,
+    flags: Vec<SettingFlag>,
     config: Option<PathBuf>,
     running: Loaded,
 }
 
 impl Reloader {
     /// Creates a reloader from the configuration's sources and the configuration in use.
-    pub fn new(flags: Vec<Flag>, config: Option<PathBuf>, running: Loaded) -> Self {
+    pub fn new(flags: Vec<SettingFlag>, config: Option<PathBuf>, running: Loaded) -> Self {
         Self { flags, config, running }
     }
 
@@ -59,7 +59,7 @@ impl Reloader {
     }
 
     fn read(&self) -> Result<Loaded, SettingsError> {
-        Sources::gather(self.flags.clone(), self.config.as_deref())?.layer()
+        SettingSources::gather(self.flags.clone(), self.config.as_deref())?.merge_and_validate()
     }
 }
 
@@ -77,7 +77,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("node.toml");
         std::fs::write(&file, "").unwrap();
-        let read = || Sources::gather(Vec::new(), Some(&file)).unwrap().layer();
+        let read = || SettingSources::gather(Vec::new(), Some(&file)).unwrap().merge_and_validate();
         let mut reloader = Reloader::new(Vec::new(), Some(file.clone()), read().unwrap());
         let clock = Arc::new(ManualClock::at(Timestamp(0)));
         let spec = reloader.settings().logger.spec.clone();

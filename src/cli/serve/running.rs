@@ -10,7 +10,7 @@ use duramen_commands::{FailureClass, Failure};
 use duramen_ops::logger::LoggerHandle;
 use duramen_ops::notify::Notifier;
 use duramen_ops::settings::{Settings, show_duration};
-use duramen_ops::signals::{Request, Signals, StopSignal};
+use duramen_ops::signals::{SignalAction, Signals, StopSignal};
 use slog::{Logger, crit, info, warn};
 use std::pin::pin;
 use std::time::Duration;
@@ -64,7 +64,7 @@ pub(super) async fn serve(
 /// Waits for a second stop signal.
 async fn second_stop(signals: &mut Signals) -> StopSignal {
     loop {
-        if let Request::Drain(signal) | Request::LeaveNow(signal) = signals.next().await {
+        if let SignalAction::Drain(signal) | SignalAction::LeaveNow(signal) = signals.next().await {
             return signal;
         }
     }
@@ -107,14 +107,14 @@ impl RunningNode<'_> {
         loop {
             tokio::select! {
                 request = signals.next() => match request {
-                    Request::Drain(signal) | Request::LeaveNow(signal) => {
+                    SignalAction::Drain(signal) | SignalAction::LeaveNow(signal) => {
                         info!(self.logger, "draining"; "signal" => %signal,
                             "grace" => show_duration(self.settings.shutdown.grace));
                         return Ok(());
                     }
-                    Request::Reload => self.reload(is_announced),
-                    Request::DumpTree => self.dump_tree(),
-                    Request::ReopenFiles => info!(self.logger, "there are no log files to reopen"),
+                    SignalAction::Reload => self.reload(is_announced),
+                    SignalAction::DumpTree => self.dump_tree(),
+                    SignalAction::ReopenFiles => info!(self.logger, "there are no log files to reopen"),
                 },
                 reason = &mut failed => {
                     crit!(self.logger, "the node gives up"; "reason" => &reason);

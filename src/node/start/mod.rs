@@ -485,7 +485,7 @@ impl Base {
             plugins: Arc::clone(&self.partition_context.plugins),
         });
         if let Some(telemetry) = &self.telemetry {
-            telemetry.measure(Arc::clone(&metrics) as Arc<dyn MetricsSource>);
+            telemetry.set_metrics_source(Arc::clone(&metrics) as Arc<dyn MetricsSource>);
         }
         metrics
     }

@@ -9,7 +9,7 @@ use crate::log::{LogError, stable};
 use crate::raft::{HARD_STATE_FILE, HARD_STATE_MAGIC, HARD_STATE_VERSION, HardState};
 use crate::replicas::files::Mark;
 use duramen_model::ReplicaId;
-use duramen_ops::data_dir::{DataDirError, recorded};
+use duramen_ops::data_dir::{DataDirError, read_cluster_and_replicas};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
@@ -19,7 +19,7 @@ pub fn expected_logs(
     data_dir: &Path,
     found: Vec<PathBuf>,
 ) -> Result<BTreeMap<PathBuf, Option<String>>, DataDirError> {
-    let (cluster, record) = recorded(data_dir)?;
+    let (cluster, record) = read_cluster_and_replicas(data_dir)?;
     let controller = data_dir.join(CONTROLLER);
     let is_log = |log: &PathBuf| {
         cluster.is_none() || *log == controller || !matches!(Mark::read(&RealDisk, log), Ok(None))

@@ -5,7 +5,7 @@ use duramen_metadata::cluster::{
     PROTOCOL_MIN, CatalogueReplay, TopicSettings, plan,
 };
 use duramen_model::{NodeId, Offset, ReplicaId, Term, TopicName};
-use duramen_ops::settings::{ByteSize, Value};
+use duramen_ops::settings::{ByteSize, SettingValue};
 use std::collections::BTreeSet;
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! The configuration of a node: files, environment variables, flags, single values.
 
 use duramen_ops::settings::fields::FIELDS;
-use duramen_ops::settings::{Flag, Loaded, Settings, Sources, parse_duration, show_duration};
+use duramen_ops::settings::{SettingFlag, Loaded, Settings, SettingSources, parse_duration, show_duration};
 use std::path::PathBuf;
 
 const KINDS: u8 = 4;
@@ -19,11 +19,11 @@ pub(super) fn run(bytes: &[u8]) {
 
 fn file(name: &str, text: &str) {
     let file = Some((PathBuf::from(name), text.to_owned()));
-    let sources = Sources { file, ..Sources::default() };
-    match sources.layer() {
+    let sources = SettingSources { file, ..SettingSources::default() };
+    match sources.merge_and_validate() {
         Ok(loaded) => written_again(&loaded),
         Err(error) => {
-            let again = sources.layer().expect_err("as before");
+            let again = sources.merge_and_validate().expect_err("as before");
             assert_eq!(again.to_string(), error.to_string(), "two looks at the same file");
         }
     }
@@ -38,7 +38,7 @@ fn written_again(loaded: &Loaded) {
         text += &format!("{section}{dot}{name} = {}\n", field.show_toml(&loaded.settings));
     }
     let file = Some((PathBuf::from("again.toml"), text));
-    let again = Sources { file, ..Sources::default() }.layer();
+    let again = SettingSources { file, ..SettingSources::default() }.merge_and_validate();
     let again = again.unwrap_or_else(|error| panic!("what was shown cannot be read: {error}"));
     assert!(again.settings == loaded.settings, "{:?}", loaded.changed_keys(&again.settings));
 }
@@ -55,10 +55,10 @@ fn value(text: &str) {
     } else {
         assert!(one == other, "{key} was refused, and changed");
     }
-    let flags = vec![Flag { name: "--it", key: field.key, value: value.to_owned() }];
+    let flags = vec![SettingFlag { name: "--it", key: field.key, value: value.to_owned() }];
     let environment = vec![(field.variable(), value.to_owned())];
-    let by_flag = Sources { flags, ..Sources::default() }.layer();
-    let by_variable = Sources { environment, ..Sources::default() }.layer();
+    let by_flag = SettingSources { flags, ..SettingSources::default() }.merge_and_validate();
+    let by_variable = SettingSources { environment, ..SettingSources::default() }.merge_and_validate();
     match (by_flag, by_variable) {
         (Ok(flag), Ok(variable)) => {
             assert!(flag.settings == variable.settings, "flag and variable, one meaning");

@@ -4,7 +4,7 @@ use super::{Issuer, batch, code};
 use crate::harness::binary;
 use duramen::access::{AUDIT_TOPIC, AuditHashChain, verify_line};
 use duramen::ops::audit;
-use duramen::ops::settings::{Settings, Value};
+use duramen::ops::settings::{Settings, SettingValue};
 use duramen::testing::{Cluster, TestNode, block_on, until};
 use duramen::wire::client::Target;
 use duramen::wire::pb::duramen::v1 as pb;
@@ -17,7 +17,7 @@ fn start(issuer: &Issuer) -> Cluster {
     let trusted = issuer.trusted();
     Cluster::start_with(3, move |settings: &mut Settings| {
         trusted(settings);
-        settings.gossip.key = Value::read(KEY).expect("a key");
+        settings.gossip.key = SettingValue::read(KEY).expect("a key");
     })
 }
 
@@ -134,7 +134,7 @@ fn lines_that_are_missing_at_an_end_show_and_a_node_that_lost_some_goes_on_copyi
     let place = cluster.node(1).settings().data_dir.clone();
     let file = place.join(audit::DIRECTORY).join("current.jsonl");
     let lines = || fs::read_to_string(&file).unwrap_or_default().lines().count() as u64;
-    let copied = || audit::copied(&place.join(audit::DIRECTORY));
+    let copied = || audit::last_copied_line(&place.join(audit::DIRECTORY));
     until("all was copied", || lines() > 6 && copied() == lines());
     cluster.stop_node(1);
     let (text, last) = (fs::read_to_string(&file).unwrap(), copied());

@@ -1,7 +1,7 @@
 //! Waits for what tests assume of nodes in other processes, and what a node lacks for a moment after it is ready.
 
 use duramen::cluster::PROTOCOL;
-use duramen::ops::settings::Sources;
+use duramen::ops::settings::SettingSources;
 use duramen::testing::until_ok;
 use duramen::wire::client::{Client, ClientError, ClientOptions};
 use duramen::wire::pb::duramen::v1 as pb;
@@ -51,7 +51,7 @@ pub fn settles_alone(command: &Command) -> bool {
         return false;
     }
     let Some(pair) = arguments.windows(2).find(|pair| pair[0] == "--config") else { return true };
-    let loaded = Sources::gather(Vec::new(), Some(Path::new(pair[1]))).and_then(|all| all.layer());
+    let loaded = SettingSources::gather(Vec::new(), Some(Path::new(pair[1]))).and_then(|all| all.merge_and_validate());
     let settings = loaded.expect("the node has started with this file").settings;
     !settings.gossip.joins() && !settings.tls.is_on() && !settings.access.enabled
 }

@@ -187,7 +187,7 @@ use duramen::ops::settings::list::{
 };
 use duramen::ops::settings::{
     ByteSize as _, CommandLine as _, GossipKey as _, HostPort as _, KafkaAddr as _, Labels as _,
-    Loaded as _, LogFormat as _, Named as _, Origin as _, Url as _, WhenUnavailable as _,
+    Loaded as _, LogFormat as _, PluginsByName as _, Origin as _, Url as _, UnavailablePluginPolicy as _,
 };
 use duramen::ops::telemetry::TelemetryError as _;
 use duramen::raft::{ChangeError as _, MemberStep as _, Membership as _, MembershipChange as _};

@@ -8,7 +8,7 @@ use crate::support::table::align;
 use crate::{FailureClass, Failure, NodeDirectory};
 use clap::{Args, Subcommand};
 use duramen_model::escape;
-use duramen_ops::crash::{self, CrashFileError, LATEST, Summary};
+use duramen_ops::crash::{self, CrashFileError, LATEST, CrashReportSummary};
 use duramen_ops::settings::ByteSize;
 use serde_json::json;
 use std::path::{Path, PathBuf};
@@ -101,8 +101,8 @@ pub fn run(args: &CrashArgs) -> Result<(), Failure> {
     stdout::write_as(place.shape.is_json(), &text)
 }
 
-fn list_json(listed: &[Summary]) -> String {
-    let report = |summary: &Summary| {
+fn list_json(listed: &[CrashReportSummary]) -> String {
+    let report = |summary: &CrashReportSummary| {
         json!({
             "name": summary.name,
             "bytes": summary.bytes,
@@ -119,7 +119,7 @@ fn list_json(listed: &[Summary]) -> String {
     format!("{}\n", json!({ "reports": reports }))
 }
 
-fn list_table(listed: &[Summary], directory: &Path) -> String {
+fn list_table(listed: &[CrashReportSummary], directory: &Path) -> String {
     if listed.is_empty() {
         return format!("no crash reports in {}\n", directory.display());
     }
@@ -145,16 +145,16 @@ fn list_table(listed: &[Summary], directory: &Path) -> String {
 mod tests {
     use super::*;
 
-    fn listed() -> Vec<Summary> {
+    fn listed() -> Vec<CrashReportSummary> {
         vec![
-            Summary {
+            CrashReportSummary {
                 name: "20261121T100000.001Z-node-http.json".into(),
                 bytes: 3 << 20,
                 kind: "panic".into(),
                 reason: format!("two\nlines{}", "x".repeat(100)),
-                ..Summary::default()
+                ..CrashReportSummary::default()
             },
-            Summary { name: "20261121T100000.002Z-x.json".into(), ..Summary::default() },
+            CrashReportSummary { name: "20261121T100000.002Z-x.json".into(), ..CrashReportSummary::default() },
         ]
     }
 

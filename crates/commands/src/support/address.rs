@@ -6,7 +6,7 @@ use clap::Args;
 use duramen_client::{
     BreakerListener, Client, ClientOptions, ClusterClient, ClusterOptions, Observer,
 };
-use duramen_ops::settings::{CLIENTS_VARIABLE, SERVERS_VARIABLE, Sources};
+use duramen_ops::settings::{CLIENTS_VARIABLE, SERVERS_VARIABLE, SettingSources};
 use std::path::PathBuf;
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -161,7 +161,7 @@ impl NodeDirectory {
     pub fn path(&self) -> Result<PathBuf, Failure> {
         Ok(match &self.data_dir {
             Some(named) => named.clone(),
-            None => Sources::gather(Vec::new(), None)?.data_dir()?,
+            None => SettingSources::gather(Vec::new(), None)?.data_dir()?,
         })
     }
 }

@@ -5,7 +5,7 @@ use duramen_client::{ClientError, Refusal, TlsRejection};
 use duramen_guards::tls::TlsError;
 use duramen_model::{DetailedReason, escape};
 use duramen_ops::data_dir::DataDirError;
-use duramen_ops::settings::{Fault, SettingsError};
+use duramen_ops::settings::{SettingProblem, SettingsError};
 use duramen_ops::signals::StopSignal;
 use std::error::Error;
 use std::fmt;
@@ -150,7 +150,7 @@ pub fn causes(error: &dyn Error) -> Option<String> {
 
 impl From<SettingsError> for Failure {
     fn from(error: SettingsError) -> Self {
-        let unreadable = |fault: &Fault| matches!(fault, Fault::Unreadable { .. });
+        let unreadable = |fault: &SettingProblem| matches!(fault, SettingProblem::Unreadable { .. });
         let advice = if error.faults.iter().any(unreadable) {
             "give the configuration file with --config or DURAMEN_CONFIG; `duramen config sample` \
              prints an example"

@@ -8,7 +8,7 @@ use super::read::{FOLLOWED_BY_CONNECTION, PartitionReadRange, ConsumeSession};
 use duramen_client::{ClientError, ClusterClient, GroupEvent, GroupMember, Position, Target};
 use duramen_commands::Failure;
 use duramen_model::Offset;
-use duramen_ops::signals::{StopSignal, stopped};
+use duramen_ops::signals::{StopSignal, wait_for_stop_signal};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use std::collections::BTreeMap;
@@ -59,7 +59,7 @@ impl<'r> GroupReader<'r> {
     /// Returns the signal, if there was one.
     pub async fn run(mut self, follow: bool) -> Result<Option<StopSignal>, Failure> {
         let ended = tokio::select! {
-            signal = stopped() => Ok(Some(signal)),
+            signal = wait_for_stop_signal() => Ok(Some(signal)),
             ended = self.run_as_member(follow) => ended.map(|()| None),
         };
         // Commit whatever has been printed, regardless of why consuming stopped.

@@ -10,7 +10,7 @@ const COPIED: &str = "copied";
 /// The number of the last copied line. Without a valid file it is
 /// 0, and all lines are copied: copying a line twice does no harm.
 #[allow(clippy::disallowed_methods, reason = "the edge where it is kept what was copied")]
-pub fn copied(directory: &Path) -> u64 {
+pub fn last_copied_line(directory: &Path) -> u64 {
     let text = fs::read_to_string(directory.join(COPIED)).ok();
     text.and_then(|text| text.trim().parse().ok()).unwrap_or(0)
 }

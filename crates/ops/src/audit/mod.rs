@@ -13,7 +13,7 @@ mod read;
 #[cfg(test)]
 mod tests;
 
-pub use copied::{copied, set_copied};
+pub use copied::{last_copied_line, set_copied};
 pub use read::{AuditTail, end, files, read};
 
 use crate::data_dir::sync_directory;
@@ -55,14 +55,14 @@ const FILES_MAX: usize = 64;
 
 /// The writing end of the audit log. Clones share it.
 #[derive(Debug, Clone)]
-pub struct AuditLog(Arc<Shared>);
+pub struct AuditLog(Arc<AuditWriterState>);
 
 #[derive(Debug)]
-struct Shared {
+struct AuditWriterState {
     directory: PathBuf,
     clock: Arc<dyn Clock>,
     logger: Logger,
-    waiting: Mutex<Waiting>,
+    waiting: Mutex<PendingAuditEvents>,
     changed: Condvar,
     /// The number of the last line that was stored since the start; 0 if none was.
     stored: watch::Sender<u64>,
@@ -75,7 +75,7 @@ struct Shared {
 }
 
 #[derive(Debug, Default)]
-struct Waiting {
+struct PendingAuditEvents {
     notes: Vec<(AuditNote, i64, u64)>,
     places: HashMap<AuditNote, usize>,
     /// The start of the current window in wall-clock milliseconds, and the number of lines of each source since then.
@@ -84,9 +84,9 @@ struct Waiting {
     is_writing: bool,
 }
 
-impl Waiting {
+impl PendingAuditEvents {
     /// Whether this source may have another line now.
-    fn has_share(&mut self, note: &AuditNote, now: i64) -> bool {
+    fn try_admit(&mut self, note: &AuditNote, now: i64) -> bool {
         let (since, given) = &mut self.shares;
         if !(0..SHARE_WINDOW_MS).contains(&(now - *since)) {
             (*since, *given) = (now, HashMap::new());
@@ -118,7 +118,7 @@ impl AuditLog {
         let (waiting, changed) = (Mutex::default(), Condvar::new());
         let (stored, written, lost) =
             (watch::Sender::new(0), Counter::default(), Counter::default());
-        let shared = Shared {
+        let shared = AuditWriterState {
             directory,
             clock,
             logger,
@@ -150,14 +150,14 @@ impl AuditLog {
 
     /// Returns whether no event waits to be stored, or the writer has stopped.
     pub fn is_idle(&self) -> bool {
-        let waiting = self.0.waiting();
+        let waiting = self.0.lock_pending();
         !waiting.is_writing || waiting.is_empty()
     }
 
     /// Blocks for up to `time` until all events so far are stored. Returns whether they are.
     pub fn flush(&self, time: Duration) -> bool {
-        let mut waiting = self.0.waiting();
-        let is_pending = |waiting: &mut Waiting| waiting.is_writing && !waiting.is_empty();
+        let mut waiting = self.0.lock_pending();
+        let is_pending = |waiting: &mut PendingAuditEvents| waiting.is_writing && !waiting.is_empty();
         self.0.changed.wait_while_for(&mut waiting, is_pending, time);
         waiting.is_empty()
     }
@@ -173,9 +173,9 @@ impl AuditSink for AuditLog {
             }
         }
         let now = self.0.clock.wall().0;
-        let mut waiting = self.0.waiting();
+        let mut waiting = self.0.lock_pending();
         let is_known = waiting.places.contains_key(&note);
-        if matches!(note.kind, DENIED | CHANGE) && !is_known && !waiting.has_share(&note, now) {
+        if matches!(note.kind, DENIED | CHANGE) && !is_known && !waiting.try_admit(&note, now) {
             note = AuditNote {
                 call: String::new(),
                 what: BEYOND_SHARE.into(),
@@ -213,14 +213,14 @@ impl AuditSink for AuditLog {
     }
 }
 
-impl Waiting {
+impl PendingAuditEvents {
     fn is_empty(&self) -> bool {
         self.notes.is_empty() && self.lost == 0
     }
 }
 
-impl Shared {
-    fn waiting(&self) -> MutexGuard<'_, Waiting> {
+impl AuditWriterState {
+    fn lock_pending(&self) -> MutexGuard<'_, PendingAuditEvents> {
         self.waiting.lock()
     }
 
@@ -228,7 +228,7 @@ impl Shared {
     fn write(&self) {
         let mut file = None;
         loop {
-            let mut waiting = self.waiting();
+            let mut waiting = self.lock_pending();
             let waited =
                 self.changed.wait_while_for(&mut waiting, |waiting| waiting.is_empty(), IDLE);
             if waited.timed_out() && waiting.is_empty() {
@@ -241,14 +241,14 @@ impl Shared {
             // Waits for repeats.
             std::thread::sleep(FOLD);
             let (notes, lost) = {
-                let mut waiting = self.waiting();
+                let mut waiting = self.lock_pending();
                 waiting.places.clear();
                 (waiting.notes.clone(), waiting.lost)
             };
             let count = notes.len();
             let times: u64 = notes.iter().map(|(.., times)| times).sum();
             let appended = self.append(&mut file, notes, lost);
-            let mut waiting = self.waiting();
+            let mut waiting = self.lock_pending();
             waiting.notes.drain(..count);
             waiting.places = {
                 let places = waiting.notes.iter().enumerate();

@@ -117,7 +117,7 @@ pub fn end(directory: &Path) -> io::Result<u64> {
 /// Whether the files reached their limit, so that older ones may have
 /// been removed. If not, the first line must be the first of the log.
 #[allow(clippy::disallowed_methods, reason = "the edge where the audit log is read")]
-fn old_ones_went(all: &[PathBuf], (file_bytes_max, files_max): (u64, usize)) -> bool {
+fn may_have_removed_files(all: &[PathBuf], (file_bytes_max, files_max): (u64, usize)) -> bool {
     let closed = all.iter().filter(|path| !path.ends_with(CURRENT)).count();
     let first = all.first().and_then(|path| fs::metadata(path).ok());
     closed >= files_max && first.is_some_and(|first| first.len() >= file_bytes_max)
@@ -162,7 +162,7 @@ pub(super) fn read_kept(
 ) -> Result<AuditHashChain, (PathBuf, usize, String)> {
     let odd = |path: &Path, line: usize, what: String| (path.to_owned(), line, what);
     let all = files(directory).map_err(|error| odd(directory, 0, error.to_string()))?;
-    let mut chain = (!old_ones_went(&all, limits)).then(AuditHashChain::default);
+    let mut chain = (!may_have_removed_files(&all, limits)).then(AuditHashChain::default);
     for (place, path) in all.iter().enumerate() {
         let file = File::open(path).map_err(|error| odd(path, 0, error.to_string()))?;
         let mut file = BufReader::new(file);

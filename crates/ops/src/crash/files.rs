@@ -73,7 +73,7 @@ impl CrashFileError {
 
 /// A report in the list of reports.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize)]
-pub struct Summary {
+pub struct CrashReportSummary {
     /// The file's name.
     pub name: String,
     /// The file's size.
@@ -96,17 +96,17 @@ pub struct Summary {
 
 /// The leading fields of a report, which are all that the list needs.
 #[derive(Default)]
-struct Head {
+struct CrashReportHeader {
     at: Option<String>,
     path: Option<String>,
     event: Option<String>,
     generation: Option<u64>,
-    reason: Option<HeadReason>,
+    reason: Option<CrashHeaderReason>,
     suppressed: Option<u64>,
 }
 
 #[derive(Deserialize)]
-struct HeadReason {
+struct CrashHeaderReason {
     kind: String,
     text: String,
 }
@@ -120,8 +120,8 @@ pub fn directory(data_dir: &Path) -> PathBuf {
 ///
 /// # Errors
 /// The directory cannot be read.
-pub fn list(directory: &Path) -> Result<Vec<Summary>, CrashFileError> {
-    let found = found(directory)?;
+pub fn list(directory: &Path) -> Result<Vec<CrashReportSummary>, CrashFileError> {
+    let found = report_files(directory)?;
     Ok(found.into_iter().map(|(name, bytes)| summary(directory, name, bytes)).collect())
 }
 
@@ -132,7 +132,7 @@ pub fn list(directory: &Path) -> Result<Vec<Summary>, CrashFileError> {
 pub fn read(directory: &Path, name: &str) -> Result<String, CrashFileError> {
     let name = if name == LATEST {
         let none = || CrashFileError::NoReports { directory: directory.to_owned() };
-        found(directory)?.pop().ok_or_else(none)?.0
+        report_files(directory)?.pop().ok_or_else(none)?.0
     } else {
         let name = format!("{}{ENDING}", name.strip_suffix(ENDING).unwrap_or(name));
         if !is_name(&name) {
@@ -157,7 +157,7 @@ fn is_name(name: &str) -> bool {
 }
 
 /// Names and sizes of the reports, the oldest first.
-fn found(directory: &Path) -> Result<Vec<(String, u64)>, CrashFileError> {
+fn report_files(directory: &Path) -> Result<Vec<(String, u64)>, CrashFileError> {
     let entries = match fs::read_dir(directory) {
         Ok(entries) => entries,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
@@ -179,48 +179,48 @@ fn found(directory: &Path) -> Result<Vec<(String, u64)>, CrashFileError> {
     Ok(found)
 }
 
-fn summary(directory: &Path, name: String, bytes: u64) -> Summary {
+fn summary(directory: &Path, name: String, bytes: u64) -> CrashReportSummary {
     let head = open(&directory.join(&name))
         .map_err(serde_json::Error::io)
-        .and_then(|file| Head::read(BufReader::new(file)));
+        .and_then(|file| CrashReportHeader::read(BufReader::new(file)));
     match head {
-        Ok(Head {
+        Ok(CrashReportHeader {
             at: Some(at),
             path: Some(path),
             event: Some(event),
             generation: Some(generation),
-            reason: Some(HeadReason { kind, text: reason }),
+            reason: Some(CrashHeaderReason { kind, text: reason }),
             suppressed: Some(suppressed),
-        }) => Summary { name, bytes, at, path, event, generation, kind, reason, suppressed },
+        }) => CrashReportSummary { name, bytes, at, path, event, generation, kind, reason, suppressed },
         Ok(_) => {
             let reason = "cannot be read as a report: a part of it is missing".into();
-            Summary { name, bytes, reason, ..Summary::default() }
+            CrashReportSummary { name, bytes, reason, ..CrashReportSummary::default() }
         }
         Err(error) => {
             let reason = format!("cannot be read as a report: {error}");
-            Summary { name, bytes, reason, ..Summary::default() }
+            CrashReportSummary { name, bytes, reason, ..CrashReportSummary::default() }
         }
     }
 }
 
-impl Head {
+impl CrashReportHeader {
     /// Reads only the head of a report, which comes first. The rest is long.
     fn read(report: impl Read) -> Result<Self, serde_json::Error> {
         let mut head = Self::default();
         let mut report = serde_json::Deserializer::from_reader(report);
         match report.deserialize_map(&mut head) {
-            Err(error) if !head.is_whole() => Err(error),
+            Err(error) if !head.is_complete() => Err(error),
             _ => Ok(head),
         }
     }
 
-    fn is_whole(&self) -> bool {
+    fn is_complete(&self) -> bool {
         // The last field of the head.
         self.suppressed.is_some()
     }
 }
 
-impl<'de> Visitor<'de> for &mut Head {
+impl<'de> Visitor<'de> for &mut CrashReportHeader {
     type Value = ();
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -238,7 +238,7 @@ impl<'de> Visitor<'de> for &mut Head {
                 "suppressed" => self.suppressed = Some(map.next_value()?),
                 _ => drop(map.next_value::<IgnoredAny>()?),
             }
-            if self.is_whole() {
+            if self.is_complete() {
                 break;
             }
         }
@@ -265,13 +265,13 @@ fn read_text(path: &Path) -> io::Result<String> {
 /// # Errors
 /// The directory cannot be read, or a file cannot be removed.
 #[allow(clippy::disallowed_methods, reason = "the edge that owns the files of crash reports")]
-pub(super) fn make_room(
+pub(super) fn evict_oldest_reports(
     directory: &Path,
     reports_max: usize,
     bytes_max: u64,
     bytes: u64,
 ) -> Result<(), CrashFileError> {
-    let found = found(directory)?;
+    let found = report_files(directory)?;
     let mut count = found.len();
     let mut total: u64 = found.iter().map(|(_, bytes)| bytes).sum();
     for (name, its_bytes) in found {
@@ -329,7 +329,7 @@ pub(super) fn write(
 /// The next number for reports of this time. All paths share the numbers, so
 /// that names sort in the order of the reports even within a millisecond.
 fn next_number(directory: &Path, time: &str) -> Result<usize, CrashFileError> {
-    let found = found(directory)?;
+    let found = report_files(directory)?;
     let numbers = found.iter().filter_map(|(name, _)| {
         name.strip_prefix(time)?.strip_prefix('-')?.split('-').next()?.parse::<usize>().ok()
     });

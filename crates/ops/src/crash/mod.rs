@@ -9,7 +9,7 @@ mod files;
 #[cfg(test)]
 mod tests;
 
-pub use files::{CrashFileError, LATEST, Summary, directory, list, read};
+pub use files::{CrashFileError, LATEST, CrashReportSummary, directory, list, read};
 
 use crate::settings::Settings;
 use crate::settings::fields::FIELDS;
@@ -56,7 +56,7 @@ pub struct CrashStore {
     logger: Logger,
     /// A reference to itself, for the thread that writes.
     me: Weak<Self>,
-    state: Mutex<State>,
+    state: Mutex<CrashStoreState>,
 }
 
 // Released versions implement these traits. They hold because a panic leaves the locks usable.
@@ -64,23 +64,23 @@ impl std::panic::RefUnwindSafe for CrashStore {}
 impl std::panic::UnwindSafe for CrashStore {}
 
 #[derive(Debug, Default)]
-struct State {
+struct CrashStoreState {
     queue: VecDeque<(CrashReport, Option<u32>)>,
     is_writing: bool,
-    throttles: HashMap<(Box<str>, CrashEvent), Throttle>,
+    throttles: HashMap<(Box<str>, CrashEvent), CrashThrottle>,
     counts: CrashCounts,
     /// Dropped reports that were not logged yet.
     unreported: u64,
 }
 
 #[derive(Debug)]
-struct Throttle {
+struct CrashThrottle {
     /// When the last report was made; `None` if there was none yet.
     at: Option<Duration>,
     suppressed: u64,
 }
 
-impl Throttle {
+impl CrashThrottle {
     fn is_over(&self, now: Duration) -> bool {
         self.at.is_none_or(|at| now.saturating_sub(at) >= INTERVAL)
     }
@@ -88,24 +88,24 @@ impl Throttle {
 
 /// The content of a report file.
 #[derive(Serialize)]
-struct Document<'a> {
+struct CrashReportFile<'a> {
     layout: u32,
     #[serde(flatten)]
     report: &'a CrashReport,
     #[serde(skip_serializing_if = "Option::is_none")]
     shard: Option<u32>,
-    build: Build,
+    build: CrashBuildInfo,
     config: &'a BTreeMap<&'static str, String>,
 }
 
 #[derive(Serialize)]
-struct Build {
+struct CrashBuildInfo {
     version: &'static str,
     commit: &'static str,
     target: &'static str,
 }
 
-const BUILD: Build = Build {
+const BUILD: CrashBuildInfo = CrashBuildInfo {
     version: crate::build_info::VERSION,
     commit: crate::build_info::COMMIT,
     target: crate::build_info::TARGET,
@@ -142,7 +142,7 @@ impl CrashStore {
         state.queue.is_empty() && !state.is_writing
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, CrashStoreState> {
         self.state.lock()
     }
 
@@ -185,13 +185,13 @@ impl CrashStore {
         if bytes.len() as u64 > self.bytes_max {
             return Err(CrashFileError::TooLarge { bytes: bytes.len() as u64 });
         }
-        files::make_room(&self.directory, self.reports_max, self.bytes_max, bytes.len() as u64)?;
+        files::evict_oldest_reports(&self.directory, self.reports_max, self.bytes_max, bytes.len() as u64)?;
         files::write(&self.directory, &report.at.rfc3339(), &report.path, &bytes)
     }
 
     fn document(&self, report: &CrashReport, shard: Option<u32>) -> Vec<u8> {
         let document =
-            Document { layout: LAYOUT_VERSION, report, shard, build: BUILD, config: &self.config };
+            CrashReportFile { layout: LAYOUT_VERSION, report, shard, build: BUILD, config: &self.config };
         let mut bytes = serde_json::to_vec(&document).expect("plain values with text keys");
         bytes.push(b'\n');
         bytes
@@ -223,7 +223,7 @@ impl CrashSink for CrashStore {
             }
             return None;
         }
-        let throttle = state.throttles.entry(key).or_insert(Throttle { at: None, suppressed: 0 });
+        let throttle = state.throttles.entry(key).or_insert(CrashThrottle { at: None, suppressed: 0 });
         if throttle.is_over(now) {
             throttle.at = Some(now);
             return Some(std::mem::take(&mut throttle.suppressed));

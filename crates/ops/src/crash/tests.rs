@@ -155,9 +155,9 @@ fn a_storm_over_many_paths_is_remembered_within_bounds() {
 }
 
 /// A backtrace that blocks while it is formatted, until the test releases it.
-struct Slow(Mutex<std::sync::mpsc::Receiver<()>>);
+struct BlockingBacktrace(Mutex<std::sync::mpsc::Receiver<()>>);
 
-impl std::fmt::Display for Slow {
+impl std::fmt::Display for BlockingBacktrace {
     fn fmt(&self, _: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         // Dropping the sender releases it too.
         let _ = self.0.lock().recv();
@@ -171,7 +171,7 @@ fn while_one_is_written_a_bounded_number_waits_and_the_rest_is_counted() {
     let store = store(data_dir.path(), 50, 1 << 20);
     let (open, gate) = std::sync::mpsc::channel();
     let mut first = report("node/slow", 0);
-    first.reason.backtrace = Some(Frames::new(Slow(Mutex::new(gate))));
+    first.reason.backtrace = Some(Frames::new(BlockingBacktrace(Mutex::new(gate))));
     store.take(first);
     let mut taken = 0;
     for number in 0..1000 {
@@ -242,9 +242,9 @@ fn a_list_reads_no_further_than_the_heads() {
 }
 
 /// A backtrace that panics while it is formatted.
-struct Broken;
+struct PanickingBacktrace;
 
-impl std::fmt::Display for Broken {
+impl std::fmt::Display for PanickingBacktrace {
     fn fmt(&self, _: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         panic!("on purpose")
     }
@@ -255,7 +255,7 @@ fn a_report_that_panics_is_a_failure_and_the_next_is_written() {
     let data_dir = tempfile::tempdir().unwrap();
     let store = store(data_dir.path(), 50, 1 << 20);
     let mut broken = report("node/x", 1);
-    broken.reason.backtrace = Some(Frames::new(Broken));
+    broken.reason.backtrace = Some(Frames::new(PanickingBacktrace));
     write(&store, broken);
     write(&store, report("node/y", 2));
     let counts = CrashCounts { written: 1, failed: 1, ..CrashCounts::default() };

@@ -1,6 +1,6 @@
 //! The cluster that a data directory belongs to. A node needs it before it reaches any other node.
 
-use super::{DataDir, DataDirError, MEMBER_VERSION, read_small, sync_directory, write_whole};
+use super::{DataDir, DataDirError, MEMBER_VERSION, read_small, sync_directory, write_atomically};
 use duramen_model::{NodeId, TopicName};
 use serde::{Deserialize, Serialize};
 use std::fs;
@@ -29,7 +29,7 @@ pub struct MirrorOf {
 }
 
 /// The cluster that a directory belongs to.
-pub(super) fn stored(path: &Path) -> Result<Option<Cluster>, DataDirError> {
+pub(super) fn read_cluster_identity(path: &Path) -> Result<Option<Cluster>, DataDirError> {
     let file = path.join(CLUSTER);
     let text = read_small(&file).map_err(|source| DataDirError::at(file.clone(), source))?;
     let Some(text) = text else { return Ok(None) };
@@ -40,7 +40,7 @@ pub(super) fn stored(path: &Path) -> Result<Option<Cluster>, DataDirError> {
 }
 
 /// The topic that a directory mirrors.
-pub(super) fn mirrored(path: &Path) -> Result<Option<MirrorOf>, DataDirError> {
+pub(super) fn read_mirrored_topic(path: &Path) -> Result<Option<MirrorOf>, DataDirError> {
     let file = path.join(MIRROR);
     let text = read_small(&file).map_err(|source| DataDirError::at(file.clone(), source))?;
     let Some(text) = text else { return Ok(None) };
@@ -84,7 +84,7 @@ impl DataDir {
         self.rewrite_replicas()?;
         self.raise_format(MEMBER_VERSION)?;
         let text = serde_json::to_vec(cluster).expect("names and numbers");
-        write_whole(self.path(), CLUSTER, &text)
+        write_atomically(self.path(), CLUSTER, &text)
             .map_err(|source| DataDirError::at(self.path().join(CLUSTER), source))?;
         // Only the startup of this node sets the cell, and only once.
         let _ = self.cluster.set(cluster.clone());
@@ -96,7 +96,7 @@ impl DataDir {
     /// # Errors
     /// The file cannot be read, or is damaged.
     pub fn mirror(&self) -> Result<Option<MirrorOf>, DataDirError> {
-        mirrored(self.path())
+        read_mirrored_topic(self.path())
     }
 
     /// Permanently marks the directory as a mirror's. Blocks until the change is durable.
@@ -105,7 +105,7 @@ impl DataDir {
     /// The file cannot be written.
     pub fn set_mirror(&self, of: &MirrorOf) -> Result<(), DataDirError> {
         let text = serde_json::to_vec(of).expect("names and numbers");
-        write_whole(self.path(), MIRROR, &text)
+        write_atomically(self.path(), MIRROR, &text)
             .map_err(|source| DataDirError::at(self.path().join(MIRROR), source))
     }
 }

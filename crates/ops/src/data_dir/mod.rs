@@ -73,13 +73,13 @@ pub struct DataDir {
     /// A cached lower bound of the version in `VERSION`. The mutex is held while that file is written.
     version: Mutex<u32>,
     /// The directory lock. The operating system releases it however the process exits.
-    _lock: Lock,
+    _lock: DataDirLock,
 }
 
 #[derive(Debug)]
-struct Lock(File);
+struct DataDirLock(File);
 
-impl Drop for Lock {
+impl Drop for DataDirLock {
     /// Unlocks explicitly. Closing the file is not enough, because a child process that another thread is spawning
     /// briefly has a copy of the descriptor.
     fn drop(&mut self) {
@@ -92,7 +92,7 @@ impl std::panic::RefUnwindSafe for DataDir {}
 
 /// The content of `ports.json`: where a running node listens.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-struct Ports<'a> {
+struct PortsFile<'a> {
     pid: u32,
     node_id: &'a str,
     #[serde(flatten)]
@@ -117,7 +117,7 @@ impl DataDir {
         } else {
             write_version(path, MEMBER_VERSION)?;
         }
-        let cluster = cluster::stored(path)?.map_or_else(OnceLock::new, OnceLock::from);
+        let cluster = cluster::read_cluster_identity(path)?.map_or_else(OnceLock::new, OnceLock::from);
         let data_dir = Self {
             path: path.to_owned(),
             node_id,
@@ -172,7 +172,7 @@ impl DataDir {
         addresses: BTreeMap<&str, SocketAddr>,
     ) -> Result<(), DataDirError> {
         let (pid, node_id) = (std::process::id(), &*self.node_id);
-        let ports = Ports { pid, node_id, addresses };
+        let ports = PortsFile { pid, node_id, addresses };
         let mut text = serde_json::to_vec_pretty(&ports).expect("addresses are plain values");
         text.push(b'\n');
         // Not synced: the file means nothing after a power cut, and clients wait for it.
@@ -208,7 +208,7 @@ pub fn inspect(path: &Path) -> Result<Option<Cluster>, DataDirError> {
         let lock = open_lock(&file).map_err(|source| DataDirError::at(file, source))?;
         if let Some(lock) = lock {
             try_lock(&lock, path)?;
-            drop(Lock(lock));
+            drop(DataDirLock(lock));
         }
     }
     inspect_ignoring_lock(path)
@@ -222,26 +222,26 @@ pub fn inspect_ignoring_lock(path: &Path) -> Result<Option<Cluster>, DataDirErro
     let mut known = None;
     if path.exists() && check(path)? {
         stored_node_id(path)?;
-        known = cluster::stored(path)?;
-        if let Some(MirrorOf { topic, .. }) = cluster::mirrored(path)? {
+        known = cluster::read_cluster_identity(path)?;
+        if let Some(MirrorOf { topic, .. }) = cluster::read_mirrored_topic(path)? {
             let (path, topic) = (path.to_owned(), topic.to_string());
             return Err(DataDirError::OfAMirror { path, topic });
         }
-        replicas::given(path, known.as_ref())?;
+        replicas::read_assigned_replicas(path, known.as_ref())?;
     }
     Ok(known)
 }
 
 /// The cluster and the replicas that a directory records, whether a node runs on it or not. Blocks.
-pub fn recorded(path: &Path) -> Result<(Option<Cluster>, Replicas), DataDirError> {
-    let known = cluster::stored(path)?;
-    let replicas = replicas::given(path, known.as_ref())?;
+pub fn read_cluster_and_replicas(path: &Path) -> Result<(Option<Cluster>, Replicas), DataDirError> {
+    let known = cluster::read_cluster_identity(path)?;
+    let replicas = replicas::read_assigned_replicas(path, known.as_ref())?;
     Ok((known, replicas))
 }
 
 fn write_version(path: &Path, version: u32) -> Result<(), DataDirError> {
     let text = format!("{version}\n");
-    write_whole(path, VERSION, text.as_bytes())
+    write_atomically(path, VERSION, text.as_bytes())
         .map_err(|source| DataDirError::at(path.join(VERSION), source))
 }
 
@@ -316,7 +316,7 @@ fn create_with_parents(path: &Path, mode: u32) -> Result<(), DataDirError> {
 }
 
 #[allow(clippy::disallowed_methods, reason = "the edge that owns the data directory")]
-fn take_lock(path: &Path) -> Result<Lock, DataDirError> {
+fn take_lock(path: &Path) -> Result<DataDirLock, DataDirError> {
     let file = path.join(LOCK);
     let failed = |source| DataDirError::at(file.clone(), source);
     let mut options = OpenOptions::new();
@@ -326,7 +326,7 @@ fn take_lock(path: &Path) -> Result<Lock, DataDirError> {
     let holder = format!("{} {}\n", std::process::id(), host());
     // The text is only informational, and a full disk may have no room for it. Only the lock itself matters.
     let _ = lock.set_len(0).and_then(|()| lock.write_all(holder.as_bytes()));
-    Ok(Lock(lock))
+    Ok(DataDirLock(lock))
 }
 
 /// Locks the file, or reports which process holds the lock.
@@ -350,7 +350,7 @@ fn node_id(path: &Path) -> Result<String, DataDirError> {
         return Ok(id);
     }
     let id = uuid::Uuid::new_v4().to_string();
-    write_whole(path, NODE, format!("{id}\n").as_bytes())
+    write_atomically(path, NODE, format!("{id}\n").as_bytes())
         .map_err(|source| DataDirError::at(path.join(NODE), source))?;
     Ok(id)
 }
@@ -400,7 +400,7 @@ pub(crate) fn write_unsynced(directory: &Path, name: &str, bytes: &[u8]) -> io::
 
 /// Writes a file atomically: after a power cut, either the old or the new one is there.
 #[allow(clippy::disallowed_methods, reason = "the edge that owns the data directory")]
-pub fn write_whole(directory: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
+pub fn write_atomically(directory: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
     let new = directory.join(format!("{name}.new"));
     let mut file = File::create(&new)?;
     file.write_all(bytes)?;

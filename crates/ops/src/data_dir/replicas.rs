@@ -4,7 +4,7 @@
 //! adding a replica takes constant time. A line is synced before its line break is written. A last line without a line
 //! break therefore never took effect, and any other unreadable line is corruption.
 
-use super::{Cluster, DataDir, DataDirError, open_existing, write_whole};
+use super::{Cluster, DataDir, DataDirError, open_existing, write_atomically};
 use duramen_model::{GroupId, ReplicaId, TopicName};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::collections::BTreeMap;
@@ -62,13 +62,13 @@ pub struct ReplicasChange {
 #[derive(Debug)]
 pub(super) struct ReplicaFile {
     /// The position for the next append. `None` forces a rewrite, because the end of the file may be incomplete.
-    end: Option<End>,
+    end: Option<ReplicaFileSize>,
     /// The durable content, or `None` if the file could not be read.
-    known: Option<Index>,
+    known: Option<ReplicasById>,
 }
 
 #[derive(Debug, Clone, Copy)]
-struct End {
+struct ReplicaFileSize {
     bytes: u64,
     /// The size beyond which the file is rewritten.
     bytes_max: u64,
@@ -76,12 +76,12 @@ struct End {
 
 /// [`Replicas`] by id.
 #[derive(Debug, Clone)]
-struct Index {
+struct ReplicasById {
     seen_incarnation: u32,
     replicas: BTreeMap<ReplicaId, ReplicaRecord>,
 }
 
-impl Index {
+impl ReplicasById {
     fn of(Replicas { seen_incarnation, replicas }: Replicas) -> Self {
         let mut index = Self { seen_incarnation, replicas: BTreeMap::new() };
         index.apply(ReplicasChange { put: replicas, ..ReplicasChange::default() });
@@ -113,7 +113,7 @@ impl Replicas {
         if rest.trim_ascii().is_empty() {
             return Some(list);
         }
-        let mut index = Index::of(list);
+        let mut index = ReplicasById::of(list);
         let lines = rest.strip_prefix(b"\n")?.split_inclusive(|byte| *byte == b'\n');
         for line in lines.filter(|line| line.ends_with(b"\n")) {
             index.apply(serde_json::from_slice(line).ok()?);
@@ -130,7 +130,7 @@ impl ReplicaFile {
         if let Ok(Some(file)) = open_existing(&path.join(REPLICAS)) {
             let _ = duramen_model::sync_data(&file);
         }
-        Self { end: None, known: given(path, cluster).ok().map(Index::of) }
+        Self { end: None, known: read_assigned_replicas(path, cluster).ok().map(ReplicasById::of) }
     }
 }
 
@@ -144,7 +144,7 @@ fn group_from_number<'de, D: Deserializer<'de>>(from: D) -> Result<GroupId, D::E
 }
 
 /// The replicas assigned to the node of a directory.
-pub(super) fn given(path: &Path, cluster: Option<&Cluster>) -> Result<Replicas, DataDirError> {
+pub(super) fn read_assigned_replicas(path: &Path, cluster: Option<&Cluster>) -> Result<Replicas, DataDirError> {
     let file = path.join(REPLICAS);
     let opened = open_existing(&file).map_err(|source| DataDirError::at(file.clone(), source))?;
     let Some(opened) = opened else {
@@ -166,7 +166,7 @@ impl DataDir {
     /// # Errors
     /// The file cannot be read or is damaged, or it is missing although the node belongs to a cluster.
     pub fn replicas(&self) -> Result<Replicas, DataDirError> {
-        given(self.path(), self.cluster())
+        read_assigned_replicas(self.path(), self.cluster())
     }
 
     /// Records the replicas assigned to the node. The write is atomic, and durable when this returns. Blocks.
@@ -186,7 +186,7 @@ impl DataDir {
         let line = serde_json::to_vec(&change).expect("names and numbers");
         let may_append = *self.version.lock() >= APPENDED_SINCE;
         // After a failed append the file is rewritten: a second sync of the same file would prove nothing.
-        if let Some(End { bytes, bytes_max }) = file.end.take()
+        if let Some(ReplicaFileSize { bytes, bytes_max }) = file.end.take()
             && may_append
             && let grown = bytes + line.len() as u64 + 1
             && grown <= bytes_max
@@ -194,11 +194,11 @@ impl DataDir {
             && let Some(known) = &mut file.known
         {
             known.apply(change);
-            file.end = Some(End { bytes: grown, bytes_max });
+            file.end = Some(ReplicaFileSize { bytes: grown, bytes_max });
             return Ok(());
         }
         let before = file.known.clone();
-        let mut next = before.map_or_else(|| self.replicas().map(Index::of), Ok)?;
+        let mut next = before.map_or_else(|| self.replicas().map(ReplicasById::of), Ok)?;
         next.apply(change);
         self.write_replicas(&mut file, next.into_list())
     }
@@ -213,11 +213,11 @@ impl DataDir {
         let mut text = serde_json::to_vec_pretty(&list).expect("names and numbers");
         text.push(b'\n');
         file.end = None;
-        write_whole(self.path(), REPLICAS, &text)
+        write_atomically(self.path(), REPLICAS, &text)
             .map_err(|source| DataDirError::at(self.path().join(REPLICAS), source))?;
         let bytes = text.len() as u64;
         let bytes_max = (bytes + bytes.max(CHANGES_BYTES_MIN)).min(REPLICAS_BYTES_MAX);
-        *file = ReplicaFile { end: Some(End { bytes, bytes_max }), known: Some(Index::of(list)) };
+        *file = ReplicaFile { end: Some(ReplicaFileSize { bytes, bytes_max }), known: Some(ReplicasById::of(list)) };
         Ok(())
     }
 }

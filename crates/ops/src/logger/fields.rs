@@ -37,7 +37,7 @@ pub struct LineFields {
 
 impl LineFields {
     /// Reads the fields of a line and of its logger.
-    pub fn by(record: &Record<'_>, values: &OwnedKVList) -> Self {
+    pub fn from_record(record: &Record<'_>, values: &OwnedKVList) -> Self {
         // The thread-local buffers are gone in a thread that is exiting.
         let (actor, message) = ROOM.try_with(Cell::take).unwrap_or_default();
         let mut found = Self { actor, message, has_id: false, has_request: false };
@@ -97,14 +97,14 @@ impl Serializer for LineFields {
 
 /// The fields that a line gets from its thread, unless it has them itself. A
 /// line that names a message gets none, as it may be about another message.
-pub struct Added<'a> {
+pub struct InheritedFields<'a> {
     /// The context of the line's thread.
     pub scope: &'a WorkScope,
     /// The fields that the line sets itself.
     pub named: &'a LineFields,
 }
 
-impl KV for Added<'_> {
+impl KV for InheritedFields<'_> {
     /// Emits the fields in reverse order, like slog's own lists.
     fn serialize(&self, _: &Record<'_>, serializer: &mut dyn Serializer) -> slog::Result {
         let Self { scope, named } = self;

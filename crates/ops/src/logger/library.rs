@@ -28,7 +28,7 @@ pub fn install(control: &LogControl, logger: Logger) -> bool {
 /// Connects `tracing` to a logger.
 pub(super) fn dispatch(control: &LogControl, logger: Logger) -> Dispatch {
     control.0.has_library.store(true, Ordering::Release);
-    Dispatch::new(Library { control: control.clone(), logger })
+    Dispatch::new(TracingBridge { control: control.clone(), logger })
 }
 
 /// Makes all call sites re-evaluate their cached interest.
@@ -36,12 +36,12 @@ pub(super) fn levels_changed() {
     tracing_core::callsite::rebuild_interest_cache();
 }
 
-struct Library {
+struct TracingBridge {
     control: LogControl,
     logger: Logger,
 }
 
-impl Library {
+impl TracingBridge {
     fn wants(&self, metadata: &Metadata<'_>) -> bool {
         let wanted = self.control.0.spec.load().level_of(&path(metadata.target()));
         metadata.is_event() && wanted.accepts(level(metadata))
@@ -68,7 +68,7 @@ fn level(metadata: &Metadata<'_>) -> slog::Level {
     }
 }
 
-impl Subscriber for Library {
+impl Subscriber for TracingBridge {
     fn register_callsite(&self, metadata: &'static Metadata<'static>) -> Interest {
         if self.wants(metadata) { Interest::always() } else { Interest::never() }
     }

@@ -41,21 +41,21 @@ pub fn json<W: Write + Send>(writer: W) -> slog_json::Json<W> {
 
 /// A drain for the human-readable format: `2026-11-21T10:00:00.000Z INFO  message  key=value`.
 #[derive(Debug)]
-pub struct Text<W>(RefCell<W>);
+pub struct TextDrain<W>(RefCell<W>);
 
-impl<W: Write> Text<W> {
+impl<W: Write> TextDrain<W> {
     /// Writes lines to `writer`.
     pub fn new(writer: W) -> Self {
         Self(RefCell::new(writer))
     }
 }
 
-impl<W: Write> Drain for Text<W> {
+impl<W: Write> Drain for TextDrain<W> {
     type Ok = ();
     type Err = io::Error;
 
     fn log(&self, record: &Record<'_>, values: &OwnedKVList) -> io::Result<()> {
-        let (time, pairs) = (time_of(record), Pairs::collect(record, values).pairs);
+        let (time, pairs) = (time_of(record), KeyValuePairs::collect(record, values).pairs);
         let level = record.level().as_short_str();
         let mut line = format!("{time} {level} ");
         line.push_str(&one_line(&record.msg().to_string()));
@@ -70,21 +70,21 @@ impl<W: Write> Drain for Text<W> {
 
 /// A drain for the logfmt format: `ts=… level=… msg="…" key=value`.
 #[derive(Debug)]
-pub struct Logfmt<W>(RefCell<W>);
+pub struct LogfmtDrain<W>(RefCell<W>);
 
-impl<W: Write> Logfmt<W> {
+impl<W: Write> LogfmtDrain<W> {
     /// Writes lines to `writer`.
     pub fn new(writer: W) -> Self {
         Self(RefCell::new(writer))
     }
 }
 
-impl<W: Write> Drain for Logfmt<W> {
+impl<W: Write> Drain for LogfmtDrain<W> {
     type Ok = ();
     type Err = io::Error;
 
     fn log(&self, record: &Record<'_>, values: &OwnedKVList) -> io::Result<()> {
-        let (time, pairs) = (time_of(record), Pairs::collect(record, values).pairs);
+        let (time, pairs) = (time_of(record), KeyValuePairs::collect(record, values).pairs);
         let level = record.level().as_str().to_ascii_lowercase();
         let mut line = format!("ts={time} level={level} msg=");
         push_value(&mut line, &record.msg().to_string());
@@ -115,11 +115,11 @@ fn push_value(line: &mut String, value: &str) {
 
 /// A line's values in the order in which they were given, those of the outermost logger first.
 #[derive(Default)]
-struct Pairs {
+struct KeyValuePairs {
     pairs: Vec<(Key, String)>,
 }
 
-impl Pairs {
+impl KeyValuePairs {
     fn collect(record: &Record<'_>, values: &OwnedKVList) -> Self {
         let mut line = Self::default();
         // slog returns both lists in reverse order. Collecting text cannot fail.
@@ -130,7 +130,7 @@ impl Pairs {
     }
 }
 
-impl Serializer for Pairs {
+impl Serializer for KeyValuePairs {
     fn emit_arguments(&mut self, key: Key, value: &fmt::Arguments<'_>) -> slog::Result {
         self.pairs.push((key, value.to_string()));
         Ok(())

@@ -25,7 +25,7 @@ use crate::settings::{LogFormat, LoggerSettings};
 use arc_swap::ArcSwap;
 use duramen_model::Clock;
 use duramen_observe::{Attention, MessageFilter, WorkScope};
-use fields::{Added, LineFields};
+use fields::{InheritedFields, LineFields};
 use lines::TIME_KEY;
 use parking_lot::Mutex;
 use slog::{BorrowedKV, Drain, Level, Logger, Never, OwnedKVList, Record, RecordStatic, o};
@@ -63,11 +63,11 @@ pub fn start_on(
     let writer = CountingWriter { inner: writer, writes: Arc::clone(&writes) };
     let writer = LineWriter::with_capacity(LINE_BYTES, writer);
     let (core, guard) = match format {
-        LogFormat::Text => writer_thread(lines::Text::new(writer)),
-        LogFormat::Logfmt => writer_thread(lines::Logfmt::new(writer)),
+        LogFormat::Text => writer_thread(lines::TextDrain::new(writer)),
+        LogFormat::Logfmt => writer_thread(lines::LogfmtDrain::new(writer)),
         LogFormat::Json | LogFormat::Auto => writer_thread(lines::json(writer)),
     };
-    let shared = Arc::new(Shared {
+    let shared = Arc::new(LoggerState {
         most_detailed: AtomicUsize::new(spec.most_detailed().as_usize()),
         spec: ArcSwap::from_pointee(spec),
         setting: AssertUnwindSafe::default(),
@@ -75,7 +75,7 @@ pub fn start_on(
         has_library: AtomicBool::new(false),
         dropped: AtomicU64::new(0),
     });
-    let drain = Filtered {
+    let drain = FilteringDrain {
         shared: Arc::clone(&shared),
         clock: AssertUnwindSafe(clock),
         core,
@@ -117,7 +117,7 @@ impl<W: Write> Write for CountingWriter<W> {
 /// The owner of a running logger. Dropping it flushes the queued lines, unless the output is blocked, and stops the
 /// logger's thread. Later lines are lost.
 pub struct LoggerHandle {
-    shared: Arc<Shared>,
+    shared: Arc<LoggerState>,
     /// Dropping it blocks until all waiting lines are written.
     guard: Option<AsyncGuard>,
     writes: Arc<AtomicU64>,
@@ -160,7 +160,7 @@ impl LoggerHandle {
 
 /// Controls a running logger from anywhere. Cheap to clone.
 #[derive(Debug, Clone)]
-pub struct LogControl(Arc<Shared>);
+pub struct LogControl(Arc<LoggerState>);
 
 impl LogControl {
     /// Returns the current log levels.
@@ -199,7 +199,7 @@ impl MessageFilter for LogControl {
     }
 }
 
-impl Shared {
+impl LoggerState {
     fn set_spec(&self, spec: LevelSpec) {
         let most_detailed = spec.most_detailed().as_usize();
         // Otherwise, two concurrent calls could leave the spec of one with the level of the other.
@@ -215,7 +215,7 @@ impl Shared {
 }
 
 #[derive(Debug)]
-struct Shared {
+struct LoggerState {
     spec: ArcSwap<LevelSpec>,
     /// Held while the spec and its most detailed level change together.
     setting: AssertUnwindSafe<Mutex<()>>,
@@ -229,8 +229,8 @@ struct Shared {
 }
 
 /// Filters lines on the caller's thread, then passes them on.
-struct Filtered {
-    shared: Arc<Shared>,
+struct FilteringDrain {
+    shared: Arc<LoggerState>,
     /// A line carries the time when it was logged, not when it is written.
     clock: AssertUnwindSafe<Arc<dyn Clock>>,
     core: AsyncCore,
@@ -238,13 +238,13 @@ struct Filtered {
     unlogged: AtomicU64,
 }
 
-impl Filtered {
+impl FilteringDrain {
     /// Passes a line on, with the time and the context of its thread.
-    fn hand_over(
+    fn forward_line(
         &self,
         record: &Record<'_>,
         values: &OwnedKVList,
-        added: Option<Added<'_>>,
+        added: Option<InheritedFields<'_>>,
     ) -> bool {
         // The tag is the only unused field of a record, so it carries the time.
         let time = self.clock.wall().0.to_string();
@@ -268,13 +268,13 @@ impl Filtered {
         let location = slog::record_static!(Level::Warning, "");
         let pairs = slog::kv!("dropped_lines" => unlogged);
         let record = Record::new(&location, &message, BorrowedKV(&pairs));
-        if !self.hand_over(&record, values, None) {
+        if !self.forward_line(&record, values, None) {
             self.unlogged.fetch_add(unlogged, Ordering::Relaxed);
         }
     }
 }
 
-impl Drain for Filtered {
+impl Drain for FilteringDrain {
     type Ok = ();
     type Err = Never;
 
@@ -289,15 +289,15 @@ impl Drain for Filtered {
         let scope = duramen_observe::current();
         let spec = self.shared.spec.load();
         let named = (spec.has_patterns() || scope != WorkScope::default())
-            .then(|| LineFields::by(record, values));
+            .then(|| LineFields::from_record(record, values));
         if spec.has_patterns()
             && let Some(named) = &named
             && !level_of(&spec, named, &scope).accepts(record.level())
         {
             return Ok(());
         }
-        let added = named.as_ref().map(|named| Added { scope: &scope, named });
-        if self.hand_over(record, values, added) {
+        let added = named.as_ref().map(|named| InheritedFields { scope: &scope, named });
+        if self.forward_line(record, values, added) {
             self.log_dropped(values);
         } else {
             self.shared.dropped.fetch_add(1, Ordering::Relaxed);

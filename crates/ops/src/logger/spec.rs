@@ -18,16 +18,16 @@ use std::str::FromStr;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LevelSpec {
     default: FilterLevel,
-    rules: Vec<Rule>,
+    rules: Vec<LevelDirective>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Rule {
+struct LevelDirective {
     pattern: Pattern,
     level: FilterLevel,
 }
 
-impl Rule {
+impl LevelDirective {
     fn library_level(&self) -> FilterLevel {
         if self.pattern.begins_with(LIBRARY) { self.level } else { self.level.min(LIBRARY_LEVEL) }
     }
@@ -94,7 +94,7 @@ impl LevelSpec {
 
     /// The level of lines that the actor at `path` writes while it handles this message; `""` means no message.
     pub fn level_of_message(&self, path: &str, message: &str) -> FilterLevel {
-        let covers = |rule: &&Rule| rule.pattern.covers_message(path, message);
+        let covers = |rule: &&LevelDirective| rule.pattern.covers_message(path, message);
         let matching = self.rules.iter().rev().find(covers);
         if !is_library(path) {
             return matching.map_or(self.default, |rule| rule.level);
@@ -108,7 +108,7 @@ impl LevelSpec {
     /// The most detailed level that any library has.
     pub fn most_detailed_library(&self) -> FilterLevel {
         let least = self.default.min(LIBRARY_LEVEL);
-        self.rules.iter().map(Rule::library_level).fold(least, Ord::max)
+        self.rules.iter().map(LevelDirective::library_level).fold(least, Ord::max)
     }
 }
 
@@ -148,7 +148,7 @@ impl FromStr for LevelSpec {
             let Some(pattern) = Pattern::new(pattern) else {
                 return Err(LevelSpecError::EmptyPart { spec: spec.into() });
             };
-            read.rules.push(Rule { pattern, level });
+            read.rules.push(LevelDirective { pattern, level });
         }
         Ok(read)
     }

@@ -7,9 +7,9 @@ use slog::{debug, info, o, trace, warn};
 use std::sync::mpsc::{Receiver, Sender, channel};
 
 #[derive(Clone, Default)]
-struct Written(Arc<Mutex<Vec<u8>>>);
+struct CapturedLogOutput(Arc<Mutex<Vec<u8>>>);
 
-impl Write for Written {
+impl Write for CapturedLogOutput {
     fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
         self.0.lock().extend_from_slice(bytes);
         Ok(bytes.len())
@@ -22,7 +22,7 @@ impl Write for Written {
 
 /// Returns the output that `log` produces with this specification and format.
 fn written(spec: &str, format: LogFormat, log: impl FnOnce(&Logger, &LoggerHandle)) -> String {
-    let output = Written::default();
+    let output = CapturedLogOutput::default();
     let clock = Arc::new(ManualClock::at(Timestamp(1_795_255_200_123)));
     let (logger, handle) = start_on(output.clone(), format, spec.parse().unwrap(), clock);
     log(&logger, &handle);
@@ -269,13 +269,13 @@ fn the_levels_can_be_changed_while_it_runs() {
 }
 
 /// A writer that reports when it is called, and blocks until the test releases it.
-struct Stuck {
+struct BlockingLogWriter {
     entered: Sender<()>,
     open: Arc<(Mutex<bool>, Condvar)>,
-    output: Written,
+    output: CapturedLogOutput,
 }
 
-impl Write for Stuck {
+impl Write for BlockingLogWriter {
     fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
         let _ = self.entered.send(());
         self.open.1.wait_while(&mut self.open.0.lock(), |open| !*open);
@@ -290,8 +290,8 @@ impl Write for Stuck {
 #[test]
 fn a_stalled_reader_blocks_no_thread_and_dropped_lines_are_counted() {
     let (entered, has_entered): (Sender<()>, Receiver<()>) = channel();
-    let (open, output) = (Arc::new((Mutex::new(false), Condvar::new())), Written::default());
-    let stuck = Stuck { entered, open: Arc::clone(&open), output: output.clone() };
+    let (open, output) = (Arc::new((Mutex::new(false), Condvar::new())), CapturedLogOutput::default());
+    let stuck = BlockingLogWriter { entered, open: Arc::clone(&open), output: output.clone() };
     let clock = Arc::new(ManualClock::at(Timestamp(0)));
     let (logger, handle) = start_on(stuck, LogFormat::Text, LevelSpec::default(), clock);
     info!(logger, "first");
@@ -311,6 +311,6 @@ fn a_stalled_reader_blocks_no_thread_and_dropped_lines_are_counted() {
     assert!(text_of(&output).contains("dropped_lines="), "the loss is reported");
 }
 
-fn text_of(output: &Written) -> String {
+fn text_of(output: &CapturedLogOutput) -> String {
     String::from_utf8(output.0.lock().clone()).unwrap()
 }

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 /// One error in the settings.
 #[derive(Debug, thiserror::Error)]
-pub enum Fault {
+pub enum SettingProblem {
     /// The file cannot be read.
     #[error("{}: the configuration file cannot be read: {source}", file.display())]
     Unreadable {
@@ -80,7 +80,7 @@ pub enum Fault {
 #[derive(Debug)]
 pub struct SettingsError {
     /// At least one error, in the order found.
-    pub faults: Vec<Fault>,
+    pub faults: Vec<SettingProblem>,
 }
 
 impl fmt::Display for SettingsError {

@@ -1,7 +1,7 @@
 //! Reads the configuration file, TOML or YAML by its extension, as a flat
 //! list of keys, values and lines. The meaning of the keys is not known here.
 
-use super::error::Fault;
+use super::error::SettingProblem;
 use super::fields::FIELDS;
 use saphyr::{LoadableYamlNode, MarkedYaml, Scalar, YamlData};
 use std::path::Path;
@@ -36,12 +36,12 @@ pub enum FileValue {
 }
 
 /// The values in a file, in their order.
-pub fn read(file: &Path, text: &str) -> Result<Vec<FileEntry>, Fault> {
+pub fn read(file: &Path, text: &str) -> Result<Vec<FileEntry>, SettingProblem> {
     let is_yaml = file.extension().is_some_and(|ending| {
         ending.eq_ignore_ascii_case("yaml") || ending.eq_ignore_ascii_case("yml")
     });
     let read = if is_yaml { from_yaml(text) } else { from_toml(text) };
-    read.map_err(|(line, message)| Fault::Syntax { file: file.to_owned(), line, message })
+    read.map_err(|(line, message)| SettingProblem::Syntax { file: file.to_owned(), line, message })
 }
 
 /// Whether a key is a section. An unknown section is one error, not one for each key in it.

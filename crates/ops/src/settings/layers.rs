@@ -2,11 +2,11 @@
 //!
 //! [`Sources::gather`] reads the environment and the file. The rest works on what it returns.
 
-use super::error::{Fault, SettingsError};
+use super::error::{SettingProblem, SettingsError};
 use super::fields::{self, FIELDS, Field};
 use super::file::{self, FileEntry, FileValue};
 use super::value::TomlKind;
-use super::{HostPort, Settings, Value, home, proglog, rules};
+use super::{HostPort, Settings, SettingValue, home, proglog, rules};
 use crate::suggest::nearest;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -78,7 +78,7 @@ impl fmt::Display for Origin {
 
 /// A setting given on the command line.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Flag {
+pub struct SettingFlag {
     /// The flag with its dashes.
     pub name: &'static str,
     /// The key it sets.
@@ -89,9 +89,9 @@ pub struct Flag {
 
 /// The content of the layers, before it is parsed.
 #[derive(Debug, Clone, Default)]
-pub struct Sources {
+pub struct SettingSources {
     /// Flags, which override the other layers.
-    pub flags: Vec<Flag>,
+    pub flags: Vec<SettingFlag>,
     /// Environment variables; those that do not begin with `DURAMEN_` are ignored.
     pub environment: Vec<(String, String)>,
     /// The configuration file's path and text.
@@ -130,12 +130,12 @@ impl Loaded {
     }
 }
 
-impl Sources {
+impl SettingSources {
     /// Reads the environment and the configuration file: `config`, or the one that `DURAMEN_CONFIG` names. Blocks.
     ///
     /// # Errors
     /// The configuration file cannot be read.
-    pub fn gather(flags: Vec<Flag>, config: Option<&Path>) -> Result<Self, SettingsError> {
+    pub fn gather(flags: Vec<SettingFlag>, config: Option<&Path>) -> Result<Self, SettingsError> {
         let environment: Vec<(String, String)> = std::env::vars_os()
             .map(|(name, value)| (name.to_string_lossy().into(), value.to_string_lossy().into()))
             .collect();
@@ -152,7 +152,7 @@ impl Sources {
     /// Removes `DURAMEN_RPC_ADDR` if its value can only be meant for client commands: it
     /// names several nodes, or one by its host's name. A node does not start with such a
     /// value, but commands that only show settings can ignore it. Returns the removed value.
-    pub fn take_out_nodes_of_clients(&mut self) -> Option<String> {
+    pub fn take_client_rpc_addr(&mut self) -> Option<String> {
         let is_it =
             |(name, value): &(String, String)| name == SERVERS_VARIABLE && is_for_clients(value);
         let at = self.environment.iter().position(is_it)?;
@@ -164,12 +164,12 @@ impl Sources {
     /// # Errors
     /// This setting is invalid, or a file that may contain it has an error.
     pub fn data_dir(&self) -> Result<PathBuf, SettingsError> {
-        let Layers { settings, origins, mut faults, .. } = self.laid();
+        let SettingsMerger { settings, origins, mut faults, .. } = self.apply_layers();
         let of_file = matches!(origins.get("data_dir"), None | Some(Origin::File { .. }));
         faults.retain(|fault| match fault {
-            Fault::WrongKind { key, .. } | Fault::Forbidden { key, .. } => *key == "data_dir",
-            Fault::ForClients { .. } | Fault::UnknownVariable { .. } => false,
-            Fault::Unreadable { .. } | Fault::Syntax { .. } | Fault::UnknownKey { .. } => of_file,
+            SettingProblem::WrongKind { key, .. } | SettingProblem::Forbidden { key, .. } => *key == "data_dir",
+            SettingProblem::ForClients { .. } | SettingProblem::UnknownVariable { .. } => false,
+            SettingProblem::Unreadable { .. } | SettingProblem::Syntax { .. } | SettingProblem::UnknownKey { .. } => of_file,
         });
         if faults.is_empty() { Ok(settings.data_dir) } else { Err(SettingsError { faults }) }
     }
@@ -178,29 +178,29 @@ impl Sources {
     ///
     /// # Errors
     /// All errors in the settings, at once.
-    pub fn layer(&self) -> Result<Loaded, SettingsError> {
-        self.laid().finish(self.file.as_ref().map(|(path, _)| path.clone()))
+    pub fn merge_and_validate(&self) -> Result<Loaded, SettingsError> {
+        self.apply_layers().finish(self.file.as_ref().map(|(path, _)| path.clone()))
     }
 
-    fn laid(&self) -> Layers {
+    fn apply_layers(&self) -> SettingsMerger {
         let is_strict =
             self.environment.iter().any(|(name, value)| name == STRICT_VARIABLE && value == "true");
-        let mut layers = Layers { home: self.home.clone(), is_strict, ..Layers::default() };
+        let mut layers = SettingsMerger { home: self.home.clone(), is_strict, ..SettingsMerger::default() };
         if let Some((file, text)) = &self.file {
-            layers.take_file(file, text);
+            layers.apply_file(file, text);
         }
         for (variable, value) in &self.environment {
             // A flag overrides the variable, even if the variable's value is invalid.
-            let is_said = |flag: &Flag| {
+            let is_said = |flag: &SettingFlag| {
                 fields::find(flag.key).is_some_and(|field| field.variable() == *variable)
             };
             if !self.flags.iter().any(is_said) {
-                layers.take_variable(variable, value);
+                layers.apply_variable(variable, value);
             }
         }
         for flag in &self.flags {
             let field = fields::find(flag.key).expect("flags name fields that exist");
-            layers.take(field, &flag.value, Origin::Flag { name: flag.name });
+            layers.apply_value(field, &flag.value, Origin::Flag { name: flag.name });
         }
         layers
     }
@@ -217,39 +217,39 @@ fn read_file(path: &Path) -> Result<(PathBuf, String), SettingsError> {
     match std::fs::read(path).and_then(duramen_model::text_of) {
         Ok(text) => Ok((path.to_owned(), text)),
         Err(source) => {
-            Err(SettingsError { faults: vec![Fault::Unreadable { file: path.to_owned(), source }] })
+            Err(SettingsError { faults: vec![SettingProblem::Unreadable { file: path.to_owned(), source }] })
         }
     }
 }
 
 #[derive(Default)]
-struct Layers {
+struct SettingsMerger {
     home: Option<PathBuf>,
     /// Whether an unknown variable is an error.
     is_strict: bool,
     settings: Settings,
     origins: BTreeMap<&'static str, Origin>,
     warnings: Vec<String>,
-    faults: Vec<Fault>,
+    faults: Vec<SettingProblem>,
 }
 
-impl Layers {
-    fn take(&mut self, field: &'static Field, text: &str, origin: Origin) {
+impl SettingsMerger {
+    fn apply_value(&mut self, field: &'static Field, text: &str, origin: Origin) {
         let mut text = text.to_owned();
         if field.toml == TomlKind::Path {
             if let Ok(rest) = Path::new(&text).strip_prefix(CONFIG_DIR) {
                 let Origin::File { file, .. } = &origin else {
                     let rule = format!("{CONFIG_DIR} has a meaning only in the configuration file");
                     let (key, value) = (field.key, text);
-                    return self.faults.push(Fault::Forbidden { origin, key, value, rule });
+                    return self.faults.push(SettingProblem::Forbidden { origin, key, value, rule });
                 };
-                text = beside(file, rest).to_string_lossy().into_owned();
+                text = resolve_relative_to(file, rest).to_string_lossy().into_owned();
             }
             match home::resolved(text.as_ref(), self.home.as_deref()) {
                 Some(path) => text = path.to_string_lossy().into_owned(),
                 None => {
                     let (key, value, rule) = (field.key, text, home::HOMELESS.into());
-                    return self.faults.push(Fault::Forbidden { origin, key, value, rule });
+                    return self.faults.push(SettingProblem::Forbidden { origin, key, value, rule });
                 }
             }
         }
@@ -267,10 +267,10 @@ impl Layers {
 
     fn wrong_kind(&mut self, field: &'static Field, found: String, origin: Origin) {
         let Field { key, expected, .. } = *field;
-        self.faults.push(Fault::WrongKind { origin, key, found, expected });
+        self.faults.push(SettingProblem::WrongKind { origin, key, found, expected });
     }
 
-    fn take_variable(&mut self, variable: &str, value: &str) {
+    fn apply_variable(&mut self, variable: &str, value: &str) {
         // `duramen queue work` describes a message to its command in `DURAMEN_MESSAGE_*`.
         let is_of_clients =
             CLIENT_VARIABLES.contains(&variable) || variable.starts_with("DURAMEN_MESSAGE_");
@@ -279,7 +279,7 @@ impl Layers {
             return;
         }
         if variable == SERVERS_VARIABLE && is_for_clients(value) {
-            return self.faults.push(Fault::ForClients { value: value.into() });
+            return self.faults.push(SettingProblem::ForClients { value: value.into() });
         }
         // When the file also sets `tls.cert_file`, `tls.dir` only supplies the node's CAs and revocation list. A
         // variable meant for clients must not replace those.
@@ -290,7 +290,7 @@ impl Layers {
             ));
         }
         if let Some(field) = FIELDS.iter().find(|field| field.variable() == variable) {
-            return self.take(field, value, Origin::Environment { variable: variable.into() });
+            return self.apply_value(field, value, Origin::Environment { variable: variable.into() });
         }
         let known: Vec<String> = FIELDS.iter().map(Field::variable).collect();
         let names = known.iter().map(String::as_str).chain([CONFIG_VARIABLE]);
@@ -298,45 +298,45 @@ impl Layers {
         let hint = nearest(variable, names, SIMILAR_ENOUGH)
             .map_or_else(String::new, |name| format!("; did you mean {name}?"));
         if self.is_strict {
-            return self.faults.push(Fault::UnknownVariable { variable: variable.into(), hint });
+            return self.faults.push(SettingProblem::UnknownVariable { variable: variable.into(), hint });
         }
         self.warnings.push(format!("unknown environment variable {variable} is ignored{hint}"));
     }
 
-    fn take_file(&mut self, file: &Path, text: &str) {
+    fn apply_file(&mut self, file: &Path, text: &str) {
         let entries = match file::read(file, text) {
             Ok(entries) => entries,
             Err(fault) => return self.faults.push(fault),
         };
-        let entries = proglog::translated(file, entries, &mut self.faults, &mut self.warnings);
+        let entries = proglog::translate_keys(file, entries, &mut self.faults, &mut self.warnings);
         for entry in entries {
-            self.take_file_value(file, entry);
+            self.apply_file_value(file, entry);
         }
     }
 
-    fn take_file_value(&mut self, file: &Path, FileEntry { key, line, value }: FileEntry) {
+    fn apply_file_value(&mut self, file: &Path, FileEntry { key, line, value }: FileEntry) {
         let Some(field) = fields::find(&key) else {
             let nearest = nearest(&key, FIELDS.iter().map(|field| field.key), SIMILAR_ENOUGH);
             let file = file.to_owned();
-            return self.faults.push(Fault::UnknownKey { file, line, key, nearest });
+            return self.faults.push(SettingProblem::UnknownKey { file, line, key, nearest });
         };
         let origin = Origin::File { file: file.to_owned(), line };
         match (field.toml, value) {
             (TomlKind::Text | TomlKind::Path | TomlKind::List, FileValue::Text(text))
             | (TomlKind::Integer | TomlKind::Number, FileValue::Integer(text))
-            | (TomlKind::Number, FileValue::Float(text)) => self.take(field, &text, origin),
+            | (TomlKind::Number, FileValue::Float(text)) => self.apply_value(field, &text, origin),
             (TomlKind::Integer, FileValue::Text(text)) if text == "none" => {
-                self.take(field, &text, origin);
+                self.apply_value(field, &text, origin);
             }
             // A comma within a part would split it in two.
             (TomlKind::List, FileValue::List(parts)) if !parts.iter().any(|p| p.contains(',')) => {
-                self.take(field, &parts.join(","), origin);
+                self.apply_value(field, &parts.join(","), origin);
             }
             (kind, FileValue::Boolean(truth))
                 if matches!(kind, TomlKind::Boolean)
                     || field.expected == <Option<bool>>::EXPECTED =>
             {
-                self.take(field, if truth { "true" } else { "false" }, origin);
+                self.apply_value(field, if truth { "true" } else { "false" }, origin);
             }
             (_, FileValue::Integer(number)) if !fields::is_secret(field.key) => {
                 self.wrong_kind(field, format!("the number {number}"), origin);
@@ -359,11 +359,11 @@ impl Layers {
         // A value that failed to parse was not applied. Skip validation, because errors about the fallback value would
         // only confuse.
         if self.faults.is_empty() {
-            for (key, rule) in rules::broken(&self.settings) {
+            for (key, rule) in rules::find_violations(&self.settings) {
                 let field = fields::find(key).expect("rules name fields that exist");
                 let origin = self.origins.get(key).cloned().unwrap_or(Origin::Default);
                 let value = field.show_redacted(&self.settings);
-                self.faults.push(Fault::Forbidden { origin, key, value, rule });
+                self.faults.push(SettingProblem::Forbidden { origin, key, value, rule });
             }
         }
         if !self.faults.is_empty() {
@@ -375,7 +375,7 @@ impl Layers {
 }
 
 /// Resolves a path relative to the directory of `file`.
-fn beside(file: &Path, relative: &Path) -> PathBuf {
+fn resolve_relative_to(file: &Path, relative: &Path) -> PathBuf {
     // With `./`, the result is neither empty nor `none`, and does not begin with `~`.
     let directory = Path::new(".").join(file.parent().unwrap_or(file));
     directory.components().chain(relative.components()).collect()

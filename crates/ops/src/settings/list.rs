@@ -3,7 +3,7 @@
 
 use super::{
     ByteSize, ClientCertificates, CommandLine, GossipKey, HostPort, KafkaAddr, KafkaListener,
-    Labels, LogFormat, Named, StoreEndpoint, Url, Value, WhenUnavailable,
+    Labels, LogFormat, PluginsByName, StoreEndpoint, Url, SettingValue, UnavailablePluginPolicy,
 };
 use crate::logger::LevelSpec;
 use duramen_model::Durability;
@@ -236,7 +236,7 @@ settings! {
         plugin_deadline: Duration = secs(5), in ms(1)..=hours(1);
         /// What happens to records while a plugin is unavailable. reject: the producer gets an error that it can retry.
         /// skip: they are stored without that plugin.
-        plugin_unavailable: WhenUnavailable = WhenUnavailable::Reject;
+        plugin_unavailable: UnavailablePluginPolicy = UnavailablePluginPolicy::Reject;
     }
 
     /// Tables: topics with key_index=true.
@@ -251,9 +251,9 @@ settings! {
     #[derive(Eq)]
     plugins: PluginSettings {
         /// Plugins that the node starts, restarts and stops, each as `NAME=PROGRAM ARGUMENTS`.
-        programs: Named<CommandLine> = Named::default();
+        programs: PluginsByName<CommandLine> = PluginsByName::default();
         /// Plugins that something else runs, each as `NAME=HOST:PORT`. The connection is not encrypted.
-        servers: Named<HostPort> = Named::default();
+        servers: PluginsByName<HostPort> = PluginsByName::default();
         /// How long a program may take to print its address.
         start_timeout: Duration = secs(10), in ms(100)..=hours(1);
         /// How often a program is restarted within supervision.window. If it ends once more, it is taken out of service.

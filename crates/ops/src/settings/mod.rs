@@ -27,15 +27,15 @@ mod value;
 mod tests;
 
 pub use cluster::{GossipKey, HostPort, Labels};
-pub use error::{Fault, SettingsError};
+pub use error::{SettingProblem, SettingsError};
 pub use kafka::{KafkaAddr, KafkaListener};
-pub use layers::{CLIENTS_VARIABLE, Flag, Loaded, Origin, SERVERS_VARIABLE, Sources};
+pub use layers::{CLIENTS_VARIABLE, SettingFlag, Loaded, Origin, SERVERS_VARIABLE, SettingSources};
 pub use list::*;
-pub use plugins::{CommandLine, Named, WhenUnavailable};
+pub use plugins::{CommandLine, PluginsByName, UnavailablePluginPolicy};
 pub use sample::sample_file;
 pub use store::StoreEndpoint;
 pub use tls::ClientCertificates;
-pub use value::{ByteSize, LogFormat, Url, Value, parse_duration, show_duration};
+pub use value::{ByteSize, LogFormat, Url, SettingValue, parse_duration, show_duration};
 
 impl NodeSettings {
     /// Returns the node's display name: `name`, or else the host name.

@@ -1,7 +1,7 @@
 //! Translates proglog's configuration keys into duramen's, so that its configuration files can start a node.
 
 use super::Origin;
-use super::error::Fault;
+use super::error::SettingProblem;
 use super::file::{FileEntry, FileValue};
 use std::path::Path;
 
@@ -24,10 +24,10 @@ const SAME: [(&str, &str); 13] = [
 ];
 
 /// Returns the entries of a file, with proglog's keys replaced by duramen's.
-pub fn translated(
+pub fn translate_keys(
     file: &Path,
     entries: Vec<FileEntry>,
-    faults: &mut Vec<Fault>,
+    faults: &mut Vec<SettingProblem>,
     warnings: &mut Vec<String>,
 ) -> Vec<FileEntry> {
     let host = entries.iter().find_map(|entry| match &entry.value {
@@ -63,7 +63,7 @@ pub fn translated(
                 )),
                 // Without addresses to join, an empty directory founds a cluster anyway.
                 FileValue::Boolean(_) => {}
-                _ => faults.push(Fault::WrongKind {
+                _ => faults.push(SettingProblem::WrongKind {
                     origin: origin(),
                     key: "bootstrap",
                     found: "something else".into(),

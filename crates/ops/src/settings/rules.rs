@@ -12,24 +12,24 @@ const BATCH_OVERHEAD: ByteSize = ByteSize(4 << 10);
 const MESSAGE_OVERHEAD: ByteSize = ByteSize(64 << 10);
 
 /// Returns every violated rule, as the key to change and a description of what is allowed.
-pub fn broken(settings: &Settings) -> Vec<(&'static str, String)> {
+pub fn find_violations(settings: &Settings) -> Vec<(&'static str, String)> {
     let mut broken: Vec<(&'static str, String)> = FIELDS
         .iter()
         .filter(|field| !(field.within_limits)(settings))
         .map(|field| (field.key, format!("allowed is {}", (field.limits)().unwrap_or_default())))
         .collect();
-    sizes_fit(settings, &mut broken);
-    addresses_fit(settings, &mut broken);
-    super::kafka::listeners_fit(settings, &mut broken);
-    plugins_fit(settings, &mut broken);
-    cluster_fits(settings, &mut broken);
-    certificates_fit(settings, &mut broken);
-    access_fits(settings, &mut broken);
-    super::store::store_fits(&settings.store, &mut broken);
+    check_sizes(settings, &mut broken);
+    check_addresses(settings, &mut broken);
+    super::kafka::check_listeners(settings, &mut broken);
+    check_plugins(settings, &mut broken);
+    check_cluster(settings, &mut broken);
+    check_certificates(settings, &mut broken);
+    check_access(settings, &mut broken);
+    super::store::check_store(&settings.store, &mut broken);
     broken
 }
 
-fn plugins_fit(settings: &Settings, broken: &mut Vec<(&'static str, String)>) {
+fn check_plugins(settings: &Settings, broken: &mut Vec<(&'static str, String)>) {
     let (programs, servers) = (&settings.plugins.programs.0, &settings.plugins.servers.0);
     if let Some(name) = servers.keys().find(|name| programs.contains_key(*name)) {
         broken.push(("plugins.servers", format!("plugins.programs has {name} too; rename one")));
@@ -43,7 +43,7 @@ fn plugins_fit(settings: &Settings, broken: &mut Vec<(&'static str, String)>) {
     }
 }
 
-fn sizes_fit(settings: &Settings, broken: &mut Vec<(&'static str, String)>) {
+fn check_sizes(settings: &Settings, broken: &mut Vec<(&'static str, String)>) {
     let Settings { log, rpc, http, admission, .. } = settings;
     if (1..1 << 20).contains(&log.journal_bytes.0) {
         broken.push(("log.journal_bytes", "must be 0B, or at least 1MiB".into()));
@@ -77,7 +77,7 @@ fn sizes_fit(settings: &Settings, broken: &mut Vec<(&'static str, String)>) {
 }
 
 /// Checks every address on which the node listens. A non-loopback address requires TLS, unless it has its own rule.
-fn addresses_fit(settings: &Settings, broken: &mut Vec<(&'static str, String)>) {
+fn check_addresses(settings: &Settings, broken: &mut Vec<(&'static str, String)>) {
     let Settings { dns, gossip, tls, insecure_listen, .. } = settings;
     let mut taken = BTreeMap::new();
     for (key, addr) in addresses(settings) {
@@ -106,7 +106,7 @@ fn addresses_fit(settings: &Settings, broken: &mut Vec<(&'static str, String)>) 
     }
 }
 
-fn cluster_fits(settings: &Settings, broken: &mut Vec<(&'static str, String)>) {
+fn check_cluster(settings: &Settings, broken: &mut Vec<(&'static str, String)>) {
     let Settings { gossip, cluster, .. } = settings;
     if cluster.election_ticks <= cluster.heartbeat_ticks {
         let needed =
@@ -134,7 +134,7 @@ fn cluster_fits(settings: &Settings, broken: &mut Vec<(&'static str, String)>) {
     }
 }
 
-fn certificates_fit(settings: &Settings, broken: &mut Vec<(&'static str, String)>) {
+fn check_certificates(settings: &Settings, broken: &mut Vec<(&'static str, String)>) {
     let tls = &settings.tls;
     let own = [
         ("tls.ca_file", &tls.ca_file),
@@ -177,7 +177,7 @@ fn certificates_fit(settings: &Settings, broken: &mut Vec<(&'static str, String)
     }
 }
 
-fn access_fits(settings: &Settings, broken: &mut Vec<(&'static str, String)>) {
+fn check_access(settings: &Settings, broken: &mut Vec<(&'static str, String)>) {
     let access = &settings.access;
     if access.model_file.is_some() != access.policy_file.is_some() {
         let (key, other) = match access.model_file {

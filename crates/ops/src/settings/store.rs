@@ -1,6 +1,6 @@
 //! The settings of the object store: their types, their rules, and the store that they describe.
 
-use super::{Settings, StoreSettings, Value};
+use super::{Settings, StoreSettings, SettingValue};
 use duramen_store::{Location, Secret, Store, StoreError, StoreOptions, is_endpoint};
 use std::path::Path;
 
@@ -37,7 +37,7 @@ impl StoreSettings {
 }
 
 /// Validates the store settings, and adds any violations to `broken`.
-pub(super) fn store_fits(store: &StoreSettings, broken: &mut Vec<(&'static str, String)>) {
+pub(super) fn check_store(store: &StoreSettings, broken: &mut Vec<(&'static str, String)>) {
     let has_bucket = store.url.as_ref().is_some_and(|url| !url.is_directory());
     if !has_bucket && *store != (StoreSettings { url: store.url.clone(), ..Default::default() }) {
         let rule = "the other settings of section store need s3://BUCKET/PREFIX here";
@@ -51,7 +51,7 @@ pub(super) fn store_fits(store: &StoreSettings, broken: &mut Vec<(&'static str, 
     }
 }
 
-impl Value for Option<Location> {
+impl SettingValue for Option<Location> {
     const EXPECTED: &'static str =
         "\"none\", a directory, or \"s3://BUCKET/PREFIX\" without user and password";
 
@@ -68,7 +68,7 @@ impl Value for Option<Location> {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoreEndpoint(String);
 
-impl Value for Option<StoreEndpoint> {
+impl SettingValue for Option<StoreEndpoint> {
     const EXPECTED: &'static str = "\"none\", or an address without user and password, such as \
         \"https://s3.example.com\"";
 
@@ -84,7 +84,7 @@ impl Value for Option<StoreEndpoint> {
     }
 }
 
-impl Value for Option<Secret> {
+impl SettingValue for Option<Secret> {
     const EXPECTED: &'static str = "\"none\", or a key as text without spaces";
 
     fn read(text: &str) -> Option<Self> {
@@ -101,11 +101,11 @@ impl Value for Option<Secret> {
 #[cfg(test)]
 mod tests {
     use crate::settings::fields::FIELDS;
-    use crate::settings::{Loaded, SettingsError, Sources};
+    use crate::settings::{Loaded, SettingsError, SettingSources};
 
     fn layered(section: &str) -> Result<Loaded, SettingsError> {
         let file = Some(("node.toml".into(), format!("[store]\n{section}")));
-        Sources { file, ..Sources::default() }.layer()
+        SettingSources { file, ..SettingSources::default() }.merge_and_validate()
     }
 
     #[test]

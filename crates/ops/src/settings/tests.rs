@@ -1,24 +1,24 @@
 //! Tests of settings: layers for each key, errors with their origin and the most similar name, units.
 
 use super::fields::FIELDS;
-use super::value::Value;
+use super::value::SettingValue;
 use super::*;
 use duramen_model::Durability;
 use proptest::prelude::*;
 use std::path::PathBuf;
 use std::time::Duration;
 
-fn file(text: &str) -> Sources {
-    Sources { file: Some(("node.toml".into(), text.into())), ..Sources::default() }
+fn file(text: &str) -> SettingSources {
+    SettingSources { file: Some(("node.toml".into(), text.into())), ..SettingSources::default() }
 }
 
-fn faults(sources: &Sources) -> String {
-    sources.layer().expect_err("these settings are wrong").to_string()
+fn faults(sources: &SettingSources) -> String {
+    sources.merge_and_validate().expect_err("these settings are wrong").to_string()
 }
 
 #[test]
 fn without_any_source_the_defaults_hold() {
-    let loaded = Sources::default().layer().unwrap();
+    let loaded = SettingSources::default().merge_and_validate().unwrap();
     assert_eq!(loaded.settings, Settings::default());
     assert_eq!(loaded.origin("log.durability"), Origin::Default);
 }
@@ -34,8 +34,8 @@ fn flag_wins_over_variable_over_file_over_default_for_each_key() {
         ("DURAMEN_DATA_DIR".into(), "/from/env".into()),
         ("HOME".into(), "/root".into()),
     ];
-    sources.flags = vec![Flag { name: "--data-dir", key: "data_dir", value: "/from/flag".into() }];
-    let loaded = sources.layer().unwrap();
+    sources.flags = vec![SettingFlag { name: "--data-dir", key: "data_dir", value: "/from/flag".into() }];
+    let loaded = sources.merge_and_validate().unwrap();
     assert_eq!(loaded.settings.data_dir, PathBuf::from("/from/flag"));
     assert_eq!(loaded.origin("data_dir"), Origin::Flag { name: "--data-dir" });
     assert_eq!(loaded.settings.log.durability, Durability::Interval);
@@ -62,7 +62,7 @@ fn an_unknown_key_in_the_file_is_an_error_with_its_line_and_the_nearest_key() {
 #[test]
 fn an_unknown_variable_is_a_warning_with_the_nearest_name() {
     let environment = vec![("DURAMEN_RPC_ADR".into(), "x".into())];
-    let loaded = Sources { environment, ..Sources::default() }.layer().unwrap();
+    let loaded = SettingSources { environment, ..SettingSources::default() }.merge_and_validate().unwrap();
     assert_eq!(
         loaded.warnings,
         ["unknown environment variable DURAMEN_RPC_ADR is ignored; did you mean DURAMEN_RPC_ADDR?"]
@@ -72,8 +72,8 @@ fn an_unknown_variable_is_a_warning_with_the_nearest_name() {
 #[test]
 fn an_unknown_variable_is_an_error_for_test_fixtures() {
     let strict = ("DURAMEN_REJECT_UNKNOWN_VARIABLES".to_owned(), "true".to_owned());
-    let mut sources = Sources { environment: vec![strict], ..Sources::default() };
-    assert!(sources.layer().unwrap().warnings.is_empty());
+    let mut sources = SettingSources { environment: vec![strict], ..SettingSources::default() };
+    assert!(sources.merge_and_validate().unwrap().warnings.is_empty());
     sources.environment.push(("DURAMEN_RPC_ADR".into(), "x".into()));
     let text = faults(&sources);
     assert!(text.contains("DURAMEN_RPC_ADR") && text.contains("mean DURAMEN_RPC_ADDR?"), "{text}");
@@ -83,7 +83,7 @@ fn an_unknown_variable_is_an_error_for_test_fixtures() {
 fn a_clients_tls_directory_does_not_replace_that_of_a_node_with_a_named_certificate() {
     let load = |text: &str| {
         let environment = vec![("DURAMEN_TLS_DIR".into(), "/admin".into())];
-        Sources { environment, ..file(text) }.layer().unwrap()
+        SettingSources { environment, ..file(text) }.merge_and_validate().unwrap()
     };
     let named = load("[tls]\ndir = '/node'\ncert_file = '/a.pem'\nkey_file = '/b.pem'\n");
     assert_eq!(named.settings.tls.dir, Some("/node".into()));
@@ -95,15 +95,15 @@ fn a_clients_tls_directory_does_not_replace_that_of_a_node_with_a_named_certific
 fn an_address_meant_for_clients_is_refused_as_a_listen_address() {
     let nodes = "10.0.0.7:8400,n2.example.net:8400";
     let environment = vec![("DURAMEN_RPC_ADDR".into(), nodes.into())];
-    let mut sources = Sources { environment, ..Sources::default() };
+    let mut sources = SettingSources { environment, ..SettingSources::default() };
     let text = faults(&sources);
     assert!(text.contains("--rpc-addr") && text.contains("DURAMEN_ADDR"), "{text}");
     assert_eq!(sources.data_dir().unwrap(), Settings::default().data_dir, "that is another matter");
-    let flag = Flag { name: "--rpc-addr", key: "rpc.addr", value: "127.0.0.1:7".into() };
-    let by_flag = Sources { flags: vec![flag], ..sources.clone() };
-    assert_eq!(by_flag.layer().unwrap().settings.rpc.addr.port(), 7, "a flag wins");
-    assert_eq!(sources.take_out_nodes_of_clients().as_deref(), Some(nodes));
-    assert!(sources.layer().unwrap().warnings.is_empty());
+    let flag = SettingFlag { name: "--rpc-addr", key: "rpc.addr", value: "127.0.0.1:7".into() };
+    let by_flag = SettingSources { flags: vec![flag], ..sources.clone() };
+    assert_eq!(by_flag.merge_and_validate().unwrap().settings.rpc.addr.port(), 7, "a flag wins");
+    assert_eq!(sources.take_client_rpc_addr().as_deref(), Some(nodes));
+    assert!(sources.merge_and_validate().unwrap().warnings.is_empty());
 }
 
 #[test]
@@ -119,8 +119,8 @@ fn a_data_directory_is_found_whatever_else_is_wrong_but_not_by_guessing() {
 #[test]
 fn a_tilde_in_any_setting_that_is_a_path_is_the_home_directory() {
     let text = "data_dir = \"~/data\"\n[tls]\ndir = \"~\"\n[node]\nname = \"n1\"\n";
-    let sources = Sources { home: Some("/home/ada".into()), ..file(text) };
-    let settings = sources.layer().unwrap().settings;
+    let sources = SettingSources { home: Some("/home/ada".into()), ..file(text) };
+    let settings = sources.merge_and_validate().unwrap().settings;
     assert_eq!(settings.data_dir, PathBuf::from("/home/ada/data"));
     assert_eq!(settings.tls.dir, Some("/home/ada".into()));
     let text = faults(&file(text));
@@ -183,18 +183,18 @@ fn an_address_that_others_reach_needs_consent() {
     assert!(text.contains("node.toml:2: rpc.addr is 0.0.0.0:8400"), "{text}");
     assert!(text.contains("--insecure-listen"), "{text}");
     let allowed = file("insecure_listen = true\n[rpc]\naddr = \"0.0.0.0:8400\"\n");
-    assert!(allowed.layer().unwrap().settings.insecure_listen);
-    assert!(file("[rpc]\naddr = \"[::1]:0\"\n").layer().is_ok());
-    assert!(file("[rpc]\naddr = \"localhost:0\"\n[http]\naddr = \"localhost:0\"").layer().is_ok());
+    assert!(allowed.merge_and_validate().unwrap().settings.insecure_listen);
+    assert!(file("[rpc]\naddr = \"[::1]:0\"\n").merge_and_validate().is_ok());
+    assert!(file("[rpc]\naddr = \"localhost:0\"\n[http]\naddr = \"localhost:0\"").merge_and_validate().is_ok());
 }
 
 #[test]
 fn a_collector_is_named_by_an_address_that_can_be_reached_without_tls() {
     let of = |url: &str| file(&format!("[telemetry]\notlp_endpoint = \"{url}\"\n"));
-    let settings = of("http://127.0.0.1:4317").layer().unwrap().settings;
+    let settings = of("http://127.0.0.1:4317").merge_and_validate().unwrap().settings;
     let endpoint = settings.telemetry.otlp_endpoint.unwrap();
     assert_eq!(endpoint.as_str(), "http://127.0.0.1:4317");
-    assert_eq!(of("none").layer().unwrap().settings.telemetry.otlp_endpoint, None);
+    assert_eq!(of("none").merge_and_validate().unwrap().settings.telemetry.otlp_endpoint, None);
     for url in [
         "https://collector:4317",
         "127.0.0.1:4317",
@@ -224,12 +224,12 @@ fn addresses_to_join_are_a_list_of_hosts_from_any_layer() {
     };
     let wanted = ["10.0.0.7:8401", "node-2.example.net:8401"];
     let list = file("[gossip]\njoin = [\"10.0.0.7:8401\", \"node-2.example.net:8401\"]\n");
-    assert_eq!(joins(list.layer().unwrap()), wanted);
+    assert_eq!(joins(list.merge_and_validate().unwrap()), wanted);
     let value = "10.0.0.7:8401, node-2.example.net:8401";
     let environment = vec![("DURAMEN_GOSSIP_JOIN".into(), value.into())];
-    assert_eq!(joins(Sources { environment, ..Sources::default() }.layer().unwrap()), wanted);
-    let flags = vec![Flag { name: "--join", key: "gossip.join", value: value.into() }];
-    assert_eq!(joins(Sources { flags, ..Sources::default() }.layer().unwrap()), wanted);
+    assert_eq!(joins(SettingSources { environment, ..SettingSources::default() }.merge_and_validate().unwrap()), wanted);
+    let flags = vec![SettingFlag { name: "--join", key: "gossip.join", value: value.into() }];
+    assert_eq!(joins(SettingSources { flags, ..SettingSources::default() }.merge_and_validate().unwrap()), wanted);
     for wrong in ["[\"nowhere\"]", "[\"1.2.3:1\"]", "[\"a:0\"]", "[\"a b:1\"]", "[1]", "7"] {
         let text = faults(&file(&format!("[gossip]\njoin = {wrong}\n")));
         assert!(text.contains("expected a list of at most 64 hosts"), "{wrong}: {text}");
@@ -239,7 +239,7 @@ fn addresses_to_join_are_a_list_of_hosts_from_any_layer() {
 #[test]
 fn labels_are_pairs_of_short_words() {
     let of = |labels: &str| file(&format!("[node]\nlabels = {labels}\n"));
-    let labels = of("[\"rack=a\", \"zone=eu-1\"]").layer().unwrap().settings.node.labels;
+    let labels = of("[\"rack=a\", \"zone=eu-1\"]").merge_and_validate().unwrap().settings.node.labels;
     assert_eq!(labels.0["rack"], "a");
     assert_eq!(labels.show(), "rack=a,zone=eu-1");
     for wrong in ["[\"rack\"]", "[\"rack=\"]", "[\"a=1\", \"a=2\"]", "[\"a=b c\"]"] {
@@ -252,7 +252,7 @@ fn a_key_is_read_as_base64_or_hexadecimal_and_shown_nowhere() {
     let of = |key: &str| file(&format!("[gossip]\nkey = \"{key}\"\n"));
     let (hex, base64) = ("07".repeat(32), "BwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwc=");
     for key in [hex.as_str(), base64] {
-        let settings = of(key).layer().unwrap().settings;
+        let settings = of(key).merge_and_validate().unwrap().settings;
         assert_eq!(settings.gossip.key.as_ref().map(GossipKey::bytes), Some([7; 32]));
         assert!(!format!("{settings:?}").contains("BwcH"), "not even by Debug");
         let field = fields::find("gossip.key").unwrap();
@@ -271,8 +271,8 @@ fn gossip_that_others_reach_needs_a_key_or_consent() {
     let text = faults(&file(addr));
     assert!(text.contains("node.toml:2: gossip.addr is 0.0.0.0:8401"), "{text}");
     assert!(text.contains("--insecure-listen") && text.contains("openssl rand"), "{text}");
-    assert!(file(&format!("{addr}key = \"{}\"\n", "07".repeat(32))).layer().is_ok());
-    assert!(file(&format!("insecure_listen = true\n{addr}")).layer().is_ok());
+    assert!(file(&format!("{addr}key = \"{}\"\n", "07".repeat(32))).merge_and_validate().is_ok());
+    assert!(file(&format!("insecure_listen = true\n{addr}")).merge_and_validate().is_ok());
 }
 
 #[test]
@@ -289,8 +289,8 @@ fn what_makes_no_cluster_is_refused() {
     assert!(text.contains("to hold log.batch_bytes_max"), "{text}");
 }
 
-fn yaml(text: &str) -> Sources {
-    Sources { file: Some(("node.yaml".into(), text.into())), ..Sources::default() }
+fn yaml(text: &str) -> SettingSources {
+    SettingSources { file: Some(("node.yaml".into(), text.into())), ..SettingSources::default() }
 }
 
 /// These inputs would overflow the stack without the limit, because dropping a document recurses into each level.
@@ -308,15 +308,15 @@ fn yaml_that_is_nested_without_end_is_refused() {
 fn a_file_may_be_yaml_with_the_same_keys_and_the_same_faults() {
     let text = "# a comment\ndata_dir: /data\nlog:\n  durability: os\n  gather_fraction: 0.5\n\
                 rpc:\n  connections_max: 7\ngossip:\n  join: [\"10.0.0.7:8401\"]\n  key:\n";
-    let loaded = yaml(text).layer().unwrap();
+    let loaded = yaml(text).merge_and_validate().unwrap();
     assert_eq!(loaded.settings.data_dir, PathBuf::from("/data"));
     assert_eq!(loaded.settings.log.durability, Durability::Os);
     assert_eq!(loaded.settings.log.gather_fraction, 0.5);
     assert_eq!(loaded.settings.rpc.connections_max, 7);
     assert_eq!(loaded.settings.gossip.join.len(), 1);
     assert_eq!(loaded.origin("log.durability").to_string(), "node.yaml:4");
-    assert_eq!(yaml("").layer().unwrap().settings, Settings::default());
-    assert_eq!(yaml("# nothing\n").layer().unwrap().settings, Settings::default());
+    assert_eq!(yaml("").merge_and_validate().unwrap().settings, Settings::default());
+    assert_eq!(yaml("# nothing\n").merge_and_validate().unwrap().settings, Settings::default());
     let text = faults(&yaml("log:\n  durabilty: os\n  batch_bytes_max: 7\n"));
     assert!(text.contains("node.yaml:2: unknown key \"log.durabilty\"; did you mean"), "{text}");
     assert!(text.contains("node.yaml:3: log.batch_bytes_max is the number 7"), "{text}");
@@ -333,7 +333,7 @@ const OF_THE_BOOK: &str = "data-dir: /var/run/proglog/data\nrpc-port: 8500\n\
 
 #[test]
 fn the_books_configuration_starts_a_node() {
-    let loaded = yaml(OF_THE_BOOK).layer().unwrap();
+    let loaded = yaml(OF_THE_BOOK).merge_and_validate().unwrap();
     let Settings { data_dir, node, rpc, gossip, .. } = &loaded.settings;
     assert_eq!(data_dir, &PathBuf::from("/var/run/proglog/data"));
     assert_eq!(node.name.as_deref(), Some("proglog-1"));
@@ -343,7 +343,7 @@ fn the_books_configuration_starts_a_node() {
     assert_eq!(loaded.origin("rpc.addr").to_string(), "node.yaml:2");
     assert!(loaded.warnings.is_empty());
     let both = yaml(&OF_THE_BOOK.replace("bootstrap: false", "bootstrap: true"));
-    let warnings = both.layer().unwrap().warnings;
+    let warnings = both.merge_and_validate().unwrap().warnings;
     assert!(warnings[0].starts_with("node.yaml:5: bootstrap is true"), "{warnings:?}");
 }
 
@@ -355,11 +355,11 @@ fn the_books_certificates_are_those_of_the_node_and_of_its_way_to_others() {
             ["server", "peer"].map(|side| format!("{side}-tls-{what}-file: /c/{side}-{what}.pem\n"))
         })
         .collect();
-    let tls = yaml(&all).layer().unwrap().settings.tls;
+    let tls = yaml(&all).merge_and_validate().unwrap().settings.tls;
     assert!(tls.is_on());
     assert_eq!(tls.cert_file, Some(PathBuf::from("/c/server-cert.pem")));
     assert_eq!(tls.peer_key_file, Some(PathBuf::from("/c/peer-key.pem")));
-    assert!(!yaml("server-tls-cert-file: \"\"\n").layer().unwrap().settings.tls.is_on());
+    assert!(!yaml("server-tls-cert-file: \"\"\n").merge_and_validate().unwrap().settings.tls.is_on());
     let half = faults(&yaml("server-tls-cert-file: /c/server.pem\n"));
     assert!(half.contains("tls.ca_file") && half.contains("tls.key_file"), "{half}");
     let alone = faults(&yaml("peer-tls-ca-file: /c/ca.pem\n"));
@@ -369,18 +369,18 @@ fn the_books_certificates_are_those_of_the_node_and_of_its_way_to_others() {
 #[test]
 fn with_certificates_a_node_may_be_reached_from_elsewhere() {
     assert!(faults(&file("[rpc]\naddr = \"0.0.0.0:8400\"\n")).contains("duramen tls init"));
-    file("[rpc]\naddr = \"0.0.0.0:8400\"\n[tls]\ndir = \"/c\"\n").layer().unwrap();
+    file("[rpc]\naddr = \"0.0.0.0:8400\"\n[tls]\ndir = \"/c\"\n").merge_and_validate().unwrap();
 }
 
 #[test]
 fn the_books_access_files_are_read_under_both_of_its_spellings() {
     for spelling in ["acl-model-file", "acl-mode-file"] {
         let text = format!("{spelling}: /etc/model.conf\nacl-policy-file: /etc/policy.csv\n");
-        let access = yaml(&text).layer().unwrap().settings.access;
+        let access = yaml(&text).merge_and_validate().unwrap().settings.access;
         assert_eq!(access.model_file, Some(PathBuf::from("/etc/model.conf")), "{spelling}");
         assert_eq!(access.policy_file, Some(PathBuf::from("/etc/policy.csv")));
     }
-    let none = yaml("acl-model-file: \"\"\nacl-policy-file: \"\"\n").layer().unwrap();
+    let none = yaml("acl-model-file: \"\"\nacl-policy-file: \"\"\n").merge_and_validate().unwrap();
     assert_eq!(none.settings.access, AccessSettings::default());
     // One of the two files alone would protect nothing, but look as if it did.
     for half in ["acl-model-file: /etc/model.conf\n", "acl-policy-file: /etc/policy.csv\n"] {
@@ -394,13 +394,13 @@ fn a_path_in_the_file_can_begin_at_the_directory_of_that_file() {
     for (file, directory) in
         [("/etc/d/n.toml", "/etc/d"), ("none/n.toml", "./none"), ("n.toml", ".")]
     {
-        let sources = Sources { file: Some((file.into(), text.into())), ..Sources::default() };
-        let settings = sources.layer().unwrap().settings;
+        let sources = SettingSources { file: Some((file.into(), text.into())), ..SettingSources::default() };
+        let settings = sources.merge_and_validate().unwrap().settings;
         assert_eq!(settings.data_dir, PathBuf::from(directory).join("data"));
         assert_eq!(settings.tls.dir, Some(directory.into()));
     }
     let environment = vec![("DURAMEN_DATA_DIR".into(), "{config_dir}/data".into())];
-    let text = faults(&Sources { environment, ..file("") });
+    let text = faults(&SettingSources { environment, ..file("") });
     assert!(text.contains("only in the configuration file"), "{text}");
 }
 
@@ -410,7 +410,7 @@ fn an_administrator_that_no_client_can_be_is_refused() {
         let text = faults(&file(&format!("[access]\nadmins = [\"root\", \"{nobody}\"]\n")));
         assert!(text.contains("access.admins") && text.contains("is no name"), "{text}");
     }
-    let loaded = file("[access]\nadmins = [\"root\", \"rööt\"]\n").layer().unwrap();
+    let loaded = file("[access]\nadmins = [\"root\", \"rööt\"]\n").merge_and_validate().unwrap();
     assert_eq!(loaded.settings.access.admins, ["root", "rööt"]);
 }
 
@@ -421,7 +421,7 @@ fn the_files_of_three_nodes_on_one_machine_fit_together() {
         include_str!("../../../../config/cluster-3/n2.toml"),
         include_str!("../../../../config/cluster-3/n3.toml"),
     ];
-    let nodes = texts.map(|text| file(text).layer().unwrap().settings);
+    let nodes = texts.map(|text| file(text).merge_and_validate().unwrap().settings);
     let mut ports: Vec<u16> = nodes
         .iter()
         .flat_map(|node| [node.rpc.addr, node.http.addr, node.gossip.addr].map(|a| a.port()))
@@ -438,13 +438,13 @@ fn the_files_of_three_nodes_on_one_machine_fit_together() {
 #[test]
 fn a_file_that_cannot_be_read_is_named() {
     let missing = std::path::Path::new("/nowhere/at/all.toml");
-    let error = Sources::gather(Vec::new(), Some(missing)).unwrap_err();
+    let error = SettingSources::gather(Vec::new(), Some(missing)).unwrap_err();
     assert!(error.to_string().starts_with("/nowhere/at/all.toml: "), "{error}");
 }
 
 #[test]
 fn changes_are_listed_by_key() {
-    let loaded = Sources::default().layer().unwrap();
+    let loaded = SettingSources::default().merge_and_validate().unwrap();
     let mut newer = Settings::default();
     newer.logger.spec = "debug".parse().unwrap();
     newer.rpc.streams_max = 3;
@@ -474,7 +474,7 @@ fn every_field_has_its_own_key_and_variable_and_shows_what_it_reads() {
 fn the_sample_file_names_every_field_and_holds_the_defaults() {
     let stored = include_str!("../../../../config/node.toml");
     assert_eq!(stored, sample_file(), "write it anew: duramen config sample > config/node.toml");
-    let loaded = file(stored).layer().unwrap();
+    let loaded = file(stored).merge_and_validate().unwrap();
     assert_eq!(loaded.settings, Settings::default());
     for field in FIELDS {
         assert_ne!(loaded.origin(field.key), Origin::Default, "{} is missing", field.key);

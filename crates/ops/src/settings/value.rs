@@ -27,7 +27,7 @@ pub enum TomlKind {
 }
 
 /// A type that a setting can have: read from text, shown as text that reads back the same.
-pub trait Value: Sized {
+pub trait SettingValue: Sized {
     /// The value's type in a TOML file.
     const TOML: TomlKind = TomlKind::Text;
     /// A description of the accepted values, with an example, for error messages.
@@ -41,16 +41,16 @@ pub trait Value: Sized {
 /// Makes values of these types optional: a missing one is written as `none`.
 macro_rules! optional {
     ($($type:ty: $expected:literal;)*) => {$(
-        impl Value for Option<$type> {
-            const TOML: TomlKind = <$type as Value>::TOML;
+        impl SettingValue for Option<$type> {
+            const TOML: TomlKind = <$type as SettingValue>::TOML;
             const EXPECTED: &'static str = concat!("\"none\", or ", $expected);
 
             fn read(text: &str) -> Option<Self> {
-                if text == "none" { Some(None) } else { Value::read(text).map(Some) }
+                if text == "none" { Some(None) } else { SettingValue::read(text).map(Some) }
             }
 
             fn show(&self) -> String {
-                self.as_ref().map_or_else(|| "none".into(), Value::show)
+                self.as_ref().map_or_else(|| "none".into(), SettingValue::show)
             }
         }
     )*};
@@ -164,7 +164,7 @@ fn scale(whole: u64, fraction: &str, unit: u64) -> Option<u64> {
     whole.checked_mul(unit)?.checked_add(u64::try_from(below_one).ok()?)
 }
 
-impl Value for ByteSize {
+impl SettingValue for ByteSize {
     const EXPECTED: &'static str =
         "a size with its unit, such as \"64KiB\", \"16MiB\" or \"1.5GiB\"";
 
@@ -205,7 +205,7 @@ pub fn show_duration(duration: Duration) -> String {
     }
 }
 
-impl Value for Duration {
+impl SettingValue for Duration {
     const EXPECTED: &'static str =
         "a duration with its unit, such as \"500ms\", \"10s\", \"1h30m\" or \"7d\"";
 
@@ -218,7 +218,7 @@ impl Value for Duration {
     }
 }
 
-impl Value for u32 {
+impl SettingValue for u32 {
     const TOML: TomlKind = TomlKind::Integer;
     const EXPECTED: &'static str = "a whole number";
 
@@ -231,7 +231,7 @@ impl Value for u32 {
     }
 }
 
-impl Value for f64 {
+impl SettingValue for f64 {
     const TOML: TomlKind = TomlKind::Number;
     const EXPECTED: &'static str = "a number";
 
@@ -244,7 +244,7 @@ impl Value for f64 {
     }
 }
 
-impl Value for bool {
+impl SettingValue for bool {
     const TOML: TomlKind = TomlKind::Boolean;
     const EXPECTED: &'static str = "true or false";
 
@@ -261,7 +261,7 @@ impl Value for bool {
     }
 }
 
-impl Value for PathBuf {
+impl SettingValue for PathBuf {
     const TOML: TomlKind = TomlKind::Path;
     const EXPECTED: &'static str = "a path";
 
@@ -285,7 +285,7 @@ impl Url {
     }
 }
 
-impl Value for Option<Url> {
+impl SettingValue for Option<Url> {
     const EXPECTED: &'static str = "\"none\", or an address without user and password, such as \
         \"http://127.0.0.1:4317\"";
 
@@ -306,7 +306,7 @@ impl Value for Option<Url> {
     }
 }
 
-impl Value for String {
+impl SettingValue for String {
     const EXPECTED: &'static str = "a text that is not empty";
 
     fn read(text: &str) -> Option<Self> {
@@ -319,7 +319,7 @@ impl Value for String {
 }
 
 /// Names; as one text, separated by commas.
-impl Value for Vec<String> {
+impl SettingValue for Vec<String> {
     const TOML: TomlKind = TomlKind::List;
     const EXPECTED: &'static str = "a list of names";
 
@@ -334,7 +334,7 @@ impl Value for Vec<String> {
     }
 }
 
-impl Value for Option<String> {
+impl SettingValue for Option<String> {
     const EXPECTED: &'static str = "\"none\", or a name of letters, digits, '.', '_' and '-'";
 
     fn read(text: &str) -> Option<Self> {
@@ -352,7 +352,7 @@ impl Value for Option<String> {
     }
 }
 
-impl Value for SocketAddr {
+impl SettingValue for SocketAddr {
     const EXPECTED: &'static str =
         "an address with a port, such as \"127.0.0.1:8400\", \"[::1]:8400\" or \"localhost:0\"";
 
@@ -368,7 +368,7 @@ impl Value for SocketAddr {
     }
 }
 
-impl Value for Durability {
+impl SettingValue for Durability {
     const EXPECTED: &'static str = "fsync, interval or os";
 
     fn read(text: &str) -> Option<Self> {
@@ -393,7 +393,7 @@ pub enum LogFormat {
     Logfmt,
 }
 
-impl Value for LogFormat {
+impl SettingValue for LogFormat {
     const EXPECTED: &'static str = "auto, text, json or logfmt";
 
     fn read(text: &str) -> Option<Self> {
@@ -417,7 +417,7 @@ impl Value for LogFormat {
     }
 }
 
-impl Value for LevelSpec {
+impl SettingValue for LevelSpec {
     const EXPECTED: &'static str = "a level and patterns, such as \"info\" or \
         \"info,partitions/*/log:trace\" (levels: trace, debug, info, warning, error, critical, off)";
 

@@ -10,35 +10,35 @@ use std::path::Path;
 /// The size limit of a file. Lines beyond it are not written.
 const FILE_BYTES_MAX: u64 = 64 << 20;
 
-pub(super) struct Files {
-    metrics: Limited,
-    traces: Limited,
+pub(super) struct TelemetryFiles {
+    metrics: SizeLimitedFile,
+    traces: SizeLimitedFile,
 }
 
-struct Limited {
+struct SizeLimitedFile {
     file: File,
     left: u64,
 }
 
-impl Files {
+impl TelemetryFiles {
     /// Creates both files, with new names.
     pub fn create(directory: &Path) -> io::Result<Self> {
         std::fs::create_dir_all(directory)?;
-        let create = |prefix| -> io::Result<Limited> {
+        let create = |prefix| -> io::Result<SizeLimitedFile> {
             let made =
                 tempfile::Builder::new().prefix(prefix).suffix(".log").tempfile_in(directory)?;
             let (file, _) = made.keep()?;
-            Ok(Limited { file, left: FILE_BYTES_MAX })
+            Ok(SizeLimitedFile { file, left: FILE_BYTES_MAX })
         };
         Ok(Self { metrics: create("metrics-")?, traces: create("traces-")? })
     }
 
-    pub fn spans(&mut self, spans: &[SpanRecord]) -> io::Result<()> {
+    pub fn write_spans(&mut self, spans: &[SpanRecord]) -> io::Result<()> {
         let lines: String = spans.iter().map(|span| line_of(span) + "\n").collect();
         self.traces.write(lines.as_bytes())
     }
 
-    pub fn metrics(&mut self, snapshot: &Snapshot, wall_ms: u64) -> io::Result<()> {
+    pub fn write_metrics(&mut self, snapshot: &Snapshot, wall_ms: u64) -> io::Result<()> {
         let mut metrics = Vec::new();
         for (family, samples) in snapshot.families() {
             for sample in samples {
@@ -64,7 +64,7 @@ impl Files {
     }
 }
 
-impl Limited {
+impl SizeLimitedFile {
     fn write(&mut self, lines: &[u8]) -> io::Result<()> {
         let len = lines.len() as u64;
         if len > self.left {

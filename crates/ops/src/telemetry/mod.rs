@@ -16,7 +16,7 @@ mod tests;
 use duramen_model::Clock;
 use duramen_observe::metrics::{MetricsSource, Metrics};
 use duramen_observe::{SpanRecord, SpanSink};
-use files::Files;
+use files::TelemetryFiles;
 use otlp::Collector;
 use slog::{Logger, debug, warn};
 use std::fmt;
@@ -97,7 +97,7 @@ impl Telemetry {
     ) -> Result<Self, TelemetryError> {
         let files = match &options.debug_dir {
             None => None,
-            Some(directory) => Some(Files::create(directory).map_err(|source| {
+            Some(directory) => Some(TelemetryFiles::create(directory).map_err(|source| {
                 TelemetryError::DebugDir { directory: directory.clone(), source }
             })?),
         };
@@ -133,7 +133,7 @@ impl Telemetry {
     }
 
     /// Sets the source of the metrics. Only the first call counts.
-    pub fn measure(&self, measure: Arc<dyn MetricsSource>) {
+    pub fn set_metrics_source(&self, measure: Arc<dyn MetricsSource>) {
         self.measure.get_or_init(|| measure);
     }
 
@@ -174,7 +174,7 @@ impl fmt::Debug for Telemetry {
 
 struct Exporter {
     queue: mpsc::Receiver<SpanRecord>,
-    files: Option<Files>,
+    files: Option<TelemetryFiles>,
     collector: Option<Collector>,
     counts: Arc<Metrics>,
     measure: Arc<OnceLock<Arc<dyn MetricsSource>>>,
@@ -244,12 +244,12 @@ impl Exporter {
         let count = spans.len() as u64;
         let mut is_taken = false;
         if let Some(files) = &mut self.files {
-            let written = files.spans(&spans);
-            is_taken |= self.note("debug file", written);
+            let written = files.write_spans(&spans);
+            is_taken |= self.record_outcome("debug file", written);
         }
         if let Some(collector) = &mut self.collector {
-            let exported = collector.spans(spans, EXPORT_MAX).await;
-            is_taken |= self.note("collector", exported);
+            let exported = collector.export_spans(spans, EXPORT_MAX).await;
+            is_taken |= self.record_outcome("collector", exported);
         }
         let counter =
             if is_taken { &self.counts.spans_exported } else { &self.counts.spans_dropped };
@@ -262,18 +262,18 @@ impl Exporter {
         let snapshot = measure.snapshot();
         let wall_ms = self.clock.wall().0.unsigned_abs();
         if let Some(files) = &mut self.files {
-            let written = files.metrics(&snapshot, wall_ms);
-            self.note("debug file", written);
+            let written = files.write_metrics(&snapshot, wall_ms);
+            self.record_outcome("debug file", written);
         }
         if let Some(collector) = &mut self.collector {
-            let exported = collector.metrics(&snapshot, wall_ms * 1_000_000, EXPORT_MAX).await;
-            self.note("collector", exported);
+            let exported = collector.export_metrics(&snapshot, wall_ms * 1_000_000, EXPORT_MAX).await;
+            self.record_outcome("collector", exported);
         }
     }
 
     /// Counts and logs a failure, and returns whether the export succeeded. Only the 1st, 2nd, 4th, 8th … failure is a
     /// warning, so that a long collector outage does not flood the log.
-    fn note<E: fmt::Display>(&self, to: &str, outcome: Result<(), E>) -> bool {
+    fn record_outcome<E: fmt::Display>(&self, to: &str, outcome: Result<(), E>) -> bool {
         let Err(error) = outcome else { return true };
         self.counts.export_failures.one();
         let failures = self.counts.export_failures.get();

@@ -52,7 +52,7 @@ impl Collector {
     }
 
     /// Exports spans.
-    pub async fn spans(
+    pub async fn export_spans(
         &self,
         spans: Vec<SpanRecord>,
         at_most: Duration,
@@ -69,15 +69,15 @@ impl Collector {
         }];
         let exporting = async {
             let connected = TraceServiceClient::connect(self.endpoint.clone()).await;
-            let mut client = connected.map_err(|error| self.away(&error))?;
+            let mut client = connected.map_err(|error| self.unreachable_error(&error))?;
             let exported = client.export(ExportTraceServiceRequest { resource_spans }).await;
-            exported.map(drop).map_err(|status| self.refused(status.message()))
+            exported.map(drop).map_err(|status| self.rejection_error(status.message()))
         };
-        timeout(at_most, exporting).await.unwrap_or_else(|_| Err(self.late(at_most)))
+        timeout(at_most, exporting).await.unwrap_or_else(|_| Err(self.timeout_error(at_most)))
     }
 
     /// Exports all metrics.
-    pub async fn metrics(
+    pub async fn export_metrics(
         &self,
         snapshot: &Snapshot,
         now_ns: u64,
@@ -97,23 +97,23 @@ impl Collector {
         }];
         let exporting = async {
             let connected = MetricsServiceClient::connect(self.endpoint.clone()).await;
-            let mut client = connected.map_err(|error| self.away(&error))?;
+            let mut client = connected.map_err(|error| self.unreachable_error(&error))?;
             let exported = client.export(ExportMetricsServiceRequest { resource_metrics }).await;
-            exported.map(drop).map_err(|status| self.refused(status.message()))
+            exported.map(drop).map_err(|status| self.rejection_error(status.message()))
         };
-        timeout(at_most, exporting).await.unwrap_or_else(|_| Err(self.late(at_most)))
+        timeout(at_most, exporting).await.unwrap_or_else(|_| Err(self.timeout_error(at_most)))
     }
 
-    fn away(&self, error: &dyn std::error::Error) -> CollectorError {
+    fn unreachable_error(&self, error: &dyn std::error::Error) -> CollectorError {
         let cause = duramen_model::with_causes(error);
         CollectorError::Away { endpoint: self.endpoint.clone(), cause }
     }
 
-    fn refused(&self, cause: &str) -> CollectorError {
+    fn rejection_error(&self, cause: &str) -> CollectorError {
         CollectorError::Refused { endpoint: self.endpoint.clone(), cause: cause.to_owned() }
     }
 
-    fn late(&self, after: Duration) -> CollectorError {
+    fn timeout_error(&self, after: Duration) -> CollectorError {
         CollectorError::Late { endpoint: self.endpoint.clone(), after }
     }
 }

@@ -57,7 +57,7 @@ async fn files_hold_each_span_and_the_metrics_of_the_end() {
     let directory = tempfile::tempdir().unwrap();
     let debug_dir = Some(directory.path().join("new"));
     let (telemetry, counts) = start(&TelemetryOptions { debug_dir, ..nowhere() });
-    telemetry.measure(Arc::clone(&counts) as Arc<dyn MetricsSource>);
+    telemetry.set_metrics_source(Arc::clone(&counts) as Arc<dyn MetricsSource>);
     telemetry.sink().submit(span());
     telemetry.shutdown(Duration::from_secs(30)).await;
     assert_eq!(counts.spans_exported.get(), 1);

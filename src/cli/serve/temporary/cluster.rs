@@ -8,8 +8,8 @@ use crate::cli::serve::ServeArgs;
 use clap::ValueEnum;
 use duramen_commands::support::stdout;
 use duramen_commands::{FailureClass, Failure, block_on};
-use duramen_ops::settings::Sources;
-use duramen_ops::signals::{Request, Signals};
+use duramen_ops::settings::SettingSources;
+use duramen_ops::signals::{SignalAction, Signals};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use std::fs::{self, File};
@@ -62,7 +62,7 @@ pub fn run(args: &ServeArgs, count: u8) -> Result<(), Failure> {
             () = input.closed() => Ok(()),
             // SIGHUP also stops the cluster, because it means that the terminal is gone.
             () = async {
-                while matches!(signals.next().await, Request::DumpTree | Request::ReopenFiles) {}
+                while matches!(signals.next().await, SignalAction::DumpTree | SignalAction::ReopenFiles) {}
             } => Ok(()),
         };
         for node in &mut cluster.nodes {
@@ -104,7 +104,7 @@ fn check(args: &ServeArgs, count: u8) -> Result<(), Failure> {
 /// subdirectories.
 fn tls_dirs(args: &ServeArgs, count: u8) -> Result<Vec<Option<PathBuf>>, Failure> {
     // A node reports invalid settings itself.
-    let tls = Sources::gather(args.flags()?, args.config.as_deref())?.layer().ok();
+    let tls = SettingSources::gather(args.flags()?, args.config.as_deref())?.merge_and_validate().ok();
     let Some(tls) = tls.map(|loaded| loaded.settings.tls).filter(|tls| tls.is_on() && count > 1)
     else {
         return Ok(vec![None; count.into()]);

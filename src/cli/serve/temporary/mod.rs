@@ -18,7 +18,7 @@ use super::ServeArgs;
 use clap::{Args, ValueEnum};
 use duramen_commands::{FailureClass, Failure};
 use duramen_model::TopicName;
-use duramen_ops::settings::{Flag, Origin, Sources};
+use duramen_ops::settings::{SettingFlag, Origin, SettingSources};
 use tempfile::TempDir;
 
 /// A loopback address with a port that the system chooses.
@@ -119,12 +119,12 @@ fn directory() -> Result<TempDir, Failure> {
 /// setting from a file or environment variable that is ignored.
 pub(super) fn isolate(
     args: &ServeArgs,
-    sources: &mut Sources,
+    sources: &mut SettingSources,
 ) -> Result<(Option<TempDir>, Vec<String>), Failure> {
     let directory = args.data_dir.is_none().then(directory).transpose()?;
     let path = directory.as_ref().map(|directory| directory.path().to_string_lossy());
     let data_dir = path.as_deref().map(|path| ("data_dir", path));
-    let (before, mut warnings) = (sources.layer().ok(), Vec::new());
+    let (before, mut warnings) = (sources.merge_and_validate().ok(), Vec::new());
     for (key, value) in ISOLATED.into_iter().chain(data_dir) {
         if sources.flags.iter().any(|flag| flag.key == key) {
             continue;
@@ -133,11 +133,11 @@ pub(super) fn isolate(
         if let Some(origin) = origin.filter(|origin| *origin != Origin::Default) {
             warnings.push(format!("--temporary does not take {key} from {origin}"));
         }
-        sources.flags.push(Flag { name: "--temporary", key, value: value.into() });
+        sources.flags.push(SettingFlag { name: "--temporary", key, value: value.into() });
     }
     for (key, value) in DEFAULTS {
         if before.as_ref().is_none_or(|before| before.origin(key) == Origin::Default) {
-            sources.flags.push(Flag { name: "--temporary", key, value: value.into() });
+            sources.flags.push(SettingFlag { name: "--temporary", key, value: value.into() });
         }
     }
     Ok((directory, warnings))
@@ -153,14 +153,14 @@ mod tests {
         let file = "data_dir = \"/var/lib/duramen\"\nkafka.num_partitions = 3\n\
                     kafka.advertised_addr = \"real:9092\"\nkafka.allow_faults = false\n\
                     store.url = \"/mnt/store\"\ngossip.join = [\"10.0.0.7:8401\"]\n";
-        let mut sources = Sources {
+        let mut sources = SettingSources {
             file: Some(("node.toml".into(), file.into())),
             environment: vec![("DURAMEN_RPC_ADDR".into(), "127.0.0.1:8400".into())],
-            flags: vec![Flag { name: "--http-addr", key: "http.addr", value: "[::1]:81".into() }],
+            flags: vec![SettingFlag { name: "--http-addr", key: "http.addr", value: "[::1]:81".into() }],
             home: None,
         };
         let (directory, warnings) = isolate(&ServeArgs::default(), &mut sources).unwrap();
-        let settings = sources.layer().unwrap().settings;
+        let settings = sources.merge_and_validate().unwrap().settings;
         assert_eq!(settings.data_dir, directory.unwrap().path());
         assert!(settings.store.url.is_none() && settings.gossip.join.is_empty());
         assert_eq!((settings.rpc.addr.port(), settings.http.addr.port()), (0, 81));

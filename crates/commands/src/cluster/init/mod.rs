@@ -13,7 +13,7 @@ use clap::Args;
 use duramen_guards::tls::{Authority, CertificateOwner};
 use duramen_model::Timestamp;
 use duramen_ops::lookup;
-use duramen_ops::settings::Sources;
+use duramen_ops::settings::SettingSources;
 use machine::PlannedNode;
 use ring::rand::{SecureRandom, SystemRandom};
 use std::fs::Permissions;
@@ -91,7 +91,7 @@ fn write(dir: &Path, machines: &[PlannedNode], days: u32) -> Result<(), Failure>
         // Validate the settings as a node would, because only that code knows all limits, such as the length of the
         // join list.
         let file = Some((Path::new(&machine.name).join("node.toml"), settings.clone()));
-        Sources { file, ..Sources::default() }.layer()?;
+        SettingSources { file, ..SettingSources::default() }.merge_and_validate()?;
         let own = dir.join(&machine.name);
         make::make_directory(&own)?;
         make::create(&own.join("node.toml"), settings.as_bytes(), 0o600)?;

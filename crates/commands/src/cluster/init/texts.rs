@@ -106,7 +106,7 @@ fn for_shell(word: &str) -> String {
 mod tests {
     use super::super::machine::{known_hosts, read_all};
     use super::*;
-    use duramen_ops::settings::{Settings, Sources};
+    use duramen_ops::settings::{Settings, SettingSources};
 
     fn machines(line: &str) -> Vec<PlannedNode> {
         read_all(&line.split(' ').map(Into::into).collect::<Vec<String>>(), known_hosts).unwrap()
@@ -114,7 +114,7 @@ mod tests {
 
     fn load(text: String) -> Settings {
         let file = Some(("/etc/duramen/node.toml".into(), text));
-        Sources { file, ..Sources::default() }.layer().unwrap().settings
+        SettingSources { file, ..SettingSources::default() }.merge_and_validate().unwrap().settings
     }
 
     #[test]
