@@ -28,14 +28,14 @@ trait Routes {
 /// `cluster.advertise_rpc` and `gossip.advertise` are filled in if they are unset and the node listens on all
 /// addresses. The labels that announce this node's addresses for Kafka clients are added too. `ports` has the same
 /// entries as `ports.json`.
-pub(crate) fn settled(
+pub(crate) fn with_advertised_addresses(
     settings: &Settings,
     rpc_addr: SocketAddr,
     ports: &BTreeMap<&str, SocketAddr>,
     logger: &Logger,
 ) -> Settings {
-    let machine = Machine::default();
-    let settled = filled(settings, rpc_addr, &machine);
+    let machine = SystemRoutes::default();
+    let settled = fill_advertised(settings, rpc_addr, &machine);
     if let Cow::Owned(new) = &settled {
         let rpc = new.cluster.advertise_rpc.as_ref().map(HostPort::to_string);
         let gossip = new.gossip.advertise.map(|addr| addr.to_string());
@@ -54,7 +54,7 @@ pub(crate) fn settled(
         let label = listener_label(&listener.name);
         let Some(&listens) = ports.get(label.as_str()) else { continue };
         let advertised = listener.advertised.as_ref().map(HostPort::to_string);
-        let address = advertised.unwrap_or_else(|| unadvertised(settings, listens, &machine));
+        let address = advertised.unwrap_or_else(|| default_advertised_address(settings, listens, &machine));
         settled.node.labels.0.insert(label, address);
     }
     if let Some(&listens) = ports.get("kafka") {
@@ -73,13 +73,13 @@ pub(crate) fn settled(
 /// Returns the address to which other nodes direct Kafka clients of this node.
 fn kafka_address(settings: &Settings, listens: SocketAddr, routes: &dyn Routes) -> String {
     let advertised = settings.kafka.advertised_addr.as_ref().map(HostPort::to_string);
-    advertised.unwrap_or_else(|| unadvertised(settings, listens, routes))
+    advertised.unwrap_or_else(|| default_advertised_address(settings, listens, routes))
 }
 
 /// Returns the address to advertise for a listener that has none configured.
-fn unadvertised(settings: &Settings, listens: SocketAddr, routes: &dyn Routes) -> String {
+fn default_advertised_address(settings: &Settings, listens: SocketAddr, routes: &dyn Routes) -> String {
     let ip = match listens.ip() {
-        any if any.is_unspecified() => reachable(any, settings, routes),
+        any if any.is_unspecified() => most_reachable_ip(any, settings, routes),
         ip => ip,
     };
     SocketAddr::new(ip, listens.port()).to_string()
@@ -106,7 +106,7 @@ pub(crate) fn is_loopback(addr: &str) -> bool {
     addr.parse::<SocketAddr>().is_ok_and(|addr| addr.ip().is_loopback())
 }
 
-fn filled<'s>(
+fn fill_advertised<'s>(
     settings: &'s Settings,
     rpc_addr: SocketAddr,
     routes: &dyn Routes,
@@ -120,7 +120,7 @@ fn filled<'s>(
         return Cow::Borrowed(settings);
     }
     let at = |listens: SocketAddr| {
-        SocketAddr::new(reachable(listens.ip(), settings, routes), listens.port())
+        SocketAddr::new(most_reachable_ip(listens.ip(), settings, routes), listens.port())
     };
     let mut settled = settings.clone();
     if fills_rpc {
@@ -139,7 +139,7 @@ fn filled<'s>(
 /// - The address on the route to a seed that is given by name.
 /// - The address on the default route, and then any other address.
 /// - The loopback address, since only this machine can connect anyway if there is no other.
-fn reachable(listens: IpAddr, settings: &Settings, routes: &dyn Routes) -> IpAddr {
+fn most_reachable_ip(listens: IpAddr, settings: &Settings, routes: &dyn Routes) -> IpAddr {
     let suits = |own: &IpAddr| {
         let is_link_local = match own {
             IpAddr::V4(own) => own.is_link_local(),
@@ -170,12 +170,12 @@ fn reachable(listens: IpAddr, settings: &Settings, routes: &dyn Routes) -> IpAdd
 
 /// The `Routes` of the real machine.
 #[derive(Default)]
-struct Machine {
+struct SystemRoutes {
     /// Names are resolved once, and only if they are needed.
     names: OnceCell<HostAddresses>,
 }
 
-impl Routes for Machine {
+impl Routes for SystemRoutes {
     fn towards(&self, other: SocketAddr) -> Option<IpAddr> {
         let any: IpAddr = match other {
             SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
@@ -208,9 +208,9 @@ mod tests {
     use duramen_ops::settings::SettingValue;
 
     /// A machine with these addresses, the last of which leads to 10.1.0.0/16.
-    struct Has(&'static [&'static str]);
+    struct FakeRoutes(&'static [&'static str]);
 
-    impl Routes for Has {
+    impl Routes for FakeRoutes {
         fn towards(&self, other: SocketAddr) -> Option<IpAddr> {
             if self.own().contains(&other.ip()) {
                 return Some(other.ip());
@@ -228,13 +228,13 @@ mod tests {
         }
     }
 
-    fn advertised(listens: &str, joins: &str, machine: &Has) -> (String, String) {
+    fn advertised(listens: &str, joins: &str, machine: &FakeRoutes) -> (String, String) {
         let mut settings = Settings::default();
         settings.gossip.addr = format!("{listens}:8401").parse().unwrap();
         let join = joins.split_terminator(',').map(|seed| seed.parse::<SocketAddr>().unwrap());
         settings.gossip.join = join.map(HostPort::from).collect();
         let rpc_addr = format!("{listens}:8400").parse().unwrap();
-        let settled = filled(&settings, rpc_addr, machine);
+        let settled = fill_advertised(&settings, rpc_addr, machine);
         let (rpc, gossip) = (&settled.cluster.advertise_rpc, settled.gossip.advertise);
         (rpc.as_ref().unwrap().to_string(), gossip.unwrap().to_string())
     }
@@ -242,7 +242,7 @@ mod tests {
     #[test]
     fn a_node_that_listens_on_all_addresses_advertises_a_reachable_one() {
         let machine =
-            Has(&["127.0.0.1", "169.254.1.1", "192.168.0.2", "fe80::1", "2001:db8::2", "10.1.0.2"]);
+            FakeRoutes(&["127.0.0.1", "169.254.1.1", "192.168.0.2", "fe80::1", "2001:db8::2", "10.1.0.2"]);
         for (listens, joins, expected) in [
             ("0.0.0.0", "", "192.168.0.2"),
             ("0.0.0.0", "127.0.0.1:8401", "192.168.0.2"),
@@ -252,15 +252,15 @@ mod tests {
             let addresses = (format!("{expected}:8400"), format!("{expected}:8401"));
             assert_eq!(advertised(listens, joins, &machine), addresses, "{listens}, {joins}");
         }
-        let six = Has(&["::1", "fe80::1", "2001:db8::2"]);
+        let six = FakeRoutes(&["::1", "fe80::1", "2001:db8::2"]);
         assert_eq!(advertised("[::]", "", &six).0, "[2001:db8::2]:8400");
         assert_eq!(advertised("0.0.0.0", "", &six).0, "127.0.0.1:8400", "it does not hear IPv6");
-        assert_eq!(advertised("[::]", "", &Has(&[])).1, "[::1]:8401", "nobody else can reach it");
+        assert_eq!(advertised("[::]", "", &FakeRoutes(&[])).1, "[::1]:8401", "nobody else can reach it");
     }
 
     #[test]
     fn host_names_lead_to_the_network_that_the_nodes_share() {
-        let machine = Has(&["192.168.0.2", "172.16.0.2", "10.1.0.2"]);
+        let machine = FakeRoutes(&["192.168.0.2", "172.16.0.2", "10.1.0.2"]);
         for (own, join, expected) in [
             ("me", "peer", "172.16.0.2:8401"),
             ("debian", "peer", "10.1.0.2:8401"),
@@ -271,14 +271,14 @@ mod tests {
             settings.gossip.addr = "0.0.0.0:8401".parse().unwrap();
             settings.gossip.join = vec![HostPort::read(&format!("{join}:8401")).unwrap()];
             settings.cluster.advertise_rpc = HostPort::read(&format!("{own}:8400"));
-            let settled = filled(&settings, "0.0.0.0:8400".parse().unwrap(), &machine);
+            let settled = fill_advertised(&settings, "0.0.0.0:8400".parse().unwrap(), &machine);
             assert_eq!(settled.gossip.advertise.unwrap().to_string(), expected, "{own}, {join}");
         }
     }
 
     #[test]
     fn kafkas_clients_are_sent_to_an_address_that_leads_to_the_node() {
-        let machine = Has(&["127.0.0.1", "192.168.0.2"]);
+        let machine = FakeRoutes(&["127.0.0.1", "192.168.0.2"]);
         let mut settings = Settings::default();
         let advertised = |settings: &Settings, listens: &str| {
             kafka_address(settings, listens.parse().unwrap(), &machine)
@@ -291,13 +291,13 @@ mod tests {
 
     #[test]
     fn configured_and_specific_addresses_are_advertised_unchanged() {
-        let machine = Has(&["192.168.0.2"]);
+        let machine = FakeRoutes(&["192.168.0.2"]);
         let mut settings = Settings::default();
         let own = "10.0.0.7:8400".parse().unwrap();
-        assert!(matches!(filled(&settings, own, &machine), Cow::Borrowed(_)));
+        assert!(matches!(fill_advertised(&settings, own, &machine), Cow::Borrowed(_)));
         settings.cluster.advertise_rpc = Some(own.into());
         settings.gossip.addr = "0.0.0.0:8401".parse().unwrap();
-        let settled = filled(&settings, "0.0.0.0:8400".parse().unwrap(), &machine);
+        let settled = fill_advertised(&settings, "0.0.0.0:8400".parse().unwrap(), &machine);
         assert_eq!(settled.cluster.advertise_rpc, settings.cluster.advertise_rpc);
         assert_eq!(settled.gossip.advertise, Some("192.168.0.2:8401".parse().unwrap()));
     }
@@ -305,9 +305,9 @@ mod tests {
     #[test]
     fn the_machine_has_a_route_to_itself() {
         let other = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
-        let towards = Machine::default().towards(other.local_addr().unwrap());
+        let towards = SystemRoutes::default().towards(other.local_addr().unwrap());
         assert_eq!(towards, Some(Ipv4Addr::LOCALHOST.into()));
-        assert!(Machine::default().own().contains(&Ipv4Addr::LOCALHOST.into()));
+        assert!(SystemRoutes::default().own().contains(&Ipv4Addr::LOCALHOST.into()));
     }
 
     /// Returns the longest list of generated items that the setting accepts.
@@ -326,7 +326,7 @@ mod tests {
             settings.kafka.listeners.iter().map(|it| listener_label(&it.name)).collect();
         let ports = keys.iter().map(String::as_str).chain(["kafka"]).map(|key| (key, addr));
         let logger = Logger::root(slog::Discard, slog::o!());
-        let labels = settled(&settings, addr, &ports.collect(), &logger).node.labels.0;
+        let labels = with_advertised_addresses(&settings, addr, &ports.collect(), &logger).node.labels.0;
         assert_eq!(labels.len() + 2, duramen_metadata::cluster::LABELS_MAX);
     }
 }

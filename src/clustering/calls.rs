@@ -29,13 +29,13 @@ type Connection = OnceCell<Result<PeerClient, ControlError>>;
 /// Calls are rare, so a connection is closed with its last call and never goes stale. Concurrent calls share a
 /// connection, because one request may create hundreds of topics and would time out if each needed a TLS handshake.
 #[derive(Debug, Clone)]
-pub(super) struct Calls {
+pub(super) struct ControllerPeerClient {
     tls: Option<ClientTls>,
     proof: PeerProof,
     newest: Arc<Mutex<(String, Weak<Connection>)>>,
 }
 
-impl Calls {
+impl ControllerPeerClient {
     pub fn new(tls: Option<ClientTls>, proof: PeerProof) -> Self {
         Self { tls, proof, newest: Arc::default() }
     }
@@ -62,7 +62,7 @@ impl Calls {
     }
 }
 
-impl PeerCalls for Calls {
+impl PeerCalls for ControllerPeerClient {
     fn change(
         &self,
         addr: String,
@@ -145,7 +145,7 @@ mod tests {
 
     #[test]
     fn calls_that_are_open_together_share_connections_which_end_with_them() {
-        let calls = Calls::new(None, PeerProof::default());
+        let calls = ControllerPeerClient::new(None, PeerProof::default());
         let mut open: Vec<_> = (0..120).map(|_| calls.connection_with_room("a:1")).collect();
         open.push(calls.connection_with_room("b:1"));
         let shared = open.chunk_by(Arc::ptr_eq).map(<[_]>::len);

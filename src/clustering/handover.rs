@@ -1,7 +1,7 @@
 //! Transfers leadership to other nodes before this one stops, so that a rolling restart costs no election timeout.
 
 use crate::actors::raft::Transfer;
-use crate::partition::groups::Groups;
+use crate::partition::groups::LocalRaftGroups;
 use duramen_api::leadership::Leadership;
 use duramen_frontends::net::listener::ConnectionCounters;
 use duramen_model::GroupId;
@@ -18,16 +18,16 @@ const AGAIN_AFTER: Duration = Duration::from_millis(300);
 const REDIRECT_FOR: Duration = Duration::from_millis(500);
 
 #[derive(Debug)]
-pub(crate) struct HandOver {
-    pub groups: Arc<Groups>,
+pub(crate) struct ShutdownHandOver {
+    pub groups: Arc<LocalRaftGroups>,
     pub leadership: Arc<Leadership>,
     pub kafka_connections: Option<Arc<ConnectionCounters>>,
     pub logger: Logger,
 }
 
-impl HandOver {
+impl ShutdownHandOver {
     /// Returns the groups that this node leads and that have another voter.
-    fn led(&self) -> Vec<GroupId> {
+    fn transferable_groups(&self) -> Vec<GroupId> {
         let has_others = |known: &duramen_api::leadership::KnownLeader| {
             known.led_here.as_ref().is_some_and(|members| members.voters.len() > 1)
         };
@@ -38,7 +38,7 @@ impl HandOver {
     /// Transfers every leadership that another node can take, giving up after `HAND_OVER_MAX`. Then gives clients time
     /// to learn the new leaders.
     pub async fn run(&self) {
-        let led = self.led();
+        let led = self.transferable_groups();
         let count = led.len();
         if count == 0 {
             return;
@@ -51,20 +51,20 @@ impl HandOver {
                 self.leadership.until_elected(group).await;
             }
         };
-        if tokio::time::timeout(HAND_OVER_MAX, handed_over).await.is_err() && !self.led().is_empty()
+        if tokio::time::timeout(HAND_OVER_MAX, handed_over).await.is_err() && !self.transferable_groups().is_empty()
         {
             warn!(self.logger, "others do not lead yet what this node leads: they will miss it and \
-                hold an election"; "groups" => self.led().len());
+                hold an election"; "groups" => self.transferable_groups().len());
         }
         let has_clients = self.kafka_connections.as_ref().is_some_and(|them| them.open() > 0);
-        if has_clients && self.led().len() < count {
+        if has_clients && self.transferable_groups().len() < count {
             // `keep_on` never returns, so this always times out.
-            let _ = tokio::time::timeout(REDIRECT_FOR, self.keep_on()).await;
+            let _ = tokio::time::timeout(REDIRECT_FOR, self.keep_transferring()).await;
         }
     }
 
     /// Transfers any leadership that the node regains while it drains.
-    pub async fn keep_on(&self) {
+    pub async fn keep_transferring(&self) {
         let mut changes = self.leadership.changes();
         // This never fails, because `self` keeps the leader table alive.
         while changes.changed().await.is_ok() {
@@ -75,7 +75,7 @@ impl HandOver {
     async fn until_nothing_is_led(&self) {
         let mut changes = self.leadership.changes();
         loop {
-            let led = self.led();
+            let led = self.transferable_groups();
             if led.is_empty() {
                 return;
             }
@@ -83,7 +83,7 @@ impl HandOver {
                 // A replica that refuses messages will not lead for much longer.
                 let _ = here.raft.tell(Transfer { to: None });
             }
-            let gone = changes.wait_for(|_| self.led().is_empty());
+            let gone = changes.wait_for(|_| self.transferable_groups().is_empty());
             if let Ok(seen) = tokio::time::timeout(AGAIN_AFTER, gone).await {
                 drop(seen);
                 return;
@@ -112,7 +112,7 @@ mod tests {
     async fn waits_for_what_others_can_lead() {
         let leadership = Arc::<Leadership>::default();
         let logger = Logger::root(slog::Discard, o!());
-        let hand_over = HandOver {
+        let hand_over = ShutdownHandOver {
             groups: Arc::default(),
             leadership: Arc::clone(&leadership),
             kafka_connections: None,

@@ -57,7 +57,7 @@ pub(crate) fn advertised_rpc(settings: &Settings, rpc_addr: SocketAddr) -> Strin
 }
 
 /// Returns the information that this node gossips about itself.
-pub(crate) fn me(settings: &Settings, data_dir: &DataDir, rpc_addr: SocketAddr) -> LocalNodeInfo {
+pub(crate) fn local_node_info(settings: &Settings, data_dir: &DataDir, rpc_addr: SocketAddr) -> LocalNodeInfo {
     LocalNodeInfo {
         uuid: data_dir.node_id().to_owned(),
         name: settings.node.shown_name(),

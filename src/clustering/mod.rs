@@ -19,12 +19,12 @@ use crate::actors::controller::{
 use crate::actors::membership::LocalNodeInfo;
 use crate::actors::raft::Transfer;
 use crate::actors::replicator::{OutboxLimits, Peers, PeersParts, ReplicatorOptions};
-use crate::partition::groups::Groups;
+use crate::partition::groups::LocalRaftGroups;
 use crate::partition::handle::PartitionHandle;
 use crate::replicas::files::CONTROLLER;
-use crate::replicas::partition::{Partition, PartitionContext, PartitionPlan};
+use crate::replicas::partition::{RunningReplica, PartitionContext, PartitionPlan};
 use crate::tree::{supervisor, task};
-use calls::Calls;
+use calls::ControllerPeerClient;
 use duramen_api::addresses::{Addresses, LocalIdentity, NodeLocation};
 use duramen_api::control::{Answering, ControlApi};
 use duramen_api::presence::PresenceBoard;
@@ -38,7 +38,7 @@ use duramen_ops::data_dir::{Cluster as ClusterRecord, DataDir};
 use duramen_ops::settings::Settings;
 use duramen_supervision::{Exhausted, Strategy, Supervisor};
 use parking_lot::Mutex;
-use peers::{KnownMembers, TellReplicas, follow_members, spawn_replicators};
+use peers::{MemberListFile, ReplicaPeerNotifier, follow_members, spawn_replicators};
 use slog::{o, warn};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -47,7 +47,7 @@ use usage::UsageMeter;
 
 /// The components of a node that deal with its cluster.
 #[derive(Clone)]
-pub(crate) struct Cluster {
+pub(crate) struct ClusterComponents {
     pub control: Arc<dyn ControlApi>,
     pub presence: PresenceBoard,
     pub addresses: Arc<Addresses>,
@@ -57,12 +57,12 @@ pub(crate) struct Cluster {
     /// The meter that serves [`ReplicaControl::usage`], once it is set.
     pub meter: Arc<OnceLock<UsageMeter>>,
     /// `None` for a mirror.
-    pub home: Option<Arc<ClusterHome>>,
+    pub home: Option<Arc<NodeFormationHost>>,
     /// This node's replica of the controller's group, set once it has started.
     pub controller: Arc<OnceLock<PartitionHandle>>,
 }
 
-impl Cluster {
+impl ClusterComponents {
     /// Adds the controller, the replicators and gossip below the root.
     pub fn spawn(
         root: &Supervisor,
@@ -74,11 +74,11 @@ impl Cluster {
         let PartitionContext { settings, clock, logger, groups, leadership, .. } = context;
         let presence = PresenceBoard::default();
         let meter = Arc::<OnceLock<UsageMeter>>::default();
-        let acts: Arc<dyn ReplicaControl> = Arc::new(Acts(Arc::clone(groups), Arc::clone(&meter)));
+        let acts: Arc<dyn ReplicaControl> = Arc::new(LocalReplicaControl(Arc::clone(groups), Arc::clone(&meter)));
         let control = ControllerHandle::new(ControllerDependencies {
             leadership: Arc::clone(leadership),
             presence: presence.clone(),
-            calls: Arc::new(Calls::new(context.tls.clone(), peer_proof(settings))),
+            calls: Arc::new(ControllerPeerClient::new(context.tls.clone(), peer_proof(settings))),
             acts: Arc::clone(&acts),
             clock: Arc::clone(clock),
             logger: logger.new(o!("actor" => "node/controller")),
@@ -99,10 +99,10 @@ impl Cluster {
             root: root.clone(),
             parent: spawn_replicators(root),
             addresses: Arc::clone(&addresses),
-            known: KnownMembers::of(data_dir.path()),
+            known: MemberListFile::of(data_dir.path()),
         };
         let controller = Arc::<OnceLock<PartitionHandle>>::default();
-        let home = Arc::new(ClusterHome {
+        let home = Arc::new(NodeFormationHost {
             controller: Arc::clone(&controller),
             context: context.clone(),
             data_dir: Arc::clone(data_dir),
@@ -111,12 +111,12 @@ impl Cluster {
             identity: Arc::clone(&identity),
             replicators,
         });
-        let me = membership::me(settings, data_dir, rpc_addr);
+        let me = membership::local_node_info(settings, data_dir, rpc_addr);
         let maintenance = MaintenanceOptions {
             remove_dead_after: settings.cluster.remove_dead_after,
             ..MaintenanceOptions::default()
         };
-        let formation = formation(settings, &me);
+        let formation = formation_options(settings, &me);
         let shared_home: Arc<dyn FormationHost> = Arc::clone(&home) as _;
         controller::spawn_controller(&own, &control, shared_home, formation, maintenance);
         let metrics = Arc::clone(&context.instruments.metrics);
@@ -138,7 +138,7 @@ impl Cluster {
         let presence = PresenceBoard::default();
         let addresses = Arc::new(Addresses::new(Arc::clone(&control), presence.clone()));
         let acts: Arc<dyn ReplicaControl> =
-            Arc::new(Acts(Arc::clone(&context.groups), Arc::default()));
+            Arc::new(LocalReplicaControl(Arc::clone(&context.groups), Arc::default()));
         let (identity, meter, controller) = Default::default();
         Self { control, presence, addresses, identity, acts, meter, home: None, controller }
     }
@@ -149,14 +149,14 @@ pub(crate) fn peer_proof(settings: &Settings) -> PeerProof {
     settings.gossip.key.as_ref().map_or_else(PeerProof::default, |key| PeerProof::of(&key.bytes()))
 }
 
-fn formation(settings: &Settings, me: &LocalNodeInfo) -> FormationOptions {
+fn formation_options(settings: &Settings, me: &LocalNodeInfo) -> FormationOptions {
     let (joins, cluster_id) = (settings.gossip.joins(), uuid::Uuid::new_v4().to_string());
-    let usual = FormationOptions::new(node_self(settings, me), joins, Vec::new(), cluster_id);
+    let usual = FormationOptions::new(own_node_report(settings, me), joins, Vec::new(), cluster_id);
     FormationOptions { founders: settings.cluster.founders.clone(), ..usual }
 }
 
 /// Builds the node's catalogue entry from its gossiped information, its gossip address and its version.
-fn node_self(settings: &Settings, me: &LocalNodeInfo) -> NodeReport {
+fn own_node_report(settings: &Settings, me: &LocalNodeInfo) -> NodeReport {
     let gossip = &settings.gossip;
     let LocalNodeInfo { uuid, name, rpc_addr, protocol_max, labels, known: _ } = me.clone();
     NodeReport {
@@ -172,11 +172,11 @@ fn node_self(settings: &Settings, me: &LocalNodeInfo) -> NodeReport {
 }
 
 /// The node-side state that changes when the node becomes a cluster member.
-pub(crate) struct ClusterHome {
+pub(crate) struct NodeFormationHost {
     context: PartitionContext,
     data_dir: Arc<DataDir>,
     parent: Supervisor,
-    pub(crate) group: Mutex<Option<Partition>>,
+    pub(crate) group: Mutex<Option<RunningReplica>>,
     /// The handle of `group`, for code that only reads it.
     pub(crate) controller: Arc<OnceLock<PartitionHandle>>,
     identity: Arc<OnceLock<LocalIdentity>>,
@@ -188,18 +188,18 @@ struct Replicators {
     root: Supervisor,
     parent: Supervisor,
     addresses: Arc<Addresses>,
-    known: KnownMembers,
+    known: MemberListFile,
 }
 
-impl std::fmt::Debug for ClusterHome {
+impl std::fmt::Debug for NodeFormationHost {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "ClusterHome({:?})", self.data_dir.cluster())
+        write!(f, "NodeFormationHost({:?})", self.data_dir.cluster())
     }
 }
 
-impl ClusterHome {
+impl NodeFormationHost {
     /// Returns this node's replica of the controller's group, if it has one.
-    pub fn group(&self) -> Option<Partition> {
+    pub fn group(&self) -> Option<RunningReplica> {
         self.group.lock().clone()
     }
 
@@ -219,7 +219,7 @@ impl ClusterHome {
 
     /// Sets the node's identity and starts its replicators. Does nothing before the node is a member, or if it has
     /// already run.
-    fn introduce(&self) {
+    fn start_replicators(&self) {
         let Some(ClusterRecord { cluster_id, node }) = self.data_dir.cluster().cloned() else {
             return;
         };
@@ -243,7 +243,7 @@ impl ClusterHome {
             me,
             addresses: Arc::clone(addresses),
             leadership: Arc::clone(leadership),
-            events: Arc::new(TellReplicas(Arc::clone(groups))),
+            events: Arc::new(ReplicaPeerNotifier(Arc::clone(groups))),
             options: ReplicatorOptions {
                 outbox: OutboxLimits {
                     messages_max: settings.replicator.queue_messages_max as usize,
@@ -264,7 +264,7 @@ impl ClusterHome {
     }
 }
 
-impl FormationHost for ClusterHome {
+impl FormationHost for NodeFormationHost {
     fn cluster(&self) -> Option<(String, NodeId)> {
         self.data_dir.cluster().map(|record| (record.cluster_id.clone(), record.node))
     }
@@ -273,7 +273,7 @@ impl FormationHost for ClusterHome {
         self.prepare_membership().map_err(|error| with_causes(&error))?;
         let record = ClusterRecord { cluster_id: cluster_id.into(), node };
         self.data_dir.set_cluster(&record).map_err(|error| with_causes(&error))?;
-        self.introduce();
+        self.start_replicators();
         Ok(())
     }
 
@@ -306,38 +306,38 @@ impl FormationHost for ClusterHome {
             },
             settings: TopicSettings::default(),
         };
-        let started = Partition::start(&self.parent, &self.context, &plan)
+        let started = RunningReplica::start(&self.parent, &self.context, &plan)
             .expect("the tree runs, and the name is this group's own");
         let handle = started.handle.clone();
         self.controller.get_or_init(|| handle.clone());
         *group = Some(started);
         drop(group);
-        self.introduce();
+        self.start_replicators();
         handle
     }
 }
 
 /// Acts on groups through their Raft actors on this node.
 #[derive(Debug)]
-struct Acts(Arc<Groups>, Arc<OnceLock<UsageMeter>>);
+struct LocalReplicaControl(Arc<LocalRaftGroups>, Arc<OnceLock<UsageMeter>>);
 
-impl Acts {
-    pub(crate) fn of(
+impl LocalReplicaControl {
+    pub(crate) fn local_replica(
         &self,
         group: GroupId,
-    ) -> Result<crate::partition::groups::LocalReplica, String> {
+    ) -> Result<crate::partition::groups::RaftGroupReplica, String> {
         self.0.get(group).ok_or_else(|| format!("this node has no replica of {group}"))
     }
 }
 
-impl ReplicaControl for Acts {
+impl ReplicaControl for LocalReplicaControl {
     fn desire(&self, group: GroupId, replicas: Vec<ReplicaId>) -> Result<(), String> {
-        self.of(group)?.desire(replicas);
+        self.local_replica(group)?.set_desired_replicas(replicas);
         Ok(())
     }
 
     fn transfer(&self, group: GroupId, to: Option<ReplicaId>) -> Result<(), String> {
-        self.of(group)?.raft.tell(Transfer { to }).map_err(|refused| refused.to_string())
+        self.local_replica(group)?.raft.tell(Transfer { to }).map_err(|refused| refused.to_string())
     }
 
     fn usage(&self) -> Answering<BTreeMap<GroupId, PartitionUsage>> {

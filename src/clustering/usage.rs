@@ -1,7 +1,7 @@
 //! Measures the size and activity of the cluster's partitions, so that balancing can move those whose move is least
 //! disruptive.
 
-use crate::replicas::Registry;
+use crate::replicas::LocalReplicaRegistry;
 use duramen_api::control::ControlApi;
 use duramen_api::ends::{EndOffsetsApi, PartitionExtent};
 use duramen_api::groups::TopicPartition;
@@ -21,7 +21,7 @@ const RECORD_BYTES: u64 = 1024;
 pub(crate) struct UsageMeter {
     pub control: Weak<dyn ControlApi>,
     pub ends: Weak<dyn EndOffsetsApi>,
-    pub partitions: Registry,
+    pub partitions: LocalReplicaRegistry,
     pub clock: Arc<dyn Clock>,
 }
 

@@ -10,15 +10,15 @@ use crate::diagnosis::explain::{
 };
 use crate::history::runner::HistoryContext;
 use crate::hosting::groups::metrics::GroupMetrics;
-use crate::hosting::queues::failures::ResultFailures;
+use crate::hosting::queues::failures::ResultAppendFailures;
 use crate::integrity::IntegrityChecker;
 use crate::log::journal::LogKey;
-use crate::metrics::space::DiskSpace;
-use crate::metrics::throughput::Throughput;
+use crate::metrics::space::DiskSpaceMonitor;
+use crate::metrics::throughput::AppendThroughputCounter;
 use crate::ports::{PortState, Ports};
-use crate::replicas::Registry;
-use crate::replicas::group_health::{GroupHealth, name_of};
-use crate::replicas::shards::ShardView;
+use crate::replicas::LocalReplicaRegistry;
+use crate::replicas::group_health::{RaftGroupHealth, name_of};
+use crate::replicas::shards::ShardThreadsView;
 use crate::security::certificates::Certificates;
 use crate::transactions::metrics::TransactionMetrics;
 use duramen_api::observe::{Explainer, LogLevelControl, ShardsReport, Usage};
@@ -61,23 +61,23 @@ impl LogLevelControl for NodeLogLevelControl {
 pub(crate) struct NodeExplainer {
     pub tree: TreeHandle,
     pub hub: Arc<Hub>,
-    pub partitions: Registry,
+    pub partitions: LocalReplicaRegistry,
     pub checker: Arc<IntegrityChecker>,
-    pub groups: GroupHealth,
+    pub groups: RaftGroupHealth,
     pub consumer_groups: Arc<GroupMetrics>,
     pub history: Arc<HistoryContext>,
     /// `None` on a node without a store.
     pub store: Option<Arc<StoreAccess>>,
-    pub results: Arc<ResultFailures>,
+    pub results: Arc<ResultAppendFailures>,
     pub transactions: Arc<TransactionMetrics>,
     pub invalid_requests: Arc<InvalidRequestLog>,
     pub settings: Arc<Settings>,
     pub ports: Ports,
-    pub shards: ShardView,
+    pub shards: ShardThreadsView,
     pub io_pool: Arc<IoPool>,
     pub quotas: Quotas,
-    pub space: Arc<DiskSpace>,
-    pub throughput: Throughput,
+    pub space: Arc<DiskSpaceMonitor>,
+    pub throughput: AppendThroughputCounter,
     pub backup: Arc<LastBackup>,
     pub certificates: Option<Arc<Certificates>>,
 }
@@ -195,8 +195,8 @@ impl NodeExplainer {
     }
 
     fn outlook(&self) -> EarlyWarningInputs {
-        let ((free_bytes, trend), now) = (self.space.known(), self.groups.clock.monotonic());
-        let certificate = self.certificates.as_ref().and_then(|all| all.served());
+        let ((free_bytes, trend), now) = (self.space.last_measurement(), self.groups.clock.monotonic());
+        let certificate = self.certificates.as_ref().and_then(|all| all.served_certificate());
         EarlyWarningInputs {
             free_bytes,
             full_for: trend.full_since().map(|since| now.saturating_sub(since)),
@@ -260,7 +260,7 @@ impl Explainer for NodeExplainer {
     fn content(&self, path: &str) -> Option<String> {
         let (_root, below_root) = path.split_once('/')?;
         match below_root {
-            "coordinator" => self.consumer_groups.content(),
+            "coordinator" => self.consumer_groups.summary_text(),
             "compactor" => self.history.compactor.as_ref()?.activity(),
             "tiering" => self.store.as_ref()?.activities.summary(),
             _ => None,

@@ -1,7 +1,7 @@
 //! Hosts the directory of user-registered services on this node. The registrations are stored in an internal topic, of
 //! which most nodes have a replica.
 
-use super::hosts::{Hosts, NotCreated, Place};
+use super::hosts::{ServiceHosts, ServiceTopicError, ServiceHostPlacement};
 use super::leader_wait::LeaderWait;
 use crate::replicas::topics::NodeTopics;
 use crate::tree::task;
@@ -28,30 +28,30 @@ const CREATION_MAX: Duration = Duration::from_secs(10);
 
 /// A handle to this node's service directory. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct NodeDirectory {
+pub(crate) struct NodeServiceDirectory {
     topics: NodeTopics,
-    hosts: Arc<Hosts<Directory>>,
+    hosts: Arc<ServiceHosts<Directory>>,
     known: Registrations,
     clock: Arc<dyn Clock>,
 }
 
-impl fmt::Debug for NodeDirectory {
+impl fmt::Debug for NodeServiceDirectory {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("NodeDirectory")
+        f.write_str("NodeServiceDirectory")
     }
 }
 
-impl NodeDirectory {
+impl NodeServiceDirectory {
     pub fn new(topics: NodeTopics, clock: Arc<dyn Clock>) -> Self {
         let known = Registrations::default();
         let of_host = known.clone();
         let create = move |_, _| Directory::new(of_host.clone());
-        let hosts = Hosts::new(SERVICE, topics.clone(), Arc::clone(&clock), create);
+        let hosts = ServiceHosts::new(SERVICE, topics.clone(), Arc::clone(&clock), create);
         Self { topics, hosts, known, clock }
     }
 
     /// Runs the service below `root`.
-    pub fn spawn(&self, root: &Supervisor, place: Place) {
+    pub fn spawn(&self, root: &Supervisor, place: ServiceHostPlacement) {
         let hosts = Arc::clone(&self.hosts);
         task::spawn(root, "directory", move || Arc::clone(&hosts).run(place.clone()));
     }
@@ -69,18 +69,18 @@ impl NodeDirectory {
         let created = self.hosts.create_topic(name, 1, REPLICATION_FACTOR, None).await;
         created.map(drop).map_err(|error| {
             DirectoryError::NotNow(match error {
-                NotCreated::TooEarly => format!("services cannot be registered yet: {error}"),
-                NotCreated::NameTaken => format!(
+                ServiceTopicError::TooEarly => format!("services cannot be registered yet: {error}"),
+                ServiceTopicError::NameTaken => format!(
                     "the topic {DIRECTORY_TOPIC} is not internal: delete it, as registrations need its name"
                 ),
-                NotCreated::Refused(error) => error.to_string(),
+                ServiceTopicError::Refused(error) => error.to_string(),
             })
         })
     }
 
     /// Waits until a leader is known, and passes the request to the local replica. Fails with the leader's address if
     /// another node leads.
-    async fn ask_leader(&self, request: DirectoryRequest) -> DirectoryResult {
+    async fn send_to_leader(&self, request: DirectoryRequest) -> DirectoryResult {
         if self.topic().is_none() {
             if matches!(request, DirectoryRequest::Register { .. }) {
                 self.create().await?;
@@ -113,14 +113,14 @@ impl NodeDirectory {
     }
 }
 
-impl DirectoryApi for NodeDirectory {
+impl DirectoryApi for NodeServiceDirectory {
     fn ask(
         &self,
         request: DirectoryRequest,
     ) -> Pin<Box<dyn Future<Output = DirectoryResult> + Send>> {
         let directory = self.clone();
         Box::pin(async move {
-            let asked = directory.ask_leader(request);
+            let asked = directory.send_to_leader(request);
             let answered = tokio::time::timeout(CREATION_MAX, asked).await;
             answered.unwrap_or(Err(DirectoryError::Busy))
         })

@@ -31,7 +31,7 @@ const AGAIN_AFTER: Duration = Duration::from_millis(50);
 
 /// An error that prevented the creation of a service's topic.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum NotCreated {
+pub(crate) enum ServiceTopicError {
     /// Some nodes do not support internal topics yet.
     #[error("upgrade all nodes, then type `duramen cluster finish-upgrade`")]
     TooEarly,
@@ -45,18 +45,18 @@ pub(crate) enum NotCreated {
 
 /// A partition of an internal topic.
 type HostedPartition = (TopicId, u32);
-type Running<S> = BTreeMap<HostedPartition, ServiceHandle<S>>;
+type RunningServiceHandles<S> = BTreeMap<HostedPartition, ServiceHandle<S>>;
 
 /// The supervisor and the thread on which a service's hosts run.
 #[derive(Debug, Clone)]
-pub(crate) struct Place {
+pub(crate) struct ServiceHostPlacement {
     parent: Supervisor,
     /// The shard, or `None` for the control thread. The reference is weak because a task on the shard holds this value,
     /// and a strong reference would keep the shard running.
     shard: Option<Weak<Shard>>,
 }
 
-impl Place {
+impl ServiceHostPlacement {
     pub fn new(parent: Supervisor, thread: &ActorThread) -> Self {
         let shard = match thread {
             ActorThread::Control => None,
@@ -80,14 +80,14 @@ impl<F: FnMut()> Drop for OnDrop<F> {
     }
 }
 
-pub(crate) struct Hosts<S: Service> {
+pub(crate) struct ServiceHosts<S: Service> {
     /// The service name that marks the service's internal topics.
     service: &'static str,
     topics: NodeTopics,
     clock: Arc<dyn Clock>,
     /// Creates an empty state machine for a partition. Called at each start.
     create: Box<dyn Fn(TopicId, u32) -> S + Send + Sync>,
-    running: ArcSwap<Running<S>>,
+    running: ArcSwap<RunningServiceHandles<S>>,
     /// The paths of the host actors in the supervision tree. The actors stay there while the task restarts.
     actors: Mutex<BTreeMap<HostedPartition, ActorPath>>,
     /// The incarnation of the task that is currently running, if any.
@@ -95,7 +95,7 @@ pub(crate) struct Hosts<S: Service> {
     task_starts: AtomicU64,
 }
 
-impl<S: Service> Hosts<S> {
+impl<S: Service> ServiceHosts<S> {
     pub fn new(
         service: &'static str,
         topics: NodeTopics,
@@ -138,7 +138,7 @@ impl<S: Service> Hosts<S> {
     }
 
     /// Returns whether this node's catalogue is current, so that it knows all topics.
-    pub fn knows_all(&self) -> bool {
+    pub fn is_catalogue_current(&self) -> bool {
         let control = self.topics.control();
         control.is_current() && control.catalogue().is_founded()
     }
@@ -151,11 +151,11 @@ impl<S: Service> Hosts<S> {
         partitions: u32,
         replication_factor: u32,
         by: Option<OnBehalf>,
-    ) -> Result<TopicId, NotCreated> {
+    ) -> Result<TopicId, ServiceTopicError> {
         until_complete(self.topics.control()).await;
         let control = self.topics.control();
         if control.catalogue().protocol < INTERNAL_SINCE {
-            return Err(NotCreated::TooEarly);
+            return Err(ServiceTopicError::TooEarly);
         }
         let settings = TopicSettings([(INTERNAL.to_owned(), self.service.to_owned())].into());
         let command =
@@ -174,7 +174,7 @@ impl<S: Service> Hosts<S> {
             return std::future::pending().await;
         };
         let topic = catalogue.topics.get(&name).filter(|it| it.internal() == Some(self.service));
-        topic.map(|topic| topic.id).ok_or(NotCreated::NameTaken)
+        topic.map(|topic| topic.id).ok_or(ServiceTopicError::NameTaken)
     }
 
     /// Creates the service's single topic unless it exists. The topic gets the first of `names` that is free, or else
@@ -187,7 +187,7 @@ impl<S: Service> Hosts<S> {
         logger: &Logger,
     ) {
         let (knows_all, catalogue) =
-            (self.knows_all(), self.topics.control().catalogue_with_restoring());
+            (self.is_catalogue_current(), self.topics.control().catalogue_with_restoring());
         if !knows_all || self.topics_in(&catalogue).next().is_some() {
             return;
         }
@@ -207,7 +207,7 @@ impl<S: Service> Hosts<S> {
     }
 
     /// Keeps a host running for each replica that the catalogue places on this node, until the node stops.
-    pub async fn run(self: Arc<Self>, place: Place) {
+    pub async fn run(self: Arc<Self>, place: ServiceHostPlacement) {
         let start = self.task_starts.fetch_add(1, Ordering::Relaxed);
         self.task.send_replace(Some(start));
         // Clear only our own incarnation: a task on a hung thread may exit long after its successor has started.
@@ -217,7 +217,7 @@ impl<S: Service> Hosts<S> {
         let mut catalogues = self.topics.control().watch();
         loop {
             let catalogue = catalogues.borrow_and_update().clone();
-            let is_complete = self.follow(&catalogue, &place).await;
+            let is_complete = self.reconcile_hosts(&catalogue, &place).await;
             tokio::select! {
                 changed = catalogues.changed() => if changed.is_err() { return },
                 () = tokio::time::sleep(AGAIN_AFTER), if !is_complete => {}
@@ -227,7 +227,7 @@ impl<S: Service> Hosts<S> {
 
     /// Starts and removes hosts to match the catalogue. Returns false if a host could not be started because another
     /// service's host still has its name.
-    async fn follow(self: &Arc<Self>, catalogue: &Catalogue, place: &Place) -> bool {
+    async fn reconcile_hosts(self: &Arc<Self>, catalogue: &Catalogue, place: &ServiceHostPlacement) -> bool {
         let parent = &place.parent;
         let (me, mut wanted) = (self.topics.control().node(), BTreeMap::new());
         for (name, topic) in self.topics_in(catalogue) {
@@ -247,7 +247,7 @@ impl<S: Service> Hosts<S> {
             // The name must not be `TOPIC/N`, which commands interpret as the short name of a partition.
             let (name, hosted, this) = (format!("{topic}-{}", hosted.1), *hosted, Arc::clone(self));
             let path = parent.path().child(&name);
-            if task::try_spawn(parent, name, place.thread(), move || Arc::clone(&this).host(hosted))
+            if task::try_spawn(parent, name, place.thread(), move || Arc::clone(&this).run_host(hosted))
                 .is_ok()
             {
                 self.actors.lock().insert(hosted, path);
@@ -257,7 +257,7 @@ impl<S: Service> Hosts<S> {
     }
 
     /// Serves one partition whenever the task is running and the replica is on this node.
-    async fn host(self: Arc<Self>, hosted: HostedPartition) {
+    async fn run_host(self: Arc<Self>, hosted: HostedPartition) {
         let mut task = self.task.subscribe();
         while task.wait_for(Option::is_some).await.is_ok() {
             tokio::select! {
@@ -281,9 +281,9 @@ impl<S: Service> Hosts<S> {
         host::run(Partition::new(replica), create, requests, Arc::clone(&self.clock)).await;
     }
 
-    fn update(&self, change: impl Fn(&mut Running<S>)) {
+    fn update(&self, change: impl Fn(&mut RunningServiceHandles<S>)) {
         self.running.rcu(|running| {
-            let mut running = Running::clone(running);
+            let mut running = RunningServiceHandles::clone(running);
             change(&mut running);
             running
         });

@@ -1,6 +1,6 @@
 //! The schema registry on this node. Its internal topic is created with the first change.
 
-use super::hosts::{Hosts, NotCreated, Place};
+use super::hosts::{ServiceHosts, ServiceTopicError, ServiceHostPlacement};
 use crate::replicas::topics::NodeTopics;
 use crate::tree::task;
 use duramen_api::control::ControlError;
@@ -23,26 +23,26 @@ const REPLICATION_FACTOR: u32 = 7;
 
 /// A handle to this node's schema registry. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct NodeSchemas {
+pub(crate) struct NodeSchemaRegistry {
     topics: NodeTopics,
-    hosts: Arc<Hosts<Schemas>>,
+    hosts: Arc<ServiceHosts<Schemas>>,
 }
 
-impl fmt::Debug for NodeSchemas {
+impl fmt::Debug for NodeSchemaRegistry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("NodeSchemas")
+        f.write_str("NodeSchemaRegistry")
     }
 }
 
-impl NodeSchemas {
+impl NodeSchemaRegistry {
     /// Runs the service below `root`.
     pub fn spawn(
         root: &Supervisor,
-        place: Place,
+        place: ServiceHostPlacement,
         topics: NodeTopics,
         clock: Arc<dyn Clock>,
     ) -> Self {
-        let hosts = Hosts::new(SERVICE, topics.clone(), clock, |_, _| Schemas::default());
+        let hosts = ServiceHosts::new(SERVICE, topics.clone(), clock, |_, _| Schemas::default());
         let of_task = Arc::clone(&hosts);
         task::spawn(root, "schemas", move || Arc::clone(&of_task).run(place.clone()));
         Self { topics, hosts }
@@ -90,9 +90,9 @@ impl NodeSchemas {
     async fn create(&self) -> Result<(), SchemasError> {
         let catalogue = self.topics.control().catalogue();
         let not_now =
-            |why: &NotCreated| SchemasError::NotNow(format!("schemas cannot be stored yet: {why}"));
+            |why: &ServiceTopicError| SchemasError::NotNow(format!("schemas cannot be stored yet: {why}"));
         if catalogue.protocol < SCHEMAS_SINCE {
-            return Err(not_now(&NotCreated::TooEarly));
+            return Err(not_now(&ServiceTopicError::TooEarly));
         }
         let is_free = |name: &TopicName| {
             catalogue.topics.get(name).is_none_or(|topic| topic.internal() == Some(SERVICE))
@@ -106,13 +106,13 @@ impl NodeSchemas {
         };
         match self.hosts.create_topic(name.ok_or_else(taken)?, 1, REPLICATION_FACTOR, None).await {
             Ok(_) => Ok(()),
-            Err(error @ NotCreated::Refused(ControlError::Rejected(_))) => Err(not_now(&error)),
+            Err(error @ ServiceTopicError::Refused(ControlError::Rejected(_))) => Err(not_now(&error)),
             Err(_) => Err(SchemasError::NoLeader),
         }
     }
 }
 
-impl SchemasApi for NodeSchemas {
+impl SchemasApi for NodeSchemaRegistry {
     fn read(&self) -> SchemasFuture<Arc<Registry>> {
         Box::pin(self.clone().snapshot())
     }

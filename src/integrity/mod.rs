@@ -16,7 +16,7 @@ use crate::log::disk::Disk;
 use crate::log::scrub::{Files, Suspects};
 use crate::partition::handle::PartitionHandle;
 use crate::replicas::partition::PartitionContext;
-use crate::replicas::{LocalReplica, Registry};
+use crate::replicas::{LocalReplica, LocalReplicaRegistry};
 use crate::tree::task;
 use duramen_api::partition::PartitionState;
 use duramen_model::{Clock, GroupId};
@@ -41,7 +41,7 @@ type CheckedReplicaKey = (u64, u32);
 /// Checks the files of a node's replicas. Each node has one.
 #[derive(Debug)]
 pub(crate) struct IntegrityChecker {
-    partitions: Registry,
+    partitions: LocalReplicaRegistry,
     controller: Arc<OnceLock<PartitionHandle>>,
     suspects: Arc<Suspects>,
     settings: CheckSettings,
@@ -119,7 +119,7 @@ impl IntegrityChecker {
     pub fn spawn(
         root: &Supervisor,
         context: &PartitionContext,
-        partitions: Registry,
+        partitions: LocalReplicaRegistry,
         controller: Arc<OnceLock<PartitionHandle>>,
     ) -> Arc<Self> {
         let path = context.settings.data_dir.join(record::NAME);

@@ -15,7 +15,7 @@ const TOPICS_MAX: usize = 100;
 const OTHERS: &str = "(other)";
 
 /// Adds the metrics to a snapshot. A node that is not a cluster member reports none of them.
-pub(super) fn read(snapshot: &mut Snapshot, view: &ClusterView) {
+pub(super) fn add_to_snapshot(snapshot: &mut Snapshot, view: &ClusterView) {
     let catalogue = view.control.catalogue();
     let own = view.control.node().and_then(|own| catalogue.nodes.get(&own));
     if own.is_none_or(|own| own.state == NodeState::Removed) {

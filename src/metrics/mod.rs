@@ -17,12 +17,12 @@ use crate::actors::plugins::Plugins;
 use crate::actors::replicator::Peers;
 use crate::hosting::groups::metrics::GroupMetrics;
 use crate::hosting::queues::metrics::QueueMetrics;
-use crate::mirror::Copies;
+use crate::mirror::MirrorProgressTracker;
 use crate::ports::limits::SharedLimits;
 use crate::ports::{PortState, Ports};
-use crate::replicas::shards::ShardView;
+use crate::replicas::shards::ShardThreadsView;
 use crate::replicas::topics::status_of;
-use crate::replicas::{LocalReplica, Registry};
+use crate::replicas::{LocalReplica, LocalReplicaRegistry};
 use crate::security::certificates::Certificates;
 use crate::tiering;
 use crate::transactions;
@@ -57,13 +57,13 @@ const OTHERS: [&str; 2] = ["(other)", ""];
 const WHOLE_MAX: usize = 20;
 
 pub(crate) struct NodeMetrics {
-    pub partitions: Registry,
+    pub partitions: LocalReplicaRegistry,
     pub checker: Arc<crate::integrity::IntegrityChecker>,
     pub instruments: Instruments,
     pub hub: Arc<Hub>,
     pub log_control: Option<LogControl>,
     pub ports: Ports,
-    pub shards: ShardView,
+    pub shards: ShardThreadsView,
     pub limits: SharedLimits,
     pub started_at: Timestamp,
     pub io_pool: Arc<IoPool>,
@@ -71,7 +71,7 @@ pub(crate) struct NodeMetrics {
     pub peers: Arc<Peers>,
     pub names: duramen_api::names::Names,
     pub cluster: duramen_frontends::cluster::ClusterView,
-    pub copies: Option<Arc<Copies>>,
+    pub copies: Option<Arc<MirrorProgressTracker>>,
     /// Set once the tree runs.
     pub tree: OnceLock<TreeHandle>,
     /// Set if the ports use TLS.
@@ -85,7 +85,7 @@ pub(crate) struct NodeMetrics {
     /// Transactions that this node coordinates.
     pub transactions: Arc<transactions::metrics::TransactionMetrics>,
     pub backup: Arc<crate::backup::node::LastBackup>,
-    pub space: Arc<space::DiskSpace>,
+    pub space: Arc<space::DiskSpaceMonitor>,
     /// The alerts after the latest round.
     pub alerts: Arc<ArcSwap<Alerts>>,
     pub plugins: Arc<Plugins>,
@@ -157,7 +157,7 @@ impl NodeMetrics {
         let certificates = self.certificates.as_ref();
         let failures = certificates.map_or(0, |certificates| certificates.failures.get());
         snapshot.number(&of::RELOAD_FAILURES, &[], failures as f64);
-        if let Some(own) = certificates.and_then(|certificates| certificates.served()) {
+        if let Some(own) = certificates.and_then(|certificates| certificates.served_certificate()) {
             let expires = own.not_after.0 as f64 / 1000.0;
             snapshot.number(&of::CERTIFICATE_EXPIRES, &[], expires);
         }
@@ -198,7 +198,7 @@ impl NodeMetrics {
             if kinds.get(&**path) == Some(&Kind::Supervisor) {
                 continue;
             }
-            let actor = last_step(path);
+            let actor = last_path_segment(path);
             let reading = recorder.reading();
             *waiting.entry(actor.to_owned()).or_default() += reading.mailbox;
             for kind in reading.kinds {
@@ -230,19 +230,19 @@ impl MetricsSource for NodeMetrics {
         self.read_partitions(&mut snapshot);
         self.checker.add_to_snapshot(&mut snapshot);
         self.peers.read(&mut snapshot);
-        self.groups.read(&mut snapshot);
-        self.queue.read(&mut snapshot);
-        self.transactions.read(&mut snapshot);
+        self.groups.add_to_snapshot(&mut snapshot);
+        self.queue.add_to_snapshot(&mut snapshot);
+        self.transactions.add_to_snapshot(&mut snapshot);
         self.backup.collect_metrics(&mut snapshot);
-        self.space.read(&mut snapshot);
+        self.space.add_to_snapshot(&mut snapshot);
         self.plugins.read(&mut snapshot);
-        cluster::read(&mut snapshot, &self.cluster);
+        cluster::add_to_snapshot(&mut snapshot, &self.cluster);
         let alerts = self.alerts.load();
         alerts.read(&mut snapshot);
         let names = self.names.members().into_iter().collect();
         alerts.read_culprits(&mut snapshot, self.cluster.control.node(), &names);
         if let Some(copies) = &self.copies {
-            copies.read(&mut snapshot);
+            copies.add_to_snapshot(&mut snapshot);
         }
         self.read_recorders(&mut snapshot, &kinds);
         let lines = self.log_control.as_ref().map_or(0, LogControl::dropped_count);
@@ -303,7 +303,7 @@ fn read_group(
     LogMetrics::read(&logs, snapshot, place, whole);
 }
 
-fn last_step(path: &str) -> &str {
+fn last_path_segment(path: &str) -> &str {
     path.rsplit('/').next().unwrap_or(path)
 }
 

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-pub(crate) struct DiskSpace {
+pub(crate) struct DiskSpaceMonitor {
     disk: Arc<dyn Disk>,
     directory: PathBuf,
     reserve_bytes: u64,
@@ -21,7 +21,7 @@ pub(crate) struct DiskSpace {
     total_bytes: Mutex<Option<u64>>,
 }
 
-impl DiskSpace {
+impl DiskSpaceMonitor {
     pub fn new(PartitionContext { settings, disk, .. }: &PartitionContext) -> Arc<Self> {
         Arc::new(Self {
             disk: Arc::clone(disk),
@@ -47,7 +47,7 @@ impl DiskSpace {
     }
 
     /// Returns the last measured free bytes and their trend.
-    pub fn known(&self) -> (u64, SpaceTrend) {
+    pub fn last_measurement(&self) -> (u64, SpaceTrend) {
         self.known.lock().clone().unwrap_or_default()
     }
 
@@ -58,7 +58,7 @@ impl DiskSpace {
         (free_bytes <= total_bytes).then_some(DiskUsage { free_bytes, total_bytes })
     }
 
-    pub fn read(&self, snapshot: &mut Snapshot) {
+    pub fn add_to_snapshot(&self, snapshot: &mut Snapshot) {
         if let Some((free_bytes, _)) = *self.known.lock() {
             snapshot.number(&catalogue::DISK_FREE, &[], free_bytes as f64);
         }

@@ -4,7 +4,7 @@
 //! The count is updated when it is read, which keeps it off the append path. Records that were appended between two
 //! readings are attributed according to the replica's role at the second reading.
 
-use crate::replicas::Registry;
+use crate::replicas::LocalReplicaRegistry;
 use duramen_metadata::cluster::INTERNAL;
 use duramen_model::ReplicaId;
 use parking_lot::Mutex;
@@ -12,31 +12,31 @@ use std::collections::BTreeMap;
 
 /// A number of records and their stored size.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) struct Volume {
+pub(crate) struct RecordVolume {
     pub records: u64,
     pub bytes: u64,
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Throughput(Mutex<State>);
+pub(crate) struct AppendThroughputCounter(Mutex<ThroughputTotals>);
 
 #[derive(Debug, Default)]
-struct State {
-    total: Volume,
+struct ThroughputTotals {
+    total: RecordVolume,
     /// The counters of each replica at the last reading.
-    replicas: BTreeMap<ReplicaId, Volume>,
+    replicas: BTreeMap<ReplicaId, RecordVolume>,
 }
 
 /// The counters of a replica at one moment.
 struct ReplicaSample {
     replica: ReplicaId,
     is_leader: bool,
-    appended: Volume,
+    appended: RecordVolume,
 }
 
-impl Throughput {
+impl AppendThroughputCounter {
     /// Returns the running total, which never decreases.
-    pub fn read(&self, partitions: &Registry) -> Volume {
+    pub fn read(&self, partitions: &LocalReplicaRegistry) -> RecordVolume {
         // The lock is taken first, so that no reading is applied after a newer one.
         let mut state = self.0.lock();
         let samples = partitions.all().into_iter().filter_map(|(_, _, local)| {
@@ -47,7 +47,7 @@ impl Throughput {
             Some(ReplicaSample {
                 replica: local.plan.me,
                 is_leader: partition.handle.published().leads().is_some(),
-                appended: Volume {
+                appended: RecordVolume {
                     records: partition.metrics.appended_records.get(),
                     bytes: partition.metrics.appended_bytes.get(),
                 },
@@ -57,8 +57,8 @@ impl Throughput {
     }
 }
 
-impl State {
-    fn advance(&mut self, samples: impl IntoIterator<Item = ReplicaSample>) -> Volume {
+impl ThroughputTotals {
+    fn advance(&mut self, samples: impl IntoIterator<Item = ReplicaSample>) -> RecordVolume {
         let before = std::mem::take(&mut self.replicas);
         for ReplicaSample { replica, is_leader, appended } in samples {
             if is_leader {
@@ -79,15 +79,15 @@ mod tests {
 
     #[test]
     fn only_what_a_replica_appends_as_leader_counts() {
-        let mut state = State::default();
+        let mut state = ThroughputTotals::default();
         let mut read = |is_leader, records| {
-            let appended = Volume { records, bytes: 10 * records };
+            let appended = RecordVolume { records, bytes: 10 * records };
             let replica = ReplicaId::new(NodeId(1), 2);
             state.advance([ReplicaSample { replica, is_leader, appended }])
         };
-        assert_eq!(read(false, 100), Volume::default());
-        assert_eq!(read(true, 130), Volume { records: 30, bytes: 300 });
-        assert_eq!(read(false, 500), Volume { records: 30, bytes: 300 });
+        assert_eq!(read(false, 100), RecordVolume::default());
+        assert_eq!(read(true, 130), RecordVolume { records: 30, bytes: 300 });
+        assert_eq!(read(false, 500), RecordVolume { records: 30, bytes: 300 });
         assert_eq!(state.advance([]).records, 30, "a deleted topic takes nothing away");
     }
 }

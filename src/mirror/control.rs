@@ -46,7 +46,7 @@ impl MirrorControl {
     }
 
     /// Builds a catalogue that contains the mirrored topic with `partitions` partitions, all on this node.
-    pub fn of(&self, source: &MirrorOf, partitions: u32) -> Catalogue {
+    pub fn build_catalogue(&self, source: &MirrorOf, partitions: u32) -> Catalogue {
         let replica = |partition: u32| Replica {
             id: ReplicaId::new(ME, partition + 1),
             state: ReplicaState::Member,
@@ -79,7 +79,7 @@ impl MirrorControl {
         });
     }
 
-    fn refused<T: Send + 'static>(&self) -> Answering<T> {
+    fn reject_as_read_only<T: Send + 'static>(&self) -> Answering<T> {
         let message = format!("a mirror has no catalogue of its own: {}", self.read_only);
         let rejection = Rejection { kind: RejectionKind::Foreign, message };
         Box::pin(std::future::ready(Err(ControlError::Rejected(rejection))))
@@ -104,14 +104,14 @@ impl ControlApi for MirrorControl {
     }
 
     fn change_for(&self, _: Option<OnBehalf>, _: Command) -> Answering<Outcome> {
-        self.refused()
+        self.reject_as_read_only()
     }
 
     fn change_here(&self, _: Bytes) -> Answering<Answered<Bytes>> {
-        self.refused()
+        self.reject_as_read_only()
     }
 
     fn join_here(&self, _: NodeJoinRequest) -> Answering<Answered<Joined>> {
-        self.refused()
+        self.reject_as_read_only()
     }
 }

@@ -3,7 +3,7 @@
 //! The local log assigns offsets without gaps, so each batch gets the same offsets as at the source. This is verified,
 //! and copying stops at a gap in the source's offsets unless the source is tiered.
 
-use super::holes::filled;
+use super::holes::fill_gaps;
 use super::{Mirror, MirrorError, blocking};
 use crate::log::batch;
 use crate::partition::handle::PartitionHandle;
@@ -47,7 +47,7 @@ const PAUSES: RetryPolicy = RetryPolicy {
 pub(super) async fn run(mirror: Arc<Mirror>, client: ClusterClient, partition: u32) -> String {
     let topic = mirror.plan.topic.to_string();
     let target = Target { topic, partition };
-    let mut copy = Copy {
+    let mut copy = PartitionCopier {
         mirror,
         client,
         target,
@@ -60,7 +60,7 @@ pub(super) async fn run(mirror: Arc<Mirror>, client: ClusterClient, partition: u
     let (mut failures, mut reached) = (0, Offset(0));
     loop {
         let Err(trouble) = copy.follow().await;
-        let now = copy.copied();
+        let now = copy.copied_offset();
         if now > reached {
             (failures, reached) = (0, now);
         }
@@ -81,15 +81,15 @@ pub(super) async fn run(mirror: Arc<Mirror>, client: ClusterClient, partition: u
 }
 
 /// The chunks that are being stored, in order.
-struct Open {
-    storing: FuturesOrdered<Pin<Box<dyn Future<Output = Stored>>>>,
+struct InFlightChunks {
+    storing: FuturesOrdered<Pin<Box<dyn Future<Output = ChunkAppendOutcome>>>>,
     bytes: usize,
     /// The first offset of the next chunk.
     next: Offset,
 }
 
 /// The outcome of storing a chunk.
-struct Stored {
+struct ChunkAppendOutcome {
     /// The chunk's first offset at the source.
     base: Offset,
     bytes: usize,
@@ -98,13 +98,13 @@ struct Stored {
 }
 
 /// The batches of a chunk before its first hole.
-struct Dense {
+struct ContiguousBatchPrefix {
     bytes: usize,
     next: Offset,
     has_transactions: bool,
 }
 
-impl Dense {
+impl ContiguousBatchPrefix {
     fn of(chunk: &Chunk) -> Self {
         let mut dense = Self { bytes: 0, next: chunk.base, has_transactions: false };
         for one in batch::batches(&chunk.batches) {
@@ -123,7 +123,7 @@ impl Dense {
     }
 }
 
-struct Copy {
+struct PartitionCopier {
     mirror: Arc<Mirror>,
     client: ClusterClient,
     target: Target,
@@ -139,20 +139,20 @@ struct Copy {
     chance: Chance,
 }
 
-impl Copy {
+impl PartitionCopier {
     /// Returns the source's end offset, as last reported in a topic description or with a chunk.
     fn source_end(&self) -> Option<Offset> {
         let copies = self.mirror.copies.partitions();
         copies.get(&self.target.partition).map(|known| known.end)
     }
 
-    fn copied(&self) -> Offset {
+    fn copied_offset(&self) -> Offset {
         let copies = self.mirror.copies.partitions();
         copies.get(&self.target.partition).map_or(Offset(0), |known| known.copied)
     }
 
     /// Waits until the local partition is serving and its whole log is committed.
-    async fn ready(&self) -> PartitionHandle {
+    async fn wait_until_ready(&self) -> PartitionHandle {
         let Target { topic, partition } = &self.target;
         loop {
             if let Some(here) = self.mirror.registry.get(topic, *partition) {
@@ -170,12 +170,12 @@ impl Copy {
     }
 
     async fn follow(&mut self) -> Result<Infallible, MirrorError> {
-        let here = self.ready().await;
+        let here = self.wait_until_ready().await;
         let next = here.high_watermark();
         if let Some(end) = self.source_end() {
             here.published().source_ends(end);
         }
-        self.mirror.copies.note(self.target.partition, Some(next), None);
+        self.mirror.copies.update_offsets(self.target.partition, Some(next), None);
         let options = FetchOptions {
             position: Position::Offset(next),
             chunk_bytes_max: self.chunk_bytes_max() as u32,
@@ -186,9 +186,9 @@ impl Copy {
         let mut chunks = match self.client.fetch_uncommitted(&self.target, options, PATIENCE).await
         {
             Ok(chunks) => chunks,
-            Err(error) => return Err(self.refused(next, error).await),
+            Err(error) => return Err(self.diagnose_fetch_error(next, error).await),
         };
-        let mut open = Open { storing: FuturesOrdered::new(), bytes: 0, next };
+        let mut open = InFlightChunks { storing: FuturesOrdered::new(), bytes: 0, next };
         let trouble = loop {
             let step = tokio::select! {
                 biased;
@@ -199,7 +199,7 @@ impl Copy {
                 chunk = chunks.next(), if open.bytes < IN_FLIGHT_BYTES_MAX => match chunk {
                     Ok(Some(chunk)) => self.store(&here, chunk, &mut open).await,
                     Ok(None) => Err(MirrorError::Passing("the source ended the read".into())),
-                    Err(error) => Err(self.refused(open.next, error).await),
+                    Err(error) => Err(self.diagnose_fetch_error(open.next, error).await),
                 },
             };
             if let Err(trouble) = step {
@@ -207,9 +207,9 @@ impl Copy {
             }
         };
         // Wait for all pending writes before reading the end of the local log again.
-        while let Some(Stored { acked, .. }) = open.storing.next().await {
+        while let Some(ChunkAppendOutcome { acked, .. }) = open.storing.next().await {
             if let Err(error) = acked {
-                self.not_stored(&here, &error);
+                self.handle_append_error(&here, &error);
             }
         }
         Err(trouble)
@@ -220,7 +220,7 @@ impl Copy {
         &mut self,
         here: &PartitionHandle,
         chunk: Chunk,
-        open: &mut Open,
+        open: &mut InFlightChunks,
     ) -> Result<(), MirrorError> {
         if chunk.base != open.next {
             return Err(MirrorError::Stop(format!(
@@ -229,14 +229,14 @@ impl Copy {
                 chunk.base, open.next
             )));
         }
-        self.mirror.copies.note(self.target.partition, None, Some(chunk.high_watermark));
+        self.mirror.copies.update_offsets(self.target.partition, None, Some(chunk.high_watermark));
         here.published().source_ends(chunk.high_watermark);
-        let Dense { bytes, next, has_transactions } = Dense::of(&chunk);
+        let ContiguousBatchPrefix { bytes, next, has_transactions } = ContiguousBatchPrefix::of(&chunk);
         if bytes > 0 {
             self.append(here, (chunk.batches.slice(..bytes), next), has_transactions, open).await?;
         }
         while open.next < chunk.next {
-            let part = filled(&chunk, open.next, self.chunk_bytes_max());
+            let part = fill_gaps(&chunk, open.next, self.chunk_bytes_max());
             let may_fill = self.source_is_tiered().await?;
             let Some(part) = part.filter(|_| may_fill) else {
                 return Err(MirrorError::Stop(format!(
@@ -280,7 +280,7 @@ impl Copy {
         here: &PartitionHandle,
         (batches, next): (Bytes, Offset),
         has_transactions: bool,
-        open: &mut Open,
+        open: &mut InFlightChunks,
     ) -> Result<(), MirrorError> {
         if has_transactions && !self.has_new_format {
             // Raise the format version, because releases without transactions would serve aborted records from this
@@ -291,19 +291,19 @@ impl Copy {
             self.has_new_format = true;
         }
         let (base, bytes, records) = (open.next, batches.len(), next.0 - open.next.0);
-        let pending = here.copy_batches(batches).map_err(|error| self.not_stored(here, &error))?;
+        let pending = here.copy_batches(batches).map_err(|error| self.handle_append_error(here, &error))?;
         open.bytes += bytes;
         open.next = next;
         open.storing.push_back(Box::pin(async move {
-            Stored { base, bytes, records, acked: pending.await }
+            ChunkAppendOutcome { base, bytes, records, acked: pending.await }
         }));
         Ok(())
     }
 
     /// Verifies that a chunk got the same offsets as at the source, and records it as copied.
-    fn note_stored(&mut self, here: &PartitionHandle, stored: Stored) -> Result<(), MirrorError> {
-        let Stored { base, records, acked, .. } = stored;
-        let ack = acked.map_err(|error| self.not_stored(here, &error))?;
+    fn note_stored(&mut self, here: &PartitionHandle, stored: ChunkAppendOutcome) -> Result<(), MirrorError> {
+        let ChunkAppendOutcome { base, records, acked, .. } = stored;
+        let ack = acked.map_err(|error| self.handle_append_error(here, &error))?;
         if ack.base_offset != base {
             return Err(MirrorError::Stop(format!(
                 "records of offset {base} at the source got offset {} here: somebody else has written \
@@ -312,12 +312,12 @@ impl Copy {
             )));
         }
         self.behind = 0;
-        self.mirror.copies.note(self.target.partition, Some(base.plus(records)), None);
+        self.mirror.copies.update_offsets(self.target.partition, Some(base.plus(records)), None);
         Ok(())
     }
 
     /// Handles a batch that the local partition rejected or failed to store.
-    fn not_stored(&mut self, here: &PartitionHandle, error: &ProduceError) -> MirrorError {
+    fn handle_append_error(&mut self, here: &PartitionHandle, error: &ProduceError) -> MirrorError {
         match error {
             ProduceError::Invalid { message } | ProduceError::TooLarge { message } => {
                 MirrorError::Stop(format!(
@@ -337,7 +337,7 @@ impl Copy {
     }
 
     /// Finds out why the source did not send the records from `next` on.
-    async fn refused(&mut self, next: Offset, error: ClientError) -> MirrorError {
+    async fn diagnose_fetch_error(&mut self, next: Offset, error: ClientError) -> MirrorError {
         if !error.is_out_of_range() {
             return MirrorError::Passing(with_causes(&error));
         }

@@ -13,9 +13,9 @@ pub(crate) use control::MirrorControl;
 
 use crate::actors::task::{self as task_actor, TaskFactory, TaskActor};
 use crate::log::{Log, ResetTo};
-use crate::replicas::files::{self, Mark};
+use crate::replicas::files::{self, ReplicaDirectoryMarker};
 use crate::replicas::partition::{PartitionContext, PartitionPlan, log_options};
-use crate::replicas::{Registry, plan_from};
+use crate::replicas::{LocalReplicaRegistry, plan_from};
 use crate::tree::task::{blocking, until_stopped};
 use crate::tree::{CLOSE_GRACE, supervisor};
 use duramen_client::{
@@ -102,7 +102,7 @@ impl From<ClientError> for MirrorError {
 
 /// The progress of copying one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Progress {
+struct MirrorPartitionProgress {
     /// One past the last record that is stored here.
     copied: Offset,
     /// The source's high watermark, as last reported.
@@ -113,22 +113,22 @@ struct Progress {
 
 /// The progress of all partitions, for metrics.
 #[derive(Debug)]
-pub(crate) struct Copies {
+pub(crate) struct MirrorProgressTracker {
     topic: TopicName,
     clock: Arc<dyn Clock>,
-    partitions: Mutex<BTreeMap<u32, Progress>>,
+    partitions: Mutex<BTreeMap<u32, MirrorPartitionProgress>>,
 }
 
-impl Copies {
-    fn partitions(&self) -> MutexGuard<'_, BTreeMap<u32, Progress>> {
+impl MirrorProgressTracker {
+    fn partitions(&self) -> MutexGuard<'_, BTreeMap<u32, MirrorPartitionProgress>> {
         self.partitions.lock()
     }
 
     /// Updates a partition's copied offset and the source's end offset.
-    fn note(&self, partition: u32, copied: Option<Offset>, end: Option<Offset>) {
+    fn update_offsets(&self, partition: u32, copied: Option<Offset>, end: Option<Offset>) {
         let now = self.clock.monotonic();
         let mut partitions = self.partitions();
-        let new = Progress { copied: Offset(0), end: Offset(0), current: now };
+        let new = MirrorPartitionProgress { copied: Offset(0), end: Offset(0), current: now };
         let known = partitions.entry(partition).or_insert(new);
         let before = known.copied;
         known.copied = copied.unwrap_or(before).max(before);
@@ -146,7 +146,7 @@ impl Copies {
     }
 
     /// Adds the lag of each partition to a snapshot.
-    pub fn read(&self, snapshot: &mut Snapshot) {
+    pub fn add_to_snapshot(&self, snapshot: &mut Snapshot) {
         let now = self.clock.monotonic();
         for (partition, known) in &*self.partitions() {
             let partition = partition.to_string();
@@ -168,9 +168,9 @@ pub(crate) struct Mirror {
     pub plan: MirrorPlan,
     pub context: PartitionContext,
     pub data_dir: Arc<DataDir>,
-    pub registry: Registry,
+    pub registry: LocalReplicaRegistry,
     pub control: Arc<MirrorControl>,
-    pub copies: Arc<Copies>,
+    pub copies: Arc<MirrorProgressTracker>,
     pub logger: Logger,
 }
 
@@ -179,10 +179,10 @@ impl Mirror {
         plan: MirrorPlan,
         context: PartitionContext,
         data_dir: Arc<DataDir>,
-        registry: Registry,
+        registry: LocalReplicaRegistry,
         control: Arc<MirrorControl>,
     ) -> Self {
-        let copies = Arc::new(Copies {
+        let copies = Arc::new(MirrorProgressTracker {
             topic: plan.topic.clone(),
             clock: Arc::clone(&context.clock),
             partitions: Mutex::default(),
@@ -217,9 +217,9 @@ impl Mirror {
         if let Some(known) = &known {
             // Serve the records that were already copied, even before the source responds.
             let here = self.registry.of_topic(self.plan.topic.as_str()).len() as u32;
-            self.control.publish(self.control.of(known, here));
+            self.control.publish(self.control.build_catalogue(known, here));
         }
-        let mut source = Source { guarded: self.guarded(), client: None, known, missed: 0 };
+        let mut source = MirrorSourcePoller { guarded: self.source_call_policy(), client: None, known, missed: 0 };
         let mut copying = JoinSet::new();
         let mut last_logged = (self.context.clock.monotonic(), 0);
         let mut looks = tokio::time::interval(LOOK_EVERY);
@@ -233,12 +233,12 @@ impl Mirror {
                 }
                 _ = looks.tick() => {}
             }
-            let found = match self.find(&mut source).await {
+            let found = match self.poll_source(&mut source).await {
                 Ok(Some(found)) => found,
                 Ok(None) => continue,
                 Err(reason) => return reason,
             };
-            match self.take(&mut source.known, &found, copying.len() as u32).await {
+            match self.add_new_partitions(&mut source.known, &found, copying.len() as u32).await {
                 Ok(()) => {
                     self.copy(&found, &mut copying);
                     self.log_progress(&mut last_logged);
@@ -253,9 +253,9 @@ impl Mirror {
 
     /// Polls the source for the topic. Returns `None` if there is no response, or if the responding node may just not
     /// know the topic yet. An error is the reason to stop mirroring.
-    async fn find(&self, source: &mut Source) -> Result<Option<Found>, String> {
-        let Source { guarded, client, known, missed } = source;
-        let looked = guarded.execute(async || self.look(client, known.as_ref()).await);
+    async fn poll_source(&self, source: &mut MirrorSourcePoller) -> Result<Option<SourceTopicDescription>, String> {
+        let MirrorSourcePoller { guarded, client, known, missed } = source;
+        let looked = guarded.execute(async || self.describe_source_topic(client, known.as_ref()).await);
         match looked.await.result {
             Ok(Some(found)) => {
                 *missed = 0;
@@ -283,12 +283,12 @@ impl Mirror {
     }
 
     /// Starts copying any new partitions, and records the source's end offsets.
-    fn copy(self: &Arc<Self>, found: &Found, copying: &mut JoinSet<String>) {
+    fn copy(self: &Arc<Self>, found: &SourceTopicDescription, copying: &mut JoinSet<String>) {
         for partition in copying.len() as u32..found.partitions.len() as u32 {
             copying.spawn_local(copy::run(Arc::clone(self), found.client.clone(), partition));
         }
         for (partition, (_, end)) in (0..).zip(&found.partitions) {
-            self.copies.note(partition, None, Some(*end));
+            self.copies.update_offsets(partition, None, Some(*end));
             if let Some(copy) = self.registry.get(self.plan.topic.as_str(), partition) {
                 copy.published().source_ends(*end);
             }
@@ -309,7 +309,7 @@ impl Mirror {
     }
 
     /// Creates the retry policy, timeout and circuit breaker for requests to the source.
-    fn guarded(&self) -> Guarded {
+    fn source_call_policy(&self) -> Guarded {
         let logger = self.logger.clone();
         let clock = &self.context.clock;
         let on_change = move |from, to| {
@@ -329,11 +329,11 @@ impl Mirror {
     }
 
     /// Fetches the topic's current state from the source. Returns `None` if the topic does not exist.
-    async fn look(
+    async fn describe_source_topic(
         &self,
         client: &mut Option<ClusterClient>,
         known: Option<&MirrorOf>,
-    ) -> Result<Option<Found>, MirrorError> {
+    ) -> Result<Option<SourceTopicDescription>, MirrorError> {
         let client = match client {
             Some(client) => client,
             None => {
@@ -381,7 +381,7 @@ impl Mirror {
             )));
         }
         let described = client.describe(topic.as_str()).await?;
-        starts_known(&described)?;
+        check_start_offsets_known(&described)?;
         let partitions = described
             .partitions
             .into_iter()
@@ -396,18 +396,18 @@ impl Mirror {
         }
         let of =
             MirrorOf { cluster_id: answer.cluster_id, topic: topic.clone(), topic_id: found.id };
-        Ok(Some(Found { client: client.clone(), of, partitions }))
+        Ok(Some(SourceTopicDescription { client: client.clone(), of, partitions }))
     }
 
     /// Prepares this node for partitions that are new at the source, and publishes the catalogue with them.
-    async fn take(
+    async fn add_new_partitions(
         &self,
         known: &mut Option<MirrorOf>,
-        found: &Found,
+        found: &SourceTopicDescription,
         copying: u32,
     ) -> Result<(), MirrorError> {
         let partitions = found.partitions.len() as u32;
-        let catalogue = self.control.of(&found.of, partitions);
+        let catalogue = self.control.build_catalogue(&found.of, partitions);
         if known.is_none() {
             let (data_dir, of) = (Arc::clone(&self.data_dir), found.of.clone());
             let written = blocking(move || data_dir.set_mirror(&of)).await;
@@ -435,7 +435,7 @@ impl Mirror {
 }
 
 /// The client for the source, and the state of polling it.
-struct Source {
+struct MirrorSourcePoller {
     guarded: Guarded,
     client: Option<ClusterClient>,
     /// The topic that is copied, once it was found.
@@ -445,7 +445,7 @@ struct Source {
 }
 
 /// The topic as the source describes it.
-struct Found {
+struct SourceTopicDescription {
     client: ClusterClient,
     of: MirrorOf,
     /// The start and end offset of each partition.
@@ -459,7 +459,7 @@ fn begin_at(context: &PartitionContext, plan: &PartitionPlan, start: Offset) -> 
     let failed = |error: &dyn std::error::Error| {
         format!("{} cannot be made: {}", directory.display(), with_causes(error))
     };
-    files::refuse_links(&context.settings.data_dir, &directory).map_err(|error| failed(&error))?;
+    files::reject_symlinks(&context.settings.data_dir, &directory).map_err(|error| failed(&error))?;
     files::wipe(disk, &directory).map_err(|error| failed(&error))?;
     disk.create_dir_all(&directory).map_err(|error| failed(&error))?;
     let options = log_options(&context.settings.log);
@@ -470,7 +470,7 @@ fn begin_at(context: &PartitionContext, plan: &PartitionPlan, start: Offset) -> 
         log.close()
     };
     begun().map_err(|error| failed(&error))?;
-    Mark::new(plan.group, plan.me).write(disk, &directory).map_err(|error| failed(&error))
+    ReplicaDirectoryMarker::new(plan.group, plan.me).write(disk, &directory).map_err(|error| failed(&error))
 }
 
 /// Checks that a regular node does not open a mirror's data directory, and that a mirror does not open the directory of
@@ -490,7 +490,7 @@ pub(crate) fn check(data_dir: &DataDir, plan: Option<&MirrorPlan>) -> Result<(),
 
 /// Fails if a tiered partition's start offset is not known yet. The reported start is only a lower bound until the
 /// source node has listed the objects.
-fn starts_known(
+fn check_start_offsets_known(
     described: &duramen_client::wire::pb::duramen::v1::DescribeResponse,
 ) -> Result<(), MirrorError> {
     let mut tiered = described.partitions.iter().filter_map(|one| one.tiering.as_ref());

@@ -1,9 +1,9 @@
 //! Starts the housekeeping actor, and provides it with the list of logs to maintain.
 
 use crate::actors::housekeeping::{self, HousekeepingActor, WatchedPartition};
-use crate::clustering::ClusterHome;
+use crate::clustering::NodeFormationHost;
 use crate::log::SpaceAccount;
-use crate::replicas::Registry;
+use crate::replicas::LocalReplicaRegistry;
 use duramen_supervision::{ActorThread, Supervisor};
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,8 +14,8 @@ const INTERVAL: Duration = Duration::from_secs(5);
 /// Starts regular housekeeping for the logs of all partitions and of the controller.
 pub(crate) fn spawn(
     root: &Supervisor,
-    partitions: Registry,
-    home: Option<Arc<ClusterHome>>,
+    partitions: LocalReplicaRegistry,
+    home: Option<Arc<NodeFormationHost>>,
     space: Arc<SpaceAccount>,
 ) {
     let watched: housekeeping::ListPartitions = Arc::new(move || {

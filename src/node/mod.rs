@@ -23,8 +23,8 @@ pub use duramen_frontends::cluster::ClusterView;
 pub use start::offline;
 
 use crate::actors::replicator::Peers;
-use crate::clustering::ClusterHome;
-use crate::clustering::handover::HandOver;
+use crate::clustering::NodeFormationHost;
+use crate::clustering::handover::ShutdownHandOver;
 use crate::log::disk::{Disk, PatientDisk, RealDisk};
 use crate::security::certificates::Certificates;
 use arc_swap::ArcSwapOption;
@@ -87,9 +87,9 @@ pub struct Node {
     pub(crate) telemetry: Option<Telemetry>,
     pub(crate) view: ClusterView,
     pub(crate) peers: Arc<Peers>,
-    home: Option<Arc<ClusterHome>>,
+    home: Option<Arc<NodeFormationHost>>,
     pub(crate) certificates: Option<Arc<Certificates>>,
-    hand_over: HandOver,
+    hand_over: ShutdownHandOver,
     pub(crate) audit: AuditLog,
     /// Whether the node started outside any cluster, with none to join.
     pub(crate) is_new: bool,

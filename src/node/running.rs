@@ -4,7 +4,7 @@ use super::{ClusterView, Node};
 use crate::actors::replicator::Peers;
 use crate::partition::handle::PartitionHandle;
 use crate::ports::readiness::CATALOGUE_PATIENCE;
-use crate::replicas::partition::Partition;
+use crate::replicas::partition::RunningReplica;
 use crate::replicas::{Partitions, journal};
 use crate::tree::CLOSE_GRACE;
 use duramen_api::observe::ObserveApi;
@@ -141,12 +141,12 @@ impl Node {
     /// it knows all topics.
     pub async fn ready(&self) -> PartitionState {
         let (partitions, begun) = (self.partitions.registry(), Instant::now());
-        partitions.settled().await;
+        partitions.wait_until_recovered().await;
         while self.reads_its_catalogue() && begun.elapsed() < CATALOGUE_PATIENCE {
             tokio::time::sleep(Duration::from_micros(500)).await;
         }
         // The catalogue may have added replicas.
-        partitions.settled().await;
+        partitions.wait_until_recovered().await;
         let out = partitions.states().into_iter().find(|state| *state != PartitionState::Serving);
         out.unwrap_or(PartitionState::Serving)
     }
@@ -201,27 +201,27 @@ impl Node {
         let stopped = tokio::time::timeout(patience, self.tree.shutdown());
         let is_late = tokio::select! {
             stopped = stopped => stopped.is_err(),
-            () = self.hand_over.keep_on() => false,
+            () = self.hand_over.keep_transferring() => false,
         };
         if is_late {
             warn!(self.logger, "the grace time is over"; "grace" => ?grace);
         }
-        let is_open = |group: &Partition| !group.plan.is_closed();
+        let is_open = |group: &RunningReplica| !group.plan.is_closed();
         let are_closed = || {
             let controller = self.home.as_ref().and_then(|home| home.group());
             self.partitions.registry().are_closed() && !controller.as_ref().is_some_and(is_open)
         };
-        if !comes_true(grace, are_closed).await {
+        if !poll_until(grace, are_closed).await {
             warn!(self.logger, "a log was not closed in time; it will be recovered");
         }
         let closed = journal::close(&self.partitions, &self.logger);
         if tokio::time::timeout(CLOSE_GRACE, closed).await.is_err() {
             warn!(self.logger, "the journal was not closed in time; the next start reads it");
         }
-        if !comes_true(CLOSE_GRACE, || self.crashes.is_idle()).await {
+        if !poll_until(CLOSE_GRACE, || self.crashes.is_idle()).await {
             warn!(self.logger, "the last crash report was not written in time");
         }
-        if !comes_true(CLOSE_GRACE, || self.audit.is_idle()).await {
+        if !poll_until(CLOSE_GRACE, || self.audit.is_idle()).await {
             warn!(self.logger, "the last lines of the audit log were not written in time");
         }
         if let Some(telemetry) = self.telemetry {
@@ -237,7 +237,7 @@ impl Node {
 }
 
 /// Polls `is_true` until it holds, and returns `false` if it does not within the timeout.
-async fn comes_true(within: Duration, is_true: impl Fn() -> bool) -> bool {
+async fn poll_until(within: Duration, is_true: impl Fn() -> bool) -> bool {
     let until = async {
         while !is_true() {
             tokio::time::sleep(Duration::from_millis(1)).await;

@@ -26,7 +26,7 @@ impl Default for GatherOptions {
 
 /// The decision about the pending proposals.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Verdict {
+pub enum FlushDecision {
     /// Make an entry of them.
     Go,
     /// Decide again when another proposal arrives, or after `wait_max`.
@@ -35,13 +35,13 @@ pub enum Verdict {
 
 /// Remembers how many proposals were outstanding recently.
 #[derive(Debug)]
-pub struct Gather {
+pub struct FlushBatchingPolicy {
     options: GatherOptions,
     /// A decaying peak. A float, because an integer below 32 would never decay by a 32nd.
     peak: f32,
 }
 
-impl Gather {
+impl FlushBatchingPolicy {
     /// Creates a policy with no history.
     pub fn new(options: GatherOptions) -> Self {
         Self { options, peak: 0.0 }
@@ -59,16 +59,16 @@ impl Gather {
         bytes: usize,
         unanswered: usize,
         waited: bool,
-    ) -> Verdict {
+    ) -> FlushDecision {
         const DECAY: f32 = 31.0 / 32.0;
         let outstanding = (pending + unanswered) as f32;
         self.peak = (self.peak * DECAY).max(outstanding);
         let alone = self.peak <= 1.0;
         let enough = pending as f32 >= self.peak * self.options.fraction;
         if waited || alone || enough || bytes >= self.options.bytes_enough {
-            Verdict::Go
+            FlushDecision::Go
         } else {
-            Verdict::Wait
+            FlushDecision::Wait
         }
     }
 }
@@ -77,48 +77,48 @@ impl Gather {
 mod tests {
     use super::*;
 
-    fn gather() -> Gather {
-        Gather::new(GatherOptions::default())
+    fn gather() -> FlushBatchingPolicy {
+        FlushBatchingPolicy::new(GatherOptions::default())
     }
 
     #[test]
     fn a_lone_producer_never_waits() {
         let mut gather = gather();
         for _ in 0..100 {
-            assert_eq!(gather.decide(1, 100, 0, false), Verdict::Go);
+            assert_eq!(gather.decide(1, 100, 0, false), FlushDecision::Go);
         }
     }
 
     #[test]
     fn with_64_in_lock_step_it_waits_for_nine_tenths_of_them() {
         let mut gather = gather();
-        assert_eq!(gather.decide(64, 6_400, 0, false), Verdict::Go);
-        assert_eq!(gather.decide(10, 1_000, 0, false), Verdict::Wait);
-        assert_eq!(gather.decide(50, 5_000, 0, false), Verdict::Wait);
-        assert_eq!(gather.decide(60, 6_000, 0, false), Verdict::Go);
+        assert_eq!(gather.decide(64, 6_400, 0, false), FlushDecision::Go);
+        assert_eq!(gather.decide(10, 1_000, 0, false), FlushDecision::Wait);
+        assert_eq!(gather.decide(50, 5_000, 0, false), FlushDecision::Wait);
+        assert_eq!(gather.decide(60, 6_000, 0, false), FlushDecision::Go);
     }
 
     #[test]
     fn the_deadline_and_bulk_end_the_wait() {
         let mut gather = gather();
         gather.decide(64, 6_400, 0, false);
-        assert_eq!(gather.decide(2, 200, 0, true), Verdict::Go);
-        assert_eq!(gather.decide(2, 40 << 10, 0, false), Verdict::Go);
+        assert_eq!(gather.decide(2, 200, 0, true), FlushDecision::Go);
+        assert_eq!(gather.decide(2, 40 << 10, 0, false), FlushDecision::Go);
     }
 
     #[test]
     fn producers_that_left_are_forgotten() {
         let mut gather = gather();
         gather.decide(64, 6_400, 0, false);
-        let waits = (0..1_000).take_while(|_| gather.decide(2, 200, 0, false) == Verdict::Wait);
+        let waits = (0..1_000).take_while(|_| gather.decide(2, 200, 0, false) == FlushDecision::Wait);
         let waits = waits.count();
         assert!((30..200).contains(&waits), "a peak of 64 decays to 2 in {waits} decisions");
     }
 
     #[test]
     fn a_fraction_of_zero_turns_waiting_off() {
-        let mut gather = Gather::new(GatherOptions { fraction: 0.0, ..GatherOptions::default() });
+        let mut gather = FlushBatchingPolicy::new(GatherOptions { fraction: 0.0, ..GatherOptions::default() });
         gather.decide(64, 6_400, 0, false);
-        assert_eq!(gather.decide(1, 100, 0, false), Verdict::Go);
+        assert_eq!(gather.decide(1, 100, 0, false), FlushDecision::Go);
     }
 }

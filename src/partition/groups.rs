@@ -13,15 +13,15 @@ use std::sync::atomic::AtomicU32;
 
 /// The replicas of this node by group. Can be shared and called from any thread.
 #[derive(Debug, Default)]
-pub struct Groups {
-    replicas: RwLock<BTreeMap<GroupId, LocalReplica>>,
+pub struct LocalRaftGroups {
+    replicas: RwLock<BTreeMap<GroupId, RaftGroupReplica>>,
     /// The newest incarnation in the catalogue from which the partitions' [`Wanted`] replicas come.
     pub planned_incarnation: Arc<AtomicU32>,
 }
 
 /// A replica of this node.
 #[derive(Debug, Clone)]
-pub struct LocalReplica {
+pub struct RaftGroupReplica {
     pub replica: ReplicaId,
     /// The replica's raft actor. The reference stays valid across restarts.
     pub raft: ActorRef<RaftActor>,
@@ -30,15 +30,15 @@ pub struct LocalReplica {
 }
 
 #[doc(hidden)]
-pub use LocalReplica as Here;
+pub use RaftGroupReplica as Here;
 
 /// The replicas that a group should have, in order of preference. Survives restarts of the raft actor.
 pub type Wanted = Arc<ArcSwap<Vec<ReplicaId>>>;
 
-impl LocalReplica {
+impl RaftGroupReplica {
     /// Sets the replicas that the group should have. An actor that is down reads
     /// them when it starts. Nothing happens if they are the same as before.
-    pub fn desire(&self, replicas: Vec<ReplicaId>) {
+    pub fn set_desired_replicas(&self, replicas: Vec<ReplicaId>) {
         if **self.wanted.load() == replicas {
             return;
         }
@@ -47,9 +47,9 @@ impl LocalReplica {
     }
 }
 
-impl Groups {
+impl LocalRaftGroups {
     /// Adds a replica, or replaces the one of the same group.
-    pub fn add(&self, group: GroupId, local: LocalReplica) {
+    pub fn add(&self, group: GroupId, local: RaftGroupReplica) {
         self.replicas.write().insert(group, local);
     }
 
@@ -58,11 +58,11 @@ impl Groups {
     }
 
     /// A group's replica on this node.
-    pub fn get(&self, group: GroupId) -> Option<LocalReplica> {
+    pub fn get(&self, group: GroupId) -> Option<RaftGroupReplica> {
         self.replicas.read().get(&group).cloned()
     }
 
-    pub fn all(&self) -> Vec<(GroupId, LocalReplica)> {
+    pub fn all(&self) -> Vec<(GroupId, RaftGroupReplica)> {
         let table = self.replicas.read();
         table.iter().map(|(group, local)| (*group, local.clone())).collect()
     }

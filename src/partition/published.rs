@@ -320,23 +320,23 @@ impl Published {
         }
     }
 
-    pub(crate) fn recovered(&self, view: Arc<LogView>) {
+    pub(crate) fn publish_log_view(&self, view: Arc<LogView>) {
         self.damage.share(view.damage());
         self.view.store(Some(view));
         self.readers.changed();
     }
 
-    pub(crate) fn enter(&self, phase: Phase) {
+    pub(crate) fn set_phase(&self, phase: Phase) {
         *self.phase.write() = Arc::new(phase);
         self.readers.changed();
     }
 
-    pub(crate) fn not_serving(&self, reason: &str) {
-        self.enter(Phase::Down { reason: reason.to_owned() });
+    pub(crate) fn mark_not_serving(&self, reason: &str) {
+        self.set_phase(Phase::Down { reason: reason.to_owned() });
     }
 
     /// Publishes the state of the replica, and its term.
-    pub(crate) fn replica_is(&self, term: Term, view: ReplicaView) {
+    pub(crate) fn set_replica_view(&self, term: Term, view: ReplicaView) {
         let (role, view) = (view.role, Arc::new(view));
         // Update term and role under the same lock: see `leads`.
         let mut replica = self.replica.write();
@@ -382,7 +382,7 @@ impl Published {
     }
 
     /// Sets the offset below which records are no longer needed; it never goes back.
-    pub(super) fn need_from(&self, offset: Offset) {
+    pub(super) fn advance_needed_from(&self, offset: Offset) {
         self.needed_from.fetch_max(offset.0, Ordering::Relaxed);
     }
 
@@ -398,7 +398,7 @@ impl Published {
         }
     }
 
-    pub(crate) fn flushed(&self) {
+    pub(crate) fn count_flush(&self) {
         self.flushes.fetch_add(1, Ordering::Relaxed);
     }
 }
@@ -437,11 +437,11 @@ mod tests {
         let only_once: [&dyn Fn(); 4] = [
             &|| published.commit(Offset(5)),
             &|| published.delete_before(Offset(2)),
-            &|| published.replica_is(Term(0), leader()),
-            &|| published.replica_is(Term(1), leader()),
+            &|| published.set_replica_view(Term(0), leader()),
+            &|| published.set_replica_view(Term(1), leader()),
         ];
         assert!(only_once.into_iter().all(|change| marks(change) && !marks(change)));
-        assert!(marks(&|| published.not_serving("restarts")));
+        assert!(marks(&|| published.mark_not_serving("restarts")));
         assert!(marks(&|| published.end_readers(Gone::Replaced)));
     }
 }

@@ -62,7 +62,7 @@ pub(crate) struct RequestedFaults {
 
 impl FrontendContext {
     /// Raises a port's connection limit once a queue namespace exists, because each queue worker may hold a connection.
-    pub(super) fn admit_workers(&self, counters: &ConnectionCounters) {
+    pub(super) fn raise_limit_for_queue_workers(&self, counters: &ConnectionCounters) {
         let Some(queue) = self.queue.as_ref().map(Arc::downgrade) else { return };
         let workers_max = self.settings.admission.workers_max as usize;
         counters.allow_extra(move || {

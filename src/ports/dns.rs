@@ -34,8 +34,8 @@ pub(super) static PORT: Port = Port {
 fn open(settings: &Settings) -> Result<Option<Socket>, NodeError> {
     let Some(addr) = settings.dns.addr else { return Ok(None) };
     let file = settings.dns.records.clone().map(|path| (FileStamp::of(&path), path));
-    let records = Arc::new(ArcSwap::from_pointee(records(&settings.dns)?));
-    let (tcp, udp) = sockets(addr).map_err(|source| PORT.cannot_listen(addr, source))?;
+    let records = Arc::new(ArcSwap::from_pointee(load_records(&settings.dns)?));
+    let (tcp, udp) = bind_sockets(addr).map_err(|source| PORT.cannot_listen(addr, source))?;
     let build = |context: &FrontendContext, backend| {
         if let Some((seen, path)) = file {
             let records = Arc::clone(&records);
@@ -75,7 +75,7 @@ fn frontend(
 ///
 /// # Errors
 /// The file cannot be read, or has a line that cannot be used.
-pub fn records(settings: &DnsSettings) -> Result<DnsRecordFile, NodeError> {
+pub fn load_records(settings: &DnsSettings) -> Result<DnsRecordFile, NodeError> {
     let Some(file) = &settings.records else { return Ok(DnsRecordFile::default()) };
     read(file).map_err(|cause| NodeError::DnsRecords { file: file.clone(), cause })
 }
@@ -123,7 +123,7 @@ fn read(path: &Path) -> Result<DnsRecordFile, String> {
 }
 
 /// Binds a TCP and a UDP socket to the same port.
-fn sockets(addr: SocketAddr) -> io::Result<(TcpListener, UdpSocket)> {
+fn bind_sockets(addr: SocketAddr) -> io::Result<(TcpListener, UdpSocket)> {
     let open = || {
         let tcp = listener::listen(addr)?;
         let udp = UdpSocket::bind(tcp.local_addr()?)?;

@@ -20,7 +20,7 @@ fn open(settings: &Settings) -> Result<Option<Socket>, NodeError> {
 }
 
 pub(super) fn frontend(context: &FrontendContext, backend: NodeBackend) -> GrpcFrontend {
-    context.admit_workers(&backend.counters);
+    context.raise_limit_for_queue_workers(&backend.counters);
     let limits = RpcLimits {
         calls: context.limits.calls.clone(),
         request_budget: context.limits.request_budget.clone(),

@@ -22,7 +22,7 @@ fn open(settings: &Settings) -> Result<Option<Socket>, NodeError> {
 }
 
 fn frontend(context: &FrontendContext, backend: NodeBackend) -> HttpFrontend {
-    context.admit_workers(&backend.counters);
+    context.raise_limit_for_queue_workers(&backend.counters);
     let limits = HttpLimits {
         request_budget: context.limits.request_budget.clone(),
         host_names: host_names(context),

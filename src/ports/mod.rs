@@ -17,7 +17,7 @@ pub use context::FrontendContext;
 pub(crate) use context::RequestedFaults;
 
 use crate::actors::task::{self as task_actor, TaskFactory, TaskActor};
-use crate::replicas::shards::Shards;
+use crate::replicas::shards::NodeShardThreads;
 use crate::tree::{CLOSE_GRACE, NodeError};
 use duramen_frontends::backend::Backend;
 use duramen_frontends::net::bound_socket::BoundSocket;
@@ -78,10 +78,10 @@ pub struct Socket {
     listeners: Vec<(String, SocketAddr)>,
     /// All listening sockets of the port. The front end owns them.
     bound: Vec<Weak<BoundSocket>>,
-    build: Box<Build>,
+    build: Box<BuildFrontendFn>,
 }
 
-type Build = dyn FnOnce(&FrontendContext, NodeBackend) -> TaskFactory;
+type BuildFrontendFn = dyn FnOnce(&FrontendContext, NodeBackend) -> TaskFactory;
 
 impl Socket {
     /// Wraps a listener. `build` creates the front end once, and each start of its actor calls `serve` with a clone of
@@ -126,7 +126,7 @@ pub(crate) struct PortState {
 pub struct Ports(pub(super) Vec<PortState>);
 
 /// The sockets of [`Ports`], in the same order.
-pub(crate) struct Sockets(Vec<Option<Socket>>);
+pub(crate) struct UnservedPortSockets(Vec<Option<Socket>>);
 
 impl Ports {
     /// Opens the sockets of [`PORTS`], then those of `more`.
@@ -134,7 +134,7 @@ impl Ports {
         settings: &Settings,
         more: &[&'static Port],
         files: &Arc<OpenFiles>,
-    ) -> Result<(Self, Sockets), NodeError> {
+    ) -> Result<(Self, UnservedPortSockets), NodeError> {
         let open = |&port: &&'static Port| {
             let socket = (port.open)(settings)?;
             let addr = socket.as_ref().and_then(|socket| socket.addr);
@@ -144,7 +144,7 @@ impl Ports {
             Ok((PortState { port, addr, listeners, bound, counters }, socket))
         };
         let opened: Result<_, NodeError> = PORTS.iter().chain(more).map(open).collect();
-        opened.map(|(ports, sockets)| (Self(ports), Sockets(sockets)))
+        opened.map(|(ports, sockets)| (Self(ports), UnservedPortSockets(sockets)))
     }
 
     /// Iterates over the enabled ports and their addresses.
@@ -185,10 +185,10 @@ impl Ports {
     /// Adds an actor for each socket below `frontends`.
     pub(crate) fn serve(
         &self,
-        Sockets(sockets): Sockets,
+        UnservedPortSockets(sockets): UnservedPortSockets,
         context: &FrontendContext,
         frontends: &Supervisor,
-        shards: &Shards,
+        shards: &NodeShardThreads,
     ) {
         for (PortState { port, counters, .. }, socket) in self.0.iter().zip(sockets) {
             let Some(Socket { build, .. }) = socket else { continue };

@@ -1,7 +1,7 @@
 //! Computes the node's readiness for probes. It sends no message to any actor, so it works even while a shard hangs.
 
-use crate::replicas::group_health::GroupHealth;
-use crate::replicas::{LocalReplica, Registry};
+use crate::replicas::group_health::RaftGroupHealth;
+use crate::replicas::{LocalReplica, LocalReplicaRegistry};
 use duramen_api::partition::PartitionState;
 use duramen_api::readiness::{Condition, Readiness, SubsystemStatus};
 use duramen_metadata::cluster::NodeState;
@@ -16,8 +16,8 @@ use std::time::Duration;
 pub(crate) const CATALOGUE_PATIENCE: Duration = Duration::from_secs(5);
 
 pub(crate) struct NodeReadiness {
-    partitions: Registry,
-    groups: GroupHealth,
+    partitions: LocalReplicaRegistry,
+    groups: RaftGroupHealth,
     tree: TreeHandle,
     /// The monotonic time at which the node started.
     started: Duration,
@@ -25,7 +25,7 @@ pub(crate) struct NodeReadiness {
 
 impl NodeReadiness {
     /// Creates the readiness check of a node that is starting now.
-    pub fn new(partitions: Registry, groups: GroupHealth, tree: TreeHandle) -> Self {
+    pub fn new(partitions: LocalReplicaRegistry, groups: RaftGroupHealth, tree: TreeHandle) -> Self {
         let started = groups.clock.monotonic();
         Self { partitions, groups, tree, started }
     }
@@ -40,7 +40,7 @@ impl NodeReadiness {
     }
 
     /// Returns the node's condition with respect to having a current catalogue.
-    fn catalogue(&self) -> Condition {
+    fn catalogue_condition(&self) -> Condition {
         let control = &self.groups.view.control;
         if self.groups.is_new || control.is_current() && control.catalogue().is_founded() {
             return Condition::Ready;
@@ -51,7 +51,7 @@ impl NodeReadiness {
 
     /// Returns the reason if the node is not a member of its cluster, in which case a load balancer must not send it
     /// clients.
-    fn outside(&self) -> Option<&'static str> {
+    fn non_member_reason(&self) -> Option<&'static str> {
         let control = &self.groups.view.control;
         if control.joining().is_some() {
             return Some("joining: the node is not a member of a cluster yet");
@@ -69,7 +69,7 @@ impl NodeReadiness {
         if !reason.is_empty() {
             return (condition, format!("{}: {reason}", state.name()));
         }
-        match self.groups.trouble_of(local).filter(|_| condition == Condition::Ready) {
+        match self.groups.problem_of(local).filter(|_| condition == Condition::Ready) {
             Some(trouble) => {
                 (Condition::Degraded, format!("{}: {}", trouble.reason.code(), trouble.sentence))
             }
@@ -80,10 +80,10 @@ impl NodeReadiness {
     /// Returns the status of the controller and its catalogue, or `None` if they are healthy.
     fn of_controller(&self) -> Option<SubsystemStatus> {
         let led = self.groups.controller.get();
-        let trouble = led.and_then(|replica| self.groups.trouble(GroupId::CONTROLLER, replica));
+        let trouble = led.and_then(|replica| self.groups.problem(GroupId::CONTROLLER, replica));
         let trouble = trouble.map(|known| format!("{}: {}", known.reason.code(), known.sentence));
         let subsystem = "controller".into();
-        match (self.catalogue(), trouble) {
+        match (self.catalogue_condition(), trouble) {
             (Condition::Ready, None) => None,
             (Condition::Ready, Some(reason)) => {
                 Some(SubsystemStatus { subsystem, condition: Condition::Degraded, reason })
@@ -117,9 +117,9 @@ impl Readiness for NodeReadiness {
         let root = self.tree.status();
         let partitions = root.path.child("partitions");
         for part in root.children.iter().filter(|part| part.path != partitions) {
-            out_of_service(part, &mut parts);
+            collect_quarantined(part, &mut parts);
         }
-        parts.extend(self.outside().map(|reason| SubsystemStatus {
+        parts.extend(self.non_member_reason().map(|reason| SubsystemStatus {
             subsystem: "membership".into(),
             condition: Condition::NotReady,
             reason: reason.into(),
@@ -134,15 +134,15 @@ impl Readiness for NodeReadiness {
             condition_of(local, state, &reason)
         });
         self.worst_allowed(conditions) != Condition::NotReady
-            && self.catalogue() != Condition::NotReady
-            && self.outside().is_none()
+            && self.catalogue_condition() != Condition::NotReady
+            && self.non_member_reason().is_none()
     }
 }
 
 /// Adds `part` if it is quarantined, and otherwise its quarantined descendants.
-fn out_of_service(part: &TreeStatus, found: &mut Vec<SubsystemStatus>) {
+fn collect_quarantined(part: &TreeStatus, found: &mut Vec<SubsystemStatus>) {
     let State::Quarantined { reason, .. } = &part.state else {
-        return part.children.iter().for_each(|child| out_of_service(child, found));
+        return part.children.iter().for_each(|child| collect_quarantined(child, found));
     };
     let path = part.path.as_str();
     found.push(SubsystemStatus {

@@ -49,14 +49,14 @@ impl NodeReportSource for NodeReports {
         let value = match report {
             NodeReportKind::Settings => json!({"settings": self.settings()}),
             NodeReportKind::Services => json!({"services": self.services()}),
-            NodeReportKind::Crashes => json!({"crashes": crash::list(&crashes).map_err(unread)?}),
-            NodeReportKind::Crash(name) => return crash::read(&crashes, &name).map_err(unread),
+            NodeReportKind::Crashes => json!({"crashes": crash::list(&crashes).map_err(crash_file_io_error)?}),
+            NodeReportKind::Crash(name) => return crash::read(&crashes, &name).map_err(crash_file_io_error),
         };
         Ok(value.to_string())
     }
 }
 
-fn unread(error: CrashFileError) -> io::Error {
+fn crash_file_io_error(error: CrashFileError) -> io::Error {
     match error {
         CrashFileError::Io { .. } => io::Error::other(with_causes(&error)),
         _ => io::Error::new(io::ErrorKind::NotFound, error),

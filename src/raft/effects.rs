@@ -2,8 +2,8 @@
 
 use super::hard_state::HardState;
 use super::membership::{ChangeError, Membership};
-use super::messages::PeerFault;
-use super::term_runs::TermRuns;
+use super::messages::InvalidPeerMessage;
+use super::term_runs::RunLengthTerms;
 use bytes::Bytes;
 use duramen_model::{Disposition, GroupId, PeerMessage, RaftIndex, ReplicaId, Term};
 
@@ -34,23 +34,23 @@ pub trait EntrySizes {
 
 /// The state that a replica finds on disk when it starts.
 #[derive(Debug, Clone)]
-pub struct Recovered {
+pub struct RecoveredRaftState {
     /// The vote file; `None` in a new replica.
     pub hard_state: Option<HardState>,
     /// The terms of the entries in the log.
-    pub terms: TermRuns,
+    pub terms: RunLengthTerms,
 }
 
 /// The placeholder that the engine carries instead of a payload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Handle {
+pub struct PayloadPlaceholder {
     /// Records in the entry; 0 if it came from a peer and was not parsed.
     pub records: u64,
     /// Bytes of the entry's payload.
     pub bytes: u64,
 }
 
-impl Handle {
+impl PayloadPlaceholder {
     pub(super) fn encode(self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(16);
         bytes.extend_from_slice(&self.records.to_be_bytes());
@@ -66,9 +66,9 @@ impl Handle {
 
 /// The content of an entry to be written.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Content {
+pub enum RaftEntryContent {
     /// A payload that the caller keeps. A leader finds it by the order of proposals, a follower by index and term.
-    Data(Handle),
+    Data(PayloadPlaceholder),
     /// Bytes of this module, empty for the no-op of an election. They
     /// are written unchanged, and come back from other replicas.
     Internal(Bytes),
@@ -81,7 +81,7 @@ pub struct NewEntry {
     /// Its index in the Raft log. If the log has an entry there, that one and all later ones are removed first.
     pub index: RaftIndex,
     /// The entry's content.
-    pub content: Content,
+    pub content: RaftEntryContent,
 }
 
 /// A new start of the log. All its old entries are dropped.
@@ -98,7 +98,7 @@ pub struct LogStart {
 
 /// The response to a read request: the read may be served once `index` is applied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ReadReady {
+pub struct ReadIndexResult {
     /// The id that was passed to `read_index`.
     pub read: u64,
     /// The commit index when the read was requested.
@@ -108,7 +108,7 @@ pub struct ReadReady {
 /// The actions that one step of the engine requires of the caller, in the order of the fields. Messages may be sent at
 /// once: those that must wait are held back until [`super::PartitionRaft::persisted`].
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Effects {
+pub struct RaftStepEffects {
     /// The number to pass to [`super::PartitionRaft::persisted`] when hard state, start
     /// of the log and entries are durable. A step with none of them need not be reported.
     pub number: u64,
@@ -124,7 +124,7 @@ pub struct Effects {
     /// The messages to send. All entries in them are [`duramen_model::PeerPayload::Stored`].
     pub messages: Vec<PeerMessage>,
     /// The responses to read requests.
-    pub reads: Vec<ReadReady>,
+    pub reads: Vec<ReadIndexResult>,
     /// Whether the members of the group changed.
     pub membership_changed: bool,
 }
@@ -175,7 +175,7 @@ pub enum RaftError {
         /// The replica that claims to have sent it.
         from: ReplicaId,
         /// The reason why the message is invalid.
-        fault: PeerFault,
+        fault: InvalidPeerMessage,
     },
     /// The engine rejected the request.
     #[error("raft engine: {0}")]

@@ -13,13 +13,13 @@ use raft::prelude::{Message, MessageType};
 const HEARTBEATS_MIN: usize = 4;
 
 #[derive(Debug, Default)]
-pub(super) struct Followers {
+pub(super) struct FollowerSendTracker {
     term: u64,
-    each: Vec<Follower>,
+    each: Vec<FollowerSendState>,
 }
 
 #[derive(Debug, Default)]
-struct Follower {
+struct FollowerSendState {
     id: u64,
     /// The highest commit index that was sent to the follower.
     commit: u64,
@@ -29,20 +29,20 @@ struct Follower {
     matched: u64,
 }
 
-impl Followers {
-    fn of(&mut self, term: u64, id: u64) -> &mut Follower {
+impl FollowerSendTracker {
+    fn of(&mut self, term: u64, id: u64) -> &mut FollowerSendState {
         if std::mem::replace(&mut self.term, term) != term {
             self.each.clear();
         }
         let place = self.each.iter().position(|known| known.id == id).unwrap_or_else(|| {
-            self.each.push(Follower { id, ..Follower::default() });
+            self.each.push(FollowerSendState { id, ..FollowerSendState::default() });
             self.each.len() - 1
         });
         &mut self.each[place]
     }
 
     /// Records an outgoing message.
-    pub fn note(&mut self, message: &Message) {
+    pub fn record_sent(&mut self, message: &Message) {
         let commit = match message.get_msg_type() {
             MessageType::MsgAppend => {
                 message.commit.min(message.index + message.entries.len() as u64)

@@ -2,7 +2,7 @@
 //! This module encodes it; the caller writes the file (magic, version, checksum, rename).
 
 use super::membership::{Membership, MembershipChange, RaftMembership, get_count, put_count};
-use super::term_runs::TermRuns;
+use super::term_runs::RunLengthTerms;
 use bytes::{Buf, BufMut, Bytes};
 use duramen_model::{Disposition, RaftIndex, ReplicaId, Term};
 
@@ -84,7 +84,7 @@ impl HardState {
 
     /// Drops the pending changes that are not in the recovered log, and applies those that the replica had already
     /// applied. Returns whether there were any, in which case the vote file still lists them.
-    pub(super) fn settle_pending(&mut self, log: &TermRuns) -> bool {
+    pub(super) fn settle_pending(&mut self, log: &RunLengthTerms) -> bool {
         let (before, count_before) = (log.first().0 - 1, self.pending.len());
         self.pending.retain(|pending| {
             let is_there = log.term(pending.index) == Some(pending.term);
@@ -103,7 +103,7 @@ impl HardState {
     }
 
     /// Raises the commit index and the term to what the recovered log proves.
-    pub(super) fn raise_to(&mut self, log: &TermRuns, me: ReplicaId) {
+    pub(super) fn raise_to(&mut self, log: &RunLengthTerms, me: ReplicaId) {
         let last = log.last();
         // A leader proposes a change only when the one before is applied.
         let settled = self.pending.iter().rev().nth(1).map_or(0, |pending| pending.index.0);
@@ -195,7 +195,7 @@ impl HardState {
 
 #[cfg(test)]
 mod tests {
-    use super::super::membership::MemberStep;
+    use super::super::membership::MembershipChangeStep;
     use super::*;
     use duramen_model::NodeId;
     use proptest::prelude::*;
@@ -205,7 +205,7 @@ mod tests {
     }
 
     fn state() -> HardState {
-        let change = MembershipChange::one(MemberStep::AddLearner(replica(4)));
+        let change = MembershipChange::one(MembershipChangeStep::AddLearner(replica(4)));
         let pending = |index| PendingChange {
             index: RaftIndex(index),
             term: Term(5),

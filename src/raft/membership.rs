@@ -15,7 +15,7 @@ const CHANGE_TAG: u8 = 1;
 
 /// One step of a change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum MemberStep {
+pub enum MembershipChangeStep {
     /// Adds a voter, or promotes a learner.
     AddVoter(ReplicaId),
     /// Adds a learner, or demotes a voter.
@@ -28,7 +28,7 @@ pub enum MemberStep {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct MembershipChange {
     /// The steps, at most 64.
-    pub steps: Vec<MemberStep>,
+    pub steps: Vec<MembershipChangeStep>,
 }
 
 /// The reason why a change is not valid for a membership.
@@ -90,12 +90,12 @@ impl RaftMembership for Membership {
         }
         for step in &change.steps {
             match *step {
-                MemberStep::AddVoter(replica) => {
+                MembershipChangeStep::AddVoter(replica) => {
                     after.learners.remove(&replica);
                     after.learners_next.remove(&replica);
                     after.voters.insert(replica);
                 }
-                MemberStep::AddLearner(replica) => {
+                MembershipChangeStep::AddLearner(replica) => {
                     after.voters.remove(&replica);
                     if after.outgoing.contains(&replica) {
                         after.learners_next.insert(replica);
@@ -103,7 +103,7 @@ impl RaftMembership for Membership {
                         after.learners.insert(replica);
                     }
                 }
-                MemberStep::Remove(replica) => {
+                MembershipChangeStep::Remove(replica) => {
                     after.voters.remove(&replica);
                     after.learners.remove(&replica);
                     after.learners_next.remove(&replica);
@@ -189,7 +189,7 @@ fn after_joint(joint: &Membership) -> Membership {
 }
 
 impl MembershipChange {
-    pub fn one(step: MemberStep) -> Self {
+    pub fn one(step: MembershipChangeStep) -> Self {
         Self { steps: vec![step] }
     }
 
@@ -199,9 +199,9 @@ impl MembershipChange {
         put_count(&mut bytes, self.steps.len());
         for step in &self.steps {
             let (kind, replica) = match step {
-                MemberStep::AddVoter(replica) => (1, replica),
-                MemberStep::AddLearner(replica) => (2, replica),
-                MemberStep::Remove(replica) => (3, replica),
+                MembershipChangeStep::AddVoter(replica) => (1, replica),
+                MembershipChangeStep::AddLearner(replica) => (2, replica),
+                MembershipChangeStep::Remove(replica) => (3, replica),
             };
             bytes.push(kind);
             bytes.put_u64(replica.raw());
@@ -220,9 +220,9 @@ impl MembershipChange {
             let kind = reader.try_get_u8().ok()?;
             let replica = ReplicaId::from_raw(reader.try_get_u64().ok()?)?;
             steps.push(match kind {
-                1 => MemberStep::AddVoter(replica),
-                2 => MemberStep::AddLearner(replica),
-                3 => MemberStep::Remove(replica),
+                1 => MembershipChangeStep::AddVoter(replica),
+                2 => MembershipChangeStep::AddLearner(replica),
+                3 => MembershipChangeStep::Remove(replica),
                 _ => return None,
             });
         }
@@ -230,11 +230,11 @@ impl MembershipChange {
     }
 
     pub(super) fn to_engine(&self) -> ConfChangeV2 {
-        let single = |step: &MemberStep| {
+        let single = |step: &MembershipChangeStep| {
             let (kind, replica) = match step {
-                MemberStep::AddVoter(replica) => (ConfChangeType::AddNode, replica),
-                MemberStep::AddLearner(replica) => (ConfChangeType::AddLearnerNode, replica),
-                MemberStep::Remove(replica) => (ConfChangeType::RemoveNode, replica),
+                MembershipChangeStep::AddVoter(replica) => (ConfChangeType::AddNode, replica),
+                MembershipChangeStep::AddLearner(replica) => (ConfChangeType::AddLearnerNode, replica),
+                MembershipChangeStep::Remove(replica) => (ConfChangeType::RemoveNode, replica),
             };
             let mut single = ConfChangeSingle::default();
             single.set_change_type(kind);
@@ -251,9 +251,9 @@ impl MembershipChange {
         let step = |single: &ConfChangeSingle| {
             let replica = ReplicaId::from_raw(single.node_id)?;
             Some(match single.get_change_type() {
-                ConfChangeType::AddNode => MemberStep::AddVoter(replica),
-                ConfChangeType::AddLearnerNode => MemberStep::AddLearner(replica),
-                ConfChangeType::RemoveNode => MemberStep::Remove(replica),
+                ConfChangeType::AddNode => MembershipChangeStep::AddVoter(replica),
+                ConfChangeType::AddLearnerNode => MembershipChangeStep::AddLearner(replica),
+                ConfChangeType::RemoveNode => MembershipChangeStep::Remove(replica),
             })
         };
         Self { steps: change.get_changes().iter().filter_map(step).collect() }
@@ -296,9 +296,9 @@ mod tests {
         let step = (1..6u32, 0..3u8).prop_map(|(node, kind)| {
             let replica = ReplicaId::new(NodeId(node), node);
             match kind {
-                0 => MemberStep::AddVoter(replica),
-                1 => MemberStep::AddLearner(replica),
-                _ => MemberStep::Remove(replica),
+                0 => MembershipChangeStep::AddVoter(replica),
+                1 => MembershipChangeStep::AddLearner(replica),
+                _ => MembershipChangeStep::Remove(replica),
             }
         });
         proptest::collection::vec(step, 0..4).prop_map(|steps| MembershipChange { steps })

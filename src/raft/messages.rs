@@ -1,7 +1,7 @@
 //! Converts messages between replicas to the engine's types and back. The engine trusts its input and panics on
 //! some invalid messages. Everything from a peer is therefore checked here first: no peer can crash a replica.
 
-use super::effects::{Content, Handle};
+use super::effects::{RaftEntryContent, PayloadPlaceholder};
 use super::membership::RaftMembership;
 use super::membership::{Membership, MembershipChange, decode_with_index, encode_with_index};
 use bytes::Bytes;
@@ -20,7 +20,7 @@ const CONTEXT_BYTES_MAX: usize = 64;
 
 /// The reason why a peer's message is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum PeerFault {
+pub enum InvalidPeerMessage {
     /// The message is for another replica or group.
     #[error("it is for another replica or group")]
     Address,
@@ -45,7 +45,7 @@ pub enum PeerFault {
 }
 
 /// The replica state against which a message is checked.
-pub(super) struct View<'v> {
+pub(super) struct MessageValidationContext<'v> {
     pub group: GroupId,
     pub me: ReplicaId,
     pub term: u64,
@@ -75,14 +75,14 @@ const KINDS: [(PeerKind, MessageType); 13] = [
 ];
 
 /// Whether messages of this kind have no term.
-fn is_timeless(kind: PeerKind) -> bool {
+fn has_no_term(kind: PeerKind) -> bool {
     matches!(kind, PeerKind::TransferLeader | PeerKind::ReadIndex)
 }
 
 /// Converts a message for the engine, if it is valid.
-pub(super) fn checked(message: &PeerMessage, view: &View<'_>) -> Result<Message, PeerFault> {
+pub(super) fn to_engine_message(message: &PeerMessage, view: &MessageValidationContext<'_>) -> Result<Message, InvalidPeerMessage> {
     if message.group != view.group || message.to != view.me || message.from == view.me {
-        return Err(PeerFault::Address);
+        return Err(InvalidPeerMessage::Address);
     }
     check_fields(message)?;
     let mut made = Message::default();
@@ -101,7 +101,7 @@ pub(super) fn checked(message: &PeerMessage, view: &View<'_>) -> Result<Message,
         made.set_entries(entries(message)?.into());
     }
     if let Some(snapshot) = &message.snapshot {
-        made.set_snapshot(begin(snapshot, message.term, view)?);
+        made.set_snapshot(to_engine_snapshot(snapshot, message.term, view)?);
     }
     if message.term.0 >= view.term {
         check_against_log(message, view)?;
@@ -109,7 +109,7 @@ pub(super) fn checked(message: &PeerMessage, view: &View<'_>) -> Result<Message,
     Ok(made)
 }
 
-fn check_fields(message: &PeerMessage) -> Result<(), PeerFault> {
+fn check_fields(message: &PeerMessage) -> Result<(), InvalidPeerMessage> {
     let PeerMessage { kind, term, log_term, index, commit, reject_hint, commit_term, .. } = message;
     let numbers = [
         term.0,
@@ -126,25 +126,25 @@ fn check_fields(message: &PeerMessage) -> Result<(), PeerFault> {
     // duramen never requests snapshots and gives all replicas the same
     // priority. Otherwise the engine panics in some corner cases.
     let unused = message.request_snapshot == RaftIndex(0) && message.priority == 0;
-    let shape = (*term == Term(0)) == is_timeless(*kind)
+    let shape = (*term == Term(0)) == has_no_term(*kind)
         && (message.entries.is_empty() || *kind == PeerKind::Append)
         && message.snapshot.is_some() == (*kind == PeerKind::Snapshot)
-        && (!message.reject || is_answer(*kind));
+        && (!message.reject || is_response(*kind));
     let in_the_past = match kind {
         PeerKind::PreVote | PeerKind::Vote => log_term <= term,
         // No entry has term 0. The engine reports it beyond its log, where such an append would match.
         PeerKind::Append => log_term <= term && (*log_term == Term(0)) == (index.0 == 0),
         _ => true,
     };
-    if bounded && unused && shape && in_the_past { Ok(()) } else { Err(PeerFault::Field) }
+    if bounded && unused && shape && in_the_past { Ok(()) } else { Err(InvalidPeerMessage::Field) }
 }
 
-fn is_answer(kind: PeerKind) -> bool {
+fn is_response(kind: PeerKind) -> bool {
     let answers = [PeerKind::AppendAnswer, PeerKind::PreVoteAnswer, PeerKind::VoteAnswer];
     answers.contains(&kind)
 }
 
-fn entries(message: &PeerMessage) -> Result<Vec<Entry>, PeerFault> {
+fn entries(message: &PeerMessage) -> Result<Vec<Entry>, InvalidPeerMessage> {
     let (mut index, mut term) = (message.index, message.log_term);
     let mut made = Vec::with_capacity(message.entries.len());
     for entry in &message.entries {
@@ -153,23 +153,23 @@ fn entries(message: &PeerMessage) -> Result<Vec<Entry>, PeerFault> {
             || entry.term < term
             || entry.term > message.term
         {
-            return Err(PeerFault::Entries);
+            return Err(InvalidPeerMessage::Entries);
         }
         (index, term) = (entry.index, entry.term);
         let mut one = Entry { index: index.0, term: term.0, ..Entry::default() };
         match &entry.payload {
             PeerPayload::Data(_) => {
-                let handle = Handle { records: 0, bytes: entry.payload.len_bytes() };
+                let handle = PayloadPlaceholder { records: 0, bytes: entry.payload.len_bytes() };
                 one.data = handle.encode().into();
             }
             PeerPayload::Internal(bytes) if bytes.is_empty() => {}
             PeerPayload::Internal(bytes) => {
-                let change = MembershipChange::decode(bytes).ok_or(PeerFault::Unreadable)?;
+                let change = MembershipChange::decode(bytes).ok_or(InvalidPeerMessage::Unreadable)?;
                 one.set_entry_type(EntryType::EntryConfChangeV2);
                 let encoded = change.to_engine().write_to_bytes();
-                one.data = encoded.map_err(|_| PeerFault::Unreadable)?.into();
+                one.data = encoded.map_err(|_| InvalidPeerMessage::Unreadable)?.into();
             }
-            PeerPayload::Stored => return Err(PeerFault::Entries),
+            PeerPayload::Stored => return Err(InvalidPeerMessage::Entries),
         }
         made.push(one);
     }
@@ -177,16 +177,16 @@ fn entries(message: &PeerMessage) -> Result<Vec<Entry>, PeerFault> {
 }
 
 /// Converts a snapshot for the engine, with the newer of its members and those known here.
-fn begin(snapshot: &PeerSnapshot, term: Term, view: &View<'_>) -> Result<Snapshot, PeerFault> {
+fn to_engine_snapshot(snapshot: &PeerSnapshot, term: Term, view: &MessageValidationContext<'_>) -> Result<Snapshot, InvalidPeerMessage> {
     let bounded = snapshot.index.0 <= NUMBER_MAX && snapshot.term <= term;
     if !bounded || snapshot.index == RaftIndex(0) || snapshot.term == Term(0) {
-        return Err(PeerFault::Field);
+        return Err(InvalidPeerMessage::Field);
     }
-    let received = decode_with_index(&snapshot.membership).ok_or(PeerFault::Unreadable)?;
+    let received = decode_with_index(&snapshot.membership).ok_or(InvalidPeerMessage::Unreadable)?;
     let known = view.membership;
     let (members, at) = if known.1 > received.1 { known } else { (&received.0, received.1) };
     if !members.contains(view.me) || !members.is_sound() {
-        return Err(PeerFault::Stranger);
+        return Err(InvalidPeerMessage::Stranger);
     }
     let mut made = Snapshot::default();
     let meta = made.mut_metadata();
@@ -203,7 +203,7 @@ fn begin(snapshot: &PeerSnapshot, term: Term, view: &View<'_>) -> Result<Snapsho
 
 /// Decodes the snapshot data that [`begin`] wrote: the members, the index of the change that led to them, and the state
 /// of the log.
-pub(super) fn begun(snapshot: &Snapshot) -> Option<(Membership, RaftIndex, Bytes)> {
+pub(super) fn decode_snapshot_data(snapshot: &Snapshot) -> Option<(Membership, RaftIndex, Bytes)> {
     let (rest, len) = snapshot.data.split_last_chunk::<8>()?;
     let len = usize::try_from(u64::from_be_bytes(*len)).ok()?;
     let (membership, state) = rest.split_at_checked(len)?;
@@ -212,7 +212,7 @@ pub(super) fn begun(snapshot: &Snapshot) -> Option<(Membership, RaftIndex, Bytes
 }
 
 /// Rejects messages that would make the engine panic, or count entries that do not exist.
-fn check_against_log(message: &PeerMessage, view: &View<'_>) -> Result<(), PeerFault> {
+fn check_against_log(message: &PeerMessage, view: &MessageValidationContext<'_>) -> Result<(), InvalidPeerMessage> {
     let fits = match message.kind {
         PeerKind::Heartbeat => message.commit.0 <= view.last,
         PeerKind::Snapshot => message.snapshot.as_ref().is_none_or(|snapshot| {
@@ -225,7 +225,7 @@ fn check_against_log(message: &PeerMessage, view: &View<'_>) -> Result<(), PeerF
         }
         _ => true,
     };
-    if fits { Ok(()) } else { Err(PeerFault::Log) }
+    if fits { Ok(()) } else { Err(InvalidPeerMessage::Log) }
 }
 
 /// Converts a message of the engine; `None` if it has no receiver.
@@ -274,14 +274,14 @@ fn change_of(entry: &Entry) -> Option<MembershipChange> {
 }
 
 /// Converts the content of an engine's entry.
-pub(super) fn content_of(entry: &Entry) -> Content {
+pub(super) fn content_of(entry: &Entry) -> RaftEntryContent {
     match entry.get_entry_type() {
         EntryType::EntryNormal => {
-            Handle::decode(&entry.data).map_or(Content::Internal(Bytes::new()), Content::Data)
+            PayloadPlaceholder::decode(&entry.data).map_or(RaftEntryContent::Internal(Bytes::new()), RaftEntryContent::Data)
         }
         EntryType::EntryConfChange | EntryType::EntryConfChangeV2 => {
             let change = change_of(entry).expect("made by the engine in this process");
-            Content::Internal(change.encode())
+            RaftEntryContent::Internal(change.encode())
         }
     }
 }

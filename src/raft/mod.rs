@@ -23,14 +23,14 @@ mod term_runs;
 mod tests;
 
 pub use effects::{
-    Content, Effects, EntrySizes, Handle, LogStart, NewEntry, RaftConfig, RaftError, ReadReady,
-    Recovered, ReplicaProgress, Role,
+    RaftEntryContent, RaftStepEffects, EntrySizes, PayloadPlaceholder, LogStart, NewEntry, RaftConfig, RaftError, ReadIndexResult,
+    RecoveredRaftState, ReplicaProgress, Role,
 };
 pub use hard_state::{
     HARD_STATE_FILE, HARD_STATE_MAGIC, HARD_STATE_VERSION, HardState, HardStateError, PendingChange,
 };
-pub use membership::{ChangeError, MemberStep, Membership, MembershipChange};
-pub use messages::PeerFault;
+pub use membership::{ChangeError, MembershipChangeStep, Membership, MembershipChange};
+pub use messages::InvalidPeerMessage;
 pub use partition::PartitionRaft;
-pub use reconcile::{Step, reconcile};
-pub use term_runs::TermRuns;
+pub use reconcile::{MembershipReconcileAction, reconcile};
+pub use term_runs::RunLengthTerms;

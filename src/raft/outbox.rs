@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 const HELD_MAX: usize = 4096;
 
 #[derive(Debug, Default)]
-pub(super) struct Outbox {
+pub(super) struct RaftMessageOutbox {
     /// The step taken last.
     step: u64,
     /// The newest step that writes anything.
@@ -24,9 +24,9 @@ pub(super) struct Outbox {
     dropped: u64,
 }
 
-impl Outbox {
+impl RaftMessageOutbox {
     /// Records a step: whether it writes anything, and whether it writes a vote.
-    pub fn stepped(&mut self, step: u64, writes: bool, votes: bool) {
+    pub fn record_step(&mut self, step: u64, writes: bool, votes: bool) {
         self.step = step;
         if writes {
             self.written = step;

@@ -11,15 +11,15 @@
 //! - A hard state that differs in its commit index alone is never written.
 //! - A change of the members is in the hard state before its entry is in the log.
 
-use super::effects::{EntrySizes, Handle, RaftConfig, RaftError, Recovered, Role};
-use super::followers::Followers;
+use super::effects::{EntrySizes, PayloadPlaceholder, RaftConfig, RaftError, RecoveredRaftState, Role};
+use super::followers::FollowerSendTracker;
 use super::hard_state::HardState;
 use super::membership::RaftMembership;
-use super::membership::{ChangeError, MemberStep, Membership, MembershipChange};
-use super::messages::{self, PeerFault, View};
-use super::outbox::Outbox;
-use super::storage::{State, Storage};
-use super::suspicion::Suspicion;
+use super::membership::{ChangeError, MembershipChangeStep, Membership, MembershipChange};
+use super::messages::{self, InvalidPeerMessage, MessageValidationContext};
+use super::outbox::RaftMessageOutbox;
+use super::storage::{RaftStorageState, Storage};
+use super::suspicion::LeaderFailureSuspicion;
 use bytes::Bytes;
 use duramen_model::{PeerKind, PeerMessage, RaftIndex, ReplicaId, Term};
 use raft::prelude::Message;
@@ -38,7 +38,7 @@ pub struct PartitionRaft {
     pub(super) engine: RawNode<Storage>,
     pub(super) storage: Storage,
     pub(super) config: RaftConfig,
-    pub(super) outbox: Outbox,
+    pub(super) outbox: RaftMessageOutbox,
     /// Whether the vote file lists changes as pending that no longer are. If so, it is rewritten before anything else.
     pub(super) rewrite: bool,
     /// The newest step that replaces entries, or the whole log. Persistence reports of earlier steps do not reach the
@@ -52,10 +52,10 @@ pub struct PartitionRaft {
     pub(super) installing: Option<(u64, RaftIndex)>,
     /// The number of elections attempted so far. Each attempt draws a new timeout.
     pub(super) attempts: u64,
-    pub(super) suspicion: Option<Suspicion>,
+    pub(super) suspicion: Option<LeaderFailureSuspicion>,
     /// The ticks that were not counted towards the current election timeout, because the node was starved of CPU time.
     pub(super) postponed_ticks: usize,
-    pub(super) followers: Followers,
+    pub(super) followers: FollowerSendTracker,
     /// The ticks since a snapshot was sent, for each replica that has not responded to it yet.
     snapshot_waits: BTreeMap<u64, usize>,
 }
@@ -83,18 +83,18 @@ impl PartitionRaft {
     pub fn start(
         config: RaftConfig,
         founders: &[ReplicaId],
-        recovered: Recovered,
+        recovered: RecoveredRaftState,
         sizes: Rc<dyn EntrySizes>,
         logger: &Logger,
     ) -> Result<Self, RaftError> {
-        let Recovered { hard_state, terms } = recovered;
+        let RecoveredRaftState { hard_state, terms } = recovered;
         let mut hard = hard_state
             .unwrap_or_else(|| HardState::bootstrap(Membership::of(founders.iter().copied())));
         let rewrite = hard.settle_pending(&terms);
         hard.raise_to(&terms, config.me);
         let unapplied = hard.pending.first().map_or(u64::MAX, |pending| pending.index.0);
         let applied = hard.commit.0.min(unapplied - 1);
-        let storage = Storage(Rc::new(RefCell::new(State { terms, hard, sizes })));
+        let storage = Storage(Rc::new(RefCell::new(RaftStorageState { terms, hard, sizes })));
         let engine = Config {
             id: config.me.raw(),
             election_tick: config.election_ticks,
@@ -114,7 +114,7 @@ impl PartitionRaft {
             engine,
             storage,
             config,
-            outbox: Outbox::default(),
+            outbox: RaftMessageOutbox::default(),
             rewrite,
             replaced: 0,
             appended: 0,
@@ -123,7 +123,7 @@ impl PartitionRaft {
             attempts: 0,
             suspicion: None,
             postponed_ticks: 0,
-            followers: Followers::default(),
+            followers: FollowerSendTracker::default(),
             snapshot_waits: BTreeMap::new(),
         };
         started.draw_timeout();
@@ -144,7 +144,7 @@ impl PartitionRaft {
         } else if !self.may_win_now() {
             return;
         }
-        self.hurry();
+        self.tick_suspicion();
         if !self.is_timeout_due() {
             self.postponed_ticks = 0;
         }
@@ -170,24 +170,24 @@ impl PartitionRaft {
             PeerKind::TransferLeader => {
                 let to = message.context.as_ref().try_into().map(u64::from_be_bytes);
                 let to = to.ok().and_then(ReplicaId::from_raw);
-                let to = to.ok_or(fault(PeerFault::Field))?;
+                let to = to.ok_or(fault(InvalidPeerMessage::Field))?;
                 // A follower does not forward it: the sender retries.
                 if leads {
                     self.transfer(to);
                 }
                 return Ok(());
             }
-            PeerKind::PreVote if self.stands_instead_of(message) => return Ok(()),
+            PeerKind::PreVote if self.campaigns_instead_of(message) => return Ok(()),
             PeerKind::ReadIndex if !leads || !self.may_read() => return Ok(()),
             PeerKind::TimeoutNow if self.is_installing() || !self.may_win_now() => return Ok(()),
             PeerKind::VoteAnswer | PeerKind::PreVoteAnswer
-                if !message.reject && self.role() == Role::Candidate && !self.is_settled() =>
+                if !message.reject && self.role() == Role::Candidate && !self.is_fully_persisted() =>
             {
                 // Votes are requested only when all entries are durable, so this vote was not requested.
-                return Err(fault(PeerFault::Unasked));
+                return Err(fault(InvalidPeerMessage::Unasked));
             }
             PeerKind::AppendAnswer
-                if message.reject && leads && self.corrects_a_stale_answer(&mut made) =>
+                if message.reject && leads && self.correct_stale_response(&mut made) =>
             {
                 return Ok(());
             }
@@ -196,17 +196,17 @@ impl PartitionRaft {
         let taken = self.engine.step(made);
         self.draw_timeout();
         match taken {
-            Err(raft::Error::StepPeerNotFound) => Err(fault(PeerFault::Stranger)),
+            Err(raft::Error::StepPeerNotFound) => Err(fault(InvalidPeerMessage::Stranger)),
             other => Ok(other?),
         }
     }
 
-    fn check(&self, message: &PeerMessage) -> Result<Message, PeerFault> {
+    fn check(&self, message: &PeerMessage) -> Result<Message, InvalidPeerMessage> {
         let (raft, state) = (&self.engine.raft, self.storage.0.borrow());
         let term_of = |index| raft.raft_log.term(index).ok().filter(|term| *term > 0);
-        messages::checked(
+        messages::to_engine_message(
             message,
-            &View {
+            &MessageValidationContext {
                 group: self.config.group,
                 me: self.config.me,
                 term: raft.term,
@@ -221,7 +221,7 @@ impl PartitionRaft {
 
     /// Returns whether a rejection is stale, because a newer response accepted the same entries. Also corrects the
     /// rejection's hint, so that entries that the follower is known to hold are not sent again.
-    fn corrects_a_stale_answer(&self, answer: &mut Message) -> bool {
+    fn correct_stale_response(&self, answer: &mut Message) -> bool {
         let raft = &self.engine.raft;
         let Some(progress) = raft.prs().get(answer.from) else { return false };
         if answer.term != raft.term {
@@ -238,7 +238,7 @@ impl PartitionRaft {
     ///
     /// # Errors
     /// [`RaftError::NotLeader`] and [`RaftError::HandingOver`].
-    pub fn propose(&mut self, handle: Handle) -> Result<RaftIndex, RaftError> {
+    pub fn propose(&mut self, handle: PayloadPlaceholder) -> Result<RaftIndex, RaftError> {
         self.check_leads()?;
         self.engine.propose(Vec::new(), handle.encode())?;
         Ok(self.last())
@@ -256,7 +256,7 @@ impl PartitionRaft {
             return Err(ChangeError::Joint.into());
         }
         self.membership().after(change)?;
-        let founder = MembershipChange::one(MemberStep::AddVoter(self.config.me));
+        let founder = MembershipChange::one(MembershipChangeStep::AddVoter(self.config.me));
         let founded = self.storage.0.borrow().hard.membership_index > RaftIndex(0);
         if !founded && self.membership().is_only_voter(self.config.me) && *change != founder {
             // The log does not name the first member yet. A replica that reads it from the beginning would mistake the
@@ -321,7 +321,7 @@ impl PartitionRaft {
     }
 
     /// Makes the next tick start an election.
-    pub fn stand_at_next_tick(&mut self) {
+    pub fn campaign_at_next_tick(&mut self) {
         self.engine.raft.election_elapsed = self.engine.raft.randomized_election_timeout();
     }
 
@@ -329,7 +329,7 @@ impl PartitionRaft {
     /// changes or a message is lost there is no response, and the caller retries with another id.
     pub fn read_index(&mut self, read: u64) {
         if self.may_read() {
-            self.engine.read_index(self.read_name(read).to_vec());
+            self.engine.read_index(self.read_request_context(read).to_vec());
         }
     }
 
@@ -338,7 +338,7 @@ impl PartitionRaft {
     }
 
     /// Returns the request context for a read, which is unique to this replica and this start.
-    pub(super) fn read_name(&self, read: u64) -> [u8; 24] {
+    pub(super) fn read_request_context(&self, read: u64) -> [u8; 24] {
         let mut name = [0; 24];
         let parts = [self.config.me.raw(), self.config.seed, read];
         for (part, at) in parts.iter().zip(name.chunks_exact_mut(8)) {
@@ -353,7 +353,7 @@ impl PartitionRaft {
     }
 
     /// Reports that messages to a replica were lost.
-    pub fn unreachable(&mut self, replica: ReplicaId) {
+    pub fn report_unreachable(&mut self, replica: ReplicaId) {
         let progress = self.engine.raft.prs().get(replica.raw());
         if progress.is_some_and(|progress| progress.state == ProgressState::Snapshot) {
             self.engine.report_snapshot(replica.raw(), SnapshotStatus::Failure);
@@ -413,7 +413,7 @@ impl PartitionRaft {
     }
 
     /// Returns whether all entries are durable and have been reported to the engine as such.
-    fn is_settled(&self) -> bool {
+    fn is_fully_persisted(&self) -> bool {
         let log = &self.engine.raft.raft_log;
         log.unstable_entries().is_empty()
             && log.persisted == log.last_index()
@@ -422,6 +422,6 @@ impl PartitionRaft {
 
     /// Whether this replica may win now. A lone voter wins at once, so its log must be durable first.
     fn may_win_now(&self) -> bool {
-        !self.membership().is_only_voter(self.config.me) || self.is_settled()
+        !self.membership().is_only_voter(self.config.me) || self.is_fully_persisted()
     }
 }

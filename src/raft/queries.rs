@@ -3,14 +3,14 @@
 use super::effects::{ReplicaProgress, Role};
 use super::membership::Membership;
 use super::partition::PartitionRaft;
-use super::term_runs::TermRuns;
+use super::term_runs::RunLengthTerms;
 use duramen_model::{RaftIndex, ReplicaId, Term};
 use raft::{ProgressState, StateRole};
 use std::cell::Ref;
 
 impl PartitionRaft {
     /// The terms of all entries, to rebuild the state machine in place.
-    pub fn terms(&self) -> TermRuns {
+    pub fn terms(&self) -> RunLengthTerms {
         self.storage.0.borrow().terms.clone()
     }
 
@@ -77,7 +77,7 @@ impl PartitionRaft {
     }
 
     /// Whether the next tick makes this replica start an election.
-    pub fn is_about_to_stand(&self) -> bool {
+    pub fn is_about_to_campaign(&self) -> bool {
         let raft = &self.engine.raft;
         let is_due = raft.election_elapsed + 1 >= raft.randomized_election_timeout();
         is_due && raft.state != StateRole::Leader && raft.promotable()

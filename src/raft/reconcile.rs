@@ -3,7 +3,7 @@
 
 use super::effects::ReplicaProgress;
 use super::membership::RaftMembership;
-use super::membership::{MemberStep, Membership, MembershipChange};
+use super::membership::{MembershipChangeStep, Membership, MembershipChange};
 use duramen_metadata::injected::{InjectedBug, is_injected};
 use duramen_model::{RaftIndex, ReplicaId};
 use std::collections::BTreeSet;
@@ -16,7 +16,7 @@ const HAND_BACK_LAG_MAX: u64 = 2;
 
 /// The next action of a leader.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Step {
+pub enum MembershipReconcileAction {
     /// Propose this change.
     Change(MembershipChange),
     /// Hand leadership to this voter.
@@ -35,7 +35,7 @@ pub fn reconcile(
     progress: &[ReplicaProgress],
     last: RaftIndex,
     wanted: &[ReplicaId],
-) -> Option<Step> {
+) -> Option<MembershipReconcileAction> {
     if membership.is_joint() || wanted.is_empty() {
         return None;
     }
@@ -62,31 +62,31 @@ pub fn reconcile(
     };
     let learner_step = {
         let goes = membership.learners.difference(&goal).next();
-        let goes = goes.map(|replica| MemberStep::Remove(*replica));
+        let goes = goes.map(|replica| MembershipChangeStep::Remove(*replica));
         goes.or_else(|| {
             let missing = goal.iter().find(|replica| !membership.contains(**replica));
-            missing.map(|replica| MemberStep::AddLearner(*replica))
+            missing.map(|replica| MembershipChangeStep::AddLearner(*replica))
         })
     };
     if let Some(step) = learner_step {
-        return Some(Step::Change(MembershipChange::one(step)));
+        return Some(MembershipReconcileAction::Change(MembershipChange::one(step)));
     }
     let promoted = membership.learners.iter().filter(|replica| caught_up(**replica));
-    let promotions: Vec<MemberStep> = promoted.map(|r| MemberStep::AddVoter(*r)).collect();
+    let promotions: Vec<MembershipChangeStep> = promoted.map(|r| MembershipChangeStep::AddVoter(*r)).collect();
     let mut surplus: Vec<ReplicaId> =
         membership.voters.difference(&goal).copied().filter(|replica| *replica != me).collect();
     // Inactive voters are removed first.
     surplus.sort_unstable_by_key(|replica| (is_active(*replica), *replica));
     let spare = (membership.voters.len() + promotions.len()).saturating_sub(goal.len());
-    let removals: Vec<MemberStep> =
-        surplus.into_iter().take(spare).map(MemberStep::Remove).collect();
-    let whole: Vec<MemberStep> = promotions.iter().chain(&removals).copied().collect();
+    let removals: Vec<MembershipChangeStep> =
+        surplus.into_iter().take(spare).map(MembershipChangeStep::Remove).collect();
+    let whole: Vec<MembershipChangeStep> = promotions.iter().chain(&removals).copied().collect();
     let single = whole.iter().map(|step| vec![*step]);
     let changes = std::iter::once(whole.clone()).chain([promotions.clone()]).chain(single);
     let mut changes =
         changes.filter(|steps| !steps.is_empty()).map(|steps| MembershipChange { steps });
     if let Some(change) = changes.find(is_safe) {
-        return Some(Step::Change(change));
+        return Some(MembershipReconcileAction::Change(change));
     }
     let may_lead = |replica: ReplicaId| {
         replica != me && membership.voters.contains(&replica) && caught_up(replica)
@@ -97,5 +97,5 @@ pub fn reconcile(
     } else {
         wanted.iter().copied().find(|replica| may_lead(*replica))
     };
-    next.map(Step::Transfer)
+    next.map(MembershipReconcileAction::Transfer)
 }

@@ -1,32 +1,32 @@
 //! Turns a step of the engine into effects: the writes, messages, read responses and commits that the caller must
 //! handle.
 
-use super::effects::{Content, Effects, LogStart, NewEntry, ReadReady, Role};
+use super::effects::{RaftEntryContent, RaftStepEffects, LogStart, NewEntry, ReadIndexResult, Role};
 use super::hard_state::PendingChange;
 use super::membership::RaftMembership;
 use super::membership::{Membership, MembershipChange};
 use super::messages;
 use super::partition::PartitionRaft;
-use super::term_runs::TermRuns;
+use super::term_runs::RunLengthTerms;
 use duramen_model::{RaftIndex, ReplicaId, Term};
 use raft::Ready;
 use raft::prelude::{Entry, EntryType, Message};
 
 impl PartitionRaft {
     /// Takes one step, if there is anything to do. Call again until `None`.
-    pub fn step(&mut self) -> Option<Effects> {
+    pub fn step(&mut self) -> Option<RaftStepEffects> {
         if !self.engine.has_ready() {
             let messages = self.outbox.take();
             let number = self.outbox.last_step();
-            return (!messages.is_empty()).then(|| Effects {
+            return (!messages.is_empty()).then(|| RaftStepEffects {
                 number,
                 messages,
-                ..Effects::default()
+                ..RaftStepEffects::default()
             });
         }
         let mut ready = self.engine.ready();
         let number = ready.number();
-        let mut effects = Effects { number, ..Effects::default() };
+        let mut effects = RaftStepEffects { number, ..RaftStepEffects::default() };
         let commit_before = self.storage.0.borrow().hard.commit;
         let votes = self.note_vote(&ready);
         effects.install = self.note_start(&ready);
@@ -55,8 +55,8 @@ impl PartitionRaft {
             self.appended = number;
         }
         let writes = log || effects.hard_state.is_some();
-        self.outbox.stepped(number, writes, votes || effects.install.is_some());
-        self.post(made);
+        self.outbox.record_step(number, writes, votes || effects.install.is_some());
+        self.enqueue_messages(made);
         effects.messages = self.outbox.take();
         self.report();
         Some(effects)
@@ -80,9 +80,9 @@ impl PartitionRaft {
         if index == RaftIndex(0) {
             return None;
         }
-        let (membership, at, log) = messages::begun(ready.snapshot()).expect("checked on arrival");
+        let (membership, at, log) = messages::decode_snapshot_data(ready.snapshot()).expect("checked on arrival");
         let mut state = self.storage.0.borrow_mut();
-        state.terms = TermRuns::empty(index.next(), term);
+        state.terms = RunLengthTerms::empty(index.next(), term);
         state.hard.membership.clone_from(&membership);
         state.hard.membership_index = at;
         state.hard.pending.clear();
@@ -108,7 +108,7 @@ impl PartitionRaft {
             }
             state.terms.push(index, term);
             let content = messages::content_of(&entry);
-            if let Content::Internal(change) = &content
+            if let RaftEntryContent::Internal(change) = &content
                 && !change.is_empty()
                 && index > state.hard.membership_index
             {
@@ -120,10 +120,10 @@ impl PartitionRaft {
         (entries.collect(), changes)
     }
 
-    fn read(&self, read: &raft::ReadState) -> Option<ReadReady> {
+    fn read(&self, read: &raft::ReadState) -> Option<ReadIndexResult> {
         let number = read.request_ctx.get(16..24)?.try_into().ok().map(u64::from_be_bytes)?;
-        let is_ours = read.request_ctx == self.read_name(number);
-        is_ours.then_some(ReadReady { read: number, index: RaftIndex(read.index) })
+        let is_ours = read.request_ctx == self.read_request_context(number);
+        is_ours.then_some(ReadIndexResult { read: number, index: RaftIndex(read.index) })
     }
 
     /// Applies the committed membership changes. Returns whether there were any.
@@ -155,9 +155,9 @@ impl PartitionRaft {
         changed
     }
 
-    fn post(&mut self, made: Vec<Message>) {
+    fn enqueue_messages(&mut self, made: Vec<Message>) {
         for message in made {
-            self.followers.note(&message);
+            self.followers.record_sent(&message);
             let converted = messages::to_peer(self.config.group, self.config.me, message);
             let Some(mut message) = converted else { continue };
             let state = self.storage.0.borrow();

@@ -6,7 +6,7 @@ use super::effects::EntrySizes;
 use super::hard_state::HardState;
 use super::membership::RaftMembership;
 use super::membership::encode_with_index;
-use super::term_runs::TermRuns;
+use super::term_runs::RunLengthTerms;
 use duramen_model::{RaftIndex, ReplicaId, Term};
 use raft::prelude::{Entry, EntryType, HardState as EngineHardState, Snapshot};
 use raft::{Error, GetEntriesContext, RaftState, StorageError};
@@ -16,15 +16,15 @@ use std::rc::Rc;
 /// The maximum number of committed entries that one step reports.
 const COMMITTED_PER_STEP_MAX: u64 = 4096;
 
-pub(super) struct State {
-    pub terms: TermRuns,
+pub(super) struct RaftStorageState {
+    pub terms: RunLengthTerms,
     pub hard: HardState,
     pub sizes: Rc<dyn EntrySizes>,
 }
 
 /// Shared between the engine, which reads, and [`super::PartitionRaft`], which writes.
 #[derive(Clone)]
-pub(super) struct Storage(pub Rc<RefCell<State>>);
+pub(super) struct Storage(pub Rc<RefCell<RaftStorageState>>);
 
 impl raft::Storage for Storage {
     fn initial_state(&self) -> raft::Result<RaftState> {

@@ -14,7 +14,7 @@ use duramen_model::{Chance, PeerKind, PeerMessage, RaftIndex, ReplicaId, Term};
 const APART_TICKS: usize = 3;
 
 #[derive(Debug, Clone)]
-pub(super) struct Suspicion {
+pub(super) struct LeaderFailureSuspicion {
     /// The term of the leader; a later term ends the suspicion.
     term: u64,
     /// The replicas that start elections, in order.
@@ -38,10 +38,10 @@ impl PartitionRaft {
         raft.election_elapsed = raft.election_elapsed.max(election_ticks);
         let Some(ahead) = order.iter().position(|one| *one == self.config.me) else { return };
         self.suspicion =
-            Some(Suspicion { term: raft.term, order, ahead, left: 2 * election_ticks });
+            Some(LeaderFailureSuspicion { term: raft.term, order, ahead, left: 2 * election_ticks });
         self.draw_timeout();
         if ahead == 0 && at_once {
-            self.stand_now();
+            self.campaign_now();
         }
     }
 
@@ -57,13 +57,13 @@ impl PartitionRaft {
         self.engine.raft.set_randomized_election_timeout(ticks + in_turn.unwrap_or(by_chance));
     }
 
-    fn suspicion(&self) -> Option<&Suspicion> {
+    fn suspicion(&self) -> Option<&LeaderFailureSuspicion> {
         self.suspicion.as_ref().filter(|s| s.term == self.engine.raft.term && s.left > 0)
     }
 
     /// Advances the suspicion by one tick. A late message from the suspected leader delays the election by one
     /// heartbeat interval only.
-    pub(super) fn hurry(&mut self) {
+    pub(super) fn tick_suspicion(&mut self) {
         if self.suspicion().is_none() {
             self.suspicion = None;
         }
@@ -78,7 +78,7 @@ impl PartitionRaft {
     /// Returns whether to ignore a pre-vote request. Of two candidates, the earlier in order ignores the later;
     /// otherwise both would pass the pre-vote, and neither would get a majority. A candidate that lacks entries of this
     /// replica cannot win, so this replica then starts an election at once.
-    pub(super) fn stands_instead_of(&mut self, asking: &PeerMessage) -> bool {
+    pub(super) fn campaigns_instead_of(&mut self, asking: &PeerMessage) -> bool {
         let Some(suspicion) = self.suspicion().filter(|_| asking.kind == PeerKind::PreVote) else {
             return false;
         };
@@ -88,12 +88,12 @@ impl PartitionRaft {
         let mine = (Term(log.last_term()), RaftIndex(log.last_index()));
         let theirs = (asking.log_term, asking.index);
         if theirs < mine {
-            self.stand_now();
+            self.campaign_now();
         }
         theirs < mine || theirs == mine && is_before
     }
 
-    fn stand_now(&mut self) {
+    fn campaign_now(&mut self) {
         if self.role() != Role::Leader {
             // If the engine refuses now, a later tick retries.
             let _ = self.campaign();

@@ -8,7 +8,7 @@ use duramen_model::{RaftIndex, Term};
 /// Invariants: runs are in increasing order of index and never decreasing in term; the first run
 /// begins at `first`, unless the log is empty; `last >= first - 1`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct TermRuns {
+pub struct RunLengthTerms {
     first: RaftIndex,
     last: RaftIndex,
     /// Term of the entry just before `first`; term 0 at the very beginning.
@@ -16,13 +16,13 @@ pub struct TermRuns {
     runs: Vec<(RaftIndex, Term)>,
 }
 
-impl Default for TermRuns {
+impl Default for RunLengthTerms {
     fn default() -> Self {
         Self::empty(RaftIndex(1), Term(0))
     }
 }
 
-impl TermRuns {
+impl RunLengthTerms {
     /// A log without entries whose next entry will be `first`; `before` is the term of the entry
     /// that precedes it (0 at the beginning).
     pub fn empty(first: RaftIndex, before: Term) -> Self {
@@ -48,7 +48,7 @@ impl TermRuns {
     /// Sets the term of the entry just before the first one; 0 if there never was one.
     /// Without it, a log that begins after index 1 cannot show a follower where it begins.
     #[must_use]
-    pub fn after(self, before: Term) -> Self {
+    pub fn with_previous_term(self, before: Term) -> Self {
         let first = self.runs.first().map_or(before, |run| run.1);
         assert!(before <= first, "terms never fall along a log");
         Self { before, ..self }
@@ -119,24 +119,24 @@ mod tests {
 
     #[test]
     fn an_empty_log_knows_only_the_term_before_it() {
-        let runs = TermRuns::default();
+        let runs = RunLengthTerms::default();
         assert_eq!((runs.first(), runs.last()), (RaftIndex(1), RaftIndex(0)));
         assert_eq!(runs.term(RaftIndex(0)), Some(Term(0)));
         assert_eq!(runs.term(RaftIndex(1)), None);
     }
 
     #[derive(Debug, Clone)]
-    enum Step {
+    enum TermLogOperation {
         Push { grow: u64 },
         Truncate { keep: u64 },
         Drop { upto: u64 },
     }
 
-    fn steps() -> impl Strategy<Value = Vec<Step>> {
+    fn steps() -> impl Strategy<Value = Vec<TermLogOperation>> {
         let step = prop_oneof![
-            6 => (0..3u64).prop_map(|grow| Step::Push { grow: grow / 2 }),
-            1 => (0..8u64).prop_map(|keep| Step::Truncate { keep }),
-            1 => (0..8u64).prop_map(|upto| Step::Drop { upto }),
+            6 => (0..3u64).prop_map(|grow| TermLogOperation::Push { grow: grow / 2 }),
+            1 => (0..8u64).prop_map(|keep| TermLogOperation::Truncate { keep }),
+            1 => (0..8u64).prop_map(|upto| TermLogOperation::Drop { upto }),
         ];
         proptest::collection::vec(step, 0..120)
     }
@@ -144,23 +144,23 @@ mod tests {
     proptest! {
         #[test]
         fn runs_answer_as_a_plain_list_of_terms_does(steps in steps()) {
-            let mut runs = TermRuns::default();
+            let mut runs = RunLengthTerms::default();
             let mut list: Vec<(u64, u64)> = vec![(0, 0)]; // (index, term), the one before first included
             let mut term = 0;
             for step in steps {
                 let (first, last) = (list[0].0 + 1, list[list.len() - 1].0);
                 match step {
-                    Step::Push { grow } => {
+                    TermLogOperation::Push { grow } => {
                         term += grow;
                         list.push((last + 1, term));
                         runs.push(RaftIndex(last + 1), Term(term));
                     }
-                    Step::Truncate { keep } => {
+                    TermLogOperation::Truncate { keep } => {
                         let to = (first - 1 + keep).min(last);
                         list.retain(|(index, _)| *index <= to);
                         runs.truncate_after(RaftIndex(to));
                     }
-                    Step::Drop { upto } => {
+                    TermLogOperation::Drop { upto } => {
                         let to = (first + upto).min(last + 1);
                         list.retain(|(index, _)| index + 1 >= to);
                         runs.drop_before(RaftIndex(to));

@@ -6,13 +6,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The replicas and placements that a catalogue plans for some topics.
 #[derive(Default)]
-pub(super) struct Planned<'c> {
+pub(super) struct PlannedReplicas<'c> {
     /// The replicas of one node.
     pub wanted: BTreeMap<ReplicaId, Hosted<'c>>,
     pub placements: BTreeMap<GroupId, &'c Placement>,
 }
 
-impl<'c> Planned<'c> {
+impl<'c> PlannedReplicas<'c> {
     pub fn of(catalogue: &'c Catalogue, names: &BTreeSet<TopicName>, me: NodeId) -> Self {
         let mut planned = Self::default();
         for (name, topic) in names.iter().filter_map(|name| catalogue.topics.get_key_value(name)) {

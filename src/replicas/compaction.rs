@@ -25,14 +25,14 @@ const PART_BYTES: usize = 1 << 20;
 const PARTS_MAX: usize = 4;
 
 #[derive(Debug)]
-pub(crate) struct NodeCompaction {
+pub(crate) struct NodeCompactionService {
     topics: NodeTopics,
     links: NodeLinks,
     asking: Semaphore,
     reading: Semaphore,
 }
 
-impl NodeCompaction {
+impl NodeCompactionService {
     pub fn new(topics: NodeTopics, links: NodeLinks) -> Self {
         Self {
             topics,
@@ -43,7 +43,7 @@ impl NodeCompaction {
     }
 
     /// Queries a node for the compaction status of its replicas of a topic. With `start`, also requests a run.
-    async fn ask(
+    async fn query_node(
         &self,
         node: NodeId,
         (name, id): (&TopicName, TopicId),
@@ -52,7 +52,7 @@ impl NodeCompaction {
         if self.topics.control().node() == Some(node) {
             return Ok(self.here(name.as_str(), id, start));
         }
-        self.topics.other(node, &self.links).compaction((name, id), start).await
+        self.topics.client_for_node(node, &self.links).compaction((name, id), start).await
     }
 }
 
@@ -76,7 +76,7 @@ fn report(local: &LocalReplica, start: bool) -> Result<Option<pb::Compaction>, S
     Ok(status.map(|status| pb::Compaction { tombstones_due_before, ..status }))
 }
 
-impl CompactionApi for NodeCompaction {
+impl CompactionApi for NodeCompactionService {
     fn here(&self, name: &str, topic: TopicId, start: bool) -> Vec<pb::ReplicaCompaction> {
         let mut replicas = Vec::new();
         for (partition, local) in self.topics.partitions.of_topic(name) {
@@ -105,7 +105,7 @@ impl CompactionApi for NodeCompaction {
             }
             let nodes: BTreeSet<NodeId> = places.iter().map(|(_, node)| *node).collect();
             let answers =
-                join_all(nodes.iter().map(|node| self.ask(*node, (name, topic.id), start))).await;
+                join_all(nodes.iter().map(|node| self.query_node(*node, (name, topic.id), start))).await;
             let answers: BTreeMap<_, _> = nodes.into_iter().zip(answers).collect();
             let replicas = places.into_iter().map(|(partition, node)| {
                 let error = match &answers[&node] {
@@ -146,7 +146,7 @@ impl CompactionApi for NodeCompaction {
     }
 }
 
-impl ColdPeers for NodeCompaction {
+impl ColdPeers for NodeCompactionService {
     fn is_current(&self) -> bool {
         self.topics.is_current()
     }
@@ -169,7 +169,7 @@ impl ColdPeers for NodeCompaction {
     ) -> BoxFuture<'_, Result<Bytes, String>> {
         Box::pin(async move {
             let _turn = self.asking.acquire().await;
-            self.topics.other(node, &self.links).read_cold(group, file, position_bytes).await
+            self.topics.client_for_node(node, &self.links).read_cold(group, file, position_bytes).await
         })
     }
 }

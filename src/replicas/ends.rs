@@ -27,16 +27,16 @@ const READING_MAX: Duration = Duration::from_millis(500);
 
 /// Looks up partition offsets across the cluster. Clones share the connections to other nodes.
 #[derive(Debug, Clone)]
-pub(crate) struct NodeEnds {
+pub(crate) struct PartitionOffsetLookup {
     topics: Topics,
     control: Arc<dyn ControlApi>,
     links: NodeLinks,
 }
 
 /// The partitions that another node leads, each with its index in the original request.
-type Asked = Vec<(usize, ExtentQuery)>;
+type RemoteOffsetQueries = Vec<(usize, ExtentQuery)>;
 
-impl NodeEnds {
+impl PartitionOffsetLookup {
     pub fn new(topics: NodeTopics, links: NodeLinks) -> Self {
         let control = Arc::clone(&topics.groups.view.control);
         Self { topics: Topics::new(topics), control, links }
@@ -81,7 +81,7 @@ impl NodeEnds {
 
     /// Returns the offsets of the partitions that this node leads. Records are read one at a time, so only one batch is
     /// in memory.
-    async fn led_here(&self, sought: &[ExtentQuery]) -> Vec<Option<PartitionExtent>> {
+    async fn local_leader_offsets(&self, sought: &[ExtentQuery]) -> Vec<Option<PartitionExtent>> {
         let led = |(at, _): &ExtentQuery| self.extent_here(at).filter(|extent| extent.is_led);
         let mut extents: Vec<_> = sought.iter().map(led).collect();
         let (until, mut reads) = (Instant::now() + READING_MAX, 0);
@@ -100,7 +100,7 @@ impl NodeEnds {
     }
 
     /// Queries another node. Returns `None` if it does not respond.
-    async fn ask(&self, node: NodeId, asked: &Asked) -> Option<Vec<Option<PartitionExtent>>> {
+    async fn query_node(&self, node: NodeId, asked: &RemoteOffsetQueries) -> Option<Vec<Option<PartitionExtent>>> {
         let address = self.topics.address_of(node);
         let mut extents = Vec::with_capacity(asked.len());
         for some in asked.chunks(ENDS_MAX) {
@@ -139,7 +139,7 @@ fn extent_in(answer: &pb::EndsResponse, index: usize) -> Option<PartitionExtent>
     })
 }
 
-impl EndOffsetsApi for NodeEnds {
+impl EndOffsetsApi for PartitionOffsetLookup {
     fn here(&self, partitions: &[TopicPartition]) -> Vec<Option<Offset>> {
         let led = |at| self.extent_here(at).filter(|extent| extent.is_led);
         partitions.iter().map(|at| led(at).map(|extent| extent.end)).collect()
@@ -152,14 +152,14 @@ impl EndOffsetsApi for NodeEnds {
 
     fn extents_here(&self, sought: Vec<ExtentQuery>) -> PartitionExtentsFuture {
         let node = self.clone();
-        Box::pin(async move { node.led_here(&sought).await })
+        Box::pin(async move { node.local_leader_offsets(&sought).await })
     }
 
     fn extents(&self, sought: Vec<ExtentQuery>) -> PartitionExtentsFuture {
         let node = self.clone();
         Box::pin(async move {
-            let mut extents = node.led_here(&sought).await;
-            let mut elsewhere: BTreeMap<NodeId, Asked> = BTreeMap::new();
+            let mut extents = node.local_leader_offsets(&sought).await;
+            let mut elsewhere: BTreeMap<NodeId, RemoteOffsetQueries> = BTreeMap::new();
             for (position, (at, offset)) in sought.into_iter().enumerate() {
                 if extents[position].is_some() {
                     continue;
@@ -172,7 +172,7 @@ impl EndOffsetsApi for NodeEnds {
                     elsewhere.entry(leader.node).or_default().push((position, (at, offset)));
                 }
             }
-            let asking = elsewhere.iter().map(|(leader, asked)| node.ask(*leader, asked));
+            let asking = elsewhere.iter().map(|(leader, asked)| node.query_node(*leader, asked));
             for (answer, asked) in join_all(asking).await.into_iter().zip(elsewhere.values()) {
                 // If a node is unreachable or too old to respond, its partitions keep the local values.
                 for (told, (position, _)) in answer.unwrap_or_default().into_iter().zip(asked) {

@@ -20,13 +20,13 @@ const MARK_BYTES_MAX: u64 = 4096;
 
 /// The replica that a directory belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Mark {
+pub(crate) struct ReplicaDirectoryMarker {
     /// The group's id, as returned by [`GroupId::raw`].
     group: u64,
     replica: ReplicaId,
 }
 
-impl Mark {
+impl ReplicaDirectoryMarker {
     pub fn new(group: GroupId, replica: ReplicaId) -> Self {
         Self { group: group.raw(), replica }
     }
@@ -69,7 +69,7 @@ impl Mark {
 
 /// Rejects symbolic links between the data directory and a replica's: through them a node would
 /// read, write or delete files elsewhere. Blocks.
-pub(crate) fn refuse_links(data_dir: &Path, directory: &Path) -> io::Result<()> {
+pub(crate) fn reject_symlinks(data_dir: &Path, directory: &Path) -> io::Result<()> {
     let inside = directory.ancestors().take_while(|path| path.starts_with(data_dir));
     for path in inside.filter(|path| *path != data_dir) {
         match std::fs::symlink_metadata(path) {
@@ -140,15 +140,15 @@ mod tests {
     #[test]
     fn a_mark_is_read_back_until_the_directory_is_wiped() {
         let (disk, directory) = (SimDisk::new(), Path::new("/d/partitions/orders/0"));
-        assert_eq!(Mark::read(&disk, directory).unwrap(), None);
-        let mark = Mark::new(GroupId::LOG, ReplicaId::new(NodeId(3), 9));
+        assert_eq!(ReplicaDirectoryMarker::read(&disk, directory).unwrap(), None);
+        let mark = ReplicaDirectoryMarker::new(GroupId::LOG, ReplicaId::new(NodeId(3), 9));
         for _ in 0..2 {
             mark.write(&disk, directory).unwrap();
-            assert_eq!(Mark::read(&disk, directory).unwrap(), Some(mark));
+            assert_eq!(ReplicaDirectoryMarker::read(&disk, directory).unwrap(), Some(mark));
         }
         disk.create_new(&directory.join("a.store")).unwrap();
         wipe(&disk, directory).unwrap();
-        assert_eq!(Mark::read(&disk, directory).unwrap(), None);
+        assert_eq!(ReplicaDirectoryMarker::read(&disk, directory).unwrap(), None);
         assert_eq!(names(&disk, directory).unwrap(), Vec::<String>::new());
         wipe(&disk, directory).unwrap();
     }

@@ -12,7 +12,7 @@ use std::sync::{Arc, OnceLock};
 
 /// Reports the health of this node's groups. Cheap to clone.
 #[derive(Debug, Clone)]
-pub(crate) struct GroupHealth {
+pub(crate) struct RaftGroupHealth {
     pub view: ClusterView,
     pub clock: Arc<dyn Clock>,
     /// Whether the node started outside any cluster, with none to join: then
@@ -22,7 +22,7 @@ pub(crate) struct GroupHealth {
     pub controller: Arc<OnceLock<PartitionHandle>>,
 }
 
-impl GroupHealth {
+impl RaftGroupHealth {
     /// The state of a group that has a replica on this node.
     pub fn facts(&self, group: GroupId, replica: &PartitionHandle) -> GroupFacts {
         let members = Arc::clone(&replica.published().replica().members);
@@ -39,7 +39,7 @@ impl GroupHealth {
     }
 
     /// Returns the reason why a group with a replica on this node cannot store records now, or `None` if it can.
-    pub fn trouble(&self, group: GroupId, replica: &PartitionHandle) -> Option<RaftGroupProblem> {
+    pub fn problem(&self, group: GroupId, replica: &PartitionHandle) -> Option<RaftGroupProblem> {
         let known = replica.published().replica();
         // A group with one voter does not depend on other nodes.
         if known.members.voters.len() + known.members.outgoing.len() < 2 {
@@ -52,8 +52,8 @@ impl GroupHealth {
     }
 
     /// Like `trouble`, for the group of a replica in the registry.
-    pub fn trouble_of(&self, local: &LocalReplica) -> Option<RaftGroupProblem> {
-        self.trouble(local.plan.group, &local.started()?.handle)
+    pub fn problem_of(&self, local: &LocalReplica) -> Option<RaftGroupProblem> {
+        self.problem(local.plan.group, &local.started()?.handle)
     }
 }
 

@@ -30,7 +30,7 @@ use crate::log::Priority;
 use crate::partition::handle::PartitionHandle;
 use crate::tree::supervisor;
 use crate::tree::task::blocking;
-use changes::{Planned, changed_topics};
+use changes::{PlannedReplicas, changed_topics};
 use duramen_metadata::cluster::{CLEANUP_SINCE, Catalogue, Hosted, Placement};
 use duramen_model::{
     Disposition, FIRST_TOPIC, GroupId, NodeId, RESTORES_SINCE, ReplicaId, TopicName,
@@ -39,13 +39,13 @@ use duramen_ops::data_dir::{DataDir, DataDirError, FORMAT_VERSION, ReplicaRecord
 use duramen_supervision::{
     Exhausted, Order, Strategy, Supervisor, SupervisorSpec, TreeError, TreeHandle,
 };
-use files::Mark;
+use files::ReplicaDirectoryMarker;
 use futures_util::future::join_all;
 use partition::{PartitionContext, PartitionPlan};
 pub(crate) use plans::plan_from;
 use plans::{plan_of, record_of};
-use reconfigure::SettingsChange;
-pub(crate) use registry::{LocalReplica, Registry, RegistryEntry, ReplicaSlot};
+use reconfigure::ReplicaSettingsChange;
+pub(crate) use registry::{LocalReplica, LocalReplicaRegistry, RegistryEntry, ReplicaSlot};
 use slog::{Logger, info, o};
 use slots::{recover, start};
 use std::collections::BTreeMap;
@@ -106,7 +106,7 @@ struct Inner {
     context: PartitionContext,
     data_dir: Arc<DataDir>,
     parent: Supervisor,
-    registry: Registry,
+    registry: LocalReplicaRegistry,
     /// The newest incarnation seen, as recorded with the replicas. Locked during a change, so that changes run one
     /// after another.
     seen_incarnation: tokio::sync::Mutex<u32>,
@@ -134,7 +134,7 @@ impl Partitions {
             let plan = plan_of(known);
             // If that fails, the catalogue leads to another attempt.
             if plan.is_dropped(&context)
-                && delete(std::slice::from_ref(&plan), &Registry::new(&[]), &context, &data_dir)
+                && delete(std::slice::from_ref(&plan), &LocalReplicaRegistry::new(&[]), &context, &data_dir)
                     .is_ok()
             {
                 continue;
@@ -142,7 +142,7 @@ impl Partitions {
             let local = recover(&parent, &context, plan);
             recovered.push((known.topic.clone(), known.partition, local));
         }
-        let registry = Registry::new(&recovered);
+        let registry = LocalReplicaRegistry::new(&recovered);
         let seen_incarnation = tokio::sync::Mutex::new(record.seen_incarnation);
         Ok(Self(Arc::new(Inner { context, data_dir, parent, registry, seen_incarnation, logger })))
     }
@@ -152,7 +152,7 @@ impl Partitions {
     ///
     /// # Errors
     /// Fails if the replica cannot be recorded.
-    pub(crate) fn found(&self) -> Result<(), DataDirError> {
+    pub(crate) fn create_first_partition(&self) -> Result<(), DataDirError> {
         let mut seen = self.0.seen_incarnation.try_lock().expect("nothing runs yet");
         if *seen >= ReplicaId::FIRST.incarnation() {
             return Ok(());
@@ -168,8 +168,8 @@ impl Partitions {
         let Inner { context, parent, .. } = &*self.0;
         let plan = plan_of(&first);
         let directory = plan.directory(&context.settings);
-        files::refuse_links(&context.settings.data_dir, &directory)
-            .and_then(|()| Mark::new(first.group, first.replica).write(&*context.disk, &directory))
+        files::reject_symlinks(&context.settings.data_dir, &directory)
+            .and_then(|()| ReplicaDirectoryMarker::new(first.group, first.replica).write(&*context.disk, &directory))
             .map_err(|source| DataDirError::at(directory.clone(), source))?;
         let seen_incarnation = first.replica.incarnation();
         let change =
@@ -192,7 +192,7 @@ impl Partitions {
     }
 
     /// The table of replicas, for code that only reads it.
-    pub(crate) fn registry(&self) -> &Registry {
+    pub(crate) fn registry(&self) -> &LocalReplicaRegistry {
         &self.0.registry
     }
 
@@ -225,7 +225,7 @@ impl Partitions {
         let names = names.unwrap_or_else(|| {
             catalogue.topics.keys().cloned().chain(self.0.registry.topics()).collect()
         });
-        let Planned { wanted, placements } = Planned::of(catalogue, &names, me);
+        let PlannedReplicas { wanted, placements } = PlannedReplicas::of(catalogue, &names, me);
         let (mut unlisted, mut changed) = (Vec::new(), Vec::new());
         for here in self.0.registry.of_topics(&names) {
             let (_, _, local) = &here;
@@ -238,7 +238,7 @@ impl Partitions {
                 Some(_) if !is_current => {}
                 Some(hosted) => {
                     let settings = hosted.settings.for_replica(catalogue.protocol);
-                    changed.extend(SettingsChange::of(local, settings));
+                    changed.extend(ReplicaSettingsChange::of(local, settings));
                 }
             }
         }
@@ -273,7 +273,7 @@ impl Partitions {
                 (local.started(), placements.get(&local.plan.group))
             {
                 started.handle.published().delete_before(placement.start);
-                self.desire(local.plan.group, placement);
+                self.set_desired_replicas(local.plan.group, placement);
             }
         }
         let planned = &self.0.context.groups.planned_incarnation;
@@ -292,9 +292,9 @@ impl Partitions {
     }
 
     /// Sends a replica the members that its group should have.
-    fn desire(&self, group: GroupId, placement: &Placement) {
+    fn set_desired_replicas(&self, group: GroupId, placement: &Placement) {
         if let Some(here) = self.0.context.groups.get(group) {
-            here.desire(placement.wanted());
+            here.set_desired_replicas(placement.wanted());
         }
     }
 
@@ -318,7 +318,7 @@ impl Partitions {
                 "replica" => %plan.me);
             let Some((topic, partition)) = plan.place.clone() else { continue };
             let inner = Arc::clone(&self.0);
-            let local = match plan.is_filled_here() || twins::has_twin(&plan, &names) {
+            let local = match plan.starts_from_uploaded_files() || twins::has_case_collision(&plan, &names) {
                 // Check the files first: the replica must not start empty, nor on the files of another replica.
                 true => blocking(move || recover(&inner.parent, &inner.context, plan)).await,
                 false => start(&inner.parent, &inner.context, plan),
@@ -354,7 +354,7 @@ impl Partitions {
                 self.0.context.leadership.forget(local.plan.group);
             }
         }
-        self.0.registry.take(&closed);
+        self.0.registry.remove_replicas(&closed);
         removed
     }
 
@@ -378,7 +378,7 @@ impl Partitions {
                 })
             });
             let _claim = claim.transpose()?;
-            at_once(&new, |plan| plan.prepare(&context))?;
+            change_in_parallel(&new, |plan| plan.prepare(&context))?;
             // This may use the ballast, because new settings may lower a retention and so free space.
             let write = || data_dir.change_replicas(recorded.clone());
             context.space.using_ballast(Priority::Freeing, write).map_err(ReconcileError::from)
@@ -453,19 +453,19 @@ impl Partitions {
 /// Deletes closed replicas and their records. The files go first, which makes room on a full disk. Blocks.
 fn delete(
     plans: &[PartitionPlan],
-    registry: &Registry,
+    registry: &LocalReplicaRegistry,
     context: &PartitionContext,
     data_dir: &DataDir,
 ) -> Result<(), ReconcileError> {
     let with_files = twins::with_own_directory(plans, registry, context);
     let space = &context.space;
-    at_once(&with_files, |plan| {
+    change_in_parallel(&with_files, |plan| {
         space.using_ballast(Priority::Freeing, || plan.drop_files(context))
     })?;
     let removed = plans.iter().map(|plan| plan.me).collect();
     let change = ReplicasChange { removed, ..ReplicasChange::default() };
     space.using_ballast(Priority::Freeing, || data_dir.change_replicas(change.clone()))?;
-    at_once(&with_files, |plan| {
+    change_in_parallel(&with_files, |plan| {
         plan.remove_directory(context);
         Ok(())
     })
@@ -473,7 +473,7 @@ fn delete(
 
 /// Changes the directories of replicas in parallel: most of the time goes into syncs, and
 /// the disk merges those that run at once. Blocks.
-fn at_once(
+fn change_in_parallel(
     plans: &[PartitionPlan],
     change: impl Fn(&PartitionPlan) -> io::Result<()> + Sync,
 ) -> Result<(), ReconcileError> {

@@ -2,7 +2,7 @@
 //! is a partition's or the controller's, which differ only in name and settings.
 
 use super::cold_plan::log_config;
-use super::files::{self, Mark};
+use super::files::{self, ReplicaDirectoryMarker};
 use super::topic_settings::overridden;
 use super::{plugins, tables};
 use crate::actors::log::{
@@ -20,12 +20,12 @@ use crate::log::journal::LogKey;
 use crate::log::scrub::Suspects;
 use crate::log::{LogOptions, Priority, SpaceAccount, frame};
 use crate::partition::gather::GatherOptions;
-use crate::partition::groups::{Groups, LocalReplica, Wanted};
+use crate::partition::groups::{LocalRaftGroups, RaftGroupReplica, Wanted};
 use crate::partition::handle::PartitionHandle;
 use crate::partition::peers::PeerPost;
 use crate::partition::published::Published;
 use crate::partition::table::IndexMemory;
-use crate::replicas::shards::Shards;
+use crate::replicas::shards::NodeShardThreads;
 use crate::tiering::TierState;
 use crate::tree::supervisor;
 use duramen_api::leadership::Leadership;
@@ -69,7 +69,7 @@ pub(crate) struct PartitionContext {
     pub instruments: Instruments,
     /// Shard 0, which runs the node's singleton components.
     pub shard: ActorThread,
-    pub shards: Arc<Shards>,
+    pub shards: Arc<NodeShardThreads>,
     pub io_pool: Arc<IoPool>,
     pub history: Arc<HistoryContext>,
     pub index_memory: Arc<IndexMemory>,
@@ -77,7 +77,7 @@ pub(crate) struct PartitionContext {
     pub store: Option<Arc<StoreAccess>>,
     pub suspects: Arc<Suspects>,
     pub(crate) uploads: Arc<Uploads>,
-    pub groups: Arc<Groups>,
+    pub groups: Arc<LocalRaftGroups>,
     pub leadership: Arc<Leadership>,
     pub post: Arc<dyn PeerPost>,
     pub plugins: Arc<Plugins>,
@@ -138,26 +138,26 @@ impl PartitionPlan {
     fn log_settings(&self, own: &Settings, logger: &Logger) -> LogSettings {
         let settings = overridden(own, &self.settings, logger);
         match self.place {
-            None => of_controller(settings),
-            Some(_) if self.settings.0.contains_key(INTERNAL) => of_service(settings),
+            None => controller_log_settings(settings),
+            Some(_) if self.settings.0.contains_key(INTERNAL) => internal_topic_log_settings(settings),
             Some(_) => settings,
         }
     }
 
     /// Whether it is the first replica of a partition that is being restored, and starts on uploaded files.
-    pub fn is_filled_here(&self) -> bool {
+    pub fn starts_from_uploaded_files(&self) -> bool {
         self.settings.restoring().is_some() && self.founders == [self.me]
     }
 
     /// Marks the directory of a new replica as its own, after deleting what another replica left there. Blocks.
     pub fn prepare(&self, context: &PartitionContext) -> io::Result<()> {
         let (disk, directory) = (&*context.disk, self.directory(&context.settings));
-        files::refuse_links(&context.settings.data_dir, &directory)?;
-        if self.is_filled_here() {
+        files::reject_symlinks(&context.settings.data_dir, &directory)?;
+        if self.starts_from_uploaded_files() {
             return context.uploads.lock_partition(self.group).adopt(self.me, &directory);
         }
-        let mark = Mark::new(self.group, self.me);
-        if Mark::read(disk, &directory)? != Some(mark) {
+        let mark = ReplicaDirectoryMarker::new(self.group, self.me);
+        if ReplicaDirectoryMarker::read(disk, &directory)? != Some(mark) {
             files::wipe(disk, &directory)?;
             mark.write(disk, &directory)?;
         }
@@ -167,7 +167,7 @@ impl PartitionPlan {
     /// Deletes the files of a replica that leaves this node, before that is recorded. Blocks.
     pub fn drop_files(&self, context: &PartitionContext) -> io::Result<()> {
         let directory = self.directory(&context.settings);
-        files::refuse_links(&context.settings.data_dir, &directory)?;
+        files::reject_symlinks(&context.settings.data_dir, &directory)?;
         files::drop_files(&*context.disk, &directory)?;
         let key = LogKey::new(self.group, self.me);
         context.io_pool.journal().inspect(|journal| journal.release(key));
@@ -184,13 +184,13 @@ impl PartitionPlan {
     /// Whether an earlier run has begun [`PartitionPlan::drop_files`]. Blocks.
     pub fn is_dropped(&self, context: &PartitionContext) -> bool {
         let directory = self.directory(&context.settings);
-        Mark::new(self.group, self.me).is_dropped(&*context.disk, &directory)
+        ReplicaDirectoryMarker::new(self.group, self.me).is_dropped(&*context.disk, &directory)
     }
 }
 
 /// A replica that was started.
 #[derive(Debug, Clone)]
-pub(crate) struct Partition {
+pub(crate) struct RunningReplica {
     pub path: ActorPath,
     pub handle: PartitionHandle,
     /// `handle` as front ends take it. It is made once, so that a lookup does not allocate.
@@ -203,7 +203,7 @@ pub(crate) struct Partition {
     settings: Arc<Mutex<TopicSettings>>,
 }
 
-impl Partition {
+impl RunningReplica {
     /// Adds the replica's supervisor below `parent`, with its actors on one shard.
     /// From then on it gets messages from peers.
     pub fn start(
@@ -266,7 +266,7 @@ impl Partition {
         let raft = supervisor.try_child(raft_spec(settings), shard, move |_, env| {
             RaftActor::new(env, its_log.clone(), Arc::clone(&raft_plan))
         })?;
-        let here = LocalReplica { replica: wanted.me, raft: raft.clone(), wanted: members };
+        let here = RaftGroupReplica { replica: wanted.me, raft: raft.clone(), wanted: members };
         context.groups.add(wanted.group, here);
         let handle = PartitionHandle::new(
             raft.clone(),
@@ -324,8 +324,8 @@ impl Partition {
     ) -> Result<(), TreeError> {
         let options = raft_options(&context.settings, log, context.seed);
         self.handle.published().set_entry_limits(EntryLimits::of(&options));
-        self.handle.enforce(wanted.settings.record_rules(), log.retention_age.is_some());
-        plugins::guard(&self.handle, &self.supervisor, context, wanted, log)?;
+        self.handle.set_record_rules(wanted.settings.record_rules(), log.retention_age.is_some());
+        plugins::attach_plugins(&self.handle, &self.supervisor, context, wanted, log)?;
         tables::begin(&self.handle, &self.supervisor, context, wanted)
     }
 }
@@ -358,9 +358,9 @@ fn raft_spec(settings: &Settings) -> ChildSpec {
 
 /// The settings of an internal topic's log. It is always `fsync`, and has no retention: only its service knows which
 /// records are still needed. Its segments are small, because a segment is removed or read again as a whole.
-fn of_service(own: LogSettings) -> LogSettings {
+fn internal_topic_log_settings(own: LogSettings) -> LogSettings {
     let segment_bytes_max = own.segment_bytes_max;
-    let settings = of_controller(own);
+    let settings = controller_log_settings(own);
     let segment_bytes_max = ByteSize(2 * settings.batch_bytes_max.0)
         .min(segment_bytes_max.max(settings.segment_bytes_max));
     LogSettings { segment_bytes_max, ..settings }
@@ -368,7 +368,7 @@ fn of_service(own: LogSettings) -> LogSettings {
 
 /// The settings of the controller's log. It is always `fsync`, and has no retention: only the
 /// controller knows which entries are still needed.
-fn of_controller(own: LogSettings) -> LogSettings {
+fn controller_log_settings(own: LogSettings) -> LogSettings {
     // Every node must be able to read what another one wrote, so its limits are never below the defaults.
     let least = LogSettings::default();
     LogSettings {

@@ -52,7 +52,7 @@ pub(crate) fn spawn(root: &Supervisor, settings: &Settings, logger: &Logger) -> 
 
 /// Routes a partition's appends through the plugins of its topic. When the topic first gets plugins, adds their actor
 /// under the partition's supervisor.
-pub(crate) fn guard(
+pub(crate) fn attach_plugins(
     partition: &PartitionHandle,
     parent: &Supervisor,
     context: &PartitionContext,

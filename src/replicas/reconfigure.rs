@@ -1,6 +1,6 @@
 //! Gives running replicas the new settings of their topics. No setting restarts a replica, so clients notice nothing.
 
-use super::partition::{Partition, PartitionPlan};
+use super::partition::{RunningReplica, PartitionPlan};
 use super::plans::record_of;
 use super::{LocalReplica, Partitions, ReconcileError, RegistryEntry, ReplicaSlot};
 use duramen_metadata::cluster::{LOCAL_RETENTION, LOCAL_RETENTION_BYTES, TopicSettings};
@@ -9,12 +9,12 @@ use slog::info;
 use std::sync::Arc;
 
 /// A running replica, and the plan that it should have.
-pub(super) struct SettingsChange {
-    replica: Partition,
+pub(super) struct ReplicaSettingsChange {
+    replica: RunningReplica,
     plan: PartitionPlan,
 }
 
-impl SettingsChange {
+impl ReplicaSettingsChange {
     /// Returns the change that gives a replica these settings. Returns `None` if the replica was not started, if the
     /// settings are already in use and saved in the data directory, or if they would turn tiering off.
     pub fn of(local: &LocalReplica, settings: TopicSettings) -> Option<Self> {
@@ -53,7 +53,7 @@ impl Partitions {
     /// written: a lower retention may be what frees a full disk, and a higher one must stop the old limit.
     pub(super) async fn reconfigure(
         &self,
-        changes: Vec<SettingsChange>,
+        changes: Vec<ReplicaSettingsChange>,
     ) -> Result<(), ReconcileError> {
         if changes.is_empty() {
             return Ok(());
@@ -77,7 +77,7 @@ impl Partitions {
         if is_recorded {
             self.0
                 .registry
-                .put(changes.into_iter().filter_map(SettingsChange::into_entry).collect());
+                .put(changes.into_iter().filter_map(ReplicaSettingsChange::into_entry).collect());
         }
         outcome
     }

@@ -1,6 +1,6 @@
 //! A table of the replicas on this node, for code that only reads it.
 
-use super::partition::{Partition, PartitionPlan};
+use super::partition::{RunningReplica, PartitionPlan};
 use crate::partition::handle::PartitionHandle;
 use arc_swap::ArcSwap;
 use duramen_api::partition::{Partition as PartitionObject, PartitionState};
@@ -18,11 +18,11 @@ const STATE_LOOK_INTERVAL: Duration = Duration::from_micros(500);
 
 /// The replicas on this node. Code that runs on the shard may hold this, but not `Partitions`, which holds the shard.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Registry(Arc<Shared>);
+pub(crate) struct LocalReplicaRegistry(Arc<ReplicaRegistryInner>);
 
 #[derive(Debug, Default)]
-struct Shared {
-    table: ArcSwap<Table>,
+struct ReplicaRegistryInner {
+    table: ArcSwap<ReplicasByTopic>,
     by_group: RwLock<BTreeMap<GroupId, Arc<LocalReplica>>>,
     /// Notified when replicas are added.
     added: Notify,
@@ -31,7 +31,7 @@ struct Shared {
 }
 
 /// The replicas by topic and partition. Clones share the topics that do not change.
-type Table = BTreeMap<TopicName, Arc<BTreeMap<u32, Arc<LocalReplica>>>>;
+type ReplicasByTopic = BTreeMap<TopicName, Arc<BTreeMap<u32, Arc<LocalReplica>>>>;
 
 /// A replica and where it is: topic and partition.
 pub(crate) type RegistryEntry = (TopicName, u32, Arc<LocalReplica>);
@@ -46,14 +46,14 @@ pub(crate) struct LocalReplica {
 /// A running replica, or the reason why there is none.
 #[derive(Debug)]
 pub(crate) enum ReplicaSlot {
-    Started(Partition),
+    Started(RunningReplica),
     /// The replica was not started. Holds its path in the supervision tree, and the reason.
     Absent(ActorPath, String),
 }
 
 impl LocalReplica {
     /// The replica, if it was started.
-    pub fn started(&self) -> Option<&Partition> {
+    pub fn started(&self) -> Option<&RunningReplica> {
         match &self.slot {
             ReplicaSlot::Started(partition) => Some(partition),
             ReplicaSlot::Absent(..) => None,
@@ -67,7 +67,7 @@ impl LocalReplica {
 
     /// Whether the replica should serve soon, without help. One that waits for free file
     /// descriptors or room does not count, because that can take long.
-    pub fn is_under_way(&self) -> bool {
+    pub fn is_about_to_serve(&self) -> bool {
         let (state, _) = self.state();
         matches!(state, PartitionState::Recovering | PartitionState::Restarting)
             && !self.is_unopened()
@@ -87,7 +87,7 @@ impl LocalReplica {
     }
 }
 
-impl Registry {
+impl LocalReplicaRegistry {
     pub fn new(recovered: &[RegistryEntry]) -> Self {
         let registry = Self::default();
         registry.insert(recovered);
@@ -162,7 +162,7 @@ impl Registry {
         let groups = started.iter().map(|(_, _, local)| (local.plan.group, Arc::clone(local)));
         self.0.by_group.write().extend(groups);
         self.0.table.rcu(|table| {
-            let mut table = Table::clone(table);
+            let mut table = ReplicasByTopic::clone(table);
             for (topic, partition, local) in started {
                 let here = Arc::make_mut(table.entry(topic.clone()).or_default());
                 here.insert(*partition, Arc::clone(local));
@@ -183,12 +183,12 @@ impl Registry {
         }
     }
 
-    pub fn take(&self, gone: &[RegistryEntry]) {
+    pub fn remove_replicas(&self, gone: &[RegistryEntry]) {
         for (_, _, local) in gone {
             self.0.by_group.write().remove(&local.plan.group);
         }
         self.0.table.rcu(|table| {
-            let mut table = Table::clone(table);
+            let mut table = ReplicasByTopic::clone(table);
             for (topic, partition, _) in gone {
                 if let Some(partitions) = table.get_mut(topic) {
                     Arc::make_mut(partitions).remove(partition);
@@ -203,15 +203,15 @@ impl Registry {
     /// restarting.
     pub fn has_recovered(&self) -> bool {
         let flag = &self.0.has_recovered;
-        if !flag.load(Ordering::Relaxed) && !self.all().iter().any(|here| here.2.is_under_way()) {
+        if !flag.load(Ordering::Relaxed) && !self.all().iter().any(|here| here.2.is_about_to_serve()) {
             flag.store(true, Ordering::Relaxed);
         }
         flag.load(Ordering::Relaxed)
     }
 
     /// Waits until each replica has recovered, is out of service, or waits for free file descriptors.
-    pub(crate) async fn settled(&self) {
-        let is_under_way = |(_, _, local): &RegistryEntry| local.is_under_way();
+    pub(crate) async fn wait_until_recovered(&self) {
+        let is_under_way = |(_, _, local): &RegistryEntry| local.is_about_to_serve();
         loop {
             // Wait for each replica, then check again, because others may have restarted meanwhile.
             let under_way: Vec<_> = self.all().into_iter().filter(is_under_way).collect();

@@ -1,6 +1,6 @@
 //! The shard threads of a node, and what runs on which. A shard starts when it gets its first partition or connection.
 
-use super::Registry;
+use super::LocalReplicaRegistry;
 use super::partition::PartitionPlan;
 use crate::actors::task::{self as task_actor, TaskFactory, TaskActor};
 use crate::tree::task::until_stopped;
@@ -24,23 +24,23 @@ const RUNS_PER_HANG: u32 = 8;
 
 /// All shards. Code that runs on a shard must not hold this: a thread would keep itself alive.
 #[derive(Debug)]
-pub(crate) struct Shards {
+pub(crate) struct NodeShardThreads {
     /// The shards, each with a guard that adds its actor only once.
     all: Vec<(Arc<Shard>, Once)>,
     /// Supervises the actors of shards 1 and up; `None` if there is only shard 0.
     parent: Option<Supervisor>,
     hang_after: Duration,
-    pub view: ShardView,
+    pub view: ShardThreadsView,
 }
 
 /// A read-only view of the shards, which keeps no thread alive.
 #[derive(Debug, Clone)]
-pub(crate) struct ShardView {
+pub(crate) struct ShardThreadsView {
     pub pool: Arc<ShardPool>,
     pub threads: ShardThreads,
 }
 
-impl Shards {
+impl NodeShardThreads {
     /// Creates the shards. Must be called before `root` gets other children, so that the shards' actors stop last.
     pub fn new(root: &Supervisor, settings: &Settings) -> Arc<Self> {
         let count = settings.node.shard_count();
@@ -55,7 +55,7 @@ impl Shards {
             let this = this.clone();
             let start = move |number| drop(this.upgrade().map(|shards| shards.thread(number)));
             let view =
-                ShardView { pool: Arc::new(ShardPool::new(count, Box::new(start))), threads };
+                ShardThreadsView { pool: Arc::new(ShardPool::new(count, Box::new(start))), threads };
             Self { all, parent, hang_after: settings.supervision.hang_after, view }
         })
     }
@@ -93,9 +93,9 @@ impl Shards {
     }
 }
 
-impl ShardView {
+impl ShardThreadsView {
     /// Returns the load of each shard, by number. Sends no message to any actor.
-    pub fn report(&self, partitions: &Registry) -> Vec<ShardReport> {
+    pub fn report(&self, partitions: &LocalReplicaRegistry) -> Vec<ShardReport> {
         let threads = self.threads.system_ids().into_iter();
         let report = |(thread, connections): (Option<u32>, ShardConnections)| {
             let mut report = ShardReport::default();

@@ -1,7 +1,7 @@
 //! Starts a replica, or puts an actor in its stead that reports why it was not started.
 
-use super::files::{self, Mark};
-use super::partition::{Partition, PartitionContext, PartitionPlan};
+use super::files::{self, ReplicaDirectoryMarker};
+use super::partition::{RunningReplica, PartitionContext, PartitionPlan};
 use super::{LocalReplica, ReplicaSlot};
 use crate::actors::absent::{self, ReplicaPlaceholderActor};
 use crate::tree::supervisor;
@@ -18,9 +18,9 @@ pub(super) fn recover(
     plan: PartitionPlan,
 ) -> Arc<LocalReplica> {
     let directory = plan.directory(&context.settings);
-    let wanted = Mark::new(plan.group, plan.me);
-    let links = files::refuse_links(&context.settings.data_dir, &directory);
-    let reason = match links.and_then(|()| Mark::read(&*context.disk, &directory)) {
+    let wanted = ReplicaDirectoryMarker::new(plan.group, plan.me);
+    let links = files::reject_symlinks(&context.settings.data_dir, &directory);
+    let reason = match links.and_then(|()| ReplicaDirectoryMarker::read(&*context.disk, &directory)) {
         Ok(Some(mark)) if mark == wanted => return start(parent, context, plan),
         Ok(Some(_)) => format!(
             "{} holds the files of another replica (if the file system ignores case, and another \
@@ -65,7 +65,7 @@ pub(super) fn start(
     context: &PartitionContext,
     plan: PartitionPlan,
 ) -> Arc<LocalReplica> {
-    let slot = match Partition::start(parent, context, &plan) {
+    let slot = match RunningReplica::start(parent, context, &plan) {
         Ok(partition) => ReplicaSlot::Started(partition),
         Err(error) => {
             let path = parent.path().child(&plan.name());

@@ -1,6 +1,6 @@
 //! The task that tells replicas which of their tombstones the other replicas let expire.
 
-use super::partition::Partition;
+use super::partition::RunningReplica;
 use super::topics::NodeTopics;
 use crate::actors::task::TaskStep;
 use crate::history::runner::HistoryContext;
@@ -36,7 +36,7 @@ pub(crate) fn spawn(
 
 /// Returns the offset that a replica reports to the others: below it, the replica needs no other replica to keep a
 /// tombstone.
-pub(super) fn due_before(replica: &Partition) -> Offset {
+pub(super) fn due_before(replica: &RunningReplica) -> Offset {
     let retention = replica.plan.config().rules.tombstone_retention;
     let now = replica.plan.clock.wall();
     let store = replica.handle.published().history().store();
@@ -53,7 +53,7 @@ async fn run(topics: NodeTopics, compaction: Arc<dyn CompactionApi>, history: Ar
         let compacted = catalogue.topics.iter().filter(|(_, it)| it.settings.asks_compaction());
         futures_util::stream::iter(compacted.filter(|_| is_current))
             .for_each_concurrent(TOPICS_MAX, |topic| {
-                answer(&topics, &*compaction, &catalogue, topic)
+                send_expiry_limits(&topics, &*compaction, &catalogue, topic)
             })
             .await;
         tokio::select! {
@@ -65,7 +65,7 @@ async fn run(topics: NodeTopics, compaction: Arc<dyn CompactionApi>, history: Ar
 }
 
 /// Responds to the replicas of a topic that have requested an expiry limit.
-async fn answer(
+async fn send_expiry_limits(
     topics: &NodeTopics,
     compaction: &dyn CompactionApi,
     catalogue: &Catalogue,
@@ -95,14 +95,14 @@ async fn answer(
     for (number, replica, replicas) in asking {
         let first = reports.partition_point(|one| one.partition < number);
         let same = reports[first..].iter().take_while(|one| one.partition == number);
-        let limit = limit(catalogue, same.filter(|one| one.node != replica.plan.me.node().0));
+        let limit = strictest_limit(catalogue, same.filter(|one| one.node != replica.plan.me.node().0));
         // A log that is down repeats its request.
         replica.handle.published().history().send_event(Event::ExpiryAllowed(limit, replicas));
     }
 }
 
 /// Returns the strictest limit of the other replicas. A replica that reports nothing allows no expiry.
-fn limit<'r>(
+fn strictest_limit<'r>(
     catalogue: &Catalogue,
     others: impl Iterator<Item = &'r pb::ReplicaCompaction>,
 ) -> TombstoneExpiryLimit {
@@ -142,14 +142,14 @@ mod tests {
                 .map(|due| pb::Compaction { tombstones_due_before: due, ..Default::default() }),
             error: error.into(),
         };
-        assert_eq!(limit(&Catalogue::default(), [].iter()).kept_from, Offset(u64::MAX));
+        assert_eq!(strictest_limit(&Catalogue::default(), [].iter()).kept_from, Offset(u64::MAX));
         for (other, kept_from, words) in [
             (report(3, Some(Some(7)), ""), 7, "node 3 still has the older records"),
             (report(3, Some(None), ""), 0, "node 3 runs an older version"),
             (report(3, None, ""), 0, "node 3 does not compact yet"),
             (report(3, None, "no answer"), 0, "node 3 is absent or not ready: no answer"),
         ] {
-            let found = limit(&Catalogue::default(), [report(2, Some(Some(9)), ""), other].iter());
+            let found = strictest_limit(&Catalogue::default(), [report(2, Some(Some(9)), ""), other].iter());
             assert_eq!(found.kept_from, Offset(kept_from));
             assert!(found.reason.contains(words), "{}", found.reason);
         }

@@ -23,7 +23,7 @@ fn declaration(name: &str) -> Option<&'static Field> {
 ///
 /// # Errors
 /// Fails if the value is not of the setting's type or not within its limits. The message says which values are allowed.
-pub(crate) fn to_store(name: &str, value: &str) -> Result<String, String> {
+pub(crate) fn to_catalogue_value(name: &str, value: &str) -> Result<String, String> {
     let local = LOCAL_RENAMED.iter().find(|(kafka, _)| *kafka == name).map(|(_, ours)| *ours);
     let local = local.or((name == REMOTE_STORAGE).then_some(LOCAL_RETENTION));
     if let Some(ours) = native_setting_name(name).or(local.filter(|_| !value.is_empty())) {
@@ -34,7 +34,7 @@ pub(crate) fn to_store(name: &str, value: &str) -> Result<String, String> {
         [(LOCAL_RETENTION, "retention_age"), (LOCAL_RETENTION_BYTES, "retention_bytes")]
     {
         if name == local {
-            return to_store(all, value).map_err(|why| why.replacen(all, local, 1));
+            return to_catalogue_value(all, value).map_err(|why| why.replacen(all, local, 1));
         }
     }
     let Some(field) = declaration(name).filter(|_| !value.is_empty()) else {
@@ -64,7 +64,7 @@ pub(crate) fn without_store(name: &str, value: &str) -> Result<String, String> {
     if [LOCAL_RETENTION, LOCAL_RETENTION_BYTES].contains(&name) && !value.is_empty() {
         return Err(format!("{name}: {NO_STORE}"));
     }
-    to_store(name, value)
+    to_catalogue_value(name, value)
 }
 
 /// The node's settings of the log, overridden by those of the topic. A value that this node cannot read is logged and
@@ -137,7 +137,7 @@ mod tests {
             ("retention_bytes", "none", "1048576TiB"),
             ("segment_bytes_max", "5368709120B", "5GiB"),
         ] {
-            assert_eq!(to_store(name, value).unwrap(), stored);
+            assert_eq!(to_catalogue_value(name, value).unwrap(), stored);
             assert!(is_storable(name, stored), "{stored}");
         }
     }
@@ -153,7 +153,7 @@ mod tests {
             ("segment_bytes_max", "4KiB"),
             ("plugins", "schema, redact"),
         ] {
-            assert_eq!(to_store(name, value).unwrap(), value);
+            assert_eq!(to_catalogue_value(name, value).unwrap(), value);
         }
     }
 
@@ -164,7 +164,7 @@ mod tests {
             ("plugin_deadline", "0s", "allowed is 1ms to 1h"),
             ("retention_bytes", "1000", "a size with its unit"),
         ] {
-            let rejected = to_store(name, value).unwrap_err();
+            let rejected = to_catalogue_value(name, value).unwrap_err();
             assert!(rejected.starts_with(name) && rejected.contains(advice), "{rejected}");
         }
     }

@@ -1,8 +1,8 @@
 //! All topics as front ends see them: replicas on this node from the registry, the others
 //! from the catalogue and the table of leaders.
 
-use super::{LocalReplica, Registry, ReplicaSlot};
-use crate::replicas::group_health::GroupHealth;
+use super::{LocalReplica, LocalReplicaRegistry, ReplicaSlot};
+use crate::replicas::group_health::RaftGroupHealth;
 use duramen_api::compaction::CompactionStatus;
 use duramen_api::conditions::NodeCondition;
 use duramen_api::control::{Answering, ControlApi};
@@ -24,8 +24,8 @@ use std::time::Duration;
 
 #[derive(Debug, Clone)]
 pub struct NodeTopics {
-    pub(crate) partitions: Registry,
-    pub(crate) groups: GroupHealth,
+    pub(crate) partitions: LocalReplicaRegistry,
+    pub(crate) groups: RaftGroupHealth,
     /// Set if this node accepts no records; says where to produce instead.
     pub read_only: Option<Arc<str>>,
 }
@@ -36,7 +36,7 @@ impl NodeTopics {
     }
 
     /// Returns a client for calls to another node.
-    pub(crate) fn other<'l>(&self, node: NodeId, links: &'l NodeLinks) -> RemoteNodeClient<'l> {
+    pub(crate) fn client_for_node<'l>(&self, node: NodeId, links: &'l NodeLinks) -> RemoteNodeClient<'l> {
         let cluster_id = self.control().catalogue().cluster_id.clone();
         RemoteNodeClient { links, address: self.address_of(node), cluster_id }
     }
@@ -64,7 +64,7 @@ impl NodeTopics {
         })
     }
 
-    fn elsewhere(&self, topic: &str, partition: u32) -> Result<Elsewhere, TopicError> {
+    fn locate_remote_partition(&self, topic: &str, partition: u32) -> Result<Elsewhere, TopicError> {
         let name = TopicName::new(topic)?;
         // Read this before the catalogue, which may become current at any moment.
         let is_current = self.is_current();
@@ -147,7 +147,7 @@ impl TopicsApi for NodeTopics {
     fn partition(&self, topic: &str, partition: u32) -> Result<Found, TopicError> {
         match self.partitions.get_for_clients(topic, partition, self.read_only.as_ref()) {
             Some(here) => Ok(Found::Here(here)),
-            None => self.elsewhere(topic, partition).map(Found::Elsewhere),
+            None => self.locate_remote_partition(topic, partition).map(Found::Elsewhere),
         }
     }
 
@@ -155,12 +155,12 @@ impl TopicsApi for NodeTopics {
         let mut here = self.partitions.of_topic(topic);
         here.retain(|(_, local)| !local.is_hidden());
         if here.is_empty() {
-            self.elsewhere(topic, 0)?;
+            self.locate_remote_partition(topic, 0)?;
         }
         let status = |local: &LocalReplica| {
             let mut status = status_of(local);
             if status.state == PartitionState::Serving && status.reason.is_empty() {
-                let trouble = self.groups.trouble_of(local);
+                let trouble = self.groups.problem_of(local);
                 status.reason = trouble.map(|trouble| trouble.sentence).unwrap_or_default();
             }
             status

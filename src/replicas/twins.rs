@@ -2,35 +2,35 @@
 //! on macOS, their replicas have the same directory. It stays with the replica that has marked it: the other one neither
 //! starts in it nor deletes it.
 
-use super::Registry;
-use super::files::Mark;
+use super::LocalReplicaRegistry;
+use super::files::ReplicaDirectoryMarker;
 use super::partition::{PartitionContext, PartitionPlan};
 use duramen_model::TopicName;
 
 /// Whether one of the names differs from that of the replica's topic only in case.
-pub(super) fn has_twin(plan: &PartitionPlan, names: &[TopicName]) -> bool {
-    plan.place.as_ref().is_some_and(|(own, _)| names.iter().any(|name| are_twins(own, name)))
+pub(super) fn has_case_collision(plan: &PartitionPlan, names: &[TopicName]) -> bool {
+    plan.place.as_ref().is_some_and(|(own, _)| names.iter().any(|name| differ_only_in_case(own, name)))
 }
 
 /// Leaves out the replicas whose directory has the mark of a twin on this node. Blocks.
 pub(super) fn with_own_directory(
     plans: &[PartitionPlan],
-    registry: &Registry,
+    registry: &LocalReplicaRegistry,
     context: &PartitionContext,
 ) -> Vec<PartitionPlan> {
     let names = registry.topics();
     let belongs_to_twin = |plan: &PartitionPlan| {
         let Some((own, partition)) = &plan.place else { return false };
-        let twins = names.iter().filter(|name| are_twins(own, name));
+        let twins = names.iter().filter(|name| differ_only_in_case(own, name));
         twins.filter_map(|name| registry.local(name.as_str(), *partition)).any(|twin| {
-            let mark = Mark::read(&*context.disk, &plan.directory(&context.settings));
+            let mark = ReplicaDirectoryMarker::read(&*context.disk, &plan.directory(&context.settings));
             // A mark that cannot be read may be the twin's.
-            mark.map_or(true, |mark| mark == Some(Mark::new(twin.plan.group, twin.plan.me)))
+            mark.map_or(true, |mark| mark == Some(ReplicaDirectoryMarker::new(twin.plan.group, twin.plan.me)))
         })
     };
     plans.iter().filter(|plan| !belongs_to_twin(plan)).cloned().collect()
 }
 
-fn are_twins(one: &TopicName, other: &TopicName) -> bool {
+fn differ_only_in_case(one: &TopicName, other: &TopicName) -> bool {
     one != other && one.as_str().eq_ignore_ascii_case(other.as_str())
 }

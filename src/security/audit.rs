@@ -29,7 +29,7 @@ const LOG_AFTER_FAILURES: u32 = 5;
 
 /// Copies the audit log to its topic.
 #[derive(Debug, Clone)]
-pub(crate) struct AuditCopy {
+pub(crate) struct AuditLogCopier {
     pub audit: AuditLog,
     pub route: PartitionRouter,
     pub control: Arc<dyn ControlApi>,
@@ -38,7 +38,7 @@ pub(crate) struct AuditCopy {
     pub logger: Logger,
 }
 
-impl AuditCopy {
+impl AuditLogCopier {
     /// Adds the task below `root`.
     pub fn spawn(self, root: &Supervisor) {
         task::spawn(root, "audit", move || self.clone().follow());
@@ -132,7 +132,7 @@ impl AuditCopy {
 ///
 /// Call this before anything is written to the audit log, because new lines could fill the gap in the numbers and hide
 /// it.
-pub(crate) fn report_cut_off(audit: &AuditLog, data_dir: &Path, logger: &Logger) {
+pub(crate) fn report_truncated_log(audit: &AuditLog, data_dir: &Path, logger: &Logger) {
     let (directory, copied) = (audit.directory(), last_copied_line(audit.directory()));
     let go_on = |end: u64| {
         if end >= copied {
@@ -166,7 +166,7 @@ mod tests {
     fn start(data_dir: &Path) -> AuditLog {
         let logger = Logger::root(slog::Discard, o!());
         let audit = AuditLog::new(data_dir, Arc::new(SystemClock::new()), logger.clone());
-        report_cut_off(&audit, data_dir, &logger);
+        report_truncated_log(&audit, data_dir, &logger);
         audit
     }
 

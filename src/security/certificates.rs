@@ -51,8 +51,8 @@ impl Certificates {
     }
 
     /// The certificate that clients see.
-    pub fn served(&self) -> Option<Described> {
-        shown(&self.tls.now())
+    pub fn served_certificate(&self) -> Option<Described> {
+        client_facing_certificate(&self.tls.now())
     }
 
     /// Reads the files that the settings name and logs the certificates in use. Returns `None` if TLS is off. Blocks
@@ -86,7 +86,7 @@ impl Certificates {
     ///
     /// # Errors
     /// See [`Certificates::open`].
-    pub fn rehearse(
+    pub fn dry_run(
         settings: &Settings,
         clock: &Arc<dyn Clock>,
         logger: Logger,
@@ -126,7 +126,7 @@ impl Certificates {
     /// Logs the certificates in use, and warns of problems that do not prevent their use.
     fn log_status(&self) {
         let now = self.tls.now();
-        if let Some(own) = shown(&now) {
+        if let Some(own) = client_facing_certificate(&now) {
             info!(self.logger, "certificates are in force"; "is" => own.role(),
                 "fingerprint" => &own.fingerprint, "expires" => own.not_after.rfc3339(),
                 "revocation_list" => now.served().has_crl());
@@ -156,7 +156,7 @@ impl Certificates {
         for key in &faults.keys {
             warn!(logger, "a key can be read by others on this machine"; "error" => key);
         }
-        let Some(Described { not_after, .. }) = shown(&now) else { return faults };
+        let Some(Described { not_after, .. }) = client_facing_certificate(&now) else { return faults };
         if (0..CERTIFICATE_NOTICE.as_millis() as i64).contains(&(not_after.0 - wall.0)) {
             warn!(logger, "this node's certificate expires soon: nobody will connect then";
                 "expires" => not_after.rfc3339(), "advice" => "replace it: duramen tls node NAME");
@@ -287,7 +287,7 @@ fn save_crl(directory: &Path, pem: &str) -> io::Result<()> {
 }
 
 /// The certificate that clients see.
-fn shown(now: &Generation) -> Option<Described> {
+fn client_facing_certificate(now: &Generation) -> Option<Described> {
     now.served().chain().first().map(describe)?.ok()
 }
 

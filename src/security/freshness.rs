@@ -15,7 +15,7 @@ const CONFIRMED_TIMES: u32 = 3;
 const ASK_AGAIN: Duration = Duration::from_millis(250);
 
 /// Checks whether the catalogue is still current.
-pub(crate) struct Freshness<F> {
+pub(crate) struct CatalogueFreshnessMonitor<F> {
     /// The time for which a confirmation is valid.
     pub stale_after: Duration,
     /// Returns whether the given catalogue must be current. If not, no confirmation is requested.
@@ -24,7 +24,7 @@ pub(crate) struct Freshness<F> {
     pub clock: Arc<dyn Clock>,
 }
 
-impl<F: Fn(&Catalogue) -> bool> Freshness<F> {
+impl<F: Fn(&Catalogue) -> bool> CatalogueFreshnessMonitor<F> {
     /// Sends `true` when the last confirmation is too old, and `false` when there is a new one. The age is measured
     /// from when the request was sent. Returns when the controller stops.
     pub async fn watch(self, doubts: watch::Sender<bool>) {
@@ -69,14 +69,14 @@ mod tests {
 
     /// A mock controller that may or may not respond. Each response takes a third of `STALE_AFTER`.
     #[derive(Debug)]
-    struct Leader {
+    struct MockControllerLeader {
         catalogue: watch::Sender<Arc<Catalogue>>,
         clock: Arc<ManualClock>,
         is_there: AtomicBool,
         asked: AtomicU64,
     }
 
-    impl ControlApi for Leader {
+    impl ControlApi for MockControllerLeader {
         fn catalogue(&self) -> Arc<Catalogue> {
             self.catalogue.borrow().clone()
         }
@@ -117,7 +117,7 @@ mod tests {
         }
     }
 
-    impl Leader {
+    impl MockControllerLeader {
         fn switch(&self, is_on: bool) {
             self.catalogue.send_modify(|known| Arc::make_mut(known).access.is_on = is_on);
         }
@@ -133,13 +133,13 @@ mod tests {
     #[test]
     fn the_catalogue_is_stale_only_while_access_control_is_on_and_the_leader_does_not_answer() {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        let leader = Arc::new(Leader {
+        let leader = Arc::new(MockControllerLeader {
             catalogue: watch::Sender::default(),
             clock: Arc::new(ManualClock::at(Timestamp(0))),
             is_there: AtomicBool::new(true),
             asked: AtomicU64::new(0),
         });
-        let freshness = Freshness {
+        let freshness = CatalogueFreshnessMonitor {
             stale_after: STALE_AFTER,
             matters: |catalogue: &Catalogue| catalogue.access.is_on,
             control: Arc::clone(&leader) as Arc<dyn ControlApi>,

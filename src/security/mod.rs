@@ -32,7 +32,7 @@ use duramen_ops::audit::AuditLog;
 use duramen_ops::data_dir::{DataDir, sync_directory};
 use duramen_ops::settings::{AccessSettings, ClientCertificates, Settings};
 use duramen_supervision::Supervisor;
-use freshness::Freshness;
+use freshness::CatalogueFreshnessMonitor;
 use slog::{Logger, error, info, warn};
 use std::fs;
 use std::io;
@@ -54,7 +54,7 @@ pub(crate) const MARK: &str = "ACCESS";
 
 /// The authenticator, and the state that keeps its policy up to date.
 #[derive(Debug, Clone)]
-pub(crate) struct Access {
+pub(crate) struct NodeAccessControl {
     pub authenticator: Arc<Authenticator>,
     pub gate: Gate,
     tokens: TokenShelf,
@@ -70,7 +70,7 @@ pub(crate) struct Access {
 
 /// The state of this node's knowledge of the cluster's policy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum PolicyKnowledge {
+enum AccessPolicyStatus {
     Off,
     On,
     Unknown,
@@ -83,7 +83,7 @@ enum PolicyKnowledge {
 /// The stamps of the model, policy and token key files.
 type FileStamps = [Option<FileStamp>; 3];
 
-impl Access {
+impl NodeAccessControl {
     /// Creates the access state of a starting node. If access control may be on, requests are denied until the policy
     /// is known.
     pub fn new(
@@ -101,7 +101,7 @@ impl Access {
         let held_until = is_held.then(|| Instant::now() + START_HOLD_MAX);
         let (gate, tokens) = (Gate::default(), TokenShelf::default());
         let proof = peer_proof(settings);
-        warn_of_strangers(settings, &logger);
+        warn_of_unauthenticated_peers(settings, &logger);
         let audit = Some(Arc::new(audit.clone()) as Arc<dyn AuditSink>);
         let has_tls = settings.tls.is_on();
         let authenticator = Authenticator::new(
@@ -131,7 +131,7 @@ impl Access {
             logger,
         };
         let _read_again_soon = access.read_tokens();
-        let state = access.knowledge(false, false, false);
+        let state = access.policy_status(false, false, false);
         access.gate.set(access.policies(state, &Policy::default(), 0));
         access
     }
@@ -142,7 +142,7 @@ impl Access {
         task::spawn(&root.vital(), "access", move || {
             let (sender, doubts) = watch::channel(false);
             let follow = self.clone().follow(Arc::clone(&control), quotas.clone(), doubts);
-            let doubt = self.clone().doubt(Arc::clone(&control), sender);
+            let doubt = self.clone().watch_staleness(Arc::clone(&control), sender);
             async {
                 tokio::select! {
                     () = follow => {}
@@ -157,25 +157,25 @@ impl Access {
         self.settings.enabled || catalogue.access.is_on
     }
 
-    fn knowledge(&self, is_current: bool, is_on: bool, is_doubtful: bool) -> PolicyKnowledge {
+    fn policy_status(&self, is_current: bool, is_on: bool, is_doubtful: bool) -> AccessPolicyStatus {
         let is_held = || self.held_until.is_some_and(|until| Instant::now() < until);
         match (is_current, is_on) {
-            (true, true) if is_doubtful => PolicyKnowledge::Doubtful,
-            (true, true) => PolicyKnowledge::On,
-            (true, false) => PolicyKnowledge::Off,
-            (false, is_on) if is_on || self.starts_unknown => PolicyKnowledge::Unknown,
-            (false, _) if is_held() => PolicyKnowledge::Awaited,
-            (false, _) => PolicyKnowledge::Off,
+            (true, true) if is_doubtful => AccessPolicyStatus::Doubtful,
+            (true, true) => AccessPolicyStatus::On,
+            (true, false) => AccessPolicyStatus::Off,
+            (false, is_on) if is_on || self.starts_unknown => AccessPolicyStatus::Unknown,
+            (false, _) if is_held() => AccessPolicyStatus::Awaited,
+            (false, _) => AccessPolicyStatus::Off,
         }
     }
 
     /// Reports when the catalogue may be stale, while access control is on.
-    async fn doubt(self, control: Arc<dyn ControlApi>, sender: watch::Sender<bool>) {
+    async fn watch_staleness(self, control: Arc<dyn ControlApi>, sender: watch::Sender<bool>) {
         let clock = Arc::clone(&self.clock);
         match self.settings.stale_after {
             Some(stale_after) => {
                 let matters = |catalogue: &Catalogue| self.is_on(catalogue);
-                Freshness { stale_after, matters, control, clock }.watch(sender).await;
+                CatalogueFreshnessMonitor { stale_after, matters, control, clock }.watch(sender).await;
             }
             None => std::future::pending().await,
         }
@@ -197,12 +197,12 @@ impl Access {
             let is_on = self.is_on(&catalogue);
             let doubtful = *doubts.borrow_and_update();
             let generation = catalogue.access.generation;
-            let state = self.knowledge(is_current, is_on, doubtful);
+            let state = self.policy_status(is_current, is_on, doubtful);
             // Stale quotas are better than none. Set them before the users, because a change waits for the users'
             // generation to take effect.
             let users = control.users();
             quotas.set_users(users.quotas());
-            let users = (is_current && state != PolicyKnowledge::Doubtful).then_some(users);
+            let users = (is_current && state != AccessPolicyStatus::Doubtful).then_some(users);
             let users_generation = users.as_ref().map(|users| users.generation);
             let has_other_users =
                 std::mem::replace(&mut known_users, users_generation) != users_generation;
@@ -225,8 +225,8 @@ impl Access {
                         on"; "file" => %self.directory.join(MARK).display(), "error" => %error);
                 }
                 self.apply(state, &catalogue, &*control);
-                let is_open_start = known.is_none_or(|(was, ..)| was == PolicyKnowledge::Awaited)
-                    && matches!(state, PolicyKnowledge::Off | PolicyKnowledge::Awaited);
+                let is_open_start = known.is_none_or(|(was, ..)| was == AccessPolicyStatus::Awaited)
+                    && matches!(state, AccessPolicyStatus::Off | AccessPolicyStatus::Awaited);
                 if !is_open_start {
                     info!(self.logger, "the access policy was loaded"; "cluster" => ?state,
                         "files" => self.settings.policy_file.is_some());
@@ -237,45 +237,45 @@ impl Access {
                 // Applying the policy makes open streams recheck their permissions, and with them their users.
                 self.apply(state, &catalogue, &*control);
             }
-            if state != PolicyKnowledge::Awaited {
+            if state != AccessPolicyStatus::Awaited {
                 self.authenticator.release_clients();
             }
             tokio::select! {
                 changed = catalogues.changed() => if changed.is_err() { return },
                 changed = doubts.changed() => if changed.is_err() { return },
-                () = self.until_next_look(state, is_current) => {}
+                () = self.wait_for_next_check(state, is_current) => {}
             }
         }
     }
 
-    async fn until_next_look(&self, state: PolicyKnowledge, is_current: bool) {
+    async fn wait_for_next_check(&self, state: AccessPolicyStatus, is_current: bool) {
         match state {
-            PolicyKnowledge::Awaited => tokio::time::sleep(LOOK_EVERY_HELD).await,
-            PolicyKnowledge::Unknown => tokio::time::sleep(LOOK_EVERY_UNKNOWN).await,
+            AccessPolicyStatus::Awaited => tokio::time::sleep(LOOK_EVERY_HELD).await,
+            AccessPolicyStatus::Unknown => tokio::time::sleep(LOOK_EVERY_UNKNOWN).await,
             _ if !is_current || self.names_files() => tokio::time::sleep(LOOK_EVERY).await,
             _ => std::future::pending().await,
         }
     }
 
-    fn apply(&self, state: PolicyKnowledge, catalogue: &Catalogue, control: &dyn ControlApi) {
+    fn apply(&self, state: AccessPolicyStatus, catalogue: &Catalogue, control: &dyn ControlApi) {
         let policies =
             |state| self.policies(state, &catalogue.access.policy, catalogue.access.generation);
-        let is_doubtful = state == PolicyKnowledge::Doubtful;
-        let last_known = is_doubtful.then(|| (policies(PolicyKnowledge::On), control.users()));
+        let is_doubtful = state == AccessPolicyStatus::Doubtful;
+        let last_known = is_doubtful.then(|| (policies(AccessPolicyStatus::On), control.users()));
         self.authenticator.set_last_known(last_known);
         self.gate.set(policies(state));
     }
 
-    fn policies(&self, state: PolicyKnowledge, policy: &Policy, generation: u64) -> Policies {
+    fn policies(&self, state: AccessPolicyStatus, policy: &Policy, generation: u64) -> Policies {
         let cluster = match state {
-            PolicyKnowledge::Off => PolicyState::Off,
-            PolicyKnowledge::Unknown | PolicyKnowledge::Awaited => PolicyState::Unknown("its catalogue is not up to date yet".into()),
-            PolicyKnowledge::Doubtful => PolicyState::Unknown(
+            AccessPolicyStatus::Off => PolicyState::Off,
+            AccessPolicyStatus::Unknown | AccessPolicyStatus::Awaited => PolicyState::Unknown("its catalogue is not up to date yet".into()),
+            AccessPolicyStatus::Doubtful => PolicyState::Unknown(
                 "it has not heard for too long (access.stale_after) that its policy is the cluster's \
                  newest: it may be cut off, or nobody leads the controller"
                     .into(),
             ),
-            PolicyKnowledge::On => self.state_of(Evaluator::of(policy).map_err(|error| error.to_string())),
+            AccessPolicyStatus::On => self.state_of(Evaluator::of(policy).map_err(|error| error.to_string())),
         };
         let files = evaluator_of_files(&self.settings)
             .map_or(PolicyState::Off, |evaluator| self.state_of(evaluator));
@@ -346,8 +346,8 @@ pub(crate) fn is_enabled(settings: &Settings) -> bool {
 
 /// Logs the same warnings as a start, and returns descriptions of what would be denied and why. Unusable policy or key
 /// files do not prevent a start. Blocks briefly.
-pub(crate) fn rehearse(settings: &Settings, logger: &Logger) -> Vec<String> {
-    warn_of_strangers(settings, logger);
+pub(crate) fn dry_run(settings: &Settings, logger: &Logger) -> Vec<String> {
+    warn_of_unauthenticated_peers(settings, logger);
     let evaluator = evaluator_of_files(&settings.access).and_then(Result::err);
     let keys = keys_of_tokens(&settings.access);
     if let Some(Ok(keys)) = &keys {
@@ -361,7 +361,7 @@ pub(crate) fn rehearse(settings: &Settings, logger: &Logger) -> Vec<String> {
         .collect()
 }
 
-fn warn_of_strangers(settings: &Settings, logger: &Logger) {
+fn warn_of_unauthenticated_peers(settings: &Settings, logger: &Logger) {
     if settings.access.enabled && !peer_proof(settings).is_set() && !settings.tls.is_on() {
         warn!(logger, "nodes cannot authenticate each other: everyone who reaches the port may do \
             what nodes may, and requests of clients are not forwarded";

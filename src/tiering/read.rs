@@ -111,7 +111,7 @@ impl PartitionHandle {
                 continue;
             }
             let chunk = self.read_tiered(tier, from, Offset(u64::MAX), STEP_BYTES).await?;
-            let found = first_since(&chunk.batches, at, from).map_err(|no| self.explain(no))?;
+            let found = first_since(&chunk.batches, at, from).map_err(|no| self.to_read_error(no))?;
             if found.is_some() {
                 return Ok(found);
             }

@@ -1,7 +1,7 @@
 //! Hosts the transaction coordinators on this node. Each transactional id maps to a partition of an internal topic, and
 //! the leader of that partition is its coordinator. The topic is created when a client first looks up a coordinator.
 
-use crate::hosting::hosts::Hosts;
+use crate::hosting::hosts::ServiceHosts;
 use crate::hosting::leader_wait::LeaderWait;
 use crate::log::batch::Marker;
 use crate::replicas::topics::NodeTopics;
@@ -37,14 +37,14 @@ const MARKING_MAX: Duration = Duration::from_secs(3);
 
 /// A handle to this node's transaction coordinators. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct NodeTransactions(pub(super) Arc<Inner>);
+pub(crate) struct NodeTransactionCoordinators(pub(super) Arc<Inner>);
 
 pub(super) struct Inner {
     pub(super) topics: NodeTopics,
     pub(super) groups: Arc<dyn GroupsApi>,
     links: NodeLinks,
     /// The coordinators on this node.
-    pub(super) hosts: Arc<Hosts<Transactions>>,
+    pub(super) hosts: Arc<ServiceHosts<Transactions>>,
     /// Notified when a client looks up a coordinator while the internal topic does not exist.
     pub(super) wanted: Notify,
     /// Held shared while a commit is decided, and exclusively during a backup's cut.
@@ -55,15 +55,15 @@ pub(super) struct Inner {
 }
 
 /// A partition of the internal topic.
-pub(super) type Coordinator = (TopicId, u32);
+pub(super) type CoordinatorPartitionKey = (TopicId, u32);
 
-impl fmt::Debug for NodeTransactions {
+impl fmt::Debug for NodeTransactionCoordinators {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("NodeTransactions")
+        f.write_str("NodeTransactionCoordinators")
     }
 }
 
-impl NodeTransactions {
+impl NodeTransactionCoordinators {
     pub fn new(
         topics: NodeTopics,
         groups: Arc<dyn GroupsApi>,
@@ -76,7 +76,7 @@ impl NodeTransactions {
         let seeds = Mutex::new(Chance::new(uuid::Uuid::new_v4().as_u64_pair().0));
         let outcomes = Arc::clone(&metrics.outcomes);
         let create = move |_, _| Transactions::new(seeds.lock().next_u64(), Arc::clone(&outcomes));
-        let hosts = Hosts::new(SERVICE, topics.clone(), Arc::clone(&clock), create);
+        let hosts = ServiceHosts::new(SERVICE, topics.clone(), Arc::clone(&clock), create);
         let (wanted, commits) = (Notify::new(), Arc::default());
         Self(Arc::new(Inner {
             topics,
@@ -105,7 +105,7 @@ impl NodeTransactions {
             return Err(TransactionError::Mirror);
         }
         let is_early =
-            hosts.knows_all() && topics.control().catalogue().protocol < TRANSACTIONS_SINCE;
+            hosts.is_catalogue_current() && topics.control().catalogue().protocol < TRANSACTIONS_SINCE;
         let missing = if is_early { TransactionError::TooEarly } else { TransactionError::Loading };
         self.topic().map(|(_, topic)| topic).ok_or(missing)
     }
@@ -120,17 +120,17 @@ impl NodeTransactions {
         Ok(self.topic().map(|(_, topic)| topic))
     }
 
-    fn shard_of(&self, id: &str) -> Result<Coordinator, TransactionError> {
+    fn coordinator_partition_of(&self, id: &str) -> Result<CoordinatorPartitionKey, TransactionError> {
         Ok((self.usable_topic()?, partition_of(id)))
     }
 
     /// Returns the leader of a partition, if it is known and reachable.
-    pub(super) fn leader(&self, (topic, partition): Coordinator) -> Option<NodeId> {
+    pub(super) fn leader(&self, (topic, partition): CoordinatorPartitionKey) -> Option<NodeId> {
         self.0.topics.groups.view.leader(GroupId::partition_of(topic, partition)).0
     }
 
-    pub(super) fn other(&self, node: NodeId) -> RemoteNodeClient<'_> {
-        self.0.topics.other(node, &self.0.links)
+    pub(super) fn client_for_node(&self, node: NodeId) -> RemoteNodeClient<'_> {
+        self.0.topics.client_for_node(node, &self.0.links)
     }
 
     pub(super) fn is_me(&self, node: NodeId) -> bool {
@@ -143,14 +143,14 @@ impl NodeTransactions {
     }
 
     /// Returns the leader of a partition of the internal topic, or `None` if this node leads it.
-    pub(super) fn elsewhere(&self, shard: Coordinator) -> Result<Option<NodeId>, TransactionError> {
+    pub(super) fn remote_leader(&self, shard: CoordinatorPartitionKey) -> Result<Option<NodeId>, TransactionError> {
         let leader = self.leader(shard).ok_or(TransactionError::Loading)?;
         Ok(Some(leader).filter(|leader| !self.is_me(*leader)))
     }
 
-    pub(super) async fn ask_host(
+    pub(super) async fn call_host(
         &self,
-        (topic, partition): Coordinator,
+        (topic, partition): CoordinatorPartitionKey,
         request: Request,
     ) -> Result<(ServiceHandle<Transactions>, Answer), TransactionError> {
         let host = self.0.hosts.get(topic, partition).ok_or(TransactionError::NotCoordinator)?;
@@ -162,19 +162,19 @@ impl NodeTransactions {
         }
     }
 
-    async fn ask_here(
+    async fn handle_locally(
         &self,
         id: &str,
         request: TransactionRequest,
         by: TransactionCaller,
     ) -> Result<TransactionGrant, TransactionError> {
-        let shard = self.shard_of(id)?;
+        let shard = self.coordinator_partition_of(id)?;
         // The first iteration may only finish the previous transaction.
         for _ in 0..2 {
             let asked = Request::Id(id.to_owned(), request.clone(), by.clone());
             let is_commit = matches!(request, TransactionRequest::End(end) if end.is_commit);
             let deciding = if is_commit { Some(self.0.commits.read().await) } else { None };
-            let answer = self.ask_host(shard, asked).await?;
+            let answer = self.call_host(shard, asked).await?;
             drop(deciding);
             let (host, granted, delivery) = match answer {
                 (host, Answer::Granted(granted, delivery)) => (host, Some(granted), delivery),
@@ -198,17 +198,17 @@ impl NodeTransactions {
         enlist: EnlistParticipants,
         by: TransactionCaller,
     ) -> Result<u32, TransactionError> {
-        match self.elsewhere(self.shard_of(id)?)? {
-            Some(node) => self.other(node).enlist(id.into(), enlist, by).await,
-            None => Ok(self.ask_here(id, TransactionRequest::Enlist(enlist), by).await?.number),
+        match self.remote_leader(self.coordinator_partition_of(id)?)? {
+            Some(node) => self.client_for_node(node).enlist(id.into(), enlist, by).await,
+            None => Ok(self.handle_locally(id, TransactionRequest::Enlist(enlist), by).await?.number),
         }
     }
 
     /// Lists the transactional ids in one partition of the internal topic. With `Scope::Here`, a partition that another
     /// node leads contributes nothing.
-    async fn list_shard(
+    async fn list_in_partition(
         &self,
-        shard: Coordinator,
+        shard: CoordinatorPartitionKey,
         filter: &TransactionFilter,
         scope: CoordinatorScope,
     ) -> Result<Vec<TransactionDescription>, TransactionError> {
@@ -216,13 +216,13 @@ impl NodeTransactions {
         let until = Instant::now() + ELECTION_MAX;
         let mut wait = LeaderWait::new(&self.0.topics);
         loop {
-            let listed = match (self.elsewhere(shard), scope) {
+            let listed = match (self.remote_leader(shard), scope) {
                 (Ok(Some(_)), CoordinatorScope::Here) if is_needed => {
                     return Err(TransactionError::NotCoordinator);
                 }
                 (Ok(Some(_)), CoordinatorScope::Here) => Ok(Vec::new()),
-                (Ok(Some(node)), CoordinatorScope::Cluster) => self.other(node).list(shard.1, filter).await,
-                (Ok(None), _) => match self.ask_host(shard, Request::List(filter.clone())).await {
+                (Ok(Some(node)), CoordinatorScope::Cluster) => self.client_for_node(node).list(shard.1, filter).await,
+                (Ok(None), _) => match self.call_host(shard, Request::List(filter.clone())).await {
                     Ok((_, Answer::Listed(listed))) => Ok(listed),
                     _ => Err(TransactionError::Loading),
                 },
@@ -235,7 +235,7 @@ impl NodeTransactions {
         }
     }
 
-    async fn listed(
+    async fn collect_transactions(
         self,
         filter: TransactionFilter,
         scope: CoordinatorScope,
@@ -243,7 +243,7 @@ impl NodeTransactions {
         let Some(topic) = self.confirmed_topic().await? else { return Ok(Vec::new()) };
         let only = filter.coordinator.or(filter.id.as_deref().map(partition_of));
         let shards = (0..PARTITIONS).filter(|shard| only.is_none_or(|only| only == *shard));
-        let lists = shards.map(|shard| self.list_shard((topic, shard), &filter, scope));
+        let lists = shards.map(|shard| self.list_in_partition((topic, shard), &filter, scope));
         let mut all: Vec<_> = try_join_all(lists).await?.into_iter().flatten().collect();
         all.sort_unstable_by(|a, b| a.id.cmp(&b.id));
         all.truncate(filter.limit.unwrap_or(usize::MAX));
@@ -255,7 +255,7 @@ fn partition_of(id: &str) -> u32 {
     crc32c::crc32c(id.as_bytes()) % PARTITIONS
 }
 
-impl TransactionsApi for NodeTransactions {
+impl TransactionsApi for NodeTransactionCoordinators {
     fn coordinator(&self, id: &str) -> TransactionFuture<NodeId> {
         let (this, partition) = (self.clone(), partition_of(id));
         Box::pin(async move {
@@ -279,7 +279,7 @@ impl TransactionsApi for NodeTransactions {
     fn ask(&self, id: &str, request: TransactionRequest, by: TransactionCaller) -> TransactionFuture<TransactionGrant> {
         let (this, id) = (self.clone(), id.to_owned());
         Box::pin(async move {
-            let answer = this.ask_here(&id, request, by).await;
+            let answer = this.handle_locally(&id, request, by).await;
             if let (Err(TransactionError::NotCoordinator), Some((_, topic))) =
                 (&answer, this.topic())
             {
@@ -311,11 +311,11 @@ impl TransactionsApi for NodeTransactions {
 
     fn mark_here(&self, marker: Marker, participants: Vec<Participant>) -> WriteMarkersFuture {
         let this = self.clone();
-        Box::pin(async move { this.mark_all_here(marker, &participants).await })
+        Box::pin(async move { this.write_local_markers(marker, &participants).await })
     }
 
     fn list(&self, filter: TransactionFilter, scope: CoordinatorScope) -> TransactionFuture<Vec<TransactionDescription>> {
-        Box::pin(self.clone().listed(filter, scope))
+        Box::pin(self.clone().collect_transactions(filter, scope))
     }
 
     fn abort(&self, id: &str, number: Option<u32>, scope: CoordinatorScope) -> TransactionFuture<()> {
@@ -323,8 +323,8 @@ impl TransactionsApi for NodeTransactions {
         Box::pin(async move {
             let topic = this.confirmed_topic().await?.ok_or(TransactionError::UnknownId)?;
             let request = TransactionRequest::Abort(number);
-            match this.elsewhere((topic, partition_of(&id)))? {
-                Some(node) if scope == CoordinatorScope::Cluster => this.other(node).abort(id, number).await,
+            match this.remote_leader((topic, partition_of(&id)))? {
+                Some(node) if scope == CoordinatorScope::Cluster => this.client_for_node(node).abort(id, number).await,
                 _ => this.ask(&id, request, TransactionCaller::default()).await.map(drop),
             }
         })

@@ -29,7 +29,7 @@ fn oldest(known: &PartitionFacts, facts: &NodeObservations) -> Option<(String, D
 }
 
 /// Returns the explanation for the oldest open transaction. A young transaction is not reported as a problem.
-pub(crate) fn holds_back(known: &PartitionFacts, facts: &NodeObservations) -> Option<Explanation> {
+pub(crate) fn explain_open_transaction(known: &PartitionFacts, facts: &NodeObservations) -> Option<Explanation> {
     let (sentence, age) = oldest(known, facts)?;
     let reason = if age >= OPEN_LONG { Reason::BadClient } else { Reason::Serving };
     Some(Explanation {
@@ -42,7 +42,7 @@ pub(crate) fn holds_back(known: &PartitionFacts, facts: &NodeObservations) -> Op
 }
 
 /// Returns explanations for the first few transactions whose markers this node cannot deliver.
-pub(crate) fn unmarked(facts: &NodeObservations) -> impl Iterator<Item = Explanation> {
+pub(crate) fn explain_undelivered_markers(facts: &NodeObservations) -> impl Iterator<Item = Explanation> {
     facts.cluster.markers.iter().take(ALSO_MAX).map(|StuckTransactionMarker { id, participant, error, lasts }| {
         let advice = match participant.starts_with("partition ") {
             true => format!("duramen explain {participant}"),

@@ -31,13 +31,13 @@ impl PartitionHandle {
         let is_held = (settled.stable..settled.high_watermark).contains(&from);
         let until = if is_held { from } else { settled.high_watermark };
         let chunk = self.read_stored(from, until, max_bytes).await?;
-        visible(chunk, from, &settled, isolation == Isolation::CommittedWithMarkers, &[])
+        filter_visible_batches(chunk, from, &settled, isolation == Isolation::CommittedWithMarkers, &[])
     }
 }
 
 /// Returns the committed batches of a chunk that was read at `from`. The data is copied only if a batch between two
 /// visible ones is removed. `open` lists additional transactions to hide, by producer id and first offset.
-pub(crate) fn visible(
+pub(crate) fn filter_visible_batches(
     chunk: Chunk,
     from: Offset,
     settled: &Settled,

@@ -1,6 +1,6 @@
 //! Delivers a transaction's markers to all its participants concurrently, and retries those that fail.
 
-use super::coordinator::NodeTransactions;
+use super::coordinator::NodeTransactionCoordinators;
 use crate::log::batch::Marker;
 use duramen_api::partition::PartitionApi;
 use duramen_api::transactions::{Participant, TxnOffsetsRequest};
@@ -23,9 +23,9 @@ const RETRIES: RetryPolicy =
 const MARK_MAX: Duration = CALL_MAX.saturating_sub(Duration::from_secs(1));
 
 /// The participants that have not stored their marker, each with the error.
-pub(super) type Unmarked = Vec<(Participant, String)>;
+pub(super) type UndeliveredMarkers = Vec<(Participant, String)>;
 
-impl NodeTransactions {
+impl NodeTransactionCoordinators {
     /// Delivers the markers, and returns once all are committed. The caller must apply a timeout.
     pub(super) async fn finish(&self, host: &ServiceHandle<Transactions>, delivery: Delivery) {
         self.finish_reporting(host, delivery, &mut |_| true).await;
@@ -37,10 +37,10 @@ impl NodeTransactions {
         &self,
         host: &ServiceHandle<Transactions>,
         Delivery { id, marker, mut participants }: Delivery,
-        failed: &mut (dyn FnMut(&Unmarked) -> bool + Send),
+        failed: &mut (dyn FnMut(&UndeliveredMarkers) -> bool + Send),
     ) {
         for failures in 0..u32::MAX {
-            let unmarked = self.mark_all(marker, participants).await;
+            let unmarked = self.send_markers(marker, participants).await;
             if unmarked.is_empty() {
                 break;
             }
@@ -56,7 +56,7 @@ impl NodeTransactions {
     }
 
     /// Sends the marker once to the leader of each participant, and returns those that failed.
-    async fn mark_all(&self, marker: Marker, participants: Vec<Participant>) -> Unmarked {
+    async fn send_markers(&self, marker: Marker, participants: Vec<Participant>) -> UndeliveredMarkers {
         let mut by_leader: BTreeMap<Option<NodeId>, Vec<Participant>> = BTreeMap::new();
         for participant in participants {
             let leader = match &participant {
@@ -68,8 +68,8 @@ impl NodeTransactions {
         let marking = by_leader.into_iter().map(|(leader, some)| async move {
             let errors = match leader {
                 None => vec![Some("no leader is known".into()); some.len()],
-                Some(node) if self.is_me(node) => self.mark_all_here(marker, &some).await,
-                Some(node) => self.other(node).send_marker(marker, &some).await,
+                Some(node) if self.is_me(node) => self.write_local_markers(marker, &some).await,
+                Some(node) => self.client_for_node(node).send_marker(marker, &some).await,
             };
             some.into_iter().zip(errors).filter_map(|(one, error)| Some((one, error?)))
         });
@@ -78,7 +78,7 @@ impl NodeTransactions {
     }
 
     /// Stores the marker in participants that this node leads. Returns, for each participant, the error if it failed.
-    pub(super) async fn mark_all_here(
+    pub(super) async fn write_local_markers(
         &self,
         marker: Marker,
         participants: &[Participant],
@@ -87,13 +87,13 @@ impl NodeTransactions {
             return vec![Some("its node has yet to read the catalogue".into()); participants.len()];
         }
         let marking = participants.iter().map(|participant| async move {
-            let marked = timeout(MARK_MAX, self.mark(marker, participant)).await;
+            let marked = timeout(MARK_MAX, self.write_marker(marker, participant)).await;
             marked.unwrap_or_else(|_| Err("the marker was not committed in time".into())).err()
         });
         join_all(marking).await
     }
 
-    async fn mark(&self, marker: Marker, participant: &Participant) -> Result<(), String> {
+    async fn write_marker(&self, marker: Marker, participant: &Participant) -> Result<(), String> {
         match participant {
             Participant::Partition(topic, partition) => {
                 let group = GroupId::partition_of(*topic, *partition);

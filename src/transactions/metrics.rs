@@ -20,7 +20,7 @@ pub(crate) struct TransactionMetrics {
 }
 
 impl TransactionMetrics {
-    pub fn read(&self, snapshot: &mut Snapshot) {
+    pub fn add_to_snapshot(&self, snapshot: &mut Snapshot) {
         let Outcomes { committed, aborted, timed_out, fenced } = &*self.outcomes;
         for (outcome, counter) in [
             ("committed", committed),

@@ -24,7 +24,7 @@ impl OpenLog {
     /// watermark advances.
     pub fn publish_installed(&self, table: &ProducerTable, start: Offset) {
         let published = self.plan.published.transactions();
-        published.saved_upto(start);
+        published.set_saved_end(start);
         if table.has_transactions() {
             published.publish(table.transaction_view());
         }
@@ -42,7 +42,7 @@ impl OpenLog {
         }
         producers::save(self.plan.disk.as_ref(), &self.plan.directory, upto, table)?;
         if let Some(end) = self.log.view().end_of(upto) {
-            self.plan.published.transactions().saved_upto(end);
+            self.plan.published.transactions().set_saved_end(end);
         }
         Ok(())
     }

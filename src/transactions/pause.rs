@@ -1,7 +1,7 @@
 //! Pauses commits for a backup's cut. During the pause, every committed transaction has its marker in all participants,
 //! and no other transaction has a commit marker in any.
 
-use super::coordinator::{Coordinator, NodeTransactions, PARTITIONS};
+use super::coordinator::{CoordinatorPartitionKey, NodeTransactionCoordinators, PARTITIONS};
 use crate::diagnosis::explain::StuckTransactionMarker;
 use duramen_api::confirm::confirm_leadership;
 use duramen_api::partition::PartitionApi;
@@ -25,22 +25,22 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(2);
 const NAMED_MAX: usize = 3;
 
 /// A pause of commits. Commits resume when it is dropped, or after [`PAUSE_MAX`].
-pub(crate) struct Pause {
-    transactions: NodeTransactions,
+pub(crate) struct CommitPauseGuard {
+    transactions: NodeTransactionCoordinators,
     /// The channel that releases the pause. Its receiver is dropped when the pause expires.
     release: oneshot::Sender<()>,
     /// The coordinators on this node, with their terms.
     pub coordinators: Vec<(TopicName, TopicId, u32, Term)>,
 }
 
-impl NodeTransactions {
+impl NodeTransactionCoordinators {
     /// Stops the coordinators on this node from deciding commits, and waits for the markers of the commits that are
     /// already decided.
     ///
     /// # Errors
     /// The commits did not finish in time, or a coordinator is changing.
     #[allow(clippy::disallowed_methods, reason = "only ends one pause, in two seconds at most")]
-    pub async fn pause(&self) -> Result<Pause, &'static str> {
+    pub async fn pause(&self) -> Result<CommitPauseGuard, &'static str> {
         let until = Instant::now() + PAUSE_MAX;
         let late = "commits of transactions did not finish within two seconds";
         let closed = timeout_at(until, Arc::clone(&self.0.commits).write_owned()).await;
@@ -61,12 +61,12 @@ impl NodeTransactions {
                 coordinators.extend(term.map(|term| (name.clone(), topic, partition, term)));
             }
         }
-        let finishing = coordinators.iter().map(|(_, topic, n, _)| self.until_marked(*topic, *n));
+        let finishing = coordinators.iter().map(|(_, topic, n, _)| self.wait_for_markers(*topic, *n));
         let finished = timeout_at(until, join_all(finishing)).await.map_err(|_| late)?;
         if finished.contains(&false) {
             return Err("a coordinator of transactions is changing");
         }
-        Ok(Pause { transactions: self.clone(), release, coordinators })
+        Ok(CommitPauseGuard { transactions: self.clone(), release, coordinators })
     }
 
     /// Describes the commits of this node's coordinators that would make a pause time out. Does not block any commit.
@@ -80,20 +80,20 @@ impl NodeTransactions {
 
     /// Watches the commits that are currently decided until they finish, one is known to fail, or the timeout expires.
     /// Returns a description of each stuck commit.
-    async fn stuck_at(&self, shard: Coordinator) -> Vec<String> {
+    async fn stuck_at(&self, shard: CoordinatorPartitionKey) -> Vec<String> {
         let until = Instant::now() + PAUSE_MAX;
         let filter = TransactionFilter { phases: vec![TransactionPhase::Committing], ..TransactionFilter::default() };
         let key = |one: &TransactionDescription| (one.id.clone(), one.producer.id, one.number);
         let mut watched: Option<BTreeSet<_>> = None;
         loop {
             let listed =
-                timeout(PAUSE_MAX, self.ask_host(shard, Request::List(filter.clone()))).await;
+                timeout(PAUSE_MAX, self.call_host(shard, Request::List(filter.clone()))).await;
             let Ok(Ok((_, Answer::Listed(mut left)))) = listed else {
                 return vec![format!("coordinator {} of transactions does not answer", shard.1)];
             };
             let watched = watched.get_or_insert_with(|| left.iter().map(key).collect());
             left.retain(|one| watched.contains(&key(one)));
-            let failing: Vec<_> = left.iter().filter_map(|one| self.failing(one)).collect();
+            let failing: Vec<_> = left.iter().filter_map(|one| self.marker_failure_reason(one)).collect();
             if left.is_empty() || !failing.is_empty() {
                 return failing;
             }
@@ -111,7 +111,7 @@ impl NodeTransactions {
     }
 
     /// Returns the reason why a commit cannot finish, if its markers keep failing.
-    fn failing(&self, commit: &TransactionDescription) -> Option<String> {
+    fn marker_failure_reason(&self, commit: &TransactionDescription) -> Option<String> {
         let failures = self.0.metrics.failures.lock();
         let StuckTransactionMarker { id, participant, error, .. } = failures.get(commit.id.as_str())?;
         Some(format!(
@@ -121,11 +121,11 @@ impl NodeTransactions {
 
     /// Waits until all of a coordinator's commits have their markers. Returns false if the coordinator does not
     /// respond.
-    async fn until_marked(&self, topic: TopicId, partition: u32) -> bool {
+    async fn wait_for_markers(&self, topic: TopicId, partition: u32) -> bool {
         let filter =
             TransactionFilter { phases: vec![TransactionPhase::Committing], limit: Some(1), ..TransactionFilter::default() };
         loop {
-            match self.ask_host((topic, partition), Request::List(filter.clone())).await {
+            match self.call_host((topic, partition), Request::List(filter.clone())).await {
                 Ok((_, Answer::Listed(listed))) if listed.is_empty() => return true,
                 Ok(_) => sleep(LOOK_INTERVAL).await,
                 Err(_) => return false,
@@ -134,7 +134,7 @@ impl NodeTransactions {
     }
 }
 
-impl Pause {
+impl CommitPauseGuard {
     /// Resumes commits.
     ///
     /// # Errors

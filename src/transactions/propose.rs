@@ -1,6 +1,6 @@
 //! Proposes transactional batches and markers, and reports a partition's transactions and producers.
 
-use crate::actors::raft::{ProposalBody, Claim, ListProducers};
+use crate::actors::raft::{ProposalBody, BatchTransactionContext, ListProducers};
 use crate::log::batch::validate_transactional;
 use crate::partition::handle::check::{check_request, invalid};
 use crate::partition::handle::{PartitionHandle, RETRY_AFTER};
@@ -14,7 +14,7 @@ impl PartitionHandle {
     pub(crate) fn propose_claimed(
         &self,
         raw: Bytes,
-        claim: Claim,
+        claim: BatchTransactionContext,
     ) -> Result<PendingAck, AppendError> {
         let bytes = raw.len();
         check_request(&self.inner.limits, bytes)?;

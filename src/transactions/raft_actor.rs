@@ -57,7 +57,7 @@ impl RaftActor {
         let published = &self.plan.published;
         // Either the table was not saved, or entries were committed since. An outdated saved table blocks retention.
         if published.transactions().saved_end() < published.high_watermark() {
-            self.sequences.save_again();
+            self.sequences.mark_unsaved();
         }
         published.transactions().set_needs_housekeeping(self.sequences.needs_housekeeping());
     }

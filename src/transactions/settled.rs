@@ -55,7 +55,7 @@ impl PublishedTransactions {
         Offset(self.saved_end.load(Ordering::Relaxed))
     }
 
-    pub(crate) fn saved_upto(&self, end: Offset) {
+    pub(crate) fn set_saved_end(&self, end: Offset) {
         self.saved_end.store(end.0, Ordering::Relaxed);
     }
 
@@ -137,11 +137,11 @@ mod tests {
     fn only_a_table_with_transactions_holds_retention_back() {
         let published = Published::default();
         published.commit(Offset(9));
-        published.transactions().saved_upto(Offset(3));
+        published.transactions().set_saved_end(Offset(3));
         assert_eq!(published.removable(), Offset(9));
         published.transactions().publish(view(9, Some(7)));
         assert_eq!(published.removable(), Offset(3));
-        published.transactions().saved_upto(Offset(9));
+        published.transactions().set_saved_end(Offset(9));
         assert_eq!(published.removable(), Offset(7));
     }
 }

@@ -1,10 +1,10 @@
 //! The node's background task for transactions. It creates the internal topic, finishes transactions that no request is
 //! finishing, and collects the data for metrics and `explain`. It is idle while the topic does not exist.
 
-use super::coordinator::{Coordinator, NodeTransactions, PARTITIONS};
-use super::markers::Unmarked;
+use super::coordinator::{CoordinatorPartitionKey, NodeTransactionCoordinators, PARTITIONS};
+use super::markers::UndeliveredMarkers;
 use crate::diagnosis::explain::StuckTransactionMarker;
-use crate::hosting::hosts::Place;
+use crate::hosting::hosts::ServiceHostPlacement;
 use crate::tree::task::{self, TaskStep};
 use duramen_api::partition::PartitionApi;
 use duramen_api::transactions::{TransactionFilter, Participant, TransactionPhase, CoordinatorScope, TransactionsApi};
@@ -39,16 +39,16 @@ const NAMING_INTERVAL: Duration = Duration::from_secs(2);
 /// The maximum number of transactions that block readers for which one search looks up the transactional id.
 const NAMED_MAX: usize = 100;
 
-impl NodeTransactions {
+impl NodeTransactionCoordinators {
     /// Runs the coordinators below `root`, on the thread of the Kafka port.
-    pub fn spawn(&self, root: &Supervisor, place: Place) {
+    pub fn spawn(&self, root: &Supervisor, place: ServiceHostPlacement) {
         let this = self.clone();
         task::spawn_on(root, "transactions", place.thread(), move || {
             let (this, place) = (this.clone(), place.clone());
             async move {
                 let watching = async {
                     this.until_topic().await;
-                    tokio::join!(this.finish_overdue(), this.name_open());
+                    tokio::join!(this.finish_overdue(), this.resolve_open_transaction_ids());
                 };
                 tokio::select! {
                     () = Arc::clone(&this.0.hosts).run(place) => {}
@@ -69,8 +69,8 @@ impl NodeTransactions {
         }
     }
 
-    pub(super) fn leads(&self, shard: Coordinator) -> bool {
-        self.elsewhere(shard) == Ok(None)
+    pub(super) fn leads(&self, shard: CoordinatorPartitionKey) -> bool {
+        self.remote_leader(shard) == Ok(None)
     }
 
     /// Delivers the markers that are left over after a timeout, after a failover, or when a client has given up.
@@ -120,17 +120,17 @@ impl NodeTransactions {
     /// failures. Returns the transactional id.
     async fn finish_while_leading(
         self,
-        shard: Coordinator,
+        shard: CoordinatorPartitionKey,
         host: ServiceHandle<Transactions>,
         delivery: Delivery,
     ) -> Arc<str> {
         let (id, clock) = (Arc::clone(&delivery.id), &self.0.clock);
         let (since, mut logged) = (clock.monotonic(), LogThrottle::default());
-        let mut failed = |unmarked: &Unmarked| {
+        let mut failed = |unmarked: &UndeliveredMarkers| {
             let lasts = clock.monotonic().saturating_sub(since);
             if let Some((participant, error)) = unmarked.first().filter(|_| lasts >= REPORTED_AFTER)
             {
-                let (participant, error) = (self.named(participant), error.clone());
+                let (participant, error) = (self.participant_name(participant), error.clone());
                 if logged.try_report(since + lasts, LOG_INTERVAL) {
                     warn!(self.0.logger, "a transaction cannot end: a marker is not stored";
                         "id" => &*id, "participant" => &participant, "error" => &error);
@@ -146,7 +146,7 @@ impl NodeTransactions {
     }
 
     /// Returns a human-readable name of a participant.
-    fn named(&self, participant: &Participant) -> String {
+    fn participant_name(&self, participant: &Participant) -> String {
         let catalogue = self.0.topics.control().catalogue();
         match participant {
             Participant::Partition(topic, partition) => match catalogue.topic_name(*topic) {
@@ -159,7 +159,7 @@ impl NodeTransactions {
 
     /// Periodically looks up the transactional ids of transactions that stay open in local partitions. Partitions know
     /// only producer ids, so this queries the coordinators.
-    async fn name_open(&self) {
+    async fn resolve_open_transaction_ids(&self) {
         let mut before = BTreeSet::new();
         loop {
             sleep(NAMING_INTERVAL).await;

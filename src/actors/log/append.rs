@@ -147,7 +147,7 @@ impl OpenLog {
             if durability == Durability::Interval {
                 self.dirty_since.get_or_insert_with(|| self.plan.clock.monotonic());
             }
-            self.plan.published.flushed();
+            self.plan.published.count_flush();
             self.log_if_slow(append.measured.since, appended.bytes);
             AppendResult { durability, entries: appended.placed }
         });

@@ -238,7 +238,7 @@ impl LogActor {
 
     /// Stops this actor with a failure of the given disposition.
     fn fail(&mut self, reason: String, disposition: Disposition, context: &mut Context<Self>) {
-        self.plan.published.not_serving(&reason);
+        self.plan.published.mark_not_serving(&reason);
         self.env.fail(reason, disposition);
         self.is_over.store(true, Ordering::SeqCst);
         self.jobs = None;

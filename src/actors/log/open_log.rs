@@ -19,7 +19,7 @@ use crate::actors::raft::{LogReady, WaitOver};
 use crate::history::runner::HistorySession;
 use crate::log::{Log, Priority, RESUME_BYTES, Recovered, FreeSpaceWaiter};
 use crate::partition::published::Phase;
-use crate::raft::TermRuns;
+use crate::raft::RunLengthTerms;
 use duramen_model::LogThrottle;
 use duramen_observe::Wait;
 use duramen_supervision::FencePass;
@@ -156,9 +156,9 @@ impl OpenLog {
         let config = Arc::clone(&worker.first_config);
         let open = plan.count_open();
         let fenced = fence.enter()?;
-        plan.published.enter(Phase::Recovering { done_bytes: 0, total_bytes: 0 });
+        plan.published.set_phase(Phase::Recovering { done_bytes: 0, total_bytes: 0 });
         let mut progress = |done_bytes, total_bytes| {
-            plan.published.enter(Phase::Recovering { done_bytes, total_bytes });
+            plan.published.set_phase(Phase::Recovering { done_bytes, total_bytes });
         };
         let (mut log, mut recovered) = Log::open(
             Arc::clone(&plan.disk),
@@ -183,11 +183,11 @@ impl OpenLog {
             "records" => recovered.next_offset.0, "cut_bytes" => recovered.cut_bytes,
             "scanned_bytes" => recovered.scanned_bytes, "replayed_entries" => replayed);
         // Readers see none of the recovered records until the raft actor has published how much is committed.
-        plan.published.recovered(log.view());
+        plan.published.publish_log_view(log.view());
         let Recovered { terms, last_index, previous_term, next_offset, .. } = recovered;
         let ready = Box::new(LogReady {
             hard_state,
-            terms: TermRuns::recovered(terms, last_index).after(previous_term),
+            terms: RunLengthTerms::recovered(terms, last_index).with_previous_term(previous_term),
             next_offset,
             producers,
             view: log.view(),

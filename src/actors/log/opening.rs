@@ -98,7 +98,7 @@ impl OpenLogTask {
                 (Wait::Space { free_bytes }, reason)
             }
         };
-        plan.published.enter(Phase::Unopened { reason });
+        plan.published.set_phase(Phase::Unopened { reason });
         plan.published.flush_wait().set(wait, &*plan.clock);
         Some(Self { at_work, worker, jobs, fence, shortage })
     }

@@ -2,7 +2,7 @@
 
 use super::plan::LogPlan;
 use super::worker::LogWorkerFailure;
-use crate::actors::raft::ProducersFound;
+use crate::actors::raft::RecoveredProducerState;
 use crate::log::batch::{BatchKind, producer_batches};
 use crate::log::producers;
 use crate::log::{LogError, LogView, Recovered, stable};
@@ -19,10 +19,10 @@ pub(super) fn recover_producers(
     plan: &LogPlan,
     view: &LogView,
     recovered: &Recovered,
-) -> Result<ProducersFound, LogWorkerFailure> {
+) -> Result<RecoveredProducerState, LogWorkerFailure> {
     let (first, last) = (recovered.first_index, recovered.last_index);
     let (upto, table) = producers::load_matching(plan.disk.as_ref(), &plan.directory, first, last)?;
-    plan.published.transactions().saved_upto(view.end_of(upto).unwrap_or_default());
+    plan.published.transactions().set_saved_end(view.end_of(upto).unwrap_or_default());
     let (mut behind, mut damage) = (Vec::new(), None);
     let mut has_transactions = table.has_transactions();
     let mut next = upto.next();
@@ -56,7 +56,7 @@ pub(super) fn recover_producers(
                 format!("the outcome of transactions cannot be read: {}", with_causes(&error));
             Err(LogWorkerFailure { reason, disposition: Disposition::Quarantine, shortage: None })
         }
-        _ => Ok(ProducersFound { upto, table, behind }),
+        _ => Ok(RecoveredProducerState { upto, table, behind }),
     }
 }
 

@@ -1,7 +1,7 @@
 //! Takes the records of one request through the plugins of its topic, in their order.
 
 use super::{Plugin, Plugins};
-use crate::actors::raft::{ProposalBody, Claim};
+use crate::actors::raft::{ProposalBody, BatchTransactionContext};
 use crate::log::batch::{self, BatchBuilder, BatchError, BatchLimits, ValidBatches};
 use crate::partition::handle::invalid;
 use duramen_api::partition::ProduceError;
@@ -58,8 +58,8 @@ impl Chain {
         if self.names.is_empty() {
             return Ok(body);
         }
-        let mut claim = Claim::default();
-        let (batches, as_body): (_, fn(ValidBatches, Claim) -> ProposalBody) = match body {
+        let mut claim = BatchTransactionContext::default();
+        let (batches, as_body): (_, fn(ValidBatches, BatchTransactionContext) -> ProposalBody) = match body {
             ProposalBody::Records(mut records) => {
                 self.transform(&mut records, arrived).await?;
                 return Ok(ProposalBody::Records(records));

@@ -10,8 +10,8 @@ use super::{
 };
 use crate::actors::log::{RetentionDone, SaveAndRetain};
 use crate::partition::published::Phase;
-use crate::raft::Recovered;
-use crate::transactions::sequences::Sequences;
+use crate::raft::RecoveredRaftState;
+use crate::transactions::sequences::ProducerSequenceTracker;
 use duramen_api::partition::ProduceError;
 use duramen_supervision::receives;
 use slog::info;
@@ -114,12 +114,12 @@ impl actix::Handler<LogReady> for RaftActor {
 
     fn handle(&mut self, ready: LogReady, context: &mut Self::Context) {
         let LogReady { hard_state, terms, next_offset, producers, view } = ready;
-        self.sequences = Sequences::recovered(producers);
+        self.sequences = ProducerSequenceTracker::recovered(producers);
         self.last_persisted = terms.last();
         self.hard_state.clone_from(&hard_state);
         *self.tail.borrow_mut() = TailCache::new(self.plan.options.tail_bytes_max, self.last_persisted);
         self.view = Some(view);
-        let result = self.start_raft(Recovered { hard_state, terms });
+        let result = self.start_raft(RecoveredRaftState { hard_state, terms });
         if let Some(raft) = &self.raft {
             // A replica that is alone publishes its whole log at once.
             let commit = if self.is_alone() { self.last_persisted } else { raft.commit() };
@@ -208,7 +208,7 @@ impl actix::Handler<RetentionDone> for RaftActor {
             raft.compact(done.first_index);
         }
         if done.is_table_unsaved {
-            self.sequences.save_again();
+            self.sequences.mark_unsaved();
         }
         self.after_retention();
         // Otherwise thousands of replicas that are hardly used would each keep memory for entries.

@@ -2,8 +2,8 @@
 //! leader.
 
 use super::{PeerFound, PeerLost, RaftActor, TargetMembersChanged, Transfer};
-use crate::raft::MemberStep::{self, AddLearner, AddVoter, Remove};
-use crate::raft::{ReplicaProgress as RaftProgress, Role, Step, reconcile};
+use crate::raft::MembershipChangeStep::{self, AddLearner, AddVoter, Remove};
+use crate::raft::{ReplicaProgress as RaftProgress, Role, MembershipReconcileAction, reconcile};
 use duramen_model::{GroupId, NodeId, ReplicaId};
 use slog::{debug, info, warn};
 use std::cmp::Reverse;
@@ -53,7 +53,7 @@ impl RaftActor {
     }
 
     /// On the leader, returns the next step towards the group's target replicas, if one is possible now.
-    pub(super) fn next_step(&self) -> Option<Step> {
+    pub(super) fn next_step(&self) -> Option<MembershipReconcileAction> {
         let raft = self.raft.as_ref().filter(|raft| raft.role() == Role::Leader)?;
         // This node's catalogue may be behind, as after a start. A member that it does not know yet is not surplus.
         let (planned, members) =
@@ -72,7 +72,7 @@ impl RaftActor {
                 member.is_active && !self.condition_of(member.replica).is_disk_stalled;
         }
         match reconcile(self.plan.me, &members, &progress, raft.last(), &wanted)? {
-            Step::Transfer(to) if wanted.contains(&self.plan.me) && self.is_worse_leader(to) => {
+            MembershipReconcileAction::Transfer(to) if wanted.contains(&self.plan.me) && self.is_worse_leader(to) => {
                 None
             }
             step => Some(step),
@@ -88,7 +88,7 @@ impl RaftActor {
     /// Takes the [`Self::next_step`].
     pub(super) fn reconcile(&mut self) {
         let step = self.next_step();
-        if let Some(Step::Transfer(to)) = step
+        if let Some(MembershipReconcileAction::Transfer(to)) = step
             && !self.may_hand_back(to)
         {
             return;
@@ -96,9 +96,9 @@ impl RaftActor {
         let Some(raft) = &mut self.raft else { return };
         match step {
             None => {}
-            Some(Step::Change(change)) => match raft.change(&change) {
+            Some(MembershipReconcileAction::Change(change)) => match raft.change(&change) {
                 Ok(()) => {
-                    let name = |step: &MemberStep| {
+                    let name = |step: &MembershipChangeStep| {
                         let (AddVoter(replica) | AddLearner(replica) | Remove(replica)) = step;
                         self.plan.name_of(replica.node())
                     };
@@ -109,7 +109,7 @@ impl RaftActor {
                 // Only one change can be in progress at a time. A later tick retries.
                 Err(error) => debug!(self.env.logger(), "no change now"; "reason" => %error),
             },
-            Some(Step::Transfer(to)) => {
+            Some(MembershipReconcileAction::Transfer(to)) => {
                 info!(self.env.logger(), "hands leadership over"; "to" => %to,
                     "to_node" => self.plan.name_of(to.node()));
                 raft.transfer(to);
@@ -138,7 +138,7 @@ impl actix::Handler<PeerLost> for RaftActor {
         let all = members.voters.iter().chain(&members.outgoing).chain(&members.learners);
         let there: Vec<ReplicaId> = all.copied().filter(|r| r.node() == node).collect();
         for replica in there {
-            raft.unreachable(replica);
+            raft.report_unreachable(replica);
         }
         // Only a leader that ticks notices that it has lost its majority, and steps down.
         let is_there = |replica: ReplicaId| {

@@ -2,9 +2,9 @@
 
 use crate::log::batch::ValidBatches;
 use crate::log::{LogView, Placed};
-use crate::partition::table::{KeyHash, Lookup};
-use crate::raft::{HardState, TermRuns};
-use crate::transactions::sequences::{Claim, ProducersFound};
+use crate::partition::table::{KeyHash, KeyLookupResult};
+use crate::raft::{HardState, RunLengthTerms};
+use crate::transactions::sequences::{BatchTransactionContext, RecoveredProducerState};
 use actix::Message;
 use duramen_api::keys::Condition;
 use duramen_api::partition::{AckSender, ReadError};
@@ -29,7 +29,7 @@ pub enum ProposalBody {
     /// Whole batches of another cluster, which has already checked the sequences of idempotent producers.
     Copied(ValidBatches),
     /// One batch of a transaction.
-    Transactional(ValidBatches, Claim),
+    Transactional(ValidBatches, BatchTransactionContext),
     /// One transaction marker.
     Marker(ValidBatches),
 }
@@ -67,7 +67,7 @@ pub(crate) struct Precondition {
 #[derive(Debug)]
 pub(crate) struct UnmetPrecondition {
     /// The state of the key, or `None` if there is no index.
-    pub found: Option<Lookup>,
+    pub found: Option<KeyLookupResult>,
     pub term: Term,
 }
 
@@ -142,11 +142,11 @@ pub struct LogReady {
     /// The content of the vote file.
     pub hard_state: Option<HardState>,
     /// Terms of the entries in the log.
-    pub terms: TermRuns,
+    pub terms: RunLengthTerms,
     /// The offset of the next record.
     pub next_offset: Offset,
     /// The state of idempotent producers.
-    pub producers: ProducersFound,
+    pub producers: RecoveredProducerState,
     /// The log as readers see it.
     pub view: Arc<LogView>,
 }

@@ -27,7 +27,7 @@ mod ticks;
 mod traces;
 mod writes;
 
-pub use crate::transactions::sequences::{Claim, ProducersFound};
+pub use crate::transactions::sequences::{BatchTransactionContext, RecoveredProducerState};
 use messages::Pump;
 pub use messages::{
     AppendRejection, AppendResult, ProposalBody, FlushOutcome, FromPeer, ListProducers, LogReady, PeerFound,
@@ -44,12 +44,12 @@ use super::log::{Append, Attach, AwaitSpace, SnapshotInstall, LogActor, WaitAwhi
 use super::partition::ProduceError;
 use crate::history::FollowerTracker;
 use crate::log::{Entry, EntryPayload, LogView, Placed, ResetTo};
-use crate::partition::gather::Verdict;
+use crate::partition::gather::FlushDecision;
 use crate::partition::published::Phase;
 use crate::raft::{
-    Content, Effects, HardState, LogStart, NewEntry, PartitionRaft, RaftError, Role,
+    RaftEntryContent, RaftStepEffects, HardState, LogStart, NewEntry, PartitionRaft, RaftError, Role,
 };
-use crate::transactions::sequences::Sequences;
+use crate::transactions::sequences::ProducerSequenceTracker;
 use actix::prelude::*;
 use duramen_api::leadership::ElectionPermit;
 use duramen_model::{Disposition, Durability, RaftIndex, ReplicaId, Term};
@@ -102,7 +102,7 @@ pub struct RaftActor {
     pub(crate) proposals: Proposals,
     persisted_entries: VecDeque<PersistedEntry>,
     /// The state of idempotent producers.
-    pub(crate) sequences: Sequences,
+    pub(crate) sequences: ProducerSequenceTracker,
     /// The newest entry committed and in the log.
     applied: RaftIndex,
     reads: PendingReadQueue,
@@ -146,7 +146,7 @@ impl RaftActor {
     pub fn new(env: ActorEnv<Self>, log: ActorRef<LogActor>, plan: Arc<RaftPlan>) -> Self {
         let published = &plan.published;
         // An earlier incarnation may have published that it is serving. This one is not serving yet.
-        published.enter(Phase::Recovering { done_bytes: 0, total_bytes: 0 });
+        published.set_phase(Phase::Recovering { done_bytes: 0, total_bytes: 0 });
         published.raft_wait().set(Wait::Recovery, &**env.clock());
         env.recorder().waits_by(published.raft_wait());
         let tail = TailCache::new(plan.options.tail_bytes_max, RaftIndex(0));
@@ -161,7 +161,7 @@ impl RaftActor {
             tail: Rc::new(RefCell::new(tail)),
             staged: BTreeMap::new(),
             persisted_entries: VecDeque::new(),
-            sequences: Sequences::default(),
+            sequences: ProducerSequenceTracker::default(),
             applied: RaftIndex(0),
             reads: PendingReadQueue::default(),
             writes: BufferedWrites::default(),
@@ -228,7 +228,7 @@ impl RaftActor {
         }
         // Waiting saves no sync when the journal already shares one sync among many partitions.
         match self.proposals.decide(self.waited || self.plan.published.shares_syncs()) {
-            Verdict::Wait => {
+            FlushDecision::Wait => {
                 if !self.wait_asked {
                     self.wait_asked = true;
                     self.send_to_log(WaitAwhile { wait: self.proposals.wait_max() });
@@ -236,7 +236,7 @@ impl RaftActor {
                 return Ok(());
             }
             // The log forgets a wait that an append overtakes.
-            Verdict::Go => (self.wait_asked, self.waited) = (false, false),
+            FlushDecision::Go => (self.wait_asked, self.waited) = (false, false),
         }
         self.wake();
         self.evaluate_conditions();
@@ -267,8 +267,8 @@ impl RaftActor {
         self.publish_role();
     }
 
-    fn carry_out(&mut self, effects: Effects) {
-        let Effects { number, hard_state, install, entries, committed, messages, reads, .. } =
+    fn carry_out(&mut self, effects: RaftStepEffects) {
+        let RaftStepEffects { number, hard_state, install, entries, committed, messages, reads, .. } =
             effects;
         let install = install.map(|start| self.reset_log(start));
         if let Some(first) = entries.first() {
@@ -301,7 +301,7 @@ impl RaftActor {
         self.tail.borrow_mut().clear();
         let (offset, producers, cold) =
             snapshots::decode(state).expect("checked when the message arrived");
-        self.sequences.begin_anew(index, producers.clone());
+        self.sequences.reset_to_snapshot(index, producers.clone());
         info!(self.env.logger(), "the log is reset to where the leader's log begins";
             "index" => index.0, "term" => term.0, "offset" => offset.0);
         SnapshotInstall { start: ResetTo { index, term, offset }, producers, cold, is_copying: false }
@@ -311,8 +311,8 @@ impl RaftActor {
     fn payload_of(&mut self, new: NewEntry) -> Entry {
         let NewEntry { term, index, content } = new;
         let payload = match content {
-            Content::Internal(bytes) => EntryPayload::Internal(bytes),
-            Content::Data(_) => self
+            RaftEntryContent::Internal(bytes) => EntryPayload::Internal(bytes),
+            RaftEntryContent::Data(_) => self
                 .staged
                 .remove(&(index, term))
                 .expect("an entry comes out of the step that follows the one it went in by"),
@@ -396,7 +396,7 @@ impl RaftActor {
         }
         self.resets.persisted(installed, &entries);
         let staying = entries.into_iter().filter(|placed| placed.index < replaced);
-        let staying = staying.inspect(|placed| self.sequences.placed(placed));
+        let staying = staying.inspect(|placed| self.sequences.record_base_offset(placed));
         self.persisted_entries.extend(staying.map(|placed| PersistedEntry { placed, durability }));
         self.hard_state = hard_state.map(|state| *state).or(self.hard_state.take());
         let Some(raft) = &mut self.raft else { return };
@@ -430,7 +430,7 @@ impl RaftActor {
         self.record_outcomes(answers);
         self.persisted_entries.clear();
         self.sequences = self.resets.undo().unwrap_or_else(|| std::mem::take(&mut self.sequences));
-        self.sequences.forget_under_way();
+        self.sequences.forget_in_flight();
         self.sequences.forget_from(self.last_persisted.next());
         self.appending = None;
         let Some(needed_bytes) = needed_bytes else {
@@ -442,7 +442,7 @@ impl RaftActor {
         if self.full.is_none() {
             warn!(self.env.logger(), "the partition rejects writes"; "reason" => &reason);
         }
-        self.plan.published.enter(Phase::Full { reason: reason.clone() });
+        self.plan.published.set_phase(Phase::Full { reason: reason.clone() });
         self.full = Some(reason);
         self.send_to_log(AwaitSpace { needed_bytes });
         // With other members, one of them can lead, and this replica goes on as a follower without the entries.

@@ -1,7 +1,7 @@
 //! Linearizable reads. Before each read, the leader confirms with a
 //! majority that it still leads. (Ongaro's dissertation, section 6.4.)
 
-use crate::raft::ReadReady;
+use crate::raft::ReadIndexResult;
 use duramen_api::partition::ReadError;
 use duramen_model::{Offset, RaftIndex};
 use std::collections::BTreeMap;
@@ -47,7 +47,7 @@ impl PendingReadQueue {
     }
 
     /// Records a confirmation.
-    pub fn record_confirmation(&mut self, ReadReady { read, index }: ReadReady) {
+    pub fn record_confirmation(&mut self, ReadIndexResult { read, index }: ReadIndexResult) {
         for (_, waiting) in self.waiting.range_mut(..=read) {
             waiting.at.get_or_insert(index);
         }
@@ -110,7 +110,7 @@ mod tests {
         let (number, mut answer) = asked(&mut reads, 5);
         reads.respond_to_committed(RaftIndex(100), Offset(7));
         assert!(answer.try_recv().is_err(), "no leader has confirmed it");
-        reads.record_confirmation(ReadReady { read: number, index: RaftIndex(101) });
+        reads.record_confirmation(ReadIndexResult { read: number, index: RaftIndex(101) });
         reads.respond_to_committed(RaftIndex(100), Offset(7));
         assert!(answer.try_recv().is_err(), "not applied here yet");
         reads.respond_to_committed(RaftIndex(101), Offset(8));
@@ -127,11 +127,11 @@ mod tests {
         assert!(again > first);
         // Another confirmation is requested at each tick, although the round trip takes longer.
         let newest = reads.tick().expect("asked again");
-        reads.record_confirmation(ReadReady { read: again, index: RaftIndex(3) });
+        reads.record_confirmation(ReadIndexResult { read: again, index: RaftIndex(3) });
         reads.respond_to_committed(RaftIndex(3), Offset(2));
         assert_eq!(early.try_recv().expect("answered"), Ok(Offset(2)));
         assert!(late.try_recv().is_err(), "what was committed before it came may be too little");
-        reads.record_confirmation(ReadReady { read: newest, index: RaftIndex(4) });
+        reads.record_confirmation(ReadIndexResult { read: newest, index: RaftIndex(4) });
         reads.respond_to_committed(RaftIndex(4), Offset(3));
         assert_eq!(late.try_recv().expect("answered"), Ok(Offset(3)));
         assert!(reads.is_empty());

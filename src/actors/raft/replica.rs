@@ -77,7 +77,7 @@ impl RaftActor {
             self.successor = None;
         }
         if role == Role::Leader && !(was_leader && self.published_role.term == term) {
-            self.sequences.lead(raft.last());
+            self.sequences.become_leader(raft.last());
         }
         if self.published_role.role != Some(role) || self.published_role.leader != leader {
             debug!(self.env.logger(), "role or leader changed"; "role" => ?role, "term" => term.0,
@@ -103,7 +103,7 @@ impl RaftActor {
             self.step_down(leader);
         }
         if self.full.is_none() {
-            self.plan.published.enter(Phase::Serving);
+            self.plan.published.set_phase(Phase::Serving);
         }
     }
 
@@ -128,7 +128,7 @@ impl RaftActor {
         if self.plan.published.history().is_in_use() {
             self.note_followers(&view.progress);
         }
-        self.plan.published.replica_is(term, view);
+        self.plan.published.set_replica_view(term, view);
     }
 
     /// Fails all outstanding proposals. The next leader may or may not store the entries that were proposed here.
@@ -143,7 +143,7 @@ impl RaftActor {
         };
         let mut answers: ProposalOutcomes = self.proposals.fail_in_flight(&open);
         answers.extend(self.proposals.reject_pending(&self.not_leader()));
-        self.sequences.forget_under_way();
+        self.sequences.forget_in_flight();
         self.record_outcomes(answers);
     }
 

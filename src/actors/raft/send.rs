@@ -51,7 +51,7 @@ impl RaftActor {
         if self.attach_payloads(message).is_some_and(|outgoing| !self.plan.post.post_one(outgoing))
             && let Some(raft) = &mut self.raft
         {
-            raft.unreachable(to);
+            raft.report_unreachable(to);
         }
     }
 

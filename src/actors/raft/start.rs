@@ -3,7 +3,7 @@
 use super::tail::{EntrySizeLookup, TailCache};
 use super::writes::BufferedWrites;
 use super::{RaftActor, RaftPlan};
-use crate::raft::{PartitionRaft, RaftConfig, RaftError, Recovered, Role};
+use crate::raft::{PartitionRaft, RaftConfig, RaftError, RecoveredRaftState, Role};
 use duramen_api::conditions::Handicap;
 use duramen_model::RaftIndex;
 use slog::{Drain, Level, LevelFilter, Logger, o};
@@ -25,10 +25,10 @@ impl RaftActor {
         if let Some(state) = &mut hard_state {
             state.commit = state.commit.max(self.applied.min(self.last_persisted));
         }
-        self.start_raft(Recovered { hard_state, terms })
+        self.start_raft(RecoveredRaftState { hard_state, terms })
     }
 
-    pub(super) fn start_raft(&mut self, recovered: Recovered) -> Result<(), RaftError> {
+    pub(super) fn start_raft(&mut self, recovered: RecoveredRaftState) -> Result<(), RaftError> {
         let RaftPlan { group, me, founders, options, .. } = &*self.plan;
         let view = self.view.clone().expect("the log is recovered before its replica starts");
         let config = RaftConfig {
@@ -54,7 +54,7 @@ impl RaftActor {
         }
         // The engine ignores a campaign while a committed change of the members is not applied.
         if raft.role() != Role::Leader && (begins || raft.membership().is_alone(*me)) {
-            raft.stand_at_next_tick();
+            raft.campaign_at_next_tick();
         }
         self.raft = Some(raft);
         self.drive();

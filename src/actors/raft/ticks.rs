@@ -97,7 +97,7 @@ impl RaftActor {
         }
         let is_turn = self.ticks.is_multiple_of(options.heartbeat_ticks as u64);
         if first == me && raft.term() == Term(0) && is_turn {
-            raft.stand_at_next_tick();
+            raft.campaign_at_next_tick();
         }
         first == me || post.misses(first.node())
     }
@@ -108,7 +108,7 @@ impl RaftActor {
         let patience = 2 * self.plan.options.election_ticks as u64;
         self.election_permit.take_if(|(_, since)| self.ticks.saturating_sub(*since) > patience);
         let is_about_to = self.election_permit.is_none()
-            && self.raft.as_ref().is_some_and(PartitionRaft::is_about_to_stand);
+            && self.raft.as_ref().is_some_and(PartitionRaft::is_about_to_campaign);
         !is_about_to || self.request_election_permit()
     }
 

@@ -14,8 +14,8 @@ use crate::log::disk::Disk;
 use crate::partition::handle::PartitionHandle;
 use crate::replicas::partition::PartitionContext;
 use crate::replicas::topics::NodeTopics;
-use crate::transactions::coordinator::NodeTransactions;
-use crate::transactions::pause::Pause;
+use crate::transactions::coordinator::NodeTransactionCoordinators;
+use crate::transactions::pause::CommitPauseGuard;
 use crate::tree::task::blocking;
 use bytes::Bytes;
 use duramen_admin::backup::{BackupApi, BackupHoldHandle};
@@ -51,7 +51,7 @@ pub(crate) struct NodeBackups(Arc<Inner>);
 
 struct Inner {
     topics: NodeTopics,
-    transactions: NodeTransactions,
+    transactions: NodeTransactionCoordinators,
     holds: BackupHoldCounter,
     last: Arc<LastBackup>,
     noted: CutHistory,
@@ -73,7 +73,7 @@ impl NodeBackups {
     pub fn new(
         PartitionContext { settings, disk, history, .. }: &PartitionContext,
         topics: NodeTopics,
-        transactions: NodeTransactions,
+        transactions: NodeTransactionCoordinators,
         last: Arc<LastBackup>,
         logger: Logger,
     ) -> Self {
@@ -186,7 +186,7 @@ impl NodeBackups {
         let chunk = replica.read_at_cut((from, end), &open, max_bytes).await?;
         // Check this after the read. It can happen if the hold was released, for example for lack of space, or if a
         // snapshot from another replica was installed.
-        if replica.compacted().0 > cut.compacted.max(cut.stable) {
+        if replica.compacted_offset().0 > cut.compacted.max(cut.stable) {
             return Err(Refusal::not_found("the partition was compacted beyond the cut"));
         }
         if chunk.next <= from {
@@ -223,7 +223,7 @@ async fn cut_of(
         start: replica.known_start().ok()?.min(end).0,
         end: end.0,
         stable: open.first().map_or(end.0, |first| first.first_offset),
-        compacted: replica.compacted().0,
+        compacted: replica.compacted_offset().0,
         size_bytes: replica.describe().size_bytes,
         open,
     })
@@ -249,7 +249,7 @@ impl BackupApi for NodeBackups {
 struct BackupHoldSession {
     node: NodeBackups,
     _records: RecordsHold,
-    pause: Option<Pause>,
+    pause: Option<CommitPauseGuard>,
 }
 
 impl BackupHoldSession {

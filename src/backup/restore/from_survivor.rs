@@ -15,7 +15,7 @@ use crate::log::LogError;
 use crate::log::batch::{self, BatchLimits};
 use crate::log::cold::ColdEncoder;
 use crate::log::journal::{JournalFiles, LogKey};
-use crate::replicas::files::{CONTROLLER, Mark, PARTITIONS};
+use crate::replicas::files::{CONTROLLER, ReplicaDirectoryMarker, PARTITIONS};
 use crate::security::MARK;
 use crate::tiering;
 use duramen_metadata::cluster::{Catalogue, CatalogueReplay, ReplicaState, Topic, Users};
@@ -124,8 +124,8 @@ impl<'s> Survivor<'s> {
                 continue;
             }
             let directory = path.join(PARTITIONS).join(name);
-            let mark = Mark::read(&OverlayDisk::default(), &directory).map_err(io_error_at(&directory))?;
-            if mark == Some(Mark::new(known.group, known.replica)) {
+            let mark = ReplicaDirectoryMarker::read(&OverlayDisk::default(), &directory).map_err(io_error_at(&directory))?;
+            if mark == Some(ReplicaDirectoryMarker::new(known.group, known.replica)) {
                 replicas.insert(known.group, known.replica);
             }
         }

@@ -9,7 +9,7 @@ use crate::log::{
     Entry, EntryPayload, Log, LogError, LogOptions, ReadMode, ReadOutcome, ResetTo, stable,
 };
 use crate::raft::{HARD_STATE_FILE, HARD_STATE_MAGIC, HARD_STATE_VERSION, HardState, Membership};
-use crate::replicas::files::Mark;
+use crate::replicas::files::ReplicaDirectoryMarker;
 use bytes::Bytes;
 use duramen_model::{Clock, Offset, RaftIndex, Record, ReplicaId, SystemClock, Term};
 use duramen_ops::data_dir::ReplicaRecord;
@@ -45,7 +45,7 @@ impl ReplicaBuilder {
         record: ReplicaRecord,
         start: Offset,
     ) -> Result<Self, RestoreError> {
-        let mark = Mark::new(record.group, record.replica);
+        let mark = ReplicaDirectoryMarker::new(record.group, record.replica);
         mark.write(&*disk, &directory).map_err(io_error_at(&directory))?;
         let store = Arc::new(ColdStore::open(Arc::clone(&disk), &directory)?);
         let replica = Self { record, disk, directory, store, list: Mutex::default() };

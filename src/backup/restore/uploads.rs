@@ -12,7 +12,7 @@ use crate::log::cold::{ColdFile, ColdReader};
 use crate::log::disk::Disk;
 use crate::log::{LogError, SpaceAccount, stable};
 use crate::raft::{HARD_STATE_FILE, HARD_STATE_MAGIC, HARD_STATE_VERSION, HardState};
-use crate::replicas::files::{self, Mark};
+use crate::replicas::files::{self, ReplicaDirectoryMarker};
 use duramen_metadata::cluster::Catalogue;
 use duramen_model::{GroupId, NodeId, Offset, ReplicaId, Term, TopicId, TopicName};
 use duramen_ops::data_dir::{ReplicaRecord, remove_empty};
@@ -280,9 +280,9 @@ impl PartitionUploads<'_> {
     /// Moves the sealed directory to `target`, as the directory of replica `me`. This is idempotent. If there is no
     /// sealed directory, `target` is left without a mark, like a replica that has lost its files.
     pub fn adopt(&self, me: ReplicaId, target: &Path) -> io::Result<()> {
-        let (disk, mark) = (self.disk(), Mark::new(self.group, me));
+        let (disk, mark) = (self.disk(), ReplicaDirectoryMarker::new(self.group, me));
         let parent = target.parent().unwrap_or(target);
-        if Mark::read(disk, target)? != Some(mark) {
+        if ReplicaDirectoryMarker::read(disk, target)? != Some(mark) {
             files::wipe(disk, target)?;
             remove_empty(target);
             let Some(vote) = self.read_hard_state()? else { return Ok(()) };

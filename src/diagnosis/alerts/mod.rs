@@ -9,7 +9,7 @@ mod reactions;
 use super::explainer::NodeExplainer;
 use crate::diagnosis::health::HealthCheck;
 use crate::metrics::NodeMetrics;
-use crate::replicas::partition::Partition;
+use crate::replicas::partition::RunningReplica;
 use crate::tree::task;
 use duramen_api::control::ControlApi;
 use duramen_model::{Clock, RaftIndex, ReplicaId};
@@ -172,7 +172,7 @@ impl Alerter {
     }
 }
 
-fn sample(Partition { handle, metrics, .. }: &Partition, me: ReplicaId, now: Duration) -> ReplicaCounterSample {
+fn sample(RunningReplica { handle, metrics, .. }: &RunningReplica, me: ReplicaId, now: Duration) -> ReplicaCounterSample {
     let (replica, (wait, since)) =
         (handle.published().replica(), handle.published().flush_wait().get());
     let (flushes, flush_time) = metrics.flush_totals();

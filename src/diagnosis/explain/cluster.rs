@@ -65,7 +65,7 @@ pub(super) fn cluster_problems(facts: &NodeObservations) -> Vec<Explanation> {
     }));
     found.extend(facts.ports.iter().filter_map(|port| explain_full_port(port, facts)));
     found.extend(cluster.results.iter().take(RESULTS_NAMED_MAX).map(|one| explain_result_failure(one, facts)));
-    found.extend(crate::transactions::explain::unmarked(facts));
+    found.extend(crate::transactions::explain::explain_undelivered_markers(facts));
     let leaderless = cluster.elsewhere.iter().filter(|there| there.leader.is_none());
     found.extend(leaderless.map(|there| explain_remote_partition(there, facts)));
     found

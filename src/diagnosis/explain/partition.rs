@@ -65,7 +65,7 @@ pub(super) fn partition_at(
     if found.iter().all(|other| other.reason != Reason::NoMajority) {
         found.extend(spare_replicas(known, facts));
     }
-    let mut transaction = crate::transactions::explain::holds_back(known, facts);
+    let mut transaction = crate::transactions::explain::explain_open_transaction(known, facts);
     found.extend(transaction.take_if(|finding| !finding.reason.is_well()));
     found.extend(super::retention::explain_future_timestamp(known));
     found.extend(super::journal::explain_retained_file(known.name(), facts));

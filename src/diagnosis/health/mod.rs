@@ -8,8 +8,8 @@ use crate::integrity::IntegrityChecker;
 use crate::log::SpaceAccount;
 use crate::partition::handle::PartitionHandle;
 use crate::partition::published::Phase;
-use crate::replicas::Registry;
-use crate::replicas::group_health::GroupHealth;
+use crate::replicas::LocalReplicaRegistry;
+use crate::replicas::group_health::RaftGroupHealth;
 use duramen_api::partition::PartitionState;
 use duramen_client::wire::notes::CONTROLLER_REPLICA;
 use duramen_client::wire::pb::duramen::v1 as pb;
@@ -47,8 +47,8 @@ const NEEDED_ACTORS: [&str; 14] = [
 ];
 
 pub(crate) struct HealthCheck {
-    pub groups: GroupHealth,
-    partitions: Registry,
+    pub groups: RaftGroupHealth,
+    partitions: LocalReplicaRegistry,
     tree: TreeHandle,
     checker: Arc<IntegrityChecker>,
     space: Arc<SpaceAccount>,
@@ -64,8 +64,8 @@ impl fmt::Debug for HealthCheck {
 
 impl HealthCheck {
     pub fn new(
-        groups: GroupHealth,
-        partitions: Registry,
+        groups: RaftGroupHealth,
+        partitions: LocalReplicaRegistry,
         tree: TreeHandle,
         checker: Arc<IntegrityChecker>,
         space: Arc<SpaceAccount>,

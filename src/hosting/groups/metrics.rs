@@ -1,7 +1,7 @@
 //! Metrics, lag histories and alerts for the consumer groups that this node coordinates. Collecting them takes requests
 //! to coordinators and other nodes, so it is done periodically, in ways that wake no Raft group.
 
-use crate::hosting::groups::stuck_group::{LastActivity, StuckAlert};
+use crate::hosting::groups::stuck_group::{LastGroupActivity, StuckGroupAlert};
 use arc_swap::ArcSwap;
 use duramen_api::ends::EndOffsetsApi;
 use duramen_api::groups::share::{PROTOCOL_TYPE, ShareGroupResponse, ShareGroup, ShareRequest};
@@ -28,33 +28,33 @@ const WATCHED_MAX: usize = 20_000;
 pub(crate) struct GroupMetrics {
     pub rebalances: Arc<Counter>,
     clock: Arc<dyn Clock>,
-    latest: ArcSwap<Gathered>,
+    latest: ArcSwap<GroupMetricsSnapshot>,
 }
 
 #[derive(Debug, Default)]
-struct Gathered {
+struct GroupMetricsSnapshot {
     /// The time since the last commit, for each group that had an alert in the previous collection.
     commit_ages: BTreeMap<String, Duration>,
     states: [u64; 4],
     members: u64,
-    series: Vec<Series>,
+    series: Vec<GroupTopicSeries>,
     /// The number of groups that lack metric series because of the limit.
     omitted: usize,
     histories: BTreeMap<String, GroupLagHistory>,
     /// Whether some groups have no history because of the limits.
     is_full: bool,
     /// The active alerts, by group name.
-    alerts: BTreeMap<String, StuckAlert>,
+    alerts: BTreeMap<String, StuckGroupAlert>,
 }
 
-enum Description {
+enum AnyGroupDescription {
     Consumer(DescribedGroup),
     Share(Box<ShareGroup>),
 }
 
 /// The metrics of one group for one topic.
 #[derive(Debug)]
-struct Series {
+struct GroupTopicSeries {
     group: String,
     topic: TopicName,
     lag: Option<u64>,
@@ -88,7 +88,7 @@ impl GroupMetrics {
     async fn gather(&self, groups: &dyn GroupsApi, ends: &dyn EndOffsetsApi, times: &mut OffsetTimestampCache) {
         let listed = groups.list_loaded().await.unwrap_or_default();
         let before = self.latest.load_full();
-        let mut gathered = Gathered::default();
+        let mut gathered = GroupMetricsSnapshot::default();
         for group in &listed {
             let state = STATES.iter().position(|state| *state == group.state).unwrap_or(0);
             gathered.states[state] += 1;
@@ -101,7 +101,7 @@ impl GroupMetrics {
             }
         }
         let listed_count = listed.len();
-        let chosen = choose(listed, &before);
+        let chosen = prioritize_groups(listed, &before);
         gathered.omitted = listed_count - chosen.len();
         gathered.is_full = gathered.omitted > 0;
 
@@ -119,12 +119,12 @@ impl GroupMetrics {
         let mut consumer_groups = Vec::new();
         for ((name, description), partitions) in described.into_iter().zip(partitions) {
             match description {
-                Description::Share(group) => {
+                AnyGroupDescription::Share(group) => {
                     gathered.add_share_series(&name, &group, &partitions, now.1);
                     let findings = lag::share::diagnose_share_group(&group, &partitions);
-                    gathered.raise(&before, &name, &group.group, findings, now.0);
+                    gathered.raise_stuck_alert(&before, &name, &group.group, findings, now.0);
                 }
-                Description::Consumer(group) => {
+                AnyGroupDescription::Consumer(group) => {
                     gathered.add_series(&name, &partitions, now.1);
                     consumer_groups.push((name, group, partitions));
                 }
@@ -139,7 +139,7 @@ impl GroupMetrics {
         for (name, group, partitions) in consumer_groups {
             if let Some(left) = room.checked_sub(partitions.len()) {
                 room = left;
-                gathered.watch(&before, name, &group, &partitions, now);
+                gathered.update_group(&before, name, &group, &partitions, now);
             } else {
                 gathered.is_full = true;
             }
@@ -153,14 +153,14 @@ impl GroupMetrics {
     }
 
     /// Returns a human-readable count of groups and members, or `None` if there are no groups.
-    pub fn content(&self) -> Option<String> {
+    pub fn summary_text(&self) -> Option<String> {
         let latest = self.latest.load();
         let (groups, members) = (latest.states.iter().sum::<u64>(), latest.members);
         (groups > 0).then(|| format!("consumer groups: {groups}, members: {members}"))
     }
 
     /// Adds the metrics to a snapshot.
-    pub fn read(&self, snapshot: &mut Snapshot) {
+    pub fn add_to_snapshot(&self, snapshot: &mut Snapshot) {
         let latest = self.latest.load();
         for (state, count) in STATES.iter().zip(latest.states) {
             snapshot.number(&of::GROUPS, &[state.name()], count as f64);
@@ -168,7 +168,7 @@ impl GroupMetrics {
         snapshot.number(&of::GROUP_MEMBERS, &[], latest.members as f64);
         snapshot.number(&of::GROUPS_OMITTED, &[], latest.omitted as f64);
         snapshot.counter(&of::GROUP_REBALANCES, &[], &self.rebalances);
-        for Series { group, topic, lag, unread, oldest, deliveries } in &latest.series {
+        for GroupTopicSeries { group, topic, lag, unread, oldest, deliveries } in &latest.series {
             let labels = [group, topic.as_str()];
             snapshot.number(&of::GROUP_UNREAD, &labels, *unread as f64);
             if let Some(lag) = lag {
@@ -200,12 +200,12 @@ impl LagHistoryApi for GroupMetrics {
     }
 }
 
-impl Gathered {
+impl GroupMetricsSnapshot {
     fn add_series(&mut self, group: &str, partitions: &[GroupPartitionProgress], wall: Timestamp) {
         let topics = partitions.chunk_by(|a, b| a.at.topic == b.at.topic).filter_map(|same| {
             let unread = lag::unread(same)?;
             let is_read = same.iter().all(|one| one.unread() == Some(0));
-            Some(Series {
+            Some(GroupTopicSeries {
                 group: group.into(),
                 topic: same[0].at.topic.clone(),
                 lag: same.iter().filter_map(GroupPartitionProgress::lag).reduce(u64::saturating_add),
@@ -234,7 +234,7 @@ impl Gathered {
             let unread = counted().map(|(_, count)| count).reduce(u64::saturating_add)?;
             let waiting = counted().filter(|(_, count)| *count > 0).map(|(measured, _)| measured);
             let each = same.iter().map(|(one, _)| [one.in_flight(), one.redelivered, one.dropped]);
-            Some(Series {
+            Some(GroupTopicSeries {
                 group: name.into(),
                 topic: same[0].0.at.topic.clone(),
                 lag: Some(unread),
@@ -247,7 +247,7 @@ impl Gathered {
     }
 
     /// Updates a group's history and its alert.
-    fn watch(
+    fn update_group(
         &mut self,
         before: &Self,
         name: String,
@@ -264,12 +264,12 @@ impl Gathered {
             one.kind != GroupDiagnosisKind::Stuck
                 || commits && !history.may_wait_at_the_end(&one.member, partitions, now.0)
         });
-        self.raise(before, &name, group, findings, now.0);
+        self.raise_stuck_alert(before, &name, group, findings, now.0);
         self.histories.insert(name, history);
     }
 
     /// Raises or renews the alert for a stuck group.
-    fn raise(
+    fn raise_stuck_alert(
         &mut self,
         before: &Self,
         name: &str,
@@ -278,13 +278,13 @@ impl Gathered {
         now: Duration,
     ) {
         let activity =
-            LastActivity { exit: group.last_exit, commit_age: self.commit_ages.get(name).copied() };
-        let alert = StuckAlert::next(before.alerts.get(name), name, activity, findings, now);
+            LastGroupActivity { exit: group.last_exit, commit_age: self.commit_ages.get(name).copied() };
+        let alert = StuckGroupAlert::next(before.alerts.get(name), name, activity, findings, now);
         self.alerts.extend(alert.map(|alert| (name.to_owned(), alert)));
     }
 
     /// Adds the series of one group, up to `SERIES_MAX` in total.
-    fn extend_series(&mut self, series: impl Iterator<Item = Series>) {
+    fn extend_series(&mut self, series: impl Iterator<Item = GroupTopicSeries>) {
         self.series.extend(series);
         if self.series.len() > SERIES_MAX {
             self.series.truncate(SERIES_MAX);
@@ -296,7 +296,7 @@ impl Gathered {
 /// Returns the groups to check, most important first: stuck groups, then groups with members, and then the others by
 /// most recent commit. The commit time matters because consumers with manually assigned partitions commit without being
 /// members, while abandoned groups linger for days.
-fn choose(mut listed: Vec<ListedGroup>, before: &Gathered) -> Vec<ListedGroup> {
+fn prioritize_groups(mut listed: Vec<ListedGroup>, before: &GroupMetricsSnapshot) -> Vec<ListedGroup> {
     let is_stuck = |group: &ListedGroup| before.alerts.contains_key(&group.group);
     let rank = |group: &ListedGroup| match group.members {
         _ if is_stuck(group) => (0, Reverse(None)),
@@ -315,21 +315,21 @@ async fn describe(
     groups: &dyn GroupsApi,
     ends: &dyn EndOffsetsApi,
     listed: &ListedGroup,
-) -> Option<(Description, Vec<GroupPartitionProgress>)> {
+) -> Option<(AnyGroupDescription, Vec<GroupPartitionProgress>)> {
     let name = &listed.group;
     if listed.protocol_type == PROTOCOL_TYPE
         && let Ok(ShareGroupResponse::Described(group)) =
             groups.ask_share(name, ShareRequest::DescribeHint, None).await
     {
         let partitions = lag::share::progress_of(&group);
-        return Some((Description::Share(group), partitions));
+        return Some((AnyGroupDescription::Share(group), partitions));
     }
     let Ok(GroupResponse::Described(group)) = groups.describe_hint(name).await else { return None };
     let Ok(GroupResponse::Positions(offsets)) = groups.positions_hint(name).await else {
         return None;
     };
     let partitions = lag::progress_of(&group, offsets, ends);
-    Some((Description::Consumer(group), partitions))
+    Some((AnyGroupDescription::Consumer(group), partitions))
 }
 
 #[cfg(test)]
@@ -348,7 +348,7 @@ mod tests {
     /// A fake with the given number of groups. Each has committed offset 1 in two partitions of `a` and in one
     /// partition of its own topic. A member reads `a/0`.
     #[derive(Debug)]
-    struct Fake(usize);
+    struct FakeGroupsApi(usize);
 
     fn at(topic: &str, partition: u32) -> TopicPartition {
         TopicPartition { topic: TopicName::new(topic).unwrap(), partition }
@@ -377,7 +377,7 @@ mod tests {
         }
     }
 
-    impl GroupsApi for Fake {
+    impl GroupsApi for FakeGroupsApi {
         fn ask(
             &self,
             group: &str,
@@ -411,9 +411,9 @@ mod tests {
 
     /// A fake in which all partitions end at offset 5, and which counts requests.
     #[derive(Debug, Default)]
-    struct Ends(AtomicUsize);
+    struct FakeEndOffsets(AtomicUsize);
 
-    impl EndOffsetsApi for Ends {
+    impl EndOffsetsApi for FakeEndOffsets {
         fn here(&self, partitions: &[TopicPartition]) -> Vec<Option<Offset>> {
             vec![Some(Offset(5)); partitions.len()]
         }
@@ -424,7 +424,7 @@ mod tests {
         }
     }
 
-    async fn gather(groups: &Fake, ends: &Ends) -> Arc<Gathered> {
+    async fn gather(groups: &FakeGroupsApi, ends: &FakeEndOffsets) -> Arc<GroupMetricsSnapshot> {
         let metrics = GroupMetrics::new(Arc::new(ManualClock::at(Timestamp(0))));
         metrics.gather(groups, ends, &mut OffsetTimestampCache::default()).await;
         metrics.latest.load_full()
@@ -432,18 +432,18 @@ mod tests {
 
     #[tokio::test]
     async fn the_lag_is_that_of_a_group_in_a_topic_and_the_number_of_series_has_a_limit() {
-        let gathered = gather(&Fake(1), &Ends::default()).await;
+        let gathered = gather(&FakeGroupsApi(1), &FakeEndOffsets::default()).await;
         let lag: Vec<_> = gathered.series.iter().map(|one| (one.topic.as_str(), one.lag)).collect();
         assert_eq!(lag, [("a", Some(8)), ("g0000", Some(4))]);
-        let gathered = gather(&Fake(700), &Ends::default()).await;
+        let gathered = gather(&FakeGroupsApi(700), &FakeEndOffsets::default()).await;
         assert_eq!((gathered.series.len(), gathered.states[3]), (SERIES_MAX, 700));
         assert_eq!(gathered.members, 1400);
     }
 
     #[tokio::test]
     async fn the_ends_of_all_groups_partitions_are_asked_for_at_once_and_then_the_times() {
-        let ends = Ends::default();
-        assert_eq!(gather(&Fake(10), &ends).await.series.len(), 20);
+        let ends = FakeEndOffsets::default();
+        assert_eq!(gather(&FakeGroupsApi(10), &ends).await.series.len(), 20);
         assert_eq!(ends.0.into_inner(), 2);
     }
 
@@ -452,7 +452,7 @@ mod tests {
         let clock = Arc::new(ManualClock::at(Timestamp(0)));
         let (metrics, mut alerts) = (GroupMetrics::new(clock.clone()), Vec::new());
         for groups in [1, 1, 1, 0, 1] {
-            metrics.gather(&Fake(groups), &Ends::default(), &mut OffsetTimestampCache::default()).await;
+            metrics.gather(&FakeGroupsApi(groups), &FakeEndOffsets::default(), &mut OffsetTimestampCache::default()).await;
             alerts.push(metrics.conditions().len());
             clock.advance(ALERT_AFTER / 2);
         }
@@ -462,16 +462,16 @@ mod tests {
     /// Returns the number of alerts at each of five checks, a minute apart. A record arrives before the fourth check.
     /// The member has never committed an offset for its partition.
     fn alerts_without_commits(offset_elsewhere: Option<i64>) -> Vec<usize> {
-        let mut before = Gathered::default();
+        let mut before = GroupMetricsSnapshot::default();
         let mut raised = Vec::new();
         for (minute, end) in (0..).zip([5, 5, 5, 6, 6]) {
             let extent = Some(PartitionExtent { start: Some(Offset(0)), ..PartitionExtent::from_end_offset(Offset(end)) });
-            let mut partitions = lag::progress_of(&described(), Vec::new(), &Ends::default());
+            let mut partitions = lag::progress_of(&described(), Vec::new(), &FakeEndOffsets::default());
             partitions[0].extent = extent;
             partitions.push(GroupPartitionProgress { position: offset_elsewhere, ..GroupPartitionProgress::new(at("a", 1)) });
-            let mut gathered = Gathered::default();
+            let mut gathered = GroupMetricsSnapshot::default();
             let now = (ALERT_AFTER * minute, Timestamp(0));
-            gathered.watch(&before, "g".into(), &described(), &partitions, now);
+            gathered.update_group(&before, "g".into(), &described(), &partitions, now);
             raised.push(gathered.alerts.len());
             before = gathered;
         }
@@ -501,14 +501,14 @@ mod tests {
             (0..2 * SERIES_MAX).map(|number| group(format!("abandoned-{number}"), 0, 50)).collect();
         listed.push(group("assigns-itself".into(), 0, 99));
         listed.push(group("shipping".into(), 1, 1));
-        let chosen = choose(listed, &Gathered::default());
+        let chosen = prioritize_groups(listed, &GroupMetricsSnapshot::default());
         assert_eq!(chosen.len(), SERIES_MAX);
         assert_eq!([&chosen[0].group, &chosen[1].group], ["shipping", "assigns-itself"]);
     }
 
     #[tokio::test]
     async fn groups_with_members_are_watched_also_beyond_the_limit_of_series() {
-        let gathered = gather(&Fake(SERIES_MAX + 200), &Ends::default()).await;
+        let gathered = gather(&FakeGroupsApi(SERIES_MAX + 200), &FakeEndOffsets::default()).await;
         assert_eq!(gathered.histories.len(), SERIES_MAX + 200);
         assert_eq!(gathered.omitted, SERIES_MAX / 2 + 200, "each has two series");
     }

@@ -5,7 +5,7 @@ pub(crate) mod metrics;
 mod share;
 mod stuck_group;
 
-use super::hosts::{Hosts, Place};
+use super::hosts::{ServiceHosts, ServiceHostPlacement};
 use crate::hosting::groups::metrics::GroupMetrics;
 use crate::replicas::topics::NodeTopics;
 use crate::tree::task;
@@ -53,14 +53,14 @@ const CONFIRM_MAX: Duration = Duration::from_secs(1);
 
 /// A handle to this node's group coordinators. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct NodeGroups(Arc<Inner>);
+pub(crate) struct NodeGroupCoordinators(Arc<Inner>);
 
 struct Inner {
     topics: NodeTopics,
     links: NodeLinks,
     logger: Logger,
     /// The coordinators on this node.
-    hosts: Arc<Hosts<Groups>>,
+    hosts: Arc<ServiceHosts<Groups>>,
     /// Notified when a client requests a group while the internal topic does not exist.
     wanted: Notify,
     metrics: Arc<GroupMetrics>,
@@ -68,14 +68,14 @@ struct Inner {
 
 /// Whether a coordinator confirms its leadership before it responds.
 #[derive(Clone, Copy)]
-enum Confirmation {
+enum LeadershipCheckMode {
     Needed,
     /// Used for metrics, which must not wake the partition's Raft group.
     Skipped,
 }
 
-impl Confirmation {
-    async fn ask(
+impl LeadershipCheckMode {
+    async fn send_request(
         self,
         host: &ServiceHandle<Groups>,
         request: Request,
@@ -87,13 +87,13 @@ impl Confirmation {
     }
 }
 
-impl fmt::Debug for NodeGroups {
+impl fmt::Debug for NodeGroupCoordinators {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "NodeGroups({} partitions)", self.0.hosts.all().len())
+        write!(f, "NodeGroupCoordinators({} partitions)", self.0.hosts.all().len())
     }
 }
 
-impl NodeGroups {
+impl NodeGroupCoordinators {
     pub fn new(
         topics: NodeTopics,
         links: NodeLinks,
@@ -110,12 +110,12 @@ impl NodeGroups {
             let seed = seed ^ u64::from(partition) ^ wall.wall().0 as u64;
             Groups::new(options, Arc::clone(&known), seed, Arc::clone(&rebalances))
         };
-        let hosts = Hosts::new(SERVICE, topics.clone(), clock, create);
+        let hosts = ServiceHosts::new(SERVICE, topics.clone(), clock, create);
         Self(Arc::new(Inner { topics, links, logger, hosts, wanted: Notify::new(), metrics }))
     }
 
     /// Runs the coordinators below `root`. `ends` provides the end offsets for their lag metrics.
-    pub fn spawn(&self, root: &Supervisor, place: Place, ends: Arc<dyn EndOffsetsApi>) {
+    pub fn spawn(&self, root: &Supervisor, place: ServiceHostPlacement, ends: Arc<dyn EndOffsetsApi>) {
         let groups = self.clone();
         task::spawn(root, "coordinator", move || {
             let (groups, place, ends) = (groups.clone(), place.clone(), Arc::clone(&ends));
@@ -141,7 +141,7 @@ impl NodeGroups {
             let catalogue = catalogues.borrow_and_update().clone();
             leaders.mark_unchanged();
             let TopicsVersion { deleted, stores_numbers, .. } = topics.version();
-            let now = (self.led_here(&catalogue), deleted, stores_numbers);
+            let now = (self.locally_led_partitions(&catalogue), deleted, stores_numbers);
             let is_clean = cleaned.as_ref() == Some(&now) || self.clean_up(&now.0).await;
             cleaned = is_clean.then_some(now);
             tokio::select! {
@@ -154,7 +154,7 @@ impl NodeGroups {
     }
 
     /// Returns the partitions of the internal topic that this node leads, with their terms.
-    fn led_here(&self, catalogue: &Catalogue) -> Vec<(TopicId, u32, Term)> {
+    fn locally_led_partitions(&self, catalogue: &Catalogue) -> Vec<(TopicId, u32, Term)> {
         let Some((_, topic)) = self.topic(catalogue) else { return Vec::new() };
         let leadership = &self.0.topics.groups.view.leadership;
         let led = (0..topic.partitions.len() as u32).filter_map(|partition| {
@@ -182,9 +182,9 @@ impl NodeGroups {
 
     /// Returns the groups that this node coordinates, and whether the list is complete. It is complete if every
     /// partition with a local replica has responded or is led by another node.
-    async fn listed(&self, confirmation: Confirmation) -> (Vec<(ListedGroup, GroupType)>, bool) {
+    async fn list_local_groups(&self, confirmation: LeadershipCheckMode) -> (Vec<(ListedGroup, GroupType)>, bool) {
         let Inner { topics, hosts, .. } = &*self.0;
-        if topics.read_only.is_some() || !hosts.knows_all() {
+        if topics.read_only.is_some() || !hosts.is_catalogue_current() {
             return (Vec::new(), topics.read_only.is_some());
         }
         let (catalogue, me) = (topics.control().catalogue(), topics.control().node());
@@ -192,7 +192,7 @@ impl NodeGroups {
         let mut asked = Vec::new();
         for (partition, placement) in (0..).zip(&topic.partitions) {
             if me.is_some_and(|me| placement.on(me).is_some()) {
-                asked.push(self.listed_in(topic.id, partition, confirmation));
+                asked.push(self.list_groups_in_partition(topic.id, partition, confirmation));
             }
         }
         let answers = join_all(asked).await;
@@ -202,15 +202,15 @@ impl NodeGroups {
 
     /// Returns the groups that this node coordinates in one partition, or `None` if the node may be about to become
     /// their coordinator.
-    async fn listed_in(
+    async fn list_groups_in_partition(
         &self,
         topic: TopicId,
         partition: u32,
-        confirmation: Confirmation,
+        confirmation: LeadershipCheckMode,
     ) -> Option<Vec<(ListedGroup, GroupType)>> {
         let Inner { topics, hosts, .. } = &*self.0;
         if let Some(coordinator) = hosts.get(topic, partition)
-            && let Ok(Answer::Groups(groups)) = confirmation.ask(&coordinator, Request::List).await
+            && let Ok(Answer::Groups(groups)) = confirmation.send_request(&coordinator, Request::List).await
         {
             return Some(groups);
         }
@@ -219,10 +219,10 @@ impl NodeGroups {
     }
 
     /// Returns a permanent error if retrying cannot help this node find a coordinator.
-    fn never(&self) -> Option<GroupError> {
+    fn permanent_error(&self) -> Option<GroupError> {
         let (catalogue, read_only) =
             (self.0.topics.control().catalogue(), &self.0.topics.read_only);
-        let is_known = self.0.hosts.knows_all();
+        let is_known = self.0.hosts.is_catalogue_current();
         let why = match () {
             () if read_only.is_some() => "a mirror has no consumer groups: use those of its source",
             () if is_known && catalogue.protocol < INTERNAL_SINCE => {
@@ -253,10 +253,10 @@ impl NodeGroups {
     /// Returns the local host of the group's partition, if this node may be the coordinator.
     fn host_of(&self, group: &str) -> Result<ServiceHandle<Groups>, GroupError> {
         let Some((_, topic, partition)) = self.partition_of(group) else {
-            return Err(self.never().unwrap_or(GroupError::Loading));
+            return Err(self.permanent_error().unwrap_or(GroupError::Loading));
         };
         let host = self.0.hosts.get(topic, partition).ok_or(GroupError::NotCoordinator)?;
-        if self.0.hosts.knows_all() {
+        if self.0.hosts.is_catalogue_current() {
             return Ok(host);
         }
         // A coordinator with a stale catalogue would wrongly treat topics as deleted.
@@ -294,12 +294,12 @@ impl NodeGroups {
         GroupError::NotCoordinator
     }
 
-    fn ask_coordinator(
+    fn call_coordinator(
         &self,
         group: &str,
         request: GroupRequest,
         by: CallerPermissions,
-        confirmation: Confirmation,
+        confirmation: LeadershipCheckMode,
     ) -> GroupFuture<GroupResponse> {
         let (this, group, control) = (self.clone(), group.to_owned(), self.0.topics.control());
         // Confirm the catalogue, because the topic may just have been recreated. If the controller is unavailable, that
@@ -311,7 +311,7 @@ impl NodeGroups {
                 let _ = timeout(CONFIRM_MAX, confirmed).await;
             }
             let request = Request::Group { group: group.clone(), request, by };
-            match confirmation.ask(&coordinator, request).await {
+            match confirmation.send_request(&coordinator, request).await {
                 Ok(Answer::Group(answer)) => answer,
                 Ok(_) | Err(NotServed::NotLeader) => Err(this.not_coordinator(&group).await),
                 Err(NotServed::Busy) => Err(GroupError::Loading),
@@ -320,7 +320,7 @@ impl NodeGroups {
     }
 }
 
-impl GroupsApi for NodeGroups {
+impl GroupsApi for NodeGroupCoordinators {
     fn ask(
         &self,
         group: &str,
@@ -336,7 +336,7 @@ impl GroupsApi for NodeGroups {
         {
             return Box::pin(std::future::ready(Err(denied)));
         }
-        self.ask_coordinator(group, request, by, Confirmation::Needed)
+        self.call_coordinator(group, request, by, LeadershipCheckMode::Needed)
     }
 
     fn ask_transactional(
@@ -373,11 +373,11 @@ impl GroupsApi for NodeGroups {
     }
 
     fn positions_hint(&self, group: &str) -> GroupFuture<GroupResponse> {
-        self.ask_coordinator(group, GroupRequest::Fetch(None), None, Confirmation::Skipped)
+        self.call_coordinator(group, GroupRequest::Fetch(None), None, LeadershipCheckMode::Skipped)
     }
 
     fn describe_hint(&self, group: &str) -> GroupFuture<GroupResponse> {
-        self.ask_coordinator(group, GroupRequest::Describe, None, Confirmation::Skipped)
+        self.call_coordinator(group, GroupRequest::Describe, None, LeadershipCheckMode::Skipped)
     }
 
     fn ask_consumer(
@@ -413,15 +413,15 @@ impl GroupsApi for NodeGroups {
         request: ShareRequest,
         by: CallerPermissions,
     ) -> ShareResponseFuture {
-        Box::pin(self.clone().share(group.into(), request, by))
+        Box::pin(self.clone().handle_share_request(group.into(), request, by))
     }
 
     fn relay(&self, group: &str, request: RelayedShareRequest) -> ShareRelayFuture {
-        Box::pin(self.clone().relayed(group.into(), request))
+        Box::pin(self.clone().relay_request(group.into(), request))
     }
 
     fn relay_here(&self, group: &str, request: RelayedShareRequest) -> ShareRelayFuture {
-        Box::pin(self.clone().relayed_here(group.into(), request))
+        Box::pin(self.clone().handle_relayed_locally(group.into(), request))
     }
 
     fn list(&self) -> GroupFuture<Vec<ListedGroup>> {
@@ -434,7 +434,7 @@ impl GroupsApi for NodeGroups {
         Box::pin(async move {
             let until = Instant::now() + LOADING_MAX;
             loop {
-                match groups.listed(Confirmation::Needed).await {
+                match groups.list_local_groups(LeadershipCheckMode::Needed).await {
                     (listed, true) => return Ok(listed),
                     _ if Instant::now() >= until => return Err(GroupError::Loading),
                     _ => sleep(LOADING_LOOK).await,
@@ -445,7 +445,7 @@ impl GroupsApi for NodeGroups {
 
     fn list_loaded(&self) -> GroupFuture<Vec<ListedGroup>> {
         let groups = self.clone();
-        Box::pin(async move { Ok(without_types(groups.listed(Confirmation::Skipped).await.0)) })
+        Box::pin(async move { Ok(without_types(groups.list_local_groups(LeadershipCheckMode::Skipped).await.0)) })
     }
 
     fn coordinator(&self, group: &str) -> Option<NodeId> {

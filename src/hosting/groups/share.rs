@@ -1,6 +1,6 @@
 //! Routes requests to the coordinators of share groups, on this node or on another.
 
-use super::{Confirmation, Inner, NodeGroups};
+use super::{LeadershipCheckMode, Inner, NodeGroupCoordinators};
 use duramen_api::groups::share::{
     RelayError, RelayedShareRequest, RelayedShareResponse, ShareGroupResponse, ShareError, ShareRequest,
 };
@@ -13,68 +13,68 @@ use duramen_services::groups::{Answer, Request};
 use duramen_services::host::NotServed;
 use futures_util::future::try_join_all;
 
-impl NodeGroups {
+impl NodeGroupCoordinators {
     /// Returns whether the cluster may have nodes that do not support share groups.
-    fn is_before_shares(&self) -> bool {
-        self.0.hosts.knows_all()
+    fn may_lack_share_support(&self) -> bool {
+        self.0.hosts.is_catalogue_current()
             && self.0.topics.control().catalogue().protocol < SHARE_GROUPS_SINCE
     }
 
-    pub(super) async fn share(
+    pub(super) async fn handle_share_request(
         self,
         group: String,
         request: ShareRequest,
         by: CallerPermissions,
     ) -> Result<ShareGroupResponse, ShareError> {
         let (action, confirmation) = match request {
-            ShareRequest::Describe => (Action::Describe, Confirmation::Needed),
-            ShareRequest::DescribeHint => (Action::Describe, Confirmation::Skipped),
-            ShareRequest::Forget(_) => (Action::Delete, Confirmation::Needed),
-            _ => (Action::Consume, Confirmation::Needed),
+            ShareRequest::Describe => (Action::Describe, LeadershipCheckMode::Needed),
+            ShareRequest::DescribeHint => (Action::Describe, LeadershipCheckMode::Skipped),
+            ShareRequest::Forget(_) => (Action::Delete, LeadershipCheckMode::Needed),
+            _ => (Action::Consume, LeadershipCheckMode::Needed),
         };
         by.iter().try_for_each(|by| by.check_named(action, Named::Group, &group))?;
         let coordinator = self.host_of(&group)?;
-        if action == Action::Consume && self.is_before_shares() {
+        if action == Action::Consume && self.may_lack_share_support() {
             return Err(ShareError::NotUpgraded);
         }
-        match confirmation.ask(&coordinator, Request::Share(group, request, by)).await {
+        match confirmation.send_request(&coordinator, Request::Share(group, request, by)).await {
             Ok(Answer::Share(answer)) => answer,
             Ok(_) | Err(NotServed::NotLeader) => Err(GroupError::NotCoordinator.into()),
             Err(NotServed::Busy) => Err(GroupError::Loading.into()),
         }
     }
 
-    pub(super) async fn relayed(
+    pub(super) async fn relay_request(
         self,
         group: String,
         request: RelayedShareRequest,
     ) -> Result<RelayedShareResponse, RelayError> {
-        if self.is_before_shares() {
+        if self.may_lack_share_support() {
             return Err(RelayError::not_upgraded());
         }
         if request == RelayedShareRequest::Configured(None) {
-            return self.configured().await;
+            return self.list_configured_groups().await;
         }
         let coordinator = self.coordinator(&group);
-        self.relayed_to(coordinator, group, request).await
+        self.relay_to_node(coordinator, group, request).await
     }
 
-    async fn relayed_to(
+    async fn relay_to_node(
         &self,
         node: Option<NodeId>,
         group: String,
         request: RelayedShareRequest,
     ) -> Result<RelayedShareResponse, RelayError> {
         let Inner { topics, links, .. } = &*self.0;
-        let node = node.ok_or_else(|| self.never().unwrap_or(GroupError::Loading))?;
+        let node = node.ok_or_else(|| self.permanent_error().unwrap_or(GroupError::Loading))?;
         if topics.control().node() == Some(node) {
-            return self.clone().relayed_here(group, request).await;
+            return self.clone().handle_relayed_locally(group, request).await;
         }
-        topics.other(node, links).send_share_request(group, &request).await
+        topics.client_for_node(node, links).send_share_request(group, &request).await
     }
 
     /// Collects the names of the groups that have settings from all coordinators.
-    async fn configured(&self) -> Result<RelayedShareResponse, RelayError> {
+    async fn list_configured_groups(&self) -> Result<RelayedShareResponse, RelayError> {
         let catalogue = self.0.topics.control().catalogue();
         let partitions = self.topic(&catalogue).into_iter().flat_map(|(name, topic)| {
             (0..topic.partitions.len() as u32).map(move |partition| (name, partition))
@@ -83,7 +83,7 @@ impl NodeGroups {
             .map(|(name, partition)| {
                 let leader =
                     self.0.topics.leader(name.as_str(), partition).map(|leader| leader.node);
-                self.relayed_to(leader, String::new(), RelayedShareRequest::Configured(Some(partition)))
+                self.relay_to_node(leader, String::new(), RelayedShareRequest::Configured(Some(partition)))
             })
             .collect();
         let mut all = Vec::new();
@@ -95,7 +95,7 @@ impl NodeGroups {
         Ok(RelayedShareResponse::Names(all))
     }
 
-    pub(super) async fn relayed_here(
+    pub(super) async fn handle_relayed_locally(
         self,
         group: String,
         request: RelayedShareRequest,

@@ -13,7 +13,7 @@ const TIMING_TOLERANCE: Duration = Duration::from_secs(15);
 
 /// The most recent activity of a group's members.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct LastActivity {
+pub(crate) struct LastGroupActivity {
     pub exit: Option<MemberExit>,
     /// The time since the last commit.
     pub commit_age: Option<Duration>,
@@ -21,7 +21,7 @@ pub(crate) struct LastActivity {
 
 /// The active alert of a group.
 #[derive(Debug, Clone)]
-pub(crate) struct StuckAlert {
+pub(crate) struct StuckGroupAlert {
     pub condition: Condition,
     /// The monotonic time since which records have waited without a commit.
     stuck_since: Duration,
@@ -29,12 +29,12 @@ pub(crate) struct StuckAlert {
     has_dropped_out: bool,
 }
 
-impl StuckAlert {
+impl StuckGroupAlert {
     /// Returns the group's alert, if any, given the previous alert and the findings of the latest check.
     pub fn next(
         before: Option<&Self>,
         name: &str,
-        activity: LastActivity,
+        activity: LastGroupActivity,
         findings: Vec<GroupDiagnosis>,
         now: Duration,
     ) -> Option<Self> {
@@ -67,7 +67,7 @@ impl StuckAlert {
     /// librdkafka sends the same request when it is closed as when its application hangs. Only the timing differs: a
     /// hung consumer leaves `max.poll.interval.ms` after its last poll. That poll happened when records began to wait
     /// or, if the record being processed was committed automatically, just before the last commit.
-    fn was_closed(&self, activity: LastActivity, now: Duration) -> bool {
+    fn was_closed(&self, activity: LastGroupActivity, now: Duration) -> bool {
         let Some(MemberExit::Left { poll_interval }) = activity.exit else { return false };
         let is_poll_interval = |age: Duration| age.abs_diff(poll_interval) <= TIMING_TOLERANCE;
         let has_hung = is_poll_interval(now.saturating_sub(self.stuck_since))
@@ -99,14 +99,14 @@ mod tests {
     fn is_active_after(exit: MemberExit, stuck_seconds: u64, commit_seconds: u64) -> [bool; 2] {
         let stuck_for = Duration::from_secs(stuck_seconds);
         let stuck = finding(GroupDiagnosisKind::Stuck, Some(stuck_for));
-        let mut alert = StuckAlert::next(None, "g", LastActivity::default(), stuck, stuck_for);
+        let mut alert = StuckGroupAlert::next(None, "g", LastGroupActivity::default(), stuck, stuck_for);
         assert!(alert.is_some());
         [5, 3_600].map(|seconds| {
             let now = stuck_for + Duration::from_secs(seconds);
             let empty = finding(GroupDiagnosisKind::NoMembers, None);
             let commit_age = Some(Duration::from_secs(commit_seconds + seconds));
-            let activity = LastActivity { exit: Some(exit), commit_age };
-            alert = StuckAlert::next(alert.as_ref(), "g", activity, empty, now);
+            let activity = LastGroupActivity { exit: Some(exit), commit_age };
+            alert = StuckGroupAlert::next(alert.as_ref(), "g", activity, empty, now);
             alert.is_some()
         })
     }

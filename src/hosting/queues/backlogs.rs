@@ -17,27 +17,27 @@ pub(super) const STATES: [&str; 4] = ["ready", "delayed", "leased", "dead"];
 
 /// The queues with the most dead letters, and those with the most messages that are yet to be processed.
 #[derive(Debug, Default)]
-pub(super) struct Backlogs {
-    named: Vec<(TopicName, String, Backlog)>,
+pub(super) struct TopQueueBacklogs {
+    named: Vec<(TopicName, String, QueueBacklogMetrics)>,
     omitted: usize,
 }
 
 /// A queue together with its dead-letter queue.
 #[derive(Debug, Default)]
-struct Backlog {
+struct QueueBacklogMetrics {
     /// The message counts, in the order of [`STATES`].
     messages: [usize; 4],
     ready_for: Duration,
 }
 
-impl Backlogs {
+impl TopQueueBacklogs {
     /// Adds the queues of a namespace. A queue that spans several shards has one status per shard.
     pub fn add<'s>(
         &mut self,
         namespace: &TopicName,
         statuses: impl IntoIterator<Item = &'s QueueStatus>,
     ) {
-        let mut by_name: BTreeMap<String, Backlog> = BTreeMap::new();
+        let mut by_name: BTreeMap<String, QueueBacklogMetrics> = BTreeMap::new();
         for QueueStatus { queue, ready, delayed, leased, ready_for, .. } in statuses {
             let source = queue.strip_suffix(DEAD_SUFFIX);
             let name = escape::one_line(source.unwrap_or(queue)).into_owned();
@@ -54,12 +54,12 @@ impl Backlogs {
         self.named
             .extend(by_name.into_iter().map(|(name, backlog)| (namespace.clone(), name, backlog)));
         if self.named.len() > QUEUES_MAX {
-            self.named.sort_by_key(|(.., Backlog { messages, .. })| {
+            self.named.sort_by_key(|(.., QueueBacklogMetrics { messages, .. })| {
                 Reverse((messages[3], messages.iter().sum::<usize>()))
             });
             let by_dead_letters = self.named[..BY_DEAD_LETTERS_MAX]
                 .partition_point(|(.., backlog)| backlog.messages[3] > 0);
-            self.named[by_dead_letters..].sort_by_key(|(.., Backlog { messages, .. })| {
+            self.named[by_dead_letters..].sort_by_key(|(.., QueueBacklogMetrics { messages, .. })| {
                 Reverse(messages[..3].iter().sum::<usize>())
             });
             self.omitted += self.named.len() - QUEUES_MAX;
@@ -68,8 +68,8 @@ impl Backlogs {
     }
 
     /// Adds the metrics to a snapshot.
-    pub fn read(&self, snapshot: &mut Snapshot) {
-        for (namespace, queue, Backlog { messages, ready_for }) in &self.named {
+    pub fn add_to_snapshot(&self, snapshot: &mut Snapshot) {
+        for (namespace, queue, QueueBacklogMetrics { messages, ready_for }) in &self.named {
             let (namespace, queue) = (namespace.as_str(), queue.as_str());
             for (state, count) in STATES.into_iter().zip(messages) {
                 snapshot.number(&of::QUEUE_BACKLOG, &[namespace, queue, state], *count as f64);
@@ -104,7 +104,7 @@ mod tests {
     fn old_dead_letters_do_not_displace_a_queue_with_a_backlog() {
         let dead = (0..2 * QUEUES_MAX).map(|number| status(format!("q{number}.dead"), 50));
         let statuses: Vec<_> = dead.chain([status("work".into(), 3)]).collect();
-        let mut backlogs = Backlogs::default();
+        let mut backlogs = TopQueueBacklogs::default();
         backlogs.add(&TopicName::new("n").unwrap(), &statuses);
         assert!(backlogs.named.iter().any(|(_, queue, _)| queue == "work"));
     }
@@ -114,7 +114,7 @@ mod tests {
         let mut statuses: Vec<_> =
             (1..=QUEUES_MAX + 5).map(|n| status(format!("q{n}"), n)).collect();
         statuses.extend([status("q1.dead".into(), 1), status("q1.dead".into(), 2)]);
-        let mut backlogs = Backlogs::default();
+        let mut backlogs = TopQueueBacklogs::default();
         backlogs.add(&TopicName::new("n").unwrap(), &statuses);
         assert_eq!((backlogs.named.len(), backlogs.omitted), (QUEUES_MAX, 5));
         assert_eq!((&*backlogs.named[0].1, backlogs.named[0].2.messages), ("q1", [1, 0, 0, 3]));

@@ -14,16 +14,16 @@ const NEW_FOR: Duration = Duration::from_secs(300);
 /// shards keep each queue in memory anyway. The map has no limit of its own, because old dead letters would crowd out
 /// new ones.
 #[derive(Debug, Default)]
-pub(crate) struct DeadLetters(BTreeMap<(String, usize), Watched>);
+pub(crate) struct DeadLetterTracker(BTreeMap<(String, usize), DeadLetterCount>);
 
 #[derive(Debug)]
-struct Watched {
+struct DeadLetterCount {
     count: usize,
     /// The time at which the count last increased.
     grew: Option<Duration>,
 }
 
-impl DeadLetters {
+impl DeadLetterTracker {
     /// Adds the queues of a namespace's shards. A shard is `None` if another node leads it.
     pub fn add(
         &mut self,
@@ -47,7 +47,7 @@ impl DeadLetters {
                     _ => Some(now),
                 };
                 let grew = grew.filter(|at| now.saturating_sub(*at) < NEW_FOR);
-                self.0.insert(key, Watched { count, grew });
+                self.0.insert(key, DeadLetterCount { count, grew });
             }
         }
     }
@@ -80,7 +80,7 @@ mod tests {
 
     #[test]
     fn dead_letters_are_new_for_a_while_after_their_number_has_grown() {
-        let mut known = DeadLetters::default();
+        let mut known = DeadLetterTracker::default();
         let mut look = |second, ready, age| {
             let status = |queue: &str| QueueStatus {
                 queue: queue.into(),
@@ -119,8 +119,8 @@ mod tests {
         let old = (0..12_000).map(|number| status(format!("old{number}.dead"), 2 * NEW_FOR));
         let queues = old.chain([status("young.dead".into(), Duration::ZERO)]).collect();
         let namespace = TopicName::new("n").unwrap();
-        let mut known = DeadLetters::default();
-        known.add(&DeadLetters::default(), &namespace, &[Some(queues)], Duration::ZERO);
+        let mut known = DeadLetterTracker::default();
+        known.add(&DeadLetterTracker::default(), &namespace, &[Some(queues)], Duration::ZERO);
         let culprits: Vec<_> =
             known.conditions().into_iter().flat_map(|one| one.culprits).collect();
         assert_eq!(culprits, [Culprit::Queue("n/young".into())]);

@@ -16,13 +16,13 @@ const REPORTED_AFTER: Duration = Duration::from_secs(2);
 const LOG_INTERVAL: Duration = Duration::from_secs(30);
 
 /// A shard's number, and the partition that its results go to.
-type Key = (u32, Target);
+type ResultFailureKey = (u32, Target);
 
 #[derive(Debug, Default)]
-pub(crate) struct ResultFailures(Mutex<BTreeMap<Key, ResultAppendFailure>>);
+pub(crate) struct ResultAppendFailures(Mutex<BTreeMap<ResultFailureKey, ResultAppendFailure>>);
 
-impl ResultFailures {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<Key, ResultAppendFailure>> {
+impl ResultAppendFailures {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<ResultFailureKey, ResultAppendFailure>> {
         self.0.lock()
     }
 
@@ -32,20 +32,20 @@ impl ResultFailures {
     }
 
     /// Begins a series at this monotonic time.
-    pub fn begin(self: &Arc<Self>, key: Key, since: Duration) -> Series {
-        Series { all: Arc::clone(self), key, since, logged: LogThrottle::default() }
+    pub fn begin(self: &Arc<Self>, key: ResultFailureKey, since: Duration) -> ResultFailureSeries {
+        ResultFailureSeries { all: Arc::clone(self), key, since, logged: LogThrottle::default() }
     }
 }
 
 /// A run of consecutive failures. Dropping it clears the report.
-pub(crate) struct Series {
-    all: Arc<ResultFailures>,
-    key: Key,
+pub(crate) struct ResultFailureSeries {
+    all: Arc<ResultAppendFailures>,
+    key: ResultFailureKey,
     since: Duration,
     logged: LogThrottle,
 }
 
-impl Series {
+impl ResultFailureSeries {
     pub fn add(&mut self, partition: String, error: String, now: Duration, logger: &Logger) {
         let lasts = now.saturating_sub(self.since);
         if lasts < REPORTED_AFTER {
@@ -59,7 +59,7 @@ impl Series {
     }
 }
 
-impl Drop for Series {
+impl Drop for ResultFailureSeries {
     fn drop(&mut self) {
         self.all.lock().remove(&self.key);
     }

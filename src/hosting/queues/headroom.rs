@@ -14,7 +14,7 @@ const REFRESH_BYTES: u64 = 1 << 20;
 /// The approximate size of a stored message, excluding its payload and metadata.
 const OVERHEAD_BYTES: usize = 256;
 
-pub(crate) struct Headroom {
+pub(crate) struct QueueDiskReserve {
     disk: Arc<dyn Disk>,
     directory: PathBuf,
     /// The space that must stay free, which is twice the reserve at which all appends are rejected.
@@ -23,7 +23,7 @@ pub(crate) struct Headroom {
     budget_bytes: AtomicU64,
 }
 
-impl Headroom {
+impl QueueDiskReserve {
     pub fn new(PartitionContext { settings, disk, .. }: &PartitionContext) -> Self {
         Self {
             disk: Arc::clone(disk),

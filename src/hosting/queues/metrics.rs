@@ -1,11 +1,11 @@
 //! Per-namespace metrics of the shards that this node leads. They are collected periodically, and a scrape returns the
 //! latest values.
 
-use super::backlogs::{Backlogs, STATES};
+use super::backlogs::{TopQueueBacklogs, STATES};
 use crate::hosting::queues::NodeQueues;
-use crate::hosting::queues::dead_letters::DeadLetters;
-use crate::hosting::queues::failures::ResultFailures;
-use crate::hosting::queues::slow_shards::SlowShards;
+use crate::hosting::queues::dead_letters::DeadLetterTracker;
+use crate::hosting::queues::failures::ResultAppendFailures;
+use crate::hosting::queues::slow_shards::SlowQueueShards;
 use arc_swap::ArcSwap;
 use duramen_api::queue::{DEAD_SUFFIX, QueueApi, QueueStatus};
 use duramen_model::TopicName;
@@ -27,13 +27,13 @@ const NAMESPACES_MAX: usize = 1_000;
 #[derive(Debug, Default)]
 pub(crate) struct QueueMetrics {
     latest: ArcSwap<Vec<NamespaceMetrics>>,
-    backlogs: ArcSwap<Backlogs>,
-    dead_letters: ArcSwap<DeadLetters>,
+    backlogs: ArcSwap<TopQueueBacklogs>,
+    dead_letters: ArcSwap<DeadLetterTracker>,
     /// The time of the first collection.
     began: OnceLock<Instant>,
     /// The failures to append results, for `explain`.
-    pub failures: Arc<ResultFailures>,
-    pub slow_shards: SlowShards,
+    pub failures: Arc<ResultAppendFailures>,
+    pub slow_shards: SlowQueueShards,
 }
 
 #[derive(Debug, PartialEq)]
@@ -50,8 +50,8 @@ impl QueueMetrics {
     pub async fn run(&self, queue: &NodeQueues) {
         loop {
             tokio::time::sleep(GATHER_INTERVAL).await;
-            let (mut gathered, mut backlogs) = (Vec::new(), Backlogs::default());
-            let (before, mut dead) = (self.dead_letters.load_full(), DeadLetters::default());
+            let (mut gathered, mut backlogs) = (Vec::new(), TopQueueBacklogs::default());
+            let (before, mut dead) = (self.dead_letters.load_full(), DeadLetterTracker::default());
             let now = self.began.get_or_init(Instant::now).elapsed();
             for namespace in queue.namespaces().into_iter().flatten() {
                 let shards =
@@ -79,8 +79,8 @@ impl QueueMetrics {
     }
 
     /// Adds the metrics to a snapshot.
-    pub fn read(&self, snapshot: &mut Snapshot) {
-        self.backlogs.load().read(snapshot);
+    pub fn add_to_snapshot(&self, snapshot: &mut Snapshot) {
+        self.backlogs.load().add_to_snapshot(snapshot);
         for NamespaceMetrics { namespace, messages, ready_for } in &**self.latest.load() {
             for (state, count) in STATES.iter().zip(messages) {
                 let labels = [namespace.as_str(), state];

@@ -9,7 +9,7 @@ mod reads;
 mod results;
 mod slow_shards;
 
-use super::hosts::{Hosts, NotCreated, Place};
+use super::hosts::{ServiceHosts, ServiceTopicError, ServiceHostPlacement};
 use super::leader_wait::LeaderWait;
 use crate::hosting::queues::metrics::QueueMetrics;
 use crate::replicas::topics::NodeTopics;
@@ -31,9 +31,9 @@ use duramen_model::{Clock, GroupId, TopicId, TopicName};
 use duramen_services::host::NotServed;
 use duramen_services::queue::{Answer, QueueShard, Recent, Request, SweepCursor};
 use duramen_supervision::Supervisor;
-use headroom::Headroom;
+use headroom::QueueDiskReserve;
 use parking_lot::Mutex;
-use results::QueueResults;
+use results::QueueResultsTask;
 use slog::Logger;
 use std::fmt;
 use std::sync::Arc;
@@ -46,14 +46,14 @@ const RETIRE_INTERVAL: Duration = Duration::from_millis(500);
 const CREATION_MAX: Duration = Duration::from_secs(10);
 
 /// A namespace's topic id and a shard number.
-type ShardAt = (TopicId, u32);
+type QueueShardKey = (TopicId, u32);
 
 /// A handle to this node's work queue. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct NodeQueues {
     topics: NodeTopics,
-    hosts: Arc<Hosts<QueueShard>>,
-    headroom: Arc<Headroom>,
+    hosts: Arc<ServiceHosts<QueueShard>>,
+    headroom: Arc<QueueDiskReserve>,
     /// The replication factor of new namespaces, if there are enough nodes.
     replication_factor: u32,
     /// A cache of messages that were read ahead from the log.
@@ -73,7 +73,7 @@ impl NodeQueues {
     /// `replication_default` is the setting `cluster.replication_factor`.
     pub fn new(
         topics: NodeTopics,
-        headroom: Headroom,
+        headroom: QueueDiskReserve,
         replication_default: u32,
         metrics: Arc<QueueMetrics>,
         clock: Arc<dyn Clock>,
@@ -85,7 +85,7 @@ impl NodeQueues {
             let number = MessageId::shard(topic.0, partition).unwrap_or_default();
             QueueShard::new(number, seed ^ u64::from(number) << 32 ^ wall.wall().0 as u64)
         };
-        let hosts = Hosts::new(SERVICE, topics.clone(), clock, create);
+        let hosts = ServiceHosts::new(SERVICE, topics.clone(), clock, create);
         let headroom = Arc::new(headroom);
         Self {
             topics,
@@ -99,17 +99,17 @@ impl NodeQueues {
     }
 
     /// Returns the task that appends the results of finished messages.
-    pub fn results(
+    pub fn results_task(
         &self,
         route: PartitionRouter,
         metrics: &QueueMetrics,
         clock: Arc<dyn Clock>,
         logger: Logger,
-    ) -> QueueResults {
+    ) -> QueueResultsTask {
         let (hosts, wanted) = (Arc::clone(&self.hosts), Arc::clone(&self.results_wanted));
         let failures = Arc::clone(&metrics.failures);
         let control = Arc::clone(&self.topics.groups.view.control);
-        QueueResults { hosts, route, control, wanted, failures, clock, logger }
+        QueueResultsTask { hosts, route, control, wanted, failures, clock, logger }
     }
 
     /// Runs the namespaces below `root`. They run on the shard's thread, so only requests that arrive over HTTP have to
@@ -117,8 +117,8 @@ impl NodeQueues {
     pub fn spawn(
         &self,
         root: &Supervisor,
-        place: Place,
-        results: QueueResults,
+        place: ServiceHostPlacement,
+        results: QueueResultsTask,
         metrics: &Arc<QueueMetrics>,
     ) {
         let (queues, metrics) = (self.clone(), Arc::clone(metrics));
@@ -136,7 +136,7 @@ impl NodeQueues {
         });
     }
 
-    async fn ask(&self, at: ShardAt, request: Request) -> Result<Answer, QueueError> {
+    async fn call_shard(&self, at: QueueShardKey, request: Request) -> Result<Answer, QueueError> {
         let host = self.hosts.get(at.0, at.1).ok_or(QueueError::Busy)?;
         let is_enqueue = matches!(request, Request::Enqueue(..));
         host.ask(request).await.map_err(|error| match error {
@@ -160,11 +160,11 @@ impl NodeQueues {
         let mut catalogues = control.watch();
         loop {
             let mut is_draining = false;
-            for Namespace { id, shards, .. } in all_in(&control.catalogue()) {
+            for Namespace { id, shards, .. } in namespaces_in(&control.catalogue()) {
                 let Some(shard) = shards.next_to_retire() else { continue };
                 is_draining = true;
                 let (topic, generation) = (TopicId(id), shards.generation);
-                let sealed = self.ask((topic, shard), Request::Seal(generation)).await;
+                let sealed = self.call_shard((topic, shard), Request::Seal(generation)).await;
                 if matches!(sealed, Ok(Answer::Sealed(true))) {
                     // If this fails, the next iteration retries.
                     let _ = control.change(Command::RetireShard { topic, shard, generation }).await;
@@ -179,7 +179,7 @@ impl NodeQueues {
     }
 
     /// Completes once the namespace has been resized beyond `generation`.
-    async fn resized(&self, name: &TopicName, generation: u64) {
+    async fn wait_until_resized(&self, name: &TopicName, generation: u64) {
         let is_newer = |topic: &Topic| topic.shards().generation > generation;
         let mut catalogues = self.topics.control().watch();
         // An error means that the node is stopping.
@@ -194,23 +194,23 @@ impl NodeQueues {
     ) -> Result<Namespace, QueueError> {
         until_complete(self.topics.control()).await;
         if shards > 1 && self.topics.control().catalogue().protocol < SHARDS_SINCE {
-            let advice = NotCreated::TooEarly;
+            let advice = ServiceTopicError::TooEarly;
             return Err(QueueError::NotNow(format!("several shards cannot be used yet: {advice}")));
         }
         let created =
             self.hosts.create_topic(name.clone(), shards, self.replication_factor, by).await;
         created.map_err(|error| match error {
-            NotCreated::NameTaken => QueueError::NameTaken,
-            NotCreated::TooEarly => {
+            ServiceTopicError::NameTaken => QueueError::NameTaken,
+            ServiceTopicError::TooEarly => {
                 QueueError::NotNow(format!("the work queue cannot be used yet: {error}"))
             }
-            NotCreated::Refused(error) => not_changed(error),
+            ServiceTopicError::Refused(error) => namespace_change_error(error),
         })?;
-        self.started(&name).await
+        self.wait_until_started(&name).await
     }
 
     /// Waits until each of a namespace's shards has a leader, and returns the namespace.
-    async fn started(&self, name: &TopicName) -> Result<Namespace, QueueError> {
+    async fn wait_until_started(&self, name: &TopicName) -> Result<Namespace, QueueError> {
         let namespace = self.namespace(name.as_str())?;
         for shard in 0..namespace.shards.active {
             let group = GroupId::partition_of(TopicId(namespace.id), shard);
@@ -226,7 +226,7 @@ impl NodeQueues {
 }
 
 /// Converts an error from creating, resizing or deleting a namespace.
-fn not_changed(error: ControlError) -> QueueError {
+fn namespace_change_error(error: ControlError) -> QueueError {
     match error {
         // The request is safe to retry.
         ControlError::Unavailable { .. } | ControlError::Unknown { .. } => QueueError::Busy,
@@ -240,15 +240,15 @@ fn namespace((name, topic): (&TopicName, &Topic)) -> Option<Namespace> {
     is_one.then(|| Namespace { id: topic.id.0, name: name.clone(), shards: topic.shards() })
 }
 
-fn shard_of(id: MessageId) -> ShardAt {
+fn shard_of(id: MessageId) -> QueueShardKey {
     (TopicId(id.namespace()), id.partition())
 }
 
-fn all_in(catalogue: &Catalogue) -> Vec<Namespace> {
+fn namespaces_in(catalogue: &Catalogue) -> Vec<Namespace> {
     catalogue.topics.iter().filter_map(namespace).collect()
 }
 
-fn by_number(catalogue: &Catalogue, number: u32) -> Option<Namespace> {
+fn namespace_by_number(catalogue: &Catalogue, number: u32) -> Option<Namespace> {
     catalogue.topics.iter().find(|(_, topic)| topic.id.0 == number).and_then(namespace)
 }
 
@@ -275,8 +275,8 @@ impl QueueApi for NodeQueues {
         let queues = self.clone();
         Box::pin(async move {
             let command = Command::ResizeNamespace { name: name.clone(), shards };
-            queues.topics.control().change_for(by, command).await.map_err(not_changed)?;
-            let started = tokio::time::timeout(CREATION_MAX, queues.started(&name)).await;
+            queues.topics.control().change_for(by, command).await.map_err(namespace_change_error)?;
+            let started = tokio::time::timeout(CREATION_MAX, queues.wait_until_started(&name)).await;
             started.unwrap_or_else(|_| queues.namespace(name.as_str()))
         })
     }
@@ -286,7 +286,7 @@ impl QueueApi for NodeQueues {
         Box::pin(async move {
             queues.namespace(name.as_str())?;
             let changing = queues.topics.control().change_for(by, Command::DeleteTopic { name });
-            changing.await.map(drop).map_err(not_changed)
+            changing.await.map(drop).map_err(namespace_change_error)
         })
     }
 
@@ -294,21 +294,21 @@ impl QueueApi for NodeQueues {
         let queues = self.clone();
         Box::pin(async move {
             let is_confirmed = is_confirmed(queues.topics.control().confirm()).await;
-            (is_confirmed && queues.hosts.knows_all()).then_some(()).ok_or(QueueError::NotKnownYet)
+            (is_confirmed && queues.hosts.is_catalogue_current()).then_some(()).ok_or(QueueError::NotKnownYet)
         })
     }
 
     fn namespaces(&self) -> Result<Vec<Namespace>, QueueError> {
-        let all = || all_in(&self.topics.control().catalogue());
-        self.hosts.knows_all().then(all).ok_or(QueueError::NotKnownYet)
+        let all = || namespaces_in(&self.topics.control().catalogue());
+        self.hosts.is_catalogue_current().then(all).ok_or(QueueError::NotKnownYet)
     }
 
     fn namespace(&self, asked: &str) -> Result<Namespace, QueueError> {
         // Check this before reading the catalogue, which may catch up between the two calls.
-        let knows_all = self.hosts.knows_all();
+        let knows_all = self.hosts.is_catalogue_current();
         let catalogue = self.topics.control().catalogue();
         let named = catalogue.topics.get_key_value(asked).and_then(namespace);
-        match named.or_else(|| by_number(&catalogue, asked.parse().ok()?)) {
+        match named.or_else(|| namespace_by_number(&catalogue, asked.parse().ok()?)) {
             Some(namespace) => Ok(namespace),
             None if knows_all => Err(QueueError::UnknownNamespace),
             None => Err(QueueError::NotKnownYet),
@@ -317,7 +317,7 @@ impl QueueApi for NodeQueues {
 
     fn namespace_of(&self, id: MessageId) -> Option<Namespace> {
         let catalogue = self.topics.control().catalogue();
-        let namespace = by_number(&catalogue, id.namespace())?;
+        let namespace = namespace_by_number(&catalogue, id.namespace())?;
         catalogue.topics.get(&namespace.name)?.partitions.get(id.partition() as usize)?;
         Some(namespace)
     }
@@ -333,7 +333,7 @@ impl QueueApi for NodeQueues {
     }
 
     fn note_lateness(&self, namespace: &Namespace, shard: u32, is_late: bool, now: Duration) {
-        self.metrics.slow_shards.note(&namespace.name, shard, is_late, now);
+        self.metrics.slow_shards.record_response(&namespace.name, shard, is_late, now);
     }
 
     fn leader_elsewhere(&self, namespace: &Namespace, shard: u32) -> Option<LeaderHint> {
@@ -361,7 +361,7 @@ impl QueueApi for NodeQueues {
                 return Err(QueueError::NotNow(format!("shard {shard} accepts no messages now")));
             }
             queues.headroom.admit(&messages).await?;
-            match queues.ask(at, Request::Enqueue(messages, shards.generation)).await? {
+            match queues.call_shard(at, Request::Enqueue(messages, shards.generation)).await? {
                 Answer::Enqueued(enqueued) => enqueued,
                 _ => Err(QueueError::Busy),
             }
@@ -380,11 +380,11 @@ impl QueueApi for NodeQueues {
             let waits = !dequeue.wait.is_zero();
             let answer = tokio::select! {
                 biased;
-                answer = queues.ask(at, Request::Dequeue(dequeue)) => answer?,
-                () = queues.resized(&name, generation), if waits => return Ok(Vec::new()),
+                answer = queues.call_shard(at, Request::Dequeue(dequeue)) => answer?,
+                () = queues.wait_until_resized(&name, generation), if waits => return Ok(Vec::new()),
             };
             match answer {
-                Answer::Leased(leased) => queues.deliveries(at, leased, true).await,
+                Answer::Leased(leased) => queues.load_deliveries(at, leased, true).await,
                 _ => Err(QueueError::Busy),
             }
         })
@@ -393,7 +393,7 @@ impl QueueApi for NodeQueues {
     fn offer(&self, namespace: &Namespace, shard: u32, look: DeliveryPreviewRequest) -> QueueFuture<ShardDeliveryPreview> {
         let (queues, at) = (self.clone(), (TopicId(namespace.id), shard));
         Box::pin(async move {
-            match queues.ask(at, Request::Look(look)).await? {
+            match queues.call_shard(at, Request::Look(look)).await? {
                 Answer::Offered(offer) => Ok(offer),
                 _ => Err(QueueError::Busy),
             }
@@ -409,8 +409,8 @@ impl QueueApi for NodeQueues {
     ) -> QueueFuture<Vec<Delivery>> {
         let (queues, at) = (self.clone(), (TopicId(namespace.id), shard));
         Box::pin(async move {
-            match queues.ask(at, Request::Peek(queue, limit)).await? {
-                Answer::Peeked(peeked) => queues.deliveries(at, peeked, false).await,
+            match queues.call_shard(at, Request::Peek(queue, limit)).await? {
+                Answer::Peeked(peeked) => queues.load_deliveries(at, peeked, false).await,
                 _ => Err(QueueError::Busy),
             }
         })
@@ -425,7 +425,7 @@ impl QueueApi for NodeQueues {
         let (queues, at) = (self.clone(), (TopicId(namespace.id), shard));
         Box::pin(async move {
             let has_results = messages.iter().any(|message| message.produce.is_some());
-            match queues.ask(at, Request::Settle(messages)).await? {
+            match queues.call_shard(at, Request::Settle(messages)).await? {
                 Answer::Settled(settled) => {
                     if has_results {
                         queues.results_wanted.notify_one();
@@ -440,7 +440,7 @@ impl QueueApi for NodeQueues {
     fn queues(&self, namespace: &Namespace, shard: u32) -> QueueFuture<Vec<QueueStatus>> {
         let (queues, at) = (self.clone(), (TopicId(namespace.id), shard));
         Box::pin(async move {
-            match queues.ask(at, Request::Queues).await? {
+            match queues.call_shard(at, Request::Queues).await? {
                 Answer::Queues(queues) => Ok(queues),
                 _ => Err(QueueError::Busy),
             }
@@ -458,7 +458,7 @@ impl QueueApi for NodeQueues {
         Box::pin(async move {
             let (mut swept, mut next) = (0, Some(SweepCursor::default()));
             while let Some(cursor) = next {
-                let step = queues.ask(at, Request::Sweep(queue.clone(), sweep, cursor)).await?;
+                let step = queues.call_shard(at, Request::Sweep(queue.clone(), sweep, cursor)).await?;
                 let Answer::Swept(count, rest) = step else { return Err(QueueError::Busy) };
                 (swept, next) = (swept + count, rest);
             }
@@ -469,11 +469,11 @@ impl QueueApi for NodeQueues {
     fn message(&self, message: MessageRef) -> QueueFuture<(Delivery, String)> {
         let (queues, at) = (self.clone(), shard_of(message.id));
         Box::pin(async move {
-            let Answer::Shown(shown) = queues.ask(at, Request::Show(message)).await? else {
+            let Answer::Shown(shown) = queues.call_shard(at, Request::Show(message)).await? else {
                 return Err(QueueError::Busy);
             };
             let (shown, queue) = shown?;
-            let delivery = queues.deliveries(at, vec![shown], false).await?.pop();
+            let delivery = queues.load_deliveries(at, vec![shown], false).await?.pop();
             Ok((delivery.ok_or(QueueError::Busy)?, queue))
         })
     }
@@ -481,7 +481,7 @@ impl QueueApi for NodeQueues {
     fn sweep_message(&self, message: MessageRef, sweep: QueueSweepKind) -> QueueFuture<()> {
         let (queues, at) = (self.clone(), shard_of(message.id));
         Box::pin(async move {
-            match queues.ask(at, Request::SweepMessage(message, sweep)).await? {
+            match queues.call_shard(at, Request::SweepMessage(message, sweep)).await? {
                 Answer::MessageSwept(swept) => swept,
                 _ => Err(QueueError::Busy),
             }
@@ -496,9 +496,9 @@ impl QueueApi for NodeQueues {
     ) -> QueueFuture<(Vec<Delivery>, Option<ListCursor>)> {
         let (queues, at) = (self.clone(), (TopicId(namespace.id), shard));
         Box::pin(async move {
-            match queues.ask(at, Request::List(list)).await? {
+            match queues.call_shard(at, Request::List(list)).await? {
                 Answer::Listed(listed, next) => {
-                    Ok((queues.deliveries(at, listed, false).await?, next))
+                    Ok((queues.load_deliveries(at, listed, false).await?, next))
                 }
                 _ => Err(QueueError::Busy),
             }

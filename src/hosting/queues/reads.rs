@@ -1,6 +1,6 @@
 //! Reads the payloads of messages from a shard's log.
 
-use super::{NodeQueues, ShardAt, by_number};
+use super::{NodeQueues, QueueShardKey, namespace_by_number};
 use bytes::Bytes;
 use duramen_api::partition::PartitionApi;
 use duramen_api::queue::{Delivery, QueueError, Xid};
@@ -14,16 +14,16 @@ const READS_MAX: usize = 3;
 impl NodeQueues {
     /// Loads the payloads of messages and returns their deliveries. Leased messages that cannot be read now become
     /// ready again immediately.
-    pub(super) async fn deliveries(
+    pub(super) async fn load_deliveries(
         &self,
-        at: ShardAt,
+        at: QueueShardKey,
         messages: Vec<Leased>,
         are_leased: bool,
     ) -> Result<Vec<Delivery>, QueueError> {
         let (mut deliveries, mut undelivered) = (Vec::new(), Vec::new());
         for mut message in messages {
             let stored = match message.stored.take() {
-                None => self.stored(at, message.id.xid).await,
+                None => self.read_stored_message(at, message.id.xid).await,
                 stored => stored,
             };
             match stored {
@@ -34,19 +34,19 @@ impl NodeQueues {
         }
         let is_unread = !undelivered.is_empty();
         if are_leased && is_unread {
-            self.ask(at, Request::Undelivered(undelivered)).await?;
+            self.call_shard(at, Request::Undelivered(undelivered)).await?;
         }
         if is_unread && deliveries.is_empty() { Err(QueueError::Busy) } else { Ok(deliveries) }
     }
 
     /// Reads a message from the log, and caches the messages that follow it, because they are usually delivered next.
-    async fn stored(&self, at: ShardAt, id: Xid) -> Option<Bytes> {
+    async fn read_stored_message(&self, at: QueueShardKey, id: Xid) -> Option<Bytes> {
         let ahead = || self.ahead.lock();
         let found = ahead().take(id);
         if found.is_some() {
             return found;
         }
-        let name = by_number(&self.topics.control().catalogue(), at.0.0)?.name;
+        let name = namespace_by_number(&self.topics.control().catalogue(), at.0.0)?.name;
         let partition = self.topics.partitions.get(name.as_str(), at.1)?;
         let host = self.hosts.get(at.0, at.1)?;
         for _ in 0..READS_MAX {

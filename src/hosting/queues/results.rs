@@ -5,8 +5,8 @@
 //! While results are waiting, each pair of a shard and a target partition has its own task, so a hung partition does
 //! not delay the others.
 
-use super::failures::{ResultFailures, Series};
-use crate::hosting::hosts::Hosts;
+use super::failures::{ResultAppendFailures, ResultFailureSeries};
+use crate::hosting::hosts::ServiceHosts;
 use crate::log::batch::BatchBuilder;
 use duramen_api::append::AppendError;
 use duramen_api::control::ControlApi;
@@ -45,20 +45,20 @@ const NOT_UPGRADED: &str = "they need new sequence numbers, and too many wait fo
                             allow that: upgrade all nodes, then type `duramen cluster finish-upgrade`";
 
 #[derive(Clone)]
-pub(crate) struct QueueResults {
-    pub hosts: Arc<Hosts<QueueShard>>,
+pub(crate) struct QueueResultsTask {
+    pub hosts: Arc<ServiceHosts<QueueShard>>,
     pub route: PartitionRouter,
     pub control: Arc<dyn ControlApi>,
     /// Notified when a message is finished with a result.
     pub wanted: Arc<Notify>,
-    pub failures: Arc<ResultFailures>,
+    pub failures: Arc<ResultAppendFailures>,
     pub clock: Arc<dyn Clock>,
     pub logger: Logger,
 }
 
 /// Appends the results of one shard to one partition.
-struct Appender {
-    results: QueueResults,
+struct QueueResultAppender {
+    results: QueueResultsTask,
     host: ServiceHandle<QueueShard>,
     asking: Arc<Semaphore>,
     shard: u32,
@@ -67,7 +67,7 @@ struct Appender {
 
 /// An error that prevented a result from being appended.
 #[derive(Debug, thiserror::Error)]
-enum NotAppended {
+enum ResultAppendError {
     #[error("its topic was deleted")]
     Deleted,
     #[error("this node does not know its topic yet")]
@@ -78,7 +78,7 @@ enum NotAppended {
     NotTaken(#[from] RouteAppendError),
 }
 
-impl NotAppended {
+impl ResultAppendError {
     fn is_invalid_timestamp(&self) -> bool {
         matches!(self, Self::NotTaken(RouteAppendError::Produce(AppendError::InvalidTimestamp { .. })))
     }
@@ -103,7 +103,7 @@ impl NotAppended {
     }
 }
 
-impl QueueResults {
+impl QueueResultsTask {
     /// Appends results for as long as the node runs.
     pub async fn run(self) {
         let (mut tasks, mut running) = (JoinSet::new(), HashSet::new());
@@ -118,7 +118,7 @@ impl QueueResults {
                 {
                     let (results, host, asking) = (self.clone(), host.clone(), Arc::clone(&asking));
                     tasks.spawn(async move {
-                        Appender { results, host, asking, shard, target }.run().await;
+                        QueueResultAppender { results, host, asking, shard, target }.run().await;
                         (shard, target)
                     });
                 }
@@ -140,12 +140,12 @@ impl QueueResults {
     }
 }
 
-impl Appender {
+impl QueueResultAppender {
     /// Runs until no results are waiting or the shard stops responding.
     async fn run(self) {
-        let QueueResults { failures, clock, logger, .. } = &self.results;
+        let QueueResultsTask { failures, clock, logger, .. } = &self.results;
         let (mut appended, mut refused) = (Vec::new(), None);
-        let (mut series, mut is_renumbered) = (None::<Series>, false);
+        let (mut series, mut is_renumbered) = (None::<ResultFailureSeries>, false);
         loop {
             let next = self.advance(std::mem::take(&mut appended), refused.take()).await;
             let Some(next) = next else { return sleep(LOOK_INTERVAL).await };
@@ -205,11 +205,11 @@ impl Appender {
 
     /// Appends results, and returns the length of the prefix that was stored. An error applies only to the first
     /// result. The others may have been stored or may have failed because of it, and are handled when their turn comes.
-    async fn append_some(&self, next: &[Outgoing]) -> Result<usize, NotAppended> {
+    async fn append_some(&self, next: &[Outgoing]) -> Result<usize, ResultAppendError> {
         let (mut outcome, mut next) = (self.append_together(next).await, Cow::Borrowed(next));
         // The results are older than the topic allows, so retry with the current time. A result that is already stored
         // is still recognised by its sequence number.
-        if outcome.as_ref().is_err_and(NotAppended::is_invalid_timestamp) {
+        if outcome.as_ref().is_err_and(ResultAppendError::is_invalid_timestamp) {
             let now = self.results.clock.wall();
             for outgoing in next.to_mut() {
                 outgoing.at = now;
@@ -225,7 +225,7 @@ impl Appender {
         }
     }
 
-    async fn append_together(&self, next: &[Outgoing]) -> Result<usize, NotAppended> {
+    async fn append_together(&self, next: &[Outgoing]) -> Result<usize, ResultAppendError> {
         let topic = self.topic()?;
         let mut pending = Vec::new();
         for outgoing in next {
@@ -246,7 +246,7 @@ impl Appender {
         Ok(stored)
     }
 
-    fn begin(&self, topic: &TopicName, outgoing: &Outgoing) -> Result<PendingAck, NotAppended> {
+    fn begin(&self, topic: &TopicName, outgoing: &Outgoing) -> Result<PendingAck, ResultAppendError> {
         let Outgoing { id, produce, at, sequence, .. } = outgoing;
         let (number, epoch) = outgoing.producer();
         let seed = PRODUCERS ^ u64::from(id.shard) ^ (u64::from(number) << 32);
@@ -259,12 +259,12 @@ impl Appender {
             headers: Vec::new(),
         };
         let batch = batch.push(&record).ok().and_then(|()| batch.finish());
-        let what = AppendPayload::Batches(batch.ok_or(NotAppended::TooLarge)?.into_bytes());
+        let what = AppendPayload::Batches(batch.ok_or(ResultAppendError::TooLarge)?.into_bytes());
         let forward_for = Some(produce.on_behalf_of.as_str());
         Ok(self.results.route.append(topic.as_str(), produce.partition, what, forward_for, None)?)
     }
 
-    fn topic(&self) -> Result<TopicName, NotAppended> {
+    fn topic(&self) -> Result<TopicName, ResultAppendError> {
         topic_with_number(&self.results.control.catalogue(), self.target.0)
     }
 
@@ -278,12 +278,12 @@ impl Appender {
     }
 }
 
-fn topic_with_number(catalogue: &Catalogue, number: u32) -> Result<TopicName, NotAppended> {
+fn topic_with_number(catalogue: &Catalogue, number: u32) -> Result<TopicName, ResultAppendError> {
     match catalogue.topics.iter().find(|(_, topic)| topic.id.0 == number) {
         Some((name, _)) => Ok(name.clone()),
         // Topic ids are assigned in order and never reused.
-        None if number <= catalogue.last_topic => Err(NotAppended::Deleted),
-        None => Err(NotAppended::NotKnownYet),
+        None if number <= catalogue.last_topic => Err(ResultAppendError::Deleted),
+        None => Err(ResultAppendError::NotKnownYet),
     }
 }
 
@@ -294,7 +294,7 @@ mod tests {
     #[test]
     fn results_are_not_dropped_for_a_topic_that_is_newer_than_the_catalogue() {
         let catalogue = Catalogue { last_topic: 6, ..Catalogue::default() };
-        assert!(matches!(topic_with_number(&catalogue, 6), Err(NotAppended::Deleted)));
-        assert!(matches!(topic_with_number(&catalogue, 7), Err(NotAppended::NotKnownYet)));
+        assert!(matches!(topic_with_number(&catalogue, 6), Err(ResultAppendError::Deleted)));
+        assert!(matches!(topic_with_number(&catalogue, 7), Err(ResultAppendError::NotKnownYet)));
     }
 }

@@ -14,11 +14,11 @@ const REMEMBERED: Duration = Duration::from_secs(30);
 
 /// The monotonic time at which each shard was last late, by namespace and shard number.
 #[derive(Debug, Default)]
-pub(crate) struct SlowShards(Mutex<BTreeMap<(TopicName, u32), Duration>>);
+pub(crate) struct SlowQueueShards(Mutex<BTreeMap<(TopicName, u32), Duration>>);
 
-impl SlowShards {
+impl SlowQueueShards {
     /// Records whether a shard's latest response was late.
-    pub fn note(&self, namespace: &TopicName, shard: u32, is_late: bool, now: Duration) {
+    pub fn record_response(&self, namespace: &TopicName, shard: u32, is_late: bool, now: Duration) {
         let key = (namespace.clone(), shard);
         if is_late {
             self.0.lock().insert(key, now);
@@ -53,14 +53,14 @@ mod tests {
     #[test]
     fn a_shard_is_slow_until_it_responds_in_time_or_is_no_longer_asked() {
         let namespace = TopicName::new("mail").unwrap();
-        let shards = SlowShards::default();
+        let shards = SlowQueueShards::default();
         let slow_at = |seconds| {
             let symptoms = shards.symptoms(Duration::from_secs(seconds));
             symptoms.into_iter().map(|symptom| symptom.part).collect::<Vec<_>>()
         };
-        shards.note(&namespace, 1, true, Duration::ZERO);
-        shards.note(&namespace, 2, true, Duration::ZERO);
-        shards.note(&namespace, 2, false, Duration::from_secs(1));
+        shards.record_response(&namespace, 1, true, Duration::ZERO);
+        shards.record_response(&namespace, 2, true, Duration::ZERO);
+        shards.record_response(&namespace, 2, false, Duration::from_secs(1));
         assert_eq!(slow_at(29), [Part::Partition("mail/1".into())]);
         assert_eq!(slow_at(30), []);
     }

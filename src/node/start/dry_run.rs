@@ -1,6 +1,6 @@
 //! A dry run of a start: reads what a start reads, with the same functions, and changes nothing.
 
-use super::has_controller;
+use super::check_controller_directory;
 use crate::log::disk::RealDisk;
 use crate::node::Node;
 use crate::ports::dns;
@@ -35,12 +35,12 @@ impl Node {
             inspected => inspected?,
         };
         if settings.dns.addr.is_some() {
-            dns::records(&settings.dns)?;
+            dns::load_records(&settings.dns)?;
         }
-        has_controller(&RealDisk, &settings.data_dir, cluster.as_ref())?;
+        check_controller_directory(&RealDisk, &settings.data_dir, cluster.as_ref())?;
         let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
-        let refused = Certificates::rehearse(settings, &clock, logger.new(o!("actor" => "node")))?;
-        let denied = security::rehearse(settings, &logger.new(o!("actor" => "node/access")));
+        let refused = Certificates::dry_run(settings, &clock, logger.new(o!("actor" => "node")))?;
+        let denied = security::dry_run(settings, &logger.new(o!("actor" => "node/access")));
         Ok(refused.into_iter().chain(denied).collect())
     }
 }

@@ -1,18 +1,18 @@
 //! Builds the APIs that front ends call, and starts the front ends.
 
-use super::Base;
-use crate::clustering::Cluster;
+use super::NodeStartContext;
+use crate::clustering::ClusterComponents;
 use crate::clustering::membership::advertised_rpc;
 use crate::clustering::usage::UsageMeter;
 use crate::diagnosis::health::HealthCheck;
 use crate::integrity::NodeIntegrityService;
 use crate::metrics::NodeMetrics;
-use crate::ports::{FrontendContext, Sockets};
-use crate::replicas::compaction::NodeCompaction;
-use crate::replicas::ends::NodeEnds;
+use crate::ports::{FrontendContext, UnservedPortSockets};
+use crate::replicas::compaction::NodeCompactionService;
+use crate::replicas::ends::PartitionOffsetLookup;
 use crate::replicas::topics::NodeTopics;
 use crate::replicas::{tombstones, topic_settings};
-use crate::transactions::coordinator::NodeTransactions;
+use crate::transactions::coordinator::NodeTransactionCoordinators;
 use crate::tree::supervisor;
 use duramen_admin::grpc::AdminService;
 use duramen_api::ends::EndOffsetsApi;
@@ -27,7 +27,7 @@ use duramen_frontends::storage::integrity::IntegrityApi;
 use duramen_supervision::{Exhausted, Order, Strategy, SupervisorSpec};
 use std::sync::Arc;
 
-impl Base {
+impl NodeStartContext {
     /// Returns the route through which the node appends its own records to partitions.
     pub(super) fn route(&self, topics: &NodeTopics) -> PartitionRouter {
         let request_max = self.settings.rpc.message_bytes_max.len();
@@ -38,8 +38,8 @@ impl Base {
 
     /// Creates the API for partitions' end offsets. The controller uses it too, to find the partitions that are cheap
     /// to move.
-    pub(super) fn ends(&self, cluster: &Cluster, topics: &NodeTopics) -> Arc<dyn EndOffsetsApi> {
-        let ends: Arc<dyn EndOffsetsApi> = Arc::new(NodeEnds::new(topics.clone(), self.links.clone()));
+    pub(super) fn end_offsets_api(&self, cluster: &ClusterComponents, topics: &NodeTopics) -> Arc<dyn EndOffsetsApi> {
+        let ends: Arc<dyn EndOffsetsApi> = Arc::new(PartitionOffsetLookup::new(topics.clone(), self.links.clone()));
         cluster.meter.get_or_init(|| UsageMeter {
             control: Arc::downgrade(&cluster.control),
             ends: Arc::downgrade(&ends),
@@ -51,12 +51,12 @@ impl Base {
 
     /// Creates the APIs that compact and check the files of replicas. Compaction runs and copies of cold files can
     /// start only after this call, and only while the result is alive.
-    pub(super) fn files(
+    pub(super) fn compaction_and_integrity_apis(
         &self,
         topics: &NodeTopics,
         metrics: &NodeMetrics,
     ) -> (Arc<dyn CompactionApi>, Arc<dyn IntegrityApi>) {
-        let compaction = Arc::new(NodeCompaction::new(topics.clone(), self.links.clone()));
+        let compaction = Arc::new(NodeCompactionService::new(topics.clone(), self.links.clone()));
         let history = Arc::clone(&self.partition_context.history);
         history.connect(Arc::downgrade(&compaction) as _);
         tombstones::spawn(&self.root, topics.clone(), Arc::clone(&compaction) as _, history);
@@ -66,10 +66,10 @@ impl Base {
 
     pub(super) fn peer_service(
         &self,
-        cluster: &Cluster,
+        cluster: &ClusterComponents,
         compaction: &Arc<dyn CompactionApi>,
         groups: &duramen_frontends::grpc::GroupsServiceDeps,
-        transactions: &NodeTransactions,
+        transactions: &NodeTransactionCoordinators,
         integrity: &Arc<dyn IntegrityApi>,
     ) -> PeerService {
         PeerService::new(PeerServiceDeps {
@@ -84,15 +84,15 @@ impl Base {
             compaction: Some(Arc::clone(compaction)),
             integrity: Some(Arc::clone(integrity)),
             clock: Arc::clone(&self.clock),
-            logger: self.named("node/frontends/grpc"),
+            logger: self.named_logger("node/frontends/grpc"),
         })
     }
 
     pub(super) fn admin_service(
         &self,
-        cluster: &Cluster,
+        cluster: &ClusterComponents,
         (compaction, integrity): (Arc<dyn CompactionApi>, Arc<dyn IntegrityApi>),
-        transactions: NodeTransactions,
+        transactions: NodeTransactionCoordinators,
         health: &Arc<HealthCheck>,
         topics: &NodeTopics,
         metrics: &NodeMetrics,
@@ -105,11 +105,11 @@ impl Base {
             wait_max: self.settings.rpc.request_deadline,
             replication_default: self.settings.cluster.replication_factor,
             setting_to_store: match self.settings.store.url {
-                Some(_) => topic_settings::to_store,
+                Some(_) => topic_settings::to_catalogue_value,
                 None => topic_settings::without_store,
             },
-            directory: self.directory(topics),
-            schemas: self.schemas(topics),
+            directory: self.start_directory(topics),
+            schemas: self.start_schema_registry(topics),
             backups: self.backups(topics, &transactions, metrics),
             transactions: Some(Arc::new(transactions)),
             compaction: Some(compaction),
@@ -127,7 +127,7 @@ impl Base {
     }
 
     /// Serves each protocol on its socket.
-    pub(super) fn listen(&self, context: &FrontendContext, sockets: Sockets) {
+    pub(super) fn listen(&self, context: &FrontendContext, sockets: UnservedPortSockets) {
         // Stop the front ends together, so that none accepts requests while another drains.
         let frontends = self.root.vital().supervisor(SupervisorSpec {
             order: Order::Together,

@@ -13,9 +13,9 @@ use crate::actors::compactor::Compactor;
 use crate::actors::log::IoPool;
 use crate::actors::replicator::Peers;
 use crate::backup::restore::uploads::Uploads;
-use crate::clustering::handover::HandOver;
+use crate::clustering::handover::ShutdownHandOver;
 use crate::clustering::membership::advertised_rpc;
-use crate::clustering::{Cluster, advertise, peer_proof};
+use crate::clustering::{ClusterComponents, advertise, peer_proof};
 use crate::diagnosis::alerts::Alerter;
 use crate::diagnosis::condition::ConditionMonitor;
 use crate::diagnosis::explainer::{NodeExplainer, NodeLogLevelControl};
@@ -26,22 +26,22 @@ use crate::hosting::groups::metrics::GroupMetrics;
 use crate::integrity::IntegrityChecker;
 use crate::log::SpaceAccount;
 use crate::log::disk::{Disk, PendingWrites, StallTrackingDisk};
-use crate::metrics::space::DiskSpace;
+use crate::metrics::space::DiskSpaceMonitor;
 use crate::metrics::{NodeMetrics, instruments, open_files};
 use crate::mirror;
-use crate::mirror::{Copies, Mirror, MirrorControl};
-use crate::partition::groups::Groups;
+use crate::mirror::{MirrorProgressTracker, Mirror, MirrorControl};
+use crate::partition::groups::LocalRaftGroups;
 use crate::partition::peers::PeerPost;
 use crate::partition::table::IndexMemory;
 use crate::ports::limits::SharedLimits;
-use crate::ports::{FrontendContext, Port, Ports, RequestedFaults, Sockets};
-use crate::replicas::group_health::GroupHealth;
+use crate::ports::{FrontendContext, Port, Ports, RequestedFaults, UnservedPortSockets};
+use crate::replicas::group_health::RaftGroupHealth;
 use crate::replicas::partition::{PartitionContext, log_options};
-use crate::replicas::shards::Shards;
+use crate::replicas::shards::NodeShardThreads;
 use crate::replicas::topics::NodeTopics;
-use crate::replicas::{Partitions, Registry, journal, plugins, reconcile};
-use crate::security::Access;
-use crate::security::audit::{AuditCopy, report_cut_off};
+use crate::replicas::{Partitions, LocalReplicaRegistry, journal, plugins, reconcile};
+use crate::security::NodeAccessControl;
+use crate::security::audit::{AuditLogCopier, report_truncated_log};
 use crate::security::certificates::Certificates;
 use crate::tree::{NodeError, supervisor};
 use arc_swap::ArcSwapOption;
@@ -69,7 +69,7 @@ use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
 /// The shared state from which all components of a node are built.
-struct Base {
+struct NodeStartContext {
     settings: Arc<Settings>,
     data_dir: Arc<DataDir>,
     clock: Arc<dyn Clock>,
@@ -112,7 +112,7 @@ impl Node {
         more: &[&'static Port],
     ) -> Result<Self, NodeError> {
         let (mirrored, store) = (surroundings.mirror.take(), services::open_store(settings)?);
-        let (base, sockets) = Base::open(settings, surroundings, mirrored.as_ref(), more)?;
+        let (base, sockets) = NodeStartContext::open(settings, surroundings, mirrored.as_ref(), more)?;
         let partitions = base.partitions(mirrored.is_some())?;
         let (registry, (audit, access)) = (partitions.registry(), base.audit_and_access());
         let read_only = mirrored.as_ref().map(MirrorPlan::read_only);
@@ -120,7 +120,7 @@ impl Node {
         access.clone().spawn(&base.root, Arc::clone(&cluster.control), base.limits.quotas.clone());
         let metrics = base.metrics(registry, copies, &access, &cluster);
         let (view, invalid_requests) = (base.view(&cluster, &access), base.invalid_request_log());
-        let groups = base.groups(&view, &cluster);
+        let groups = base.group_health(&view, &cluster);
         let explainer = base.explainer(groups.clone(), &invalid_requests, &metrics);
         let health = base.health_check(groups.clone(), &metrics);
         let alerter = base.alerter(&metrics, &explainer, &health);
@@ -128,15 +128,15 @@ impl Node {
         base.spawn_condition_monitor(&cluster, &metrics);
         let topics = NodeTopics { partitions: registry.clone(), groups, read_only };
         base.copy_audit(&audit, &topics, &access);
-        let (observer, files) = (base.observer(explainer, &metrics), base.files(&topics, &metrics));
-        let groups = base.consumer_groups(&topics, base.ends(&cluster, &topics), &metrics);
-        let transactions = base.transactions(&topics, &groups, &metrics);
+        let (observer, files) = (base.observer(explainer, &metrics), base.compaction_and_integrity_apis(&topics, &metrics));
+        let groups = base.start_consumer_groups(&topics, base.end_offsets_api(&cluster, &topics), &metrics);
+        let transactions = base.start_transactions(&topics, &groups, &metrics);
         let context = FrontendContext {
             root: base.root.clone(),
             logger: base.logger.clone(),
             peer: base.peer_service(&cluster, &files.0, &groups, &transactions, &files.1),
             groups,
-            queue: base.queue(&topics, &metrics),
+            queue: base.start_queue(&topics, &metrics),
             admin: base.admin_service(&cluster, files, transactions, &health, &topics, &metrics),
             topics,
             info: base.info(),
@@ -181,18 +181,18 @@ impl Node {
     }
 }
 
-impl Base {
+impl NodeStartContext {
     /// Checks the settings, locks the data directory and opens the ports.
     fn open(
         settings: &Settings,
         surroundings: Surroundings,
         mirrored: Option<&MirrorPlan>,
         more: &[&'static Port],
-    ) -> Result<(Self, Sockets), NodeError> {
+    ) -> Result<(Self, UnservedPortSockets), NodeError> {
         log_options(&settings.log).validate()?;
         let data_dir = Arc::new(DataDir::open(&settings.data_dir)?);
         mirror::check(&data_dir, mirrored)?;
-        has_controller(&*surroundings.disk, &settings.data_dir, data_dir.cluster())?;
+        check_controller_directory(&*surroundings.disk, &settings.data_dir, data_dir.cluster())?;
         let actor_logger = surroundings.logger.new(o!("actor" => "node"));
         let certificates = Certificates::open(settings, &surroundings.clock, actor_logger)?;
         let files = Arc::new(OpenFiles::new(open_files::usage));
@@ -213,7 +213,7 @@ impl Base {
         let disk: Arc<dyn Disk> = Arc::new(StallTrackingDisk::new(disk, &pending_writes));
         let own = logger.new(o!("actor" => "node"));
         let rpc_addr = ports.addr("rpc").unwrap_or(settings.rpc.addr);
-        let settings = Arc::new(advertise::settled(settings, rpc_addr, &ports.addresses(), &own));
+        let settings = Arc::new(advertise::with_advertised_addresses(settings, rpc_addr, &ports.addresses(), &own));
         let (instruments, telemetry) = instruments::make(&settings, &data_dir, &clock, &logger)?;
         let hub = new_hub(&settings, &logger, log_control.clone());
         let crashes = CrashStore::new(&settings, logger.clone());
@@ -225,7 +225,7 @@ impl Base {
         let journal = journal::open(&settings, &disk, &space, &data_dir, seed)?;
         let spec = supervisor("node", Strategy::OneForOne, Exhausted::Quarantine, &settings);
         let root = Supervisor::new(spec, environment(&clock, seed, &logger, &hub, &crashes));
-        let (shards, peers) = (Shards::new(&root, &settings), Arc::<Peers>::default());
+        let (shards, peers) = (NodeShardThreads::new(&root, &settings), Arc::<Peers>::default());
         let leadership = Arc::new(Leadership::new(Arc::clone(&clock)));
         let compactor = Compactor::spawn(&root);
         let partition_context = PartitionContext {
@@ -243,7 +243,7 @@ impl Base {
             index_memory: Arc::new(IndexMemory::new(settings.tables.index_bytes_max.len())),
             store: settings.store.url.as_ref().map(|_| Arc::default()),
             suspects: Arc::default(),
-            groups: Arc::<Groups>::default(),
+            groups: Arc::<LocalRaftGroups>::default(),
             leadership,
             post: Arc::clone(&peers) as Arc<dyn PeerPost>,
             plugins: plugins::spawn(&root, &settings, &logger),
@@ -276,13 +276,13 @@ impl Base {
         })
     }
 
-    fn named(&self, actor: &'static str) -> Logger {
+    fn named_logger(&self, actor: &'static str) -> Logger {
         self.logger.new(o!("actor" => actor))
     }
 
     fn requested_faults(&self) -> RequestedFaults {
         let kafka = match self.settings.kafka.allow_faults {
-            true => KafkaFaults::allowed(self.named("node/frontends/kafka")),
+            true => KafkaFaults::allowed(self.named_logger("node/frontends/kafka")),
             false => KafkaFaults::default(),
         };
         RequestedFaults { dns: DnsFaults::new(chance_of_machine().next_u64()), kafka }
@@ -297,13 +297,13 @@ impl Base {
         let partitions = Partitions::start_recorded(&self.root, context, data_dir)?;
         journal::spawn(&self.root, &partitions);
         if self.is_new && !is_mirror {
-            partitions.found()?;
+            partitions.create_first_partition()?;
         }
         open_files::check(
             &self.settings,
             &self.ports,
             partitions.list().len(),
-            &self.named("node"),
+            &self.named_logger("node"),
         );
         Ok(partitions)
     }
@@ -313,26 +313,26 @@ impl Base {
     fn spawn_maintenance(
         &self,
         partitions: &Partitions,
-        cluster: &Cluster,
+        cluster: &ClusterComponents,
         store: Option<duramen_store::Store>,
         alerter: Alerter,
     ) {
         self.spawn_tiering(store, partitions.registry(), &cluster.control);
         let space = Arc::clone(&self.partition_context.space);
         housekeeping::spawn(&self.root, partitions.registry().clone(), cluster.home.clone(), space);
-        let (control, actor_logger) = (Arc::clone(&cluster.control), self.named("node/planter"));
+        let (control, actor_logger) = (Arc::clone(&cluster.control), self.named_logger("node/planter"));
         reconcile::spawn(&self.root, partitions.clone(), control, actor_logger);
         alerter.spawn(&self.root);
     }
 
-    fn spawn_condition_monitor(&self, cluster: &Cluster, metrics: &Arc<NodeMetrics>) {
+    fn spawn_condition_monitor(&self, cluster: &ClusterComponents, metrics: &Arc<NodeMetrics>) {
         let monitor = ConditionMonitor {
             context: self.partition_context.clone(),
             pending_writes: Arc::clone(&self.pending_writes),
             metrics: Arc::clone(metrics),
             control: Arc::clone(&cluster.control),
             controller: Arc::clone(&cluster.controller),
-            logger: self.named("node/condition"),
+            logger: self.named_logger("node/condition"),
         };
         monitor.spawn(&self.root);
     }
@@ -341,19 +341,19 @@ impl Base {
     fn cluster(
         &self,
         mirrored: Option<MirrorPlan>,
-        registry: &Registry,
-    ) -> (Cluster, Option<Arc<Copies>>) {
+        registry: &LocalReplicaRegistry,
+    ) -> (ClusterComponents, Option<Arc<MirrorProgressTracker>>) {
         let context = &self.partition_context;
         let Some(plan) = mirrored else {
             let peers = Arc::clone(&self.peers);
-            let cluster = Cluster::spawn(&self.root, context, &self.data_dir, peers, self.rpc_addr);
+            let cluster = ClusterComponents::spawn(&self.root, context, &self.data_dir, peers, self.rpc_addr);
             return (cluster, None);
         };
         let name = self.settings.node.shown_name();
         let rpc_addr = advertised_rpc(&self.settings, self.rpc_addr);
         let control = MirrorControl::new(&plan, self.data_dir.node_id(), name, rpc_addr);
         let control = Arc::new(control);
-        let cluster = Cluster::none(context, Arc::clone(&control) as Arc<dyn ControlApi>);
+        let cluster = ClusterComponents::none(context, Arc::clone(&control) as Arc<dyn ControlApi>);
         let data_dir = Arc::clone(&self.data_dir);
         let mirror = Mirror::new(plan, context.clone(), data_dir, registry.clone(), control);
         let copies = Arc::clone(&mirror.copies);
@@ -361,7 +361,7 @@ impl Base {
         (cluster, Some(copies))
     }
 
-    fn view(&self, cluster: &Cluster, access: &Access) -> ClusterView {
+    fn view(&self, cluster: &ClusterComponents, access: &NodeAccessControl) -> ClusterView {
         ClusterView {
             control: Arc::clone(&cluster.control),
             leadership: Arc::clone(&self.partition_context.leadership),
@@ -371,8 +371,8 @@ impl Base {
         }
     }
 
-    fn groups(&self, view: &ClusterView, cluster: &Cluster) -> GroupHealth {
-        GroupHealth {
+    fn group_health(&self, view: &ClusterView, cluster: &ClusterComponents) -> RaftGroupHealth {
+        RaftGroupHealth {
             view: view.clone(),
             clock: Arc::clone(&self.clock),
             is_new: self.is_new,
@@ -380,32 +380,32 @@ impl Base {
         }
     }
 
-    fn audit_and_access(&self) -> (AuditLog, Access) {
+    fn audit_and_access(&self) -> (AuditLog, NodeAccessControl) {
         let directory = self.data_dir.path();
-        let audit = AuditLog::new(directory, Arc::clone(&self.clock), self.named("node"));
-        report_cut_off(&audit, directory, &self.named("node/audit"));
-        let logger = self.named("node/access");
-        let access = Access::new(&self.settings, &self.data_dir, &self.clock, &audit, logger);
+        let audit = AuditLog::new(directory, Arc::clone(&self.clock), self.named_logger("node"));
+        report_truncated_log(&audit, directory, &self.named_logger("node/audit"));
+        let logger = self.named_logger("node/access");
+        let access = NodeAccessControl::new(&self.settings, &self.data_dir, &self.clock, &audit, logger);
         (audit, access)
     }
 
     /// Copies the audit log to its topic, unless `access.audit_topic` is off or the node is read-only.
-    fn copy_audit(&self, audit: &AuditLog, topics: &NodeTopics, access: &Access) {
+    fn copy_audit(&self, audit: &AuditLog, topics: &NodeTopics, access: &NodeAccessControl) {
         if !self.settings.access.audit_topic || topics.read_only.is_some() {
             return;
         }
-        AuditCopy {
+        AuditLogCopier {
             audit: audit.clone(),
             route: self.route(topics),
             control: Arc::clone(&topics.groups.view.control),
             gate: access.gate.clone(),
             clock: Arc::clone(&self.clock),
-            logger: self.named("node/audit"),
+            logger: self.named_logger("node/audit"),
         }
         .spawn(&self.root);
     }
 
-    fn health_check(&self, groups: GroupHealth, metrics: &NodeMetrics) -> Arc<HealthCheck> {
+    fn health_check(&self, groups: RaftGroupHealth, metrics: &NodeMetrics) -> Arc<HealthCheck> {
         Arc::new(HealthCheck::new(
             groups,
             metrics.partitions.clone(),
@@ -428,29 +428,29 @@ impl Base {
             metrics: Arc::clone(metrics),
             control: Arc::clone(&explainer.groups.view.control),
             clock: Arc::clone(&self.clock),
-            logger: self.named("node/alerts"),
+            logger: self.named_logger("node/alerts"),
         }
     }
 
     fn invalid_request_log(&self) -> Arc<InvalidRequestLog> {
-        InvalidRequestLog::new(Arc::clone(&self.clock), self.named("node/frontends"))
+        InvalidRequestLog::new(Arc::clone(&self.clock), self.named_logger("node/frontends"))
     }
 
-    fn hand_over(&self) -> HandOver {
-        HandOver {
+    fn hand_over(&self) -> ShutdownHandOver {
+        ShutdownHandOver {
             groups: Arc::clone(&self.partition_context.groups),
             leadership: Arc::clone(&self.partition_context.leadership),
             kafka_connections: self.ports.connections("kafka"),
-            logger: self.named("node"),
+            logger: self.named_logger("node"),
         }
     }
 
     fn metrics(
         &self,
-        registry: &Registry,
-        copies: Option<Arc<Copies>>,
-        access: &Access,
-        cluster: &Cluster,
+        registry: &LocalReplicaRegistry,
+        copies: Option<Arc<MirrorProgressTracker>>,
+        access: &NodeAccessControl,
+        cluster: &ClusterComponents,
     ) -> Arc<NodeMetrics> {
         let (context, controller) = (&self.partition_context, Arc::clone(&cluster.controller));
         // Register each protocol's series now, so that they exist even before the front ends start.
@@ -480,7 +480,7 @@ impl Base {
             queue: Arc::default(),
             transactions: Arc::default(),
             backup: crate::backup::node::LastBackup::load(&self.partition_context, &self.clock),
-            space: DiskSpace::new(context),
+            space: DiskSpaceMonitor::new(context),
             alerts: Arc::default(),
             plugins: Arc::clone(&self.partition_context.plugins),
         });
@@ -492,7 +492,7 @@ impl Base {
 
     fn explainer(
         &self,
-        groups: GroupHealth,
+        groups: RaftGroupHealth,
         invalid_requests: &Arc<InvalidRequestLog>,
         metrics: &NodeMetrics,
     ) -> Arc<NodeExplainer> {
@@ -535,7 +535,7 @@ impl Base {
             alerts: Arc::clone(&metrics.alerts),
             plugins: Arc::clone(&self.partition_context.plugins),
             entrance: self.root.path().child("frontends").child("grpc"),
-            logger: self.named("node"),
+            logger: self.named_logger("node"),
         })
     }
 
@@ -581,7 +581,7 @@ fn new_hub(settings: &Settings, logger: &Logger, log_control: Option<LogControl>
 
 /// Rejects a cluster member's data directory if `controller/` is missing, because the member has then lost its vote in
 /// the controller's group.
-pub(super) fn has_controller(
+pub(super) fn check_controller_directory(
     disk: &dyn Disk,
     directory: &Path,
     member_of: Option<&data_dir::Cluster>,

@@ -3,11 +3,11 @@
 
 pub use crate::replicas::files::{CONTROLLER, PARTITIONS};
 
-use super::has_controller;
+use super::check_controller_directory;
 use crate::log::disk::RealDisk;
 use crate::log::{LogError, stable};
 use crate::raft::{HARD_STATE_FILE, HARD_STATE_MAGIC, HARD_STATE_VERSION, HardState};
-use crate::replicas::files::Mark;
+use crate::replicas::files::ReplicaDirectoryMarker;
 use duramen_model::ReplicaId;
 use duramen_ops::data_dir::{DataDirError, read_cluster_and_replicas};
 use std::collections::BTreeMap;
@@ -22,18 +22,18 @@ pub fn expected_logs(
     let (cluster, record) = read_cluster_and_replicas(data_dir)?;
     let controller = data_dir.join(CONTROLLER);
     let is_log = |log: &PathBuf| {
-        cluster.is_none() || *log == controller || !matches!(Mark::read(&RealDisk, log), Ok(None))
+        cluster.is_none() || *log == controller || !matches!(ReplicaDirectoryMarker::read(&RealDisk, log), Ok(None))
     };
     let mut logs: BTreeMap<_, _> =
         found.into_iter().filter(is_log).map(|log| (log, None)).collect();
-    if has_controller(&RealDisk, data_dir, cluster.as_ref()).is_err() {
+    if check_controller_directory(&RealDisk, data_dir, cluster.as_ref()).is_err() {
         logs.insert(controller, Some("its files are gone".to_owned()));
     }
     for known in record.replicas {
         let topic = data_dir.join(PARTITIONS).join(known.topic.as_str());
         let log = topic.join(known.partition.to_string());
-        let wanted = Mark::new(known.group, known.replica);
-        let lack = match Mark::read(&RealDisk, &log) {
+        let wanted = ReplicaDirectoryMarker::new(known.group, known.replica);
+        let lack = match ReplicaDirectoryMarker::read(&RealDisk, &log) {
             Ok(Some(mark)) if mark == wanted => None,
             Ok(None) if wanted.is_dropped(&RealDisk, &log) => continue,
             Ok(Some(_)) => Some("it holds the files of another replica".to_owned()),

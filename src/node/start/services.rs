@@ -1,20 +1,20 @@
 //! Starts the replicated services. Each service has one function here.
 
-use super::Base;
+use super::NodeStartContext;
 use crate::actors::tiering::{self, TieringContext, TieringActor};
 use crate::backup::node::{NodeBackups, NodeRestores};
-use crate::hosting::directory::NodeDirectory;
-use crate::hosting::groups::NodeGroups;
-use crate::hosting::hosts::Place;
+use crate::hosting::directory::NodeServiceDirectory;
+use crate::hosting::groups::NodeGroupCoordinators;
+use crate::hosting::hosts::ServiceHostPlacement;
 use crate::hosting::queues::NodeQueues;
-use crate::hosting::queues::headroom::Headroom;
-use crate::hosting::schemas::NodeSchemas;
+use crate::hosting::queues::headroom::QueueDiskReserve;
+use crate::hosting::schemas::NodeSchemaRegistry;
 use crate::log::LogError;
 use crate::metrics::NodeMetrics;
-use crate::replicas::Registry;
+use crate::replicas::LocalReplicaRegistry;
 use crate::replicas::partition::PartitionContext;
 use crate::replicas::topics::NodeTopics;
-use crate::transactions::coordinator::NodeTransactions;
+use crate::transactions::coordinator::NodeTransactionCoordinators;
 use crate::tree::{CLOSE_GRACE, supervisor};
 use duramen_admin::grpc::BackupBackends;
 use duramen_admin::schemas::SchemaRegistry;
@@ -37,12 +37,12 @@ pub(super) fn open_store(settings: &Settings) -> Result<Option<Store>, LogError>
     settings.store().map_err(invalid)
 }
 
-impl Base {
+impl NodeStartContext {
     /// Starts the actor that moves old records to the store, if there is one.
     pub(super) fn spawn_tiering(
         &self,
         store: Option<Store>,
-        partitions: &Registry,
+        partitions: &LocalReplicaRegistry,
         control: &Arc<dyn ControlApi>,
     ) {
         let PartitionContext { store: access, history, .. } = &self.partition_context;
@@ -61,7 +61,7 @@ impl Base {
             control: Arc::clone(control),
             holds: history.holds.clone(),
             clock: Arc::clone(&self.clock),
-            logger: self.named("node/tiering"),
+            logger: self.named_logger("node/tiering"),
         };
         let thread = ActorThread::Shard(Shard::new("duramen-tiering"));
         let actor = self.root.child(tiering::spec(CLOSE_GRACE), thread, move |_, env| {
@@ -71,17 +71,17 @@ impl Base {
     }
 
     /// Returns the placement for a service's hosts on the given thread. The first call adds their supervisor.
-    fn hosts_on(&self, thread: &ActorThread) -> Place {
+    fn host_placement(&self, thread: &ActorThread) -> ServiceHostPlacement {
         let parent = self.services.get_or_init(|| {
             let spec =
                 supervisor("services", Strategy::OneForOne, Exhausted::Quarantine, &self.settings);
             self.root.supervisor(SupervisorSpec { order: Order::Together, ..spec })
         });
-        Place::new(parent.clone(), thread)
+        ServiceHostPlacement::new(parent.clone(), thread)
     }
 
     /// Starts the work queue. Returns `None` on a mirror.
-    pub(super) fn queue(
+    pub(super) fn start_queue(
         &self,
         topics: &NodeTopics,
         metrics: &NodeMetrics,
@@ -90,7 +90,7 @@ impl Base {
             return None;
         }
         let PartitionContext { seed, shard, .. } = &self.partition_context;
-        let headroom = Headroom::new(&self.partition_context);
+        let headroom = QueueDiskReserve::new(&self.partition_context);
         let queue_metrics = Arc::clone(&metrics.queue);
         let queues = NodeQueues::new(
             topics.clone(),
@@ -100,24 +100,24 @@ impl Base {
             Arc::clone(&self.clock),
             *seed,
         );
-        let (route, actor_logger) = (self.route(topics), self.named("node/queues"));
-        let results = queues.results(route, &metrics.queue, Arc::clone(&self.clock), actor_logger);
-        queues.spawn(&self.root, self.hosts_on(shard), results, &metrics.queue);
+        let (route, actor_logger) = (self.route(topics), self.named_logger("node/queues"));
+        let results = queues.results_task(route, &metrics.queue, Arc::clone(&self.clock), actor_logger);
+        queues.spawn(&self.root, self.host_placement(shard), results, &metrics.queue);
         Some(Arc::new(queues))
     }
 
-    pub(super) fn consumer_groups(
+    pub(super) fn start_consumer_groups(
         &self,
         topics: &NodeTopics,
         ends: Arc<dyn EndOffsetsApi>,
         metrics: &NodeMetrics,
     ) -> GroupsServiceDeps {
-        let (clock, actor_logger) = (Arc::clone(&self.clock), self.named("node/coordinator"));
+        let (clock, actor_logger) = (Arc::clone(&self.clock), self.named_logger("node/coordinator"));
         let (seed, metrics) = (self.partition_context.seed, Arc::clone(&metrics.groups));
         let session_timeout = self.settings.kafka.group_session_timeout;
         let gather = self.settings.kafka.group_initial_rebalance_delay;
         let options = Options { gather, session_timeout, ..Options::default() };
-        let groups = NodeGroups::new(
+        let groups = NodeGroupCoordinators::new(
             topics.clone(),
             self.links.clone(),
             clock,
@@ -129,28 +129,28 @@ impl Base {
         // The coordinator runs even without a Kafka port, because another node may have one and the groups' log must be
         // kept short.
         if topics.read_only.is_none() {
-            groups.spawn(&self.root, self.hosts_on(&ActorThread::Control), Arc::clone(&ends));
+            groups.spawn(&self.root, self.host_placement(&ActorThread::Control), Arc::clone(&ends));
         }
         GroupsServiceDeps { groups: Arc::new(groups), ends, histories: metrics }
     }
 
     /// Creates the transaction coordinators, and starts them unless the node is a mirror.
-    pub(super) fn transactions(
+    pub(super) fn start_transactions(
         &self,
         topics: &NodeTopics,
         groups: &GroupsServiceDeps,
         metrics: &NodeMetrics,
-    ) -> NodeTransactions {
-        let transactions = NodeTransactions::new(
+    ) -> NodeTransactionCoordinators {
+        let transactions = NodeTransactionCoordinators::new(
             topics.clone(),
             Arc::clone(&groups.groups),
             self.links.clone(),
             Arc::clone(&metrics.transactions),
             Arc::clone(&self.clock),
-            self.named("node/transactions"),
+            self.named_logger("node/transactions"),
         );
         if topics.read_only.is_none() {
-            transactions.spawn(&self.root, self.hosts_on(&self.partition_context.shard));
+            transactions.spawn(&self.root, self.host_placement(&self.partition_context.shard));
         }
         transactions
     }
@@ -159,11 +159,11 @@ impl Base {
     pub(super) fn backups(
         &self,
         topics: &NodeTopics,
-        transactions: &NodeTransactions,
+        transactions: &NodeTransactionCoordinators,
         metrics: &NodeMetrics,
     ) -> Option<BackupBackends> {
         let (context, last) = (&self.partition_context, Arc::clone(&metrics.backup));
-        let logger = self.named("node/backups");
+        let logger = self.named_logger("node/backups");
         let node = NodeBackups::new(context, topics.clone(), transactions.clone(), last, logger);
         let control = Arc::clone(&topics.groups.view.control);
         let restores = Arc::new(NodeRestores { uploads: Arc::clone(&context.uploads), control });
@@ -171,13 +171,13 @@ impl Base {
     }
 
     /// Starts the schema registry. Returns `None` on a mirror.
-    pub(super) fn schemas(&self, topics: &NodeTopics) -> Option<Arc<SchemaRegistry>> {
+    pub(super) fn start_schema_registry(&self, topics: &NodeTopics) -> Option<Arc<SchemaRegistry>> {
         if topics.read_only.is_some() {
             return None;
         }
-        let schemas = NodeSchemas::spawn(
+        let schemas = NodeSchemaRegistry::spawn(
             &self.root,
-            self.hosts_on(&ActorThread::Control),
+            self.host_placement(&ActorThread::Control),
             topics.clone(),
             Arc::clone(&self.clock),
         );
@@ -185,12 +185,12 @@ impl Base {
     }
 
     /// Starts the directory of user-registered services. Returns `None` on a mirror.
-    pub(super) fn directory(&self, topics: &NodeTopics) -> Option<Arc<dyn DirectoryApi>> {
+    pub(super) fn start_directory(&self, topics: &NodeTopics) -> Option<Arc<dyn DirectoryApi>> {
         if topics.read_only.is_some() {
             return None;
         }
-        let directory = NodeDirectory::new(topics.clone(), Arc::clone(&self.clock));
-        directory.spawn(&self.root, self.hosts_on(&ActorThread::Control));
+        let directory = NodeServiceDirectory::new(topics.clone(), Arc::clone(&self.clock));
+        directory.spawn(&self.root, self.host_placement(&ActorThread::Control));
         Some(Arc::new(directory))
     }
 }

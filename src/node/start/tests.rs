@@ -1,6 +1,6 @@
 //! Tests of what a start decides before any actor runs.
 
-use super::Base;
+use super::NodeStartContext;
 use crate::node::Surroundings;
 use duramen_model::{ManualClock, Timestamp};
 use duramen_ops::settings::{KafkaAddr, Settings};
@@ -19,7 +19,7 @@ fn seed_of_start(data_dir: &Path, seed: Option<u64>) -> u64 {
     let usual = Surroundings::of(Logger::root(slog::Discard, o!()));
     actix_rt::System::new().block_on(async {
         let surroundings = Surroundings { clock, seed, ..usual };
-        let (base, _sockets) = Base::open(&settings, surroundings, None, &[]).unwrap();
+        let (base, _sockets) = NodeStartContext::open(&settings, surroundings, None, &[]).unwrap();
         base.partition_context.seed
     })
 }

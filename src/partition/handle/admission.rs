@@ -18,7 +18,7 @@ const OVERLOAD_LOG_INTERVAL: Duration = Duration::from_secs(1);
 
 impl PartitionHandle {
     pub(super) fn admit(&self, bytes: usize) -> Result<Permit, ProduceError> {
-        self.inner.raft.admit(bytes).map_err(|refused| self.refuse(refused))
+        self.inner.raft.admit(bytes).map_err(|refused| self.rejection_error(refused))
     }
 
     pub(super) fn check_writable(&self) -> Result<(), ProduceError> {
@@ -28,11 +28,11 @@ impl PartitionHandle {
         if self.inner.published.is_follower() { Err(self.not_leader()) } else { Ok(()) }
     }
 
-    pub(crate) fn tell<M: Mail>(&self, proposal: M) -> Result<(), ProduceError>
+    pub(crate) fn send_proposal<M: Mail>(&self, proposal: M) -> Result<(), ProduceError>
     where
         RaftActor: Receives<M>,
     {
-        self.inner.raft.tell(proposal).map_err(|refused| self.refuse(refused))
+        self.inner.raft.tell(proposal).map_err(|refused| self.rejection_error(refused))
     }
 
     /// Builds the `NotLeader` error. The front end that forwards the request adds the leader's name and address.
@@ -47,7 +47,7 @@ impl PartitionHandle {
         ProduceError::NotLeader { message: message.into(), leader: node.map(hint) }
     }
 
-    fn refuse(&self, refused: Refused) -> ProduceError {
+    fn rejection_error(&self, refused: Refused) -> ProduceError {
         // These actors stop for good, but others will serve the partition, so the producer should retry.
         let is_replaced = self.inner.published.readers().gone() == Some(Gone::Replaced);
         let refused = match refused {
@@ -57,7 +57,7 @@ impl PartitionHandle {
             refused => refused,
         };
         self.inner.refused.fetch_add(1, Ordering::Relaxed);
-        self.inner.instruments.metrics.refused(refused_for(&refused)).one();
+        self.inner.instruments.metrics.refused(rejection_reason(&refused)).one();
         let message = refused.to_string();
         match refused {
             Refused::Restarting { retry_after, .. } => {
@@ -88,7 +88,7 @@ impl PartitionHandle {
     }
 }
 
-fn refused_for(refused: &Refused) -> RefusedFor {
+fn rejection_reason(refused: &Refused) -> RefusedFor {
     match refused {
         Refused::Overloaded { what: Load::Messages, .. } => RefusedFor::Messages,
         Refused::Overloaded { what: Load::Bytes, .. } => RefusedFor::Bytes,

@@ -1,7 +1,7 @@
 //! Reads a partition as it was at the cut of a backup.
 
 use super::PartitionHandle;
-use crate::transactions::isolation::visible;
+use crate::transactions::isolation::filter_visible_batches;
 use crate::transactions::settled::Settled;
 use duramen_api::partition::{Chunk, PartitionApi, ReadError};
 use duramen_model::Offset;
@@ -14,7 +14,7 @@ impl PartitionHandle {
     }
 
     /// Returns the offset below which compaction may have removed records.
-    pub(crate) fn compacted(&self) -> Offset {
+    pub(crate) fn compacted_offset(&self) -> Offset {
         self.inner
             .published
             .history()
@@ -33,6 +33,6 @@ impl PartitionHandle {
         self.readable()?;
         let settled = Settled { stable: end, ..self.inner.published.settled() };
         let chunk = self.read_stored(from, settled.high_watermark, max_bytes).await?;
-        visible(chunk, from, &settled, false, open)
+        filter_visible_batches(chunk, from, &settled, false, open)
     }
 }

@@ -15,7 +15,7 @@ pub(crate) use check::invalid;
 
 use super::published::{Phase, Published};
 use crate::actors::plugins::PluginQueue;
-use crate::actors::raft::{ProposalBody, Claim, Propose, RaftActor, ReadIndex};
+use crate::actors::raft::{ProposalBody, BatchTransactionContext, Propose, RaftActor, ReadIndex};
 use crate::diagnosis::explain::{GroupFacts, OverloadFacts, PartitionFacts};
 use crate::diagnosis::service_failures::ServiceFailures;
 use crate::log::batch::{self, BatchBuilder, BatchLimits, Compression, ValidBatches};
@@ -69,7 +69,7 @@ pub(crate) struct Inner {
     cold_reads: Semaphore,
     refused: AtomicU64,
     service_failures: ServiceFailures,
-    overload: Mutex<Overload>,
+    overload: Mutex<OverloadRejectionLog>,
     /// The first and last time that readers hit damage in the latest series of errors.
     damage_met: Mutex<Option<(Duration, Duration)>>,
     logger: Logger,
@@ -82,7 +82,7 @@ pub(crate) struct Inner {
 
 /// The latest refusals due to overload, and the number of them not logged yet.
 #[derive(Debug, Default)]
-struct Overload {
+struct OverloadRejectionLog {
     streak: Option<OverloadFacts>,
     last_logged: LogThrottle,
     unlogged: u64,
@@ -212,10 +212,10 @@ impl PartitionHandle {
             });
             return Ok(pushed?);
         }
-        let body = self.by_rules(body)?;
+        let body = self.apply_record_rules(body)?;
         let permit = self.admit(bytes)?;
         let (answer, pending) = PendingAck::channel();
-        self.tell(Propose { body, bytes, answer, permit })?;
+        self.send_proposal(Propose { body, bytes, answer, permit })?;
         Ok(pending)
     }
 
@@ -238,12 +238,12 @@ impl PartitionHandle {
             }
         };
         let bytes = bytes.map_err(AppendError::from);
-        match bytes.and_then(|bytes| Ok((self.by_rules(body)?, bytes, self.admit(bytes)?))) {
-            Ok((body, bytes, permit)) => self.tell(Propose { body, bytes, answer, permit }),
+        match bytes.and_then(|bytes| Ok((self.apply_record_rules(body)?, bytes, self.admit(bytes)?))) {
+            Ok((body, bytes, permit)) => self.send_proposal(Propose { body, bytes, answer, permit }),
             Err(error) => {
                 let released = ProduceError::from(error.clone());
                 let is_invalid = matches!(released, ProduceError::Invalid { .. });
-                let faults = if is_invalid { self.faults(&raw, true) } else { Vec::new() };
+                let faults = if is_invalid { self.find_invalid_records(&raw, true) } else { Vec::new() };
                 answer.fail(error, faults);
                 Err(released)
             }
@@ -312,7 +312,7 @@ impl PartitionApi for PartitionHandle {
             AppendRequest::Batches(raw) => self.propose_raw(raw, ProposalBody::Batches),
             AppendRequest::Resumed(raw) => self.propose_raw(raw, ProposalBody::Resumed),
             AppendRequest::Transactional { raw, number, may_resume } => {
-                self.propose_claimed(raw, Claim { number, may_resume })
+                self.propose_claimed(raw, BatchTransactionContext { number, may_resume })
             }
         }
     }
@@ -480,7 +480,7 @@ impl PartitionApi for PartitionHandle {
 
     fn faults_in(&self, raw: &Bytes) -> Vec<RecordFault> {
         // With plugins, the topic's rules apply to their output, not to these records.
-        self.faults(raw, !self.has_plugins())
+        self.find_invalid_records(raw, !self.has_plugins())
     }
 
     fn sets_timestamps(&self) -> bool {
@@ -501,7 +501,7 @@ impl PartitionApi for PartitionHandle {
     }
 
     fn release_before(&self, offset: Offset) {
-        self.inner.published.need_from(offset);
+        self.inner.published.advance_needed_from(offset);
     }
 
     fn describe(&self) -> PartitionStatus {

@@ -54,7 +54,7 @@ impl PartitionHandle {
         let was_installing = self.inner.published.history().is_installing();
         let start = self.start_in(view);
         if offset < start && (was_installing || self.inner.published.history().is_installing()) {
-            return Err(super::stored::being_replaced());
+            return Err(super::stored::log_reset_error());
         }
         if offset < start || offset > end {
             return Err(ReadError::OutOfRange { offset, start, end });
@@ -69,7 +69,7 @@ impl PartitionHandle {
     ) -> Result<T, ReadError> {
         let _turn = self.inner.cold_reads.acquire().await;
         match tokio::task::spawn_blocking(read).await {
-            Ok(outcome) => outcome.map_err(|error| self.explain(error)),
+            Ok(outcome) => outcome.map_err(|error| self.to_read_error(error)),
             Err(error) => Err(ReadError::Io { message: format!("the read was given up: {error}") }),
         }
     }
@@ -87,7 +87,7 @@ impl PartitionHandle {
         now.saturating_sub(first) < HAND_OVER_PATIENCE
     }
 
-    pub(crate) fn explain(&self, error: LogError) -> ReadError {
+    pub(crate) fn to_read_error(&self, error: LogError) -> ReadError {
         self.inner.published.damage().note(&error);
         let message = with_causes(&error);
         match error {

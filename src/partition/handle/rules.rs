@@ -23,7 +23,7 @@ const AHEAD_MS_MAX: i64 = 3_600_000;
 
 impl PartitionHandle {
     /// Sets the topic's rules for records, and whether records expire by age. They apply to later requests.
-    pub(crate) fn enforce(&self, rules: RecordRules, expires_by_age: bool) {
+    pub(crate) fn set_record_rules(&self, rules: RecordRules, expires_by_age: bool) {
         self.inner.rules.store((rules != RecordRules::default()).then(|| Arc::new(rules)));
         self.inner.expires_by_age.store(expires_by_age, Ordering::Relaxed);
     }
@@ -33,7 +33,7 @@ impl PartitionHandle {
         self.inner.rules.load().as_deref().copied()
     }
 
-    pub(super) fn by_rules(&self, body: ProposalBody) -> Result<ProposalBody, AppendError> {
+    pub(super) fn apply_record_rules(&self, body: ProposalBody) -> Result<ProposalBody, AppendError> {
         let Some(rules) = self.rules() else { return Ok(body) };
         if let Some(placement) = self.placement() {
             check_placement(placement, &body)?;
@@ -48,7 +48,7 @@ impl PartitionHandle {
 
     /// Returns the records that exceed the node's size limit or, with `by_rules`, break a rule of the topic. The result
     /// is empty if the batches are damaged or too large as a whole.
-    pub(super) fn faults(&self, raw: &Bytes, by_rules: bool) -> Vec<RecordFault> {
+    pub(super) fn find_invalid_records(&self, raw: &Bytes, by_rules: bool) -> Vec<RecordFault> {
         let rules =
             if by_rules { self.rules().unwrap_or_default() } else { RecordRules::default() };
         let (limits, now) = (&self.inner.limits, self.inner.clock.wall());
@@ -69,7 +69,7 @@ impl PartitionHandle {
             return Vec::new();
         }
         if let Some(placement) = self.placement().filter(|_| by_rules) {
-            let misplaced = misplaced(placement, raw).unwrap_or_default();
+            let misplaced = find_misplaced_keys(placement, raw).unwrap_or_default();
             faults.extend(
                 misplaced
                     .into_iter()
@@ -102,7 +102,7 @@ fn apply(
         ProposalBody::Records(records) => {
             check_size(rules, records.iter().map(encoded_bytes_max))?;
             if let Some(shape) = records.iter().map(RecordShape::of).find(|it| !fits(rules, *it)) {
-                return Err(misshapen(rules, shape).into());
+                return Err(record_shape_error(rules, shape).into());
             }
             if rules.is_append_time {
                 let batches = into_batches(records, limits, now).map_err(invalid)?;
@@ -135,7 +135,7 @@ fn to_batches(
         && let Some(shape) =
             batches.find_misshapen(&limits, &|shape| fits(rules, shape)).map_err(invalid)?
     {
-        return Err(misshapen(rules, shape).into());
+        return Err(record_shape_error(rules, shape).into());
     }
     if rules.is_append_time {
         return Ok(batches.with_append_time(now));
@@ -156,7 +156,7 @@ fn check_placement(placement: Placement, body: &ProposalBody) -> Result<(), Prod
             records.iter().find_map(|it| placement.elsewhere(it.key.as_deref()?))
         }
         ProposalBody::Batches(batches) | ProposalBody::Resumed(batches) | ProposalBody::Transactional(batches, _) => {
-            misplaced(placement, batches.bytes()).map_err(invalid)?.first().map(|(_, other)| *other)
+            find_misplaced_keys(placement, batches.bytes()).map_err(invalid)?.first().map(|(_, other)| *other)
         }
         ProposalBody::Copied(_) | ProposalBody::Marker(_) => None,
     };
@@ -171,7 +171,7 @@ fn check_placement(placement: Placement, body: &ProposalBody) -> Result<(), Prod
 }
 
 /// Returns the first records whose keys belong to another partition, each as its index and that partition.
-fn misplaced(placement: Placement, batches: &Bytes) -> Result<Vec<(u32, u32)>, BatchError> {
+fn find_misplaced_keys(placement: Placement, batches: &Bytes) -> Result<Vec<(u32, u32)>, BatchError> {
     let (mut found, mut index) = (Vec::new(), 0);
     for one in batch::batches(batches) {
         let (header, bytes) = one?;
@@ -210,7 +210,7 @@ fn fits(rules: &RecordRules, shape: RecordShape) -> bool {
     }
 }
 
-fn misshapen(rules: &RecordRules, shape: RecordShape) -> ProduceError {
+fn record_shape_error(rules: &RecordRules, shape: RecordShape) -> ProduceError {
     let message = match (rules.value_bytes, shape.value_bytes) {
         (None, _) => "a record has no key, and this topic is compacted by key: give every record \
                       a key; nothing was stored"

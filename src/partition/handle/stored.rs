@@ -33,7 +33,7 @@ impl PartitionHandle {
             let outcome = match self.read_local(&view, at, until, max_bytes).await? {
                 Ok(outcome) => outcome,
                 Err(LiveReadError::Moved) => continue,
-                Err(LiveReadError::Gap) => return Err(being_replaced()),
+                Err(LiveReadError::Gap) => return Err(log_reset_error()),
                 // The records have left the disk since the check above.
                 Err(LiveReadError::Cold(LogError::OffsetOutOfRange { .. }))
                     if self.inner.published.tier().is_some() =>
@@ -41,12 +41,12 @@ impl PartitionHandle {
                     if at < until && self.tier_for(at).is_some() {
                         continue;
                     }
-                    return Err(being_replaced());
+                    return Err(log_reset_error());
                 }
                 Err(LiveReadError::Cold(error)) => {
-                    return self.noting_damage(Err(self.explain(error)));
+                    return self.noting_damage(Err(self.to_read_error(error)));
                 }
-                Err(LiveReadError::Log(error)) => return Err(self.explain(error)),
+                Err(LiveReadError::Log(error)) => return Err(self.to_read_error(error)),
             };
             match outcome {
                 ReadOutcome::Chunk(chunk) if chunk.batches.is_empty() && chunk.next > at => {
@@ -121,7 +121,7 @@ impl PartitionHandle {
 }
 
 /// Returns a retriable error for reads during a reset. "Out of range" would make consumers reset their offsets.
-pub(super) fn being_replaced() -> ReadError {
+pub(super) fn log_reset_error() -> ReadError {
     let message = "the replica replaces its records by those of its leader".into();
     ReadError::Unavailable { message, retry_after: RETRY_AFTER }
 }

@@ -1,6 +1,6 @@
 //! The task that reads a table's replica into its index: once from the start, and then as records are committed.
 
-use super::index::{Part, keyed_records};
+use super::index::{KeyIndexSection, keyed_records};
 use super::{IndexState, Table};
 use crate::actors::task::TaskStep;
 use crate::partition::handle::PartitionHandle;
@@ -44,13 +44,13 @@ pub(crate) async fn follow(table: Arc<Table>, partition: PartitionHandle) {
                 step(&table, &partition, generation).await
             }
             IndexState::NoRoom { bytes, .. } => {
-                announce(&table, &partition);
-                let _ = timeout(without_room.next_pause(), until_room(&table, bytes)).await;
+                wake_index_waiters(&table, &partition);
+                let _ = timeout(without_room.next_pause(), wait_for_index_memory(&table, bytes)).await;
                 table.replace(|_| IndexState::Building);
                 continue;
             }
             IndexState::Failed(_) => {
-                announce(&table, &partition);
+                wake_index_waiters(&table, &partition);
                 sleep(after_error.next_pause()).await;
                 table.replace(|_| IndexState::Building);
                 continue;
@@ -64,10 +64,10 @@ pub(crate) async fn follow(table: Arc<Table>, partition: PartitionHandle) {
             }
             Err(error) => table.replace(|_| IndexState::Failed(error.to_string())),
         }
-        announce(&table, &partition);
+        wake_index_waiters(&table, &partition);
         match outcome {
-            Ok(Progress::Behind) => tokio::task::yield_now().await,
-            Ok(Progress::AtEnd) => tokio::select! {
+            Ok(IndexCatchUpStatus::Behind) => tokio::task::yield_now().await,
+            Ok(IndexCatchUpStatus::AtEnd) => tokio::select! {
                 _ = moves.changed() => {}
                 () = table.discarded.notified() => {}
             },
@@ -76,13 +76,13 @@ pub(crate) async fn follow(table: Arc<Table>, partition: PartitionHandle) {
     }
 }
 
-enum Progress {
+enum IndexCatchUpStatus {
     Behind,
     AtEnd,
 }
 
 /// Wakes everything that waits for the index.
-fn announce(table: &Table, partition: &PartitionHandle) {
+fn wake_index_waiters(table: &Table, partition: &PartitionHandle) {
     table.changes.send_replace(());
     if table.is_awaited.swap(false, Ordering::SeqCst) {
         partition.index_changed();
@@ -90,7 +90,7 @@ fn announce(table: &Table, partition: &PartitionHandle) {
 }
 
 /// Returns once there is room for an index of the size at which this one was evicted.
-async fn until_room(table: &Table, bytes: usize) {
+async fn wait_for_index_memory(table: &Table, bytes: usize) {
     loop {
         sleep(ROOM_INTERVAL).await;
         if table.memory.free_bytes() >= bytes {
@@ -104,14 +104,14 @@ async fn step(
     table: &Arc<Table>,
     partition: &PartitionHandle,
     generation: u64,
-) -> Result<Progress, ReadError> {
+) -> Result<IndexCatchUpStatus, ReadError> {
     // Check this after the generation was read, so that a snapshot that begins later discards the records read here.
-    partition.has_whole_history()?;
+    partition.check_whole_history()?;
     let (settled, start) = (partition.published().settled(), partition.start_offset());
     let end_of = |part| table.indexed.read().index.end_of(part).max(start);
-    let (part, isolation) = match end_of(Part::Stable) < settled.stable {
-        true => (Part::Stable, Isolation::Committed),
-        false => (Part::Unstable, Isolation::Everything),
+    let (part, isolation) = match end_of(KeyIndexSection::Stable) < settled.stable {
+        true => (KeyIndexSection::Stable, Isolation::Committed),
+        false => (KeyIndexSection::Unstable, Isolation::Everything),
     };
     let from = end_of(part);
     let mut end = from;
@@ -120,14 +120,14 @@ async fn step(
         let read = read(table, partition, generation, (part, isolation), from).await;
         step.end(read.is_ok());
         end = read?;
-    } else if table.indexed.read().index.end_of(Part::Stable) < start {
-        table.add(generation, Part::Stable, &[], start);
+    } else if table.indexed.read().index.end_of(KeyIndexSection::Stable) < start {
+        table.add(generation, KeyIndexSection::Stable, &[], start);
     }
-    let is_at_end = end_of(Part::Unstable) >= settled.high_watermark;
-    let is_stable = part == Part::Unstable || end >= settled.stable;
-    if is_stable && (part == Part::Stable || is_at_end) {
+    let is_at_end = end_of(KeyIndexSection::Unstable) >= settled.high_watermark;
+    let is_stable = part == KeyIndexSection::Unstable || end >= settled.stable;
+    if is_stable && (part == KeyIndexSection::Stable || is_at_end) {
         table.change(generation, |indexed| {
-            if part == Part::Stable {
+            if part == KeyIndexSection::Stable {
                 indexed.index.prune();
                 table.recount(indexed);
             }
@@ -136,7 +136,7 @@ async fn step(
             }
         });
     }
-    Ok(if is_stable && is_at_end { Progress::AtEnd } else { Progress::Behind })
+    Ok(if is_stable && is_at_end { IndexCatchUpStatus::AtEnd } else { IndexCatchUpStatus::Behind })
 }
 
 /// Reads one chunk into a part of the index, and returns the offset at which that part continues.
@@ -144,7 +144,7 @@ async fn read(
     table: &Arc<Table>,
     partition: &PartitionHandle,
     generation: u64,
-    (part, isolation): (Part, Isolation),
+    (part, isolation): (KeyIndexSection, Isolation),
     from: Offset,
 ) -> Result<Offset, ReadError> {
     let chunk = partition.read_advancing(from, READ_BYTES, isolation).await?;
@@ -153,5 +153,5 @@ async fn read(
         table.add(generation, part, &keyed_records(batches, from)?, end);
         Ok(end)
     };
-    partition.decoding(chunk, add).await
+    partition.run_decoder(chunk, add).await
 }

@@ -62,7 +62,7 @@ pub fn keyed_records(batches: &Bytes, from: Offset) -> Result<Vec<KeyedRecord>, 
 
 /// The result of looking up a key in the index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Lookup {
+pub enum KeyLookupResult {
     /// The offset of the key's value, or `None` if there is no such key.
     Known(Option<Offset>),
     /// A transaction has written the key at or after the stable offset.
@@ -73,7 +73,7 @@ pub enum Lookup {
 
 /// One of the two parts of an index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Part {
+pub enum KeyIndexSection {
     Stable,
     Unstable,
 }
@@ -90,16 +90,16 @@ pub struct KeyIndex {
 
 impl KeyIndex {
     /// The offset up to which a part has read.
-    pub fn end_of(&self, part: Part) -> Offset {
+    pub fn end_of(&self, part: KeyIndexSection) -> Offset {
         match part {
-            Part::Stable => self.stable_end,
-            Part::Unstable => self.unstable_end.max(self.stable_end),
+            KeyIndexSection::Stable => self.stable_end,
+            KeyIndexSection::Unstable => self.unstable_end.max(self.stable_end),
         }
     }
 
     /// Adds the next records of a part. [`KeyIndex::advance`] must be called afterwards.
-    pub fn add(&mut self, part: Part, records: &[KeyedRecord]) {
-        if part == Part::Unstable {
+    pub fn add(&mut self, part: KeyIndexSection, records: &[KeyedRecord]) {
+        if part == KeyIndexSection::Unstable {
             return self.unstable.extend(records.iter().map(|record| (record.key, *record)));
         }
         for record in records {
@@ -114,10 +114,10 @@ impl KeyIndex {
     }
 
     /// Records that all records of a part below `end` have been added.
-    pub fn advance(&mut self, part: Part, end: Offset) {
+    pub fn advance(&mut self, part: KeyIndexSection, end: Offset) {
         match part {
-            Part::Stable => self.stable_end = end,
-            Part::Unstable => self.unstable_end = end,
+            KeyIndexSection::Stable => self.stable_end = end,
+            KeyIndexSection::Unstable => self.unstable_end = end,
         }
     }
 
@@ -128,16 +128,16 @@ impl KeyIndex {
     }
 
     /// Returns a key's state as of offset `wanted` or later.
-    pub fn look_up(&self, key: KeyHash, wanted: Offset) -> Lookup {
-        if self.end_of(Part::Unstable) < wanted {
-            return Lookup::Behind;
+    pub fn look_up(&self, key: KeyHash, wanted: Offset) -> KeyLookupResult {
+        if self.end_of(KeyIndexSection::Unstable) < wanted {
+            return KeyLookupResult::Behind;
         }
         match self.unstable.get(&key).filter(|record| record.offset >= self.stable_end) {
             Some(record) if !record.is_transactional => {
-                Lookup::Known((!record.is_tombstone).then_some(record.offset))
+                KeyLookupResult::Known((!record.is_tombstone).then_some(record.offset))
             }
-            Some(_) if self.stable_end < wanted => Lookup::InTransaction,
-            _ => Lookup::Known(self.stable.get(map_of(key)).and_then(|map| map.get(&key)).copied()),
+            Some(_) if self.stable_end < wanted => KeyLookupResult::InTransaction,
+            _ => KeyLookupResult::Known(self.stable.get(map_of(key)).and_then(|map| map.get(&key)).copied()),
         }
     }
 
@@ -200,31 +200,31 @@ mod tests {
                 newest.filter(|(it, _)| !it.is_tombstone).map(|(it, _)| it.offset)
             };
             let mut index = KeyIndex::default();
-            while index.end_of(Part::Stable) < Offset(60) {
-                let part = if chance.coin() { Part::Stable } else { Part::Unstable };
+            while index.end_of(KeyIndexSection::Stable) < Offset(60) {
+                let part = if chance.coin() { KeyIndexSection::Stable } else { KeyIndexSection::Unstable };
                 let from = index.end_of(part).0 as usize;
                 let end = (from + chance.below(6) as usize).min(60);
                 let read = log[from..end]
                     .iter()
-                    .filter(|(_, is_aborted)| part == Part::Unstable || !is_aborted);
+                    .filter(|(_, is_aborted)| part == KeyIndexSection::Unstable || !is_aborted);
                 index.add(part, &read.map(|(it, _)| *it).collect::<Vec<_>>());
                 index.advance(part, Offset(end as u64));
                 if chance.coin() {
                     index.prune();
                 }
-                let last = index.end_of(Part::Unstable).0;
+                let last = index.end_of(KeyIndexSection::Unstable).0;
                 let (key, wanted) =
                     (record(chance.below(4), 0).key, last + 1 - chance.below(last + 2).min(4));
                 match index.look_up(key, Offset(wanted)) {
-                    Lookup::Known(found) => {
+                    KeyLookupResult::Known(found) => {
                         assert!(
                             (wanted..=last).any(|end| state_at(key, end as usize) == found),
                             "seed {seed}"
                         );
                         seen[0] += 1;
                     }
-                    Lookup::InTransaction => seen[1] += 1,
-                    Lookup::Behind => seen[2] += 1,
+                    KeyLookupResult::InTransaction => seen[1] += 1,
+                    KeyLookupResult::Behind => seen[2] += 1,
                 }
             }
         }
@@ -237,7 +237,7 @@ mod tests {
         for step in 0..100 {
             let more: Vec<_> =
                 (step * 1000..(step + 1) * 1000).map(|key| record(key, key)).collect();
-            index.add(Part::Stable, &more);
+            index.add(KeyIndexSection::Stable, &more);
             records.extend(more);
             assert!(
                 step < 5 || index.bytes() <= 64 * index.keys(),
@@ -247,7 +247,7 @@ mod tests {
             );
         }
         records.iter_mut().for_each(|record| record.is_tombstone = true);
-        index.add(Part::Stable, &records);
+        index.add(KeyIndexSection::Stable, &records);
         assert_eq!(index.keys(), 0);
         assert!(index.bytes() < 64 << 10, "{}", index.bytes());
     }

@@ -32,7 +32,7 @@ impl IndexMemory {
     }
 
     /// Records that an index has changed its size.
-    pub(super) fn count(&self, before: usize, after: usize) {
+    pub(super) fn record_resize(&self, before: usize, after: usize) {
         self.used.fetch_add(after.wrapping_sub(before), Ordering::Relaxed);
     }
 
@@ -45,7 +45,7 @@ impl IndexMemory {
         let tables = self.tables.lock();
         while is_over() {
             let in_memory = tables.iter().filter_map(Weak::upgrade).filter(|it| it.bytes() > 0);
-            let victim = in_memory.max_by_key(|table| (table.is_returning(), table.bytes()));
+            let victim = in_memory.max_by_key(|table| (table.is_rebuilding_after_eviction(), table.bytes()));
             let Some(victim) = victim else { return };
             victim.evict();
         }

@@ -6,11 +6,11 @@ mod index;
 mod memory;
 
 pub(crate) use follow::follow;
-pub(crate) use index::{KeyHash, Lookup};
+pub(crate) use index::{KeyHash, KeyLookupResult};
 pub use memory::IndexMemory;
 
 use duramen_model::{Offset, partition_of_key};
-use index::{KeyIndex, KeyedRecord, Part};
+use index::{KeyIndex, KeyedRecord, KeyIndexSection};
 use parking_lot::RwLock;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -80,7 +80,7 @@ pub struct IndexStatus {
 }
 
 #[derive(Debug, Default)]
-struct Indexed {
+struct TableIndexData {
     index: KeyIndex,
     state: IndexState,
     /// Counts how often the index was discarded.
@@ -94,7 +94,7 @@ struct Indexed {
 #[derive(Debug)]
 pub struct Table {
     pub placement: Placement,
-    indexed: RwLock<Indexed>,
+    indexed: RwLock<TableIndexData>,
     memory: Arc<IndexMemory>,
     changes: watch::Sender<()>,
     /// Wakes the indexing task when the index is discarded.
@@ -113,10 +113,10 @@ impl Table {
 
     /// Returns a key's state as of offset `wanted` or later, treating records below `start` as deleted. Returns `None`
     /// unless the index is ready.
-    pub(crate) fn look_up(&self, key: KeyHash, wanted: Offset, start: Offset) -> Option<Lookup> {
+    pub(crate) fn look_up(&self, key: KeyHash, wanted: Offset, start: Offset) -> Option<KeyLookupResult> {
         let indexed = self.indexed.read();
         (indexed.state == IndexState::Ready).then(|| match indexed.index.look_up(key, wanted) {
-            Lookup::Known(offset) => Lookup::Known(offset.filter(|offset| *offset >= start)),
+            KeyLookupResult::Known(offset) => KeyLookupResult::Known(offset.filter(|offset| *offset >= start)),
             other => other,
         })
     }
@@ -126,7 +126,7 @@ impl Table {
     pub(crate) fn await_end(&self) -> Option<Offset> {
         self.is_awaited.store(true, Ordering::SeqCst);
         let indexed = self.indexed.read();
-        (indexed.state == IndexState::Ready).then(|| indexed.index.end_of(Part::Unstable))
+        (indexed.state == IndexState::Ready).then(|| indexed.index.end_of(KeyIndexSection::Unstable))
     }
 
     /// Compaction must stay below this offset. If it removed a record that the index has, and then the key's
@@ -134,7 +134,7 @@ impl Table {
     pub(crate) fn compactable(&self) -> Offset {
         let indexed = self.indexed.read();
         match indexed.state {
-            IndexState::Building | IndexState::Ready => indexed.index.end_of(Part::Stable),
+            IndexState::Building | IndexState::Ready => indexed.index.end_of(KeyIndexSection::Stable),
             IndexState::NoRoom { .. } | IndexState::Failed(_) => Offset(u64::MAX),
         }
     }
@@ -144,7 +144,7 @@ impl Table {
     }
 
     pub fn status(&self) -> IndexStatus {
-        let Indexed { index, state, bytes, evicted_at_bytes, .. } = &*self.indexed.read();
+        let TableIndexData { index, state, bytes, evicted_at_bytes, .. } = &*self.indexed.read();
         // The next attempt may not fit either, so the problem is reported until the index is complete.
         let state = match (state, *evicted_at_bytes) {
             (IndexState::Building, Some(bytes)) => {
@@ -152,7 +152,7 @@ impl Table {
             }
             _ => state.clone(),
         };
-        IndexStatus { state, keys: index.keys(), bytes: *bytes, end: index.end_of(Part::Stable) }
+        IndexStatus { state, keys: index.keys(), bytes: *bytes, end: index.end_of(KeyIndexSection::Stable) }
     }
 
     /// Discards the index, for example because the replica's records are being replaced by those of its leader.
@@ -172,12 +172,12 @@ impl Table {
     }
 
     /// Whether the index is being rebuilt after an eviction.
-    fn is_returning(&self) -> bool {
+    fn is_rebuilding_after_eviction(&self) -> bool {
         self.indexed.read().evicted_at_bytes.is_some()
     }
 
     /// Replaces the index by an empty one.
-    fn replace(&self, state: impl FnOnce(&Indexed) -> IndexState) {
+    fn replace(&self, state: impl FnOnce(&TableIndexData) -> IndexState) {
         let mut indexed = self.indexed.write();
         let state = state(&indexed);
         let evicted_at_bytes = match state {
@@ -185,9 +185,9 @@ impl Table {
             _ => indexed.evicted_at_bytes,
         };
         let generation = indexed.generation + 1;
-        let empty = Indexed { state, generation, evicted_at_bytes, ..Indexed::default() };
+        let empty = TableIndexData { state, generation, evicted_at_bytes, ..TableIndexData::default() };
         let old = std::mem::replace(&mut *indexed, empty);
-        self.memory.count(old.bytes, 0);
+        self.memory.record_resize(old.bytes, 0);
         drop(indexed);
         self.discarded.notify_one();
     }
@@ -197,7 +197,7 @@ impl Table {
     }
 
     /// Changes the index, unless it was discarded since `generation`.
-    fn change(&self, generation: u64, change: impl FnOnce(&mut Indexed)) {
+    fn change(&self, generation: u64, change: impl FnOnce(&mut TableIndexData)) {
         let mut indexed = self.indexed.write();
         if indexed.generation == generation {
             change(&mut indexed);
@@ -205,7 +205,7 @@ impl Table {
     }
 
     /// Adds the records of a part up to `end`.
-    fn add(&self, generation: u64, part: Part, records: &[KeyedRecord], end: Offset) {
+    fn add(&self, generation: u64, part: KeyIndexSection, records: &[KeyedRecord], end: Offset) {
         for some in records.chunks(RECORDS_AT_ONCE) {
             self.change(generation, |indexed| indexed.index.add(part, some));
         }
@@ -216,13 +216,13 @@ impl Table {
         self.memory.enforce();
     }
 
-    fn recount(&self, indexed: &mut Indexed) {
+    fn recount(&self, indexed: &mut TableIndexData) {
         let bytes = indexed.index.bytes();
-        self.memory.count(std::mem::replace(&mut indexed.bytes, bytes), bytes);
+        self.memory.record_resize(std::mem::replace(&mut indexed.bytes, bytes), bytes);
     }
 }
 
-impl Indexed {
+impl TableIndexData {
     /// Marks the index as ready, once it has reached the end of the partition.
     fn complete(&mut self) {
         self.state = IndexState::Ready;
@@ -232,6 +232,6 @@ impl Indexed {
 
 impl Drop for Table {
     fn drop(&mut self) {
-        self.memory.count(self.indexed.get_mut().bytes, 0);
+        self.memory.record_resize(self.indexed.get_mut().bytes, 0);
     }
 }

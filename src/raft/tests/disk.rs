@@ -6,7 +6,7 @@ use duramen_model::PeerPayload;
 use std::collections::VecDeque;
 
 #[derive(Clone)]
-pub enum Write {
+pub enum SimulatedRaftWrite {
     Hard(HardState),
     Start(LogStart),
     Entry(RaftIndex, Term, PeerPayload),
@@ -15,14 +15,14 @@ pub enum Write {
 
 /// The state that survives a crash.
 #[derive(Default)]
-pub struct Disk {
+pub struct SimulatedRaftDisk {
     pub hard: Option<HardState>,
     /// The entry before the first one.
     pub before: (u64, u64),
     pub log: VecDeque<(u64, PeerPayload)>,
 }
 
-impl Disk {
+impl SimulatedRaftDisk {
     fn last(&self) -> u64 {
         self.before.0 + self.log.len() as u64
     }
@@ -31,35 +31,35 @@ impl Disk {
         self.log.get(usize::try_from(index.checked_sub(self.before.0 + 1)?).ok()?)
     }
 
-    pub fn terms(&self) -> TermRuns {
+    pub fn terms(&self) -> RunLengthTerms {
         let mut runs: Vec<(RaftIndex, Term)> = Vec::new();
         for (index, (term, _)) in (self.before.0 + 1..).zip(&self.log) {
             if runs.last().is_none_or(|run| run.1.0 != *term) {
                 runs.push((RaftIndex(index), Term(*term)));
             }
         }
-        TermRuns::recovered(runs, RaftIndex(self.last())).after(Term(self.before.1))
+        RunLengthTerms::recovered(runs, RaftIndex(self.last())).with_previous_term(Term(self.before.1))
     }
 
-    pub fn write(&mut self, write: Write, bug: InjectedRaftBug) -> Option<u64> {
+    pub fn write(&mut self, write: SimulatedRaftWrite, bug: InjectedRaftBug) -> Option<u64> {
         match write {
-            Write::Hard(mut hard) => {
+            SimulatedRaftWrite::Hard(mut hard) => {
                 if bug == InjectedRaftBug::ForgottenVotes {
                     let known = self.hard.as_ref().map_or((Term(0), None), |h| (h.term, h.vote));
                     (hard.term, hard.vote) = known;
                 }
                 self.hard = Some(hard);
             }
-            Write::Start(start) => {
+            SimulatedRaftWrite::Start(start) => {
                 self.before = (start.index.0, start.term.0);
                 self.log.clear();
             }
-            Write::Entry(index, term, payload) => {
+            SimulatedRaftWrite::Entry(index, term, payload) => {
                 assert!(index.0 > self.before.0 && index.0 <= self.last() + 1, "no gap in a log");
                 self.log.truncate(usize::try_from(index.0 - self.before.0 - 1).expect("short"));
                 self.log.push_back((term.0, payload));
             }
-            Write::Done(number) => return Some(number),
+            SimulatedRaftWrite::Done(number) => return Some(number),
         }
         None
     }

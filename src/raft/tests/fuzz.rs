@@ -13,9 +13,9 @@ fn internal() -> impl Strategy<Value = Bytes> {
     let change = (0..3u8, 1..6u32).prop_map(|(kind, node)| {
         let replica = replica(node);
         let step = match kind {
-            0 => MemberStep::AddVoter(replica),
-            1 => MemberStep::AddLearner(replica),
-            _ => MemberStep::Remove(replica),
+            0 => MembershipChangeStep::AddVoter(replica),
+            1 => MembershipChangeStep::AddLearner(replica),
+            _ => MembershipChangeStep::Remove(replica),
         };
         MembershipChange::one(step).encode()
     });
@@ -144,7 +144,7 @@ proptest! {
         events in proptest::collection::vec(event(), 1..60),
     ) {
         let founders: Vec<ReplicaId> = (1..=begun_with).map(replica).collect();
-        let mut raft = start(1, &founders, None, TermRuns::default());
+        let mut raft = start(1, &founders, None, RunLengthTerms::default());
         let mut number = 0;
         for event in events {
             match event {
@@ -153,14 +153,14 @@ proptest! {
                 Event::Steps => number = steps(&mut raft).last().map_or(number, |e| e.number),
                 Event::Persisted => raft.persisted(number),
                 Event::Campaign => raft.campaign().expect("the engine accepts it"),
-                Event::Propose => drop(raft.propose(Handle { records: 1, bytes: 8 })),
+                Event::Propose => drop(raft.propose(PayloadPlaceholder { records: 1, bytes: 8 })),
                 Event::Change(node) => {
-                    let step = MemberStep::AddVoter(replica(node));
+                    let step = MembershipChangeStep::AddVoter(replica(node));
                     drop(raft.change(&MembershipChange::one(step)));
                 }
                 Event::Compact(first) => raft.compact(RaftIndex(first)),
                 Event::Read => raft.read_index(1),
-                Event::Unreachable(node) => raft.unreachable(replica(node)),
+                Event::Unreachable(node) => raft.report_unreachable(replica(node)),
             }
             raft.progress();
             raft.is_idle();

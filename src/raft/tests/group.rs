@@ -10,7 +10,7 @@ fn member_of(voters: std::ops::RangeInclusive<u32>, term: u64) -> Option<HardSta
 }
 
 fn follower() -> PartitionRaft {
-    start(1, &[], member_of(1..=3, 1), TermRuns::default())
+    start(1, &[], member_of(1..=3, 1), RunLengthTerms::default())
 }
 
 fn append(term: u64, after: (u64, u64), terms: &[u64], commit: u64) -> PeerMessage {
@@ -26,12 +26,12 @@ fn append(term: u64, after: (u64, u64), terms: &[u64], commit: u64) -> PeerMessa
     made
 }
 
-fn sent(effects: &[Effects]) -> Vec<PeerKind> {
+fn sent(effects: &[RaftStepEffects]) -> Vec<PeerKind> {
     effects.iter().flat_map(|e| kinds(&e.messages)).collect()
 }
 
 /// A leader of three replicas, elected by the vote of 2. Its no-op is sent, but not durable yet.
-fn leader() -> (PartitionRaft, Vec<Effects>) {
+fn leader() -> (PartitionRaft, Vec<RaftStepEffects>) {
     let mut raft = follower();
     raft.campaign().expect("campaigns");
     settle(&mut raft);
@@ -58,7 +58,7 @@ fn an_answer_to_an_append_leaves_when_its_entries_are_durable_and_not_before() {
     let second = steps(&mut raft);
     assert_eq!(sent(&first), []);
     assert_eq!(sent(&second), []);
-    let number = |effects: &[Effects]| effects.last().expect("a step").number;
+    let number = |effects: &[RaftStepEffects]| effects.last().expect("a step").number;
 
     raft.persisted(number(&first));
     let released = steps(&mut raft);
@@ -108,7 +108,7 @@ fn a_leader_sends_while_it_writes_and_commits_by_the_disks_of_others() {
     assert_eq!(sent(&effects), [PeerKind::Append; 2], "before its own flush");
     raft.receive(&yes(2, 2, 1)).expect("fine");
     raft.receive(&yes(3, 2, 1)).expect("fine");
-    let committed = |effects: &[Effects]| effects.iter().filter_map(|e| e.committed).max();
+    let committed = |effects: &[RaftStepEffects]| effects.iter().filter_map(|e| e.committed).max();
     assert_eq!(raft.commit(), RaftIndex(1), "two of three have it");
     assert_eq!(committed(&steps(&mut raft)), None, "it is not durable here: nothing to apply");
     raft.persisted(effects.last().expect("a step").number);
@@ -128,7 +128,7 @@ fn followers_learn_what_is_committed_from_the_next_entry_or_a_heartbeat() {
     raft.receive(&yes(3, 2, 1)).expect("fine");
     commits_sent(&mut raft); // to one that it had to find out about
     for index in 2..4 {
-        raft.propose(Handle { records: 1, bytes: 6 }).expect("it leads");
+        raft.propose(PayloadPlaceholder { records: 1, bytes: 6 }).expect("it leads");
         let next = commits_sent(&mut raft);
         assert_eq!(next, [(PeerKind::Append, index - 1); 2], "with what was committed before");
         raft.receive(&yes(2, 2, index)).expect("fine");
@@ -147,7 +147,7 @@ fn followers_learn_what_is_committed_from_the_next_entry_or_a_heartbeat() {
 fn a_lone_voter_with_learners_tells_them_nothing_in_a_term_that_it_may_forget() {
     let mut hard = member_of(1..=1, 1);
     hard.as_mut().expect("some").membership.learners.insert(replica(2));
-    let mut raft = start(1, &[replica(1)], hard, TermRuns::default());
+    let mut raft = start(1, &[replica(1)], hard, RunLengthTerms::default());
     raft.campaign().expect("campaigns");
     let effects = steps(&mut raft);
     assert_eq!(raft.role(), Role::Leader);
@@ -162,7 +162,7 @@ fn a_change_is_in_the_hard_state_before_it_is_in_the_log_and_survives_a_restart(
     raft.persisted(effects.last().expect("a step").number);
     raft.receive(&yes(2, 2, 1)).expect("fine");
     settle(&mut raft);
-    let step = MemberStep::AddLearner(replica(4));
+    let step = MembershipChangeStep::AddLearner(replica(4));
     raft.change(&MembershipChange::one(step)).expect("fits");
     assert!(matches!(
         raft.change(&MembershipChange::one(step)),
@@ -171,7 +171,7 @@ fn a_change_is_in_the_hard_state_before_it_is_in_the_log_and_survives_a_restart(
     let effects = steps(&mut raft);
     let hard = effects[0].hard_state.clone().expect("written before the entry");
     assert_eq!(hard.pending.len(), 1);
-    assert_eq!(effects[0].entries[0].content, Content::Internal(hard.pending[0].change.clone()));
+    assert_eq!(effects[0].entries[0].content, RaftEntryContent::Internal(hard.pending[0].change.clone()));
     assert!(!raft.membership().contains(replica(4)), "not before it is committed");
 
     // The log has the entry, and another leader reports it as committed.
@@ -198,7 +198,7 @@ fn a_change_is_in_the_hard_state_before_it_is_in_the_log_and_survives_a_restart(
 
 #[test]
 fn a_follower_behind_the_log_begins_anew_where_the_log_begins() {
-    let mut raft = start(4, &[], None, TermRuns::default());
+    let mut raft = start(4, &[], None, RunLengthTerms::default());
     assert_eq!(raft.role(), Role::Learner);
     let mut membership =
         Membership { voters: (1..4).map(replica).collect(), ..Membership::default() };
@@ -230,7 +230,7 @@ fn a_follower_behind_the_log_begins_anew_where_the_log_begins() {
 
 #[test]
 fn a_snapshot_that_got_lost_is_sent_again() {
-    let terms = TermRuns::recovered(vec![(RaftIndex(50), Term(1))], RaftIndex(60)).after(Term(1));
+    let terms = RunLengthTerms::recovered(vec![(RaftIndex(50), Term(1))], RaftIndex(60)).with_previous_term(Term(1));
     let mut raft = start(1, &[], member_of(1..=3, 1), terms);
     raft.campaign().expect("campaigns");
     settle(&mut raft);
@@ -256,7 +256,7 @@ fn a_snapshot_that_got_lost_is_sent_again() {
         again.extend(settle(&mut raft));
     }
     assert!(kinds(&again).contains(&PeerKind::Snapshot));
-    raft.unreachable(replica(3));
+    raft.report_unreachable(replica(3));
     raft.receive(&message(PeerKind::HeartbeatAnswer, 3, 1, 2)).expect("fine");
     assert!(kinds(&settle(&mut raft)).contains(&PeerKind::Snapshot), "at once when it is known");
 }
@@ -268,16 +268,16 @@ fn what_is_sent_next_stays_above_what_is_known_to_be_there() {
     let (mut raft, effects) = leader();
     raft.persisted(effects.last().expect("a step").number);
     for _ in 0..9 {
-        raft.propose(Handle { records: 1, bytes: 1 }).expect("leads");
+        raft.propose(PayloadPlaceholder { records: 1, bytes: 1 }).expect("leads");
     }
     settle(&mut raft);
     raft.receive(&yes(2, 2, 8)).expect("fine");
     settle(&mut raft);
-    raft.unreachable(replica(2));
+    raft.report_unreachable(replica(2));
     let mut late = message(PeerKind::AppendAnswer, 2, 1, 2);
     (late.reject, late.index, late.reject_hint) = (true, RaftIndex(8), RaftIndex(2));
     raft.receive(&late).expect("fine");
-    raft.propose(Handle { records: 1, bytes: 1 }).expect("leads");
+    raft.propose(PayloadPlaceholder { records: 1, bytes: 1 }).expect("leads");
     let to_two = settle(&mut raft).into_iter().filter(|m| m.to == replica(2));
     for message in to_two {
         assert!(message.index >= RaftIndex(8), "{message:?}");
@@ -295,7 +295,7 @@ fn what_replaced_a_durable_entry_is_applied_when_it_is_durable_itself() {
     let second = steps(&mut raft);
     raft.receive(&append(4, (0, 0), &[1, 1], 2)).expect("fine");
     let third = steps(&mut raft);
-    let number = |effects: &[Effects]| effects.last().expect("a step").number;
+    let number = |effects: &[RaftStepEffects]| effects.last().expect("a step").number;
     assert_eq!(raft.commit(), RaftIndex(2));
     // The disk now has entries of the same terms, which are about to be replaced twice.
     for earlier in [&first, &second] {
@@ -314,7 +314,7 @@ fn messages_keep_to_their_limit_and_follow_each_other() {
     raft.persisted(effects.last().expect("a step").number);
     settle(&mut raft);
     for _ in 0..8 {
-        raft.propose(Handle { records: 1, bytes: 1 }).expect("leads");
+        raft.propose(PayloadPlaceholder { records: 1, bytes: 1 }).expect("leads");
     }
     raft.receive(&yes(2, 2, 1)).expect("fine");
     let sent = settle(&mut raft);
@@ -349,5 +349,5 @@ fn a_follower_passes_the_wish_for_another_leader_on() {
         messages.iter().any(|m| m.kind == PeerKind::TimeoutNow && m.to == replica(3)),
         "{messages:?}"
     );
-    assert!(matches!(raft.propose(Handle { records: 1, bytes: 1 }), Err(RaftError::HandingOver)));
+    assert!(matches!(raft.propose(PayloadPlaceholder { records: 1, bytes: 1 }), Err(RaftError::HandingOver)));
 }

@@ -2,9 +2,9 @@
 
 use super::*;
 
-const HANDLE: Handle = Handle { records: 3, bytes: 300 };
+const HANDLE: PayloadPlaceholder = PayloadPlaceholder { records: 3, bytes: 300 };
 
-fn alone(hard_state: Option<HardState>, terms: TermRuns) -> PartitionRaft {
+fn alone(hard_state: Option<HardState>, terms: RunLengthTerms) -> PartitionRaft {
     start(1, &[replica(1)], hard_state, terms)
 }
 
@@ -15,7 +15,7 @@ fn voted(term: u64) -> Option<HardState> {
 
 /// A lone voter that won its election and has its no-op durable.
 fn leader() -> PartitionRaft {
-    let mut raft = alone(None, TermRuns::default());
+    let mut raft = alone(None, RunLengthTerms::default());
     raft.campaign().expect("campaigns");
     settle(&mut raft);
     raft
@@ -23,7 +23,7 @@ fn leader() -> PartitionRaft {
 
 #[test]
 fn an_election_writes_the_vote_with_or_before_its_no_op_and_commits_nothing_yet() {
-    let mut raft = alone(None, TermRuns::default());
+    let mut raft = alone(None, RunLengthTerms::default());
     raft.campaign().expect("campaigns");
     let effects = steps(&mut raft);
     let vote = effects.iter().position(|e| e.hard_state.is_some()).expect("a vote");
@@ -32,7 +32,7 @@ fn an_election_writes_the_vote_with_or_before_its_no_op_and_commits_nothing_yet(
     let state = effects[vote].hard_state.clone().expect("a vote");
     assert_eq!((state.term, state.vote), (Term(1), Some(replica(1))));
     assert_eq!(state.membership, Membership::lone(replica(1)));
-    let content = Content::Internal(bytes::Bytes::new());
+    let content = RaftEntryContent::Internal(bytes::Bytes::new());
     let expected = NewEntry { term: Term(1), index: RaftIndex(1), content };
     assert_eq!(effects[noop].entries, [expected]);
     assert!(effects.iter().all(|e| e.committed.is_none()), "{effects:?}");
@@ -45,7 +45,7 @@ fn an_entry_is_committed_only_after_it_is_reported_persisted() {
     assert_eq!(raft.propose(HANDLE).expect("leads"), RaftIndex(2));
     let effects = steps(&mut raft);
     assert_eq!(effects.len(), 1, "{effects:?}");
-    assert_eq!(effects[0].entries[0].content, Content::Data(HANDLE));
+    assert_eq!(effects[0].entries[0].content, RaftEntryContent::Data(HANDLE));
     assert_eq!(effects[0].committed, None);
     assert!(raft.step().is_none(), "nothing moves until the flush is done");
 
@@ -73,7 +73,7 @@ fn persistence_is_cumulative_over_steps_in_flight() {
 
 #[test]
 fn a_restarted_voter_keeps_its_log_and_moves_to_a_higher_term() {
-    let terms = TermRuns::recovered(vec![(RaftIndex(1), Term(1))], RaftIndex(1_000_000));
+    let terms = RunLengthTerms::recovered(vec![(RaftIndex(1), Term(1))], RaftIndex(1_000_000));
     let mut raft = alone(voted(4), terms);
     assert!(steps(&mut raft).iter().all(|e| e.committed.is_none()), "nothing is applied twice");
     raft.campaign().expect("campaigns");
@@ -84,7 +84,7 @@ fn a_restarted_voter_keeps_its_log_and_moves_to_a_higher_term() {
 
 #[test]
 fn a_log_whose_vote_file_is_older_than_its_entries_never_reuses_their_term() {
-    let terms = TermRuns::recovered(vec![(RaftIndex(1), Term(7))], RaftIndex(3));
+    let terms = RunLengthTerms::recovered(vec![(RaftIndex(1), Term(7))], RaftIndex(3));
     let mut raft = alone(voted(2), terms);
     raft.campaign().expect("campaigns");
     assert_eq!(raft.term(), Term(8));
@@ -92,7 +92,7 @@ fn a_log_whose_vote_file_is_older_than_its_entries_never_reuses_their_term() {
 
 #[test]
 fn a_replica_that_does_not_lead_refuses_proposals() {
-    let mut raft = alone(None, TermRuns::default());
+    let mut raft = alone(None, RunLengthTerms::default());
     assert!(matches!(raft.propose(HANDLE), Err(RaftError::NotLeader)));
 }
 
@@ -121,6 +121,6 @@ fn time_means_nothing_to_it() {
     }
     assert!(raft.is_idle());
     raft.read_index(7);
-    let reads: Vec<ReadReady> = steps(&mut raft).into_iter().flat_map(|e| e.reads).collect();
-    assert_eq!(reads, [ReadReady { read: 7, index: RaftIndex(1) }]);
+    let reads: Vec<ReadIndexResult> = steps(&mut raft).into_iter().flat_map(|e| e.reads).collect();
+    assert_eq!(reads, [ReadIndexResult { read: 7, index: RaftIndex(1) }]);
 }

@@ -23,9 +23,9 @@ pub fn replica(node: u32) -> ReplicaId {
 }
 
 /// Entries of such a size that three fit into one message.
-pub struct Three;
+pub struct ThreeEntriesPerMessage;
 
-impl EntrySizes for Three {
+impl EntrySizes for ThreeEntriesPerMessage {
     fn fit(&self, low: RaftIndex, high: RaftIndex, _: u64) -> u64 {
         (high.0 - low.0).clamp(1, 3)
     }
@@ -47,14 +47,14 @@ pub fn start(
     node: u32,
     founders: &[ReplicaId],
     hard_state: Option<HardState>,
-    terms: TermRuns,
+    terms: RunLengthTerms,
 ) -> PartitionRaft {
-    let recovered = Recovered { hard_state, terms };
-    PartitionRaft::start(config(node), founders, recovered, Rc::new(Three), &silent())
+    let recovered = RecoveredRaftState { hard_state, terms };
+    PartitionRaft::start(config(node), founders, recovered, Rc::new(ThreeEntriesPerMessage), &silent())
         .expect("starts")
 }
 
-pub fn steps(raft: &mut PartitionRaft) -> Vec<Effects> {
+pub fn steps(raft: &mut PartitionRaft) -> Vec<RaftStepEffects> {
     std::iter::from_fn(|| raft.step()).collect()
 }
 
@@ -81,7 +81,7 @@ pub fn follower_of_two() -> PartitionRaft {
     let voters = (1..=3).map(replica).collect();
     let membership = Membership { voters, ..Membership::default() };
     let hard = HardState { term: Term(1), ..HardState::bootstrap(membership) };
-    let mut raft = start(1, &[], Some(hard), TermRuns::default());
+    let mut raft = start(1, &[], Some(hard), RunLengthTerms::default());
     raft.receive(&message(PeerKind::Heartbeat, 2, 1, 1)).expect("fine");
     settle(&mut raft);
     raft
@@ -96,7 +96,7 @@ pub fn acknowledge(raft: &mut PartitionRaft, from: u32, index: u64) -> Vec<PeerM
 
 /// Node 1 as the leader of three in term 1. All have its first entry.
 pub fn leader_of_three() -> PartitionRaft {
-    let mut raft = start(1, &[1, 2, 3].map(replica), None, TermRuns::default());
+    let mut raft = start(1, &[1, 2, 3].map(replica), None, RunLengthTerms::default());
     raft.campaign().expect("stands");
     for kind in [PeerKind::PreVoteAnswer, PeerKind::VoteAnswer] {
         settle(&mut raft);

@@ -41,7 +41,7 @@ proptest! {
             };
             let progress: Vec<ReplicaProgress> = membership.members().into_iter().map(progress).collect();
             match reconcile(me, &membership, &progress, last, &wanted) {
-                Some(Step::Change(change)) => {
+                Some(MembershipReconcileAction::Change(change)) => {
                     membership = membership.after(&change).expect("a change that fits");
                     prop_assert!(has_majority(&membership.voters, &active), "{:?}", membership);
                     if membership.is_joint() {
@@ -50,7 +50,7 @@ proptest! {
                     }
                     prop_assert!(membership.is_voter(me), "a leader removes itself");
                 }
-                Some(Step::Transfer(to)) => {
+                Some(MembershipReconcileAction::Transfer(to)) => {
                     prop_assert!(membership.is_voter(to) && active.contains(&to) && to != me);
                     me = to;
                 }
@@ -86,8 +86,8 @@ fn a_replica_is_replaced_in_one_change_once_the_new_one_has_caught_up() {
         reconcile(replica(1), &membership, &progress, RaftIndex(1000), &wanted)
     };
     assert_eq!(next(10), None, "the dead one stays until another can take its place");
-    let steps = vec![MemberStep::AddVoter(replica(4)), MemberStep::Remove(replica(3))];
-    assert_eq!(next(990), Some(Step::Change(MembershipChange { steps })));
+    let steps = vec![MembershipChangeStep::AddVoter(replica(4)), MembershipChangeStep::Remove(replica(3))];
+    assert_eq!(next(990), Some(MembershipReconcileAction::Change(MembershipChange { steps })));
 }
 
 #[test]
@@ -106,8 +106,8 @@ fn a_learner_that_never_answered_gets_no_vote_however_short_the_log_is() {
         reconcile(replica(1), &membership, &progress, RaftIndex(5), &wanted)
     };
     assert_eq!(next(0), None);
-    let steps = vec![MemberStep::AddVoter(replica(2))];
-    assert_eq!(next(5), Some(Step::Change(MembershipChange { steps })));
+    let steps = vec![MembershipChangeStep::AddVoter(replica(2))];
+    assert_eq!(next(5), Some(MembershipReconcileAction::Change(MembershipChange { steps })));
 }
 
 #[test]
@@ -127,7 +127,7 @@ fn leadership_goes_back_only_to_one_that_has_everything_and_away_from_one_that_l
         let wanted: Vec<ReplicaId> = wanted.iter().copied().map(replica).collect();
         reconcile(me, &membership, &progress, last, &wanted)
     };
-    assert_eq!(step(2, &[2, 1, 3]), Some(Step::Transfer(other)));
+    assert_eq!(step(2, &[2, 1, 3]), Some(MembershipReconcileAction::Transfer(other)));
     assert_eq!(step(3, &[2, 1, 3]), None, "it would be waited for");
-    assert_eq!(step(50, &[2, 3]), Some(Step::Transfer(other)), "it is not to stay");
+    assert_eq!(step(50, &[2, 3]), Some(MembershipReconcileAction::Transfer(other)), "it is not to stay");
 }

@@ -1,13 +1,13 @@
 //! Seeded simulations in which everything that can fail does. `DURAMEN_RAFT_SEEDS` sets the number of seeds (default:
 //! 100). A failure names its seed.
 
-use super::world::{Counts, InjectedRaftBug, World};
+use super::world::{RaftEventCounts, InjectedRaftBug, SimulatedRaftGroup};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-fn live(seed: u64, bug: InjectedRaftBug) -> Counts {
+fn live(seed: u64, bug: InjectedRaftBug) -> RaftEventCounts {
     let nodes = if seed.is_multiple_of(2) { 3 } else { 5 };
     let founders = 1 + (seed / 2 % u64::from(nodes)) as u32;
-    let mut world = World::new(seed, nodes, founders, bug);
+    let mut world = SimulatedRaftGroup::new(seed, nodes, founders, bug);
     world.loss_percent = seed % 7;
     for _ in 0..3000 {
         world.act();
@@ -21,7 +21,7 @@ fn nothing_that_was_committed_is_lost_and_no_term_has_two_leaders() {
     let asked = std::env::var("DURAMEN_RAFT_SEEDS").ok().and_then(|seeds| seeds.parse().ok());
     let from = std::env::var("DURAMEN_RAFT_SEED").ok().and_then(|seed| seed.parse().ok());
     let from: u64 = from.unwrap_or(1);
-    let mut sum = Counts::default();
+    let mut sum = RaftEventCounts::default();
     for seed in from..from + asked.unwrap_or(100) {
         match catch_unwind(AssertUnwindSafe(|| live(seed, InjectedRaftBug::None))) {
             Ok(counts) => {

@@ -1,7 +1,7 @@
 //! The connection to the leader breaks. If the leader is dead, another
 //! replica leads at once; if only the connection broke, nobody is disturbed.
 
-use super::world::{InjectedRaftBug, World};
+use super::world::{InjectedRaftBug, SimulatedRaftGroup};
 use super::*;
 
 fn in_turn(nodes: &[u32]) -> Vec<ReplicaId> {
@@ -25,7 +25,7 @@ fn ticks_until_it_stands(raft: &mut PartitionRaft) -> usize {
 /// Returns the number of ticks from a leader's death to the next leader, as the maximum over many seeds.
 fn longest(is_noticed: bool, late: usize) -> usize {
     let in_world = |seed| {
-        let mut world = World::new(seed, 3, 3, InjectedRaftBug::None);
+        let mut world = SimulatedRaftGroup::new(seed, 3, 3, InjectedRaftBug::None);
         world.heal();
         world.lose_leader(is_noticed, late)
     };

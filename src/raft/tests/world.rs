@@ -1,7 +1,7 @@
 //! A simulated group: replicas with slow disks that lose what was not flushed, a network that loses,
 //! duplicates and reorders messages, and a checker that sees everything. One seed determines all of it.
 
-use super::disk::{Disk, Write};
+use super::disk::{SimulatedRaftDisk, SimulatedRaftWrite};
 use super::*;
 use bytes::Bytes;
 use duramen_model::{Chance, CommitNotice, PeerEntry, PeerPayload};
@@ -19,10 +19,10 @@ pub enum InjectedRaftBug {
     OwnFounders,
 }
 
-struct Node {
+struct SimulatedRaftReplica {
     raft: Option<PartitionRaft>,
-    disk: Disk,
-    queue: VecDeque<Write>,
+    disk: SimulatedRaftDisk,
+    queue: VecDeque<SimulatedRaftWrite>,
     payloads: BTreeMap<(u64, u64), PeerPayload>,
     proposed: BTreeMap<u64, PeerPayload>,
     applied: u64,
@@ -32,10 +32,10 @@ struct Node {
     reads: BTreeMap<u64, u64>,
 }
 
-pub struct World {
+pub struct SimulatedRaftGroup {
     random: Chance,
     bug: InjectedRaftBug,
-    nodes: BTreeMap<ReplicaId, Node>,
+    nodes: BTreeMap<ReplicaId, SimulatedRaftReplica>,
     net: Vec<PeerMessage>,
     notices: Vec<CommitNotice>,
     cut: BTreeSet<(ReplicaId, ReplicaId)>,
@@ -48,12 +48,12 @@ pub struct World {
     leaders: BTreeMap<u64, ReplicaId>,
     votes: BTreeMap<(ReplicaId, u64), ReplicaId>,
     committed: BTreeMap<u64, (u64, Vec<u8>)>,
-    pub counts: Counts,
+    pub counts: RaftEventCounts,
 }
 
 /// Counts events, so that a test can check that its world was not idle.
 #[derive(Debug, Default, Clone, Copy)]
-pub struct Counts {
+pub struct RaftEventCounts {
     pub leaders: u64,
     pub committed: u64,
     pub crashes: u64,
@@ -71,13 +71,13 @@ fn shown(payload: &PeerPayload) -> Vec<u8> {
     }
 }
 
-impl World {
+impl SimulatedRaftGroup {
     /// A group whose first voters are the first `founders` of `nodes`. Not all nodes start at once.
     pub fn new(seed: u64, nodes: u32, founders: u32, bug: InjectedRaftBug) -> Self {
         let wanted: Vec<ReplicaId> = (1..=nodes).map(replica).collect();
-        let node = || Node {
+        let node = || SimulatedRaftReplica {
             raft: None,
-            disk: Disk::default(),
+            disk: SimulatedRaftDisk::default(),
             queue: VecDeque::new(),
             payloads: BTreeMap::new(),
             proposed: BTreeMap::new(),
@@ -100,7 +100,7 @@ impl World {
             leaders: BTreeMap::new(),
             votes: BTreeMap::new(),
             committed: BTreeMap::new(),
-            counts: Counts::default(),
+            counts: RaftEventCounts::default(),
         };
         for id in wanted {
             if world.below(4) > 0 {
@@ -119,7 +119,7 @@ impl World {
         ids[self.below(ids.len() as u64) as usize]
     }
 
-    fn node(&mut self, id: ReplicaId) -> &mut Node {
+    fn node(&mut self, id: ReplicaId) -> &mut SimulatedRaftReplica {
         self.nodes.get_mut(&id).expect("a node of this world")
     }
 
@@ -137,9 +137,9 @@ impl World {
             _ => founders,
         };
         let terms = node.disk.terms();
-        let recovered = Recovered { hard_state: node.disk.hard.clone(), terms };
+        let recovered = RecoveredRaftState { hard_state: node.disk.hard.clone(), terms };
         let config = RaftConfig { seed: id.raw() ^ node.starts << 17, me: id, ..config(1) };
-        let raft = PartitionRaft::start(config, &founders, recovered, Rc::new(Three), &silent());
+        let raft = PartitionRaft::start(config, &founders, recovered, Rc::new(ThreeEntriesPerMessage), &silent());
         let raft = raft.expect("what was written can be started from");
         assert!(raft.term().0 >= node.spoke, "{id} forgot term {}: {raft:?}", node.spoke);
         node.payloads.clear();
@@ -156,7 +156,7 @@ impl World {
         let bug = self.bug;
         let some = self.below(self.nodes[&id].queue.len() as u64 + 1);
         let node = self.node(id);
-        let flushed: Vec<Write> = node.queue.drain(..).take(some as usize).collect();
+        let flushed: Vec<SimulatedRaftWrite> = node.queue.drain(..).take(some as usize).collect();
         flushed.into_iter().for_each(|write| {
             node.disk.write(write, bug);
         });
@@ -187,26 +187,26 @@ impl World {
             let writes = effects.hard_state.is_some()
                 || effects.install.is_some()
                 || !effects.entries.is_empty();
-            node.queue.extend(effects.hard_state.map(Write::Hard));
+            node.queue.extend(effects.hard_state.map(SimulatedRaftWrite::Hard));
             if let Some(start) = effects.install {
                 node.applied = start.index.0;
-                node.queue.push_back(Write::Start(start));
+                node.queue.push_back(SimulatedRaftWrite::Start(start));
                 self.counts.installs += 1;
             }
             let node = self.nodes.get_mut(&id).expect("a node");
             for NewEntry { term, index, content } in effects.entries {
                 let payload = match content {
-                    Content::Internal(bytes) => PeerPayload::Internal(bytes),
-                    Content::Data(_) => match node.proposed.remove(&index.0) {
+                    RaftEntryContent::Internal(bytes) => PeerPayload::Internal(bytes),
+                    RaftEntryContent::Data(_) => match node.proposed.remove(&index.0) {
                         Some(payload) => payload,
                         None => node.payloads[&(index.0, term.0)].clone(),
                     },
                 };
                 node.payloads.insert((index.0, term.0), payload.clone());
-                node.queue.push_back(Write::Entry(index, term, payload));
+                node.queue.push_back(SimulatedRaftWrite::Entry(index, term, payload));
             }
             if writes {
-                node.queue.push_back(Write::Done(effects.number));
+                node.queue.push_back(SimulatedRaftWrite::Done(effects.number));
                 if early {
                     node.raft.as_mut().expect("runs").persisted(effects.number);
                 }
@@ -289,7 +289,7 @@ impl World {
             if self.below(4) == 0
                 && let Some(raft) = &mut self.node(from).raft
             {
-                raft.unreachable(message.to);
+                raft.report_unreachable(message.to);
             }
             return;
         }
@@ -309,7 +309,7 @@ impl World {
         }
         match raft.receive(&message) {
             Ok(())
-            | Err(RaftError::Peer { fault: PeerFault::Stranger | PeerFault::Unasked, .. }) => {}
+            | Err(RaftError::Peer { fault: InvalidPeerMessage::Stranger | InvalidPeerMessage::Unasked, .. }) => {}
             Err(error) => panic!("{to} refuses {message:?}: {error}"),
         }
         self.carry_out(to);
@@ -320,7 +320,7 @@ impl World {
         let value = Bytes::copy_from_slice(&self.values.to_be_bytes());
         let node = self.node(id);
         let Some(raft) = &mut node.raft else { return };
-        if let Ok(index) = raft.propose(Handle { records: 1, bytes: 8 }) {
+        if let Ok(index) = raft.propose(PayloadPlaceholder { records: 1, bytes: 8 }) {
             let payload = PeerPayload::Data(vec![value]);
             node.payloads.insert((index.0, raft.term().0), payload.clone());
             node.proposed.insert(index.0, payload);
@@ -349,8 +349,8 @@ impl World {
         };
         let members = raft.membership().clone();
         match reconcile(id, &members, &raft.progress(), raft.last(), &wanted) {
-            Some(Step::Change(change)) => drop(raft.change(&change)),
-            Some(Step::Transfer(to)) => raft.transfer(to),
+            Some(MembershipReconcileAction::Change(change)) => drop(raft.change(&change)),
+            Some(MembershipReconcileAction::Transfer(to)) => raft.transfer(to),
             None => {}
         }
         self.carry_out(id);
@@ -359,7 +359,7 @@ impl World {
     fn compact(&mut self, id: ReplicaId) {
         let by = self.below(20);
         let node = self.node(id);
-        let begins = |write: &Write| matches!(write, Write::Start(_));
+        let begins = |write: &SimulatedRaftWrite| matches!(write, SimulatedRaftWrite::Start(_));
         let Some(raft) = &mut node.raft else { return };
         let upto = node.applied.saturating_sub(by);
         if upto <= node.disk.before.0 || node.queue.iter().any(begins) {
@@ -518,7 +518,7 @@ impl World {
     }
 
     fn is_at_rest(&self) -> bool {
-        let leads = |node: &&Node| node.raft.as_ref().is_some_and(PartitionRaft::is_idle);
+        let leads = |node: &&SimulatedRaftReplica| node.raft.as_ref().is_some_and(PartitionRaft::is_idle);
         let Some(leader) = self.nodes.values().find(leads).and_then(|node| node.raft.as_ref())
         else {
             return false;

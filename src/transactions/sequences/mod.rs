@@ -23,7 +23,7 @@ const SAVE_EMPTY_AFTER: u64 = 1024;
 
 /// The state of idempotent producers that recovery finds on disk.
 #[derive(Debug, Default)]
-pub struct ProducersFound {
+pub struct RecoveredProducerState {
     /// The index of the last entry that is applied to the table.
     pub upto: RaftIndex,
     /// The producers as of `upto`.
@@ -43,7 +43,7 @@ struct UncommittedEntry {
 
 /// The information that a front end supplies with a batch.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Claim {
+pub struct BatchTransactionContext {
     /// The number of the transaction in which the coordinator has enlisted the partition.
     pub number: Option<u32>,
     /// Whether no earlier batch is missing, so that an unknown producer may resume with this batch.
@@ -52,7 +52,7 @@ pub struct Claim {
 
 /// The decision about an idempotent batch or a marker.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Judged {
+pub(crate) enum BatchAdmissionDecision {
     /// The batch must be stored, and counts as in flight from now on.
     New,
     /// The batch is a duplicate of one that is stored at this base offset.
@@ -66,7 +66,7 @@ pub(crate) enum Judged {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Sequences {
+pub(crate) struct ProducerSequenceTracker {
     committed: ProducerTable,
     /// The index of the last applied entry.
     upto: RaftIndex,
@@ -84,7 +84,7 @@ pub(crate) struct Sequences {
 }
 
 /// Returns whether `batch` duplicates `earlier`, so that both get the same response.
-pub(crate) fn stands_for(earlier: &ProducerBatch, batch: &ProducerBatch) -> bool {
+pub(crate) fn is_duplicate_of(earlier: &ProducerBatch, batch: &ProducerBatch) -> bool {
     let key = |facts: &BatchFacts| (facts.epoch, facts.first_sequence, facts.record_count);
     earlier.facts.producer_id == batch.facts.producer_id
         && match (earlier.kind, batch.kind) {
@@ -111,10 +111,10 @@ fn facts_of(payload: &EntryPayload) -> Vec<ProducerBatch> {
     all
 }
 
-impl Sequences {
+impl ProducerSequenceTracker {
     /// Builds the state after recovery. Entries after the saved table are applied only once they are committed.
-    pub fn recovered(found: ProducersFound) -> Self {
-        let ProducersFound { upto, table, behind } = found;
+    pub fn recovered(found: RecoveredProducerState) -> Self {
+        let RecoveredProducerState { upto, table, behind } = found;
         let uncommitted = behind.into_iter().map(|(index, base, facts)| UncommittedEntry {
             index,
             base: Some(base),
@@ -131,7 +131,7 @@ impl Sequences {
     }
 
     /// Resets the state to the leader's table as of entry `index`. Called when the log is reset.
-    pub fn begin_anew(&mut self, index: RaftIndex, table: ProducerTable) {
+    pub fn reset_to_snapshot(&mut self, index: RaftIndex, table: ProducerTable) {
         *self = Self { committed: table, upto: index, saved: index, ..Self::default() };
     }
 
@@ -152,7 +152,7 @@ impl Sequences {
     }
 
     /// Records the base offset at which an entry was written to the log.
-    pub fn placed(&mut self, placed: &Placed) {
+    pub fn record_base_offset(&mut self, placed: &Placed) {
         if let Ok(at) =
             self.uncommitted.binary_search_by_key(&placed.index, |uncommitted| uncommitted.index)
         {
@@ -200,7 +200,7 @@ impl Sequences {
     }
 
     /// Makes [`Sequences::take_unsaved`] return the table again, because it was not saved.
-    pub fn save_again(&mut self) {
+    pub fn mark_unsaved(&mut self) {
         self.is_unsaved = true;
     }
 
@@ -212,7 +212,7 @@ impl Sequences {
     fn arrived(&mut self, batch: &ProducerBatch) {
         let id = batch.facts.producer_id;
         let Some(under_way) = self.under_way.get_mut(&id) else { return };
-        if under_way.front().is_some_and(|first| stands_for(batch, first)) {
+        if under_way.front().is_some_and(|first| is_duplicate_of(batch, first)) {
             under_way.pop_front();
         }
         if under_way.is_empty() {
@@ -221,13 +221,13 @@ impl Sequences {
     }
 
     /// Records that this replica has become the leader. `last` is the newest entry of its log.
-    pub fn lead(&mut self, last: RaftIndex) {
+    pub fn become_leader(&mut self, last: RaftIndex) {
         self.under_way.clear();
         self.leads_from = last;
     }
 
     /// Forgets the in-flight batches, which may or may not end up being stored.
-    pub fn forget_under_way(&mut self) {
+    pub fn forget_in_flight(&mut self) {
         self.under_way.clear();
     }
 
@@ -238,41 +238,41 @@ impl Sequences {
 
     /// Decides whether to store a batch or a marker. Only the leader decides. Tables apply whatever is committed, so
     /// replicas of any version agree.
-    pub fn judge(&mut self, batch: &ProducerBatch, claim: Claim) -> Judged {
+    pub fn decide_admission(&mut self, batch: &ProducerBatch, claim: BatchTransactionContext) -> BatchAdmissionDecision {
         let id = batch.facts.producer_id;
         let under_way = self.under_way.get(&id).into_iter().flatten();
-        if under_way.clone().any(|other| stands_for(other, batch)) {
-            return Judged::UnderWay;
+        if under_way.clone().any(|other| is_duplicate_of(other, batch)) {
+            return BatchAdmissionDecision::UnderWay;
         }
         let state = under_way.fold(self.committed.transaction_state(id), TransactionState::after);
         let judged = match batch.kind {
             BatchKind::Marker { number, .. }
                 if number <= state.last_marker && !is_injected(InjectedBug::StoreLateMarkers) =>
             {
-                Judged::Superseded
+                BatchAdmissionDecision::Superseded
             }
             // A marker is never fenced, because its transaction would stay open.
-            BatchKind::Marker { .. } => Judged::New,
-            BatchKind::Plain | BatchKind::Transactional => self.judge_records(batch, claim, state),
+            BatchKind::Marker { .. } => BatchAdmissionDecision::New,
+            BatchKind::Plain | BatchKind::Transactional => self.decide_records_admission(batch, claim, state),
         };
-        if judged == Judged::New {
+        if judged == BatchAdmissionDecision::New {
             self.under_way.entry(id).or_default().push_back(*batch);
         }
         judged
     }
 
-    fn judge_records(
+    fn decide_records_admission(
         &self,
         batch: &ProducerBatch,
-        claim: Claim,
+        claim: BatchTransactionContext,
         state: TransactionState,
-    ) -> Judged {
+    ) -> BatchAdmissionDecision {
         let facts = &batch.facts;
         let under_way = self.under_way.get(&facts.producer_id).into_iter().flatten();
         let newest = under_way.rev().find(|other| !matches!(other.kind, BatchKind::Marker { .. }));
         let verdict = match (state.epoch, newest) {
             (Some(epoch), _) if facts.epoch < epoch => Verdict::Fenced { epoch },
-            (_, Some(newest)) => self.beside(&newest.facts, facts),
+            (_, Some(newest)) => self.check_after_in_flight(&newest.facts, facts),
             (_, None) => self.committed.check(facts),
         };
         let verdict = match verdict {
@@ -287,24 +287,24 @@ impl Sequences {
             verdict => verdict,
         };
         match verdict {
-            Verdict::Duplicate { base_offset } => return Judged::Stored(base_offset),
-            Verdict::Fenced { .. } => return refusal(facts, verdict),
+            Verdict::Duplicate { base_offset } => return BatchAdmissionDecision::Stored(base_offset),
+            Verdict::Fenced { .. } => return rejection_for(facts, verdict),
             _ => {}
         }
         if let Err(error) =
             rules::admit(batch, claim.number, state, self.committed.transaction_counts())
         {
-            return Judged::Refused(error);
+            return BatchAdmissionDecision::Refused(error);
         }
         match verdict {
-            Verdict::New => Judged::New,
-            Verdict::Unknown { .. } if claim.may_resume => Judged::New,
-            refused => refusal(facts, refused),
+            Verdict::New => BatchAdmissionDecision::New,
+            Verdict::Unknown { .. } if claim.may_resume => BatchAdmissionDecision::New,
+            refused => rejection_for(facts, refused),
         }
     }
 
     /// Returns the table's verdict on `batch` as if the in-flight batch `newest` were already applied.
-    fn beside(&self, newest: &BatchFacts, batch: &BatchFacts) -> Verdict {
+    fn check_after_in_flight(&self, newest: &BatchFacts, batch: &BatchFacts) -> Verdict {
         if batch.epoch < newest.epoch {
             return Verdict::Fenced { epoch: newest.epoch };
         }
@@ -335,7 +335,7 @@ impl Sequences {
     }
 }
 
-fn refusal(batch: &BatchFacts, verdict: Verdict) -> Judged {
+fn rejection_for(batch: &BatchFacts, verdict: Verdict) -> BatchAdmissionDecision {
     let BatchFacts { producer_id: id, epoch, first_sequence: first, .. } = batch;
     let (fault, message) = match verdict {
         Verdict::OutOfOrder { expected } => (
@@ -362,7 +362,7 @@ fn refusal(batch: &BatchFacts, verdict: Verdict) -> Judged {
             ),
         ),
     };
-    Judged::Refused(ProduceError::Sequence { message, fault }.into())
+    BatchAdmissionDecision::Refused(ProduceError::Sequence { message, fault }.into())
 }
 
 #[cfg(test)]

@@ -17,99 +17,99 @@ fn facts(id: i64, epoch: i16, sequence: i32, records: usize) -> ProducerBatch {
 }
 
 /// Appends entry `index` with these batches at offset `base`.
-pub(super) fn store(sequences: &mut Sequences, index: u64, base: u64, batches: Vec<ValidBatches>) {
+pub(super) fn store(sequences: &mut ProducerSequenceTracker, index: u64, base: u64, batches: Vec<ValidBatches>) {
     let payload = EntryPayload::Data(batches);
     let (index, records) = (RaftIndex(index), payload.records() as u32);
     sequences.append(index, &payload);
-    sequences.placed(&Placed { index, base: Offset(base), records });
+    sequences.record_base_offset(&Placed { index, base: Offset(base), records });
 }
 
-impl Sequences {
-    fn plain(&mut self, batch: &ProducerBatch) -> Judged {
-        self.judge(batch, Claim::default())
+impl ProducerSequenceTracker {
+    fn plain(&mut self, batch: &ProducerBatch) -> BatchAdmissionDecision {
+        self.decide_admission(batch, BatchTransactionContext::default())
     }
 
-    fn resumed(&mut self, batch: &ProducerBatch) -> Judged {
-        self.judge(batch, Claim { number: None, may_resume: true })
+    fn resumed(&mut self, batch: &ProducerBatch) -> BatchAdmissionDecision {
+        self.decide_admission(batch, BatchTransactionContext { number: None, may_resume: true })
     }
 }
 
-fn refused(judged: &Judged, part: &str) -> bool {
-    matches!(judged, Judged::Refused(error) if error.to_string().contains(part))
+fn refused(judged: &BatchAdmissionDecision, part: &str) -> bool {
+    matches!(judged, BatchAdmissionDecision::Refused(error) if error.to_string().contains(part))
 }
 
 #[test]
 fn a_batch_is_new_then_under_way_then_stored() {
-    let mut sequences = Sequences::default();
+    let mut sequences = ProducerSequenceTracker::default();
     let first = facts(7, 0, 0, 3);
-    assert_eq!(sequences.plain(&first), Judged::New);
-    assert_eq!(sequences.plain(&first), Judged::UnderWay);
-    assert_eq!(sequences.plain(&facts(7, 0, 3, 2)), Judged::New, "the next one behind it");
+    assert_eq!(sequences.plain(&first), BatchAdmissionDecision::New);
+    assert_eq!(sequences.plain(&first), BatchAdmissionDecision::UnderWay);
+    assert_eq!(sequences.plain(&facts(7, 0, 3, 2)), BatchAdmissionDecision::New, "the next one behind it");
     assert!(refused(&sequences.plain(&facts(7, 0, 9, 1)), "where 5 comes next"));
     store(&mut sequences, 1, 100, vec![batch(9, 0, 0, 4), batch(7, 0, 0, 3)]);
-    assert_eq!(sequences.plain(&first), Judged::UnderWay, "in the log is not committed");
+    assert_eq!(sequences.plain(&first), BatchAdmissionDecision::UnderWay, "in the log is not committed");
     sequences.commit(RaftIndex(1));
-    assert_eq!(sequences.plain(&first), Judged::Stored(Offset(104)));
-    assert_eq!(sequences.plain(&facts(7, 0, 3, 2)), Judged::UnderWay);
-    assert_eq!(sequences.plain(&facts(9, 0, 0, 4)), Judged::Stored(Offset(100)));
+    assert_eq!(sequences.plain(&first), BatchAdmissionDecision::Stored(Offset(104)));
+    assert_eq!(sequences.plain(&facts(7, 0, 3, 2)), BatchAdmissionDecision::UnderWay);
+    assert_eq!(sequences.plain(&facts(9, 0, 0, 4)), BatchAdmissionDecision::Stored(Offset(100)));
 }
 
 #[test]
 fn what_cannot_be_next_is_refused_with_what_to_do() {
-    let mut sequences = Sequences::default();
+    let mut sequences = ProducerSequenceTracker::default();
     let unknown = sequences.plain(&facts(7, 0, 4, 1));
     assert!(refused(&unknown, "whether it is stored is unknown"), "{unknown:?}");
-    assert_eq!(sequences.plain(&facts(7, 3, 0, 1)), Judged::New);
+    assert_eq!(sequences.plain(&facts(7, 3, 0, 1)), BatchAdmissionDecision::New);
     let fenced = sequences.plain(&facts(7, 2, 0, 1));
     assert!(refused(&fenced, "its epoch 2 is over"), "{fenced:?}");
     assert!(refused(&sequences.plain(&facts(7, 4, 5, 1)), "where 0 comes next"));
-    assert_eq!(sequences.plain(&facts(7, 4, 0, 1)), Judged::New, "a later life begins anew");
+    assert_eq!(sequences.plain(&facts(7, 4, 0, 1)), BatchAdmissionDecision::New, "a later life begins anew");
     assert!(refused(&sequences.plain(&facts(7, 3, 1, 1)), "its epoch 3 is over"));
 }
 
 #[test]
 fn an_unknown_producer_resumes_at_any_sequence_and_a_follower_gets_the_same_table() {
-    let (mut leader, mut follower) = (Sequences::default(), Sequences::default());
-    assert_eq!(leader.resumed(&facts(7, 0, 40, 2)), Judged::New);
-    assert_eq!(leader.resumed(&facts(7, 0, 40, 2)), Judged::UnderWay);
+    let (mut leader, mut follower) = (ProducerSequenceTracker::default(), ProducerSequenceTracker::default());
+    assert_eq!(leader.resumed(&facts(7, 0, 40, 2)), BatchAdmissionDecision::New);
+    assert_eq!(leader.resumed(&facts(7, 0, 40, 2)), BatchAdmissionDecision::UnderWay);
     assert!(refused(&leader.resumed(&facts(7, 0, 50, 1)), "where 42 comes next"));
     for replica in [&mut leader, &mut follower] {
         store(replica, 1, 0, vec![batch(7, 0, 40, 2)]);
         replica.commit(RaftIndex(1));
-        assert_eq!(replica.plain(&facts(7, 0, 40, 2)), Judged::Stored(Offset(0)));
-        assert_eq!(replica.plain(&facts(7, 0, 42, 1)), Judged::New);
+        assert_eq!(replica.plain(&facts(7, 0, 40, 2)), BatchAdmissionDecision::Stored(Offset(0)));
+        assert_eq!(replica.plain(&facts(7, 0, 42, 1)), BatchAdmissionDecision::New);
     }
     assert_eq!(leader.committed(), follower.committed());
 }
 
 #[test]
 fn an_entry_that_was_replaced_leaves_no_trace() {
-    let mut sequences = Sequences::default();
+    let mut sequences = ProducerSequenceTracker::default();
     store(&mut sequences, 1, 0, vec![batch(1, 0, 0, 1)]);
     store(&mut sequences, 2, 1, vec![batch(2, 0, 0, 1)]);
     store(&mut sequences, 2, 1, vec![batch(3, 0, 0, 1)]);
     sequences.commit(RaftIndex(2));
-    assert_eq!(sequences.plain(&facts(2, 0, 0, 1)), Judged::New);
-    assert_eq!(sequences.plain(&facts(3, 0, 0, 1)), Judged::Stored(Offset(1)));
+    assert_eq!(sequences.plain(&facts(2, 0, 0, 1)), BatchAdmissionDecision::New);
+    assert_eq!(sequences.plain(&facts(3, 0, 0, 1)), BatchAdmissionDecision::Stored(Offset(1)));
 }
 
 #[test]
 fn a_leader_that_lost_what_was_under_way_judges_by_what_is_committed() {
-    let mut sequences = Sequences::default();
-    assert_eq!(sequences.plain(&facts(1, 0, 0, 1)), Judged::New);
+    let mut sequences = ProducerSequenceTracker::default();
+    assert_eq!(sequences.plain(&facts(1, 0, 0, 1)), BatchAdmissionDecision::New);
     store(&mut sequences, 4, 0, vec![batch(1, 0, 0, 1)]);
-    sequences.forget_under_way();
-    sequences.lead(RaftIndex(5));
+    sequences.forget_in_flight();
+    sequences.become_leader(RaftIndex(5));
     assert!(!sequences.is_complete(), "an entry of an earlier leader may yet be committed");
     sequences.commit(RaftIndex(5));
     assert!(sequences.is_complete());
-    assert_eq!(sequences.plain(&facts(1, 0, 0, 1)), Judged::Stored(Offset(0)));
-    assert_eq!(sequences.plain(&facts(1, 0, 1, 1)), Judged::New);
+    assert_eq!(sequences.plain(&facts(1, 0, 0, 1)), BatchAdmissionDecision::Stored(Offset(0)));
+    assert_eq!(sequences.plain(&facts(1, 0, 1, 1)), BatchAdmissionDecision::New);
 }
 
 #[test]
 fn a_start_applies_what_lies_behind_the_saved_table_once_it_is_committed() {
-    let mut before = Sequences::default();
+    let mut before = ProducerSequenceTracker::default();
     store(&mut before, 1, 0, vec![batch(1, 0, 0, 2)]);
     before.commit(RaftIndex(1));
     let (upto, table) = before.take_unsaved().unwrap();
@@ -118,16 +118,16 @@ fn a_start_applies_what_lies_behind_the_saved_table_once_it_is_committed() {
         (RaftIndex(2), Offset(2), vec![facts(1, 0, 2, 2)]),
         (RaftIndex(3), Offset(4), vec![facts(1, 0, 4, 2)]),
     ];
-    let mut after = Sequences::recovered(ProducersFound { upto, table, behind });
+    let mut after = ProducerSequenceTracker::recovered(RecoveredProducerState { upto, table, behind });
     after.commit(RaftIndex(2));
-    assert_eq!(after.plain(&facts(1, 0, 2, 2)), Judged::Stored(Offset(2)));
+    assert_eq!(after.plain(&facts(1, 0, 2, 2)), BatchAdmissionDecision::Stored(Offset(2)));
     after.forget_from(RaftIndex(3));
-    assert_eq!(after.plain(&facts(1, 0, 4, 2)), Judged::New);
+    assert_eq!(after.plain(&facts(1, 0, 4, 2)), BatchAdmissionDecision::New);
 }
 
 #[test]
 fn an_empty_table_is_saved_only_now_and_then() {
-    let mut sequences = Sequences::default();
+    let mut sequences = ProducerSequenceTracker::default();
     sequences.commit(RaftIndex(SAVE_EMPTY_AFTER - 1));
     assert_eq!(sequences.take_unsaved(), None);
     sequences.commit(RaftIndex(SAVE_EMPTY_AFTER));

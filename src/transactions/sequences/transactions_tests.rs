@@ -25,15 +25,15 @@ fn facts(batch: &ValidBatches) -> ProducerBatch {
 
 /// A leader whose entries have one batch of one record each: entry `i` has offset `i - 1`.
 #[derive(Default)]
-struct Leader {
-    sequences: Sequences,
+struct ModelPartitionLeader {
+    sequences: ProducerSequenceTracker,
     log: Vec<ValidBatches>,
 }
 
-impl Leader {
-    fn propose(&mut self, batch: ValidBatches, number: Option<u32>) -> Judged {
-        let judged = self.sequences.judge(&facts(&batch), Claim { number, may_resume: true });
-        if judged == Judged::New {
+impl ModelPartitionLeader {
+    fn propose(&mut self, batch: ValidBatches, number: Option<u32>) -> BatchAdmissionDecision {
+        let judged = self.sequences.decide_admission(&facts(&batch), BatchTransactionContext { number, may_resume: true });
+        if judged == BatchAdmissionDecision::New {
             let offset = self.log.len() as u64;
             store(&mut self.sequences, offset + 1, offset, vec![batch.clone()]);
             self.log.push(batch.stamped(Offset(offset), 1));
@@ -43,7 +43,7 @@ impl Leader {
 
     fn fault(&mut self, batch: ValidBatches, number: Option<u32>) -> Option<TransactionFault> {
         match self.propose(batch, number) {
-            Judged::Refused(AppendError::Transaction { fault, .. }) => Some(fault),
+            BatchAdmissionDecision::Refused(AppendError::Transaction { fault, .. }) => Some(fault),
             _ => None,
         }
     }
@@ -59,20 +59,20 @@ impl Leader {
 #[test]
 fn a_late_batch_neither_opens_a_transaction_nor_joins_the_next() {
     for commits in [false, true] {
-        let mut leader = Leader::default();
+        let mut leader = ModelPartitionLeader::default();
         assert_eq!(leader.fault(records(7, 0, 0), None), Some(NotEnlisted));
         // The marker overtakes the only batch of its transaction.
-        assert_eq!(leader.propose(marker(7, 0, 1, false), None), Judged::New);
+        assert_eq!(leader.propose(marker(7, 0, 1, false), None), BatchAdmissionDecision::New);
         leader.commit_if(commits);
         assert_eq!(leader.fault(records(7, 0, 0), Some(1)), Some(Ended));
-        assert_eq!(leader.propose(records(7, 0, 0), Some(2)), Judged::New);
+        assert_eq!(leader.propose(records(7, 0, 0), Some(2)), BatchAdmissionDecision::New);
         leader.commit_if(commits);
         assert_eq!(leader.fault(records(7, 0, 1), Some(1)), Some(Ended));
-        assert_eq!(leader.propose(records(7, 0, 1), None), Judged::New);
-        assert_eq!(leader.propose(marker(7, 0, 2, true), None), Judged::New);
+        assert_eq!(leader.propose(records(7, 0, 1), None), BatchAdmissionDecision::New);
+        assert_eq!(leader.propose(marker(7, 0, 2, true), None), BatchAdmissionDecision::New);
         leader.commit_if(commits);
         assert_eq!(leader.fault(records(7, 0, 2), None), Some(NotEnlisted));
-        let again = if commits { Judged::Stored(Offset(2)) } else { Judged::UnderWay };
+        let again = if commits { BatchAdmissionDecision::Stored(Offset(2)) } else { BatchAdmissionDecision::UnderWay };
         assert_eq!(leader.propose(records(7, 0, 1), None), again, "a retry is no late batch");
     }
 }
@@ -80,12 +80,12 @@ fn a_late_batch_neither_opens_a_transaction_nor_joins_the_next() {
 #[test]
 fn a_late_marker_does_not_end_the_next_transaction() {
     for commits in [false, true] {
-        let mut leader = Leader::default();
+        let mut leader = ModelPartitionLeader::default();
         leader.propose(marker(7, 0, 2, true), None);
         leader.propose(records(7, 0, 0), Some(3));
         leader.commit_if(commits);
         for number in [1, 2] {
-            let expected = if commits { Judged::Superseded } else { Judged::UnderWay };
+            let expected = if commits { BatchAdmissionDecision::Superseded } else { BatchAdmissionDecision::UnderWay };
             assert_eq!(leader.propose(marker(7, 0, number, true), None), expected);
         }
         leader.commit_if(true);
@@ -96,26 +96,26 @@ fn a_late_marker_does_not_end_the_next_transaction() {
 #[test]
 fn a_marker_fences_earlier_epochs_and_is_never_fenced() {
     for commits in [false, true] {
-        let mut leader = Leader::default();
+        let mut leader = ModelPartitionLeader::default();
         leader.propose(records(7, 3, 0), Some(1));
         leader.propose(marker(7, 4, 1, false), None);
         leader.commit_if(commits);
         let fenced = leader.propose(records(7, 3, 1), Some(2));
-        let Judged::Refused(AppendError::Other(ProduceError::Sequence { fault, .. })) = fenced
+        let BatchAdmissionDecision::Refused(AppendError::Other(ProduceError::Sequence { fault, .. })) = fenced
         else {
             panic!("{fenced:?}")
         };
         assert_eq!(fault, SequenceFault::Fenced);
-        assert_ne!(leader.propose(records(7, 4, 1), Some(2)), Judged::New, "an epoch begins at 0");
-        assert_eq!(leader.propose(records(7, 4, 0), Some(2)), Judged::New);
-        assert_eq!(leader.propose(marker(7, 3, 2, false), None), Judged::New);
+        assert_ne!(leader.propose(records(7, 4, 1), Some(2)), BatchAdmissionDecision::New, "an epoch begins at 0");
+        assert_eq!(leader.propose(records(7, 4, 0), Some(2)), BatchAdmissionDecision::New);
+        assert_eq!(leader.propose(marker(7, 3, 2, false), None), BatchAdmissionDecision::New);
     }
 }
 
 #[test]
 fn no_batch_from_outside_enters_a_transaction_or_fences_its_producer() {
     let plain = |epoch, sequence| build(BatchBuilder::new().with_producer(7, epoch, sequence));
-    let mut leader = Leader::default();
+    let mut leader = ModelPartitionLeader::default();
     leader.propose(records(7, 0, 0), Some(1));
     assert_eq!(leader.fault(plain(0, 1), None), Some(Conflict));
     assert_eq!(leader.fault(records(7, 1, 0), Some(2)), Some(Conflict));
@@ -127,13 +127,13 @@ fn no_batch_from_outside_enters_a_transaction_or_fences_its_producer() {
 #[test]
 fn a_plain_batch_does_not_fence_a_producer_before_its_first_transaction_here() {
     for commits in [false, true] {
-        let mut leader = Leader::default();
+        let mut leader = ModelPartitionLeader::default();
         leader.propose(build(BatchBuilder::new().with_producer(7, 9, 0)), None);
         leader.commit_if(commits);
-        assert_ne!(leader.propose(records(7, 0, 1), Some(1)), Judged::New, "an epoch begins at 0");
-        assert_eq!(leader.propose(records(7, 0, 0), Some(1)), Judged::New);
+        assert_ne!(leader.propose(records(7, 0, 1), Some(1)), BatchAdmissionDecision::New, "an epoch begins at 0");
+        assert_eq!(leader.propose(records(7, 0, 0), Some(1)), BatchAdmissionDecision::New);
         leader.commit_if(commits);
-        assert_eq!(leader.propose(records(7, 0, 1), None), Judged::New);
+        assert_eq!(leader.propose(records(7, 0, 1), None), BatchAdmissionDecision::New);
     }
 }
 
@@ -154,8 +154,8 @@ const PRODUCERS: usize = 3;
 
 /// Producers and their coordinator, a network that repeats and delays their requests, and a partition.
 #[derive(Default)]
-struct World {
-    leader: Leader,
+struct TransactionRulesSimulation {
+    leader: ModelPartitionLeader,
     committed: usize,
     /// The number of the transaction that each entry was sent for.
     sent_for: Vec<u32>,
@@ -172,10 +172,10 @@ fn commits(number: u32) -> bool {
     !number.is_multiple_of(3)
 }
 
-impl World {
+impl TransactionRulesSimulation {
     fn deliver(&mut self, request: usize) {
         let (batch, number) = self.network[request].clone();
-        if self.leader.propose(batch, Some(number)) == Judged::New {
+        if self.leader.propose(batch, Some(number)) == BatchAdmissionDecision::New {
             self.sent_for.push(number);
         }
     }
@@ -206,7 +206,7 @@ impl World {
         self.leader.log.truncate(kept);
         self.sent_for.truncate(kept);
         self.leader.sequences.forget_from(RaftIndex(kept as u64 + 1));
-        self.leader.sequences.lead(RaftIndex(kept as u64));
+        self.leader.sequences.become_leader(RaftIndex(kept as u64));
         self.commit(kept);
     }
 
@@ -215,14 +215,14 @@ impl World {
         let entries = (0..).zip(&self.leader.log).skip(upto.0 as usize);
         let behind = entries.map(|(at, batch)| (RaftIndex(at + 1), Offset(at), vec![facts(batch)]));
         let behind = behind.collect();
-        self.leader.sequences = Sequences::recovered(ProducersFound { upto, table, behind });
+        self.leader.sequences = ProducerSequenceTracker::recovered(RecoveredProducerState { upto, table, behind });
     }
 
     /// Installs a snapshot at `index` whose table is ahead of that index.
     fn install(&mut self, index: usize) {
         let table = self.leader.sequences.committed().clone();
         self.saved = (RaftIndex(index as u64), table.clone());
-        self.leader.sequences.begin_anew(self.saved.0, table);
+        self.leader.sequences.reset_to_snapshot(self.saved.0, table);
         for (at, batch) in (0..).zip(&self.leader.log).skip(index) {
             store(&mut self.leader.sequences, at + 1, at, vec![batch.clone()]);
         }
@@ -250,7 +250,7 @@ impl World {
 #[test]
 fn outcomes_hold_through_late_requests_truncations_restarts_and_snapshots() {
     for seed in 0..20 {
-        let (mut chance, mut world) = (Chance::new(seed), World::default());
+        let (mut chance, mut world) = (Chance::new(seed), TransactionRulesSimulation::default());
         let mut below = |bound: usize| chance.below(bound as u64) as usize;
         for _ in 0..400 {
             let some_entry = world.committed + below(world.leader.log.len() - world.committed + 1);

@@ -23,7 +23,7 @@ use duramen::actors::explain::{
     Subject as _,
 };
 use duramen::actors::gather::GatherOptions as _;
-use duramen::actors::groups::{Groups as _, Here as _, PeerDeliveryError as _, Wanted as _};
+use duramen::actors::groups::{LocalRaftGroups as _, Here as _, PeerDeliveryError as _, Wanted as _};
 use duramen::actors::handle::PartitionHandle as _;
 use duramen::actors::leadership::{Known as _, Leadership as _, Standing as _};
 use duramen::actors::log::{Crew as _, Lives as _, LogActor as _, LogPlan as _};
@@ -147,7 +147,7 @@ use duramen::model::{
 };
 use duramen::node::controller::controller_below as _;
 use duramen::node::peers::{
-    KnownMembers as _, TellReplicas as _, follow_members as _, replicators_below as _,
+    MemberListFile as _, ReplicaPeerNotifier as _, follow_members as _, replicators_below as _,
 };
 use duramen::node::{
     ClusterView as _, MirrorPlan as _, Node as _, NodeError as _, Partitions as _, PlantError as _,
@@ -190,7 +190,7 @@ use duramen::ops::settings::{
     Loaded as _, LogFormat as _, PluginsByName as _, Origin as _, Url as _, UnavailablePluginPolicy as _,
 };
 use duramen::ops::telemetry::TelemetryError as _;
-use duramen::raft::{ChangeError as _, MemberStep as _, Membership as _, MembershipChange as _};
+use duramen::raft::{ChangeError as _, MembershipChangeStep as _, Membership as _, MembershipChange as _};
 use duramen::supervision::{
     ActorPath as _, ActorRef as _, Admission as _, AskError as _, Backoff as _, Child as _,
     ChildSpec as _, Envelope as _, Environment as _, Escalation as _, Event as _, EventKind as _,

@@ -4,8 +4,8 @@
 use super::{ProposalOutcomes, PendingProposal, Proposals};
 use crate::actors::raft::messages::{UnmetPrecondition, Precondition, ProposeIf};
 use crate::log::producers::Verdict;
-use crate::partition::table::{KeyHash, Lookup};
-use crate::transactions::sequences::Sequences;
+use crate::partition::table::{KeyHash, KeyLookupResult};
+use crate::transactions::sequences::ProducerSequenceTracker;
 use duramen_model::Term;
 use duramen_observe::Answer;
 use std::collections::HashSet;
@@ -26,8 +26,8 @@ impl Proposals {
     /// one entry, and responds to those that fail. [`Proposals::gather`] must be called next.
     pub fn evaluate_conditions(
         &mut self,
-        look_up: impl Fn(KeyHash) -> Option<Lookup>,
-        sequences: &Sequences,
+        look_up: impl Fn(KeyHash) -> Option<KeyLookupResult>,
+        sequences: &ProducerSequenceTracker,
         term: Term,
     ) -> ProposalOutcomes {
         let (mut answers, mut passed, mut bytes) = (ProposalOutcomes::new(), Vec::new(), 0);
@@ -44,7 +44,7 @@ impl Proposals {
             // A retried write would conflict with its own first attempt.
             if !is_stored(&pending, sequences) {
                 let found = look_up(key);
-                if !matches!(found, Some(Lookup::Known(current)) if condition.holds(current)) {
+                if !matches!(found, Some(KeyLookupResult::Known(current)) if condition.holds(current)) {
                     self.pending_bytes -= pending.bytes;
                     answers.push((pending.asked.receipt, Answer::Refused));
                     // The client may be gone, which is not an error.
@@ -61,7 +61,7 @@ impl Proposals {
     }
 }
 
-fn is_stored(pending: &PendingProposal, sequences: &Sequences) -> bool {
+fn is_stored(pending: &PendingProposal, sequences: &ProducerSequenceTracker) -> bool {
     let verdict = pending.producer_batch().map(|batch| sequences.committed().check(&batch.facts));
     matches!(verdict, Some(Verdict::Duplicate { .. }))
 }

@@ -8,9 +8,9 @@ use super::traces::{AppendSpan, QueueSpan, ProposalTracer};
 use super::{EntryLimits, RaftPlan};
 use crate::log::batch::{BatchBuilder, BatchFacts, ProducerBatch, ValidBatches};
 use crate::log::{EntryPayload, Placed};
-use crate::partition::gather::{Gather, Verdict};
-use crate::raft::Handle;
-use crate::transactions::sequences::{Claim, Judged, Sequences, stands_for};
+use crate::partition::gather::{FlushBatchingPolicy, FlushDecision};
+use crate::raft::PayloadPlaceholder;
+use crate::transactions::sequences::{BatchTransactionContext, BatchAdmissionDecision, ProducerSequenceTracker, is_duplicate_of};
 use duramen_api::append::AppendError;
 use duramen_api::partition::{Ack, AckSender, ProduceError};
 use duramen_model::{Durability, Offset, RaftIndex, Record, Timestamp};
@@ -86,7 +86,7 @@ pub(crate) struct InFlightProposal {
 pub(super) struct GatheredEntry {
     pub payload: EntryPayload,
     pub requesters: Vec<InFlightProposal>,
-    pub handle: Handle,
+    pub handle: PayloadPlaceholder,
 }
 
 /// An entry that is not committed yet, and the proposals in it.
@@ -102,7 +102,7 @@ pub(super) type ProposalOutcomes = Vec<(Receipt, Answer)>;
 #[derive(Debug)]
 pub(crate) struct Proposals {
     plan: Arc<RaftPlan>,
-    gather: Gather,
+    gather: FlushBatchingPolicy,
     builder: BatchBuilder,
     pending: VecDeque<PendingProposal>,
     /// The conditional writes, which join `pending` when their condition holds.
@@ -121,7 +121,7 @@ impl Proposals {
         let options = &plan.options;
         Self {
             plan: Arc::clone(plan),
-            gather: Gather::new(options.gather),
+            gather: FlushBatchingPolicy::new(options.gather),
             builder: BatchBuilder::new().with_limits(options.limits),
             pending: VecDeque::new(),
             conditional: VecDeque::new(),
@@ -173,7 +173,7 @@ impl Proposals {
     }
 
     /// Whether to make an entry now.
-    pub fn decide(&mut self, waited: bool) -> Verdict {
+    pub fn decide(&mut self, waited: bool) -> FlushDecision {
         let unanswered = self.in_flight.iter().map(|entry| entry.requesters.len()).sum();
         let waiting = self.pending.len() + self.conditional.len();
         self.gather.decide(waiting, self.pending_bytes, unanswered, waited)
@@ -182,7 +182,7 @@ impl Proposals {
     /// Makes an entry of queued proposals, up to its maximum size. Records of several
     /// producers share a batch; whole batches stay as they are. Idempotent batches
     /// that are repeated or out of sequence are left out. `None` if nothing is left.
-    pub(super) fn gather(&mut self, sequences: &mut Sequences) -> (Option<GatheredEntry>, ProposalOutcomes) {
+    pub(super) fn gather(&mut self, sequences: &mut ProducerSequenceTracker) -> (Option<GatheredEntry>, ProposalOutcomes) {
         let mut answers = ProposalOutcomes::new();
         let mut batches = Vec::new();
         let mut requesters = Vec::with_capacity(self.pending.len());
@@ -239,7 +239,7 @@ impl Proposals {
             relative += records;
         }
         batches.extend(self.builder.finish());
-        let handle = Handle {
+        let handle = PayloadPlaceholder {
             records: u64::from(relative),
             bytes: batches.iter().map(|batch| batch.len_bytes() as u64).sum(),
         };
@@ -253,22 +253,22 @@ impl Proposals {
         &mut self,
         pending: PendingProposal,
         batch: ProducerBatch,
-        sequences: &mut Sequences,
+        sequences: &mut ProducerSequenceTracker,
         next: &mut Vec<InFlightProposal>,
     ) -> Result<PendingProposal, Option<(Receipt, Answer)>> {
         let claim = match pending.body {
-            ProposalBody::Resumed(_) => Claim { number: None, may_resume: true },
+            ProposalBody::Resumed(_) => BatchTransactionContext { number: None, may_resume: true },
             ProposalBody::Transactional(_, claim) => claim,
-            _ => Claim::default(),
+            _ => BatchTransactionContext::default(),
         };
-        let judged = sequences.judge(&batch, claim);
-        if judged == Judged::New {
+        let judged = sequences.decide_admission(&batch, claim);
+        if judged == BatchAdmissionDecision::New {
             return Ok(pending);
         }
         let BatchFacts { record_count: records, max_timestamp: timestamp, .. } = batch.facts;
         let requester = pending.asked.into_in_flight(&self.tracing, records, timestamp, Some(batch));
         match judged {
-            Judged::Refused(error) => {
+            BatchAdmissionDecision::Refused(error) => {
                 self.metrics.producer_refused.one();
                 if let Some(appending) = requester.traced {
                     self.tracing.record_failure(appending, &error.to_string());
@@ -276,9 +276,9 @@ impl Proposals {
                 self.out_of_sequence.push((requester.answer, error));
                 Err(Some((requester.receipt, Answer::Refused)))
             }
-            Judged::Stored(_) | Judged::Superseded => {
+            BatchAdmissionDecision::Stored(_) | BatchAdmissionDecision::Superseded => {
                 let (base_offset, records) = match judged {
-                    Judged::Stored(base_offset) => (base_offset, records),
+                    BatchAdmissionDecision::Stored(base_offset) => (base_offset, records),
                     _ => (Offset(0), 0),
                 };
                 self.metrics.producer_duplicates.one();
@@ -289,11 +289,11 @@ impl Proposals {
                 requester.answer.send(Ok(Ack { base_offset, records, timestamp, durability }));
                 Err(Some((requester.receipt, Answer::Ok)))
             }
-            Judged::New | Judged::UnderWay => {
+            BatchAdmissionDecision::New | BatchAdmissionDecision::UnderWay => {
                 self.metrics.producer_duplicates.one();
                 let waiting = self.in_flight.iter_mut().map(|entry| &mut entry.requesters);
                 let is_it = |requester: &InFlightProposal| {
-                    requester.numbered.is_some_and(|other| stands_for(&other, &batch))
+                    requester.numbered.is_some_and(|other| is_duplicate_of(&other, &batch))
                 };
                 let (requesters, place) = waiting
                     .chain(std::iter::once(next))

@@ -3,11 +3,11 @@
 mod search;
 mod write;
 
-use super::stored::being_replaced;
+use super::stored::log_reset_error;
 use super::{PartitionHandle, RETRY_AFTER};
 use crate::log::LogError;
 use crate::log::batch::{self, BatchError, BatchLimits, Compression};
-use crate::partition::table::{KeyHash, Lookup, Table};
+use crate::partition::table::{KeyHash, KeyLookupResult, Table};
 use bytes::Bytes;
 use duramen_api::keys::{ANSWER_BYTES_MAX, IN_TRANSACTION, KeyError};
 use duramen_api::partition::{Chunk, Isolation, PartitionApi, ReadError};
@@ -50,7 +50,7 @@ impl PartitionHandle {
                 return Ok(found);
             }
         }
-        Err(try_again("the key's record was replaced each time before it was read").into())
+        Err(retriable_error("the key's record was replaced each time before it was read").into())
     }
 
     /// Returns the offset of each key's newest record, as of offset `wanted` or later.
@@ -60,7 +60,7 @@ impl PartitionHandle {
         wanted: Offset,
     ) -> Result<Vec<Option<Offset>>, KeyError> {
         if let Some(table) = self.inner.published.table()
-            && let Some(offsets) = self.in_index(table, keys, wanted).await?
+            && let Some(offsets) = self.look_up_in_index(table, keys, wanted).await?
         {
             return Ok(offsets);
         }
@@ -68,7 +68,7 @@ impl PartitionHandle {
     }
 
     /// Looks the keys up in the table's index. Returns `None` unless the index is ready.
-    async fn in_index(
+    async fn look_up_in_index(
         &self,
         table: &Table,
         keys: &[Bytes],
@@ -82,9 +82,9 @@ impl PartitionHandle {
                 let is_in_transaction =
                     match table.look_up(key, wanted, self.inner.published.deleted_before()) {
                         None => return Ok(None),
-                        Some(Lookup::Known(offset)) => break offsets.push(offset),
-                        Some(Lookup::InTransaction) => true,
-                        Some(Lookup::Behind) => false,
+                        Some(KeyLookupResult::Known(offset)) => break offsets.push(offset),
+                        Some(KeyLookupResult::InTransaction) => true,
+                        Some(KeyLookupResult::Behind) => false,
                     };
                 let until = *until.get_or_insert_with(|| tokio::time::Instant::now() + WAIT_MAX);
                 if tokio::time::timeout_at(until, changes.changed()).await.is_ok() {
@@ -93,7 +93,7 @@ impl PartitionHandle {
                 if is_in_transaction {
                     return Err(KeyError::InTransaction { retry_after: RETRY_AFTER });
                 }
-                return Err(try_again("the index of keys is behind the partition").into());
+                return Err(retriable_error("the index of keys is behind the partition").into());
             }
         }
         Ok(Some(offsets))
@@ -112,17 +112,17 @@ impl PartitionHandle {
             let is_it = |(at, record): &(Offset, Record)| {
                 *at == offset && record.key.as_deref() == Some(&key)
             };
-            Ok(next.filter(is_it).map(|(_, record)| copied(record)))
+            Ok(next.filter(is_it).map(|(_, record)| deep_copy_record(record)))
         };
-        self.decoding(chunk, find).await
+        self.run_decoder(chunk, find).await
     }
 
     /// Fails while this replica lacks records that have replaced ones which compaction has removed.
-    pub(crate) fn has_whole_history(&self) -> Result<(), ReadError> {
+    pub(crate) fn check_whole_history(&self) -> Result<(), ReadError> {
         self.readable()?;
         let history = self.inner.published.history();
         let is_behind = history.view().is_some_and(|cold| cold.end() > self.high_watermark());
-        if is_behind || history.is_installing() { Err(being_replaced()) } else { Ok(()) }
+        if is_behind || history.is_installing() { Err(log_reset_error()) } else { Ok(()) }
     }
 
     /// Reads a chunk that advances past `from`, which must be below the end that `isolation` sees.
@@ -136,13 +136,13 @@ impl PartitionHandle {
         if chunk.next > from {
             Ok(chunk)
         } else {
-            Err(try_again("the partition is being recovered"))
+            Err(retriable_error("the partition is being recovered"))
         }
     }
 
     /// Runs `work` on the batches of a chunk: inline if they are small and uncompressed, and otherwise on the blocking
     /// pool.
-    pub(crate) async fn decoding<T: Send + 'static>(
+    pub(crate) async fn run_decoder<T: Send + 'static>(
         &self,
         Chunk { batches, base: offset, .. }: Chunk,
         work: impl FnOnce(&Bytes) -> Result<T, BatchError> + Send + 'static,
@@ -154,7 +154,7 @@ impl PartitionHandle {
         let work =
             move || work(&batches).map_err(|source| LogError::Undecodable { offset, source });
         if is_small {
-            work().map_err(|error| self.explain(error))
+            work().map_err(|error| self.to_read_error(error))
         } else {
             self.read_blocking(work).await
         }
@@ -162,13 +162,13 @@ impl PartitionHandle {
 }
 
 /// Copies a record's bytes, because a decoded record keeps its whole batch in memory.
-fn copied(record: Record) -> Record {
+fn deep_copy_record(record: Record) -> Record {
     let copy = |part: Option<Payload>| part.map(|bytes| bytes.to_vec().into());
     let headers =
         record.headers.into_iter().map(|it| Header { value: copy(it.value), ..it }).collect();
     Record { key: copy(record.key), value: copy(record.value), headers, ..record }
 }
 
-fn try_again(why: &str) -> ReadError {
+fn retriable_error(why: &str) -> ReadError {
     ReadError::Unavailable { message: format!("{why}: ask again"), retry_after: RETRY_AFTER }
 }

@@ -14,18 +14,18 @@ const READ_BYTES: usize = 256 << 10;
 
 /// A record with a wanted key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Hit {
+struct KeySearchHit {
     offset: Offset,
     is_transactional: bool,
 }
 
 /// Maps each wanted key to its index in [`Search::newest`].
-type Places = HashMap<Bytes, usize>;
+type KeyPositionMap = HashMap<Bytes, usize>;
 
-struct Search<'p> {
+struct BackwardKeySearch<'p> {
     partition: &'p PartitionHandle,
-    places: Arc<Places>,
-    newest: Vec<Option<Hit>>,
+    places: Arc<KeyPositionMap>,
+    newest: Vec<Option<KeySearchHit>>,
 }
 
 impl PartitionHandle {
@@ -35,25 +35,25 @@ impl PartitionHandle {
         keys: &[Bytes],
         wanted: Offset,
     ) -> Result<Vec<Option<Offset>>, KeyError> {
-        let mut places = Places::new();
+        let mut places = KeyPositionMap::new();
         for key in keys {
             let next = places.len();
             places.entry(key.clone()).or_insert(next);
         }
         let newest = vec![None; places.len()];
-        let mut search = Search { partition: self, places: Arc::new(places), newest };
-        let stable = search.unstable(wanted).await?;
-        search.backwards(stable).await?;
-        search.since(stable).await?;
-        self.has_whole_history()?;
+        let mut search = BackwardKeySearch { partition: self, places: Arc::new(places), newest };
+        let stable = search.search_unstable(wanted).await?;
+        search.search_backwards(stable).await?;
+        search.search_newly_stable(stable).await?;
+        self.check_whole_history()?;
         Ok(keys.iter().map(|key| search.newest[search.places[key]].map(|hit| hit.offset)).collect())
     }
 }
 
-impl Search<'_> {
+impl BackwardKeySearch<'_> {
     /// Searches from the stable offset, which it returns, to `wanted`. It waits for transactions only if one of them
     /// has written the newest record of a key.
-    async fn unstable(&mut self, wanted: Offset) -> Result<Offset, KeyError> {
+    async fn search_unstable(&mut self, wanted: Offset) -> Result<Offset, KeyError> {
         let until = tokio::time::Instant::now() + WAIT_MAX;
         loop {
             let stable = self.partition.stable_offset();
@@ -69,7 +69,7 @@ impl Search<'_> {
         }
     }
 
-    async fn backwards(&mut self, mut end: Offset) -> Result<(), ReadError> {
+    async fn search_backwards(&mut self, mut end: Offset) -> Result<(), ReadError> {
         let mut offsets = FIRST_RANGE_OFFSETS;
         while self.newest.contains(&None) {
             // Unlike `known_start`, this does not fail before the partition's objects are listed, so recent records can
@@ -87,7 +87,7 @@ impl Search<'_> {
 
     /// Searches the records that became stable during the search. Compaction may have removed a record meanwhile in
     /// favour of a newer one, which is then stable and in a closed segment.
-    async fn since(&mut self, mut from: Offset) -> Result<(), ReadError> {
+    async fn search_newly_stable(&mut self, mut from: Offset) -> Result<(), ReadError> {
         loop {
             let published = self.partition.published();
             let local = published.local().filter(|_| published.history().is_in_use());
@@ -115,7 +115,7 @@ impl Search<'_> {
             let (places, offsets) = (Arc::clone(&self.places), from..range.end);
             from = chunk.next;
             let hits =
-                self.partition.decoding(chunk, move |batches| hits(batches, &places, offsets));
+                self.partition.run_decoder(chunk, move |batches| find_newest_hits(batches, &places, offsets));
             for (newest, hit) in self.newest.iter_mut().zip(hits.await?) {
                 *newest = hit.max(*newest);
             }
@@ -127,11 +127,11 @@ impl Search<'_> {
 }
 
 /// Returns the newest record of each key within `offsets`.
-fn hits(
+fn find_newest_hits(
     batches: &Bytes,
-    places: &Places,
+    places: &KeyPositionMap,
     offsets: Range<Offset>,
-) -> Result<Vec<Option<Hit>>, BatchError> {
+) -> Result<Vec<Option<KeySearchHit>>, BatchError> {
     let mut newest = vec![None; places.len()];
     // Comparing is several times as fast as hashing.
     let only = places.keys().next().filter(|_| places.len() == 1);
@@ -148,7 +148,7 @@ fn hits(
             if let Some(place) =
                 record.key.and_then(place_of).filter(|_| offsets.contains(&record.offset))
             {
-                newest[place] = Some(Hit {
+                newest[place] = Some(KeySearchHit {
                     offset: record.offset,
                     is_transactional: header.is_transactional(),
                 });

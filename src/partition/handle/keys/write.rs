@@ -4,7 +4,7 @@ use super::{IN_TRANSACTION, PartitionHandle, RETRY_AFTER, WAIT_MAX};
 use crate::actors::raft::{ProposalBody, UnmetPrecondition, IndexChanged, Precondition, Propose, ProposeIf};
 use crate::log::batch::BatchBuilder;
 use crate::partition::handle::check::{check_request, invalid};
-use crate::partition::table::{KeyHash, Lookup, Table};
+use crate::partition::table::{KeyHash, KeyLookupResult, Table};
 use duramen_api::confirm::confirm_leadership;
 use duramen_api::keys::{KeyError, KeyWrite, Written};
 use duramen_api::partition::{PartitionApi, PendingAck, ProduceError};
@@ -33,15 +33,15 @@ impl PartitionHandle {
             (KeyHash::of(record.key.as_deref().unwrap_or_default()), Instant::now() + WAIT_MAX);
         loop {
             self.check_writable()?;
-            let body = self.by_rules(ProposalBody::Resumed(batch.clone()))?;
+            let body = self.apply_record_rules(ProposalBody::Resumed(batch.clone()))?;
             let ((answer, pending), (unmet, judged)) = (PendingAck::channel(), oneshot::channel());
             let propose = Propose { body, bytes, answer, permit: self.admit(bytes)? };
-            self.tell(ProposeIf { propose, precondition: Precondition { key, condition, unmet } })?;
+            self.send_proposal(ProposeIf { propose, precondition: Precondition { key, condition, unmet } })?;
             match judged.await {
                 Err(_) => return Ok(Written::Stored(pending.await?)),
-                Ok(UnmetPrecondition { found: Some(Lookup::Known(current)), term }) => {
+                Ok(UnmetPrecondition { found: Some(KeyLookupResult::Known(current)), term }) => {
                     let confirmed = confirm_leadership(self, term).await;
-                    confirmed.map_err(|_| not_now("no majority has confirmed this leader"))?;
+                    confirmed.map_err(|_| retriable_error("no majority has confirmed this leader"))?;
                     return Ok(Written::Conflict(current));
                 }
                 Ok(_) => self.until_known(table, key, until).await?,
@@ -63,7 +63,7 @@ impl PartitionHandle {
         }
         let table = self.inner.published.table();
         Ok(table
-            .ok_or_else(|| not_now("the replica has not learnt yet that its topic is a table"))?)
+            .ok_or_else(|| retriable_error("the replica has not learnt yet that its topic is a table"))?)
     }
 
     async fn until_known(
@@ -77,9 +77,9 @@ impl PartitionHandle {
             changes.mark_unchanged();
             let start = self.inner.published.deleted_before();
             let why = match table.look_up(key, self.high_watermark(), start) {
-                Some(Lookup::Known(_)) if Instant::now() < until => return Ok(()),
-                Some(Lookup::Known(_) | Lookup::InTransaction) => IN_TRANSACTION,
-                Some(Lookup::Behind) | None => "the index of keys is being built",
+                Some(KeyLookupResult::Known(_)) if Instant::now() < until => return Ok(()),
+                Some(KeyLookupResult::Known(_) | KeyLookupResult::InTransaction) => IN_TRANSACTION,
+                Some(KeyLookupResult::Behind) | None => "the index of keys is being built",
             };
             if let Some((why, advice)) = table.status().state.trouble() {
                 let message = format!(
@@ -88,13 +88,13 @@ impl PartitionHandle {
                 return Err(KeyError::NoConditions(message));
             }
             if Instant::now() >= until || timeout_at(until, changes.changed()).await.is_err() {
-                return Err(not_now(why).into());
+                return Err(retriable_error(why).into());
             }
         }
     }
 }
 
-fn not_now(why: &str) -> ProduceError {
+fn retriable_error(why: &str) -> ProduceError {
     let message = format!("{why}; nothing was stored: try again");
     ProduceError::Restarting { message, retry_after: RETRY_AFTER }
 }
