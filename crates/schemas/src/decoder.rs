@@ -18,7 +18,7 @@ pub fn schema_id(bytes: &[u8]) -> Option<u32> {
 
 /// The result of decoding a key or value in the wire format.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Decoded {
+pub struct DecodedPayload {
     pub id: u32,
     /// One line of JSON, or the decoding error.
     pub json: Result<String, Error>,
@@ -37,7 +37,7 @@ impl Decoder {
         &mut self,
         bytes: &[u8],
         fetch: impl FnOnce(u32) -> Result<Schema, Error>,
-    ) -> Option<Decoded> {
+    ) -> Option<DecodedPayload> {
         let id = schema_id(bytes)?;
         let is_full = self.schemas.len() > KEPT_MAX || self.bytes > KEPT_BYTES_MAX;
         if is_full && !self.schemas.contains_key(&id) {
@@ -48,7 +48,7 @@ impl Decoder {
             .entry(id)
             .or_insert_with(|| fetch(id).inspect(|schema| self.bytes += schema.bytes));
         let json = schema.as_ref().map_err(Error::clone).and_then(|it| it.decode(&bytes[5..]));
-        Some(Decoded { id, json })
+        Some(DecodedPayload { id, json })
     }
 
     /// Returns the cached schema of an id. Only the most recently decoded id is certain not to have been evicted.

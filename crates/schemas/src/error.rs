@@ -15,7 +15,7 @@ pub struct Error {
 
 impl Error {
     pub fn new(reason: impl fmt::Display) -> Self {
-        Self { path: String::new(), reason: cut(reason.to_string()), is_limit: false }
+        Self { path: String::new(), reason: truncate_text(reason.to_string()), is_limit: false }
     }
 
     /// Creates an error for an exceeded limit: the input may be valid, but cannot be checked.
@@ -32,7 +32,7 @@ impl Error {
         let is_joined = step.is_empty() || self.path.is_empty() || self.path.starts_with('[');
         let step = &step[..step.floor_char_boundary(TEXT_BYTES_MAX)];
         Self {
-            path: cut(format!("{step}{}{}", if is_joined { "" } else { "." }, self.path)),
+            path: truncate_text(format!("{step}{}{}", if is_joined { "" } else { "." }, self.path)),
             ..self
         }
     }
@@ -43,7 +43,7 @@ impl Error {
     }
 }
 
-fn cut(mut text: String) -> String {
+fn truncate_text(mut text: String) -> String {
     if text.len() > TEXT_BYTES_MAX {
         text = format!("{}…", &text[..text.floor_char_boundary(TEXT_BYTES_MAX)]);
     }

@@ -1,22 +1,22 @@
 //! Input for [`Schema::encode`] that is not quite JSON: lines with a bare string, and rows of CSV.
 
-use crate::{Error, Parsed, Schema};
+use crate::{Error, ParsedSchemaBody, Schema};
 use serde::de::{Deserialize, Deserializer, IgnoredAny, MapAccess, Visitor};
 use serde_json::Value;
 use std::fmt;
 
 /// The JSON types that a schema allows at the top level of a record.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct TopLevel {
+pub struct TopLevelTypes {
     pub strings: bool,
     pub arrays: bool,
     pub objects: bool,
 }
 
-impl TopLevel {
+impl TopLevelTypes {
     /// Returns whether a line may be read as an unquoted string. A line that begins like one of the schema's arrays or
     /// objects may not: it is a malformed record, and must not be stored as text.
-    fn takes_bare(self, line: &str) -> bool {
+    fn accepts_bare_string(self, line: &str) -> bool {
         match line.trim_start().as_bytes().first() {
             Some(b'[') => self.strings && !self.arrays,
             Some(b'{') => self.strings && !self.objects,
@@ -26,11 +26,11 @@ impl TopLevel {
 }
 
 impl Schema {
-    pub fn top_level(&self) -> TopLevel {
+    pub fn top_level(&self) -> TopLevelTypes {
         match &self.parsed {
-            Parsed::Avro(schema) => schema.top_level(),
-            Parsed::Json(schema) => schema.top_level(),
-            Parsed::Protobuf(schema) => schema.top_level(),
+            ParsedSchemaBody::Avro(schema) => schema.top_level(),
+            ParsedSchemaBody::Json(schema) => schema.top_level(),
+            ParsedSchemaBody::Protobuf(schema) => schema.top_level(),
         }
     }
 
@@ -39,7 +39,7 @@ impl Schema {
     /// # Errors
     /// The line matches the schema neither as JSON nor as a bare string.
     pub fn encode_line(&self, id: u32, line: &[u8]) -> Result<Vec<u8>, Error> {
-        let Some(line) = str::from_utf8(line).ok().filter(|line| self.top_level().takes_bare(line))
+        let Some(line) = str::from_utf8(line).ok().filter(|line| self.top_level().accepts_bare_string(line))
         else {
             return self.encode(id, line);
         };
@@ -59,7 +59,7 @@ impl Schema {
         {
             return true;
         }
-        if self.top_level().takes_bare(text) && !is_json(text.trim()) {
+        if self.top_level().accepts_bare_string(text) && !is_json(text.trim()) {
             return false;
         }
         let meant = self.encode(1, Value::from(text).to_string().as_bytes());
@@ -85,17 +85,17 @@ impl Schema {
     /// Returns the JSON for a cell, or `None` if the field is to be omitted.
     fn json_of_cell(&self, column: &str, cell: &Value) -> Option<String> {
         let Some(text) = cell.as_str().map(str::trim) else { return Some(cell.to_string()) };
-        if self.field_takes(column, cell) {
+        if self.field_accepts(column, cell) {
             return Some(cell.to_string());
         }
         if text.is_empty() {
-            return self.field_takes(column, &Value::Null).then(|| "null".into());
+            return self.field_accepts(column, &Value::Null).then(|| "null".into());
         }
         // Spreadsheets write TRUE, and Python writes True.
         let boolean = ["true", "false"].into_iter().find(|it| text.eq_ignore_ascii_case(it));
         let json = boolean.unwrap_or(text);
         match serde_json::from_str(json) {
-            Ok(value) if self.field_takes(column, &value) => Some(json.into()),
+            Ok(value) if self.field_accepts(column, &value) => Some(json.into()),
             // Keep the cell as it is, so that encoding reports the error.
             _ => Some(cell.to_string()),
         }
@@ -103,11 +103,11 @@ impl Schema {
 
     /// Returns whether a field of the record accepts this value. Returns true for an unknown field, so that the field
     /// is passed on to the encoder.
-    fn field_takes(&self, name: &str, value: &Value) -> bool {
+    fn field_accepts(&self, name: &str, value: &Value) -> bool {
         match &self.parsed {
-            Parsed::Avro(schema) => schema.field_takes(name, value),
-            Parsed::Json(schema) => schema.field_takes(name, value),
-            Parsed::Protobuf(schema) => schema.field_takes(name, value),
+            ParsedSchemaBody::Avro(schema) => schema.field_accepts(name, value),
+            ParsedSchemaBody::Json(schema) => schema.field_accepts(name, value),
+            ParsedSchemaBody::Protobuf(schema) => schema.field_accepts(name, value),
         }
     }
 }

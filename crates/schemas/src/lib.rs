@@ -18,12 +18,12 @@ mod text;
 mod tests;
 
 pub use avro::without_comments;
-pub use decoder::{Decoded, Decoder, schema_id};
+pub use decoder::{DecodedPayload, Decoder, schema_id};
 pub use duramen_model::schema::{SchemaDefinition, SchemaFormat, CompatibilityLevel, SchemaReference};
 pub use error::Error;
 pub use imports::{Import, imports};
-pub use input::TopLevel;
-pub use limits::Budget;
+pub use input::TopLevelTypes;
+pub use limits::SchemaWorkBudget;
 
 use limits::{OBSTACLES_MAX, RECORD_BYTES_MAX, SCHEMA_BYTES_MAX};
 
@@ -38,16 +38,16 @@ pub struct Schema {
     /// The normal form whose hash the registry stores. It includes defaults, documentation and options. It must never
     /// change for a text that a release has accepted: new equivalences belong in [`Schema::lookup_form`].
     pub canonical: String,
-    parsed: Parsed,
+    parsed: ParsedSchemaBody,
     /// The size of the schema including its imports, of which it holds a parsed copy.
     bytes: usize,
 }
 
 #[derive(Debug)]
-enum Parsed {
-    Avro(Box<avro::Avro>),
-    Json(json::Rules),
-    Protobuf(protobuf::Protobuf),
+enum ParsedSchemaBody {
+    Avro(Box<avro::AvroSchema>),
+    Json(json::CompiledJsonSchema),
+    Protobuf(protobuf::ProtobufSchema),
 }
 
 impl Schema {
@@ -71,9 +71,9 @@ impl Schema {
 
     pub fn format(&self) -> SchemaFormat {
         match self.parsed {
-            Parsed::Avro(_) => SchemaFormat::Avro,
-            Parsed::Json(_) => SchemaFormat::Json,
-            Parsed::Protobuf(_) => SchemaFormat::Protobuf,
+            ParsedSchemaBody::Avro(_) => SchemaFormat::Avro,
+            ParsedSchemaBody::Json(_) => SchemaFormat::Json,
+            ParsedSchemaBody::Protobuf(_) => SchemaFormat::Protobuf,
         }
     }
 
@@ -81,9 +81,9 @@ impl Schema {
     /// Confluent's `normalize=true` ignores. The text is never stored, so it may change between releases.
     pub fn lookup_form(&self, normalize: bool) -> String {
         match &self.parsed {
-            Parsed::Avro(schema) => schema.lookup_form(normalize),
-            Parsed::Json(_) => self.canonical.clone(),
-            Parsed::Protobuf(schema) => schema.lookup_form(normalize),
+            ParsedSchemaBody::Avro(schema) => schema.lookup_form(normalize),
+            ParsedSchemaBody::Json(_) => self.canonical.clone(),
+            ParsedSchemaBody::Protobuf(schema) => schema.lookup_form(normalize),
         }
     }
 
@@ -93,21 +93,21 @@ impl Schema {
     /// An Avro name has a character that Avro's Java library rejects.
     pub fn check_new(&self) -> Result<(), Error> {
         match &self.parsed {
-            Parsed::Avro(schema) => schema.check_names(),
-            Parsed::Json(_) | Parsed::Protobuf(_) => Ok(()),
+            ParsedSchemaBody::Avro(schema) => schema.check_names(),
+            ParsedSchemaBody::Json(_) | ParsedSchemaBody::Protobuf(_) => Ok(()),
         }
     }
 
     /// Returns the reasons why this schema cannot read all data of `writer`, or an empty list if it can. Anything that
     /// cannot be proven compatible counts as incompatible.
-    pub fn obstacles(&self, writer: &Self, budget: &mut Budget) -> Vec<Error> {
+    pub fn incompatibilities(&self, writer: &Self, budget: &mut SchemaWorkBudget) -> Vec<Error> {
         let mut found = Vec::new();
         let compared = match (&self.parsed, &writer.parsed) {
-            (Parsed::Avro(reader), Parsed::Avro(writer)) => {
+            (ParsedSchemaBody::Avro(reader), ParsedSchemaBody::Avro(writer)) => {
                 reader.compare(writer, budget, &mut found)
             }
-            (Parsed::Json(reader), Parsed::Json(writer)) => reader.compare(writer, budget),
-            (Parsed::Protobuf(reader), Parsed::Protobuf(writer)) => {
+            (ParsedSchemaBody::Json(reader), ParsedSchemaBody::Json(writer)) => reader.compare(writer, budget),
+            (ParsedSchemaBody::Protobuf(reader), ParsedSchemaBody::Protobuf(writer)) => {
                 reader.compare(writer, budget, &mut found)
             }
             _ => Err(Error::new(format!("{} cannot read {}", self.format(), writer.format()))),
@@ -119,20 +119,20 @@ impl Schema {
 
     /// Returns a Protobuf schema as a `FileDescriptorProto` in base64, or `None` for other formats.
     pub fn serialized(&self) -> Option<String> {
-        let Parsed::Protobuf(schema) = &self.parsed else { return None };
+        let ParsedSchemaBody::Protobuf(schema) = &self.parsed else { return None };
         Some(schema.serialized())
     }
 
     /// Returns whether a nested Protobuf message follows a `map<K, V>` field. Such a field takes no message index,
     /// but clients that count the messages of a descriptor give it one.
     pub fn has_message_after_map(&self) -> bool {
-        matches!(&self.parsed, Parsed::Protobuf(schema) if schema.has_message_after_map())
+        matches!(&self.parsed, ParsedSchemaBody::Protobuf(schema) if schema.has_message_after_map())
     }
 
     /// Declares that the schema's id may also have been given to clients that give each map a message index. Records
     /// whose indexes then fit two messages are reported, and not decoded or encoded.
     pub fn mark_indexes_ambiguous(&mut self) {
-        if let Parsed::Protobuf(schema) = &mut self.parsed {
+        if let ParsedSchemaBody::Protobuf(schema) = &mut self.parsed {
             schema.mark_indexes_ambiguous();
         }
     }
@@ -140,7 +140,7 @@ impl Schema {
     /// Returns the text with `map<K, V>` fields in place of spelled-out map entries, as Confluent's `normalize=true`
     /// stores it. `None` means that this would change no message index.
     pub fn text_without_map_entries(&self) -> Option<&str> {
-        let Parsed::Protobuf(schema) = &self.parsed else { return None };
+        let ParsedSchemaBody::Protobuf(schema) = &self.parsed else { return None };
         schema.has_message_after_spelled_entry().then_some(&self.canonical)
     }
 
@@ -150,7 +150,7 @@ impl Schema {
     /// The schema has no such message.
     pub fn choose_message(&mut self, name: &str) -> Result<(), Error> {
         match &mut self.parsed {
-            Parsed::Protobuf(schema) => schema.choose(name),
+            ParsedSchemaBody::Protobuf(schema) => schema.choose(name),
             _ => Err(Error::new("only Protobuf has messages to choose from")),
         }
     }
@@ -162,9 +162,9 @@ impl Schema {
     pub fn decode(&self, body: &[u8]) -> Result<String, Error> {
         check_size(body)?;
         match &self.parsed {
-            Parsed::Avro(schema) => schema.decode(body),
-            Parsed::Json(_) => json::decode(body),
-            Parsed::Protobuf(schema) => schema.decode(body),
+            ParsedSchemaBody::Avro(schema) => schema.decode(body),
+            ParsedSchemaBody::Json(_) => json::decode(body),
+            ParsedSchemaBody::Protobuf(schema) => schema.decode(body),
         }
     }
 
@@ -177,9 +177,9 @@ impl Schema {
         let mut record = vec![MAGIC];
         record.extend(id.to_be_bytes());
         match &self.parsed {
-            Parsed::Avro(schema) => schema.encode(&text::value_of(json)?, &mut record)?,
-            Parsed::Json(schema) => schema.encode(json, &mut record)?,
-            Parsed::Protobuf(schema) => schema.encode(json, &mut record)?,
+            ParsedSchemaBody::Avro(schema) => schema.encode(&text::value_of(json)?, &mut record)?,
+            ParsedSchemaBody::Json(schema) => schema.encode(json, &mut record)?,
+            ParsedSchemaBody::Protobuf(schema) => schema.encode(json, &mut record)?,
         }
         check_size(&record).map(|()| record)
     }

@@ -25,21 +25,21 @@ const SEARCH_STEPS_MAX: u64 = 1_000_000;
 
 /// The remaining work that one request or record may cause, in steps. A step is roughly one visited field.
 #[derive(Debug)]
-pub struct Budget(u64);
+pub struct SchemaWorkBudget(u64);
 
-impl Default for Budget {
+impl Default for SchemaWorkBudget {
     fn default() -> Self {
         Self(STEPS_MAX)
     }
 }
 
-impl Budget {
+impl SchemaWorkBudget {
     /// Returns the budget for searching a subject's versions for another spelling of a schema.
     pub fn for_search() -> Self {
         Self(SEARCH_STEPS_MAX)
     }
 
-    pub fn is_used_up(&self) -> bool {
+    pub fn is_exhausted(&self) -> bool {
         self.0 == 0
     }
 

@@ -49,7 +49,7 @@ pub fn with_plain_integers(value: &Value) -> Value {
 }
 
 /// Describes a value for an error message: the value itself if it is short, or otherwise its JSON type.
-pub fn described(value: &Value) -> String {
+pub fn describe_value(value: &Value) -> String {
     match value {
         Value::Array(_) => "an array".into(),
         Value::Object(_) => "an object".into(),
@@ -60,14 +60,14 @@ pub fn described(value: &Value) -> String {
 
 /// Serializes a decoded record as one line of JSON, within the size and depth limits.
 pub fn line(record: &impl Serialize) -> Result<String, Error> {
-    let mut output = Limited(Vec::new());
-    record.serialize(&mut Serializer::with_formatter(&mut output, Depth(0))).map_err(Error::new)?;
+    let mut output = SizeLimitedBuffer(Vec::new());
+    record.serialize(&mut Serializer::with_formatter(&mut output, DepthLimitedFormatter(0))).map_err(Error::new)?;
     String::from_utf8(output.0).map_err(Error::new)
 }
 
-struct Limited(Vec<u8>);
+struct SizeLimitedBuffer(Vec<u8>);
 
-impl io::Write for Limited {
+impl io::Write for SizeLimitedBuffer {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if self.0.len() + bytes.len() > DECODED_BYTES_MAX {
             return Err(io::Error::other(format!(
@@ -84,9 +84,9 @@ impl io::Write for Limited {
 
 /// A formatter that limits nesting depth. Protobuf's `Any` is decoded during serialization, so only the output reveals
 /// its depth.
-struct Depth(usize);
+struct DepthLimitedFormatter(usize);
 
-impl Formatter for Depth {
+impl Formatter for DepthLimitedFormatter {
     fn begin_object<W: ?Sized + io::Write>(&mut self, output: &mut W) -> io::Result<()> {
         self.0 += 1;
         if self.0 > DEPTH_MAX {

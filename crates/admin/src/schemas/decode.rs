@@ -5,7 +5,7 @@ use super::error::RegistryApiError;
 use super::work::{RegistryResult, RegistryRequestContext, response_too_large};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use duramen_schemas::{Budget, Decoded, Decoder, Error};
+use duramen_schemas::{SchemaWorkBudget, DecodedPayload, Decoder, Error};
 use serde_json::{Value, json};
 
 const VALUES_MAX: usize = 5_000;
@@ -23,7 +23,7 @@ impl RegistryRequestContext<'_> {
             ));
         }
         let (mut decoder, budget, mut bytes, mut failures) =
-            (Decoder::default(), &mut Budget::default(), 0, 0);
+            (Decoder::default(), &mut SchemaWorkBudget::default(), 0, 0);
         let mut has_schema = std::collections::BTreeSet::new();
         let decode = |value: &String| {
             let value = STANDARD
@@ -45,14 +45,14 @@ impl RegistryRequestContext<'_> {
             };
             Ok(match decoder.decode(&value, fetch) {
                 None => Value::Null,
-                Some(Decoded { id, json: Ok(json) }) => {
+                Some(DecodedPayload { id, json: Ok(json) }) => {
                     bytes += json.len();
                     if bytes > ANSWER_BYTES_MAX {
                         return Err(response_too_large());
                     }
                     json!({"id": id, "json": json})
                 }
-                Some(Decoded { id, json: Err(error) }) => {
+                Some(DecodedPayload { id, json: Err(error) }) => {
                     failures += usize::from(has_schema.contains(&id));
                     json!({"id": id, "error": error.to_string()})
                 }

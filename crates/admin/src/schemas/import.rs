@@ -9,7 +9,7 @@ use super::work::{RegistryResult, RegistryRequestContext};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use duramen_api::schemas::{SchemaIdCounter, StoredSchema, SubjectVersion};
-use duramen_schemas::{Budget, SchemaDefinition, SchemaFormat};
+use duramen_schemas::{SchemaWorkBudget, SchemaDefinition, SchemaFormat};
 use ring::digest::{SHA256, digest};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -28,7 +28,7 @@ pub fn stored_verbatim(definition: SchemaDefinition) -> StoredSchema {
 
 impl RegistryRequestContext<'_> {
     pub fn import(&self, subject: &SubjectName, id: u32, number: i32, candidate: CandidateSchema) -> RegistryResult {
-        let budget = &mut Budget::default();
+        let budget = &mut SchemaWorkBudget::default();
         let known = self.registry.schema(id);
         if known.is_some_and(|known| !self.is_same_schema(known, &candidate, budget)) {
             return Err(RegistryApiError::not_permitted(format!(

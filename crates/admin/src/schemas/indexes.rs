@@ -7,7 +7,7 @@
 
 use super::work::{RegistryResult, RegistryRequestContext};
 use duramen_api::schemas::StoredSchema;
-use duramen_schemas::{Budget, Schema};
+use duramen_schemas::{SchemaWorkBudget, Schema};
 use std::sync::Arc;
 
 /// The digest suffix of an unambiguous id. Base64 has no colon, so no digest of an earlier release ends with it.
@@ -60,7 +60,7 @@ pub fn avoids_ambiguous_id(requested: &Schema, stored: &StoredSchema, known: &Sc
 
 impl RegistryRequestContext<'_> {
     /// Parses the schema of an id for use with that id's records.
-    pub fn parse_for_records(&self, stored: &StoredSchema, budget: &mut Budget) -> RegistryResult<Schema> {
+    pub fn parse_for_records(&self, stored: &StoredSchema, budget: &mut SchemaWorkBudget) -> RegistryResult<Schema> {
         let mut schema = self.parse(&stored.definition, budget)?;
         if is_ambiguous(stored, &schema) {
             schema.mark_indexes_ambiguous();

@@ -9,7 +9,7 @@ use super::register::CandidateSchema;
 use super::request::RegistryOperation;
 use super::work::{RegistryResult, RegistryRequestContext};
 use duramen_api::schemas::{StoredSchema, SubjectVersion};
-use duramen_schemas::{Budget, SchemaDefinition, SchemaFormat, Schema};
+use duramen_schemas::{SchemaWorkBudget, SchemaDefinition, SchemaFormat, Schema};
 use std::collections::BTreeSet;
 
 /// The result of searching a subject for a schema.
@@ -60,7 +60,7 @@ impl RegistryRequestContext<'_> {
         &self,
         stored: &StoredSchema,
         candidate: &CandidateSchema,
-        budget: &mut Budget,
+        budget: &mut SchemaWorkBudget,
     ) -> bool {
         if stored.definition == candidate.stored.definition {
             return true;
@@ -79,7 +79,7 @@ impl RegistryRequestContext<'_> {
 
     /// Returns the ids that the candidate has in any subject.
     pub fn ids_of(&self, candidate: &CandidateSchema) -> BTreeSet<u32> {
-        let budget = &mut Budget::default();
+        let budget = &mut SchemaWorkBudget::default();
         let mut ids = BTreeSet::new();
         let digests = indexes::digests_like(&candidate.stored);
         for id in digests.iter().flat_map(|digest| self.registry.ids(digest)) {
@@ -122,7 +122,7 @@ impl RegistryRequestContext<'_> {
         let Some(schema) = candidate.parsed() else { return SearchResult::Absent };
         let normalize = self.normalizes();
         let wanted = schema.lookup_form(normalize);
-        let budget = &mut Budget::for_search();
+        let budget = &mut SchemaWorkBudget::for_search();
         for (number, version) in newest_first() {
             let Some(stored) = self.registry.schema(version.id) else { continue };
             if !may_be_respelled(&stored.definition, &candidate.stored.definition) {
@@ -135,7 +135,7 @@ impl RegistryRequestContext<'_> {
                 {
                     return SearchResult::Found(number, version);
                 }
-                Err(_) if budget.is_used_up() => return SearchResult::GaveUpAt(number),
+                Err(_) if budget.is_exhausted() => return SearchResult::GaveUpAt(number),
                 // A schema that cannot be parsed is never equivalent to one that can.
                 Ok(_) | Err(_) => {}
             }
@@ -151,7 +151,7 @@ impl RegistryRequestContext<'_> {
         candidate: &CandidateSchema,
         with_deleted: bool,
     ) -> Option<(i32, SubjectVersion)> {
-        let budget = &mut Budget::for_search();
+        let budget = &mut SchemaWorkBudget::for_search();
         let hash = indexes::hash_of(&candidate.stored);
         self.registry.versions(subject).rfind(|(_, version)| {
             let Some(stored) = self.registry.schema(version.id) else { return false };

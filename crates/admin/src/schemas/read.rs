@@ -5,14 +5,14 @@ use super::indexes::is_ambiguous;
 use super::request::{SubjectName, VersionSelector};
 use super::work::{RegistryResult, RegistryRequestContext, response_too_large};
 use duramen_api::schemas::SubjectVersion;
-use duramen_schemas::{Budget, SchemaFormat};
+use duramen_schemas::{SchemaWorkBudget, SchemaFormat};
 use serde_json::{Value, json};
 
 /// The maximum number of schemas in one response, as in Confluent's registry.
 const LISTED_MAX: usize = 1_000;
 
 impl RegistryRequestContext<'_> {
-    fn definition(&self, id: u32, budget: &mut Budget) -> RegistryResult<Value> {
+    fn definition(&self, id: u32, budget: &mut SchemaWorkBudget) -> RegistryResult<Value> {
         let query = &self.request.query;
         let stored = self.stored(id)?;
         let mut shown = json!(stored.definition);
@@ -33,7 +33,7 @@ impl RegistryRequestContext<'_> {
         &self,
         subject: &str,
         (number, version): (i32, SubjectVersion),
-        budget: &mut Budget,
+        budget: &mut SchemaWorkBudget,
     ) -> RegistryResult<Value> {
         let mut shown = self.definition(version.id, budget)?;
         (shown["subject"], shown["version"], shown["id"]) =
@@ -47,7 +47,7 @@ impl RegistryRequestContext<'_> {
     pub fn by_id(&self, id: u32) -> RegistryResult<Value> {
         self.stored(id)?;
         self.check_may_read_id(id)?;
-        let mut shown = self.definition(id, &mut Budget::default())?;
+        let mut shown = self.definition(id, &mut SchemaWorkBudget::default())?;
         if self.request.query.fetch_max_id {
             shown["maxId"] = self.registry.counter().last_id.into();
         }
@@ -102,7 +102,7 @@ impl RegistryRequestContext<'_> {
     }
 
     pub fn schemas(&self) -> RegistryResult<Value> {
-        let (query, budget) = (&self.request.query, &mut Budget::default());
+        let (query, budget) = (&self.request.query, &mut SchemaWorkBudget::default());
         let all = self.visible()?.into_iter().flat_map(|subject| {
             let latest = self.listed_versions(subject).next_back().filter(|_| query.latest_only);
             let versions =
@@ -148,7 +148,7 @@ impl RegistryRequestContext<'_> {
     pub fn version(&self, subject: &str, which: VersionSelector) -> RegistryResult<Value> {
         let found = self.find(subject, which, self.request.query.deleted);
         self.check_may_read_version(subject, found.as_ref().map_or(0, |(number, _)| *number))?;
-        self.version_to_json(subject, found?, &mut Budget::default())
+        self.version_to_json(subject, found?, &mut SchemaWorkBudget::default())
     }
 
     pub fn referrers(&self, subject: &str, which: VersionSelector) -> RegistryResult<Value> {

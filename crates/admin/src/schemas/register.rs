@@ -12,7 +12,7 @@ use duramen_api::schemas::{SchemaIdCounter, RegistryEdit, Mode, StoredSchema, Su
 use duramen_metadata::access::Action;
 use duramen_metadata::injected::{InjectedBug, is_injected};
 use duramen_schemas::limits::{IMPORTS_MAX, OBSTACLES_MAX, SCHEMA_BYTES_MAX};
-use duramen_schemas::{Budget, SchemaDefinition, SchemaFormat, SchemaReference, Schema};
+use duramen_schemas::{SchemaWorkBudget, SchemaDefinition, SchemaFormat, SchemaReference, Schema};
 use ring::digest::{SHA256, digest};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -79,7 +79,7 @@ pub fn is_blank(value: &Value) -> bool {
 }
 
 impl RegistryRequestContext<'_> {
-    fn candidate(&self, budget: &mut Budget) -> RegistryResult<CandidateSchema> {
+    fn candidate(&self, budget: &mut SchemaWorkBudget) -> RegistryResult<CandidateSchema> {
         let body: SchemaRequestBody = self.request.body()?;
         if !is_blank(&body.rule_set) {
             return Err(RegistryApiError::unsupported(42210, "rule sets"));
@@ -171,7 +171,7 @@ impl RegistryRequestContext<'_> {
     }
 
     pub fn lookup(&self, subject: &str) -> RegistryResult<Value> {
-        let (budget, with_deleted) = (&mut Budget::default(), self.request.query.deleted);
+        let (budget, with_deleted) = (&mut SchemaWorkBudget::default(), self.request.query.deleted);
         if let Err(missing) = self.find(subject, VersionSelector::Latest, with_deleted) {
             return self.check_may_read_subject(subject).and(Err(missing));
         }
@@ -189,7 +189,7 @@ impl RegistryRequestContext<'_> {
 
     pub fn check_compatibility(&self, subject: &str, which: Option<VersionSelector>) -> RegistryResult<Value> {
         self.check_may_read_subject(subject)?;
-        let budget = &mut Budget::default();
+        let budget = &mut SchemaWorkBudget::default();
         let candidate = self.candidate(budget)?;
         let earlier = match which {
             Some(VersionSelector::Number(number)) => {
@@ -221,7 +221,7 @@ impl RegistryRequestContext<'_> {
         subject: &str,
         new: &CandidateSchema,
         earlier: &[(i32, SubjectVersion)],
-        budget: &mut Budget,
+        budget: &mut SchemaWorkBudget,
     ) -> RegistryResult<Vec<String>> {
         self.check_if_new(subject, new)?;
         let (level, mut found) = (self.registry.level(subject), Vec::new());
@@ -235,7 +235,7 @@ impl RegistryRequestContext<'_> {
             let schema = new.require_parsed()?;
             let old = match self.parse(&stored.definition, budget) {
                 Ok(old) => old,
-                Err(error) if budget.is_used_up() => return Err(error),
+                Err(error) if budget.is_exhausted() => return Err(error),
                 Err(error) => {
                     found.push(format!(
                         "version {number} cannot be parsed, so compatibility with it cannot be checked: {}",
@@ -245,13 +245,13 @@ impl RegistryRequestContext<'_> {
                 }
             };
             if level.is_backward() {
-                let all = schema.obstacles(&old, budget).into_iter();
+                let all = schema.incompatibilities(&old, budget).into_iter();
                 found.extend(
                     all.map(|why| format!("the new schema cannot read version {number}: {why}")),
                 );
             }
             if level.is_forward() {
-                let all = old.obstacles(schema, budget).into_iter();
+                let all = old.incompatibilities(schema, budget).into_iter();
                 found.extend(
                     all.map(|why| format!("version {number} cannot read the new schema: {why}")),
                 );
@@ -261,7 +261,7 @@ impl RegistryRequestContext<'_> {
     }
 
     pub fn register(&self, subject: &SubjectName) -> RegistryResult {
-        let budget = &mut Budget::default();
+        let budget = &mut SchemaWorkBudget::default();
         let candidate = self.candidate(budget)?;
         let is_meant = |(number, version): &(i32, SubjectVersion)| {
             candidate.id.is_none_or(|id| id == version.id)
@@ -309,7 +309,7 @@ impl RegistryRequestContext<'_> {
         subject: &SubjectName,
         number: i32,
         candidate: CandidateSchema,
-        budget: &mut Budget,
+        budget: &mut SchemaWorkBudget,
     ) -> RegistryResult {
         let obstacles = self.find_incompatibilities(subject, &candidate, &self.versions_to_check(subject), budget)?;
         if !obstacles.is_empty() {

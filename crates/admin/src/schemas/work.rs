@@ -5,7 +5,7 @@ use super::error::RegistryApiError;
 use super::request::{RegistryOperation, Request, VersionSelector};
 use duramen_api::schemas::{RegistryEdit, Mode, Registry, StoredSchema, SubjectVersion};
 use duramen_frontends::net::authenticator::AuthContext;
-use duramen_schemas::{Budget, SchemaDefinition, SchemaFormat, SchemaReference, Schema};
+use duramen_schemas::{SchemaWorkBudget, SchemaDefinition, SchemaFormat, SchemaReference, Schema};
 use serde_json::{Value, json};
 
 /// The maximum total number of versions and configurations. This limit and the next two exist because every node keeps
@@ -102,7 +102,7 @@ impl RegistryRequestContext<'_> {
     }
 
     /// Parses a schema whose references are known to exist.
-    pub fn parse(&self, definition: &SchemaDefinition, budget: &mut Budget) -> RegistryResult<Schema> {
+    pub fn parse(&self, definition: &SchemaDefinition, budget: &mut SchemaWorkBudget) -> RegistryResult<Schema> {
         let imports =
             duramen_schemas::imports(definition, &mut |SchemaReference { subject, version, .. }| {
                 let (_, version) = self.find(subject, VersionSelector::Number(*version), true)?;

@@ -4,7 +4,7 @@ use duramen_commands::schema::RegistryClient;
 use duramen_commands::support::progress::Progress;
 use duramen_commands::{FailureClass, Failure};
 use duramen_model::{Clock, Offset, Payload, Record, SystemClock};
-use duramen_schemas::{Decoded, Decoder, SchemaDefinition, Error};
+use duramen_schemas::{DecodedPayload, Decoder, SchemaDefinition, Error};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ const ASK_AGAIN_AFTER: Duration = Duration::from_secs(60);
 const NOTES_MAX: usize = 20;
 
 /// The decoding results for a record's key and value. Each is `None` if the field is null or not in the wire format.
-pub type DecodedKeyAndValue = [Option<Decoded>; 2];
+pub type DecodedKeyAndValue = [Option<DecodedPayload>; 2];
 
 pub struct RegistryRecordDecoder {
     registry: RegistryClient,
@@ -48,12 +48,12 @@ impl RegistryRecordDecoder {
         [("key", &mut record.key), ("value", &mut record.value)].map(|(part, payload)| {
             let decoded = self.decode(payload.as_ref()?);
             let (id, reason) = match &decoded {
-                Some(Decoded { json: Ok(json), .. }) => {
+                Some(DecodedPayload { json: Ok(json), .. }) => {
                     let text = serde_json::from_str::<String>(json).unwrap_or_else(|_| json.clone());
                     *payload = Some(text.into_bytes().into());
                     return decoded;
                 }
-                Some(Decoded { id, json: Err(error) }) => (Some(*id), format!("schema {id}: {error}")),
+                Some(DecodedPayload { id, json: Err(error) }) => (Some(*id), format!("schema {id}: {error}")),
                 // Keys are often plain text.
                 None if part == "key" => return None,
                 None => (None, "it does not begin with a schema's id".into()),
@@ -69,7 +69,7 @@ impl RegistryRecordDecoder {
 
     /// Restores the quotes of a decoded string if `produce --encode` would misread the line without them.
     pub fn quote_value(&self, record: &mut Record, decodings: &DecodedKeyAndValue) {
-        let [_, Some(Decoded { id, json: Ok(json) })] = decodings else { return };
+        let [_, Some(DecodedPayload { id, json: Ok(json) })] = decodings else { return };
         if json.starts_with('"')
             && let Some(schema) = self.decoder.schema(*id)
             && let Some(text) = record.value.as_deref().and_then(|it| str::from_utf8(it).ok())
@@ -79,7 +79,7 @@ impl RegistryRecordDecoder {
         }
     }
 
-    fn decode(&mut self, bytes: &Payload) -> Option<Decoded> {
+    fn decode(&mut self, bytes: &Payload) -> Option<DecodedPayload> {
         let Self { registry, decoder, clock, failed_at, outage, .. } = self;
         decoder.decode(bytes, |id| {
             outage.clone().map_or(Ok(()), Err)?;

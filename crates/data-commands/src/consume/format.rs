@@ -5,7 +5,7 @@ use super::decode::DecodedKeyAndValue;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use duramen_model::{Offset, Payload, Record, escape};
-use duramen_schemas::Decoded;
+use duramen_schemas::DecodedPayload;
 use serde::Serialize;
 use std::io::Write;
 use std::str::FromStr;
@@ -247,13 +247,13 @@ pub fn write_json(
     for_terminal: bool,
 ) {
     let (mut line, start) = (JsonRecord::of(place, record), output.len());
-    let is_json = |decoded: &Option<Decoded>| decoded.as_ref().is_some_and(|it| it.json.is_ok());
+    let is_json = |decoded: &Option<DecodedPayload>| decoded.as_ref().is_some_and(|it| it.json.is_ok());
     line.key.take_if(|_| is_json(&decoded[0]));
     line.value.take_if(|_| is_json(&decoded[1]));
     serde_json::to_writer(&mut *output, &line).expect("a vector accepts any JSON");
     output.pop();
     for (part, decoded) in ["key", "value"].iter().zip(decoded) {
-        let Some(Decoded { id, json }) = decoded else { continue };
+        let Some(DecodedPayload { id, json }) = decoded else { continue };
         let written = match json {
             Ok(json) => write!(output, r#","{part}_schema_id":{id},"{part}":{json}"#),
             Err(error) => {

@@ -1,28 +1,28 @@
 //! Avro's schema resolution rules, which determine whether a reader's schema can read all data of a writer's schema.
 
-use super::logical::Logical;
-use super::{Avro, Field, Kind, Type, TypeId, unqualified};
+use super::logical::AvroLogicalType;
+use super::{AvroSchema, Field, AvroTypeKind, Type, TypeId, unqualified};
 use crate::Error;
-use crate::limits::{Budget, OBSTACLES_MAX};
+use crate::limits::{SchemaWorkBudget, OBSTACLES_MAX};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A reader type and a writer type to compare, with the names of the record and field in which they occur.
-type Pair<'s> = (TypeId, TypeId, Option<(&'s str, &'s str)>);
+type ReaderWriterPair<'s> = (TypeId, TypeId, Option<(&'s str, &'s str)>);
 
 struct Comparison<'s> {
-    reader: &'s Avro,
-    writer: &'s Avro,
-    open: Vec<Pair<'s>>,
-    budget: &'s mut Budget,
+    reader: &'s AvroSchema,
+    writer: &'s AvroSchema,
+    open: Vec<ReaderWriterPair<'s>>,
+    budget: &'s mut SchemaWorkBudget,
     found: &'s mut Vec<Error>,
 }
 
-impl Avro {
+impl AvroSchema {
     /// Adds to `found` the incompatibilities that prevent this schema from reading data of `writer`.
     pub fn compare(
         &self,
         writer: &Self,
-        budget: &mut Budget,
+        budget: &mut SchemaWorkBudget,
         found: &mut Vec<Error>,
     ) -> Result<(), Error> {
         let open = vec![(self.root, writer.root, None)];
@@ -46,16 +46,16 @@ impl<'s> Comparison<'s> {
         self.found.push(Error::new(reason).within(field).within(unqualified(record)));
     }
 
-    fn step(&mut self, (reads, wrote, place): Pair<'s>) -> Result<(), Error> {
+    fn step(&mut self, (reads, wrote, place): ReaderWriterPair<'s>) -> Result<(), Error> {
         let (reader, writer) = (&self.reader.types[reads], &self.writer.types[wrote]);
         self.budget.spend(reader.aliases.len())?;
         match (&reader.kind, &writer.kind) {
-            (_, Kind::Union(union)) => {
+            (_, AvroTypeKind::Union(union)) => {
                 let branches = &union.branches;
                 self.budget.spend(branches.len())?;
                 self.open.extend(branches.iter().rev().map(|branch| (reads, *branch, place)));
             }
-            (Kind::Union(union), _) => {
+            (AvroTypeKind::Union(union), _) => {
                 let branches = &union.branches;
                 let all = || branches.iter().map(|id| (*id, &self.reader.types[*id]));
                 self.budget.spend(all().map(|(_, of)| 1 + of.aliases.len()).sum())?;
@@ -71,16 +71,16 @@ impl<'s> Comparison<'s> {
             _ if !matches(reader, writer) => {
                 self.report(
                     place,
-                    format!("{} cannot be read as {}", shown(writer), shown(reader)),
+                    format!("{} cannot be read as {}", describe_type(writer), describe_type(reader)),
                 );
             }
-            (Kind::Array(reads), Kind::Array(wrote)) | (Kind::Map(reads), Kind::Map(wrote)) => {
+            (AvroTypeKind::Array(reads), AvroTypeKind::Array(wrote)) | (AvroTypeKind::Map(reads), AvroTypeKind::Map(wrote)) => {
                 self.open.push((*reads, *wrote, place));
             }
-            (Kind::Record(reads), Kind::Record(wrote)) => {
+            (AvroTypeKind::Record(reads), AvroTypeKind::Record(wrote)) => {
                 self.fields(&reader.name, reads, wrote)?
             }
-            (Kind::Enum { symbols, has_default: false }, Kind::Enum { symbols: written, .. }) => {
+            (AvroTypeKind::Enum { symbols, has_default: false }, AvroTypeKind::Enum { symbols: written, .. }) => {
                 self.budget.spend(symbols.len() + written.len())?;
                 let known = BTreeSet::from_iter(symbols);
                 if let Some(symbol) = written.iter().find(|symbol| !known.contains(symbol)) {
@@ -133,8 +133,8 @@ impl<'s> Comparison<'s> {
 /// Returns whether two non-union types match, without comparing their nested types.
 fn matches(reader: &Type, writer: &Type) -> bool {
     if let (
-        Some(Logical::Decimal { precision, scale }),
-        Some(Logical::Decimal { precision: digits, scale: written }),
+        Some(AvroLogicalType::Decimal { precision, scale }),
+        Some(AvroLogicalType::Decimal { precision: digits, scale: written }),
     ) = (reader.logical, writer.logical)
         && (scale != written || precision < digits)
     {
@@ -145,27 +145,27 @@ fn matches(reader: &Type, writer: &Type) -> bool {
             || reader.aliases.contains(&writer.name)
     };
     match (&reader.kind, &writer.kind) {
-        (Kind::Record(_), Kind::Record(_)) | (Kind::Enum { .. }, Kind::Enum { .. }) => is_named(),
-        (Kind::Fixed(reads), Kind::Fixed(wrote)) => reads == wrote && is_named(),
-        (Kind::Array(_), Kind::Array(_))
-        | (Kind::Map(_), Kind::Map(_))
-        | (Kind::Long, Kind::Int)
-        | (Kind::Float, Kind::Int | Kind::Long)
-        | (Kind::Double, Kind::Int | Kind::Long | Kind::Float)
-        | (Kind::String, Kind::Bytes)
-        | (Kind::Bytes, Kind::String) => true,
+        (AvroTypeKind::Record(_), AvroTypeKind::Record(_)) | (AvroTypeKind::Enum { .. }, AvroTypeKind::Enum { .. }) => is_named(),
+        (AvroTypeKind::Fixed(reads), AvroTypeKind::Fixed(wrote)) => reads == wrote && is_named(),
+        (AvroTypeKind::Array(_), AvroTypeKind::Array(_))
+        | (AvroTypeKind::Map(_), AvroTypeKind::Map(_))
+        | (AvroTypeKind::Long, AvroTypeKind::Int)
+        | (AvroTypeKind::Float, AvroTypeKind::Int | AvroTypeKind::Long)
+        | (AvroTypeKind::Double, AvroTypeKind::Int | AvroTypeKind::Long | AvroTypeKind::Float)
+        | (AvroTypeKind::String, AvroTypeKind::Bytes)
+        | (AvroTypeKind::Bytes, AvroTypeKind::String) => true,
         (reads, wrote) => reads == wrote,
     }
 }
 
-fn shown(Type { kind, name, logical, .. }: &Type) -> String {
+fn describe_type(Type { kind, name, logical, .. }: &Type) -> String {
     match (logical, kind) {
-        (Some(Logical::Decimal { precision, scale }), _) => {
+        (Some(AvroLogicalType::Decimal { precision, scale }), _) => {
             format!("decimal({precision}, {scale})")
         }
-        (_, Kind::Fixed(size)) => format!("fixed {name} of {size} bytes"),
-        (_, Kind::Record(_)) => format!("record {name}"),
-        (_, Kind::Enum { .. }) => format!("enum {name}"),
+        (_, AvroTypeKind::Fixed(size)) => format!("fixed {name} of {size} bytes"),
+        (_, AvroTypeKind::Record(_)) => format!("record {name}"),
+        (_, AvroTypeKind::Enum { .. }) => format!("enum {name}"),
         _ => name.clone(),
     }
 }

@@ -1,9 +1,9 @@
 //! Writes an Avro datum as JSON.
 
 use super::union::{JsonKind, Union};
-use super::{Avro, Kind, Type, TypeId};
+use super::{AvroSchema, AvroTypeKind, Type, TypeId};
 use crate::Error;
-use crate::limits::{Budget, DECODED_BYTES_MAX, DEPTH_MAX, deeper, too_deep};
+use crate::limits::{SchemaWorkBudget, DECODED_BYTES_MAX, DEPTH_MAX, deeper, too_deep};
 use apache_avro::error::Details;
 use apache_avro::reader::datum::GenericDatumReader;
 use apache_avro::types::Value;
@@ -19,7 +19,7 @@ const MEMORY_BYTES_MAX: usize = 128 << 20;
 /// the innermost value, the library also counts a union and a reference to a named type.
 const LIBRARY_DEPTH_MAX: usize = 3 * (DEPTH_MAX + 1);
 
-impl Avro {
+impl AvroSchema {
     pub fn decode(&self, mut body: &[u8]) -> Result<String, Error> {
         // These limits are global, and only the first call in a process sets them.
         max_allocation_bytes(MEMORY_BYTES_MAX);
@@ -32,8 +32,8 @@ impl Avro {
         if !body.is_empty() {
             return Err(Error::new(format!("{} bytes follow the datum", body.len())));
         }
-        let mut printer = Printer { schema: self, output: Vec::new(), budget: Budget::default() };
-        printer.any(self.root, &value, 0)?;
+        let mut printer = Printer { schema: self, output: Vec::new(), budget: SchemaWorkBudget::default() };
+        printer.print_value(self.root, &value, 0)?;
         printer.check_size()?;
         String::from_utf8(printer.output).map_err(Error::new)
     }
@@ -41,10 +41,10 @@ impl Avro {
 
 /// Writes JSON text directly, because whether a union names its branch depends on the text of the branch's value.
 struct Printer<'s> {
-    schema: &'s Avro,
+    schema: &'s AvroSchema,
     output: Vec<u8>,
     /// Limits the trial encodings. Once it is used up, every potentially ambiguous branch is named.
-    budget: Budget,
+    budget: SchemaWorkBudget,
 }
 
 impl Printer<'_> {
@@ -59,33 +59,33 @@ impl Printer<'_> {
         serde_json::to_writer(&mut self.output, &value).map_err(Error::new)
     }
 
-    fn any(&mut self, id: TypeId, value: &Value, depth: usize) -> Result<(), Error> {
+    fn print_value(&mut self, id: TypeId, value: &Value, depth: usize) -> Result<(), Error> {
         self.check_size()?;
         let of = &self.schema.types[id];
         match (value, &of.kind) {
-            (Value::Array(items), Kind::Array(item_type)) => {
+            (Value::Array(items), AvroTypeKind::Array(item_type)) => {
                 let depth = deeper(depth)?;
                 self.output.push(b'[');
                 for (index, item) in items.iter().enumerate() {
                     if index > 0 {
                         self.output.push(b',');
                     }
-                    self.any(*item_type, item, depth)?;
+                    self.print_value(*item_type, item, depth)?;
                 }
                 self.output.push(b']');
                 Ok(())
             }
-            (Value::Map(entries), Kind::Map(value_type)) => {
+            (Value::Map(entries), AvroTypeKind::Map(value_type)) => {
                 let sorted = BTreeMap::from_iter(entries).into_iter();
                 self.object(sorted.map(|(key, value)| (key.as_str(), *value_type, value)), depth)
             }
-            (Value::Record(values), Kind::Record(fields)) => {
+            (Value::Record(values), AvroTypeKind::Record(fields)) => {
                 let pairs = fields.iter().zip(values);
                 let entries =
                     pairs.map(|(field, (_, value))| (field.name.as_str(), field.of, value));
                 self.object(entries, depth)
             }
-            (Value::Union(position, value), Kind::Union(union)) => {
+            (Value::Union(position, value), AvroTypeKind::Union(union)) => {
                 self.branch(union, *position as usize, value, depth)
             }
             _ => self.scalar(of, value),
@@ -105,7 +105,7 @@ impl Printer<'_> {
             }
             self.json(key)?;
             self.output.push(b':');
-            self.any(of, value, depth)?;
+            self.print_value(of, value, depth)?;
         }
         self.output.push(b'}');
         Ok(())
@@ -122,7 +122,7 @@ impl Printer<'_> {
             (Value::Float(number), _) => self.json(not_finite((*number).into())),
             (Value::Double(number), _) => self.json(not_finite(*number)),
             (Value::String(text), _) => self.json(text),
-            (Value::Enum(index, _), Kind::Enum { symbols, .. }) => {
+            (Value::Enum(index, _), AvroTypeKind::Enum { symbols, .. }) => {
                 self.json(&symbols[*index as usize])
             }
             (Value::Bytes(bytes) | Value::Fixed(_, bytes), _) => {
@@ -148,7 +148,7 @@ impl Printer<'_> {
         depth: usize,
     ) -> Result<(), Error> {
         let start = self.output.len();
-        self.any(union.branches[position], value, depth)?;
+        self.print_value(union.branches[position], value, depth)?;
         if self.needs_name(union, position, value, start) {
             let key = serde_json::Value::String(union.key_of(position, &self.schema.types));
             self.output.splice(start..start, format!("{{{key}:").into_bytes());
@@ -178,7 +178,7 @@ impl Printer<'_> {
 /// Returns the key of a record or map that has exactly one.
 fn only_key<'v>(of: &'v Type, value: &'v Value) -> Option<&'v str> {
     match (&of.kind, value) {
-        (Kind::Record(fields), _) if fields.len() == 1 => Some(&fields[0].name),
+        (AvroTypeKind::Record(fields), _) if fields.len() == 1 => Some(&fields[0].name),
         (_, Value::Map(entries)) if entries.len() == 1 => entries.keys().next().map(String::as_str),
         _ => None,
     }

@@ -1,10 +1,10 @@
 //! Encodes JSON as an Avro datum. The writer of `apache-avro` is not used, because its errors do not name the invalid
 //! field.
 
-use super::logical::Logical;
+use super::logical::AvroLogicalType;
 use super::union::{SymbolIndex, Union};
-use super::{Avro, Field, Kind, Type, TypeId};
-use crate::limits::{Budget, deeper};
+use super::{AvroSchema, Field, AvroTypeKind, Type, TypeId};
+use crate::limits::{SchemaWorkBudget, deeper};
 use crate::{Error, text};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -25,7 +25,7 @@ struct Writer<'w> {
     types: &'w [Type],
     symbols: &'w SymbolIndex,
     output: &'w mut Vec<u8>,
-    budget: &'w mut Budget,
+    budget: &'w mut SchemaWorkBudget,
     /// Whether the value is a field default. Defaults follow Avro's specification: bytes are code points, and logical
     /// types are ignored.
     is_default: bool,
@@ -40,8 +40,8 @@ struct BranchChoice {
     is_named: bool,
 }
 
-impl Avro {
-    fn writer<'w>(&'w self, output: &'w mut Vec<u8>, budget: &'w mut Budget) -> Writer<'w> {
+impl AvroSchema {
+    fn writer<'w>(&'w self, output: &'w mut Vec<u8>, budget: &'w mut SchemaWorkBudget) -> Writer<'w> {
         Writer {
             types: &self.types,
             symbols: &self.symbols,
@@ -53,7 +53,7 @@ impl Avro {
     }
 
     pub fn encode(&self, value: &Value, output: &mut Vec<u8>) -> Result<(), Error> {
-        self.writer(output, &mut Budget::default()).any(self.root, value, 0)
+        self.writer(output, &mut SchemaWorkBudget::default()).write_value(self.root, value, 0)
     }
 
     /// Checks that a default has its field's type.
@@ -61,9 +61,9 @@ impl Avro {
         &self,
         of: TypeId,
         value: &Value,
-        budget: &mut Budget,
+        budget: &mut SchemaWorkBudget,
     ) -> Result<(), Error> {
-        Writer { is_default: true, ..self.writer(&mut Vec::new(), budget) }.any(of, value, 0)
+        Writer { is_default: true, ..self.writer(&mut Vec::new(), budget) }.write_value(of, value, 0)
     }
 
     /// Returns whether `json`, the bare value of the branch at `position`, would be encoded as something else. Returns
@@ -73,7 +73,7 @@ impl Avro {
         union: &Union,
         position: usize,
         json: &[u8],
-        budget: &mut Budget,
+        budget: &mut SchemaWorkBudget,
     ) -> bool {
         if budget.spend(json.len() / 16).is_err() {
             return true;
@@ -85,20 +85,20 @@ impl Avro {
         }
     }
 
-    pub fn field_takes(&self, name: &str, value: &Value) -> bool {
+    pub fn field_accepts(&self, name: &str, value: &Value) -> bool {
         let roots = match &self.types[self.root].kind {
-            Kind::Union(union) => &union.branches[..],
+            AvroTypeKind::Union(union) => &union.branches[..],
             _ => std::slice::from_ref(&self.root),
         };
         let field_types = roots.iter().filter_map(|root| match &self.types[*root].kind {
-            Kind::Record(fields) => fields.iter().find(|it| it.name == name).map(|it| it.of),
-            Kind::Map(values) => Some(*values),
+            AvroTypeKind::Record(fields) => fields.iter().find(|it| it.name == name).map(|it| it.of),
+            AvroTypeKind::Map(values) => Some(*values),
             _ => None,
         });
         let mut field_types = field_types.peekable();
-        let budget = &mut Budget::default();
+        let budget = &mut SchemaWorkBudget::default();
         field_types.peek().is_none()
-            || field_types.any(|of| self.writer(&mut Vec::new(), budget).any(of, value, 0).is_ok())
+            || field_types.any(|of| self.writer(&mut Vec::new(), budget).write_value(of, value, 0).is_ok())
     }
 }
 
@@ -115,30 +115,30 @@ impl Writer<'_> {
     }
 
     /// `depth` counts the records, arrays and maps around the value.
-    fn any(&mut self, id: TypeId, value: &Value, depth: usize) -> Result<(), Error> {
+    fn write_value(&mut self, id: TypeId, value: &Value, depth: usize) -> Result<(), Error> {
         let of = &self.types[id];
         self.budget.spend(1)?;
         match (&of.kind, value) {
-            (Kind::Union(union), _) => self.union(union, value, depth).map(drop),
-            (Kind::Record(fields), Value::Object(given)) => {
+            (AvroTypeKind::Union(union), _) => self.union(union, value, depth).map(drop),
+            (AvroTypeKind::Record(fields), Value::Object(given)) => {
                 self.record(fields, given, deeper(depth)?)
             }
-            (Kind::Array(of), Value::Array(items)) => {
+            (AvroTypeKind::Array(of), Value::Array(items)) => {
                 let depth = deeper(depth)?;
                 self.long(items.len() as i64);
                 for (index, item) in items.iter().enumerate() {
-                    self.any(*of, item, depth)
+                    self.write_value(*of, item, depth)
                         .map_err(|error| error.within(&format!("[{index}]")))?;
                 }
                 self.output.extend((!items.is_empty()).then_some(0));
                 Ok(())
             }
-            (Kind::Map(of), Value::Object(entries)) => {
+            (AvroTypeKind::Map(of), Value::Object(entries)) => {
                 let depth = deeper(depth)?;
                 self.long(entries.len() as i64);
                 for (key, value) in entries {
                     self.bytes(key.as_bytes())?;
-                    self.any(*of, value, depth).map_err(|error| error.within(key))?;
+                    self.write_value(*of, value, depth).map_err(|error| error.within(key))?;
                 }
                 self.output.extend((!entries.is_empty()).then_some(0));
                 Ok(())
@@ -150,37 +150,37 @@ impl Writer<'_> {
     fn scalar(&mut self, of: &Type, value: &Value) -> Result<(), Error> {
         let logical = if self.is_default { None } else { of.logical };
         let wrong =
-            || Error::new(format!("expected {}, found {}", of.name, text::described(value)));
+            || Error::new(format!("expected {}, found {}", of.name, text::describe_value(value)));
         match (&of.kind, value) {
-            (Kind::Null, Value::Null) => {}
-            (Kind::Boolean, Value::Bool(value)) => self.output.push((*value).into()),
-            (Kind::String, Value::String(text)) => self.bytes(text.as_bytes())?,
-            (Kind::Int | Kind::Long, _) => {
+            (AvroTypeKind::Null, Value::Null) => {}
+            (AvroTypeKind::Boolean, Value::Bool(value)) => self.output.push((*value).into()),
+            (AvroTypeKind::String, Value::String(text)) => self.bytes(text.as_bytes())?,
+            (AvroTypeKind::Int | AvroTypeKind::Long, _) => {
                 let number = match logical.zip(value.as_str()) {
                     Some((logical, text)) => logical.time_number(text)?,
                     None => self.integer(value).ok_or_else(wrong)?,
                 };
-                if of.kind == Kind::Int && i32::try_from(number).is_err() {
+                if of.kind == AvroTypeKind::Int && i32::try_from(number).is_err() {
                     return Err(wrong());
                 }
                 self.long(number);
             }
-            (Kind::Float, _) => {
+            (AvroTypeKind::Float, _) => {
                 self.output
-                    .extend(float(value).and_then(narrowed).ok_or_else(wrong)?.to_le_bytes());
+                    .extend(float(value).and_then(narrow_to_f32).ok_or_else(wrong)?.to_le_bytes());
             }
-            (Kind::Double, _) => self.output.extend(float(value).ok_or_else(wrong)?.to_le_bytes()),
-            (Kind::Enum { symbols, .. }, Value::String(symbol)) => {
+            (AvroTypeKind::Double, _) => self.output.extend(float(value).ok_or_else(wrong)?.to_le_bytes()),
+            (AvroTypeKind::Enum { symbols, .. }, Value::String(symbol)) => {
                 self.budget.spend(symbols.len() / 64)?;
-                let unknown = || Error::new(format!("{symbol:?} is none of {}", listed(symbols)));
+                let unknown = || Error::new(format!("{symbol:?} is none of {}", join_names(symbols)));
                 self.long(
                     symbols.iter().position(|known| known == symbol).ok_or_else(unknown)? as i64
                 );
             }
-            (Kind::Bytes, _) => {
+            (AvroTypeKind::Bytes, _) => {
                 self.bytes(&self.binary(value, logical, None).ok_or_else(wrong)??)?
             }
-            (Kind::Fixed(size), _) => {
+            (AvroTypeKind::Fixed(size), _) => {
                 self.budget.spend(value.as_str().map_or(0, str::len) / 64)?;
                 let bytes = self.binary(value, logical, Some(*size)).ok_or_else(wrong)??;
                 if bytes.len() != *size {
@@ -211,12 +211,12 @@ impl Writer<'_> {
     fn binary(
         &self,
         value: &Value,
-        logical: Option<Logical>,
+        logical: Option<AvroLogicalType>,
         size: Option<usize>,
     ) -> Option<Result<Vec<u8>, Error>> {
         Some(match (value, logical) {
             (Value::String(text), Some(logical)) => logical.bytes(text, size),
-            (Value::Number(number), Some(decimal @ Logical::Decimal { .. })) => {
+            (Value::Number(number), Some(decimal @ AvroLogicalType::Decimal { .. })) => {
                 let text =
                     if number.is_f64() { number.as_f64()?.to_string() } else { number.to_string() };
                 match number.is_f64()
@@ -251,14 +251,14 @@ impl Writer<'_> {
         }
         for Field { name, of, default, .. } in fields {
             let written = match (given.get(name), default) {
-                (Some(value), _) => self.any(*of, value, depth),
+                (Some(value), _) => self.write_value(*of, value, depth),
                 (None, Some(default)) => {
                     let was_default = std::mem::replace(&mut self.is_default, true);
-                    let written = self.any(*of, default, depth);
+                    let written = self.write_value(*of, default, depth);
                     self.is_default = was_default;
                     written
                 }
-                (None, None) if !self.is_default && self.any(*of, &Value::Null, depth).is_ok() => {
+                (None, None) if !self.is_default && self.write_value(*of, &Value::Null, depth).is_ok() => {
                     Ok(())
                 }
                 (None, None) => Err(Error::new("it is missing, and has no default")),
@@ -304,7 +304,7 @@ impl Writer<'_> {
         }
         for &position in candidates.iter() {
             // Skipping an enum is far cheaper than formatting its error.
-            if let Kind::Enum { symbols, .. } = &types[union.branches[position]].kind
+            if let AvroTypeKind::Enum { symbols, .. } = &types[union.branches[position]].kind
                 && candidates.len() > 1
                 && !symbols.iter().any(|symbol| value == symbol)
             {
@@ -331,7 +331,7 @@ impl Writer<'_> {
     ) -> Result<Result<(), Error>, Error> {
         let start = self.output.len();
         self.long(position as i64);
-        match self.any(union.branches[position], value, depth) {
+        match self.write_value(union.branches[position], value, depth) {
             Ok(()) => Ok(Ok(())),
             Err(error) if error.is_limit() => Err(error),
             Err(misfit) => {
@@ -350,19 +350,19 @@ fn only_member(value: &Value) -> Option<(&String, &Value)> {
 fn no_branch_fits(union: &Union, value: &Value, types: &[Type]) -> Error {
     let names = union.branches.iter().map(|id| &types[*id].name);
     let mut not_null = names.clone().filter(|name| *name != "null");
-    let found = text::described(value);
+    let found = text::describe_value(value);
     match (not_null.next(), not_null.next()) {
         (Some(only), None) => Error::new(format!("expected {only}, found {found}")),
-        _ => Error::new(format!("{found} fits none of {}", listed(names))),
+        _ => Error::new(format!("{found} fits none of {}", join_names(names))),
     }
 }
 
-fn listed<'n>(names: impl IntoIterator<Item = &'n String>) -> String {
+fn join_names<'n>(names: impl IntoIterator<Item = &'n String>) -> String {
     Vec::from_iter(names.into_iter().take(LISTED_MAX).map(String::as_str)).join(", ")
 }
 
 /// Converts a number that the JSON parser has read as a double to a float. Returns `None` if it is too large.
-fn narrowed(number: f64) -> Option<f32> {
+fn narrow_to_f32(number: f64) -> Option<f32> {
     // Rounding the decimal digits gives back the float that was printed. Rounding the double may give its neighbour.
     let float: f32 = format!("{number:e}").parse().ok()?;
     (float.is_finite() == number.is_finite()).then_some(float)

@@ -1,6 +1,6 @@
 //! Converts Avro's logical types to and from text.
 
-use super::Kind;
+use super::AvroTypeKind;
 use crate::Error;
 use jiff::SignedDuration;
 use jiff::civil::{Date, DateTime, Time};
@@ -18,7 +18,7 @@ const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
 
 /// An Avro logical type. The time variants hold the length of their unit in nanoseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Logical {
+pub enum AvroLogicalType {
     Decimal {
         precision: usize,
         /// The specification has no negative scale, but Kafka Connect writes one for columns such as `NUMBER(5, -2)`.
@@ -32,10 +32,10 @@ pub enum Logical {
     Uuid,
 }
 
-impl Logical {
+impl AvroLogicalType {
     /// Parses the logical type of a type definition. Unknown and invalid logical types are ignored, as the
     /// specification requires.
-    pub fn of(object: &Map<String, Value>, kind: &Kind) -> Option<Self> {
+    pub fn of(object: &Map<String, Value>, kind: &AvroTypeKind) -> Option<Self> {
         let unit = |name: &str| match name {
             "millis" => Some(1_000_000),
             "micros" => Some(1_000),
@@ -43,7 +43,7 @@ impl Logical {
             _ => None,
         };
         match (object.get("logicalType")?.as_str()?, kind) {
-            ("decimal", Kind::Bytes | Kind::Fixed(_)) => {
+            ("decimal", AvroTypeKind::Bytes | AvroTypeKind::Fixed(_)) => {
                 let precision = usize::try_from(object.get("precision")?.as_u64()?).ok()?;
                 let scale = match object.get("scale") {
                     None | Some(Value::Null) => 0,
@@ -53,11 +53,11 @@ impl Logical {
                     && (-(DIGITS_MAX as isize)..=precision as isize).contains(&scale);
                 is_valid.then_some(Self::Decimal { precision, scale })
             }
-            ("uuid", Kind::Fixed(16)) => Some(Self::Uuid),
-            ("date", Kind::Int) => Some(Self::Date),
-            ("time-millis", Kind::Int) => Some(Self::Time(1_000_000)),
-            ("time-micros", Kind::Long) => Some(Self::Time(1_000)),
-            (name, Kind::Long) => match name.rsplit_once('-')? {
+            ("uuid", AvroTypeKind::Fixed(16)) => Some(Self::Uuid),
+            ("date", AvroTypeKind::Int) => Some(Self::Date),
+            ("time-millis", AvroTypeKind::Int) => Some(Self::Time(1_000_000)),
+            ("time-micros", AvroTypeKind::Long) => Some(Self::Time(1_000)),
+            (name, AvroTypeKind::Long) => match name.rsplit_once('-')? {
                 ("timestamp", name) => unit(name).map(Self::Timestamp),
                 ("local-timestamp", name) => unit(name).map(Self::LocalTimestamp),
                 _ => None,

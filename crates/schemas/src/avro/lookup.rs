@@ -2,12 +2,12 @@
 //! serializer sends what that library prints. It does not show where a type was defined, so a schema with references
 //! equals the one that has them written out.
 
-use super::{Avro, Field, Kind, Type, TypeId};
+use super::{AvroSchema, Field, AvroTypeKind, Type, TypeId};
 use crate::text;
 use serde_json::{Map, Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
-impl Avro {
+impl AvroSchema {
     pub fn lookup_form(&self, normalize: bool) -> String {
         let mut writer = FormWriter {
             types: &self.types,
@@ -39,14 +39,14 @@ impl FormWriter<'_> {
     fn usage(&mut self, id: TypeId) -> Value {
         let of = &self.types[id];
         let parts = match &of.kind {
-            Kind::Record(_) | Kind::Enum { .. } | Kind::Fixed(_) => {
+            AvroTypeKind::Record(_) | AvroTypeKind::Enum { .. } | AvroTypeKind::Fixed(_) => {
                 if self.seen.insert(id) {
                     self.pending.push(id);
                 }
                 return of.name.as_str().into();
             }
-            Kind::Array(part) | Kind::Map(part) => self.usage(*part),
-            Kind::Union(union) => union.branches.iter().map(|branch| self.usage(*branch)).collect(),
+            AvroTypeKind::Array(part) | AvroTypeKind::Map(part) => self.usage(*part),
+            AvroTypeKind::Union(union) => union.branches.iter().map(|branch| self.usage(*branch)).collect(),
             _ => Value::Null,
         };
         let mut attributes = of.attributes.clone();
@@ -57,9 +57,9 @@ impl FormWriter<'_> {
 
     fn definition(&mut self, of: &Type) -> Value {
         let content = match &of.kind {
-            Kind::Record(fields) => fields.iter().map(|field| self.field(field)).collect(),
-            Kind::Enum { symbols, .. } => json!(symbols),
-            Kind::Fixed(size) => json!(size),
+            AvroTypeKind::Record(fields) => fields.iter().map(|field| self.field(field)).collect(),
+            AvroTypeKind::Enum { symbols, .. } => json!(symbols),
+            AvroTypeKind::Fixed(size) => json!(size),
             _ => Value::Null,
         };
         let mut attributes = without_null_doc(&of.attributes);
@@ -91,7 +91,7 @@ impl FormWriter<'_> {
     fn default_value(&self, of: TypeId, default: &Value) -> Value {
         // Java reads the default "1.5" of a float or double as a number.
         let number = match (&self.types[of].kind, default) {
-            (Kind::Float | Kind::Double, Value::String(text)) => text.parse::<f64>().ok(),
+            (AvroTypeKind::Float | AvroTypeKind::Double, Value::String(text)) => text.parse::<f64>().ok(),
             _ => None,
         };
         let default =

@@ -15,9 +15,9 @@ mod union;
 
 pub use comments::without_comments;
 
-use crate::limits::{Budget, deeper};
-use crate::{Error, Import, Parsed, Schema, TopLevel, text};
-use logical::Logical;
+use crate::limits::{SchemaWorkBudget, deeper};
+use crate::{Error, Import, ParsedSchemaBody, Schema, TopLevelTypes, text};
+use logical::AvroLogicalType;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
 use union::{JsonKind, SymbolIndex, Union};
@@ -30,18 +30,18 @@ type TypeId = usize;
 
 #[derive(Debug)]
 struct Type {
-    kind: Kind,
+    kind: AvroTypeKind,
     /// The full name of a record, enum or fixed, or otherwise the type's keyword, such as `int` or `array`.
     name: String,
     /// The fully qualified aliases.
     aliases: Vec<String>,
-    logical: Option<Logical>,
+    logical: Option<AvroLogicalType>,
     /// The keys that do not describe the type's structure, such as `doc` and `logicalType`.
     attributes: Map<String, Value>,
 }
 
 #[derive(Debug, Clone, PartialEq)]
-enum Kind {
+enum AvroTypeKind {
     Null,
     Boolean,
     Int,
@@ -69,7 +69,7 @@ struct Field {
 }
 
 #[derive(Debug)]
-pub struct Avro {
+pub struct AvroSchema {
     types: Vec<Type>,
     /// The id of the schema's first own type. Earlier types come from references.
     first_own: TypeId,
@@ -90,17 +90,17 @@ pub fn parse(source: &str, imports: &[Import]) -> Result<Schema, Error> {
     let (root, canonical) = parser.schema(&source)?;
     let types = parser.types;
     let mut reduction =
-        Reduction { types: &types, defined: BTreeSet::new(), budget: Budget::of(COPIES_MAX) };
+        SchemaReducer { types: &types, defined: BTreeSet::new(), budget: SchemaWorkBudget::of(COPIES_MAX) };
     let structure = apache_avro::Schema::parse(reduction.of(root, 0)?).map_err(Error::new)?;
     let symbols = SymbolIndex::new(&types);
-    let parsed = Parsed::Avro(Box::new(Avro { types, first_own, root, symbols, structure }));
+    let parsed = ParsedSchemaBody::Avro(Box::new(AvroSchema { types, first_own, root, symbols, structure }));
     Ok(Schema { bytes: 0, text: text::compact(&source), canonical: canonical.to_string(), parsed })
 }
 
-impl Avro {
-    pub fn top_level(&self) -> TopLevel {
+impl AvroSchema {
+    pub fn top_level(&self) -> TopLevelTypes {
         let root = &self.types[self.root];
-        TopLevel {
+        TopLevelTypes {
             strings: JsonKind::String.can_be(root),
             arrays: JsonKind::Array.can_be(root),
             objects: JsonKind::Object.can_be(root),
@@ -111,10 +111,10 @@ impl Avro {
     pub fn check_names(&self) -> Result<(), Error> {
         for of in &self.types[self.first_own..] {
             match &of.kind {
-                Kind::Record(fields) => {
+                AvroTypeKind::Record(fields) => {
                     fields.iter().try_for_each(|field| check_name(&field.name))?
                 }
-                Kind::Enum { symbols, .. } => {
+                AvroTypeKind::Enum { symbols, .. } => {
                     symbols.iter().try_for_each(|symbol| check_name(symbol))?
                 }
                 _ => {}
@@ -143,36 +143,36 @@ fn unqualified(name: &str) -> &str {
 
 /// Reduces a schema to its structure, with generated names, because Confluent's registry serves stored schemas with
 /// arbitrary names.
-struct Reduction<'t> {
+struct SchemaReducer<'t> {
     types: &'t [Type],
     defined: BTreeSet<TypeId>,
-    budget: Budget,
+    budget: SchemaWorkBudget,
 }
 
-impl Reduction<'_> {
+impl SchemaReducer<'_> {
     fn of(&mut self, id: TypeId, depth: usize) -> Result<Value, Error> {
         let Type { kind, name, .. } = &self.types[id];
         let depth = deeper(depth)?;
         self.budget.spend(depth)?;
         let own = || format!("type{id}");
         Ok(match kind {
-            Kind::Record(_) | Kind::Enum { .. } | Kind::Fixed(_) if !self.defined.insert(id) => {
+            AvroTypeKind::Record(_) | AvroTypeKind::Enum { .. } | AvroTypeKind::Fixed(_) if !self.defined.insert(id) => {
                 own().into()
             }
-            Kind::Array(items) => {
+            AvroTypeKind::Array(items) => {
                 object(json!({"type": "array"}), "items", self.of(*items, depth)?)
             }
-            Kind::Map(values) => object(json!({"type": "map"}), "values", self.of(*values, depth)?),
-            Kind::Union(union) => {
+            AvroTypeKind::Map(values) => object(json!({"type": "map"}), "values", self.of(*values, depth)?),
+            AvroTypeKind::Union(union) => {
                 let branches = &union.branches;
-                if let Some(twice) = repeated(branches.iter()) {
+                if let Some(twice) = first_duplicate(branches.iter()) {
                     let name = &self.types[*twice].name;
                     return Err(Error::new(format!("a union has the duplicate branch {name}")));
                 }
                 branches.iter().map(|one| self.of(*one, depth)).collect::<Result<_, _>>()?
             }
-            Kind::Record(fields) => {
-                if let Some(twice) = repeated(fields.iter().map(|field| &field.name)) {
+            AvroTypeKind::Record(fields) => {
+                if let Some(twice) = first_duplicate(fields.iter().map(|field| &field.name)) {
                     return Err(Error::new(format!("{name} has the duplicate field {twice}")));
                 }
                 let mut reduced = Vec::with_capacity(fields.len());
@@ -182,22 +182,22 @@ impl Reduction<'_> {
                 }
                 object(json!({"type": "record", "name": own()}), "fields", reduced.into())
             }
-            Kind::Enum { symbols, .. } => {
+            AvroTypeKind::Enum { symbols, .. } => {
                 self.budget.spend(depth * symbols.len() / 4)?;
-                if let Some(twice) = repeated(symbols.iter()) {
+                if let Some(twice) = first_duplicate(symbols.iter()) {
                     return Err(Error::new(format!("{name} has the duplicate symbol {twice}")));
                 }
                 let numbered = (0..symbols.len()).map(|index| format!("s{index}")).collect();
                 object(json!({"type": "enum", "name": own()}), "symbols", numbered)
             }
-            Kind::Fixed(size) => json!({"type": "fixed", "name": own(), "size": size}),
+            AvroTypeKind::Fixed(size) => json!({"type": "fixed", "name": own(), "size": size}),
             _ => name.as_str().into(),
         })
     }
 }
 
 /// Returns the first item that occurs for the second time.
-fn repeated<'i, T: Ord>(mut items: impl Iterator<Item = &'i T>) -> Option<&'i T> {
+fn first_duplicate<'i, T: Ord>(mut items: impl Iterator<Item = &'i T>) -> Option<&'i T> {
     let mut seen = BTreeSet::new();
     items.find(|item| !seen.insert(*item))
 }

@@ -1,9 +1,9 @@
 //! Resolves the names in an Avro schema, and rewrites it to its normal form: with full names, and without implied
 //! values. Hashes of the normal form are stored, so it must never change.
 
-use super::logical::Logical;
+use super::logical::AvroLogicalType;
 use super::union::Union;
-use super::{Field, Kind, Type, TypeId};
+use super::{Field, AvroTypeKind, Type, TypeId};
 use crate::limits::deeper;
 use crate::{Error, text};
 use serde_json::{Map, Value};
@@ -24,7 +24,7 @@ pub struct Parser {
 
 /// The namespace and nesting depth at which a type appears.
 #[derive(Clone, Copy)]
-struct Scope<'n> {
+struct NamespaceScope<'n> {
     namespace: &'n str,
     depth: usize,
 }
@@ -33,10 +33,10 @@ impl Parser {
     /// Parses a schema, which may use the types of earlier ones.
     pub fn schema(&mut self, source: &str) -> Result<(TypeId, Value), Error> {
         let mut value = text::value_of(source.as_bytes())?;
-        Ok((self.any(&mut value, Scope { namespace: "", depth: 0 })?, value))
+        Ok((self.parse_type(&mut value, NamespaceScope { namespace: "", depth: 0 })?, value))
     }
 
-    fn add(&mut self, kind: Kind, name: &str) -> TypeId {
+    fn add(&mut self, kind: AvroTypeKind, name: &str) -> TypeId {
         self.types.push(Type {
             kind,
             name: name.into(),
@@ -47,15 +47,15 @@ impl Parser {
         self.types.len() - 1
     }
 
-    fn any(&mut self, value: &mut Value, scope: Scope<'_>) -> Result<TypeId, Error> {
-        let scope = Scope { depth: deeper(scope.depth)?, ..scope };
+    fn parse_type(&mut self, value: &mut Value, scope: NamespaceScope<'_>) -> Result<TypeId, Error> {
+        let scope = NamespaceScope { depth: deeper(scope.depth)?, ..scope };
         match value {
             Value::String(name) => self.by_name(name, scope),
             Value::Array(branches) => {
-                let branches = branches.iter_mut().map(|branch| self.any(branch, scope));
+                let branches = branches.iter_mut().map(|branch| self.parse_type(branch, scope));
                 let branches = branches.collect::<Result<_, _>>()?;
                 let union = Union::new(branches, &self.types);
-                Ok(self.add(Kind::Union(Box::new(union)), "union"))
+                Ok(self.add(AvroTypeKind::Union(Box::new(union)), "union"))
             }
             Value::Object(object) => {
                 let id = self.complex(object, scope)?;
@@ -64,11 +64,11 @@ impl Parser {
                 }
                 Ok(id)
             }
-            other => Err(Error::new(format!("{} is no type", text::described(other)))),
+            other => Err(Error::new(format!("{} is no type", text::describe_value(other)))),
         }
     }
 
-    fn by_name(&mut self, name: &mut String, scope: Scope<'_>) -> Result<TypeId, Error> {
+    fn by_name(&mut self, name: &mut String, scope: NamespaceScope<'_>) -> Result<TypeId, Error> {
         if let Some(kind) = primitive(name) {
             return Ok(self.add(kind, name));
         }
@@ -81,7 +81,7 @@ impl Parser {
         Ok(id)
     }
 
-    fn complex(&mut self, object: &mut Object, scope: Scope<'_>) -> Result<TypeId, Error> {
+    fn complex(&mut self, object: &mut Object, scope: NamespaceScope<'_>) -> Result<TypeId, Error> {
         let first_new = self.types.len();
         let id = match required(object, "type")?.as_str() {
             Some("record" | "error") => self.record(object, scope)?,
@@ -93,21 +93,21 @@ impl Parser {
                 let size = required(object, "size")?.as_u64().and_then(|size| size.try_into().ok());
                 let size =
                     size.ok_or_else(|| Error::new("the size of a fixed is a whole number"))?;
-                self.define(Kind::Fixed(size), object, scope)?
+                self.define(AvroTypeKind::Fixed(size), object, scope)?
             }
             Some("array") => {
-                let items = self.any(required(object, "items")?, scope)?;
-                self.add(Kind::Array(items), "array")
+                let items = self.parse_type(required(object, "items")?, scope)?;
+                self.add(AvroTypeKind::Array(items), "array")
             }
             Some("map") => {
-                let values = self.any(required(object, "values")?, scope)?;
-                self.add(Kind::Map(values), "map")
+                let values = self.parse_type(required(object, "values")?, scope)?;
+                self.add(AvroTypeKind::Map(values), "map")
             }
-            Some(_) => self.any(required(object, "type")?, scope)?,
+            Some(_) => self.parse_type(required(object, "type")?, scope)?,
             None => return Err(Error::new("\"type\" must be a name here, such as \"record\"")),
         };
         if id >= first_new {
-            self.types[id].logical = Logical::of(object, &self.types[id].kind);
+            self.types[id].logical = AvroLogicalType::of(object, &self.types[id].kind);
             self.types[id].attributes = attributes(object, &TYPE_KEYS);
         }
         Ok(id)
@@ -115,9 +115,9 @@ impl Parser {
 
     fn define(
         &mut self,
-        kind: Kind,
+        kind: AvroTypeKind,
         object: &mut Object,
-        scope: Scope<'_>,
+        scope: NamespaceScope<'_>,
     ) -> Result<TypeId, Error> {
         let namespace = object.remove("namespace");
         let namespace = namespace.as_ref().and_then(Value::as_str).unwrap_or(scope.namespace);
@@ -133,16 +133,16 @@ impl Parser {
         Ok(id)
     }
 
-    fn record(&mut self, object: &mut Object, scope: Scope<'_>) -> Result<TypeId, Error> {
-        let id = self.define(Kind::Record(Vec::new()), object, scope)?;
+    fn record(&mut self, object: &mut Object, scope: NamespaceScope<'_>) -> Result<TypeId, Error> {
+        let id = self.define(AvroTypeKind::Record(Vec::new()), object, scope)?;
         let namespace = namespace_of(&self.types[id].name).to_owned();
-        let scope = Scope { namespace: &namespace, ..scope };
+        let scope = NamespaceScope { namespace: &namespace, ..scope };
         let wrong = || Error::new("\"fields\" must be an array of objects");
         let mut fields = Vec::new();
         for field in required(object, "fields")?.as_array_mut().ok_or_else(wrong)? {
             let field = field.as_object_mut().ok_or_else(wrong)?;
             let name = name_in(field)?;
-            let of = required(field, "type").and_then(|value| self.any(value, scope));
+            let of = required(field, "type").and_then(|value| self.parse_type(value, scope));
             let of = of.map_err(|error| error.within(&name))?;
             field.retain(|key, value| key != "order" || value != "ascending");
             let aliases = take_aliases(field, "")?;
@@ -150,7 +150,7 @@ impl Parser {
             let attributes = attributes(field, &FIELD_KEYS);
             fields.push(Field { name, aliases, of, default, attributes });
         }
-        self.types[id].kind = Kind::Record(fields);
+        self.types[id].kind = AvroTypeKind::Record(fields);
         Ok(id)
     }
 }
@@ -178,16 +178,16 @@ fn namespace_of(name: &str) -> &str {
     name.rsplit_once('.').map_or("", |(namespace, _)| namespace)
 }
 
-fn primitive(name: &str) -> Option<Kind> {
+fn primitive(name: &str) -> Option<AvroTypeKind> {
     Some(match name {
-        "null" => Kind::Null,
-        "boolean" => Kind::Boolean,
-        "int" => Kind::Int,
-        "long" => Kind::Long,
-        "float" => Kind::Float,
-        "double" => Kind::Double,
-        "bytes" => Kind::Bytes,
-        "string" => Kind::String,
+        "null" => AvroTypeKind::Null,
+        "boolean" => AvroTypeKind::Boolean,
+        "int" => AvroTypeKind::Int,
+        "long" => AvroTypeKind::Long,
+        "float" => AvroTypeKind::Float,
+        "double" => AvroTypeKind::Double,
+        "bytes" => AvroTypeKind::Bytes,
+        "string" => AvroTypeKind::String,
         _ => return None,
     })
 }
@@ -218,11 +218,11 @@ fn take_aliases(object: &mut Object, namespace: &str) -> Result<Vec<String>, Err
     Ok(aliases)
 }
 
-fn enumeration(object: &mut Object) -> Result<Kind, Error> {
+fn enumeration(object: &mut Object) -> Result<AvroTypeKind, Error> {
     let symbols = strings(required(object, "symbols")?, "symbols")?;
     let default = object.get("default");
     if let Some(default) = default.filter(|it| !symbols.iter().any(|symbol| *it == symbol)) {
         return Err(Error::new(format!("the default {default} is no symbol of its enum")));
     }
-    Ok(Kind::Enum { symbols, has_default: default.is_some() })
+    Ok(AvroTypeKind::Enum { symbols, has_default: default.is_some() })
 }

@@ -1,7 +1,7 @@
 //! The branches of a union, indexed so that decoding and encoding a value do not visit all of them.
 
-use super::logical::Logical;
-use super::{Kind, Type, TypeId, unqualified};
+use super::logical::AvroLogicalType;
+use super::{AvroTypeKind, Type, TypeId, unqualified};
 use serde_json::Value;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -17,7 +17,7 @@ impl SymbolIndex {
     pub fn new(types: &[Type]) -> Self {
         let mut enums = BTreeMap::<String, Vec<TypeId>>::new();
         for (id, of) in types.iter().enumerate() {
-            let Kind::Enum { symbols, .. } = &of.kind else { continue };
+            let AvroTypeKind::Enum { symbols, .. } = &of.kind else { continue };
             for symbol in symbols {
                 enums.entry(symbol.clone()).or_default().push(id);
             }
@@ -66,20 +66,20 @@ impl JsonKind {
     /// Returns whether some value of this kind can be encoded as the type.
     pub fn can_be(self, of: &Type) -> bool {
         match &of.kind {
-            Kind::Null => self == Self::Null,
-            Kind::Boolean => self == Self::Boolean,
-            Kind::Int | Kind::Long => {
+            AvroTypeKind::Null => self == Self::Null,
+            AvroTypeKind::Boolean => self == Self::Boolean,
+            AvroTypeKind::Int | AvroTypeKind::Long => {
                 self == Self::Number || self == Self::String && of.logical.is_some()
             }
-            Kind::Float | Kind::Double => matches!(self, Self::Number | Self::String),
-            Kind::Bytes | Kind::Fixed(_) => {
-                let is_decimal = matches!(of.logical, Some(Logical::Decimal { .. }));
+            AvroTypeKind::Float | AvroTypeKind::Double => matches!(self, Self::Number | Self::String),
+            AvroTypeKind::Bytes | AvroTypeKind::Fixed(_) => {
+                let is_decimal = matches!(of.logical, Some(AvroLogicalType::Decimal { .. }));
                 self == Self::String || self == Self::Number && is_decimal
             }
-            Kind::String | Kind::Enum { .. } => self == Self::String,
-            Kind::Array(_) => self == Self::Array,
-            Kind::Map(_) | Kind::Record(_) => self == Self::Object,
-            Kind::Union(union) => !union.candidates(self).is_empty(),
+            AvroTypeKind::String | AvroTypeKind::Enum { .. } => self == Self::String,
+            AvroTypeKind::Array(_) => self == Self::Array,
+            AvroTypeKind::Map(_) | AvroTypeKind::Record(_) => self == Self::Object,
+            AvroTypeKind::Union(union) => !union.candidates(self).is_empty(),
         }
     }
 }
@@ -99,7 +99,7 @@ impl Union {
             positions.filter(|position| kind.can_be(type_at(*position))).collect()
         });
         let mut for_any_string = by_json_kind[JsonKind::String as usize].clone();
-        for_any_string.retain(|position| !matches!(type_at(*position).kind, Kind::Enum { .. }));
+        for_any_string.retain(|position| !matches!(type_at(*position).kind, AvroTypeKind::Enum { .. }));
         Self { branches, by_name, by_unqualified_name, by_json_kind, for_any_string }
     }
 
@@ -168,8 +168,8 @@ impl Union {
 /// Branches are tried by rank, and then by position. Types that store a value exactly as it is written come first.
 fn rank(of: &Type) -> u8 {
     match of.kind {
-        Kind::String | Kind::Int | Kind::Long => 0,
-        Kind::Float | Kind::Bytes => 2,
+        AvroTypeKind::String | AvroTypeKind::Int | AvroTypeKind::Long => 0,
+        AvroTypeKind::Float | AvroTypeKind::Bytes => 2,
         _ => 1,
     }
 }

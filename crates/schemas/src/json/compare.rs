@@ -3,26 +3,26 @@
 
 use super::validate::{is_multiple, type_of};
 use super::{
-    ALL_TYPES, ANYTHING, ARRAY, FRACTION, NOTHING, NUMBER, OBJECT, Pattern, Rule, RuleId, Rules,
-    STRING, Types, type_names,
+    ALL_TYPES, ANYTHING, ARRAY, FRACTION, NOTHING, NUMBER, OBJECT, LazyRegex, CompiledSubschema, SubschemaId, CompiledJsonSchema,
+    STRING, JsonTypeSet, type_names,
 };
 use crate::Error;
-use crate::limits::{Budget, DEPTH_MAX, deeper};
+use crate::limits::{SchemaWorkBudget, DEPTH_MAX, deeper};
 use std::collections::BTreeSet;
 
 /// The claim that a reader rule accepts all values of a writer rule that have one of `types`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Claim {
-    reads: RuleId,
-    wrote: RuleId,
-    types: Types,
+struct CompatibilityClaim {
+    reads: SubschemaId,
+    wrote: SubschemaId,
+    types: JsonTypeSet,
     /// Whether the two schemas have swapped roles, as they do for `not`.
     is_reversed: bool,
 }
 
-impl Claim {
+impl CompatibilityClaim {
     /// Returns the claim for a nested value, such as a property or an item.
-    fn part(self, reads: RuleId, wrote: RuleId) -> Self {
+    fn nested_claim(self, reads: SubschemaId, wrote: SubschemaId) -> Self {
         Self { reads, wrote, types: ALL_TYPES, ..self }
     }
 
@@ -33,32 +33,32 @@ impl Claim {
 
 struct Comparison<'s> {
     /// The reader and the writer.
-    schemas: [&'s Rules; 2],
+    schemas: [&'s CompiledJsonSchema; 2],
     /// The claims that are proven or being proven. They are assumed to hold, because schemas may be recursive.
-    assumed: BTreeSet<Claim>,
+    assumed: BTreeSet<CompatibilityClaim>,
     /// The assumed claims in insertion order. When a claim fails, all later claims are retracted too, because they may
     /// rely on it.
-    trail: Vec<Claim>,
-    budget: &'s mut Budget,
+    trail: Vec<CompatibilityClaim>,
+    budget: &'s mut SchemaWorkBudget,
     depth: usize,
 }
 
-type Shown = Result<(), Error>;
+type ProofResult = Result<(), Error>;
 
-impl Rules {
+impl CompiledJsonSchema {
     /// Checks that this schema accepts all values of `writer`. Returns the first incompatibility as the error.
-    pub fn compare(&self, writer: &Self, budget: &mut Budget) -> Shown {
+    pub fn compare(&self, writer: &Self, budget: &mut SchemaWorkBudget) -> ProofResult {
         let claim =
-            Claim { reads: self.root, wrote: writer.root, types: ALL_TYPES, is_reversed: false };
+            CompatibilityClaim { reads: self.root, wrote: writer.root, types: ALL_TYPES, is_reversed: false };
         let (assumed, trail) = Default::default();
-        Comparison { schemas: [self, writer], assumed, trail, budget, depth: 0 }.show(claim)
+        Comparison { schemas: [self, writer], assumed, trail, budget, depth: 0 }.prove(claim)
     }
 
     /// Follows rules that only refer to another one.
-    fn target(&self, mut id: RuleId) -> RuleId {
+    fn target(&self, mut id: SubschemaId) -> SubschemaId {
         for _ in 0..DEPTH_MAX {
             match self.all[id].all_of[..] {
-                [only] if self.all[id] == Rule { all_of: vec![only], ..Rule::default() } => {
+                [only] if self.all[id] == CompiledSubschema { all_of: vec![only], ..CompiledSubschema::default() } => {
                     id = only
                 }
                 _ => break,
@@ -70,7 +70,7 @@ impl Rules {
 
 /// Separates an incompatibility (the inner error) from an exceeded limit (the outer error), which aborts the
 /// comparison.
-fn attempt(shown: Shown) -> Result<Shown, Error> {
+fn attempt(shown: ProofResult) -> Result<ProofResult, Error> {
     match shown {
         Err(error) if error.is_limit() => Err(error),
         shown => Ok(shown),
@@ -78,30 +78,30 @@ fn attempt(shown: Shown) -> Result<Shown, Error> {
 }
 
 impl<'s> Comparison<'s> {
-    fn sides(&self, claim: Claim) -> (&'s Rules, &'s Rules) {
+    fn sides(&self, claim: CompatibilityClaim) -> (&'s CompiledJsonSchema, &'s CompiledJsonSchema) {
         (
             self.schemas[usize::from(claim.is_reversed)],
             self.schemas[usize::from(!claim.is_reversed)],
         )
     }
 
-    fn rules(&self, claim: Claim) -> (&'s Rule, &'s Rule) {
+    fn rules(&self, claim: CompatibilityClaim) -> (&'s CompiledSubschema, &'s CompiledSubschema) {
         let (reader, writer) = self.sides(claim);
         (&reader.all[claim.reads], &writer.all[claim.wrote])
     }
 
-    fn show(&mut self, claim: Claim) -> Shown {
+    fn prove(&mut self, claim: CompatibilityClaim) -> ProofResult {
         self.budget.spend(4)?;
         let (reader, writer) = self.sides(claim);
         let (reads, wrote) = (reader.target(claim.reads), writer.target(claim.wrote));
-        let claim = Claim { reads, wrote, types: claim.types & writer.all[wrote].types(), ..claim };
-        if claim.types == 0 || reader.all[reads] == Rule::default() || !self.assumed.insert(claim) {
+        let claim = CompatibilityClaim { reads, wrote, types: claim.types & writer.all[wrote].types(), ..claim };
+        if claim.types == 0 || reader.all[reads] == CompiledSubschema::default() || !self.assumed.insert(claim) {
             return Ok(());
         }
         let before = self.trail.len();
         self.trail.push(claim);
         self.depth = deeper(self.depth)?;
-        let shown = self.by_writer(claim);
+        let shown = self.prove_by_writer(claim);
         self.depth -= 1;
         if shown.is_err() {
             for claim in self.trail.drain(before..) {
@@ -113,7 +113,7 @@ impl<'s> Comparison<'s> {
 
     /// Proves a claim from the writer's enumerated values, its branches or one of its `allOf` parts, any of which is
     /// sufficient. Falls back to the writer's own keywords.
-    fn by_writer(&mut self, claim: Claim) -> Shown {
+    fn prove_by_writer(&mut self, claim: CompatibilityClaim) -> ProofResult {
         let ((reader, writer), (reads, wrote)) = (self.sides(claim), self.rules(claim));
         if let Some(values) = &wrote.values {
             let mut values = values.iter().filter(|value| type_of(value) & claim.types != 0);
@@ -135,13 +135,13 @@ impl<'s> Comparison<'s> {
         if !may_overlap {
             for branches in wrote.alternatives() {
                 let shown =
-                    branches.iter().try_for_each(|id| self.show(Claim { wrote: *id, ..claim }));
+                    branches.iter().try_for_each(|id| self.prove(CompatibilityClaim { wrote: *id, ..claim }));
                 let Err(obstacle) = attempt(shown)? else { return Ok(()) };
                 of_branches.get_or_insert(obstacle);
             }
         }
         for part in &wrote.all_of {
-            if attempt(self.show(Claim { wrote: *part, ..claim }))?.is_ok() {
+            if attempt(self.prove(CompatibilityClaim { wrote: *part, ..claim }))?.is_ok() {
                 return Ok(());
             }
         }
@@ -149,17 +149,17 @@ impl<'s> Comparison<'s> {
             return Err(Error::new("anyOf cannot be read as oneOf"));
         }
         let is_only_branches = wrote.properties.is_empty() && wrote.excluded == 0;
-        attempt(self.by_reader(claim))?.map_err(|own| match of_branches {
+        attempt(self.prove_by_reader(claim))?.map_err(|own| match of_branches {
             Some(obstacle) if is_only_branches => obstacle,
             _ => own,
         })
     }
 
     /// Proves a claim by proving every assertion of the reader's rule.
-    fn by_reader(&mut self, claim: Claim) -> Shown {
+    fn prove_by_reader(&mut self, claim: CompatibilityClaim) -> ProofResult {
         let (reads, wrote) = self.rules(claim);
         self.keywords(claim)?;
-        reads.all_of.iter().try_for_each(|part| self.show(Claim { reads: *part, ..claim }))?;
+        reads.all_of.iter().try_for_each(|part| self.prove(CompatibilityClaim { reads: *part, ..claim }))?;
         for wanted in reads.alternatives() {
             let mut shown = attempt(self.some_branch(wanted, claim))?;
             for own in wrote.alternatives() {
@@ -167,27 +167,27 @@ impl<'s> Comparison<'s> {
                     break;
                 }
                 let show_branch =
-                    |id: &RuleId| self.some_branch(wanted, Claim { wrote: *id, ..claim });
+                    |id: &SubschemaId| self.some_branch(wanted, CompatibilityClaim { wrote: *id, ..claim });
                 shown = attempt(own.iter().try_for_each(show_branch))?;
             }
             shown?;
         }
         if let Some(not) = reads.not {
             let shown =
-                attempt(self.show(claim.part(not, wrote.not.unwrap_or(NOTHING)).reversed()))?;
+                attempt(self.prove(claim.nested_claim(not, wrote.not.unwrap_or(NOTHING)).reversed()))?;
             shown.map_err(|_| Error::new("the reader's \"not\" rejects more than the writer's"))?;
         }
-        self.others(claim)
+        self.compare_other_keywords(claim)
     }
 
     /// For each type, one of the reader's branches must accept the values.
-    fn some_branch(&mut self, wanted: &[RuleId], claim: Claim) -> Shown {
+    fn some_branch(&mut self, wanted: &[SubschemaId], claim: CompatibilityClaim) -> ProofResult {
         let (reader, _) = self.sides(claim);
         'types: for types in (0..7).map(|bit| claim.types & (1 << bit)).filter(|types| *types != 0)
         {
             let mut obstacles = Vec::new();
             for reads in wanted.iter().copied() {
-                match attempt(self.show(Claim { reads, types, ..claim }))? {
+                match attempt(self.prove(CompatibilityClaim { reads, types, ..claim }))? {
                     Ok(()) => continue 'types,
                     Err(error) if reader.all[reader.target(reads)].types() & types != 0 => {
                         obstacles.push(error)
@@ -207,7 +207,7 @@ impl<'s> Comparison<'s> {
     }
 
     /// Checks keywords such as `if`, which must be equivalent in both schemas.
-    fn others(&mut self, claim: Claim) -> Shown {
+    fn compare_other_keywords(&mut self, claim: CompatibilityClaim) -> ProofResult {
         let (reads, wrote) = self.rules(claim);
         let changed = |keyword| {
             Error::new(format!(
@@ -215,17 +215,17 @@ impl<'s> Comparison<'s> {
             ))
         };
         for (key @ (keyword, _), id) in &reads.others {
-            let both = claim.part(*id, *wrote.others.get(key).ok_or_else(|| changed(keyword))?);
+            let both = claim.nested_claim(*id, *wrote.others.get(key).ok_or_else(|| changed(keyword))?);
             // The `unevaluated` keywords depend on all other keywords, so the whole rules must be equivalent.
             let whole = keyword.starts_with("unevaluated").then(|| claim.reversed());
             let shown =
-                [both, both.reversed()].into_iter().chain(whole).try_for_each(|it| self.show(it));
+                [both, both.reversed()].into_iter().chain(whole).try_for_each(|it| self.prove(it));
             attempt(shown)?.map_err(|_| changed(keyword))?;
         }
         Ok(())
     }
 
-    fn keywords(&mut self, claim: Claim) -> Shown {
+    fn keywords(&mut self, claim: CompatibilityClaim) -> ProofResult {
         let ((reads, wrote), types) = (self.rules(claim), claim.types);
         if types & reads.excluded != 0 {
             let (wrote, reads) = (type_names(types & reads.excluded), type_names(reads.types()));
@@ -255,14 +255,14 @@ impl<'s> Comparison<'s> {
                 return narrower("uniqueItems");
             }
             for index in 0..=reads.prefix_items.len().max(wrote.prefix_items.len()) {
-                let shown = self.show(claim.part(reads.of_item(index), wrote.of_item(index)));
+                let shown = self.prove(claim.nested_claim(reads.of_item(index), wrote.of_item(index)));
                 shown.map_err(|error| error.within(&format!("[{index}]")))?;
             }
         }
         if types & OBJECT == 0 { Ok(()) } else { self.properties(claim) }
     }
 
-    fn properties(&mut self, claim: Claim) -> Shown {
+    fn properties(&mut self, claim: CompatibilityClaim) -> ProofResult {
         let (reads, wrote) = self.rules(claim);
         self.budget.spend(reads.required.len() + reads.dependent_required.len())?;
         let is_there =
@@ -283,9 +283,9 @@ impl<'s> Comparison<'s> {
             let written = wrote.of_property(name, self.budget)?;
             for read in reads.of_property(name, self.budget)? {
                 // The writer's values fit all of its rules for the property, so any of them is enough.
-                let mut shown = attempt(self.show(claim.part(read, written[0])))?;
+                let mut shown = attempt(self.prove(claim.nested_claim(read, written[0])))?;
                 for other in &written[1..] {
-                    if shown.is_err() && attempt(self.show(claim.part(read, *other)))?.is_ok() {
+                    if shown.is_err() && attempt(self.prove(claim.nested_claim(read, *other)))?.is_ok() {
                         shown = Ok(());
                     }
                 }
@@ -293,7 +293,7 @@ impl<'s> Comparison<'s> {
             }
         }
         self.budget.spend(reads.pattern_properties.len() * wrote.pattern_properties.len())?;
-        let same = |rule: &Rule, pattern: &Pattern| {
+        let same = |rule: &CompiledSubschema, pattern: &LazyRegex| {
             rule.pattern_properties.iter().find(|it| it.0 == *pattern).map(|it| it.1)
         };
         for (pattern, read) in &reads.pattern_properties {
@@ -301,17 +301,17 @@ impl<'s> Comparison<'s> {
             let any =
                 wrote.pattern_properties.iter().map(|it| it.1).chain([wrote.additional_properties]);
             let written = same(wrote, pattern).map_or_else(|| any.collect(), |id| vec![id]);
-            let shown = written.into_iter().try_for_each(|id| self.show(claim.part(*read, id)));
+            let shown = written.into_iter().try_for_each(|id| self.prove(claim.nested_claim(*read, id)));
             shown.map_err(|error| error.within(&pattern.text))?;
         }
         for (pattern, written) in
             wrote.pattern_properties.iter().filter(|it| same(reads, &it.0).is_none())
         {
-            let shown = self.show(claim.part(reads.additional_properties, *written));
+            let shown = self.prove(claim.nested_claim(reads.additional_properties, *written));
             shown.map_err(|error| error.within(&pattern.text))?;
         }
         let shown = attempt(
-            self.show(claim.part(reads.additional_properties, wrote.additional_properties)),
+            self.prove(claim.nested_claim(reads.additional_properties, wrote.additional_properties)),
         )?;
         shown.map_err(|error| {
             Error::new(format!("the reader's additionalProperties is narrower: {error}"))
@@ -319,7 +319,7 @@ impl<'s> Comparison<'s> {
     }
 }
 
-fn explained(error: Error, read: RuleId, written: RuleId) -> Error {
+fn explained(error: Error, read: SubschemaId, written: SubschemaId) -> Error {
     match (read, written) {
         (NOTHING, _) => Error::new("the reader lacks it, and permits no additional properties"),
         (_, ANYTHING) => Error::new(
@@ -331,7 +331,7 @@ fn explained(error: Error, read: RuleId, written: RuleId) -> Error {
 }
 
 /// Returns whether all of the writer's values of these types satisfy one of the reader's bounds.
-fn implies(wrote: &Rule, types: Types, keyword: &str, bound: f64) -> bool {
+fn implies(wrote: &CompiledSubschema, types: JsonTypeSet, keyword: &str, bound: f64) -> bool {
     let has = |keyword: &str, holds: &dyn Fn(f64) -> bool| {
         wrote.bounds.get(keyword).is_some_and(|it| holds(*it))
     };

@@ -7,14 +7,14 @@ use std::collections::BTreeMap;
 
 /// A subschema.
 #[derive(Clone, Copy)]
-pub struct Place<'d> {
+pub struct SubschemaRef<'d> {
     pub value: &'d Value,
     /// The schema to which `#` refers here.
     pub base: &'d Value,
 }
 
-pub struct Documents<'d> {
-    pub root: Place<'d>,
+pub struct SchemaDocuments<'d> {
+    pub root: SubschemaRef<'d>,
     /// Schemas indexed by reference name and by `$id`.
     by_name: BTreeMap<&'d str, &'d Value>,
     /// Schemas indexed by the last path segment of their name, for references that spell the name differently. `None`
@@ -27,12 +27,12 @@ pub struct Documents<'d> {
     /// Anchors indexed by [`Place::base`], for generated schemas whose ids are not meant to start a new resource.
     anchors_by_base: BTreeMap<(*const Value, &'d str), &'d Value>,
     /// The scope of each subschema that has a `$ref`.
-    scopes: BTreeMap<*const Value, Scope<'d>>,
+    scopes: BTreeMap<*const Value, SubschemaScope<'d>>,
 }
 
 /// The context that a subschema inherits from its enclosing schemas.
 #[derive(Clone, Copy)]
-struct Scope<'d> {
+struct SubschemaScope<'d> {
     /// The nearest schema with an `$id`, or else the document.
     resource: &'d Value,
     /// The nearest `$schema`.
@@ -41,7 +41,7 @@ struct Scope<'d> {
 
 /// The meaning of a JSON value at its position in a schema.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Role {
+enum JsonValueRole {
     /// A schema, or an array of schemas.
     Schema,
     /// An object of schemas, whose keys are not keywords.
@@ -50,7 +50,7 @@ enum Role {
     Data,
 }
 
-impl Role {
+impl JsonValueRole {
     fn of_member(self, key: &str) -> Self {
         match (self, key) {
             (Self::Data, _) | (Self::Schema, "enum" | "const" | "default" | "examples") => {
@@ -66,7 +66,7 @@ impl Role {
     }
 }
 
-impl<'d> Scope<'d> {
+impl<'d> SubschemaScope<'d> {
     fn inner(self, schema: &'d Value) -> Self {
         let is_resource = id_of(schema).is_some_and(|id| !id.is_empty() && !id.starts_with('#'));
         if !is_resource {
@@ -81,7 +81,7 @@ fn file_of(name: &str) -> &str {
 }
 
 /// Resolves a relative name against a location.
-fn joined(location: &str, name: &str) -> String {
+fn resolve_location(location: &str, name: &str) -> String {
     let mut parts: Vec<&str> = location.split('/').collect();
     // An absolute path keeps the location's scheme and host.
     parts.truncate(if name.starts_with('/') { 3 } else { parts.len() - 1 });
@@ -99,7 +99,7 @@ fn id_of(value: &Value) -> Option<&str> {
     value["$id"].as_str().or(value["id"].as_str()).map(|id| id.trim_end_matches('#'))
 }
 
-impl<'d> Place<'d> {
+impl<'d> SubschemaRef<'d> {
     /// A subschema within this one.
     pub fn inner(self, value: &'d Value) -> Self {
         let is_own = value["$id"].as_str().is_some_and(|id| !id.starts_with(['#', '/']));
@@ -109,10 +109,10 @@ impl<'d> Place<'d> {
     }
 }
 
-impl<'d> Documents<'d> {
+impl<'d> SchemaDocuments<'d> {
     /// Indexes the documents in `named`. The first is the schema itself, and the others are its references.
     pub fn new(named: &'d [(&'d str, Value)]) -> Self {
-        let whole = |value| Place { value, base: value };
+        let whole = |value| SubschemaRef { value, base: value };
         let mut documents = Self {
             root: whole(&named[0].1),
             by_name: BTreeMap::new(),
@@ -125,17 +125,17 @@ impl<'d> Documents<'d> {
         named.iter().skip(1).for_each(|(name, value)| documents.name(name, value));
         let mut open = Vec::new();
         for (_, value) in named.iter().rev() {
-            let scope = Scope { resource: value, draft: value["$schema"].as_str() };
-            open.push((whole(value), scope, Role::Schema));
+            let scope = SubschemaScope { resource: value, draft: value["$schema"].as_str() };
+            open.push((whole(value), scope, JsonValueRole::Schema));
         }
-        while let Some((place @ Place { value, base }, outer, role)) = open.pop() {
-            let scope = if role == Role::Schema { outer.inner(value) } else { outer };
+        while let Some((place @ SubschemaRef { value, base }, outer, role)) = open.pop() {
+            let scope = if role == JsonValueRole::Schema { outer.inner(value) } else { outer };
             let id = id_of(value);
             if let Some(anchor) =
                 value["$anchor"].as_str().or(id.and_then(|id| id.strip_prefix('#')))
             {
                 documents.anchors_by_base.insert((base, anchor), value);
-                if role == Role::Schema {
+                if role == JsonValueRole::Schema {
                     documents.anchors.insert((scope.resource, anchor), value);
                 }
             }
@@ -153,12 +153,12 @@ impl<'d> Documents<'d> {
         documents
     }
 
-    fn scope(&self, referring: Place<'d>) -> Option<&Scope<'d>> {
+    fn scope(&self, referring: SubschemaRef<'d>) -> Option<&SubschemaScope<'d>> {
         self.scopes.get(&(referring.value as *const Value))
     }
 
     /// Returns whether the keywords beside a `$ref` count. Before draft 2019-09 they have no effect.
-    pub fn heeds_siblings(&self, referring: Place<'d>) -> bool {
+    pub fn applies_ref_siblings(&self, referring: SubschemaRef<'d>) -> bool {
         let draft = self.scope(referring).and_then(|scope| scope.draft);
         draft.is_some_and(|draft| draft.contains("/draft/20"))
     }
@@ -170,16 +170,16 @@ impl<'d> Documents<'d> {
         self.locations.insert(value, name);
     }
 
-    fn named(&self, from: Place<'d>, name: &str) -> Option<&'d Value> {
+    fn named(&self, from: SubschemaRef<'d>, name: &str) -> Option<&'d Value> {
         let location = self.locations.get(&(from.base as *const Value));
-        let beside = location.and_then(|location| self.by_name.get(&*joined(location, name)));
+        let beside = location.and_then(|location| self.by_name.get(&*resolve_location(location, name)));
         beside
             .or_else(|| self.by_name.get(name))
             .copied()
             .or_else(|| *self.by_file.get(file_of(name))?)
     }
 
-    pub fn resolve(&self, from: Place<'d>, reference: &'d str) -> Result<Place<'d>, Error> {
+    pub fn resolve(&self, from: SubschemaRef<'d>, reference: &'d str) -> Result<SubschemaRef<'d>, Error> {
         let (name, fragment) = reference.split_once('#').unwrap_or((reference, ""));
         let find = || {
             let base = match name {
@@ -193,7 +193,7 @@ impl<'d> Documents<'d> {
                 let anchored = self.anchors.get(&(resource as *const Value, fragment));
                 *anchored.or_else(|| self.anchors_by_base.get(&(base as *const Value, fragment)))?
             };
-            Some(Place { value, base }.inner(value))
+            Some(SubschemaRef { value, base }.inner(value))
         };
         let advice =
             if name.is_empty() { "" } else { "; register it, and add a reference with this name" };

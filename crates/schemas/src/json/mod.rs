@@ -7,8 +7,8 @@ mod parse;
 mod shape;
 mod validate;
 
-use crate::limits::Budget;
-use crate::{Error, Import, Parsed, Schema, text};
+use crate::limits::SchemaWorkBudget;
+use crate::{Error, Import, ParsedSchemaBody, Schema, text};
 use regex::{Regex, RegexBuilder};
 use serde::de::IgnoredAny;
 use serde_json::Value;
@@ -16,23 +16,23 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::OnceLock;
 
 /// The position of a rule in its [`Rules`].
-type RuleId = usize;
+type SubschemaId = usize;
 /// The rules of `true` and `false`.
-const ANYTHING: RuleId = 0;
-const NOTHING: RuleId = 1;
+const ANYTHING: SubschemaId = 0;
+const NOTHING: SubschemaId = 1;
 
 /// A set of JSON's types. Numbers are integers or fractions.
-type Types = u8;
-const NULL: Types = 1;
-const BOOLEAN: Types = 2;
-const INTEGER: Types = 4;
-const FRACTION: Types = 8;
-const STRING: Types = 16;
-const ARRAY: Types = 32;
-const OBJECT: Types = 64;
-const NUMBER: Types = INTEGER | FRACTION;
-const ALL_TYPES: Types = 127;
-const TYPE_NAMES: [(&str, Types); 7] = [
+type JsonTypeSet = u8;
+const NULL: JsonTypeSet = 1;
+const BOOLEAN: JsonTypeSet = 2;
+const INTEGER: JsonTypeSet = 4;
+const FRACTION: JsonTypeSet = 8;
+const STRING: JsonTypeSet = 16;
+const ARRAY: JsonTypeSet = 32;
+const OBJECT: JsonTypeSet = 64;
+const NUMBER: JsonTypeSet = INTEGER | FRACTION;
+const ALL_TYPES: JsonTypeSet = 127;
+const TYPE_NAMES: [(&str, JsonTypeSet); 7] = [
     ("null", NULL),
     ("boolean", BOOLEAN),
     ("number", NUMBER),
@@ -48,63 +48,63 @@ const PATTERN_COSTS: [(usize, usize); 2] = [(10_000, 1 << 20), (400_000, 16 << 2
 
 /// A schema and all its subschemas.
 #[derive(Debug)]
-pub struct Rules {
-    all: Vec<Rule>,
-    root: RuleId,
+pub struct CompiledJsonSchema {
+    all: Vec<CompiledSubschema>,
+    root: SubschemaId,
     /// The JSON types that the root is intended for, computed lazily.
-    root_types: OnceLock<Types>,
+    root_types: OnceLock<JsonTypeSet>,
 }
 
 /// The assertions of one subschema. The default accepts everything.
 #[derive(Debug, Default, PartialEq)]
-struct Rule {
+struct CompiledSubschema {
     /// The types that the subschema rejects.
-    excluded: Types,
+    excluded: JsonTypeSet,
     /// `enum` and `const`.
     values: Option<Vec<Value>>,
     /// The keywords that have a number, such as `minimum` and `maxLength`.
     bounds: BTreeMap<&'static str, f64>,
-    pattern: Option<Pattern>,
+    pattern: Option<LazyRegex>,
     is_unique: bool,
-    prefix_items: Vec<RuleId>,
-    items: RuleId,
-    properties: BTreeMap<String, RuleId>,
-    pattern_properties: Vec<(Pattern, RuleId)>,
-    additional_properties: RuleId,
+    prefix_items: Vec<SubschemaId>,
+    items: SubschemaId,
+    properties: BTreeMap<String, SubschemaId>,
+    pattern_properties: Vec<(LazyRegex, SubschemaId)>,
+    additional_properties: SubschemaId,
     required: BTreeSet<String>,
     /// The properties that have a default.
     defaulted: BTreeSet<String>,
     /// Pairs of a property and another property that it requires.
     dependent_required: BTreeSet<(String, String)>,
     /// The `allOf` subschemas, and the target of `$ref`.
-    all_of: Vec<RuleId>,
-    any_of: Vec<RuleId>,
-    one_of: Vec<RuleId>,
-    not: Option<RuleId>,
+    all_of: Vec<SubschemaId>,
+    any_of: Vec<SubschemaId>,
+    one_of: Vec<SubschemaId>,
+    not: Option<SubschemaId>,
     /// Keywords that must be equivalent in compatible versions, such as `if`. For `dependentSchemas`, the key also
     /// holds the property name.
-    others: BTreeMap<(&'static str, String), RuleId>,
+    others: BTreeMap<(&'static str, String), SubschemaId>,
 }
 
 /// A regular expression that is compiled when it is needed.
 #[derive(Debug)]
-struct Pattern {
+struct LazyRegex {
     text: String,
     compiled: OnceLock<Option<Regex>>,
 }
 
-impl PartialEq for Pattern {
+impl PartialEq for LazyRegex {
     fn eq(&self, other: &Self) -> bool {
         self.text == other.text
     }
 }
 
-impl Pattern {
+impl LazyRegex {
     fn new(text: &str) -> Self {
         Self { text: text.into(), compiled: OnceLock::new() }
     }
 
-    fn matches(&self, text: &str, budget: &mut Budget) -> Result<bool, Error> {
+    fn matches(&self, text: &str, budget: &mut SchemaWorkBudget) -> Result<bool, Error> {
         budget.spend(1 + text.len() / 4)?;
         let compiled = self.compiled.get_or_init(|| {
             // In ECMA-262 these classes are ASCII-only, which also keeps the compiled pattern small.
@@ -126,23 +126,23 @@ impl Pattern {
     }
 }
 
-impl Rule {
-    fn types(&self) -> Types {
+impl CompiledSubschema {
+    fn types(&self) -> JsonTypeSet {
         ALL_TYPES & !self.excluded
     }
 
     /// Returns the branch lists of `oneOf` and `anyOf`, if the rule has these keywords. A value must match a branch of
     /// each list.
-    fn alternatives(&self) -> impl Iterator<Item = &[RuleId]> {
+    fn alternatives(&self) -> impl Iterator<Item = &[SubschemaId]> {
         [&self.one_of[..], &self.any_of[..]].into_iter().filter(|branches| !branches.is_empty())
     }
 
-    fn other(&self, keyword: &'static str) -> Option<RuleId> {
+    fn other(&self, keyword: &'static str) -> Option<SubschemaId> {
         self.others.get(&(keyword, String::new())).copied()
     }
 
     /// Returns the rules that apply to a property's value. The result is never empty.
-    fn of_property(&self, name: &str, budget: &mut Budget) -> Result<Vec<RuleId>, Error> {
+    fn of_property(&self, name: &str, budget: &mut SchemaWorkBudget) -> Result<Vec<SubschemaId>, Error> {
         let mut rules = Vec::from_iter(self.properties.get(name).copied());
         for (pattern, rule) in &self.pattern_properties {
             rules.extend(pattern.matches(name, budget)?.then_some(*rule));
@@ -150,12 +150,12 @@ impl Rule {
         Ok(if rules.is_empty() { vec![self.additional_properties] } else { rules })
     }
 
-    fn of_item(&self, index: usize) -> RuleId {
+    fn of_item(&self, index: usize) -> SubschemaId {
         self.prefix_items.get(index).copied().unwrap_or(self.items)
     }
 }
 
-fn type_names(mut types: Types) -> String {
+fn type_names(mut types: JsonTypeSet) -> String {
     let mut names = Vec::new();
     for (name, of) in TYPE_NAMES {
         if types & of == of || types & of == FRACTION {
@@ -174,7 +174,7 @@ pub fn parse(source: &str, imports: &[Import]) -> Result<Schema, Error> {
             text::value_of(text.as_bytes()).map_err(|error| error.of_reference(name))?,
         ));
     }
-    let parsed = Parsed::Json(parse::rules(&documents::Documents::new(&named))?);
+    let parsed = ParsedSchemaBody::Json(parse::rules(&documents::SchemaDocuments::new(&named))?);
     Ok(Schema { bytes: 0, text: text::compact(source), canonical: named[0].1.to_string(), parsed })
 }
 
@@ -184,9 +184,9 @@ pub fn decode(body: &[u8]) -> Result<String, Error> {
     json.map(text::compact).ok_or_else(|| Error::new("it is not JSON"))
 }
 
-impl Rules {
+impl CompiledJsonSchema {
     pub fn encode(&self, json: &[u8], output: &mut Vec<u8>) -> Result<(), Error> {
-        self.validate(self.root, &text::value_of(json)?, &mut Budget::default(), 0)?;
+        self.validate(self.root, &text::value_of(json)?, &mut SchemaWorkBudget::default(), 0)?;
         output.extend(decode(json)?.bytes());
         Ok(())
     }

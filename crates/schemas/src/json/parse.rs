@@ -1,8 +1,8 @@
 //! Turns the keywords of a JSON Schema into rules. Unknown keywords are annotations.
 
-use super::documents::{Documents, Place};
+use super::documents::{SchemaDocuments, SubschemaRef};
 use super::validate::is_equal;
-use super::{ALL_TYPES, ANYTHING, NOTHING, Pattern, Rule, RuleId, Rules, TYPE_NAMES};
+use super::{ALL_TYPES, ANYTHING, NOTHING, LazyRegex, CompiledSubschema, SubschemaId, CompiledJsonSchema, TYPE_NAMES};
 use crate::{Error, text};
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
@@ -37,16 +37,16 @@ const OTHERS: [&str; 7] = [
 ];
 
 struct Parser<'d> {
-    documents: &'d Documents<'d>,
-    all: Vec<Rule>,
-    ids: BTreeMap<*const Value, RuleId>,
+    documents: &'d SchemaDocuments<'d>,
+    all: Vec<CompiledSubschema>,
+    ids: BTreeMap<*const Value, SubschemaId>,
     /// Subschemas that have an id but have not been parsed yet, each with the property that it belongs to.
-    open: Vec<(RuleId, Place<'d>, &'d str)>,
+    open: Vec<(SubschemaId, SubschemaRef<'d>, &'d str)>,
     property: &'d str,
 }
 
-pub fn rules<'d>(documents: &'d Documents<'d>) -> Result<Rules, Error> {
-    let all = vec![Rule::default(), Rule { excluded: ALL_TYPES, ..Rule::default() }];
+pub fn rules<'d>(documents: &'d SchemaDocuments<'d>) -> Result<CompiledJsonSchema, Error> {
+    let all = vec![CompiledSubschema::default(), CompiledSubschema { excluded: ALL_TYPES, ..CompiledSubschema::default() }];
     let mut parser =
         Parser { documents, all, ids: BTreeMap::new(), open: Vec::new(), property: "" };
     let root = parser.id_of(documents.root)?;
@@ -54,7 +54,7 @@ pub fn rules<'d>(documents: &'d Documents<'d>) -> Result<Rules, Error> {
         parser.property = property;
         parser.all[id] = parser.rule(place).map_err(|error| error.within(property))?;
     }
-    Ok(Rules { all: parser.all, root, root_types: OnceLock::new() })
+    Ok(CompiledJsonSchema { all: parser.all, root, root_types: OnceLock::new() })
 }
 
 fn expected(keyword: &str, what: &str) -> Error {
@@ -81,7 +81,7 @@ fn entries<'v>(
 }
 
 impl<'d> Parser<'d> {
-    fn id_of(&mut self, place: Place<'d>) -> Result<RuleId, Error> {
+    fn id_of(&mut self, place: SubschemaRef<'d>) -> Result<SubschemaId, Error> {
         match place.value {
             Value::Bool(true) => return Ok(ANYTHING),
             Value::Bool(false) => return Ok(NOTHING),
@@ -89,29 +89,29 @@ impl<'d> Parser<'d> {
             Value::Object(_) => {
                 return Err(Error::limit(format!("it has more than {RULES_MAX} subschemas")));
             }
-            other => return Err(Error::new(format!("{} is no schema", text::described(other)))),
+            other => return Err(Error::new(format!("{} is no schema", text::describe_value(other)))),
         }
         Ok(*self.ids.entry(place.value).or_insert_with(|| {
             self.open.push((self.all.len(), place, self.property));
-            self.all.push(Rule::default());
+            self.all.push(CompiledSubschema::default());
             self.all.len() - 1
         }))
     }
 
-    fn one(&mut self, place: Place<'d>, keyword: &str) -> Result<Option<RuleId>, Error> {
+    fn one(&mut self, place: SubschemaRef<'d>, keyword: &str) -> Result<Option<SubschemaId>, Error> {
         place.value.get(keyword).map(|value| self.id_of(place.inner(value))).transpose()
     }
 
-    fn list(&mut self, place: Place<'d>, keyword: &str) -> Result<Vec<RuleId>, Error> {
+    fn list(&mut self, place: SubschemaRef<'d>, keyword: &str) -> Result<Vec<SubschemaId>, Error> {
         let all = typed((place.value, keyword), "an array of schemas", Value::as_array)?;
         all.into_iter().flatten().map(|value| self.id_of(place.inner(value))).collect()
     }
 
-    fn rule(&mut self, place: Place<'d>) -> Result<Rule, Error> {
-        let (mut rule, value) = (Rule::default(), place.value);
+    fn rule(&mut self, place: SubschemaRef<'d>) -> Result<CompiledSubschema, Error> {
+        let (mut rule, value) = (CompiledSubschema::default(), place.value);
         if let Some(reference) = typed((value, "$ref"), "a string", Value::as_str)? {
             rule.all_of.push(self.id_of(self.documents.resolve(place, reference)?)?);
-            if !self.documents.heeds_siblings(place) {
+            if !self.documents.applies_ref_siblings(place) {
                 return Ok(rule);
             }
         }
@@ -142,7 +142,7 @@ impl<'d> Parser<'d> {
         Ok(rule)
     }
 
-    fn arrays(&mut self, place: Place<'d>, rule: &mut Rule) -> Result<(), Error> {
+    fn arrays(&mut self, place: SubschemaRef<'d>, rule: &mut CompiledSubschema) -> Result<(), Error> {
         let (first, rest) = item_keywords(place.value);
         rule.prefix_items = self.list(place, first)?;
         rule.items = self.one(place, rest)?.unwrap_or(ANYTHING);
@@ -151,7 +151,7 @@ impl<'d> Parser<'d> {
         Ok(())
     }
 
-    fn objects(&mut self, place: Place<'d>, rule: &mut Rule) -> Result<(), Error> {
+    fn objects(&mut self, place: SubschemaRef<'d>, rule: &mut CompiledSubschema) -> Result<(), Error> {
         let (value, outer) = (place.value, self.property);
         for (name, schema) in entries((value, "properties"))? {
             self.property = name;
@@ -161,7 +161,7 @@ impl<'d> Parser<'d> {
         }
         self.property = outer;
         for (pattern, schema) in entries((value, "patternProperties"))? {
-            rule.pattern_properties.push((Pattern::new(pattern), self.id_of(place.inner(schema))?));
+            rule.pattern_properties.push((LazyRegex::new(pattern), self.id_of(place.inner(schema))?));
         }
         rule.additional_properties = self.one(place, "additionalProperties")?.unwrap_or(ANYTHING);
         rule.required.extend(
@@ -192,7 +192,7 @@ fn item_keywords(value: &Value) -> (&'static str, &'static str) {
     if value["items"].is_array() { ("items", "additionalItems") } else { ("prefixItems", "items") }
 }
 
-fn scalars(value: &Value, rule: &mut Rule) -> Result<(), Error> {
+fn scalars(value: &Value, rule: &mut CompiledSubschema) -> Result<(), Error> {
     let types =
         typed((value, "type"), "one or more of JSON's types, such as \"string\"", |given| {
             let names = given.as_array().map_or(std::slice::from_ref(given), Vec::as_slice);
@@ -207,7 +207,7 @@ fn scalars(value: &Value, rule: &mut Rule) -> Result<(), Error> {
             rule.values.as_ref().is_none_or(|values| values.iter().any(|it| is_equal(it, only)));
         rule.values = Some(Vec::from_iter(is_listed.then(|| only.clone())));
     }
-    rule.pattern = typed((value, "pattern"), "a string", Value::as_str)?.map(Pattern::new);
+    rule.pattern = typed((value, "pattern"), "a string", Value::as_str)?.map(LazyRegex::new);
     for keyword in BOUNDS.into_iter().filter(|keyword| !value[keyword].is_boolean()) {
         rule.bounds
             .extend(typed((value, keyword), "a number", Value::as_f64)?.map(|it| (keyword, it)));

@@ -1,16 +1,16 @@
 //! Determines which JSON types a schema accepts, for interpreting bare strings and CSV cells.
 
 use super::validate::type_of;
-use super::{ALL_TYPES, ANYTHING, ARRAY, OBJECT, RuleId, Rules, STRING, Types};
-use crate::limits::{Budget, deeper};
-use crate::{Error, TopLevel};
+use super::{ALL_TYPES, ANYTHING, ARRAY, OBJECT, SubschemaId, CompiledJsonSchema, STRING, JsonTypeSet};
+use crate::limits::{SchemaWorkBudget, deeper};
+use crate::{Error, TopLevelTypes};
 use serde_json::Value;
 
-impl Rules {
-    pub fn top_level(&self) -> TopLevel {
-        let find = || self.intended_types(self.root, &mut Budget::default(), 0).unwrap_or(0);
+impl CompiledJsonSchema {
+    pub fn top_level(&self) -> TopLevelTypes {
+        let find = || self.intended_types(self.root, &mut SchemaWorkBudget::default(), 0).unwrap_or(0);
         let types = *self.root_types.get_or_init(find);
-        TopLevel {
+        TopLevelTypes {
             strings: types & STRING != 0,
             arrays: types & ARRAY != 0,
             objects: types & OBJECT != 0,
@@ -21,10 +21,10 @@ impl Rules {
     /// line of text is then a mistake and not a record.
     fn intended_types(
         &self,
-        id: RuleId,
-        budget: &mut Budget,
+        id: SubschemaId,
+        budget: &mut SchemaWorkBudget,
         depth: usize,
-    ) -> Result<Types, Error> {
+    ) -> Result<JsonTypeSet, Error> {
         let rule = &self.all[id];
         let depth = deeper(depth)?;
         budget.spend(1 + rule.values.as_ref().map_or(0, Vec::len))?;
@@ -50,17 +50,17 @@ impl Rules {
         Ok(types)
     }
 
-    pub fn field_takes(&self, name: &str, value: &Value) -> bool {
+    pub fn field_accepts(&self, name: &str, value: &Value) -> bool {
         // If a limit is exceeded, the cell is left unchanged, and validating the record reports the limit.
-        self.property_takes(self.root, name, value, &mut Budget::default(), 0).unwrap_or(true)
+        self.property_accepts(self.root, name, value, &mut SchemaWorkBudget::default(), 0).unwrap_or(true)
     }
 
-    fn property_takes(
+    fn property_accepts(
         &self,
-        id: RuleId,
+        id: SubschemaId,
         name: &str,
         value: &Value,
-        budget: &mut Budget,
+        budget: &mut SchemaWorkBudget,
         depth: usize,
     ) -> Result<bool, Error> {
         let rule = &self.all[id];
@@ -71,13 +71,13 @@ impl Rules {
             takes = takes && self.accepts(property, value, budget, depth)?;
         }
         for part in &rule.all_of {
-            takes = takes && self.property_takes(*part, name, value, budget, depth)?;
+            takes = takes && self.property_accepts(*part, name, value, budget, depth)?;
         }
         for branches in rule.alternatives() {
             let mut some_takes = false;
             for branch in branches {
                 some_takes =
-                    some_takes || self.property_takes(*branch, name, value, budget, depth)?;
+                    some_takes || self.property_accepts(*branch, name, value, budget, depth)?;
             }
             takes = takes && some_takes;
         }

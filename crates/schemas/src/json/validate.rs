@@ -1,15 +1,15 @@
 //! Validates values against a JSON Schema.
 
 use super::{
-    ARRAY, BOOLEAN, FRACTION, INTEGER, NOTHING, NULL, OBJECT, Rule, RuleId, Rules, STRING, Types,
+    ARRAY, BOOLEAN, FRACTION, INTEGER, NOTHING, NULL, OBJECT, CompiledSubschema, SubschemaId, CompiledJsonSchema, STRING, JsonTypeSet,
     type_names,
 };
-use crate::limits::{Budget, deeper};
+use crate::limits::{SchemaWorkBudget, deeper};
 use crate::{Error, text};
 use serde_json::{Map, Value};
 use std::collections::BTreeSet;
 
-pub fn type_of(value: &Value) -> Types {
+pub fn type_of(value: &Value) -> JsonTypeSet {
     match value {
         Value::Null => NULL,
         Value::Bool(_) => BOOLEAN,
@@ -49,17 +49,17 @@ pub fn is_equal(one: &Value, other: &Value) -> bool {
     }
 }
 
-impl Rules {
+impl CompiledJsonSchema {
     pub(super) fn validate(
         &self,
-        id: RuleId,
+        id: SubschemaId,
         value: &Value,
-        budget: &mut Budget,
+        budget: &mut SchemaWorkBudget,
         depth: usize,
     ) -> Result<(), Error> {
         let (rule, depth) = (&self.all[id], deeper(depth)?);
         budget.spend(1 + rule.values.as_ref().map_or(0, Vec::len) / 16)?;
-        let found = || text::described(value);
+        let found = || text::describe_value(value);
         if rule.excluded & type_of(value) != 0 {
             return Err(Error::new(match id {
                 NOTHING => "the schema does not permit it".into(),
@@ -77,18 +77,18 @@ impl Rules {
                 }
                 _ => {}
             },
-            Value::Array(items) => self.items(rule, items, budget, depth)?,
-            Value::Object(_) => self.properties(rule, value, budget, depth)?,
+            Value::Array(items) => self.validate_items(rule, items, budget, depth)?,
+            Value::Object(_) => self.validate_properties(rule, value, budget, depth)?,
             _ => {}
         }
-        self.combined(rule, value, budget, depth)
+        self.validate_combinators(rule, value, budget, depth)
     }
 
     pub(super) fn accepts(
         &self,
-        id: RuleId,
+        id: SubschemaId,
         value: &Value,
-        budget: &mut Budget,
+        budget: &mut SchemaWorkBudget,
         depth: usize,
     ) -> Result<bool, Error> {
         match self.validate(id, value, budget, depth) {
@@ -97,11 +97,11 @@ impl Rules {
         }
     }
 
-    fn combined(
+    fn validate_combinators(
         &self,
-        rule: &Rule,
+        rule: &CompiledSubschema,
         value: &Value,
-        budget: &mut Budget,
+        budget: &mut SchemaWorkBudget,
         depth: usize,
     ) -> Result<(), Error> {
         rule.all_of.iter().try_for_each(|part| self.validate(*part, value, budget, depth))?;
@@ -136,11 +136,11 @@ impl Rules {
         }
     }
 
-    fn items(
+    fn validate_items(
         &self,
-        rule: &Rule,
+        rule: &CompiledSubschema,
         items: &[Value],
-        budget: &mut Budget,
+        budget: &mut SchemaWorkBudget,
         depth: usize,
     ) -> Result<(), Error> {
         let (mut seen, mut contained) = (BTreeSet::new(), 0.0);
@@ -166,11 +166,11 @@ impl Rules {
         Ok(())
     }
 
-    fn properties(
+    fn validate_properties(
         &self,
-        rule: &Rule,
+        rule: &CompiledSubschema,
         value: &Value,
-        budget: &mut Budget,
+        budget: &mut SchemaWorkBudget,
         depth: usize,
     ) -> Result<(), Error> {
         budget.spend(rule.required.len() + rule.dependent_required.len())?;
@@ -196,7 +196,7 @@ impl Rules {
     }
 }
 
-fn check_bounds(rule: &Rule, value: &Value, budget: &mut Budget) -> Result<(), Error> {
+fn check_bounds(rule: &CompiledSubschema, value: &Value, budget: &mut SchemaWorkBudget) -> Result<(), Error> {
     for (keyword, bound) in &rule.bounds {
         let measure = match (*keyword, value) {
             ("minLength" | "maxLength", Value::String(text)) => {

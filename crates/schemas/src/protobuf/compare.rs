@@ -1,22 +1,22 @@
 //! Checks whether a reader's Protobuf file can read the records of a writer's. Fields are matched by number, messages
 //! by name.
 
-use super::Protobuf;
+use super::ProtobufSchema;
 use super::print::{real_oneof, type_name};
 use crate::Error;
-use crate::limits::{Budget, OBSTACLES_MAX};
+use crate::limits::{SchemaWorkBudget, OBSTACLES_MAX};
 use prost_reflect::{Cardinality, FieldDescriptor, Kind, MessageDescriptor};
 use std::collections::BTreeSet;
 
 /// The reader's message, if it has one, and the writer's message that it must read.
 type MessagePair = (Option<MessageDescriptor>, MessageDescriptor);
 
-impl Protobuf {
+impl ProtobufSchema {
     /// Adds the incompatibilities to `found`. Imported messages are compared only if a field uses them.
     pub fn compare(
         &self,
         writer: &Self,
-        budget: &mut Budget,
+        budget: &mut SchemaWorkBudget,
         found: &mut Vec<Error>,
     ) -> Result<(), Error> {
         let (reads, wrote) = (self.file.package_name(), writer.file.package_name());
@@ -42,14 +42,14 @@ impl Protobuf {
                 continue;
             }
             budget.spend(1 + 4 * (reads.fields().len() + wrote.fields().len()))?;
-            let obstacles = obstacles(&reads, &wrote, &mut open);
+            let obstacles = find_incompatibilities(&reads, &wrote, &mut open);
             found.extend(obstacles.into_iter().map(|error| error.within(name)));
         }
         Ok(())
     }
 }
 
-fn obstacles(
+fn find_incompatibilities(
     reads: &MessageDescriptor,
     wrote: &MessageDescriptor,
     open: &mut Vec<MessagePair>,

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 
 /// The rule for which map entries occupy a message index.
 #[derive(Debug, Clone, Copy)]
-pub enum Counting {
+pub enum MapEntryIndexing {
     /// Only the entries that the text spells out. This is Confluent's rule.
     Text,
     /// All entries, as in Python's serializer.
@@ -35,12 +35,12 @@ impl MessageIndexes {
     fn children<'a>(
         &'a self,
         parent: &'a MessageDescriptor,
-        counting: Counting,
+        counting: MapEntryIndexing,
     ) -> impl Iterator<Item = MessageDescriptor> + 'a {
         parent.child_messages().filter(move |child| match counting {
-            Counting::Text => !self.implicit_entries.contains(child.full_name()),
-            Counting::AllEntries => true,
-            Counting::NoEntries => !child.is_map_entry(),
+            MapEntryIndexing::Text => !self.implicit_entries.contains(child.full_name()),
+            MapEntryIndexing::AllEntries => true,
+            MapEntryIndexing::NoEntries => !child.is_map_entry(),
         })
     }
 
@@ -48,7 +48,7 @@ impl MessageIndexes {
     pub fn read<'b>(
         &self,
         mut body: &'b [u8],
-        counting: Counting,
+        counting: MapEntryIndexing,
     ) -> Option<(MessageDescriptor, &'b [u8])> {
         // An empty path means the first message.
         let levels = read_number(&mut body)?;
@@ -66,7 +66,7 @@ impl MessageIndexes {
         let mut indexes = Vec::new();
         let mut current = message.clone();
         while let Some(parent) = current.parent_message() {
-            indexes.extend(self.children(&parent, Counting::Text).position(|it| it == current));
+            indexes.extend(self.children(&parent, MapEntryIndexing::Text).position(|it| it == current));
             current = parent;
         }
         indexes.extend(self.file.messages().position(|it| it == current));
@@ -80,7 +80,7 @@ impl MessageIndexes {
     }
 
     /// Lists the nested messages other than map entries, each with its index in its parent.
-    pub fn nested(&self, counting: Counting) -> Vec<(MessageDescriptor, usize)> {
+    pub fn nested(&self, counting: MapEntryIndexing) -> Vec<(MessageDescriptor, usize)> {
         let mut nested = Vec::new();
         let mut parents = Vec::from_iter(self.file.messages());
         while let Some(parent) = parents.pop() {
@@ -95,8 +95,8 @@ impl MessageIndexes {
     }
 
     /// Returns whether `counting` gives any message another index than Confluent's rule does.
-    pub fn differ_with(&self, counting: Counting) -> bool {
-        self.nested(counting) != self.nested(Counting::Text)
+    pub fn differ_with(&self, counting: MapEntryIndexing) -> bool {
+        self.nested(counting) != self.nested(MapEntryIndexing::Text)
     }
 
     /// Reorders the file's `FileDescriptorProto` so that each message is at its index: the entries that take none

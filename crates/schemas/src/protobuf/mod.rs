@@ -12,11 +12,11 @@ mod shape;
 mod source;
 
 use crate::limits::SCHEMA_BYTES_MAX;
-use crate::{Error, Import, Parsed, Schema};
+use crate::{Error, Import, ParsedSchemaBody, Schema};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use indexes::{Counting, MessageIndexes};
-use print::Order;
+use indexes::{MapEntryIndexing, MessageIndexes};
+use print::DeclarationOrder;
 use prost::Message;
 use prost_reflect::prost_types::FileDescriptorProto;
 use prost_reflect::{DynamicMessage, FileDescriptor, MessageDescriptor, ReflectMessage, Value};
@@ -28,7 +28,7 @@ const ROOT: &str = "default";
 const SYNTAXES: &str = "; only proto2 and proto3 are supported";
 
 #[derive(Debug)]
-pub struct Protobuf {
+pub struct ProtobufSchema {
     file: FileDescriptor,
     indexes: MessageIndexes,
     /// Whether records may have been written with indexes that count all map entries.
@@ -52,7 +52,7 @@ pub fn parse(source: &str, imports: &[Import]) -> Result<Schema, Error> {
         None => source,
     };
     nesting::check(source)?;
-    let root = source::parse(ROOT, source).map_err(explained)?;
+    let root = source::parse(ROOT, source).map_err(convert_compiler_error)?;
     let implicit_entries = map_entries::implicit(root.file_descriptor_proto());
     let file = compile(root, imports)?;
     // The size includes the built-in imports.
@@ -60,8 +60,8 @@ pub fn parse(source: &str, imports: &[Import]) -> Result<Schema, Error> {
     let canonical = print::canonical(&file);
     let indexes = MessageIndexes::new(file.clone(), implicit_entries);
     let chosen = file.messages().next();
-    let protobuf = Protobuf { file, indexes, is_ambiguous: false, chosen };
-    Ok(Schema { bytes, text: source.into(), canonical, parsed: Parsed::Protobuf(protobuf) })
+    let protobuf = ProtobufSchema { file, indexes, is_ambiguous: false, chosen };
+    Ok(Schema { bytes, text: source.into(), canonical, parsed: ParsedSchemaBody::Protobuf(protobuf) })
 }
 
 fn reflected(descriptor: &[u8]) -> Result<DynamicMessage, Error> {
@@ -92,8 +92,8 @@ fn compile(root: File, imports: &[Import]) -> Result<FileDescriptor, Error> {
     // The compiler itself can panic at an invalid map entry, if an option has such a map.
     map_entries::check(root.file_descriptor_proto())?;
     let sources = imports.iter().map(|import| (import.name.clone(), import.text.clone())).collect();
-    let mut compiler = protox::Compiler::with_file_resolver(Files { root, sources });
-    compiler.open_file(ROOT).map_err(explained)?;
+    let mut compiler = protox::Compiler::with_file_resolver(ProtoSourceFiles { root, sources });
+    compiler.open_file(ROOT).map_err(convert_compiler_error)?;
     let pool = compiler.descriptor_pool();
     // A file that defines `MessageOptions` itself can set the option under another name.
     pool.file_descriptor_protos().try_for_each(map_entries::check)?;
@@ -101,7 +101,7 @@ fn compile(root: File, imports: &[Import]) -> Result<FileDescriptor, Error> {
 }
 
 /// Converts a compiler error. Its `Debug` output is used, because only that includes the line number.
-fn explained(error: protox::Error) -> Error {
+fn convert_compiler_error(error: protox::Error) -> Error {
     let mut text = if error.file().is_some() { format!("{error:?}") } else { error.to_string() };
     if let Some(rest) = text.strip_prefix(ROOT).and_then(|rest| rest.strip_prefix(':')) {
         let has_line = rest.starts_with(|c: char| c.is_ascii_digit());
@@ -115,12 +115,12 @@ fn explained(error: protox::Error) -> Error {
     Error::new(text + advice)
 }
 
-struct Files {
+struct ProtoSourceFiles {
     root: File,
     sources: BTreeMap<String, String>,
 }
 
-impl FileResolver for Files {
+impl FileResolver for ProtoSourceFiles {
     fn open_file(&self, name: &str) -> Result<File, protox::Error> {
         if name == ROOT {
             return Ok(self.root.clone());
@@ -136,23 +136,23 @@ impl FileResolver for Files {
     }
 }
 
-impl Protobuf {
+impl ProtobufSchema {
     /// Returns the schema as Confluent prints it, followed by the index of each nested message.
     pub fn lookup_form(&self, normalize: bool) -> String {
-        let order = if normalize { Order::Sorted } else { Order::OneofsLast };
+        let order = if normalize { DeclarationOrder::Sorted } else { DeclarationOrder::OneofsLast };
         let mut form = print::for_comparison(&self.file, order);
-        for (message, index) in self.indexes.nested(Counting::Text) {
+        for (message, index) in self.indexes.nested(MapEntryIndexing::Text) {
             form.push_str(&format!("{} at {index}\n", message.full_name()));
         }
         form
     }
 
     pub fn has_message_after_map(&self) -> bool {
-        self.indexes.differ_with(Counting::AllEntries)
+        self.indexes.differ_with(MapEntryIndexing::AllEntries)
     }
 
     pub fn has_message_after_spelled_entry(&self) -> bool {
-        self.indexes.differ_with(Counting::NoEntries)
+        self.indexes.differ_with(MapEntryIndexing::NoEntries)
     }
 
     pub fn mark_indexes_ambiguous(&mut self) {

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// The order in which fields and other declarations are printed.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Order {
+pub enum DeclarationOrder {
     /// As in the schema.
     Declared,
     /// As Confluent prints them: plain fields, then oneofs, then nested messages.
@@ -23,14 +23,14 @@ struct Printer {
     text: String,
     depth: usize,
     syntax: Syntax,
-    order: Order,
+    order: DeclarationOrder,
     /// The full names of the map entries that are printed as messages.
     spelled_entries: BTreeSet<String>,
 }
 
 /// Prints the normal form whose hash is stored, which must stay as released. Every map is a `map<K, V>` field in it.
 pub fn canonical(file: &FileDescriptor) -> String {
-    print(file, Order::Declared, BTreeSet::new())
+    print(file, DeclarationOrder::Declared, BTreeSet::new())
 }
 
 /// Prints a descriptor as source in which each message keeps its index: map entries before a message are spelled out.
@@ -48,15 +48,15 @@ pub fn source(file: &FileDescriptor) -> String {
             }
         }
     }
-    print(file, Order::Declared, spelled_entries)
+    print(file, DeclarationOrder::Declared, spelled_entries)
 }
 
 /// Prints a text that is only compared. It does not show the indexes of nested messages.
-pub fn for_comparison(file: &FileDescriptor, order: Order) -> String {
+pub fn for_comparison(file: &FileDescriptor, order: DeclarationOrder) -> String {
     print(file, order, BTreeSet::new())
 }
 
-fn print(file: &FileDescriptor, order: Order, spelled_entries: BTreeSet<String>) -> String {
+fn print(file: &FileDescriptor, order: DeclarationOrder, spelled_entries: BTreeSet<String>) -> String {
     let proto = file.file_descriptor_proto();
     let syntax = file.syntax();
     let mut printer = Printer { text: String::new(), depth: 0, syntax, order, spelled_entries };
@@ -128,7 +128,7 @@ impl Printer {
                 }
             }
         }
-        if self.order != Order::Declared {
+        if self.order != DeclarationOrder::Declared {
             nested.retain(|child| !groups.contains(child.full_name()));
         }
         self.nested_messages(nested);
@@ -142,7 +142,7 @@ impl Printer {
         fields: impl Iterator<Item = FieldDescriptor>,
     ) -> Vec<FieldDescriptor> {
         let mut fields = self.sorted_by(fields, FieldDescriptor::number);
-        if self.order != Order::Declared {
+        if self.order != DeclarationOrder::Declared {
             fields.sort_by_key(|field| real_oneof(field).is_some());
         }
         fields
@@ -151,7 +151,7 @@ impl Printer {
     /// Collects declarations, and sorts them if the order is [`Order::Sorted`].
     fn sorted_by<T, K: Ord>(&self, all: impl Iterator<Item = T>, key: impl Fn(&T) -> K) -> Vec<T> {
         let mut all = Vec::from_iter(all);
-        if self.order == Order::Sorted {
+        if self.order == DeclarationOrder::Sorted {
             all.sort_by_key(key);
         }
         all
@@ -178,7 +178,7 @@ impl Printer {
         nested: &mut VecDeque<MessageDescriptor>,
         groups: &BTreeSet<String>,
     ) {
-        if self.order == Order::Declared
+        if self.order == DeclarationOrder::Declared
             && let Kind::Message(own) = field.kind()
             && (field.is_group() || field.is_map() && self.is_implicit_entry(&own))
             && let Some(position) = nested.iter().position(|message| *message == own)
@@ -247,7 +247,7 @@ impl Printer {
 
     fn extensions(&mut self, all: impl Iterator<Item = ExtensionDescriptor>) {
         let mut all = self.sorted_by(all, ExtensionDescriptor::number);
-        if self.order != Order::Declared {
+        if self.order != DeclarationOrder::Declared {
             // Confluent prints one block for each message that is extended.
             all.sort_by_cached_key(|it| it.containing_message().full_name().to_owned());
         }

@@ -1,7 +1,7 @@
 //! Converts Protobuf records to and from JSON. Each record begins with the indexes of its message in the file.
 
-use super::indexes::Counting;
-use super::{Protobuf, floats};
+use super::indexes::MapEntryIndexing;
+use super::{ProtobufSchema, floats};
 use crate::{Error, text};
 use prost::Message;
 use prost_reflect::{
@@ -14,29 +14,29 @@ use serde::{Serialize, Serializer};
 const RECORD_BYTES_MAX: usize = 1 << 20;
 
 /// A message that a record's indexes name, and the bytes after them.
-type Reading<'b> = (MessageDescriptor, &'b [u8]);
+type CandidateMessage<'b> = (MessageDescriptor, &'b [u8]);
 
-struct Shown(DynamicMessage);
+struct JsonSerializableMessage(DynamicMessage);
 
-impl Serialize for Shown {
+impl Serialize for JsonSerializableMessage {
     fn serialize<S: Serializer>(&self, output: S) -> Result<S::Ok, S::Error> {
         let options = SerializeOptions::new().use_proto_field_name(true).skip_default_fields(false);
         self.0.serialize_with_options(output, &options.stringify_64_bit_integers(false))
     }
 }
 
-impl Protobuf {
+impl ProtobufSchema {
     pub fn decode(&self, body: &[u8]) -> Result<String, Error> {
         if body.len() > RECORD_BYTES_MAX {
             return Err(Error::limit(format!(
                 "only up to {RECORD_BYTES_MAX} bytes of Protobuf are decoded"
             )));
         }
-        if let Some(readings) = self.competing_readings(body) {
+        if let Some(readings) = self.ambiguous_candidates(body) {
             return decode_ambiguous(readings);
         }
         // Indexes that name no message by Confluent's rule come from a client that counts differently.
-        let countings = [Counting::Text, Counting::AllEntries, Counting::NoEntries];
+        let countings = [MapEntryIndexing::Text, MapEntryIndexing::AllEntries, MapEntryIndexing::NoEntries];
         let named = countings.into_iter().find_map(|counting| self.indexes.read(body, counting));
         let (message, bytes) = match named {
             Some(reading) => reading,
@@ -47,12 +47,12 @@ impl Protobuf {
     }
 
     /// Returns the two messages that a record's indexes can mean, if the schema's id is ambiguous and they differ.
-    fn competing_readings<'b>(&self, body: &'b [u8]) -> Option<[Reading<'b>; 2]> {
+    fn ambiguous_candidates<'b>(&self, body: &'b [u8]) -> Option<[CandidateMessage<'b>; 2]> {
         if !self.is_ambiguous {
             return None;
         }
-        let by_text = self.indexes.read(body, Counting::Text)?;
-        let with_entries = self.indexes.read(body, Counting::AllEntries)?;
+        let by_text = self.indexes.read(body, MapEntryIndexing::Text)?;
+        let with_entries = self.indexes.read(body, MapEntryIndexing::AllEntries)?;
         (by_text.0 != with_entries.0).then_some([by_text, with_entries])
     }
 
@@ -69,7 +69,7 @@ impl Protobuf {
         let start = output.len();
         self.indexes.write(chosen, output);
         message.encode(output).map_err(Error::new)?;
-        if let Some(readings) = self.competing_readings(&output[start..]) {
+        if let Some(readings) = self.ambiguous_candidates(&output[start..]) {
             // Write nothing that cannot be read back.
             decode_ambiguous(readings)?;
         }
@@ -90,7 +90,7 @@ fn from_json(descriptor: &MessageDescriptor, json: &[u8]) -> Result<DynamicMessa
 }
 
 fn to_json(message: DynamicMessage) -> Result<String, Error> {
-    let shown = Shown(message);
+    let shown = JsonSerializableMessage(message);
     let line = text::line(&shown)?;
     if !line.contains("null") {
         return Ok(line);
@@ -100,7 +100,7 @@ fn to_json(message: DynamicMessage) -> Result<String, Error> {
 }
 
 /// Decodes a record if only one of two messages can hold it, or if both give the same JSON.
-fn decode_ambiguous(readings: [Reading<'_>; 2]) -> Result<String, Error> {
+fn decode_ambiguous(readings: [CandidateMessage<'_>; 2]) -> Result<String, Error> {
     let decoded = readings.each_ref().map(|(descriptor, bytes)| {
         let message = DynamicMessage::decode(descriptor.clone(), *bytes).ok()?;
         let fits = message.unknown_fields().next().is_none();

@@ -1,18 +1,18 @@
 //! Determines which JSON types the chosen message accepts, for interpreting bare strings and CSV cells.
 
-use super::Protobuf;
-use crate::TopLevel;
+use super::ProtobufSchema;
+use crate::TopLevelTypes;
 use prost_reflect::DynamicMessage;
 use serde_json::{Map, Value};
 
-impl Protobuf {
-    pub fn top_level(&self) -> TopLevel {
+impl ProtobufSchema {
+    pub fn top_level(&self) -> TopLevelTypes {
         // Well-known types such as `StringValue` and `ListValue` have forms of their own.
         let is_well_known = self.file.package_name() == "google.protobuf";
-        TopLevel { strings: is_well_known, arrays: is_well_known, objects: true }
+        TopLevelTypes { strings: is_well_known, arrays: is_well_known, objects: true }
     }
 
-    pub fn field_takes(&self, name: &str, value: &Value) -> bool {
+    pub fn field_accepts(&self, name: &str, value: &Value) -> bool {
         let Some(message) = &self.chosen else { return true };
         if message
             .get_field_by_name(name)

@@ -10,7 +10,7 @@ mod random_protobuf;
 mod records;
 mod released;
 
-use crate::{Budget, SchemaFormat, Import, Schema};
+use crate::{SchemaWorkBudget, SchemaFormat, Import, Schema};
 use regex::{Captures, Regex};
 
 /// Expands the short forms of `pairs.txt`.
@@ -59,7 +59,7 @@ fn schema(format: SchemaFormat, short: &str) -> Schema {
 }
 
 fn obstacles(reader: &Schema, writer: &Schema) -> String {
-    Vec::from_iter(reader.obstacles(writer, &mut Budget::default()).iter().map(ToString::to_string))
+    Vec::from_iter(reader.incompatibilities(writer, &mut SchemaWorkBudget::default()).iter().map(ToString::to_string))
         .join("; ")
 }
 
