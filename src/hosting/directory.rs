@@ -103,7 +103,7 @@ impl NodeServiceDirectory {
             }
             let host = self.topic().and_then(|topic| self.hosts.get(topic, PARTITION));
             if let Some(host) = host
-                && let Ok(answer) = host.ask(request.clone()).await
+                && let Ok(answer) = host.request(request.clone()).await
             {
                 return answer;
             }

@@ -8,8 +8,8 @@ use duramen_api::schemas::{SchemasFuture, RegistryEdit, Registry, SERVICE, Schem
 use duramen_api::topics::TopicsApi;
 use duramen_model::TERM_STEP;
 use duramen_model::{Clock, SCHEMAS_SINCE, TopicId, TopicName};
-use duramen_services::host::{NotServed, ServiceHandle};
-use duramen_services::schemas::{Answer, Request, Schemas};
+use duramen_services::host::{ServiceUnavailable, ServiceHandle};
+use duramen_services::schemas::{SchemaStoreResponse, SchemaStoreRequest, SchemaStoreService};
 use duramen_supervision::Supervisor;
 use std::fmt;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ const REPLICATION_FACTOR: u32 = 7;
 #[derive(Clone)]
 pub(crate) struct NodeSchemaRegistry {
     topics: NodeTopics,
-    hosts: Arc<ServiceHosts<Schemas>>,
+    hosts: Arc<ServiceHosts<SchemaStoreService>>,
 }
 
 impl fmt::Debug for NodeSchemaRegistry {
@@ -42,7 +42,7 @@ impl NodeSchemaRegistry {
         topics: NodeTopics,
         clock: Arc<dyn Clock>,
     ) -> Self {
-        let hosts = ServiceHosts::new(SERVICE, topics.clone(), clock, |_, _| Schemas::default());
+        let hosts = ServiceHosts::new(SERVICE, topics.clone(), clock, |_, _| SchemaStoreService::default());
         let of_task = Arc::clone(&hosts);
         task::spawn(root, "schemas", move || Arc::clone(&of_task).run(place.clone()));
         Self { topics, hosts }
@@ -57,7 +57,7 @@ impl NodeSchemaRegistry {
     fn host(
         &self,
         (name, id): &(TopicName, TopicId),
-    ) -> Result<ServiceHandle<Schemas>, SchemasError> {
+    ) -> Result<ServiceHandle<SchemaStoreService>, SchemasError> {
         let (leader, me) =
             (self.topics.leader(name.as_str(), PARTITION), self.topics.control().node());
         match leader.filter(|leader| Some(leader.node) != me) {
@@ -72,18 +72,18 @@ impl NodeSchemaRegistry {
             self.topics.control().confirm().await.map_err(|_| SchemasError::NoLeader)?;
         }
         let Some(topic) = self.topic() else { return Ok(Arc::default()) };
-        match self.host(&topic)?.ask(Request::Read).await {
-            Ok(Answer::Snapshot(registry)) => Ok(registry),
+        match self.host(&topic)?.request(SchemaStoreRequest::Read).await {
+            Ok(SchemaStoreResponse::Snapshot(registry)) => Ok(registry),
             _ => Err(SchemasError::NoLeader),
         }
     }
 
     async fn store(self, seen: Arc<Registry>, edits: Vec<RegistryEdit>) -> Result<bool, SchemasError> {
         let Some(topic) = self.topic() else { return self.create().await.map(|()| false) };
-        match self.host(&topic)?.ask(Request::Write(seen, edits)).await {
-            Ok(answer) => Ok(matches!(answer, Answer::Written)),
-            Err(NotServed::Busy) => Err(SchemasError::NoLeader),
-            Err(NotServed::NotLeader) => Err(SchemasError::Unknown),
+        match self.host(&topic)?.request(SchemaStoreRequest::Write(seen, edits)).await {
+            Ok(answer) => Ok(matches!(answer, SchemaStoreResponse::Written)),
+            Err(ServiceUnavailable::Busy) => Err(SchemasError::NoLeader),
+            Err(ServiceUnavailable::NotLeader) => Err(SchemasError::Unknown),
         }
     }
 

@@ -16,8 +16,8 @@ use duramen_api::transactions::{
 use duramen_frontends::peers::RemoteNodeClient;
 use duramen_frontends::peers::links::NodeLinks;
 use duramen_model::{Chance, Clock, GroupId, NodeId, TRANSACTIONS_SINCE, TopicId, TopicName};
-use duramen_services::host::{NotServed, ServiceHandle};
-use duramen_services::transactions::{Answer, Request, Transactions};
+use duramen_services::host::{ServiceUnavailable, ServiceHandle};
+use duramen_services::transactions::{TransactionCoordinatorResponse, TransactionCoordinatorRequest, TransactionCoordinatorState};
 use futures_util::future::try_join_all;
 use parking_lot::Mutex;
 use slog::Logger;
@@ -44,7 +44,7 @@ pub(super) struct Inner {
     pub(super) groups: Arc<dyn GroupsApi>,
     links: NodeLinks,
     /// The coordinators on this node.
-    pub(super) hosts: Arc<ServiceHosts<Transactions>>,
+    pub(super) hosts: Arc<ServiceHosts<TransactionCoordinatorState>>,
     /// Notified when a client looks up a coordinator while the internal topic does not exist.
     pub(super) wanted: Notify,
     /// Held shared while a commit is decided, and exclusively during a backup's cut.
@@ -75,7 +75,7 @@ impl NodeTransactionCoordinators {
         // Do not use the node's seed, which may be configured: producer ids must differ across all nodes and restarts.
         let seeds = Mutex::new(Chance::new(uuid::Uuid::new_v4().as_u64_pair().0));
         let outcomes = Arc::clone(&metrics.outcomes);
-        let create = move |_, _| Transactions::new(seeds.lock().next_u64(), Arc::clone(&outcomes));
+        let create = move |_, _| TransactionCoordinatorState::new(seeds.lock().next_u64(), Arc::clone(&outcomes));
         let hosts = ServiceHosts::new(SERVICE, topics.clone(), Arc::clone(&clock), create);
         let (wanted, commits) = (Notify::new(), Arc::default());
         Self(Arc::new(Inner {
@@ -151,14 +151,14 @@ impl NodeTransactionCoordinators {
     pub(super) async fn call_host(
         &self,
         (topic, partition): CoordinatorPartitionKey,
-        request: Request,
-    ) -> Result<(ServiceHandle<Transactions>, Answer), TransactionError> {
+        request: TransactionCoordinatorRequest,
+    ) -> Result<(ServiceHandle<TransactionCoordinatorState>, TransactionCoordinatorResponse), TransactionError> {
         let host = self.0.hosts.get(topic, partition).ok_or(TransactionError::NotCoordinator)?;
-        match host.ask(request).await {
-            Ok(Answer::Refused(error)) => Err(error),
+        match host.request(request).await {
+            Ok(TransactionCoordinatorResponse::Refused(error)) => Err(error),
             Ok(answer) => Ok((host, answer)),
-            Err(NotServed::NotLeader) => Err(TransactionError::NotCoordinator),
-            Err(NotServed::Busy) => Err(TransactionError::Loading),
+            Err(ServiceUnavailable::NotLeader) => Err(TransactionError::NotCoordinator),
+            Err(ServiceUnavailable::Busy) => Err(TransactionError::Loading),
         }
     }
 
@@ -171,14 +171,14 @@ impl NodeTransactionCoordinators {
         let shard = self.coordinator_partition_of(id)?;
         // The first iteration may only finish the previous transaction.
         for _ in 0..2 {
-            let asked = Request::Id(id.to_owned(), request.clone(), by.clone());
+            let asked = TransactionCoordinatorRequest::Id(id.to_owned(), request.clone(), by.clone());
             let is_commit = matches!(request, TransactionRequest::End(end) if end.is_commit);
             let deciding = if is_commit { Some(self.0.commits.read().await) } else { None };
             let answer = self.call_host(shard, asked).await?;
             drop(deciding);
             let (host, granted, delivery) = match answer {
-                (host, Answer::Granted(granted, delivery)) => (host, Some(granted), delivery),
-                (host, Answer::After(delivery)) => (host, None, Some(delivery)),
+                (host, TransactionCoordinatorResponse::Granted(granted, delivery)) => (host, Some(granted), delivery),
+                (host, TransactionCoordinatorResponse::After(delivery)) => (host, None, Some(delivery)),
                 _ => break,
             };
             if let Some(delivery) = delivery {
@@ -222,8 +222,8 @@ impl NodeTransactionCoordinators {
                 }
                 (Ok(Some(_)), CoordinatorScope::Here) => Ok(Vec::new()),
                 (Ok(Some(node)), CoordinatorScope::Cluster) => self.client_for_node(node).list(shard.1, filter).await,
-                (Ok(None), _) => match self.call_host(shard, Request::List(filter.clone())).await {
-                    Ok((_, Answer::Listed(listed))) => Ok(listed),
+                (Ok(None), _) => match self.call_host(shard, TransactionCoordinatorRequest::List(filter.clone())).await {
+                    Ok((_, TransactionCoordinatorResponse::Listed(listed))) => Ok(listed),
                     _ => Err(TransactionError::Loading),
                 },
                 (Err(error), _) => Err(error),

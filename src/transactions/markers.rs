@@ -8,7 +8,7 @@ use duramen_frontends::peers::CALL_MAX;
 use duramen_guards::RetryPolicy;
 use duramen_model::{GroupId, NodeId, TRANSACTIONS_SINCE};
 use duramen_services::host::ServiceHandle;
-use duramen_services::transactions::{Delivery, Request, Transactions};
+use duramen_services::transactions::{MarkerDelivery, TransactionCoordinatorRequest, TransactionCoordinatorState};
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 use std::collections::BTreeMap;
@@ -27,7 +27,7 @@ pub(super) type UndeliveredMarkers = Vec<(Participant, String)>;
 
 impl NodeTransactionCoordinators {
     /// Delivers the markers, and returns once all are committed. The caller must apply a timeout.
-    pub(super) async fn finish(&self, host: &ServiceHandle<Transactions>, delivery: Delivery) {
+    pub(super) async fn finish(&self, host: &ServiceHandle<TransactionCoordinatorState>, delivery: MarkerDelivery) {
         self.finish_reporting(host, delivery, &mut |_| true).await;
     }
 
@@ -35,8 +35,8 @@ impl NodeTransactionCoordinators {
     /// continue.
     pub(super) async fn finish_reporting(
         &self,
-        host: &ServiceHandle<Transactions>,
-        Delivery { id, marker, mut participants }: Delivery,
+        host: &ServiceHandle<TransactionCoordinatorState>,
+        MarkerDelivery { id, marker, mut participants }: MarkerDelivery,
         failed: &mut (dyn FnMut(&UndeliveredMarkers) -> bool + Send),
     ) {
         for failures in 0..u32::MAX {
@@ -52,7 +52,7 @@ impl NodeTransactionCoordinators {
         }
         // A single poll enqueues this request ahead of the producer's next one. If it is lost, the markers are sent
         // again.
-        let _ = host.ask_hint(Request::Marked(id, marker)).now_or_never();
+        let _ = host.request_hint(TransactionCoordinatorRequest::Marked(id, marker)).now_or_never();
     }
 
     /// Sends the marker once to the leader of each participant, and returns those that failed.

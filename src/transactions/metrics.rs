@@ -4,15 +4,15 @@
 use crate::diagnosis::explain::{StuckTransactionMarker, TransactionNames};
 use duramen_observe::metrics::Snapshot;
 use duramen_observe::metrics::catalogue as of;
-use duramen_services::transactions::{Outcomes, Summary};
+use duramen_services::transactions::{TransactionOutcomeCounters, TransactionStats};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 #[derive(Debug, Default)]
 pub(crate) struct TransactionMetrics {
-    pub outcomes: Arc<Outcomes>,
-    pub summary: Mutex<Summary>,
+    pub outcomes: Arc<TransactionOutcomeCounters>,
+    pub summary: Mutex<TransactionStats>,
     /// The markers that keep failing, by transactional id.
     pub failures: Mutex<BTreeMap<Arc<str>, StuckTransactionMarker>>,
     /// The names of the transactions that stay open in local partitions, whichever node coordinates them.
@@ -21,7 +21,7 @@ pub(crate) struct TransactionMetrics {
 
 impl TransactionMetrics {
     pub fn add_to_snapshot(&self, snapshot: &mut Snapshot) {
-        let Outcomes { committed, aborted, timed_out, fenced } = &*self.outcomes;
+        let TransactionOutcomeCounters { committed, aborted, timed_out, fenced } = &*self.outcomes;
         for (outcome, counter) in [
             ("committed", committed),
             ("aborted", aborted),
@@ -30,7 +30,7 @@ impl TransactionMetrics {
         ] {
             snapshot.counter(&of::TRANSACTIONS, &[outcome], counter);
         }
-        let Summary { ids, unfinished, oldest } = *self.summary.lock();
+        let TransactionStats { ids, unfinished, oldest } = *self.summary.lock();
         snapshot.number(&of::TRANSACTIONAL_IDS, &[], ids as f64);
         snapshot.number(&of::TRANSACTIONS_UNFINISHED, &[], unfinished as f64);
         snapshot.number(&of::TRANSACTION_OLDEST, &[], oldest.as_secs_f64());

@@ -8,7 +8,7 @@ use duramen_api::partition::PartitionApi;
 use duramen_api::transactions::{TransactionDescription, TransactionFilter, TransactionPhase};
 use duramen_model::escape::one_line;
 use duramen_model::{Term, TopicId, TopicName};
-use duramen_services::transactions::{Answer, Request};
+use duramen_services::transactions::{TransactionCoordinatorResponse, TransactionCoordinatorRequest};
 use futures_util::future::join_all;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -87,8 +87,8 @@ impl NodeTransactionCoordinators {
         let mut watched: Option<BTreeSet<_>> = None;
         loop {
             let listed =
-                timeout(PAUSE_MAX, self.call_host(shard, Request::List(filter.clone()))).await;
-            let Ok(Ok((_, Answer::Listed(mut left)))) = listed else {
+                timeout(PAUSE_MAX, self.call_host(shard, TransactionCoordinatorRequest::List(filter.clone()))).await;
+            let Ok(Ok((_, TransactionCoordinatorResponse::Listed(mut left)))) = listed else {
                 return vec![format!("coordinator {} of transactions does not answer", shard.1)];
             };
             let watched = watched.get_or_insert_with(|| left.iter().map(key).collect());
@@ -125,8 +125,8 @@ impl NodeTransactionCoordinators {
         let filter =
             TransactionFilter { phases: vec![TransactionPhase::Committing], limit: Some(1), ..TransactionFilter::default() };
         loop {
-            match self.call_host((topic, partition), Request::List(filter.clone())).await {
-                Ok((_, Answer::Listed(listed))) if listed.is_empty() => return true,
+            match self.call_host((topic, partition), TransactionCoordinatorRequest::List(filter.clone())).await {
+                Ok((_, TransactionCoordinatorResponse::Listed(listed))) if listed.is_empty() => return true,
                 Ok(_) => sleep(LOOK_INTERVAL).await,
                 Err(_) => return false,
             }

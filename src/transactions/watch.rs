@@ -11,7 +11,7 @@ use duramen_api::transactions::{TransactionFilter, Participant, TransactionPhase
 use duramen_model::LogThrottle;
 use duramen_model::escape::one_line;
 use duramen_services::host::ServiceHandle;
-use duramen_services::transactions::{Answer, Delivery, Request, Summary, Transactions};
+use duramen_services::transactions::{TransactionCoordinatorResponse, MarkerDelivery, TransactionCoordinatorRequest, TransactionStats, TransactionCoordinatorState};
 use duramen_supervision::Supervisor;
 use futures_util::future::join_all;
 use slog::warn;
@@ -91,12 +91,12 @@ impl NodeTransactionCoordinators {
             let polls = shards.filter(|shard| self.leads(*shard)).map(|shard| async move {
                 let host = self.0.hosts.get(shard.0, shard.1)?;
                 // One coordinator that hangs must not delay the others.
-                let polled = timeout(POLL_INTERVAL, host.ask_hint(Request::Poll)).await;
+                let polled = timeout(POLL_INTERVAL, host.request_hint(TransactionCoordinatorRequest::Poll)).await;
                 Some((shard, host, polled.ok()?.ok()?))
             });
-            let mut all = Summary::default();
+            let mut all = TransactionStats::default();
             for (shard, host, answer) in join_all(polls).await.into_iter().flatten() {
-                let Answer::Polled(overdue, summary) = answer else { continue };
+                let TransactionCoordinatorResponse::Polled(overdue, summary) = answer else { continue };
                 all.ids += summary.ids;
                 all.unfinished += summary.unfinished;
                 all.oldest = all.oldest.max(summary.oldest);
@@ -121,8 +121,8 @@ impl NodeTransactionCoordinators {
     async fn finish_while_leading(
         self,
         shard: CoordinatorPartitionKey,
-        host: ServiceHandle<Transactions>,
-        delivery: Delivery,
+        host: ServiceHandle<TransactionCoordinatorState>,
+        delivery: MarkerDelivery,
     ) -> Arc<str> {
         let (id, clock) = (Arc::clone(&delivery.id), &self.0.clock);
         let (since, mut logged) = (clock.monotonic(), LogThrottle::default());

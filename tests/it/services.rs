@@ -6,8 +6,8 @@ use bytes::Bytes;
 use duramen::api::partition::{Partition, PartitionApi, ProduceError};
 use duramen::model::{Record, SystemClock, Timestamp};
 use duramen::ops::settings::ByteSize;
-use duramen::services::fold::{Change, Moment, Service, Step, Ticket};
-use duramen::services::host::{self, NotServed, ServiceHandle};
+use duramen::services::fold::{KeyChange, StepTime, Service, ServiceStep, RequestTicket};
+use duramen::services::host::{self, ServiceUnavailable, ServiceHandle};
 use duramen::testing::{Cluster, TestNode, block_on, until_async, until_ok};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -37,25 +37,25 @@ impl Service for Counters {
         self.0.get(key).map(|count| count.to_be_bytes().to_vec().into())
     }
 
-    fn lead(&mut self, _: Moment) {}
+    fn lead(&mut self, _: StepTime) {}
 
-    fn handle(&mut self, ticket: Ticket, Add { counter, by }: Add, _: Moment) -> Step<u64> {
+    fn handle(&mut self, ticket: RequestTicket, Add { counter, by }: Add, _: StepTime) -> ServiceStep<u64> {
         let count = self.0.entry(counter.into()).or_default();
         *count += by;
         let answers = vec![(ticket, *count)];
         if by == 0 {
-            return Step { changes: Vec::new(), answers };
+            return ServiceStep { changes: Vec::new(), answers };
         }
         let value = Some(count.to_be_bytes().to_vec().into());
-        Step { changes: vec![Change { key: counter.into(), value }], answers }
+        ServiceStep { changes: vec![KeyChange { key: counter.into(), value }], answers }
     }
 
     fn next_tick(&self) -> Option<Duration> {
         None
     }
 
-    fn tick(&mut self, _: Moment) -> Step<u64> {
-        Step::default()
+    fn tick(&mut self, _: StepTime) -> ServiceStep<u64> {
+        ServiceStep::default()
     }
 }
 
@@ -71,25 +71,25 @@ pub fn serve(partition: impl PartitionApi) -> ServiceHandle<Counters> {
 async fn a_replica_that_begins_to_lead_continues_from_the_stored_state() {
     let partition = MemoryPartition::new();
     let first = serve(partition.clone());
-    assert_eq!(first.ask(Add { counter: "a", by: 2 }).await, Ok(2));
-    assert_eq!(first.ask(Add { counter: "a", by: 3 }).await, Ok(5));
+    assert_eq!(first.request(Add { counter: "a", by: 2 }).await, Ok(2));
+    assert_eq!(first.request(Add { counter: "a", by: 3 }).await, Ok(5));
     drop(first);
     let second = serve(partition.clone());
-    assert_eq!(second.ask(Add { counter: "a", by: 1 }).await, Ok(6));
+    assert_eq!(second.request(Add { counter: "a", by: 1 }).await, Ok(6));
     partition.follows();
-    assert_eq!(second.ask(Add { counter: "a", by: 1 }).await, Err(NotServed::NotLeader));
+    assert_eq!(second.request(Add { counter: "a", by: 1 }).await, Err(ServiceUnavailable::NotLeader));
     partition.leads_again();
-    assert_eq!(second.ask(Add { counter: "a", by: 1 }).await, Ok(7));
+    assert_eq!(second.request(Add { counter: "a", by: 1 }).await, Ok(7));
 }
 
 #[tokio::test]
 async fn a_change_that_could_not_be_stored_is_forgotten() {
     let partition = MemoryPartition::new();
     let counters = serve(partition.clone());
-    assert_eq!(counters.ask(Add { counter: "a", by: 2 }).await, Ok(2));
+    assert_eq!(counters.request(Add { counter: "a", by: 2 }).await, Ok(2));
     partition.refuse_next(ProduceError::DiskFull { message: "full".into() });
-    assert_eq!(counters.ask(Add { counter: "a", by: 5 }).await, Err(NotServed::NotLeader));
-    assert_eq!(counters.ask(Add { counter: "a", by: 1 }).await, Ok(3));
+    assert_eq!(counters.request(Add { counter: "a", by: 5 }).await, Err(ServiceUnavailable::NotLeader));
+    assert_eq!(counters.request(Add { counter: "a", by: 1 }).await, Ok(3));
 }
 
 #[tokio::test]
@@ -99,7 +99,7 @@ async fn requests_that_wait_together_are_stored_together() {
     partition.hold();
     let ask = |by| {
         let counters = counters.clone();
-        tokio::spawn(async move { counters.ask(Add { counter: "a", by }).await })
+        tokio::spawn(async move { counters.request(Add { counter: "a", by }).await })
     };
     let first = ask(1);
     until_async("the first is proposed", async || partition.proposals() == 1).await;
@@ -127,7 +127,7 @@ fn counters_survive_the_loss_of_their_leader_and_a_short_log_is_enough() {
     let mut add = |handles: &BTreeMap<usize, ServiceHandle<Counters>>| {
         let mut handles = handles.values().cycle();
         let now = until_ok("a leader adds", || {
-            runtime.block_on(handles.next().unwrap().ask(Add { counter: "a", by: 1 }))
+            runtime.block_on(handles.next().unwrap().request(Add { counter: "a", by: 1 }))
         });
         assert!(now > count, "{now} after {count}");
         count = now;
@@ -150,7 +150,7 @@ fn a_round_that_keeps_failing_is_reported_until_one_is_stored() {
     let counters = serve(node.log().clone());
     let too_long: &str = "x".repeat(2 << 10).leak();
     let series = node.until_some("it is reported", |node| {
-        assert!(runtime.block_on(counters.ask(Add { counter: too_long, by: 1 })).is_err());
+        assert!(runtime.block_on(counters.request(Add { counter: too_long, by: 1 })).is_err());
         node.log().facts().service_failures
     });
     assert!(series.reason.contains("log.record_bytes_max"), "{series:?}");
@@ -161,7 +161,7 @@ fn a_round_that_keeps_failing_is_reported_until_one_is_stored() {
         String::from_utf8_lossy(&explained.stdout).contains("service_failing"),
         "{explained:?}"
     );
-    assert_eq!(runtime.block_on(counters.ask(Add { counter: "a", by: 1 })), Ok(1));
+    assert_eq!(runtime.block_on(counters.request(Add { counter: "a", by: 1 })), Ok(1));
     assert_eq!(node.log().facts().service_failures, None);
 }
 

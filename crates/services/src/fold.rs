@@ -20,7 +20,7 @@ const LOG_SLACK: u64 = 1_000;
 ///
 /// A change with an empty key amends the state of other keys. It is retained as long as their preceding records are.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Change {
+pub struct KeyChange {
     pub key: Bytes,
     /// The key's encoded state.
     pub value: Option<Bytes>,
@@ -28,19 +28,19 @@ pub struct Change {
 
 /// Identifies a request until its response is sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct Ticket(pub u64);
+pub struct RequestTicket(pub u64);
 
 /// The result of handling a request or a timer.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Step<A> {
+pub struct ServiceStep<A> {
     /// Changes to store. The service has already applied them to its in-memory state.
-    pub changes: Vec<Change>,
+    pub changes: Vec<KeyChange>,
     /// Responses to this request and to earlier ones. They are sent once the changes of this step, and of all earlier
     /// steps, are committed. If the changes cannot be stored, the clients are told to retry instead.
-    pub answers: Vec<(Ticket, A)>,
+    pub answers: Vec<(RequestTicket, A)>,
 }
 
-impl<A> Default for Step<A> {
+impl<A> Default for ServiceStep<A> {
     fn default() -> Self {
         Self { changes: Vec::new(), answers: Vec::new() }
     }
@@ -63,18 +63,18 @@ pub trait Service: Send + Sync + 'static {
 
     /// Called when this replica becomes the leader and has applied all previously committed records. State that is not
     /// in the log (sessions, waiting requests) starts afresh.
-    fn lead(&mut self, now: Moment);
+    fn lead(&mut self, now: StepTime);
 
     /// Handles a request. Its response may come in a later step.
-    fn handle(&mut self, ticket: Ticket, request: Self::Request, now: Moment)
-    -> Step<Self::Answer>;
+    fn handle(&mut self, ticket: RequestTicket, request: Self::Request, now: StepTime)
+    -> ServiceStep<Self::Answer>;
 
     /// Returns the monotonic time at which [`Service::tick`] is next needed, or `None` if it is not needed before the
     /// next request.
     fn next_tick(&self) -> Option<Duration>;
 
     /// Performs the work that is due at `now`.
-    fn tick(&mut self, now: Moment) -> Step<Self::Answer>;
+    fn tick(&mut self, now: StepTime) -> ServiceStep<Self::Answer>;
 
     /// Returns a request's name and subject for taps, or `None` for a request that only polls.
     fn describe(_request: &Self::Request) -> Option<(&'static str, &str)> {
@@ -88,14 +88,14 @@ pub trait Service: Send + Sync + 'static {
     }
 
     /// Takes back a response whose client has stopped waiting for it.
-    fn take_back(&mut self, _answer: Self::Answer, _now: Moment) -> Step<Self::Answer> {
-        Step::default()
+    fn take_back(&mut self, _answer: Self::Answer, _now: StepTime) -> ServiceStep<Self::Answer> {
+        ServiceStep::default()
     }
 }
 
 /// The time of a step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Moment {
+pub struct StepTime {
     /// Monotonic time of this node, for sessions and timeouts.
     pub monotonic: Duration,
     /// The wall-clock time, for stored timestamps.
@@ -161,7 +161,7 @@ impl<K: Eq + Hash + for<'a> From<&'a [u8]>> LiveRecords<K> {
     }
 
     /// Tracks the record at `offset`, which must be the newest so far.
-    pub fn note(&mut self, offset: Offset, key: &[u8], is_removed: bool) {
+    pub fn track_record(&mut self, offset: Offset, key: &[u8], is_removed: bool) {
         self.next = offset.plus(1);
         if key.is_empty() {
             return;
@@ -206,13 +206,13 @@ impl<K: Eq + Hash + for<'a> From<&'a [u8]>> LiveRecords<K> {
 
     /// Returns whether the log is so long that its oldest live records should be appended again, so that its start can
     /// be removed.
-    pub fn is_long(&self) -> bool {
+    pub fn needs_rewrite(&self) -> bool {
         let live = self.by_key.len() as u64;
         self.next.0 - self.needed_from().0 > live * LOG_PER_LIVE + LOG_SLACK
     }
 }
 
-impl Change {
+impl KeyChange {
     /// Returns the record that stores this change.
     pub fn record(&self, at: Timestamp) -> Record {
         let (key, value) = (Some(self.key.clone().into()), self.value.clone().map(Into::into));
@@ -228,7 +228,7 @@ mod tests {
     fn note(live: &mut LiveRecords<Box<[u8]>>, keys: &[&str]) {
         for key in keys {
             let is_removed = !key.is_empty() && key.chars().all(char::is_uppercase);
-            live.note(live.next(), key.to_lowercase().as_bytes(), is_removed);
+            live.track_record(live.next(), key.to_lowercase().as_bytes(), is_removed);
         }
     }
 
@@ -251,12 +251,12 @@ mod tests {
         note(&mut live, &["old"]);
         for _ in 0..LOG_SLACK {
             note(&mut live, &["busy"]);
-            assert!(!live.is_long());
+            assert!(!live.needs_rewrite());
         }
         note(&mut live, &["busy"; 2 * LOG_PER_LIVE as usize + 1]);
-        assert!(live.is_long());
+        assert!(live.needs_rewrite());
         note(&mut live, &["old"]);
-        assert!(!live.is_long());
+        assert!(!live.needs_rewrite());
     }
 
     #[test]
@@ -269,7 +269,7 @@ mod tests {
             // Half of the keys stay unchanged for a long time, so that outdated entries pile up behind them.
             let key = [chance.below(if offset.0 % 10_000 < 2_000 { 40 } else { 20 }) as u8];
             let is_removed = chance.below(3) == 0;
-            live.note(offset, &key, is_removed);
+            live.track_record(offset, &key, is_removed);
             plain.remove(&key);
             if !is_removed {
                 plain.insert(key, offset);

@@ -6,7 +6,7 @@
 //!
 //! Requests, and rounds that store something, appear as messages in the recorder of the actor that runs the service.
 
-use super::fold::{Change, LiveRecords, Moment, Service, Step, Ticket};
+use super::fold::{KeyChange, LiveRecords, StepTime, Service, ServiceStep, RequestTicket};
 use bytes::Bytes;
 use duramen_api::confirm::{ConfirmLeadershipError, confirm_leadership};
 use duramen_api::partition::{Partition, PartitionApi, ProduceError, ReadError};
@@ -39,7 +39,7 @@ const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The reason why a service did not respond. None of the request's changes are known to be stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum NotServed {
+pub enum ServiceUnavailable {
     /// This replica is not the leader, or lost leadership before it could respond.
     #[error("this node does not lead the service: ask the node that does, or ask again")]
     NotLeader,
@@ -58,7 +58,7 @@ enum Request<S: Service> {
 }
 
 /// Sends requests to a service on this node. Callable from any thread.
-pub struct ServiceHandle<S: Service>(mpsc::Sender<Request<S>>, Recording);
+pub struct ServiceHandle<S: Service>(mpsc::Sender<Request<S>>, ServiceRecorder);
 
 impl<S: Service> Clone for ServiceHandle<S> {
     fn clone(&self) -> Self {
@@ -77,10 +77,10 @@ impl<S: Service> ServiceHandle<S> {
     ///
     /// # Errors
     /// [`NotServed`].
-    pub async fn ask(&self, request: S::Request) -> Result<S::Answer, NotServed> {
+    pub async fn request(&self, request: S::Request) -> Result<S::Answer, ServiceUnavailable> {
         let (answer, answered) = oneshot::channel();
         self.send(Request::Ask(request, self.1.stamp(), answer))?;
-        answered.await.map_err(|_| NotServed::NotLeader)
+        answered.await.map_err(|_| ServiceUnavailable::NotLeader)
     }
 
     /// Like [`ServiceHandle::ask`], but an immediate response needs no leadership confirmation, so a deposed leader may
@@ -88,10 +88,10 @@ impl<S: Service> ServiceHandle<S> {
     ///
     /// # Errors
     /// [`NotServed`].
-    pub async fn ask_hint(&self, request: S::Request) -> Result<S::Answer, NotServed> {
+    pub async fn request_hint(&self, request: S::Request) -> Result<S::Answer, ServiceUnavailable> {
         let (answer, answered) = oneshot::channel();
         self.send(Request::Hint(request, self.1.stamp(), answer))?;
-        answered.await.map_err(|_| NotServed::NotLeader)
+        answered.await.map_err(|_| ServiceUnavailable::NotLeader)
     }
 
     /// Returns the offset of the newest record of each key, for services that do not keep all of their state in memory.
@@ -99,29 +99,29 @@ impl<S: Service> ServiceHandle<S> {
     ///
     /// # Errors
     /// [`NotServed`].
-    pub async fn locate(&self, keys: Vec<S::Key>) -> Result<Vec<Option<Offset>>, NotServed> {
+    pub async fn locate(&self, keys: Vec<S::Key>) -> Result<Vec<Option<Offset>>, ServiceUnavailable> {
         let (answer, answered) = oneshot::channel();
         self.send(Request::Locate(keys, answer))?;
-        answered.await.map_err(|_| NotServed::NotLeader)
+        answered.await.map_err(|_| ServiceUnavailable::NotLeader)
     }
 
-    fn send(&self, request: Request<S>) -> Result<(), NotServed> {
+    fn send(&self, request: Request<S>) -> Result<(), ServiceUnavailable> {
         self.0.try_send(request).map_err(|refused| match refused {
-            mpsc::error::TrySendError::Full(_) => NotServed::Busy,
-            mpsc::error::TrySendError::Closed(_) => NotServed::NotLeader,
+            mpsc::error::TrySendError::Full(_) => ServiceUnavailable::Busy,
+            mpsc::error::TrySendError::Closed(_) => ServiceUnavailable::NotLeader,
         })
     }
 }
 
 /// The receiving end of a [`ServiceHandle`].
-pub struct Requests<S: Service>(mpsc::Receiver<Request<S>>, Recording);
+pub struct ServiceRequestReceiver<S: Service>(mpsc::Receiver<Request<S>>, ServiceRecorder);
 
 /// Creates the channel that connects front ends with a service.
 #[must_use]
-pub fn channel<S: Service>(recorder: Option<Arc<Recorder>>) -> (ServiceHandle<S>, Requests<S>) {
+pub fn channel<S: Service>(recorder: Option<Arc<Recorder>>) -> (ServiceHandle<S>, ServiceRequestReceiver<S>) {
     let (sender, receiver) = mpsc::channel(WAITING_MAX);
-    let recording = Recording(recorder);
-    (ServiceHandle(sender, recording.clone()), Requests(receiver, recording))
+    let recording = ServiceRecorder(recorder);
+    (ServiceHandle(sender, recording.clone()), ServiceRequestReceiver(receiver, recording))
 }
 
 /// Runs a service until its partition leaves this node or all handles are dropped. `create` makes an empty service,
@@ -129,12 +129,12 @@ pub fn channel<S: Service>(recorder: Option<Arc<Recorder>>) -> (ServiceHandle<S>
 pub async fn run<S: Service>(
     partition: Partition,
     create: impl Fn() -> S,
-    mut requests: Requests<S>,
+    mut requests: ServiceRequestReceiver<S>,
     clock: Arc<dyn Clock>,
 ) {
     let mut first = None;
     loop {
-        let mut replica = Replica {
+        let mut replica = ServiceReplica {
             service: create(),
             live: LiveRecords::from(partition.start_offset()),
             reader: partition.reader(None, partition.start_offset()),
@@ -145,20 +145,20 @@ pub async fn run<S: Service>(
             round: None,
         };
         match replica.follow(&mut requests, first.take()).await {
-            Followed::ToLead(term, request) => {
+            FollowOutcome::ToLead(term, request) => {
                 replica.lead(term, request, &mut requests).await;
                 // Without this pause, a persistent failure such as a full disk would make every request trigger a
                 // replay of the log.
                 tokio::time::sleep(RETRY_AFTER).await;
             }
-            Followed::Overtaken(request) => first = request,
-            Followed::Gone => return,
+            FollowOutcome::Overtaken(request) => first = request,
+            FollowOutcome::Gone => return,
         }
     }
 }
 
 /// The reason why a replica stopped following the log.
-enum Followed<S: Service> {
+enum FollowOutcome<S: Service> {
     /// A request arrived, and this replica is the leader.
     ToLead(Term, Request<S>),
     /// The next record is no longer in the log, so the state must be rebuilt.
@@ -169,7 +169,7 @@ enum Followed<S: Service> {
 
 /// The outcome of applying records from the log.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Folded {
+enum LogApplyOutcome {
     /// All requested records were applied.
     Done,
     /// The log no longer has the next record.
@@ -178,7 +178,7 @@ enum Folded {
     Failed(Duration),
 }
 
-struct Replica<S: Service> {
+struct ServiceReplica<S: Service> {
     partition: Partition,
     service: S,
     live: LiveRecords<S::Key>,
@@ -186,40 +186,40 @@ struct Replica<S: Service> {
     reader: Option<Reader>,
     committed: watch::Receiver<Offset>,
     clock: Arc<dyn Clock>,
-    recording: Recording,
+    recording: ServiceRecorder,
     /// The receipt of the round whose responses are not sent yet, if that round stored anything.
     round: Option<Receipt>,
 }
 
-impl<S: Service> Replica<S> {
+impl<S: Service> ServiceReplica<S> {
     /// Applies the log as it grows, until a request arrives that this replica can serve.
     async fn follow(
         &mut self,
-        requests: &mut Requests<S>,
+        requests: &mut ServiceRequestReceiver<S>,
         mut next: Option<Request<S>>,
-    ) -> Followed<S> {
+    ) -> FollowOutcome<S> {
         loop {
             let end = *self.committed.borrow_and_update();
             if self.reader.as_ref().is_some_and(|reader| reader.gone().is_some()) {
-                return Followed::Gone;
+                return FollowOutcome::Gone;
             }
-            let mut folded = self.fold_up_to(end).await;
-            if folded == Folded::Done
+            let mut folded = self.apply_up_to(end).await;
+            if folded == LogApplyOutcome::Done
                 && let Some(request) = next.take()
             {
                 // Dropping the request tells its client that this replica is not the leader.
                 let Some(term) = self.partition.leads() else { continue };
                 let Ok(end) = confirm_leadership(&self.partition, term).await else { continue };
-                folded = self.fold_up_to(end).await;
-                if folded == Folded::Done {
-                    return Followed::ToLead(term, request);
+                folded = self.apply_up_to(end).await;
+                if folded == LogApplyOutcome::Done {
+                    return FollowOutcome::ToLead(term, request);
                 }
                 next = Some(request);
             }
             match folded {
-                Folded::Done => {}
-                Folded::Overtaken => return Followed::Overtaken(next),
-                Folded::Failed(pause) => {
+                LogApplyOutcome::Done => {}
+                LogApplyOutcome::Overtaken => return FollowOutcome::Overtaken(next),
+                LogApplyOutcome::Failed(pause) => {
                     // The failure may last a while, so drop the queued requests, which makes their clients retry.
                     next = None;
                     while requests.0.try_recv().is_ok() {}
@@ -228,10 +228,10 @@ impl<S: Service> Replica<S> {
                 }
             }
             tokio::select! {
-                moved = self.committed.changed() => if moved.is_err() { return Followed::Gone },
+                moved = self.committed.changed() => if moved.is_err() { return FollowOutcome::Gone },
                 request = requests.0.recv() => match request {
                     Some(request) => next = Some(request),
-                    None => return Followed::Gone,
+                    None => return FollowOutcome::Gone,
                 },
             }
         }
@@ -250,46 +250,46 @@ impl<S: Service> Replica<S> {
     }
 
     /// Applies the records before `end`.
-    async fn fold_up_to(&mut self, end: Offset) -> Folded {
+    async fn apply_up_to(&mut self, end: Offset) -> LogApplyOutcome {
         while self.live.next() < end {
             let next = self.live.next();
             let read = self.partition.read_page(next, READ_RECORDS_MAX, READ_BYTES_MAX).await;
             match read {
-                Ok(page) if page.next <= next => return Folded::Failed(RETRY_AFTER),
+                Ok(page) if page.next <= next => return LogApplyOutcome::Failed(RETRY_AFTER),
                 Ok(page) => {
-                    page.records.into_iter().for_each(|(offset, record)| self.fold(offset, record));
+                    page.records.into_iter().for_each(|(offset, record)| self.apply_record(offset, record));
                     self.live.skip_to(page.next);
                 }
-                Err(ReadError::OutOfRange { .. }) => return Folded::Overtaken,
+                Err(ReadError::OutOfRange { .. }) => return LogApplyOutcome::Overtaken,
                 Err(ReadError::Unavailable { retry_after, .. }) => {
-                    return Folded::Failed(retry_after);
+                    return LogApplyOutcome::Failed(retry_after);
                 }
                 Err(error) => {
                     self.partition.service_failed(Some(&error.to_string()));
-                    return Folded::Failed(RETRY_AFTER);
+                    return LogApplyOutcome::Failed(RETRY_AFTER);
                 }
             }
             // Reads from the page cache never wait, so yield to the other tasks on this thread.
             tokio::task::yield_now().await;
         }
         self.partition.release_before(self.live.needed_from());
-        Folded::Done
+        LogApplyOutcome::Done
     }
 
-    fn fold(&mut self, offset: Offset, record: Record) {
+    fn apply_record(&mut self, offset: Offset, record: Record) {
         let (key, value) = (record.key.unwrap_or_default().0, record.value);
         self.service.apply(&key, value.as_deref());
-        self.live.note(offset, &key, value.is_none());
+        self.live.track_record(offset, &key, value.is_none());
     }
 
     /// Serves requests in rounds until this replica loses leadership or a round cannot be stored. Requests without a
     /// response by then are dropped, and their clients are told to retry.
-    async fn lead(&mut self, term: Term, first: Request<S>, requests: &mut Requests<S>) {
+    async fn lead(&mut self, term: Term, first: Request<S>, requests: &mut ServiceRequestReceiver<S>) {
         self.service.lead(self.now());
         let mut waiting =
-            Waiting { next: 0, answers: HashMap::new(), recording: self.recording.clone() };
+            PendingServiceResponses { next: 0, answers: HashMap::new(), recording: self.recording.clone() };
         let mut next = Some(first);
-        let mut round = Step::default();
+        let mut round = ServiceStep::default();
         loop {
             let (mut taken, mut bytes) = (0, round.bytes());
             let mut hints = Vec::new();
@@ -321,15 +321,15 @@ impl<S: Service> Replica<S> {
             if is_due && !is_tick_deferred {
                 round.add(self.service.tick(now));
             }
-            let Step { changes, answers } = round;
+            let ServiceStep { changes, answers } = round;
             let has_claims = !answers
                 .iter()
                 .all(|(ticket, answer)| S::is_hint(answer) || hints.contains(ticket));
             if !self.finish(term, changes, has_claims).await {
                 return;
             }
-            round = Step::default();
-            for answer in waiting.answer(answers, self.round.take()) {
+            round = ServiceStep::default();
+            for answer in waiting.send_responses(answers, self.round.take()) {
                 round.add(self.service.take_back(answer, self.now()));
             }
             if is_tick_deferred || !round.changes.is_empty() || !round.answers.is_empty() {
@@ -355,8 +355,8 @@ impl<S: Service> Replica<S> {
         request: S::Request,
         stamp: &Stamp,
         answer: oneshot::Sender<S::Answer>,
-        waiting: &mut Waiting<S::Answer>,
-    ) -> (Ticket, Step<S::Answer>) {
+        waiting: &mut PendingServiceResponses<S::Answer>,
+    ) -> (RequestTicket, ServiceStep<S::Answer>) {
         let handled = S::describe(&request).and_then(|(name, subject)| {
             let show =
                 || if subject.is_empty() { name.into() } else { format!("{name}({subject:?})") };
@@ -366,13 +366,13 @@ impl<S: Service> Replica<S> {
         (ticket, self.service.handle(ticket, request, self.now()))
     }
 
-    fn now(&self) -> Moment {
-        Moment { monotonic: self.clock.monotonic(), wall: self.clock.wall() }
+    fn now(&self) -> StepTime {
+        StepTime { monotonic: self.clock.monotonic(), wall: self.clock.wall() }
     }
 
     /// Stores the changes of a round, or confirms leadership if there are none. Returns whether the round's responses
     /// may be sent.
-    async fn finish(&mut self, term: Term, changes: Vec<Change>, has_claims: bool) -> bool {
+    async fn finish(&mut self, term: Term, changes: Vec<KeyChange>, has_claims: bool) -> bool {
         if self.partition.leads() != Some(term) {
             return false;
         }
@@ -381,30 +381,30 @@ impl<S: Service> Replica<S> {
     }
 
     /// Stores changes, and moves old records to the end of a log that has grown long.
-    async fn store(&mut self, mut changes: Vec<Change>) -> bool {
-        if self.live.is_long() {
+    async fn store(&mut self, mut changes: Vec<KeyChange>) -> bool {
+        if self.live.needs_rewrite() {
             let wanted = MOVED_MAX.max(2 * changes.len());
             // Append large changes separately, because together with the moved records they could exceed the size limit
             // of an append.
-            let is_large = changes.iter().map(Change::bytes).sum::<usize>() >= ROUND_BYTES_MAX;
+            let is_large = changes.iter().map(KeyChange::bytes).sum::<usize>() >= ROUND_BYTES_MAX;
             if is_large && !self.append(std::mem::take(&mut changes)).await {
                 return false;
             }
-            if !self.add_moved(&mut changes, wanted).await {
+            if !self.add_rewritten_records(&mut changes, wanted).await {
                 return false;
             }
         }
         self.append(changes).await
     }
 
-    async fn append(&mut self, changes: Vec<Change>) -> bool {
+    async fn append(&mut self, changes: Vec<KeyChange>) -> bool {
         if changes.is_empty() {
             return true;
         }
         let at = self.clock.wall();
         let records = changes.iter().map(|change| change.record(at)).collect();
         let (round, proposed) = {
-            let bytes = changes.iter().map(Change::bytes).sum::<usize>() as u64;
+            let bytes = changes.iter().map(KeyChange::bytes).sum::<usize>() as u64;
             let load = MailLoad { items: changes.len() as u32, bytes };
             let show = || format!("Round({} changes, {bytes}B)", changes.len());
             let handled = self.recording.begin(&self.recording.stamp(), "Round", load, show);
@@ -414,7 +414,7 @@ impl<S: Service> Replica<S> {
             )
         };
         let stored = async { proposed?.await }.await;
-        self.recording.answered(round, if stored.is_ok() { Answer::Ok } else { Answer::Unknown });
+        self.recording.record_replies(round, if stored.is_ok() { Answer::Ok } else { Answer::Unknown });
         self.round = round;
         let ack = match stored {
             Ok(ack) if ack.base_offset >= self.live.next() => ack,
@@ -428,7 +428,7 @@ impl<S: Service> Replica<S> {
         };
         self.partition.service_failed(None);
         for (number, change) in (0..).zip(&changes) {
-            self.live.note(ack.base_offset.plus(number), &change.key, change.value.is_none());
+            self.live.track_record(ack.base_offset.plus(number), &change.key, change.value.is_none());
         }
         self.partition.release_before(self.live.needed_from());
         true
@@ -436,7 +436,7 @@ impl<S: Service> Replica<S> {
 
     /// Adds the oldest live records to `changes`, with the current state of their keys. Examines `wanted` records,
     /// which must be more than the round appends, so that the log shrinks.
-    async fn add_moved(&mut self, changes: &mut Vec<Change>, wanted: usize) -> bool {
+    async fn add_rewritten_records(&mut self, changes: &mut Vec<KeyChange>, wanted: usize) -> bool {
         let changed: HashSet<Bytes> = changes.iter().map(|change| change.key.clone()).collect();
         let (mut next, mut left) = (self.live.needed_from(), wanted);
         let mut bytes = 0;
@@ -453,7 +453,7 @@ impl<S: Service> Replica<S> {
                 if is_live && !changed.contains(&key) {
                     let value = self.service.encoded(&key, &record.value.unwrap_or_default().0);
                     bytes += value.as_ref().map_or(0, Bytes::len);
-                    changes.push(Change { key, value });
+                    changes.push(KeyChange { key, value });
                 }
             }
         }
@@ -461,18 +461,18 @@ impl<S: Service> Replica<S> {
     }
 }
 
-impl<A> Step<A> {
+impl<A> ServiceStep<A> {
     fn add(&mut self, other: Self) {
         self.changes.extend(other.changes);
         self.answers.extend(other.answers);
     }
 
     fn bytes(&self) -> usize {
-        self.changes.iter().map(Change::bytes).sum()
+        self.changes.iter().map(KeyChange::bytes).sum()
     }
 }
 
-impl Change {
+impl KeyChange {
     fn bytes(&self) -> usize {
         self.key.len() + self.value.as_ref().map_or(0, Bytes::len)
     }
@@ -480,9 +480,9 @@ impl Change {
 
 /// The recorder for a service's messages, if there is one.
 #[derive(Clone)]
-struct Recording(Option<Arc<Recorder>>);
+struct ServiceRecorder(Option<Arc<Recorder>>);
 
-impl Recording {
+impl ServiceRecorder {
     fn stamp(&self) -> Stamp {
         self.0.as_ref().map(|recorder| Stamp::now(&**recorder.clock())).unwrap_or_default()
     }
@@ -499,7 +499,7 @@ impl Recording {
         Some(self.0.as_ref()?.begin_work(stamp, name, load, show))
     }
 
-    fn answered(&self, receipts: impl IntoIterator<Item = Receipt>, answer: Answer) {
+    fn record_replies(&self, receipts: impl IntoIterator<Item = Receipt>, answer: Answer) {
         if let Some(recorder) = &self.0 {
             let answers = receipts.into_iter().map(|receipt| (receipt, answer));
             recorder.answered(recorder.clock().monotonic(), answers);
@@ -508,21 +508,21 @@ impl Recording {
 }
 
 /// The requests that a service has received but not yet responded to.
-struct Waiting<A> {
+struct PendingServiceResponses<A> {
     next: u64,
-    answers: HashMap<Ticket, (oneshot::Sender<A>, Option<Receipt>)>,
-    recording: Recording,
+    answers: HashMap<RequestTicket, (oneshot::Sender<A>, Option<Receipt>)>,
+    recording: ServiceRecorder,
 }
 
-impl<A> Waiting<A> {
-    fn add(&mut self, answer: oneshot::Sender<A>, receipt: Option<Receipt>) -> Ticket {
+impl<A> PendingServiceResponses<A> {
+    fn add(&mut self, answer: oneshot::Sender<A>, receipt: Option<Receipt>) -> RequestTicket {
         self.next += 1;
-        self.answers.insert(Ticket(self.next), (answer, receipt));
-        Ticket(self.next)
+        self.answers.insert(RequestTicket(self.next), (answer, receipt));
+        RequestTicket(self.next)
     }
 
     /// Sends the responses, and returns those whose clients have stopped waiting.
-    fn answer(&mut self, answers: Vec<(Ticket, A)>, round: Option<Receipt>) -> Vec<A> {
+    fn send_responses(&mut self, answers: Vec<(RequestTicket, A)>, round: Option<Receipt>) -> Vec<A> {
         let receipts = answers.iter().filter_map(|(ticket, _)| self.answers.get(ticket)?.1);
         if let Some((recorder, first)) = self.recording.0.as_ref().zip(receipts.clone().next()) {
             recorder.answer_after(round.unwrap_or(first), receipts.map(|it| (it, Answer::Ok)));
@@ -534,9 +534,9 @@ impl<A> Waiting<A> {
     }
 }
 
-impl<A> Drop for Waiting<A> {
+impl<A> Drop for PendingServiceResponses<A> {
     fn drop(&mut self) {
         let receipts = self.answers.values().filter_map(|(_, receipt)| *receipt);
-        self.recording.answered(receipts, Answer::Unknown);
+        self.recording.record_replies(receipts, Answer::Unknown);
     }
 }

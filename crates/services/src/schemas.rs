@@ -1,7 +1,7 @@
 //! The schema registry's storage as a replicated service. The front ends decide what to change, and `Schemas` stores it
 //! in the format of `docs/formats/schemas.md`.
 
-use super::fold::{Change, Moment, Service, Step, Ticket};
+use super::fold::{KeyChange, StepTime, Service, ServiceStep, RequestTicket};
 use bytes::Bytes;
 use duramen_api::schemas::{RegistryEdit, Registry};
 use duramen_metadata::injected::{InjectedBug, is_injected};
@@ -11,14 +11,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 #[derive(Debug)]
-pub enum Request {
+pub enum SchemaStoreRequest {
     Read,
     /// Applies the edits if this snapshot is still the current registry.
     Write(Arc<Registry>, Vec<RegistryEdit>),
 }
 
 #[derive(Debug)]
-pub enum Answer {
+pub enum SchemaStoreResponse {
     Snapshot(Arc<Registry>),
     Written,
     Conflict,
@@ -27,15 +27,15 @@ pub enum Answer {
 /// The registry's state. An edit copies the registry while any snapshot exists, so a snapshot is current exactly if it
 /// is the same allocation.
 #[derive(Debug, Default)]
-pub struct Schemas(Arc<Registry>);
+pub struct SchemaStoreService(Arc<Registry>);
 
-impl Service for Schemas {
-    type Request = Request;
-    type Answer = Answer;
+impl Service for SchemaStoreService {
+    type Request = SchemaStoreRequest;
+    type Answer = SchemaStoreResponse;
     type Key = Box<[u8]>;
 
-    fn describe(request: &Request) -> Option<(&'static str, &str)> {
-        Some((if matches!(request, Request::Read) { "ReadSchemas" } else { "WriteSchemas" }, ""))
+    fn describe(request: &SchemaStoreRequest) -> Option<(&'static str, &str)> {
+        Some((if matches!(request, SchemaStoreRequest::Read) { "ReadSchemas" } else { "WriteSchemas" }, ""))
     }
 
     fn apply(&mut self, key: &[u8], value: Option<&[u8]>) {
@@ -48,34 +48,34 @@ impl Service for Schemas {
         Some(stored.clone())
     }
 
-    fn lead(&mut self, _: Moment) {}
+    fn lead(&mut self, _: StepTime) {}
 
-    fn handle(&mut self, ticket: Ticket, request: Request, _: Moment) -> Step<Answer> {
+    fn handle(&mut self, ticket: RequestTicket, request: SchemaStoreRequest, _: StepTime) -> ServiceStep<SchemaStoreResponse> {
         let is_ignored = is_injected(InjectedBug::IgnoreSchemaConflicts);
         let (changes, answer) = match request {
-            Request::Read => (Vec::new(), Answer::Snapshot(Arc::clone(&self.0))),
-            Request::Write(seen, edits) if Arc::ptr_eq(&seen, &self.0) || is_ignored => {
+            SchemaStoreRequest::Read => (Vec::new(), SchemaStoreResponse::Snapshot(Arc::clone(&self.0))),
+            SchemaStoreRequest::Write(seen, edits) if Arc::ptr_eq(&seen, &self.0) || is_ignored => {
                 drop(seen);
                 let (changes, registry) =
                     (edits.iter().map(change_of).collect(), Arc::make_mut(&mut self.0));
                 edits.into_iter().for_each(|edit| registry.apply(edit));
-                (changes, Answer::Written)
+                (changes, SchemaStoreResponse::Written)
             }
-            Request::Write(..) => (Vec::new(), Answer::Conflict),
+            SchemaStoreRequest::Write(..) => (Vec::new(), SchemaStoreResponse::Conflict),
         };
-        Step { changes, answers: vec![(ticket, answer)] }
+        ServiceStep { changes, answers: vec![(ticket, answer)] }
     }
 
     fn next_tick(&self) -> Option<Duration> {
         None
     }
 
-    fn tick(&mut self, _: Moment) -> Step<Answer> {
-        Step::default()
+    fn tick(&mut self, _: StepTime) -> ServiceStep<SchemaStoreResponse> {
+        ServiceStep::default()
     }
 }
 
-fn change_of(edit: &RegistryEdit) -> Change {
+fn change_of(edit: &RegistryEdit) -> KeyChange {
     fn json(value: impl Serialize) -> Bytes {
         serde_json::to_vec(&value).expect("its keys are texts").into()
     }
@@ -87,7 +87,7 @@ fn change_of(edit: &RegistryEdit) -> Change {
         RegistryEdit::Config(subject, config) => (format!("config/{subject}"), config.map(json)),
         RegistryEdit::Counter(counter) => ("counter/".into(), Some(json(counter))),
     };
-    Change { key: key.into(), value }
+    KeyChange { key: key.into(), value }
 }
 
 /// Reads a record of the registry's topic. `None` for a record that this version does not know.
@@ -114,7 +114,7 @@ mod tests {
     use duramen_model::Timestamp;
     use duramen_model::schema::CompatibilityLevel;
 
-    const NOW: Moment = Moment { monotonic: Duration::ZERO, wall: Timestamp(0) };
+    const NOW: StepTime = StepTime { monotonic: Duration::ZERO, wall: Timestamp(0) };
 
     /// Stored records that later versions must still be able to read.
     const RECORDS: [(&str, &str); 4] = [
@@ -129,10 +129,10 @@ mod tests {
 
     #[test]
     fn records_are_read_and_written_as_the_format_says() {
-        let mut service = Schemas::default();
+        let mut service = SchemaStoreService::default();
         for (key, value) in RECORDS {
             let change = change_of(&edit_of(key.as_bytes(), Some(value.as_bytes())).unwrap());
-            assert_eq!(change, Change { key: key.into(), value: Some(value.into()) });
+            assert_eq!(change, KeyChange { key: key.into(), value: Some(value.into()) });
             service.apply(key.as_bytes(), Some(value.as_bytes()));
         }
         let registry = Arc::clone(&service.0);
@@ -151,11 +151,11 @@ mod tests {
 
     #[test]
     fn edits_are_stored_only_on_the_snapshot_that_they_were_made_for() {
-        let mut service = Schemas::default();
+        let mut service = SchemaStoreService::default();
         let seen = Arc::clone(&service.0);
         let mut write = |last_id| {
             let edits = vec![RegistryEdit::Counter(SchemaIdCounter { last_id, restores: 0 })];
-            service.handle(Ticket(1), Request::Write(Arc::clone(&seen), edits), NOW).changes.len()
+            service.handle(RequestTicket(1), SchemaStoreRequest::Write(Arc::clone(&seen), edits), NOW).changes.len()
         };
         assert_eq!((write(1), write(2)), (1, 0));
         assert_eq!((seen.counter().last_id, service.0.counter().last_id), (0, 1));

@@ -11,7 +11,7 @@ use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_metadata::cluster::Catalogue;
 use duramen_model::Record;
 use duramen_model::escape::one_line;
-use duramen_services::groups::{SERVICE, StoredPosition, stored_share_settings};
+use duramen_services::groups::{SERVICE, StoredGroupOffset, stored_share_settings};
 use duramen_store::Store;
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -42,7 +42,7 @@ impl OffsetsToRestore {
     ) -> Result<Self, BackupError> {
         let places: BTreeMap<_, _> =
             wanted.iter().enumerate().map(|(at, it)| (it.from, at)).collect();
-        let place_of = |stored: &StoredPosition| {
+        let place_of = |stored: &StoredGroupOffset| {
             let at = *places.get(&stored.at.topic)?;
             let is_its = stored.topic.is_none_or(|id| id == wanted[at].old.id);
             (is_its && (stored.at.partition as usize) < wanted[at].partitions.len()).then_some(at)
@@ -58,7 +58,7 @@ impl OffsetsToRestore {
                         Some(found) => settings.insert(Bytes::copy_from_slice(&key), found),
                         None => settings.remove(&key.0),
                     };
-                    let stored = value.and_then(|value| StoredPosition::read(&key, value));
+                    let stored = value.and_then(|value| StoredGroupOffset::read(&key, value));
                     match stored.and_then(|stored| Some((place_of(&stored)?, stored))) {
                         // Copy the key, so that it does not keep the whole file in memory.
                         Some(found) => newest.insert(Bytes::copy_from_slice(&key), found),
@@ -77,10 +77,10 @@ impl OffsetsToRestore {
         Ok(all)
     }
 
-    pub fn of(found: impl Iterator<Item = (usize, StoredPosition)>, wanted: &[TopicToRestore<'_>]) -> Self {
+    pub fn of(found: impl Iterator<Item = (usize, StoredGroupOffset)>, wanted: &[TopicToRestore<'_>]) -> Self {
         let mut all = Self { groups: vec![0; wanted.len()], ..Self::default() };
         let mut by_group = BTreeMap::<_, Vec<_>>::new();
-        for (place, StoredPosition { group, is_share, at, position, .. }) in found {
+        for (place, StoredGroupOffset { group, is_share, at, position, .. }) in found {
             let (partition, end) =
                 (at.partition, wanted[place].partitions[at.partition as usize].end.0);
             let offset = position.offset.min(end.cast_signed());

@@ -19,7 +19,7 @@ use duramen_metadata::cluster::{
     REPLICATION_MAX, TopicSettings, Users,
 };
 use duramen_model::{FIRST_TOPIC, Offset, Term, Timestamp, TopicId, TopicName};
-use duramen_services::groups::{self, StoredPosition, partition_of_group};
+use duramen_services::groups::{self, StoredGroupOffset, partition_of_group};
 use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::DescribeConfigsRequest;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
@@ -162,7 +162,7 @@ impl<'s> KafkaCopyLayout<'s> {
             (Timestamp(now_ms()), vec![Vec::new(); groups::PARTITIONS as usize]);
         for ((group, at), position) in &survey.positions {
             let topic = self.catalogue.topics.get(&at.topic).map(|topic| topic.id);
-            let stored = StoredPosition {
+            let stored = StoredGroupOffset {
                 group: group.clone(),
                 is_share: false,
                 at: at.clone(),

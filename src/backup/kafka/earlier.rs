@@ -9,7 +9,7 @@ use crate::backup::history::read_file;
 use crate::backup::{BackupError, Manifest, load, names, open};
 use crate::log::batch::{self, BatchLimits};
 use duramen_model::{FIRST_TOPIC, TopicId, TopicName};
-use duramen_services::groups::StoredPosition;
+use duramen_services::groups::StoredGroupOffset;
 use duramen_store::Store;
 use std::collections::BTreeSet;
 
@@ -102,7 +102,7 @@ async fn groups_in(
         read_file(file, bytes, partition.start, &mut |batches| {
             let records = batch::records(batches, BatchLimits::STORED).map_while(Result::ok);
             let offsets = records
-                .filter_map(|(_, record)| StoredPosition::read(&record.key?, &record.value?));
+                .filter_map(|(_, record)| StoredGroupOffset::read(&record.key?, &record.value?));
             let selected = offsets.filter(|stored| selection.selects(stored.at.topic.as_str()));
             groups.extend(selected.map(|stored| stored.group));
         });

@@ -6,8 +6,8 @@ use crate::log::LogError;
 use crate::log::batch::{self, BatchLimits};
 use bytes::Bytes;
 use duramen_model::{Clock, Offset, Record, SystemClock, TopicId, TopicName};
-use duramen_services::fold::Change;
-use duramen_services::groups::{Correction, correction};
+use duramen_services::fold::KeyChange;
+use duramen_services::groups::{RestoredRecordCorrection, correction};
 use std::collections::BTreeMap;
 
 /// The id of each topic, and the end offsets of its partitions.
@@ -15,7 +15,7 @@ pub(super) type TopicEndOffsets = BTreeMap<TopicName, (TopicId, Vec<Offset>)>;
 
 /// The corrections for the keys whose newest record needs one.
 #[derive(Debug, Default)]
-pub(super) struct OffsetCorrections(BTreeMap<Bytes, Correction>);
+pub(super) struct OffsetCorrections(BTreeMap<Bytes, RestoredRecordCorrection>);
 
 impl OffsetCorrections {
     /// Processes the next batches of the partition.
@@ -42,12 +42,12 @@ impl OffsetCorrections {
     pub fn finish(self) -> (Vec<Record>, Vec<LoweredPosition>) {
         let now = SystemClock::new().wall();
         let (mut records, mut lowered) = (Vec::new(), Vec::new());
-        for (key, Correction { value, lowered: position }) in self.0 {
+        for (key, RestoredRecordCorrection { value, lowered: position }) in self.0 {
             if let Some((group, at, from, Offset(to))) = position {
                 let (topic, partition) = (at.topic, at.partition);
                 lowered.push(LoweredPosition { group, topic, partition, from, to });
             }
-            records.push(Change { key, value }.record(now));
+            records.push(KeyChange { key, value }.record(now));
         }
         (records, lowered)
     }

@@ -27,10 +27,10 @@ use duramen_model::{
 };
 use duramen_services::groups::SERVICE;
 use duramen_services::groups::{
-    Answer, Groups, NAMES, Options, PARTITIONS, Request, TopicList, Topics, TopicsVersion,
+    GroupCoordinatorResponse, GroupCoordinatorState, NAMES, Options, PARTITIONS, GroupCoordinatorRequest, TopicList, TopicLookup, TopicsVersion,
     partition_of_group,
 };
-use duramen_services::host::{NotServed, ServiceHandle};
+use duramen_services::host::{ServiceUnavailable, ServiceHandle};
 use duramen_supervision::Supervisor;
 use futures_util::future::join_all;
 use slog::Logger;
@@ -60,7 +60,7 @@ struct Inner {
     links: NodeLinks,
     logger: Logger,
     /// The coordinators on this node.
-    hosts: Arc<ServiceHosts<Groups>>,
+    hosts: Arc<ServiceHosts<GroupCoordinatorState>>,
     /// Notified when a client requests a group while the internal topic does not exist.
     wanted: Notify,
     metrics: Arc<GroupMetrics>,
@@ -77,12 +77,12 @@ enum LeadershipCheckMode {
 impl LeadershipCheckMode {
     async fn send_request(
         self,
-        host: &ServiceHandle<Groups>,
-        request: Request,
-    ) -> Result<Answer, NotServed> {
+        host: &ServiceHandle<GroupCoordinatorState>,
+        request: GroupCoordinatorRequest,
+    ) -> Result<GroupCoordinatorResponse, ServiceUnavailable> {
         match self {
-            Self::Needed => host.ask(request).await,
-            Self::Skipped => host.ask_hint(request).await,
+            Self::Needed => host.request(request).await,
+            Self::Skipped => host.request_hint(request).await,
         }
     }
 }
@@ -104,11 +104,11 @@ impl NodeGroupCoordinators {
         metrics: Arc<GroupMetrics>,
     ) -> Self {
         let (wall, rebalances) = (Arc::clone(&clock), Arc::clone(&metrics.rebalances));
-        let known: Arc<dyn Topics> = Arc::new(topics.clone());
+        let known: Arc<dyn TopicLookup> = Arc::new(topics.clone());
         // Each successive coordinator needs a different seed, because member ids are derived from it.
         let create = move |_, partition: u32| {
             let seed = seed ^ u64::from(partition) ^ wall.wall().0 as u64;
-            Groups::new(options, Arc::clone(&known), seed, Arc::clone(&rebalances))
+            GroupCoordinatorState::new(options, Arc::clone(&known), seed, Arc::clone(&rebalances))
         };
         let hosts = ServiceHosts::new(SERVICE, topics.clone(), clock, create);
         Self(Arc::new(Inner { topics, links, logger, hosts, wanted: Notify::new(), metrics }))
@@ -175,7 +175,7 @@ impl NodeGroupCoordinators {
             return false;
         }
         let asked = led.iter().map(|&(topic, partition, _)| async move {
-            hosts.get(topic, partition)?.ask(Request::CleanUp).await.ok()
+            hosts.get(topic, partition)?.request(GroupCoordinatorRequest::CleanUp).await.ok()
         });
         join_all(asked).await.iter().all(Option::is_some)
     }
@@ -210,7 +210,7 @@ impl NodeGroupCoordinators {
     ) -> Option<Vec<(ListedGroup, GroupType)>> {
         let Inner { topics, hosts, .. } = &*self.0;
         if let Some(coordinator) = hosts.get(topic, partition)
-            && let Ok(Answer::Groups(groups)) = confirmation.send_request(&coordinator, Request::List).await
+            && let Ok(GroupCoordinatorResponse::Groups(groups)) = confirmation.send_request(&coordinator, GroupCoordinatorRequest::List).await
         {
             return Some(groups);
         }
@@ -251,7 +251,7 @@ impl NodeGroupCoordinators {
     }
 
     /// Returns the local host of the group's partition, if this node may be the coordinator.
-    fn host_of(&self, group: &str) -> Result<ServiceHandle<Groups>, GroupError> {
+    fn host_of(&self, group: &str) -> Result<ServiceHandle<GroupCoordinatorState>, GroupError> {
         let Some((_, topic, partition)) = self.partition_of(group) else {
             return Err(self.permanent_error().unwrap_or(GroupError::Loading));
         };
@@ -278,7 +278,7 @@ impl NodeGroupCoordinators {
 
     /// Like [`NodeGroups::host_of`], but first waits for a starting coordinator, because librdkafka's admin client does
     /// not retry.
-    async fn started_host_of(&self, group: &str) -> Result<ServiceHandle<Groups>, GroupError> {
+    async fn started_host_of(&self, group: &str) -> Result<ServiceHandle<GroupCoordinatorState>, GroupError> {
         let until = Instant::now() + LOADING_MAX;
         while self.is_starting(group) && Instant::now() < until {
             sleep(START_POLL_INTERVAL).await;
@@ -310,11 +310,11 @@ impl NodeGroupCoordinators {
             if let Some(confirmed) = confirmed {
                 let _ = timeout(CONFIRM_MAX, confirmed).await;
             }
-            let request = Request::Group { group: group.clone(), request, by };
+            let request = GroupCoordinatorRequest::Group { group: group.clone(), request, by };
             match confirmation.send_request(&coordinator, request).await {
-                Ok(Answer::Group(answer)) => answer,
-                Ok(_) | Err(NotServed::NotLeader) => Err(this.not_coordinator(&group).await),
-                Err(NotServed::Busy) => Err(GroupError::Loading),
+                Ok(GroupCoordinatorResponse::Group(answer)) => answer,
+                Ok(_) | Err(ServiceUnavailable::NotLeader) => Err(this.not_coordinator(&group).await),
+                Err(ServiceUnavailable::Busy) => Err(GroupError::Loading),
             }
         })
     }
@@ -350,24 +350,24 @@ impl GroupsApi for NodeGroupCoordinators {
         let permitted =
             by.as_ref().map_or(Ok(()), |by| by.check_named(action, Named::Group, group));
         let coordinator = permitted.and_then(|()| self.host_of(group));
-        let request = Request::Transactional(group.to_owned(), request, by);
+        let request = GroupCoordinatorRequest::Transactional(group.to_owned(), request, by);
         Box::pin(async move {
-            match coordinator?.ask(request).await {
-                Ok(Answer::Transactional(answer)) => answer,
-                Ok(_) | Err(NotServed::NotLeader) => Err(GroupError::NotCoordinator),
-                Err(NotServed::Busy) => Err(GroupError::Loading),
+            match coordinator?.request(request).await {
+                Ok(GroupCoordinatorResponse::Transactional(answer)) => answer,
+                Ok(_) | Err(ServiceUnavailable::NotLeader) => Err(GroupError::NotCoordinator),
+                Err(ServiceUnavailable::Busy) => Err(GroupError::Loading),
             }
         })
     }
 
     fn restore(&self, group: &str, positions: RestoredGroupOffsets) -> GroupFuture<()> {
         let (coordinator, request) =
-            (self.host_of(group), Request::Restore(group.into(), positions));
+            (self.host_of(group), GroupCoordinatorRequest::Restore(group.into(), positions));
         Box::pin(async move {
-            match coordinator?.ask(request).await {
-                Ok(Answer::Group(answer)) => answer.map(drop),
-                Ok(_) | Err(NotServed::NotLeader) => Err(GroupError::NotCoordinator),
-                Err(NotServed::Busy) => Err(GroupError::Loading),
+            match coordinator?.request(request).await {
+                Ok(GroupCoordinatorResponse::Group(answer)) => answer.map(drop),
+                Ok(_) | Err(ServiceUnavailable::NotLeader) => Err(GroupError::NotCoordinator),
+                Err(ServiceUnavailable::Busy) => Err(GroupError::Loading),
             }
         })
     }
@@ -393,16 +393,16 @@ impl GroupsApi for NodeGroupCoordinators {
         let coordinator = permitted.and_then(|()| self.host_of(group));
         let is_early = is_heartbeat && self.0.topics.control().catalogue().protocol < USERS_SINCE;
         let (this, group) = (self.clone(), group.to_owned());
-        let request = Request::Consumer { group: group.clone(), request, by };
+        let request = GroupCoordinatorRequest::Consumer { group: group.clone(), request, by };
         Box::pin(async move {
             let coordinator = coordinator?;
             if is_early {
                 return Err(ConsumerError::NotUpgraded);
             }
-            match coordinator.ask(request).await {
-                Ok(Answer::Consumer(answer)) => answer,
-                Ok(_) | Err(NotServed::NotLeader) => Err(this.not_coordinator(&group).await.into()),
-                Err(NotServed::Busy) => Err(GroupError::Loading.into()),
+            match coordinator.request(request).await {
+                Ok(GroupCoordinatorResponse::Consumer(answer)) => answer,
+                Ok(_) | Err(ServiceUnavailable::NotLeader) => Err(this.not_coordinator(&group).await.into()),
+                Err(ServiceUnavailable::Busy) => Err(GroupError::Loading.into()),
             }
         })
     }
@@ -458,9 +458,9 @@ fn without_types(listed: Vec<(ListedGroup, GroupType)>) -> Vec<ListedGroup> {
     listed.into_iter().map(|(group, _)| group).collect()
 }
 
-impl Topics for NodeTopics {
+impl TopicLookup for NodeTopics {
     fn list(&self, known: &TopicList) -> Option<TopicList> {
-        known.renewed(&self.control().catalogue_with_restoring())
+        known.rebuild_if_changed(&self.control().catalogue_with_restoring())
     }
 
     fn number(&self, name: &TopicName) -> Option<TopicId> {

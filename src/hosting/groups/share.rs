@@ -9,8 +9,8 @@ use duramen_api::topics::TopicsApi;
 use duramen_metadata::access::{Action, Named};
 use duramen_model::NodeId;
 use duramen_model::SHARE_GROUPS_SINCE;
-use duramen_services::groups::{Answer, Request};
-use duramen_services::host::NotServed;
+use duramen_services::groups::{GroupCoordinatorResponse, GroupCoordinatorRequest};
+use duramen_services::host::ServiceUnavailable;
 use futures_util::future::try_join_all;
 
 impl NodeGroupCoordinators {
@@ -37,10 +37,10 @@ impl NodeGroupCoordinators {
         if action == Action::Consume && self.may_lack_share_support() {
             return Err(ShareError::NotUpgraded);
         }
-        match confirmation.send_request(&coordinator, Request::Share(group, request, by)).await {
-            Ok(Answer::Share(answer)) => answer,
-            Ok(_) | Err(NotServed::NotLeader) => Err(GroupError::NotCoordinator.into()),
-            Err(NotServed::Busy) => Err(GroupError::Loading.into()),
+        match confirmation.send_request(&coordinator, GroupCoordinatorRequest::Share(group, request, by)).await {
+            Ok(GroupCoordinatorResponse::Share(answer)) => answer,
+            Ok(_) | Err(ServiceUnavailable::NotLeader) => Err(GroupError::NotCoordinator.into()),
+            Err(ServiceUnavailable::Busy) => Err(GroupError::Loading.into()),
         }
     }
 
@@ -109,8 +109,8 @@ impl NodeGroupCoordinators {
             }
             _ => self.host_of(&group)?,
         };
-        match coordinator.ask(Request::Relayed(group, request)).await {
-            Ok(Answer::Relayed(answer)) => answer,
+        match coordinator.request(GroupCoordinatorRequest::Relayed(group, request)).await {
+            Ok(GroupCoordinatorResponse::Relayed(answer)) => answer,
             _ => Err(RelayError::Unavailable),
         }
     }

@@ -2,7 +2,7 @@
 
 use crate::diagnosis::explain::ResultAppendFailure;
 use duramen_model::LogThrottle;
-use duramen_services::queue::Target;
+use duramen_services::queue::ResultPartition;
 use parking_lot::{Mutex, MutexGuard};
 use slog::{Logger, warn};
 use std::collections::BTreeMap;
@@ -16,7 +16,7 @@ const REPORTED_AFTER: Duration = Duration::from_secs(2);
 const LOG_INTERVAL: Duration = Duration::from_secs(30);
 
 /// A shard's number, and the partition that its results go to.
-type ResultFailureKey = (u32, Target);
+type ResultFailureKey = (u32, ResultPartition);
 
 #[derive(Debug, Default)]
 pub(crate) struct ResultAppendFailures(Mutex<BTreeMap<ResultFailureKey, ResultAppendFailure>>);

@@ -28,8 +28,8 @@ use duramen_metadata::cluster::{
     Catalogue, Command, INTERNAL_REPLICATION_MIN, OnBehalf, SHARDS_SINCE, Topic,
 };
 use duramen_model::{Clock, GroupId, TopicId, TopicName};
-use duramen_services::host::NotServed;
-use duramen_services::queue::{Answer, QueueShard, Recent, Request, SweepCursor};
+use duramen_services::host::ServiceUnavailable;
+use duramen_services::queue::{QueueShardResponse, QueueShard, RecentMessageCache, QueueShardRequest, SweepCursor};
 use duramen_supervision::Supervisor;
 use headroom::QueueDiskReserve;
 use parking_lot::Mutex;
@@ -57,7 +57,7 @@ pub(crate) struct NodeQueues {
     /// The replication factor of new namespaces, if there are enough nodes.
     replication_factor: u32,
     /// A cache of messages that were read ahead from the log.
-    ahead: Arc<Mutex<Recent>>,
+    ahead: Arc<Mutex<RecentMessageCache>>,
     /// Notified when a message is finished with a result that must be appended.
     results_wanted: Arc<Notify>,
     metrics: Arc<QueueMetrics>,
@@ -136,20 +136,20 @@ impl NodeQueues {
         });
     }
 
-    async fn call_shard(&self, at: QueueShardKey, request: Request) -> Result<Answer, QueueError> {
+    async fn call_shard(&self, at: QueueShardKey, request: QueueShardRequest) -> Result<QueueShardResponse, QueueError> {
         let host = self.hosts.get(at.0, at.1).ok_or(QueueError::Busy)?;
-        let is_enqueue = matches!(request, Request::Enqueue(..));
-        host.ask(request).await.map_err(|error| match error {
-            NotServed::NotLeader if is_enqueue => QueueError::Interrupted,
-            NotServed::NotLeader | NotServed::Busy => QueueError::Busy,
+        let is_enqueue = matches!(request, QueueShardRequest::Enqueue(..));
+        host.request(request).await.map_err(|error| match error {
+            ServiceUnavailable::NotLeader if is_enqueue => QueueError::Interrupted,
+            ServiceUnavailable::NotLeader | ServiceUnavailable::Busy => QueueError::Busy,
         })
     }
 
     /// Like [`QueueApi::queues`], but does not wake the shard's Raft group. Used for metrics.
     pub async fn queues_hint(&self, namespace: &Namespace, shard: u32) -> Option<Vec<QueueStatus>> {
         let host = self.hosts.get(TopicId(namespace.id), shard)?;
-        match host.ask_hint(Request::Queues).await {
-            Ok(Answer::Queues(queues)) => Some(queues),
+        match host.request_hint(QueueShardRequest::Queues).await {
+            Ok(QueueShardResponse::Queues(queues)) => Some(queues),
             _ => None,
         }
     }
@@ -164,8 +164,8 @@ impl NodeQueues {
                 let Some(shard) = shards.next_to_retire() else { continue };
                 is_draining = true;
                 let (topic, generation) = (TopicId(id), shards.generation);
-                let sealed = self.call_shard((topic, shard), Request::Seal(generation)).await;
-                if matches!(sealed, Ok(Answer::Sealed(true))) {
+                let sealed = self.call_shard((topic, shard), QueueShardRequest::Seal(generation)).await;
+                if matches!(sealed, Ok(QueueShardResponse::Sealed(true))) {
                     // If this fails, the next iteration retries.
                     let _ = control.change(Command::RetireShard { topic, shard, generation }).await;
                 }
@@ -361,8 +361,8 @@ impl QueueApi for NodeQueues {
                 return Err(QueueError::NotNow(format!("shard {shard} accepts no messages now")));
             }
             queues.headroom.admit(&messages).await?;
-            match queues.call_shard(at, Request::Enqueue(messages, shards.generation)).await? {
-                Answer::Enqueued(enqueued) => enqueued,
+            match queues.call_shard(at, QueueShardRequest::Enqueue(messages, shards.generation)).await? {
+                QueueShardResponse::Enqueued(enqueued) => enqueued,
                 _ => Err(QueueError::Busy),
             }
         })
@@ -380,11 +380,11 @@ impl QueueApi for NodeQueues {
             let waits = !dequeue.wait.is_zero();
             let answer = tokio::select! {
                 biased;
-                answer = queues.call_shard(at, Request::Dequeue(dequeue)) => answer?,
+                answer = queues.call_shard(at, QueueShardRequest::Dequeue(dequeue)) => answer?,
                 () = queues.wait_until_resized(&name, generation), if waits => return Ok(Vec::new()),
             };
             match answer {
-                Answer::Leased(leased) => queues.load_deliveries(at, leased, true).await,
+                QueueShardResponse::Leased(leased) => queues.load_deliveries(at, leased, true).await,
                 _ => Err(QueueError::Busy),
             }
         })
@@ -393,8 +393,8 @@ impl QueueApi for NodeQueues {
     fn offer(&self, namespace: &Namespace, shard: u32, look: DeliveryPreviewRequest) -> QueueFuture<ShardDeliveryPreview> {
         let (queues, at) = (self.clone(), (TopicId(namespace.id), shard));
         Box::pin(async move {
-            match queues.call_shard(at, Request::Look(look)).await? {
-                Answer::Offered(offer) => Ok(offer),
+            match queues.call_shard(at, QueueShardRequest::Look(look)).await? {
+                QueueShardResponse::Offered(offer) => Ok(offer),
                 _ => Err(QueueError::Busy),
             }
         })
@@ -409,8 +409,8 @@ impl QueueApi for NodeQueues {
     ) -> QueueFuture<Vec<Delivery>> {
         let (queues, at) = (self.clone(), (TopicId(namespace.id), shard));
         Box::pin(async move {
-            match queues.call_shard(at, Request::Peek(queue, limit)).await? {
-                Answer::Peeked(peeked) => queues.load_deliveries(at, peeked, false).await,
+            match queues.call_shard(at, QueueShardRequest::Peek(queue, limit)).await? {
+                QueueShardResponse::Peeked(peeked) => queues.load_deliveries(at, peeked, false).await,
                 _ => Err(QueueError::Busy),
             }
         })
@@ -425,8 +425,8 @@ impl QueueApi for NodeQueues {
         let (queues, at) = (self.clone(), (TopicId(namespace.id), shard));
         Box::pin(async move {
             let has_results = messages.iter().any(|message| message.produce.is_some());
-            match queues.call_shard(at, Request::Settle(messages)).await? {
-                Answer::Settled(settled) => {
+            match queues.call_shard(at, QueueShardRequest::Settle(messages)).await? {
+                QueueShardResponse::Settled(settled) => {
                     if has_results {
                         queues.results_wanted.notify_one();
                     }
@@ -440,8 +440,8 @@ impl QueueApi for NodeQueues {
     fn queues(&self, namespace: &Namespace, shard: u32) -> QueueFuture<Vec<QueueStatus>> {
         let (queues, at) = (self.clone(), (TopicId(namespace.id), shard));
         Box::pin(async move {
-            match queues.call_shard(at, Request::Queues).await? {
-                Answer::Queues(queues) => Ok(queues),
+            match queues.call_shard(at, QueueShardRequest::Queues).await? {
+                QueueShardResponse::Queues(queues) => Ok(queues),
                 _ => Err(QueueError::Busy),
             }
         })
@@ -458,8 +458,8 @@ impl QueueApi for NodeQueues {
         Box::pin(async move {
             let (mut swept, mut next) = (0, Some(SweepCursor::default()));
             while let Some(cursor) = next {
-                let step = queues.call_shard(at, Request::Sweep(queue.clone(), sweep, cursor)).await?;
-                let Answer::Swept(count, rest) = step else { return Err(QueueError::Busy) };
+                let step = queues.call_shard(at, QueueShardRequest::Sweep(queue.clone(), sweep, cursor)).await?;
+                let QueueShardResponse::Swept(count, rest) = step else { return Err(QueueError::Busy) };
                 (swept, next) = (swept + count, rest);
             }
             Ok(swept)
@@ -469,7 +469,7 @@ impl QueueApi for NodeQueues {
     fn message(&self, message: MessageRef) -> QueueFuture<(Delivery, String)> {
         let (queues, at) = (self.clone(), shard_of(message.id));
         Box::pin(async move {
-            let Answer::Shown(shown) = queues.call_shard(at, Request::Show(message)).await? else {
+            let QueueShardResponse::Shown(shown) = queues.call_shard(at, QueueShardRequest::Show(message)).await? else {
                 return Err(QueueError::Busy);
             };
             let (shown, queue) = shown?;
@@ -481,8 +481,8 @@ impl QueueApi for NodeQueues {
     fn sweep_message(&self, message: MessageRef, sweep: QueueSweepKind) -> QueueFuture<()> {
         let (queues, at) = (self.clone(), shard_of(message.id));
         Box::pin(async move {
-            match queues.call_shard(at, Request::SweepMessage(message, sweep)).await? {
-                Answer::MessageSwept(swept) => swept,
+            match queues.call_shard(at, QueueShardRequest::SweepMessage(message, sweep)).await? {
+                QueueShardResponse::MessageSwept(swept) => swept,
                 _ => Err(QueueError::Busy),
             }
         })
@@ -496,8 +496,8 @@ impl QueueApi for NodeQueues {
     ) -> QueueFuture<(Vec<Delivery>, Option<ListCursor>)> {
         let (queues, at) = (self.clone(), (TopicId(namespace.id), shard));
         Box::pin(async move {
-            match queues.call_shard(at, Request::List(list)).await? {
-                Answer::Listed(listed, next) => {
+            match queues.call_shard(at, QueueShardRequest::List(list)).await? {
+                QueueShardResponse::Listed(listed, next) => {
                     Ok((queues.load_deliveries(at, listed, false).await?, next))
                 }
                 _ => Err(QueueError::Busy),

@@ -4,7 +4,7 @@ use super::{NodeQueues, QueueShardKey, namespace_by_number};
 use bytes::Bytes;
 use duramen_api::partition::PartitionApi;
 use duramen_api::queue::{Delivery, QueueError, Xid};
-use duramen_services::queue::{Leased, Request};
+use duramen_services::queue::{ShardLeasedMessage, QueueShardRequest};
 
 /// The maximum number of messages, and the approximate number of bytes, in one read from the log.
 const READ_AT_ONCE: (usize, usize) = (100, 1 << 20);
@@ -17,7 +17,7 @@ impl NodeQueues {
     pub(super) async fn load_deliveries(
         &self,
         at: QueueShardKey,
-        messages: Vec<Leased>,
+        messages: Vec<ShardLeasedMessage>,
         are_leased: bool,
     ) -> Result<Vec<Delivery>, QueueError> {
         let (mut deliveries, mut undelivered) = (Vec::new(), Vec::new());
@@ -34,7 +34,7 @@ impl NodeQueues {
         }
         let is_unread = !undelivered.is_empty();
         if are_leased && is_unread {
-            self.call_shard(at, Request::Undelivered(undelivered)).await?;
+            self.call_shard(at, QueueShardRequest::Undelivered(undelivered)).await?;
         }
         if is_unread && deliveries.is_empty() { Err(QueueError::Busy) } else { Ok(deliveries) }
     }

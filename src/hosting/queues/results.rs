@@ -17,7 +17,7 @@ use duramen_metadata::cluster::Catalogue;
 use duramen_model::{Chance, Clock, Record, TopicName, with_causes};
 use duramen_services::host::ServiceHandle;
 use duramen_services::queue::{
-    Answer, Cause, Outgoing, Progress, QueueShard, Refused, Request, Target,
+    QueueShardResponse, ResultRejectionCause, OutgoingResult, OutboxProgress, QueueShard, RejectedResult, QueueShardRequest, ResultPartition,
 };
 use futures_util::future::join_all;
 use slog::{Logger, warn};
@@ -62,7 +62,7 @@ struct QueueResultAppender {
     host: ServiceHandle<QueueShard>,
     asking: Arc<Semaphore>,
     shard: u32,
-    target: Target,
+    target: ResultPartition,
 }
 
 /// An error that prevented a result from being appended.
@@ -84,18 +84,18 @@ impl ResultAppendError {
     }
 
     /// Returns the cause to report to the shard, or `None` if the same result may be accepted later.
-    fn cause(&self) -> Option<Cause> {
+    fn cause(&self) -> Option<ResultRejectionCause> {
         use ProduceError::{Denied, Invalid, Sequence, TooLarge};
         match self {
-            Self::Deleted => Some(Cause::Deleted),
-            Self::TooLarge => Some(Cause::Rejected),
+            Self::Deleted => Some(ResultRejectionCause::Deleted),
+            Self::TooLarge => Some(ResultRejectionCause::Rejected),
             Self::NotTaken(RouteAppendError::Produce(AppendError::Transaction { .. })) => {
-                Some(Cause::Rejected)
+                Some(ResultRejectionCause::Rejected)
             }
             Self::NotTaken(RouteAppendError::Produce(AppendError::Other(error))) => match error {
-                Denied { .. } | Invalid { .. } | TooLarge { .. } => Some(Cause::Rejected),
-                Sequence { fault: SequenceFault::Fenced, .. } => Some(Cause::Fenced),
-                Sequence { .. } => Some(Cause::OutOfSequence),
+                Denied { .. } | Invalid { .. } | TooLarge { .. } => Some(ResultRejectionCause::Rejected),
+                Sequence { fault: SequenceFault::Fenced, .. } => Some(ResultRejectionCause::Fenced),
+                Sequence { .. } => Some(ResultRejectionCause::OutOfSequence),
                 _ => None,
             },
             Self::NotKnownYet | Self::NotTaken(_) => None,
@@ -110,10 +110,10 @@ impl QueueResultsTask {
         let asking = Arc::new(Semaphore::new(ASKING_MAX));
         loop {
             let hosts = self.hosts.all();
-            let answers = join_all(hosts.iter().map(|host| host.ask(Request::Targets))).await;
+            let answers = join_all(hosts.iter().map(|host| host.request(QueueShardRequest::Targets))).await;
             for (host, answer) in hosts.into_iter().zip(answers) {
                 // An error means that another node leads the shard.
-                let Ok(Answer::Targets(shard, targets)) = answer else { continue };
+                let Ok(QueueShardResponse::Targets(shard, targets)) = answer else { continue };
                 for target in targets.into_iter().filter(|target| running.insert((shard, *target)))
                 {
                     let (results, host, asking) = (self.clone(), host.clone(), Arc::clone(&asking));
@@ -160,12 +160,12 @@ impl QueueResultAppender {
                 Err(error) => error,
             };
             let (cause, mut error) = (error.cause(), with_causes(&error));
-            let renumbers = matches!(cause, Some(Cause::OutOfSequence | Cause::Fenced));
-            if cause == Some(Cause::Rejected) {
+            let renumbers = matches!(cause, Some(ResultRejectionCause::OutOfSequence | ResultRejectionCause::Fenced));
+            if cause == Some(ResultRejectionCause::Rejected) {
                 warn!(logger, "the result of a message is dropped";
                     "partition" => self.partition(), "message" => %first.id, "error" => error);
                 series = None;
-            } else if cause == Some(Cause::Deleted) {
+            } else if cause == Some(ResultRejectionCause::Deleted) {
                 warn!(logger, "the results that wait for a partition are dropped";
                     "partition" => self.partition(), "first" => %first.id, "error" => error);
                 series = None;
@@ -183,18 +183,18 @@ impl QueueResultAppender {
                 sleep(LOOK_INTERVAL).await;
             }
             is_renumbered = renumbers;
-            refused = cause.map(|cause| Refused { id: first.id.xid, epoch: first.epoch, cause });
+            refused = cause.map(|cause| RejectedResult { id: first.id.xid, epoch: first.epoch, cause });
         }
     }
 
     /// Reports the outcome of the previous results to the shard. Returns the next results, or `None` if the shard does
     /// not respond.
-    async fn advance(&self, appended: Vec<Xid>, refused: Option<Refused>) -> Option<Vec<Outgoing>> {
+    async fn advance(&self, appended: Vec<Xid>, refused: Option<RejectedResult>) -> Option<Vec<OutgoingResult>> {
         let _permit = self.asking.acquire().await.ok()?;
         let is_upgraded = self.is_upgraded();
-        let progress = Progress { target: self.target, appended, refused, is_upgraded };
-        match self.host.ask(Request::Appended(progress)).await {
-            Ok(Answer::Outgoing(next)) => Some(next),
+        let progress = OutboxProgress { target: self.target, appended, refused, is_upgraded };
+        match self.host.request(QueueShardRequest::Appended(progress)).await {
+            Ok(QueueShardResponse::Outgoing(next)) => Some(next),
             _ => None,
         }
     }
@@ -205,7 +205,7 @@ impl QueueResultAppender {
 
     /// Appends results, and returns the length of the prefix that was stored. An error applies only to the first
     /// result. The others may have been stored or may have failed because of it, and are handled when their turn comes.
-    async fn append_some(&self, next: &[Outgoing]) -> Result<usize, ResultAppendError> {
+    async fn append_some(&self, next: &[OutgoingResult]) -> Result<usize, ResultAppendError> {
         let (mut outcome, mut next) = (self.append_together(next).await, Cow::Borrowed(next));
         // The results are older than the topic allows, so retry with the current time. A result that is already stored
         // is still recognised by its sequence number.
@@ -218,14 +218,14 @@ impl QueueResultAppender {
         }
         match outcome {
             // The rejection may apply to another result in the same write, so retry the first one alone.
-            Err(error) if next.len() > 1 && error.cause() == Some(Cause::Rejected) => {
+            Err(error) if next.len() > 1 && error.cause() == Some(ResultRejectionCause::Rejected) => {
                 self.append_together(&next[..1]).await
             }
             outcome => outcome,
         }
     }
 
-    async fn append_together(&self, next: &[Outgoing]) -> Result<usize, ResultAppendError> {
+    async fn append_together(&self, next: &[OutgoingResult]) -> Result<usize, ResultAppendError> {
         let topic = self.topic()?;
         let mut pending = Vec::new();
         for outgoing in next {
@@ -246,8 +246,8 @@ impl QueueResultAppender {
         Ok(stored)
     }
 
-    fn begin(&self, topic: &TopicName, outgoing: &Outgoing) -> Result<PendingAck, ResultAppendError> {
-        let Outgoing { id, produce, at, sequence, .. } = outgoing;
+    fn begin(&self, topic: &TopicName, outgoing: &OutgoingResult) -> Result<PendingAck, ResultAppendError> {
+        let OutgoingResult { id, produce, at, sequence, .. } = outgoing;
         let (number, epoch) = outgoing.producer();
         let seed = PRODUCERS ^ u64::from(id.shard) ^ (u64::from(number) << 32);
         let producer = (Chance::new(seed).next_u64() >> 1) as i64;

@@ -6,7 +6,7 @@ use super::{append, other_than};
 use duramen::api::partition::{PartitionApi, ProduceError, ReadError};
 use duramen::log::batch::BatchBuilder;
 use duramen::model::{GroupId, Offset, Record, Timestamp};
-use duramen::services::host::NotServed;
+use duramen::services::host::ServiceUnavailable;
 use duramen::testing::{Cluster, block_on};
 use duramen_sim::simulate;
 use kafka_protocol::error::ResponseError as Code;
@@ -119,13 +119,13 @@ fn a_service_does_not_answer_from_memory_without_a_majority() {
         let (leader, counters) = cluster.until_some("a leader has counted", |cluster| {
             let leader = cluster.leader_now(GroupId::LOG)?;
             let counters = serve(cluster.node(leader).log().clone());
-            runtime.block_on(counters.ask(Add { counter: "a", by: 1 })).ok()?;
-            runtime.block_on(counters.ask(Add { counter: "a", by: 0 })).ok()?;
+            runtime.block_on(counters.request(Add { counter: "a", by: 1 })).ok()?;
+            runtime.block_on(counters.request(Add { counter: "a", by: 0 })).ok()?;
             Some((leader, counters))
         });
         cluster.isolate(leader);
-        let asked = runtime.block_on(counters.ask(Add { counter: "a", by: 0 }));
-        assert_eq!(asked, Err(NotServed::NotLeader));
+        let asked = runtime.block_on(counters.request(Add { counter: "a", by: 0 }));
+        assert_eq!(asked, Err(ServiceUnavailable::NotLeader));
     });
 }
 
@@ -142,7 +142,7 @@ fn a_request_for_metrics_does_not_wake_a_quiet_group() {
         // A confirmation before each answer would keep the group awake.
         cluster.until("the leader answers and is quiet", |_| {
             services.iter().any(|(log, counters)| {
-                let asked = runtime.block_on(counters.ask_hint(Add { counter: "a", by: 0 }));
+                let asked = runtime.block_on(counters.request_hint(Add { counter: "a", by: 0 }));
                 asked == Ok(0) && log.published().is_quiet()
             })
         });

@@ -2,7 +2,7 @@
 //! key of a record is `NAME IP:PORT`, and its value is the registration's expiry time (milliseconds since 1970, 8
 //! bytes, big-endian).
 
-use super::fold::{Change, Moment, Service, Step, Ticket};
+use super::fold::{KeyChange, StepTime, Service, ServiceStep, RequestTicket};
 use bytes::Bytes;
 use duramen_api::directory::{
     ADDRESSES_MAX, DirectoryResult, DirectoryError, DirectoryRequest, Registration,
@@ -99,16 +99,16 @@ impl Service for Directory {
         self.known.read().get(&*String::from_utf8_lossy(key)).copied().map(value)
     }
 
-    fn lead(&mut self, now: Moment) {
+    fn lead(&mut self, now: StepTime) {
         self.looked_at = now.monotonic;
     }
 
     fn handle(
         &mut self,
-        ticket: Ticket,
+        ticket: RequestTicket,
         asked: DirectoryRequest,
-        now: Moment,
-    ) -> Step<DirectoryResult> {
+        now: StepTime,
+    ) -> ServiceStep<DirectoryResult> {
         let mut changes = Vec::new();
         let answer = match asked {
             DirectoryRequest::Register { service, address, ttl } => {
@@ -119,7 +119,7 @@ impl Service for Directory {
                 } else {
                     let until = Timestamp(now.wall.0.saturating_add(ttl.as_millis() as i64));
                     known.insert(key.clone(), until);
-                    changes.push(Change { key: key.into(), value: Some(value(until)) });
+                    changes.push(KeyChange { key: key.into(), value: Some(value(until)) });
                     Ok(Vec::new())
                 }
             }
@@ -131,25 +131,25 @@ impl Service for Directory {
                 let mut known = self.known.write();
                 for key in ended.iter().map(|one| format!("{service} {}", one.address)) {
                     known.remove(&key);
-                    changes.push(Change { key: key.into(), value: None });
+                    changes.push(KeyChange { key: key.into(), value: None });
                 }
                 Ok(ended)
             }
             DirectoryRequest::List { service } => Ok(self.known.list(service.as_deref(), now.wall)),
         };
-        Step { changes, answers: vec![(ticket, answer)] }
+        ServiceStep { changes, answers: vec![(ticket, answer)] }
     }
 
     fn next_tick(&self) -> Option<Duration> {
         (!self.known.read().is_empty()).then(|| self.looked_at + LOOK_EVERY)
     }
 
-    fn tick(&mut self, now: Moment) -> Step<DirectoryResult> {
+    fn tick(&mut self, now: StepTime) -> ServiceStep<DirectoryResult> {
         self.looked_at = now.monotonic;
         let ended =
             self.known.write().extract_if(.., |_, until| *until <= now.wall).collect::<Vec<_>>();
-        let changes = ended.into_iter().map(|(key, _)| Change { key: key.into(), value: None });
-        Step { changes: changes.collect(), ..Step::default() }
+        let changes = ended.into_iter().map(|(key, _)| KeyChange { key: key.into(), value: None });
+        ServiceStep { changes: changes.collect(), ..ServiceStep::default() }
     }
 }
 
@@ -157,9 +157,9 @@ impl Service for Directory {
 mod tests {
     use super::*;
 
-    fn at(seconds: u64) -> Moment {
+    fn at(seconds: u64) -> StepTime {
         let monotonic = Duration::from_secs(seconds);
-        Moment { monotonic, wall: Timestamp(1_000_000 + seconds as i64 * 1000) }
+        StepTime { monotonic, wall: Timestamp(1_000_000 + seconds as i64 * 1000) }
     }
 
     fn register(service: &str, address: &str, seconds: u64) -> DirectoryRequest {
@@ -176,18 +176,18 @@ mod tests {
         let (known, copied) = (Registrations::default(), Registrations::default());
         let (mut leader, mut follower) =
             (Directory::new(known.clone()), Directory::new(copied.clone()));
-        let mut follow = |step: Step<DirectoryResult>| {
-            for Change { key, value } in step.changes {
+        let mut follow = |step: ServiceStep<DirectoryResult>| {
+            for KeyChange { key, value } in step.changes {
                 follower.apply(&key, value.as_deref());
             }
         };
         leader.lead(at(0));
         assert_eq!(leader.next_tick(), None);
-        follow(leader.handle(Ticket(1), register("web", "10.0.0.1:80", 30), at(0)));
-        follow(leader.handle(Ticket(2), register("web", "10.0.0.2:80", 10), at(0)));
-        follow(leader.handle(Ticket(3), register("web2", "10.0.0.3:80", 30), at(0)));
-        follow(leader.handle(Ticket(4), register("web", "10.0.0.1:80", 30), at(5)));
-        let shown = |known: &Registrations, now: Moment| {
+        follow(leader.handle(RequestTicket(1), register("web", "10.0.0.1:80", 30), at(0)));
+        follow(leader.handle(RequestTicket(2), register("web", "10.0.0.2:80", 10), at(0)));
+        follow(leader.handle(RequestTicket(3), register("web2", "10.0.0.3:80", 30), at(0)));
+        follow(leader.handle(RequestTicket(4), register("web", "10.0.0.1:80", 30), at(5)));
+        let shown = |known: &Registrations, now: StepTime| {
             known.find("web", now.wall).iter().map(ToString::to_string).collect::<Vec<_>>()
         };
         assert_eq!(shown(&known, at(9)), ["10.0.0.1:80", "10.0.0.2:80"]);
@@ -206,7 +206,7 @@ mod tests {
         let mut leader = Directory::new(Registrations::default());
         let mut add = |host| {
             let asked = register("web", &format!("10.0.{}.{}:80", host / 256, host % 256), 30);
-            leader.handle(Ticket(1), asked, at(0)).answers[0].1.is_ok()
+            leader.handle(RequestTicket(1), asked, at(0)).answers[0].1.is_ok()
         };
         assert!((0..ADDRESSES_MAX).all(&mut add));
         assert!(!add(ADDRESSES_MAX) && add(0));

@@ -1,7 +1,7 @@
 //! Removes committed offsets that have expired or that belong to deleted topics. The cleanup iterates over the groups
 //! in steps of limited size.
 
-use super::Groups;
+use super::GroupCoordinatorState;
 use super::turn::GroupStep;
 use std::ops::Bound;
 use std::sync::Arc;
@@ -16,14 +16,14 @@ const CHANGES_MAX: usize = 1_000;
 
 /// The progress of the periodic cleanup.
 #[derive(Debug, Default)]
-pub(super) struct Cleanup {
+pub(super) struct OffsetCleanup {
     /// The monotonic time at which the next round begins.
     pub due: Duration,
     /// The group at which the current round resumes, or `None` between rounds.
     next: Option<Bound<Arc<str>>>,
 }
 
-impl Cleanup {
+impl OffsetCleanup {
     pub fn from(due: Duration) -> Self {
         Self { due, next: None }
     }
@@ -33,12 +33,12 @@ impl Cleanup {
     }
 }
 
-impl Groups {
+impl GroupCoordinatorState {
     /// Runs one cleanup step, if a round is due or in progress.
     pub(super) fn clean(&mut self, turn: &mut GroupStep) {
         if self.cleanup.next.is_none() && self.cleanup.due <= turn.now.monotonic {
             self.cleanup =
-                Cleanup { due: turn.now.monotonic + EVERY, next: Some(Bound::Unbounded) };
+                OffsetCleanup { due: turn.now.monotonic + EVERY, next: Some(Bound::Unbounded) };
         }
         for _ in 0..GROUPS_MAX {
             let room = CHANGES_MAX.saturating_sub(turn.step.changes.len());
@@ -50,9 +50,9 @@ impl Groups {
             let is_done = group.is_unreadable || {
                 group.reconcile(turn);
                 group.expire(turn);
-                group.store_numbers(room, turn)
+                group.store_topic_ids(room, turn)
             };
-            self.plan(&id);
+            self.reschedule_group(&id);
             self.cleanup.next =
                 Some(if is_done { Bound::Excluded(id) } else { Bound::Included(id) });
         }

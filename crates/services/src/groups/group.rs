@@ -1,9 +1,9 @@
 //! One consumer group: its members, its generation and its state.
 
-use super::consumer::Consumers;
-use super::member::Member;
-use super::positions::Committed;
-use super::stored::{self, Unreadable};
+use super::consumer::ConsumerGroupState;
+use super::member::ClassicMemberState;
+use super::positions::CommittedOffsetEntry;
+use super::stored::{self, UnreadableGroupRecord};
 use super::topics::TopicsVersion;
 use super::turn::GroupStep;
 use bytes::Bytes;
@@ -31,19 +31,19 @@ pub(super) struct Group {
     pub protocol_type: String,
     pub protocol: String,
     pub leader: String,
-    pub members: BTreeMap<String, Member>,
+    pub members: BTreeMap<String, ClassicMemberState>,
     /// The time at which `record` was written.
     pub stored_at: Timestamp,
     /// The newest record, which holds all of the fields above.
     pub record: Option<Bytes>,
     /// Set if the coordinator assigns the partitions. `members` is empty then.
-    pub consumers: Option<Box<Consumers>>,
+    pub consumers: Option<Box<ConsumerGroupState>>,
     /// The stored records of KIP-848 members by member id, kept until this replica becomes the leader.
     pub member_records: BTreeMap<String, Bytes>,
-    pub positions: BTreeMap<TopicPartition, Committed>,
+    pub positions: BTreeMap<TopicPartition, CommittedOffsetEntry>,
     /// The catalogue version that the committed offsets were last checked against, and whether it was confirmed.
     pub reconciled: Option<(TopicsVersion, bool)>,
-    pub phase: Phase,
+    pub phase: RebalancePhase,
     /// The ids given to members that have not joined yet, with their monotonic expiry times.
     pub promised: BTreeMap<String, Duration>,
     /// The monotonic time since which members have been joining or waiting for their assignments.
@@ -61,7 +61,7 @@ pub(super) struct Group {
 
 /// The rebalance phase of a classic group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(super) enum Phase {
+pub(super) enum RebalancePhase {
     /// The group has no members.
     #[default]
     Empty,
@@ -84,7 +84,7 @@ impl Group {
     }
 
     /// Rebuilds the group from its stored records. Every member's session timeout restarts at `now`.
-    pub fn restore(&mut self, now: Duration) -> Result<(), Unreadable> {
+    pub fn restore(&mut self, now: Duration) -> Result<(), UnreadableGroupRecord> {
         match self.restore_consumers(now) {
             Ok(true) => return Ok(()),
             Ok(false) => {}
@@ -98,7 +98,7 @@ impl Group {
             id: Arc::clone(&self.id),
             record: self.record.take(),
             positions: std::mem::take(&mut self.positions),
-            phase: if stored.members.is_empty() { Phase::Empty } else { Phase::Stable },
+            phase: if stored.members.is_empty() { RebalancePhase::Empty } else { RebalancePhase::Stable },
             ..stored
         };
         self.members.values_mut().for_each(|member| member.renew(now));
@@ -108,13 +108,13 @@ impl Group {
     /// Stores generation, members and assignments.
     pub fn store(&mut self, turn: &mut GroupStep) {
         self.stored_at = turn.now.wall;
-        let record = stored::group(self);
+        let record = stored::encode_group(self);
         self.record = Some(record.clone());
         turn.change(stored::group_key(&self.id), Some(record));
     }
 
     /// Returns whether the group has no state, so that it need not be kept.
-    pub fn is_nothing(&self) -> bool {
+    pub fn has_no_state(&self) -> bool {
         self.record.is_none()
             && self.positions.is_empty()
             && self.members.is_empty()
@@ -130,7 +130,7 @@ impl Group {
 
     /// Checks that `member` belongs to the group, and that it holds `instance` if one is given.
     pub fn check(&self, member: &str, instance: Option<&str>) -> Result<(), GroupError> {
-        let is_same = |known: &Member| instance.is_none() || known.instance.as_deref() == instance;
+        let is_same = |known: &ClassicMemberState| instance.is_none() || known.instance.as_deref() == instance;
         if self.members.get(member).is_some_and(is_same) {
             return Ok(());
         }
@@ -160,8 +160,8 @@ impl Group {
         self.check_generation(by)?;
         self.renew(&by.member, turn);
         match self.phase {
-            Phase::Preparing { .. } => Err(GroupError::RebalanceInProgress),
-            Phase::Empty | Phase::Completing | Phase::Stable => Ok(GroupResponse::Done),
+            RebalancePhase::Preparing { .. } => Err(GroupError::RebalanceInProgress),
+            RebalancePhase::Empty | RebalancePhase::Completing | RebalancePhase::Stable => Ok(GroupResponse::Done),
         }
     }
 
@@ -176,7 +176,7 @@ impl Group {
         let mut cause = None;
         let mut left = Vec::with_capacity(members.len());
         for LeavingMember { member, instance, reason } in members {
-            let has_left = match self.leaving(member, instance.as_deref()) {
+            let has_left = match self.resolve_leaving_member(member, instance.as_deref()) {
                 Ok(Some(id)) => {
                     let has_hung =
                         reason.as_ref().is_some_and(|it| it.contains(POLL_TIMEOUT_REASON));
@@ -187,7 +187,7 @@ impl Group {
                         _ => Some(MemberExit::TimedOut),
                     };
                     self.remove(&id, turn);
-                    cause = Some(because(format!("member {id} left"), reason.as_deref()));
+                    cause = Some(format_rebalance_cause(format!("member {id} left"), reason.as_deref()));
                     Ok(())
                 }
                 Ok(None) => Ok(()),
@@ -200,7 +200,7 @@ impl Group {
     }
 
     /// Resolves the member that leaves. Returns `None` if it had only been given an id, which is now discarded.
-    fn leaving(
+    fn resolve_leaving_member(
         &mut self,
         member: String,
         instance: Option<&str>,
@@ -218,7 +218,7 @@ impl Group {
 
     fn remove(&mut self, id: &str, turn: &mut GroupStep) {
         if let Some(waits) = self.members.remove(id).and_then(|member| member.waits) {
-            turn.answer(waits.ticket(), Err(GroupError::UnknownMember));
+            turn.respond(waits.ticket(), Err(GroupError::UnknownMember));
         }
     }
 
@@ -242,7 +242,7 @@ impl Group {
         if is_late {
             self.sync_due = None;
         }
-        let is_gone = |member: &Member| {
+        let is_gone = |member: &ClassicMemberState| {
             member.removed_at().is_some_and(|at| at <= now) || (is_late && !member.has_synced)
         };
         let gone = self.members.iter().filter(|(_, member)| is_gone(member));
@@ -265,24 +265,24 @@ impl Group {
         if let Some(consumers) = &self.consumers {
             return consumers.next_due();
         }
-        let sessions = self.members.values().filter_map(Member::removed_at);
+        let sessions = self.members.values().filter_map(ClassicMemberState::removed_at);
         let promised = self.promised.values().copied();
-        sessions.chain(promised).chain(self.sync_due).chain(self.joining_ends()).min()
+        sessions.chain(promised).chain(self.sync_due).chain(self.join_deadline()).min()
     }
 
     pub fn state(&self) -> GroupState {
         match self.phase {
-            Phase::Empty => GroupState::Empty,
-            Phase::Preparing { .. } => GroupState::PreparingRebalance,
-            Phase::Completing => GroupState::CompletingRebalance,
-            Phase::Stable => GroupState::Stable,
+            RebalancePhase::Empty => GroupState::Empty,
+            RebalancePhase::Preparing { .. } => GroupState::PreparingRebalance,
+            RebalancePhase::Completing => GroupState::CompletingRebalance,
+            RebalancePhase::Stable => GroupState::Stable,
         }
     }
 
-    pub fn listed(&self) -> (ListedGroup, GroupType) {
+    pub fn to_listing(&self) -> (ListedGroup, GroupType) {
         let last_commit = self.positions.values().map(|committed| committed.at).max();
         if let Some(consumers) = &self.consumers {
-            return (ListedGroup { last_commit, ..consumers.listed() }, GroupType::Consumer);
+            return (ListedGroup { last_commit, ..consumers.to_listing() }, GroupType::Consumer);
         }
         let listed = ListedGroup {
             group: self.id.to_string(),
@@ -295,9 +295,9 @@ impl Group {
     }
 
     /// Describes the group as of `now` (monotonic).
-    pub fn described(&self, now: Duration) -> DescribedGroup {
+    pub fn to_description(&self, now: Duration) -> DescribedGroup {
         if let Some(consumers) = &self.consumers {
-            return consumers.described(now);
+            return consumers.to_description(now);
         }
         let members = self.members.iter().map(|(id, member)| DescribedMember {
             member: id.clone(),
@@ -308,9 +308,9 @@ impl Group {
             assignment: member.assignment.clone(),
             silent_for: member.silent_for(now),
             is_awaited: match self.phase {
-                Phase::Preparing { .. } => !member.has_joined(),
-                Phase::Completing => !member.has_synced,
-                Phase::Empty | Phase::Stable => false,
+                RebalancePhase::Preparing { .. } => !member.has_joined(),
+                RebalancePhase::Completing => !member.has_synced,
+                RebalancePhase::Empty | RebalancePhase::Stable => false,
             },
         });
         DescribedGroup {
@@ -327,7 +327,7 @@ impl Group {
 }
 
 /// Formats the cause of a rebalance, followed by the client's reason if it gave one.
-pub(super) fn because(what: String, reason: Option<&str>) -> String {
+pub(super) fn format_rebalance_cause(what: String, reason: Option<&str>) -> String {
     let reason: String = reason.unwrap_or_default().chars().take(REASON_CHARS_MAX).collect();
     if reason.is_empty() { what } else { format!("{what}: {reason}") }
 }

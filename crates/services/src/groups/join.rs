@@ -1,10 +1,10 @@
 //! Handles `JoinGroup`. A member joins with a new id, with an id that it was given earlier, or by replacing the static
 //! member that has its instance id.
 
-use super::group::{Group, Phase, because};
-use super::member::{Member, Waits, bytes_of};
+use super::group::{Group, RebalancePhase, format_rebalance_cause};
+use super::member::{ClassicMemberState, PendingMemberRequest, bytes_of};
 use super::turn::GroupStep;
-use crate::fold::Ticket;
+use crate::fold::RequestTicket;
 use duramen_api::groups::{GROUP_BYTES_MAX, GroupResponse, GroupError, JoinGroup, MEMBERS_MAX};
 
 /// The maximum number of characters of the client's name at the start of a member id.
@@ -14,44 +14,44 @@ impl Group {
     /// Handles a join request. Returns `None` if the response is deferred until the next generation begins.
     pub fn join(
         &mut self,
-        ticket: Ticket,
+        ticket: RequestTicket,
         join: JoinGroup,
         turn: &mut GroupStep,
     ) -> Result<Option<GroupResponse>, GroupError> {
         self.become_classic()?;
-        self.check_fit(&join)?;
+        self.check_can_join(&join)?;
         let id = join.member.clone();
         if id.is_empty() {
             return self.join_without_id(ticket, join, turn);
         }
         if join.instance.is_none() && self.promised.remove(&id).is_some() {
-            self.enter(id, None, ticket, join, turn);
+            self.add_to_next_generation(id, None, ticket, join, turn);
             return Ok(None);
         }
         self.check(&id, join.instance.as_deref())?;
         let is_unchanged =
             self.members.get(&id).is_some_and(|member| member.protocols == join.protocols);
         let is_repeated = match self.phase {
-            Phase::Empty | Phase::Preparing { .. } => false,
-            Phase::Completing => is_unchanged,
+            RebalancePhase::Empty | RebalancePhase::Preparing { .. } => false,
+            RebalancePhase::Completing => is_unchanged,
             // The leader rejoins to trigger a new assignment, for example for the partitions of a new topic.
-            Phase::Stable => is_unchanged && id != self.leader,
+            RebalancePhase::Stable => is_unchanged && id != self.leader,
         };
         if is_repeated {
             self.renew(&id, turn);
-            return Ok(Some(GroupResponse::Joined(self.joined(&id))));
+            return Ok(Some(GroupResponse::Joined(self.join_response(&id))));
         }
         let earlier = self.members.remove(&id);
-        self.enter(id, earlier, ticket, join, turn);
+        self.add_to_next_generation(id, earlier, ticket, join, turn);
         Ok(None)
     }
 
     /// Whether the group has room for the member, and a protocol in common with it.
-    fn check_fit(&self, join: &JoinGroup) -> Result<(), GroupError> {
+    fn check_can_join(&self, join: &JoinGroup) -> Result<(), GroupError> {
         let others = self.members.iter().filter(|(id, member)| {
             **id != join.member && (join.instance.is_none() || member.instance != join.instance)
         });
-        let others: Vec<&Member> = others.map(|(_, member)| member).collect();
+        let others: Vec<&ClassicMemberState> = others.map(|(_, member)| member).collect();
         let is_common = |name: &str| others.iter().all(|member| member.supports(name));
         let fits = join.protocol_type == self.protocol_type
             && join.protocols.iter().any(|protocol| is_common(&protocol.name));
@@ -67,7 +67,7 @@ impl Group {
 
     fn join_without_id(
         &mut self,
-        ticket: Ticket,
+        ticket: RequestTicket,
         join: JoinGroup,
         turn: &mut GroupStep,
     ) -> Result<Option<GroupResponse>, GroupError> {
@@ -76,7 +76,7 @@ impl Group {
         let random = uuid::Builder::from_random_bytes(turn.fresh.to_be_bytes()).into_uuid();
         let id = format!("{name}-{random}");
         if let Some(old) = self.member_of(join.instance.as_deref()).cloned() {
-            return Ok(self.take_over(&old, id, ticket, join, turn));
+            return Ok(self.replace_static_member(&old, id, ticket, join, turn));
         }
         if self.members.len() + self.promised.len() >= MEMBERS_MAX {
             return Err(GroupError::GroupFull);
@@ -86,45 +86,45 @@ impl Group {
             self.promised.insert(id.clone(), until);
             return Err(GroupError::MemberIdRequired { member: id });
         }
-        self.enter(id, None, ticket, join, turn);
+        self.add_to_next_generation(id, None, ticket, join, turn);
         Ok(None)
     }
 
     /// Lets a restarted client replace the static member with its instance id. The group rebalances only if it has to.
-    fn take_over(
+    fn replace_static_member(
         &mut self,
         old: &str,
         id: String,
-        ticket: Ticket,
+        ticket: RequestTicket,
         join: JoinGroup,
         turn: &mut GroupStep,
     ) -> Option<GroupResponse> {
         let mut earlier = self.members.remove(old)?;
         if let Some(waits) = earlier.waits.take() {
-            turn.answer(waits.ticket(), Err(GroupError::FencedInstance));
+            turn.respond(waits.ticket(), Err(GroupError::FencedInstance));
         }
         let was_leader = self.leader == old;
         if was_leader {
             self.leader.clone_from(&id);
         }
-        if self.phase != Phase::Stable {
-            self.enter(id, Some(earlier), ticket, join, turn);
+        if self.phase != RebalancePhase::Stable {
+            self.add_to_next_generation(id, Some(earlier), ticket, join, turn);
             return None;
         }
         let may_skip_assignment = join.may_skip_assignment;
-        let mut member = Member {
+        let mut member = ClassicMemberState {
             assignment: earlier.assignment.clone(),
-            ..Member::new(join.clone(), turn.joiner.clone())
+            ..ClassicMemberState::new(join.clone(), turn.joiner.clone())
         };
         member.has_synced = true;
         member.renew(turn.now.monotonic);
         self.members.insert(id.clone(), member);
         if self.chosen_protocol() != self.protocol {
-            self.enter(id, Some(earlier), ticket, join, turn);
+            self.add_to_next_generation(id, Some(earlier), ticket, join, turn);
             return None;
         }
         self.store(turn);
-        let mut joined = self.joined(&id);
+        let mut joined = self.join_response(&id);
         if was_leader && may_skip_assignment {
             joined.skips_assignment = true;
         } else if was_leader {
@@ -137,28 +137,28 @@ impl Group {
     }
 
     /// Puts the member into the next generation.
-    fn enter(
+    fn add_to_next_generation(
         &mut self,
         id: String,
-        earlier: Option<Member>,
-        ticket: Ticket,
+        earlier: Option<ClassicMemberState>,
+        ticket: RequestTicket,
         join: JoinGroup,
         turn: &mut GroupStep,
     ) {
         let is_new = earlier.is_none();
         let what = if is_new { "joined" } else { "joined again" };
-        let cause = because(format!("member {id} {what}"), join.reason.as_deref());
+        let cause = format_rebalance_cause(format!("member {id} {what}"), join.reason.as_deref());
         self.protocol_type.clone_from(&join.protocol_type);
-        let mut member = Member::new(join, turn.joiner.clone());
+        let mut member = ClassicMemberState::new(join, turn.joiner.clone());
         if let Some(earlier) = earlier {
             member.assignment = earlier.assignment;
             if let Some(waits) = earlier.waits {
-                turn.answer(waits.ticket(), Err(GroupError::RebalanceInProgress));
+                turn.respond(waits.ticket(), Err(GroupError::RebalanceInProgress));
             }
         }
-        member.waits = Some(Waits::ToJoin(ticket));
+        member.waits = Some(PendingMemberRequest::ToJoin(ticket));
         self.members.insert(id, member);
-        if let Phase::Preparing { gathers_until: Some(until), .. } = &mut self.phase
+        if let RebalancePhase::Preparing { gathers_until: Some(until), .. } = &mut self.phase
             && is_new
         {
             *until = turn.now.monotonic + turn.options.gather;

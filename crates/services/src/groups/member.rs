@@ -1,7 +1,7 @@
 //! A member of a classic group: its metadata, its assignment and its pending request.
 
-use super::super::fold::Ticket;
-use super::permission::Owner;
+use super::super::fold::RequestTicket;
+use super::permission::MemberPrincipal;
 use duramen_api::groups::{
     GROUP_BYTES_MAX, GroupError, JoinGroup, MEMBER_TEXT_BYTES_MAX, PROTOCOLS_MAX, AssignmentProtocol,
     SESSION_TIMEOUT_MAX, SESSION_TIMEOUT_MIN, consumer,
@@ -11,7 +11,7 @@ use std::time::Duration;
 
 /// A member of a group.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Member {
+pub(super) struct ClassicMemberState {
     pub instance: Option<String>,
     pub client: String,
     pub host: String,
@@ -21,12 +21,12 @@ pub(super) struct Member {
     /// The subscription parsed from `protocols`. Meaningful only in a group of consumers.
     pub subscription: Subscription,
     /// The client that the member joined as. `None` if it joined at an earlier coordinator, or without access control.
-    pub owner: Option<Owner>,
+    pub owner: Option<MemberPrincipal>,
     pub assignment: Payload,
     /// The monotonic time at which the session expires unless it is renewed.
     pub expires: Duration,
     /// The member's pending request. The session does not expire while there is one.
-    pub waits: Option<Waits>,
+    pub waits: Option<PendingMemberRequest>,
     /// Whether the member has requested its assignment for this generation.
     pub has_synced: bool,
 }
@@ -54,23 +54,23 @@ impl Subscription {
 
 /// A request that waits for other members.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Waits {
+pub(super) enum PendingMemberRequest {
     /// A `JoinGroup` that waits for the next generation.
-    ToJoin(Ticket),
+    ToJoin(RequestTicket),
     /// A `SyncGroup` that waits for the leader's assignments.
-    ToSync(Ticket),
+    ToSync(RequestTicket),
 }
 
-impl Waits {
-    pub fn ticket(self) -> Ticket {
+impl PendingMemberRequest {
+    pub fn ticket(self) -> RequestTicket {
         match self {
             Self::ToJoin(ticket) | Self::ToSync(ticket) => ticket,
         }
     }
 }
 
-impl Member {
-    pub fn new(join: JoinGroup, owner: Option<Owner>) -> Self {
+impl ClassicMemberState {
+    pub fn new(join: JoinGroup, owner: Option<MemberPrincipal>) -> Self {
         Self {
             owner,
             instance: join.instance,
@@ -108,7 +108,7 @@ impl Member {
 
     /// Returns whether the member has joined the next generation.
     pub fn has_joined(&self) -> bool {
-        matches!(self.waits, Some(Waits::ToJoin(_)))
+        matches!(self.waits, Some(PendingMemberRequest::ToJoin(_)))
     }
 
     pub fn supports(&self, protocol: &str) -> bool {

@@ -34,15 +34,15 @@ mod topics;
 mod turn;
 
 pub use consumer::{ListedTopic, TopicList, compile_pattern, reencode_member};
-pub use restored::{Correction, correction};
-pub use restoring::{StoredPosition, partition_of_group};
+pub use restored::{RestoredRecordCorrection, correction};
+pub use restoring::{StoredGroupOffset, partition_of_group};
 pub use share::{reencode_share, stored_share_settings};
-pub use topics::{Topics, TopicsVersion};
+pub use topics::{TopicLookup, TopicsVersion};
 pub use turn::Options;
 
-use super::fold::{Moment, Service, Step, Ticket};
+use super::fold::{StepTime, Service, ServiceStep, RequestTicket};
 use bytes::Bytes;
-use cleanup::Cleanup;
+use cleanup::OffsetCleanup;
 use duramen_api::groups::assigned::{ConsumerResponse, ConsumerError, ConsumerRequest, GroupType};
 use duramen_api::groups::share::{
     RelayError, RelayedShareRequest, RelayedShareResponse, ShareGroupResponse, ShareError, ShareRequest,
@@ -58,7 +58,7 @@ use group::Group;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-use stored::Key;
+use stored::GroupRecordKey;
 use turn::GroupStep;
 
 /// The candidate names of the internal topic. Kafka's tools know the first, but a user's topic may already have it.
@@ -72,7 +72,7 @@ const TICKED_MAX: usize = 1_000;
 
 /// A request to a coordinator.
 #[derive(Debug, Clone)]
-pub enum Request {
+pub enum GroupCoordinatorRequest {
     /// A client's request to one group.
     Group {
         /// The group's name.
@@ -105,7 +105,7 @@ pub enum Request {
 
 /// The response to a [`Request`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Answer {
+pub enum GroupCoordinatorResponse {
     /// The response to [`Request::Group`].
     Group(Result<GroupResponse, GroupError>),
     /// The response to [`Request::Consumer`].
@@ -124,9 +124,9 @@ pub enum Answer {
 
 /// All groups on one partition of the internal topic.
 #[derive(Debug)]
-pub struct Groups {
+pub struct GroupCoordinatorState {
     options: Options,
-    topics: Arc<dyn Topics>,
+    topics: Arc<dyn TopicLookup>,
     /// A snapshot of `topics`, created once a group needs it.
     topic_list: Option<Arc<TopicList>>,
     /// Whether a [`Request::CleanUp`] has arrived since this replica became the leader.
@@ -135,22 +135,22 @@ pub struct Groups {
     groups: BTreeMap<Arc<str>, Group>,
     /// The time of each group's next tick.
     timers: BTreeSet<(Duration, Arc<str>)>,
-    cleanup: Cleanup,
+    cleanup: OffsetCleanup,
     /// The offsets committed within open transactions.
-    pending: pending::Pending,
-    shares: share::Shares,
+    pending: pending::PendingTransactionOffsets,
+    shares: share::ShareGroupTable,
     /// Records written by a newer release. They are kept unchanged, and their groups are not touched.
     unreadable: BTreeMap<Bytes, Bytes>,
     /// Counts the generations that have begun.
     rebalances: Arc<Counter>,
 }
 
-impl Groups {
+impl GroupCoordinatorState {
     /// Creates a coordinator without groups. Every coordinator needs its own seed, so that no two members get the same
     /// id. Each rebalance is counted in `rebalances`.
     pub fn new(
         options: Options,
-        topics: Arc<dyn Topics>,
+        topics: Arc<dyn TopicLookup>,
         seed: u64,
         rebalances: Arc<Counter>,
     ) -> Self {
@@ -162,15 +162,15 @@ impl Groups {
             chance: Chance::new(seed),
             groups: BTreeMap::new(),
             timers: BTreeSet::new(),
-            cleanup: Cleanup::default(),
-            pending: pending::Pending::default(),
-            shares: share::Shares::default(),
+            cleanup: OffsetCleanup::default(),
+            pending: pending::PendingTransactionOffsets::default(),
+            shares: share::ShareGroupTable::default(),
             unreadable: BTreeMap::new(),
             rebalances,
         }
     }
 
-    fn turn(&mut self, now: Moment) -> GroupStep {
+    fn begin_step(&mut self, now: StepTime) -> GroupStep {
         let fresh = u128::from(self.chance.next_u64()) << 64 | u128::from(self.chance.next_u64());
         let topics = Arc::clone(&self.topics);
         if let Some(new) = self.topic_list.as_ref().and_then(|known| topics.list(known)) {
@@ -186,38 +186,38 @@ impl Groups {
             fresh,
             generations: 0,
             changed_bytes: 0,
-            step: Step::default(),
+            step: ServiceStep::default(),
         }
     }
 
-    fn finish(&self, turn: GroupStep) -> Step<Answer> {
+    fn finish(&self, turn: GroupStep) -> ServiceStep<GroupCoordinatorResponse> {
         self.rebalances.add(turn.generations);
         turn.step
     }
 
-    fn ask(
+    fn handle_group_request(
         &mut self,
-        ticket: Ticket,
+        ticket: RequestTicket,
         id: &str,
         request: GroupRequest,
         by: &CallerPermissions,
         turn: &mut GroupStep,
     ) {
         if self.shares.has(id) {
-            let answer = self.ask_as_classic(id, request, by.as_deref(), turn);
-            return turn.answer(ticket, answer);
+            let answer = self.handle_classic_for_share(id, request, by.as_deref(), turn);
+            return turn.respond(ticket, answer);
         }
         let answer = match self.groups.get_mut(id) {
-            Some(group) => ask(group, &mut self.pending, ticket, request, by, turn),
+            Some(group) => dispatch_group_request(group, &mut self.pending, ticket, request, by, turn),
             None if id.is_empty() || id.len() > GROUP_ID_BYTES_MAX => {
                 Err(GroupError::InvalidGroupId)
             }
             None => {
                 let mut group = Group::new(id);
-                let answer = ask(&mut group, &mut self.pending, ticket, request, by, turn);
-                if self.groups.len() >= GROUPS_MAX && !group.is_nothing() {
+                let answer = dispatch_group_request(&mut group, &mut self.pending, ticket, request, by, turn);
+                if self.groups.len() >= GROUPS_MAX && !group.has_no_state() {
                     // Discard the new group's changes and responses.
-                    turn.step = Step::default();
+                    turn.step = ServiceStep::default();
                     Err(GroupError::TooManyGroups)
                 } else {
                     self.groups.insert(Arc::clone(&group.id), group);
@@ -226,13 +226,13 @@ impl Groups {
             }
         };
         if let Some(answer) = answer.transpose() {
-            turn.answer(ticket, answer);
+            turn.respond(ticket, answer);
         }
-        self.plan(id);
+        self.reschedule_group(id);
     }
 
     /// Sets the group's timer, or drops the group if nothing is left of it.
-    fn plan(&mut self, id: &str) {
+    fn reschedule_group(&mut self, id: &str) {
         let Some(group) = self.groups.get_mut(id) else { return };
         let due = group.next_due();
         if due != group.wakes {
@@ -243,17 +243,17 @@ impl Groups {
             self.timers.extend(due.map(at));
             group.wakes = due;
         }
-        if group.is_nothing() {
+        if group.has_no_state() {
             self.groups.remove(id);
         }
     }
 }
 
 /// Handles a request to a group. Returns `None` if the response is deferred.
-fn ask(
+fn dispatch_group_request(
     group: &mut Group,
-    pending: &mut pending::Pending,
-    ticket: Ticket,
+    pending: &mut pending::PendingTransactionOffsets,
+    ticket: RequestTicket,
     request: GroupRequest,
     by: &CallerPermissions,
     turn: &mut GroupStep,
@@ -275,22 +275,22 @@ fn ask(
         GroupRequest::Leave(members) => Ok(group.remove_members(members, turn)),
         GroupRequest::Commit(commit) => group.commit(commit, turn),
         GroupRequest::Fetch(partitions) => Ok(group.fetch(partitions)),
-        GroupRequest::Describe if group.is_nothing() => Err(GroupError::UnknownGroup),
-        GroupRequest::Describe => Ok(GroupResponse::Described(group.described(turn.now.monotonic))),
+        GroupRequest::Describe if group.has_no_state() => Err(GroupError::UnknownGroup),
+        GroupRequest::Describe => Ok(GroupResponse::Described(group.to_description(turn.now.monotonic))),
         GroupRequest::Delete => pending.delete_group(group, by, turn),
         GroupRequest::DeletePositions(partitions) => {
-            pending.delete_positions(group, partitions, turn)
+            pending.delete_offsets(group, partitions, turn)
         }
     }
     .map(Some)
 }
 
-impl Service for Groups {
-    type Request = Request;
-    type Answer = Answer;
+impl Service for GroupCoordinatorState {
+    type Request = GroupCoordinatorRequest;
+    type Answer = GroupCoordinatorResponse;
     type Key = Box<[u8]>;
 
-    fn describe(request: &Request) -> Option<(&'static str, &str)> {
+    fn describe(request: &GroupCoordinatorRequest) -> Option<(&'static str, &str)> {
         request.describe()
     }
 
@@ -301,17 +301,17 @@ impl Service for Groups {
         }
         let read = stored::read_key(key);
         let id = match &read {
-            Ok(Key::Group(id) | Key::Position(id, _) | Key::Member(id, _)) => id.as_str(),
+            Ok(GroupRecordKey::Group(id) | GroupRecordKey::Position(id, _) | GroupRecordKey::Member(id, _)) => id.as_str(),
             Err(_) => "",
         };
         let group = || Group::new(id);
         let is_read = match (&read, value) {
-            (Ok(Key::Group(_)), _) => {
+            (Ok(GroupRecordKey::Group(_)), _) => {
                 let group = self.groups.entry(id.into()).or_insert_with(group);
                 group.record = value.map(Bytes::copy_from_slice);
                 true
             }
-            (Ok(Key::Position(_, partition)), Some(value)) => match stored::read_position(value) {
+            (Ok(GroupRecordKey::Position(_, partition)), Some(value)) => match stored::read_offset(value) {
                 Ok(committed) => {
                     let group = self.groups.entry(id.into()).or_insert_with(group);
                     group.positions.insert(partition.clone(), committed);
@@ -319,11 +319,11 @@ impl Service for Groups {
                 }
                 Err(_) => false,
             },
-            (Ok(Key::Position(_, partition)), None) => {
+            (Ok(GroupRecordKey::Position(_, partition)), None) => {
                 self.groups.get_mut(id).and_then(|group| group.positions.remove(partition));
                 true
             }
-            (Ok(Key::Member(_, member)), _) => {
+            (Ok(GroupRecordKey::Member(_, member)), _) => {
                 self.groups.entry(id.into()).or_insert_with(group).apply_member(member, value);
                 true
             }
@@ -332,7 +332,7 @@ impl Service for Groups {
         if let Some(value) = value.filter(|_| !is_read) {
             self.unreadable.insert(Bytes::copy_from_slice(key), Bytes::copy_from_slice(value));
         }
-        if self.groups.get(id).is_some_and(Group::is_nothing) {
+        if self.groups.get(id).is_some_and(Group::has_no_state) {
             self.groups.remove(id);
         }
     }
@@ -345,20 +345,20 @@ impl Service for Groups {
             return Some(value);
         }
         match stored::read_key(key).ok()? {
-            Key::Group(id) => self.groups.get(id.as_str())?.record.clone(),
-            Key::Member(id, member) => self.groups.get(id.as_str())?.member_record(&member),
-            Key::Position(id, partition) => {
+            GroupRecordKey::Group(id) => self.groups.get(id.as_str())?.record.clone(),
+            GroupRecordKey::Member(id, member) => self.groups.get(id.as_str())?.member_record(&member),
+            GroupRecordKey::Position(id, partition) => {
                 let group = self.groups.get(id.as_str())?;
-                group.positions.get(&partition).map(stored::position)
+                group.positions.get(&partition).map(stored::encode_offset)
             }
         }
     }
 
-    fn lead(&mut self, now: Moment) {
+    fn lead(&mut self, now: StepTime) {
         let now = now.monotonic;
         self.timers.clear();
         self.are_topics_confirmed = false;
-        self.cleanup = Cleanup::from(now);
+        self.cleanup = OffsetCleanup::from(now);
         for (id, group) in &mut self.groups {
             if group.restore(now).is_err() {
                 self.unreadable
@@ -366,60 +366,60 @@ impl Service for Groups {
             }
         }
         for key in self.unreadable.keys() {
-            if let Ok(Key::Group(id) | Key::Position(id, _)) = stored::read_key(key) {
+            if let Ok(GroupRecordKey::Group(id) | GroupRecordKey::Position(id, _)) = stored::read_key(key) {
                 let group =
                     self.groups.entry(id.as_str().into()).or_insert_with(|| Group::new(&id));
                 group.is_unreadable = true;
             }
         }
-        self.shares.lead(now, self.unreadable.keys());
+        self.shares.restart_timeouts(now, self.unreadable.keys());
         let assigns = self.groups.values().any(|one| one.consumers.is_some());
         self.topic_list = (assigns || !self.shares.is_empty()).then(Arc::default);
         let ids: Vec<Arc<str>> = self.groups.keys().cloned().collect();
-        ids.iter().for_each(|id| self.plan(id));
+        ids.iter().for_each(|id| self.reschedule_group(id));
     }
 
-    fn handle(&mut self, ticket: Ticket, request: Request, now: Moment) -> Step<Answer> {
-        if let Request::Consumer { request: ConsumerRequest::Heartbeat(_), .. }
-        | Request::Share(_, ShareRequest::Heartbeat(_), _) = request
+    fn handle(&mut self, ticket: RequestTicket, request: GroupCoordinatorRequest, now: StepTime) -> ServiceStep<GroupCoordinatorResponse> {
+        if let GroupCoordinatorRequest::Consumer { request: ConsumerRequest::Heartbeat(_), .. }
+        | GroupCoordinatorRequest::Share(_, ShareRequest::Heartbeat(_), _) = request
         {
             self.topic_list.get_or_insert_default();
         }
-        let mut turn = self.turn(now);
+        let mut turn = self.begin_step(now);
         match request {
-            Request::Consumer { group, request, by } => {
-                let answer = self.ask_consumer(&group, request, by.as_deref(), &mut turn);
-                turn.step.answers.push((ticket, Answer::Consumer(answer)));
+            GroupCoordinatorRequest::Consumer { group, request, by } => {
+                let answer = self.handle_consumer_request(&group, request, by.as_deref(), &mut turn);
+                turn.step.answers.push((ticket, GroupCoordinatorResponse::Consumer(answer)));
             }
-            Request::Group { group, request, by } => {
-                self.ask(ticket, &group, request, &by, &mut turn)
+            GroupCoordinatorRequest::Group { group, request, by } => {
+                self.handle_group_request(ticket, &group, request, &by, &mut turn)
             }
-            Request::Share(group, request, by) => {
-                let answer = self.ask_share(&group, request, by.as_deref(), &mut turn);
-                turn.step.answers.push((ticket, Answer::Share(answer)));
+            GroupCoordinatorRequest::Share(group, request, by) => {
+                let answer = self.handle_share_request(&group, request, by.as_deref(), &mut turn);
+                turn.step.answers.push((ticket, GroupCoordinatorResponse::Share(answer)));
             }
-            Request::Relayed(group, request) => {
-                let answer = self.ask_relayed(ticket, &group, request, &mut turn).transpose();
-                turn.step.answers.extend(answer.map(|answer| (ticket, Answer::Relayed(answer))));
+            GroupCoordinatorRequest::Relayed(group, request) => {
+                let answer = self.handle_relayed_request(ticket, &group, request, &mut turn).transpose();
+                turn.step.answers.extend(answer.map(|answer| (ticket, GroupCoordinatorResponse::Relayed(answer))));
             }
-            Request::Transactional(group, request, by) => {
-                let answer = self.ask_transactional(&group, request, &by, &mut turn);
-                turn.step.answers.push((ticket, Answer::Transactional(answer)));
+            GroupCoordinatorRequest::Transactional(group, request, by) => {
+                let answer = self.handle_transactional_request(&group, request, &by, &mut turn);
+                turn.step.answers.push((ticket, GroupCoordinatorResponse::Transactional(answer)));
             }
-            Request::Restore(group, positions) => {
+            GroupCoordinatorRequest::Restore(group, positions) => {
                 let answer = self.restore(&group, positions, &mut turn);
-                turn.answer(ticket, answer.map(|()| GroupResponse::Done));
+                turn.respond(ticket, answer.map(|()| GroupResponse::Done));
             }
-            Request::List => {
-                let listed = self.groups.values().map(Group::listed);
-                let listed = listed.chain(self.shares.listed()).collect();
-                turn.step.answers.push((ticket, Answer::Groups(listed)));
+            GroupCoordinatorRequest::List => {
+                let listed = self.groups.values().map(Group::to_listing);
+                let listed = listed.chain(self.shares.listings()).collect();
+                turn.step.answers.push((ticket, GroupCoordinatorResponse::Groups(listed)));
             }
-            Request::CleanUp => {
+            GroupCoordinatorRequest::CleanUp => {
                 self.are_topics_confirmed = true;
                 self.cleanup.due = now.monotonic;
                 self.shares.reconcile_soon();
-                turn.step.answers.push((ticket, Answer::CleaningUp));
+                turn.step.answers.push((ticket, GroupCoordinatorResponse::CleaningUp));
             }
         }
         self.finish(turn)
@@ -435,15 +435,15 @@ impl Service for Groups {
             .min()
     }
 
-    fn tick(&mut self, now: Moment) -> Step<Answer> {
-        let mut turn = self.turn(now);
+    fn tick(&mut self, now: StepTime) -> ServiceStep<GroupCoordinatorResponse> {
+        let mut turn = self.begin_step(now);
         for _ in 0..TICKED_MAX {
             let due = self.timers.first().filter(|(due, _)| *due <= now.monotonic);
             let Some(id) = due.map(|(_, id)| Arc::clone(id)) else { break };
             if let Some(group) = self.groups.get_mut(&id) {
                 group.tick(&mut turn);
             }
-            self.plan(&id);
+            self.reschedule_group(&id);
         }
         self.clean(&mut turn);
         self.pending.tick(&mut turn);
@@ -453,10 +453,10 @@ impl Service for Groups {
 
     /// Idle members of share groups fetch twice a second, and a response without records makes no claim that needs
     /// confirmation.
-    fn is_hint(answer: &Answer) -> bool {
+    fn is_hint(answer: &GroupCoordinatorResponse) -> bool {
         match answer {
-            Answer::Relayed(Ok(RelayedShareResponse::Woken)) => true,
-            Answer::Relayed(Ok(RelayedShareResponse::Exchanged(exchanged))) => exchanged
+            GroupCoordinatorResponse::Relayed(Ok(RelayedShareResponse::Woken)) => true,
+            GroupCoordinatorResponse::Relayed(Ok(RelayedShareResponse::Exchanged(exchanged))) => exchanged
                 .partitions
                 .iter()
                 .all(|one| one.acked.is_none() && one.acquired.is_empty()),

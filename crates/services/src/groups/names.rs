@@ -1,12 +1,12 @@
 //! The names of the coordinator's requests in taps.
 
-use super::Request;
+use super::GroupCoordinatorRequest;
 use duramen_api::groups::GroupRequest;
 use duramen_api::groups::assigned::ConsumerRequest;
 use duramen_api::groups::share::ShareRequest;
 use duramen_api::transactions::TxnOffsetsRequest;
 
-impl Request {
+impl GroupCoordinatorRequest {
     /// See [`Service::describe`](crate::fold::Service::describe).
     pub(super) fn describe(&self) -> Option<(&'static str, &str)> {
         Some(match self {

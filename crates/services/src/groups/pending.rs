@@ -4,9 +4,9 @@
 
 use super::group::Group;
 use super::permission::check_all;
-use super::positions::Committed;
+use super::positions::CommittedOffsetEntry;
 use super::turn::GroupStep;
-use super::{Groups, stored};
+use super::{GroupCoordinatorState, stored};
 use bytes::{Buf, BufMut, Bytes};
 use duramen_api::groups::{
     CallerPermissions, CommitOffsets, GROUP_ID_BYTES_MAX, GROUPS_MAX, GroupResponse, GroupError,
@@ -32,21 +32,21 @@ const EXPIRY_INTERVAL: Duration = Duration::from_secs(10 * 60);
 const EXPIRED_MAX: usize = 1_000;
 
 /// A group and a producer id.
-type Key = (String, i64);
-type Positions = BTreeMap<TopicPartition, Committed>;
+type GroupProducerKey = (String, i64);
+type OffsetsByPartition = BTreeMap<TopicPartition, CommittedOffsetEntry>;
 
 /// The transactions of all groups on one partition of the internal topic. A key is in at most one of the maps.
 #[derive(Debug, Default)]
-pub(super) struct Pending {
+pub(super) struct PendingTransactionOffsets {
     /// The number and the pending offsets of each open transaction.
-    open: BTreeMap<Key, (u32, Positions)>,
+    open: BTreeMap<GroupProducerKey, (u32, OffsetsByPartition)>,
     /// The transaction number and arrival time of each producer's last marker.
-    ended: BTreeMap<Key, (u32, Timestamp)>,
+    ended: BTreeMap<GroupProducerKey, (u32, Timestamp)>,
     /// The monotonic time of the next expiry scan.
     expiry_due: Duration,
 }
 
-impl Pending {
+impl PendingTransactionOffsets {
     /// Applies a record. Returns false if it is of another kind, or unreadable.
     pub fn apply(&mut self, key: &[u8], value: Option<&[u8]>) -> bool {
         let Some(key) = read_key(key) else { return false };
@@ -55,7 +55,7 @@ impl Pending {
         value.is_none_or(|value| self.read(key, value).is_some())
     }
 
-    fn read(&mut self, key: Key, value: &[u8]) -> Option<()> {
+    fn read(&mut self, key: GroupProducerKey, value: &[u8]) -> Option<()> {
         let ([VERSION, is_open @ (0 | 1)], mut rest) = value.split_first_chunk()? else {
             return None;
         };
@@ -65,11 +65,11 @@ impl Pending {
             self.ended.insert(key, (number, at));
             return Some(());
         }
-        let mut positions = Positions::new();
+        let mut positions = OffsetsByPartition::new();
         while !rest.is_empty() {
             let partition = rest.try_get_u32().ok()?;
             let topic = TopicName::new(std::str::from_utf8(field(&mut rest)?).ok()?).ok()?;
-            let committed = stored::read_position(field(&mut rest)?).ok()?;
+            let committed = stored::read_offset(field(&mut rest)?).ok()?;
             positions.insert(TopicPartition { topic, partition }, committed);
         }
         self.open.insert(key, (number, positions));
@@ -81,7 +81,7 @@ impl Pending {
         self.value(&read_key(key)?)
     }
 
-    fn value(&self, key: &Key) -> Option<Bytes> {
+    fn value(&self, key: &GroupProducerKey) -> Option<Bytes> {
         if let Some((number, at)) = self.ended.get(key) {
             let value = [&[VERSION, 0][..], &number.to_be_bytes(), &at.0.to_be_bytes()];
             return Some(value.concat().into());
@@ -91,7 +91,7 @@ impl Pending {
         value.put_u32(*number);
         for (at, committed) in positions {
             value.put_u32(at.partition);
-            for field in [at.topic.as_str().as_bytes(), &stored::position(committed)] {
+            for field in [at.topic.as_str().as_bytes(), &stored::encode_offset(committed)] {
                 value.put_u32(field.len() as u32);
                 value.put_slice(field);
             }
@@ -99,13 +99,13 @@ impl Pending {
         Some(value.into())
     }
 
-    fn store(&self, key: &Key, turn: &mut GroupStep) {
+    fn store(&self, key: &GroupProducerKey, turn: &mut GroupStep) {
         let (group, producer) = (key.0.as_bytes(), key.1.to_be_bytes());
         turn.change([&[KIND][..], &producer, group].concat().into(), self.value(key));
     }
 
     /// Whether a marker has ended the transaction with this number.
-    fn has_ended(&self, key: &Key, number: u32) -> bool {
+    fn has_ended(&self, key: &GroupProducerKey, number: u32) -> bool {
         self.ended.get(key).is_some_and(|(last, _)| number <= *last)
             || self.open.get(key).is_some_and(|(open, _)| number < *open)
     }
@@ -132,33 +132,33 @@ impl Pending {
         if let Some(client) = by {
             check_all(held.iter().map(|at| &at.topic), &**client)?;
         }
-        if held.is_empty() || !group.is_nothing() {
+        if held.is_empty() || !group.has_no_state() {
             group.delete(turn)?;
         }
-        self.remove_positions(&group.id, |_| true, turn);
+        self.remove_offsets(&group.id, |_| true, turn);
         Ok(GroupResponse::Done)
     }
 
     /// Deletes a group's committed offsets, and the matching pending offsets of open transactions.
-    pub fn delete_positions(
+    pub fn delete_offsets(
         &mut self,
         group: &mut Group,
         partitions: Vec<TopicPartition>,
         turn: &mut GroupStep,
     ) -> Result<GroupResponse, GroupError> {
-        if group.is_nothing() && self.partitions(&group.id).is_empty() {
+        if group.has_no_state() && self.partitions(&group.id).is_empty() {
             return Err(GroupError::UnknownGroup);
         }
         let read = group.topics_read().ok_or(GroupError::NonEmptyGroup)?;
         let (kept, removed): (BTreeSet<_>, BTreeSet<_>) =
             partitions.into_iter().partition(|at| read.contains(&at.topic));
-        group.remove_positions(|at, _| removed.contains(at), turn);
-        self.remove_positions(&group.id, |at| removed.contains(at), turn);
+        group.remove_offsets(|at, _| removed.contains(at), turn);
+        self.remove_offsets(&group.id, |at| removed.contains(at), turn);
         Ok(GroupResponse::Kept(kept.into_iter().map(|at| at.topic).collect()))
     }
 
     /// Removes pending offsets. Their transactions stay open.
-    fn remove_positions(
+    fn remove_offsets(
         &mut self,
         id: &str,
         is_removed: impl Fn(&TopicPartition) -> bool,
@@ -185,7 +185,7 @@ impl Pending {
         }
         let oldest = Timestamp(turn.now.wall.0.saturating_sub(ENDED_KEPT_MS));
         let old = self.ended.iter().filter(|(_, (_, at))| *at <= oldest);
-        let old: Vec<Key> = old.take(EXPIRED_MAX).map(|(key, _)| key.clone()).collect();
+        let old: Vec<GroupProducerKey> = old.take(EXPIRED_MAX).map(|(key, _)| key.clone()).collect();
         if old.len() < EXPIRED_MAX {
             self.expiry_due = turn.now.monotonic + EXPIRY_INTERVAL;
         }
@@ -196,7 +196,7 @@ impl Pending {
     }
 }
 
-fn read_key(key: &[u8]) -> Option<Key> {
+fn read_key(key: &[u8]) -> Option<GroupProducerKey> {
     let (producer, group) = key.strip_prefix(&[KIND])?.split_first_chunk()?;
     Some((String::from_utf8(group.to_vec()).ok()?, i64::from_be_bytes(*producer)))
 }
@@ -206,10 +206,10 @@ fn field<'v>(rest: &mut &'v [u8]) -> Option<&'v [u8]> {
     rest.split_off(..length)
 }
 
-impl Groups {
+impl GroupCoordinatorState {
     /// Handles a transaction's request. Returns partitions for [`PositionsRequest::Pending`], and an empty list
     /// otherwise.
-    pub(super) fn ask_transactional(
+    pub(super) fn handle_transactional_request(
         &mut self,
         id: &str,
         request: TxnOffsetsRequest,
@@ -231,20 +231,20 @@ impl Groups {
             }
             TxnOffsetsRequest::Commit { .. } if self.shares.has(id) => Err(GroupError::UnknownGroup),
             TxnOffsetsRequest::Commit { producer_id, number, commit } => {
-                self.hold((id.into(), producer_id), number, commit, by, turn)
+                self.add_pending_offsets((id.into(), producer_id), number, commit, by, turn)
             }
             TxnOffsetsRequest::Mark(marker) => {
-                self.mark((id.into(), marker.producer_id), marker, turn);
+                self.apply_marker((id.into(), marker.producer_id), marker, turn);
                 Ok(())
             }
         };
-        self.plan(id);
+        self.reschedule_group(id);
         done.map(|()| Vec::new())
     }
 
-    fn hold(
+    fn add_pending_offsets(
         &mut self,
-        key: Key,
+        key: GroupProducerKey,
         number: u32,
         commit: CommitOffsets,
         by: &CallerPermissions,
@@ -279,18 +279,18 @@ impl Groups {
         for (at, position) in commit.positions {
             // The topic was deleted after the front end looked it up, so its offsets are dropped.
             let topic @ Some(_) = turn.topics.number(&at.topic) else { continue };
-            let committed = Committed { position, at: turn.now.wall, topic, stores_topic: true };
+            let committed = CommittedOffsetEntry { position, at: turn.now.wall, topic, stores_topic: true };
             positions.insert(at, committed);
         }
         let all = positions.iter().map(|(at, known)| (at.clone(), known.position.clone()));
-        group.check_room(&all.collect::<Vec<_>>())?;
+        group.check_offset_limit(&all.collect::<Vec<_>>())?;
         pending.ended.remove(&key);
         pending.open.insert(key.clone(), (number, positions));
         pending.store(&key, turn);
         Ok(())
     }
 
-    fn mark(&mut self, key: Key, marker: Marker, turn: &mut GroupStep) {
+    fn apply_marker(&mut self, key: GroupProducerKey, marker: Marker, turn: &mut GroupStep) {
         if self.pending.has_ended(&key, marker.number) {
             return;
         }
@@ -306,8 +306,8 @@ impl Groups {
                 if group.positions.get(&at).is_some_and(|known| known.topic > committed.topic) {
                     continue;
                 }
-                let committed = Committed { at: turn.now.wall, ..committed };
-                turn.change(stored::position_key(id, &at), Some(stored::position(&committed)));
+                let committed = CommittedOffsetEntry { at: turn.now.wall, ..committed };
+                turn.change(stored::offset_key(id, &at), Some(stored::encode_offset(&committed)));
                 group.positions.insert(at, committed);
             }
         }

@@ -5,7 +5,7 @@
 //! client may know of.
 
 use super::group::Group;
-use super::member::{Member, Subscription};
+use super::member::{ClassicMemberState, Subscription};
 use duramen_api::groups::consumer::PROTOCOL_TYPE;
 use duramen_api::groups::{GroupError, GroupRequest, JoinGroup, Permissions};
 use duramen_model::TopicName;
@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 
 /// The client that a member joined as. It is not stored.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Owner {
+pub(super) struct MemberPrincipal {
     name: String,
     /// The subscribed topics that the client was permitted to consume.
     reads: Vec<TopicName>,
@@ -26,12 +26,12 @@ impl Group {
         &self,
         request: &GroupRequest,
         client: &dyn Permissions,
-    ) -> Result<Option<Owner>, GroupError> {
+    ) -> Result<Option<MemberPrincipal>, GroupError> {
         self.consumers.iter().try_for_each(|consumers| consumers.authorize(request, client))?;
         match request {
             GroupRequest::Describe | GroupRequest::Fetch(_) => {}
             GroupRequest::Join(join) => {
-                let owner = owner(join, client)?;
+                let owner = authorize_join(join, client)?;
                 self.check_members(self.members.values(), client)?;
                 return Ok(Some(owner));
             }
@@ -57,7 +57,7 @@ impl Group {
     /// Checks that the client may affect these members.
     fn check_members<'m>(
         &self,
-        members: impl IntoIterator<Item = &'m Member>,
+        members: impl IntoIterator<Item = &'m ClassicMemberState>,
         client: &dyn Permissions,
     ) -> Result<(), GroupError> {
         let members = members.into_iter().filter(|_| self.protocol_type == PROTOCOL_TYPE);
@@ -76,14 +76,14 @@ impl Group {
     }
 
     /// Returns the topics that members subscribe to, as far as their metadata can be parsed.
-    pub fn subscribed(&self) -> BTreeSet<&TopicName> {
+    pub fn subscribed_topics(&self) -> BTreeSet<&TopicName> {
         let members = self.members.values().filter(|_| self.protocol_type == PROTOCOL_TYPE);
         members.flat_map(|member| &member.subscription.topics).collect()
     }
 }
 
 /// Checks that the client may join with this subscription.
-fn owner(join: &JoinGroup, client: &dyn Permissions) -> Result<Owner, GroupError> {
+fn authorize_join(join: &JoinGroup, client: &dyn Permissions) -> Result<MemberPrincipal, GroupError> {
     let is_consumer = join.protocol_type == PROTOCOL_TYPE;
     let subscribed =
         if is_consumer { Subscription::of(&join.protocols).topics } else { Vec::new() };
@@ -94,7 +94,7 @@ fn owner(join: &JoinGroup, client: &dyn Permissions) -> Result<Owner, GroupError
             reads.push(topic);
         }
     }
-    Ok(Owner { name: client.name().to_owned(), reads })
+    Ok(MemberPrincipal { name: client.name().to_owned(), reads })
 }
 
 /// Checks that the client may consume all these topics; if there are none, any topic.

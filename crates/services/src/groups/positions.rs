@@ -1,7 +1,7 @@
 //! A group's committed offsets. Each has its own record, which is kept while members read its topic and for a retention
 //! period afterwards.
 
-use super::group::{Group, Phase};
+use super::group::{Group, RebalancePhase};
 use super::stored;
 use super::turn::GroupStep;
 use duramen_api::groups::assigned::ConsumerError;
@@ -17,7 +17,7 @@ const RENEWED_AFTER_MS: i64 = 60 * 60 * 1_000;
 
 /// A stored committed offset.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Committed {
+pub(super) struct CommittedOffsetEntry {
     pub position: CommittedOffset,
     pub at: Timestamp,
     /// The id of the topic. If the record has none, this is `None` until [`Group::reconcile`] runs.
@@ -34,7 +34,7 @@ impl Group {
     ) -> Result<GroupResponse, GroupError> {
         self.check_committer(&commit, turn)?;
         let has_members = self.has_members();
-        self.check_room(&commit.positions)?;
+        self.check_offset_limit(&commit.positions)?;
         let stores_topic = turn.topics.version().stores_numbers;
         let recent = Timestamp(turn.now.wall.0.saturating_sub(RENEWED_AFTER_MS));
         for (partition, position) in commit.positions {
@@ -45,15 +45,15 @@ impl Group {
             }
             // The topic was deleted after the front end looked it up, so its offsets are dropped.
             let topic @ Some(_) = turn.topics.number(&partition.topic) else { continue };
-            let committed = Committed { position, at: turn.now.wall, topic, stores_topic };
-            let key = stored::position_key(&self.id, &partition);
-            turn.change(key, Some(stored::position(&committed)));
+            let committed = CommittedOffsetEntry { position, at: turn.now.wall, topic, stores_topic };
+            let key = stored::offset_key(&self.id, &partition);
+            turn.change(key, Some(stored::encode_offset(&committed)));
             self.positions.insert(partition, committed);
         }
         Ok(GroupResponse::Done)
     }
 
-    pub fn check_room(&self, positions: &[(TopicPartition, CommittedOffset)]) -> Result<(), GroupError> {
+    pub fn check_offset_limit(&self, positions: &[(TopicPartition, CommittedOffset)]) -> Result<(), GroupError> {
         if positions.iter().any(|(_, position)| position.text.len() > POSITION_TEXT_BYTES_MAX) {
             return Err(GroupError::PositionTextTooLong);
         }
@@ -86,7 +86,7 @@ impl Group {
             });
         }
         self.check_generation(by)?;
-        if self.phase == Phase::Completing {
+        if self.phase == RebalancePhase::Completing {
             return Err(GroupError::RebalanceInProgress);
         }
         self.renew(&by.member, turn);
@@ -108,7 +108,7 @@ impl Group {
     /// Deletes all records of a group without members.
     pub fn delete(&mut self, turn: &mut GroupStep) -> Result<GroupResponse, GroupError> {
         self.check_empty()?;
-        self.remove_positions(|_, _| true, turn);
+        self.remove_offsets(|_, _| true, turn);
         self.remove_record(turn);
         Ok(GroupResponse::Done)
     }
@@ -116,17 +116,17 @@ impl Group {
     /// The topics that members read; `None` if that is not known.
     pub fn topics_read(&self) -> Option<BTreeSet<TopicName>> {
         if let Some(consumers) = &self.consumers {
-            return Some(consumers.subscribed());
+            return Some(consumers.subscribed_topics());
         }
         let is_of_consumers = self.protocol_type == consumer::PROTOCOL_TYPE;
         let is_known =
             self.members.values().all(|one| is_of_consumers && one.subscription.is_whole);
-        is_known.then(|| self.subscribed().into_iter().cloned().collect())
+        is_known.then(|| self.subscribed_topics().into_iter().cloned().collect())
     }
 
     fn check_empty(&self) -> Result<(), GroupError> {
         match self.has_members() {
-            _ if self.is_nothing() => Err(GroupError::UnknownGroup),
+            _ if self.has_no_state() => Err(GroupError::UnknownGroup),
             true => Err(GroupError::NonEmptyGroup),
             false => Ok(()),
         }
@@ -139,32 +139,32 @@ impl Group {
         let retention = i64::try_from(turn.options.retention.as_millis()).unwrap_or(i64::MAX);
         let oldest = Timestamp(turn.now.wall.0.saturating_sub(retention));
         if self.has_members() {
-            let is_stable = self.phase == Phase::Stable || self.consumers.is_some();
+            let is_stable = self.phase == RebalancePhase::Stable || self.consumers.is_some();
             if let Some(read) = self.topics_read().filter(|_| is_stable) {
                 // In a record without a topic id, the time may be that of the last change rather than the last commit.
-                let is_old = |known: &Committed| known.stores_topic && known.at <= oldest;
-                self.remove_positions(|at, known| is_old(known) && !read.contains(&at.topic), turn);
+                let is_old = |known: &CommittedOffsetEntry| known.stores_topic && known.at <= oldest;
+                self.remove_offsets(|at, known| is_old(known) && !read.contains(&at.topic), turn);
             }
             return;
         }
         if self.record.is_none() || self.stored_at <= oldest {
-            self.remove_positions(|_, committed| committed.at <= oldest, turn);
+            self.remove_offsets(|_, committed| committed.at <= oldest, turn);
         }
         if self.positions.is_empty() {
             self.remove_record(turn);
         }
     }
 
-    pub fn remove_positions(
+    pub fn remove_offsets(
         &mut self,
-        is_removed: impl Fn(&TopicPartition, &Committed) -> bool,
+        is_removed: impl Fn(&TopicPartition, &CommittedOffsetEntry) -> bool,
         turn: &mut GroupStep,
     ) {
         let id = &self.id;
         self.positions.retain(|partition, committed| {
             let is_removed = is_removed(partition, committed);
             if is_removed {
-                turn.change(stored::position_key(id, partition), None);
+                turn.change(stored::offset_key(id, partition), None);
             }
             !is_removed
         });

@@ -1,9 +1,9 @@
 //! Classic rebalancing: all members join, the leader assigns the partitions, and each member fetches its assignment.
 
-use super::group::{Group, Phase};
-use super::member::{Member, Waits};
+use super::group::{Group, RebalancePhase};
+use super::member::{ClassicMemberState, PendingMemberRequest};
 use super::turn::GroupStep;
-use crate::fold::Ticket;
+use crate::fold::RequestTicket;
 use duramen_api::groups::{
     GROUP_BYTES_MAX, GroupResponse, GroupError, JoinGroupOutcome, JoinedMember, MemberExit,
     SESSION_TIMEOUT_MIN, SyncGroup, SyncGroupOutcome,
@@ -16,17 +16,17 @@ impl Group {
     /// Starts a rebalance in which all members must rejoin, unless they are already joining.
     pub fn rebalance(&mut self, cause: String, turn: &mut GroupStep) {
         let since = turn.now.monotonic;
-        if !matches!(self.phase, Phase::Preparing { .. }) {
-            let gathers_until = (self.phase == Phase::Empty).then(|| since + turn.options.gather);
-            self.phase = Phase::Preparing { since, gathers_until };
+        if !matches!(self.phase, RebalancePhase::Preparing { .. }) {
+            let gathers_until = (self.phase == RebalancePhase::Empty).then(|| since + turn.options.gather);
+            self.phase = RebalancePhase::Preparing { since, gathers_until };
             self.unsettled_since.get_or_insert(since);
             self.cause = cause;
             self.sync_due = None;
             for member in self.members.values_mut() {
-                if let Some(Waits::ToSync(ticket)) = member.waits {
+                if let Some(PendingMemberRequest::ToSync(ticket)) = member.waits {
                     member.waits = None;
                     member.renew(since);
-                    turn.answer(ticket, Err(GroupError::RebalanceInProgress));
+                    turn.respond(ticket, Err(GroupError::RebalanceInProgress));
                 }
             }
         }
@@ -34,10 +34,10 @@ impl Group {
     }
 
     /// Returns the time at which the next generation begins even if members are missing.
-    pub fn joining_ends(&self) -> Option<Duration> {
-        let Phase::Preparing { since, gathers_until } = self.phase else { return None };
+    pub fn join_deadline(&self) -> Option<Duration> {
+        let RebalancePhase::Preparing { since, gathers_until } = self.phase else { return None };
         // A group with only absent static members restarts its wait repeatedly, so the wait needs a lower bound.
-        let is_absent = |member: &Member| member.instance.is_some() && !member.has_joined();
+        let is_absent = |member: &ClassicMemberState| member.instance.is_some() && !member.has_joined();
         let least = if self.members.values().all(is_absent) && !self.members.is_empty() {
             SESSION_TIMEOUT_MIN
         } else {
@@ -54,9 +54,9 @@ impl Group {
 
     /// Begins the next generation if all members have joined, or if the join deadline has passed.
     pub fn try_complete(&mut self, turn: &mut GroupStep) {
-        let Phase::Preparing { gathers_until, .. } = self.phase else { return };
-        let has_all = self.promised.is_empty() && self.members.values().all(Member::has_joined);
-        let is_over = self.joining_ends().is_some_and(|end| end <= turn.now.monotonic);
+        let RebalancePhase::Preparing { gathers_until, .. } = self.phase else { return };
+        let has_all = self.promised.is_empty() && self.members.values().all(ClassicMemberState::has_joined);
+        let is_over = self.join_deadline().is_some_and(|end| end <= turn.now.monotonic);
         if is_over || (has_all && gathers_until.is_none()) {
             self.next_generation(turn);
         }
@@ -71,15 +71,15 @@ impl Group {
         }
         let joined = self.members.iter().find(|(_, member)| member.has_joined());
         let Some(first) = joined.map(|(id, _)| id.clone()) else {
-            return self.without_joined(turn);
+            return self.handle_empty_rebalance(turn);
         };
         self.generation = self.generation.checked_add(1).unwrap_or(1);
         turn.generations += 1;
         self.protocol = self.chosen_protocol();
-        if !self.members.get(&self.leader).is_some_and(Member::has_joined) {
+        if !self.members.get(&self.leader).is_some_and(ClassicMemberState::has_joined) {
             self.leader = first;
         }
-        self.phase = Phase::Completing;
+        self.phase = RebalancePhase::Completing;
         self.sync_due = Some(turn.now.monotonic + self.rebalance_timeout());
         let mut waiting = Vec::new();
         for (id, member) in &mut self.members {
@@ -92,19 +92,19 @@ impl Group {
             }
         }
         for (id, ticket) in waiting {
-            turn.answer(ticket, Ok(GroupResponse::Joined(self.joined(&id))));
+            turn.respond(ticket, Ok(GroupResponse::Joined(self.join_response(&id))));
         }
     }
 
     /// Handles a rebalance that no member joined. If static members remain, the group waits until one of them returns,
     /// or until all their sessions have expired.
-    fn without_joined(&mut self, turn: &mut GroupStep) {
+    fn handle_empty_rebalance(&mut self, turn: &mut GroupStep) {
         if !self.members.is_empty() {
-            self.phase = Phase::Preparing { since: turn.now.monotonic, gathers_until: None };
+            self.phase = RebalancePhase::Preparing { since: turn.now.monotonic, gathers_until: None };
             return;
         }
         self.generation = self.generation.checked_add(1).unwrap_or(1);
-        self.phase = Phase::Empty;
+        self.phase = RebalancePhase::Empty;
         self.unsettled_since = None;
         self.protocol.clear();
         self.leader.clear();
@@ -128,7 +128,7 @@ impl Group {
     }
 
     /// Builds a member's join response for the current generation. Only the leader gets the list of members.
-    pub fn joined(&self, id: &str) -> JoinGroupOutcome {
+    pub fn join_response(&self, id: &str) -> JoinGroupOutcome {
         let listed = if id == self.leader { Some(&self.members) } else { None };
         let members = listed.into_iter().flatten().map(|(id, member)| JoinedMember {
             member: id.clone(),
@@ -149,7 +149,7 @@ impl Group {
     /// Handles a sync request. Returns `None` if the response is deferred until the leader's assignments are stored.
     pub fn sync(
         &mut self,
-        ticket: Ticket,
+        ticket: RequestTicket,
         sync: SyncGroup,
         turn: &mut GroupStep,
     ) -> Result<Option<GroupResponse>, GroupError> {
@@ -161,22 +161,22 @@ impl Group {
             return Err(GroupError::InconsistentProtocol);
         }
         let is_leader = by.member == self.leader;
-        if self.phase == Phase::Completing && is_leader {
+        if self.phase == RebalancePhase::Completing && is_leader {
             self.assign(assignments)?;
         }
         let member = self.members.get_mut(&by.member).ok_or(GroupError::UnknownMember)?;
         member.renew(turn.now.monotonic);
         match self.phase {
-            Phase::Empty => Err(GroupError::UnknownMember),
-            Phase::Preparing { .. } => Err(GroupError::RebalanceInProgress),
-            Phase::Stable => {
+            RebalancePhase::Empty => Err(GroupError::UnknownMember),
+            RebalancePhase::Preparing { .. } => Err(GroupError::RebalanceInProgress),
+            RebalancePhase::Stable => {
                 member.has_synced = true;
-                Ok(Some(GroupResponse::Synced(self.synced(&by.member))))
+                Ok(Some(GroupResponse::Synced(self.sync_response(&by.member))))
             }
-            Phase::Completing => {
+            RebalancePhase::Completing => {
                 member.has_synced = true;
-                if let Some(earlier) = member.waits.replace(Waits::ToSync(ticket)) {
-                    turn.answer(earlier.ticket(), Err(GroupError::RebalanceInProgress));
+                if let Some(earlier) = member.waits.replace(PendingMemberRequest::ToSync(ticket)) {
+                    turn.respond(earlier.ticket(), Err(GroupError::RebalanceInProgress));
                 }
                 if is_leader {
                     self.stabilize(turn);
@@ -201,7 +201,7 @@ impl Group {
 
     /// Stores the assignments, and responds to the members that wait for them.
     fn stabilize(&mut self, turn: &mut GroupStep) {
-        self.phase = Phase::Stable;
+        self.phase = RebalancePhase::Stable;
         self.unsettled_since = None;
         self.store(turn);
         let mut waiting = Vec::new();
@@ -212,11 +212,11 @@ impl Group {
             }
         }
         for (id, ticket) in waiting {
-            turn.answer(ticket, Ok(GroupResponse::Synced(self.synced(&id))));
+            turn.respond(ticket, Ok(GroupResponse::Synced(self.sync_response(&id))));
         }
     }
 
-    fn synced(&self, id: &str) -> SyncGroupOutcome {
+    fn sync_response(&self, id: &str) -> SyncGroupOutcome {
         let member = self.members.get(id);
         SyncGroupOutcome {
             protocol_type: self.protocol_type.clone(),

@@ -1,6 +1,6 @@
 //! The corrections that group records need when they are restored into a new cluster.
 
-use super::stored::{self, Key};
+use super::stored::{self, GroupRecordKey};
 use super::{pending, share};
 use bytes::Bytes;
 use duramen_api::groups::TopicPartition;
@@ -12,7 +12,7 @@ const RENEWED_AFTER_MS: i64 = 24 * 60 * 60 * 1_000;
 
 /// The record to append after the newest record of a key.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Correction {
+pub struct RestoredRecordCorrection {
     /// The corrected value. `None` removes the key.
     pub value: Option<Bytes>,
     /// The group, partition, old value and new value of a committed offset that was beyond its partition's end.
@@ -20,28 +20,28 @@ pub struct Correction {
 }
 
 /// Looks up the id of a topic and the end offset of one of its partitions.
-pub type EndOf<'e> = &'e dyn Fn(&TopicName, u32) -> Option<(TopicId, Offset)>;
+pub type EndOffsetLookup<'e> = &'e dyn Fn(&TopicName, u32) -> Option<(TopicId, Offset)>;
 
 /// Returns the correction that a record needs, if any. The coordinator itself removes the offsets of topics that no
 /// longer exist.
 pub fn correction(
     key: &[u8],
     value: &[u8],
-    end_of: EndOf<'_>,
+    end_of: EndOffsetLookup<'_>,
     now: Timestamp,
-) -> Option<Correction> {
+) -> Option<RestoredRecordCorrection> {
     // Drop pending offsets, because their transaction's marker will never arrive.
     if key.first() == Some(&pending::KIND) {
-        return Some(Correction { value: None, lowered: None });
+        return Some(RestoredRecordCorrection { value: None, lowered: None });
     }
-    if let Some((value, ahead)) = share::restored(key, value, end_of) {
+    if let Some((value, ahead)) = share::correct_restored_record(key, value, end_of) {
         let lowered = ahead.map(|(group, topic, partition, from, to)| {
             (group.into(), TopicPartition { topic, partition }, from.cast_signed(), to)
         });
-        return Some(Correction { value, lowered });
+        return Some(RestoredRecordCorrection { value, lowered });
     }
-    let Ok(Key::Position(group, at)) = stored::read_key(key) else { return None };
-    let mut committed = stored::read_position(value).ok()?;
+    let Ok(GroupRecordKey::Position(group, at)) = stored::read_key(key) else { return None };
+    let mut committed = stored::read_offset(value).ok()?;
     let (_, end) = end_of(&at.topic, at.partition)
         .filter(|(topic, _)| committed.topic.is_none_or(|own| own == *topic))?;
     let (from, to) = (committed.position.offset, i64::try_from(end.0).ok()?);
@@ -52,23 +52,23 @@ pub fn correction(
     }
     committed.at = now;
     let lowered = (from > to).then_some((group, at, from, end));
-    Some(Correction { value: Some(stored::position(&committed)), lowered })
+    Some(RestoredRecordCorrection { value: Some(stored::encode_offset(&committed)), lowered })
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::positions::Committed;
+    use super::super::positions::CommittedOffsetEntry;
     use super::*;
     use duramen_api::groups::CommittedOffset;
 
     #[test]
     fn pending_positions_go_and_others_are_lowered_or_renewed() {
         let at = TopicPartition { topic: TopicName::new("orders").unwrap(), partition: 0 };
-        let (key, now) = (stored::position_key("g", &at), Timestamp(RENEWED_AFTER_MS));
+        let (key, now) = (stored::offset_key("g", &at), Timestamp(RENEWED_AFTER_MS));
         let value = |offset, at, topic| {
             let position = CommittedOffset { offset, leader_epoch: -1, text: "text".into() };
             let topic = Some(TopicId(topic));
-            stored::position(&Committed { position, at, topic, stores_topic: true })
+            stored::encode_offset(&CommittedOffsetEntry { position, at, topic, stores_topic: true })
         };
         let corrected = |key: &[u8], value: Bytes| {
             correction(key, &value, &|_, _| Some((TopicId(2), Offset(5))), now)
@@ -76,11 +76,11 @@ mod tests {
         assert_eq!(corrected(&key, value(5, now, 2)), None);
         assert_eq!(corrected(&key, value(9, now, 1)), None, "of a deleted topic with that name");
         let (renewed, lowered) = (Some(value(5, now, 2)), Some(("g".into(), at, 9, Offset(5))));
-        let expected = Correction { value: renewed.clone(), lowered };
+        let expected = RestoredRecordCorrection { value: renewed.clone(), lowered };
         assert_eq!(corrected(&key, value(9, now, 2)), Some(expected));
-        let expected = Correction { value: renewed, lowered: None };
+        let expected = RestoredRecordCorrection { value: renewed, lowered: None };
         assert_eq!(corrected(&key, value(5, Timestamp(0), 2)), Some(expected));
-        let expected = Correction { value: None, lowered: None };
+        let expected = RestoredRecordCorrection { value: None, lowered: None };
         assert_eq!(corrected(&[pending::KIND, 0], Bytes::new()), Some(expected));
     }
 }

@@ -1,11 +1,11 @@
 //! Converts committed offsets for backups, and sets them in topics that are being restored.
 
 use super::group::Group;
-use super::positions::Committed;
-use super::stored::{self, Key};
+use super::positions::CommittedOffsetEntry;
+use super::stored::{self, GroupRecordKey};
 use super::turn::GroupStep;
-use super::{Groups, share};
-use crate::fold::Change;
+use super::{GroupCoordinatorState, share};
+use crate::fold::KeyChange;
 use duramen_api::groups::{
     GROUP_ID_BYTES_MAX, GROUPS_MAX, GroupError, CommittedOffset, RestoredGroupOffsets, TopicPartition,
 };
@@ -18,7 +18,7 @@ pub fn partition_of_group(group: &str, partitions: u32) -> u32 {
 
 /// A committed offset, as read from a record of the internal topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct StoredPosition {
+pub struct StoredGroupOffset {
     pub group: String,
     /// Whether the group is a share group, in which case the offset is that of its first unsettled record.
     pub is_share: bool,
@@ -28,26 +28,26 @@ pub struct StoredPosition {
     pub position: CommittedOffset,
 }
 
-impl StoredPosition {
+impl StoredGroupOffset {
     /// Decodes a record. Returns `None` if the record does not hold a committed offset.
     pub fn read(key: &[u8], value: &[u8]) -> Option<Self> {
-        if let Ok(Key::Position(group, at)) = stored::read_key(key) {
-            let Committed { position, topic, .. } = stored::read_position(value).ok()?;
+        if let Ok(GroupRecordKey::Position(group, at)) = stored::read_key(key) {
+            let CommittedOffsetEntry { position, topic, .. } = stored::read_offset(value).ok()?;
             return Some(Self { group, is_share: false, at, topic, position });
         }
-        share::stored_position(key, value)
+        share::stored_offset(key, value)
     }
 
     /// Returns the record that a consumer group would store if it committed this offset at time `at`.
-    pub fn into_change(self, at: Timestamp) -> Change {
+    pub fn into_change(self, at: Timestamp) -> KeyChange {
         let Self { position, topic, .. } = self;
-        let committed = Committed { position, at, topic, stores_topic: topic.is_some() };
-        let key = stored::position_key(&self.group, &self.at);
-        Change { key, value: Some(stored::position(&committed)) }
+        let committed = CommittedOffsetEntry { position, at, topic, stores_topic: topic.is_some() };
+        let key = stored::offset_key(&self.group, &self.at);
+        KeyChange { key, value: Some(stored::encode_offset(&committed)) }
     }
 }
 
-impl Groups {
+impl GroupCoordinatorState {
     /// Restores committed offsets. Existing offsets are never replaced, because this may be a delayed duplicate
     /// request, and the topic may be in use by now.
     pub(super) fn restore(
@@ -75,8 +75,8 @@ impl Groups {
             }
             false => {
                 let group = self.groups.entry(id.into()).or_insert_with(|| Group::new(id));
-                let outcome = group.restore_positions(restored, turn);
-                self.plan(id);
+                let outcome = group.restore_offsets(restored, turn);
+                self.reschedule_group(id);
                 outcome
             }
         }
@@ -84,7 +84,7 @@ impl Groups {
 }
 
 impl Group {
-    fn restore_positions(
+    fn restore_offsets(
         &mut self,
         RestoredGroupOffsets { topic: (name, number), positions, .. }: RestoredGroupOffsets,
         turn: &mut GroupStep,
@@ -102,11 +102,11 @@ impl Group {
             (TopicPartition { topic: name.clone(), partition }, position)
         });
         let new: Vec<_> = placed.filter(is_new).collect();
-        self.check_room(&new)?;
+        self.check_offset_limit(&new)?;
         for (at, position) in new {
             let committed =
-                Committed { position, at: turn.now.wall, topic: Some(number), stores_topic: true };
-            turn.change(stored::position_key(&self.id, &at), Some(stored::position(&committed)));
+                CommittedOffsetEntry { position, at: turn.now.wall, topic: Some(number), stores_topic: true };
+            turn.change(stored::offset_key(&self.id, &at), Some(stored::encode_offset(&committed)));
             self.positions.insert(at, committed);
         }
         Ok(())

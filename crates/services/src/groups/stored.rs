@@ -2,8 +2,8 @@
 //! value with its version. Anything unknown is an error, so a change to any field needs a new version.
 
 use super::group::Group;
-use super::member::{Member, Subscription};
-use super::positions::Committed;
+use super::member::{ClassicMemberState, Subscription};
+use super::positions::CommittedOffsetEntry;
 use bytes::{Buf, BufMut, Bytes, TryGetError};
 use duramen_api::groups::{MEMBERS_MAX, PROTOCOLS_MAX, CommittedOffset, AssignmentProtocol, TopicPartition};
 use duramen_model::{Payload, Timestamp, TopicId, TopicName};
@@ -20,15 +20,15 @@ const NUMBERED: u8 = 2;
 
 /// The error for a record that was written by a newer release, or is damaged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Unreadable;
+pub(super) struct UnreadableGroupRecord;
 
-impl From<TryGetError> for Unreadable {
+impl From<TryGetError> for UnreadableGroupRecord {
     fn from(_: TryGetError) -> Self {
         Self
     }
 }
 
-impl From<FromUtf8Error> for Unreadable {
+impl From<FromUtf8Error> for UnreadableGroupRecord {
     fn from(_: FromUtf8Error) -> Self {
         Self
     }
@@ -36,7 +36,7 @@ impl From<FromUtf8Error> for Unreadable {
 
 /// The decoded key of a record.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Key {
+pub(super) enum GroupRecordKey {
     /// A group's generation and members.
     Group(String),
     /// One of a group's committed offsets.
@@ -49,7 +49,7 @@ pub(super) fn group_key(group: &str) -> Bytes {
     [&[GROUP], group.as_bytes()].concat().into()
 }
 
-pub(super) fn position_key(group: &str, at: &TopicPartition) -> Bytes {
+pub(super) fn offset_key(group: &str, at: &TopicPartition) -> Bytes {
     let length = u8::try_from(group.len()).unwrap_or(u8::MAX);
     let (partition, topic) = (at.partition.to_be_bytes(), at.topic.as_str().as_bytes());
     [&[POSITION, length], group.as_bytes(), &partition, topic].concat().into()
@@ -60,27 +60,27 @@ pub(super) fn member_key(group: &str, member: &str) -> Bytes {
     [&[MEMBER, length], group.as_bytes(), member.as_bytes()].concat().into()
 }
 
-pub(super) fn read_key(key: &[u8]) -> Result<Key, Unreadable> {
+pub(super) fn read_key(key: &[u8]) -> Result<GroupRecordKey, UnreadableGroupRecord> {
     let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec());
     match key {
-        [GROUP, group @ ..] => Ok(Key::Group(text(group)?)),
+        [GROUP, group @ ..] => Ok(GroupRecordKey::Group(text(group)?)),
         [POSITION, length, rest @ ..] => {
-            let (group, rest) = rest.split_at_checked(usize::from(*length)).ok_or(Unreadable)?;
-            let (partition, topic) = rest.split_first_chunk().ok_or(Unreadable)?;
-            let topic = TopicName::new(&text(topic)?).map_err(|_| Unreadable)?;
+            let (group, rest) = rest.split_at_checked(usize::from(*length)).ok_or(UnreadableGroupRecord)?;
+            let (partition, topic) = rest.split_first_chunk().ok_or(UnreadableGroupRecord)?;
+            let topic = TopicName::new(&text(topic)?).map_err(|_| UnreadableGroupRecord)?;
             let partition = u32::from_be_bytes(*partition);
-            Ok(Key::Position(text(group)?, TopicPartition { topic, partition }))
+            Ok(GroupRecordKey::Position(text(group)?, TopicPartition { topic, partition }))
         }
         [MEMBER, length, rest @ ..] => {
-            let (group, member) = rest.split_at_checked(usize::from(*length)).ok_or(Unreadable)?;
-            Ok(Key::Member(text(group)?, text(member)?))
+            let (group, member) = rest.split_at_checked(usize::from(*length)).ok_or(UnreadableGroupRecord)?;
+            Ok(GroupRecordKey::Member(text(group)?, text(member)?))
         }
-        _ => Err(Unreadable),
+        _ => Err(UnreadableGroupRecord),
     }
 }
 
-pub(super) fn position(committed: &Committed) -> Bytes {
-    let Committed { position, at, topic, stores_topic } = committed;
+pub(super) fn encode_offset(committed: &CommittedOffsetEntry) -> Bytes {
+    let CommittedOffsetEntry { position, at, topic, stores_topic } = committed;
     let topic = topic.filter(|_| *stores_topic);
     let mut value = Vec::with_capacity(29 + position.text.len());
     value.put_u8(if topic.is_some() { NUMBERED } else { VERSION });
@@ -94,7 +94,7 @@ pub(super) fn position(committed: &Committed) -> Bytes {
     value.into()
 }
 
-pub(super) fn read_position(value: &[u8]) -> Result<Committed, Unreadable> {
+pub(super) fn read_offset(value: &[u8]) -> Result<CommittedOffsetEntry, UnreadableGroupRecord> {
     let stores_topic = value.first() == Some(&NUMBERED);
     let version = if stores_topic { NUMBERED } else { VERSION };
     let mut reader = Reader::new(Bytes::copy_from_slice(value), version)?;
@@ -102,10 +102,10 @@ pub(super) fn read_position(value: &[u8]) -> Result<Committed, Unreadable> {
     let at = Timestamp(reader.0.try_get_i64()?);
     let position = CommittedOffset { offset, leader_epoch, text: reader.text()? };
     let topic = stores_topic.then(|| reader.0.try_get_u32().map(TopicId)).transpose()?;
-    reader.end(Committed { position, at, topic, stores_topic })
+    reader.end(CommittedOffsetEntry { position, at, topic, stores_topic })
 }
 
-pub(super) fn group(group: &Group) -> Bytes {
+pub(super) fn encode_group(group: &Group) -> Bytes {
     let mut value = vec![VERSION];
     value.put_i32(group.generation);
     value.put_i64(group.stored_at.0);
@@ -132,7 +132,7 @@ pub(super) fn group(group: &Group) -> Bytes {
 }
 
 /// Decodes a record written by [`group`]. All other fields of the group get their default values.
-pub(super) fn read_group(value: Bytes) -> Result<Group, Unreadable> {
+pub(super) fn read_group(value: Bytes) -> Result<Group, UnreadableGroupRecord> {
     let mut reader = Reader::new(value, VERSION)?;
     let mut group = Group {
         generation: reader.0.try_get_i32()?,
@@ -166,25 +166,25 @@ pub(super) fn put(value: &mut Vec<u8>, bytes: &[u8]) {
 pub(super) struct Reader(pub Bytes);
 
 impl Reader {
-    pub fn new(mut value: Bytes, version: u8) -> Result<Self, Unreadable> {
-        if value.try_get_u8()? == version { Ok(Self(value)) } else { Err(Unreadable) }
+    pub fn new(mut value: Bytes, version: u8) -> Result<Self, UnreadableGroupRecord> {
+        if value.try_get_u8()? == version { Ok(Self(value)) } else { Err(UnreadableGroupRecord) }
     }
 
-    fn count(&mut self, max: usize) -> Result<usize, Unreadable> {
+    fn count(&mut self, max: usize) -> Result<usize, UnreadableGroupRecord> {
         let count = self.0.try_get_u32()? as usize;
-        if count <= max { Ok(count) } else { Err(Unreadable) }
+        if count <= max { Ok(count) } else { Err(UnreadableGroupRecord) }
     }
 
-    fn bytes(&mut self) -> Result<Bytes, Unreadable> {
+    fn bytes(&mut self) -> Result<Bytes, UnreadableGroupRecord> {
         let length = self.count(self.0.len())?;
-        if length <= self.0.len() { Ok(self.0.split_to(length)) } else { Err(Unreadable) }
+        if length <= self.0.len() { Ok(self.0.split_to(length)) } else { Err(UnreadableGroupRecord) }
     }
 
-    pub fn text(&mut self) -> Result<String, Unreadable> {
+    pub fn text(&mut self) -> Result<String, UnreadableGroupRecord> {
         Ok(String::from_utf8(self.bytes()?.into())?)
     }
 
-    fn member(&mut self) -> Result<Member, Unreadable> {
+    fn member(&mut self) -> Result<ClassicMemberState, UnreadableGroupRecord> {
         let instance = (self.0.try_get_u8()? != 0).then(|| self.text()).transpose()?;
         let (client, host) = (self.text()?, self.text()?);
         let session_timeout = Duration::from_millis(self.0.try_get_u64()?);
@@ -195,7 +195,7 @@ impl Reader {
         }
         let assignment = Payload(self.bytes()?);
         let (expires, waits, has_synced) = (Duration::ZERO, None, true);
-        Ok(Member {
+        Ok(ClassicMemberState {
             instance,
             client,
             host,
@@ -212,7 +212,7 @@ impl Reader {
     }
 
     /// Returns `read` if the whole value has been consumed, and an error otherwise.
-    pub fn end<T>(self, read: T) -> Result<T, Unreadable> {
-        if self.0.is_empty() { Ok(read) } else { Err(Unreadable) }
+    pub fn end<T>(self, read: T) -> Result<T, UnreadableGroupRecord> {
+        if self.0.is_empty() { Ok(read) } else { Err(UnreadableGroupRecord) }
     }
 }

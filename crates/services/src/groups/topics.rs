@@ -11,7 +11,7 @@ use std::fmt;
 use std::sync::Arc;
 
 /// The cluster's topics, as far as this node has applied the catalogue.
-pub trait Topics: Send + Sync + fmt::Debug {
+pub trait TopicLookup: Send + Sync + fmt::Debug {
     /// Returns the id of the topic with this name.
     fn number(&self, name: &TopicName) -> Option<TopicId>;
 
@@ -47,7 +47,7 @@ impl Group {
         if self.reconciled.replace((version, is_confirmed)) == Some((version, is_confirmed)) {
             return;
         }
-        self.remove_positions(
+        self.remove_offsets(
             // An earlier coordinator may have known topics that this node has not learned of yet.
             |at, committed| match (committed.topic, topics.number(&at.topic)) {
                 (Some(own), Some(now)) => own < now && !is_injected(InjectedBug::PositionsByName),
@@ -62,7 +62,7 @@ impl Group {
     }
 
     /// Rewrites up to `count` old offset records to include their topic id. Returns whether none are left.
-    pub fn store_numbers(&mut self, count: usize, turn: &mut GroupStep) -> bool {
+    pub fn store_topic_ids(&mut self, count: usize, turn: &mut GroupStep) -> bool {
         if !turn.topics.version().stores_numbers {
             return true;
         }
@@ -74,7 +74,7 @@ impl Group {
             if !self.members.is_empty() {
                 committed.at = turn.now.wall;
             }
-            turn.change(stored::position_key(&self.id, at), Some(stored::position(committed)));
+            turn.change(stored::offset_key(&self.id, at), Some(stored::encode_offset(committed)));
         }
         left.next().is_none()
     }

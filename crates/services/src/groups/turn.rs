@@ -1,8 +1,8 @@
 //! The context for handling one request or timer: its inputs, and the changes and responses that it produces.
 
-use super::permission::Owner;
-use super::{Answer, TopicList, Topics};
-use crate::fold::{Change, Moment, Step, Ticket};
+use super::permission::MemberPrincipal;
+use super::{GroupCoordinatorResponse, TopicList, TopicLookup};
+use crate::fold::{KeyChange, StepTime, ServiceStep, RequestTicket};
 use bytes::Bytes;
 use duramen_api::groups::POSITIONS_RETENTION;
 use duramen_api::groups::{GroupResponse, GroupError};
@@ -38,32 +38,32 @@ impl Default for Options {
 /// The inputs and outputs of handling one request or timer.
 #[derive(Debug)]
 pub(super) struct GroupStep {
-    pub now: Moment,
+    pub now: StepTime,
     pub options: Options,
-    pub topics: Arc<dyn Topics>,
+    pub topics: Arc<dyn TopicLookup>,
     /// A snapshot of `topics`. Empty until the coordinator has to assign partitions.
     pub topic_list: Arc<TopicList>,
     /// Whether `topics` includes all topics that earlier coordinators knew.
     pub are_topics_confirmed: bool,
     /// The client that sent the join request being handled.
-    pub joiner: Option<Owner>,
+    pub joiner: Option<MemberPrincipal>,
     /// Random bits for the id of a new member.
     pub fresh: u128,
     /// The number of generations that began in this step.
     pub generations: u64,
-    pub step: Step<Answer>,
+    pub step: ServiceStep<GroupCoordinatorResponse>,
     /// The total size of the values that this step has changed.
     pub changed_bytes: usize,
 }
 
 impl GroupStep {
-    pub fn answer(&mut self, ticket: Ticket, answer: Result<GroupResponse, GroupError>) {
-        self.step.answers.push((ticket, Answer::Group(answer)));
+    pub fn respond(&mut self, ticket: RequestTicket, answer: Result<GroupResponse, GroupError>) {
+        self.step.answers.push((ticket, GroupCoordinatorResponse::Group(answer)));
     }
 
     pub fn change(&mut self, key: Bytes, value: Option<Bytes>) {
         self.changed_bytes += value.as_ref().map_or(0, Bytes::len);
-        self.step.changes.push(Change { key, value });
+        self.step.changes.push(KeyChange { key, value });
     }
 
     pub fn is_full(&self) -> bool {

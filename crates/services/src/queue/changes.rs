@@ -1,8 +1,8 @@
 //! Builds the records that store a shard's state changes.
 
-use super::stored::{Event, Head, Note, StoredMessage, StoredState as State};
-use super::{Answer, after};
-use crate::fold::{Change, Step};
+use super::stored::{MessageEventKind, DeliveryHeader, MessageEventRecord, StoredMessage, StoredState as State};
+use super::{QueueShardResponse, after};
+use crate::fold::{KeyChange, ServiceStep};
 use bytes::Bytes;
 use duramen_api::queue::{ATTEMPTS_DEFAULT, NewMessage, Xid};
 use prost::Message;
@@ -14,7 +14,7 @@ pub(super) const SEAL: &[u8; 12] = &[0xff; 12];
 const HEAD_BYTES: usize = 96;
 
 /// Converts a new message to its stored form. `ready` is the time at which it can be delivered, unless it has a delay.
-pub(super) fn stored(message: NewMessage, now: i64, ready: i64) -> StoredMessage {
+pub(super) fn to_stored_message(message: NewMessage, now: i64, ready: i64) -> StoredMessage {
     let (at, state) = match message.delay {
         Duration::ZERO => (ready, State::Ready),
         delay => (after(now, delay), State::Delayed),
@@ -23,7 +23,7 @@ pub(super) fn stored(message: NewMessage, now: i64, ready: i64) -> StoredMessage
         0 => ATTEMPTS_DEFAULT,
         max => max,
     };
-    let head = Head {
+    let head = DeliveryHeader {
         queue: message.queue,
         priority: message.priority,
         enqueued: now,
@@ -41,37 +41,37 @@ pub(super) fn stored(message: NewMessage, now: i64, ready: i64) -> StoredMessage
 }
 
 /// Returns the approximate size of a message's record, in bytes.
-pub(super) fn room(message: &NewMessage) -> usize {
+pub(super) fn estimated_record_bytes(message: &NewMessage) -> usize {
     let NewMessage { queue, payload, metadata, unique_key, fairness_key, trace, .. } = message;
     let texts = [queue, unique_key, fairness_key, trace];
     let texts: usize = texts.iter().map(|text| text.len()).sum();
     texts + payload.0.len() + metadata.0.len() + HEAD_BYTES
 }
 
-pub(super) fn removal(id: Xid) -> Change {
-    Change { key: Bytes::copy_from_slice(&id.0), value: None }
+pub(super) fn removal(id: Xid) -> KeyChange {
+    KeyChange { key: Bytes::copy_from_slice(&id.0), value: None }
 }
 
 /// Stores a note that `event` happened to these messages, if there are any.
-pub(super) fn note(
-    event: Event,
+pub(super) fn store_event(
+    event: MessageEventKind,
     at: i64,
     ids: impl IntoIterator<Item = Xid>,
     queue: &str,
-    step: &mut Step<Answer>,
+    step: &mut ServiceStep<QueueShardResponse>,
 ) {
-    add(Note { event: event.into(), at, queue: queue.to_owned(), ..Note::default() }, ids, step);
+    store_note(MessageEventRecord { event: event.into(), at, queue: queue.to_owned(), ..MessageEventRecord::default() }, ids, step);
 }
 
 /// Stores a note about these messages, if there are any.
-pub(super) fn add(note: Note, ids: impl IntoIterator<Item = Xid>, step: &mut Step<Answer>) {
+pub(super) fn store_note(note: MessageEventRecord, ids: impl IntoIterator<Item = Xid>, step: &mut ServiceStep<QueueShardResponse>) {
     let ids: Vec<u8> = ids.into_iter().flat_map(|id| id.0).collect();
     if !ids.is_empty() {
-        let value = Some(Note { ids: ids.into(), ..note }.encode_to_vec().into());
-        step.changes.push(Change { key: Bytes::new(), value });
+        let value = Some(MessageEventRecord { ids: ids.into(), ..note }.encode_to_vec().into());
+        step.changes.push(KeyChange { key: Bytes::new(), value });
     }
 }
 
-pub(super) fn seal(generation: u64) -> Change {
-    Change { key: Bytes::from_static(SEAL), value: Some(generation.encode_to_vec().into()) }
+pub(super) fn seal(generation: u64) -> KeyChange {
+    KeyChange { key: Bytes::from_static(SEAL), value: Some(generation.encode_to_vec().into()) }
 }

@@ -17,12 +17,12 @@ const GAP: &str = " … ";
 
 /// The failures of a shard's messages, keyed by each message's slab index.
 #[derive(Debug, Default)]
-pub(super) struct Failures {
+pub(super) struct DeliveryFailures {
     by_message: HashMap<u32, StoredFailure>,
     error_bytes: usize,
 }
 
-impl Failures {
+impl DeliveryFailures {
     pub fn get(&self, at: u32) -> Option<&StoredFailure> {
         self.by_message.get(&at)
     }
@@ -42,12 +42,12 @@ impl Failures {
     }
 
     /// Returns the bytes that a message's failure adds to a response.
-    pub fn answer_bytes(&self, at: u32) -> usize {
+    pub fn response_bytes(&self, at: u32) -> usize {
         self.get(at).map_or(0, |failure| failure.text().len() + ANSWER_BYTES)
     }
 
     /// Returns the maximum length in bytes of each error in a request that has `errors` errors.
-    pub fn room(&self, errors: usize) -> usize {
+    pub fn error_bytes_max(&self, errors: usize) -> usize {
         if self.error_bytes >= SHARD_ERRORS_MAX {
             return SHORT_BYTES;
         }
@@ -69,14 +69,14 @@ impl StoredFailure {
     }
 
     /// Converts the failure to the form that clients see.
-    pub fn shown(&self, is_dead: bool) -> DeliveryFailure {
+    pub fn to_client_failure(&self, is_dead: bool) -> DeliveryFailure {
         let (attempts, time) = (self.attempts, Timestamp(self.at / 1_000));
         DeliveryFailure { attempts, error: self.text().to_owned(), time, is_dead }
     }
 }
 
 /// Truncates a long error to its beginning and its end, because some languages name the cause first and others last.
-pub(super) fn shortened(error: &str, bytes_max: usize) -> String {
+pub(super) fn truncate_middle(error: &str, bytes_max: usize) -> String {
     if error.len() <= bytes_max {
         return error.to_owned();
     }

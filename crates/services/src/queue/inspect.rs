@@ -1,7 +1,7 @@
 //! Shows messages without leasing them: one by its id, or the delayed or leased ones of a queue.
 
 use super::stored::StoredState as State;
-use super::{Answer, Leased, QueueShard};
+use super::{QueueShardResponse, ShardLeasedMessage, QueueShard};
 use duramen_api::queue::{ANSWER_BYTES_MAX, ListCursor, ListRequest, MessageRef, QueueError};
 
 /// The maximum number of timers that one listing step scans. The timers of all queues are interleaved.
@@ -11,12 +11,12 @@ const CURSOR_BYTES: usize = 64;
 
 impl QueueShard {
     /// Describes the message at slab index `at`. Its content must be read from the log.
-    pub(super) fn shown(&self, at: u32) -> Leased {
+    pub(super) fn describe_message(&self, at: u32) -> ShardLeasedMessage {
         let (message, status) = (self.messages.get(at), self.messages.status(at));
-        Leased { id: self.id(message.id), attempt: message.attempts, stored: None, status }
+        ShardLeasedMessage { id: self.id(message.id), attempt: message.attempts, stored: None, status }
     }
 
-    pub(super) fn place_of(
+    pub(super) fn slab_index_of(
         &self,
         MessageRef { id, queue }: &MessageRef,
     ) -> Result<u32, QueueError> {
@@ -28,13 +28,13 @@ impl QueueShard {
         Err(QueueError::InOtherQueue { id: *id, queue: found.to_string() })
     }
 
-    pub(super) fn show(&self, message: &MessageRef) -> Answer {
-        let shown = |at| (self.shown(at), self.messages.queue_of(at).to_string());
-        Answer::Shown(self.place_of(message).map(shown))
+    pub(super) fn show(&self, message: &MessageRef) -> QueueShardResponse {
+        let shown = |at| (self.describe_message(at), self.messages.queue_of(at).to_string());
+        QueueShardResponse::Shown(self.slab_index_of(message).map(shown))
     }
 
     /// Returns one page of a listing, in the order of the messages' timers.
-    pub(super) fn list(&self, ListRequest { queue, leased, limit, from }: &ListRequest) -> Answer {
+    pub(super) fn list(&self, ListRequest { queue, leased, limit, from }: &ListRequest) -> QueueShardResponse {
         let state = if *leased { State::Leased } else { State::Delayed };
         let leader = self.own.iter().fold(0, |number, byte| number << 8 | u64::from(*byte));
         // After a leader change, messages with the same time are listed again rather than skipped.
@@ -48,17 +48,17 @@ impl QueueShard {
             let is_wanted = self.messages.get(place).state == state
                 && *self.messages.queue_of(place) == **queue;
             if is_wanted {
-                bytes += self.messages.answer_bytes(place);
+                bytes += self.messages.response_bytes(place);
             }
             let is_full =
                 !listed.is_empty() && (listed.len() >= *limit || bytes > ANSWER_BYTES_MAX);
             if (is_wanted && is_full) || looked_at == STEP_TIMERS_MAX {
-                return Answer::Listed(listed, Some(ListCursor { leader, due, place }));
+                return QueueShardResponse::Listed(listed, Some(ListCursor { leader, due, place }));
             }
             if is_wanted {
-                listed.push(self.shown(place));
+                listed.push(self.describe_message(place));
             }
         }
-        Answer::Listed(listed, None)
+        QueueShardResponse::Listed(listed, None)
     }
 }

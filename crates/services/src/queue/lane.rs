@@ -8,12 +8,12 @@ use std::iter::from_fn;
 
 /// The messages of one queue and fairness key.
 #[derive(Debug)]
-pub(super) struct Lane {
+pub(super) struct FairnessLane {
     pub queue: u32,
     pub key: Box<str>,
     pub messages: usize,
     /// The ready messages by rank. An entry is stale, and ignored, if its message's rank or state has changed since.
-    pub ready: BinaryHeap<Reverse<Ranked>>,
+    pub ready: BinaryHeap<Reverse<LaneHeapEntry>>,
     /// The lane's position in [`Turns`], if it is listed there.
     position: Option<u64>,
 }
@@ -21,18 +21,18 @@ pub(super) struct Lane {
 /// An entry of a lane's heap, in 12 bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(C, packed(4))]
-pub(super) struct Ranked {
+pub(super) struct LaneHeapEntry {
     pub rank: i64,
     pub at: u32,
 }
 
-impl Lane {
+impl FairnessLane {
     pub fn new(queue: u32, key: &str) -> Self {
         Self { queue, key: key.into(), messages: 0, ready: BinaryHeap::new(), position: None }
     }
 
     /// Pops the next valid entry from the heap, discarding stale ones. `number` is the lane's own index.
-    pub fn pop(&mut self, number: u32, messages: &Slab<Message>, now: i64) -> Option<Ranked> {
+    pub fn pop(&mut self, number: u32, messages: &Slab<Message>, now: i64) -> Option<LaneHeapEntry> {
         let next = from_fn(|| self.ready.pop()).map(|Reverse(next)| next).find(|next| {
             let message = messages.get(next.at as usize);
             message.is_some_and(|message| {
@@ -49,12 +49,12 @@ impl Lane {
 
 /// The lanes of a queue that may have a message to deliver, in round-robin order.
 #[derive(Debug, Default)]
-pub(super) struct Turns {
+pub(super) struct LaneRoundRobin {
     lanes: BTreeMap<u64, u32>,
     last: u64,
 }
 
-impl Turns {
+impl LaneRoundRobin {
     /// Returns the position and index of the first lane at or after `position`.
     pub fn first_from(&self, position: u64) -> Option<(u64, u32)> {
         self.lanes.range(position..).next().map(|(position, lane)| (*position, *lane))
@@ -69,7 +69,7 @@ impl Turns {
     }
 
     /// Appends a lane, unless it is already listed.
-    pub fn add(&mut self, number: u32, lane: &mut Lane) {
+    pub fn add(&mut self, number: u32, lane: &mut FairnessLane) {
         if lane.position.is_none() {
             self.last += 1;
             lane.position = Some(self.last);
@@ -77,14 +77,14 @@ impl Turns {
         }
     }
 
-    pub fn remove(&mut self, lane: &mut Lane) {
+    pub fn remove(&mut self, lane: &mut FairnessLane) {
         if let Some(position) = lane.position.take() {
             self.lanes.remove(&position);
         }
     }
 
     /// Moves a lane to the end after it has had its turn.
-    pub fn move_to_end(&mut self, number: u32, lane: &mut Lane) {
+    pub fn move_to_end(&mut self, number: u32, lane: &mut FairnessLane) {
         if self.lanes.len() > 1 {
             self.remove(lane);
             self.add(number, lane);

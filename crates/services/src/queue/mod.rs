@@ -28,25 +28,25 @@ mod sweep;
 mod tests;
 mod unique;
 
-pub use outbox::{Cause, Outgoing, Progress, Refused, Target};
-pub use recent::Recent;
-pub use request::{Answer, Leased, Request};
+pub use outbox::{ResultRejectionCause, OutgoingResult, OutboxProgress, RejectedResult, ResultPartition};
+pub use recent::RecentMessageCache;
+pub use request::{QueueShardResponse, ShardLeasedMessage, QueueShardRequest};
 pub use sweep::SweepCursor;
 
-use super::fold::{Change, Moment, Service, Step, Ticket};
+use super::fold::{KeyChange, StepTime, Service, ServiceStep, RequestTicket};
 use bytes::{BufMut, Bytes, BytesMut};
-use changes::{SEAL, note, removal, room, stored};
+use changes::{SEAL, store_event, removal, estimated_record_bytes, to_stored_message};
 use duramen_api::queue::{
     LeaseMessagesRequest, EnqueueOutcome, HELD_MAX, MessageId, NewMessage, ShardDeliveryPreview, DeliveryPreviewRequest, QueueError,
     QueueStatus, Xid,
 };
 use duramen_model::{Chance, Timestamp};
 use outbox::Outbox;
-use polls::{Poll, Polls};
+use polls::{LongPoll, PendingLongPolls};
 use prost::Message as _;
-use state::Messages;
+use state::ShardMessages;
 use std::time::Duration;
-use stored::{Event, Note, StoredHead, StoredMessage, StoredState as State};
+use stored::{MessageEventKind, MessageEventRecord, StoredMessageSummary, StoredMessage, StoredState as State};
 
 /// The maximum backlog at which a new message's payload is still cached in memory. A message behind more than this will
 /// not be delivered soon.
@@ -57,14 +57,14 @@ const STEP_MESSAGES_MAX: usize = 10_000;
 #[derive(Debug)]
 pub struct QueueShard {
     number: u32,
-    messages: Messages,
+    messages: ShardMessages,
     /// The waiting dequeue requests, each with its message limit and lease duration.
-    polls: Polls<(usize, Duration)>,
+    polls: PendingLongPolls<(usize, Duration)>,
     /// The waiting offer requests, each with its message limit and number of workers.
-    looks: Polls<(usize, usize)>,
+    looks: PendingLongPolls<(usize, usize)>,
     /// See [`Request::Seal`].
     sealed: u64,
-    recent: Recent,
+    recent: RecentMessageCache,
     outbox: Outbox,
     /// The random component of this leader's message ids. `last` is the counter of the last id.
     own: [u8; 5],
@@ -72,7 +72,7 @@ pub struct QueueShard {
     /// The time at which the last message became ready, which keeps messages of the same millisecond in order.
     last_ready: i64,
     /// The time of this shard's last activity, used to convert between wall-clock and monotonic time.
-    seen: Moment,
+    seen: StepTime,
 }
 
 fn micros(at: Timestamp) -> i64 {
@@ -91,16 +91,16 @@ impl QueueShard {
         own.copy_from_slice(&Chance::new(seed).next_u64().to_be_bytes()[..5]);
         Self {
             number,
-            messages: Messages::default(),
-            polls: Polls::default(),
-            looks: Polls::default(),
+            messages: ShardMessages::default(),
+            polls: PendingLongPolls::default(),
+            looks: PendingLongPolls::default(),
             sealed: 0,
-            recent: Recent::default(),
+            recent: RecentMessageCache::default(),
             outbox: Outbox::default(),
             own,
             last: 0,
             last_ready: 0,
-            seen: Moment { monotonic: Duration::ZERO, wall: Timestamp(0) },
+            seen: StepTime { monotonic: Duration::ZERO, wall: Timestamp(0) },
         }
     }
 
@@ -120,7 +120,7 @@ impl QueueShard {
 
     /// Allocates consecutive ready times for `messages` messages, and returns the first. If the clock was set back, the
     /// times stay ahead of it until the shard is empty, which preserves the order.
-    fn ready_now(&mut self, now: i64, messages: usize) -> i64 {
+    fn allocate_ready_times(&mut self, now: i64, messages: usize) -> i64 {
         let first = if self.messages.len() == 0 { now } else { now.max(self.last_ready + 1) };
         self.last_ready = first + messages as i64;
         first
@@ -130,23 +130,23 @@ impl QueueShard {
         &mut self,
         messages: Vec<NewMessage>,
         now: i64,
-        step: &mut Step<Answer>,
+        step: &mut ServiceStep<QueueShardResponse>,
     ) -> Result<Vec<EnqueueOutcome>, QueueError> {
         if self.messages.len() + messages.len() > HELD_MAX {
             return Err(QueueError::Full);
         }
         let runs = messages.chunk_by(|a, b| a.queue == b.queue);
         let queues: Vec<String> = runs.map(|run| run[0].queue.clone()).collect();
-        let first = self.ready_now(now, messages.len());
+        let first = self.allocate_ready_times(now, messages.len());
         // The keys and values of all messages share one allocation.
-        let mut buffer = BytesMut::with_capacity(messages.iter().map(room).sum());
+        let mut buffer = BytesMut::with_capacity(messages.iter().map(estimated_record_bytes).sum());
         let enqueued = messages.into_iter().zip(first..).map(|(message, ready)| {
             let same = self.messages.find_unique(&message.queue, &message.unique_key);
             if let Some(same) = same {
                 return EnqueueOutcome { id: self.id(self.messages.get(same).id), is_new: false };
             }
             let id = self.next_id(now);
-            let stored = stored(message, now, ready);
+            let stored = to_stored_message(message, now, ready);
             let bytes = stored.encoded_len();
             let at = stored.head.as_ref().map(|head| self.messages.add(id, head, bytes));
             buffer.put_slice(&id.0);
@@ -157,11 +157,11 @@ impl QueueShard {
             if at.is_some_and(|at| self.messages.backlog(at) <= BACKLOG_KEPT_MAX) {
                 self.recent.add(id, stored.clone());
             }
-            step.changes.push(Change { key, value: Some(stored) });
+            step.changes.push(KeyChange { key, value: Some(stored) });
             EnqueueOutcome { id: self.id(id), is_new: true }
         });
         let enqueued = enqueued.collect();
-        queues.iter().for_each(|queue| self.serve(queue, now, step));
+        queues.iter().for_each(|queue| self.deliver_to_waiters(queue, now, step));
         Ok(enqueued)
     }
 
@@ -171,43 +171,43 @@ impl QueueShard {
         queue: &str,
         (limit, lease): (usize, Duration),
         now: i64,
-        step: &mut Step<Answer>,
-    ) -> Vec<Leased> {
+        step: &mut ServiceStep<QueueShardResponse>,
+    ) -> Vec<ShardLeasedMessage> {
         let until = after(now, lease);
         let places = self.messages.lease(queue, limit, now, until);
-        let leased: Vec<Leased> = places
+        let leased: Vec<ShardLeasedMessage> = places
             .into_iter()
             .map(|at| {
                 let stored = self.recent.take(self.messages.get(at).id);
-                Leased { stored, ..self.shown(at) }
+                ShardLeasedMessage { stored, ..self.describe_message(at) }
             })
             .collect();
-        note(Event::Leased, until, leased.iter().map(|leased| leased.id.xid), "", step);
+        store_event(MessageEventKind::Leased, until, leased.iter().map(|leased| leased.id.xid), "", step);
         leased
     }
 
     /// Delivers messages to the requests that are waiting on a queue.
-    fn serve(&mut self, queue: &str, now: i64, step: &mut Step<Answer>) {
+    fn deliver_to_waiters(&mut self, queue: &str, now: i64, step: &mut ServiceStep<QueueShardResponse>) {
         while let Some(poll) = self.polls.first(queue) {
             let leased = self.lease(queue, poll.asked, now, step);
             if leased.is_empty() {
                 return;
             }
             self.polls.remove(queue);
-            step.answers.push((poll.ticket, Answer::Leased(leased)));
+            step.answers.push((poll.ticket, QueueShardResponse::Leased(leased)));
         }
-        while let Some(Poll { ticket, asked: (limit, _), .. }) = self.looks.first(queue) {
+        while let Some(LongPoll { ticket, asked: (limit, _), .. }) = self.looks.first(queue) {
             let offer = self.messages.offer(queue, limit, now);
             if offer.ranks.is_empty() {
                 return;
             }
             self.looks.remove(queue);
-            step.answers.push((ticket, Answer::Offered(offer)));
+            step.answers.push((ticket, QueueShardResponse::Offered(offer)));
         }
     }
 
     /// Processes the timers that are due: delays elapse, and leases and messages expire.
-    fn pass(&mut self, now: i64, step: &mut Step<Answer>) {
+    fn process_due_timers(&mut self, now: i64, step: &mut ServiceStep<QueueShardResponse>) {
         let mut queues = Vec::new();
         for _ in 0..STEP_MESSAGES_MAX {
             let Some(at) = self.messages.next_due(now) else { break };
@@ -225,12 +225,12 @@ impl QueueShard {
             queues.push(self.messages.queue_of(at));
         }
         queues.dedup();
-        queues.iter().for_each(|queue| self.serve(queue, now, step));
+        queues.iter().for_each(|queue| self.deliver_to_waiters(queue, now, step));
     }
 
     fn queues(&self, now: i64) -> Vec<QueueStatus> {
         let micros = |time: i64| Duration::from_micros(u64::try_from(time).unwrap_or_default());
-        let next_in = self.messages.next_in();
+        let next_in = self.messages.next_expiry_by_queue();
         let mut queues: Vec<QueueStatus> = self
             .messages
             .queues()
@@ -239,8 +239,8 @@ impl QueueShard {
                 ready,
                 delayed,
                 leased,
-                waiting_workers: self.polls.asked(name).count()
-                    + self.looks.asked(name).map(|(_, workers)| workers).sum::<usize>(),
+                waiting_workers: self.polls.waiting_parameters(name).count()
+                    + self.looks.waiting_parameters(name).map(|(_, workers)| workers).sum::<usize>(),
                 ready_for: self.messages.ready_since(name).map(|at| micros(now - at)),
                 next_in: next_in.get(name).map(|at| micros(at - now)),
             })
@@ -249,16 +249,16 @@ impl QueueShard {
         queues
     }
 
-    fn apply_note(&mut self, note: &Note) {
-        let event = Event::try_from(note.event).unwrap_or(Event::Unknown);
+    fn apply_note(&mut self, note: &MessageEventRecord) {
+        let event = MessageEventKind::try_from(note.event).unwrap_or(MessageEventKind::Unknown);
         for (index, (id, time)) in note.messages().enumerate() {
             let Some(at) = self.messages.find(id) else { continue };
-            if note.is_ready || event == Event::Redriven {
+            if note.is_ready || event == MessageEventKind::Redriven {
                 self.last_ready = self.last_ready.max(time);
             }
             match event {
-                Event::Unknown => {}
-                Event::Leased => {
+                MessageEventKind::Unknown => {}
+                MessageEventKind::Leased => {
                     // The previous lease has expired, and may have been the last attempt.
                     if self.messages.get(at).state == State::Leased {
                         self.messages.end_lease(at);
@@ -266,24 +266,24 @@ impl QueueShard {
                     self.messages.set(at, State::Leased, time);
                     self.messages.count_attempt(at, true);
                 }
-                Event::Extended => self.messages.set(at, State::Leased, time),
-                Event::Returned => self.return_message(at, note, index),
-                Event::Undelivered => {
+                MessageEventKind::Extended => self.messages.set(at, State::Leased, time),
+                MessageEventKind::Returned => self.return_message(at, note, index),
+                MessageEventKind::Undelivered => {
                     self.messages.count_attempt(at, false);
                     self.messages.set(at, State::Ready, time);
                 }
-                Event::Redriven => self.messages.redrive(at, &note.queue, time),
+                MessageEventKind::Redriven => self.messages.redrive(at, &note.queue, time),
             }
         }
     }
 }
 
 impl Service for QueueShard {
-    type Request = Request;
-    type Answer = Answer;
+    type Request = QueueShardRequest;
+    type Answer = QueueShardResponse;
     type Key = Xid;
 
-    fn describe(request: &Request) -> Option<(&'static str, &str)> {
+    fn describe(request: &QueueShardRequest) -> Option<(&'static str, &str)> {
         request.describe()
     }
 
@@ -304,13 +304,13 @@ impl Service for QueueShard {
             return;
         }
         if key.is_empty() {
-            if let Ok(note) = Note::decode(value) {
+            if let Ok(note) = MessageEventRecord::decode(value) {
                 self.apply_note(&note);
             }
             return;
         }
         // A record written by a newer release is skipped, and stays in the log for that release.
-        let Ok(StoredHead { head, result }) = StoredHead::decode(value) else { return };
+        let Ok(StoredMessageSummary { head, result }) = StoredMessageSummary::decode(value) else { return };
         let id = Xid::from(key);
         if let Some(at) = self.messages.find(id) {
             self.messages.remove(at);
@@ -337,61 +337,61 @@ impl Service for QueueShard {
         Some(message.encode_to_vec().into())
     }
 
-    fn lead(&mut self, now: Moment) {
+    fn lead(&mut self, now: StepTime) {
         self.seen = now;
     }
 
-    fn handle(&mut self, ticket: Ticket, request: Request, moment: Moment) -> Step<Answer> {
+    fn handle(&mut self, ticket: RequestTicket, request: QueueShardRequest, moment: StepTime) -> ServiceStep<QueueShardResponse> {
         self.seen = moment;
-        let (now, mut step) = (micros(moment.wall), Step::default());
-        self.pass(now, &mut step);
+        let (now, mut step) = (micros(moment.wall), ServiceStep::default());
+        self.process_due_timers(now, &mut step);
         let answer = match request {
-            Request::Enqueue(_, generation) if generation < self.sealed => {
-                Answer::Enqueued(Err(QueueError::NotNow("the shard is retired".into())))
+            QueueShardRequest::Enqueue(_, generation) if generation < self.sealed => {
+                QueueShardResponse::Enqueued(Err(QueueError::NotNow("the shard is retired".into())))
             }
-            Request::Enqueue(messages, _) => {
-                Answer::Enqueued(self.enqueue(messages, now, &mut step))
+            QueueShardRequest::Enqueue(messages, _) => {
+                QueueShardResponse::Enqueued(self.enqueue(messages, now, &mut step))
             }
-            Request::Seal(generation) => Answer::Sealed(self.seal(generation, &mut step)),
-            Request::Look(DeliveryPreviewRequest { queue, limit, wait, workers }) => {
+            QueueShardRequest::Seal(generation) => QueueShardResponse::Sealed(self.seal(generation, &mut step)),
+            QueueShardRequest::Look(DeliveryPreviewRequest { queue, limit, wait, workers }) => {
                 let offer = self.messages.offer(&queue, limit, now);
                 if offer.ranks.is_empty() && !wait.is_zero() {
                     let until = moment.monotonic + wait;
-                    self.looks.add(&queue, Poll { ticket, asked: (limit, workers), until });
+                    self.looks.add(&queue, LongPoll { ticket, asked: (limit, workers), until });
                     return step;
                 }
-                Answer::Offered(offer)
+                QueueShardResponse::Offered(offer)
             }
-            Request::Dequeue(LeaseMessagesRequest { queue, limit, wait, lease }) => {
+            QueueShardRequest::Dequeue(LeaseMessagesRequest { queue, limit, wait, lease }) => {
                 let leased = self.lease(&queue, (limit, lease), now, &mut step);
                 if leased.is_empty() && !wait.is_zero() {
                     let until = moment.monotonic + wait;
-                    self.polls.add(&queue, Poll { ticket, asked: (limit, lease), until });
+                    self.polls.add(&queue, LongPoll { ticket, asked: (limit, lease), until });
                     return step;
                 }
-                Answer::Leased(leased)
+                QueueShardResponse::Leased(leased)
             }
-            Request::Settle(settled) => Answer::Settled(self.settle(&settled, now, &mut step)),
-            Request::Undelivered(ids) => {
+            QueueShardRequest::Settle(settled) => QueueShardResponse::Settled(self.settle(&settled, now, &mut step)),
+            QueueShardRequest::Undelivered(ids) => {
                 self.release(ids, now, &mut step);
-                Answer::Noted
+                QueueShardResponse::Noted
             }
-            Request::Queues => Answer::Queues(self.queues(now)),
-            Request::Targets => Answer::Targets(self.number, self.outbox.targets()),
-            Request::Appended(progress) => {
+            QueueShardRequest::Queues => QueueShardResponse::Queues(self.queues(now)),
+            QueueShardRequest::Targets => QueueShardResponse::Targets(self.number, self.outbox.targets()),
+            QueueShardRequest::Appended(progress) => {
                 self.outbox.advance(&progress, &mut step.changes);
-                Answer::Outgoing(self.outbox.next(progress.target, self.number))
+                QueueShardResponse::Outgoing(self.outbox.next(progress.target, self.number))
             }
-            Request::Peek(queue, limit) => {
+            QueueShardRequest::Peek(queue, limit) => {
                 let places = self.messages.peek(&queue, limit, now);
-                Answer::Peeked(places.into_iter().map(|at| self.shown(at)).collect())
+                QueueShardResponse::Peeked(places.into_iter().map(|at| self.describe_message(at)).collect())
             }
-            Request::Show(message) => self.show(&message),
-            Request::List(list) => self.list(&list),
-            Request::SweepMessage(message, sweep) => {
-                Answer::MessageSwept(self.sweep_message((&message, sweep), now, &mut step))
+            QueueShardRequest::Show(message) => self.show(&message),
+            QueueShardRequest::List(list) => self.list(&list),
+            QueueShardRequest::SweepMessage(message, sweep) => {
+                QueueShardResponse::MessageSwept(self.sweep_message((&message, sweep), now, &mut step))
             }
-            Request::Sweep(queue, sweep, cursor) => {
+            QueueShardRequest::Sweep(queue, sweep, cursor) => {
                 self.sweep(&queue, (sweep, cursor), now, &mut step)
             }
         };
@@ -405,27 +405,27 @@ impl Service for QueueShard {
             let left = (due - micros(self.seen.wall)).max(0) / 1_000 + 1;
             self.seen.monotonic + Duration::from_millis(left.unsigned_abs())
         });
-        message.into_iter().chain(self.polls.next_end()).chain(self.looks.next_end()).min()
+        message.into_iter().chain(self.polls.next_timeout()).chain(self.looks.next_timeout()).min()
     }
 
-    fn tick(&mut self, moment: Moment) -> Step<Answer> {
+    fn tick(&mut self, moment: StepTime) -> ServiceStep<QueueShardResponse> {
         self.seen = moment;
-        let mut step = Step::default();
-        self.pass(micros(moment.wall), &mut step);
-        let ended = self.polls.ended(moment.monotonic).into_iter();
-        step.answers.extend(ended.map(|ticket| (ticket, Answer::Leased(Vec::new()))));
-        let ended = self.looks.ended(moment.monotonic).into_iter();
-        step.answers.extend(ended.map(|ticket| (ticket, Answer::Offered(ShardDeliveryPreview::default()))));
+        let mut step = ServiceStep::default();
+        self.process_due_timers(micros(moment.wall), &mut step);
+        let ended = self.polls.take_timed_out(moment.monotonic).into_iter();
+        step.answers.extend(ended.map(|ticket| (ticket, QueueShardResponse::Leased(Vec::new()))));
+        let ended = self.looks.take_timed_out(moment.monotonic).into_iter();
+        step.answers.extend(ended.map(|ticket| (ticket, QueueShardResponse::Offered(ShardDeliveryPreview::default()))));
         step
     }
 
-    fn is_hint(answer: &Answer) -> bool {
-        matches!(answer, Answer::Targets(..))
+    fn is_hint(answer: &QueueShardResponse) -> bool {
+        matches!(answer, QueueShardResponse::Targets(..))
     }
 
-    fn take_back(&mut self, answer: Answer, moment: Moment) -> Step<Answer> {
-        let (now, mut step) = (micros(moment.wall), Step::default());
-        if let Answer::Leased(leased) = answer {
+    fn take_back(&mut self, answer: QueueShardResponse, moment: StepTime) -> ServiceStep<QueueShardResponse> {
+        let (now, mut step) = (micros(moment.wall), ServiceStep::default());
+        if let QueueShardResponse::Leased(leased) = answer {
             let ids = leased.into_iter().map(|leased| leased.id.xid).collect();
             self.release(ids, now, &mut step);
         }

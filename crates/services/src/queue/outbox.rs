@@ -9,8 +9,8 @@
 //! forgotten the producer. A new epoch then begins with the first pending result.
 
 use super::changes::removal;
-use super::stored::{StoredMessage, StoredNumbers, StoredResult};
-use crate::fold::Change;
+use super::stored::{StoredMessage, StoredSequenceNumbers, StoredResult};
+use crate::fold::KeyChange;
 use bytes::{BufMut, Bytes, BytesMut};
 use duramen_api::queue::{MessageId, RESULT_BYTES_MAX, JobResultRecord, Xid};
 use duramen_model::Timestamp;
@@ -37,11 +37,11 @@ const OVERHEAD_BYTES: usize = 256;
 const REWRITTEN_BYTES_MAX: usize = 10 << 20;
 
 /// A topic id and a partition index.
-pub type Target = (u32, u32);
+pub type ResultPartition = (u32, u32);
 
 /// A result to append.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Outgoing {
+pub struct OutgoingResult {
     /// The id of the message that produced the result.
     pub id: MessageId,
     /// The record to append, and its destination.
@@ -54,7 +54,7 @@ pub struct Outgoing {
     pub sequence: i32,
 }
 
-impl Outgoing {
+impl OutgoingResult {
     /// Returns the index of the shard's producer that sends the result, and that producer's epoch.
     pub fn producer(&self) -> (u32, i16) {
         (self.epoch / EPOCHS, (self.epoch % EPOCHS) as i16)
@@ -63,31 +63,31 @@ impl Outgoing {
 
 /// The outcome of the results that were sent to a partition.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Progress {
+pub struct OutboxProgress {
     /// The partition.
-    pub target: Target,
+    pub target: ResultPartition,
     /// The messages whose results the partition has stored.
     pub appended: Vec<Xid>,
     /// The partition's refusal of the first pending result, if it refused it.
-    pub refused: Option<Refused>,
+    pub refused: Option<RejectedResult>,
     /// Whether all nodes can read an epoch that begins at a number other than 0.
     pub is_upgraded: bool,
 }
 
 /// A result that its partition does not accept.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Refused {
+pub struct RejectedResult {
     /// The id of the result's message.
     pub id: Xid,
     /// The epoch in which the result was sent.
     pub epoch: u32,
     /// The reason for the refusal.
-    pub cause: Cause,
+    pub cause: ResultRejectionCause,
 }
 
 /// The reason why a result is [`Refused`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Cause {
+pub enum ResultRejectionCause {
     /// The result will never be accepted, and is dropped.
     Rejected,
     /// The topic was deleted, so this result and all later ones are dropped.
@@ -100,9 +100,9 @@ pub enum Cause {
 
 #[derive(Debug, Default)]
 pub(super) struct Outbox {
-    numbers: HashMap<Target, StoredNumbers>,
-    results: BTreeMap<(Target, u64), (Xid, StoredResult)>,
-    places: HashMap<Xid, (Target, u64)>,
+    numbers: HashMap<ResultPartition, StoredSequenceNumbers>,
+    results: BTreeMap<(ResultPartition, u64), (Xid, StoredResult)>,
+    places: HashMap<Xid, (ResultPartition, u64)>,
     bytes: usize,
 }
 
@@ -113,7 +113,7 @@ impl Outbox {
     }
 
     /// Adds a result, and the changes that store it.
-    pub fn add(&mut self, id: Xid, produce: &JobResultRecord, at: Timestamp, changes: &mut Vec<Change>) {
+    pub fn add(&mut self, id: Xid, produce: &JobResultRecord, at: Timestamp, changes: &mut Vec<KeyChange>) {
         let target = (produce.topic, produce.partition);
         let numbers = self.numbers(target);
         let result = StoredResult {
@@ -128,19 +128,19 @@ impl Outbox {
         };
         changes.push(change(id, &result));
         self.insert(id, result);
-        self.set_numbers(target, StoredNumbers { next: numbers.next + 1, ..numbers }, changes);
+        self.set_numbers(target, StoredSequenceNumbers { next: numbers.next + 1, ..numbers }, changes);
     }
 
-    fn numbers(&self, target: Target) -> StoredNumbers {
+    fn numbers(&self, target: ResultPartition) -> StoredSequenceNumbers {
         self.numbers.get(&target).copied().unwrap_or_default()
     }
 
-    fn set_numbers(&mut self, target: Target, numbers: StoredNumbers, changes: &mut Vec<Change>) {
+    fn set_numbers(&mut self, target: ResultPartition, numbers: StoredSequenceNumbers, changes: &mut Vec<KeyChange>) {
         self.numbers.insert(target, numbers);
         let mut key = BytesMut::from(&NUMBERS[..]);
         key.put_u32(target.0);
         key.put_u32(target.1);
-        changes.push(Change { key: key.freeze(), value: Some(numbers.encode_to_vec().into()) });
+        changes.push(KeyChange { key: key.freeze(), value: Some(numbers.encode_to_vec().into()) });
     }
 
     /// Adds a result to the in-memory state, without producing a change.
@@ -162,7 +162,7 @@ impl Outbox {
     /// Applies a record with a partition's sequence numbers. Returns false if the record is of another kind.
     pub fn apply(&mut self, key: &[u8], value: &[u8]) -> bool {
         let Some(target) = key.strip_prefix(&NUMBERS) else { return false };
-        let numbers = StoredNumbers::decode(value);
+        let numbers = StoredSequenceNumbers::decode(value);
         if let (Ok(numbers), Some((topic, rest))) = (numbers, target.split_first_chunk())
             && let Ok(partition) = rest.try_into()
         {
@@ -173,22 +173,22 @@ impl Outbox {
     }
 
     /// Returns the partitions that have pending results.
-    pub fn targets(&self) -> Vec<Target> {
+    pub fn targets(&self) -> Vec<ResultPartition> {
         let first = self.results.keys().next().map(|(target, _)| *target);
-        let after = |target: &Target| {
+        let after = |target: &ResultPartition| {
             let later = (Bound::Excluded((*target, u64::MAX)), Bound::Unbounded);
             self.results.range(later).next().map(|((target, _), _)| *target)
         };
         successors(first, after).collect()
     }
 
-    fn waiting(&self, target: Target) -> impl Iterator<Item = &(Xid, StoredResult)> {
+    fn waiting(&self, target: ResultPartition) -> impl Iterator<Item = &(Xid, StoredResult)> {
         self.results.range((target, 0)..=(target, u64::MAX)).map(|(_, known)| known)
     }
 
     /// Returns the results to append to a partition next, in order. `shard` is the shard of their messages.
-    pub fn next(&self, target: Target, shard: u32) -> Vec<Outgoing> {
-        let StoredNumbers { epoch, first, .. } = self.numbers(target);
+    pub fn next(&self, target: ResultPartition, shard: u32) -> Vec<OutgoingResult> {
+        let StoredSequenceNumbers { epoch, first, .. } = self.numbers(target);
         let next = self.waiting(target).take(UNDER_WAY_MAX).map(|(id, result)| {
             let produce = JobResultRecord {
                 topic: result.topic,
@@ -199,39 +199,39 @@ impl Outbox {
             };
             let sequence = (result.number.wrapping_sub(first) % SEQUENCES) as i32;
             let (id, at) = (MessageId { shard, xid: *id }, Timestamp(result.at));
-            Outgoing { id, produce, at, epoch, sequence }
+            OutgoingResult { id, produce, at, epoch, sequence }
         });
         next.collect()
     }
 
     /// Removes the results that are appended or rejected, and begins a new epoch if the partition needs one.
-    pub fn advance(&mut self, progress: &Progress, changes: &mut Vec<Change>) {
+    pub fn advance(&mut self, progress: &OutboxProgress, changes: &mut Vec<KeyChange>) {
         let appended = progress.appended.iter().filter(|id| self.remove(**id));
         changes.extend(appended.map(|id| removal(*id)));
         let (target, numbers) = (progress.target, self.numbers(progress.target));
-        let Some(Refused { id, epoch, cause }) = progress.refused else { return };
+        let Some(RejectedResult { id, epoch, cause }) = progress.refused else { return };
         // Another leader may have made progress since, and the results that it sent must keep their sequence numbers.
         let first = self.waiting(target).next().filter(|(first, _)| *first == id);
         let Some((_, first)) = first.filter(|_| epoch == numbers.epoch) else { return };
         let first = first.number;
-        if cause == Cause::Rejected {
+        if cause == ResultRejectionCause::Rejected {
             self.remove(id);
             changes.push(removal(id));
         }
         let last = match cause {
-            Cause::Deleted => return self.drop_some(target, changes),
+            ResultRejectionCause::Deleted => return self.drop_some(target, changes),
             _ if !progress.is_upgraded => return self.rewrite(target, changes),
             // Later results may already be stored. If they are not, the next one will be refused as out of sequence.
-            Cause::Rejected => return,
-            Cause::OutOfSequence => epoch,
-            Cause::Fenced => epoch | (EPOCHS - 1),
+            ResultRejectionCause::Rejected => return,
+            ResultRejectionCause::OutOfSequence => epoch,
+            ResultRejectionCause::Fenced => epoch | (EPOCHS - 1),
         };
-        let numbers = StoredNumbers { epoch: last.wrapping_add(1), first, ..numbers };
+        let numbers = StoredSequenceNumbers { epoch: last.wrapping_add(1), first, ..numbers };
         self.set_numbers(target, numbers, changes);
     }
 
     /// Removes the first results of a deleted partition. The rest need no renumbering, because they are never sent.
-    fn drop_some(&mut self, target: Target, changes: &mut Vec<Change>) {
+    fn drop_some(&mut self, target: ResultPartition, changes: &mut Vec<KeyChange>) {
         let ids: Vec<Xid> = self.waiting(target).take(DROPPED_MAX).map(|(id, _)| *id).collect();
         for id in ids {
             self.remove(id);
@@ -241,7 +241,7 @@ impl Outbox {
 
     /// Begins a new epoch in the way that cluster protocol 6 requires: all results of the partition are stored again,
     /// numbered from 0. Does nothing if they are too large for one step.
-    fn rewrite(&mut self, target: Target, changes: &mut Vec<Change>) {
+    fn rewrite(&mut self, target: ResultPartition, changes: &mut Vec<KeyChange>) {
         let mut sum = 0;
         let is_too_much = self.waiting(target).any(|(_, result)| {
             sum += bytes(result);
@@ -258,7 +258,7 @@ impl Outbox {
             changes.push(change(id, &result));
             self.insert(id, result);
         }
-        self.set_numbers(target, StoredNumbers { epoch, next, first: 0 }, changes);
+        self.set_numbers(target, StoredSequenceNumbers { epoch, next, first: 0 }, changes);
     }
 }
 
@@ -267,7 +267,7 @@ fn bytes(StoredResult { key, value, on_behalf_of, .. }: &StoredResult) -> usize 
     parts + on_behalf_of.len() + OVERHEAD_BYTES
 }
 
-fn change(id: Xid, result: &StoredResult) -> Change {
+fn change(id: Xid, result: &StoredResult) -> KeyChange {
     let stored = StoredMessage { result: Some(result.clone()), ..StoredMessage::default() };
-    Change { key: Bytes::copy_from_slice(&id.0), value: Some(stored.encode_to_vec().into()) }
+    KeyChange { key: Bytes::copy_from_slice(&id.0), value: Some(stored.encode_to_vec().into()) }
 }

@@ -1,32 +1,32 @@
 //! Long-polling requests that wait for a message, in arrival order.
 
-use crate::fold::Ticket;
+use crate::fold::RequestTicket;
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
 /// A waiting request.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Poll<A> {
-    pub ticket: Ticket,
+pub(super) struct LongPoll<A> {
+    pub ticket: RequestTicket,
     pub asked: A,
     /// The monotonic time at which the request times out.
     pub until: Duration,
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Polls<A> {
-    by_queue: HashMap<Box<str>, BTreeMap<Ticket, Poll<A>>>,
-    ends: BTreeMap<(Duration, Ticket), Box<str>>,
+pub(super) struct PendingLongPolls<A> {
+    by_queue: HashMap<Box<str>, BTreeMap<RequestTicket, LongPoll<A>>>,
+    ends: BTreeMap<(Duration, RequestTicket), Box<str>>,
 }
 
-impl<A: Copy> Polls<A> {
-    pub fn add(&mut self, queue: &str, poll: Poll<A>) {
+impl<A: Copy> PendingLongPolls<A> {
+    pub fn add(&mut self, queue: &str, poll: LongPoll<A>) {
         self.by_queue.entry(queue.into()).or_default().insert(poll.ticket, poll);
         self.ends.insert((poll.until, poll.ticket), queue.into());
     }
 
     /// The request that has waited longest.
-    pub fn first(&self, queue: &str) -> Option<Poll<A>> {
+    pub fn first(&self, queue: &str) -> Option<LongPoll<A>> {
         self.by_queue.get(queue)?.first_key_value().map(|(_, poll)| *poll)
     }
 
@@ -42,17 +42,17 @@ impl<A: Copy> Polls<A> {
     }
 
     /// Returns the parameters of the requests that are waiting on a queue.
-    pub fn asked(&self, queue: &str) -> impl Iterator<Item = A> {
+    pub fn waiting_parameters(&self, queue: &str) -> impl Iterator<Item = A> {
         self.by_queue.get(queue).into_iter().flat_map(BTreeMap::values).map(|poll| poll.asked)
     }
 
     /// Returns the time at which the next request times out.
-    pub fn next_end(&self) -> Option<Duration> {
+    pub fn next_timeout(&self) -> Option<Duration> {
         self.ends.first_key_value().map(|((until, _), _)| *until)
     }
 
     /// Removes and returns the requests that have timed out.
-    pub fn ended(&mut self, now: Duration) -> Vec<Ticket> {
+    pub fn take_timed_out(&mut self, now: Duration) -> Vec<RequestTicket> {
         let mut ended = Vec::new();
         while let Some(entry) = self.ends.first_entry().filter(|entry| entry.key().0 <= now) {
             let ((_, ticket), queue) = entry.remove_entry();

@@ -11,13 +11,13 @@ const BYTES_MAX: usize = 8 << 20;
 const GONE_MAX: usize = 1_000;
 
 #[derive(Debug, Default)]
-pub struct Recent {
+pub struct RecentMessageCache {
     messages: HashMap<Xid, Bytes>,
     order: VecDeque<Xid>,
     bytes: usize,
 }
 
-impl Recent {
+impl RecentMessageCache {
     /// Adds a message, evicting the oldest ones if there is no room.
     pub fn add(&mut self, id: Xid, message: Bytes) {
         self.take(id);
@@ -50,7 +50,7 @@ mod tests {
 
     #[test]
     fn the_oldest_messages_go_when_there_is_no_room() {
-        let mut recent = Recent::default();
+        let mut recent = RecentMessageCache::default();
         let message = Bytes::from(vec![0; BYTES_MAX / 4]);
         (0..5).for_each(|number| recent.add(id(number), message.clone()));
         assert!(recent.take(id(0)).is_none() && recent.take(id(1)).is_some());
@@ -60,7 +60,7 @@ mod tests {
 
     #[test]
     fn messages_that_were_delivered_leave_nothing_behind() {
-        let mut recent = Recent::default();
+        let mut recent = RecentMessageCache::default();
         for number in 0..100_000 {
             recent.add(id(number), "x".into());
             assert!(recent.take(id(number)).is_some());

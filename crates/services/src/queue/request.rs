@@ -1,7 +1,7 @@
 //! The requests and responses of a shard.
 
-use super::stored::{Head, StoredMessage};
-use super::{Outgoing, Progress, SweepCursor, Target};
+use super::stored::{DeliveryHeader, StoredMessage};
+use super::{OutgoingResult, OutboxProgress, SweepCursor, ResultPartition};
 use bytes::Bytes;
 use duramen_api::queue::{
     Delivery, LeaseMessagesRequest, EnqueueOutcome, ListCursor, ListRequest, MessageId, MessageRef, MessageStatus,
@@ -12,7 +12,7 @@ use prost::Message;
 
 /// A request to a shard.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Request {
+pub enum QueueShardRequest {
     /// Adds messages. The number is a generation of the namespace's shards in which this shard accepts messages. The
     /// response is [`Answer::Enqueued`].
     Enqueue(Vec<NewMessage>, u64),
@@ -34,7 +34,7 @@ pub enum Request {
     /// Lists the partitions that have pending results. The response is [`Answer::Targets`].
     Targets,
     /// Reports the outcome of the results sent to a partition. The response is [`Answer::Outgoing`].
-    Appended(Progress),
+    Appended(OutboxProgress),
     /// Returns the next messages of a queue without leasing them. The response is [`Answer::Peeked`].
     Peek(String, usize),
     /// Performs one step of a purge or redrive. The response is [`Answer::Swept`].
@@ -49,19 +49,19 @@ pub enum Request {
 
 /// The response to a [`Request`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Answer {
+pub enum QueueShardResponse {
     /// One entry for each message.
     Enqueued(Result<Vec<EnqueueOutcome>, QueueError>),
     /// The leased messages. Empty if none became ready in time.
-    Leased(Vec<Leased>),
+    Leased(Vec<ShardLeasedMessage>),
     /// Whether each verdict had any effect.
     Settled(Result<Vec<bool>, QueueError>),
     /// The queues that are not empty.
     Queues(Vec<QueueStatus>),
     /// The shard's number, as in [`MessageId::shard`], and the partitions that have pending results.
-    Targets(u32, Vec<Target>),
+    Targets(u32, Vec<ResultPartition>),
     /// The next results to append to the partition, in order.
-    Outgoing(Vec<Outgoing>),
+    Outgoing(Vec<OutgoingResult>),
     /// Whether the shard was empty.
     Sealed(bool),
     /// The ranks of the messages that would be delivered next.
@@ -69,20 +69,20 @@ pub enum Answer {
     /// The change is stored.
     Noted,
     /// The next messages, which have not been leased.
-    Peeked(Vec<Leased>),
+    Peeked(Vec<ShardLeasedMessage>),
     /// The number of removed or moved messages, and the cursor to continue from if more may be left.
     Swept(usize, Option<SweepCursor>),
     /// The message, and the queue that it is in.
-    Shown(Result<(Leased, String), QueueError>),
+    Shown(Result<(ShardLeasedMessage, String), QueueError>),
     /// The messages, and the cursor to continue from if there may be more.
-    Listed(Vec<Leased>, Option<ListCursor>),
+    Listed(Vec<ShardLeasedMessage>, Option<ListCursor>),
     /// The message was removed or moved.
     MessageSwept(Result<(), QueueError>),
 }
 
 /// A leased message.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Leased {
+pub struct ShardLeasedMessage {
     pub id: MessageId,
     /// The number of times that the message has been delivered.
     pub attempt: u16,
@@ -91,12 +91,12 @@ pub struct Leased {
     pub status: MessageStatus,
 }
 
-impl Leased {
+impl ShardLeasedMessage {
     /// Builds the delivery from the message's stored form. Returns `None` if a newer release stored it.
     pub fn delivery(&self, stored: Bytes) -> Option<Delivery> {
         let StoredMessage { head, payload, metadata, trace, result: _ } =
             StoredMessage::decode(stored).ok()?;
-        let Head { queue, priority, enqueued, unique_key, fairness_key, .. } = head?;
+        let DeliveryHeader { queue, priority, enqueued, unique_key, fairness_key, .. } = head?;
         let message = NewMessage {
             queue,
             priority,
@@ -113,7 +113,7 @@ impl Leased {
     }
 }
 
-impl Request {
+impl QueueShardRequest {
     /// See [`Service::describe`](crate::fold::Service::describe).
     pub(super) fn describe(&self) -> Option<(&'static str, &str)> {
         Some(match self {

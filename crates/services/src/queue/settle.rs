@@ -1,10 +1,10 @@
 //! Applies workers' verdicts on leased messages: finishing, returning or releasing them, or extending their lease.
 
-use super::changes::{add, note, removal};
-use super::failures::shortened;
-use super::stored::{Event, Note, StoredFailure, StoredState as State};
-use super::{Answer, QueueShard, after};
-use crate::fold::Step;
+use super::changes::{store_note, store_event, removal};
+use super::failures::truncate_middle;
+use super::stored::{MessageEventKind, MessageEventRecord, StoredFailure, StoredState as State};
+use super::{QueueShardResponse, QueueShard, after};
+use crate::fold::ServiceStep;
 use duramen_api::queue::{QueueError, SettleMessageRequest, SettleAction, Xid};
 use duramen_model::Timestamp;
 use std::collections::HashSet;
@@ -14,13 +14,13 @@ impl QueueShard {
         &mut self,
         settled: &[SettleMessageRequest],
         now: i64,
-        step: &mut Step<Answer>,
+        step: &mut ServiceStep<QueueShardResponse>,
     ) -> Result<Vec<bool>, QueueError> {
         if self.outbox.is_full() && settled.iter().any(|settle| settle.produce.is_some()) {
             return Err(QueueError::ResultsFull);
         }
         let with_error = settled.iter().filter(|settle| !settle.error.is_empty());
-        let room = self.messages.failures.room(with_error.count());
+        let room = self.messages.failures.error_bytes_max(with_error.count());
         let (mut returned, mut errors, mut released) = (Vec::new(), Vec::new(), Vec::new());
         let done = settled.iter().map(|SettleMessageRequest { id, attempt, verdict, produce, error }| {
             let Some(at) = self.messages.find(id.xid) else { return false };
@@ -42,18 +42,18 @@ impl QueueShard {
                 SettleAction::Release => released.push(id.xid),
                 SettleAction::Return(delay) if delay.is_zero() => {
                     returned.push(id.xid);
-                    errors.push(shortened(error, room));
+                    errors.push(truncate_middle(error, room));
                 }
                 SettleAction::Return(delay) => {
-                    let errors = vec![shortened(error, room)];
-                    let note = Note { at: after(now, *delay), ..return_note(now, errors) };
+                    let errors = vec![truncate_middle(error, room)];
+                    let note = MessageEventRecord { at: after(now, *delay), ..return_note(now, errors) };
                     self.return_message(at, &note, 0);
-                    add(note, [id.xid], step);
+                    store_note(note, [id.xid], step);
                 }
                 SettleAction::Extend(lease) => {
                     let until = after(now, *lease);
                     self.messages.set(at, State::Leased, until);
-                    note(Event::Extended, until, [id.xid], "", step);
+                    store_event(MessageEventKind::Extended, until, [id.xid], "", step);
                 }
             }
             true
@@ -65,15 +65,15 @@ impl QueueShard {
             released.retain(|id| seen.insert(*id));
             self.release(released, now, step);
         }
-        self.give_back(returned, return_note(now, errors), now, step);
+        self.requeue_now(returned, return_note(now, errors), now, step);
         Ok(done)
     }
 
     /// Makes messages ready again without counting their delivery as an attempt.
-    pub(super) fn release(&mut self, ids: Vec<Xid>, now: i64, step: &mut Step<Answer>) {
-        self.give_back(
+    pub(super) fn release(&mut self, ids: Vec<Xid>, now: i64, step: &mut ServiceStep<QueueShardResponse>) {
+        self.requeue_now(
             ids,
-            Note { event: Event::Undelivered.into(), ..Note::default() },
+            MessageEventRecord { event: MessageEventKind::Undelivered.into(), ..MessageEventRecord::default() },
             now,
             step,
         );
@@ -81,37 +81,37 @@ impl QueueShard {
 
     /// Puts a message back as `note` describes, where `index` is the message's position in the note. Both leaders and
     /// followers use this function.
-    pub(super) fn return_message(&mut self, at: u32, note: &Note, index: usize) {
+    pub(super) fn return_message(&mut self, at: u32, note: &MessageEventRecord, index: usize) {
         let error = note.errors.get(index).map_or("", String::as_str);
         self.messages.fail(at, StoredFailure::returned(note.returned, error));
         let state = if note.is_ready { State::Ready } else { State::Delayed };
-        self.messages.give_back(at, state, note.at + index as i64);
+        self.messages.requeue_or_dead_letter(at, state, note.at + index as i64);
     }
 
     /// Makes messages ready again immediately, and delivers them to waiting requests.
-    fn give_back(&mut self, ids: Vec<Xid>, note: Note, now: i64, step: &mut Step<Answer>) {
-        let note = Note { at: self.ready_now(now, ids.len()), is_ready: true, ..note };
+    fn requeue_now(&mut self, ids: Vec<Xid>, note: MessageEventRecord, now: i64, step: &mut ServiceStep<QueueShardResponse>) {
+        let note = MessageEventRecord { at: self.allocate_ready_times(now, ids.len()), is_ready: true, ..note };
         let mut queues = Vec::new();
         for (index, id) in ids.iter().enumerate() {
             let Some(at) = self.messages.find(*id) else { continue };
-            if note.event() == Event::Undelivered {
+            if note.event() == MessageEventKind::Undelivered {
                 self.messages.count_attempt(at, false);
-                self.messages.give_back(at, State::Ready, note.at + index as i64);
+                self.messages.requeue_or_dead_letter(at, State::Ready, note.at + index as i64);
             } else {
                 self.return_message(at, &note, index);
             }
             queues.push(self.messages.queue_of(at));
         }
-        add(note, ids, step);
+        store_note(note, ids, step);
         queues.dedup();
-        queues.iter().for_each(|queue| self.serve(queue, now, step));
+        queues.iter().for_each(|queue| self.deliver_to_waiters(queue, now, step));
     }
 }
 
 /// The note for returned messages, without their ids and their new time.
-fn return_note(now: i64, mut errors: Vec<String>) -> Note {
+fn return_note(now: i64, mut errors: Vec<String>) -> MessageEventRecord {
     if errors.iter().all(String::is_empty) {
         errors.clear();
     }
-    Note { event: Event::Returned.into(), returned: now, errors, ..Note::default() }
+    MessageEventRecord { event: MessageEventKind::Returned.into(), returned: now, errors, ..MessageEventRecord::default() }
 }

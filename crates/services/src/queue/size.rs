@@ -5,9 +5,9 @@ const DELIVERY_BYTES: usize = 64;
 
 /// The size of a delivery in one byte: three bits of mantissa and five of exponent, rounded up.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Size(u8);
+pub(super) struct CompactMessageSize(u8);
 
-impl Size {
+impl CompactMessageSize {
     /// Returns the size of a message whose record has this length.
     pub fn of(stored_bytes: usize) -> Self {
         let bytes = stored_bytes + DELIVERY_BYTES;
@@ -30,7 +30,7 @@ mod tests {
         #[test]
         fn a_size_is_rounded_up_by_an_eighth_at_most(bits in 0..30usize, low: u32) {
             let stored = low as usize % (1 << bits);
-            let (exact, rounded) = (stored + DELIVERY_BYTES, Size::of(stored).bytes());
+            let (exact, rounded) = (stored + DELIVERY_BYTES, CompactMessageSize::of(stored).bytes());
             assert!((exact..=exact + exact / 8).contains(&rounded), "{exact} {rounded}");
         }
     }

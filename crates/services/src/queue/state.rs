@@ -4,10 +4,10 @@
 //! order in which they became ready, with each priority level counting as much as [`AGEING`]. No message therefore
 //! starves.
 
-use super::failures::Failures;
-use super::lane::{Lane, Ranked, Turns};
-use super::size::Size;
-use super::stored::{Head, StoredFailure, StoredState as State};
+use super::failures::DeliveryFailures;
+use super::lane::{FairnessLane, LaneHeapEntry, LaneRoundRobin};
+use super::size::CompactMessageSize;
+use super::stored::{DeliveryHeader, StoredFailure, StoredState as State};
 use super::unique::UniqueKeys;
 use duramen_api::queue::{ANSWER_BYTES_MAX, DEAD_SUFFIX, MessageStatus, ShardDeliveryPreview, Xid};
 use duramen_model::Timestamp;
@@ -45,7 +45,7 @@ pub(super) struct Message {
     /// The maximum number of attempts, or 0 for no limit.
     attempts_max: u16,
     pub state: State,
-    size: Size,
+    size: CompactMessageSize,
 }
 
 impl Message {
@@ -88,27 +88,27 @@ impl Message {
 struct Queue {
     name: Arc<str>,
     lanes: HashMap<Box<str>, u32>,
-    turns: Turns,
+    turns: LaneRoundRobin,
     counts: [usize; 3],
 }
 
 /// All messages of a shard. A message is identified by its slab index, which is valid only until the message is
 /// removed.
 #[derive(Debug, Default)]
-pub(super) struct Messages {
+pub(super) struct ShardMessages {
     messages: Slab<Message>,
     by_id: HashTable<u32>,
     hasher: RandomState,
-    lanes: Slab<Lane>,
+    lanes: Slab<FairnessLane>,
     queues: Slab<Queue>,
     by_name: HashMap<Arc<str>, u32>,
     /// The time of each message's next timed transition, with the message's index.
     timers: BTreeSet<(i64, u32)>,
     unique: UniqueKeys,
-    pub failures: Failures,
+    pub failures: DeliveryFailures,
 }
 
-impl Messages {
+impl ShardMessages {
     pub fn len(&self) -> usize {
         self.messages.len()
     }
@@ -127,7 +127,7 @@ impl Messages {
     }
 
     /// Adds a message whose id is new, and whose record has this length.
-    pub fn add(&mut self, id: Xid, head: &Head, stored_bytes: usize) -> u32 {
+    pub fn add(&mut self, id: Xid, head: &DeliveryHeader, stored_bytes: usize) -> u32 {
         let lane = self.lane(&head.queue, &head.fairness_key);
         let state = State::try_from(head.state).unwrap_or_default();
         let number = |value: u32| u16::try_from(value).unwrap_or(u16::MAX);
@@ -141,7 +141,7 @@ impl Messages {
             attempts: number(head.attempts),
             attempts_max: number(head.attempts_max),
             state,
-            size: Size::of(stored_bytes),
+            size: CompactMessageSize::of(stored_bytes),
         }) as u32;
         let (messages, hasher) = (&self.messages, &self.hasher);
         let hash_of = |at: &u32| hasher.hash_one(messages[*at as usize].id);
@@ -150,12 +150,12 @@ impl Messages {
         if let Some(failure) = &head.failure {
             self.failures.set(at, failure.clone());
         }
-        self.enter(at);
+        self.add_to_indexes(at);
         at
     }
 
     pub fn remove(&mut self, at: u32) -> Xid {
-        self.leave(at);
+        self.remove_from_indexes(at);
         self.unique.remove(at);
         self.failures.remove(at);
         let message = self.messages.remove(at as usize);
@@ -169,10 +169,10 @@ impl Messages {
 
     /// Gives a message a new state and time.
     pub fn set(&mut self, at: u32, state: State, time: i64) {
-        self.leave(at);
+        self.remove_from_indexes(at);
         let message = &mut self.messages[at as usize];
         (message.state, message.at) = (state, time);
-        self.enter(at);
+        self.add_to_indexes(at);
     }
 
     /// Counts a delivery attempt or, if `counts` is false, undoes one.
@@ -203,7 +203,7 @@ impl Messages {
     pub fn end_lease(&mut self, at: u32) {
         let time = self.get(at).at;
         self.fail(at, StoredFailure::lease_ended(time));
-        self.give_back(at, State::Ready, time);
+        self.requeue_or_dead_letter(at, State::Ready, time);
     }
 
     /// Moves a dead letter back to `queue`, as if it had never been delivered.
@@ -214,7 +214,7 @@ impl Messages {
 
     /// Puts back a message after a failed delivery: into its queue, or into the dead-letter queue if it has no attempts
     /// left. The attempt limit does not apply within a dead-letter queue.
-    pub fn give_back(&mut self, at: u32, state: State, time: i64) {
+    pub fn requeue_or_dead_letter(&mut self, at: u32, state: State, time: i64) {
         if self.get(at).has_attempts_left() || self.is_dead(at) {
             return self.set(at, state, time);
         }
@@ -223,7 +223,7 @@ impl Messages {
 
     /// Puts a message in another queue, ready and as if it had never been delivered.
     fn transfer(&mut self, at: u32, queue: &str, time: i64) {
-        self.leave(at);
+        self.remove_from_indexes(at);
         self.unique.transfer(at, queue);
         let before = self.messages[at as usize].lane;
         let key = self.lanes[before as usize].key.clone();
@@ -231,7 +231,7 @@ impl Messages {
         let message = &mut self.messages[at as usize];
         (message.lane, message.attempts) = (lane, 0);
         (message.state, message.at) = (State::Ready, time);
-        self.enter(at);
+        self.add_to_indexes(at);
         self.prune(before);
     }
 
@@ -249,7 +249,7 @@ impl Messages {
                 continue;
             };
             bytes += self.messages[next.at as usize].size.bytes();
-            bytes += self.failures.answer_bytes(next.at);
+            bytes += self.failures.response_bytes(next.at);
             if bytes > ANSWER_BYTES_MAX && !leased.is_empty() {
                 lane.ready.push(Reverse(next));
                 break;
@@ -271,7 +271,7 @@ impl Messages {
             let Some(number) = turns.next().or_else(|| again.pop_front()) else { break };
             if let Some(next) = self.lanes[number as usize].pop(number, &self.messages, now) {
                 bytes += self.messages[next.at as usize].size.bytes();
-                bytes += self.failures.answer_bytes(next.at);
+                bytes += self.failures.response_bytes(next.at);
                 taken.push((number, next));
                 again.push_back(number);
             }
@@ -336,13 +336,13 @@ impl Messages {
     pub fn status(&self, at: u32) -> MessageStatus {
         let message = self.get(at);
         let ends = |state| (message.state == state).then_some(Timestamp(message.at / 1_000));
-        let failure = self.failures.get(at).map(|last| Box::new(last.shown(self.is_dead(at))));
+        let failure = self.failures.get(at).map(|last| Box::new(last.to_client_failure(self.is_dead(at))));
         MessageStatus { lease_ends: ends(State::Leased), delay_ends: ends(State::Delayed), failure }
     }
 
     /// Returns the size of a message in a response, in bytes.
-    pub fn answer_bytes(&self, at: u32) -> usize {
-        self.get(at).size.bytes() + self.failures.answer_bytes(at)
+    pub fn response_bytes(&self, at: u32) -> usize {
+        self.get(at).size.bytes() + self.failures.response_bytes(at)
     }
 
     /// Returns the timers from `first` on, each as its time and its message's index.
@@ -351,10 +351,10 @@ impl Messages {
     }
 
     /// The current state of a message, for its record.
-    pub fn head(&self, at: u32, enqueued: i64) -> Head {
+    pub fn head(&self, at: u32, enqueued: i64) -> DeliveryHeader {
         let message = &self.messages[at as usize];
         let lane = &self.lanes[message.lane as usize];
-        Head {
+        DeliveryHeader {
             queue: self.queues[lane.queue as usize].name.to_string(),
             priority: message.priority,
             enqueued,
@@ -386,7 +386,7 @@ impl Messages {
 
     /// Returns, for each queue, the time at which its next delay or lease expires. Only the earliest `LOOKED_AT_MAX`
     /// timers are considered.
-    pub fn next_in(&self) -> HashMap<&Arc<str>, i64> {
+    pub fn next_expiry_by_queue(&self) -> HashMap<&Arc<str>, i64> {
         let mut next = HashMap::new();
         for (due, at) in self.timers.iter().take(LOOKED_AT_MAX) {
             let message = &self.messages[*at as usize];
@@ -399,7 +399,7 @@ impl Messages {
     }
 
     /// Returns an exclusive upper bound on all message indexes.
-    pub fn places(&self) -> usize {
+    pub fn index_bound(&self) -> usize {
         self.messages.capacity()
     }
 
@@ -439,13 +439,13 @@ impl Messages {
         if let Some(lane) = queue.lanes.get(key) {
             return *lane;
         }
-        let lane = self.lanes.insert(Lane::new(number, key)) as u32;
+        let lane = self.lanes.insert(FairnessLane::new(number, key)) as u32;
         queue.lanes.insert(key.into(), lane);
         lane
     }
 
     /// Adds a message to the timers, counters and heap that correspond to its state.
-    fn enter(&mut self, at: u32) {
+    fn add_to_indexes(&mut self, at: u32) {
         let message = &self.messages[at as usize];
         self.timers.extend(message.due().map(|due| (due, at)));
         let lane = &mut self.lanes[message.lane as usize];
@@ -453,11 +453,11 @@ impl Messages {
         let queue = &mut self.queues[lane.queue as usize];
         queue.counts[message.state as usize] += 1;
         if message.state == State::Ready {
-            lane.ready.push(Reverse(Ranked { rank: message.rank(), at }));
+            lane.ready.push(Reverse(LaneHeapEntry { rank: message.rank(), at }));
             // Only deliveries pop entries, and a follower delivers nothing, so stale entries must be pruned here.
             if lane.ready.len() > 2 * lane.messages + STALE_MAX {
                 let (messages, number) = (&self.messages, message.lane);
-                lane.ready.retain(|&Reverse(Ranked { rank, at })| {
+                lane.ready.retain(|&Reverse(LaneHeapEntry { rank, at })| {
                     messages.get(at as usize).is_some_and(|known| known.is_ready(number, rank))
                 });
             }
@@ -466,7 +466,7 @@ impl Messages {
     }
 
     /// The opposite of [`Messages::enter`]. The lane stays, even if it is empty.
-    fn leave(&mut self, at: u32) {
+    fn remove_from_indexes(&mut self, at: u32) {
         let message = &self.messages[at as usize];
         if let Some(due) = message.due() {
             self.timers.remove(&(due, at));

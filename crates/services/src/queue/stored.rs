@@ -9,7 +9,7 @@ use prost::Message;
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct StoredMessage {
     #[prost(message, optional, tag = "1")]
-    pub head: Option<Head>,
+    pub head: Option<DeliveryHeader>,
     #[prost(bytes = "bytes", tag = "2")]
     pub payload: Bytes,
     #[prost(bytes = "bytes", tag = "3")]
@@ -23,9 +23,9 @@ pub(super) struct StoredMessage {
 
 /// A message without the fields that only workers need.
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct StoredHead {
+pub(super) struct StoredMessageSummary {
     #[prost(message, optional, tag = "1")]
-    pub head: Option<Head>,
+    pub head: Option<DeliveryHeader>,
     #[prost(message, optional, tag = "5")]
     pub result: Option<StoredResult>,
 }
@@ -53,7 +53,7 @@ pub(super) struct StoredResult {
 
 /// The epoch and sequence numbering of the results for one partition.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
-pub(super) struct StoredNumbers {
+pub(super) struct StoredSequenceNumbers {
     #[prost(uint32, tag = "1")]
     pub epoch: u32,
     #[prost(uint64, tag = "2")]
@@ -65,7 +65,7 @@ pub(super) struct StoredNumbers {
 
 /// The fields that determine when a message is delivered. Times are in microseconds since 1970.
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct Head {
+pub(super) struct DeliveryHeader {
     #[prost(string, tag = "1")]
     pub queue: String,
     #[prost(sint32, tag = "2")]
@@ -119,8 +119,8 @@ pub(super) enum StoredState {
 
 /// An event that happened to several messages at once.
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct Note {
-    #[prost(enumeration = "Event", tag = "1")]
+pub(super) struct MessageEventRecord {
+    #[prost(enumeration = "MessageEventKind", tag = "1")]
     pub event: i32,
     /// The new time of the first message (see [`Head::at`]). Each further message is a microsecond later.
     #[prost(int64, tag = "2")]
@@ -145,7 +145,7 @@ pub(super) struct Note {
 
 /// The event of a [`Note`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
-pub(super) enum Event {
+pub(super) enum MessageEventKind {
     /// Written by a newer release.
     Unknown = 0,
     /// Leased to a worker.
@@ -160,7 +160,7 @@ pub(super) enum Event {
     Redriven = 5,
 }
 
-impl Note {
+impl MessageEventRecord {
     /// The messages, each with its new time.
     pub fn messages(&self) -> impl Iterator<Item = (Xid, i64)> {
         self.ids.chunks_exact(size_of::<Xid>()).map(Xid::from).zip(self.at..)

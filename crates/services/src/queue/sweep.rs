@@ -1,9 +1,9 @@
 //! Purges and redrives a queue in steps, so that other requests do not wait for long. Also seals an empty shard.
 
-use super::changes::{note, removal, seal};
-use super::stored::{Event, StoredState as State};
-use super::{Answer, QueueShard, STEP_MESSAGES_MAX};
-use crate::fold::Step;
+use super::changes::{store_event, removal, seal};
+use super::stored::{MessageEventKind, StoredState as State};
+use super::{QueueShardResponse, QueueShard, STEP_MESSAGES_MAX};
+use crate::fold::ServiceStep;
 use duramen_api::queue::{DEAD_SUFFIX, MessageRef, QueueError, QueueSweepKind};
 use duramen_model::released_texts::{HAS_LEASED_MESSAGE, MESSAGE};
 
@@ -19,7 +19,7 @@ pub struct SweepCursor {
 }
 
 impl QueueShard {
-    pub(super) fn seal(&mut self, generation: u64, step: &mut Step<Answer>) -> bool {
+    pub(super) fn seal(&mut self, generation: u64, step: &mut ServiceStep<QueueShardResponse>) -> bool {
         let is_empty = self.messages.len() == 0;
         if is_empty {
             // The seal is stored every time, because only a commit proves that this replica still leads and knows all
@@ -36,10 +36,10 @@ impl QueueShard {
         queue: &str,
         (sweep, cursor): (QueueSweepKind, SweepCursor),
         now: i64,
-        step: &mut Step<Answer>,
-    ) -> Answer {
+        step: &mut ServiceStep<QueueShardResponse>,
+    ) -> QueueShardResponse {
         let from = if cursor.leader == self.own { cursor.place } else { 0 };
-        let (end, mut place) = (self.messages.places(), from + STEP_PLACES_MAX);
+        let (end, mut place) = (self.messages.index_bound(), from + STEP_PLACES_MAX);
         let waiting = self.messages.waiting(queue, from..place.min(end));
         let waiting: Vec<u32> = waiting.take(STEP_MESSAGES_MAX).collect();
         if let Some(last) = waiting.get(STEP_MESSAGES_MAX - 1) {
@@ -50,11 +50,11 @@ impl QueueShard {
                 let removed = waiting.iter().map(|at| removal(self.messages.remove(*at)));
                 step.changes.extend(removed);
             }
-            (QueueSweepKind::Redrive, None) => return Answer::Swept(0, None),
+            (QueueSweepKind::Redrive, None) => return QueueShardResponse::Swept(0, None),
             (QueueSweepKind::Redrive, Some(source)) => self.redrive(&waiting, source, now, step),
         }
         let has_more = place < end && self.messages.has_queue(queue);
-        Answer::Swept(waiting.len(), has_more.then_some(SweepCursor { leader: self.own, place }))
+        QueueShardResponse::Swept(waiting.len(), has_more.then_some(SweepCursor { leader: self.own, place }))
     }
 
     /// Removes one message, or redrives one dead letter.
@@ -62,9 +62,9 @@ impl QueueShard {
         &mut self,
         (message, sweep): (&MessageRef, QueueSweepKind),
         now: i64,
-        step: &mut Step<Answer>,
+        step: &mut ServiceStep<QueueShardResponse>,
     ) -> Result<(), QueueError> {
-        let (at, id) = (self.place_of(message)?, message.id);
+        let (at, id) = (self.slab_index_of(message)?, message.id);
         let queue = self.messages.queue_of(at);
         match (sweep, queue.strip_suffix(DEAD_SUFFIX)) {
             (QueueSweepKind::Purge, _) => step.changes.push(removal(self.messages.remove(at))),
@@ -84,13 +84,13 @@ impl QueueShard {
         Ok(())
     }
 
-    fn redrive(&mut self, places: &[u32], source: &str, now: i64, step: &mut Step<Answer>) {
-        let first = self.ready_now(now, places.len());
+    fn redrive(&mut self, places: &[u32], source: &str, now: i64, step: &mut ServiceStep<QueueShardResponse>) {
+        let first = self.allocate_ready_times(now, places.len());
         let ids = places.iter().map(|at| self.messages.get(*at).id);
-        note(Event::Redriven, first, ids, source, step);
+        store_event(MessageEventKind::Redriven, first, ids, source, step);
         for (at, time) in places.iter().zip(first..) {
             self.messages.redrive(*at, source, time);
         }
-        self.serve(source, now, step);
+        self.deliver_to_waiters(source, now, step);
     }
 }

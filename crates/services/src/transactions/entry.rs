@@ -1,8 +1,8 @@
 //! The state of one transactional id: its producer, and its open or last transaction. A refused request changes
 //! nothing.
 
-use super::{Delivery, stored};
-use crate::fold::Change;
+use super::{MarkerDelivery, stored};
+use crate::fold::KeyChange;
 use duramen_api::groups::GROUP_ID_BYTES_MAX;
 use duramen_api::transactions::{
     TransactionDescription, EndTransaction, EndTransactionGuard, EnlistParticipants, GROUPS_MAX, PARTITIONS_MAX, Participant, TransactionPhase, ProducerIdAndEpoch,
@@ -23,7 +23,7 @@ const NUMBER_RENEWED_FROM: u32 = 1 << 30;
 const CLIENT_CHARS_MAX: usize = 255;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Entry {
+pub(super) struct TransactionalIdState {
     pub producer: ProducerIdAndEpoch,
     /// The client's producer before its epoch was raised. Until the client opens a transaction, it may not know about
     /// the new epoch.
@@ -51,7 +51,7 @@ pub(super) struct Entry {
 
 /// The effect of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Effect {
+pub(super) enum TransactionEffect {
     Changed,
     /// The request had already been applied.
     Repeated,
@@ -59,14 +59,14 @@ pub(super) enum Effect {
     Blocked,
 }
 
-type Outcome = Result<Effect, TransactionError>;
+type TransactionEffectResult = Result<TransactionEffect, TransactionError>;
 
 pub(super) fn check_timeout(timeout: Duration) -> Result<(), TransactionError> {
     let is_valid = !timeout.is_zero() && timeout <= TIMEOUT_MAX;
     if is_valid { Ok(()) } else { Err(TransactionError::InvalidTimeout) }
 }
 
-impl Entry {
+impl TransactionalIdState {
     pub fn new(producer_id: i64) -> Self {
         let producer = ProducerIdAndEpoch { id: producer_id, epoch: 0 };
         Self {
@@ -102,35 +102,35 @@ impl Entry {
         is_new: bool,
         by: &TransactionCaller,
         fresh: i64,
-    ) -> Outcome {
+    ) -> TransactionEffectResult {
         match current {
             _ if is_new => {}
             // Nobody has used the raised epoch: this is a retry, or the producer recovers from a timeout.
-            Some(_) if current == self.previous => return Ok(Effect::Repeated),
+            Some(_) if current == self.previous => return Ok(TransactionEffect::Repeated),
             Some(current) if current != self.producer => return Err(TransactionError::Fenced),
-            _ if self.phase.is_ending() => return Ok(Effect::Blocked),
-            _ => self.raise(fresh),
+            _ if self.phase.is_ending() => return Ok(TransactionEffect::Blocked),
+            _ => self.bump_epoch(fresh),
         }
         self.is_replaced = self.phase == TransactionPhase::Open;
         self.phase = if self.is_replaced { TransactionPhase::Aborting } else { TransactionPhase::Empty };
         (self.previous, self.timeout) = (current, timeout);
         self.client = by.client.chars().take(CLIENT_CHARS_MAX).collect();
         self.host.clone_from(&by.host);
-        Ok(Effect::Changed)
+        Ok(TransactionEffect::Changed)
     }
 
-    pub fn enlist(&mut self, enlist: EnlistParticipants, now: Timestamp) -> Outcome {
+    pub fn enlist(&mut self, enlist: EnlistParticipants, now: Timestamp) -> TransactionEffectResult {
         let EnlistParticipants { producer, participants, adds } = enlist;
         self.check_producer(producer)?;
         let is_open = self.phase == TransactionPhase::Open;
         if is_open && participants.iter().all(|one| self.participants.contains(one)) {
-            return Ok(Effect::Repeated);
+            return Ok(TransactionEffect::Repeated);
         }
         if !adds {
             return Err(TransactionError::NotOpen);
         }
         if self.phase.is_ending() {
-            return Ok(Effect::Blocked);
+            return Ok(TransactionEffect::Blocked);
         }
         let mut all = self.participants.clone();
         all.extend(participants);
@@ -145,10 +145,10 @@ impl Entry {
             (self.phase, self.began) = (TransactionPhase::Open, now);
         }
         self.participants = all;
-        Ok(Effect::Changed)
+        Ok(TransactionEffect::Changed)
     }
 
-    pub fn end(&mut self, end: EndTransaction, fresh: i64) -> Outcome {
+    pub fn end(&mut self, end: EndTransaction, fresh: i64) -> TransactionEffectResult {
         let EndTransaction { producer, is_commit, guard } = end;
         let outcome = match self.phase {
             TransactionPhase::Committing | TransactionPhase::Committed => Some(true),
@@ -160,7 +160,7 @@ impl Entry {
             let may_repeat = is_commit || guard == EndTransactionGuard::NewEpoch;
             return match outcome {
                 Some(true) if !is_commit => Err(TransactionError::NotOpen),
-                Some(outcome) if outcome == is_commit && may_repeat => Ok(Effect::Repeated),
+                Some(outcome) if outcome == is_commit && may_repeat => Ok(TransactionEffect::Repeated),
                 _ => Err(TransactionError::Fenced),
             };
         }
@@ -171,9 +171,9 @@ impl Entry {
                 return Err(TransactionError::Unconfirmed(self.number));
             }
             TransactionPhase::Open => {}
-            _ if keeps_epoch && outcome == Some(is_commit) => return Ok(Effect::Repeated),
+            _ if keeps_epoch && outcome == Some(is_commit) => return Ok(TransactionEffect::Repeated),
             _ if keeps_epoch => return Err(TransactionError::NotOpen),
-            TransactionPhase::Committing | TransactionPhase::Aborting => return Ok(Effect::Blocked),
+            TransactionPhase::Committing | TransactionPhase::Aborting => return Ok(TransactionEffect::Blocked),
             // This epoch's transaction was aborted, so the commit must not be treated as that of an empty transaction.
             TransactionPhase::Aborted if is_commit && self.previous.is_none() => {
                 return Err(TransactionError::NotOpen);
@@ -181,7 +181,7 @@ impl Entry {
             _ => {}
         }
         if !keeps_epoch {
-            self.raise(fresh);
+            self.bump_epoch(fresh);
         }
         self.phase = match (self.phase == TransactionPhase::Open, is_commit) {
             (true, true) => TransactionPhase::Committing,
@@ -189,7 +189,7 @@ impl Entry {
             (false, true) => TransactionPhase::Committed,
             (false, false) => TransactionPhase::Aborted,
         };
-        Ok(Effect::Changed)
+        Ok(TransactionEffect::Changed)
     }
 
     /// Whether a request to end the open transaction may be meant for an earlier one.
@@ -202,17 +202,17 @@ impl Entry {
     }
 
     /// Aborts the transaction without involving its producer, whose later requests for it are fenced.
-    pub fn abort(&mut self, number: Option<u32>, fresh: i64) -> Outcome {
+    pub fn abort(&mut self, number: Option<u32>, fresh: i64) -> TransactionEffectResult {
         match self.phase {
             _ if number.is_some_and(|number| number != self.number) => {
                 Err(TransactionError::NotOpen)
             }
             TransactionPhase::Open => {
-                self.raise(fresh);
+                self.bump_epoch(fresh);
                 self.phase = TransactionPhase::Aborting;
-                Ok(Effect::Changed)
+                Ok(TransactionEffect::Changed)
             }
-            TransactionPhase::Aborting => Ok(Effect::Repeated),
+            TransactionPhase::Aborting => Ok(TransactionEffect::Repeated),
             _ => Err(TransactionError::NotOpen),
         }
     }
@@ -242,7 +242,7 @@ impl Entry {
     }
 
     /// Raises the epoch, also in the markers of an open transaction. The highest epoch is reserved for such markers.
-    fn raise(&mut self, fresh: i64) {
+    fn bump_epoch(&mut self, fresh: i64) {
         let raised = ProducerIdAndEpoch { epoch: self.producer.epoch.saturating_add(1), ..self.producer };
         if self.phase == TransactionPhase::Open {
             self.marked_as = raised;
@@ -260,16 +260,16 @@ impl Entry {
     }
 
     /// Returns the markers that must be delivered, if the transaction is ending.
-    pub fn delivery(&self, id: &Arc<str>) -> Option<Delivery> {
+    pub fn delivery(&self, id: &Arc<str>) -> Option<MarkerDelivery> {
         let marker = self.marker()?;
         let participants = self.participants.iter().cloned().collect();
-        Some(Delivery { id: Arc::clone(id), marker, participants })
+        Some(MarkerDelivery { id: Arc::clone(id), marker, participants })
     }
 
     /// Updates the modification time, and returns the change that stores the entry.
-    pub fn change(&mut self, id: &str, now: Timestamp) -> Change {
+    pub fn change(&mut self, id: &str, now: Timestamp) -> KeyChange {
         self.changed = now;
-        Change { key: stored::key(id), value: Some(stored::value(self)) }
+        KeyChange { key: stored::key(id), value: Some(stored::encode_entry(self)) }
     }
 
     /// Returns the time since the transaction began. This uses the wall clock, because only that is shared with earlier
@@ -278,7 +278,7 @@ impl Entry {
         Duration::from_millis(u64::try_from(now.0.saturating_sub(self.began.0)).unwrap_or(0))
     }
 
-    pub fn described(&self, id: &str, now: Timestamp) -> TransactionDescription {
+    pub fn to_description(&self, id: &str, now: Timestamp) -> TransactionDescription {
         TransactionDescription {
             id: id.into(),
             phase: self.phase,

@@ -18,7 +18,7 @@ mod tests;
 
 pub use stored::reencode;
 
-use super::fold::{Change, Moment, Service, Step, Ticket};
+use super::fold::{KeyChange, StepTime, Service, ServiceStep, RequestTicket};
 use bytes::Bytes;
 use duramen_api::transactions::{
     TransactionDescription, TransactionFilter, TransactionGrant, ID_BYTES_MAX, IDLE_MAX, IDS_MAX, Participant, TransactionPhase, TransactionCaller,
@@ -28,7 +28,7 @@ use duramen_metadata::injected::{InjectedBug, is_injected};
 use duramen_model::batch::Marker;
 use duramen_model::{Chance, Timestamp};
 use duramen_observe::metrics::Counter;
-use entry::{Effect, Entry};
+use entry::{TransactionEffect, TransactionalIdState};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
@@ -53,7 +53,7 @@ const TICK_BYTES_MAX: usize = 1 << 20;
 
 /// A request to a coordinator.
 #[derive(Debug, Clone)]
-pub enum Request {
+pub enum TransactionCoordinatorRequest {
     /// A request about one transactional id.
     Id(String, TransactionRequest, TransactionCaller),
     /// Reports that all participants have stored this marker.
@@ -65,21 +65,21 @@ pub enum Request {
 
 /// The response to a [`Request`].
 #[derive(Debug)]
-pub enum Answer {
+pub enum TransactionCoordinatorResponse {
     /// The response for the client. It may be sent once the markers, if any, are delivered.
-    Granted(TransactionGrant, Option<Delivery>),
+    Granted(TransactionGrant, Option<MarkerDelivery>),
     /// The request can be retried once these markers are delivered.
-    After(Delivery),
+    After(MarkerDelivery),
     Refused(TransactionError),
     Listed(Vec<TransactionDescription>),
-    Polled(Vec<Delivery>, Summary),
+    Polled(Vec<MarkerDelivery>, TransactionStats),
     /// The response to [`Request::Marked`].
     Noted,
 }
 
 /// The markers of one transaction.
 #[derive(Debug, Clone)]
-pub struct Delivery {
+pub struct MarkerDelivery {
     pub id: Arc<str>,
     pub marker: Marker,
     pub participants: Vec<Participant>,
@@ -87,7 +87,7 @@ pub struct Delivery {
 
 /// A summary of a coordinator's state, for metrics.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Summary {
+pub struct TransactionStats {
     pub ids: usize,
     pub unfinished: usize,
     /// The age of the oldest unfinished transaction.
@@ -96,7 +96,7 @@ pub struct Summary {
 
 /// Counts the decided transactions by outcome.
 #[derive(Debug, Default)]
-pub struct Outcomes {
+pub struct TransactionOutcomeCounters {
     pub committed: Counter,
     /// Aborted by their producer, or by an operator.
     pub aborted: Counter,
@@ -107,9 +107,9 @@ pub struct Outcomes {
 
 /// All transactional ids on one partition of the internal topic.
 #[derive(Debug)]
-pub struct Transactions {
+pub struct TransactionCoordinatorState {
     chance: Chance,
-    entries: BTreeMap<Arc<str>, Entry>,
+    entries: BTreeMap<Arc<str>, TransactionalIdState>,
     /// The monotonic times at which open transactions time out, and at which the completion of finished ones is stored.
     timers: BTreeSet<(Duration, Arc<str>)>,
     /// The ids with an unfinished transaction, and the monotonic time at which its markers become overdue.
@@ -118,25 +118,25 @@ pub struct Transactions {
     expiry_due: Duration,
     /// Records written by a newer release. They are kept unchanged.
     unreadable: BTreeMap<Bytes, Bytes>,
-    outcomes: Arc<Outcomes>,
+    outcomes: Arc<TransactionOutcomeCounters>,
 }
 
-impl Transactions {
+impl TransactionCoordinatorState {
     /// Creates a coordinator without ids. Every coordinator needs its own seed, because producer ids are drawn from it.
-    pub fn new(seed: u64, outcomes: Arc<Outcomes>) -> Self {
+    pub fn new(seed: u64, outcomes: Arc<TransactionOutcomeCounters>) -> Self {
         let (entries, timers, unfinished, unreadable) = Default::default();
         let (chance, expiry_due) = (Chance::new(seed), Duration::ZERO);
         Self { chance, entries, timers, unfinished, expiry_due, unreadable, outcomes }
     }
 
-    fn ask(
+    fn handle_id_request(
         &mut self,
         id: &str,
         request: TransactionRequest,
         by: &TransactionCaller,
-        now: Moment,
-        changes: &mut Vec<Change>,
-    ) -> Result<Answer, TransactionError> {
+        now: StepTime,
+        changes: &mut Vec<KeyChange>,
+    ) -> Result<TransactionCoordinatorResponse, TransactionError> {
         let (id, is_new) = self.find_or_add(id, &request)?;
         let fresh = self.fresh_producer_id();
         let entry = self.entries.get_mut(&id).ok_or(TransactionError::UnknownId)?;
@@ -153,10 +153,10 @@ impl Transactions {
         }?;
         let granted = TransactionGrant { producer: entry.producer, number: entry.number };
         let answer = match (effect, entry.delivery(&id)) {
-            (Effect::Blocked, Some(delivery)) => Answer::After(delivery),
-            (_, delivery) => Answer::Granted(granted, delivery),
+            (TransactionEffect::Blocked, Some(delivery)) => TransactionCoordinatorResponse::After(delivery),
+            (_, delivery) => TransactionCoordinatorResponse::Granted(granted, delivery),
         };
-        if effect == Effect::Changed {
+        if effect == TransactionEffect::Changed {
             if !by.subject.is_empty() {
                 entry.owner.clone_from(&by.subject);
             }
@@ -170,7 +170,7 @@ impl Transactions {
             let keeps_timer = was_open && entry.phase == TransactionPhase::Open;
             changes.push(entry.change(&id, now.wall));
             if !keeps_timer {
-                self.plan(&id, now, OVERDUE_AFTER);
+                self.schedule_timers(&id, now, OVERDUE_AFTER);
             }
         }
         Ok(answer)
@@ -197,7 +197,7 @@ impl Transactions {
                 Err(TransactionError::TooManyIds)
             }
             TransactionRequest::Init { .. } => {
-                let (id, entry) = (Arc::from(id), Entry::new(self.fresh_producer_id()));
+                let (id, entry) = (Arc::from(id), TransactionalIdState::new(self.fresh_producer_id()));
                 self.entries.insert(Arc::clone(&id), entry);
                 Ok((id, true))
             }
@@ -212,7 +212,7 @@ impl Transactions {
     }
 
     /// Sets the timers of an id for the phase that it has entered.
-    fn plan(&mut self, id: &Arc<str>, now: Moment, overdue_after: Duration) {
+    fn schedule_timers(&mut self, id: &Arc<str>, now: StepTime, overdue_after: Duration) {
         let Some(entry) = self.entries.get_mut(id) else { return };
         if entry.phase == TransactionPhase::Open {
             entry.open_since = now.monotonic;
@@ -233,7 +233,7 @@ impl Transactions {
         self.timers.extend(due.map(|due| (due, Arc::clone(id))));
     }
 
-    fn marked(&mut self, id: &Arc<str>, marker: Marker, now: Moment) {
+    fn on_markers_stored(&mut self, id: &Arc<str>, marker: Marker, now: StepTime) {
         if self.entries.get_mut(id).is_some_and(|entry| entry.finish(marker)) {
             self.unfinished.remove(id);
             self.set_timer(id, Some(now.monotonic + SAVED_AFTER));
@@ -248,13 +248,13 @@ impl Transactions {
                 && (filter.producers.is_empty() || filter.producers.iter().any(is_its))
         });
         let found = found.take(filter.limit.unwrap_or(IDS_MAX));
-        found.map(|(id, entry)| entry.described(id, now)).collect()
+        found.map(|(id, entry)| entry.to_description(id, now)).collect()
     }
 
-    fn poll(&self, now: Moment) -> Answer {
+    fn poll(&self, now: StepTime) -> TransactionCoordinatorResponse {
         let (ids, unfinished) = (self.entries.len(), self.unfinished.len());
         let (mut summary, mut due) =
-            (Summary { ids, unfinished, ..Summary::default() }, Vec::new());
+            (TransactionStats { ids, unfinished, ..TransactionStats::default() }, Vec::new());
         for (id, overdue) in &self.unfinished {
             let Some(entry) = self.entries.get(id) else { continue };
             summary.oldest = summary.oldest.max(entry.age(now.wall));
@@ -262,11 +262,11 @@ impl Transactions {
                 due.extend(entry.delivery(id));
             }
         }
-        Answer::Polled(due, summary)
+        TransactionCoordinatorResponse::Polled(due, summary)
     }
 
     /// Removes some of the ids that have been idle for too long.
-    fn expire(&mut self, now: Moment, changes: &mut Vec<Change>) {
+    fn expire(&mut self, now: StepTime, changes: &mut Vec<KeyChange>) {
         let idle_max = if self.entries.len() > IDS_MAX / 2 { CROWDED_IDLE_MAX } else { IDLE_MAX };
         let oldest = Timestamp(now.wall.0.saturating_sub(idle_max.as_millis() as i64));
         let expired = self.entries.iter().filter(|(_, entry)| {
@@ -281,27 +281,27 @@ impl Transactions {
         }
         for id in expired {
             self.entries.remove(&id);
-            changes.push(Change { key: stored::key(&id), value: None });
+            changes.push(KeyChange { key: stored::key(&id), value: None });
         }
     }
 }
 
-impl Service for Transactions {
-    type Request = Request;
-    type Answer = Answer;
+impl Service for TransactionCoordinatorState {
+    type Request = TransactionCoordinatorRequest;
+    type Answer = TransactionCoordinatorResponse;
     type Key = Box<[u8]>;
 
     /// Omits the transactional id, because taps need only the permission `observe`, which does not allow listing
     /// transactions.
-    fn describe(request: &Request) -> Option<(&'static str, &str)> {
+    fn describe(request: &TransactionCoordinatorRequest) -> Option<(&'static str, &str)> {
         let name = match request {
-            Request::Id(_, TransactionRequest::Init { .. }, _) => "InitProducer",
-            Request::Id(_, TransactionRequest::Enlist(_), _) => "Enlist",
-            Request::Id(_, TransactionRequest::End(end), _) if end.is_commit => "CommitTransaction",
-            Request::Id(..) => "AbortTransaction",
-            Request::Marked(..) => "MarkersStored",
-            Request::List(_) => "ListTransactions",
-            Request::Poll => return None,
+            TransactionCoordinatorRequest::Id(_, TransactionRequest::Init { .. }, _) => "InitProducer",
+            TransactionCoordinatorRequest::Id(_, TransactionRequest::Enlist(_), _) => "Enlist",
+            TransactionCoordinatorRequest::Id(_, TransactionRequest::End(end), _) if end.is_commit => "CommitTransaction",
+            TransactionCoordinatorRequest::Id(..) => "AbortTransaction",
+            TransactionCoordinatorRequest::Marked(..) => "MarkersStored",
+            TransactionCoordinatorRequest::List(_) => "ListTransactions",
+            TransactionCoordinatorRequest::Poll => return None,
         };
         Some((name, ""))
     }
@@ -321,33 +321,33 @@ impl Service for Transactions {
 
     fn encoded(&self, key: &[u8], _: &Bytes) -> Option<Bytes> {
         let entry = stored::read_key(key).and_then(|id| self.entries.get(id));
-        entry.map(stored::value).or_else(|| self.unreadable.get(key).cloned())
+        entry.map(stored::encode_entry).or_else(|| self.unreadable.get(key).cloned())
     }
 
-    fn lead(&mut self, now: Moment) {
+    fn lead(&mut self, now: StepTime) {
         self.expiry_due = now.monotonic;
         if is_injected(InjectedBug::ForgetTransactions) {
             return;
         }
         let all = self.entries.iter().filter(|(_, entry)| TransactionPhase::UNFINISHED.contains(&entry.phase));
         let ids: Vec<_> = all.map(|(id, _)| Arc::clone(id)).collect();
-        ids.iter().for_each(|id| self.plan(id, now, Duration::ZERO));
+        ids.iter().for_each(|id| self.schedule_timers(id, now, Duration::ZERO));
     }
 
-    fn handle(&mut self, ticket: Ticket, request: Request, now: Moment) -> Step<Answer> {
+    fn handle(&mut self, ticket: RequestTicket, request: TransactionCoordinatorRequest, now: StepTime) -> ServiceStep<TransactionCoordinatorResponse> {
         let mut changes = Vec::new();
         let answer = match request {
-            Request::Id(id, request, by) => {
-                self.ask(&id, request, &by, now, &mut changes).unwrap_or_else(Answer::Refused)
+            TransactionCoordinatorRequest::Id(id, request, by) => {
+                self.handle_id_request(&id, request, &by, now, &mut changes).unwrap_or_else(TransactionCoordinatorResponse::Refused)
             }
-            Request::Marked(id, marker) => {
-                self.marked(&id, marker, now);
-                Answer::Noted
+            TransactionCoordinatorRequest::Marked(id, marker) => {
+                self.on_markers_stored(&id, marker, now);
+                TransactionCoordinatorResponse::Noted
             }
-            Request::List(filter) => Answer::Listed(self.list(&filter, now.wall)),
-            Request::Poll => self.poll(now),
+            TransactionCoordinatorRequest::List(filter) => TransactionCoordinatorResponse::Listed(self.list(&filter, now.wall)),
+            TransactionCoordinatorRequest::Poll => self.poll(now),
         };
-        Step { changes, answers: vec![(ticket, answer)] }
+        ServiceStep { changes, answers: vec![(ticket, answer)] }
     }
 
     fn next_tick(&self) -> Option<Duration> {
@@ -355,7 +355,7 @@ impl Service for Transactions {
         self.timers.first().map(|(due, _)| *due).into_iter().chain(expiry).min()
     }
 
-    fn tick(&mut self, now: Moment) -> Step<Answer> {
+    fn tick(&mut self, now: StepTime) -> ServiceStep<TransactionCoordinatorResponse> {
         let (mut changes, mut bytes) = (Vec::new(), 0);
         while changes.len() < TICK_CHANGES_MAX
             && bytes < TICK_BYTES_MAX
@@ -370,16 +370,16 @@ impl Service for Transactions {
             let change = entry.change(&id, now.wall);
             bytes += change.key.len() + change.value.as_ref().map_or(0, Bytes::len);
             changes.push(change);
-            self.plan(&id, now, Duration::ZERO);
+            self.schedule_timers(&id, now, Duration::ZERO);
         }
         if changes.is_empty() && self.expiry_due <= now.monotonic {
             self.expire(now, &mut changes);
         }
-        Step { changes, answers: Vec::new() }
+        ServiceStep { changes, answers: Vec::new() }
     }
 
     /// Markers are delivered only for committed decisions, which remain valid regardless of who leads.
-    fn is_hint(answer: &Answer) -> bool {
-        matches!(answer, Answer::Polled(..) | Answer::Noted | Answer::After(_))
+    fn is_hint(answer: &TransactionCoordinatorResponse) -> bool {
+        matches!(answer, TransactionCoordinatorResponse::Polled(..) | TransactionCoordinatorResponse::Noted | TransactionCoordinatorResponse::After(_))
     }
 }

@@ -1,7 +1,7 @@
 //! The stored record of a transactional id. `docs/formats/transactions.md` specifies the byte layout. A key begins with
 //! its kind, and a value with its version. A change to any field needs a new version.
 
-use super::entry::Entry;
+use super::entry::TransactionalIdState;
 use bytes::{Buf, BufMut, Bytes};
 use duramen_api::transactions::{Participant, TransactionPhase, ProducerIdAndEpoch};
 use duramen_model::{Timestamp, TopicId};
@@ -22,7 +22,7 @@ pub(super) fn read_key(key: &[u8]) -> Option<&str> {
     std::str::from_utf8(key.strip_prefix(&[ID])?).ok()
 }
 
-pub(super) fn value(entry: &Entry) -> Bytes {
+pub(super) fn encode_entry(entry: &TransactionalIdState) -> Bytes {
     let mut value = Vec::with_capacity(128);
     value.put_slice(&[VERSION, entry.phase as u8, entry.is_replaced.into()]);
     for producer in [entry.producer, entry.previous.unwrap_or(NO_PRODUCER), entry.marked_as] {
@@ -53,12 +53,12 @@ pub(super) fn value(entry: &Entry) -> Bytes {
 }
 
 /// Decodes an entry. Returns `None` if a newer release wrote it, or if it is damaged.
-pub(super) fn read(value: &[u8]) -> Option<Entry> {
+pub(super) fn read(value: &[u8]) -> Option<TransactionalIdState> {
     let ([VERSION, phase, is_replaced @ (0 | 1)], mut rest) = value.split_first_chunk()? else {
         return None;
     };
     let rest = &mut rest;
-    let mut entry = Entry {
+    let mut entry = TransactionalIdState {
         phase: *TransactionPhase::ALL.get(usize::from(*phase))?,
         is_replaced: *is_replaced == 1,
         producer: producer(rest)?,
@@ -71,7 +71,7 @@ pub(super) fn read(value: &[u8]) -> Option<Entry> {
         owner: text(rest)?,
         client: text(rest)?,
         host: text(rest)?,
-        ..Entry::new(0)
+        ..TransactionalIdState::new(0)
     };
     while let Ok(kind) = rest.try_get_u8() {
         entry.participants.insert(match kind {
@@ -88,7 +88,7 @@ pub(super) fn read(value: &[u8]) -> Option<Entry> {
 /// Decodes and re-encodes a value, for fuzzing. Returns `None` if the value is unreadable.
 #[doc(hidden)]
 pub fn reencode(stored: &[u8]) -> Option<Bytes> {
-    read(stored).as_ref().map(value)
+    read(stored).as_ref().map(encode_entry)
 }
 
 fn put_text(value: &mut Vec<u8>, text: &str) {

@@ -7,10 +7,10 @@ use duramen_model::TopicId;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-type Asked = Result<TransactionGrant, TransactionError>;
+type TransactionTestResult = Result<TransactionGrant, TransactionError>;
 
-struct World {
-    service: Transactions,
+struct TransactionHarness {
+    service: TransactionCoordinatorState,
     now: Duration,
     /// The newest value of each key.
     log: BTreeMap<Bytes, Bytes>,
@@ -20,20 +20,20 @@ struct World {
     seed: u64,
 }
 
-impl World {
+impl TransactionHarness {
     fn new(seed: u64) -> Self {
-        let (service, now) = (Transactions::new(seed, Arc::default()), Duration::ZERO);
+        let (service, now) = (TransactionCoordinatorState::new(seed, Arc::default()), Duration::ZERO);
         Self { service, now, log: BTreeMap::new(), appends: 0, delivered: Vec::new(), seed }
     }
 
-    fn moment(&self) -> Moment {
-        Moment { monotonic: self.now, wall: Timestamp(1_000 + self.now.as_millis() as i64) }
+    fn moment(&self) -> StepTime {
+        StepTime { monotonic: self.now, wall: Timestamp(1_000 + self.now.as_millis() as i64) }
     }
 
-    fn store(&mut self, changes: Vec<Change>) {
+    fn store(&mut self, changes: Vec<KeyChange>) {
         assert!(changes.len() <= TICK_CHANGES_MAX);
         self.appends += usize::from(!changes.is_empty());
-        for Change { key, value } in changes {
+        for KeyChange { key, value } in changes {
             assert_eq!(self.service.encoded(&key, &Bytes::new()), value);
             match value {
                 Some(value) => self.log.insert(key, value),
@@ -42,33 +42,33 @@ impl World {
         }
     }
 
-    fn send(&mut self, request: Request) -> Answer {
-        let mut step = self.service.handle(Ticket(1), request, self.moment());
+    fn send(&mut self, request: TransactionCoordinatorRequest) -> TransactionCoordinatorResponse {
+        let mut step = self.service.handle(RequestTicket(1), request, self.moment());
         self.store(step.changes);
         step.answers.remove(0).1
     }
 
-    fn deliver(&mut self, delivery: Delivery) {
+    fn deliver(&mut self, delivery: MarkerDelivery) {
         self.delivered.push((delivery.marker, delivery.participants));
-        self.send(Request::Marked(delivery.id, delivery.marker));
+        self.send(TransactionCoordinatorRequest::Marked(delivery.id, delivery.marker));
     }
 
     /// Sends a request and delivers its markers, as the node does.
-    fn ask_as(&mut self, id: &str, request: TransactionRequest, by: &TransactionCaller) -> Asked {
+    fn ask_as(&mut self, id: &str, request: TransactionRequest, by: &TransactionCaller) -> TransactionTestResult {
         loop {
-            match self.send(Request::Id(id.into(), request.clone(), by.clone())) {
-                Answer::Granted(granted, delivery) => {
+            match self.send(TransactionCoordinatorRequest::Id(id.into(), request.clone(), by.clone())) {
+                TransactionCoordinatorResponse::Granted(granted, delivery) => {
                     delivery.into_iter().for_each(|delivery| self.deliver(delivery));
                     return Ok(granted);
                 }
-                Answer::After(delivery) => self.deliver(delivery),
-                Answer::Refused(error) => return Err(error),
+                TransactionCoordinatorResponse::After(delivery) => self.deliver(delivery),
+                TransactionCoordinatorResponse::Refused(error) => return Err(error),
                 other => panic!("{other:?}"),
             }
         }
     }
 
-    fn ask(&mut self, request: TransactionRequest) -> Asked {
+    fn ask(&mut self, request: TransactionRequest) -> TransactionTestResult {
         self.ask_as("a", request, &TransactionCaller::default())
     }
 
@@ -87,9 +87,9 @@ impl World {
                 let step = self.service.tick(self.moment());
                 self.store(step.changes);
             }
-            match self.send(Request::Poll) {
-                Answer::Polled(due, _) if due.is_empty() => return,
-                Answer::Polled(due, _) => due.into_iter().for_each(|one| self.deliver(one)),
+            match self.send(TransactionCoordinatorRequest::Poll) {
+                TransactionCoordinatorResponse::Polled(due, _) if due.is_empty() => return,
+                TransactionCoordinatorResponse::Polled(due, _) => due.into_iter().for_each(|one| self.deliver(one)),
                 other => panic!("{other:?}"),
             }
         }
@@ -97,12 +97,12 @@ impl World {
 
     fn fail_over(&mut self) {
         self.seed = Chance::new(self.seed).next_u64();
-        self.service = Transactions::new(self.seed, Arc::default());
+        self.service = TransactionCoordinatorState::new(self.seed, Arc::default());
         self.log.iter().for_each(|(key, value)| self.service.apply(key, Some(value)));
         self.service.lead(self.moment());
     }
 
-    fn entry(&mut self) -> &mut Entry {
+    fn entry(&mut self) -> &mut TransactionalIdState {
         self.service.entries.get_mut("a").unwrap()
     }
 
@@ -130,7 +130,7 @@ fn end(producer: ProducerIdAndEpoch, is_commit: bool, guard: EndTransactionGuard
 
 #[test]
 fn a_transaction_costs_the_coordinator_two_appends_and_its_end_can_be_repeated() {
-    let mut world = World::new(1);
+    let mut world = TransactionHarness::new(1);
     let first = world.begin();
     let next = world.ask(end(first, true, EndTransactionGuard::NewEpoch)).unwrap();
     assert_eq!((next.producer.epoch, world.appends), (1, 3), "one is for the producer");
@@ -145,7 +145,7 @@ fn a_transaction_costs_the_coordinator_two_appends_and_its_end_can_be_repeated()
 
 #[test]
 fn a_time_counts_only_if_the_coordinator_knows_that_the_transaction_was_open_then() {
-    let (mut world, second) = (World::new(1), Duration::from_secs(1));
+    let (mut world, second) = (TransactionHarness::new(1), Duration::from_secs(1));
     world.pass(second);
     let producer = world.begin();
     let end_at = |time| end(producer, true, EndTransactionGuard::NumberOrTime(0, time));
@@ -162,7 +162,7 @@ fn a_time_counts_only_if_the_coordinator_knows_that_the_transaction_was_open_the
 
 #[test]
 fn an_older_client_ends_only_the_transaction_that_its_connection_was_used_in() {
-    let mut world = World::new(1);
+    let mut world = TransactionHarness::new(1);
     let producer = world.begin();
     assert_eq!(world.ask(enlist(producer, 1, false)), Err(NotOpen), "it was not added");
     assert_eq!(world.ask(end(producer, false, EndTransactionGuard::Number(1))).unwrap().producer, producer);
@@ -178,7 +178,7 @@ fn an_older_client_ends_only_the_transaction_that_its_connection_was_used_in() {
 
 #[test]
 fn a_new_producer_aborts_and_fences_and_a_retry_is_recognised() {
-    let mut world = World::new(1);
+    let mut world = TransactionHarness::new(1);
     let old = world.begin();
     let new = world.ask(init(None)).unwrap().producer;
     assert_eq!((world.markers(), world.entry().phase), (vec![(1, 1, false)], TransactionPhase::Empty));
@@ -192,7 +192,7 @@ fn a_new_producer_aborts_and_fences_and_a_retry_is_recognised() {
 
 #[test]
 fn a_timeout_counts_from_the_first_participant_across_a_failover() {
-    let mut world = World::new(1);
+    let mut world = TransactionHarness::new(1);
     let producer = world.begin();
     world.pass(TIMEOUT / 2);
     world.ask(enlist(producer, 1, true)).unwrap();
@@ -209,7 +209,7 @@ fn a_timeout_counts_from_the_first_participant_across_a_failover() {
 #[test]
 fn used_up_epochs_and_numbers_give_a_new_producer_id() {
     for (epoch, number) in [(i16::MAX - 1, 5), (3, 1 << 30)] {
-        let mut world = World::new(1);
+        let mut world = TransactionHarness::new(1);
         let old = ProducerIdAndEpoch { epoch, ..world.begin() };
         let entry = world.entry();
         (entry.producer, entry.marked_as, entry.number) = (old, old, number);
@@ -223,7 +223,7 @@ fn used_up_epochs_and_numbers_give_a_new_producer_id() {
 
 #[test]
 fn an_id_belongs_to_its_first_subject_unless_a_rule_gives_it_to_another() {
-    let mut world = World::new(1);
+    let mut world = TransactionHarness::new(1);
     let by = |name: &str| TransactionCaller { subject: name.into(), ..TransactionCaller::default() };
     let producer = world.ask_as("a", init(None), &by("alice")).unwrap().producer;
     for request in [init(None), enlist(producer, 0, true), end(producer, false, EndTransactionGuard::NewEpoch)]
@@ -235,7 +235,7 @@ fn an_id_belongs_to_its_first_subject_unless_a_rule_gives_it_to_another() {
 
 #[test]
 fn what_is_beyond_a_limit_is_refused_and_stores_nothing() {
-    let mut world = World::new(1);
+    let mut world = TransactionHarness::new(1);
     let long = TransactionRequest::Init { timeout: 2 * TIMEOUT_MAX, current: None };
     assert_eq!(world.ask(long), Err(TransactionError::InvalidTimeout));
     let id = "x".repeat(ID_BYTES_MAX + 1);
@@ -252,7 +252,7 @@ fn what_is_beyond_a_limit_is_refused_and_stores_nothing() {
 
 #[test]
 fn idle_ids_expire_in_steps_and_leave_nothing() {
-    let mut world = World::new(1);
+    let mut world = TransactionHarness::new(1);
     for number in 0..2 * TICK_CHANGES_MAX + 1 {
         world.ask_as(&number.to_string(), init(None), &TransactionCaller::default()).unwrap();
     }
@@ -268,13 +268,13 @@ fn idle_ids_expire_in_steps_and_leave_nothing() {
 
 #[test]
 fn a_damaged_record_is_read_consistently_and_a_newer_one_is_kept() {
-    let mut world = World::new(1);
+    let mut world = TransactionHarness::new(1);
     world.begin();
     world.entry().participants.insert(Participant::Group("billing".into()));
-    let (key, value) = (stored::key("a"), stored::value(world.entry()));
+    let (key, value) = (stored::key("a"), stored::encode_entry(world.entry()));
     assert_eq!(
         stored::read(&value),
-        Some(Entry { wakes: None, open_since: Duration::MAX, ..world.entry().clone() })
+        Some(TransactionalIdState { wakes: None, open_since: Duration::MAX, ..world.entry().clone() })
     );
     let mut chance = Chance::new(5);
     for _ in 0..5_000 {
@@ -313,13 +313,13 @@ struct Client {
 
 /// Sends a request while the coordinator may fail before it stores the change, or before it responds.
 fn ask_unreliably(
-    world: &mut World,
+    world: &mut TransactionHarness,
     chance: &mut Chance,
     asked: TransactionRequest,
-) -> Option<Asked> {
-    let request = Request::Id("a".into(), asked.clone(), TransactionCaller::default());
+) -> Option<TransactionTestResult> {
+    let request = TransactionCoordinatorRequest::Id("a".into(), asked.clone(), TransactionCaller::default());
     match chance.below(12) {
-        0 => drop(world.service.handle(Ticket(1), request, world.moment())),
+        0 => drop(world.service.handle(RequestTicket(1), request, world.moment())),
         1 => drop(world.send(request)),
         // The markers are left to the node's background task.
         2 => {
@@ -333,7 +333,7 @@ fn ask_unreliably(
 }
 
 impl Client {
-    fn step(&mut self, raises: bool, world: &mut World, chance: &mut Chance, seen: &mut History) {
+    fn step(&mut self, raises: bool, world: &mut TransactionHarness, chance: &mut Chance, seen: &mut History) {
         let Some(producer) = self.producer else {
             // Each new producer fences the other client, which should get some work done.
             let answer = (chance.below(8) == 0).then(|| ask_unreliably(world, chance, init(None)));
@@ -371,7 +371,7 @@ impl Client {
 fn under_failovers_and_late_requests_each_transaction_ends_once_and_as_its_client_said() {
     let mut committed = 0;
     for seed in 0..100 {
-        let (mut world, mut chance) = (World::new(seed), Chance::new(seed));
+        let (mut world, mut chance) = (TransactionHarness::new(seed), Chance::new(seed));
         let (mut seen, mut clients) = (History::default(), [Client::default(); 2]);
         for _ in 0..300 {
             match chance.below(20) {

@@ -21,7 +21,7 @@ pub(super) enum Assignor {
 
 /// A member as the assignor sees it.
 #[derive(Clone, Copy)]
-pub(super) struct Reader<'m> {
+pub(super) struct AssignorMember<'m> {
     /// The subscribed topics, sorted by id.
     pub topics: &'m [TopicId],
     pub assigned: &'m TopicIdPartitionSet,
@@ -40,7 +40,7 @@ impl Assignor {
     }
 
     /// Returns the target assignment of each member. `counts` has the number of partitions of each topic.
-    pub fn assign(self, readers: &[Reader], counts: &BTreeMap<TopicId, u32>) -> Vec<TopicIdPartitionSet> {
+    pub fn assign(self, readers: &[AssignorMember], counts: &BTreeMap<TopicId, u32>) -> Vec<TopicIdPartitionSet> {
         let mut subscribers: BTreeMap<TopicId, Vec<usize>> = BTreeMap::new();
         for (number, reader) in readers.iter().enumerate() {
             reader.topics.iter().for_each(|id| subscribers.entry(*id).or_default().push(number));
@@ -56,9 +56,9 @@ impl Assignor {
 }
 
 /// A topic, its partition count, and the indexes of its subscribers.
-type Subscribed = (TopicId, u32, Vec<usize>);
+type TopicSubscribers = (TopicId, u32, Vec<usize>);
 
-fn range(readers: usize, topics: Vec<Subscribed>) -> Vec<TopicIdPartitionSet> {
+fn range(readers: usize, topics: Vec<TopicSubscribers>) -> Vec<TopicIdPartitionSet> {
     let mut targets = vec![TopicIdPartitionSet::new(); readers];
     for (topic, count, subscribers) in topics {
         let (each, extra) = (count / subscribers.len() as u32, count % subscribers.len() as u32);
@@ -73,19 +73,19 @@ fn range(readers: usize, topics: Vec<Subscribed>) -> Vec<TopicIdPartitionSet> {
 
 /// The partitions of all topics that have the same subscribers. Any of the subscribers can take any of the partitions.
 #[derive(Default)]
-struct Pool {
+struct PartitionPool {
     /// The partitions of each member. The last one in a list is given away first.
     taken: BTreeMap<usize, Vec<Partition>>,
     free: Vec<Partition>,
 }
 
-fn uniform(readers: &[Reader], topics: Vec<Subscribed>) -> Vec<TopicIdPartitionSet> {
+fn uniform(readers: &[AssignorMember], topics: Vec<TopicSubscribers>) -> Vec<TopicIdPartitionSet> {
     let mut owners = BTreeMap::new();
     for (number, reader) in readers.iter().enumerate() {
         let kept = reader.assigned.iter().filter(|at| reader.topics.binary_search(&at.0).is_ok());
         owners.extend(kept.map(|at| (*at, number)));
     }
-    let (mut pools, mut loads) = (BTreeMap::<_, Pool>::new(), vec![0; readers.len()]);
+    let (mut pools, mut loads) = (BTreeMap::<_, PartitionPool>::new(), vec![0; readers.len()]);
     for (topic, count, subscribers) in topics {
         // Pools with few subscribers come first, because they have the least choice.
         let pool = pools.entry((subscribers.len(), subscribers)).or_default();
@@ -104,7 +104,7 @@ fn uniform(readers: &[Reader], topics: Vec<Subscribed>) -> Vec<TopicIdPartitionS
         taken.sort_unstable_by_key(|&(topic, partition)| (partition, topic));
     }
     for ((_, subscribers), pool) in &mut pools {
-        pool.deal(subscribers, &mut loads);
+        pool.assign_free_partitions(subscribers, &mut loads);
     }
     for _ in 0..ROUNDS_MAX {
         let mut has_moved = false;
@@ -122,9 +122,9 @@ fn uniform(readers: &[Reader], topics: Vec<Subscribed>) -> Vec<TopicIdPartitionS
     targets
 }
 
-impl Pool {
+impl PartitionPool {
     /// Assigns each free partition to the member that has the fewest.
-    fn deal(&mut self, subscribers: &[usize], loads: &mut [usize]) {
+    fn assign_free_partitions(&mut self, subscribers: &[usize], loads: &mut [usize]) {
         let mut takers = by_load(subscribers, loads);
         for at in std::mem::take(&mut self.free) {
             let Some((_, taker)) = takers.pop_first() else { return };
@@ -173,7 +173,7 @@ mod tests {
         counts: &[u32],
     ) -> Vec<TopicIdPartitionSet> {
         let none = TopicIdPartitionSet::new();
-        let readers = topics.iter().enumerate().map(|(number, topics)| Reader {
+        let readers = topics.iter().enumerate().map(|(number, topics)| AssignorMember {
             topics,
             assigned: assigned.get(number).unwrap_or(&none),
         });

@@ -1,7 +1,7 @@
 //! Describes KIP-848 consumer groups for operators and tools.
 
-use super::Consumers;
-use super::member::Member;
+use super::ConsumerGroupState;
+use super::member::ConsumerMemberState;
 use super::topic_list::TopicList;
 use duramen_api::groups::assigned::{
     ConsumerGroup, ConsumerMember, PAUSES, TopicIdPartitionSet, TopicPartitions,
@@ -11,8 +11,8 @@ use duramen_model::TopicName;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-impl Consumers {
-    pub fn listed(&self) -> ListedGroup {
+impl ConsumerGroupState {
+    pub fn to_listing(&self) -> ListedGroup {
         ListedGroup {
             group: self.group.to_string(),
             protocol_type: consumer::PROTOCOL_TYPE.into(),
@@ -23,17 +23,17 @@ impl Consumers {
     }
 
     /// The topics that members subscribe to.
-    pub fn subscribed(&self) -> BTreeSet<TopicName> {
+    pub fn subscribed_topics(&self) -> BTreeSet<TopicName> {
         let list = &*self.list;
         let mut all: Vec<_> = self.members.values().map(|member| &member.subscription).collect();
         all.dedup();
-        let names = all.into_iter().flat_map(|one| one.found(list).into_iter().chain(&one.names));
+        let names = all.into_iter().flat_map(|one| one.existing_topic_names(list).into_iter().chain(&one.names));
         names.cloned().collect()
     }
 
     /// Describes the group at `now` (monotonic) in the form of a classic group, so that lag and diagnoses are computed
     /// the same way for both.
-    pub fn described(&self, now: Duration) -> DescribedGroup {
+    pub fn to_description(&self, now: Duration) -> DescribedGroup {
         let list = &*self.list;
         let members = self.members.iter().map(|(id, member)| {
             // A free partition is attributed to the member that gets it with its next heartbeat.
@@ -41,7 +41,7 @@ impl Consumers {
             let reads = member.assigned.iter().chain(&member.revoking).chain(coming);
             let reads = by_topic(&reads.copied().collect(), list);
             let reads: Vec<_> = reads.into_iter().map(|(_, name, all)| (name, all)).collect();
-            let topics: Vec<_> = member.subscription.found(list).into_iter().cloned().collect();
+            let topics: Vec<_> = member.subscription.existing_topic_names(list).into_iter().cloned().collect();
             DescribedMember {
                 member: id.clone(),
                 instance: member.instance.clone(),
@@ -70,7 +70,7 @@ impl Consumers {
     /// Returns the details that [`Consumers::described`] cannot express.
     pub(super) fn details(&self) -> ConsumerGroup {
         let list = &*self.list;
-        let member = |member: &Member| ConsumerMember {
+        let member = |member: &ConsumerMemberState| ConsumerMember {
             epoch: if member.is_paused { PAUSES } else { member.epoch },
             rack: member.rack.clone(),
             names: member.subscription.names.clone(),

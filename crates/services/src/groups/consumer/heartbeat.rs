@@ -1,9 +1,9 @@
 //! Handles heartbeats, with which members join, stay in and leave a group.
 
-use super::Consumers;
+use super::ConsumerGroupState;
 use super::assignors::Assignor;
-use super::member::{CONFIRMATION_WAIT, Member};
-use super::reconcile::Changed;
+use super::member::{CONFIRMATION_WAIT, ConsumerMemberState};
+use super::reconcile::HeartbeatEffect;
 use super::subscription::Subscription;
 use crate::groups::member::rebalance_timeout;
 use crate::groups::turn::GroupStep;
@@ -46,7 +46,7 @@ pub(super) fn check(beat: &ConsumerHeartbeat) -> Result<(), ConsumerError> {
     Err(ConsumerError::Invalid(broken))
 }
 
-impl Consumers {
+impl ConsumerGroupState {
     /// Handles a heartbeat that has passed [`check`]. An error leaves all records as they are.
     pub(super) fn heartbeat(
         &mut self,
@@ -76,10 +76,10 @@ impl Consumers {
             }
             id => id.to_owned(),
         };
-        let mut changed = Changed::Nothing;
+        let mut changed = HeartbeatEffect::Nothing;
         if beat.epoch == JOINS {
             self.join(&id, known.as_deref(), beat, turn);
-            changed = Changed::Released;
+            changed = HeartbeatEffect::Released;
         }
         changed = changed.max(self.update(&id, beat, subscription, turn));
         self.assign_if_due(turn);
@@ -91,13 +91,13 @@ impl Consumers {
         if beat.epoch == JOINS || beat.epoch == member.epoch {
             changed = changed.max(self.reconcile(&mut member, beat.owned.as_ref(), turn));
         }
-        if changed >= Changed::Assignment {
+        if changed >= HeartbeatEffect::Assignment {
             member.stores_epochs = turn.topics.version().stores_epochs;
-            member.advance(self.generation, changed == Changed::Released);
+            member.advance(self.generation, changed == HeartbeatEffect::Released);
         }
-        let answer = self.answer(id.clone(), &member, beat, turn);
+        let answer = self.heartbeat_response(id.clone(), &member, beat, turn);
         self.members.insert(id, member);
-        if changed > Changed::Nothing {
+        if changed > HeartbeatEffect::Nothing {
             self.store(&answer.member, turn);
         }
         Ok(answer)
@@ -106,7 +106,7 @@ impl Consumers {
     /// Returns the id under which the group knows the sender, or `None` if the sender joins for the first time.
     fn sender(&self, beat: &ConsumerHeartbeat) -> Result<Option<String>, ConsumerError> {
         let member = self.members.get(&beat.member);
-        let is_same = |member: &Member| beat.instance.is_none() || member.instance == beat.instance;
+        let is_same = |member: &ConsumerMemberState| beat.instance.is_none() || member.instance == beat.instance;
         let Some(member) = member.filter(|member| is_same(member)) else {
             return match (self.member_of(beat.instance.as_deref()), beat.epoch) {
                 (_, JOINS) if member.is_some() => {
@@ -128,7 +128,7 @@ impl Consumers {
     }
 
     /// The member with this instance id.
-    fn member_of(&self, instance: Option<&str>) -> Option<(&String, &Member)> {
+    fn member_of(&self, instance: Option<&str>) -> Option<(&String, &ConsumerMemberState)> {
         let instance = instance?;
         self.members.iter().find(|(_, member)| member.instance.as_deref() == Some(instance))
     }
@@ -138,11 +138,11 @@ impl Consumers {
     fn join(&mut self, id: &str, before: Option<&str>, beat: &ConsumerHeartbeat, turn: &mut GroupStep) {
         let now = turn.now.monotonic;
         let mut member = before.and_then(|id| self.members.remove(id)).unwrap_or_else(|| {
-            self.outdate(format!("member {id} joined"), now);
-            Member {
+            self.invalidate_targets(format!("member {id} joined"), now);
+            ConsumerMemberState {
                 instance: beat.instance.clone(),
                 epoch: self.retired_epoch,
-                ..Member::default()
+                ..ConsumerMemberState::default()
             }
         });
         if let Some(before) = before.filter(|before| *before != id) {
@@ -156,7 +156,7 @@ impl Consumers {
         (member.client, member.host) = (beat.client.clone(), beat.host.clone());
         (member.is_paused, member.owner) = (false, None);
         (member.heard_at, member.unconfirmed_until) = (now, now + CONFIRMATION_WAIT);
-        self.check_at(member.removed_at(turn.options.session_timeout));
+        self.schedule_timeout_check(member.removed_at(turn.options.session_timeout));
         self.members.insert(id.to_owned(), member);
     }
 
@@ -167,8 +167,8 @@ impl Consumers {
         beat: &ConsumerHeartbeat,
         subscription: Option<Subscription>,
         turn: &GroupStep,
-    ) -> Changed {
-        let Some(member) = self.members.get(id) else { return Changed::Nothing };
+    ) -> HeartbeatEffect {
+        let Some(member) = self.members.get(id) else { return HeartbeatEffect::Nothing };
         let kept = member.assignor.filter(|_| beat.epoch != JOINS);
         let assignor = beat.assignor.as_deref().and_then(Assignor::named).or(kept);
         let is_resolved = subscription.is_some();
@@ -181,9 +181,9 @@ impl Consumers {
         let mut is_changed = assignor != member.assignor || subscription.is_some();
         if has_other_topics || assignor != member.assignor {
             let what = if beat.epoch == JOINS { "joined" } else { "changed its subscription" };
-            self.outdate(format!("member {id} {what}"), turn.now.monotonic);
+            self.invalidate_targets(format!("member {id} {what}"), turn.now.monotonic);
         }
-        let Some(member) = self.members.get_mut(id) else { return Changed::Nothing };
+        let Some(member) = self.members.get_mut(id) else { return HeartbeatEffect::Nothing };
         member.assignor = assignor;
         if is_resolved {
             member.resolved = Some((self.list.stamp, turn.now.monotonic));
@@ -204,10 +204,10 @@ impl Consumers {
             member.rack.clone_from(&beat.rack);
             is_changed = true;
         }
-        if is_changed { Changed::Record } else { Changed::Nothing }
+        if is_changed { HeartbeatEffect::Record } else { HeartbeatEffect::Nothing }
     }
 
-    fn answer(&self, id: String, member: &Member, beat: &ConsumerHeartbeat, turn: &GroupStep) -> HeartbeatAssignment {
+    fn heartbeat_response(&self, id: String, member: &ConsumerMemberState, beat: &ConsumerHeartbeat, turn: &GroupStep) -> HeartbeatAssignment {
         let is_settled = !self.is_outdated && member.is_settled();
         let longest = if is_settled { INTERVAL_MAX } else { UNSETTLED_INTERVAL_MAX };
         // After an error, clients send their full state, and expect the full assignment in return.
@@ -235,7 +235,7 @@ impl Consumers {
     }
 
     /// Removes members at an operator's request, which arrives as the classic protocol's `LeaveGroup`.
-    pub(super) fn expel(
+    pub(super) fn remove_by_operator(
         &mut self,
         members: Vec<LeavingMember>,
         turn: &mut GroupStep,

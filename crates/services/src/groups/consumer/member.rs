@@ -2,7 +2,7 @@
 
 use super::assignors::Assignor;
 use super::subscription::Subscription;
-use super::topic_list::Stamp;
+use super::topic_list::TopicListFingerprint;
 use duramen_api::groups::assigned::TopicIdPartitionSet;
 use duramen_model::TopicId;
 use std::collections::BTreeMap;
@@ -14,7 +14,7 @@ pub(super) const CONFIRMATION_WAIT: Duration = Duration::from_secs(15);
 
 /// A member of a group. The fields up to `assigned_in` are stored.
 #[derive(Debug, Default)]
-pub(super) struct Member {
+pub(super) struct ConsumerMemberState {
     pub instance: Option<String>,
     pub rack: Option<String>,
     pub client: String,
@@ -50,12 +50,12 @@ pub(super) struct Member {
     /// The monotonic time before which no partition is revoked from the member; see [`CONFIRMATION_WAIT`].
     pub unconfirmed_until: Duration,
     /// The stamp of the topic list against which the subscription was last resolved, and the monotonic time of that.
-    pub resolved: Option<(Stamp, Duration)>,
+    pub resolved: Option<(TopicListFingerprint, Duration)>,
     /// The id of the newest topic that the subscription has been checked against.
     pub newest_topic: u32,
 }
 
-impl Member {
+impl ConsumerMemberState {
     pub fn is_settled(&self) -> bool {
         self.revoking.is_empty() && self.assigned == self.target
     }

@@ -36,18 +36,18 @@ use duramen_api::groups::MemberExit;
 use duramen_api::groups::assigned::{ConsumerError, TopicIdPartitionSet};
 use duramen_api::groups::{GroupError, GroupState, GroupMemberIdentity, CommittedOffset, TopicPartition};
 use duramen_model::TopicId;
-use member::Member;
+use member::ConsumerMemberState;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use subscription::Matches;
+use subscription::PatternMatchCache;
 
 /// The minimum interval between target computations, so that members that join together cost only one.
 const ASSIGN_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The members of a KIP-848 group and their assignments.
 #[derive(Debug, Default)]
-pub(super) struct Consumers {
+pub(super) struct ConsumerGroupState {
     group: Arc<str>,
     /// The cluster's topics, as of the request or timer being handled.
     list: Arc<TopicList>,
@@ -58,7 +58,7 @@ pub(super) struct Consumers {
     retired_epoch: i32,
     /// Whether `generation` or `retired_epoch` has changed, so that the group's record must be stored.
     is_record_due: bool,
-    members: BTreeMap<String, Member>,
+    members: BTreeMap<String, ConsumerMemberState>,
     /// The partitions that are assigned to a member, or being revoked from one.
     held: TopicIdPartitionSet,
     assignor: Assignor,
@@ -68,11 +68,11 @@ pub(super) struct Consumers {
     assigns_at: Duration,
     /// The partition counts that the targets were computed for, and the stamp of the topic list that they were last
     /// checked against.
-    counts: (BTreeMap<TopicId, u32>, topic_list::Stamp),
+    counts: (BTreeMap<TopicId, u32>, topic_list::TopicListFingerprint),
     /// The id of the newest topic that any member knows of.
     newest_topic: u32,
     /// The cached matches of each subscription pattern.
-    matches: BTreeMap<String, Matches>,
+    matches: BTreeMap<String, PatternMatchCache>,
     /// The cause of the last rebalance, and the monotonic time at which it began.
     cause: (String, Duration),
     last_exit: Option<MemberExit>,
@@ -80,7 +80,7 @@ pub(super) struct Consumers {
     checks_at: Option<Duration>,
 }
 
-impl Consumers {
+impl ConsumerGroupState {
     pub fn has_members(&self) -> bool {
         !self.members.is_empty()
     }
@@ -100,7 +100,7 @@ impl Consumers {
         positions: &[(TopicPartition, CommittedOffset)],
     ) -> Result<(), ConsumerError> {
         let is_kept = |(at, _): &(TopicPartition, CommittedOffset)| {
-            let known = self.members.get(&by.member).zip(self.list.number(&at.topic));
+            let known = self.members.get(&by.member).zip(self.list.id_of(&at.topic));
             known.is_some_and(|(member, id)| member.holds_since((id, at.partition), by.generation))
         };
         match self.check_epoch(by) {
@@ -113,7 +113,7 @@ impl Consumers {
         match () {
             () if self.members.is_empty() => GroupState::Empty,
             () if self.is_outdated => GroupState::PreparingRebalance,
-            () if self.members.values().all(Member::is_settled) => GroupState::Stable,
+            () if self.members.values().all(ConsumerMemberState::is_settled) => GroupState::Stable,
             () => GroupState::CompletingRebalance,
         }
     }
@@ -147,20 +147,20 @@ impl Consumers {
     }
 
     /// Schedules a check for timed-out members no later than `at`.
-    fn check_at(&mut self, at: Duration) {
+    fn schedule_timeout_check(&mut self, at: Duration) {
         self.checks_at = Some(self.checks_at.map_or(at, |known| known.min(at)));
     }
 
     /// Marks the targets for recomputation. Must be called before the change that makes it necessary.
-    fn outdate(&mut self, cause: String, now: Duration) {
-        let goes_on = self.is_outdated || !self.members.values().all(Member::is_settled);
+    fn invalidate_targets(&mut self, cause: String, now: Duration) {
+        let goes_on = self.is_outdated || !self.members.values().all(ConsumerMemberState::is_settled);
         self.cause = (cause, if goes_on { self.cause.1 } else { now });
         self.is_outdated = true;
     }
 
     /// Removes a member, which frees its partitions.
     fn remove(&mut self, id: &str, what: &str, turn: &mut GroupStep) {
-        self.outdate(format!("member {id} {what}"), turn.now.monotonic);
+        self.invalidate_targets(format!("member {id} {what}"), turn.now.monotonic);
         let Some(member) = self.members.remove(id) else { return };
         self.last_exit = Some(MemberExit::Left { poll_interval: member.rebalance_timeout });
         for at in member.assigned.iter().chain(&member.revoking) {
@@ -177,6 +177,6 @@ impl Consumers {
     }
 
     fn store(&self, id: &str, turn: &mut GroupStep) {
-        turn.change(member_key(&self.group, id), self.members.get(id).map(stored::member));
+        turn.change(member_key(&self.group, id), self.members.get(id).map(stored::encode_member));
     }
 }

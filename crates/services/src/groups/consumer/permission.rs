@@ -1,13 +1,13 @@
 //! Applies the permission rules of `../permission.rs` to the members of KIP-848 groups.
 
-use super::Consumers;
-use super::member::Member;
+use super::ConsumerGroupState;
+use super::member::ConsumerMemberState;
 use super::topic_list::TopicList;
 use crate::groups::permission::{check_all, check_one, check_own};
 use duramen_api::groups::assigned::{ConsumerHeartbeat, JOINS};
 use duramen_api::groups::{GroupError, GroupRequest, Permissions};
 
-impl Consumers {
+impl ConsumerGroupState {
     /// Authorizes a heartbeat. Joining, leaving and changing a subscription move the partitions of all members, so they
     /// are checked against all members.
     pub(super) fn authorize_heartbeat(
@@ -54,7 +54,7 @@ impl Consumers {
 
 /// Checks that the client may affect these members.
 fn check_members<'m>(
-    members: impl IntoIterator<Item = &'m Member>,
+    members: impl IntoIterator<Item = &'m ConsumerMemberState>,
     client: &dyn Permissions,
     list: &TopicList,
 ) -> Result<(), GroupError> {
@@ -62,7 +62,7 @@ fn check_members<'m>(
     // Usually all members have the same owner and subscription.
     all.dedup_by(|a, b| a.owner == b.owner && a.subscription.topics == b.subscription.topics);
     all.into_iter().try_for_each(|member| {
-        let reads = member.subscription.found(list);
+        let reads = member.subscription.existing_topic_names(list);
         let names = || reads.iter().copied().cloned().collect::<Vec<_>>();
         match &member.owner {
             Some(owner) if owner != client.name() => check_all(reads.iter().copied(), client),

@@ -1,8 +1,8 @@
 //! Computes target assignments, and moves individual members towards their targets.
 
-use super::assignors::{Assignor, Reader};
-use super::member::{CONFIRMATION_WAIT, Member};
-use super::{ASSIGN_INTERVAL, Consumers};
+use super::assignors::{Assignor, AssignorMember};
+use super::member::{CONFIRMATION_WAIT, ConsumerMemberState};
+use super::{ASSIGN_INTERVAL, ConsumerGroupState};
 use crate::groups::turn::GroupStep;
 use duramen_api::groups::assigned::TopicIdPartitionSet;
 use duramen_model::TopicId;
@@ -15,7 +15,7 @@ const PAUSED_CHANGED_MAX: usize = 4;
 
 /// The effect of a heartbeat on its member, ordered from least to most significant.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Changed {
+pub(super) enum HeartbeatEffect {
     Nothing,
     /// Only the member's metadata changed.
     Record,
@@ -25,7 +25,7 @@ pub(super) enum Changed {
     Released,
 }
 
-impl Consumers {
+impl ConsumerGroupState {
     /// Recomputes the targets if members or topics have changed, at most once per `ASSIGN_INTERVAL`.
     pub(super) fn assign_if_due(&mut self, turn: &mut GroupStep) {
         let (list, now) = (Arc::clone(&self.list), turn.now.monotonic);
@@ -38,7 +38,7 @@ impl Consumers {
             && self.has_members()
             && self.counts.0.iter().any(|(id, count)| list.partitions(*id) != *count)
         {
-            self.outdate("a topic was deleted, or has more partitions".into(), now);
+            self.invalidate_targets("a topic was deleted, or has more partitions".into(), now);
         }
         if !self.is_outdated || now < self.assigns_at {
             return;
@@ -74,7 +74,7 @@ impl Consumers {
         // A member with an instance id keeps its range when it comes back with another member id.
         members.sort_by(|(a, _), (b, _)| a.instance.cmp(&b.instance));
         let readers =
-            members.iter().map(|(member, topics)| Reader { topics, assigned: &member.assigned });
+            members.iter().map(|(member, topics)| AssignorMember { topics, assigned: &member.assigned });
         let targets = self.assignor.assign(&readers.collect::<Vec<_>>(), &counts);
         let mut is_changed = false;
         for ((member, _), target) in members.into_iter().zip(targets) {
@@ -88,10 +88,10 @@ impl Consumers {
     /// has just reported.
     pub(super) fn reconcile(
         &mut self,
-        member: &mut Member,
+        member: &mut ConsumerMemberState,
         owned: Option<&TopicIdPartitionSet>,
         turn: &mut GroupStep,
-    ) -> Changed {
+    ) -> HeartbeatEffect {
         let (list, now) = (Arc::clone(&self.list), turn.now.monotonic);
         let is_deleted = |at: &(TopicId, u32)| list.get(at.0).is_none();
         let is_owned = |at: &(TopicId, u32)| owned.map(|owned| owned.contains(at));
@@ -99,9 +99,9 @@ impl Consumers {
             member.unconfirmed_until = now;
         }
         if !member.revoking.iter().all(|at| is_owned(at) == Some(false) || is_deleted(at)) {
-            return Changed::Nothing;
+            return HeartbeatEffect::Nothing;
         }
-        let mut changed = if self.release(member) { Changed::Released } else { Changed::Nothing };
+        let mut changed = if self.release(member) { HeartbeatEffect::Released } else { HeartbeatEffect::Nothing };
         if member.is_settled() {
             return changed;
         }
@@ -124,16 +124,16 @@ impl Consumers {
             member.revoking.extend(surplus);
             member.assigned.retain(|at| !member.revoking.contains(at));
             member.release_due = now + member.rebalance_timeout;
-            self.check_at(member.release_due);
+            self.schedule_timeout_check(member.release_due);
         }
         if !deleted.is_empty() || member.assigned.len() != before {
-            changed = changed.max(Changed::Assignment);
+            changed = changed.max(HeartbeatEffect::Assignment);
         }
         changed
     }
 
     /// Frees the partitions that were being revoked from a member. Returns whether there were any.
-    pub(super) fn release(&mut self, member: &mut Member) -> bool {
+    pub(super) fn release(&mut self, member: &mut ConsumerMemberState) -> bool {
         let released = std::mem::take(&mut member.revoking);
         for at in &released {
             self.held.remove(at);
@@ -143,7 +143,7 @@ impl Consumers {
 
     /// Frees the partitions in `taker`'s target that paused members hold. A paused member reads nothing, so it need not
     /// confirm their release.
-    fn take_from_paused(&mut self, taker: &Member, turn: &mut GroupStep) {
+    fn take_from_paused(&mut self, taker: &ConsumerMemberState, turn: &mut GroupStep) {
         let paused = self.members.iter_mut().filter(|(_, member)| member.is_paused);
         let givers = paused.filter(|(_, member)| !member.assigned.is_disjoint(&taker.target));
         let mut changed = Vec::new();

@@ -1,11 +1,11 @@
 //! Connects KIP-848 groups to the rest of the coordinator: requests, timers, records, and changes of a group's type.
 
 use super::member::CONFIRMATION_WAIT;
-use super::{Consumers, heartbeat, stored};
-use crate::fold::Step;
-use crate::groups::Groups;
-use crate::groups::group::{Group, Phase};
-use crate::groups::stored::{Unreadable, group_key};
+use super::{ConsumerGroupState, heartbeat, stored};
+use crate::fold::ServiceStep;
+use crate::groups::GroupCoordinatorState;
+use crate::groups::group::{Group, RebalancePhase};
+use crate::groups::stored::{UnreadableGroupRecord, group_key};
 use crate::groups::turn::GroupStep;
 use bytes::Bytes;
 use duramen_api::groups::assigned::{
@@ -17,8 +17,8 @@ use duramen_api::groups::{
 use std::sync::Arc;
 use std::time::Duration;
 
-impl Groups {
-    pub(in crate::groups) fn ask_consumer(
+impl GroupCoordinatorState {
+    pub(in crate::groups) fn handle_consumer_request(
         &mut self,
         id: &str,
         request: ConsumerRequest,
@@ -39,20 +39,20 @@ impl Groups {
         }
         let is_too_many = self.groups.len() > GROUPS_MAX;
         let group = self.groups.get_mut(id).ok_or(GroupError::UnknownGroup)?;
-        let is_new = group.is_nothing();
-        let answer = group.ask_consumer(request, client, turn);
-        if is_new && is_too_many && !group.is_nothing() {
+        let is_new = group.has_no_state();
+        let answer = group.handle_consumer_request(request, client, turn);
+        if is_new && is_too_many && !group.has_no_state() {
             self.groups.remove(id);
-            turn.step = Step::default();
+            turn.step = ServiceStep::default();
             return Err(GroupError::TooManyGroups.into());
         }
-        self.plan(id);
+        self.reschedule_group(id);
         answer
     }
 }
 
 impl Group {
-    fn ask_consumer(
+    fn handle_consumer_request(
         &mut self,
         request: ConsumerRequest,
         client: Option<&dyn Permissions>,
@@ -70,11 +70,11 @@ impl Group {
                 self.consumers.iter().try_for_each(|all| all.check_epoch(&by))?;
                 Ok(ConsumerResponse::Checked)
             }
-            ConsumerRequest::Describe if self.is_nothing() => Err(GroupError::UnknownGroup.into()),
+            ConsumerRequest::Describe if self.has_no_state() => Err(GroupError::UnknownGroup.into()),
             ConsumerRequest::Describe => {
                 let details = self.consumers.as_ref().map(|all| all.details());
                 Ok(ConsumerResponse::Described(Box::new((
-                    self.described(turn.now.monotonic),
+                    self.to_description(turn.now.monotonic),
                     details,
                 ))))
             }
@@ -94,7 +94,7 @@ impl Group {
                 let (group, generation) = (Arc::clone(&self.id), self.generation);
                 let list = Arc::clone(&turn.topic_list);
                 let mut new =
-                    Box::new(Consumers { group, list, generation, ..Consumers::default() });
+                    Box::new(ConsumerGroupState { group, list, generation, ..ConsumerGroupState::default() });
                 if beat.epoch == JOINS && !self.members.is_empty() {
                     client.map_or(Ok(()), |client| new.authorize_heartbeat(beat, client))?;
                     return Err(ConsumerError::Classic);
@@ -102,7 +102,7 @@ impl Group {
                 let answer = new.heartbeat(beat, client, turn)?;
                 new.is_record_due = true;
                 self.promised.clear();
-                (self.phase, self.sync_due, self.consumers) = (Phase::Empty, None, Some(new));
+                (self.phase, self.sync_due, self.consumers) = (RebalancePhase::Empty, None, Some(new));
                 answer
             }
         };
@@ -127,7 +127,7 @@ impl Group {
         turn: &mut GroupStep,
     ) -> GroupResponse {
         let Some(consumers) = &mut self.consumers else { return self.leave(members, turn) };
-        let answer = consumers.expel(members, turn);
+        let answer = consumers.remove_by_operator(members, turn);
         self.store_consumers(turn);
         answer
     }
@@ -150,7 +150,7 @@ impl Group {
         };
         consumers.is_record_due = false;
         (self.generation, self.stored_at) = (consumers.generation, turn.now.wall);
-        self.record = Some(stored::group(consumers, self.stored_at));
+        self.record = Some(stored::encode_group(consumers, self.stored_at));
         turn.change(group_key(&self.id), self.record.clone());
     }
 
@@ -165,15 +165,15 @@ impl Group {
     /// The current record of a member.
     pub fn member_record(&self, id: &str) -> Option<Bytes> {
         let member = self.consumers.as_ref().and_then(|consumers| consumers.members.get(id));
-        member.map(stored::member).or_else(|| self.member_records.get(id).cloned())
+        member.map(stored::encode_member).or_else(|| self.member_records.get(id).cloned())
     }
 
     /// Rebuilds the group from its stored records if it is a KIP-848 group, and returns whether it is one. Every
     /// member's timeouts restart at `now`.
-    pub fn restore_consumers(&mut self, now: Duration) -> Result<bool, Unreadable> {
+    pub fn restore_consumers(&mut self, now: Duration) -> Result<bool, UnreadableGroupRecord> {
         let is_of_type = |record: &Bytes| record.first() == Some(&stored::GROUP_VERSION);
         let Some(record) = self.record.clone().filter(is_of_type) else {
-            return if self.member_records.is_empty() { Ok(false) } else { Err(Unreadable) };
+            return if self.member_records.is_empty() { Ok(false) } else { Err(UnreadableGroupRecord) };
         };
         let (mut all, stored_at) = stored::read_group(record)?;
         for (id, record) in &self.member_records {

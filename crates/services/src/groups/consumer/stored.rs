@@ -1,10 +1,10 @@
 //! The stored records of KIP-848 groups and their members. `docs/formats/groups.md` specifies the byte layout.
 
-use super::Consumers;
+use super::ConsumerGroupState;
 use super::assignors::Assignor;
-use super::member::Member;
+use super::member::ConsumerMemberState;
 use super::subscription::Subscription;
-use crate::groups::stored::{Reader, Unreadable, millis, put, put_len};
+use crate::groups::stored::{Reader, UnreadableGroupRecord, millis, put, put_len};
 use bytes::{Buf, BufMut, Bytes};
 use duramen_api::groups::assigned::TopicIdPartitionSet;
 use duramen_model::{Timestamp, TopicId, TopicName};
@@ -17,7 +17,7 @@ const MEMBER_VERSION: u8 = 1;
 /// The version of a member's record that ends with the epoch of each partition.
 const MEMBER_VERSION_WITH_EPOCHS: u8 = 2;
 
-pub(super) fn group(consumers: &Consumers, at: Timestamp) -> Bytes {
+pub(super) fn encode_group(consumers: &ConsumerGroupState, at: Timestamp) -> Bytes {
     let mut value = vec![GROUP_VERSION];
     value.put_i32(consumers.generation);
     value.put_i64(at.0);
@@ -26,14 +26,14 @@ pub(super) fn group(consumers: &Consumers, at: Timestamp) -> Bytes {
 }
 
 /// Decodes a group without its members, and the time at which it was stored.
-pub(super) fn read_group(value: Bytes) -> Result<(Consumers, Timestamp), Unreadable> {
+pub(super) fn read_group(value: Bytes) -> Result<(ConsumerGroupState, Timestamp), UnreadableGroupRecord> {
     let mut reader = Reader::new(value, GROUP_VERSION)?;
     let (generation, at) = (reader.0.try_get_i32()?, Timestamp(reader.0.try_get_i64()?));
     let retired_epoch = reader.0.try_get_i32()?;
-    reader.end((Consumers { generation, retired_epoch, ..Consumers::default() }, at))
+    reader.end((ConsumerGroupState { generation, retired_epoch, ..ConsumerGroupState::default() }, at))
 }
 
-pub(super) fn member(member: &Member) -> Bytes {
+pub(super) fn encode_member(member: &ConsumerMemberState) -> Bytes {
     let Subscription { names, pattern, topics, .. } = &member.subscription;
     let mut value =
         vec![if member.stores_epochs { MEMBER_VERSION_WITH_EPOCHS } else { MEMBER_VERSION }];
@@ -66,11 +66,11 @@ pub(super) fn member(member: &Member) -> Bytes {
     value.into()
 }
 
-pub(super) fn read_member(value: Bytes) -> Result<Member, Unreadable> {
+pub(super) fn read_member(value: Bytes) -> Result<ConsumerMemberState, UnreadableGroupRecord> {
     let stores_epochs = value.first() == Some(&MEMBER_VERSION_WITH_EPOCHS);
     let version = if stores_epochs { MEMBER_VERSION_WITH_EPOCHS } else { MEMBER_VERSION };
     let mut reader = Reader::new(value, version)?;
-    let mut member = Member {
+    let mut member = ConsumerMemberState {
         stores_epochs,
         epoch: reader.0.try_get_i32()?,
         previous_epoch: reader.0.try_get_i32()?,
@@ -80,16 +80,16 @@ pub(super) fn read_member(value: Bytes) -> Result<Member, Unreadable> {
         instance: optional(&mut reader)?,
         rack: optional(&mut reader)?,
         assignor: match optional(&mut reader)? {
-            Some(name) => Some(Assignor::named(&name).ok_or(Unreadable)?),
+            Some(name) => Some(Assignor::named(&name).ok_or(UnreadableGroupRecord)?),
             None => None,
         },
         client: reader.text()?,
         host: reader.text()?,
-        ..Member::default()
+        ..ConsumerMemberState::default()
     };
     let (pattern, mut names, mut topics) = (reader.text()?, Vec::new(), Vec::new());
     for _ in 0..reader.0.try_get_u32()? {
-        names.push(TopicName::new(&reader.text()?).map_err(|_| Unreadable)?);
+        names.push(TopicName::new(&reader.text()?).map_err(|_| UnreadableGroupRecord)?);
     }
     for _ in 0..reader.0.try_get_u32()? {
         topics.push(TopicId(reader.0.try_get_u32()?));
@@ -106,14 +106,14 @@ pub(super) fn read_member(value: Bytes) -> Result<Member, Unreadable> {
 /// Decodes and re-encodes a member record, for fuzzing. Returns `None` if the record is unreadable.
 #[doc(hidden)]
 pub fn reencode_member(stored: &[u8]) -> Option<Bytes> {
-    read_member(Bytes::copy_from_slice(stored)).ok().as_ref().map(member)
+    read_member(Bytes::copy_from_slice(stored)).ok().as_ref().map(encode_member)
 }
 
-fn optional(reader: &mut Reader) -> Result<Option<String>, Unreadable> {
+fn optional(reader: &mut Reader) -> Result<Option<String>, UnreadableGroupRecord> {
     Ok(Some(reader.text()?).filter(|text| !text.is_empty()))
 }
 
-fn partitions(reader: &mut Reader) -> Result<TopicIdPartitionSet, Unreadable> {
+fn partitions(reader: &mut Reader) -> Result<TopicIdPartitionSet, UnreadableGroupRecord> {
     let mut all = TopicIdPartitionSet::new();
     for _ in 0..reader.0.try_get_u32()? {
         all.insert((TopicId(reader.0.try_get_u32()?), reader.0.try_get_u32()?));

@@ -1,7 +1,7 @@
 //! A member's subscription, and its resolution to topics.
 
-use super::Consumers;
-use super::member::Member;
+use super::ConsumerGroupState;
+use super::member::ConsumerMemberState;
 use super::pattern::compile_pattern;
 use super::topic_list::TopicList;
 use crate::groups::turn::GroupStep;
@@ -33,7 +33,7 @@ pub(super) struct Subscription {
 /// The topics that a pattern matches, among those with ids up to `tried_up_to`. A topic never changes its name, so each
 /// is tested only once.
 #[derive(Debug, Default)]
-pub(super) struct Matches {
+pub(super) struct PatternMatchCache {
     tried_up_to: u32,
     topics: Vec<TopicId>,
 }
@@ -49,12 +49,12 @@ impl Subscription {
     }
 
     /// The names of `topics`, without those that were deleted.
-    pub fn found<'l>(&self, list: &'l TopicList) -> Vec<&'l TopicName> {
+    pub fn existing_topic_names<'l>(&self, list: &'l TopicList) -> Vec<&'l TopicName> {
         self.topics.iter().filter_map(|id| Some(&list.get(*id)?.name)).collect()
     }
 }
 
-impl Consumers {
+impl ConsumerGroupState {
     /// Resolves the member's subscription after this heartbeat. Returns `None` if nothing that it depends on has
     /// changed.
     pub(super) fn resolve(
@@ -66,7 +66,7 @@ impl Consumers {
     ) -> Result<Option<Subscription>, ConsumerError> {
         let list = &*Arc::clone(&self.list);
         let member = id.and_then(|id| self.members.get(id));
-        let is_current = |member: &Member| {
+        let is_current = |member: &ConsumerMemberState| {
             member.resolved.is_some_and(|(stamp, at)| {
                 let is_recent = turn.now.monotonic < at + PERMISSIONS_INTERVAL;
                 stamp == list.stamp && (client.is_none() || is_recent)
@@ -84,7 +84,7 @@ impl Consumers {
         names.sort_unstable();
         names.dedup();
         let mut found = self.matching(&pattern, list)?;
-        found.extend(names.iter().filter_map(|name| list.number(name)));
+        found.extend(names.iter().filter_map(|name| list.id_of(name)));
         found.sort_unstable();
         found.dedup();
         let mut topics = Vec::with_capacity(found.len());
@@ -112,7 +112,7 @@ impl Consumers {
     pub(super) fn expected_topics(&mut self) -> Vec<Arc<Vec<TopicId>>> {
         let list = &*Arc::clone(&self.list);
         let newest = self.counts.0.last_key_value().map_or(0, |(topic, _)| topic.0);
-        let is_behind = |member: &Member| !member.is_paused && member.newest_topic < newest;
+        let is_behind = |member: &ConsumerMemberState| !member.is_paused && member.newest_topic < newest;
         let behind = self.members.values().filter(|member| is_behind(member));
         let patterns: BTreeSet<_> = behind.map(|it| it.subscription.pattern.clone()).collect();
         let matched = patterns.into_iter().map(|pattern| {

@@ -8,7 +8,7 @@ use std::ops::Bound;
 use std::sync::{Arc, Weak};
 
 /// A fingerprint of a topic list, which changes when a topic is created, deleted or given more partitions.
-pub(super) type Stamp = (u32, usize, u64);
+pub(super) type TopicListFingerprint = (u32, usize, u64);
 
 /// A topic in a [`TopicList`].
 #[derive(Debug)]
@@ -25,7 +25,7 @@ pub struct ListedTopic {
 #[derive(Debug, Default)]
 pub struct TopicList {
     source: Weak<Catalogue>,
-    pub(super) stamp: Stamp,
+    pub(super) stamp: TopicListFingerprint,
     by_number: BTreeMap<TopicId, ListedTopic>,
     by_name: BTreeMap<TopicName, TopicId>,
 }
@@ -33,7 +33,7 @@ pub struct TopicList {
 impl TopicList {
     /// Builds the list for `catalogue`, or returns `None` if this list was already built from it.
     #[must_use]
-    pub fn renewed(&self, catalogue: &Arc<Catalogue>) -> Option<Self> {
+    pub fn rebuild_if_changed(&self, catalogue: &Arc<Catalogue>) -> Option<Self> {
         if self.source.as_ptr() == Arc::as_ptr(catalogue) {
             return None;
         }
@@ -69,7 +69,7 @@ impl TopicList {
         self.by_number.get(&id)
     }
 
-    pub(crate) fn number(&self, name: &TopicName) -> Option<TopicId> {
+    pub(crate) fn id_of(&self, name: &TopicName) -> Option<TopicId> {
         self.by_name.get(name).copied()
     }
 

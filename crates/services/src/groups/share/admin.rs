@@ -1,9 +1,9 @@
 //! Administrative operations on a share group: describing it, changing its offsets and settings, and deleting it.
 
-use super::Share;
-use super::deliveries::{Deliveries, Run};
-use super::members::Member;
-use super::stored::{self, Part};
+use super::ShareGroupState;
+use super::deliveries::{PartitionDeliveryState, InFlightRange};
+use super::members::ShareMemberState;
+use super::stored::{self, ShareRecordKind};
 use crate::groups::permission::check_all;
 use crate::groups::turn::GroupStep;
 use duramen_api::groups::RestoredGroupOffsets;
@@ -22,12 +22,12 @@ use std::time::Duration;
 /// The name of Kafka's assignor for share groups.
 const ASSIGNOR: &str = "simple";
 
-impl Share {
+impl ShareGroupState {
     fn state(&self) -> GroupState {
         if self.members.is_empty() { GroupState::Empty } else { GroupState::Stable }
     }
 
-    pub(super) fn listed(&self) -> ListedGroup {
+    pub(super) fn to_listing(&self) -> ListedGroup {
         let (group, protocol_type) = (self.id.to_string(), PROTOCOL_TYPE.into());
         ListedGroup {
             group,
@@ -38,7 +38,7 @@ impl Share {
         }
     }
 
-    pub(super) fn described(&self, turn: &GroupStep) -> Result<ShareGroup, GroupError> {
+    pub(super) fn to_description(&self, turn: &GroupStep) -> Result<ShareGroup, GroupError> {
         let (now, list) = (turn.now.monotonic, &turn.topic_list);
         let members = self.members.iter().map(|(id, member)| DescribedMember {
             member: id.clone(),
@@ -60,7 +60,7 @@ impl Share {
             last_exit: self.last_exit,
             members: members.collect(),
         };
-        let details = |member: &Member| {
+        let details = |member: &ShareMemberState| {
             let named = |&(topic, count): &(TopicId, u32)| {
                 Some((topic, list.get(topic)?.name.clone(), (0..count).collect()))
             };
@@ -75,19 +75,19 @@ impl Share {
         Ok(ShareGroup {
             group,
             members,
-            partitions: self.described_partitions(turn),
+            partitions: self.describe_partitions(turn),
             terms: self.terms,
         })
     }
 
-    fn described_partitions(&self, turn: &GroupStep) -> Vec<SharePartition> {
+    fn describe_partitions(&self, turn: &GroupStep) -> Vec<SharePartition> {
         let subscribed: BTreeSet<_> = self.members.values().flat_map(|it| &it.names).collect();
         let mut all = BTreeMap::new();
         let mut add = |(topic, partition): (TopicId, u32),
-                       known: &Deliveries,
+                       known: &PartitionDeliveryState,
                        next: Option<u64>| {
             let ago = |at: Duration| turn.now.monotonic.saturating_sub(at);
-            let unsettled = known.runs.iter().map(|Run { offsets, count, lock, .. }| UnsettledRecordRange {
+            let unsettled = known.runs.iter().map(|InFlightRange { offsets, count, lock, .. }| UnsettledRecordRange {
                 offsets: offsets.clone(),
                 deliveries: *count,
                 lock: lock.as_ref().map(|lock| (lock.by.member.clone(), ago(lock.since))),
@@ -108,8 +108,8 @@ impl Share {
         };
         self.partitions.iter().for_each(|(key, known)| add(*key, known, Some(known.next)));
         let list = &turn.topic_list;
-        for topic in subscribed.iter().filter_map(|name| list.get(list.number(name)?)) {
-            let unread = Deliveries::new(topic.name.clone(), 0, self.read_since);
+        for topic in subscribed.iter().filter_map(|name| list.get(list.id_of(name)?)) {
+            let unread = PartitionDeliveryState::new(topic.name.clone(), 0, self.read_since);
             (0..topic.partitions).for_each(|partition| add((topic.id, partition), &unread, None));
         }
         all.into_values().collect()
@@ -149,7 +149,7 @@ impl Share {
         if self.members.is_empty() { Ok(()) } else { Err(GroupError::NonEmptyGroup) }
     }
 
-    pub(super) fn set_starts(
+    pub(super) fn set_start_offsets(
         &mut self,
         starts: Vec<(TopicPartition, u64)>,
         client: Option<&dyn Permissions>,
@@ -170,7 +170,7 @@ impl Share {
             self.next_epoch(turn);
         }
         for (key, (topic, start)) in starts {
-            self.partitions.insert(key, Deliveries::new(topic, start, turn.now.monotonic));
+            self.partitions.insert(key, PartitionDeliveryState::new(topic, start, turn.now.monotonic));
             self.store_deliveries(key, turn);
         }
         Ok(())
@@ -178,7 +178,7 @@ impl Share {
 
     /// Sets the group's missing start offsets in a topic that is being restored, which no member reads yet. A new group
     /// also gets its settings, because with the defaults it would skip the partitions that it had not started to read.
-    pub(super) fn restore_starts(
+    pub(super) fn restore_start_offsets(
         &mut self,
         RestoredGroupOffsets { topic: (name, number), mut positions, settings, .. }: RestoredGroupOffsets,
         turn: &mut GroupStep,
@@ -193,8 +193,8 @@ impl Share {
                 && let Ok(terms) = settings.to_config()
             {
                 turn.change(
-                    stored::key(&self.id, Part::Settings),
-                    Some(stored::settings(&settings)),
+                    stored::key(&self.id, ShareRecordKind::Settings),
+                    Some(stored::encode_settings(&settings)),
                 );
                 (self.settings, self.terms) = (settings, terms);
             }
@@ -202,14 +202,14 @@ impl Share {
         }
         for (partition, position) in positions {
             let start = u64::try_from(position.offset).unwrap_or(0);
-            let known = Deliveries::new(name.clone(), start, turn.now.monotonic);
+            let known = PartitionDeliveryState::new(name.clone(), start, turn.now.monotonic);
             self.partitions.insert((number, partition), known);
             self.store_deliveries((number, partition), turn);
         }
         Ok(())
     }
 
-    pub(super) fn forget(
+    pub(super) fn delete_topic_offsets(
         &mut self,
         topics: &[TopicName],
         client: Option<&dyn Permissions>,
@@ -230,7 +230,7 @@ impl Share {
         self.check_idle(self.partitions.values().map(|known| &known.topic), client)?;
         self.remove_partitions(|_, _, _| true, turn);
         self.epoch = None;
-        turn.change(stored::key(&self.id, Part::Group), None);
+        turn.change(stored::key(&self.id, ShareRecordKind::Group), None);
         Ok(())
     }
 
@@ -243,7 +243,7 @@ impl Share {
         let removed = self.partitions.extract_if(.., |key, it| is_removed(key.0, &it.topic, turn));
         let (keys, mut topics): (Vec<_>, Vec<_>) = removed.map(|(key, it)| (key, it.topic)).unzip();
         for (topic, partition) in keys {
-            turn.change(stored::key(&self.id, Part::Deliveries(topic, partition)), None);
+            turn.change(stored::key(&self.id, ShareRecordKind::Deliveries(topic, partition)), None);
         }
         topics.dedup();
         topics
@@ -264,8 +264,8 @@ impl Share {
         }
         let terms = settings.to_config().map_err(RelayError::InvalidSetting)?;
         if !is_trial {
-            let value = (!settings.0.is_empty()).then(|| stored::settings(&settings));
-            turn.change(stored::key(&self.id, Part::Settings), value);
+            let value = (!settings.0.is_empty()).then(|| stored::encode_settings(&settings));
+            turn.change(stored::key(&self.id, ShareRecordKind::Settings), value);
             (self.settings, self.terms) = (settings, terms);
         }
         Ok(())

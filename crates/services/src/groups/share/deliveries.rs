@@ -18,14 +18,14 @@ use std::time::Duration;
 pub(super) const LAST_DROPPED_MAX: usize = 16;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Deliveries {
+pub(super) struct PartitionDeliveryState {
     pub topic: TopicName,
     /// The first offset that was never delivered.
     pub next: u64,
     /// The highest term of a leader that has offered records.
     pub term: u64,
     /// The unsettled records before `next`, in offset order.
-    pub runs: Vec<Run>,
+    pub runs: Vec<InFlightRange>,
     pub redelivered: u64,
     pub dropped: u64,
     pub last_dropped: Vec<ShareOffsetRange>,
@@ -38,16 +38,16 @@ pub(super) struct Deliveries {
 
 /// Consecutive records in the same state.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Run {
+pub(super) struct InFlightRange {
     pub offsets: ShareOffsetRange,
     pub count: u16,
-    pub lock: Option<Lock>,
+    pub lock: Option<AcquisitionLock>,
     /// The number of records in the run's first delivery. Not stored, so a new coordinator does not know it.
     pub first_delivery_len: Option<u64>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Lock {
+pub(super) struct AcquisitionLock {
     pub by: Arc<ShareFetchId>,
     /// The time at which the lock was taken. Lock times are not stored: a new coordinator gives every lock its full
     /// duration.
@@ -57,19 +57,19 @@ pub(super) struct Lock {
 
 /// The group's settings and the current time.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct At<'t> {
+pub(super) struct DeliveryContext<'t> {
     pub terms: &'t ShareGroupConfig,
     pub now: Duration,
 }
 
-impl At<'_> {
-    fn lock(self, by: &Arc<ShareFetchId>) -> Option<Lock> {
-        Some(Lock { by: Arc::clone(by), since: self.now, until: self.now + self.terms.lock })
+impl DeliveryContext<'_> {
+    fn lock(self, by: &Arc<ShareFetchId>) -> Option<AcquisitionLock> {
+        Some(AcquisitionLock { by: Arc::clone(by), since: self.now, until: self.now + self.terms.lock })
     }
 }
 
-impl Run {
-    pub fn new(offsets: ShareOffsetRange, count: u16, lock: Option<Lock>) -> Self {
+impl InFlightRange {
+    pub fn new(offsets: ShareOffsetRange, count: u16, lock: Option<AcquisitionLock>) -> Self {
         Self { offsets, count, lock, first_delivery_len: None }
     }
 
@@ -92,7 +92,7 @@ impl Run {
     }
 }
 
-impl Deliveries {
+impl PartitionDeliveryState {
     pub fn new(topic: TopicName, next: u64, now: Duration) -> Self {
         Self {
             topic,
@@ -109,8 +109,8 @@ impl Deliveries {
     }
 
     /// How many more records may be unsettled.
-    pub fn room(&self, terms: &ShareGroupConfig) -> u64 {
-        u64::from(terms.locks_max).saturating_sub(self.runs.iter().map(Run::len).sum())
+    pub fn remaining_capacity(&self, terms: &ShareGroupConfig) -> u64 {
+        u64::from(terms.locks_max).saturating_sub(self.runs.iter().map(InFlightRange::len).sum())
     }
 
     /// Returns whether a fetch would get a record from a partition that ends at `end`.
@@ -122,7 +122,7 @@ impl Deliveries {
     pub fn next_delivery(&self, end: u64, terms: &ShareGroupConfig) -> Option<u64> {
         let first = match self.runs.iter().find(|run| run.lock.is_none()) {
             Some(waiting) => waiting.offsets.start,
-            None if self.room(terms) > 0 => self.next,
+            None if self.remaining_capacity(terms) > 0 => self.next,
             None => return None,
         };
         (first < end).then_some(first)
@@ -140,7 +140,7 @@ impl Deliveries {
         let Some(run) = self.runs.get_mut(index).filter(|run| run.offsets.start < offset) else {
             return index;
         };
-        let rest = Run { offsets: offset..run.offsets.end, ..run.clone() };
+        let rest = InFlightRange { offsets: offset..run.offsets.end, ..run.clone() };
         run.offsets.end = offset;
         self.runs.insert(index + 1, rest);
         index + 1
@@ -157,8 +157,8 @@ impl Deliveries {
     }
 
     /// Drops waiting records that have reached the delivery limit, and merges adjacent runs with equal state.
-    pub fn tidy(&mut self, at: At<'_>) {
-        let is_spent = |run: &mut Run| run.lock.is_none() && run.count >= at.terms.deliveries_max;
+    pub fn drop_exhausted_and_merge(&mut self, at: DeliveryContext<'_>) {
+        let is_spent = |run: &mut InFlightRange| run.lock.is_none() && run.count >= at.terms.deliveries_max;
         for run in self.runs.extract_if(.., is_spent) {
             self.dropped += run.len();
             (self.dropped_at, self.is_changed) = (Some(at.now), true);
@@ -180,16 +180,16 @@ impl Deliveries {
     }
 
     /// Releases the locks for which `is_ended` returns true.
-    pub fn release(&mut self, is_ended: impl Fn(&Lock) -> bool, at: At<'_>) {
+    pub fn release(&mut self, is_ended: impl Fn(&AcquisitionLock) -> bool, at: DeliveryContext<'_>) {
         for run in &mut self.runs {
             self.is_changed |= run.lock.take_if(|lock| is_ended(lock)).is_some();
         }
-        self.tidy(at);
+        self.drop_exhausted_and_merge(at);
     }
 
     /// Releases the locks that a member holds from an earlier session. Clients do not acknowledge those records at a
     /// new leader, and a failed leader cannot close its sessions.
-    pub fn take_over(&mut self, term: u64, by: &ShareFetchId, at: At<'_>) {
+    pub fn release_earlier_session(&mut self, term: u64, by: &ShareFetchId, at: DeliveryContext<'_>) {
         if term >= self.term {
             self.is_changed |= std::mem::replace(&mut self.term, term) < term;
             let is_earlier = |it: &ShareFetchId| it.session != by.session && it.stamp < by.stamp;
@@ -198,7 +198,7 @@ impl Deliveries {
     }
 
     /// Applies all of these acknowledgements, or none. As in Kafka, offsets before the first unsettled one are ignored.
-    pub fn acknowledge(&mut self, acks: &[ShareAcknowledgement], by: &ShareFetchId, at: At<'_>) -> Result<(), AckError> {
+    pub fn acknowledge(&mut self, acks: &[ShareAcknowledgement], by: &ShareFetchId, at: DeliveryContext<'_>) -> Result<(), AckError> {
         acks.iter().try_for_each(|ack| self.check(ack, by, at.terms))?;
         for ShareAcknowledgement(offsets, kind) in acks {
             let indexes = self.isolate(offsets);
@@ -215,7 +215,7 @@ impl Deliveries {
             }
             self.active_at = at.now;
         }
-        self.tidy(at);
+        self.drop_exhausted_and_merge(at);
         Ok(())
     }
 
@@ -242,7 +242,7 @@ impl Deliveries {
     }
 
     /// Skips a range of offsets that has no records, regardless of its length.
-    pub fn pass(&mut self, hole: &ShareOffsetRange) {
+    pub fn skip_gap(&mut self, hole: &ShareOffsetRange) {
         self.remove(hole);
         if hole.contains(&self.next) {
             (self.next, self.is_changed) = (hole.end, true);
@@ -250,7 +250,7 @@ impl Deliveries {
     }
 
     /// Undoes this request's deliveries, starting at the offset `from`.
-    pub fn take_back(&mut self, from: u64, by: &ShareFetchId) {
+    pub fn undo_deliveries(&mut self, from: u64, by: &ShareFetchId) {
         let first = self.split(from);
         for run in self.runs[first..].iter_mut().filter(|run| run.is_of_request(by)) {
             (run.count, run.lock, self.is_changed) = (run.count.saturating_sub(1), None, true);
@@ -281,7 +281,7 @@ impl Deliveries {
         left: &mut u64,
         mut is_first: bool,
         by: &Arc<ShareFetchId>,
-        at: At<'_>,
+        at: DeliveryContext<'_>,
     ) {
         let end = readable.end;
         if self.runs.is_empty() && self.next >= end {
@@ -308,14 +308,14 @@ impl Deliveries {
     }
 
     /// Locks records that were never delivered, up to `end` and the lock limit. Returns their number.
-    pub fn lock_new(&mut self, end: u64, by: &Arc<ShareFetchId>, at: At<'_>) -> u64 {
-        let taken = end.saturating_sub(self.next).min(self.room(at.terms));
+    pub fn lock_new(&mut self, end: u64, by: &Arc<ShareFetchId>, at: DeliveryContext<'_>) -> u64 {
+        let taken = end.saturating_sub(self.next).min(self.remaining_capacity(at.terms));
         if taken > 0 {
             let offsets = self.next..self.next + taken;
             (self.next, self.is_changed) = (offsets.end, true);
             let own = self.runs.last().filter(|last| last.is_of_request(by));
             let lock = own.map_or_else(|| at.lock(by), |last| last.lock.clone());
-            self.runs.push(Run::new(offsets, 1, lock));
+            self.runs.push(InFlightRange::new(offsets, 1, lock));
         }
         taken
     }

@@ -1,10 +1,10 @@
 //! Handles the requests of partition leaders: acknowledging records, locking records, and waiting for records.
 
-use super::Share;
-use super::deliveries::{At, Deliveries};
-use super::stored::{self, Part};
-use crate::fold::Ticket;
-use crate::groups::Answer;
+use super::ShareGroupState;
+use super::deliveries::{DeliveryContext, PartitionDeliveryState};
+use super::stored::{self, ShareRecordKind};
+use crate::fold::RequestTicket;
+use crate::groups::GroupCoordinatorResponse;
 use crate::groups::turn::GroupStep;
 use duramen_api::groups::share::{
     AckError, ShareOffsetReset, AckAndAcquireRequest, AckAndAcquireResponse, ShareFetchId, AvailableOffsets, PARTITIONS_MAX, PartitionAckAndAcquire,
@@ -21,23 +21,23 @@ const WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// A fetch that waits for records to be released, or for room below the limit of locks.
 #[derive(Debug)]
-pub(super) struct Waiter {
-    ticket: Ticket,
+pub(super) struct PendingShareFetch {
+    ticket: RequestTicket,
     pub until: Duration,
     /// The fetch's partitions, with their end offsets.
     ends: BTreeMap<(TopicId, u32), u64>,
 }
 
-impl Waiter {
+impl PendingShareFetch {
     fn wake(self, turn: &mut GroupStep) {
-        turn.step.answers.push((self.ticket, Answer::Relayed(Ok(RelayedShareResponse::Woken))));
+        turn.step.answers.push((self.ticket, GroupCoordinatorResponse::Relayed(Ok(RelayedShareResponse::Woken))));
     }
 }
 
-impl Share {
-    pub(super) fn exchange(&mut self, asked: AckAndAcquireRequest, turn: &mut GroupStep) -> AckAndAcquireResponse {
+impl ShareGroupState {
+    pub(super) fn acknowledge_and_acquire(&mut self, asked: AckAndAcquireRequest, turn: &mut GroupStep) -> AckAndAcquireResponse {
         let (terms, by) = (self.terms, Arc::new(asked.by));
-        let at = At { terms: &terms, now: turn.now.monotonic };
+        let at = DeliveryContext { terms: &terms, now: turn.now.monotonic };
         // A retried request gets the records that it has already locked, and no more.
         let known =
             asked.partitions.iter().filter_map(|it| self.partitions.get(&(it.topic, it.partition)));
@@ -65,24 +65,24 @@ impl Share {
             if acked.is_some() && is_injected(InjectedBug::AckBeforeCommit) {
                 known.is_changed = false;
             }
-            one.holes.iter().for_each(|hole| known.pass(hole));
-            one.unsent_from.iter().for_each(|from| known.take_back(*from, &by));
+            one.holes.iter().for_each(|hole| known.skip_gap(hole));
+            one.unsent_from.iter().for_each(|from| known.undo_deliveries(*from, &by));
             if let Some(rest) = one.rest_of_batch.filter(|rest| reads && rest.start == known.next) {
                 known.lock_new(rest.end, &by, at);
             }
             if let Some(offer) = offer {
-                known.take_over(offer.term, &by, at);
-                known.pass(&(0..offer.start));
+                known.release_earlier_session(offer.term, &by, at);
+                known.skip_gap(&(0..offer.start));
                 let is_first = left == wanted;
                 let readable = offer.readable_from.unwrap_or(0)..offer.end_for(&terms);
                 known.acquire(readable, &mut left, is_first, &by, at);
             }
-            known.tidy(at);
+            known.drop_exhausted_and_merge(at);
             known.note_first_deliveries(&by);
             let next_delivery = offer
                 .filter(|offer| offer.readable_from.is_some())
                 .and_then(|offer| known.next_delivery(offer.end_for(&terms), &terms));
-            let (acquired, is_full) = (known.locked_by(&by), known.room(&terms) == 0);
+            let (acquired, is_full) = (known.locked_by(&by), known.remaining_capacity(&terms) == 0);
             partitions.push(PartitionAcquireOutcome {
                 acked,
                 acquired,
@@ -110,7 +110,7 @@ impl Share {
             (ShareOffsetReset::Ago(_), Some(found)) => found,
             (ShareOffsetReset::Ago(_), None) => return false,
         };
-        self.partitions.insert(key, Deliveries::new(one.name.clone(), next, turn.now.monotonic));
+        self.partitions.insert(key, PartitionDeliveryState::new(one.name.clone(), next, turn.now.monotonic));
         true
     }
 
@@ -120,9 +120,9 @@ impl Share {
             return;
         };
         known.is_changed = false;
-        let part = Part::Deliveries(key.0, key.1);
-        turn.change(stored::key(&self.id, part), Some(stored::deliveries(known)));
-        let is_due = |_: &_, waiter: &mut Waiter| {
+        let part = ShareRecordKind::Deliveries(key.0, key.1);
+        turn.change(stored::key(&self.id, part), Some(stored::encode_deliveries(known)));
+        let is_due = |_: &_, waiter: &mut PendingShareFetch| {
             waiter.ends.get(&key).is_some_and(|end| known.has_records(*end, &self.terms))
         };
         self.waiters.extract_if(.., is_due).for_each(|(_, waiter)| waiter.wake(turn));
@@ -130,14 +130,14 @@ impl Share {
 
     /// Responds as soon as records are available, or when the wait times out. A session has at most one waiter, because
     /// an earlier one has lost its caller.
-    pub(super) fn wait(&mut self, ticket: Ticket, wait: ShareWaitRequest, turn: &mut GroupStep) {
+    pub(super) fn wait(&mut self, ticket: RequestTicket, wait: ShareWaitRequest, turn: &mut GroupStep) {
         let ShareWaitRequest { by, partitions, at_most } = wait;
         let names = self.members.get(&by.member).map(|member| &member.names);
         let ends = partitions.into_iter().map(|(topic, partition, end)| ((topic, partition), end));
-        let reads = |known: &&Deliveries| names.is_some_and(|names| names.contains(&known.topic));
+        let reads = |known: &&PartitionDeliveryState| names.is_some_and(|names| names.contains(&known.topic));
         let ends = ends.filter(|(key, _)| self.partitions.get(key).filter(reads).is_some());
         let until = turn.now.monotonic + at_most.min(WAIT_MAX);
-        let waiter = Waiter { ticket, until, ends: ends.collect() };
+        let waiter = PendingShareFetch { ticket, until, ends: ends.collect() };
         if waiter.ends.iter().any(|(key, end)| self.partitions[key].has_records(*end, &self.terms))
         {
             waiter.wake(turn);
@@ -164,7 +164,7 @@ impl Share {
             let Some(known) = self.partitions.get_mut(&key).filter(|_| !turn.is_full()) else {
                 break;
             };
-            known.release(|lock| lock.until <= now, At { terms: &terms, now });
+            known.release(|lock| lock.until <= now, DeliveryContext { terms: &terms, now });
             self.store_deliveries(key, turn);
         }
         let over = self.waiters.extract_if(.., |_, waiter| waiter.until <= now);

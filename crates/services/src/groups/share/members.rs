@@ -1,7 +1,7 @@
 //! The members of a share group. Each is assigned all partitions of its topics, so nothing is ever revoked.
 
-use super::Share;
-use super::stored::{self, Part};
+use super::ShareGroupState;
+use super::stored::{self, ShareRecordKind};
 use crate::groups::permission::check_all;
 use crate::groups::turn::GroupStep;
 use duramen_api::groups::assigned::{HeartbeatAssignment, JOINS, LEAVES};
@@ -19,7 +19,7 @@ const POLL_INTERVAL_USUAL: Duration = Duration::from_secs(300);
 const MEMBER_ID_BYTES_MAX: usize = 64;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Member {
+pub(super) struct ShareMemberState {
     /// The group's epoch when the member's assignment last changed.
     pub epoch: i32,
     /// The member's rack, or empty if it has none.
@@ -50,7 +50,7 @@ fn check(beat: &ShareHeartbeat) -> Result<(), ShareError> {
     }
 }
 
-impl Share {
+impl ShareGroupState {
     pub(super) fn heartbeat(
         &mut self,
         beat: ShareHeartbeat,
@@ -87,7 +87,7 @@ impl Share {
         member.rack = beat.rack.unwrap_or(member.rack);
         member.names = beat.names.map_or(member.names, BTreeSet::from_iter);
         let list = &turn.topic_list;
-        let topics = member.names.iter().filter_map(|name| list.number(name));
+        let topics = member.names.iter().filter_map(|name| list.id_of(name));
         let assigned: Vec<_> = topics.map(|topic| (topic, list.partitions(topic))).collect();
         let all = assigned.iter().flat_map(|&(topic, count)| (0..count).map(move |at| (topic, at)));
         let new = all.clone().filter(|at| !self.partitions.contains_key(at));
@@ -101,15 +101,15 @@ impl Share {
         let partitions = (is_subscribing || beat.epoch != member.epoch).then(|| all.collect());
         member.assigned = assigned;
         if self.members.get(&beat.member) != Some(&member) {
-            let key = stored::key(&self.id, Part::Member(&beat.member));
-            turn.change(key, Some(stored::member(&member)));
+            let key = stored::key(&self.id, ShareRecordKind::Member(&beat.member));
+            turn.change(key, Some(stored::encode_member(&member)));
         }
         if self.members.is_empty() {
             self.partitions.values_mut().for_each(|one| one.active_at = turn.now.monotonic);
             self.read_since = turn.now.monotonic;
         }
         let (epoch, interval) = (member.epoch, self.terms.heartbeat);
-        self.members.insert(beat.member.clone(), Member { heard_at: turn.now.monotonic, ..member });
+        self.members.insert(beat.member.clone(), ShareMemberState { heard_at: turn.now.monotonic, ..member });
         Ok(HeartbeatAssignment { member: beat.member, epoch, interval, partitions })
     }
 
@@ -117,7 +117,7 @@ impl Share {
     pub(super) fn next_epoch(&mut self, turn: &mut GroupStep) -> i32 {
         let epoch = self.epoch.map_or(1, |epoch| epoch.saturating_add(1));
         self.epoch = Some(epoch);
-        turn.change(stored::key(&self.id, Part::Group), Some(stored::group(epoch)));
+        turn.change(stored::key(&self.id, ShareRecordKind::Group), Some(stored::encode_group(epoch)));
         epoch
     }
 
@@ -126,7 +126,7 @@ impl Share {
     pub(super) fn remove_member(&mut self, id: &str, exit: MemberExit, turn: &mut GroupStep) {
         self.last_exit = Some(exit);
         self.members.remove(id);
-        turn.change(stored::key(&self.id, Part::Member(id)), None);
+        turn.change(stored::key(&self.id, ShareRecordKind::Member(id)), None);
         self.next_epoch(turn);
     }
 }

@@ -20,41 +20,41 @@ mod stored;
 pub use stored::reencode_share;
 
 use super::TopicsVersion;
-use super::stored::Unreadable;
+use super::stored::UnreadableGroupRecord;
 use super::turn::GroupStep;
 use bytes::Bytes;
-use deliveries::Deliveries;
+use deliveries::PartitionDeliveryState;
 use duramen_api::groups::ListedGroup;
 use duramen_api::groups::MemberExit;
 use duramen_api::groups::assigned::GroupType;
 use duramen_api::groups::share::{ShareSettings, ShareGroupConfig};
 use duramen_model::{Offset, TopicId, TopicName};
-use exchange::Waiter;
-use members::Member;
+use exchange::PendingShareFetch;
+use members::ShareMemberState;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-use stored::Part;
+use stored::ShareRecordKind;
 
 /// The share groups on one partition of the internal topic.
 #[derive(Debug, Default)]
-pub(super) struct Shares {
-    all: BTreeMap<Arc<str>, Share>,
+pub(super) struct ShareGroupTable {
+    all: BTreeMap<Arc<str>, ShareGroupState>,
     /// The time of each group's next tick.
     timers: BTreeSet<(Duration, Arc<str>)>,
 }
 
 #[derive(Debug, Default)]
-struct Share {
+struct ShareGroupState {
     id: Arc<str>,
     /// The group's epoch, or `None` if the name has only settings and no group.
     epoch: Option<i32>,
-    members: BTreeMap<String, Member>,
-    partitions: BTreeMap<(TopicId, u32), Deliveries>,
+    members: BTreeMap<String, ShareMemberState>,
+    partitions: BTreeMap<(TopicId, u32), PartitionDeliveryState>,
     settings: ShareSettings,
     terms: ShareGroupConfig,
     /// The waiting fetches, by session.
-    waiters: BTreeMap<u64, Waiter>,
+    waiters: BTreeMap<u64, PendingShareFetch>,
     /// The time since which the group has had members at this coordinator.
     read_since: Duration,
     last_exit: Option<MemberExit>,
@@ -72,8 +72,8 @@ fn is_deleted(topic: TopicId, name: &TopicName, turn: &GroupStep) -> bool {
     topic <= newest && turn.topics.number(name) != Some(topic)
 }
 
-impl Share {
-    fn is_nothing(&self) -> bool {
+impl ShareGroupState {
+    fn has_no_state(&self) -> bool {
         self.epoch.is_none()
             && !self.is_unreadable
             && self.settings.0.is_empty()
@@ -95,7 +95,7 @@ impl Share {
             return None;
         }
         let sessions = self.members.values().map(|it| it.heard_at + self.terms.session_timeout);
-        let locks = self.partitions.values().filter_map(Deliveries::next_due);
+        let locks = self.partitions.values().filter_map(PartitionDeliveryState::next_due);
         let waits = self.waiters.values().map(|waiter| waiter.until);
         let reconciles = self.reconciled.is_none().then_some(Duration::ZERO);
         sessions.chain(locks).chain(waits).chain(reconciles).min()
@@ -103,7 +103,7 @@ impl Share {
 
     fn tick(&mut self, turn: &mut GroupStep) {
         self.reconcile(turn);
-        let is_over = |it: &Member| it.heard_at + self.terms.session_timeout <= turn.now.monotonic;
+        let is_over = |it: &ShareMemberState| it.heard_at + self.terms.session_timeout <= turn.now.monotonic;
         let silent = self.members.iter().filter(|(_, member)| is_over(member));
         for id in silent.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
             self.remove_member(&id, MemberExit::TimedOut, turn);
@@ -112,20 +112,20 @@ impl Share {
     }
 
     /// Applies one of the group's records. A value of `None` removes that state.
-    fn apply(&mut self, part: Part<'_>, value: Option<&[u8]>) -> Result<(), Unreadable> {
+    fn apply(&mut self, part: ShareRecordKind<'_>, value: Option<&[u8]>) -> Result<(), UnreadableGroupRecord> {
         match (part, value) {
-            (Part::Group, value) => self.epoch = value.map(stored::read_group).transpose()?,
-            (Part::Member(id), Some(value)) => {
+            (ShareRecordKind::Group, value) => self.epoch = value.map(stored::read_group).transpose()?,
+            (ShareRecordKind::Member(id), Some(value)) => {
                 self.members.insert(id.into(), stored::read_member(value)?);
             }
-            (Part::Member(id), None) => drop(self.members.remove(id)),
-            (Part::Deliveries(topic, partition), Some(value)) => {
+            (ShareRecordKind::Member(id), None) => drop(self.members.remove(id)),
+            (ShareRecordKind::Deliveries(topic, partition), Some(value)) => {
                 self.partitions.insert((topic, partition), stored::read_deliveries(value)?);
             }
-            (Part::Deliveries(topic, at), None) => drop(self.partitions.remove(&(topic, at))),
-            (Part::Settings, value) => {
+            (ShareRecordKind::Deliveries(topic, at), None) => drop(self.partitions.remove(&(topic, at))),
+            (ShareRecordKind::Settings, value) => {
                 let settings = value.map(stored::read_settings).transpose()?.unwrap_or_default();
-                self.terms = settings.to_config().map_err(|_| Unreadable)?;
+                self.terms = settings.to_config().map_err(|_| UnreadableGroupRecord)?;
                 self.settings = settings;
             }
         }
@@ -133,9 +133,9 @@ impl Share {
     }
 }
 
-impl Shares {
-    fn entry(&mut self, id: &str) -> &mut Share {
-        let new = |id: &Arc<str>| Share { id: Arc::clone(id), ..Share::default() };
+impl ShareGroupTable {
+    fn entry(&mut self, id: &str) -> &mut ShareGroupState {
+        let new = |id: &Arc<str>| ShareGroupState { id: Arc::clone(id), ..ShareGroupState::default() };
         self.all.entry(id.into()).or_insert_with_key(new)
     }
 
@@ -148,9 +148,9 @@ impl Shares {
         self.all.is_empty()
     }
 
-    pub fn listed(&self) -> impl Iterator<Item = (ListedGroup, GroupType)> {
+    pub fn listings(&self) -> impl Iterator<Item = (ListedGroup, GroupType)> {
         let groups = self.all.values().filter(|share| share.epoch.is_some());
-        groups.map(|share| (share.listed(), GroupType::Share))
+        groups.map(|share| (share.to_listing(), GroupType::Share))
     }
 
     /// Applies a record. Returns false if it is of another kind, or unreadable.
@@ -158,7 +158,7 @@ impl Shares {
         let Some((id, part)) = stored::read_key(key) else { return false };
         let share = self.entry(id);
         let is_read = share.apply(part, value).is_ok();
-        if share.is_nothing() {
+        if share.has_no_state() {
             self.all.remove(id);
         }
         is_read
@@ -169,19 +169,19 @@ impl Shares {
         let (id, part) = stored::read_key(key)?;
         let share = self.all.get(id)?;
         match part {
-            Part::Group => share.epoch.map(stored::group),
-            Part::Member(id) => share.members.get(id).map(stored::member),
-            Part::Deliveries(topic, at) => {
-                share.partitions.get(&(topic, at)).map(stored::deliveries)
+            ShareRecordKind::Group => share.epoch.map(stored::encode_group),
+            ShareRecordKind::Member(id) => share.members.get(id).map(stored::encode_member),
+            ShareRecordKind::Deliveries(topic, at) => {
+                share.partitions.get(&(topic, at)).map(stored::encode_deliveries)
             }
-            Part::Settings => {
-                (!share.settings.0.is_empty()).then(|| stored::settings(&share.settings))
+            ShareRecordKind::Settings => {
+                (!share.settings.0.is_empty()).then(|| stored::encode_settings(&share.settings))
             }
         }
     }
 
     /// Restarts the timeout of every member and every lock at `now`.
-    pub fn lead<'k>(&mut self, now: Duration, unreadable: impl Iterator<Item = &'k Bytes>) {
+    pub fn restart_timeouts<'k>(&mut self, now: Duration, unreadable: impl Iterator<Item = &'k Bytes>) {
         for (id, _) in unreadable.filter_map(|key| stored::read_key(key)) {
             self.entry(id).is_unreadable = true;
         }
@@ -202,21 +202,21 @@ impl Shares {
     pub fn reconcile_soon(&mut self) {
         for id in self.all.keys().cloned().collect::<Vec<_>>() {
             self.entry(&id).reconciled = None;
-            self.plan(&id);
+            self.reschedule_group(&id);
         }
     }
 
     /// Sets the group's timer, or drops the group if nothing is left of it.
-    fn plan(&mut self, id: &str) {
+    fn reschedule_group(&mut self, id: &str) {
         let Some(share) = self.all.get_mut(id) else { return };
-        let due = share.next_due().filter(|_| !share.is_nothing());
+        let due = share.next_due().filter(|_| !share.has_no_state());
         if due != share.wakes {
             if let Some(before) = std::mem::replace(&mut share.wakes, due) {
                 self.timers.remove(&(before, Arc::clone(&share.id)));
             }
             self.timers.extend(due.map(|due| (due, Arc::clone(&share.id))));
         }
-        if share.is_nothing() {
+        if share.has_no_state() {
             self.all.remove(id);
         }
     }
@@ -232,30 +232,30 @@ impl Shares {
                 break;
             };
             self.entry(&id).tick(turn);
-            self.plan(&id);
+            self.reschedule_group(&id);
         }
     }
 }
 
 /// The correction of a restored record: its new value, and the old and new `next` if the group was ahead of the
 /// partition's end.
-pub(super) type Restored<'k> = (Option<Bytes>, Option<(&'k str, TopicName, u32, u64, Offset)>);
+pub(super) type ShareRecordCorrection<'k> = (Option<Bytes>, Option<(&'k str, TopicName, u32, u64, Offset)>);
 
 /// Corrects a restored record: removes members, releases locks, and truncates deliveries at their partition's end.
 /// Returns `None` if the record needs no change.
-pub(super) fn restored<'k>(
+pub(super) fn correct_restored_record<'k>(
     key: &'k [u8],
     value: &[u8],
-    end_of: super::restored::EndOf<'_>,
-) -> Option<Restored<'k>> {
+    end_of: super::restored::EndOffsetLookup<'_>,
+) -> Option<ShareRecordCorrection<'k>> {
     match stored::read_key(key)? {
-        (_, Part::Member(_)) => Some((None, None)),
-        (group, Part::Deliveries(topic, partition)) => {
+        (_, ShareRecordKind::Member(_)) => Some((None, None)),
+        (group, ShareRecordKind::Deliveries(topic, partition)) => {
             let mut known = stored::read_deliveries(value).ok()?;
             let (_, end) = end_of(&known.topic, partition).filter(|(id, _)| *id == topic)?;
             let from = known.next;
             known.restore(end.0);
-            let new = Some(stored::deliveries(&known)).filter(|new| new != value)?;
+            let new = Some(stored::encode_deliveries(&known)).filter(|new| new != value)?;
             Some((Some(new), (from > end.0).then_some((group, known.topic, partition, from, end))))
         }
         _ => None,
@@ -263,12 +263,12 @@ pub(super) fn restored<'k>(
 }
 
 /// Returns the committed offset that is equivalent to a deliveries record.
-pub(super) fn stored_position(key: &[u8], value: &[u8]) -> Option<super::StoredPosition> {
+pub(super) fn stored_offset(key: &[u8], value: &[u8]) -> Option<super::StoredGroupOffset> {
     use duramen_api::groups::{CommittedOffset, TopicPartition};
-    let (group, Part::Deliveries(topic, partition)) = stored::read_key(key)? else { return None };
+    let (group, ShareRecordKind::Deliveries(topic, partition)) = stored::read_key(key)? else { return None };
     let known = stored::read_deliveries(value).ok()?;
     let offset = known.runs.first().map_or(known.next, |run| run.offsets.start).cast_signed();
-    Some(super::StoredPosition {
+    Some(super::StoredGroupOffset {
         group: group.into(),
         is_share: true,
         at: TopicPartition { topic: known.topic, partition },
@@ -279,6 +279,6 @@ pub(super) fn stored_position(key: &[u8], value: &[u8]) -> Option<super::StoredP
 
 /// Returns the group name and the settings, if the record is a share group's settings record.
 pub fn stored_share_settings(key: &[u8], value: &[u8]) -> Option<(String, ShareSettings)> {
-    let (group, Part::Settings) = stored::read_key(key)? else { return None };
+    let (group, ShareRecordKind::Settings) = stored::read_key(key)? else { return None };
     Some((group.into(), stored::read_settings(value).ok()?))
 }

@@ -1,8 +1,8 @@
 //! Dispatches share group requests, and other requests that use the name of a share group.
 
-use super::Share;
-use crate::fold::Ticket;
-use crate::groups::Groups;
+use super::ShareGroupState;
+use crate::fold::RequestTicket;
+use crate::groups::GroupCoordinatorState;
 use crate::groups::turn::GroupStep;
 use duramen_api::groups::share::{
     RelayError, RelayedShareRequest, RelayedShareResponse, ShareGroupResponse, ShareError, ShareRequest,
@@ -12,7 +12,7 @@ use duramen_api::groups::{
     RestoredGroupOffsets,
 };
 
-impl Groups {
+impl GroupCoordinatorState {
     /// Runs `act` on a share group, which may not exist yet. `creates` says whether the request can create state for
     /// the group.
     fn with_share<A, E: From<GroupError>>(
@@ -20,7 +20,7 @@ impl Groups {
         id: &str,
         creates: bool,
         turn: &mut GroupStep,
-        act: impl FnOnce(&mut Share, &mut GroupStep) -> Result<A, E>,
+        act: impl FnOnce(&mut ShareGroupState, &mut GroupStep) -> Result<A, E>,
     ) -> Result<A, E> {
         if id.is_empty() || id.len() > GROUP_ID_BYTES_MAX {
             return Err(GroupError::InvalidGroupId.into());
@@ -34,11 +34,11 @@ impl Groups {
         }
         share.reconcile(turn);
         let answer = act(share, turn);
-        self.shares.plan(id);
+        self.shares.reschedule_group(id);
         answer
     }
 
-    pub(in crate::groups) fn ask_share(
+    pub(in crate::groups) fn handle_share_request(
         &mut self,
         id: &str,
         request: ShareRequest,
@@ -55,14 +55,14 @@ impl Groups {
                     ShareGroupResponse::Assigned(share.heartbeat(beat, client, turn)?)
                 }
                 ShareRequest::Describe | ShareRequest::DescribeHint => {
-                    ShareGroupResponse::Described(Box::new(share.described(turn)?))
+                    ShareGroupResponse::Described(Box::new(share.to_description(turn)?))
                 }
                 ShareRequest::SetStarts(starts) => {
-                    share.set_starts(starts, client, turn)?;
+                    share.set_start_offsets(starts, client, turn)?;
                     ShareGroupResponse::Done
                 }
                 ShareRequest::Forget(topics) => {
-                    ShareGroupResponse::Forgotten(share.forget(&topics, client, turn)?)
+                    ShareGroupResponse::Forgotten(share.delete_topic_offsets(&topics, client, turn)?)
                 }
             })
         })
@@ -74,13 +74,13 @@ impl Groups {
         restored: RestoredGroupOffsets,
         turn: &mut GroupStep,
     ) -> Result<(), GroupError> {
-        self.with_share(id, true, turn, |share, turn| share.restore_starts(restored, turn))
+        self.with_share(id, true, turn, |share, turn| share.restore_start_offsets(restored, turn))
     }
 
     /// Handles a relayed request. Returns `None` if the response is deferred.
-    pub(in crate::groups) fn ask_relayed(
+    pub(in crate::groups) fn handle_relayed_request(
         &mut self,
-        ticket: Ticket,
+        ticket: RequestTicket,
         id: &str,
         request: RelayedShareRequest,
         turn: &mut GroupStep,
@@ -103,7 +103,7 @@ impl Groups {
                 }
                 _ if share.epoch.is_none() => return Err(RelayError::UnknownGroup),
                 RelayedShareRequest::Exchange(asked) => {
-                    return Ok(Some(RelayedShareResponse::Exchanged(share.exchange(asked, turn))));
+                    return Ok(Some(RelayedShareResponse::Exchanged(share.acknowledge_and_acquire(asked, turn))));
                 }
                 RelayedShareRequest::Wait(wait) => {
                     share.wait(ticket, wait, turn);
@@ -117,7 +117,7 @@ impl Groups {
     }
 
     /// Handles a classic-protocol request that names a share group.
-    pub(in crate::groups) fn ask_as_classic(
+    pub(in crate::groups) fn handle_classic_for_share(
         &mut self,
         id: &str,
         request: GroupRequest,

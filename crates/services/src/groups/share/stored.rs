@@ -1,8 +1,8 @@
 //! The stored records of share groups. `docs/formats/groups.md` specifies the byte layout.
 
-use super::deliveries::{Deliveries, Lock, Run};
-use super::members::Member;
-use crate::groups::stored::{Reader, Unreadable, put, put_len};
+use super::deliveries::{PartitionDeliveryState, AcquisitionLock, InFlightRange};
+use super::members::ShareMemberState;
+use crate::groups::stored::{Reader, UnreadableGroupRecord, put, put_len};
 use bytes::{Buf, BufMut, Bytes};
 use duramen_api::groups::share::{ShareFetchId, ShareOffsetRange, ShareSettings};
 use duramen_model::{TopicId, TopicName};
@@ -18,67 +18,67 @@ const VERSION: u8 = 1;
 
 /// Identifies one of a share group's records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Part<'k> {
+pub(super) enum ShareRecordKind<'k> {
     Group,
     Member(&'k str),
     Deliveries(TopicId, u32),
     Settings,
 }
 
-pub(super) fn key(group: &str, part: Part<'_>) -> Bytes {
+pub(super) fn key(group: &str, part: ShareRecordKind<'_>) -> Bytes {
     let (kind, rest) = match part {
-        Part::Group => (GROUP, Vec::new()),
-        Part::Member(member) => (MEMBER, member.into()),
-        Part::Deliveries(TopicId(topic), partition) => {
+        ShareRecordKind::Group => (GROUP, Vec::new()),
+        ShareRecordKind::Member(member) => (MEMBER, member.into()),
+        ShareRecordKind::Deliveries(TopicId(topic), partition) => {
             (DELIVERIES, [topic.to_be_bytes(), partition.to_be_bytes()].concat())
         }
-        Part::Settings => (SETTINGS, Vec::new()),
+        ShareRecordKind::Settings => (SETTINGS, Vec::new()),
     };
     let length = u8::try_from(group.len()).unwrap_or(u8::MAX);
     [&[kind, length], group.as_bytes(), &rest].concat().into()
 }
 
 /// Decodes a key into the group's name and the record that it identifies. Returns `None` for other kinds of keys.
-pub(super) fn read_key(key: &[u8]) -> Option<(&str, Part<'_>)> {
+pub(super) fn read_key(key: &[u8]) -> Option<(&str, ShareRecordKind<'_>)> {
     let ([kind @ GROUP..=SETTINGS, length], rest) = key.split_first_chunk()? else { return None };
     let (group, mut rest) = rest.split_at_checked(usize::from(*length))?;
     let part = match (*kind, rest.len()) {
-        (GROUP, 0) => Part::Group,
-        (MEMBER, _) => Part::Member(std::str::from_utf8(rest).ok()?),
-        (DELIVERIES, 8) => Part::Deliveries(TopicId(rest.get_u32()), rest.get_u32()),
-        (SETTINGS, 0) => Part::Settings,
+        (GROUP, 0) => ShareRecordKind::Group,
+        (MEMBER, _) => ShareRecordKind::Member(std::str::from_utf8(rest).ok()?),
+        (DELIVERIES, 8) => ShareRecordKind::Deliveries(TopicId(rest.get_u32()), rest.get_u32()),
+        (SETTINGS, 0) => ShareRecordKind::Settings,
         _ => return None,
     };
     Some((std::str::from_utf8(group).ok()?, part))
 }
 
-fn reader(value: &[u8]) -> Result<Reader, Unreadable> {
+fn reader(value: &[u8]) -> Result<Reader, UnreadableGroupRecord> {
     Reader::new(Bytes::copy_from_slice(value), VERSION)
 }
 
 /// Reads a list without preallocating, so that a corrupt length cannot cause a large allocation.
 fn list<T, C: FromIterator<T>>(
     reader: &mut Reader,
-    mut item: impl FnMut(&mut Reader) -> Result<T, Unreadable>,
-) -> Result<C, Unreadable> {
+    mut item: impl FnMut(&mut Reader) -> Result<T, UnreadableGroupRecord>,
+) -> Result<C, UnreadableGroupRecord> {
     (0..reader.0.try_get_u32()?).map(|_| item(reader)).collect()
 }
 
-fn name(reader: &mut Reader) -> Result<TopicName, Unreadable> {
-    TopicName::new(&reader.text()?).map_err(|_| Unreadable)
+fn name(reader: &mut Reader) -> Result<TopicName, UnreadableGroupRecord> {
+    TopicName::new(&reader.text()?).map_err(|_| UnreadableGroupRecord)
 }
 
-pub(super) fn group(epoch: i32) -> Bytes {
+pub(super) fn encode_group(epoch: i32) -> Bytes {
     [&[VERSION][..], &epoch.to_be_bytes()].concat().into()
 }
 
-pub(super) fn read_group(value: &[u8]) -> Result<i32, Unreadable> {
+pub(super) fn read_group(value: &[u8]) -> Result<i32, UnreadableGroupRecord> {
     let mut reader = reader(value)?;
     let epoch = reader.0.try_get_i32()?;
     reader.end(epoch)
 }
 
-pub(super) fn settings(settings: &ShareSettings) -> Bytes {
+pub(super) fn encode_settings(settings: &ShareSettings) -> Bytes {
     let mut value = vec![VERSION];
     put_len(&mut value, settings.0.len());
     for text in settings.0.iter().flat_map(<[&String; 2]>::from) {
@@ -87,13 +87,13 @@ pub(super) fn settings(settings: &ShareSettings) -> Bytes {
     value.into()
 }
 
-pub(super) fn read_settings(value: &[u8]) -> Result<ShareSettings, Unreadable> {
+pub(super) fn read_settings(value: &[u8]) -> Result<ShareSettings, UnreadableGroupRecord> {
     let mut reader = reader(value)?;
     let settings = ShareSettings(list(&mut reader, |it| Ok((it.text()?, it.text()?)))?);
     reader.end(settings)
 }
 
-pub(super) fn member(member: &Member) -> Bytes {
+pub(super) fn encode_member(member: &ShareMemberState) -> Bytes {
     let mut value = vec![VERSION];
     value.put_i32(member.epoch);
     for text in [&member.rack, &member.client, &member.host] {
@@ -109,9 +109,9 @@ pub(super) fn member(member: &Member) -> Bytes {
     value.into()
 }
 
-pub(super) fn read_member(value: &[u8]) -> Result<Member, Unreadable> {
+pub(super) fn read_member(value: &[u8]) -> Result<ShareMemberState, UnreadableGroupRecord> {
     let mut reader = reader(value)?;
-    let member = Member {
+    let member = ShareMemberState {
         epoch: reader.0.try_get_i32()?,
         rack: reader.text()?,
         client: reader.text()?,
@@ -128,13 +128,13 @@ fn put_offsets(value: &mut Vec<u8>, offsets: &ShareOffsetRange) {
     value.put_u64(offsets.end);
 }
 
-fn offsets(reader: &mut Reader) -> Result<ShareOffsetRange, Unreadable> {
+fn offsets(reader: &mut Reader) -> Result<ShareOffsetRange, UnreadableGroupRecord> {
     Some(reader.0.try_get_u64()?..reader.0.try_get_u64()?)
         .filter(|it| !it.is_empty())
-        .ok_or(Unreadable)
+        .ok_or(UnreadableGroupRecord)
 }
 
-pub(super) fn deliveries(all: &Deliveries) -> Bytes {
+pub(super) fn encode_deliveries(all: &PartitionDeliveryState) -> Bytes {
     let mut value = vec![VERSION];
     put(&mut value, all.topic.as_str().as_bytes());
     [all.next, all.term, all.redelivered, all.dropped].into_iter().for_each(|it| value.put_u64(it));
@@ -148,11 +148,11 @@ pub(super) fn deliveries(all: &Deliveries) -> Bytes {
         *number = next;
     }
     put_len(&mut value, all.runs.len());
-    for Run { offsets, count, lock, .. } in &all.runs {
+    for InFlightRange { offsets, count, lock, .. } in &all.runs {
         put_offsets(&mut value, offsets);
         value.put_u16(*count);
         value.put_u32(lock.as_ref().map_or(0, |lock| members[lock.by.member.as_str()]));
-        if let Some(Lock { by, .. }) = lock {
+        if let Some(AcquisitionLock { by, .. }) = lock {
             value.put_u64(by.session);
             value.put_u64(by.stamp);
         }
@@ -160,9 +160,9 @@ pub(super) fn deliveries(all: &Deliveries) -> Bytes {
     value.into()
 }
 
-pub(super) fn read_deliveries(value: &[u8]) -> Result<Deliveries, Unreadable> {
+pub(super) fn read_deliveries(value: &[u8]) -> Result<PartitionDeliveryState, UnreadableGroupRecord> {
     let mut reader = reader(value)?;
-    let mut all = Deliveries::new(name(&mut reader)?, reader.0.try_get_u64()?, Duration::ZERO);
+    let mut all = PartitionDeliveryState::new(name(&mut reader)?, reader.0.try_get_u64()?, Duration::ZERO);
     all.term = reader.0.try_get_u64()?;
     (all.redelivered, all.dropped) = (reader.0.try_get_u64()?, reader.0.try_get_u64()?);
     (all.last_dropped, all.is_changed) = (list(&mut reader, offsets)?, false);
@@ -170,25 +170,25 @@ pub(super) fn read_deliveries(value: &[u8]) -> Result<Deliveries, Unreadable> {
     all.runs = list(&mut reader, |reader| {
         let (offsets, count) = (offsets(reader)?, reader.0.try_get_u16()?);
         let Some(index) = reader.0.try_get_u32()?.checked_sub(1) else {
-            return Ok(Run::new(offsets, count, None));
+            return Ok(InFlightRange::new(offsets, count, None));
         };
-        let member = members.get(index as usize).ok_or(Unreadable)?.clone();
+        let member = members.get(index as usize).ok_or(UnreadableGroupRecord)?.clone();
         let (session, stamp) = (reader.0.try_get_u64()?, reader.0.try_get_u64()?);
         let by = Arc::new(ShareFetchId { member, session, stamp });
-        let lock = Some(Lock { by, since: Duration::ZERO, until: Duration::ZERO });
-        Ok(Run::new(offsets, count, lock))
+        let lock = Some(AcquisitionLock { by, since: Duration::ZERO, until: Duration::ZERO });
+        Ok(InFlightRange::new(offsets, count, lock))
     })?;
     let bounds = all.runs.iter().flat_map(|run| [run.offsets.start, run.offsets.end]);
-    if bounds.chain([all.next]).is_sorted() { reader.end(all) } else { Err(Unreadable) }
+    if bounds.chain([all.next]).is_sorted() { reader.end(all) } else { Err(UnreadableGroupRecord) }
 }
 
 /// Decodes and re-encodes a share group's value, for fuzzing.
 pub fn reencode_share(value: &[u8]) -> Option<Bytes> {
-    let of_deliveries = read_deliveries(value).map(|read| deliveries(&read));
+    let of_deliveries = read_deliveries(value).map(|read| encode_deliveries(&read));
     let of_settings =
-        |_| read_settings(value).inspect(|read| _ = read.to_config()).map(|it| settings(&it));
+        |_| read_settings(value).inspect(|read| _ = read.to_config()).map(|it| encode_settings(&it));
     of_deliveries
-        .or_else(|_| read_member(value).map(|read| member(&read)))
+        .or_else(|_| read_member(value).map(|read| encode_member(&read)))
         .or_else(of_settings)
         .ok()
 }

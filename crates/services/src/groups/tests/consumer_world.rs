@@ -1,7 +1,7 @@
 //! Clients of groups whose coordinator assigns the partitions.
 
 use super::world::*;
-use crate::groups::{Answer, Request, Topics};
+use crate::groups::{GroupCoordinatorResponse, GroupCoordinatorRequest, TopicLookup};
 use duramen_api::groups::assigned::*;
 use duramen_api::groups::{CallerPermissions, GroupMemberIdentity};
 use duramen_model::TopicName;
@@ -56,7 +56,7 @@ impl Consumer {
     }
 
     /// Sends a heartbeat, and applies the response.
-    pub fn beat(&mut self, world: &mut World) -> Result<(), ConsumerError> {
+    pub fn beat(&mut self, world: &mut GroupHarness) -> Result<(), ConsumerError> {
         let beat = match self.epoch {
             JOINS => self.full(),
             _ => ConsumerHeartbeat { owned: Some(self.owned.clone()), ..self.bare() },
@@ -67,22 +67,22 @@ impl Consumer {
         Ok(())
     }
 
-    pub fn stop(&mut self, epoch: i32, world: &mut World) -> Result<(), ConsumerError> {
+    pub fn stop(&mut self, epoch: i32, world: &mut GroupHarness) -> Result<(), ConsumerError> {
         (self.epoch, self.owned) = (epoch, TopicIdPartitionSet::new());
         self.beat(world)
     }
 }
 
-impl World {
+impl GroupHarness {
     /// Sends a request to the group `g`. Returns `None` if the coordinator fails before it responds.
     pub fn ask_consumer(
         &mut self,
         request: ConsumerRequest,
         by: &CallerPermissions,
     ) -> Option<Result<ConsumerResponse, ConsumerError>> {
-        let ticket = self.send(Request::Consumer { group: "g".into(), request, by: by.clone() });
+        let ticket = self.send(GroupCoordinatorRequest::Consumer { group: "g".into(), request, by: by.clone() });
         match self.any_answer(ticket)? {
-            Answer::Consumer(answer) => Some(answer),
+            GroupCoordinatorResponse::Consumer(answer) => Some(answer),
             other => panic!("{other:?}"),
         }
     }

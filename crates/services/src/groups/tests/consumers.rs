@@ -2,8 +2,8 @@
 
 use super::consumer_world::*;
 use super::world::*;
-use crate::fold::{Change, Service};
-use crate::groups::Request;
+use crate::fold::{KeyChange, Service};
+use crate::groups::GroupCoordinatorRequest;
 use bytes::Bytes;
 use duramen_api::groups::assigned::*;
 use duramen_api::groups::*;
@@ -12,8 +12,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// `a` reads all four partitions of `t`, and has been told to release two for `b`.
-fn revoking() -> (World, Consumer, Consumer) {
-    let (mut world, mut a, mut b) = (World::new(1), Consumer::new("a"), Consumer::new("b"));
+fn revoking() -> (GroupHarness, Consumer, Consumer) {
+    let (mut world, mut a, mut b) = (GroupHarness::new(1), Consumer::new("a"), Consumer::new("b"));
     assert_eq!(world.settle([&mut a]), [4]);
     b.beat(&mut world).unwrap();
     a.beat(&mut world).unwrap();
@@ -59,14 +59,14 @@ fn members_that_are_silent_or_do_not_release_are_removed() {
 
 #[test]
 fn a_commit_is_judged_by_the_epoch_in_which_each_partition_was_assigned() {
-    let commit_all = |world: &mut World, by: &Option<GroupMemberIdentity>, partitions: &[u32]| {
+    let commit_all = |world: &mut GroupHarness, by: &Option<GroupMemberIdentity>, partitions: &[u32]| {
         let position = CommittedOffset { offset: 1, leader_epoch: 0, text: String::new() };
         let positions = partitions.iter().map(|at| (partition("t", *at), position.clone()));
         let commit = CommitOffsets { by: by.clone(), positions: positions.collect() };
         world.ask(GroupRequest::Commit(commit)).is_ok()
     };
     for stores_epochs in [true, false] {
-        let (mut world, mut a, mut b) = (World::new(1), Consumer::new("a"), Consumer::new("b"));
+        let (mut world, mut a, mut b) = (GroupHarness::new(1), Consumer::new("a"), Consumer::new("b"));
         world.catalogue.lock().stores_epochs = stores_epochs;
         world.settle([&mut a]);
         let first = a.membership();
@@ -90,7 +90,7 @@ fn a_commit_is_judged_by_the_epoch_in_which_each_partition_was_assigned() {
 
 #[test]
 fn a_new_topic_is_shared_from_the_start_among_the_members_that_may_consume_it() {
-    let mut world = World::new(1);
+    let mut world = GroupHarness::new(1);
     let by_pattern = |id| Consumer::with(id, |join| join.pattern = Some(r"new[\w-.]*".into()));
     let (mut a, mut b) = (by_pattern("a"), by_pattern("b"));
     let mut c = Consumer::with("c", |join| join.names = names(&["t", "news"]));
@@ -105,7 +105,7 @@ fn a_new_topic_is_shared_from_the_start_among_the_members_that_may_consume_it() 
     }
     world.catalogue.lock().create("newer");
     a.beat(&mut world).unwrap();
-    d.by = Some(Arc::new(Only("t")));
+    d.by = Some(Arc::new(SingleTopicPermissions("t")));
     d.beat(&mut world).unwrap();
     assert!(d.owned.iter().all(|at| at.0 != TopicId(4)));
     world.settle([&mut a, &mut b, &mut c, &mut d]);
@@ -134,7 +134,7 @@ fn a_commit_is_stale_once_its_member_has_released_its_partition() {
 #[test]
 fn a_static_member_comes_back_to_its_partitions() {
     let of = |id| Consumer::with(id, |join| join.instance = Some("i".into()));
-    let (mut world, mut old, mut other) = (World::new(1), of("old"), Consumer::new("other"));
+    let (mut world, mut old, mut other) = (GroupHarness::new(1), of("old"), Consumer::new("other"));
     assert_eq!(world.settle([&mut old, &mut other]), [2, 2]);
     let (mut new, owned, generation) = (of("new"), old.owned.clone(), world.described().generation);
     assert_eq!(new.beat(&mut world), Err(ConsumerError::UnreleasedInstance));
@@ -155,7 +155,7 @@ fn a_static_member_comes_back_to_its_partitions() {
 
 #[test]
 fn members_follow_new_topics_new_partitions_and_deletions() {
-    let mut world = World::new(1);
+    let mut world = GroupHarness::new(1);
     let mut a = Consumer::with("a", |join| join.pattern = Some(r"_?shop\.\w".into()));
     assert_eq!(world.settle([&mut a]), [4]);
     for topic in ["shop.a", "shop.ab", "my.shop.a", "_shop.a"] {
@@ -165,7 +165,7 @@ fn members_follow_new_topics_new_partitions_and_deletions() {
     world.catalogue.lock().partitions.insert(TopicId(3), 6);
     assert_eq!(world.settle([&mut a]), [10]);
     let current = world.catalogue.lock().clone();
-    *world.catalogue.lock() = World::new(1).catalogue.lock().clone();
+    *world.catalogue.lock() = GroupHarness::new(1).catalogue.lock().clone();
     world.change_coordinator();
     assert_eq!(a.beat(&mut world), Err(GroupError::Loading.into()), "an old catalogue");
     *world.catalogue.lock() = current;
@@ -178,7 +178,7 @@ fn members_follow_new_topics_new_partitions_and_deletions() {
 
 #[test]
 fn an_invalid_heartbeat_leaves_nothing_behind() {
-    let mut world = World::new(1);
+    let mut world = GroupHarness::new(1);
     for pattern in ["(", "a)|(b", "(?=a)", "(a{1000}){1000}", &"a".repeat(5_000)] {
         let answer =
             Consumer::with("a", |join| join.pattern = Some(pattern.into())).beat(&mut world);
@@ -195,7 +195,7 @@ fn an_invalid_heartbeat_leaves_nothing_behind() {
 
 #[test]
 fn a_group_changes_its_type_only_while_empty_and_keeps_its_positions() {
-    let (mut world, mut a) = (World::new(1), Consumer::new("a"));
+    let (mut world, mut a) = (GroupHarness::new(1), Consumer::new("a"));
     let classic = world.stable(reader(&["t"]));
     world.ask(commit(Some(by(&classic)), "t", 5)).unwrap();
     assert_eq!(a.beat(&mut world), Err(ConsumerError::Classic));
@@ -212,7 +212,7 @@ fn a_group_changes_its_type_only_while_empty_and_keeps_its_positions() {
 
 #[test]
 fn positions_of_subscribed_topics_stay_and_the_others_expire() {
-    let (mut world, mut a) = (World::new(1), Consumer::new("a"));
+    let (mut world, mut a) = (GroupHarness::new(1), Consumer::new("a"));
     world.settle([&mut a]);
     for topic in ["t", "u"] {
         world.ask(commit(a.membership(), topic, 5)).unwrap();
@@ -234,9 +234,9 @@ fn positions_of_subscribed_topics_stay_and_the_others_expire() {
 
 /// A client that may consume the topic that has its name.
 #[derive(Debug)]
-struct Only(&'static str);
+struct SingleTopicPermissions(&'static str);
 
-impl Permissions for Only {
+impl Permissions for SingleTopicPermissions {
     fn name(&self) -> &str {
         self.0
     }
@@ -253,8 +253,8 @@ impl Permissions for Only {
 
 #[test]
 fn a_member_gets_only_topics_that_it_may_consume_and_strangers_cannot_disturb_it() {
-    let (mut world, denied) = (World::new(1), GroupError::Denied(String::new()));
-    let by = |topic| Some(Arc::new(Only(topic)) as Arc<dyn Permissions>);
+    let (mut world, denied) = (GroupHarness::new(1), GroupError::Denied(String::new()));
+    let by = |topic| Some(Arc::new(SingleTopicPermissions(topic)) as Arc<dyn Permissions>);
     let all = |join: &mut ConsumerHeartbeat| join.pattern = Some(".*".into());
     assert_eq!(
         Consumer { by: by("u"), ..Consumer::new("x") }.beat(&mut world),
@@ -271,7 +271,7 @@ fn a_member_gets_only_topics_that_it_may_consume_and_strangers_cannot_disturb_it
             );
         }
         for request in [leave("a", None), commit(a.membership(), "u", 1)] {
-            let ticket = world.send(Request::Group { group: "g".into(), request, by: by("u") });
+            let ticket = world.send(GroupCoordinatorRequest::Group { group: "g".into(), request, by: by("u") });
             assert_eq!(world.answer(ticket), Some(Err(denied.clone())));
         }
         world.change_coordinator();
@@ -280,7 +280,7 @@ fn a_member_gets_only_topics_that_it_may_consume_and_strangers_cannot_disturb_it
 
 #[test]
 fn a_thousand_members_share_ten_thousand_partitions_with_few_records() {
-    let mut world = World::new(1);
+    let mut world = GroupHarness::new(1);
     world.catalogue.lock().partitions.insert(TopicId(1), 10_000);
     let mut all: Vec<_> = (0..MEMBERS_MAX).map(|id| Consumer::new(&id.to_string())).collect();
     for _ in 0..4 {
@@ -300,14 +300,14 @@ fn a_thousand_members_share_ten_thousand_partitions_with_few_records() {
 fn damaged_records_are_kept_and_their_group_is_left_alone() {
     let (mut world, ..) = revoking();
     let (log, mut chance) = (world.log.clone(), Chance::new(7));
-    for Change { key, value } in &log {
+    for KeyChange { key, value } in &log {
         let value = value.clone().unwrap();
         for at in 0..value.len() {
             let mut changed = value.to_vec();
             changed[at] = chance.next_u64() as u8;
             for damaged in [Bytes::from(changed), value.slice(..at)] {
                 world.log.clone_from(&log);
-                world.log.push(Change { key: key.clone(), value: Some(damaged.clone()) });
+                world.log.push(KeyChange { key: key.clone(), value: Some(damaged.clone()) });
                 world.load();
                 let answer = world.ask(GroupRequest::Describe);
                 if damaged.len() < value.len() {

@@ -30,7 +30,7 @@ impl Client {
         Self { consumer, told: None, is_full: true, has_followed: false, late: None }
     }
 
-    fn beat(&mut self, is_lost: bool, world: &mut World) {
+    fn beat(&mut self, is_lost: bool, world: &mut GroupHarness) {
         let consumer = &mut self.consumer;
         let owned = std::mem::take(&mut self.has_followed).then(|| consumer.owned.clone());
         let beat =
@@ -58,13 +58,13 @@ impl Client {
     }
 }
 
-struct Scene {
-    world: World,
+struct ConsumerScenario {
+    world: GroupHarness,
     clients: Vec<Client>,
     chance: Chance,
 }
 
-impl Scene {
+impl ConsumerScenario {
     fn step(&mut self, number: u64) {
         let Self { world, clients, chance } = self;
         let client = &mut clients[chance.below(5) as usize];
@@ -73,7 +73,7 @@ impl Scene {
             45..70 => client.follow(),
             70..76 => drop(client.late.take().and_then(|late| world.heartbeat(late, &None))),
             76..82 => {
-                world.fate = [Fate::Lost, Fate::Unanswered][chance.below(2) as usize];
+                world.fate = [NextStepOutcome::Lost, NextStepOutcome::Unanswered][chance.below(2) as usize];
                 client.beat(false, world);
                 world.load();
             }
@@ -132,7 +132,7 @@ fn no_partition_ever_has_two_owners() {
         let mut chance = Chance::new(seed);
         let instance = |id: u64| (id < 2).then(|| format!("i{id}"));
         let clients = (0..5).map(|id| Client::new(id, instance(id), &mut chance)).collect();
-        let mut scene = Scene { world: World::new(seed), clients, chance };
+        let mut scene = ConsumerScenario { world: GroupHarness::new(seed), clients, chance };
         for number in 5..600 {
             scene.step(number);
             scene.check(seed);

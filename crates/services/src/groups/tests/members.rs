@@ -5,7 +5,7 @@ use duramen_api::groups::*;
 
 #[test]
 fn a_new_member_gets_an_id_and_joins_with_it() {
-    let mut world = World::new(1);
+    let mut world = GroupHarness::new(1);
     let first = JoinGroup { needs_id_first: true, ..client("a") };
     let Err(GroupError::MemberIdRequired { member }) = world.ask(join(first.clone())) else {
         panic!("no id")
@@ -24,7 +24,7 @@ fn a_new_member_gets_an_id_and_joins_with_it() {
 
 #[test]
 fn members_that_come_together_share_a_generation_and_the_leader_alone_gets_the_list() {
-    let mut world = World::new(1);
+    let mut world = GroupHarness::new(1);
     let tickets = ["a", "b", "c"].map(|name| world.begin(join(client(name))));
     assert_eq!(world.state(), GroupState::PreparingRebalance);
     world.pass(seconds(1));
@@ -41,7 +41,7 @@ fn members_that_come_together_share_a_generation_and_the_leader_alone_gets_the_l
 }
 
 /// Joins two members, of which the first is the leader.
-fn pair(world: &mut World) -> [JoinGroupOutcome; 2] {
+fn pair(world: &mut GroupHarness) -> [JoinGroupOutcome; 2] {
     let tickets = ["a", "b"].map(|name| world.begin(join(client(name))));
     world.pass(seconds(1));
     let mut places = tickets.map(|ticket| joined(world.answer(ticket).unwrap()));
@@ -58,7 +58,7 @@ fn pair(world: &mut World) -> [JoinGroupOutcome; 2] {
 
 #[test]
 fn each_member_gets_what_the_leader_assigned_to_it_as_often_as_it_asks() {
-    let mut world = World::new(1);
+    let mut world = GroupHarness::new(1);
     let [_, other] = pair(&mut world);
     assert_eq!(synced(world.ask(sync(&other, &[]))), "1");
     let repeated = world.ask(join(again(client(&other.member[..1]), &other)));
@@ -67,7 +67,7 @@ fn each_member_gets_what_the_leader_assigned_to_it_as_often_as_it_asks() {
 
 #[test]
 fn members_learn_of_a_rebalance_by_heartbeat() {
-    let mut world = World::new(1);
+    let mut world = GroupHarness::new(1);
     let [leader, other] = pair(&mut world);
     assert_eq!(world.ask(heartbeat(&leader)), Ok(GroupResponse::Done));
     let new = world.begin(join(client("c")));
@@ -83,7 +83,7 @@ fn members_learn_of_a_rebalance_by_heartbeat() {
 
 #[test]
 fn a_rebalance_waits_for_the_largest_timeout_and_goes_on_without_members_that_stay_away() {
-    let mut world = World::new(1);
+    let mut world = GroupHarness::new(1);
     let slow = JoinGroup {
         rebalance_timeout: seconds(300),
         session_timeout: seconds(1_000),
@@ -100,7 +100,7 @@ fn a_rebalance_waits_for_the_largest_timeout_and_goes_on_without_members_that_st
 
 #[test]
 fn a_rebalance_timeout_below_a_second_applies_as_given() {
-    let mut world = World::new(1);
+    let mut world = GroupHarness::new(1);
     let timeout = std::time::Duration::from_millis(200);
     let quick = |name| JoinGroup { rebalance_timeout: timeout, ..client(name) };
     let first = world.begin(join(quick("away")));
@@ -116,7 +116,7 @@ fn a_rebalance_timeout_below_a_second_applies_as_given() {
 
 #[test]
 fn a_member_that_leaves_or_is_silent_gives_up_its_partitions() {
-    let mut world = World::new(1);
+    let mut world = GroupHarness::new(1);
     let [leader, other] = pair(&mut world);
     world.ask(leave(&other.member, None)).unwrap();
     assert_eq!(world.ask(heartbeat(&other)), Err(GroupError::UnknownMember));
@@ -133,7 +133,7 @@ fn a_member_that_leaves_or_is_silent_gives_up_its_partitions() {
 
 #[test]
 fn leaving_is_answered_for_each_member() {
-    let mut world = World::new(1);
+    let mut world = GroupHarness::new(1);
     let place = world.stable(client("a"));
     let leaving = |member: &str| LeavingMember {
         member: member.into(),
@@ -149,7 +149,7 @@ fn leaving_is_answered_for_each_member() {
 
 #[test]
 fn a_member_that_never_asks_for_its_assignment_is_removed() {
-    let mut world = World::new(1);
+    let mut world = GroupHarness::new(1);
     let place = world.joined(client("a"));
     for _ in 0..12 {
         assert_eq!(world.ask(heartbeat(&place)), Ok(GroupResponse::Done));
@@ -164,7 +164,7 @@ fn instance(name: &str) -> JoinGroup {
 
 #[test]
 fn a_restarted_instance_keeps_its_assignment_and_fences_the_one_before() {
-    let mut world = World::new(1);
+    let mut world = GroupHarness::new(1);
     let before = world.stable(instance("i"));
     let after = joined(world.ask(join(instance("i"))));
     assert_eq!((after.generation, world.state()), (before.generation, GroupState::Stable));
@@ -189,7 +189,7 @@ fn a_restarted_instance_keeps_its_assignment_and_fences_the_one_before() {
 
 #[test]
 fn a_request_of_a_fenced_instance_that_still_waits_is_answered() {
-    let mut world = World::new(1);
+    let mut world = GroupHarness::new(1);
     let first = world.begin(join(instance("i")));
     let second = world.begin(join(instance("i")));
     assert_eq!(world.answer(first), Some(Err(GroupError::FencedInstance)));
@@ -199,7 +199,7 @@ fn a_request_of_a_fenced_instance_that_still_waits_is_answered() {
 
 #[test]
 fn members_use_the_protocol_that_most_like_best_of_those_that_all_know() {
-    let mut world = World::new(1);
+    let mut world = GroupHarness::new(1);
     let likes = |name: &str, protocols: &[&str]| {
         let protocols = protocols.iter().map(|name| protocol(name, "")).collect();
         join(JoinGroup { protocols, ..client(name) })
@@ -216,7 +216,7 @@ fn members_use_the_protocol_that_most_like_best_of_those_that_all_know() {
 
 #[test]
 fn a_leader_that_joins_again_has_partitions_assigned_anew() {
-    let mut world = World::new(1);
+    let mut world = GroupHarness::new(1);
     let place = world.stable(client("a"));
     let next = joined(world.ask(join(again(client("a"), &place))));
     assert_eq!((next.generation, next.members.len()), (2, 1));
@@ -224,7 +224,7 @@ fn a_leader_that_joins_again_has_partitions_assigned_anew() {
 
 #[test]
 fn requests_that_break_a_limit_say_so() {
-    let mut world = World::new(1);
+    let mut world = GroupHarness::new(1);
     let short = JoinGroup { session_timeout: seconds(0), ..client("a") };
     assert_eq!(world.ask(join(short)), Err(GroupError::InvalidSessionTimeout));
     let long = client(&"x".repeat(MEMBER_TEXT_BYTES_MAX + 1));
@@ -242,7 +242,7 @@ fn requests_that_break_a_limit_say_so() {
 
 #[test]
 fn a_new_coordinator_goes_on_with_the_generation_and_gives_each_member_a_full_session() {
-    let mut world = World::new(1);
+    let mut world = GroupHarness::new(1);
     let [leader, other] = pair(&mut world);
     world.pass(seconds(9));
     world.change_coordinator();
@@ -255,7 +255,7 @@ fn a_new_coordinator_goes_on_with_the_generation_and_gives_each_member_a_full_se
 
 #[test]
 fn a_group_knows_whether_its_last_member_left_or_timed_out() {
-    let mut world = World::new(1);
+    let mut world = GroupHarness::new(1);
     let poll_interval = client("a").rebalance_timeout;
     for (reason, exit) in [
         ("the consumer is being closed", MemberExit::Left { poll_interval }),

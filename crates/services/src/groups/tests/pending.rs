@@ -1,20 +1,20 @@
 //! Tests of offsets committed within transactions.
 
 use super::world::*;
-use crate::groups::{Answer, Request};
+use crate::groups::{GroupCoordinatorResponse, GroupCoordinatorRequest};
 use duramen_api::groups::*;
 use duramen_api::transactions::TxnOffsetsRequest;
 use duramen_model::batch::Marker;
 
 /// Sends a request, and returns the number of pending offsets that the response lists.
-fn ask(world: &mut World, request: TxnOffsetsRequest) -> Result<usize, GroupError> {
-    let ticket = world.send(Request::Transactional("g".into(), request, None));
-    let Some(Answer::Transactional(answer)) = world.any_answer(ticket) else { panic!() };
+fn ask(world: &mut GroupHarness, request: TxnOffsetsRequest) -> Result<usize, GroupError> {
+    let ticket = world.send(GroupCoordinatorRequest::Transactional("g".into(), request, None));
+    let Some(GroupCoordinatorResponse::Transactional(answer)) = world.any_answer(ticket) else { panic!() };
     answer.map(|pending| pending.len())
 }
 
 fn hold(
-    world: &mut World,
+    world: &mut GroupHarness,
     number: u32,
     by: Option<GroupMemberIdentity>,
     offset: i64,
@@ -23,20 +23,20 @@ fn hold(
     ask(world, TxnOffsetsRequest::Commit { producer_id: 7, number, commit })
 }
 
-fn mark(world: &mut World, number: u32, is_commit: bool) {
+fn mark(world: &mut GroupHarness, number: u32, is_commit: bool) {
     let marker = Marker { producer_id: 7, epoch: 0, number, is_commit };
     ask(world, TxnOffsetsRequest::Mark(marker)).unwrap();
 }
 
 /// Returns the group's committed offsets, and the number of pending ones.
-fn state(world: &mut World) -> (Vec<i64>, usize) {
+fn state(world: &mut GroupHarness) -> (Vec<i64>, usize) {
     let offsets = world.positions().into_iter().map(|(_, _, offset)| offset).collect();
     (offsets, ask(world, TxnOffsetsRequest::Pending).unwrap())
 }
 
 #[test]
 fn positions_count_at_their_commit_and_late_requests_change_nothing() {
-    let world = &mut World::new(1);
+    let world = &mut GroupHarness::new(1);
     hold(world, 1, None, 10).unwrap();
     world.change_coordinator();
     assert_eq!(state(world), (vec![], 1));
@@ -55,7 +55,7 @@ fn positions_count_at_their_commit_and_late_requests_change_nothing() {
 
 #[test]
 fn a_member_of_an_earlier_generation_commits_nothing() {
-    let world = &mut World::new(1);
+    let world = &mut GroupHarness::new(1);
     let member = by(&world.stable(client("a")));
     let zombie = GroupMemberIdentity { generation: member.generation - 1, ..member.clone() };
     assert_eq!(hold(world, 1, Some(zombie), 10), Err(GroupError::IllegalGeneration));
@@ -68,7 +68,7 @@ fn a_member_of_an_earlier_generation_commits_nothing() {
 
 #[test]
 fn a_position_does_not_pass_to_the_successor_of_its_topic() {
-    let world = &mut World::new(1);
+    let world = &mut GroupHarness::new(1);
     hold(world, 1, None, 10).unwrap();
     world.catalogue.lock().delete("t");
     world.catalogue.lock().create("t");
@@ -80,7 +80,7 @@ fn a_position_does_not_pass_to_the_successor_of_its_topic() {
 fn a_commit_brings_back_neither_a_deleted_group_nor_a_deleted_position() {
     for request in [GroupRequest::Delete, GroupRequest::DeletePositions(vec![partition("t", 0)])] {
         for is_stored in [true, false] {
-            let world = &mut World::new(1);
+            let world = &mut GroupHarness::new(1);
             if is_stored {
                 world.ask(commit(None, "t", 5)).unwrap();
             }

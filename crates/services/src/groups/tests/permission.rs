@@ -1,16 +1,16 @@
 //! Tests of which clients may change a group.
 
 use super::world::*;
-use crate::groups::Request;
+use crate::groups::GroupCoordinatorRequest;
 use duramen_api::groups::*;
 use duramen_model::TopicName;
 use std::sync::Arc;
 
 /// A client that may consume these topics. Its name is the first of them.
 #[derive(Debug)]
-pub struct Consumes(pub &'static [&'static str]);
+pub struct ConsumePermissions(pub &'static [&'static str]);
 
-impl Permissions for Consumes {
+impl Permissions for ConsumePermissions {
     fn name(&self) -> &str {
         self.0.first().copied().unwrap_or_default()
     }
@@ -30,17 +30,17 @@ impl Permissions for Consumes {
 }
 
 fn ask(
-    world: &mut World,
+    world: &mut GroupHarness,
     topics: &'static [&'static str],
     request: GroupRequest,
-) -> Option<Answered> {
-    let by = Some(Arc::new(Consumes(topics)) as _);
-    let ticket = world.send(Request::Group { group: "g".into(), request, by });
+) -> Option<GroupTestResult> {
+    let by = Some(Arc::new(ConsumePermissions(topics)) as _);
+    let ticket = world.send(GroupCoordinatorRequest::Group { group: "g".into(), request, by });
     world.pass(seconds(1));
     world.answer(ticket)
 }
 
-fn is_denied(world: &mut World, topics: &'static [&'static str], request: GroupRequest) -> bool {
+fn is_denied(world: &mut GroupHarness, topics: &'static [&'static str], request: GroupRequest) -> bool {
     matches!(ask(world, topics, request), Some(Err(GroupError::Denied(_))))
 }
 
@@ -58,7 +58,7 @@ fn concerning(place: &JoinGroupOutcome) -> [GroupRequest; 6] {
 
 #[test]
 fn a_member_is_disturbed_only_by_clients_that_may_consume_what_it_reads() {
-    let mut world = World::new(1);
+    let mut world = GroupHarness::new(1);
     let place = joined(ask(&mut world, &["t", "u"], join(reader(&["t", "u", "v"]))).unwrap());
     for request in concerning(&place) {
         for topics in [&[][..], &["u"], &["v", "u"]] {
@@ -73,7 +73,7 @@ fn a_member_is_disturbed_only_by_clients_that_may_consume_what_it_reads() {
 
 #[test]
 fn a_new_coordinator_goes_by_the_subscription() {
-    let mut world = World::new(1);
+    let mut world = GroupHarness::new(1);
     let place = world.stable(reader(&["t", "v"]));
     world.change_coordinator();
     for request in concerning(&place) {
@@ -84,7 +84,7 @@ fn a_new_coordinator_goes_by_the_subscription() {
 
 #[test]
 fn neither_a_forbidden_topic_in_its_subscription_nor_a_position_there_locks_a_client_out() {
-    let mut world = World::new(1);
+    let mut world = GroupHarness::new(1);
     assert!(is_denied(&mut world, &["t"], join(reader(&["u"]))));
     assert_eq!(ask(&mut world, &["u"], commit(None, "u", 1)), Some(Ok(GroupResponse::Done)));
     let place = joined(ask(&mut world, &["t", "v"], join(reader(&["t", "u", "v"]))).unwrap());
@@ -104,7 +104,7 @@ fn neither_a_forbidden_topic_in_its_subscription_nor_a_position_there_locks_a_cl
 
 #[test]
 fn a_group_without_topics_needs_the_permission_for_any() {
-    let mut world = World::new(1);
+    let mut world = GroupHarness::new(1);
     let worker = JoinGroup { protocol_type: "connect".into(), ..reader(&["t"]) };
     let place = world.stable(worker.clone());
     for request in [heartbeat(&place), join(worker), leave(&place.member, None)] {

@@ -2,14 +2,14 @@
 
 use super::world::*;
 use crate::fold::Service;
-use crate::groups::{Answer, Options, Request};
+use crate::groups::{GroupCoordinatorResponse, Options, GroupCoordinatorRequest};
 use bytes::Bytes;
 use duramen_api::groups::*;
 use std::time::Duration;
 
 #[test]
 fn positions_are_those_last_committed_and_may_go_back() {
-    let mut world = World::new(1);
+    let mut world = GroupHarness::new(1);
     for offset in [7, 5, -1, 6] {
         world.ask(commit(None, "t", offset)).unwrap();
     }
@@ -23,7 +23,7 @@ fn positions_are_those_last_committed_and_may_go_back() {
 
 #[test]
 fn while_a_group_has_members_only_they_commit() {
-    let mut world = World::new(1);
+    let mut world = GroupHarness::new(1);
     let place = world.joined(client("a"));
     let by_member = |generation| Some(GroupMemberIdentity { generation, ..by(&place) });
     assert_eq!(world.ask(commit(None, "t", 1)), Err(GroupError::UnknownMember));
@@ -41,7 +41,7 @@ fn while_a_group_has_members_only_they_commit() {
 
 #[test]
 fn members_commit_what_they_have_read_before_they_join_again() {
-    let mut world = World::new(1);
+    let mut world = GroupHarness::new(1);
     let place = world.stable(client("a"));
     world.begin(join(client("b")));
     assert_eq!(world.state(), GroupState::PreparingRebalance);
@@ -50,7 +50,7 @@ fn members_commit_what_they_have_read_before_they_join_again() {
 
 #[test]
 fn an_idle_consumer_costs_no_writes() {
-    let mut world = World::new(1);
+    let mut world = GroupHarness::new(1);
     let place = world.stable(client("a"));
     world.ask(commit(Some(by(&place)), "t", 1)).unwrap();
     let written = world.log.len();
@@ -63,7 +63,7 @@ fn an_idle_consumer_costs_no_writes() {
 
 #[test]
 fn a_group_without_members_keeps_its_positions_for_the_retention_time() {
-    let (mut world, retention) = (World::new(1), Options::default().retention);
+    let (mut world, retention) = (GroupHarness::new(1), Options::default().retention);
     let patient = JoinGroup { session_timeout: SESSION_TIMEOUT_MAX, ..client("a") };
     let place = world.stable(patient);
     world.ask(commit(Some(by(&place)), "t", 1)).unwrap();
@@ -84,7 +84,7 @@ fn a_group_without_members_keeps_its_positions_for_the_retention_time() {
 
 #[test]
 fn a_group_with_members_is_not_deleted() {
-    let mut world = World::new(1);
+    let mut world = GroupHarness::new(1);
     let place = world.stable(client("a"));
     world.ask(commit(Some(by(&place)), "t", 1)).unwrap();
     assert_eq!(world.ask(GroupRequest::Delete), Err(GroupError::NonEmptyGroup));
@@ -93,7 +93,7 @@ fn a_group_with_members_is_not_deleted() {
 
 #[test]
 fn a_deleted_group_leaves_nothing() {
-    let mut world = World::new(1);
+    let mut world = GroupHarness::new(1);
     assert_eq!(world.ask(GroupRequest::Delete), Err(GroupError::UnknownGroup));
     let place = world.stable(client("a"));
     world.ask(commit(Some(by(&place)), "t", 1)).unwrap();
@@ -108,7 +108,7 @@ fn a_deleted_group_leaves_nothing() {
 
 #[test]
 fn positions_that_no_member_reads_can_be_deleted_while_the_group_runs() {
-    let mut world = World::new(1);
+    let mut world = GroupHarness::new(1);
     let place = world.stable(reader(&["t"]));
     for topic in ["t", "u"] {
         world.ask(commit(Some(by(&place)), topic, 1)).unwrap();
@@ -121,7 +121,7 @@ fn positions_that_no_member_reads_can_be_deleted_while_the_group_runs() {
 
 #[test]
 fn positions_that_no_member_reads_expire_once_they_are_no_longer_committed() {
-    let (mut world, retention) = (World::new(1), Options::default().retention);
+    let (mut world, retention) = (GroupHarness::new(1), Options::default().retention);
     let place = world.stable(reader(&["t"]));
     world.ask(commit(Some(by(&place)), "t", 1)).unwrap();
     let mut run = |time: Duration, request: GroupRequest| {
@@ -139,7 +139,7 @@ fn positions_that_no_member_reads_expire_once_they_are_no_longer_committed() {
 
 #[test]
 fn no_position_expires_while_a_members_subscription_cannot_be_read() {
-    let mut world = World::new(1);
+    let mut world = GroupHarness::new(1);
     let opaque = JoinGroup { session_timeout: SESSION_TIMEOUT_MAX, ..client("no subscription") };
     let place = world.stable(opaque);
     world.ask(commit(Some(by(&place)), "t", 1)).unwrap();
@@ -152,7 +152,7 @@ fn no_position_expires_while_a_members_subscription_cannot_be_read() {
 
 #[test]
 fn commits_that_break_a_limit_change_nothing() {
-    let mut world = World::new(1);
+    let mut world = GroupHarness::new(1);
     let position = |text: usize| CommittedOffset { offset: 1, leader_epoch: -1, text: "x".repeat(text) };
     let commit = |positions| GroupRequest::Commit(CommitOffsets { by: None, positions });
     let long = vec![(partition("t", 0), position(1)), (partition("t", 1), position(4097))];
@@ -169,12 +169,12 @@ fn commits_that_break_a_limit_change_nothing() {
 
 #[test]
 fn groups_are_listed_with_their_type_and_state() {
-    let mut world = World::new(1);
+    let mut world = GroupHarness::new(1);
     world.stable(client("a"));
     let request = commit(None, "t", 1);
-    world.send(Request::Group { group: "plain".into(), request, by: None });
-    let ticket = world.send(Request::List);
-    let Some(Answer::Groups(listed)) = world.any_answer(ticket) else { panic!("no list") };
+    world.send(GroupCoordinatorRequest::Group { group: "plain".into(), request, by: None });
+    let ticket = world.send(GroupCoordinatorRequest::List);
+    let Some(GroupCoordinatorResponse::Groups(listed)) = world.any_answer(ticket) else { panic!("no list") };
     let listed: Vec<_> = listed.into_iter().map(|(group, _)| group).collect();
     let listed: Vec<_> = listed
         .iter()

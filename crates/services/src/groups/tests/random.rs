@@ -2,7 +2,7 @@
 //! responses that the clients get must always be consistent.
 
 use super::world::*;
-use crate::fold::{Service, Ticket};
+use crate::fold::{Service, RequestTicket};
 use duramen_api::groups::*;
 use duramen_model::Chance;
 use std::collections::BTreeMap;
@@ -19,7 +19,7 @@ struct Client {
     place: Option<JoinGroupOutcome>,
     /// The client's assignment in this generation.
     assigned: Option<String>,
-    asked: Option<(Ticket, GroupRequest)>,
+    asked: Option<(RequestTicket, GroupRequest)>,
 }
 
 /// Records the clients' responses, to detect contradictions.
@@ -84,7 +84,7 @@ impl Client {
         }
     }
 
-    fn take(&mut self, request: GroupRequest, answer: Answered, checker: &mut Checker) {
+    fn take(&mut self, request: GroupRequest, answer: GroupTestResult, checker: &mut Checker) {
         match (request, answer) {
             (_, Ok(GroupResponse::Joined(joined))) => {
                 if joined.leader == joined.member {
@@ -126,7 +126,7 @@ impl Client {
         }
     }
 
-    fn act(&mut self, world: &mut World, checker: &mut Checker, chance: &mut Chance) {
+    fn act(&mut self, world: &mut GroupHarness, checker: &mut Checker, chance: &mut Chance) {
         if self.asked.is_none() {
             let request = self.next(checker, chance);
             self.asked = Some((world.begin(request.clone()), request));
@@ -140,7 +140,7 @@ impl Client {
     }
 }
 
-fn check_positions(world: &mut World, checker: &Checker) {
+fn check_positions(world: &mut GroupHarness, checker: &Checker) {
     let found: BTreeMap<u32, i64> =
         world.positions().into_iter().map(|(_, p, at)| (p, at)).collect();
     for (partition, committed) in (0..).zip(checker.committed) {
@@ -154,7 +154,7 @@ fn check_positions(world: &mut World, checker: &Checker) {
 
 fn run(seed: u64) -> u32 {
     let (mut world, mut checker, mut chance) =
-        (World::new(seed), Checker::default(), Chance::new(seed));
+        (GroupHarness::new(seed), Checker::default(), Chance::new(seed));
     let mut clients: Vec<Client> =
         (0..CLIENTS).map(|number| Client { number, ..Client::default() }).collect();
     for _ in 0..2_000 {
@@ -165,7 +165,7 @@ fn run(seed: u64) -> u32 {
                 if event == 1 {
                     world.change_coordinator();
                 } else {
-                    world.fate = if event == 2 { Fate::Unanswered } else { Fate::Lost };
+                    world.fate = if event == 2 { NextStepOutcome::Unanswered } else { NextStepOutcome::Lost };
                     client.act(&mut world, &mut checker, &mut chance);
                     world.load();
                 }
@@ -185,7 +185,7 @@ fn run(seed: u64) -> u32 {
 }
 
 /// Checks that without further faults all clients reach the same generation, and every request gets a response.
-fn settle(world: &mut World, clients: &mut [Client], checker: &mut Checker, chance: &mut Chance) {
+fn settle(world: &mut GroupHarness, clients: &mut [Client], checker: &mut Checker, chance: &mut Chance) {
     for _ in 0..400 {
         for client in &mut *clients {
             // Only heartbeats from now on.

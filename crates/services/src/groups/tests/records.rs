@@ -1,7 +1,7 @@
 //! Tests that stored records can be read back, and that unreadable records are kept unchanged.
 
 use super::world::*;
-use crate::fold::{Change, Service};
+use crate::fold::{KeyChange, Service};
 use crate::groups::stored;
 use bytes::Bytes;
 use duramen_api::groups::*;
@@ -10,13 +10,13 @@ use duramen_model::Chance;
 #[test]
 fn a_group_whose_records_a_newer_program_wrote_is_left_as_it_is() {
     for number in 0..2 {
-        let mut world = World::new(1);
+        let mut world = GroupHarness::new(1);
         let place = world.stable(client("a"));
         world.ask(commit(Some(by(&place)), "t", 1)).unwrap();
-        let Change { key, value } = world.log[number].clone();
+        let KeyChange { key, value } = world.log[number].clone();
         let mut newer = value.unwrap().to_vec();
         newer[0] += 1;
-        world.log.push(Change { key: key.clone(), value: Some(newer.clone().into()) });
+        world.log.push(KeyChange { key: key.clone(), value: Some(newer.clone().into()) });
         world.load();
         for request in [GroupRequest::Fetch(None), GroupRequest::Delete, commit(None, "t", 2)] {
             assert_eq!(world.ask(request), Err(GroupError::Newer));
@@ -30,36 +30,36 @@ fn a_group_whose_records_a_newer_program_wrote_is_left_as_it_is() {
 
 #[test]
 fn records_of_an_unknown_kind_are_kept() {
-    let mut world = World::new(1);
-    world.log.push(Change { key: "\u{7}x".into(), value: Some("y".into()) });
+    let mut world = GroupHarness::new(1);
+    world.log.push(KeyChange { key: "\u{7}x".into(), value: Some("y".into()) });
     world.load();
     assert_eq!(world.groups.encoded(b"\x07x", &Bytes::new()).as_deref(), Some(&b"y"[..]));
-    world.log.push(Change { key: "\u{7}x".into(), value: None });
+    world.log.push(KeyChange { key: "\u{7}x".into(), value: None });
     world.load();
     assert_eq!(world.groups.encoded(b"\x07x", &Bytes::new()), None);
 }
 
 #[test]
 fn damaged_records_are_errors_and_take_no_memory() {
-    let mut world = World::new(1);
+    let mut world = GroupHarness::new(1);
     let static_member = JoinGroup { instance: Some("i".into()), ..client("a") };
     let place = world.stable(static_member);
     let by = GroupMemberIdentity { instance: Some("i".into()), ..by(&place) };
     world.ask(commit(Some(by), "t", 1)).unwrap();
     let mut chance = Chance::new(5);
-    for Change { key, value } in &world.log {
+    for KeyChange { key, value } in &world.log {
         let value = value.clone().unwrap();
         for length in 0..value.len() {
             let cut = value.slice(..length);
             assert!(
-                stored::read_group(cut.clone()).is_err() && stored::read_position(&cut).is_err()
+                stored::read_group(cut.clone()).is_err() && stored::read_offset(&cut).is_err()
             );
         }
         for _ in 0..20_000 {
             let mut bytes = value.to_vec();
             let at = usize::try_from(chance.below(bytes.len() as u64)).unwrap();
             bytes[at] = chance.next_u64() as u8;
-            let _ = (stored::read_group(bytes.clone().into()), stored::read_position(&bytes));
+            let _ = (stored::read_group(bytes.clone().into()), stored::read_offset(&bytes));
             let _ = (stored::read_key(&bytes), stored::read_key(&key[..at.min(key.len())]));
         }
     }

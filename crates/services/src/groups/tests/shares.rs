@@ -1,9 +1,9 @@
 //! Share groups: locks, counts, limits, and what survives the coordinator.
 
-use super::permission::Consumes;
+use super::permission::ConsumePermissions;
 use super::world::*;
-use crate::fold::Ticket;
-use crate::groups::{Answer, Request, correction};
+use crate::fold::RequestTicket;
+use crate::groups::{GroupCoordinatorResponse, GroupCoordinatorRequest, correction};
 use duramen_api::ends::PartitionExtent;
 use duramen_api::groups::assigned::HeartbeatAssignment;
 use duramen_api::groups::share::ShareAckKind::{Accept, Gap, Reject, Release, Renew};
@@ -16,8 +16,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The group `g` with the members `a` and `b`, which read `t/0` from its start.
-struct Shared {
-    world: World,
+struct ShareGroupFixture {
+    world: GroupHarness,
     end: u64,
     stamp: u64,
 }
@@ -30,9 +30,9 @@ fn nothing() -> PartitionAckAndAcquire {
     PartitionAckAndAcquire::new(name("t"), TopicId(1), 0)
 }
 
-impl Shared {
+impl ShareGroupFixture {
     fn new(end: u64, settings: &[(&str, &str)]) -> Self {
-        let mut shared = Self { world: World::new(1), end, stamp: 0 };
+        let mut shared = Self { world: GroupHarness::new(1), end, stamp: 0 };
         let settings = [("share.auto.offset.reset", "earliest")].iter().chain(settings);
         let edits = settings.map(|(name, value)| ((*name).into(), Some((*value).into()))).collect();
         shared.relay(RelayedShareRequest::Configure { edits, is_whole: false, is_trial: false }).unwrap();
@@ -42,8 +42,8 @@ impl Shared {
     }
 
     fn ask(&mut self, request: ShareRequest) -> Result<ShareGroupResponse, ShareError> {
-        let ticket = self.world.send(Request::Share("g".into(), request, None));
-        let Some(Answer::Share(answer)) = self.world.any_answer(ticket) else { panic!() };
+        let ticket = self.world.send(GroupCoordinatorRequest::Share("g".into(), request, None));
+        let Some(GroupCoordinatorResponse::Share(answer)) = self.world.any_answer(ticket) else { panic!() };
         answer
     }
 
@@ -62,8 +62,8 @@ impl Shared {
     }
 
     fn relay(&mut self, request: RelayedShareRequest) -> Result<RelayedShareResponse, RelayError> {
-        let ticket = self.world.send(Request::Relayed("g".into(), request));
-        let Some(Answer::Relayed(answer)) = self.world.any_answer(ticket) else { panic!() };
+        let ticket = self.world.send(GroupCoordinatorRequest::Relayed("g".into(), request));
+        let Some(GroupCoordinatorResponse::Relayed(answer)) = self.world.any_answer(ticket) else { panic!() };
         answer
     }
 
@@ -103,10 +103,10 @@ impl Shared {
         self.exchange(by, 0, PartitionAckAndAcquire { acks: acks.into(), ..nothing() }).acked.unwrap()
     }
 
-    fn wait(&mut self, member: &str) -> Ticket {
+    fn wait(&mut self, member: &str) -> RequestTicket {
         let (by, partitions) = (self.by(member), vec![(TopicId(1), 0, self.end)]);
         let wait = RelayedShareRequest::Wait(ShareWaitRequest { by, partitions, at_most: seconds(1) });
-        self.world.send(Request::Relayed("g".into(), wait))
+        self.world.send(GroupCoordinatorRequest::Relayed("g".into(), wait))
     }
 
     /// Lets time pass while both members send heartbeats.
@@ -142,7 +142,7 @@ impl Shared {
 
 #[test]
 fn members_get_all_partitions_and_again_after_a_lost_answer_or_a_new_partition() {
-    let mut it = Shared::new(0, &[]);
+    let mut it = ShareGroupFixture::new(0, &[]);
     assert_eq!(it.beat("a", 1).unwrap().partitions, None);
     assert_eq!(it.beat("a", 2), Err(ShareError::FencedEpoch));
     it.world.catalogue.lock().partitions.insert(TopicId(1), 6);
@@ -159,7 +159,7 @@ fn members_get_all_partitions_and_again_after_a_lost_answer_or_a_new_partition()
 
 #[test]
 fn each_kind_of_acknowledgement_has_its_effect_and_only_for_the_holder() {
-    let mut it = Shared::new(9, &[]);
+    let mut it = ShareGroupFixture::new(9, &[]);
     assert_eq!(it.fetch("a", 5), [AcquiredRecordRange(0..5, 1)]);
     assert_eq!(it.ack("b", &[ShareAcknowledgement(0..1, Accept)]), Err(AckError::NotLocked));
     assert_eq!(it.ack("a", &[ShareAcknowledgement(0..1, Accept), ShareAcknowledgement(4..6, Accept)]), Err(AckError::NotDelivered));
@@ -177,7 +177,7 @@ fn each_kind_of_acknowledgement_has_its_effect_and_only_for_the_holder() {
 
 #[test]
 fn a_request_that_comes_twice_or_late_changes_no_later_delivery() {
-    let mut it = Shared::new(9, &[]);
+    let mut it = ShareGroupFixture::new(9, &[]);
     let first = it.by("a");
     for _ in 0..2 {
         assert_eq!(it.exchange(first.clone(), 2, nothing()).acquired, [AcquiredRecordRange(0..2, 1)]);
@@ -195,7 +195,7 @@ fn a_request_that_comes_twice_or_late_changes_no_later_delivery() {
 
 #[test]
 fn a_members_locks_end_when_it_fetches_from_a_new_leader_but_not_from_a_deposed_one() {
-    let mut it = Shared::new(9, &[]);
+    let mut it = ShareGroupFixture::new(9, &[]);
     assert_eq!([it.fetch("a", 2), it.fetch("b", 2)], [[AcquiredRecordRange(0..2, 1)], [AcquiredRecordRange(2..4, 1)]]);
     for (term, expected) in [(3, AcquiredRecordRange(0..2, 2)), (2, AcquiredRecordRange(4..6, 1))] {
         let by = ShareFetchId { session: term, ..it.by("a") };
@@ -211,7 +211,7 @@ fn a_members_locks_end_when_it_fetches_from_a_new_leader_but_not_from_a_deposed_
 
 #[test]
 fn locks_that_end_together_are_stored_in_several_appends() {
-    let mut it = Shared::new(4_000, &[("share.partition.max.record.locks", "4000")]);
+    let mut it = ShareGroupFixture::new(4_000, &[("share.partition.max.record.locks", "4000")]);
     let every_other: Vec<_> = (0..2_000).map(|at| ShareAcknowledgement(2 * at..2 * at + 1, Release)).collect();
     for partition in 0..60 {
         let (by, one) = (it.by("a"), PartitionAckAndAcquire { partition, ..nothing() });
@@ -230,16 +230,16 @@ fn locks_that_end_together_are_stored_in_several_appends() {
 
 #[test]
 fn a_group_that_has_not_begun_is_not_called_fine_and_no_offsets_create_none() {
-    let mut it = Shared::new(9, &[]);
+    let mut it = ShareGroupFixture::new(9, &[]);
     assert_eq!(it.findings(), [(GroupDiagnosisKind::NoPosition, "no member has fetched from t/0 yet".into())]);
-    it.world = World::new(1);
+    it.world = GroupHarness::new(1);
     it.ask(ShareRequest::SetStarts(Vec::new())).unwrap();
     assert!(it.stored().is_empty());
 }
 
 #[test]
 fn a_record_that_always_fails_takes_no_other_with_it_and_is_named() {
-    let mut it = Shared::new(64, &[]);
+    let mut it = ShareGroupFixture::new(64, &[]);
     while let [AcquiredRecordRange(offsets, count)] = &it.fetch("a", 64)[..] {
         if (offsets.start, *count) == (0, 4) {
             let expected = "records 0-31 of t/0 keep coming back: delivery 4 of 5";
@@ -257,7 +257,7 @@ fn a_record_that_always_fails_takes_no_other_with_it_and_is_named() {
 
 #[test]
 fn a_member_that_sits_on_its_locks_is_named_and_the_group_is_stuck_in_the_end() {
-    let mut it = Shared::new(3, &[]);
+    let mut it = ShareGroupFixture::new(3, &[]);
     it.fetch("a", 2);
     it.pass(15);
     assert!(
@@ -272,7 +272,7 @@ fn a_member_that_sits_on_its_locks_is_named_and_the_group_is_stuck_in_the_end() 
 
 #[test]
 fn holes_and_records_that_were_not_sent_do_not_count_as_deliveries() {
-    let mut it = Shared::new(2_000_000, &[]);
+    let mut it = ShareGroupFixture::new(2_000_000, &[]);
     let by = it.by("a");
     it.exchange(by.clone(), 10, nothing());
     let told =
@@ -295,8 +295,8 @@ fn holes_and_records_that_were_not_sent_do_not_count_as_deliveries() {
 
 #[test]
 fn records_that_the_leader_cannot_read_yet_are_named_and_not_locked() {
-    let mut it = Shared::new(9, &[]);
-    let fetch_from = |it: &mut Shared, offset| {
+    let mut it = ShareGroupFixture::new(9, &[]);
+    let fetch_from = |it: &mut ShareGroupFixture, offset| {
         let offer = AvailableOffsets {
             term: 1,
             start: 0,
@@ -321,7 +321,7 @@ fn records_that_the_leader_cannot_read_yet_are_named_and_not_locked() {
 
 #[test]
 fn redeliveries_halve_the_size_of_the_first_delivery() {
-    let mut it = Shared::new(512, &[("share.delivery.count.limit", "10")]);
+    let mut it = ShareGroupFixture::new(512, &[("share.delivery.count.limit", "10")]);
     let mut sizes = Vec::new();
     for _ in 0..10 {
         let AcquiredRecordRange(offsets, _) = it.fetch("a", 512).remove(0);
@@ -333,7 +333,7 @@ fn redeliveries_halve_the_size_of_the_first_delivery() {
 
 #[test]
 fn a_failing_store_is_not_blamed_on_the_members() {
-    let mut it = Shared::new(9, &[]);
+    let mut it = ShareGroupFixture::new(9, &[]);
     it.fetch("a", 0);
     it.pass(40);
     let failing =
@@ -350,7 +350,7 @@ fn records_behind_an_open_transaction_are_not_called_settled() {
         ("read_uncommitted", "its members work; 7 records to settle"),
         ("read_committed", "an open transaction in t/0; later ones wait for it to end"),
     ] {
-        let mut it = Shared::new(0, &[("share.isolation.level", level)]);
+        let mut it = ShareGroupFixture::new(0, &[("share.isolation.level", level)]);
         it.fetch("a", 1);
         let (_, sentence) = it.findings_in(extent).remove(0);
         assert!(sentence.ends_with(expected), "{sentence}");
@@ -359,7 +359,7 @@ fn records_behind_an_open_transaction_are_not_called_settled() {
 
 #[test]
 fn the_advice_for_a_group_without_members_names_a_topic_with_a_backlog() {
-    let mut it = Shared::new(0, &[]);
+    let mut it = ShareGroupFixture::new(0, &[]);
     it.beat("a", -1).and(it.beat("b", -1)).unwrap();
     it.ask(ShareRequest::SetStarts(vec![(partition("t", 0), 5), (partition("u", 0), 0)])).unwrap();
     let group = it.described();
@@ -373,10 +373,10 @@ fn the_advice_for_a_group_without_members_names_a_topic_with_a_backlog() {
 
 #[test]
 fn a_stranger_cannot_add_its_topic_to_an_open_group() {
-    let ask = |it: &mut Shared, topics: &'static [&'static str], request: ShareRequest| {
-        let by = Some(Arc::new(Consumes(topics)) as _);
-        let ticket = it.world.send(Request::Share("g".into(), request, by));
-        let Some(Answer::Share(answer)) = it.world.any_answer(ticket) else { panic!() };
+    let ask = |it: &mut ShareGroupFixture, topics: &'static [&'static str], request: ShareRequest| {
+        let by = Some(Arc::new(ConsumePermissions(topics)) as _);
+        let ticket = it.world.send(GroupCoordinatorRequest::Share("g".into(), request, by));
+        let Some(GroupCoordinatorResponse::Share(answer)) = it.world.any_answer(ticket) else { panic!() };
         answer.map(drop)
     };
     let join = |member: &str, topic| {
@@ -388,7 +388,7 @@ fn a_stranger_cannot_add_its_topic_to_an_open_group() {
         })
     };
     let denied = Err(GroupError::Denied("no".into()).into());
-    let mut it = Shared::new(5, &[]);
+    let mut it = ShareGroupFixture::new(5, &[]);
     assert_eq!(ask(&mut it, &["u"], join("x", "u")), denied);
     it.fetch("a", 1);
     it.beat("a", -1).and(it.beat("b", -1)).unwrap();
@@ -402,7 +402,7 @@ fn a_stranger_cannot_add_its_topic_to_an_open_group() {
 
 #[test]
 fn a_fetch_waits_at_the_limit_of_locks_until_there_is_room() {
-    let mut it = Shared::new(500, &[("share.partition.max.record.locks", "100")]);
+    let mut it = ShareGroupFixture::new(500, &[("share.partition.max.record.locks", "100")]);
     assert_eq!(it.fetch("a", 500), [AcquiredRecordRange(0..100, 1)]);
     let waiting = it.wait("b");
     assert_eq!(it.world.any_answer(waiting), None);
@@ -417,7 +417,7 @@ fn a_fetch_waits_at_the_limit_of_locks_until_there_is_room() {
 #[test]
 fn one_record_that_is_never_settled_lets_nothing_grow() {
     for stays_locked in [true, false] {
-        let mut it = Shared::new(1_000_001, &[("share.delivery.count.limit", "25")]);
+        let mut it = ShareGroupFixture::new(1_000_001, &[("share.delivery.count.limit", "25")]);
         let (mut sizes, mut stuck) = (Vec::new(), it.fetch("a", 1).remove(0).0);
         for round in 1..=2_000 {
             let kind = if stays_locked { Renew } else { Release };
@@ -441,7 +441,7 @@ fn one_record_that_is_never_settled_lets_nothing_grow() {
 
 #[test]
 fn a_name_has_one_kind_of_group_and_settings_outlast_it() {
-    let mut it = Shared::new(5, &[]);
+    let mut it = ShareGroupFixture::new(5, &[]);
     it.fetch("a", 1);
     assert_eq!(it.world.ask(join(reader(&["t"]))), Err(GroupError::InconsistentProtocol));
     assert_eq!(it.world.ask(commit(None, "t", 1)), Err(GroupError::UnknownGroup));
@@ -459,11 +459,11 @@ fn a_name_has_one_kind_of_group_and_settings_outlast_it() {
 
 #[test]
 fn deliveries_end_with_their_topic() {
-    let mut it = Shared::new(5, &[]);
+    let mut it = ShareGroupFixture::new(5, &[]);
     it.fetch("a", 1);
     it.world.catalogue.lock().delete("t");
     it.world.catalogue.lock().create("t");
-    it.world.send(Request::CleanUp);
+    it.world.send(GroupCoordinatorRequest::CleanUp);
     it.world.pass(Duration::ZERO);
     assert_eq!(it.fetch("a", 1), [], "from a leader that still has the old topic");
     assert!(it.stored().keys().all(|key| key[0] != 7));
@@ -471,26 +471,26 @@ fn deliveries_end_with_their_topic() {
 
 #[test]
 fn a_coordinator_whose_catalogue_is_behind_keeps_deliveries_of_newer_topics() {
-    let mut it = Shared::new(5, &[]);
+    let mut it = ShareGroupFixture::new(5, &[]);
     it.fetch("a", 1);
-    let deliveries = |it: &Shared| it.stored().keys().filter(|key| key[0] == 7).count();
+    let deliveries = |it: &ShareGroupFixture| it.stored().keys().filter(|key| key[0] == 7).count();
     let before = deliveries(&it);
     assert!(before > 0);
     it.world.catalogue.lock().rewind();
     it.world.load();
-    it.world.send(Request::CleanUp);
+    it.world.send(GroupCoordinatorRequest::CleanUp);
     it.world.pass(seconds(1));
     assert_eq!(deliveries(&it), before);
 }
 
 #[test]
 fn a_restore_removes_members_releases_locks_and_lowers_deliveries() {
-    let mut it = Shared::new(9, &[]);
+    let mut it = ShareGroupFixture::new(9, &[]);
     it.fetch("a", 8);
     it.ack("a", &[ShareAcknowledgement(0..2, Accept)]).unwrap();
     let corrected = it.stored().into_iter().filter_map(|(key, value)| {
         let needed = correction(key, value, &|_, _| Some((TopicId(1), Offset(5))), Timestamp(0))?;
-        Some(crate::fold::Change { key: key.to_vec().into(), value: needed.value })
+        Some(crate::fold::KeyChange { key: key.to_vec().into(), value: needed.value })
     });
     let corrected: Vec<_> = corrected.collect();
     it.world.log.extend(corrected);
@@ -502,7 +502,7 @@ fn a_restore_removes_members_releases_locks_and_lowers_deliveries() {
 
 #[test]
 fn a_record_of_a_newer_program_is_kept_and_its_group_is_not_served() {
-    let mut it = Shared::new(9, &[]);
+    let mut it = ShareGroupFixture::new(9, &[]);
     it.fetch("a", 1);
     let newest = it.world.log.last_mut().unwrap();
     newest.value = Some(vec![2, 0].into());
@@ -515,7 +515,7 @@ fn a_record_of_a_newer_program_is_kept_and_its_group_is_not_served() {
 #[test]
 fn random_requests_and_failovers_agree_with_a_plain_model() {
     for seed in 0..200 {
-        let (mut it, mut chance) = (Shared::new(60, &[]), Chance::new(seed));
+        let (mut it, mut chance) = (ShareGroupFixture::new(60, &[]), Chance::new(seed));
         // For each record: its delivery count, its lock holder, and whether it is settled.
         let mut model: Vec<(u16, Option<&str>, bool)> = vec![(0, None, false); 60];
         for _ in 0..150 {

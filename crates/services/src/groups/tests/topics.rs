@@ -1,11 +1,11 @@
 //! Tests that committed offsets belong to a specific topic, not to its name.
 
 use super::world::*;
-use crate::fold::Change;
-use crate::groups::Request;
+use crate::fold::KeyChange;
+use crate::groups::GroupCoordinatorRequest;
 use duramen_api::groups::*;
 
-fn recreate(world: &World, topic: &str) {
+fn recreate(world: &GroupHarness, topic: &str) {
     let mut catalogue = world.catalogue.lock();
     catalogue.delete(topic);
     catalogue.create(topic);
@@ -13,7 +13,7 @@ fn recreate(world: &World, topic: &str) {
 
 #[test]
 fn a_coordinator_that_missed_the_deletion_gives_no_position_of_the_old_topic() {
-    let mut world = World::new(1);
+    let mut world = GroupHarness::new(1);
     for topic in ["t", "u"] {
         world.ask(commit(None, topic, 10)).unwrap();
     }
@@ -27,7 +27,7 @@ fn a_coordinator_that_missed_the_deletion_gives_no_position_of_the_old_topic() {
 
 #[test]
 fn a_coordinator_whose_catalogue_is_behind_keeps_positions_of_newer_topics() {
-    let mut world = World::new(1);
+    let mut world = GroupHarness::new(1);
     let behind = world.catalogue.lock().clone();
     recreate(&world, "t");
     world.catalogue.lock().create("new");
@@ -42,17 +42,17 @@ fn a_coordinator_whose_catalogue_is_behind_keeps_positions_of_newer_topics() {
 
 #[test]
 fn positions_of_a_deleted_topic_are_removed_from_all_groups_in_steps() {
-    let mut world = World::new(1);
+    let mut world = GroupHarness::new(1);
     for group in 0..2_500 {
         for topic in ["t", "u"] {
             let request = commit(None, topic, 1);
-            world.send(Request::Group { group: format!("g{group}"), request, by: None });
+            world.send(GroupCoordinatorRequest::Group { group: format!("g{group}"), request, by: None });
         }
     }
     world.pass(seconds(1));
     let before = world.log.len();
     world.catalogue.lock().delete("t");
-    world.send(Request::CleanUp);
+    world.send(GroupCoordinatorRequest::CleanUp);
     world.pass(seconds(0));
     let removed = world.log[before..].iter().filter(|change| change.value.is_none());
     assert_eq!((removed.count(), world.log.len() - before), (2_500, 2_500));
@@ -61,13 +61,13 @@ fn positions_of_a_deleted_topic_are_removed_from_all_groups_in_steps() {
 
 #[test]
 fn positions_of_version_1_are_read_and_get_their_number_only_after_the_upgrade() {
-    let mut world = World::new(1);
+    let mut world = GroupHarness::new(1);
     world.catalogue.lock().stores_numbers = false;
     // Offset 7, leader epoch 3, committed at 1,000,000 ms, without text.
     let value = b"\x01\0\0\0\0\0\0\0\x07\0\0\0\x03\0\0\0\0\0\x0f\x42\x40\0\0\0\0";
     for partition in 0..2_500_u32 {
         let key = [&b"\x02\x01g"[..], &partition.to_be_bytes(), b"t"].concat().into();
-        world.log.push(Change { key, value: Some(value[..].into()) });
+        world.log.push(KeyChange { key, value: Some(value[..].into()) });
     }
     let whole = world.catalogue.lock().clone();
     world.catalogue.lock().delete("t");
@@ -76,10 +76,10 @@ fn positions_of_version_1_are_read_and_get_their_number_only_after_the_upgrade()
     assert_eq!(world.positions().len(), 2_500, "the catalogue may be behind");
     *world.catalogue.lock() = whole;
     world.load();
-    world.send(Request::CleanUp);
+    world.send(GroupCoordinatorRequest::CleanUp);
     world.ask(commit(None, "u", 1)).unwrap();
     world.pass(seconds(1));
-    let versions = |log: &[Change], version| {
+    let versions = |log: &[KeyChange], version| {
         log.iter()
             .filter(|change| change.value.as_ref().is_some_and(|all| all[0] == version))
             .count()
@@ -89,7 +89,7 @@ fn positions_of_version_1_are_read_and_get_their_number_only_after_the_upgrade()
     assert_eq!(world.positions().len(), 2_500, "the coordinator remembers the numbers");
 
     world.catalogue.lock().stores_numbers = true;
-    world.send(Request::CleanUp);
+    world.send(GroupCoordinatorRequest::CleanUp);
     world.pass(seconds(0));
     assert_eq!((versions(&world.log, 2), world.largest_step), (2_500, 1_000));
     world.change_coordinator();
@@ -101,12 +101,12 @@ fn positions_of_version_1_are_read_and_get_their_number_only_after_the_upgrade()
 
 #[test]
 fn a_position_without_a_number_is_removed_once_the_catalogue_is_confirmed() {
-    let mut world = World::new(1);
+    let mut world = GroupHarness::new(1);
     world.catalogue.lock().stores_numbers = false;
     world.ask(commit(None, "t", 1)).unwrap();
     world.catalogue.lock().delete("t");
     world.load();
     assert_eq!(world.positions().len(), 1);
-    world.send(Request::CleanUp);
+    world.send(GroupCoordinatorRequest::CleanUp);
     assert_eq!(world.positions(), []);
 }

@@ -1,8 +1,8 @@
 //! A test harness: a coordinator with its log, a manual clock, and clients that remember their requests.
 
-use crate::fold::{Change, Moment, Service, Step, Ticket};
+use crate::fold::{KeyChange, StepTime, Service, ServiceStep, RequestTicket};
 use crate::groups::{
-    Answer, Groups, ListedTopic, Options, Request, TopicList, Topics, TopicsVersion,
+    GroupCoordinatorResponse, GroupCoordinatorState, ListedTopic, Options, GroupCoordinatorRequest, TopicList, TopicLookup, TopicsVersion,
 };
 use bytes::Bytes;
 use duramen_api::groups::*;
@@ -12,11 +12,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-pub type Answered = Result<GroupResponse, GroupError>;
+pub type GroupTestResult = Result<GroupResponse, GroupError>;
 
 /// The outcome of the coordinator's next step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Fate {
+pub enum NextStepOutcome {
     /// The changes are stored, and the responses are sent.
     Done,
     /// The changes are stored, but the coordinator fails before it responds.
@@ -53,7 +53,7 @@ impl Catalogue {
     }
 }
 
-impl Topics for Mutex<Catalogue> {
+impl TopicLookup for Mutex<Catalogue> {
     fn number(&self, name: &TopicName) -> Option<TopicId> {
         self.lock().numbers.get(name).copied()
     }
@@ -81,16 +81,16 @@ impl Topics for Mutex<Catalogue> {
     }
 }
 
-pub struct World {
+pub struct GroupHarness {
     /// The catalogue, which initially has the topics `t` and `u`.
     pub catalogue: Arc<Mutex<Catalogue>>,
-    pub groups: Groups,
+    pub groups: GroupCoordinatorState,
     pub now: Duration,
-    pub log: Vec<Change>,
+    pub log: Vec<KeyChange>,
     /// The requests that have no response yet.
-    pub waiting: BTreeSet<Ticket>,
-    answers: BTreeMap<Ticket, Answer>,
-    pub fate: Fate,
+    pub waiting: BTreeSet<RequestTicket>,
+    answers: BTreeMap<RequestTicket, GroupCoordinatorResponse>,
+    pub fate: NextStepOutcome,
     /// The largest number of changes in any step so far.
     pub largest_step: usize,
     asked: u64,
@@ -101,7 +101,7 @@ pub fn seconds(seconds: u64) -> Duration {
     Duration::from_secs(seconds)
 }
 
-impl World {
+impl GroupHarness {
     pub fn new(seed: u64) -> Self {
         let (numbers, partitions) = Default::default();
         let mut catalogue =
@@ -110,25 +110,25 @@ impl World {
         catalogue.create("u");
         let catalogue = Arc::new(Mutex::new(catalogue));
         let mut groups =
-            Groups::new(Options::default(), Arc::clone(&catalogue) as _, seed, Arc::default());
-        groups.lead(Moment { monotonic: Duration::ZERO, wall: Timestamp(0) });
+            GroupCoordinatorState::new(Options::default(), Arc::clone(&catalogue) as _, seed, Arc::default());
+        groups.lead(StepTime { monotonic: Duration::ZERO, wall: Timestamp(0) });
         let (log, waiting, answers) = (Vec::new(), BTreeSet::new(), BTreeMap::new());
-        let (now, fate, asked) = (Duration::ZERO, Fate::Done, 0);
+        let (now, fate, asked) = (Duration::ZERO, NextStepOutcome::Done, 0);
         Self { catalogue, groups, now, log, waiting, answers, fate, largest_step: 0, asked, seed }
     }
 
-    pub fn moment(&self) -> Moment {
+    pub fn moment(&self) -> StepTime {
         let wall = Timestamp(1_000_000 + i64::try_from(self.now.as_millis()).unwrap());
-        Moment { monotonic: self.now, wall }
+        StepTime { monotonic: self.now, wall }
     }
 
     /// Commits a step's changes, and sends its responses.
-    fn finish(&mut self, step: Step<Answer>) {
+    fn finish(&mut self, step: ServiceStep<GroupCoordinatorResponse>) {
         self.largest_step = self.largest_step.max(step.changes.len());
-        if self.fate != Fate::Lost {
+        if self.fate != NextStepOutcome::Lost {
             self.log.extend(step.changes);
         }
-        if self.fate != Fate::Done {
+        if self.fate != NextStepOutcome::Done {
             return;
         }
         for (ticket, answer) in step.answers {
@@ -137,9 +137,9 @@ impl World {
         }
     }
 
-    pub fn send(&mut self, request: Request) -> Ticket {
+    pub fn send(&mut self, request: GroupCoordinatorRequest) -> RequestTicket {
         self.asked += 1;
-        let ticket = Ticket(self.asked);
+        let ticket = RequestTicket(self.asked);
         self.waiting.insert(ticket);
         let step = self.groups.handle(ticket, request, self.moment());
         self.finish(step);
@@ -147,24 +147,24 @@ impl World {
     }
 
     /// Sends a request to the group `g` without waiting for the response.
-    pub fn begin(&mut self, request: GroupRequest) -> Ticket {
-        self.send(Request::Group { group: "g".into(), request, by: None })
+    pub fn begin(&mut self, request: GroupRequest) -> RequestTicket {
+        self.send(GroupCoordinatorRequest::Group { group: "g".into(), request, by: None })
     }
 
-    pub fn any_answer(&mut self, ticket: Ticket) -> Option<Answer> {
+    pub fn any_answer(&mut self, ticket: RequestTicket) -> Option<GroupCoordinatorResponse> {
         self.answers.remove(&ticket)
     }
 
     /// Returns a group's response, if it has arrived.
-    pub fn answer(&mut self, ticket: Ticket) -> Option<Answered> {
+    pub fn answer(&mut self, ticket: RequestTicket) -> Option<GroupTestResult> {
         match self.any_answer(ticket)? {
-            Answer::Group(answer) => Some(answer),
+            GroupCoordinatorResponse::Group(answer) => Some(answer),
             other => panic!("{other:?}"),
         }
     }
 
     /// Sends a request that must get an immediate response.
-    pub fn ask(&mut self, request: GroupRequest) -> Answered {
+    pub fn ask(&mut self, request: GroupRequest) -> GroupTestResult {
         let ticket = self.begin(request);
         self.answer(ticket).expect("an answer at once")
     }
@@ -185,7 +185,7 @@ impl World {
         let empty = self.without_groups();
         let before = std::mem::replace(&mut self.groups, empty);
         self.load();
-        for Change { key, .. } in &self.log {
+        for KeyChange { key, .. } in &self.log {
             assert_eq!(
                 self.groups.encoded(key, &Bytes::new()),
                 before.encoded(key, &Bytes::new()),
@@ -194,8 +194,8 @@ impl World {
         }
     }
 
-    fn without_groups(&self) -> Groups {
-        Groups::new(Options::default(), Arc::clone(&self.catalogue) as _, self.seed, Arc::default())
+    fn without_groups(&self) -> GroupCoordinatorState {
+        GroupCoordinatorState::new(Options::default(), Arc::clone(&self.catalogue) as _, self.seed, Arc::default())
     }
 
     /// Creates a new coordinator from the log.
@@ -207,7 +207,7 @@ impl World {
         }
         self.groups.lead(self.moment());
         self.waiting.clear();
-        self.fate = Fate::Done;
+        self.fate = NextStepOutcome::Done;
     }
 
     /// Joins, waits for the initial rebalance delay, and returns the join response.
@@ -315,14 +315,14 @@ pub fn commit(by: Option<GroupMemberIdentity>, topic: &str, offset: i64) -> Grou
     GroupRequest::Commit(CommitOffsets { by, positions: vec![(partition(topic, 0), position)] })
 }
 
-pub fn joined(answer: Answered) -> JoinGroupOutcome {
+pub fn joined(answer: GroupTestResult) -> JoinGroupOutcome {
     match answer {
         Ok(GroupResponse::Joined(joined)) => joined,
         other => panic!("{other:?}"),
     }
 }
 
-pub fn synced(answer: Answered) -> String {
+pub fn synced(answer: GroupTestResult) -> String {
     match answer {
         Ok(GroupResponse::Synced(synced)) => String::from_utf8(synced.assignment.to_vec()).unwrap(),
         other => panic!("{other:?}"),

@@ -1,15 +1,15 @@
 //! Errors of failed deliveries, requests about one message, and lists.
 
 use super::world::*;
-use crate::queue::failures::shortened;
-use crate::queue::stored::{Note, StoredMessage};
-use crate::queue::{Answer, Request};
+use crate::queue::failures::truncate_middle;
+use crate::queue::stored::{MessageEventRecord, StoredMessage};
+use crate::queue::{QueueShardResponse, QueueShardRequest};
 use duramen_api::queue::*;
 use duramen_model::Chance;
 use prost::Message;
 use std::time::Duration;
 
-fn fail(world: &mut World, errors: &[(MessageId, &str)], delay: Duration) {
+fn fail(world: &mut QueueShardHarness, errors: &[(MessageId, &str)], delay: Duration) {
     let settle = |(id, error): &(MessageId, &str)| SettleMessageRequest {
         id: *id,
         attempt: None,
@@ -17,30 +17,30 @@ fn fail(world: &mut World, errors: &[(MessageId, &str)], delay: Duration) {
         produce: None,
         error: (*error).to_owned(),
     };
-    world.ask(Request::Settle(errors.iter().map(settle).collect()));
+    world.ask(QueueShardRequest::Settle(errors.iter().map(settle).collect()));
 }
 
-fn shown(world: &mut World, id: MessageId) -> Result<(MessageStatus, String), QueueError> {
-    match world.ask(Request::Show(MessageRef { id, queue: String::new() })) {
-        Answer::Shown(shown) => shown.map(|(leased, queue)| (leased.status, queue)),
+fn shown(world: &mut QueueShardHarness, id: MessageId) -> Result<(MessageStatus, String), QueueError> {
+    match world.ask(QueueShardRequest::Show(MessageRef { id, queue: String::new() })) {
+        QueueShardResponse::Shown(shown) => shown.map(|(leased, queue)| (leased.status, queue)),
         other => panic!("{other:?}"),
     }
 }
 
 /// Returns a message's last failure: its attempts, its error, and whether it is a dead letter.
-fn failure(world: &mut World, id: MessageId) -> Option<(u32, String, bool)> {
+fn failure(world: &mut QueueShardHarness, id: MessageId) -> Option<(u32, String, bool)> {
     let failure = shown(world, id).unwrap().0.failure?;
     Some((failure.attempts, failure.error, failure.is_dead))
 }
 
-fn sweep(world: &mut World, id: MessageId, queue: &str, sweep: QueueSweepKind) -> Result<(), QueueError> {
-    match world.ask(Request::SweepMessage(MessageRef { id, queue: queue.into() }, sweep)) {
-        Answer::MessageSwept(swept) => swept,
+fn sweep(world: &mut QueueShardHarness, id: MessageId, queue: &str, sweep: QueueSweepKind) -> Result<(), QueueError> {
+    match world.ask(QueueShardRequest::SweepMessage(MessageRef { id, queue: queue.into() }, sweep)) {
+        QueueShardResponse::MessageSwept(swept) => swept,
         other => panic!("{other:?}"),
     }
 }
 
-fn dead_letter(world: &mut World, error: &str) -> MessageId {
+fn dead_letter(world: &mut QueueShardHarness, error: &str) -> MessageId {
     let id = world.add(NewMessage { attempts_max: 1, ..message("q", "poison") });
     world.lease("q", 1);
     fail(world, &[(id, error)], Duration::ZERO);
@@ -49,7 +49,7 @@ fn dead_letter(world: &mut World, error: &str) -> MessageId {
 
 #[test]
 fn a_dead_letter_keeps_its_error_through_moves_in_the_log_and_leases_until_it_is_sent_back() {
-    let mut world = World::new();
+    let mut world = QueueShardHarness::new();
     let id = dead_letter(&mut world, "no such user");
     let time = world.moment().wall;
     let first_record = *world.log.keys().next().unwrap();
@@ -68,7 +68,7 @@ fn a_dead_letter_keeps_its_error_through_moves_in_the_log_and_leases_until_it_is
 
 #[test]
 fn only_the_last_failure_counts_and_a_lease_that_ends_is_one() {
-    let mut world = World::new();
+    let mut world = QueueShardHarness::new();
     let id = world.add(NewMessage { attempts_max: 3, ..message("q", "a") });
     world.lease("q", 1);
     fail(&mut world, &[(id, "first")], seconds(1));
@@ -86,7 +86,7 @@ fn only_the_last_failure_counts_and_a_lease_that_ends_is_one() {
 #[test]
 fn a_new_leader_knows_the_same_failures() {
     for seed in 0..20 {
-        let (mut world, mut chance) = (World::new(), Chance::new(seed));
+        let (mut world, mut chance) = (QueueShardHarness::new(), Chance::new(seed));
         let new = NewMessage { attempts_max: 3, ..message("q", "x") };
         let ids: Vec<_> = world.enqueue(vec![new; 6]).iter().map(|added| added.id).collect();
         for round in 0..200 {
@@ -104,7 +104,7 @@ fn a_new_leader_knows_the_same_failures() {
             }
             if round % 10 == 0 {
                 let all =
-                    |world: &mut World| ids.iter().map(|id| shown(world, *id)).collect::<Vec<_>>();
+                    |world: &mut QueueShardHarness| ids.iter().map(|id| shown(world, *id)).collect::<Vec<_>>();
                 let before = all(&mut world);
                 world.change_leader();
                 assert_eq!(all(&mut world), before, "seed {seed}, round {round}");
@@ -115,12 +115,12 @@ fn a_new_leader_knows_the_same_failures() {
 
 #[test]
 fn records_of_an_earlier_release_make_a_dead_letter_without_a_failure() {
-    let mut world = World::new();
+    let mut world = QueueShardHarness::new();
     let id = dead_letter(&mut world, "unknown to that release");
     for change in world.log.values_mut() {
         let value = change.value.clone().unwrap();
         if change.key.is_empty() {
-            let note = Note { returned: 0, errors: Vec::new(), ..Note::decode(value).unwrap() };
+            let note = MessageEventRecord { returned: 0, errors: Vec::new(), ..MessageEventRecord::decode(value).unwrap() };
             change.value = Some(note.encode_to_vec().into());
         } else {
             assert!(StoredMessage::decode(value).unwrap().head.unwrap().failure.is_none());
@@ -132,7 +132,7 @@ fn records_of_an_earlier_release_make_a_dead_letter_without_a_failure() {
 
 #[test]
 fn one_message_is_sent_back_or_removed_and_no_other() {
-    let mut world = World::new();
+    let mut world = QueueShardHarness::new();
     let [back, gone, stays] = ["a", "b", "c"].map(|error| dead_letter(&mut world, error));
     assert!(matches!(
         sweep(&mut world, back, "r.dead", QueueSweepKind::Purge),
@@ -150,19 +150,19 @@ fn one_message_is_sent_back_or_removed_and_no_other() {
 
 #[test]
 fn a_list_continues_where_it_ended_and_skips_nothing_under_a_new_leader() {
-    let mut world = World::new();
+    let mut world = QueueShardHarness::new();
     let delayed = |queue| NewMessage { delay: seconds(60), ..message(queue, "x") };
     world.enqueue(vec![delayed("other"); 3]);
     let ids: Vec<_> = world.enqueue(vec![delayed("q"); 5]).iter().map(|added| added.id).collect();
     let leased = world.add(message("q", "now"));
     world.lease("q", 1);
-    let list = |world: &mut World, leased, from| match world.ask(Request::List(ListRequest {
+    let list = |world: &mut QueueShardHarness, leased, from| match world.ask(QueueShardRequest::List(ListRequest {
         queue: "q".into(),
         leased,
         limit: 3,
         from,
     })) {
-        Answer::Listed(page, next) => (page.iter().map(|one| one.id).collect::<Vec<_>>(), next),
+        QueueShardResponse::Listed(page, next) => (page.iter().map(|one| one.id).collect::<Vec<_>>(), next),
         other => panic!("{other:?}"),
     };
     assert_eq!(list(&mut world, true, ListCursor::default()), (vec![leased], None));
@@ -175,7 +175,7 @@ fn a_list_continues_where_it_ended_and_skips_nothing_under_a_new_leader() {
 
 #[test]
 fn long_errors_fit_into_their_note_and_into_an_answer() {
-    let mut world = World::new();
+    let mut world = QueueShardHarness::new();
     world.enqueue(vec![message("q", "x"); MESSAGES_MAX]);
     let (leased, long) = (world.lease("q", MESSAGES_MAX), "e".repeat(2 * ERROR_BYTES_MAX));
     let errors: Vec<_> = leased.iter().map(|leased| (leased.id, long.as_str())).collect();
@@ -193,7 +193,7 @@ proptest::proptest! {
     #[test]
     fn a_long_error_keeps_its_beginning_and_its_end(middle in ".{0,200}", max in 20..200usize) {
         let error = format!("<{middle}>");
-        let short = shortened(&error, max);
+        let short = truncate_middle(&error, max);
         assert!(short.len() <= max && short.starts_with('<') && short.ends_with('>'), "{short}");
         assert_eq!(short == error, error.len() <= max);
     }

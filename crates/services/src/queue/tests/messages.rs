@@ -2,13 +2,13 @@
 
 use super::world::*;
 use crate::fold::Service;
-use crate::queue::{Answer, Request, SweepCursor};
+use crate::queue::{QueueShardResponse, QueueShardRequest, SweepCursor};
 use duramen_api::queue::*;
 use std::time::Duration;
 
 #[test]
 fn messages_come_by_priority_and_then_in_order() {
-    let mut world = World::new();
+    let mut world = QueueShardHarness::new();
     let with = |payload, priority| NewMessage { priority, ..message("q", payload) };
     world.enqueue(vec![with("late", 5), with("a", 1), with("b", 1), with("first", -3)]);
     world.change_leader();
@@ -18,7 +18,7 @@ fn messages_come_by_priority_and_then_in_order() {
 
 #[test]
 fn a_message_of_low_priority_is_not_passed_over_for_ever() {
-    let mut world = World::new();
+    let mut world = QueueShardHarness::new();
     world.add(NewMessage { priority: 3, ..message("q", "low") });
     world.pass(seconds(2 * 60));
     world.add(message("q", "high"));
@@ -30,7 +30,7 @@ fn a_message_of_low_priority_is_not_passed_over_for_ever() {
 
 #[test]
 fn a_thousand_messages_of_one_do_not_hold_up_the_one_of_another() {
-    let mut world = World::new();
+    let mut world = QueueShardHarness::new();
     let of = |key: &str, payload| NewMessage { fairness_key: key.into(), ..message("q", payload) };
     world.enqueue((0..1_000).map(|_| of("big", "x")).collect());
     world.enqueue(vec![of("small", "y"), of("small", "z")]);
@@ -39,7 +39,7 @@ fn a_thousand_messages_of_one_do_not_hold_up_the_one_of_another() {
 
 #[test]
 fn a_delayed_message_comes_at_its_time_and_an_expired_one_never() {
-    let mut world = World::new();
+    let mut world = QueueShardHarness::new();
     world.add(NewMessage { delay: seconds(10), ..message("q", "later") });
     world.add(NewMessage { lifetime: Some(seconds(5)), ..message("q", "short") });
     world.add(NewMessage { delay: seconds(20), lifetime: Some(seconds(15)), ..message("q", "no") });
@@ -56,7 +56,7 @@ fn a_delayed_message_comes_at_its_time_and_an_expired_one_never() {
 
 #[test]
 fn a_leased_message_comes_back_when_its_lease_ends_and_not_before() {
-    let mut world = World::new();
+    let mut world = QueueShardHarness::new();
     let id = world.add(message("q", "a"));
     assert_eq!(world.lease("q", 1)[0].attempt, 1);
     world.pass(seconds(20));
@@ -67,7 +67,7 @@ fn a_leased_message_comes_back_when_its_lease_ends_and_not_before() {
     world.pass(seconds(2));
     let again = world.lease("q", 1);
     assert_eq!((again[0].id, again[0].attempt), (id, 2));
-    let old = |world: &mut World, verdict| world.settle_attempt(id, Some(1), verdict);
+    let old = |world: &mut QueueShardHarness, verdict| world.settle_attempt(id, Some(1), verdict);
     assert!(!old(&mut world, SettleAction::Return(Duration::ZERO)), "another worker has it now");
     assert!(!old(&mut world, SettleAction::Extend(seconds(1))));
     assert!(old(&mut world, SettleAction::Done), "done is done");
@@ -76,7 +76,7 @@ fn a_leased_message_comes_back_when_its_lease_ends_and_not_before() {
 
 #[test]
 fn a_returned_message_comes_again_at_once_or_after_its_delay() {
-    let mut world = World::new();
+    let mut world = QueueShardHarness::new();
     let id = world.add(message("q", "a"));
     world.lease("q", 1);
     assert!(world.settle(id, SettleAction::Return(Duration::ZERO)));
@@ -91,7 +91,7 @@ fn a_returned_message_comes_again_at_once_or_after_its_delay() {
 #[test]
 fn a_message_that_fails_too_often_waits_in_the_dead_letter_queue() {
     for fails_by_silence in [false, true] {
-        let mut world = World::new();
+        let mut world = QueueShardHarness::new();
         let id = world.add(NewMessage { attempts_max: 2, ..message("q", "poison") });
         for _ in 0..2 {
             assert_eq!(world.lease("q", 1).len(), 1);
@@ -119,7 +119,7 @@ fn a_message_that_fails_too_often_waits_in_the_dead_letter_queue() {
 
 #[test]
 fn a_unique_key_is_taken_until_its_message_is_done() {
-    let mut world = World::new();
+    let mut world = QueueShardHarness::new();
     let with_key = |queue| NewMessage { unique_key: "k".into(), ..message(queue, "a") };
     let first = world.add(with_key("q"));
     let answers = world.enqueue(vec![with_key("q"), with_key("other")]);
@@ -133,26 +133,26 @@ fn a_unique_key_is_taken_until_its_message_is_done() {
 
 #[test]
 fn a_worker_that_waits_gets_the_next_message_and_one_that_left_loses_none() {
-    let mut world = World::new();
+    let mut world = QueueShardHarness::new();
     let [first, second] = [1, 1].map(|limit| world.begin(dequeue("q", limit, seconds(5))));
     world.add(message("q", "a"));
-    let Some(Answer::Leased(leased)) = world.answers.remove(&first) else { panic!("no answer") };
+    let Some(QueueShardResponse::Leased(leased)) = world.answers.remove(&first) else { panic!("no answer") };
     assert_eq!(world.payload(&leased[0]), "a");
     // The first client has stopped waiting, so the next one gets the message, and the attempt does not count.
     let moment = world.moment();
-    let step = world.shard.take_back(Answer::Leased(leased), moment);
+    let step = world.shard.take_back(QueueShardResponse::Leased(leased), moment);
     world.store(step);
-    let Some(Answer::Leased(leased)) = world.answers.remove(&second) else { panic!("no answer") };
+    let Some(QueueShardResponse::Leased(leased)) = world.answers.remove(&second) else { panic!("no answer") };
     assert_eq!((world.payload(&leased[0]).as_str(), leased[0].attempt), ("a", 1));
     let third = world.begin(dequeue("q", 1, seconds(5)));
     assert_eq!(world.answers.get(&third), None);
     world.pass(seconds(5));
-    assert_eq!(world.answers.remove(&third), Some(Answer::Leased(Vec::new())));
+    assert_eq!(world.answers.remove(&third), Some(QueueShardResponse::Leased(Vec::new())));
 }
 
 #[test]
 fn a_message_expires_neither_without_a_lifetime_nor_while_it_is_leased() {
-    let mut world = World::new();
+    let mut world = QueueShardHarness::new();
     world.add(message("lasting", "a"));
     world.add(NewMessage { lifetime: Some(seconds(1)), ..message("brief", "b") });
     let leased = world.lease("brief", 1);
@@ -164,7 +164,7 @@ fn a_message_expires_neither_without_a_lifetime_nor_while_it_is_leased() {
 
 #[test]
 fn a_purged_queue_is_empty_and_leased_messages_stay() {
-    let mut world = World::new();
+    let mut world = QueueShardHarness::new();
     world.enqueue(vec![message("q", "a"), message("q", "b"), message("other", "c")]);
     let leased = world.lease("q", 1);
     assert_eq!(world.sweep("q", QueueSweepKind::Purge), 1);
@@ -175,7 +175,7 @@ fn a_purged_queue_is_empty_and_leased_messages_stay() {
 
 #[test]
 fn a_message_for_tomorrow_does_not_hold_the_log() {
-    let mut world = World::new();
+    let mut world = QueueShardHarness::new();
     world.add(NewMessage { delay: seconds(86_400), ..message("q", "tomorrow") });
     for _ in 0..200 {
         world.enqueue((0..100).map(|_| message("q", "x")).collect());
@@ -191,7 +191,7 @@ fn a_message_for_tomorrow_does_not_hold_the_log() {
 #[test]
 fn a_unique_key_is_taken_again_after_a_redrive() {
     for changes_leader in [false, true] {
-        let mut world = World::new();
+        let mut world = QueueShardHarness::new();
         let keyed = || NewMessage { unique_key: "k".into(), attempts_max: 1, ..message("q", "a") };
         let ids = [0; 2].map(|_| {
             let id = world.add(keyed());
@@ -218,7 +218,7 @@ fn a_unique_key_is_taken_again_after_a_redrive() {
 #[test]
 fn a_clock_that_was_ahead_delays_no_returned_message() {
     for verdict in [SettleAction::Return(Duration::ZERO), SettleAction::Release] {
-        let mut world = World::new();
+        let mut world = QueueShardHarness::new();
         world.now += seconds(3_600);
         let id = world.add(message("q", "a"));
         world.now -= seconds(3_600);
@@ -236,12 +236,12 @@ fn a_clock_that_was_ahead_delays_no_returned_message() {
 
 #[test]
 fn a_peek_shows_what_is_delivered_next_and_takes_no_turn() {
-    let mut world = World::new();
+    let mut world = QueueShardHarness::new();
     let of = |key: &'static str| NewMessage { fairness_key: key.into(), ..message("q", key) };
     let ids = world.enqueue(vec![of("a"), of("a"), of("a"), of("b"), of("c"), of("c")]);
     let expected = [0, 3, 4, 1, 5, 2].map(|number| ids[number].id);
     for limit in [1, 6, 4] {
-        let Answer::Peeked(peeked) = world.ask(Request::Peek("q".into(), limit)) else { panic!() };
+        let QueueShardResponse::Peeked(peeked) = world.ask(QueueShardRequest::Peek("q".into(), limit)) else { panic!() };
         assert_eq!(peeked.iter().map(|one| one.id).collect::<Vec<_>>(), expected[..limit]);
     }
     assert_eq!(world.lease("q", 9).iter().map(|one| one.id).collect::<Vec<_>>(), expected);
@@ -251,7 +251,7 @@ fn a_peek_shows_what_is_delivered_next_and_takes_no_turn() {
 #[test]
 fn a_fairness_key_for_each_message_is_no_more_work_for_a_longer_queue() {
     const MESSAGES: usize = 150_000;
-    let mut world = World::new();
+    let mut world = QueueShardHarness::new();
     let keyed = |key: usize| NewMessage { fairness_key: key.to_string(), ..message("q", "x") };
     world.enqueue((0..MESSAGES).map(keyed).collect());
     assert_eq!(world.sweep("q", QueueSweepKind::Purge), MESSAGES);
@@ -259,13 +259,13 @@ fn a_fairness_key_for_each_message_is_no_more_work_for_a_longer_queue() {
 
 #[test]
 fn a_sweep_goes_in_steps_and_begins_again_with_another_leader() {
-    let mut world = World::new();
+    let mut world = QueueShardHarness::new();
     world.enqueue(vec![message("q", "x"); 10_005]);
-    let purge = |cursor| Request::Sweep("q".into(), QueueSweepKind::Purge, cursor);
-    let Answer::Swept(10_000, Some(cursor)) = world.ask(purge(SweepCursor::default())) else {
+    let purge = |cursor| QueueShardRequest::Sweep("q".into(), QueueSweepKind::Purge, cursor);
+    let QueueShardResponse::Swept(10_000, Some(cursor)) = world.ask(purge(SweepCursor::default())) else {
         panic!()
     };
     world.log.retain(|offset, _| (10_000..10_005).contains(&offset.0));
     world.change_leader();
-    assert_eq!(world.ask(purge(cursor)), Answer::Swept(5, None));
+    assert_eq!(world.ask(purge(cursor)), QueueShardResponse::Swept(5, None));
 }

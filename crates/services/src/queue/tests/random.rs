@@ -2,8 +2,8 @@
 //! leased to two workers, and within each fairness key the best priority comes first.
 
 use super::world::*;
-use crate::fold::{Service, Ticket};
-use crate::queue::Answer;
+use crate::fold::{Service, RequestTicket};
+use crate::queue::QueueShardResponse;
 use crate::queue::state::Message;
 use duramen_api::queue::*;
 use duramen_model::Chance;
@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 #[derive(Debug, Clone)]
-struct Known {
+struct ModelMessage {
     queue: &'static str,
     key: &'static str,
     priority: i32,
@@ -26,15 +26,15 @@ const KEYS: [&str; 2] = ["", "tenant"];
 /// Both clocks count milliseconds, and a timer may fire one millisecond late.
 const SLACK: Duration = Duration::from_millis(2);
 
-struct Play {
-    world: World,
+struct QueueScenario {
+    world: QueueShardHarness,
     chance: Chance,
-    known: BTreeMap<MessageId, Known>,
+    known: BTreeMap<MessageId, ModelMessage>,
     done: BTreeSet<MessageId>,
-    waiting: BTreeMap<Ticket, &'static str>,
+    waiting: BTreeMap<RequestTicket, &'static str>,
 }
 
-impl Play {
+impl QueueScenario {
     fn pick<T: Copy>(&mut self, from: &[T]) -> T {
         from[self.chance.below(from.len() as u64) as usize]
     }
@@ -49,7 +49,7 @@ impl Play {
             let lifetime = self.pick(&[None, None, Some(seconds(20))]);
             let expires = lifetime.map(|lifetime| self.world.now + lifetime);
             let from = self.world.now + delay;
-            added.push(Known { queue, key, priority, from, expires, is_leased: false });
+            added.push(ModelMessage { queue, key, priority, from, expires, is_leased: false });
             let message = NewMessage {
                 priority,
                 delay,
@@ -68,7 +68,7 @@ impl Play {
     fn look(&mut self) {
         for (ticket, answer) in std::mem::take(&mut self.world.answers) {
             let queue = self.waiting.remove(&ticket).expect("somebody asked");
-            let Answer::Leased(leased) = answer else { panic!("{answer:?}") };
+            let QueueShardResponse::Leased(leased) = answer else { panic!("{answer:?}") };
             self.delivered(queue, &leased.iter().map(|leased| leased.id).collect::<Vec<_>>());
         }
     }
@@ -86,7 +86,7 @@ impl Play {
         }
         for id in ids {
             let taken = self.known[id].clone();
-            let is_better = |other: &&Known| {
+            let is_better = |other: &&ModelMessage| {
                 let is_ready = !other.is_leased && other.from + SLACK <= now;
                 let is_alive = other.expires.is_none_or(|expires| now + SLACK < expires);
                 let is_same = (other.queue, other.key) == (taken.queue, taken.key);
@@ -166,8 +166,8 @@ impl Play {
 fn random_work_loses_repeats_and_doubles_nothing() {
     for seed in 0..20 {
         let (known, done, waiting) = Default::default();
-        let world = World::new();
-        let mut play = Play { world, chance: Chance::new(seed), known, done, waiting };
+        let world = QueueShardHarness::new();
+        let mut play = QueueScenario { world, chance: Chance::new(seed), known, done, waiting };
         (0..1_500).for_each(|_| play.step());
         // In the end everything that does not expire can be delivered.
         play.world.change_leader();

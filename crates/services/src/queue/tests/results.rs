@@ -1,13 +1,13 @@
 //! Tests of appending the results of finished messages to topics.
 
 use super::world::*;
-use crate::queue::{Answer, Cause, Outgoing, Progress, Refused, Request, Target};
+use crate::queue::{QueueShardResponse, ResultRejectionCause, OutgoingResult, OutboxProgress, RejectedResult, QueueShardRequest, ResultPartition};
 use duramen_api::queue::*;
 use duramen_model::Payload;
 
-const TARGET: Target = (3, 1);
+const TARGET: ResultPartition = (3, 1);
 
-fn result(id: MessageId, (topic, partition): Target, value: &Payload) -> SettleMessageRequest {
+fn result(id: MessageId, (topic, partition): ResultPartition, value: &Payload) -> SettleMessageRequest {
     let (key, value, on_behalf_of) = (None, Some(value.clone()), "ada".into());
     let produce = Some(JobResultRecord { topic, partition, key, value, on_behalf_of });
     SettleMessageRequest { id, attempt: None, verdict: SettleAction::Done, produce, error: String::new() }
@@ -18,34 +18,34 @@ fn payload(bytes: usize) -> Payload {
 }
 
 /// Returns a shard with `count` pending results of `bytes` bytes each.
-fn with_results(count: usize, bytes: usize) -> (World, Vec<MessageId>) {
-    let (mut world, value) = (World::new(), payload(bytes));
+fn with_results(count: usize, bytes: usize) -> (QueueShardHarness, Vec<MessageId>) {
+    let (mut world, value) = (QueueShardHarness::new(), payload(bytes));
     let ids: Vec<_> = (0..count).map(|_| world.add(message("q", "a"))).collect();
     for id in &ids {
         let twice = vec![result(*id, TARGET, &value); 2];
-        assert_eq!(world.ask(Request::Settle(twice)), Answer::Settled(Ok(vec![true, false])));
+        assert_eq!(world.ask(QueueShardRequest::Settle(twice)), QueueShardResponse::Settled(Ok(vec![true, false])));
     }
     (world, ids)
 }
 
-fn advance(world: &mut World, progress: Progress) -> Vec<Outgoing> {
-    match world.ask(Request::Appended(Progress { target: TARGET, ..progress })) {
-        Answer::Outgoing(next) => next,
+fn advance(world: &mut QueueShardHarness, progress: OutboxProgress) -> Vec<OutgoingResult> {
+    match world.ask(QueueShardRequest::Appended(OutboxProgress { target: TARGET, ..progress })) {
+        QueueShardResponse::Outgoing(next) => next,
         other => panic!("{other:?}"),
     }
 }
 
-fn appended(world: &mut World, results: &[Outgoing]) -> Vec<Outgoing> {
+fn appended(world: &mut QueueShardHarness, results: &[OutgoingResult]) -> Vec<OutgoingResult> {
     let appended = results.iter().map(|one| one.id.xid).collect();
-    advance(world, Progress { appended, is_upgraded: true, ..Progress::default() })
+    advance(world, OutboxProgress { appended, is_upgraded: true, ..OutboxProgress::default() })
 }
 
-fn refused(world: &mut World, result: &Outgoing, cause: Cause, is_upgraded: bool) -> Vec<Outgoing> {
-    let refused = Some(Refused { id: result.id.xid, epoch: result.epoch, cause });
-    advance(world, Progress { refused, is_upgraded, ..Progress::default() })
+fn refused(world: &mut QueueShardHarness, result: &OutgoingResult, cause: ResultRejectionCause, is_upgraded: bool) -> Vec<OutgoingResult> {
+    let refused = Some(RejectedResult { id: result.id.xid, epoch: result.epoch, cause });
+    advance(world, OutboxProgress { refused, is_upgraded, ..OutboxProgress::default() })
 }
 
-fn numbers(next: &[Outgoing]) -> Vec<(u32, i32)> {
+fn numbers(next: &[OutgoingResult]) -> Vec<(u32, i32)> {
     next.iter().map(|one| (one.epoch, one.sequence)).collect()
 }
 
@@ -69,7 +69,7 @@ fn a_new_epoch_behind_a_large_backlog_is_one_small_record() {
     let first = appended(&mut world, &[]);
     let next = appended(&mut world, &first[..2]);
     let end = *world.log.keys().last().unwrap();
-    refused(&mut world, &next[0], Cause::OutOfSequence, true);
+    refused(&mut world, &next[0], ResultRejectionCause::OutOfSequence, true);
     let written =
         world.log.range(end.next()..).map(|(_, change)| change.value.as_ref().unwrap().len());
     assert!(written.sum::<usize>() < 100);
@@ -77,7 +77,7 @@ fn a_new_epoch_behind_a_large_backlog_is_one_small_record() {
     let next = appended(&mut world, &[]);
     assert_eq!((next[0].id, numbers(&next[..2])), (ids[2], vec![(1, 0), (1, 1)]));
     let late = world.add(message("q", "a"));
-    world.ask(Request::Settle(vec![result(late, TARGET, &payload(1))]));
+    world.ask(QueueShardRequest::Settle(vec![result(late, TARGET, &payload(1))]));
     assert_eq!(numbers(&appended(&mut world, &next)), [(1, 5), (1, 6), (1, 7), (1, 8)]);
 }
 
@@ -85,12 +85,12 @@ fn a_new_epoch_behind_a_large_backlog_is_one_small_record() {
 fn results_behind_a_rejected_one_keep_their_numbers_until_the_partition_refuses_these() {
     let (mut world, ids) = with_results(3, 1);
     let first = appended(&mut world, &[]);
-    let next = refused(&mut world, &first[0], Cause::Rejected, true);
+    let next = refused(&mut world, &first[0], ResultRejectionCause::Rejected, true);
     assert_eq!((next[0].id, numbers(&next)), (ids[1], vec![(0, 1), (0, 2)]));
-    assert_eq!(refused(&mut world, &first[0], Cause::OutOfSequence, true), next, "old news");
-    let renumbered = refused(&mut world, &next[0], Cause::OutOfSequence, true);
+    assert_eq!(refused(&mut world, &first[0], ResultRejectionCause::OutOfSequence, true), next, "old news");
+    let renumbered = refused(&mut world, &next[0], ResultRejectionCause::OutOfSequence, true);
     assert_eq!(numbers(&renumbered), [(1, 0), (1, 1)]);
-    assert_eq!(refused(&mut world, &next[0], Cause::OutOfSequence, true), renumbered, "old news");
+    assert_eq!(refused(&mut world, &next[0], ResultRejectionCause::OutOfSequence, true), renumbered, "old news");
 }
 
 #[test]
@@ -99,10 +99,10 @@ fn another_producer_takes_over_from_one_that_is_fenced_or_has_used_all_epochs() 
     let mut next = appended(&mut world, &[]);
     for _ in 0..=i16::MAX {
         assert_eq!(next[0].producer().0, 0);
-        next = refused(&mut world, &next[0], Cause::OutOfSequence, true);
+        next = refused(&mut world, &next[0], ResultRejectionCause::OutOfSequence, true);
     }
     assert_eq!(next[0].producer(), (1, 0));
-    assert_eq!(refused(&mut world, &next[0], Cause::Fenced, true)[0].producer(), (2, 0));
+    assert_eq!(refused(&mut world, &next[0], ResultRejectionCause::Fenced, true)[0].producer(), (2, 0));
 }
 
 #[test]
@@ -110,7 +110,7 @@ fn before_the_upgrade_is_finished_a_small_backlog_is_stored_again_and_a_large_on
     let (mut world, ids) = with_results(3, 1);
     let first = appended(&mut world, &[]);
     let end = *world.log.keys().last().unwrap();
-    refused(&mut world, &first[0], Cause::Rejected, false);
+    refused(&mut world, &first[0], ResultRejectionCause::Rejected, false);
     assert_eq!(world.log.range(end.next()..).count(), 3, "two results and the numbers");
     world.change_leader();
     let next = appended(&mut world, &[]);
@@ -119,7 +119,7 @@ fn before_the_upgrade_is_finished_a_small_backlog_is_stored_again_and_a_large_on
     let (mut world, _) = with_results(6, 3 << 20);
     let first = appended(&mut world, &[]);
     assert_eq!(
-        numbers(&refused(&mut world, &first[0], Cause::OutOfSequence, false)),
+        numbers(&refused(&mut world, &first[0], ResultRejectionCause::OutOfSequence, false)),
         numbers(&first)
     );
 }
@@ -128,13 +128,13 @@ fn before_the_upgrade_is_finished_a_small_backlog_is_stored_again_and_a_large_on
 fn a_full_backlog_refuses_results_and_nothing_else() {
     let (mut world, _) = with_results(RESULT_BYTES_MAX >> 22, 4 << 20);
     let [one, other] = [0; 2].map(|_| world.add(message("q", "a")));
-    let request = Request::Settle(vec![result(one, (4, 0), &payload(1))]);
-    assert_eq!(world.ask(request.clone()), Answer::Settled(Err(QueueError::ResultsFull)));
+    let request = QueueShardRequest::Settle(vec![result(one, (4, 0), &payload(1))]);
+    assert_eq!(world.ask(request.clone()), QueueShardResponse::Settled(Err(QueueError::ResultsFull)));
     assert!(world.settle(other, SettleAction::Done));
     let next = appended(&mut world, &[]);
     appended(&mut world, &next[..1]);
-    assert_eq!(world.ask(request), Answer::Settled(Ok(vec![true])));
-    assert_eq!(world.ask(Request::Targets), Answer::Targets(NUMBER, vec![TARGET, (4, 0)]));
+    assert_eq!(world.ask(request), QueueShardResponse::Settled(Ok(vec![true])));
+    assert_eq!(world.ask(QueueShardRequest::Targets), QueueShardResponse::Targets(NUMBER, vec![TARGET, (4, 0)]));
 }
 
 #[test]
@@ -142,13 +142,13 @@ fn results_for_a_deleted_topic_are_removed_in_batches_and_never_stored_again() {
     for is_upgraded in [false, true] {
         let (mut world, ids) = with_results(1_002, 1);
         let other = world.add(message("q", "a"));
-        world.ask(Request::Settle(vec![result(other, (4, 0), &payload(1))]));
+        world.ask(QueueShardRequest::Settle(vec![result(other, (4, 0), &payload(1))]));
         let first = appended(&mut world, &[]);
-        let next = refused(&mut world, &first[0], Cause::Deleted, is_upgraded);
+        let next = refused(&mut world, &first[0], ResultRejectionCause::Deleted, is_upgraded);
         assert_eq!((next[0].id, numbers(&next)), (ids[1_000], vec![(0, 1_000), (0, 1_001)]));
         world.change_leader();
         assert_eq!(appended(&mut world, &[]), next);
-        assert!(refused(&mut world, &next[0], Cause::Deleted, is_upgraded).is_empty());
-        assert_eq!(world.ask(Request::Targets), Answer::Targets(NUMBER, vec![(4, 0)]));
+        assert!(refused(&mut world, &next[0], ResultRejectionCause::Deleted, is_upgraded).is_empty());
+        assert_eq!(world.ask(QueueShardRequest::Targets), QueueShardResponse::Targets(NUMBER, vec![(4, 0)]));
     }
 }

@@ -1,43 +1,43 @@
 //! Tests of a shard's behaviour as one of several in a namespace.
 
-use super::world::{World, message, seconds};
-use crate::queue::{Answer, Request};
+use super::world::{QueueShardHarness, message, seconds};
+use crate::queue::{QueueShardResponse, QueueShardRequest};
 use duramen_api::queue::*;
 
-fn look(wait: u64) -> Request {
-    Request::Look(DeliveryPreviewRequest { queue: "q".into(), limit: 10, wait: seconds(wait), workers: 1 })
+fn look(wait: u64) -> QueueShardRequest {
+    QueueShardRequest::Look(DeliveryPreviewRequest { queue: "q".into(), limit: 10, wait: seconds(wait), workers: 1 })
 }
 
 #[test]
 fn an_offer_waits_for_a_message_and_changes_nothing() {
-    let mut world = World::new();
+    let mut world = QueueShardHarness::new();
     let of = |key: &'static str| NewMessage { fairness_key: key.into(), ..message("q", key) };
     let (short, long) = (world.begin(look(1)), world.begin(look(9)));
     world.pass(seconds(2));
-    assert_eq!(world.answers[&short], Answer::Offered(ShardDeliveryPreview::default()));
+    assert_eq!(world.answers[&short], QueueShardResponse::Offered(ShardDeliveryPreview::default()));
     world.enqueue(vec![of("a"), of("a")]);
-    let Answer::Offered(offer) = &world.answers[&long] else { panic!("no offer") };
+    let QueueShardResponse::Offered(offer) = &world.answers[&long] else { panic!("no offer") };
     assert_eq!((offer.ranks.len(), offer.fairness_key.as_deref()), (2, Some("a")));
     world.add(of("b"));
     assert_eq!(
         world.ask(look(0)),
-        Answer::Offered(ShardDeliveryPreview { ranks: vec![0; 3], fairness_key: None })
+        QueueShardResponse::Offered(ShardDeliveryPreview { ranks: vec![0; 3], fairness_key: None })
     );
     assert_eq!(world.work("q", 10), ["a", "b", "a"]);
 }
 
 #[test]
 fn a_sealed_shard_refuses_nodes_that_are_behind_until_it_is_used_again() {
-    let mut world = World::new();
-    let accepts = |world: &mut World, generation| {
-        let answer = world.ask(Request::Enqueue(vec![message("q", "x")], generation));
-        matches!(answer, Answer::Enqueued(Ok(_)))
+    let mut world = QueueShardHarness::new();
+    let accepts = |world: &mut QueueShardHarness, generation| {
+        let answer = world.ask(QueueShardRequest::Enqueue(vec![message("q", "x")], generation));
+        matches!(answer, QueueShardResponse::Enqueued(Ok(_)))
     };
     let id = world.add(message("q", "x"));
     world.lease("q", 1);
-    assert_eq!(world.ask(Request::Seal(2)), Answer::Sealed(false), "the lease may end");
+    assert_eq!(world.ask(QueueShardRequest::Seal(2)), QueueShardResponse::Sealed(false), "the lease may end");
     world.settle(id, SettleAction::Done);
-    assert_eq!(world.ask(Request::Seal(2)), Answer::Sealed(true));
+    assert_eq!(world.ask(QueueShardRequest::Seal(2)), QueueShardResponse::Sealed(true));
     assert!(!accepts(&mut world, 1));
     // Enough for the seal to be moved within the log.
     for _ in 0..1_000 {
@@ -50,7 +50,7 @@ fn a_sealed_shard_refuses_nodes_that_are_behind_until_it_is_used_again() {
 
 #[test]
 fn a_released_message_keeps_its_last_attempt() {
-    let mut world = World::new();
+    let mut world = QueueShardHarness::new();
     let id = world.add(NewMessage { attempts_max: 1, ..message("q", "x") });
     assert!(!world.settle(id, SettleAction::Release), "it is not leased");
     world.lease("q", 1);

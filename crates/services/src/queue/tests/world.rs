@@ -1,7 +1,7 @@
 //! A shard with its log, as the host runs it.
 
-use crate::fold::{Change, LiveRecords, Moment, Service, Step, Ticket};
-use crate::queue::{Answer, Leased, QueueShard, Request, SweepCursor};
+use crate::fold::{KeyChange, LiveRecords, StepTime, Service, ServiceStep, RequestTicket};
+use crate::queue::{QueueShardResponse, ShardLeasedMessage, QueueShard, QueueShardRequest, SweepCursor};
 use bytes::Bytes;
 use duramen_api::queue::*;
 use duramen_model::{Offset, Timestamp};
@@ -10,12 +10,12 @@ use std::time::Duration;
 
 pub const NUMBER: u32 = 7 << 8;
 
-pub struct World {
+pub struct QueueShardHarness {
     pub shard: QueueShard,
     pub now: Duration,
-    pub log: BTreeMap<Offset, Change>,
+    pub log: BTreeMap<Offset, KeyChange>,
     live: LiveRecords<Xid>,
-    pub answers: BTreeMap<Ticket, Answer>,
+    pub answers: BTreeMap<RequestTicket, QueueShardResponse>,
     asked: u64,
 }
 
@@ -27,7 +27,7 @@ pub fn message(queue: &str, payload: &'static str) -> NewMessage {
     NewMessage { queue: queue.into(), payload: payload.into(), ..NewMessage::default() }
 }
 
-impl World {
+impl QueueShardHarness {
     pub fn new() -> Self {
         Self {
             shard: QueueShard::new(NUMBER, 1),
@@ -39,14 +39,14 @@ impl World {
         }
     }
 
-    pub fn moment(&self) -> Moment {
-        Moment { monotonic: self.now, wall: Timestamp(self.now.as_millis() as i64) }
+    pub fn moment(&self) -> StepTime {
+        StepTime { monotonic: self.now, wall: Timestamp(self.now.as_millis() as i64) }
     }
 
     /// Stores a step as the host does, and moves old records.
-    pub fn store(&mut self, step: Step<Answer>) {
+    pub fn store(&mut self, step: ServiceStep<QueueShardResponse>) {
         let mut changes = step.changes;
-        if self.live.is_long() {
+        if self.live.needs_rewrite() {
             let oldest = self.log.range(self.live.needed_from()..).take(500);
             let moved = oldest.filter(|(offset, change)| {
                 let key = Xid::from(&change.key[..]);
@@ -56,13 +56,13 @@ impl World {
             let moved = moved.map(|(_, change)| {
                 let stored = change.value.clone().unwrap_or_default();
                 let value = self.shard.encoded(&change.key, &stored);
-                Change { key: change.key.clone(), value }
+                KeyChange { key: change.key.clone(), value }
             });
             changes.extend(moved.collect::<Vec<_>>());
         }
         for change in changes {
             let offset = self.live.next();
-            self.live.note(offset, &change.key, change.value.is_none());
+            self.live.track_record(offset, &change.key, change.value.is_none());
             self.log.insert(offset, change);
         }
         self.log = self.log.split_off(&self.live.needed_from());
@@ -70,22 +70,22 @@ impl World {
     }
 
     /// Sends a request without waiting for the response.
-    pub fn begin(&mut self, request: Request) -> Ticket {
+    pub fn begin(&mut self, request: QueueShardRequest) -> RequestTicket {
         self.asked += 1;
-        let ticket = Ticket(self.asked);
+        let ticket = RequestTicket(self.asked);
         let step = self.shard.handle(ticket, request, self.moment());
         self.store(step);
         ticket
     }
 
-    pub fn ask(&mut self, request: Request) -> Answer {
+    pub fn ask(&mut self, request: QueueShardRequest) -> QueueShardResponse {
         let ticket = self.begin(request);
         self.answers.remove(&ticket).expect("answered at once")
     }
 
     pub fn enqueue(&mut self, messages: Vec<NewMessage>) -> Vec<EnqueueOutcome> {
-        match self.ask(Request::Enqueue(messages, 0)) {
-            Answer::Enqueued(enqueued) => enqueued.unwrap(),
+        match self.ask(QueueShardRequest::Enqueue(messages, 0)) {
+            QueueShardResponse::Enqueued(enqueued) => enqueued.unwrap(),
             other => panic!("{other:?}"),
         }
     }
@@ -94,9 +94,9 @@ impl World {
         self.enqueue(vec![message])[0].id
     }
 
-    pub fn lease(&mut self, queue: &str, limit: usize) -> Vec<Leased> {
+    pub fn lease(&mut self, queue: &str, limit: usize) -> Vec<ShardLeasedMessage> {
         match self.ask(dequeue(queue, limit, Duration::ZERO)) {
-            Answer::Leased(leased) => leased,
+            QueueShardResponse::Leased(leased) => leased,
             other => panic!("{other:?}"),
         }
     }
@@ -111,7 +111,7 @@ impl World {
         payloads
     }
 
-    pub fn payload(&self, leased: &Leased) -> String {
+    pub fn payload(&self, leased: &ShardLeasedMessage) -> String {
         let offset = self.live.offset_of(&leased.id.xid).expect("the message is in the log");
         let in_log = self.log[&offset].value.clone().unwrap();
         let delivery = leased.delivery(leased.stored.clone().unwrap_or(in_log)).unwrap();
@@ -129,15 +129,15 @@ impl World {
         verdict: SettleAction,
     ) -> bool {
         let settle = SettleMessageRequest { id, attempt, verdict, produce: None, error: String::new() };
-        match self.ask(Request::Settle(vec![settle])) {
-            Answer::Settled(done) => done.unwrap()[0],
+        match self.ask(QueueShardRequest::Settle(vec![settle])) {
+            QueueShardResponse::Settled(done) => done.unwrap()[0],
             other => panic!("{other:?}"),
         }
     }
 
     pub fn status(&mut self, queue: &str) -> Option<QueueStatus> {
-        match self.ask(Request::Queues) {
-            Answer::Queues(queues) => queues.into_iter().find(|status| status.queue == queue),
+        match self.ask(QueueShardRequest::Queues) {
+            QueueShardResponse::Queues(queues) => queues.into_iter().find(|status| status.queue == queue),
             other => panic!("{other:?}"),
         }
     }
@@ -145,8 +145,8 @@ impl World {
     pub fn sweep(&mut self, queue: &str, sweep: QueueSweepKind) -> usize {
         let (mut swept, mut next) = (0, Some(SweepCursor::default()));
         while let Some(cursor) = next {
-            match self.ask(Request::Sweep(queue.into(), sweep, cursor)) {
-                Answer::Swept(count, rest) => (swept, next) = (swept + count, rest),
+            match self.ask(QueueShardRequest::Sweep(queue.into(), sweep, cursor)) {
+                QueueShardResponse::Swept(count, rest) => (swept, next) = (swept + count, rest),
                 other => panic!("{other:?}"),
             }
         }
@@ -176,11 +176,11 @@ impl World {
     }
 }
 
-pub fn dequeue(queue: &str, limit: usize, wait: Duration) -> Request {
-    Request::Dequeue(LeaseMessagesRequest { queue: queue.into(), limit, wait, lease: LEASE_DEFAULT })
+pub fn dequeue(queue: &str, limit: usize, wait: Duration) -> QueueShardRequest {
+    QueueShardRequest::Dequeue(LeaseMessagesRequest { queue: queue.into(), limit, wait, lease: LEASE_DEFAULT })
 }
 
 /// Returns a copy without the cached content, as if the message were only in the log.
-pub fn forgotten(leased: &Leased) -> Leased {
-    Leased { stored: None::<Bytes>, ..leased.clone() }
+pub fn forgotten(leased: &ShardLeasedMessage) -> ShardLeasedMessage {
+    ShardLeasedMessage { stored: None::<Bytes>, ..leased.clone() }
 }
