@@ -8,7 +8,7 @@ use crate::{decay, story};
 use duramen::supervision;
 use duramen::testing::Chance;
 use duramen::wire::pb::duramen::v1 as pb;
-use duramen_sim::{DiskTrouble, Machine, PowerCut};
+use duramen_sim::{SimulatedDiskFault, Machine, PowerCut};
 use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::{sleep, timeout};
@@ -197,10 +197,10 @@ impl Fault {
                 let set = |is_stalled| move || machine.set_disk_stalled(is_stalled);
                 longer.during(cluster, set(true), set(false)).await;
             }
-            FaultKind::FullDisk => self.trouble_disk(cluster, node, DiskTrouble::Full).await,
+            FaultKind::FullDisk => self.trouble_disk(cluster, node, SimulatedDiskFault::Full).await,
             FaultKind::FailingDisk => {
                 let one_in = pick(chance, &[1, 5, 50]);
-                self.trouble_disk(cluster, node, DiskTrouble::Failing { one_in }).await;
+                self.trouble_disk(cluster, node, SimulatedDiskFault::Failing { one_in }).await;
             }
             FaultKind::Decay => decay::decay_and_repair(cluster, node, *lasts, chance).await,
             FaultKind::Panic | FaultKind::Hang => self.hit_actor(cluster, node, chance).await,
@@ -233,11 +233,11 @@ impl Fault {
         self.during(cluster, hold, || nodes.iter().for_each(|node| cluster.release(*node))).await;
     }
 
-    async fn trouble_disk(&self, cluster: &Cluster, node: usize, trouble: DiskTrouble) {
+    async fn trouble_disk(&self, cluster: &Cluster, node: usize, trouble: SimulatedDiskFault) {
         let excuse =
-            if trouble == DiskTrouble::Full { Excuse::Crashes } else { Excuse::Quarantines };
+            if trouble == SimulatedDiskFault::Full { Excuse::Crashes } else { Excuse::Quarantines };
         let _excused = cluster.excuse(node, excuse);
-        let set = |trouble| move || Machine::new(node).set_disk_trouble(trouble);
+        let set = |trouble| move || Machine::new(node).set_disk_fault(trouble);
         self.during(cluster, set(Some(trouble)), set(None)).await;
     }
 

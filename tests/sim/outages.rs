@@ -9,7 +9,7 @@ use crate::rights::client_options;
 use crate::{connection, story};
 use duramen::testing::Chance;
 use duramen::wire::client::Target;
-use duramen_sim::{DiskTrouble, Machine, elapsed};
+use duramen_sim::{SimulatedDiskFault, Machine, elapsed};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -60,9 +60,9 @@ impl Outage {
                 let others = cluster.nodes().into_iter().filter(|other| *other != node);
                 others.for_each(|other| Machine::new(other).set_cut(machine, is_on));
             }
-            Self::FullDisk => machine.set_disk_trouble(is_on.then_some(DiskTrouble::Full)),
+            Self::FullDisk => machine.set_disk_fault(is_on.then_some(SimulatedDiskFault::Full)),
             Self::FailingDisk => {
-                machine.set_disk_trouble(is_on.then_some(DiskTrouble::Failing { one_in: 1 }));
+                machine.set_disk_fault(is_on.then_some(SimulatedDiskFault::Failing { one_in: 1 }));
             }
             Self::HungDisk => machine.set_disk_delay(2 * SILENCE_MAX * u32::from(is_on)),
         }

@@ -15,7 +15,7 @@ use duramen::wire::client::{
     Target,
 };
 use duramen::wire::pb::duramen::v1 as pb;
-use duramen_sim::{DiskTrouble, Machine, PowerCut};
+use duramen_sim::{SimulatedDiskFault, Machine, PowerCut};
 use futures_util::future::join_all;
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -120,7 +120,7 @@ pub static ALL: &[Regression] = &[
         name: "snapshot-on-a-full-disk",
         nodes: 3,
         seeds: 1..=2,
-        script: |cluster, _| Box::pin(snapshot(cluster, Some(DiskTrouble::Full))),
+        script: |cluster, _| Box::pin(snapshot(cluster, Some(SimulatedDiskFault::Full))),
     },
     Regression {
         name: "retention-of-an-uncommitted-entry",
@@ -343,10 +343,10 @@ async fn full_disk_at_the_first_start(cluster: &Cluster, step: u32) {
     cluster.add(|_| {});
     machine.pause_at_disk_step(step);
     until_paused(2).await;
-    machine.set_disk_trouble(Some(DiskTrouble::Full));
+    machine.set_disk_fault(Some(SimulatedDiskFault::Full));
     machine.resume();
     sleep(Duration::from_secs(2)).await;
-    machine.set_disk_trouble(None);
+    machine.set_disk_fault(None);
 }
 
 /// After a power cut, the records in the journal need room in their segments.
@@ -362,25 +362,25 @@ async fn full_disk_at_a_start(cluster: &Cluster) {
     let ends = join_all((0..PARTITIONS).map(fill)).await;
     let machine = Machine::new(1);
     machine.cut_power(PowerCut::Lost);
-    machine.set_disk_trouble(Some(DiskTrouble::Full));
+    machine.set_disk_fault(Some(SimulatedDiskFault::Full));
     restart(cluster, 1);
     story::until_logged("the log is recovered when the disk has room").await;
     sleep(Duration::from_secs(2)).await;
-    machine.set_disk_trouble(None);
+    machine.set_disk_fault(None);
     for (partition, end) in (0..).zip(ends) {
         expect_end(cluster, 1, partition, end).await;
     }
 }
 
 /// A follower gets a snapshot that no entry follows. It must serve reads, also if its disk has refused the first one.
-async fn snapshot(cluster: &Cluster, trouble: Option<DiskTrouble>) {
+async fn snapshot(cluster: &Cluster, trouble: Option<SimulatedDiskFault>) {
     cluster.create_topic(TOPIC, 1, &[("segment_age_max", "1s"), ("retention_age", "1s")]).await;
     append(cluster, 3, 0, 10).await;
     cluster.until_whole().await;
     isolate(cluster, 3, true);
     let end = append(cluster, 1, 0, 10).await;
     sleep(2 * RETENTION_RUNS).await;
-    Machine::new(3).set_disk_trouble(trouble);
+    Machine::new(3).set_disk_fault(trouble);
     isolate(cluster, 3, false);
     // Unless the full disk has refused a new term before.
     let _ = timeout(
@@ -389,7 +389,7 @@ async fn snapshot(cluster: &Cluster, trouble: Option<DiskTrouble>) {
     )
     .await;
     sleep(Duration::from_secs(1)).await;
-    Machine::new(3).set_disk_trouble(None);
+    Machine::new(3).set_disk_fault(None);
     let attempt = async || {
         let described = connect(3, client_options()).await?.describe(TOPIC).await;
         let reached = described.map_err(|error| error.to_string())?.partitions[0].high_watermark;
@@ -448,10 +448,10 @@ async fn retention_after_a_full_disk(cluster: &Cluster) {
     append(cluster, leader, 0, 10).await;
     let mut client = connect(leader, client_options()).await.unwrap();
     isolate(cluster, other, true);
-    Machine::new(leader).set_disk_trouble(Some(DiskTrouble::Full));
+    Machine::new(leader).set_disk_fault(Some(SimulatedDiskFault::Full));
     client.produce_once(&Target::topic(TOPIC), batch(200_000)).await.unwrap_err();
     story::until_logged("the partition rejects writes").await;
-    Machine::new(leader).set_disk_trouble(None);
+    Machine::new(leader).set_disk_fault(None);
     story::until_logged("retention removed segments").await;
     sleep(RETENTION_RUNS).await;
     isolate(cluster, behind, false);
@@ -468,14 +468,14 @@ async fn all_disks_full(cluster: &Cluster) {
     let leader = machine_of(&status, topic.partitions[0].leader);
     append(cluster, leader, 0, 10).await;
     let mut client = connect(leader, client_options()).await.unwrap();
-    (1..=3).for_each(|node| Machine::new(node).set_disk_trouble(Some(DiskTrouble::Full)));
+    (1..=3).for_each(|node| Machine::new(node).set_disk_fault(Some(SimulatedDiskFault::Full)));
     client.produce_once(&Target::topic(TOPIC), batch(200_000)).await.unwrap_err();
     sleep(2 * RETENTION_RUNS).await;
     for node in (1..=3).filter(|node| *node != leader) {
-        Machine::new(node).set_disk_trouble(None);
+        Machine::new(node).set_disk_fault(None);
     }
     let end = append(cluster, leader % 3 + 1, 0, 200_000).await;
-    Machine::new(leader).set_disk_trouble(None);
+    Machine::new(leader).set_disk_fault(None);
     expect_end(cluster, leader, 0, end).await;
 }
 

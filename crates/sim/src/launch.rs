@@ -43,7 +43,7 @@ pub fn simulate(test: impl FnOnce() + Send + 'static) {
     let seeds = parse_seeds(&seeds)
         .unwrap_or_else(|| panic!("{SEEDS_VARIABLE}=\"{seeds}\" names no seeds; try 7 or 1-10"));
     for seed in seeds {
-        let run = Launch::this_test(seed).run().expect("the test program starts again");
+        let run = SeedLauncher::this_test(seed).run().expect("the test program starts again");
         assert!(
             run.status.success() && run.hash.is_some(),
             "{}\nseed {seed} failed ({}); repeat it with {SEEDS_VARIABLE}={seed}",
@@ -70,7 +70,7 @@ pub fn launched_seed() -> Option<u64> {
 pub fn enter(seed: u64, test: impl FnOnce() -> bool + Send + 'static) -> ! {
     let is_traced = std::env::var(TRACE_VARIABLE).is_ok_and(|it| it == "1");
     let processor = std::env::var(PROCESSOR_VARIABLE).ok().and_then(|it| it.parse().ok());
-    boundary::take_over(Kernel::new(seed, is_traced), processor);
+    boundary::start_simulating(Kernel::new(seed, is_traced), processor);
     // Use a new thread, because the addresses on its stack do not depend on the length of the arguments and the
     // environment.
     let thread = std::thread::Builder::new().name("test".into()).stack_size(8 << 20).spawn(test);
@@ -85,13 +85,13 @@ pub fn enter(seed: u64, test: impl FnOnce() -> bool + Send + 'static) -> ! {
 
 /// A process of this test program that is about to run one seed.
 #[derive(Debug)]
-pub struct Launch {
+pub struct SeedLauncher {
     command: Command,
 }
 
 /// The result of a simulated process that has exited.
 #[derive(Debug)]
-pub struct Run {
+pub struct SeedOutcome {
     /// The exit status.
     pub status: ExitStatus,
     /// The standard output, followed by the standard error.
@@ -104,7 +104,7 @@ pub struct Run {
     pub directory: TempDir,
 }
 
-impl Launch {
+impl SeedLauncher {
     /// Prepares to run this program with these arguments. The program must call [`enter`] if there is a
     /// [`launched_seed`].
     pub fn new(seed: u64, arguments: impl IntoIterator<Item = impl AsRef<OsStr>>) -> Self {
@@ -155,14 +155,14 @@ impl Launch {
     ///
     /// # Errors
     /// If the directory or the process cannot be created.
-    pub fn run(mut self) -> io::Result<Run> {
+    pub fn run(mut self) -> io::Result<SeedOutcome> {
         let directory = TempDir::with_prefix("duramen-sim-")?;
         std::fs::create_dir(directory.path().join("tmp"))?;
         let ended = self.command.current_dir(directory.path()).output()?;
         let output = String::from_utf8_lossy(&[ended.stdout, ended.stderr].concat()).into_owned();
         let (hash, simulated_seconds) = output.lines().find_map(parse_summary).unzip();
         let simulated_seconds = simulated_seconds.unwrap_or_default();
-        Ok(Run { status: ended.status, output, hash, simulated_seconds, directory })
+        Ok(SeedOutcome { status: ended.status, output, hash, simulated_seconds, directory })
     }
 }
 

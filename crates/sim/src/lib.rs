@@ -27,11 +27,11 @@ mod machine;
 #[cfg(all(target_os = "linux", target_arch = "x86_64", target_env = "gnu"))]
 pub use {
     boundary::unobserved,
-    kernel::files::{DiskTrouble, PowerCut},
-    kernel::net::{Delay, Part},
-    kernel::{Timing, elapsed, set_timing},
+    kernel::files::{SimulatedDiskFault, PowerCut},
+    kernel::net::{MessageDelay, DelayedDirection},
+    kernel::{SimulatedTiming, elapsed, set_timing},
     launch::{
-        Launch, Run, SEEDS_VARIABLE, TRACE_FILE, enter, launched_seed, parse_seeds, simulate,
+        SeedLauncher, SeedOutcome, SEEDS_VARIABLE, TRACE_FILE, enter, launched_seed, parse_seeds, simulate,
     },
     machine::Machine,
 };

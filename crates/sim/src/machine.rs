@@ -1,7 +1,7 @@
 //! The simulated machines, and the faults that a test can inject into them.
 
 use crate::boundary::unobserved;
-use crate::kernel::files::{DiskTrouble, PowerCut, ROOT};
+use crate::kernel::files::{SimulatedDiskFault, PowerCut, ROOT};
 use crate::kernel::{self, Kernel};
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
@@ -59,25 +59,25 @@ impl Machine {
         self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> JoinHandle<T> {
-        let home = change(|kernel| {
+        let home = with_kernel_mut(|kernel| {
             kernel.machine(self).is_off = false;
             kernel.files.mount(self);
             kernel.threads.move_running_to(self)
         });
         let thread = std::thread::spawn(work);
-        change(|kernel| kernel.threads.move_running_to(home));
+        with_kernel_mut(|kernel| kernel.threads.move_running_to(home));
         thread
     }
 
     /// Kills the machine like `kill -9`: its threads never run again, no destructor runs, and its descriptors are
     /// closed.
     pub fn kill(self) {
-        change(|kernel| kernel.kill(self));
+        with_kernel_mut(|kernel| kernel.kill(self));
     }
 
     /// Like [`Machine::kill`], but peers are not notified, and unsynced changes may be lost.
     pub fn cut_power(self, cut: PowerCut) {
-        change(|kernel| {
+        with_kernel_mut(|kernel| {
             kernel.machine(self).is_off = true;
             kernel.kill(self);
             kernel.files.cut_power(self, cut, &mut kernel.chance);
@@ -86,7 +86,7 @@ impl Machine {
 
     /// Kills the machine, and gives it an empty disk.
     pub fn wipe(self) {
-        change(|kernel| {
+        with_kernel_mut(|kernel| {
             kernel.kill(self);
             kernel.files.wipe(self);
         });
@@ -95,62 +95,62 @@ impl Machine {
     /// Pauses the machine like `SIGSTOP`: its threads are not scheduled, but its sockets still accept connections and
     /// bytes.
     pub fn pause(self) {
-        change(|kernel| kernel.machine(self).is_paused = true);
+        with_kernel_mut(|kernel| kernel.machine(self).is_paused = true);
     }
 
     /// Pauses the machine at the `count`-th sync or rename from now, inside the sync or before the rename, so that a
     /// test can crash it at that step.
     pub fn pause_at_disk_step(self, count: u32) {
-        change(|kernel| kernel.machine(self).disk_steps_until_pause = count);
+        with_kernel_mut(|kernel| kernel.machine(self).disk_steps_until_pause = count);
     }
 
     /// Pauses the machine at the first sync or rename that follows the `count`-th rename from now.
     pub fn pause_after_rename(self, count: u32) {
-        change(|kernel| kernel.machine(self).renames_until_pause = count);
+        with_kernel_mut(|kernel| kernel.machine(self).renames_until_pause = count);
     }
 
     /// Returns whether the machine is paused.
     pub fn is_paused(self) -> bool {
-        change(|kernel| kernel.machine(self).is_paused)
+        with_kernel_mut(|kernel| kernel.machine(self).is_paused)
     }
 
     /// Resumes a paused machine, and cancels any planned pause.
     pub fn resume(self) {
-        change(|kernel| kernel.machine(self).resume());
+        with_kernel_mut(|kernel| kernel.machine(self).resume());
     }
 
     /// Sets how far the machine's wall clock is ahead of the true time.
     pub fn set_clock_offset(self, offset_ms: i64) {
-        change(|kernel| kernel.machine(self).clock_offset_ns = offset_ms * 1_000_000);
+        with_kernel_mut(|kernel| kernel.machine(self).clock_offset_ns = offset_ms * 1_000_000);
     }
 
     /// Adds a random delay of up to `delay_max` to each of the machine's syncs.
     pub fn set_disk_delay(self, delay_max: Duration) {
-        change(|kernel| kernel.machine(self).disk_delay_max = delay_max);
+        with_kernel_mut(|kernel| kernel.machine(self).disk_delay_max = delay_max);
     }
 
     /// Makes all the machine's syncs hang, or lets them continue.
     pub fn set_disk_stalled(self, is_stalled: bool) {
-        change(|kernel| kernel.machine(self).is_disk_stalled = is_stalled);
+        with_kernel_mut(|kernel| kernel.machine(self).is_disk_stalled = is_stalled);
     }
 
     /// Makes the machine's disk full or failing. `None` clears the fault.
-    pub fn set_disk_trouble(self, trouble: Option<DiskTrouble>) {
-        change(|kernel| kernel.machine(self).disk_trouble = trouble);
+    pub fn set_disk_fault(self, trouble: Option<SimulatedDiskFault>) {
+        with_kernel_mut(|kernel| kernel.machine(self).disk_trouble = trouble);
     }
 
     /// Cuts or restores the link from this machine to `other`, in this direction only. While it is cut, TCP data is
     /// delayed and datagrams are lost.
     pub fn set_cut(self, other: Self, is_cut: bool) {
-        change(|kernel| kernel.machine(self).is_cut_from[other.number()] = is_cut);
+        with_kernel_mut(|kernel| kernel.machine(self).is_cut_from[other.number()] = is_cut);
     }
 
     /// Resets the machine's connections with other machines, like a firewall that has lost its state.
     pub fn reset_connections(self) {
-        change(|kernel| kernel.reset_connections(self));
+        with_kernel_mut(|kernel| kernel.reset_connections(self));
     }
 }
 
-pub(crate) fn change<T>(work: impl FnOnce(&mut Kernel) -> T) -> T {
+pub(crate) fn with_kernel_mut<T>(work: impl FnOnce(&mut Kernel) -> T) -> T {
     unobserved(|| kernel::with(work))
 }

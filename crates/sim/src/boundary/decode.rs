@@ -1,7 +1,7 @@
 //! Turns the registers of a system call into references, so that the simulated kernel is safe code.
 
 use super::syscall::Arguments;
-use crate::kernel::call::{AddressOut, Call, Deadline, SocketCall};
+use crate::kernel::call::{AddressOut, SystemCall, Deadline, SocketCall};
 use crate::kernel::net::is_simulated;
 use libc::c_int;
 use std::net::SocketAddrV4;
@@ -12,50 +12,50 @@ use std::time::Duration;
 ///
 /// # Safety
 /// The arguments must be valid for that call, and stay so for `'a`.
-pub(super) unsafe fn call<'a>(number: i64, arguments: Arguments) -> Option<Call<'a>> {
+pub(super) unsafe fn decode_call<'a>(number: i64, arguments: Arguments) -> Option<SystemCall<'a>> {
     let [a, b, c, d, ..] = arguments;
     // SAFETY: each pointer is used with the type and length that the call's manual page gives it.
     unsafe {
         Some(match number {
             libc::SYS_futex => futex(arguments)?,
-            libc::SYS_sched_yield => Call::Yield,
-            libc::SYS_nanosleep => Call::Sleep(Deadline::After(duration(a)?)),
+            libc::SYS_sched_yield => SystemCall::Yield,
+            libc::SYS_nanosleep => SystemCall::Sleep(Deadline::After(duration(a)?)),
             libc::SYS_clock_nanosleep if b as c_int == 0 => {
-                Call::Sleep(Deadline::After(duration(c)?))
+                SystemCall::Sleep(Deadline::After(duration(c)?))
             }
             libc::SYS_clock_nanosleep if a as c_int == libc::CLOCK_MONOTONIC => {
-                Call::Sleep(Deadline::Monotonic(duration(c)?))
+                SystemCall::Sleep(Deadline::Monotonic(duration(c)?))
             }
-            libc::SYS_getrandom => Call::Random(slice_mut(a, b)),
-            libc::SYS_sched_getaffinity => Call::Processors(slice_mut(c, b)),
-            libc::SYS_uname => Call::Names(&mut *(a as *mut _)),
-            libc::SYS_prlimit64 => Call::Limit(b as u32, (d as *mut libc::rlimit).as_mut()),
-            libc::SYS_getpriority => Call::Constant(20),
-            libc::SYS_setpriority => Call::Constant(0),
-            libc::SYS_socket => Call::Socket { family: a as c_int, flags: b as c_int },
+            libc::SYS_getrandom => SystemCall::Random(slice_mut(a, b)),
+            libc::SYS_sched_getaffinity => SystemCall::Processors(slice_mut(c, b)),
+            libc::SYS_uname => SystemCall::Names(&mut *(a as *mut _)),
+            libc::SYS_prlimit64 => SystemCall::Limit(b as u32, (d as *mut libc::rlimit).as_mut()),
+            libc::SYS_getpriority => SystemCall::Constant(20),
+            libc::SYS_setpriority => SystemCall::Constant(0),
+            libc::SYS_socket => SystemCall::Socket { family: a as c_int, flags: b as c_int },
             libc::SYS_socketpair => {
-                Call::SocketPair { flags: b as c_int, out: &mut *(d as *mut _) }
+                SystemCall::SocketPair { flags: b as c_int, out: &mut *(d as *mut _) }
             }
-            libc::SYS_epoll_create1 => Call::Epoll,
-            libc::SYS_eventfd2 => Call::Counter { value: u64::from(a as u32), flags: b as c_int },
-            libc::SYS_poll => Call::Poll(slice_mut(a, b), milliseconds(c)),
-            _ if is_simulated(a as c_int) => Call::On(a as c_int, socket_call(number, arguments)?),
+            libc::SYS_epoll_create1 => SystemCall::Epoll,
+            libc::SYS_eventfd2 => SystemCall::Counter { value: u64::from(a as u32), flags: b as c_int },
+            libc::SYS_poll => SystemCall::Poll(slice_mut(a, b), milliseconds(c)),
+            _ if is_simulated(a as c_int) => SystemCall::On(a as c_int, socket_call(number, arguments)?),
             _ => return None,
         })
     }
 }
 
-unsafe fn futex<'a>([word, operation, value, timeout, ..]: Arguments) -> Option<Call<'a>> {
+unsafe fn futex<'a>([word, operation, value, timeout, ..]: Arguments) -> Option<SystemCall<'a>> {
     // SAFETY: a waiter's futex word is an aligned `u32`. A waker's word may already be freed, so it is only used as an
     // address.
     let wait = |deadline: fn(Duration) -> Deadline| unsafe {
         let deadline = duration(timeout).map_or(Deadline::Never, deadline);
-        Call::FutexWait { word: AtomicU32::from_ptr(word as _), expected: value as u32, deadline }
+        SystemCall::FutexWait { word: AtomicU32::from_ptr(word as _), expected: value as u32, deadline }
     };
     match operation as c_int & !libc::FUTEX_PRIVATE_FLAG {
         libc::FUTEX_WAIT => Some(wait(Deadline::After)),
         libc::FUTEX_WAIT_BITSET => Some(wait(Deadline::Monotonic)),
-        libc::FUTEX_WAKE => Some(Call::FutexWake { address: word as usize, count: value as u32 }),
+        libc::FUTEX_WAKE => Some(SystemCall::FutexWake { address: word as usize, count: value as u32 }),
         _ => None,
     }
 }

@@ -2,8 +2,8 @@
 //! each change.
 
 use super::decode::{gather, slice, slice_mut};
-use super::syscall::{Arguments, real};
-use crate::kernel::files::{self, Change, Name, metadata};
+use super::syscall::{Arguments, real_syscall};
+use crate::kernel::files::{self, FileSystemChange, DirRelativePath, metadata};
 use crate::kernel::{self, error};
 use libc::{AT_FDCWD, c_int};
 use std::ffi::{CStr, OsStr};
@@ -54,7 +54,7 @@ pub(super) unsafe fn serve(number: i64, arguments: Arguments) -> Option<i64> {
         _ => {}
     }
     // SAFETY: the program's own call, with paths that are as valid as its own.
-    let result = unsafe { real(number, arguments) };
+    let result = unsafe { real_syscall(number, arguments) };
     if result >= 0 {
         // SAFETY: the call has succeeded with these arguments.
         unsafe {
@@ -82,7 +82,7 @@ unsafe fn disk_error(number: i64, [a, b, c, d, ..]: Arguments) -> Option<i32> {
             libc::SYS_fallocate => c + d > length_of(a),
             libc::SYS_openat if c as c_int & libc::O_CREAT == 0 => false,
             libc::SYS_openat | libc::SYS_mkdirat => {
-                real(libc::SYS_faccessat, [a, b, 0, 0, 0, 0]) < 0
+                real_syscall(libc::SYS_faccessat, [a, b, 0, 0, 0, 0]) < 0
             }
             _ => false,
         }
@@ -94,7 +94,7 @@ fn length_of(descriptor: i64) -> i64 {
     // SAFETY: no pointers but to the local `stat`, for which zeros are valid.
     unsafe {
         let mut status: libc::stat = std::mem::zeroed();
-        real(libc::SYS_fstat, [descriptor, (&raw mut status) as i64, 0, 0, 0, 0]);
+        real_syscall(libc::SYS_fstat, [descriptor, (&raw mut status) as i64, 0, 0, 0, 0]);
         status.st_size
     }
 }
@@ -157,38 +157,38 @@ unsafe fn real_path(pointer: i64) -> Option<i64> {
     Some(metadata::real_path(path)?.as_ptr() as i64)
 }
 
-unsafe fn name<'a>(directory: i64, path: i64) -> Name<'a> {
+unsafe fn name<'a>(directory: i64, path: i64) -> DirRelativePath<'a> {
     // SAFETY: the caller passes a path.
     let path = unsafe { CStr::from_ptr(path as _) };
-    Name { directory: directory as c_int, path: Path::new(OsStr::from_bytes(path.to_bytes())) }
+    DirRelativePath { directory: directory as c_int, path: Path::new(OsStr::from_bytes(path.to_bytes())) }
 }
 
-unsafe fn change<'a>(number: i64, [a, b, c, d, ..]: Arguments, result: i64) -> Option<Change<'a>> {
+unsafe fn change<'a>(number: i64, [a, b, c, d, ..]: Arguments, result: i64) -> Option<FileSystemChange<'a>> {
     let descriptor = a as c_int;
     // SAFETY: each pointer is used with the type and length that the call's manual page gives it.
     unsafe {
-        let position = || real(libc::SYS_lseek, [a, 0, libc::SEEK_CUR.into(), 0, 0, 0]) - result;
+        let position = || real_syscall(libc::SYS_lseek, [a, 0, libc::SEEK_CUR.into(), 0, 0, 0]) - result;
         let wrote = |mut bytes: Vec<u8>, at: i64| {
             bytes.truncate(result as usize);
-            Change::Wrote { descriptor, at: at as usize, bytes }
+            FileSystemChange::Wrote { descriptor, at: at as usize, bytes }
         };
         Some(match number {
             libc::SYS_openat => {
-                Change::Opened { descriptor: result as c_int, name: name(a, b), flags: c as c_int }
+                FileSystemChange::Opened { descriptor: result as c_int, name: name(a, b), flags: c as c_int }
             }
             libc::SYS_fcntl if matches!(b as c_int, libc::F_DUPFD | libc::F_DUPFD_CLOEXEC) => {
-                Change::Duplicated { descriptor, copy: result as c_int }
+                FileSystemChange::Duplicated { descriptor, copy: result as c_int }
             }
-            libc::SYS_close => Change::Closed { descriptor },
+            libc::SYS_close => FileSystemChange::Closed { descriptor },
             libc::SYS_write => wrote(slice(b, c).to_vec(), position()),
             libc::SYS_writev => wrote(gather(b, i64::from(c as c_int)), position()),
             libc::SYS_pwrite64 => wrote(slice(b, c).to_vec(), d),
             libc::SYS_pwritev => wrote(gather(b, i64::from(c as c_int)), d),
-            libc::SYS_ftruncate => Change::Resized { descriptor, length: b as usize },
-            libc::SYS_mkdirat => Change::MadeDirectory(name(a, b)),
-            libc::SYS_unlinkat => Change::Removed(name(a, b)),
-            libc::SYS_renameat2 => Change::Renamed { from: name(a, b), to: name(c, d) },
-            libc::SYS_linkat => Change::Linked { from: name(a, b), to: name(c, d) },
+            libc::SYS_ftruncate => FileSystemChange::Resized { descriptor, length: b as usize },
+            libc::SYS_mkdirat => FileSystemChange::MadeDirectory(name(a, b)),
+            libc::SYS_unlinkat => FileSystemChange::Removed(name(a, b)),
+            libc::SYS_renameat2 => FileSystemChange::Renamed { from: name(a, b), to: name(c, d) },
+            libc::SYS_linkat => FileSystemChange::Linked { from: name(a, b), to: name(c, d) },
             _ => return None,
         })
     }

@@ -17,7 +17,7 @@ mod trap;
 
 pub(crate) use process::{exit, prepare_child};
 pub(crate) use symbols::{RealThread, reap};
-pub(crate) use syscall::{Gate, close};
+pub(crate) use syscall::{SchedulerGate, close};
 
 use crate::kernel::{self, Kernel};
 use std::cell::Cell;
@@ -42,7 +42,7 @@ pub fn unobserved<T>(work: impl FnOnce() -> T) -> T {
 }
 
 /// Starts simulating the calling thread and all threads that it spawns.
-pub(crate) fn take_over(kernel: Kernel, processor: Option<usize>) {
+pub(crate) fn start_simulating(kernel: Kernel, processor: Option<usize>) {
     kernel::install(kernel);
     process::confine(processor);
     trap::install();

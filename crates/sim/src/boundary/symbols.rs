@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicPtr, Ordering};
 /// Glibc runs the destructors of a thread's keys in at most this many rounds.
 const DESTRUCTOR_ROUNDS: usize = 4;
 
-type Body = extern "C" fn(*mut c_void) -> *mut c_void;
+type ThreadStartRoutine = extern "C" fn(*mut c_void) -> *mut c_void;
 
 /// Calls libc's own definition. It takes no lock, since the caller may be the child of a `fork`.
 macro_rules! original {
@@ -66,9 +66,9 @@ extern "C" fn getpid() -> libc::pid_t {
 pub(crate) struct RealThread(pthread_t);
 
 #[derive(Clone, Copy)]
-struct Start {
-    gate: &'static super::Gate,
-    body: Body,
+struct ThreadStartArguments {
+    gate: &'static super::SchedulerGate,
+    body: ThreadStartRoutine,
     argument: *mut c_void,
 }
 
@@ -76,11 +76,11 @@ struct Start {
 unsafe extern "C" fn pthread_create(
     out: *mut pthread_t,
     attributes: *const pthread_attr_t,
-    body: Body,
+    body: ThreadStartRoutine,
     argument: *mut c_void,
 ) -> c_int {
     // SAFETY: the same signature. Both uses pass a body with the argument that it expects.
-    let create = |out: *mut pthread_t, body: Body, argument: *mut c_void| unsafe {
+    let create = |out: *mut pthread_t, body: ThreadStartRoutine, argument: *mut c_void| unsafe {
         original!(c"pthread_create", fn(out, attributes, body, argument) -> c_int)
     };
     if !IS_SIMULATED.get() {
@@ -88,7 +88,7 @@ unsafe extern "C" fn pthread_create(
     }
     unobserved(|| {
         let (id, gate) = kernel::with(|kernel| kernel.threads.add_child());
-        let start = Box::into_raw(Box::new(Start { gate, body, argument }));
+        let start = Box::into_raw(Box::new(ThreadStartArguments { gate, body, argument }));
         if create(out, begin, start.cast()) != 0 {
             fatal("the real kernel starts no more threads");
         }
@@ -142,9 +142,9 @@ extern "C" fn begin(start: *mut c_void) -> *mut c_void {
     // SAFETY: `pthread_create` has made this box for this thread alone. It is freed only during the thread's turn, so
     // that the heap's layout depends on the seed alone.
     let start = unsafe {
-        threads::await_turn((*start.cast::<Start>()).gate);
+        threads::wait_until_scheduled((*start.cast::<ThreadStartArguments>()).gate);
         libc::pthread_setspecific(*END_KEY, std::ptr::without_provenance(1));
-        *Box::from_raw(start.cast::<Start>())
+        *Box::from_raw(start.cast::<ThreadStartArguments>())
     };
     threads::maybe_start_late();
     IS_SIMULATED.set(true);

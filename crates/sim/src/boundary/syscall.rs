@@ -34,7 +34,7 @@ unsafe extern "C" {
 ///
 /// # Safety
 /// The arguments must be valid for that call.
-pub(super) unsafe fn real(number: i64, arguments: Arguments) -> i64 {
+pub(super) unsafe fn real_syscall(number: i64, arguments: Arguments) -> i64 {
     // SAFETY: the caller guarantees that the arguments are valid.
     unsafe { duramen_sim_syscall(number, &arguments) }
 }
@@ -48,21 +48,21 @@ pub(super) fn real_call_address() -> u64 {
 /// standard input, because a cache that all machines share may still close it and must not hit another file.
 pub(crate) fn close(descriptor: i32) {
     // SAFETY: the call has no pointers, and the owner never runs again.
-    unsafe { real(libc::SYS_dup2, [0, descriptor.into(), 0, 0, 0, 0]) };
+    unsafe { real_syscall(libc::SYS_dup2, [0, descriptor.into(), 0, 0, 0, 0]) };
 }
 
 /// A real futex on which a thread waits until it is scheduled.
 #[derive(Debug, Default)]
-pub(crate) struct Gate(AtomicU32);
+pub(crate) struct SchedulerGate(AtomicU32);
 
-impl Gate {
+impl SchedulerGate {
     pub(crate) fn open(&self) {
         self.0.store(1, Ordering::Release);
         self.futex(libc::FUTEX_WAKE, 1);
     }
 
     /// Waits until the gate is open, and closes it again.
-    pub(crate) fn pass(&self) {
+    pub(crate) fn wait_until_open(&self) {
         while self.0.swap(0, Ordering::Acquire) == 0 {
             self.futex(libc::FUTEX_WAIT, 0);
         }
@@ -71,6 +71,6 @@ impl Gate {
     fn futex(&self, operation: i32, value: i64) {
         let operation = (operation | libc::FUTEX_PRIVATE_FLAG).into();
         // SAFETY: the word lives as long as `self`, and there is no timeout to read.
-        unsafe { real(libc::SYS_futex, [self.0.as_ptr() as i64, operation, value, 0, 0, 0]) };
+        unsafe { real_syscall(libc::SYS_futex, [self.0.as_ptr() as i64, operation, value, 0, 0, 0]) };
     }
 }

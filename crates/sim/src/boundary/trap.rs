@@ -3,7 +3,7 @@
 //! The signal is synchronous: it interrupts a thread only at its own system call. So the handler may allocate and lock,
 //! unless the call was made under that same lock. The allocator's calls therefore pass the filter.
 
-use super::syscall::{Arguments, real, real_call_address};
+use super::syscall::{Arguments, real_syscall, real_call_address};
 use super::{IS_SIMULATED, decode, files, unobserved};
 use crate::kernel;
 use libc::{c_int, c_void, sock_filter};
@@ -84,24 +84,24 @@ unsafe extern "C" fn on_signal(_: c_int, _: *mut libc::siginfo_t, context: *mut 
         let registers = &mut (*context.cast::<libc::ucontext_t>()).uc_mcontext.gregs;
         let arguments =
             [REG_RDI, REG_RSI, REG_RDX, REG_R10, REG_R8, REG_R9].map(|at| registers[at as usize]);
-        registers[REG_RAX as usize] = answer(registers[REG_RAX as usize], arguments);
+        registers[REG_RAX as usize] = simulate_syscall(registers[REG_RAX as usize], arguments);
         *libc::__errno_location() = errno;
     }
 }
 
 /// # Safety
 /// The arguments must be valid for that call.
-unsafe fn answer(number: i64, arguments: Arguments) -> i64 {
+unsafe fn simulate_syscall(number: i64, arguments: Arguments) -> i64 {
     let is_print = number == libc::SYS_write && matches!(arguments[0] as c_int, 1 | 2);
     if !IS_SIMULATED.get() || is_print {
         // SAFETY: the caller guarantees that the arguments are valid.
-        return unsafe { real(number, arguments) };
+        return unsafe { real_syscall(number, arguments) };
     }
     unobserved(|| {
         kernel::system_call(number, || {
             // SAFETY: the caller guarantees that the arguments are valid. The thread stays in this call while the
             // references exist.
-            match unsafe { decode::call(number, arguments) } {
+            match unsafe { decode::decode_call(number, arguments) } {
                 Some(call) => Some(kernel::serve(call)),
                 // SAFETY: as above.
                 None => unsafe { files::serve(number, arguments) },

@@ -4,7 +4,7 @@ use std::net::SocketAddrV4;
 use std::sync::atomic::AtomicU32;
 use std::time::Duration;
 
-pub(crate) enum Call<'a> {
+pub(crate) enum SystemCall<'a> {
     FutexWait { word: &'a AtomicU32, expected: u32, deadline: Deadline },
     FutexWake { address: usize, count: u32 },
     Yield,

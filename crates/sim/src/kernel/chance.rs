@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 #[derive(Debug)]
-pub(crate) struct Chance(u64);
+pub(crate) struct KernelRng(u64);
 
-impl Chance {
+impl KernelRng {
     pub(crate) fn new(seed: u64) -> Self {
         Self(seed)
     }

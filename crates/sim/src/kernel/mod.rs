@@ -13,11 +13,11 @@ pub(crate) mod threads;
 mod time;
 mod trace;
 
-pub use time::{Timing, elapsed, set_timing};
+pub use time::{SimulatedTiming, elapsed, set_timing};
 
 use crate::{Machine, boundary};
-use call::Call;
-use chance::Chance;
+use call::SystemCall;
+use chance::KernelRng;
 use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 
@@ -28,13 +28,13 @@ static KERNEL: OnceLock<Mutex<Kernel>> = OnceLock::new();
 
 pub(crate) struct Kernel {
     /// The source of randomness for the kernel's own decisions.
-    pub(crate) chance: Chance,
+    pub(crate) chance: KernelRng,
     /// Provides the program's random bytes.
-    pub(crate) entropy: Chance,
-    pub(crate) threads: threads::Threads,
-    pub(crate) files: files::Files,
-    pub(crate) trace: trace::Trace,
-    timing: Timing,
+    pub(crate) entropy: KernelRng,
+    pub(crate) threads: threads::ThreadScheduler,
+    pub(crate) files: files::SimulatedFileSystem,
+    pub(crate) trace: trace::SyscallTrace,
+    timing: SimulatedTiming,
     timeline: time::Timeline,
     futexes: futex::Futexes,
     net: net::Network,
@@ -50,7 +50,7 @@ pub(crate) struct MachineState {
     pub(crate) renames_until_pause: u32,
     pub(crate) is_disk_stalled: bool,
     pub(crate) disk_delay_max: Duration,
-    pub(crate) disk_trouble: Option<files::DiskTrouble>,
+    pub(crate) disk_trouble: Option<files::SimulatedDiskFault>,
     pub(crate) clock_offset_ns: i64,
     /// Whether this machine's packets to each other machine are blocked.
     pub(crate) is_cut_from: [bool; Machine::COUNT],
@@ -64,14 +64,14 @@ impl MachineState {
 
 impl Kernel {
     pub(crate) fn new(seed: u64, is_traced: bool) -> Self {
-        let mut chance = Chance::new(seed);
+        let mut chance = KernelRng::new(seed);
         Self {
-            entropy: Chance::new(chance.next()),
+            entropy: KernelRng::new(chance.next()),
             chance,
-            threads: threads::Threads::new(),
-            files: files::Files::default(),
-            trace: trace::Trace::new(is_traced),
-            timing: Timing::default(),
+            threads: threads::ThreadScheduler::new(),
+            files: files::SimulatedFileSystem::default(),
+            trace: trace::SyscallTrace::new(is_traced),
+            timing: SimulatedTiming::default(),
             timeline: time::Timeline::default(),
             futexes: futex::Futexes::default(),
             net: net::Network::default(),
@@ -124,36 +124,36 @@ pub(crate) fn system_call(number: i64, answer: impl FnOnce() -> Option<i64>) -> 
     // The numbers of real descriptors depend on those that the process has inherited.
     let is_descriptor = matches!(number, libc::SYS_open | libc::SYS_openat | libc::SYS_fcntl);
     let traced = if is_descriptor { result.min(0) } else { result };
-    with(|kernel| kernel.trace.call(kernel.timeline.now, kernel.threads.running(), number, traced));
+    with(|kernel| kernel.trace.record_call(kernel.timeline.now, kernel.threads.running(), number, traced));
     result
 }
 
 /// Executes a system call that is not a file operation.
-pub(crate) fn serve(call: Call<'_>) -> i64 {
+pub(crate) fn serve(call: SystemCall<'_>) -> i64 {
     match call {
-        Call::FutexWait { word, expected, deadline } => futex::wait(word, expected, deadline),
-        Call::FutexWake { address, count } => with(|kernel| kernel.wake_futex(address, count)),
-        Call::Yield => {
-            threads::yield_turn();
+        SystemCall::FutexWait { word, expected, deadline } => futex::wait(word, expected, deadline),
+        SystemCall::FutexWake { address, count } => with(|kernel| kernel.wake_futex(address, count)),
+        SystemCall::Yield => {
+            threads::yield_thread();
             0
         }
-        Call::Sleep(deadline) => {
+        SystemCall::Sleep(deadline) => {
             threads::sleep(deadline);
             0
         }
-        Call::Random(buffer) => {
+        SystemCall::Random(buffer) => {
             with(|kernel| kernel.entropy.fill(buffer));
             buffer.len() as i64
         }
-        Call::Processors(mask) => host::processors(mask),
-        Call::Names(names) => host::names(names),
-        Call::Limit(resource, out) => host::limit(resource, out),
-        Call::Constant(result) => result,
-        Call::Socket { family, flags } => with(|kernel| kernel.create_socket(family, flags)),
-        Call::SocketPair { flags, out } => with(|kernel| kernel.create_pair(flags, out)),
-        Call::Epoll => with(Kernel::create_epoll),
-        Call::Counter { value, flags } => with(|kernel| kernel.create_counter(value, flags)),
-        Call::Poll(entries, deadline) => net::poll(entries, deadline),
-        Call::On(descriptor, call) => net::serve(descriptor, call),
+        SystemCall::Processors(mask) => host::processors(mask),
+        SystemCall::Names(names) => host::names(names),
+        SystemCall::Limit(resource, out) => host::limit(resource, out),
+        SystemCall::Constant(result) => result,
+        SystemCall::Socket { family, flags } => with(|kernel| kernel.create_socket(family, flags)),
+        SystemCall::SocketPair { flags, out } => with(|kernel| kernel.create_pair(flags, out)),
+        SystemCall::Epoll => with(Kernel::create_epoll),
+        SystemCall::Counter { value, flags } => with(|kernel| kernel.create_counter(value, flags)),
+        SystemCall::Poll(entries, deadline) => net::poll(entries, deadline),
+        SystemCall::On(descriptor, call) => net::serve(descriptor, call),
     }
 }

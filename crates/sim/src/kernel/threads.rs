@@ -1,10 +1,10 @@
 //! The scheduler. Only one thread runs at a time; each of the others is blocked at its own gate in the real kernel.
 
 use super::call::Deadline;
-use super::time::{Event, EventKey};
+use super::time::{TimelineEvent, EventKey};
 use super::{Kernel, with};
 use crate::Machine;
-use crate::boundary::{self, Gate, RealThread};
+use crate::boundary::{self, SchedulerGate, RealThread};
 use std::time::Duration;
 
 /// The simulated duration of a system call, so that time passes in a loop that only makes calls.
@@ -17,22 +17,22 @@ const TIMER_SLACK: Duration = Duration::from_micros(50);
 pub(crate) struct ThreadId(pub(crate) usize);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum State {
+enum ThreadRunState {
     Runnable,
     Blocked,
     Ended,
 }
 
 struct Thread {
-    gate: &'static Gate,
+    gate: &'static SchedulerGate,
     machine: Machine,
-    state: State,
+    state: ThreadRunState,
     timeout: Option<EventKey>,
     has_timed_out: bool,
     joiner: Option<ThreadId>,
 }
 
-pub(crate) struct Threads {
+pub(crate) struct ThreadScheduler {
     all: Vec<Thread>,
     running: ThreadId,
     /// The runnable threads, without the running one.
@@ -41,7 +41,7 @@ pub(crate) struct Threads {
     exiting: Option<RealThread>,
 }
 
-impl Threads {
+impl ThreadScheduler {
     pub(super) fn new() -> Self {
         let mut threads =
             Self { all: Vec::new(), running: ThreadId(0), ready: Vec::new(), exiting: None };
@@ -63,7 +63,7 @@ impl Threads {
         std::mem::replace(&mut self.all[self.running.0].machine, machine)
     }
 
-    pub(crate) fn add_child(&mut self) -> (ThreadId, &'static Gate) {
+    pub(crate) fn add_child(&mut self) -> (ThreadId, &'static SchedulerGate) {
         let id = self.add(self.machine());
         self.ready.push(id);
         (id, self.all[id.0].gate)
@@ -72,7 +72,7 @@ impl Threads {
     fn add(&mut self, machine: Machine) -> ThreadId {
         // The gate is leaked, because a killed thread waits at it until the process exits.
         let gate = Box::leak(Box::default());
-        let state = State::Runnable;
+        let state = ThreadRunState::Runnable;
         self.all.push(Thread {
             gate,
             machine,
@@ -89,10 +89,10 @@ impl Kernel {
     /// Makes a blocked thread runnable. Returns whether it was blocked.
     pub(super) fn wake(&mut self, id: ThreadId) -> bool {
         let thread = &mut self.threads.all[id.0];
-        if thread.state != State::Blocked {
+        if thread.state != ThreadRunState::Blocked {
             return false;
         }
-        thread.state = State::Runnable;
+        thread.state = ThreadRunState::Runnable;
         if let Some(key) = thread.timeout.take() {
             self.timeline.cancel(key);
         }
@@ -104,7 +104,7 @@ impl Kernel {
         for id in (0..self.threads.all.len()).map(ThreadId) {
             let thread = &mut self.threads.all[id.0];
             if thread.machine == machine {
-                thread.state = State::Ended;
+                thread.state = ThreadRunState::Ended;
                 if let Some(key) = thread.timeout.take() {
                     self.timeline.cancel(key);
                 }
@@ -114,15 +114,15 @@ impl Kernel {
     }
 
     /// Chooses the thread that runs next, and lets time pass until there is one. Returns its gate.
-    fn choose(&mut self) -> &'static Gate {
+    fn choose(&mut self) -> &'static SchedulerGate {
         loop {
             while let Some(event) = self.timeline.take_due() {
                 match event {
-                    Event::Timeout(id) => self.threads.all[id.0].has_timed_out = self.wake(id),
-                    Event::Network(event) => self.on_network_event(event),
+                    TimelineEvent::Timeout(id) => self.threads.all[id.0].has_timed_out = self.wake(id),
+                    TimelineEvent::Network(event) => self.on_network_event(event),
                 }
             }
-            let Threads { all, ready, running, .. } = &mut self.threads;
+            let ThreadScheduler { all, ready, running, .. } = &mut self.threads;
             let first = if ready.len() > 1 { self.chance.below(ready.len()) } else { 0 };
             let may_run = |at: &usize| !self.machines[all[ready[*at].0].machine.number()].is_paused;
             if let Some(at) = (first..ready.len()).chain(0..first).find(may_run) {
@@ -137,12 +137,12 @@ impl Kernel {
 /// Blocks until another thread wakes this one, or until the simulated time `until`. Returns true if it was woken, and
 /// false on timeout.
 pub(super) fn block(until: Option<Duration>) -> bool {
-    pass_turn(|kernel, id| {
+    switch_thread(|kernel, id| {
         let late = kernel.chance.up_to(TIMER_SLACK);
         let timeout =
-            until.map(|at| kernel.timeline.plan(at.saturating_add(late), Event::Timeout(id)));
+            until.map(|at| kernel.timeline.schedule(at.saturating_add(late), TimelineEvent::Timeout(id)));
         let thread = &mut kernel.threads.all[id.0];
-        (thread.state, thread.timeout, thread.has_timed_out) = (State::Blocked, timeout, false);
+        (thread.state, thread.timeout, thread.has_timed_out) = (ThreadRunState::Blocked, timeout, false);
     });
     with(|kernel| !kernel.threads.all[kernel.threads.running.0].has_timed_out)
 }
@@ -152,8 +152,8 @@ pub(super) fn sleep(deadline: Deadline) {
     while block(until) {}
 }
 
-pub(super) fn yield_turn() {
-    pass_turn(|kernel, id| kernel.threads.ready.push(id));
+pub(super) fn yield_thread() {
+    switch_thread(|kernel, id| kernel.threads.ready.push(id));
 }
 
 /// Advances time for a system call, and randomly stalls or preempts the thread before the call.
@@ -165,7 +165,7 @@ pub(super) fn maybe_interrupt() {
     });
     match stall {
         Some(duration) => sleep(Deadline::After(duration)),
-        None if switches => yield_turn(),
+        None if switches => yield_thread(),
         None => {}
     }
 }
@@ -181,7 +181,7 @@ pub(crate) fn maybe_start_late() {
 pub(crate) fn join(id: ThreadId) {
     let is_alive = |kernel: &mut Kernel| {
         kernel.threads.all[id.0].joiner = Some(kernel.threads.running);
-        kernel.threads.all[id.0].state != State::Ended
+        kernel.threads.all[id.0].state != ThreadRunState::Ended
     };
     while with(is_alive) {
         block(None);
@@ -193,7 +193,7 @@ pub(crate) fn exit(real: RealThread) {
     let next = with(|kernel| {
         kernel.threads.exiting = Some(real);
         let thread = &mut kernel.threads.all[kernel.threads.running.0];
-        thread.state = State::Ended;
+        thread.state = ThreadRunState::Ended;
         if let Some(joiner) = thread.joiner {
             kernel.wake(joiner);
         }
@@ -202,15 +202,15 @@ pub(crate) fn exit(real: RealThread) {
     next.open();
 }
 
-pub(crate) fn await_turn(gate: &Gate) {
-    gate.pass();
+pub(crate) fn wait_until_scheduled(gate: &SchedulerGate) {
+    gate.wait_until_open();
     if let Some(thread) = with(|kernel| kernel.threads.exiting.take()) {
         boundary::reap(thread);
     }
 }
 
 /// Switches to the next thread. `park` first records how the running thread becomes runnable again.
-fn pass_turn(park: impl FnOnce(&mut Kernel, ThreadId)) {
+fn switch_thread(park: impl FnOnce(&mut Kernel, ThreadId)) {
     let (own, next) = with(|kernel| {
         let id = kernel.threads.running;
         park(kernel, id);
@@ -218,6 +218,6 @@ fn pass_turn(park: impl FnOnce(&mut Kernel, ThreadId)) {
     });
     if !std::ptr::eq(own, next) {
         next.open();
-        await_turn(own);
+        wait_until_scheduled(own);
     }
 }

@@ -18,7 +18,7 @@ const ELAPSED_MAX: Duration = Duration::from_secs(24 * 3600);
 
 /// The simulated latencies, and the frequencies of preemption and faults. A `_one_in` value of zero means never.
 #[derive(Debug, Clone, Copy)]
-pub struct Timing {
+pub struct SimulatedTiming {
     /// The maximum random latency of a packet.
     pub latency_max: Duration,
     /// The maximum duration of a file sync.
@@ -35,7 +35,7 @@ pub struct Timing {
     pub split_one_in: u32,
 }
 
-impl Default for Timing {
+impl Default for SimulatedTiming {
     /// A healthy machine with little load.
     fn default() -> Self {
         Self {
@@ -51,7 +51,7 @@ impl Default for Timing {
 }
 
 /// Changes the timing of all machines from now on.
-pub fn set_timing(timing: Timing) {
+pub fn set_timing(timing: SimulatedTiming) {
     with(|kernel| kernel.timing = timing);
 }
 
@@ -60,7 +60,7 @@ pub fn elapsed() -> Duration {
     with(|kernel| kernel.timeline.now)
 }
 
-pub(super) enum Event {
+pub(super) enum TimelineEvent {
     Timeout(ThreadId),
     Network(NetworkEvent),
 }
@@ -71,12 +71,12 @@ pub(super) type EventKey = (Duration, u64);
 #[derive(Default)]
 pub(super) struct Timeline {
     pub(super) now: Duration,
-    events: BTreeMap<EventKey, Event>,
+    events: BTreeMap<EventKey, TimelineEvent>,
     planned: u64,
 }
 
 impl Timeline {
-    pub(super) fn plan(&mut self, at: Duration, event: Event) -> EventKey {
+    pub(super) fn schedule(&mut self, at: Duration, event: TimelineEvent) -> EventKey {
         self.planned += 1;
         self.events.insert((at, self.planned), event);
         (at, self.planned)
@@ -86,7 +86,7 @@ impl Timeline {
         self.events.remove(&key);
     }
 
-    pub(super) fn take_due(&mut self) -> Option<Event> {
+    pub(super) fn take_due(&mut self) -> Option<TimelineEvent> {
         let first = self.events.first_entry().filter(|first| first.key().0 <= self.now)?;
         Some(first.remove())
     }

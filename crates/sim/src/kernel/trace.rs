@@ -6,7 +6,7 @@ use std::fs::File;
 use std::io::{BufWriter, Write};
 use std::time::Duration;
 
-pub(crate) struct Trace {
+pub(crate) struct SyscallTrace {
     hash: u64,
     calls: u64,
     /// The trace file. It is opened in every run, so that traced and untraced runs have the same descriptors and heap.
@@ -14,31 +14,31 @@ pub(crate) struct Trace {
     is_written: bool,
 }
 
-impl Trace {
+impl SyscallTrace {
     #[allow(clippy::disallowed_methods, reason = "the trace is a real file")]
     pub(super) fn new(is_written: bool) -> Self {
-        let file = BufWriter::new(written(File::create(crate::TRACE_FILE)));
+        let file = BufWriter::new(expect_written(File::create(crate::TRACE_FILE)));
         Self { hash: 0, calls: 0, file, is_written }
     }
 
-    pub(super) fn call(&mut self, now: Duration, thread: ThreadId, number: i64, result: i64) {
+    pub(super) fn record_call(&mut self, now: Duration, thread: ThreadId, number: i64, result: i64) {
         self.calls += 1;
         for value in [now.as_nanos() as u64, thread.0 as u64, number as u64, result as u64] {
             self.mix(value);
         }
         if self.is_written {
             let (file, thread, hash) = (&mut self.file, thread.0, self.hash);
-            written(writeln!(file, "{now:?} thread {thread} call {number} = {result} {hash:016x}"));
+            expect_written(writeln!(file, "{now:?} thread {thread} call {number} = {result} {hash:016x}"));
         }
     }
 
-    pub(super) fn bytes(&mut self, bytes: &[u8]) {
+    pub(super) fn record_bytes(&mut self, bytes: &[u8]) {
         self.mix(crc32c::crc32c(bytes).into());
     }
 
     /// Flushes the trace file, and returns the hash and the number of calls.
     pub(crate) fn finish(&mut self) -> (u64, u64) {
-        written(self.file.flush());
+        expect_written(self.file.flush());
         (self.hash, self.calls)
     }
 
@@ -47,6 +47,6 @@ impl Trace {
     }
 }
 
-fn written<T>(outcome: std::io::Result<T>) -> T {
+fn expect_written<T>(outcome: std::io::Result<T>) -> T {
     outcome.unwrap_or_else(|error| fatal(&format!("cannot write the trace: {error}")))
 }

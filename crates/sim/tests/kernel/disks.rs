@@ -1,7 +1,7 @@
 // Tests the contents of a machine's files after a kill or a power cut.
 
 use crate::millis;
-use duramen_sim::{DiskTrouble, Machine, PowerCut, simulate};
+use duramen_sim::{SimulatedDiskFault, Machine, PowerCut, simulate};
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
@@ -130,7 +130,7 @@ fn a_machine_pauses_at_each_step_and_its_death_frees_its_locks() {
 fn on_a_full_disk_files_can_be_overwritten_and_removed_but_not_grow() {
     simulate(|| {
         run(|| write_durably("old", b"1234"));
-        MACHINE.set_disk_trouble(Some(DiskTrouble::Full));
+        MACHINE.set_disk_fault(Some(SimulatedDiskFault::Full));
         run(|| {
             let file = File::options().write(true).open(path("old")).unwrap();
             file.write_all_at(b"ab", 2).unwrap();
@@ -145,7 +145,7 @@ fn on_a_full_disk_files_can_be_overwritten_and_removed_but_not_grow() {
             assert_eq!(text("old").as_deref(), Some("12ab"));
             fs::remove_file(path("old")).unwrap();
         });
-        MACHINE.set_disk_trouble(None);
+        MACHINE.set_disk_fault(None);
         run(|| write_durably("new", b"room"));
     });
 }
@@ -157,7 +157,7 @@ fn a_sync_that_fails_makes_nothing_durable() {
             write_durably("file", b"old");
             fs::write(path("file"), "new").unwrap();
         });
-        MACHINE.set_disk_trouble(Some(DiskTrouble::Failing { one_in: 1 }));
+        MACHINE.set_disk_fault(Some(SimulatedDiskFault::Failing { one_in: 1 }));
         run(|| {
             let file = File::options().write(true).open(path("file")).unwrap();
             for outcome in [file.sync_all(), file.write_all_at(b"x", 0)] {

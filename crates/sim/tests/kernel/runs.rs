@@ -1,21 +1,21 @@
 // Tests that a seed repeats its run, and that a run that cannot continue fails with a reason.
 
 use crate::millis;
-use duramen_sim::{Launch, Run, elapsed, launched_seed, simulate, unobserved};
+use duramen_sim::{SeedLauncher, SeedOutcome, elapsed, launched_seed, simulate, unobserved};
 use std::collections::HashSet;
 use std::sync::{Mutex, mpsc};
 use std::thread;
 use std::time::{Duration, Instant, SystemTime};
 
 /// In a launched process, runs `program`. In the test's own process, launches and returns one run for each seed.
-fn runs<const N: usize>(seeds: [u64; N], program: fn()) -> [Run; N] {
+fn runs<const N: usize>(seeds: [u64; N], program: fn()) -> [SeedOutcome; N] {
     if launched_seed().is_some() {
         simulate(program);
     }
-    seeds.map(|seed| Launch::this_test(seed).run().unwrap())
+    seeds.map(|seed| SeedLauncher::this_test(seed).run().unwrap())
 }
 
-fn assert_ends_with(run: &Run, reason: &str) {
+fn assert_ends_with(run: &SeedOutcome, reason: &str) {
     assert!(!run.status.success() && run.output.contains(reason), "{}", run.output);
 }
 
@@ -37,7 +37,7 @@ fn a_seed_decides_the_order_of_threads_and_all_chance() {
     });
     for begin in ["order", "chance"] {
         let line =
-            |run: &Run| run.output.lines().find(|it| it.starts_with(begin)).unwrap().to_owned();
+            |run: &SeedOutcome| run.output.lines().find(|it| it.starts_with(begin)).unwrap().to_owned();
         assert_eq!(line(&first), line(&again));
         assert_ne!(line(&first), line(&other));
     }
@@ -54,8 +54,8 @@ fn the_hash_covers_written_bytes_but_nothing_unobserved() {
             std::fs::write("file", std::env::var("TEXT").unwrap()).unwrap();
         });
     }
-    let writing = |text| Launch::this_test(1).env("TEXT", text);
-    let hash = |launch: Launch| launch.run().unwrap().hash.unwrap();
+    let writing = |text| SeedLauncher::this_test(1).env("TEXT", text);
+    let hash = |launch: SeedLauncher| launch.run().unwrap().hash.unwrap();
     assert_eq!(hash(writing("a")), hash(writing("a").env("LOGS", "1")));
     assert_ne!(hash(writing("a")), hash(writing("b")));
 }

@@ -1,39 +1,39 @@
 //! The bytes of a file: those on the medium, and the changes that no sync has covered yet.
 
-use crate::kernel::chance::Chance;
+use crate::kernel::chance::KernelRng;
 
 /// The unit that the medium writes atomically.
 const SECTOR_BYTES: usize = 512;
 
 #[derive(Debug)]
-pub(super) enum Edit {
+pub(super) enum UnsyncedFileEdit {
     Write { at: usize, bytes: Vec<u8> },
     Resize(usize),
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Content {
+pub(super) struct SimulatedFileContent {
     /// The medium holds these bytes, and then zeros up to `length`.
     pub(super) bytes: Vec<u8>,
     pub(super) length: usize,
-    pub(super) unsynced: Vec<Edit>,
+    pub(super) unsynced: Vec<UnsyncedFileEdit>,
 }
 
-impl Content {
+impl SimulatedFileContent {
     pub(super) fn sync(&mut self) {
         for edit in std::mem::take(&mut self.unsynced) {
             match edit {
-                Edit::Write { at, bytes } => self.write(at, &bytes),
-                Edit::Resize(length) => self.resize(length),
+                UnsyncedFileEdit::Write { at, bytes } => self.write(at, &bytes),
+                UnsyncedFileEdit::Resize(length) => self.resize(length),
             }
         }
     }
 
     /// Simulates torn writes: each unsynced sector and length change is randomly either persisted or lost.
-    pub(super) fn tear(&mut self, chance: &mut Chance) {
+    pub(super) fn tear(&mut self, chance: &mut KernelRng) {
         for edit in std::mem::take(&mut self.unsynced) {
             match edit {
-                Edit::Write { mut at, bytes } => {
+                UnsyncedFileEdit::Write { mut at, bytes } => {
                     let (head, rest) =
                         bytes.split_at(bytes.len().min(SECTOR_BYTES - at % SECTOR_BYTES));
                     for sector in std::iter::once(head).chain(rest.chunks(SECTOR_BYTES)) {
@@ -46,8 +46,8 @@ impl Content {
                         self.length = self.length.max(at);
                     }
                 }
-                Edit::Resize(length) if chance.one_in(2) => self.resize(length),
-                Edit::Resize(_) => {}
+                UnsyncedFileEdit::Resize(length) if chance.one_in(2) => self.resize(length),
+                UnsyncedFileEdit::Resize(_) => {}
             }
         }
     }

@@ -4,8 +4,8 @@
 //! removed name, including that of a directory, is durable after a sync of its parent directory. A rename is atomic.
 
 use super::PowerCut;
-use super::content::{Content, Edit};
-use crate::kernel::chance::Chance;
+use super::content::{SimulatedFileContent, UnsyncedFileEdit};
+use crate::kernel::chance::KernelRng;
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::io::{self, Write};
@@ -15,26 +15,26 @@ use std::path::Path;
 pub(super) struct Inode(usize);
 
 /// A name in a directory.
-pub(super) type Entry = (Inode, OsString);
+pub(super) type DirectoryEntryKey = (Inode, OsString);
 
 #[derive(Debug)]
 struct NameChange {
     inode: Inode,
-    removed: Option<Entry>,
-    added: Option<Entry>,
+    removed: Option<DirectoryEntryKey>,
+    added: Option<DirectoryEntryKey>,
 }
 
 #[derive(Debug)]
 pub(super) struct Disk {
     /// The content of each inode, or `None` for a directory.
-    contents: Vec<Option<Content>>,
-    names: BTreeMap<Entry, Inode>,
-    durable_names: BTreeMap<Entry, Inode>,
+    contents: Vec<Option<SimulatedFileContent>>,
+    names: BTreeMap<DirectoryEntryKey, Inode>,
+    durable_names: BTreeMap<DirectoryEntryKey, Inode>,
     unsynced_names: Vec<NameChange>,
 }
 
 impl NameChange {
-    fn apply(&self, names: &mut BTreeMap<Entry, Inode>) {
+    fn apply(&self, names: &mut BTreeMap<DirectoryEntryKey, Inode>) {
         if let Some(entry) = &self.removed {
             names.remove(entry);
         }
@@ -56,13 +56,13 @@ impl Disk {
         Self { contents: vec![None], names, durable_names, unsynced_names: Vec::new() }
     }
 
-    pub(super) fn find(&self, entry: &Entry) -> Option<Inode> {
+    pub(super) fn find(&self, entry: &DirectoryEntryKey) -> Option<Inode> {
         self.names.get(entry).copied()
     }
 
-    pub(super) fn create(&mut self, entry: Entry, is_directory: bool) -> Inode {
+    pub(super) fn create(&mut self, entry: DirectoryEntryKey, is_directory: bool) -> Inode {
         let inode = Inode(self.contents.len());
-        self.contents.push((!is_directory).then(Content::default));
+        self.contents.push((!is_directory).then(SimulatedFileContent::default));
         self.change_name(inode, None, Some(entry));
         inode
     }
@@ -70,15 +70,15 @@ impl Disk {
     pub(super) fn change_name(
         &mut self,
         inode: Inode,
-        removed: Option<Entry>,
-        added: Option<Entry>,
+        removed: Option<DirectoryEntryKey>,
+        added: Option<DirectoryEntryKey>,
     ) {
         let change = NameChange { inode, removed, added };
         change.apply(&mut self.names);
         self.unsynced_names.push(change);
     }
 
-    pub(super) fn edit(&mut self, inode: Inode, edit: Edit) {
+    pub(super) fn edit(&mut self, inode: Inode, edit: UnsyncedFileEdit) {
         if let Some(content) = &mut self.contents[inode.0] {
             content.unsynced.push(edit);
         }
@@ -100,7 +100,7 @@ impl Disk {
         covered.iter().rev().for_each(|change| change.apply(&mut self.durable_names));
     }
 
-    pub(super) fn cut_power(&mut self, cut: PowerCut, chance: &mut Chance) {
+    pub(super) fn cut_power(&mut self, cut: PowerCut, chance: &mut KernelRng) {
         for change in std::mem::take(&mut self.unsynced_names) {
             if cut == PowerCut::Torn && chance.one_in(2) {
                 change.apply(&mut self.durable_names);
@@ -128,12 +128,12 @@ impl Disk {
         for ((_, name), inode) in entries.take_while(|((parent, _), _)| *parent == directory) {
             let content = &self.contents[inode.0];
             let copy = new.create((new_directory, name.clone()), content.is_none());
-            if let Some(Content { bytes, length, .. }) = content {
+            if let Some(SimulatedFileContent { bytes, length, .. }) = content {
                 let mut file = std::fs::File::create(path.join(name))?;
                 file.write_all(bytes)?;
                 file.set_len(*length as u64)?;
-                new.edit(copy, Edit::Write { at: 0, bytes: bytes.clone() });
-                new.edit(copy, Edit::Resize(*length));
+                new.edit(copy, UnsyncedFileEdit::Write { at: 0, bytes: bytes.clone() });
+                new.edit(copy, UnsyncedFileEdit::Resize(*length));
                 new.sync(copy);
             } else {
                 self.restore(*inode, &path.join(name), (new, copy))?;

@@ -8,11 +8,11 @@ mod disk;
 pub(crate) mod metadata;
 
 use super::call::Deadline;
-use super::chance::Chance;
+use super::chance::KernelRng;
 use super::{Kernel, error, fatal, threads, with};
 use crate::{Machine, boundary};
-use content::Edit;
-use disk::{Disk, Entry, Inode};
+use content::UnsyncedFileEdit;
+use disk::{Disk, DirectoryEntryKey, Inode};
 use std::collections::BTreeMap;
 use std::path::{Component, Path};
 use std::time::Duration;
@@ -34,7 +34,7 @@ pub enum PowerCut {
 
 /// A fault that is injected into a disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum DiskTrouble {
+pub enum SimulatedDiskFault {
     /// No file can be created or grow.
     Full,
     /// Writes and syncs randomly fail with `EIO`. The changes that a failed sync should have covered stay unsynced.
@@ -46,22 +46,22 @@ pub enum DiskTrouble {
 
 /// A path, relative to the descriptor of a directory or to `AT_FDCWD`.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Name<'a> {
+pub(crate) struct DirRelativePath<'a> {
     pub(crate) directory: i32,
     pub(crate) path: &'a Path,
 }
 
 /// A change that a successful system call made to the real files.
-pub(crate) enum Change<'a> {
-    Opened { descriptor: i32, name: Name<'a>, flags: i32 },
+pub(crate) enum FileSystemChange<'a> {
+    Opened { descriptor: i32, name: DirRelativePath<'a>, flags: i32 },
     Duplicated { descriptor: i32, copy: i32 },
     Closed { descriptor: i32 },
     Wrote { descriptor: i32, at: usize, bytes: Vec<u8> },
     Resized { descriptor: i32, length: usize },
-    MadeDirectory(Name<'a>),
-    Removed(Name<'a>),
-    Renamed { from: Name<'a>, to: Name<'a> },
-    Linked { from: Name<'a>, to: Name<'a> },
+    MadeDirectory(DirRelativePath<'a>),
+    Removed(DirRelativePath<'a>),
+    Renamed { from: DirRelativePath<'a>, to: DirRelativePath<'a> },
+    Linked { from: DirRelativePath<'a>, to: DirRelativePath<'a> },
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -73,16 +73,16 @@ struct OpenFile {
 }
 
 #[derive(Default)]
-pub(crate) struct Files {
+pub(crate) struct SimulatedFileSystem {
     disks: BTreeMap<Machine, Disk>,
     open: BTreeMap<i32, OpenFile>,
 }
 
-impl Files {
+impl SimulatedFileSystem {
     /// Gives the machine an empty disk, unless it has one.
     pub(crate) fn mount(&mut self, machine: Machine) {
         self.disks.entry(machine).or_insert_with(|| {
-            checked(std::fs::create_dir(machine.directory_name()));
+            expect_io_success(std::fs::create_dir(machine.directory_name()));
             Disk::new()
         });
     }
@@ -93,17 +93,17 @@ impl Files {
     }
 
     /// Replaces the machine's real files by those that survive.
-    pub(crate) fn cut_power(&mut self, machine: Machine, cut: PowerCut, chance: &mut Chance) {
+    pub(crate) fn cut_power(&mut self, machine: Machine, cut: PowerCut, chance: &mut KernelRng) {
         let Some(mut old) = self.unmount(machine) else { return };
         old.cut_power(cut, chance);
         let mut new = Disk::new();
-        checked(old.restore(Disk::TOP, machine.directory_name().as_ref(), (&mut new, Disk::TOP)));
+        expect_io_success(old.restore(Disk::TOP, machine.directory_name().as_ref(), (&mut new, Disk::TOP)));
         self.disks.insert(machine, new);
     }
 
     fn unmount(&mut self, machine: Machine) -> Option<Disk> {
         let disk = self.disks.remove(&machine)?;
-        checked(std::fs::remove_dir_all(machine.directory_name()));
+        expect_io_success(std::fs::remove_dir_all(machine.directory_name()));
         for file in self.open.values_mut() {
             file.location.take_if(|(on, _)| *on == machine);
         }
@@ -117,7 +117,7 @@ impl Files {
     }
 
     /// Resolves a path to its machine and inode, if it is on a machine's disk.
-    fn locate(&self, name: Name<'_>) -> Option<(Machine, Inode)> {
+    fn locate(&self, name: DirRelativePath<'_>) -> Option<(Machine, Inode)> {
         let mut parts = name.path.components().filter(|part| *part != Component::CurDir);
         let (machine, top) = match name.directory {
             libc::AT_FDCWD => {
@@ -134,17 +134,17 @@ impl Files {
     }
 
     /// Resolves a path to its directory entry, if the parent directory is on a machine's disk.
-    fn entry(&self, name: Name<'_>) -> Option<(Machine, Entry)> {
-        let (machine, parent) = self.locate(Name { path: name.path.parent()?, ..name })?;
+    fn entry(&self, name: DirRelativePath<'_>) -> Option<(Machine, DirectoryEntryKey)> {
+        let (machine, parent) = self.locate(DirRelativePath { path: name.path.parent()?, ..name })?;
         Some((machine, (parent, name.path.file_name()?.to_owned())))
     }
 
-    fn create(&mut self, name: Name<'_>, is_directory: bool) -> Option<(Machine, Inode)> {
+    fn create(&mut self, name: DirRelativePath<'_>, is_directory: bool) -> Option<(Machine, Inode)> {
         let (machine, entry) = self.entry(name)?;
         Some((machine, self.disks.get_mut(&machine)?.create(entry, is_directory)))
     }
 
-    fn change_name(&mut self, from: Name<'_>, is_removed: bool, to: Option<Name<'_>>) {
+    fn change_name(&mut self, from: DirRelativePath<'_>, is_removed: bool, to: Option<DirRelativePath<'_>>) {
         let (source, added) = (self.locate(from), to.and_then(|to| self.entry(to)));
         if to.is_some() && source.map(|it| it.0) != added.as_ref().map(|it| it.0) {
             fatal(&format!("moving {} to another disk is not simulated", from.path.display()));
@@ -165,39 +165,39 @@ impl Files {
         }
     }
 
-    fn edit(&mut self, descriptor: i32, edit: Edit) {
+    fn edit(&mut self, descriptor: i32, edit: UnsyncedFileEdit) {
         self.on_disk(descriptor, |disk, inode| disk.edit(inode, edit));
     }
 }
 
 impl Kernel {
-    pub(crate) fn record(&mut self, change: Change<'_>) {
+    pub(crate) fn record(&mut self, change: FileSystemChange<'_>) {
         let (files, owner) = (&mut self.files, self.threads.machine());
         match change {
-            Change::Opened { descriptor, name, flags } => {
+            FileSystemChange::Opened { descriptor, name, flags } => {
                 let location = match flags & libc::O_TMPFILE {
                     libc::O_TMPFILE => None,
                     _ => files.locate(name).or_else(|| files.create(name, false)),
                 };
                 files.open.insert(descriptor, OpenFile { owner, location });
                 if flags & libc::O_TRUNC != 0 {
-                    files.edit(descriptor, Edit::Resize(0));
+                    files.edit(descriptor, UnsyncedFileEdit::Resize(0));
                 }
             }
-            Change::Duplicated { descriptor, copy } => {
+            FileSystemChange::Duplicated { descriptor, copy } => {
                 let location = files.open.get(&descriptor).and_then(|file| file.location);
                 files.open.insert(copy, OpenFile { owner, location });
             }
-            Change::Closed { descriptor } => drop(files.open.remove(&descriptor)),
-            Change::Wrote { bytes, .. } if bytes.is_empty() => {}
-            Change::Wrote { descriptor, at, bytes } => {
-                self.trace.bytes(&bytes);
-                files.edit(descriptor, Edit::Write { at, bytes });
+            FileSystemChange::Closed { descriptor } => drop(files.open.remove(&descriptor)),
+            FileSystemChange::Wrote { bytes, .. } if bytes.is_empty() => {}
+            FileSystemChange::Wrote { descriptor, at, bytes } => {
+                self.trace.record_bytes(&bytes);
+                files.edit(descriptor, UnsyncedFileEdit::Write { at, bytes });
             }
-            Change::Resized { descriptor, length } => files.edit(descriptor, Edit::Resize(length)),
-            Change::MadeDirectory(name) => drop(files.create(name, true)),
-            Change::Removed(name) => files.change_name(name, true, None),
-            Change::Renamed { from, to } => {
+            FileSystemChange::Resized { descriptor, length } => files.edit(descriptor, UnsyncedFileEdit::Resize(length)),
+            FileSystemChange::MadeDirectory(name) => drop(files.create(name, true)),
+            FileSystemChange::Removed(name) => files.change_name(name, true, None),
+            FileSystemChange::Renamed { from, to } => {
                 files.change_name(from, true, Some(to));
                 let machine = self.machine(owner);
                 if machine.renames_until_pause == 1 {
@@ -205,7 +205,7 @@ impl Kernel {
                 }
                 machine.renames_until_pause = machine.renames_until_pause.saturating_sub(1);
             }
-            Change::Linked { from, to } => files.change_name(from, false, Some(to)),
+            FileSystemChange::Linked { from, to } => files.change_name(from, false, Some(to)),
         }
     }
 
@@ -241,19 +241,19 @@ pub(crate) fn sync(descriptor: i32) -> i64 {
 /// Whether the running thread's next write or sync fails.
 pub(crate) fn is_failing() -> bool {
     with(|kernel| match kernel.machine(kernel.threads.machine()).disk_trouble {
-        Some(DiskTrouble::Failing { one_in }) => kernel.chance.one_in(one_in),
-        Some(DiskTrouble::Full) | None => false,
+        Some(SimulatedDiskFault::Failing { one_in }) => kernel.chance.one_in(one_in),
+        Some(SimulatedDiskFault::Full) | None => false,
     })
 }
 
 /// Whether the running thread's disk is full.
 pub(crate) fn is_full() -> bool {
-    with(|kernel| kernel.machine(kernel.threads.machine()).disk_trouble == Some(DiskTrouble::Full))
+    with(|kernel| kernel.machine(kernel.threads.machine()).disk_trouble == Some(SimulatedDiskFault::Full))
 }
 
 pub(crate) fn before_rename() {
     if with(Kernel::count_disk_step) {
-        threads::yield_turn();
+        threads::yield_thread();
     }
 }
 
@@ -262,6 +262,6 @@ pub(crate) fn is_cache_miss() -> bool {
     with(|kernel| kernel.chance.one_in(CACHE_MISS_ONE_IN))
 }
 
-fn checked(outcome: std::io::Result<()>) {
+fn expect_io_success(outcome: std::io::Result<()>) {
     outcome.unwrap_or_else(|error| fatal(&format!("cannot change a machine's files: {error}")));
 }

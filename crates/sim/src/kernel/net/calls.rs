@@ -1,7 +1,7 @@
 //! Dispatches system calls on a simulated descriptor according to the socket's kind.
 
 use super::readiness::{await_events, retry};
-use super::{Kind, SocketId, UNBOUND};
+use super::{SocketKind, SocketId, UNBOUND};
 use crate::kernel::call::{AddressOut, Deadline, SocketCall};
 use crate::kernel::{Kernel, error, with};
 use libc::{SO_RCVTIMEO, SO_SNDTIMEO, SOL_SOCKET};
@@ -47,7 +47,7 @@ pub(in crate::kernel) fn serve(descriptor: i32, call: SocketCall<'_>) -> i64 {
         SocketCall::PeerAddress(mut out) => with(|kernel| {
             let socket = &kernel.net[id];
             out.set(socket.remote);
-            let is_connecting = socket.kind == Kind::Stream && socket.stream.peer.is_none();
+            let is_connecting = socket.kind == SocketKind::Stream && socket.stream.peer.is_none();
             if is_connecting || socket.remote == UNBOUND { error(libc::ENOTCONN) } else { 0 }
         }),
         SocketCall::SetOption { level, name, value } => succeed(|kernel| {
@@ -89,7 +89,7 @@ fn blocking(id: SocketId, option: i32, mut attempt: impl FnMut(&mut Kernel) -> i
 fn connect(id: SocketId, to: SocketAddrV4) -> i64 {
     let (result, is_nonblocking) = with(|kernel| {
         let result = match kernel.net[id].kind {
-            Kind::Stream => kernel.connect(id, to),
+            SocketKind::Stream => kernel.connect(id, to),
             _ => kernel.connect_datagrams(id, to),
         };
         (result, kernel.net[id].is_nonblocking)
@@ -121,10 +121,10 @@ impl Kernel {
         from: Option<&mut AddressOut<'_>>,
     ) -> i64 {
         match (self.net[id].kind, buffer.first_chunk_mut()) {
-            (Kind::Stream, _) => self.receive_stream(id, buffer, is_peek),
-            (Kind::Datagram, _) => self.receive_datagram(id, buffer, is_peek, from),
-            (Kind::Counter, Some(_)) if self.net[id].counter == 0 => error(libc::EAGAIN),
-            (Kind::Counter, Some(out)) => {
+            (SocketKind::Stream, _) => self.receive_stream(id, buffer, is_peek),
+            (SocketKind::Datagram, _) => self.receive_datagram(id, buffer, is_peek, from),
+            (SocketKind::Counter, Some(_)) if self.net[id].counter == 0 => error(libc::EAGAIN),
+            (SocketKind::Counter, Some(out)) => {
                 *out = std::mem::take(&mut self.net[id].counter).to_ne_bytes();
                 8
             }
@@ -134,9 +134,9 @@ impl Kernel {
 
     fn send(&mut self, id: SocketId, bytes: &[u8], to: Option<SocketAddrV4>) -> i64 {
         match (self.net[id].kind, bytes.first_chunk()) {
-            (Kind::Stream, _) => self.send_stream(id, bytes),
-            (Kind::Datagram, _) => self.send_datagram(id, bytes, to.unwrap_or(self.net[id].remote)),
-            (Kind::Counter, Some(value)) => {
+            (SocketKind::Stream, _) => self.send_stream(id, bytes),
+            (SocketKind::Datagram, _) => self.send_datagram(id, bytes, to.unwrap_or(self.net[id].remote)),
+            (SocketKind::Counter, Some(value)) => {
                 self.net[id].counter += u64::from_ne_bytes(*value);
                 self.notify(id);
                 8

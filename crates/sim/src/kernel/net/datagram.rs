@@ -1,6 +1,6 @@
 //! Simulated UDP. Datagrams can be reordered, and are lost at random, on a cut link, or when the receive queue is full.
 
-use super::{Kind, NetworkEvent, SocketId, UNBOUND, destination};
+use super::{SocketKind, NetworkEvent, SocketId, UNBOUND, destination};
 use crate::Machine;
 use crate::kernel::call::AddressOut;
 use crate::kernel::{Kernel, error};
@@ -37,18 +37,18 @@ impl Kernel {
         if self.net[id].local == UNBOUND {
             self.net.bind(id, UNBOUND);
         }
-        self.trace.bytes(bytes);
+        self.trace.record_bytes(bytes);
         if self.reaches(sender, machine) && !self.chance.one_in(self.timing.datagram_loss_one_in) {
             let datagram =
                 Datagram { from: self.net.source(id, to), to, machine, bytes: bytes.to_vec() };
             let at = self.arrival_time();
-            self.plan_network(at, NetworkEvent::Datagram(datagram));
+            self.schedule_network_event(at, NetworkEvent::Datagram(datagram));
         }
         bytes.len() as i64
     }
 
     pub(super) fn deliver_datagram(&mut self, datagram: Datagram) {
-        if let Some(id) = self.net.bound_at(datagram.machine, Kind::Datagram, datagram.to)
+        if let Some(id) = self.net.bound_at(datagram.machine, SocketKind::Datagram, datagram.to)
             && self.net[id].datagrams.len() < QUEUED_MAX
             && [UNBOUND, datagram.from].contains(&self.net[id].remote)
         {

@@ -1,12 +1,12 @@
 //! Delays one request between two machines, or its response, for as long as a test wants.
 
-use super::{Kind, SocketId};
+use super::{SocketKind, SocketId};
 use crate::kernel::Kernel;
-use crate::machine::{Machine, change};
+use crate::machine::{Machine, with_kernel_mut};
 
 /// The half of an exchange that a [`Delay`] holds back.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Part {
+pub enum DelayedDirection {
     /// The matching write itself. The sender's connection is reset, but the receiver does not notice that.
     Request,
     /// Everything that the receiver writes to that connection afterwards.
@@ -16,37 +16,37 @@ pub enum Part {
 /// A fault that delays the next write containing a pattern, or the response to it, on a connection between two machines
 /// other than [`Machine::TEST`]. Dropping it delivers the held bytes.
 #[derive(Debug)]
-pub struct Delay(usize);
+pub struct MessageDelay(usize);
 
-pub(super) enum State {
-    Waiting { pattern: Vec<u8>, part: Part },
+pub(super) enum MessageDelayState {
+    Waiting { pattern: Vec<u8>, part: DelayedDirection },
     Holding(SocketId),
     Ended,
 }
 
-impl Delay {
+impl MessageDelay {
     /// Starts watching for a write that contains `pattern`.
-    pub fn new(pattern: Vec<u8>, part: Part) -> Self {
-        change(|kernel| {
-            kernel.net.delays.push(State::Waiting { pattern, part });
+    pub fn new(pattern: Vec<u8>, part: DelayedDirection) -> Self {
+        with_kernel_mut(|kernel| {
+            kernel.net.delays.push(MessageDelayState::Waiting { pattern, part });
             Self(kernel.net.delays.len() - 1)
         })
     }
 
     /// Returns whether any bytes are being held back.
     pub fn is_holding(&self) -> bool {
-        change(|kernel| match kernel.net.delays[self.0] {
-            State::Holding(id) => kernel.net[id].stream.is_sending(),
-            State::Waiting { .. } | State::Ended => false,
+        with_kernel_mut(|kernel| match kernel.net.delays[self.0] {
+            MessageDelayState::Holding(id) => kernel.net[id].stream.is_sending(),
+            MessageDelayState::Waiting { .. } | MessageDelayState::Ended => false,
         })
     }
 }
 
-impl Drop for Delay {
+impl Drop for MessageDelay {
     fn drop(&mut self) {
-        change(|kernel| {
-            let state = std::mem::replace(&mut kernel.net.delays[self.0], State::Ended);
-            if let State::Holding(id) = state {
+        with_kernel_mut(|kernel| {
+            let state = std::mem::replace(&mut kernel.net.delays[self.0], MessageDelayState::Ended);
+            if let MessageDelayState::Holding(id) = state {
                 kernel.net[id].stream.is_held = false;
                 kernel.deliver(id);
             }
@@ -63,20 +63,20 @@ impl Kernel {
             return;
         }
         let wanted = self.net.delays.iter().enumerate().find_map(|(at, state)| match state {
-            State::Waiting { pattern, part } => {
+            MessageDelayState::Waiting { pattern, part } => {
                 bytes.windows(pattern.len()).any(|it| it == pattern).then_some((at, *part))
             }
-            State::Holding(_) | State::Ended => None,
+            MessageDelayState::Holding(_) | MessageDelayState::Ended => None,
         });
         let Some((at, part)) = wanted else { return };
-        let held = if part == Part::Answer { receiver } else { self.replace_end(sender, receiver) };
+        let held = if part == DelayedDirection::Answer { receiver } else { self.replace_end(sender, receiver) };
         self.net[held].stream.is_held = true;
-        self.net.delays[at] = State::Holding(held);
+        self.net.delays[at] = MessageDelayState::Holding(held);
     }
 
     /// Moves the sender's end of a connection to a new socket that no program owns, and resets the sender's socket.
     fn replace_end(&mut self, sender: SocketId, receiver: SocketId) -> SocketId {
-        let other = self.net.add(Kind::Stream, self.net[sender].machine);
+        let other = self.net.add(SocketKind::Stream, self.net[sender].machine);
         self.net[other].stream = std::mem::take(&mut self.net[sender].stream);
         (self.net[other].references, self.net[other].remote) = (1, self.net[sender].remote);
         self.net.link(other, receiver);

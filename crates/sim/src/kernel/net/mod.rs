@@ -7,11 +7,11 @@ mod readiness;
 mod stream;
 
 pub(super) use calls::serve;
-pub use delay::{Delay, Part};
+pub use delay::{MessageDelay, DelayedDirection};
 pub(super) use readiness::poll;
 
 use super::threads::ThreadId;
-use super::time::Event;
+use super::time::TimelineEvent;
 use super::{Kernel, error};
 use crate::Machine;
 use std::collections::{BTreeMap, VecDeque};
@@ -41,7 +41,7 @@ pub(super) enum NetworkEvent {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Kind {
+enum SocketKind {
     Stream,
     Datagram,
     Epoll,
@@ -50,7 +50,7 @@ enum Kind {
 
 /// The object behind a simulated descriptor. Each kind leaves the fields of the other kinds empty.
 pub(super) struct Socket {
-    kind: Kind,
+    kind: SocketKind,
     machine: Machine,
     /// The number of descriptors that refer to the socket. A connection that has not been accepted yet counts as one.
     references: u32,
@@ -60,7 +60,7 @@ pub(super) struct Socket {
     /// Integer options by level and name; timeouts in microseconds.
     options: BTreeMap<(i32, i32), i64>,
     waiters: Vec<ThreadId>,
-    watches: Vec<readiness::Watch>,
+    watches: Vec<readiness::EpollRegistration>,
     stream: stream::Stream,
     datagrams: VecDeque<datagram::Datagram>,
     /// For an epoll instance, the sockets that have changed since it last reported them.
@@ -75,9 +75,9 @@ pub(super) struct Network {
     /// descriptor.
     descriptors: BTreeMap<i32, (SocketId, Machine)>,
     descriptors_opened: i32,
-    bound: BTreeMap<(Machine, Kind, u16, Ipv4Addr), SocketId>,
+    bound: BTreeMap<(Machine, SocketKind, u16, Ipv4Addr), SocketId>,
     ports_given: usize,
-    delays: Vec<delay::State>,
+    delays: Vec<delay::MessageDelayState>,
 }
 
 impl Index<SocketId> for Network {
@@ -95,7 +95,7 @@ impl IndexMut<SocketId> for Network {
 }
 
 impl Network {
-    fn add(&mut self, kind: Kind, machine: Machine) -> SocketId {
+    fn add(&mut self, kind: SocketKind, machine: Machine) -> SocketId {
         self.sockets.push(Socket {
             kind,
             machine,
@@ -128,7 +128,7 @@ impl Network {
     }
 
     /// The socket that receives connections or datagrams for this address.
-    fn bound_at(&self, machine: Machine, kind: Kind, address: SocketAddrV4) -> Option<SocketId> {
+    fn bound_at(&self, machine: Machine, kind: SocketKind, address: SocketAddrV4) -> Option<SocketId> {
         let at = |host| self.bound.get(&(machine, kind, address.port(), host)).copied();
         at(*address.ip()).or_else(|| at(Ipv4Addr::UNSPECIFIED))
     }
@@ -184,18 +184,18 @@ fn destination(from: Machine, to: SocketAddrV4) -> Option<Machine> {
 impl Kernel {
     pub(super) fn create_socket(&mut self, family: i32, flags: i32) -> i64 {
         match (family, flags & !(libc::SOCK_NONBLOCK | libc::SOCK_CLOEXEC)) {
-            (libc::AF_INET, libc::SOCK_STREAM) => self.create(Kind::Stream, flags).1,
-            (libc::AF_INET, libc::SOCK_DGRAM) => self.create(Kind::Datagram, flags).1,
+            (libc::AF_INET, libc::SOCK_STREAM) => self.create(SocketKind::Stream, flags).1,
+            (libc::AF_INET, libc::SOCK_DGRAM) => self.create(SocketKind::Datagram, flags).1,
             _ => error(libc::EAFNOSUPPORT),
         }
     }
 
     pub(super) fn create_epoll(&mut self) -> i64 {
-        self.create(Kind::Epoll, 0).1
+        self.create(SocketKind::Epoll, 0).1
     }
 
     pub(super) fn create_counter(&mut self, value: u64, flags: i32) -> i64 {
-        let (id, descriptor) = self.create(Kind::Counter, flags);
+        let (id, descriptor) = self.create(SocketKind::Counter, flags);
         self.net[id].counter = value;
         descriptor
     }
@@ -203,13 +203,13 @@ impl Kernel {
     /// Creates a socket pair. It belongs to the test machine, because Tokio shares one pair among all runtimes of a
     /// process, so it must outlive the machine that creates it.
     pub(super) fn create_pair(&mut self, flags: i32, out: &mut [i32; 2]) -> i64 {
-        let ends = [(); 2].map(|()| self.net.add(Kind::Stream, Machine::TEST));
+        let ends = [(); 2].map(|()| self.net.add(SocketKind::Stream, Machine::TEST));
         self.net.link(ends[0], ends[1]);
         *out = ends.map(|id| self.net.open(id, flags, Machine::TEST));
         0
     }
 
-    fn create(&mut self, kind: Kind, flags: i32) -> (SocketId, i64) {
+    fn create(&mut self, kind: SocketKind, flags: i32) -> (SocketId, i64) {
         let machine = self.threads.machine();
         let id = self.net.add(kind, machine);
         (id, self.net.open(id, flags, machine).into())
@@ -247,8 +247,8 @@ impl Kernel {
         }
     }
 
-    fn plan_network(&mut self, at: Duration, event: NetworkEvent) {
-        self.timeline.plan(at, Event::Network(event));
+    fn schedule_network_event(&mut self, at: Duration, event: NetworkEvent) {
+        self.timeline.schedule(at, TimelineEvent::Network(event));
     }
 
     fn arrival_time(&mut self) -> Duration {

@@ -1,6 +1,6 @@
 //! Waiting for sockets: in a blocking call, by `poll`, or by edge-triggered epoll.
 
-use super::{Kind, Socket, SocketId, is_simulated};
+use super::{SocketKind, Socket, SocketId, is_simulated};
 use crate::kernel::call::Deadline;
 use crate::kernel::{Kernel, error, fatal, threads, with};
 use std::time::Duration;
@@ -9,7 +9,7 @@ const ALWAYS_REPORTED: i32 = libc::EPOLLERR | libc::EPOLLHUP;
 
 /// An epoll instance's interest in a socket.
 #[derive(Clone, Copy)]
-pub(super) struct Watch {
+pub(super) struct EpollRegistration {
     epoll: SocketId,
     descriptor: i32,
     events: i32,
@@ -20,10 +20,10 @@ impl Socket {
     fn events(&self) -> i32 {
         let readable_if = |holds| if holds { libc::EPOLLIN } else { 0 };
         match self.kind {
-            Kind::Stream => self.stream.events(),
-            Kind::Datagram => readable_if(!self.datagrams.is_empty()) | libc::EPOLLOUT,
-            Kind::Counter => readable_if(self.counter > 0) | libc::EPOLLOUT,
-            Kind::Epoll => readable_if(!self.changed.is_empty()),
+            SocketKind::Stream => self.stream.events(),
+            SocketKind::Datagram => readable_if(!self.datagrams.is_empty()) | libc::EPOLLOUT,
+            SocketKind::Counter => readable_if(self.counter > 0) | libc::EPOLLOUT,
+            SocketKind::Epoll => readable_if(!self.changed.is_empty()),
         }
     }
 }
@@ -57,7 +57,7 @@ impl Kernel {
             if events & (libc::EPOLLET | libc::EPOLLONESHOT) != libc::EPOLLET {
                 fatal("only edge-triggered epoll is simulated");
             }
-            self.net[id].watches.push(Watch { epoll, descriptor, events, token: event.u64 });
+            self.net[id].watches.push(EpollRegistration { epoll, descriptor, events, token: event.u64 });
             self.notify(id);
         }
         0
@@ -113,7 +113,7 @@ pub(super) fn await_events(
 ) -> i64 {
     // A busy runtime only polls without waiting. Packets are delivered when the scheduler runs, so yield to it.
     if deadline == Deadline::After(Duration::ZERO) {
-        threads::yield_turn();
+        threads::yield_thread();
     }
     let attempt =
         |kernel: &mut Kernel| Some(kernel.take_events(epoll, out) as i64).filter(|n| *n > 0);

@@ -1,7 +1,7 @@
 //! Simulated TCP, which loses no bytes. A cut link delays them, a kill closes the connection, and a power cut sends
 //! nothing to the peer.
 
-use super::{Kind, Network, NetworkEvent, SocketId, destination};
+use super::{SocketKind, Network, NetworkEvent, SocketId, destination};
 use crate::Machine;
 use crate::kernel::{Kernel, error};
 use std::collections::VecDeque;
@@ -86,7 +86,7 @@ impl Kernel {
             local.set_port(self.net.ephemeral_port());
         }
         (self.net[id].local, self.net[id].remote) = (local, to);
-        self.post(id, Packet::Connect);
+        self.queue_packet(id, Packet::Connect);
         error(libc::EINPROGRESS)
     }
 
@@ -100,12 +100,12 @@ impl Kernel {
         }
         let bytes = &bytes[..bytes.len().min(WINDOW_BYTES - stream.unread_bytes)];
         stream.unread_bytes += bytes.len();
-        self.trace.bytes(bytes);
+        self.trace.record_bytes(bytes);
         let is_split = bytes.len() > 1 && self.chance.one_in(self.timing.split_one_in);
         let (first, second) =
             bytes.split_at(if is_split { self.chance.below(bytes.len()) } else { 0 });
         for part in [first, second].into_iter().filter(|part| !part.is_empty()) {
-            self.post(id, Packet::Data(part.to_vec()));
+            self.queue_packet(id, Packet::Data(part.to_vec()));
         }
         self.delay_if_wanted(id, bytes);
         bytes.len() as i64
@@ -140,7 +140,7 @@ impl Kernel {
         }
         stream.has_received_end |= how != libc::SHUT_WR;
         if how != libc::SHUT_RD && !std::mem::replace(&mut stream.has_sent_end, true) {
-            self.post(id, Packet::End);
+            self.queue_packet(id, Packet::End);
         }
         self.notify(id);
         0
@@ -156,7 +156,7 @@ impl Kernel {
         if is_off || stream.peer.is_none() {
             stream.outbox.clear();
         } else if !stream.is_broken {
-            self.post(id, if unread.is_empty() { Packet::End } else { Packet::Reset });
+            self.queue_packet(id, if unread.is_empty() { Packet::End } else { Packet::Reset });
         }
     }
 
@@ -181,10 +181,10 @@ impl Kernel {
         }
     }
 
-    fn post(&mut self, id: SocketId, packet: Packet) {
+    fn queue_packet(&mut self, id: SocketId, packet: Packet) {
         let at = self.arrival_time();
         if self.net[id].stream.outbox.is_empty() {
-            self.plan_network(at, NetworkEvent::Deliver(id));
+            self.schedule_network_event(at, NetworkEvent::Deliver(id));
         }
         self.net[id].stream.outbox.push_back((at, packet));
     }
@@ -200,19 +200,19 @@ impl Kernel {
         while let Some(&(at, _)) = self.net[id].stream.outbox.front() {
             if at > self.timeline.now || !is_open {
                 let at = if is_open { at } else { self.timeline.now + RETRANSMISSION };
-                return self.plan_network(at, NetworkEvent::Deliver(id));
+                return self.schedule_network_event(at, NetworkEvent::Deliver(id));
             }
             match (self.net[id].stream.outbox.pop_front(), peer) {
-                (Some((_, packet)), Some(peer)) => self.arrive(peer, packet),
-                _ => return self.answer_connect(id, far),
+                (Some((_, packet)), Some(peer)) => self.handle_packet(peer, packet),
+                _ => return self.handle_connect(id, far),
             }
         }
     }
 
-    fn arrive(&mut self, id: SocketId, packet: Packet) {
+    fn handle_packet(&mut self, id: SocketId, packet: Packet) {
         let is_gone = self.net[id].references == 0 || self.net[id].stream.is_broken;
         match packet {
-            Packet::Data(_) if is_gone => return self.post(id, Packet::Reset),
+            Packet::Data(_) if is_gone => return self.queue_packet(id, Packet::Reset),
             Packet::Data(bytes) => self.net[id].stream.inbox.extend(&bytes),
             Packet::End => self.net[id].stream.has_received_end = true,
             Packet::Reset | Packet::Connect => self.break_stream(id, libc::ECONNRESET),
@@ -220,13 +220,13 @@ impl Kernel {
         self.notify(id);
     }
 
-    fn answer_connect(&mut self, id: SocketId, far: Machine) {
+    fn handle_connect(&mut self, id: SocketId, far: Machine) {
         let (local, remote) = (self.net[id].local, self.net[id].remote);
-        let listener = self.net.bound_at(far, Kind::Stream, remote);
+        let listener = self.net.bound_at(far, SocketKind::Stream, remote);
         let Some(listener) = listener.filter(|it| self.net[*it].stream.backlog.is_some()) else {
             return self.break_stream(id, libc::ECONNREFUSED);
         };
-        let accepted = self.net.add(Kind::Stream, far);
+        let accepted = self.net.add(SocketKind::Stream, far);
         let options = self.net[listener].options.clone();
         let socket = &mut self.net[accepted];
         (socket.local, socket.remote, socket.references, socket.options) =
@@ -247,7 +247,7 @@ impl Kernel {
             socket.stream.is_probing = true;
             // Wait a second before the first probe, because the program sets the idle time in a later call.
             let at = self.timeline.now + Duration::from_secs(1);
-            self.plan_network(at, NetworkEvent::Probe(id, 0));
+            self.schedule_network_event(at, NetworkEvent::Probe(id, 0));
         }
     }
 
@@ -271,6 +271,6 @@ impl Kernel {
             return self.break_stream(id, libc::ETIMEDOUT);
         };
         let at = self.timeline.now + Duration::from_secs(seconds as u64);
-        self.plan_network(at, NetworkEvent::Probe(id, unanswered));
+        self.schedule_network_event(at, NetworkEvent::Probe(id, unanswered));
     }
 }
