@@ -35,7 +35,7 @@ macro_rules! calls {
                 &mut self,
                 request: pb::$request,
             ) -> Result<pb::$response, ClientError> {
-                let answered = self.grpc.$name(self.client.request(request)).await;
+                let answered = self.grpc.$name(self.client.begin_request(request)).await;
                 self.client.unwrap_response(answered)
             }
         )*}

@@ -1,6 +1,6 @@
 //! The traits that each kind of store implements. Keys arrive validated and include the store's prefix.
 
-use crate::error::Cause;
+use crate::error::BackendError;
 use crate::{Object, Patience};
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -10,7 +10,7 @@ use std::sync::Arc;
 #[async_trait]
 pub(crate) trait Backend: Send + Sync {
     /// Creates the store itself, for the kinds of store where that is duramen's job.
-    async fn create(&self) -> Result<(), Cause> {
+    async fn create(&self) -> Result<(), BackendError> {
         Ok(())
     }
 
@@ -27,25 +27,25 @@ pub(crate) trait Backend: Send + Sync {
 
     /// Reads a range of an object, or the whole object if `range` is `None`. The range is never empty. The result may
     /// cover only a part of it.
-    async fn get(&self, key: &str, range: Option<Range<u64>>) -> Result<Bytes, Cause>;
+    async fn get(&self, key: &str, range: Option<Range<u64>>) -> Result<Bytes, BackendError>;
 
-    async fn size(&self, key: &str) -> Result<u64, Cause>;
+    async fn size(&self, key: &str) -> Result<u64, BackendError>;
 
     /// Lists the objects below `prefix`, in any order. `prefix` is empty or ends with a slash.
-    async fn list(&self, prefix: &str) -> Result<Vec<Object>, Cause>;
+    async fn list(&self, prefix: &str) -> Result<Vec<Object>, BackendError>;
 
     /// Like `list`, but may omit `key` and all keys that sort before it.
-    async fn list_after(&self, prefix: &str, _key: &str) -> Result<Vec<Object>, Cause> {
+    async fn list_after(&self, prefix: &str, _key: &str) -> Result<Vec<Object>, BackendError> {
         self.list(prefix).await
     }
 
     /// Lists the prefixes directly below `prefix`, in any order. The results have no trailing slash and may contain
     /// duplicates.
-    async fn list_prefixes(&self, prefix: &str) -> Result<Vec<String>, Cause>;
+    async fn list_prefixes(&self, prefix: &str) -> Result<Vec<String>, BackendError>;
 
-    async fn delete(&self, key: &str) -> Result<(), Cause>;
+    async fn delete(&self, key: &str) -> Result<(), BackendError>;
 
-    async fn copy(&self, from: &str, to: &str) -> Result<(), Cause>;
+    async fn copy(&self, from: &str, to: &str) -> Result<(), BackendError>;
 }
 
 /// An object that is being written. Dropping it discards what was written.
@@ -54,8 +54,8 @@ pub(crate) trait Writer: Send + Sync {
     /// The size of every part but the last.
     fn part_bytes(&self) -> usize;
 
-    async fn write(&mut self, part: Vec<Bytes>) -> Result<(), Cause>;
+    async fn write(&mut self, part: Vec<Bytes>) -> Result<(), BackendError>;
 
     /// Writes the last part, which may be empty, and makes the object visible and durable.
-    async fn finish(&mut self, part: Vec<Bytes>) -> Result<(), Cause>;
+    async fn finish(&mut self, part: Vec<Bytes>) -> Result<(), BackendError>;
 }

@@ -8,7 +8,7 @@
 #![expect(clippy::disallowed_methods, reason = "these files are not part of a log")]
 
 use crate::backend::{Backend, Writer};
-use crate::error::{Cause, Kind};
+use crate::error::{BackendError, StoreErrorKind};
 use crate::{LISTED_OBJECTS_MAX, Object, READ_BYTES_MAX};
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -32,11 +32,11 @@ const UPLOAD_IDLE_MAX: Duration = Duration::from_secs(24 * 3600);
 /// upload is moved into it.
 const RENAME_TRIES_MAX: usize = 5;
 
-pub(crate) struct Directory {
+pub(crate) struct DirectoryBackend {
     root: Arc<Path>,
 }
 
-impl Directory {
+impl DirectoryBackend {
     pub fn new(root: &str) -> Self {
         Self { root: Path::new(root).into() }
     }
@@ -45,21 +45,21 @@ impl Directory {
     async fn run<T: Send + 'static>(
         &self,
         step: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
-    ) -> Result<T, Cause> {
+    ) -> Result<T, BackendError> {
         let (root, (done, result)) = (Arc::clone(&self.root), tokio::sync::oneshot::channel());
-        let task = move || drop(done.send(step(&root).map_err(|error| cause(&root, &error))));
+        let task = move || drop(done.send(step(&root).map_err(|error| classify_io_error(&root, &error))));
         // The task is boxed so that tokio's generic task code is instantiated only once.
         tokio::task::spawn_blocking(Box::new(task) as Box<dyn FnOnce() + Send>);
         match tokio::time::timeout(STEP_MAX, result).await {
             Ok(Ok(result)) => result,
-            _ => Err(Cause::new(Kind::Unavailable, "the file system does not answer")),
+            _ => Err(BackendError::new(StoreErrorKind::Unavailable, "the file system does not answer")),
         }
     }
 }
 
 #[async_trait]
-impl Backend for Directory {
-    async fn create(&self) -> Result<(), Cause> {
+impl Backend for DirectoryBackend {
+    async fn create(&self) -> Result<(), BackendError> {
         // A missing parent directory must not be reported as a missing object.
         let named = |error| if is_absent(&error) { io::Error::other(error) } else { error };
         self.run(move |root| create_root(root).map_err(named)).await
@@ -69,17 +69,17 @@ impl Backend for Directory {
         Box::new(FileWriter { directory: self, key, file: None })
     }
 
-    async fn get(&self, key: &str, range: Option<Range<u64>>) -> Result<Bytes, Cause> {
+    async fn get(&self, key: &str, range: Option<Range<u64>>) -> Result<Bytes, BackendError> {
         let key = key.to_owned();
-        self.run(move |root| read(&root.join(key), range)).await?.ok_or_else(Cause::too_large)
+        self.run(move |root| read(&root.join(key), range)).await?.ok_or_else(BackendError::too_large)
     }
 
-    async fn size(&self, key: &str) -> Result<u64, Cause> {
+    async fn size(&self, key: &str) -> Result<u64, BackendError> {
         let key = key.to_owned();
         self.run(move |root| file_size(&fs::metadata(root.join(key))?)).await
     }
 
-    async fn list(&self, prefix: &str) -> Result<Vec<Object>, Cause> {
+    async fn list(&self, prefix: &str) -> Result<Vec<Object>, BackendError> {
         let (mut folders, prefix) = (vec![prefix.to_owned()], prefix.to_owned());
         self.run(move |root| {
             let mut objects = Vec::new();
@@ -101,17 +101,17 @@ impl Backend for Directory {
         .await
     }
 
-    async fn list_prefixes(&self, prefix: &str) -> Result<Vec<String>, Cause> {
+    async fn list_prefixes(&self, prefix: &str) -> Result<Vec<String>, BackendError> {
         let prefix = prefix.to_owned();
         self.run(move |root| read_folder(root, &prefix, &mut Vec::new())).await
     }
 
-    async fn delete(&self, key: &str) -> Result<(), Cause> {
+    async fn delete(&self, key: &str) -> Result<(), BackendError> {
         let key = key.to_owned();
         self.run(move |root| delete(root, &key)).await
     }
 
-    async fn copy(&self, from: &str, to: &str) -> Result<(), Cause> {
+    async fn copy(&self, from: &str, to: &str) -> Result<(), BackendError> {
         let (from, to) = (from.to_owned(), to.to_owned());
         self.run(move |root| {
             let mut source = File::open(root.join(from))?;
@@ -124,7 +124,7 @@ impl Backend for Directory {
 }
 
 struct FileWriter {
-    directory: Arc<Directory>,
+    directory: Arc<DirectoryBackend>,
     key: String,
     file: Option<UploadFile>,
 }
@@ -135,13 +135,13 @@ impl Writer for FileWriter {
         PART_BYTES
     }
 
-    async fn write(&mut self, part: Vec<Bytes>) -> Result<(), Cause> {
+    async fn write(&mut self, part: Vec<Bytes>) -> Result<(), BackendError> {
         let file = self.file.take();
         self.file = Some(self.directory.run(move |root| append(root, file, &part)).await?);
         Ok(())
     }
 
-    async fn finish(&mut self, part: Vec<Bytes>) -> Result<(), Cause> {
+    async fn finish(&mut self, part: Vec<Bytes>) -> Result<(), BackendError> {
         let (file, key) = (self.file.take(), self.key.clone());
         self.directory.run(move |root| append(root, file, &part)?.publish(root, &key)).await
     }
@@ -267,7 +267,7 @@ fn read_folder(root: &Path, prefix: &str, objects: &mut Vec<Object>) -> io::Resu
         let is_link = entry.file_type().is_ok_and(|kind| kind.is_symlink());
         let metadata = match fs::metadata(entry.path()) {
             Err(error) if is_absent(&error) || is_link => continue,
-            Ok(_) if is_link && leads_back(&entry.path()) => continue,
+            Ok(_) if is_link && is_link_cycle(&entry.path()) => continue,
             metadata => metadata?,
         };
         let key = format!("{prefix}{name}");
@@ -285,7 +285,7 @@ fn read_folder(root: &Path, prefix: &str, objects: &mut Vec<Object>) -> io::Resu
 }
 
 /// Returns whether a link leads to a folder that a listing has passed on its way to the link.
-fn leads_back(link: &Path) -> bool {
+fn is_link_cycle(link: &Path) -> bool {
     let Ok(target) = link.canonicalize() else { return true };
     let mut passed = link.ancestors().skip(1).filter_map(|folder| folder.canonicalize().ok());
     passed.any(|folder| folder.starts_with(&target))
@@ -312,21 +312,21 @@ fn is_absent(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory)
 }
 
-fn cause(root: &Path, error: &io::Error) -> Cause {
+fn classify_io_error(root: &Path, error: &io::Error) -> BackendError {
     match error.kind() {
-        _ if is_absent(error) && root.is_dir() => Cause::not_found(),
+        _ if is_absent(error) && root.is_dir() => BackendError::not_found(),
         _ if is_absent(error) => {
-            Cause::new(Kind::MissingStore, "the store's directory does not exist")
-                .advice("check the path, and create or mount it")
+            BackendError::new(StoreErrorKind::MissingStore, "the store's directory does not exist")
+                .with_advice("check the path, and create or mount it")
         }
-        ErrorKind::PermissionDenied => Cause::new(Kind::Denied, error.to_string())
-            .advice("check the owner and the mode of the directory and its files"),
-        ErrorKind::ReadOnlyFilesystem => Cause::new(Kind::Denied, error.to_string())
-            .advice("mount it for writing; under systemd, add it to ReadWritePaths"),
+        ErrorKind::PermissionDenied => BackendError::new(StoreErrorKind::Denied, error.to_string())
+            .with_advice("check the owner and the mode of the directory and its files"),
+        ErrorKind::ReadOnlyFilesystem => BackendError::new(StoreErrorKind::Denied, error.to_string())
+            .with_advice("mount it for writing; under systemd, add it to ReadWritePaths"),
         ErrorKind::StorageFull | ErrorKind::QuotaExceeded => {
-            Cause::new(Kind::Unavailable, error.to_string()).advice("make room on its disk")
+            BackendError::new(StoreErrorKind::Unavailable, error.to_string()).with_advice("make room on its disk")
         }
-        _ => Cause::new(Kind::Unavailable, error.to_string()),
+        _ => BackendError::new(StoreErrorKind::Unavailable, error.to_string()),
     }
 }
 
@@ -339,9 +339,9 @@ mod tests {
         // Syncing a pipe fails with the same error as syncing a folder on such a file system.
         let pipe = File::from(std::os::fd::OwnedFd::from(io::pipe().unwrap().0));
         assert!(pipe.sync_all().is_err() && sync_folder(&pipe).is_ok());
-        let denied = cause(Path::new("."), &ErrorKind::PermissionDenied.into());
+        let denied = classify_io_error(Path::new("."), &ErrorKind::PermissionDenied.into());
         assert!(
-            denied.about(String::new()).take_advice().unwrap().contains("the owner and the mode")
+            denied.into_store_error(String::new()).take_advice().unwrap().contains("the owner and the mode")
         );
     }
 }

@@ -7,7 +7,7 @@ use std::{fmt, iter};
 /// A failure, with the URL of the object or store that it concerns. It contains no secret.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub struct StoreError {
-    kind: Kind,
+    kind: StoreErrorKind,
     subject: String,
     reason: String,
     advice: Option<String>,
@@ -28,69 +28,69 @@ impl StoreError {
 
     /// Returns whether the store responded that the object does not exist.
     pub fn is_not_found(&self) -> bool {
-        self.kind == Kind::NotFound
+        self.kind == StoreErrorKind::NotFound
     }
 
     /// Returns whether the store denied the request because of the credentials, a permission, an object lock or clock
     /// skew.
     pub fn is_denied(&self) -> bool {
-        matches!(self.kind, Kind::Denied | Kind::Forbidden)
+        matches!(self.kind, StoreErrorKind::Denied | StoreErrorKind::Forbidden)
     }
 
     /// Returns whether the object is missing or not accessible with these credentials. Amazon denies the request for a
     /// missing object if the credentials may list only a part of the bucket.
     pub fn may_be_absent(&self) -> bool {
-        matches!(self.kind, Kind::NotFound | Kind::Forbidden)
+        matches!(self.kind, StoreErrorKind::NotFound | StoreErrorKind::Forbidden)
     }
 
     /// Returns whether the request failed without revealing anything about the object. The same call may succeed later.
     pub fn is_unavailable(&self) -> bool {
         matches!(
             self.kind,
-            Kind::Unavailable | Kind::Rejected | Kind::ChecksumHeader | Kind::MissingStore
+            StoreErrorKind::Unavailable | StoreErrorKind::Rejected | StoreErrorKind::ChecksumHeader | StoreErrorKind::MissingStore
         )
     }
 
     /// Returns whether the region, the endpoint, a certificate or the source of the credentials is wrong. Retrying does
     /// not help.
     pub fn is_misconfigured(&self) -> bool {
-        self.kind == Kind::Misconfigured
+        self.kind == StoreErrorKind::Misconfigured
     }
 
     /// Returns whether the object exists, but cannot be read until its owner restores it from an archive.
     pub fn is_archived(&self) -> bool {
-        self.kind == Kind::Archived
+        self.kind == StoreErrorKind::Archived
     }
 
     /// Returns whether the bucket or the directory does not exist. This also counts as unavailable, because an
     /// unmounted disk must not be mistaken for an empty store.
     pub fn is_missing_store(&self) -> bool {
-        self.kind == Kind::MissingStore
+        self.kind == StoreErrorKind::MissingStore
     }
 
     /// Returns whether the object ends before the requested range does.
     pub fn is_too_short(&self) -> bool {
-        self.kind == Kind::TooShort
+        self.kind == StoreErrorKind::TooShort
     }
 
     /// Creates the error for an invalid URL, key or option, for which no request was sent.
     pub fn invalid(subject: impl Into<String>, reason: impl Into<String>) -> Self {
-        Cause::new(Kind::Invalid, reason).about(subject.into())
+        BackendError::new(StoreErrorKind::Invalid, reason).into_store_error(subject.into())
     }
 
     /// Creates the error for an object that exists but was missing from a listing.
     pub fn unlisted(object: impl Into<String>) -> Self {
-        Cause::new(
-            Kind::Unavailable,
+        BackendError::new(
+            StoreErrorKind::Unavailable,
             "it exists, but the store's listing is incomplete and lacks it",
         )
-        .advice("try again once the store is healthy: it may be starting or stopping")
-        .about(object.into())
+        .with_advice("try again once the store is healthy: it may be starting or stopping")
+        .into_store_error(object.into())
     }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum StoreErrorKind {
     NotFound,
     Denied,
     /// Denied for lack of a permission in a bucket.
@@ -111,22 +111,22 @@ pub(crate) enum Kind {
 /// A backend's failure, before the store adds the name of the object.
 #[derive(Debug, Clone, thiserror::Error)]
 #[error("{reason}")]
-pub(crate) struct Cause {
-    pub kind: Kind,
+pub(crate) struct BackendError {
+    pub kind: StoreErrorKind,
     reason: String,
     advice: Option<String>,
 }
 
-impl Cause {
-    pub fn new(kind: Kind, reason: impl Into<String>) -> Self {
+impl BackendError {
+    pub fn new(kind: StoreErrorKind, reason: impl Into<String>) -> Self {
         Self { kind, reason: reason.into(), advice: None }
     }
 
     pub fn invalid(reason: impl Into<String>) -> Self {
-        Self::new(Kind::Invalid, reason)
+        Self::new(StoreErrorKind::Invalid, reason)
     }
 
-    pub fn advice(self, advice: impl Into<String>) -> Self {
+    pub fn with_advice(self, advice: impl Into<String>) -> Self {
         Self { advice: Some(advice.into()), ..self }
     }
 
@@ -135,24 +135,24 @@ impl Cause {
     }
 
     /// Recovers a `Cause` of this crate that `object_store` has wrapped in its own error.
-    pub fn within(error: &object_store::Error) -> Option<Self> {
+    pub fn from_wrapped(error: &object_store::Error) -> Option<Self> {
         sources(error).find_map(|error| error.downcast_ref::<Self>()).cloned()
     }
 
     pub fn not_found() -> Self {
-        Self::new(Kind::NotFound, "no such object")
+        Self::new(StoreErrorKind::NotFound, "no such object")
     }
 
     pub fn too_short() -> Self {
-        Self::new(Kind::TooShort, "the object is shorter than expected")
+        Self::new(StoreErrorKind::TooShort, "the object is shorter than expected")
     }
 
     pub fn too_large() -> Self {
         let limit = crate::READ_BYTES_MAX;
-        Self::new(Kind::Invalid, format!("more than {limit} bytes cannot be read at once"))
+        Self::new(StoreErrorKind::Invalid, format!("more than {limit} bytes cannot be read at once"))
     }
 
-    pub fn about(self, subject: String) -> StoreError {
+    pub fn into_store_error(self, subject: String) -> StoreError {
         StoreError {
             kind: self.kind,
             subject: printable(&subject),
@@ -162,16 +162,16 @@ impl Cause {
     }
 }
 
-impl From<Cause> for HttpError {
-    fn from(cause: Cause) -> Self {
+impl From<BackendError> for HttpError {
+    fn from(cause: BackendError) -> Self {
         Self::new(HttpErrorKind::Unknown, cause)
     }
 }
 
-impl From<object_store::Error> for Cause {
+impl From<object_store::Error> for BackendError {
     /// A failed request carries the transport's cause. Any other error means that the response was malformed.
     fn from(error: object_store::Error) -> Self {
-        Self::within(&error).unwrap_or_else(|| Self::invalid(format!("unexpected answer: {error}")))
+        Self::from_wrapped(&error).unwrap_or_else(|| Self::invalid(format!("unexpected answer: {error}")))
     }
 }
 

@@ -1,7 +1,7 @@
 //! Sends one request to a bucket, follows redirects, and checks that the response really comes from the bucket.
 
-use crate::error::{Cause, Kind};
-use crate::rejection::{header, rejection, unexpected};
+use crate::error::{BackendError, StoreErrorKind};
+use crate::rejection::{header, rejection, unexpected_response};
 use crate::transport::Transport;
 use crate::{is_endpoint, xml};
 use async_trait::async_trait;
@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 const REDIRECTS_MAX: usize = 3;
 
 #[derive(Debug)]
-pub(crate) struct Exchange {
+pub(crate) struct BucketHttpService {
     pub transport: Transport,
     pub keys: AwsCredentialProvider,
     pub region: String,
@@ -25,21 +25,21 @@ pub(crate) struct Exchange {
 }
 
 #[async_trait]
-impl HttpService for Exchange {
+impl HttpService for BucketHttpService {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         Ok(self.send(request).await?.map(Into::into))
     }
 }
 
-impl Exchange {
-    async fn send(&self, mut request: HttpRequest) -> Result<Response<Bytes>, Cause> {
+impl BucketHttpService {
+    async fn send(&self, mut request: HttpRequest) -> Result<Response<Bytes>, BackendError> {
         for _ in 0..=REDIRECTS_MAX {
             let answer = self.transport.send(request.clone()).await?;
             if answer.status().is_success() {
                 if header(&answer, "x-amz-delete-marker") == Some("true") {
                     self.keeps_versions.store(true, Relaxed);
                 }
-                return checked(&request, answer);
+                return validate_response(&request, answer);
             }
             // Amazon sends redirects during the first hours of a new bucket.
             match header(&answer, "location")
@@ -49,17 +49,17 @@ impl Exchange {
                 None => return Err(rejection(&answer)),
             }
         }
-        let cause = Cause::new(Kind::Misconfigured, "the server redirects again and again");
-        Err(cause.advice("check the bucket's region and the endpoint"))
+        let cause = BackendError::new(StoreErrorKind::Misconfigured, "the server redirects again and again");
+        Err(cause.with_advice("check the bucket's region and the endpoint"))
     }
 
     /// Points the request at `location` and signs it again, because the signature covers the host.
-    async fn redirect(&self, request: &mut HttpRequest, location: &str) -> Result<(), Cause> {
-        *request.uri_mut() = target(request.uri(), location).ok_or_else(|| {
+    async fn redirect(&self, request: &mut HttpRequest, location: &str) -> Result<(), BackendError> {
+        *request.uri_mut() = redirect_target(request.uri(), location).ok_or_else(|| {
             let place = location.split('?').next().unwrap_or_default();
             let reason = format!("the server redirects to {place:.200}, which is not followed");
-            Cause::new(Kind::Misconfigured, reason)
-                .advice("if that server is yours, give it as the endpoint")
+            BackendError::new(StoreErrorKind::Misconfigured, reason)
+                .with_advice("if that server is yours, give it as the endpoint")
         })?;
         request.headers_mut().remove(AUTHORIZATION);
         let digest = request.headers().get("x-amz-content-sha256").and_then(|digest| {
@@ -73,7 +73,7 @@ impl Exchange {
 }
 
 /// Returns the target of a redirect, or `None` if the redirect drops TLS or leaves the server's domain.
-fn target(from: &Uri, location: &str) -> Option<Uri> {
+fn redirect_target(from: &Uri, location: &str) -> Option<Uri> {
     let to: Uri = match location.starts_with('/') {
         true => format!("{}://{}{location}", from.scheme()?, from.authority()?).parse().ok()?,
         false => location.parse().ok()?,
@@ -92,14 +92,14 @@ fn target(from: &Uri, location: &str) -> Option<Uri> {
 
 /// Checks that a successful response has the expected content. Proxies may respond to any request with a page and
 /// status 200, and S3 itself sends some errors with that status.
-fn checked(request: &HttpRequest, answer: Response<Bytes>) -> Result<Response<Bytes>, Cause> {
+fn validate_response(request: &HttpRequest, answer: Response<Bytes>) -> Result<Response<Bytes>, BackendError> {
     let text = || String::from_utf8_lossy(answer.body());
     let is_listing = request.uri().query().is_some_and(|query| query.contains("list-type="));
     let has = |name: &str| answer.headers().contains_key(name);
     let (is_right, wanted) = match *request.method() {
         Method::GET if is_listing => {
             let page = xml::listing_page(&text());
-            let page = page.ok_or_else(|| unexpected(&answer, "a whole listing"))?;
+            let page = page.ok_or_else(|| unexpected_response(&answer, "a whole listing"))?;
             return Ok(answer.map(|_| page.into()));
         }
         Method::GET => {
@@ -124,7 +124,7 @@ fn checked(request: &HttpRequest, answer: Response<Bytes>) -> Result<Response<By
             (is_stored && (is_empty || xml::root(&text()).is_some_and(is_result)), "a confirmation")
         }
     };
-    if is_right { Ok(answer) } else { Err(unexpected(&answer, wanted)) }
+    if is_right { Ok(answer) } else { Err(unexpected_response(&answer, wanted)) }
 }
 
 #[cfg(test)]
@@ -143,7 +143,7 @@ mod tests {
             ("http://127.0.0.1/b/k", "http://10.0.0.1/b/k", false),
             ("http://127.0.0.1/b/k", "http://u:p@127.0.0.1/b/k", false),
         ] {
-            assert_eq!(target(&from.parse().unwrap(), to).is_some(), is_followed, "{from} {to}");
+            assert_eq!(redirect_target(&from.parse().unwrap(), to).is_some(), is_followed, "{from} {to}");
         }
     }
 }

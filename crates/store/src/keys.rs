@@ -3,8 +3,8 @@
 //! `object_store` fetches and caches a role's credentials. It panics on text that is invalid in a header or a URL, so
 //! this module validates everything that it gets from the environment and from servers.
 
-use crate::error::{Cause, Kind, sources};
-use crate::rejection::{rejection, unexpected};
+use crate::error::{BackendError, StoreErrorKind, sources};
+use crate::rejection::{rejection, unexpected_response};
 use crate::transport::{Connector, Transport};
 use crate::{Secret, StoreOptions, is_endpoint};
 use async_trait::async_trait;
@@ -25,37 +25,37 @@ const RELATIVE_URI: &str = "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI";
 const FULL_URI: &str = "AWS_CONTAINER_CREDENTIALS_FULL_URI";
 
 /// A function that looks up an environment variable.
-pub(crate) type Variables<'v> = &'v dyn Fn(&str) -> Option<String>;
+pub(crate) type EnvLookup<'v> = &'v dyn Fn(&str) -> Option<String>;
 
 /// Returns the credential provider for `options`, without sending a request. `builder` must already have the bucket and
 /// the region.
-pub(crate) fn keys(
+pub(crate) fn credential_provider(
     options: &StoreOptions,
-    variables: Variables<'_>,
+    variables: EnvLookup<'_>,
     builder: AmazonS3Builder,
     transport: &Transport,
-) -> Result<AwsCredentialProvider, Cause> {
+) -> Result<AwsCredentialProvider, BackendError> {
     match (&options.access_key_id, &options.secret_access_key) {
         (Some(id), Some(secret)) => {
             let token = options.session_token.as_ref().map(|token| token.0.clone());
             let keys = AwsCredential { key_id: id.0.clone(), secret_key: secret.0.clone(), token };
             if !can_sign(&keys) {
-                return Err(Cause::invalid("a key has spaces, several lines or non-ASCII letters"));
+                return Err(BackendError::invalid("a key has spaces, several lines or non-ASCII letters"));
             }
             Ok(Arc::new(StaticCredentialProvider::new(keys)))
         }
         (None, None) if options.cloud_role => {
-            let (builder, source, token) = role(variables, builder)?;
-            let client = HttpClient::new(KeyRequests { transport: transport.clone(), token });
+            let (builder, source, token) = choose_role_source(variables, builder)?;
+            let client = HttpClient::new(CredentialHttpService { transport: transport.clone(), token });
             let client = builder.with_http_connector(Connector(client)).build()?;
-            Ok(Arc::new(Role { keys: Arc::clone(client.credentials()), source }))
+            Ok(Arc::new(RoleCredentialProvider { keys: Arc::clone(client.credentials()), source }))
         }
-        (None, None) => Err(Cause::invalid(
+        (None, None) => Err(BackendError::invalid(
             "no keys; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or allow the role of \
             this machine or pod with --store-cloud-role (for a node: store.cloud_role = true)",
         )),
-        (Some(_), None) => Err(Cause::invalid("no secret key; set AWS_SECRET_ACCESS_KEY")),
-        (None, Some(_)) => Err(Cause::invalid("no id of the key; set AWS_ACCESS_KEY_ID")),
+        (Some(_), None) => Err(BackendError::invalid("no secret key; set AWS_SECRET_ACCESS_KEY")),
+        (None, Some(_)) => Err(BackendError::invalid("no id of the key; set AWS_ACCESS_KEY_ID")),
     }
 }
 
@@ -66,13 +66,13 @@ fn can_sign(keys: &AwsCredential) -> bool {
 
 /// Chooses the source of a role's credentials, in the same order as the AWS SDKs. A configured source never falls back
 /// to the next one, whose role may have different permissions.
-fn role(
-    variables: Variables<'_>,
+fn choose_role_source(
+    variables: EnvLookup<'_>,
     mut builder: AmazonS3Builder,
-) -> Result<(AmazonS3Builder, &'static str, Option<Token>), Cause> {
+) -> Result<(AmazonS3Builder, &'static str, Option<ContainerAuthToken>), BackendError> {
     let url = |name: &str, base: &str| match variables(name) {
         Some(text) if !is_url(&format!("{base}{text}")) => {
-            Err(Cause::invalid(format!("{name} is no valid address")))
+            Err(BackendError::invalid(format!("{name} is no valid address")))
         }
         text => Ok(text),
     };
@@ -87,10 +87,10 @@ fn role(
         }
         return Ok((builder, "STS", None));
     } else if variables(WEB_TOKEN_FILE).is_some() {
-        return Err(Cause::invalid(format!("{WEB_TOKEN_FILE} is set; set AWS_ROLE_ARN too")));
+        return Err(BackendError::invalid(format!("{WEB_TOKEN_FILE} is set; set AWS_ROLE_ARN too")));
     }
-    let file = variables("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE").map(|it| Token::File(it.into()));
-    let text = variables("AWS_CONTAINER_AUTHORIZATION_TOKEN").map(|it| Token::Text(Secret(it)));
+    let file = variables("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE").map(|it| ContainerAuthToken::File(it.into()));
+    let text = variables("AWS_CONTAINER_AUTHORIZATION_TOKEN").map(|it| ContainerAuthToken::Text(Secret(it)));
     let (container, token) = ("the container's credentials endpoint", file.or(text));
     if let Some(path) = url(RELATIVE_URI, "http://169.254.170.2")? {
         return Ok((
@@ -106,7 +106,7 @@ fn role(
         return Ok((builder.with_config(Key::ContainerCredentialsFullUri, url), container, token));
     }
     if variables("AWS_EC2_METADATA_DISABLED").is_some_and(|it| it.eq_ignore_ascii_case("true")) {
-        return Err(Cause::invalid(format!(
+        return Err(BackendError::invalid(format!(
             "no keys: AWS_EC2_METADATA_DISABLED forbids the machine's role, and neither \
             {WEB_TOKEN_FILE} nor {FULL_URI} names another"
         )));
@@ -126,15 +126,15 @@ fn is_url(text: &str) -> bool {
 
 /// The authorization token that a container sends to its credentials endpoint.
 #[derive(Debug)]
-enum Token {
+enum ContainerAuthToken {
     Text(Secret),
     /// A file that is read for each request, because the platform rotates the token.
     File(PathBuf),
 }
 
-impl Token {
-    async fn header(&self) -> Result<HeaderValue, Cause> {
-        let wrong = |reason: String| Cause::new(Kind::Misconfigured, reason);
+impl ContainerAuthToken {
+    async fn header(&self) -> Result<HeaderValue, BackendError> {
+        let wrong = |reason: String| BackendError::new(StoreErrorKind::Misconfigured, reason);
         let token = match self {
             Self::Text(token) => token.clone(),
             Self::File(path) => {
@@ -149,13 +149,13 @@ impl Token {
 
 /// The HTTP service that sends the requests for a role's credentials.
 #[derive(Debug)]
-struct KeyRequests {
+struct CredentialHttpService {
     transport: Transport,
-    token: Option<Token>,
+    token: Option<ContainerAuthToken>,
 }
 
 #[async_trait]
-impl HttpService for KeyRequests {
+impl HttpService for CredentialHttpService {
     async fn call(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
         request.headers_mut().remove(AUTHORIZATION);
         if let Some(token) = &self.token {
@@ -165,57 +165,57 @@ impl HttpService for KeyRequests {
         let is_word = path.ends_with("/api/token") || path.ends_with("/security-credentials/");
         let answer = self.transport.send(request).await?;
         if !answer.status().is_success() {
-            return Err(refusal(&answer).into());
+            return Err(credential_rejection(&answer).into());
         }
         let answer = answer.map(|body| Bytes::copy_from_slice(body.trim_ascii()));
         // These responses of the metadata address end up in the next request's header or URL.
         let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"+=,.@_-/".contains(byte);
         if is_word && !answer.body().iter().all(is_plain) {
-            return Err(unexpected(&answer, "a token or the name of a role").into());
+            return Err(unexpected_response(&answer, "a token or the name of a role").into());
         }
         Ok(answer.map(Into::into))
     }
 }
 
-fn refusal(answer: &Response<Bytes>) -> Cause {
+fn credential_rejection(answer: &Response<Bytes>) -> BackendError {
     let cause = rejection(answer);
     match answer.status().as_u16() {
-        400 | 401 | 403 | 404 => Cause::new(Kind::Denied, cause.to_string()),
+        400 | 401 | 403 | 404 => BackendError::new(StoreErrorKind::Denied, cause.to_string()),
         _ => cause,
     }
 }
 
 /// The credential provider for a role. Its errors name their source, so that they are not mistaken for errors of the
 /// bucket.
-struct Role {
+struct RoleCredentialProvider {
     keys: AwsCredentialProvider,
     source: &'static str,
 }
 
 #[async_trait]
-impl CredentialProvider for Role {
+impl CredentialProvider for RoleCredentialProvider {
     type Credential = AwsCredential;
 
     async fn get_credential(&self) -> object_store::Result<Arc<AwsCredential>> {
-        let unusable = || Cause::new(Kind::Misconfigured, "its answer has no usable keys");
+        let unusable = || BackendError::new(StoreErrorKind::Misconfigured, "its answer has no usable keys");
         let cause = match self.keys.get_credential().await {
             Ok(keys) if can_sign(&keys) => return Ok(keys),
             Ok(_) => unusable(),
-            Err(error) => Cause::within(&error).unwrap_or_else(|| {
+            Err(error) => BackendError::from_wrapped(&error).unwrap_or_else(|| {
                 // A parse error may quote the credentials, so only errors from reading a file are shown.
                 let deepest = sources(&error).last().map(ToString::to_string);
                 let of_file = deepest.filter(|text| text.starts_with("Failed to read"));
-                of_file.map_or_else(unusable, |text| Cause::new(Kind::Misconfigured, text))
+                of_file.map_or_else(unusable, |text| BackendError::new(StoreErrorKind::Misconfigured, text))
             }),
         };
         let cause = cause.reworded(|why| format!("no keys from {}: {why}", self.source));
-        let cause = cause.advice("check the role of this machine or pod, and the token for it");
+        let cause = cause.with_advice("check the role of this machine or pod, and the token for it");
         Err(object_store::Error::Generic { store: "S3", source: Box::new(cause) })
     }
 }
 
-impl fmt::Debug for Role {
+impl fmt::Debug for RoleCredentialProvider {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Role({})", self.source)
+        write!(f, "RoleCredentialProvider({})", self.source)
     }
 }

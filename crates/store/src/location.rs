@@ -11,10 +11,10 @@ const BUCKET_BYTES_MAX: usize = 255;
 
 /// A directory or a prefix in a bucket. It cannot contain a password.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Location(pub(crate) Place);
+pub struct Location(pub(crate) LocationKind);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Place {
+pub(crate) enum LocationKind {
     Directory(String),
     S3 { bucket: String, prefix: String },
     Memory(String),
@@ -26,12 +26,12 @@ impl Location {
     /// # Errors
     /// Fails if the text has none of these forms. The error does not quote the text, which may contain a password.
     pub fn parse(text: &str) -> Result<Self, StoreError> {
-        place(text).map(Self).map_err(|reason| StoreError::invalid("the store's URL", reason))
+        parse_location_kind(text).map(Self).map_err(|reason| StoreError::invalid("the store's URL", reason))
     }
 
     /// Returns whether the location is in this machine's file system.
     pub fn is_directory(&self) -> bool {
-        matches!(self.0, Place::Directory(_))
+        matches!(self.0, LocationKind::Directory(_))
     }
 }
 
@@ -46,15 +46,15 @@ impl FromStr for Location {
 impl fmt::Display for Location {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.0 {
-            Place::Directory(path) => f.write_str(path),
-            Place::S3 { bucket, prefix } if prefix.is_empty() => write!(f, "s3://{bucket}"),
-            Place::S3 { bucket, prefix } => write!(f, "s3://{bucket}/{prefix}"),
-            Place::Memory(name) => write!(f, "memory://{name}"),
+            LocationKind::Directory(path) => f.write_str(path),
+            LocationKind::S3 { bucket, prefix } if prefix.is_empty() => write!(f, "s3://{bucket}"),
+            LocationKind::S3 { bucket, prefix } => write!(f, "s3://{bucket}/{prefix}"),
+            LocationKind::Memory(name) => write!(f, "memory://{name}"),
         }
     }
 }
 
-fn place(text: &str) -> Result<Place, &'static str> {
+fn parse_location_kind(text: &str) -> Result<LocationKind, &'static str> {
     const FORMS: &str = "expected a directory or s3://BUCKET/PREFIX; \
         the address of a server that speaks S3 is given as the endpoint";
     if text.is_empty() || text.contains(char::is_control) {
@@ -65,18 +65,18 @@ fn place(text: &str) -> Result<Place, &'static str> {
         None if text.to_ascii_lowercase().starts_with("s3:") || text.starts_with("file:") => {
             Err(FORMS)
         }
-        None => Ok(Place::Directory(text.to_owned())),
+        None => Ok(LocationKind::Directory(text.to_owned())),
         Some(("file", path)) if path.starts_with('/') && !path.contains("://") => {
-            Ok(Place::Directory(path.to_owned()))
+            Ok(LocationKind::Directory(path.to_owned()))
         }
         Some(("file", _)) => Err("file:// needs an absolute path, as in file:///var/backups"),
-        Some(("s3", rest)) => bucket(rest),
-        Some(("memory", name)) if memory::find(name).is_some() => Ok(Place::Memory(name.into())),
+        Some(("s3", rest)) => parse_bucket(rest),
+        Some(("memory", name)) if memory::find(name).is_some() => Ok(LocationKind::Memory(name.into())),
         Some(_) => Err(FORMS),
     }
 }
 
-fn bucket(text: &str) -> Result<Place, &'static str> {
+fn parse_bucket(text: &str) -> Result<LocationKind, &'static str> {
     // A secret key may contain slashes, so the whole text is searched.
     if text.contains(['@', '?', '#']) {
         return Err("it cannot contain keys or options (@, ? or #); \
@@ -93,7 +93,7 @@ fn bucket(text: &str) -> Result<Place, &'static str> {
     if !prefix.is_empty() {
         check_key(prefix)?;
     }
-    Ok(Place::S3 { bucket: bucket.to_owned(), prefix: prefix.to_owned() })
+    Ok(LocationKind::S3 { bucket: bucket.to_owned(), prefix: prefix.to_owned() })
 }
 
 /// Validates an object key. Keys also come from manifests, and must not escape the store's directory.

@@ -2,7 +2,7 @@
 
 use crate::Object;
 use crate::backend::{Backend, Writer};
-use crate::error::{Cause, Kind};
+use crate::error::{BackendError, StoreErrorKind};
 use async_trait::async_trait;
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -23,14 +23,14 @@ pub(crate) fn find(name: &str) -> Option<Arc<dyn Backend>> {
 /// A handle that injects faults into a store of [`crate::Store::in_memory`] and counts its requests.
 #[derive(Clone)]
 pub struct Faults {
-    memory: Arc<Memory>,
+    memory: Arc<MemoryBackend>,
     name: usize,
 }
 
 impl Faults {
     pub(crate) fn new() -> Self {
-        let memory = Arc::new(Memory::default());
-        let weak: Weak<Memory> = Arc::downgrade(&memory);
+        let memory = Arc::new(MemoryBackend::default());
+        let weak: Weak<MemoryBackend> = Arc::downgrade(&memory);
         let mut stores = STORES.lock();
         stores.push(weak);
         Self { memory, name: stores.len() - 1 }
@@ -88,13 +88,13 @@ impl fmt::Debug for Faults {
 }
 
 #[derive(Default)]
-struct Memory {
-    state: Mutex<State>,
+struct MemoryBackend {
+    state: Mutex<MemoryBackendState>,
     is_holding: watch::Sender<bool>,
 }
 
 #[derive(Default)]
-struct State {
+struct MemoryBackendState {
     /// The content and the modification time of each object, by key.
     objects: BTreeMap<String, (Bytes, i64)>,
     is_away: bool,
@@ -104,28 +104,28 @@ struct State {
     bytes_written: u64,
 }
 
-impl Memory {
-    async fn request(&self) -> Result<(), Cause> {
+impl MemoryBackend {
+    async fn begin_request(&self) -> Result<(), BackendError> {
         self.state.lock().requests += 1;
         if *self.is_holding.borrow() {
             let _ = self.is_holding.subscribe().wait_for(|is_holding| !is_holding).await;
         }
         if self.state.lock().is_away {
-            return Err(Cause::new(Kind::Unavailable, "the store is away"));
+            return Err(BackendError::new(StoreErrorKind::Unavailable, "the store is away"));
         }
         Ok(())
     }
 
-    fn object(&self, key: &str) -> Result<Bytes, Cause> {
-        Ok(self.state.lock().objects.get(key).ok_or_else(Cause::not_found)?.0.clone())
+    fn object(&self, key: &str) -> Result<Bytes, BackendError> {
+        Ok(self.state.lock().objects.get(key).ok_or_else(BackendError::not_found)?.0.clone())
     }
 
-    fn change(&self, key: &str, content: Option<Bytes>) -> Result<(), Cause> {
+    fn change(&self, key: &str, content: Option<Bytes>) -> Result<(), BackendError> {
         let mut state = self.state.lock();
         let left = state.changes_to_failure;
         state.changes_to_failure = left.saturating_sub(1);
         if left == 1 {
-            return Err(Cause::new(Kind::Unavailable, "an injected failure"));
+            return Err(BackendError::new(StoreErrorKind::Unavailable, "an injected failure"));
         }
         let now_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as i64;
         match content {
@@ -137,13 +137,13 @@ impl Memory {
 }
 
 #[async_trait]
-impl Backend for Memory {
+impl Backend for MemoryBackend {
     fn writer(self: Arc<Self>, key: String) -> Box<dyn Writer> {
         Box::new(MemoryWriter { memory: self, key, pieces: Vec::new() })
     }
 
-    async fn get(&self, key: &str, range: Option<Range<u64>>) -> Result<Bytes, Cause> {
-        self.request().await?;
+    async fn get(&self, key: &str, range: Option<Range<u64>>) -> Result<Bytes, BackendError> {
+        self.begin_request().await?;
         let object = self.object(key)?;
         let range = range.unwrap_or(0..u64::MAX);
         let within = |position: u64| position.min(object.len() as u64) as usize;
@@ -152,13 +152,13 @@ impl Backend for Memory {
         Ok(bytes)
     }
 
-    async fn size(&self, key: &str) -> Result<u64, Cause> {
-        self.request().await?;
+    async fn size(&self, key: &str) -> Result<u64, BackendError> {
+        self.begin_request().await?;
         Ok(self.object(key)?.len() as u64)
     }
 
-    async fn list(&self, prefix: &str) -> Result<Vec<Object>, Cause> {
-        self.request().await?;
+    async fn list(&self, prefix: &str) -> Result<Vec<Object>, BackendError> {
+        self.begin_request().await?;
         let state = self.state.lock();
         let below = state.objects.iter().filter(|(key, _)| key.starts_with(prefix));
         let objects = below.map(|(key, (bytes, modified_ms))| Object {
@@ -169,7 +169,7 @@ impl Backend for Memory {
         Ok(objects.collect())
     }
 
-    async fn list_prefixes(&self, prefix: &str) -> Result<Vec<String>, Cause> {
+    async fn list_prefixes(&self, prefix: &str) -> Result<Vec<String>, BackendError> {
         let folder = |object: Object| {
             let (name, _) = object.key[prefix.len()..].split_once('/')?;
             Some(format!("{prefix}{name}"))
@@ -177,19 +177,19 @@ impl Backend for Memory {
         Ok(self.list(prefix).await?.into_iter().filter_map(folder).collect())
     }
 
-    async fn delete(&self, key: &str) -> Result<(), Cause> {
-        self.request().await?;
+    async fn delete(&self, key: &str) -> Result<(), BackendError> {
+        self.begin_request().await?;
         self.change(key, None)
     }
 
-    async fn copy(&self, from: &str, to: &str) -> Result<(), Cause> {
-        self.request().await?;
+    async fn copy(&self, from: &str, to: &str) -> Result<(), BackendError> {
+        self.begin_request().await?;
         self.change(to, Some(self.object(from)?))
     }
 }
 
 struct MemoryWriter {
-    memory: Arc<Memory>,
+    memory: Arc<MemoryBackend>,
     key: String,
     pieces: Vec<Bytes>,
 }
@@ -200,13 +200,13 @@ impl Writer for MemoryWriter {
         1 << 20
     }
 
-    async fn write(&mut self, part: Vec<Bytes>) -> Result<(), Cause> {
-        self.memory.request().await?;
+    async fn write(&mut self, part: Vec<Bytes>) -> Result<(), BackendError> {
+        self.memory.begin_request().await?;
         self.pieces.extend(part);
         Ok(())
     }
 
-    async fn finish(&mut self, part: Vec<Bytes>) -> Result<(), Cause> {
+    async fn finish(&mut self, part: Vec<Bytes>) -> Result<(), BackendError> {
         self.write(part).await?;
         let bytes = Bytes::from(mem::take(&mut self.pieces).concat());
         self.memory.change(&self.key, Some(bytes.clone()))?;

@@ -1,6 +1,6 @@
 //! Retries requests to a bucket within a time budget. Every request is safe to send twice.
 
-use crate::error::{Cause, Kind};
+use crate::error::{BackendError, StoreErrorKind};
 use parking_lot::Mutex;
 use std::fmt;
 use std::hash::{BuildHasher, RandomState};
@@ -33,11 +33,11 @@ tokio::task_local! {
 }
 
 /// Returns the idle timeout of the current attempt.
-pub(crate) fn silence_max() -> Duration {
+pub(crate) fn current_idle_timeout() -> Duration {
     SILENCE_MAX.try_with(|silence| *silence).unwrap_or(SILENCE)
 }
 
-type OnRetry = Arc<dyn Fn(&str) + Send + Sync>;
+type RetryCallback = Arc<dyn Fn(&str) + Send + Sync>;
 
 /// The time budget for retrying a failed request to a bucket. The default is a few seconds.
 #[derive(Clone)]
@@ -45,13 +45,13 @@ pub struct Patience {
     /// The time to keep retrying, counted from a request's first failure.
     span: Duration,
     silence: Duration,
-    prompt: Prompt,
-    on_retry: Option<OnRetry>,
+    prompt: FailFastScope,
+    on_retry: Option<RetryCallback>,
 }
 
 /// Selects the requests that must complete within [`PROMPT_MAX`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Prompt {
+enum FailFastScope {
     None,
     UntilFirstAnswer,
     All,
@@ -59,7 +59,7 @@ enum Prompt {
 
 impl Default for Patience {
     fn default() -> Self {
-        Self { span: NODE_SPAN, silence: SILENCE, prompt: Prompt::None, on_retry: None }
+        Self { span: NODE_SPAN, silence: SILENCE, prompt: FailFastScope::None, on_retry: None }
     }
 }
 
@@ -67,13 +67,13 @@ impl Patience {
     /// Returns a budget of five minutes per request once the store has responded, and of less than 30 seconds until
     /// then. `on_retry` receives a human-readable message at the first retry, and periodically afterwards.
     pub fn long(on_retry: impl Fn(&str) + Send + Sync + 'static) -> Self {
-        let (prompt, on_retry) = (Prompt::UntilFirstAnswer, Some(Arc::new(on_retry) as OnRetry));
+        let (prompt, on_retry) = (FailFastScope::UntilFirstAnswer, Some(Arc::new(on_retry) as RetryCallback));
         Self { span: COMMAND_SPAN, silence: SILENCE, prompt, on_retry }
     }
 
     /// Returns a budget of less than 30 seconds for each request.
     pub fn short(on_retry: impl Fn(&str) + Send + Sync + 'static) -> Self {
-        Self { prompt: Prompt::All, ..Self::long(on_retry) }
+        Self { prompt: FailFastScope::All, ..Self::long(on_retry) }
     }
 
     /// Overrides the time to keep retrying (`span`) and the idle timeout (`silence`).
@@ -91,22 +91,22 @@ impl fmt::Debug for Patience {
 
 /// The retry state that all requests to one bucket share.
 #[derive(Default)]
-pub(crate) struct Retries {
+pub(crate) struct BucketRetryState {
     pub patience: Mutex<Patience>,
     has_answered: AtomicBool,
     noted_at: Mutex<Option<Instant>>,
 }
 
-impl Retries {
+impl BucketRetryState {
     /// Runs `attempt` until the store gives a definite response or the budget is spent.
-    pub async fn run<T, F>(&self, attempt: impl Fn() -> F) -> Result<T, Cause>
+    pub async fn run<T, F>(&self, attempt: impl Fn() -> F) -> Result<T, BackendError>
     where
-        F: Future<Output = Result<T, Cause>>,
+        F: Future<Output = Result<T, BackendError>>,
     {
-        let mut schedule = Schedule::new(self.patience.lock().clone(), &self.has_answered);
+        let mut schedule = RetrySchedule::new(self.patience.lock().clone(), &self.has_answered);
         loop {
-            let cause = match SILENCE_MAX.scope(schedule.silence_max(), attempt()).await {
-                Err(cause) if cause.kind == Kind::Unavailable => cause,
+            let cause = match SILENCE_MAX.scope(schedule.idle_timeout(), attempt()).await {
+                Err(cause) if cause.kind == StoreErrorKind::Unavailable => cause,
                 outcome => {
                     self.has_answered.store(true, Relaxed);
                     return outcome;
@@ -116,13 +116,13 @@ impl Retries {
                 let seconds = schedule.begun.elapsed().as_secs();
                 return Err(cause.reworded(|why| format!("{why} (tried for {seconds} s)")));
             };
-            self.note(&schedule.patience, &cause, left);
+            self.report_retry(&schedule.patience, &cause, left);
             sleep(pause).await;
             schedule.tried_at = Instant::now();
         }
     }
 
-    fn note(&self, patience: &Patience, cause: &Cause, left: Duration) {
+    fn report_retry(&self, patience: &Patience, cause: &BackendError, left: Duration) {
         let mut noted_at = self.noted_at.lock();
         if let Some(on_retry) = &patience.on_retry
             && noted_at.is_none_or(|at| at.elapsed() >= NOTE_INTERVAL)
@@ -137,7 +137,7 @@ impl Retries {
 }
 
 /// The retry schedule of one request.
-struct Schedule {
+struct RetrySchedule {
     patience: Patience,
     begun: Instant,
     tried_at: Instant,
@@ -147,11 +147,11 @@ struct Schedule {
     pause: Duration,
 }
 
-impl Schedule {
+impl RetrySchedule {
     fn new(patience: Patience, has_answered: &AtomicBool) -> Self {
         let is_prompt = match patience.prompt {
-            Prompt::UntilFirstAnswer => !has_answered.load(Relaxed),
-            prompt => prompt == Prompt::All,
+            FailFastScope::UntilFirstAnswer => !has_answered.load(Relaxed),
+            prompt => prompt == FailFastScope::All,
         };
         let begun = Instant::now();
         Self {
@@ -165,7 +165,7 @@ impl Schedule {
         }
     }
 
-    fn silence_max(&self) -> Duration {
+    fn idle_timeout(&self) -> Duration {
         self.deadline.map_or(self.silence, |end| self.silence.min(end - Instant::now()))
     }
 
@@ -191,21 +191,21 @@ mod tests {
 
     /// Sends a request to a store that fails for `bad` seconds, either by timing out or immediately. Returns the
     /// elapsed seconds.
-    async fn request(retries: &Retries, bad: u64, is_silent: bool) -> Result<u64, u64> {
+    async fn request(retries: &BucketRetryState, bad: u64, is_silent: bool) -> Result<u64, u64> {
         let begun = Instant::now();
         let outcome = retries.run(|| async move {
             if begun.elapsed().as_secs() >= bad {
                 return Ok(());
             }
-            sleep(if is_silent { silence_max() } else { Duration::ZERO }).await;
-            Err(Cause::new(Kind::Unavailable, "slow down"))
+            sleep(if is_silent { current_idle_timeout() } else { Duration::ZERO }).await;
+            Err(BackendError::new(StoreErrorKind::Unavailable, "slow down"))
         });
         let (is_ok, seconds) = (outcome.await.is_ok(), begun.elapsed().as_secs());
         if is_ok { Ok(seconds) } else { Err(seconds) }
     }
 
-    fn retries(patience: Patience) -> Retries {
-        Retries { patience: Mutex::new(patience), ..Retries::default() }
+    fn retries(patience: Patience) -> BucketRetryState {
+        BucketRetryState { patience: Mutex::new(patience), ..BucketRetryState::default() }
     }
 
     #[tokio::test(start_paused = true)]
@@ -225,6 +225,6 @@ mod tests {
             assert!(request(&short, 5, is_silent).await.is_ok());
             assert!(matches!(request(&short, 999, is_silent).await, Err(20..=25)));
         }
-        assert_eq!(request(&Retries::default(), 999, false).await, Err(3));
+        assert_eq!(request(&BucketRetryState::default(), 999, false).await, Err(3));
     }
 }

@@ -3,7 +3,7 @@
 //! S3's error documents can quote the signed request, including the session token. They do not leave this module: only
 //! their code and message are passed on.
 
-use crate::error::{Cause, Kind};
+use crate::error::{BackendError, StoreErrorKind};
 use crate::xml::element;
 use bytes::Bytes;
 use http::Response;
@@ -31,7 +31,7 @@ const ROOM: &str = "make room in the store, or raise the bucket's quota";
 const ENCRYPTION: &str =
     "check that the bucket's KMS key is enabled, and that its policy allows this";
 
-pub(crate) fn rejection(answer: &Response<Bytes>) -> Cause {
+pub(crate) fn rejection(answer: &Response<Bytes>) -> BackendError {
     let (document, status) = (String::from_utf8_lossy(answer.body()), answer.status());
     let (code, message) = (element(&document, "Code"), element(&document, "Message"));
     let mut said = format!("the server answered {status}");
@@ -43,11 +43,11 @@ pub(crate) fn rejection(answer: &Response<Bytes>) -> Cause {
     let says = |any: &[&str]| any.iter().any(|word| words.contains(word));
     let (kind, advice) = match (status.as_u16(), code) {
         (404, "NoSuchBucket") => {
-            return Cause::new(Kind::MissingStore, "the bucket does not exist")
-                .advice("create it, or check the URL and the endpoint");
+            return BackendError::new(StoreErrorKind::MissingStore, "the bucket does not exist")
+                .with_advice("create it, or check the URL and the endpoint");
         }
-        (404, "NoSuchKey") => return Cause::not_found(),
-        (416, _) => return Cause::too_short(),
+        (404, "NoSuchKey") => return BackendError::not_found(),
+        (416, _) => return BackendError::too_short(),
         (301, _) | (_, "IllegalLocationConstraintException" | "InvalidRegion") => {
             return wrong_region(said, answer, &document);
         }
@@ -59,48 +59,48 @@ pub(crate) fn rejection(answer: &Response<Bytes>) -> Cause {
             if !time.is_empty() {
                 said += &format!(" (its time is {time:.40})");
             }
-            (Kind::Denied, CLOCK)
+            (StoreErrorKind::Denied, CLOCK)
         }
-        (_, "InvalidObjectState" | "ObjectNotInActiveTierError") => (Kind::Archived, ARCHIVED),
-        (507, _) => (Kind::Rejected, ROOM),
-        (408 | 429 | 500 | 502.., _) => return Cause::new(Kind::Unavailable, said),
-        _ if PASSING.contains(&code) => return Cause::new(Kind::Unavailable, said),
+        (_, "InvalidObjectState" | "ObjectNotInActiveTierError") => (StoreErrorKind::Archived, ARCHIVED),
+        (507, _) => (StoreErrorKind::Rejected, ROOM),
+        (408 | 429 | 500 | 502.., _) => return BackendError::new(StoreErrorKind::Unavailable, said),
+        _ if PASSING.contains(&code) => return BackendError::new(StoreErrorKind::Unavailable, said),
         (400 | 501, _) if says(&["checksum", "md5", "notimplemented"]) => {
-            (Kind::ChecksumHeader, ENDPOINT)
+            (StoreErrorKind::ChecksumHeader, ENDPOINT)
         }
         _ if says(&["object lock", "objectlock", "worm ", "retention", "legal hold"]) => {
-            (Kind::Denied, LOCKED)
+            (StoreErrorKind::Denied, LOCKED)
         }
-        (401 | 403, _) if says(&["quota", "cap exceeded"]) => (Kind::Denied, ROOM),
-        _ if says(&["quota"]) => (Kind::Rejected, ROOM),
-        (401 | 403, _) if says(&["kms"]) => (Kind::Denied, ENCRYPTION),
-        _ if says(&["kms"]) => (Kind::Rejected, ENCRYPTION),
+        (401 | 403, _) if says(&["quota", "cap exceeded"]) => (StoreErrorKind::Denied, ROOM),
+        _ if says(&["quota"]) => (StoreErrorKind::Rejected, ROOM),
+        (401 | 403, _) if says(&["kms"]) => (StoreErrorKind::Denied, ENCRYPTION),
+        _ if says(&["kms"]) => (StoreErrorKind::Rejected, ENCRYPTION),
         (_, "ExpiredToken" | "TokenRefreshRequired") => {
-            (Kind::Denied, "the temporary keys have expired; get new ones")
+            (StoreErrorKind::Denied, "the temporary keys have expired; get new ones")
         }
         (_, "InvalidAccessKeyId" | "SignatureDoesNotMatch" | "InvalidToken") => {
-            (Kind::Denied, "check the keys")
+            (StoreErrorKind::Denied, "check the keys")
         }
-        (401 | 403, "") => (Kind::Denied, ENDPOINT),
-        (_, "AccessDenied") => (Kind::Forbidden, PERMISSIONS),
-        (401 | 403, _) => (Kind::Denied, PERMISSIONS),
+        (401 | 403, "") => (StoreErrorKind::Denied, ENDPOINT),
+        (_, "AccessDenied") => (StoreErrorKind::Forbidden, PERMISSIONS),
+        (401 | 403, _) => (StoreErrorKind::Denied, PERMISSIONS),
         // A proxy sends a 404 without an error code while its server is starting.
-        (404, "") => (Kind::Unavailable, ENDPOINT),
-        (200..=299, _) => (Kind::Unavailable, ENDPOINT),
-        _ => (Kind::Rejected, ENDPOINT),
+        (404, "") => (StoreErrorKind::Unavailable, ENDPOINT),
+        (200..=299, _) => (StoreErrorKind::Unavailable, ENDPOINT),
+        _ => (StoreErrorKind::Rejected, ENDPOINT),
     };
-    Cause::new(kind, said).advice(advice)
+    BackendError::new(kind, said).with_advice(advice)
 }
 
 /// Returns the error for a successful response that lacks the requested content: an error document with status 200, or
 /// another server's page.
-pub(crate) fn unexpected(answer: &Response<Bytes>, wanted: &str) -> Cause {
+pub(crate) fn unexpected_response(answer: &Response<Bytes>, wanted: &str) -> BackendError {
     if !element(&String::from_utf8_lossy(answer.body()), "Code").is_empty() {
         return rejection(answer);
     }
     let reason =
         format!("the server answered {} with a page that is not {wanted}", answer.status());
-    Cause::new(Kind::Unavailable, reason).advice(ENDPOINT)
+    BackendError::new(StoreErrorKind::Unavailable, reason).with_advice(ENDPOINT)
 }
 
 pub(crate) fn header<'a>(answer: &'a Response<Bytes>, name: &str) -> Option<&'a str> {
@@ -111,7 +111,7 @@ pub(crate) fn is_region(text: &str) -> bool {
     !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || c == '-')
 }
 
-fn wrong_region(said: String, answer: &Response<Bytes>, document: &str) -> Cause {
+fn wrong_region(said: String, answer: &Response<Bytes>, document: &str) -> BackendError {
     let region = header(answer, "x-amz-bucket-region").unwrap_or(element(document, "Region"));
     let advice = match is_region(region) {
         true => format!(
@@ -120,5 +120,5 @@ fn wrong_region(said: String, answer: &Response<Bytes>, document: &str) -> Cause
         ),
         false => "the bucket is elsewhere; check its region and the endpoint".into(),
     };
-    Cause::new(Kind::Misconfigured, said).advice(advice)
+    BackendError::new(StoreErrorKind::Misconfigured, said).with_advice(advice)
 }

@@ -2,10 +2,10 @@
 //! the `exchange` module sends them.
 
 use crate::backend::{Backend, Writer};
-use crate::error::{Cause, Kind};
-use crate::exchange::Exchange;
-use crate::keys::{Variables, keys};
-use crate::patience::Retries;
+use crate::error::{BackendError, StoreErrorKind};
+use crate::exchange::BucketHttpService;
+use crate::keys::{EnvLookup, credential_provider};
+use crate::patience::BucketRetryState;
 use crate::rejection::is_region;
 use crate::transport::{Connector, Transport};
 use crate::{LISTED_OBJECTS_MAX, Object, Patience, StoreOptions};
@@ -26,25 +26,25 @@ const OBJECT_BYTES_MAX: usize = if usize::BITS > 32 { (5u64 << 30) as usize } el
 /// The maximum number of pages in a listing. It also protects against a server that sends empty pages forever.
 const PAGES_MAX: usize = 100_000;
 
-pub(crate) struct Bucket {
+pub(crate) struct BucketBackend {
     plain: AmazonS3,
     /// Like `plain`, but sends a checksum header in uploads. Object Lock requires the header, while some servers reject
     /// it.
     checksummed: AmazonS3,
     sends_checksums: AtomicBool,
     keeps_versions: Arc<AtomicBool>,
-    retries: Retries,
+    retries: BucketRetryState,
 }
 
-impl Bucket {
+impl BucketBackend {
     pub fn new(
         bucket: &str,
         options: &StoreOptions,
-        variables: Variables<'_>,
-    ) -> Result<Self, Cause> {
+        variables: EnvLookup<'_>,
+    ) -> Result<Self, BackendError> {
         let region = options.region.as_deref().unwrap_or("us-east-1");
         if !is_region(region) {
-            return Err(Cause::invalid(
+            return Err(BackendError::invalid(
                 "a region has letters, digits and hyphens, as in eu-west-1",
             ));
         }
@@ -54,7 +54,7 @@ impl Bucket {
         let has_keys = options.access_key_id.is_some() && options.secret_access_key.is_some();
         let needs_tls = endpoint.starts_with("https:") && has_keys || options.cloud_role;
         let transport = Transport::new(options.ca_file.as_deref(), needs_tls).map_err(|error| {
-            Cause::invalid(format!(
+            BackendError::invalid(format!(
                 "cannot load CAs: {error}; AWS_CA_BUNDLE can name a file of them"
             ))
         })?;
@@ -67,9 +67,9 @@ impl Bucket {
             .with_disable_bulk_delete(true)
             // The retries of `object_store` are limited by count, and reuse a signature that ages.
             .with_retry(RetryConfig { max_retries: 0, ..RetryConfig::default() });
-        let keys = keys(options, variables, builder.clone(), &transport)?;
+        let keys = credential_provider(options, variables, builder.clone(), &transport)?;
         let keeps_versions = Arc::new(AtomicBool::new(false));
-        let client = HttpClient::new(Exchange {
+        let client = HttpClient::new(BucketHttpService {
             transport,
             keys: Arc::clone(&keys),
             region: region.into(),
@@ -82,16 +82,16 @@ impl Bucket {
             checksummed: builder.with_checksum_algorithm(Checksum::SHA256).build()?,
             sends_checksums: AtomicBool::new(!checksums.eq_ignore_ascii_case("when_required")),
             keeps_versions,
-            retries: Retries::default(),
+            retries: BucketRetryState::default(),
         })
     }
 
     /// Lists the objects below `prefix`. With a delimiter, returns only the objects and prefixes directly below it.
-    async fn listing(
+    async fn list_pages(
         &self,
         prefix: &str,
         mut options: PaginatedListOptions,
-    ) -> Result<(Vec<Object>, Vec<String>), Cause> {
+    ) -> Result<(Vec<Object>, Vec<String>), BackendError> {
         let (mut objects, mut prefixes) = (Vec::new(), Vec::new());
         let prefix = Some(prefix).filter(|prefix| !prefix.is_empty());
         for _ in 0..PAGES_MAX {
@@ -111,10 +111,10 @@ impl Bucket {
             }
             options.offset = None;
         }
-        Err(Cause::invalid(format!("a listing has at most {LISTED_OBJECTS_MAX} objects")))
+        Err(BackendError::invalid(format!("a listing has at most {LISTED_OBJECTS_MAX} objects")))
     }
 
-    async fn read(&self, key: &str, range: Option<Range<u64>>) -> Result<(Bytes, u64), Cause> {
+    async fn read(&self, key: &str, range: Option<Range<u64>>) -> Result<(Bytes, u64), BackendError> {
         let path = path(key)?;
         let read = || async {
             let options = GetOptions { range: range.clone().map(Into::into), ..Default::default() };
@@ -125,14 +125,14 @@ impl Bucket {
         self.retries.run(read).await
     }
 
-    async fn put(&self, path: &Path, content: &PutPayload, checksum: bool) -> Result<(), Cause> {
+    async fn put(&self, path: &Path, content: &PutPayload, checksum: bool) -> Result<(), BackendError> {
         let client = if checksum { &self.checksummed } else { &self.plain };
         self.retries.run(|| async { Ok(client.put(path, content.clone()).await.map(drop)?) }).await
     }
 }
 
 #[async_trait]
-impl Backend for Bucket {
+impl Backend for BucketBackend {
     fn set_patience(&self, patience: Patience) {
         *self.retries.patience.lock() = patience;
     }
@@ -145,43 +145,43 @@ impl Backend for Bucket {
         Box::new(ObjectWriter { bucket: self, key })
     }
 
-    async fn get(&self, key: &str, range: Option<Range<u64>>) -> Result<Bytes, Cause> {
+    async fn get(&self, key: &str, range: Option<Range<u64>>) -> Result<Bytes, BackendError> {
         Ok(self.read(key, range).await?.0)
     }
 
     /// Uses GET, because the response to HEAD does not say whether the object or the bucket is missing, nor that the
     /// object is archived.
-    async fn size(&self, key: &str) -> Result<u64, Cause> {
+    async fn size(&self, key: &str) -> Result<u64, BackendError> {
         match self.read(key, Some(0..1)).await {
             Ok((_, size)) => Ok(size),
             // An empty object has no first byte, and servers differ in how they say so.
-            Err(cause) if matches!(cause.kind, Kind::TooShort | Kind::Invalid) => {
+            Err(cause) if matches!(cause.kind, StoreErrorKind::TooShort | StoreErrorKind::Invalid) => {
                 Ok(self.read(key, None).await?.1)
             }
             Err(cause) => Err(cause),
         }
     }
 
-    async fn list(&self, prefix: &str) -> Result<Vec<Object>, Cause> {
-        Ok(self.listing(prefix, PaginatedListOptions::default()).await?.0)
+    async fn list(&self, prefix: &str) -> Result<Vec<Object>, BackendError> {
+        Ok(self.list_pages(prefix, PaginatedListOptions::default()).await?.0)
     }
 
-    async fn list_after(&self, prefix: &str, key: &str) -> Result<Vec<Object>, Cause> {
+    async fn list_after(&self, prefix: &str, key: &str) -> Result<Vec<Object>, BackendError> {
         let options = PaginatedListOptions { offset: Some(key.into()), ..Default::default() };
-        Ok(self.listing(prefix, options).await?.0)
+        Ok(self.list_pages(prefix, options).await?.0)
     }
 
-    async fn list_prefixes(&self, prefix: &str) -> Result<Vec<String>, Cause> {
+    async fn list_prefixes(&self, prefix: &str) -> Result<Vec<String>, BackendError> {
         let options = PaginatedListOptions { delimiter: Some("/".into()), ..Default::default() };
-        Ok(self.listing(prefix, options).await?.1)
+        Ok(self.list_pages(prefix, options).await?.1)
     }
 
-    async fn delete(&self, key: &str) -> Result<(), Cause> {
+    async fn delete(&self, key: &str) -> Result<(), BackendError> {
         let path = path(key)?;
         self.retries.run(|| async { Ok(self.plain.delete(&path).await?) }).await
     }
 
-    async fn copy(&self, from: &str, to: &str) -> Result<(), Cause> {
+    async fn copy(&self, from: &str, to: &str) -> Result<(), BackendError> {
         let (from, to) = (path(from)?, path(to)?);
         self.retries.run(|| async { Ok(self.plain.copy(&from, &to).await?) }).await
     }
@@ -190,7 +190,7 @@ impl Backend for Bucket {
 /// Uploads an object with a single PUT. The last request of a multipart upload could not be retried after a lost
 /// response.
 struct ObjectWriter {
-    bucket: Arc<Bucket>,
+    bucket: Arc<BucketBackend>,
     key: String,
 }
 
@@ -200,15 +200,15 @@ impl Writer for ObjectWriter {
         OBJECT_BYTES_MAX
     }
 
-    async fn write(&mut self, _: Vec<Bytes>) -> Result<(), Cause> {
-        Err(Cause::invalid(format!("an object in a bucket has at most {OBJECT_BYTES_MAX} bytes")))
+    async fn write(&mut self, _: Vec<Bytes>) -> Result<(), BackendError> {
+        Err(BackendError::invalid(format!("an object in a bucket has at most {OBJECT_BYTES_MAX} bytes")))
     }
 
-    async fn finish(&mut self, part: Vec<Bytes>) -> Result<(), Cause> {
+    async fn finish(&mut self, part: Vec<Bytes>) -> Result<(), BackendError> {
         let (bucket, path, content) = (&self.bucket, path(&self.key)?, PutPayload::from_iter(part));
         let checksum = bucket.sends_checksums.load(Relaxed);
         match bucket.put(&path, &content, checksum).await {
-            Err(cause) if cause.kind == Kind::ChecksumHeader => {
+            Err(cause) if cause.kind == StoreErrorKind::ChecksumHeader => {
                 bucket.put(&path, &content, !checksum).await?;
                 bucket.sends_checksums.store(!checksum, Relaxed);
                 Ok(())
@@ -224,9 +224,9 @@ pub fn is_endpoint(text: &str) -> bool {
 }
 
 /// Validates a server's URL. If `bucket` is given, prepends it to the host.
-fn endpoint(text: &str, bucket: Option<&str>) -> Result<String, Cause> {
+fn endpoint(text: &str, bucket: Option<&str>) -> Result<String, BackendError> {
     let wrong = || {
-        Cause::invalid(
+        BackendError::invalid(
             "expected an endpoint such as https://s3.example.com or http://127.0.0.1:9000, \
             without a user or password",
         )
@@ -253,6 +253,6 @@ fn endpoint(text: &str, bucket: Option<&str>) -> Result<String, Cause> {
     if is_host && has_valid_port { Ok(url) } else { Err(wrong()) }
 }
 
-fn path(key: &str) -> Result<Path, Cause> {
-    Path::parse(key).map_err(|error| Cause::invalid(error.to_string()))
+fn path(key: &str) -> Result<Path, BackendError> {
+    Path::parse(key).map_err(|error| BackendError::invalid(error.to_string()))
 }

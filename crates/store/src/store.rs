@@ -1,11 +1,11 @@
 //! The operations that all kinds of store share. They validate keys, add the prefix and name the object in errors.
 
 use crate::backend::Backend;
-use crate::directory::Directory;
-use crate::error::{Cause, Kind};
-use crate::location::{Place, check_key};
+use crate::directory::DirectoryBackend;
+use crate::error::{BackendError, StoreErrorKind};
+use crate::location::{LocationKind, check_key};
 use crate::options::variable;
-use crate::s3::Bucket;
+use crate::s3::BucketBackend;
 use crate::{Faults, Location, Patience, READ_BYTES_MAX, StoreError, StoreOptions, Upload, memory};
 use bytes::Bytes;
 use std::fmt;
@@ -39,15 +39,15 @@ impl Store {
     /// # Errors
     /// Fails if an option is invalid, or if there are no credentials for a bucket.
     pub fn open(location: &Location, options: &StoreOptions) -> Result<Self, StoreError> {
-        let failed = |cause: Cause| cause.about(location.to_string());
+        let failed = |cause: BackendError| cause.into_store_error(location.to_string());
         Ok(match &location.0 {
-            Place::Directory(path) => Self::new(Arc::new(Directory::new(path)), path),
-            Place::S3 { bucket, prefix } => {
-                let backend = Arc::new(Bucket::new(bucket, options, &variable).map_err(failed)?);
+            LocationKind::Directory(path) => Self::new(Arc::new(DirectoryBackend::new(path)), path),
+            LocationKind::S3 { bucket, prefix } => {
+                let backend = Arc::new(BucketBackend::new(bucket, options, &variable).map_err(failed)?);
                 Self::new(backend, &format!("s3://{bucket}")).child(prefix)
             }
-            Place::Memory(name) => {
-                let gone = || failed(Cause::new(Kind::MissingStore, "it was dropped"));
+            LocationKind::Memory(name) => {
+                let gone = || failed(BackendError::new(StoreErrorKind::MissingStore, "it was dropped"));
                 Self::new(memory::find(name).ok_or_else(gone)?, &location.to_string())
             }
         })
@@ -90,7 +90,7 @@ impl Store {
 
     /// Creates the store's directory. Does nothing for a bucket, which its owner must create.
     pub async fn create(&self) -> Result<(), StoreError> {
-        self.backend.create().await.map_err(|cause| self.failed("", cause))
+        self.backend.create().await.map_err(|cause| self.error_for_key("", cause))
     }
 
     /// Writes an object, replacing any existing object with this key.
@@ -102,32 +102,32 @@ impl Store {
 
     /// Starts a streaming upload of an object.
     pub async fn upload(&self, key: &str) -> Result<Upload, StoreError> {
-        Ok(Upload::new(Arc::clone(&self.backend).writer(self.full(key)?), self.name(key)))
+        Ok(Upload::new(Arc::clone(&self.backend).writer(self.full_key(key)?), self.name(key)))
     }
 
     /// Reads a whole object of at most [`READ_BYTES_MAX`] bytes.
     pub async fn get(&self, key: &str) -> Result<Bytes, StoreError> {
-        self.backend.get(&self.full(key)?, None).await.map_err(|cause| self.failed(key, cause))
+        self.backend.get(&self.full_key(key)?, None).await.map_err(|cause| self.error_for_key(key, cause))
     }
 
     /// Reads exactly the given range of an object, at most [`READ_BYTES_MAX`] bytes. An empty range sends no request.
     pub async fn get_range(&self, key: &str, range: Range<u64>) -> Result<Bytes, StoreError> {
-        let (full, wanted) = (self.full(key)?, range.end.saturating_sub(range.start));
+        let (full, wanted) = (self.full_key(key)?, range.end.saturating_sub(range.start));
         let read = match wanted {
             0 => Ok(Bytes::new()),
             1..=READ_BYTES_MAX => self.backend.get(&full, Some(range)).await,
-            _ => Err(Cause::too_large()),
+            _ => Err(BackendError::too_large()),
         };
         match read {
             Ok(bytes) if bytes.len() as u64 == wanted => Ok(bytes),
-            Ok(_) => Err(self.failed(key, Cause::too_short())),
-            Err(cause) => Err(self.failed(key, cause)),
+            Ok(_) => Err(self.error_for_key(key, BackendError::too_short())),
+            Err(cause) => Err(self.error_for_key(key, cause)),
         }
     }
 
     /// Returns the size of an object in bytes.
     pub async fn size(&self, key: &str) -> Result<u64, StoreError> {
-        self.backend.size(&self.full(key)?).await.map_err(|cause| self.failed(key, cause))
+        self.backend.size(&self.full_key(key)?).await.map_err(|cause| self.error_for_key(key, cause))
     }
 
     /// Returns whether an object exists, archived or not. Unlike a listing, this can prove that an object is absent.
@@ -143,13 +143,13 @@ impl Store {
     /// [`Store::put`] rejects are omitted.
     pub async fn list(&self, prefix: &str) -> Result<Vec<Object>, StoreError> {
         let listed = self.backend.list(&self.full_prefix(prefix)?).await;
-        Ok(self.sorted(listed.map_err(|cause| self.failed(prefix, cause))?))
+        Ok(self.sorted(listed.map_err(|cause| self.error_for_key(prefix, cause))?))
     }
 
     /// Like [`Store::list`], but returns only the keys that sort after `key`. A bucket filters them on the server.
     pub async fn list_after(&self, prefix: &str, key: &str) -> Result<Vec<Object>, StoreError> {
-        let listed = self.backend.list_after(&self.full_prefix(prefix)?, &self.full(key)?).await;
-        let mut objects = self.sorted(listed.map_err(|cause| self.failed(prefix, cause))?);
+        let listed = self.backend.list_after(&self.full_prefix(prefix)?, &self.full_key(key)?).await;
+        let mut objects = self.sorted(listed.map_err(|cause| self.error_for_key(prefix, cause))?);
         objects.retain(|object| object.key.as_str() > key);
         Ok(objects)
     }
@@ -163,7 +163,7 @@ impl Store {
     /// Lists the prefixes directly below `prefix`, sorted. For `a`, these could be `a/x` and `a/y`.
     pub async fn list_prefixes(&self, prefix: &str) -> Result<Vec<String>, StoreError> {
         let listed = self.backend.list_prefixes(&self.full_prefix(prefix)?).await;
-        let mut prefixes = listed.map_err(|cause| self.failed(prefix, cause))?;
+        let mut prefixes = listed.map_err(|cause| self.error_for_key(prefix, cause))?;
         prefixes.retain_mut(|prefix| self.make_relative(prefix));
         prefixes.sort_unstable();
         prefixes.dedup();
@@ -172,19 +172,19 @@ impl Store {
 
     /// Removes an object, if it exists.
     pub async fn delete(&self, key: &str) -> Result<(), StoreError> {
-        match self.backend.delete(&self.full(key)?).await {
-            Err(cause) if cause.kind != Kind::NotFound => Err(self.failed(key, cause)),
+        match self.backend.delete(&self.full_key(key)?).await {
+            Err(cause) if cause.kind != StoreErrorKind::NotFound => Err(self.error_for_key(key, cause)),
             _ => Ok(()),
         }
     }
 
     /// Copies an object within the store. S3 copies at most 5 GB in this way.
     pub async fn copy(&self, from: &str, to: &str) -> Result<(), StoreError> {
-        let copied = self.backend.copy(&self.full(from)?, &self.full(to)?).await;
-        copied.map_err(|cause| cause.about(format!("{} (copy to {to})", self.name(from))))
+        let copied = self.backend.copy(&self.full_key(from)?, &self.full_key(to)?).await;
+        copied.map_err(|cause| cause.into_store_error(format!("{} (copy to {to})", self.name(from))))
     }
 
-    fn full(&self, key: &str) -> Result<String, StoreError> {
+    fn full_key(&self, key: &str) -> Result<String, StoreError> {
         let full = format!("{}{key}", self.prefix);
         check_key(&full).map_err(|reason| StoreError::invalid(self.name(key), reason))?;
         Ok(full)
@@ -208,9 +208,9 @@ impl Store {
         is_below
     }
 
-    fn failed(&self, key: &str, cause: Cause) -> StoreError {
-        let is_of_store = key.is_empty() || cause.kind == Kind::MissingStore;
-        cause.about(if is_of_store { self.to_string() } else { self.name(key) })
+    fn error_for_key(&self, key: &str, cause: BackendError) -> StoreError {
+        let is_of_store = key.is_empty() || cause.kind == StoreErrorKind::MissingStore;
+        cause.into_store_error(if is_of_store { self.to_string() } else { self.name(key) })
     }
 }
 

@@ -1,6 +1,6 @@
 //! Verifies the certificate of a store's server, and explains why a certificate is rejected.
 
-use crate::error::{Cause, Kind};
+use crate::error::{BackendError, StoreErrorKind};
 use hyper_rustls::HttpsConnectorBuilder;
 use hyper_rustls::builderstates::WantsSchemes;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -36,7 +36,7 @@ pub(crate) fn connector(
     let config = config.with_safe_default_protocol_versions().map_err(io::Error::other)?;
     let config = match ca_file {
         Some(file) => {
-            config.dangerous().with_custom_certificate_verifier(Arc::new(Trusted::read(file)?))
+            config.dangerous().with_custom_certificate_verifier(Arc::new(CaFileVerifier::read(file)?))
         }
         None => config.with_root_certificates(RootCertStore::empty()),
     };
@@ -47,14 +47,14 @@ pub(crate) fn connector(
 /// one of them as its own. This is needed because `openssl req -x509` marks a self-signed certificate as a CA, which
 /// webpki rejects for a server.
 #[derive(Debug)]
-pub struct Trusted {
+pub struct CaFileVerifier {
     certificates: Vec<CertificateDer<'static>>,
     webpki: Arc<WebPkiServerVerifier>,
     /// Whether the certificate must be for the host that was dialled.
     pub checks_name: bool,
 }
 
-impl Trusted {
+impl CaFileVerifier {
     fn read(file: &Path) -> io::Result<Self> {
         let certificates = CertificateDer::pem_file_iter(file).and_then(Iterator::collect);
         let trusted = certificates.map_err(|error| error.to_string()).and_then(Self::new);
@@ -83,7 +83,7 @@ impl Trusted {
     }
 }
 
-impl ServerCertVerifier for Trusted {
+impl ServerCertVerifier for CaFileVerifier {
     fn verify_server_cert(
         &self,
         own: &CertificateDer<'_>,
@@ -157,7 +157,7 @@ pub fn outdated_certificate(error: &CertificateError) -> Option<&'static str> {
 }
 
 /// Returns the cause if `error` is a TLS failure that retrying cannot fix.
-pub(crate) fn mismatch(server: &str, mut error: &(dyn Error + 'static)) -> Option<Cause> {
+pub(crate) fn permanent_tls_failure(server: &str, mut error: &(dyn Error + 'static)) -> Option<BackendError> {
     use CertificateError as Wrong;
     // `source` skips the error that an `io::Error` wraps.
     while let Some(inner) = error.downcast_ref::<io::Error>().and_then(io::Error::get_ref) {
@@ -166,14 +166,14 @@ pub(crate) fn mismatch(server: &str, mut error: &(dyn Error + 'static)) -> Optio
     let wrong = match error.downcast_ref::<rustls::Error>()? {
         rustls::Error::InvalidCertificate(wrong) => wrong,
         rustls::Error::InvalidMessage(rustls::InvalidMessage::InvalidContentType) => {
-            let cause = Cause::new(Kind::Misconfigured, format!("{server} does not speak TLS"));
-            return Some(cause.advice("check the endpoint's port, or begin it with http://"));
+            let cause = BackendError::new(StoreErrorKind::Misconfigured, format!("{server} does not speak TLS"));
+            return Some(cause.with_advice("check the endpoint's port, or begin it with http://"));
         }
         _ => return None,
     };
     if let Some(defect) = outdated_certificate(wrong) {
         let reason = format!("the certificate of {server} {defect}");
-        return Some(Cause::new(Kind::Misconfigured, reason).advice(REISSUE_ADVICE));
+        return Some(BackendError::new(StoreErrorKind::Misconfigured, reason).with_advice(REISSUE_ADVICE));
     }
     let (what, advice) = match wrong {
         Wrong::UnknownIssuer | Wrong::BadSignature => {
@@ -193,5 +193,5 @@ pub(crate) fn mismatch(server: &str, mut error: &(dyn Error + 'static)) -> Optio
         _ => (format!("cannot be used: {wrong}"), "give the server another certificate"),
     };
     let reason = format!("the certificate of {server} {what}");
-    Some(Cause::new(Kind::Misconfigured, reason).advice(advice))
+    Some(BackendError::new(StoreErrorKind::Misconfigured, reason).with_advice(advice))
 }

@@ -1,7 +1,7 @@
 //! The HTTP client that `object_store` uses: hyper and rustls, with timeouts and size limits.
 
-use crate::error::{Cause, Kind, sources};
-use crate::patience::silence_max;
+use crate::error::{BackendError, StoreErrorKind, sources};
+use crate::patience::current_idle_timeout;
 use crate::{READ_BYTES_MAX, tls};
 use bytes::Bytes;
 use http::Response;
@@ -35,7 +35,7 @@ const IDLE_MAX: Duration = Duration::from_secs(15);
 const IDLE_CONNECTIONS_MAX: usize = 16;
 
 #[derive(Clone)]
-pub(crate) struct Transport(Client<HttpsConnector<connect::HttpConnector>, Pieces>);
+pub(crate) struct Transport(Client<HttpsConnector<connect::HttpConnector>, ProgressTrackingBody>);
 
 impl Transport {
     /// Creates a client. The machine needs trusted CAs only if `needs_tls` is set.
@@ -54,19 +54,19 @@ impl Transport {
     }
 
     /// Sends a request once, and returns the whole response, whatever its status.
-    pub async fn send(&self, request: HttpRequest) -> Result<Response<Bytes>, Cause> {
+    pub async fn send(&self, request: HttpRequest) -> Result<Response<Bytes>, BackendError> {
         let server = request.uri().authority().map(ToString::to_string).unwrap_or_default();
         let buffered = request.body().content_length() as u64 / SENT_BYTES_PER_SECOND_MIN;
-        let limit = silence_max() + silence_max().min(Duration::from_secs(buffered));
+        let limit = current_idle_timeout() + current_idle_timeout().min(Duration::from_secs(buffered));
         let sent_at = Arc::new(Mutex::new(Instant::now()));
-        let pieces = |body| Pieces { body, rest: Bytes::new(), sent_at: Arc::clone(&sent_at) };
+        let pieces = |body| ProgressTrackingBody { body, rest: Bytes::new(), sent_at: Arc::clone(&sent_at) };
         let mut response = pin!(self.0.request(request.map(pieces)));
         let response = loop {
             let end = *sent_at.lock() + limit;
             match timeout_at(end, &mut response).await {
-                Ok(response) => break response.map_err(|error| broken(&server, &error))?,
+                Ok(response) => break response.map_err(|error| connection_error(&server, &error))?,
                 Err(_) if *sent_at.lock() + limit > end => {}
-                Err(_) => return Err(silent(&server)),
+                Err(_) => return Err(timeout_error(&server)),
             }
         };
         let (head, body) = response.into_parts();
@@ -91,13 +91,13 @@ impl HttpConnector for Connector {
 }
 
 /// A request body that records when the connection last accepted a piece of it.
-struct Pieces {
+struct ProgressTrackingBody {
     body: HttpRequestBody,
     rest: Bytes,
     sent_at: Arc<Mutex<Instant>>,
 }
 
-impl Body for Pieces {
+impl Body for ProgressTrackingBody {
     type Data = Bytes;
     type Error = HttpError;
 
@@ -125,14 +125,14 @@ impl Body for Pieces {
     }
 }
 
-async fn collect(server: &str, mut body: Incoming) -> Result<Bytes, Cause> {
+async fn collect(server: &str, mut body: Incoming) -> Result<Bytes, BackendError> {
     let check = |bytes: u64| match bytes {
         0..=READ_BYTES_MAX => Ok(bytes as usize),
-        _ => Err(Cause::too_large()),
+        _ => Err(BackendError::too_large()),
     };
-    let (mut bytes, limit) = (Vec::with_capacity(check(body.size_hint().lower())?), silence_max());
-    while let Some(frame) = timeout(limit, body.frame()).await.map_err(|_| silent(server))? {
-        if let Some(data) = frame.map_err(|error| broken(server, &error))?.data_ref() {
+    let (mut bytes, limit) = (Vec::with_capacity(check(body.size_hint().lower())?), current_idle_timeout());
+    while let Some(frame) = timeout(limit, body.frame()).await.map_err(|_| timeout_error(server))? {
+        if let Some(data) = frame.map_err(|error| connection_error(server, &error))?.data_ref() {
             check((bytes.len() + data.len()) as u64)?;
             bytes.extend_from_slice(data);
         }
@@ -140,13 +140,13 @@ async fn collect(server: &str, mut body: Incoming) -> Result<Bytes, Cause> {
     Ok(bytes.into())
 }
 
-fn silent(server: &str) -> Cause {
-    Cause::new(Kind::Unavailable, format!("{server} did not answer in time"))
+fn timeout_error(server: &str) -> BackendError {
+    BackendError::new(StoreErrorKind::Unavailable, format!("{server} did not answer in time"))
 }
 
-fn broken(server: &str, error: &(dyn Error + 'static)) -> Cause {
-    sources(error).find_map(|error| tls::mismatch(server, error)).unwrap_or_else(|| {
+fn connection_error(server: &str, error: &(dyn Error + 'static)) -> BackendError {
+    sources(error).find_map(|error| tls::permanent_tls_failure(server, error)).unwrap_or_else(|| {
         let deepest = sources(error).last().unwrap_or(error);
-        Cause::new(Kind::Unavailable, format!("no answer from {server}: {deepest}"))
+        BackendError::new(StoreErrorKind::Unavailable, format!("no answer from {server}: {deepest}"))
     })
 }

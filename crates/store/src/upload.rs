@@ -2,7 +2,7 @@
 
 use crate::StoreError;
 use crate::backend::Writer;
-use crate::error::{Cause, Kind};
+use crate::error::{BackendError, StoreErrorKind};
 use bytes::Bytes;
 use std::{fmt, mem};
 
@@ -29,7 +29,7 @@ impl Upload {
             if self.buffered_bytes == part_bytes {
                 self.is_broken = true;
                 let written = self.writer.write(mem::take(&mut self.part)).await;
-                written.map_err(|cause| cause.about(self.name.clone()))?;
+                written.map_err(|cause| cause.into_store_error(self.name.clone()))?;
                 (self.is_broken, self.buffered_bytes) = (false, 0);
             }
             let piece = bytes.split_to(bytes.len().min(part_bytes - self.buffered_bytes));
@@ -42,7 +42,7 @@ impl Upload {
     /// Makes the object visible and durable. After a failure, the object is either complete or absent.
     pub async fn finish(mut self) -> Result<(), StoreError> {
         self.check()?;
-        self.writer.finish(self.part).await.map_err(|cause| cause.about(self.name))
+        self.writer.finish(self.part).await.map_err(|cause| cause.into_store_error(self.name))
     }
 
     /// Discards what was written.
@@ -50,8 +50,8 @@ impl Upload {
 
     fn check(&self) -> Result<(), StoreError> {
         if self.is_broken {
-            let cause = Cause::new(Kind::Unavailable, "an earlier write of this upload failed");
-            return Err(cause.about(self.name.clone()));
+            let cause = BackendError::new(StoreErrorKind::Unavailable, "an earlier write of this upload failed");
+            return Err(cause.into_store_error(self.name.clone()));
         }
         Ok(())
     }

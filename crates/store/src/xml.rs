@@ -19,8 +19,8 @@ pub fn listing_page(document: &str) -> Option<String> {
     {
         return None;
     }
-    let objects = retained(document, "Contents", |entry| is_ours(entry, "Key", ""))?;
-    retained(&objects, "CommonPrefixes", |entry| is_ours(entry, "Prefix", "/"))
+    let objects = retain_elements(document, "Contents", |entry| is_ours(entry, "Key", ""))?;
+    retain_elements(&objects, "CommonPrefixes", |entry| is_ours(entry, "Prefix", "/"))
 }
 
 /// Returns the text of the first element with this name, or an empty string if there is none.
@@ -47,7 +47,7 @@ pub(crate) fn root(document: &str) -> Option<&str> {
 }
 
 /// Returns the document without the `name` elements whose content `keeps` rejects.
-fn retained(mut rest: &str, name: &str, keeps: impl Fn(&str) -> bool) -> Option<String> {
+fn retain_elements(mut rest: &str, name: &str, keeps: impl Fn(&str) -> bool) -> Option<String> {
     let (open, close) = (format!("<{name}>"), format!("</{name}>"));
     let mut kept = String::with_capacity(rest.len());
     while let Some((before, entry)) = rest.split_once(&open) {

@@ -5,7 +5,7 @@ use super::properties::{self, Properties, jaas_options};
 use super::{KafkaError, KafkaFault};
 use duramen_metadata::access::scram::Scram;
 use duramen_model::strip_bom;
-use duramen_store::{Trusted, outdated_certificate};
+use duramen_store::{CaFileVerifier, outdated_certificate};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
@@ -168,7 +168,7 @@ fn tls(properties: &mut Properties) -> Result<ClientConfig, String> {
             all
         }
     };
-    let mut trusted = Trusted::new(authorities).map_err(|why| {
+    let mut trusted = CaFileVerifier::new(authorities).map_err(|why| {
         format!("the trust store cannot be used, so name one in ssl.truststore.location: {why}")
     })?;
     trusted.checks_name =

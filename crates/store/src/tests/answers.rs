@@ -2,7 +2,7 @@
 
 use super::{keys, open, with_keys};
 use crate::backend::Backend;
-use crate::s3::Bucket;
+use crate::s3::BucketBackend;
 use crate::{Patience, Store, StoreOptions};
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -18,13 +18,13 @@ const SILENCE: &str = "";
 
 /// A mock server. Each canned response consists of a status, header lines, an empty line and the body. The last
 /// response repeats.
-struct Server {
+struct CannedResponseServer {
     url: String,
     /// The head of each request, in lower case.
     seen: Arc<Mutex<Vec<String>>>,
 }
 
-impl Server {
+impl CannedResponseServer {
     fn new(answers: &[&str]) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
@@ -94,7 +94,7 @@ async fn each_rejection_names_its_own_cause_and_only_passing_ones_are_repeated()
         ("404", "NoSuchKey", "", "no such object"),
         ("404", "NoSuchBucket", "", "the bucket does not exist"),
     ] {
-        let server = Server::new(&[&error("503", "SlowDown", ""), &error(status, code, message)]);
+        let server = CannedResponseServer::new(&[&error("503", "SlowDown", ""), &error(status, code, message)]);
         let failure = server.store(60).get("k").await.unwrap_err();
         let said = format!("{failure} {failure:?}");
         assert!(said.contains(cause) && !said.contains("hunter"), "{said}");
@@ -112,7 +112,7 @@ async fn a_page_with_status_200_is_no_listing_no_object_and_no_confirmation() {
         "<ListBucketResult><IsTruncated>true</IsTruncated></ListBucketResult>",
         "<ListBucketResult><Name>b</Name>",
     ] {
-        let store = Server::new(&[&format!("{STORED}\n{page}")]).store(0);
+        let store = CannedResponseServer::new(&[&format!("{STORED}\n{page}")]).store(0);
         for outcome in [
             store.list("").await.map(drop),
             store.get("k").await.map(drop),
@@ -123,7 +123,7 @@ async fn a_page_with_status_200_is_no_listing_no_object_and_no_confirmation() {
             assert!(outcome.as_ref().is_err_and(|it| it.is_unavailable()), "{page}: {outcome:?}");
         }
     }
-    assert!(Server::new(&["200"]).store(0).list("").await.is_err());
+    assert!(CannedResponseServer::new(&["200"]).store(0).list("").await.is_err());
 }
 
 #[tokio::test]
@@ -135,12 +135,12 @@ async fn foreign_keys_are_left_out_of_a_listing() {
     let all =
         ["a//b", "a/../b", "a/.", "a/&#x1;", "a/&#0;", "a/\tb", "a/folder/", "/a/b", "a/x&amp;y"];
     let page = format!("200\n\n<ListBucketResult>{}</ListBucketResult>", all.map(entry).concat());
-    assert_eq!(keys(&Server::new(&[&page]).store(0), "a").await, ["a/x&y"]);
+    assert_eq!(keys(&CannedResponseServer::new(&[&page]).store(0), "a").await, ["a/x&y"]);
 }
 
 #[tokio::test]
 async fn a_large_upload_is_one_request_that_is_repeated_after_silence() {
-    let server = Server::new(&[SILENCE, STORED]);
+    let server = CannedResponseServer::new(&[SILENCE, STORED]);
     let patience =
         Patience::default().with_times(Duration::from_secs(60), Duration::from_millis(500));
     server.store(0).with_patience(patience).put("k", vec![1; 9 << 20].into()).await.unwrap();
@@ -151,7 +151,7 @@ async fn a_large_upload_is_one_request_that_is_repeated_after_silence() {
 #[tokio::test]
 async fn uploads_have_a_checksum_unless_the_server_rejects_it() {
     let (lacks, demands) = (error("501", "NotImplemented", ""), error("400", "X", "Content-MD5"));
-    let server = Server::new(&[STORED, &lacks, STORED, STORED, &demands, STORED]);
+    let server = CannedResponseServer::new(&[STORED, &lacks, STORED, STORED, &demands, STORED]);
     let store = server.store(0);
     for _ in 0..4 {
         store.put("k", "text".into()).await.unwrap();
@@ -161,7 +161,7 @@ async fn uploads_have_a_checksum_unless_the_server_rejects_it() {
 
 #[tokio::test]
 async fn a_redirect_is_followed_with_a_new_signature_and_a_delete_marker_is_noticed() {
-    let server = Server::new(&["307\nlocation: URL/c/k", STORED, "204\nx-amz-delete-marker: true"]);
+    let server = CannedResponseServer::new(&["307\nlocation: URL/c/k", STORED, "204\nx-amz-delete-marker: true"]);
     let store = server.store(0);
     store.put("k", "text".into()).await.unwrap();
     assert_eq!(server.seen("put /c/k"), [false, true]);
@@ -177,15 +177,15 @@ async fn a_redirect_is_followed_with_a_new_signature_and_a_delete_marker_is_noti
 }
 
 /// Stores an object with a role's credentials. `machine` always serves as the metadata address.
-async fn put_as_role(machine: &Server, variables: &[(&str, &str)]) -> Result<(), String> {
-    let server = Server::new(&[STORED]);
+async fn put_as_role(machine: &CannedResponseServer, variables: &[(&str, &str)]) -> Result<(), String> {
+    let server = CannedResponseServer::new(&[STORED]);
     let endpoint = Some(server.url.as_str().into());
     let options = StoreOptions { endpoint, cloud_role: true, ..StoreOptions::default() };
     let all = [variables, &[("AWS_EC2_METADATA_SERVICE_ENDPOINT", machine.url.as_str())]].concat();
     let variable = |name: &str| all.iter().find(|it| it.0 == name).map(|it| it.1.to_owned());
-    let bucket = Bucket::new("b", &options, &variable).map_err(|cause| cause.to_string())?;
+    let bucket = BucketBackend::new("b", &options, &variable).map_err(|cause| cause.to_string())?;
     let stored = Arc::new(bucket).writer("k".into()).finish(Vec::new()).await;
-    stored.map_err(|cause| cause.about(String::new()).to_string())?;
+    stored.map_err(|cause| cause.into_store_error(String::new()).to_string())?;
     assert_eq!(server.seen("credential=role/"), [true]);
     Ok(())
 }
@@ -195,16 +195,16 @@ async fn a_container_gets_its_own_keys_and_never_those_of_the_machine() {
     const URI: &str = "AWS_CONTAINER_CREDENTIALS_FULL_URI";
     const TOKEN: &str = "AWS_CONTAINER_AUTHORIZATION_TOKEN";
     let (keys, file) = (format!("200\n\n{KEYS}"), tempfile::NamedTempFile::new().unwrap());
-    let machine = Server::new(&["200\n\ntoken\n", "200\n\nrole\n", &keys]);
+    let machine = CannedResponseServer::new(&["200\n\ntoken\n", "200\n\nrole\n", &keys]);
     std::fs::write(&file, "secret\n").unwrap();
     let in_file = ("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE", file.path().to_str().unwrap());
     for (token, is_sent) in [((TOKEN, "secret"), true), (in_file, true), (("", ""), false)] {
-        let container = Server::new(&[&keys]);
+        let container = CannedResponseServer::new(&[&keys]);
         put_as_role(&machine, &[(URI, &container.url), token]).await.unwrap();
         assert_eq!(container.seen("authorization: secret\r"), [is_sent]);
     }
     let (refusing, garbled) =
-        (Server::new(&["403"]), Server::new(&[&keys.replace("ROLE", "a\\nb")]));
+        (CannedResponseServer::new(&["403"]), CannedResponseServer::new(&[&keys.replace("ROLE", "a\\nb")]));
     for (variables, cause) in [
         ([(URI, refusing.url.as_str()), (TOKEN, "x")], "no keys from the container's"),
         ([(URI, &garbled.url), (TOKEN, "x")], "no usable keys"),
