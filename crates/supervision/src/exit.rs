@@ -109,7 +109,7 @@ impl fmt::Debug for PanicTrace {
     }
 }
 
-struct Note {
+struct PanicCapture {
     location: String,
     backtrace: PanicTrace,
 }
@@ -117,7 +117,7 @@ struct Note {
 thread_local! {
     /// The number of supervised calls on this thread's stack.
     static SUPERVISED: Cell<u32> = const { Cell::new(0) };
-    static LAST: RefCell<Option<Note>> = const { RefCell::new(None) };
+    static LAST: RefCell<Option<PanicCapture>> = const { RefCell::new(None) };
 }
 
 /// Installs the panic hook, once per process. The hook records panics in supervised code so that the tree can log each
@@ -132,7 +132,7 @@ pub(super) fn install_hook() {
             }
             let location = info.location().map(ToString::to_string).unwrap_or_default();
             let backtrace = PanicTrace(Arc::new(Backtrace::force_capture()));
-            LAST.with_borrow_mut(|last| *last = Some(Note { location, backtrace }));
+            LAST.with_borrow_mut(|last| *last = Some(PanicCapture { location, backtrace }));
         }));
     });
 }

@@ -12,12 +12,12 @@ use std::time::{Duration, Instant};
 /// The fence of one partition. It outlives the partition's writers.
 #[derive(Debug, Default)]
 pub struct Fence {
-    state: Mutex<State>,
+    state: Mutex<FenceState>,
     released: Condvar,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct FenceState {
     /// The newest generation that has advanced the fence. Older generations are rejected.
     current: u64,
     /// The generation that holds guards, which `held` counts. Two generations never hold guards at the same time.
@@ -69,7 +69,7 @@ impl Fence {
         self: &Arc<Self>,
         generation: u64,
         wait: Duration,
-    ) -> Result<FencePass, FenceError> {
+    ) -> Result<FenceToken, FenceError> {
         let mut state = self.state.lock();
         if generation <= state.current {
             return Err(FenceError::Fenced { generation, current: state.current });
@@ -86,7 +86,7 @@ impl Fence {
         if state.current != generation {
             return Err(FenceError::Fenced { generation, current: state.current });
         }
-        Ok(FencePass { fence: Arc::clone(self), generation })
+        Ok(FenceToken { fence: Arc::clone(self), generation })
     }
 
     /// Acquires a guard for one call that modifies the disk. Prefer [`FencePass::enter`] if you have a token.
@@ -111,12 +111,12 @@ impl Fence {
 
 /// A token that proves that a generation has advanced the fence. The writer keeps it.
 #[derive(Debug, Clone)]
-pub struct FencePass {
+pub struct FenceToken {
     fence: Arc<Fence>,
     generation: u64,
 }
 
-impl FencePass {
+impl FenceToken {
     /// Returns the generation that this token was issued to.
     pub fn generation(&self) -> u64 {
         self.generation

@@ -6,9 +6,9 @@
 
 use super::env::{ActorEnv, Child};
 use super::exit::contain;
-use super::run::{Inbox, Input};
+use super::run::{Inbox, TreeInput};
 use super::shard::{ActorThread, Shard};
-use super::slot::{Account, Live, Slot, run_as};
+use super::slot::{InFlightAccount, LiveInstance, Slot, run_as};
 use super::{ActorRef, Admission, ExitReason, Load};
 use actix::dev::ContextFut;
 use actix::fut::{ActorStreamExt, wrap_stream};
@@ -45,7 +45,7 @@ pub enum Fault {
 
 /// A control message from the tree to an instance. At most one stop, one ping and the faults that tests inject are ever
 /// queued.
-pub(super) enum Control {
+pub(super) enum InstanceControl {
     Stop,
     Ping(u64),
     Inject(Fault),
@@ -53,15 +53,15 @@ pub(super) enum Control {
 
 /// The state of an instance that both the instance and the tree write to.
 pub(super) struct InstanceState {
-    pub(super) account: Arc<Account>,
+    pub(super) account: Arc<InFlightAccount>,
     // Both fields are boxed because they stay empty until the instance exits.
     reason: Mutex<Option<Box<ExitReason>>>,
-    last: Mutex<Option<Box<LastReading>>>,
+    last: Mutex<Option<Box<FinalInstanceStats>>>,
 }
 
 /// The final statistics of an instance, saved because its exit clears them.
 #[derive(Debug, Clone, Default)]
-pub(super) struct LastReading {
+pub(super) struct FinalInstanceStats {
     pub(super) reading: Reading,
     pub(super) in_flight: usize,
 }
@@ -73,14 +73,14 @@ impl InstanceState {
     }
 
     /// Saves the current statistics, unless they have already been saved.
-    pub(super) fn save_reading(&self, recorder: &Recorder) {
+    pub(super) fn save_final_stats(&self, recorder: &Recorder) {
         self.last.lock().get_or_insert_with(|| {
             let (reading, in_flight) = (recorder.reading(), self.account.in_flight());
-            Box::new(LastReading { reading, in_flight })
+            Box::new(FinalInstanceStats { reading, in_flight })
         });
     }
 
-    pub(super) fn last(&self) -> Option<LastReading> {
+    pub(super) fn final_stats(&self) -> Option<FinalInstanceStats> {
         self.last.lock().as_deref().cloned()
     }
 
@@ -91,27 +91,27 @@ impl InstanceState {
 
 /// Progress indicators that other threads can read.
 #[derive(Default)]
-pub(super) struct Progress {
+pub(super) struct ProgressCounters {
     pub(super) answered: AtomicU64,
     pub(super) polls: AtomicU64,
     pub(super) in_poll: AtomicBool,
     pub(super) thread_polls: Arc<AtomicU64>,
 }
 
-impl Progress {
-    fn enter(&self) -> InPoll<'_> {
+impl ProgressCounters {
+    fn enter(&self) -> PollGuard<'_> {
         self.polls.fetch_add(1, Ordering::AcqRel);
         self.thread_polls.fetch_add(1, Ordering::AcqRel);
         self.in_poll.store(true, Ordering::Release);
-        InPoll { progress: self }
+        PollGuard { progress: self }
     }
 }
 
-struct InPoll<'a> {
-    progress: &'a Progress,
+struct PollGuard<'a> {
+    progress: &'a ProgressCounters,
 }
 
-impl Drop for InPoll<'_> {
+impl Drop for PollGuard<'_> {
     fn drop(&mut self) {
         self.progress.in_poll.store(false, Ordering::Release);
     }
@@ -120,16 +120,16 @@ impl Drop for InPoll<'_> {
 /// The handle through which the tree controls an instance.
 pub(super) struct InstanceHandle {
     pub(super) generation: u64,
-    pub(super) control: mpsc::UnboundedSender<Control>,
+    pub(super) control: mpsc::UnboundedSender<InstanceControl>,
     pub(super) kill: Option<oneshot::Sender<()>>,
     pub(super) state: Arc<InstanceState>,
-    pub(super) progress: Arc<Progress>,
+    pub(super) progress: Arc<ProgressCounters>,
     /// The thread that the instance runs on, if that thread can be abandoned.
     pub(super) thread: Option<(Arc<Shard>, u64)>,
 }
 
 /// A type-erased child that the tree can start.
-pub(super) trait Runner: Send {
+pub(super) trait ChildRunner: Send {
     /// Starts an instance; its exit is sent to the inbox.
     fn start(&self, id: u64, generation: u64, inbox: &Inbox, logger: &Logger) -> InstanceHandle;
     /// Makes an instance unreachable.
@@ -146,7 +146,7 @@ pub(super) struct TypedRunner<A: Child> {
     pub(super) factory: Arc<Factory<A>>,
 }
 
-impl<A: Child> Runner for TypedRunner<A> {
+impl<A: Child> ChildRunner for TypedRunner<A> {
     #[allow(clippy::disallowed_methods, reason = "an actor, whose exit the tree is told")]
     fn start(&self, id: u64, generation: u64, inbox: &Inbox, logger: &Logger) -> InstanceHandle {
         let host = match &self.thread {
@@ -158,11 +158,11 @@ impl<A: Child> Runner for TypedRunner<A> {
             Some((shard, _)) => shard.polls(),
         };
         let state = Arc::new(InstanceState {
-            account: Account::open(),
+            account: InFlightAccount::open(),
             reason: Mutex::new(None),
             last: Mutex::new(None),
         });
-        let progress = Arc::new(Progress { thread_polls: polls, ..Progress::default() });
+        let progress = Arc::new(ProgressCounters { thread_polls: polls, ..ProgressCounters::default() });
         // tokio's channel preallocates room for 32 messages, which would be wasted on a thousand idle actors.
         let (control, received) = mpsc::unbounded();
         let (kill, killed) = oneshot::channel();
@@ -217,7 +217,7 @@ impl<A: Child> Drop for ExitGuard<A> {
     fn drop(&mut self) {
         self.slot.retract(self.generation);
         self.state.account.close();
-        self.inbox.send(Input::Exited {
+        self.inbox.send(TreeInput::Exited {
             id: self.id,
             generation: self.generation,
             reason: self.state.reason(),
@@ -229,9 +229,9 @@ impl<A: Child> Drop for ExitGuard<A> {
 struct InstanceInit<A: Child> {
     exit_guard: ExitGuard<A>,
     mailbox: Arc<Mailbox>,
-    control: mpsc::UnboundedReceiver<Control>,
+    control: mpsc::UnboundedReceiver<InstanceControl>,
     killed: oneshot::Receiver<()>,
-    progress: Arc<Progress>,
+    progress: Arc<ProgressCounters>,
     factory: Arc<Factory<A>>,
     mailbox_len_max: usize,
     logger: Logger,
@@ -260,7 +260,7 @@ impl<A: Child> InstanceInit<A> {
             logger,
         } = self;
         let state = Arc::clone(&exit_guard.state);
-        let bounds = Bounds {
+        let bounds = InstanceLimits {
             account: Arc::clone(&state.account),
             admission: exit_guard.slot.admission,
             mailbox_len_max,
@@ -298,7 +298,7 @@ impl<A: Child> InstanceInit<A> {
             }
             Ok((addr, actor)) => {
                 let (generation, account) = (exit_guard.generation, Arc::clone(&state.account));
-                exit_guard.slot.publish(Live { generation, addr, account, mailbox });
+                exit_guard.slot.publish(LiveInstance { generation, addr, account, mailbox });
                 let (actor, killed) = (Some(actor), Some(killed));
                 Some(Instance { actor, killed, progress, begun: false, exit_guard })
             }
@@ -307,14 +307,14 @@ impl<A: Child> InstanceInit<A> {
 }
 
 /// The limits for requests to one instance.
-struct Bounds {
-    account: Arc<Account>,
+struct InstanceLimits {
+    account: Arc<InFlightAccount>,
     admission: Admission,
     mailbox_len_max: usize,
 }
 
-impl Bounds {
-    fn fill<A: Child>(&self, what: Load, time: Duration, ctx: &mut Context<A>) {
+impl InstanceLimits {
+    fn inject_overload<A: Child>(&self, what: Load, time: Duration, ctx: &mut Context<A>) {
         let Admission { messages_max, bytes_max } = self.admission;
         let injected = match what {
             Load::Messages => self.account.inject_load(messages_max, 0),
@@ -332,13 +332,13 @@ impl Bounds {
     }
 }
 
-fn apply<A: Child>(control: Control, ctx: &mut Context<A>, progress: &Progress, bounds: &Bounds) {
+fn apply<A: Child>(control: InstanceControl, ctx: &mut Context<A>, progress: &ProgressCounters, bounds: &InstanceLimits) {
     match control {
-        Control::Stop | Control::Inject(Fault::Exit) => ctx.stop(),
-        Control::Ping(number) => progress.answered.store(number, Ordering::Release),
-        Control::Inject(Fault::Panic(text)) => panic!("{text}"),
-        Control::Inject(Fault::Hang(time)) => std::thread::sleep(time),
-        Control::Inject(Fault::Fill { what, time }) => bounds.fill(what, time, ctx),
+        InstanceControl::Stop | InstanceControl::Inject(Fault::Exit) => ctx.stop(),
+        InstanceControl::Ping(number) => progress.answered.store(number, Ordering::Release),
+        InstanceControl::Inject(Fault::Panic(text)) => panic!("{text}"),
+        InstanceControl::Inject(Fault::Hang(time)) => std::thread::sleep(time),
+        InstanceControl::Inject(Fault::Fill { what, time }) => bounds.inject_overload(what, time, ctx),
     }
 }
 
@@ -347,14 +347,14 @@ struct Instance<A: Child> {
     /// Boxed because the instance is moved, which would otherwise take the actor's size twice.
     actor: Option<Box<ContextFut<A, Context<A>>>>,
     killed: Option<oneshot::Receiver<()>>,
-    progress: Arc<Progress>,
+    progress: Arc<ProgressCounters>,
     begun: bool,
     /// This must be the last field, so that it is dropped last.
     exit_guard: ExitGuard<A>,
 }
 
 impl<A: Child> Instance<A> {
-    fn ends(&mut self, reason: ExitReason) -> Poll<()> {
+    fn exit_with(&mut self, reason: ExitReason) -> Poll<()> {
         let reason = self.drop_actor(reason);
         self.exit_guard.state.set_reason(reason);
         Poll::Ready(())
@@ -376,7 +376,7 @@ impl<A: Child> Instance<A> {
     /// inconsistent.
     fn drop_actor(&mut self, reason: ExitReason) -> ExitReason {
         let Some(mut actor) = self.actor.take() else { return reason };
-        self.exit_guard.state.save_reading(self.exit_guard.slot.state.recorder());
+        self.exit_guard.state.save_final_stats(self.exit_guard.slot.state.recorder());
         let dropped = contain(|| {
             if reason.is_crash() {
                 actor.ctx().terminate();
@@ -401,17 +401,17 @@ impl<A: Child> Future for Instance<A> {
         let progress = Arc::clone(&this.progress);
         let _in = progress.enter();
         if this.is_killed(cx) {
-            return this.ends(ExitReason::Killed);
+            return this.exit_with(ExitReason::Killed);
         }
-        let Some(actor) = &mut this.actor else { return this.ends(ExitReason::Killed) };
+        let Some(actor) = &mut this.actor else { return this.exit_with(ExitReason::Killed) };
         match contain(|| Pin::new(actor).poll(cx)) {
-            Ok(Poll::Ready(())) => this.ends(ExitReason::Normal),
-            Err(reason) => this.ends(reason),
+            Ok(Poll::Ready(())) => this.exit_with(ExitReason::Normal),
+            Err(reason) => this.exit_with(reason),
             Ok(Poll::Pending) => {
                 if !this.begun {
                     this.begun = true;
                     let (id, generation) = (this.exit_guard.id, this.exit_guard.generation);
-                    this.exit_guard.inbox.send(Input::Started { id, generation });
+                    this.exit_guard.inbox.send(TreeInput::Started { id, generation });
                 }
                 Poll::Pending
             }

@@ -3,7 +3,7 @@
 
 use super::env::Child;
 use super::reply::{Pending, Reply};
-use super::slot::{Live, Permit, Slot};
+use super::slot::{LiveInstance, Permit, Slot};
 use super::status::State;
 use super::{ActorPath, Admission, AskError, Envelope, Load, Receives, Refused};
 use actix::prelude::SendError;
@@ -46,7 +46,7 @@ impl<A: Child> ActorRef<A> {
     /// # Errors
     /// Fails if the actor is not running or has too many requests in progress.
     pub fn admit(&self, bytes: usize) -> Result<Permit, Refused> {
-        self.slot.reach(false, |live| {
+        self.slot.with_instance(false, |live| {
             live.account
                 .admit(bytes, self.slot.admission)
                 .map_err(|what| self.slot.state.overloaded(what))
@@ -70,11 +70,11 @@ impl<A: Child> ActorRef<A> {
     where
         A: Receives<M>,
     {
-        self.slot.reach(false, |live| {
+        self.slot.with_instance(false, |live| {
             let envelope = Envelope::seal(message, &live.mailbox);
             live.addr.try_send(envelope).map_err(|error| match error {
                 SendError::Full(_) => self.slot.state.overloaded(Load::Mailbox),
-                SendError::Closed(_) => self.slot.state.refusal(),
+                SendError::Closed(_) => self.slot.state.current_rejection(),
             })
         })
     }
@@ -92,9 +92,9 @@ impl<A: Child> ActorRef<A> {
     where
         A: Receives<M>,
     {
-        self.slot.reach(true, |live| {
+        self.slot.with_instance(true, |live| {
             if live.account.has_ended() || !live.addr.connected() {
-                return Err(self.slot.state.refusal());
+                return Err(self.slot.state.current_rejection());
             }
             live.addr.do_send(Envelope::seal(message, &live.mailbox));
             Ok(())
@@ -127,8 +127,8 @@ impl<A: Child> ActorRef<A> {
     /// Returns whether messages of type `M` are being observed, so that bypassing the actor would be noticed. See
     /// `Recorder::is_watched`.
     pub fn is_watched<M: Mail>(&self) -> bool {
-        let watched = |live: &Live<A>| Ok(live.mailbox.recorder().is_watched(M::NAME));
-        self.slot.reach(false, watched).unwrap_or(true)
+        let watched = |live: &LiveInstance<A>| Ok(live.mailbox.recorder().is_watched(M::NAME));
+        self.slot.with_instance(false, watched).unwrap_or(true)
     }
 
     /// The actor's path.

@@ -1,7 +1,7 @@
 //! The two ends of a request's reply channel.
 
 use super::shard::thread_is_abandoned;
-use super::slot::{Account, Permit};
+use super::slot::{InFlightAccount, Permit};
 use super::{ActorPath, Admission, AskError};
 use std::fmt;
 use std::future::Future;
@@ -28,7 +28,7 @@ impl<R> Reply<R> {
     /// Creates a reply channel that no admission limit applies to, for tests and for calls within one actor.
     pub fn detached(path: ActorPath) -> (Self, Pending<R>) {
         let unlimited = Admission { messages_max: usize::MAX, bytes_max: usize::MAX };
-        let permit = Account::open().admit(0, unlimited).expect("an unlimited account has room");
+        let permit = InFlightAccount::open().admit(0, unlimited).expect("an unlimited account has room");
         Self::new(permit, path)
     }
 
@@ -62,7 +62,7 @@ impl<R> fmt::Debug for Reply<R> {
 #[must_use = "an answer that nobody awaits is lost"]
 pub struct Pending<R> {
     path: ActorPath,
-    account: Arc<Account>,
+    account: Arc<InFlightAccount>,
     answered: oneshot::Receiver<R>,
     key: Option<usize>,
 }

@@ -33,17 +33,17 @@ pub(super) fn thread_is_abandoned() -> bool {
 pub struct Shard {
     name: String,
     number: u32,
-    current: Mutex<Current>,
+    current: Mutex<CurrentShardThread>,
     abandoned: AtomicU64,
-    threads: Arc<Threads>,
+    threads: Arc<ShardThreadTracker>,
 }
 
-struct Current {
+struct CurrentShardThread {
     generation: u64,
-    thread: Option<Thread>,
+    thread: Option<ArbiterThread>,
 }
 
-struct Thread {
+struct ArbiterThread {
     arbiter: Arbiter,
     fence: Arc<AtomicBool>,
     /// The number of times a supervised task was polled on this thread.
@@ -61,7 +61,7 @@ impl Shard {
         Arc::new(Self {
             name: name.into(),
             number,
-            current: Mutex::new(Current { generation: 1, thread: None }),
+            current: Mutex::new(CurrentShardThread { generation: 1, thread: None }),
             abandoned: AtomicU64::new(0),
             threads: Arc::default(),
         })
@@ -89,7 +89,7 @@ impl Shard {
         let generation = current.generation;
         let thread = current.thread.get_or_insert_with(|| {
             let thread = start(&self.name, Arc::clone(&self.threads));
-            self.threads.note(&thread.fence);
+            self.threads.register(&thread.fence);
             thread
         });
         (generation, thread.arbiter.handle())
@@ -140,18 +140,18 @@ impl Shard {
 
 /// Tracks which threads of one or more shards are still running, including abandoned threads.
 #[derive(Clone, Debug, Default)]
-pub struct ShardThreads(Vec<Arc<Threads>>);
+pub struct ShardThreads(Vec<Arc<ShardThreadTracker>>);
 
 /// The threads of one shard.
 #[derive(Debug, Default)]
-struct Threads {
+struct ShardThreadTracker {
     fences: Mutex<Vec<Weak<AtomicBool>>>,
     /// The OS id of the newest thread, or 0 if unknown.
     newest: AtomicU32,
 }
 
-impl Threads {
-    fn note(&self, fence: &Arc<AtomicBool>) {
+impl ShardThreadTracker {
+    fn register(&self, fence: &Arc<AtomicBool>) {
         let mut fences = self.fences.lock();
         fences.retain(|fence| fence.strong_count() > 0);
         fences.push(Arc::downgrade(fence));
@@ -194,7 +194,7 @@ impl fmt::Debug for Shard {
     }
 }
 
-fn start(name: &str, threads: Arc<Threads>) -> Thread {
+fn start(name: &str, threads: Arc<ShardThreadTracker>) -> ArbiterThread {
     let arbiter = Arbiter::new();
     let fence = Arc::new(AtomicBool::new(false));
     let (mine, name) = (Arc::clone(&fence), name.to_owned());
@@ -203,7 +203,7 @@ fn start(name: &str, threads: Arc<Threads>) -> Thread {
         threads.newest.store(system_id().unwrap_or(0), Ordering::Relaxed);
         FENCE.with(|fence| fence.set(mine)).expect("a new thread has no fence yet");
     });
-    Thread { arbiter, fence, polls: Arc::default() }
+    ArbiterThread { arbiter, fence, polls: Arc::default() }
 }
 
 /// Returns the OS id of the calling thread.

@@ -46,7 +46,7 @@ impl Drop for RunningGuard {
 
 /// Requests in progress at one instance of an actor, and the waiting callers.
 #[derive(Default)]
-pub(super) struct Account {
+pub(super) struct InFlightAccount {
     /// An id that is unique within the process.
     instance_id: u64,
     messages: AtomicUsize,
@@ -57,10 +57,10 @@ pub(super) struct Account {
     closing: AtomicBool,
     /// Whether the instance was abandoned, so that its requests will never get a reply.
     ended: AtomicBool,
-    waiters: Mutex<Waiters>,
+    waiters: Mutex<WakerSlab>,
 }
 
-impl Account {
+impl InFlightAccount {
     pub(super) fn open() -> Arc<Self> {
         static NEXT_ID: AtomicU64 = AtomicU64::new(1);
         Arc::new(Self { instance_id: NEXT_ID.fetch_add(1, Ordering::Relaxed), ..Self::default() })
@@ -136,7 +136,7 @@ impl Account {
 
 /// See [`Account::inject_load`].
 pub(super) struct InjectedLoad {
-    account: Arc<Account>,
+    account: Arc<InFlightAccount>,
     messages: usize,
     bytes: usize,
 }
@@ -150,12 +150,12 @@ impl Drop for InjectedLoad {
 
 /// A slab of wakers, whose keys are reused.
 #[derive(Default)]
-struct Waiters {
+struct WakerSlab {
     wakers: Vec<Option<Waker>>,
     free: Vec<usize>,
 }
 
-impl Waiters {
+impl WakerSlab {
     fn put(&mut self, key: Option<usize>, waker: &Waker) -> usize {
         let key = key.or_else(|| self.free.pop()).unwrap_or(self.wakers.len());
         if key >= self.wakers.len() {
@@ -179,7 +179,7 @@ impl Waiters {
 /// A permit for one request in progress. It is sent inside the request, and releases its capacity when dropped.
 #[must_use = "a permit that is dropped admits nothing"]
 pub struct Permit {
-    account: Arc<Account>,
+    account: Arc<InFlightAccount>,
     bytes: usize,
 }
 
@@ -189,7 +189,7 @@ impl Permit {
         self.bytes
     }
 
-    pub(super) fn account(&self) -> &Arc<Account> {
+    pub(super) fn account(&self) -> &Arc<InFlightAccount> {
         &self.account
     }
 }
@@ -234,7 +234,7 @@ pub(super) struct SlotState {
     recorder: OnceLock<Arc<Recorder>>,
     lifecycle: Mutex<Lifecycle>,
     refused: AtomicU64,
-    account: ArcSwapOption<Account>,
+    account: ArcSwapOption<InFlightAccount>,
 }
 
 impl SlotState {
@@ -271,7 +271,7 @@ impl SlotState {
         self.refused.load(Ordering::Relaxed)
     }
 
-    pub(super) fn set_account(&self, account: Option<Arc<Account>>) {
+    pub(super) fn set_account(&self, account: Option<Arc<InFlightAccount>>) {
         self.account.store(account);
     }
 
@@ -284,7 +284,7 @@ impl SlotState {
     }
 
     /// Returns why a caller cannot be served now.
-    pub(super) fn refusal(&self) -> Refused {
+    pub(super) fn current_rejection(&self) -> Refused {
         self.refused.fetch_add(1, Ordering::Relaxed);
         let path = self.path.clone();
         match &self.lifecycle().state {
@@ -309,10 +309,10 @@ impl SlotState {
 }
 
 /// The handles through which callers reach one instance.
-pub(super) struct Live<A: Child> {
+pub(super) struct LiveInstance<A: Child> {
     pub(super) generation: u64,
     pub(super) addr: Addr<A>,
-    pub(super) account: Arc<Account>,
+    pub(super) account: Arc<InFlightAccount>,
     pub(super) mailbox: Arc<Mailbox>,
 }
 
@@ -320,7 +320,7 @@ pub(super) struct Live<A: Child> {
 pub(super) struct Slot<A: Child> {
     pub(super) state: Arc<SlotState>,
     pub(super) admission: Admission,
-    live: ArcSwapOption<Live<A>>,
+    live: ArcSwapOption<LiveInstance<A>>,
 }
 
 impl<A: Child> Slot<A> {
@@ -329,7 +329,7 @@ impl<A: Child> Slot<A> {
     }
 
     /// Makes an instance reachable, unless it has been superseded or abandoned.
-    pub(super) fn publish(&self, live: Live<A>) {
+    pub(super) fn publish(&self, live: LiveInstance<A>) {
         let (generation, account) = (live.generation, Arc::clone(&live.account));
         let live = Arc::new(live);
         self.live.rcu(|known| match known {
@@ -351,10 +351,10 @@ impl<A: Child> Slot<A> {
     }
 
     /// Calls `with` on the current instance. If `completing` is set, this includes an instance that is about to stop.
-    pub(super) fn reach<T>(
+    pub(super) fn with_instance<T>(
         &self,
         completing: bool,
-        with: impl FnOnce(&Live<A>) -> Result<T, Refused>,
+        with: impl FnOnce(&LiveInstance<A>) -> Result<T, Refused>,
     ) -> Result<T, Refused> {
         // An abandoned thread may resume, and nothing that it sends may be delivered.
         if thread_is_abandoned() {
@@ -362,7 +362,7 @@ impl<A: Child> Slot<A> {
         }
         match &*self.live.load() {
             Some(live) if completing || !live.account.is_closing() => with(live),
-            _ => Err(self.state.refusal()),
+            _ => Err(self.state.current_rejection()),
         }
     }
 }

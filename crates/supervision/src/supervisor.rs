@@ -2,9 +2,9 @@
 
 use super::exit::install_hook;
 use super::instance::TypedRunner;
-use super::run::{Command, Input, Tree};
+use super::run::{Command, TreeInput, Tree};
 use super::slot::Slot;
-use super::tree::Shared;
+use super::tree::SharedTreeState;
 use super::{
     ActorEnv, ActorPath, ActorRef, ActorThread, Child, ChildSpec, Kind, SupervisorSpec, TreeError,
     TreeHandle,
@@ -43,7 +43,7 @@ impl Default for Environment {
 /// if its supervisor is running. The handle is cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Supervisor {
-    pub(super) shared: Arc<Shared>,
+    pub(super) shared: Arc<SharedTreeState>,
     pub(super) id: u64,
     pub(super) path: ActorPath,
     /// Whether children added through this handle are vital: the supervisor escalates instead of quarantining them.
@@ -53,14 +53,14 @@ pub struct Supervisor {
 impl Supervisor {
     /// Creates the root of a new tree, without starting it.
     pub fn new(spec: SupervisorSpec, environment: Environment) -> Self {
-        let shared = Shared::new(environment);
+        let shared = SharedTreeState::new(environment);
         let path = ActorPath::root(&spec.name);
         let (id, slot_state) = shared
             .register(&path, None, Kind::Supervisor, spec.is_one_domain())
             .expect("the first name is free");
         let (parent, spec, is_vital) = (None, Box::new(spec), false);
         let command = Command::AddSupervisor { id, parent, spec, slot_state, is_vital };
-        shared.inbox.send(Input::Command(command));
+        shared.inbox.send(TreeInput::Command(command));
         Self { shared, id, path, adds_vital: false }
     }
 
@@ -89,7 +89,7 @@ impl Supervisor {
         let (id, slot_state) =
             self.shared.register(&path, parent, Kind::Supervisor, spec.is_one_domain())?;
         let spec = Box::new(spec);
-        self.shared.inbox.send(Input::Command(Command::AddSupervisor {
+        self.shared.inbox.send(TreeInput::Command(Command::AddSupervisor {
             id,
             parent,
             spec,
@@ -136,7 +136,7 @@ impl Supervisor {
         let (spec, runner) = (Box::new(spec), Box::new(runner));
         let is_vital = self.adds_vital;
         let command = Command::AddActor { id, parent, spec, slot_state, runner, is_vital };
-        self.shared.inbox.send(Input::Command(command));
+        self.shared.inbox.send(TreeInput::Command(command));
         Ok(actor)
     }
 

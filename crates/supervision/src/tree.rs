@@ -1,6 +1,6 @@
 //! The handle that inspects and controls a running tree, and waits for it to stop.
 
-use super::run::{Command, Inbox, Input};
+use super::run::{Command, Inbox, TreeInput};
 use super::slot::SlotState;
 use super::{
     ActorPath, Environment, Escalation, Event, EventKind, Fault, Kind, State, Supervisor, Tally,
@@ -19,22 +19,22 @@ const EVENTS_MAX: usize = 1024;
 
 /// The state of the whole tree.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) enum Stage {
+pub(super) enum TreePhase {
     Starting,
     Up,
     Over(Result<(), Escalation>),
 }
 
 /// The state that handles, references and the running tree share.
-pub(super) struct Shared {
+pub(super) struct SharedTreeState {
     pub(super) environment: Environment,
     pub(super) inbox: Inbox,
     /// Taken by the tree when it starts.
-    pub(super) unread: Mutex<Option<mpsc::UnboundedReceiver<Input>>>,
+    pub(super) unread: Mutex<Option<mpsc::UnboundedReceiver<TreeInput>>>,
     pub(super) registry: Mutex<Registry>,
     pub(super) events: broadcast::Sender<Event>,
     pub(super) tally: Mutex<Tally>,
-    pub(super) stage: watch::Sender<Stage>,
+    pub(super) stage: watch::Sender<TreePhase>,
     /// Held by the watchdog's thread.
     pub(super) watchdog: Mutex<Weak<AtomicU64>>,
     ids: AtomicU64,
@@ -43,11 +43,11 @@ pub(super) struct Shared {
 /// All actors and supervisors. A member is registered as soon as it is added, so that its name is reserved immediately.
 #[derive(Default)]
 pub(super) struct Registry {
-    members: BTreeMap<u64, Member>,
+    members: BTreeMap<u64, TreeMember>,
     by_path: HashMap<ActorPath, u64>,
 }
 
-pub(super) struct Member {
+pub(super) struct TreeMember {
     parent: Option<u64>,
     kind: Kind,
     /// Whether its children are quarantined together.
@@ -67,7 +67,7 @@ impl Registry {
     }
 }
 
-impl Shared {
+impl SharedTreeState {
     pub(super) fn new(environment: Environment) -> Arc<Self> {
         // The channel is unbounded, but its traffic is limited to one start and one exit per instance, plus operators'
         // commands.
@@ -79,7 +79,7 @@ impl Shared {
             registry: Mutex::default(),
             events: broadcast::channel(EVENTS_MAX).0,
             tally: Mutex::default(),
-            stage: watch::channel(Stage::Starting).0,
+            stage: watch::channel(TreePhase::Starting).0,
             watchdog: Mutex::default(),
             ids: AtomicU64::new(1),
         })
@@ -103,7 +103,7 @@ impl Shared {
             SlotState::new(path.clone(), Arc::clone(clock), hub)
         };
         registry.by_path.insert(path.clone(), id);
-        let member = Member { parent, kind, is_one_domain, slot_state: Arc::clone(&slot_state) };
+        let member = TreeMember { parent, kind, is_one_domain, slot_state: Arc::clone(&slot_state) };
         registry.members.insert(id, member);
         Ok((id, slot_state))
     }
@@ -152,16 +152,16 @@ impl Shared {
     }
 }
 
-impl fmt::Debug for Shared {
+impl fmt::Debug for SharedTreeState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Shared")
+        f.write_str("SharedTreeState")
     }
 }
 
 /// Inspects and controls a running tree, from any thread. Cheap to clone. Dropping it does not stop the tree.
 #[derive(Clone, Debug)]
 pub struct TreeHandle {
-    pub(super) shared: Arc<Shared>,
+    pub(super) shared: Arc<SharedTreeState>,
 }
 
 impl TreeHandle {
@@ -288,9 +288,9 @@ impl TreeHandle {
     /// # Errors
     /// Fails if the root supervisor gives up first.
     pub async fn ready(&self) -> Result<(), Escalation> {
-        match self.stage(|stage| *stage != Stage::Starting).await {
-            Stage::Over(outcome) => outcome,
-            Stage::Starting | Stage::Up => Ok(()),
+        match self.wait_for_phase(|stage| *stage != TreePhase::Starting).await {
+            TreePhase::Over(outcome) => outcome,
+            TreePhase::Starting | TreePhase::Up => Ok(()),
         }
     }
 
@@ -300,7 +300,7 @@ impl TreeHandle {
     /// # Errors
     /// Fails if the root supervisor has already given up.
     pub async fn shutdown(&self) -> Result<(), Escalation> {
-        self.shared.inbox.send(Input::Command(Command::Shutdown));
+        self.shared.inbox.send(TreeInput::Command(Command::Shutdown));
         self.outcome().await
     }
 
@@ -309,13 +309,13 @@ impl TreeHandle {
     /// # Errors
     /// Fails if the tree stopped because the root supervisor gave up.
     pub async fn outcome(&self) -> Result<(), Escalation> {
-        match self.stage(|stage| matches!(stage, Stage::Over(_))).await {
-            Stage::Over(outcome) => outcome,
-            Stage::Starting | Stage::Up => unreachable!("waited until it was over"),
+        match self.wait_for_phase(|stage| matches!(stage, TreePhase::Over(_))).await {
+            TreePhase::Over(outcome) => outcome,
+            TreePhase::Starting | TreePhase::Up => unreachable!("waited until it was over"),
         }
     }
 
-    async fn stage(&self, is_it: impl FnMut(&Stage) -> bool) -> Stage {
+    async fn wait_for_phase(&self, is_it: impl FnMut(&TreePhase) -> bool) -> TreePhase {
         let mut stages = self.shared.stage.subscribe();
         let stage = stages.wait_for(is_it).await;
         stage.expect("the sender lives in what this handle holds").clone()
@@ -328,7 +328,7 @@ impl TreeHandle {
     ) -> Result<(), TreeError> {
         let (id, _) = self.shared.find(path)?;
         let (done, answer) = oneshot::channel();
-        self.shared.inbox.send(Input::Command(make(id, done)));
+        self.shared.inbox.send(TreeInput::Command(make(id, done)));
         tokio::select! {
             biased;
             answer = answer => answer.unwrap_or(Err(TreeError::Ended)),

@@ -9,7 +9,7 @@
 //! - It was polled but could not reply, because it is waiting for itself.
 //! - Its whole thread made no progress.
 
-use super::instance::Progress;
+use super::instance::ProgressCounters;
 use slog::Logger;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{RecvTimeoutError, SyncSender, sync_channel};
@@ -28,7 +28,7 @@ const PING_POLLS: u64 = 2;
 
 /// A snapshot of an actor's progress counters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Reading {
+pub(super) struct ProgressSnapshot {
     /// The number of the last ping that the actor replied to.
     pub(super) answered: u64,
     /// The number of finished requests and progress reports.
@@ -42,7 +42,7 @@ pub(super) struct Reading {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(super) enum WatchdogDecision {
     /// Send the next ping, with this number.
     Ping(u64),
     Wait,
@@ -54,13 +54,13 @@ pub(super) enum Verdict {
 
 /// Tracks how long a value that should keep changing has stayed the same.
 #[derive(Debug)]
-struct Unchanged<T> {
+struct StalenessTracker<T> {
     value: Option<T>,
     since: Duration,
     checks: u32,
 }
 
-impl<T: PartialEq> Unchanged<T> {
+impl<T: PartialEq> StalenessTracker<T> {
     const UNSEEN: Self = Self { value: None, since: Duration::ZERO, checks: 0 };
 
     /// Returns for how long, and over how many checks, the value has not changed.
@@ -76,18 +76,18 @@ impl<T: PartialEq> Unchanged<T> {
 
 /// The watchdog's state for one instance.
 #[derive(Debug)]
-pub(super) struct Watch {
+pub(super) struct InstanceWatchdog {
     hang_after: Duration,
     asked: u64,
     polls_when_asked: u64,
     /// A counter of checks. When it reaches `IDLE_CHECKS`, the actor is pinged even if it is idle.
     idle_checks: u64,
-    answer: Unchanged<(u64, u64)>,
-    call: Unchanged<(bool, u64)>,
-    thread: Unchanged<u64>,
+    answer: StalenessTracker<(u64, u64)>,
+    call: StalenessTracker<(bool, u64)>,
+    thread: StalenessTracker<u64>,
 }
 
-impl Watch {
+impl InstanceWatchdog {
     /// Creates a watch. `id` staggers the pings of idle actors across checks.
     pub(super) fn new(hang_after: Duration, id: u64) -> Self {
         Self {
@@ -95,9 +95,9 @@ impl Watch {
             asked: 0,
             polls_when_asked: 0,
             idle_checks: id % IDLE_CHECKS,
-            answer: Unchanged::UNSEEN,
-            call: Unchanged::UNSEEN,
-            thread: Unchanged::UNSEEN,
+            answer: StalenessTracker::UNSEEN,
+            call: StalenessTracker::UNSEEN,
+            thread: StalenessTracker::UNSEEN,
         }
     }
 
@@ -105,7 +105,7 @@ impl Watch {
         (self.hang_after / CHECKS).max(Duration::from_millis(1))
     }
 
-    pub(super) fn check(&mut self, reading: Reading, now: Duration) -> Verdict {
+    pub(super) fn check(&mut self, reading: ProgressSnapshot, now: Duration) -> WatchdogDecision {
         let answer = self.answer.check((reading.answered, reading.finished), now);
         let call = self.call.check((reading.in_poll, reading.polls), now);
         let thread = self.thread.check(reading.thread_polls, now);
@@ -114,32 +114,32 @@ impl Watch {
             let is_idle = self.asked > 0 && !reading.in_poll && polls <= PING_POLLS;
             self.idle_checks += 1;
             if is_idle && self.idle_checks < IDLE_CHECKS {
-                return Verdict::Wait;
+                return WatchdogDecision::Wait;
             }
             self.idle_checks %= IDLE_CHECKS;
             self.asked = reading.answered + 1;
             self.polls_when_asked = reading.polls;
             // The reply timeout starts now, even if the last ping was long ago.
-            self.answer = Unchanged { since: now, checks: 0, value: self.answer.value.take() };
-            return Verdict::Ping(self.asked);
+            self.answer = StalenessTracker { since: now, checks: 0, value: self.answer.value.take() };
+            return WatchdogDecision::Ping(self.asked);
         }
         let too_long =
             |(still, checks): (Duration, u32)| checks >= CHECKS && still >= self.hang_after;
         if !too_long(answer) {
-            Verdict::Wait
+            WatchdogDecision::Wait
         } else if (reading.in_poll && too_long(call)) || too_long(thread) {
-            Verdict::Hung(answer.0)
+            WatchdogDecision::Hung(answer.0)
         } else if !reading.in_poll && reading.polls > self.polls_when_asked {
-            Verdict::Stuck(answer.0)
+            WatchdogDecision::Stuck(answer.0)
         } else {
             // Other actors keep the thread busy. If one of them hangs, its own watch detects that.
-            Verdict::Wait
+            WatchdogDecision::Wait
         }
     }
 }
 
-impl Reading {
-    pub(super) fn take(progress: &Progress, finished: u64) -> Self {
+impl ProgressSnapshot {
+    pub(super) fn take(progress: &ProgressCounters, finished: u64) -> Self {
         Self {
             answered: progress.answered.load(Ordering::Acquire),
             finished,
@@ -158,13 +158,13 @@ pub(super) const CONTROL_BEAT: Duration = Duration::from_secs(1);
 
 /// Watches the control thread from a dedicated thread. It can only report a hang, because the supervisors hang with the
 /// control thread and only a process manager can help.
-pub(super) struct ControlWatch {
+pub(super) struct ControlThreadWatchdog {
     beats: Arc<AtomicU64>,
     /// Stops the thread when dropped.
     _end: SyncSender<()>,
 }
 
-impl ControlWatch {
+impl ControlThreadWatchdog {
     pub(super) fn start(logger: Logger) -> Self {
         let beats = Arc::new(AtomicU64::new(0));
         let (end, ended) = sync_channel::<()>(0);
@@ -198,16 +198,16 @@ impl ControlWatch {
 mod tests {
     use super::*;
 
-    const WELL: Reading =
-        Reading { answered: 0, finished: 0, polls: 10, in_poll: false, thread_polls: 50 };
+    const WELL: ProgressSnapshot =
+        ProgressSnapshot { answered: 0, finished: 0, polls: 10, in_poll: false, thread_polls: 50 };
 
     /// Checks the same reading until there is a verdict, at the watch's own interval.
-    fn judge(reading: Reading) -> Verdict {
-        let mut watch = Watch::new(SILENT, 0);
-        assert_eq!(watch.check(WELL, Duration::ZERO), Verdict::Ping(1));
+    fn judge(reading: ProgressSnapshot) -> WatchdogDecision {
+        let mut watch = InstanceWatchdog::new(SILENT, 0);
+        assert_eq!(watch.check(WELL, Duration::ZERO), WatchdogDecision::Ping(1));
         for check in 1..=CHECKS {
             let verdict = watch.check(reading, watch.interval() * check);
-            assert!(check == CHECKS || verdict == Verdict::Wait, "too early: {verdict:?}");
+            assert!(check == CHECKS || verdict == WatchdogDecision::Wait, "too early: {verdict:?}");
         }
         watch.check(reading, watch.interval() * (CHECKS + 1))
     }
@@ -217,11 +217,11 @@ mod tests {
 
     #[test]
     fn an_instance_that_answers_a_ping_gets_the_next() {
-        let mut watch = Watch::new(SILENT, 0);
+        let mut watch = InstanceWatchdog::new(SILENT, 0);
         for ping in 0..20 {
-            let reading = Reading { answered: ping, polls: 10 + 5 * ping, ..WELL };
+            let reading = ProgressSnapshot { answered: ping, polls: 10 + 5 * ping, ..WELL };
             let now = watch.interval() * u32::try_from(ping).unwrap();
-            assert_eq!(watch.check(reading, now), Verdict::Ping(ping + 1));
+            assert_eq!(watch.check(reading, now), WatchdogDecision::Ping(ping + 1));
         }
     }
 
@@ -229,10 +229,10 @@ mod tests {
     fn an_idle_instance_is_pinged_now_and_then_and_its_neighbours_at_other_checks() {
         let mut asked = [0; IDLE_CHECKS as usize * 4];
         for id in 0..IDLE_CHECKS {
-            let mut watch = Watch::new(SILENT, id);
+            let mut watch = InstanceWatchdog::new(SILENT, id);
             let mut reading = WELL;
             for (check, asked) in (1..).zip(&mut asked) {
-                if let Verdict::Ping(number) = watch.check(reading, watch.interval() * check) {
+                if let WatchdogDecision::Ping(number) = watch.check(reading, watch.interval() * check) {
                     (reading.answered, reading.polls) = (number, reading.polls + 1);
                     *asked += 1;
                 }
@@ -245,56 +245,56 @@ mod tests {
 
     #[test]
     fn an_instance_that_stays_in_one_call_is_hung() {
-        let inside = Reading { in_poll: true, polls: 11, thread_polls: 51, ..WELL };
-        assert_eq!(judge(inside), Verdict::Hung(LONG));
+        let inside = ProgressSnapshot { in_poll: true, polls: 11, thread_polls: 51, ..WELL };
+        assert_eq!(judge(inside), WatchdogDecision::Hung(LONG));
     }
 
     #[test]
     fn a_thread_without_progress_is_hung_whichever_task_blocks_it() {
-        assert_eq!(judge(WELL), Verdict::Hung(LONG));
+        assert_eq!(judge(WELL), WatchdogDecision::Hung(LONG));
     }
 
     #[test]
     fn an_instance_that_runs_but_cannot_answer_is_stuck_and_its_thread_is_not() {
-        let mut watch = Watch::new(SILENT, 0);
+        let mut watch = InstanceWatchdog::new(SILENT, 0);
         watch.check(WELL, Duration::ZERO);
         let verdicts: Vec<_> = (1..=5)
             .map(|check| {
                 let polls = WELL.polls + u64::from(check);
-                let reading = Reading { polls, thread_polls: polls + 40, ..WELL };
+                let reading = ProgressSnapshot { polls, thread_polls: polls + 40, ..WELL };
                 watch.check(reading, watch.interval() * check)
             })
             .collect();
-        assert_eq!(verdicts[4], Verdict::Stuck(LONG), "{verdicts:?}");
+        assert_eq!(verdicts[4], WatchdogDecision::Stuck(LONG), "{verdicts:?}");
     }
 
     #[test]
     fn an_instance_starved_by_its_neighbours_is_not_blamed() {
-        let mut watch = Watch::new(SILENT, 0);
+        let mut watch = InstanceWatchdog::new(SILENT, 0);
         watch.check(WELL, Duration::ZERO);
         for check in 1..40 {
-            let reading = Reading { thread_polls: 50 + u64::from(check), ..WELL };
-            assert_eq!(watch.check(reading, watch.interval() * check), Verdict::Wait);
+            let reading = ProgressSnapshot { thread_polls: 50 + u64::from(check), ..WELL };
+            assert_eq!(watch.check(reading, watch.interval() * check), WatchdogDecision::Wait);
         }
     }
 
     #[test]
     fn a_flooded_instance_that_finishes_requests_is_not_hung() {
-        let mut watch = Watch::new(SILENT, 0);
+        let mut watch = InstanceWatchdog::new(SILENT, 0);
         watch.check(WELL, Duration::ZERO);
         for check in 1..40 {
             let finished = u64::from(check);
-            let busy = Reading { finished, in_poll: true, polls: 11, ..WELL };
-            assert_eq!(watch.check(busy, watch.interval() * check), Verdict::Wait);
+            let busy = ProgressSnapshot { finished, in_poll: true, polls: 11, ..WELL };
+            assert_eq!(watch.check(busy, watch.interval() * check), WatchdogDecision::Wait);
         }
     }
 
     #[test]
     fn a_watchdog_that_was_delayed_itself_reports_no_hang_at_once() {
-        let mut watch = Watch::new(SILENT, 0);
+        let mut watch = InstanceWatchdog::new(SILENT, 0);
         watch.check(WELL, Duration::ZERO);
-        assert_eq!(watch.check(WELL, SILENT * 100), Verdict::Wait);
-        let well_again = Reading { answered: 1, polls: 20, ..WELL };
-        assert_eq!(watch.check(well_again, SILENT * 101), Verdict::Ping(2));
+        assert_eq!(watch.check(WELL, SILENT * 100), WatchdogDecision::Wait);
+        let well_again = ProgressSnapshot { answered: 1, polls: 20, ..WELL };
+        assert_eq!(watch.check(well_again, SILENT * 101), WatchdogDecision::Ping(2));
     }
 }

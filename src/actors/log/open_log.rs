@@ -22,7 +22,7 @@ use crate::partition::published::Phase;
 use crate::raft::RunLengthTerms;
 use duramen_model::LogThrottle;
 use duramen_observe::Wait;
-use duramen_supervision::FencePass;
+use duramen_supervision::FenceToken;
 use slog::{info, warn};
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,7 +38,7 @@ pub(crate) struct OpenLog {
     pub plan: Arc<LogPlan>,
     /// The version of the configuration under which the actor scheduled the current job.
     pub config: Arc<LogConfig>,
-    pub fence: FencePass,
+    pub fence: FenceToken,
     pub log: Log,
     pub cold: Arc<HistorySession>,
     /// The append that waits for a round of the journal. No other job begins before it is reported.
@@ -122,7 +122,7 @@ impl OpenLog {
         queue.park(self, idle);
     }
 
-    pub fn begin(worker: Worker, fence: &mut Option<FencePass>) -> Result<Self, LogWorkerFailure> {
+    pub fn begin(worker: Worker, fence: &mut Option<FenceToken>) -> Result<Self, LogWorkerFailure> {
         let plan = Arc::clone(&worker.plan);
         let waits = plan.published.flush_wait();
         let fence = match fence {
@@ -151,7 +151,7 @@ impl OpenLog {
         }
     }
 
-    fn recover(worker: Worker, fence: FencePass) -> Result<Self, LogWorkerFailure> {
+    fn recover(worker: Worker, fence: FenceToken) -> Result<Self, LogWorkerFailure> {
         let plan = Arc::clone(&worker.plan);
         let config = Arc::clone(&worker.first_config);
         let open = plan.count_open();

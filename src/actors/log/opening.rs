@@ -9,7 +9,7 @@ use super::{LogActor, LogConfig};
 use crate::partition::published::Phase;
 use duramen_guards::OpenFiles;
 use duramen_observe::Wait;
-use duramen_supervision::{ActorEnv, FencePass};
+use duramen_supervision::{ActorEnv, FenceToken};
 use slog::warn;
 use std::sync::Arc;
 
@@ -45,7 +45,7 @@ pub(super) struct OpenLogTask {
     worker: Worker,
     jobs: Arc<LogJobQueue>,
     /// An incarnation obtains its fence token only once, so the token is kept for the next attempt.
-    fence: Option<FencePass>,
+    fence: Option<FenceToken>,
     /// The resource that the last attempt lacked.
     shortage: Option<ResourceShortage>,
 }

@@ -8,14 +8,14 @@ use crate::log::cold::ColdStore;
 use crate::log::{Log, LogError};
 use crate::tiering::{read_floor, save_floor};
 use duramen_model::{Offset, with_causes};
-use duramen_supervision::{FenceGuard, FencePass};
+use duramen_supervision::{FenceGuard, FenceToken};
 use slog::warn;
 use std::fmt;
 use std::sync::Arc;
 
 pub(crate) struct HistorySession {
     pub(super) worker: Worker,
-    fence: FencePass,
+    fence: FenceToken,
     pub store: Arc<ColdStore>,
     /// See [`Event::Opened`].
     pub(super) floor: Option<Offset>,
@@ -31,7 +31,7 @@ impl HistorySession {
     /// Opens the cold files and publishes them. Blocks; call it inside the fence, after the log is open.
     pub(crate) fn open(
         worker: &Worker,
-        fence: &FencePass,
+        fence: &FenceToken,
         log: &Log,
     ) -> Result<Arc<Self>, LogError> {
         let plan = &worker.plan;

@@ -1,12 +1,12 @@
 //! The policy's record of one child.
 
-use super::decision::{ChildId, Decision};
+use super::decision::{ChildId, SupervisorDecision};
 use crate::spec::{Backoff, Restart};
 use std::collections::VecDeque;
 use std::time::Duration;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum State {
+pub(super) enum ChildPhase {
     /// The child is down and waits for its turn to start.
     Idle,
     Starting,
@@ -20,7 +20,7 @@ pub(super) enum State {
     Finished,
 }
 
-impl State {
+impl ChildPhase {
     /// Returns whether an instance is or may be running.
     pub(super) fn is_active(self) -> bool {
         matches!(self, Self::Starting | Self::Live | Self::Stopping)
@@ -28,11 +28,11 @@ impl State {
 }
 
 #[derive(Debug)]
-pub(super) struct Record {
+pub(super) struct ChildRecord {
     pub(super) restart: Restart,
     backoff: Backoff,
     pub(super) generation: u64,
-    pub(super) state: State,
+    pub(super) state: ChildPhase,
     /// Whether the child has yet to start for the first time since its supervisor started.
     pub(super) fresh: bool,
     pub(super) removing: bool,
@@ -46,13 +46,13 @@ pub(super) struct Record {
     waits: u32,
 }
 
-impl Record {
+impl ChildRecord {
     pub(super) fn new(restart: Restart, backoff: Backoff, generation: u64) -> Self {
         Self {
             restart,
             backoff,
             generation,
-            state: State::Idle,
+            state: ChildPhase::Idle,
             fresh: true,
             removing: false,
             is_vital: false,
@@ -64,24 +64,24 @@ impl Record {
     }
 
     /// Starts the next instance.
-    pub(super) fn begin(&mut self, child: ChildId) -> Decision {
+    pub(super) fn begin(&mut self, child: ChildId) -> SupervisorDecision {
         self.generation += 1;
-        self.state = State::Starting;
-        Decision::Start { child, generation: self.generation }
+        self.state = ChildPhase::Starting;
+        SupervisorDecision::Start { child, generation: self.generation }
     }
 
     /// Clears the crash history, so that a child that is down may start again.
-    pub(super) fn forgive(&mut self) {
+    pub(super) fn clear_crash_history(&mut self) {
         self.crashes.clear();
         self.waits = 0;
         if !self.state.is_active() {
-            self.state = State::Idle;
+            self.state = ChildPhase::Idle;
             self.fresh = true;
         }
     }
 
     /// Returns the next backoff delay. The delay doubles each time, and resets after a window without a crash.
-    pub(super) fn next_wait(&mut self, chance: f64, calm: Duration, now: Duration) -> Duration {
+    pub(super) fn next_backoff(&mut self, chance: f64, calm: Duration, now: Duration) -> Duration {
         if now.saturating_sub(self.started_at) >= calm {
             self.waits = 0;
         }

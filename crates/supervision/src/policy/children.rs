@@ -1,9 +1,9 @@
 //! The children of one supervisor. If there are many independent children, totals are maintained incrementally, because
 //! checking every child at every event would take quadratic time.
 
-use super::Setting;
-use super::child::{Record, State};
-use super::decision::{Changed, ChildId};
+use super::ChildViewInputs;
+use super::child::{ChildRecord, ChildPhase};
+use super::decision::{ChangedChildren, ChildId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -11,20 +11,20 @@ use std::time::Duration;
 pub(super) struct Children {
     /// The records are boxed because most supervisors have two or three children, while a B-tree node has room for
     /// eleven.
-    records: BTreeMap<ChildId, Box<Record>>,
-    sums: Option<Box<Sums>>,
+    records: BTreeMap<ChildId, Box<ChildRecord>>,
+    sums: Option<Box<ChildTotals>>,
 }
 
 #[derive(Debug, Default)]
-struct Sums {
+struct ChildTotals {
     /// Each child's contribution to the totals.
-    known: BTreeMap<ChildId, Contribution>,
+    known: BTreeMap<ChildId, ChildContribution>,
     /// Children whose entry in `known` may be outdated.
     touched: Vec<ChildId>,
     /// Children whose view may have changed since the last [`Children::take_changed`].
     changed: BTreeSet<ChildId>,
     /// The `Setting` that was passed to the last call of `take_changed`.
-    setting: Option<Setting>,
+    setting: Option<ChildViewInputs>,
     /// The children that are waiting to start, ordered by start time.
     due: BTreeSet<(Duration, ChildId)>,
     active: usize,
@@ -34,7 +34,7 @@ struct Sums {
 
 /// One child's contribution to the totals.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Contribution {
+struct ChildContribution {
     /// Whether an instance is or may be running.
     is_active: bool,
     /// Whether stopping the child would change its state.
@@ -44,15 +44,15 @@ struct Contribution {
     due: Option<Duration>,
 }
 
-impl Contribution {
-    fn of(record: &Record) -> Self {
-        let is_idle = record.state == State::Idle && record.quarantine.is_none();
+impl ChildContribution {
+    fn of(record: &ChildRecord) -> Self {
+        let is_idle = record.state == ChildPhase::Idle && record.quarantine.is_none();
         Self {
             is_active: record.state.is_active(),
-            is_up: matches!(record.state, State::Starting | State::Live | State::Waiting { .. }),
-            is_unsettled: is_idle || record.state == State::Starting && record.fresh,
+            is_up: matches!(record.state, ChildPhase::Starting | ChildPhase::Live | ChildPhase::Waiting { .. }),
+            is_unsettled: is_idle || record.state == ChildPhase::Starting && record.fresh,
             due: match record.state {
-                State::Waiting { until } if record.quarantine.is_none() => Some(until),
+                ChildPhase::Waiting { until } if record.quarantine.is_none() => Some(until),
                 _ => is_idle.then_some(Duration::ZERO),
             },
         }
@@ -77,16 +77,16 @@ impl Children {
         }
     }
 
-    pub fn get(&self, child: ChildId) -> Option<&Record> {
+    pub fn get(&self, child: ChildId) -> Option<&ChildRecord> {
         self.records.get(&child).map(|record| &**record)
     }
 
-    pub fn get_mut(&mut self, child: ChildId) -> Option<&mut Record> {
+    pub fn get_mut(&mut self, child: ChildId) -> Option<&mut ChildRecord> {
         self.touch(child);
         self.records.get_mut(&child).map(|record| &mut **record)
     }
 
-    pub fn insert(&mut self, child: ChildId, record: Record) {
+    pub fn insert(&mut self, child: ChildId, record: ChildRecord) {
         self.touch(child);
         self.records.insert(child, Box::new(record));
     }
@@ -100,7 +100,7 @@ impl Children {
         self.records.keys().copied()
     }
 
-    pub fn all(&self) -> impl Iterator<Item = &Record> {
+    pub fn all(&self) -> impl Iterator<Item = &ChildRecord> {
         self.records.values().map(|record| &**record)
     }
 
@@ -108,18 +108,18 @@ impl Children {
     pub fn all_mut(
         &mut self,
         first: ChildId,
-    ) -> impl DoubleEndedIterator<Item = (ChildId, &mut Record)> {
+    ) -> impl DoubleEndedIterator<Item = (ChildId, &mut ChildRecord)> {
         self.touch_all();
         self.records.range_mut(first..).map(|(child, record)| (*child, &mut **record))
     }
 
     /// Returns the children whose view may have changed. Returns all of them if changes are not tracked or `setting`
     /// has changed.
-    pub fn take_changed(&mut self, setting: Setting) -> Changed {
-        let Some(sums) = self.sums() else { return Changed::All };
+    pub fn take_changed(&mut self, setting: ChildViewInputs) -> ChangedChildren {
+        let Some(sums) = self.sums() else { return ChangedChildren::All };
         let changed = std::mem::take(&mut sums.changed);
         let is_same = sums.setting.replace(setting) == Some(setting);
-        if is_same { Changed::These(changed) } else { Changed::All }
+        if is_same { ChangedChildren::These(changed) } else { ChangedChildren::All }
     }
 
     /// Returns whether a stop would affect any child and whether any child has an instance, or `None` if totals are not
@@ -140,10 +140,10 @@ impl Children {
     }
 
     /// Updates the sums and returns them.
-    fn sums(&mut self) -> Option<&mut Sums> {
+    fn sums(&mut self) -> Option<&mut ChildTotals> {
         let sums = self.sums.as_mut()?;
         for child in std::mem::take(&mut sums.touched) {
-            let now = self.records.get(&child).map(|record| Contribution::of(record));
+            let now = self.records.get(&child).map(|record| ChildContribution::of(record));
             let before = match now {
                 Some(now) => sums.known.insert(child, now),
                 None => sums.known.remove(&child),

@@ -9,7 +9,7 @@ pub type ChildId = u64;
 
 /// An action that the tree must carry out.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Decision {
+pub enum SupervisorDecision {
     /// Start a child.
     Start {
         /// The child.
@@ -56,7 +56,7 @@ pub enum Decision {
 
 /// The state of a child, as callers should see it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum View {
+pub enum VisibleChildState {
     /// The child is starting for the first time.
     Starting,
     /// The child is running.
@@ -79,7 +79,7 @@ pub enum View {
 
 /// The children whose [`View`] may have changed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Changed {
+pub enum ChangedChildren {
     /// Any child may have changed.
     All,
     /// Only the listed children may have changed.

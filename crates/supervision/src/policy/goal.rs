@@ -5,17 +5,17 @@ use crate::ExitReason;
 use std::time::Duration;
 
 #[derive(Debug, Clone, PartialEq)]
-pub(super) enum Goal {
+pub(super) enum SupervisorGoal {
     /// Nothing is running, and nothing should be started.
     Down,
     /// Every child that is allowed to run should be running.
     Up,
     /// All children should stop, after which the given action follows.
-    Stop(After),
+    Stop(AfterStopAction),
 }
 
 #[derive(Debug, Clone, PartialEq)]
-pub(super) enum After {
+pub(super) enum AfterStopAction {
     Done,
     Escalate { child: ChildId, reason: ExitReason },
     Quarantine,
@@ -24,7 +24,7 @@ pub(super) enum After {
 
 /// A group restart: the children from `first` on stop, and start again after `until`.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(super) struct Group {
+pub(super) struct GroupRestart {
     pub first: ChildId,
     pub until: Duration,
 }

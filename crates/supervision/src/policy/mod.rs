@@ -21,10 +21,10 @@ mod tests;
 
 use super::spec::{Backoff, Exhausted, Order, Restart, Strategy, SupervisorSpec};
 use super::{ExitReason, Intensity};
-use child::{Record, State};
+use child::{ChildRecord, ChildPhase};
 use children::Children;
-pub use decision::{Changed, ChildId, Decision, View};
-use goal::{After, Goal, Group};
+pub use decision::{ChangedChildren, ChildId, SupervisorDecision, VisibleChildState};
+use goal::{AfterStopAction, SupervisorGoal, GroupRestart};
 use std::collections::VecDeque;
 use std::time::Duration;
 
@@ -36,20 +36,20 @@ pub struct Policy {
     intensity: Intensity,
     exhausted: Exhausted,
     children: Children,
-    goal: Goal,
-    group: Option<Group>,
+    goal: SupervisorGoal,
+    group: Option<GroupRestart>,
     quarantine: Option<String>,
     crashes: VecDeque<Duration>,
     up_said: bool,
-    out: Vec<Decision>,
+    out: Vec<SupervisorDecision>,
 }
 
 /// The supervisor state that the views of all children depend on.
 #[derive(Debug, Clone, Copy, PartialEq)]
-struct Setting {
-    goal: std::mem::Discriminant<Goal>,
+struct ChildViewInputs {
+    goal: std::mem::Discriminant<SupervisorGoal>,
     is_done_then: bool,
-    group: Option<Group>,
+    group: Option<GroupRestart>,
     is_quarantined: bool,
 }
 
@@ -64,7 +64,7 @@ impl Policy {
             intensity: spec.intensity,
             exhausted: spec.exhausted,
             children: Children::new(order == Order::Together),
-            goal: Goal::Down,
+            goal: SupervisorGoal::Down,
             group: None,
             quarantine: None,
             crashes: VecDeque::new(),
@@ -81,13 +81,13 @@ impl Policy {
         backoff: Backoff,
         generation: u64,
         now: Duration,
-    ) -> Vec<Decision> {
-        self.children.insert(child, Record::new(restart, backoff, generation));
+    ) -> Vec<SupervisorDecision> {
+        self.children.insert(child, ChildRecord::new(restart, backoff, generation));
         self.step(now)
     }
 
     /// Marks a child as vital, so that the supervisor escalates when it gives up on that child.
-    pub fn make_vital(&mut self, child: ChildId, now: Duration) -> Vec<Decision> {
+    pub fn make_vital(&mut self, child: ChildId, now: Duration) -> Vec<SupervisorDecision> {
         if let Some(record) = self.children.get_mut(child) {
             record.is_vital = true;
         }
@@ -95,31 +95,31 @@ impl Policy {
     }
 
     /// Starts the supervisor.
-    pub fn start(&mut self, now: Duration) -> Vec<Decision> {
-        if self.goal == Goal::Down {
+    pub fn start(&mut self, now: Duration) -> Vec<SupervisorDecision> {
+        if self.goal == SupervisorGoal::Down {
             self.begin();
         }
         self.step(now)
     }
 
     /// Stops the supervisor; [`Decision::Done`] follows.
-    pub fn stop(&mut self, now: Duration) -> Vec<Decision> {
-        self.goal = Goal::Stop(After::Done);
+    pub fn stop(&mut self, now: Duration) -> Vec<SupervisorDecision> {
+        self.goal = SupervisorGoal::Stop(AfterStopAction::Done);
         self.step(now)
     }
 
     /// Handles an expired timer.
-    pub fn wake(&mut self, now: Duration) -> Vec<Decision> {
+    pub fn wake(&mut self, now: Duration) -> Vec<SupervisorDecision> {
         self.step(now)
     }
 
     /// Reports that a child's factory has returned and the child is running.
-    pub fn started(&mut self, child: ChildId, generation: u64, now: Duration) -> Vec<Decision> {
+    pub fn started(&mut self, child: ChildId, generation: u64, now: Duration) -> Vec<SupervisorDecision> {
         if let Some(record) = self.children.get_mut(child)
             && record.generation == generation
-            && record.state == State::Starting
+            && record.state == ChildPhase::Starting
         {
-            record.state = State::Live;
+            record.state = ChildPhase::Live;
             record.started_at = now;
             record.fresh = false;
         }
@@ -134,26 +134,26 @@ impl Policy {
         reason: &ExitReason,
         chance: f64,
         now: Duration,
-    ) -> Vec<Decision> {
+    ) -> Vec<SupervisorDecision> {
         let going_down = self.is_going_down(child);
         let Some(record) = self.children.get_mut(child) else { return Vec::new() };
         if record.generation != generation || !record.state.is_active() {
             return Vec::new();
         }
-        let asked = record.state == State::Stopping;
-        record.state = State::Idle;
+        let asked = record.state == ChildPhase::Stopping;
+        record.state = ChildPhase::Idle;
         record.fresh = false;
         if record.removing {
             self.children.remove(child);
-            self.out.push(Decision::Removed { child });
+            self.out.push(SupervisorDecision::Removed { child });
         } else if reason.forbids_restart() {
             self.give_up(child, reason);
         } else if record.restart == Restart::Temporary {
-            record.state = State::Finished;
+            record.state = ChildPhase::Finished;
         } else if asked || going_down {
             // The child was told to stop, or exited with its group. Count each incident only once.
         } else if record.restart == Restart::Transient && !reason.is_crash() {
-            record.state = State::Finished;
+            record.state = ChildPhase::Finished;
         } else {
             self.crashed(child, reason, chance, now);
         }
@@ -162,11 +162,11 @@ impl Policy {
 
     /// Restarts a child and the children that depend on it, or all children if `child` is `None`. This does not count
     /// as a crash. It does nothing if the child is quarantined or the supervisor is stopped.
-    pub fn restart(&mut self, child: Option<ChildId>, now: Duration) -> Vec<Decision> {
-        if self.goal == Goal::Up {
+    pub fn restart(&mut self, child: Option<ChildId>, now: Duration) -> Vec<SupervisorDecision> {
+        if self.goal == SupervisorGoal::Up {
             match child {
                 Some(child) if self.strategy == Strategy::OneForOne => self.stop_one(child),
-                _ => self.drain_from(child.map_or(0, |child| self.first_of(child)), now),
+                _ => self.drain_from(child.map_or(0, |child| self.first_to_restart(child)), now),
             }
         }
         self.step(now)
@@ -178,14 +178,14 @@ impl Policy {
         child: Option<ChildId>,
         reason: &str,
         now: Duration,
-    ) -> Vec<Decision> {
+    ) -> Vec<SupervisorDecision> {
         match child {
             Some(child) if self.strategy == Strategy::OneForOne => {
                 self.stop_one(child);
                 if let Some(record) = self.children.get_mut(child) {
                     record.quarantine = Some(reason.to_owned());
                     let (child, reason) = (Some(child), reason.to_owned());
-                    self.out.push(Decision::Quarantine { child, reason });
+                    self.out.push(SupervisorDecision::Quarantine { child, reason });
                 }
             }
             _ => self.quarantine_all(reason.to_owned()),
@@ -196,33 +196,33 @@ impl Policy {
     /// Releases a child, or all children, from quarantine and clears the crash history. Returns `None` if the child (or
     /// this supervisor) is not quarantined. Independent children that were quarantined together can only be released
     /// together.
-    pub fn release(&mut self, child: Option<ChildId>, now: Duration) -> Option<Vec<Decision>> {
+    pub fn release(&mut self, child: Option<ChildId>, now: Duration) -> Option<Vec<SupervisorDecision>> {
         if child.is_some() && self.quarantine.is_some() && !self.is_one_domain() {
             return None;
         }
         if self.quarantine.take().is_some() {
             match self.goal {
-                Goal::Up => self.begin(),
-                Goal::Stop(After::Quarantine) => self.goal = Goal::Stop(After::StartAgain),
-                Goal::Stop(_) | Goal::Down => {}
+                SupervisorGoal::Up => self.begin(),
+                SupervisorGoal::Stop(AfterStopAction::Quarantine) => self.goal = SupervisorGoal::Stop(AfterStopAction::StartAgain),
+                SupervisorGoal::Stop(_) | SupervisorGoal::Down => {}
             }
         } else {
             let record = self.children.get_mut(child?)?;
             record.quarantine.take()?;
-            record.forgive();
+            record.clear_crash_history();
         }
         Some(self.step(now))
     }
 
     /// Stops a child and removes it; [`Decision::Removed`] follows.
-    pub fn remove(&mut self, child: ChildId, now: Duration) -> Vec<Decision> {
+    pub fn remove(&mut self, child: ChildId, now: Duration) -> Vec<SupervisorDecision> {
         if self.children.get(child).is_some_and(|record| record.state.is_active()) {
             self.stop_one(child);
             if let Some(record) = self.children.get_mut(child) {
                 record.removing = true;
             }
         } else if self.children.remove(child) {
-            self.out.push(Decision::Removed { child });
+            self.out.push(SupervisorDecision::Removed { child });
         }
         self.step(now)
     }
@@ -239,7 +239,7 @@ impl Policy {
 
     /// Returns whether the supervisor is stopped.
     pub fn is_down(&self) -> bool {
-        self.goal == Goal::Down
+        self.goal == SupervisorGoal::Down
     }
 
     /// Returns the children in the order in which they were added.
@@ -248,10 +248,10 @@ impl Policy {
     }
 
     /// The children whose [`Policy::view`] may have changed since the last call.
-    pub fn take_changed(&mut self) -> Changed {
-        let setting = Setting {
+    pub fn take_changed(&mut self) -> ChangedChildren {
+        let setting = ChildViewInputs {
             goal: std::mem::discriminant(&self.goal),
-            is_done_then: self.goal == Goal::Stop(After::Done),
+            is_done_then: self.goal == SupervisorGoal::Stop(AfterStopAction::Done),
             group: self.group,
             is_quarantined: self.quarantine.is_some(),
         };
@@ -259,33 +259,33 @@ impl Policy {
     }
 
     /// The state of a child, as callers should see it.
-    pub fn view(&self, child: ChildId) -> View {
-        let Some(record) = self.children.get(child) else { return View::Stopped };
+    pub fn view(&self, child: ChildId) -> VisibleChildState {
+        let Some(record) = self.children.get(child) else { return VisibleChildState::Stopped };
         if let Some(reason) = self.quarantine.as_ref().or(record.quarantine.as_ref()) {
-            return View::Quarantined { reason: reason.clone() };
+            return VisibleChildState::Quarantined { reason: reason.clone() };
         }
         let until = match (&self.goal, record.state) {
-            (Goal::Down, _) | (Goal::Up, State::Finished) => return View::Stopped,
-            (Goal::Stop(After::Done), state) if state.is_active() => return View::Stopping,
-            (Goal::Stop(After::Done), _) => return View::Stopped,
-            (Goal::Stop(_), _) => Duration::ZERO,
-            (Goal::Up, State::Stopping) if record.removing => return View::Stopping,
-            (Goal::Up, State::Live) if !self.is_going_down(child) => return View::Running,
-            (Goal::Up, State::Waiting { until }) => until,
-            (Goal::Up, _) => self.group.map_or(Duration::ZERO, |group| group.until),
+            (SupervisorGoal::Down, _) | (SupervisorGoal::Up, ChildPhase::Finished) => return VisibleChildState::Stopped,
+            (SupervisorGoal::Stop(AfterStopAction::Done), state) if state.is_active() => return VisibleChildState::Stopping,
+            (SupervisorGoal::Stop(AfterStopAction::Done), _) => return VisibleChildState::Stopped,
+            (SupervisorGoal::Stop(_), _) => Duration::ZERO,
+            (SupervisorGoal::Up, ChildPhase::Stopping) if record.removing => return VisibleChildState::Stopping,
+            (SupervisorGoal::Up, ChildPhase::Live) if !self.is_going_down(child) => return VisibleChildState::Running,
+            (SupervisorGoal::Up, ChildPhase::Waiting { until }) => until,
+            (SupervisorGoal::Up, _) => self.group.map_or(Duration::ZERO, |group| group.until),
         };
         if record.fresh && self.group.is_none() {
-            return View::Starting;
+            return VisibleChildState::Starting;
         }
-        View::Restarting { until }
+        VisibleChildState::Restarting { until }
     }
 
     fn begin(&mut self) {
-        self.goal = Goal::Up;
+        self.goal = SupervisorGoal::Up;
         self.group = None;
         self.up_said = false;
         self.crashes.clear();
-        self.children.all_mut(0).for_each(|(_, record)| record.forgive());
+        self.children.all_mut(0).for_each(|(_, record)| record.clear_crash_history());
     }
 
     fn crashed(&mut self, child: ChildId, reason: &ExitReason, chance: f64, now: Duration) {
@@ -298,18 +298,18 @@ impl Policy {
         if crashes.len() > self.intensity.restarts_max as usize {
             return self.give_up(child, reason);
         }
-        let until = now + record.next_wait(chance, window, now);
+        let until = now + record.next_backoff(chance, window, now);
         if self.strategy == Strategy::OneForOne {
-            record.state = State::Waiting { until };
+            record.state = ChildPhase::Waiting { until };
         } else {
-            self.drain_from(self.first_of(child), until);
+            self.drain_from(self.first_to_restart(child), until);
         }
-        self.out.push(Decision::ArmTimer { child, until });
+        self.out.push(SupervisorDecision::ArmTimer { child, until });
     }
 
     /// Quarantines or escalates, because the restart limit is exceeded or a restart would not help.
     fn give_up(&mut self, child: ChildId, reason: &ExitReason) {
-        if self.goal == Goal::Stop(After::Done) || self.goal == Goal::Stop(After::Quarantine) {
+        if self.goal == SupervisorGoal::Stop(AfterStopAction::Done) || self.goal == SupervisorGoal::Stop(AfterStopAction::Quarantine) {
             return;
         }
         let is_vital = self.children.get(child).is_some_and(|record| record.is_vital);
@@ -319,11 +319,11 @@ impl Policy {
                 if let Some(record) = self.children.get_mut(child) {
                     record.quarantine = Some(why.clone());
                 }
-                self.out.push(Decision::Quarantine { child: Some(child), reason: why });
+                self.out.push(SupervisorDecision::Quarantine { child: Some(child), reason: why });
             }
             (Exhausted::Quarantine, _) => self.quarantine_all(reason.to_string()),
             (Exhausted::Escalate, _) => {
-                self.goal = Goal::Stop(After::Escalate { child, reason: reason.clone() });
+                self.goal = SupervisorGoal::Stop(AfterStopAction::Escalate { child, reason: reason.clone() });
             }
         }
     }
@@ -331,75 +331,75 @@ impl Policy {
     fn quarantine_all(&mut self, reason: String) {
         if self.quarantine.is_none() {
             self.quarantine = Some(reason.clone());
-            self.out.push(Decision::Quarantine { child: None, reason });
+            self.out.push(SupervisorDecision::Quarantine { child: None, reason });
         }
-        if self.goal == Goal::Up {
-            self.goal = Goal::Stop(After::Quarantine);
+        if self.goal == SupervisorGoal::Up {
+            self.goal = SupervisorGoal::Stop(AfterStopAction::Quarantine);
         }
     }
 
     fn stop_one(&mut self, child: ChildId) {
         let Some(record) = self.children.get_mut(child) else { return };
         match record.state {
-            State::Starting | State::Live => {
-                record.state = State::Stopping;
-                self.out.push(Decision::Stop { child });
+            ChildPhase::Starting | ChildPhase::Live => {
+                record.state = ChildPhase::Stopping;
+                self.out.push(SupervisorDecision::Stop { child });
             }
-            State::Waiting { .. } | State::Finished => record.state = State::Idle,
-            State::Idle | State::Stopping => {}
+            ChildPhase::Waiting { .. } | ChildPhase::Finished => record.state = ChildPhase::Idle,
+            ChildPhase::Idle | ChildPhase::Stopping => {}
         }
     }
 
     fn drain_from(&mut self, first: ChildId, until: Duration) {
-        let known = self.group.unwrap_or(Group { first, until });
+        let known = self.group.unwrap_or(GroupRestart { first, until });
         let (first, until) = (first.min(known.first), until.max(known.until));
-        self.group = Some(Group { first, until });
+        self.group = Some(GroupRestart { first, until });
     }
 
-    fn first_of(&self, child: ChildId) -> ChildId {
+    fn first_to_restart(&self, child: ChildId) -> ChildId {
         if self.strategy == Strategy::OneForAll { 0 } else { child }
     }
 
     fn is_going_down(&self, child: ChildId) -> bool {
-        matches!(self.goal, Goal::Stop(_)) || self.group.is_some_and(|group| child >= group.first)
+        matches!(self.goal, SupervisorGoal::Stop(_)) || self.group.is_some_and(|group| child >= group.first)
     }
 
     /// Advances as far as currently possible towards the goal, and returns the decisions.
-    fn step(&mut self, now: Duration) -> Vec<Decision> {
+    fn step(&mut self, now: Duration) -> Vec<SupervisorDecision> {
         match self.goal.clone() {
-            Goal::Down => {}
-            Goal::Stop(after) => {
+            SupervisorGoal::Down => {}
+            SupervisorGoal::Stop(after) => {
                 if self.drain(0) {
-                    self.conclude(after, now);
+                    self.finish_stop(after, now);
                 }
             }
-            Goal::Up => self.rise(now),
+            SupervisorGoal::Up => self.advance_startup(now),
         }
         std::mem::take(&mut self.out)
     }
 
-    fn conclude(&mut self, after: After, now: Duration) {
-        self.goal = Goal::Down;
+    fn finish_stop(&mut self, after: AfterStopAction, now: Duration) {
+        self.goal = SupervisorGoal::Down;
         self.group = None;
         match after {
-            After::Done => self.out.push(Decision::Done),
-            After::Escalate { child, reason } => {
-                self.out.push(Decision::Escalate { child, reason });
+            AfterStopAction::Done => self.out.push(SupervisorDecision::Done),
+            AfterStopAction::Escalate { child, reason } => {
+                self.out.push(SupervisorDecision::Escalate { child, reason });
             }
             // The parent sees a quarantined supervisor as up, because it responds, if only with rejections. Report that
             // now: the parent is waiting for it, and there may be no later event.
-            After::Quarantine => {
-                self.goal = Goal::Up;
-                self.rise(now);
+            AfterStopAction::Quarantine => {
+                self.goal = SupervisorGoal::Up;
+                self.advance_startup(now);
             }
-            After::StartAgain => {
+            AfterStopAction::StartAgain => {
                 self.begin();
-                self.rise(now);
+                self.advance_startup(now);
             }
         }
     }
 
-    fn rise(&mut self, now: Duration) {
+    fn advance_startup(&mut self, now: Duration) {
         if self.quarantine.is_none() {
             if let Some(group) = self.group {
                 if !self.drain(group.first) || now < group.until {
@@ -407,14 +407,14 @@ impl Policy {
                 }
                 self.group = None;
             }
-            self.start_what_may(now);
+            self.start_eligible_children(now);
             if !self.is_settled() {
                 return;
             }
         }
         if !self.up_said {
             self.up_said = true;
-            self.out.push(Decision::Up);
+            self.out.push(SupervisorDecision::Up);
         }
     }
 
@@ -427,14 +427,14 @@ impl Policy {
         let mut down = true;
         for (child, record) in self.children.all_mut(first).rev() {
             match record.state {
-                State::Starting | State::Live => {
-                    record.state = State::Stopping;
-                    self.out.push(Decision::Stop { child });
+                ChildPhase::Starting | ChildPhase::Live => {
+                    record.state = ChildPhase::Stopping;
+                    self.out.push(SupervisorDecision::Stop { child });
                     down = false;
                 }
-                State::Stopping => down = false,
-                State::Waiting { .. } => record.state = State::Idle,
-                State::Idle | State::Finished => {}
+                ChildPhase::Stopping => down = false,
+                ChildPhase::Waiting { .. } => record.state = ChildPhase::Idle,
+                ChildPhase::Idle | ChildPhase::Finished => {}
             }
             if in_turn && !down {
                 return false;
@@ -443,7 +443,7 @@ impl Policy {
         down
     }
 
-    fn start_what_may(&mut self, now: Duration) {
+    fn start_eligible_children(&mut self, now: Duration) {
         if self.order == Order::Together {
             while let Some(child) = self.children.due(now) {
                 let Some(record) = self.children.get_mut(child) else { return };
@@ -454,16 +454,16 @@ impl Policy {
         let dependent = self.is_one_domain();
         for (child, record) in self.children.all_mut(0) {
             let ripe = match record.state {
-                State::Idle => true,
-                State::Waiting { until } => until <= now,
-                State::Starting | State::Live | State::Stopping | State::Finished => false,
+                ChildPhase::Idle => true,
+                ChildPhase::Waiting { until } => until <= now,
+                ChildPhase::Starting | ChildPhase::Live | ChildPhase::Stopping | ChildPhase::Finished => false,
             };
             if ripe && record.quarantine.is_none() {
                 self.out.push(record.begin(child));
             }
             // An independent child waits for the one before it only at its
             // first start. Later, a slow child must not keep the others down.
-            if record.state == State::Starting && (dependent || record.fresh) {
+            if record.state == ChildPhase::Starting && (dependent || record.fresh) {
                 return;
             }
         }
@@ -477,9 +477,9 @@ impl Policy {
         }
         let dependent = self.is_one_domain();
         let is_settled = self.children.all().all(|record| match record.state {
-            State::Idle => record.quarantine.is_some(),
-            State::Starting => !dependent && !record.fresh,
-            State::Live | State::Stopping | State::Waiting { .. } | State::Finished => true,
+            ChildPhase::Idle => record.quarantine.is_some(),
+            ChildPhase::Starting => !dependent && !record.fresh,
+            ChildPhase::Live | ChildPhase::Stopping | ChildPhase::Waiting { .. } | ChildPhase::Finished => true,
         });
         assert!(counted.is_none_or(|counted| counted == is_settled), "the sums are wrong");
         is_settled

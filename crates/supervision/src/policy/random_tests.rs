@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 /// An event at a supervisor of five children.
 #[derive(Debug, Clone)]
-enum Move {
+enum ModelEvent {
     Begin(usize),
     End(usize, u8),
     Pass(u64),
@@ -20,23 +20,23 @@ enum Move {
     Start,
 }
 
-fn moves() -> impl Gen<Value = Vec<Move>> {
+fn moves() -> impl Gen<Value = Vec<ModelEvent>> {
     let some = 0..5usize;
     let one = prop_oneof![
-        8 => some.clone().prop_map(Move::Begin),
-        6 => (some.clone(), 0..4u8).prop_map(|(child, how)| Move::End(child, how)),
-        6 => (0..4_000u64).prop_map(Move::Pass),
-        1 => some.clone().prop_map(Move::Restart),
-        1 => some.clone().prop_map(Move::Quarantine),
-        2 => some.prop_map(Move::Release),
-        1 => Just(Move::Stop),
-        1 => Just(Move::Start),
+        8 => some.clone().prop_map(ModelEvent::Begin),
+        6 => (some.clone(), 0..4u8).prop_map(|(child, how)| ModelEvent::End(child, how)),
+        6 => (0..4_000u64).prop_map(ModelEvent::Pass),
+        1 => some.clone().prop_map(ModelEvent::Restart),
+        1 => some.clone().prop_map(ModelEvent::Quarantine),
+        2 => some.prop_map(ModelEvent::Release),
+        1 => Just(ModelEvent::Stop),
+        1 => Just(ModelEvent::Start),
     ];
     prop::collection::vec(one, 0..200)
 }
 
 /// A model that tracks the running children and checks every decision.
-struct World {
+struct SupervisorModel {
     policy: Policy,
     now: Duration,
     /// Each child's generation, whether it has started, and whether it was asked to stop.
@@ -47,18 +47,18 @@ struct World {
     strategy: Strategy,
     restarts_max: u32,
     /// Each child's view at the last call of `take_changed`.
-    seen: BTreeMap<ChildId, View>,
+    seen: BTreeMap<ChildId, VisibleChildState>,
 }
 
-impl World {
+impl SupervisorModel {
     /// Checks that every child whose view differs is reported as changed.
     fn check(&mut self) {
         let changed = self.policy.take_changed();
         for child in 1..=5 {
             let view = self.policy.view(child);
             let is_reported = match &changed {
-                Changed::All => true,
-                Changed::These(children) => children.contains(&child),
+                ChangedChildren::All => true,
+                ChangedChildren::These(children) => children.contains(&child),
             };
             let before = self.seen.insert(child, view.clone());
             assert!(
@@ -68,15 +68,15 @@ impl World {
         }
     }
 
-    fn carry_out(&mut self, decisions: Vec<Decision>) {
+    fn carry_out(&mut self, decisions: Vec<SupervisorDecision>) {
         for decision in decisions {
             match decision {
-                Decision::Start { child, generation } => {
+                SupervisorDecision::Start { child, generation } => {
                     assert!(!self.instances.contains_key(&child), "two instances of {child}");
                     let newest = self.newest.insert(child, generation);
                     assert!(newest.is_none_or(|newest| generation > newest), "{child} goes back");
                     assert!(
-                        !matches!(self.policy.view(child), View::Quarantined { .. }),
+                        !matches!(self.policy.view(child), VisibleChildState::Quarantined { .. }),
                         "{child} starts in quarantine"
                     );
                     if self.strategy != Strategy::OneForOne {
@@ -92,22 +92,22 @@ impl World {
                     }
                     self.instances.insert(child, (generation, false, false));
                 }
-                Decision::Stop { child } => {
+                SupervisorDecision::Stop { child } => {
                     let instance =
                         self.instances.get_mut(&child).expect("only running children are stopped");
                     assert!(!instance.2, "{child} is reported twice");
                     instance.2 = true;
                 }
-                Decision::ArmTimer { until, .. } => {
+                SupervisorDecision::ArmTimer { until, .. } => {
                     assert!(until >= self.now);
                     self.granted.push(self.now);
                     self.timers.push(until);
                 }
-                Decision::Done | Decision::Escalate { .. } => {
+                SupervisorDecision::Done | SupervisorDecision::Escalate { .. } => {
                     assert!(self.instances.is_empty(), "down, and a child runs");
                     self.granted.clear();
                 }
-                Decision::Quarantine { .. } | Decision::Up | Decision::Removed { .. } => {}
+                SupervisorDecision::Quarantine { .. } | SupervisorDecision::Up | SupervisorDecision::Removed { .. } => {}
             }
         }
         let recent = |at: &&Duration| self.now.saturating_sub(**at) <= WINDOW;
@@ -115,16 +115,16 @@ impl World {
         assert!(recent <= self.restarts_max as usize, "{recent} restarts in one window");
     }
 
-    fn play(&mut self, played: Move) {
+    fn play(&mut self, played: ModelEvent) {
         let now = self.now;
         let id = |index: usize| index as u64 + 1;
         let decisions = match played {
-            Move::Begin(index) => {
+            ModelEvent::Begin(index) => {
                 let Some(instance) = self.instances.get_mut(&id(index)) else { return };
                 instance.1 = true;
                 self.policy.started(id(index), instance.0, now)
             }
-            Move::End(index, how) => {
+            ModelEvent::End(index, how) => {
                 let Some((generation, ..)) = self.instances.remove(&id(index)) else { return };
                 let reason = match how {
                     0 => ExitReason::Normal,
@@ -135,22 +135,22 @@ impl World {
                 all.extend(self.policy.exited(id(index), generation, &reason, 0.3, now));
                 all
             }
-            Move::Pass(millis) => {
+            ModelEvent::Pass(millis) => {
                 self.now += Duration::from_millis(millis);
                 self.timers.retain(|timer| *timer > self.now);
                 self.policy.wake(self.now)
             }
-            Move::Restart(index) => self.policy.restart(Some(id(index)), now),
-            Move::Quarantine(index) => self.policy.quarantine(Some(id(index)), "test", now),
-            Move::Release(index) => {
+            ModelEvent::Restart(index) => self.policy.restart(Some(id(index)), now),
+            ModelEvent::Quarantine(index) => self.policy.quarantine(Some(id(index)), "test", now),
+            ModelEvent::Release(index) => {
                 let released = self.policy.release(Some(id(index)), now);
                 if released.is_some() {
                     self.granted.clear();
                 }
                 released.unwrap_or_default()
             }
-            Move::Stop => self.policy.stop(now),
-            Move::Start => self.policy.start(now),
+            ModelEvent::Stop => self.policy.stop(now),
+            ModelEvent::Start => self.policy.start(now),
         };
         self.carry_out(decisions);
         self.check();
@@ -170,8 +170,8 @@ impl World {
                     let decisions = self.policy.exited(child, generation, &normal, 0.3, self.now);
                     self.carry_out(decisions);
                 }
-                (None, Some(child), _) => self.play(Move::Begin(child as usize - 1)),
-                (None, None, false) => self.play(Move::Pass(5_000)),
+                (None, Some(child), _) => self.play(ModelEvent::Begin(child as usize - 1)),
+                (None, None, false) => self.play(ModelEvent::Pass(5_000)),
                 (None, None, true) => return,
             }
         }
@@ -196,7 +196,7 @@ proptest! {
     ) {
         let spec = SupervisorSpec { order, ..spec(strategy, exhausted, restarts_max) };
         let alone = strategy == Strategy::OneForOne && exhausted == Exhausted::Quarantine;
-        let mut world = World {
+        let mut world = SupervisorModel {
             policy: Policy::new(&spec),
             now: Duration::ZERO,
             instances: BTreeMap::new(),
@@ -211,7 +211,7 @@ proptest! {
             let decisions = world.policy.add(child, Restart::Permanent, BACKOFF, 0, world.now);
             world.carry_out(decisions);
         }
-        world.play(Move::Start);
+        world.play(ModelEvent::Start);
         for played in moves {
             world.play(played);
         }
@@ -219,8 +219,8 @@ proptest! {
         for child in 1..=5 {
             let runs = world.instances.contains_key(&child);
             let should = match world.policy.view(child) {
-                View::Running => true,
-                View::Stopped | View::Quarantined { .. } => false,
+                VisibleChildState::Running => true,
+                VisibleChildState::Stopped | VisibleChildState::Quarantined { .. } => false,
                 other => panic!("{child} is {other:?} for ever"),
             };
             prop_assert_eq!(runs, should, "child {}", child);

@@ -15,7 +15,7 @@ impl Tree {
             Command::AddActor { id, parent, spec, slot_state, runner, is_vital } => {
                 let ChildSpec { restart, backoff, hang_after, shutdown_grace, .. } = *spec;
                 let body =
-                    Body::Actor { runner, hang_after, shutdown_grace, instance: None, ended: 0 };
+                    TreeNodeKind::Actor { runner, hang_after, shutdown_grace, instance: None, ended: 0 };
                 self.add(id, parent, slot_state, body, restart, backoff);
                 if is_vital {
                     self.decide(parent, |policy, now| policy.make_vital(id, now));
@@ -28,15 +28,15 @@ impl Tree {
             }
             Command::Restart { id, done } => {
                 let outcome = self.restart(id);
-                self.answer(done, outcome);
+                self.send_reply(done, outcome);
             }
             Command::Quarantine { id, reason, done } => {
                 let outcome = self.quarantine(id, &reason);
-                self.answer(done, outcome);
+                self.send_reply(done, outcome);
             }
             Command::Release { id, done } => {
                 let outcome = self.release(id);
-                self.answer(done, outcome);
+                self.send_reply(done, outcome);
             }
             Command::Shutdown => {
                 if let Some(root) = self.nodes.get(self.root) {
@@ -49,8 +49,8 @@ impl Tree {
 
     /// Replies to a command. The new states are published first, because the caller may read them immediately from
     /// another thread.
-    fn answer(&mut self, done: Done, outcome: Result<(), TreeError>) {
-        self.settle();
+    fn send_reply(&mut self, done: CommandReplySender, outcome: Result<(), TreeError>) {
+        self.apply_decisions();
         // The caller may have stopped waiting.
         drop(done.send(outcome));
     }
@@ -63,7 +63,7 @@ impl Tree {
         slot_state: Arc<SlotState>,
     ) {
         let policy = Policy::new(spec);
-        let body = Body::Supervisor { policy, blame: None };
+        let body = TreeNodeKind::Supervisor { policy, blame: None };
         match parent {
             Some(parent) => {
                 self.add(id, parent, slot_state, body, Restart::Permanent, spec.backoff);
@@ -72,7 +72,7 @@ impl Tree {
                 self.root = id;
                 let quarantined_at = Timestamp::default();
                 let exits = VecDeque::new();
-                self.nodes.insert(id, Node { parent, slot_state, quarantined_at, exits, body });
+                self.nodes.insert(id, TreeNode { parent, slot_state, quarantined_at, exits, body });
             }
         }
     }
@@ -82,7 +82,7 @@ impl Tree {
         id: u64,
         parent: u64,
         slot_state: Arc<SlotState>,
-        body: Body,
+        body: TreeNodeKind,
         restart: Restart,
         backoff: Backoff,
     ) {
@@ -94,12 +94,12 @@ impl Tree {
         let floor = self.generation_floor;
         let (parent_id, quarantined_at, exits) =
             (Some(parent), Timestamp::default(), VecDeque::new());
-        let node = Node { parent: parent_id, slot_state, quarantined_at, exits, body };
+        let node = TreeNode { parent: parent_id, slot_state, quarantined_at, exits, body };
         self.nodes.insert(id, node);
         self.decide(parent, |policy, now| policy.add(id, restart, backoff, floor, now));
     }
 
-    fn refuse(&self, id: u64, verb: &'static str) -> TreeError {
+    fn not_now_error(&self, id: u64, verb: &'static str) -> TreeError {
         match self.nodes.get(id) {
             None => TreeError::Ended,
             Some(node) => {
@@ -109,10 +109,10 @@ impl Tree {
         }
     }
 
-    fn remove(&mut self, id: u64, done: Done) {
+    fn remove(&mut self, id: u64, done: CommandReplySender) {
         let parent = self.nodes.get(id).and_then(|node| node.parent);
         let Some(parent) = parent else {
-            let refusal = self.refuse(id, "remove");
+            let refusal = self.not_now_error(id, "remove");
             return drop(done.send(Err(refusal)));
         };
         self.removals.entry(id).or_default().push(done);
@@ -120,23 +120,23 @@ impl Tree {
     }
 
     fn inject(&mut self, id: u64, fault: Fault) -> Result<(), TreeError> {
-        let refusal = self.refuse(id, "inject a fault into");
-        let Some(Node { body: Body::Actor { instance: Some((handle, _)), .. }, .. }) =
+        let refusal = self.not_now_error(id, "inject a fault into");
+        let Some(TreeNode { body: TreeNodeKind::Actor { instance: Some((handle, _)), .. }, .. }) =
             self.nodes.get(id)
         else {
             return Err(refusal);
         };
-        handle.control.unbounded_send(Control::Inject(fault)).map_err(|_| refusal)
+        handle.control.unbounded_send(InstanceControl::Inject(fault)).map_err(|_| refusal)
     }
 
     fn restart(&mut self, id: u64) -> Result<(), TreeError> {
         let Some(node) = self.nodes.get(id) else { return Err(TreeError::Ended) };
         if matches!(node.slot_state.lifecycle().state, State::Quarantined { .. } | State::Stopping)
         {
-            return Err(self.refuse(id, "restart"));
+            return Err(self.not_now_error(id, "restart"));
         }
         match (&node.body, node.parent) {
-            (Body::Actor { .. }, Some(parent)) => {
+            (TreeNodeKind::Actor { .. }, Some(parent)) => {
                 self.decide(parent, |policy, now| policy.restart(Some(id), now));
             }
             _ => self.decide(id, |policy, now| policy.restart(None, now)),
@@ -155,8 +155,8 @@ impl Tree {
     fn domain_of(&self, id: u64) -> Option<(u64, Option<u64>)> {
         let node = self.nodes.get(id)?;
         match (&node.body, node.parent) {
-            (Body::Actor { .. }, Some(parent)) => {
-                let Body::Supervisor { policy, .. } = &self.nodes.get(parent)?.body else {
+            (TreeNodeKind::Actor { .. }, Some(parent)) => {
+                let TreeNodeKind::Supervisor { policy, .. } = &self.nodes.get(parent)?.body else {
                     return None;
                 };
                 Some((parent, if policy.is_one_domain() { None } else { Some(id) }))
@@ -174,7 +174,7 @@ impl Tree {
             released = above.is_some_and(|above| self.try_release(above, Some(supervisor)));
         }
         if !released {
-            return Err(self.refuse_release(id));
+            return Err(self.release_error(id));
         }
         // The root has no supervisor that publishes its state.
         if supervisor == self.root && child.is_none() {
@@ -187,14 +187,14 @@ impl Tree {
 
     /// Builds the error for a failed release. If `id` is out of service because an ancestor is quarantined, the error
     /// names that ancestor.
-    fn refuse_release(&self, id: u64) -> TreeError {
+    fn release_error(&self, id: u64) -> TreeError {
         let Some(node) = self.nodes.get(id) else { return TreeError::Ended };
         let parent_of = |id: &u64| self.nodes.get(*id).and_then(|node| node.parent);
         let ancestors = std::iter::successors(node.parent, parent_of);
         let holder = ancestors.filter_map(|id| self.nodes.get(id)).find(|above| {
-            matches!(&above.body, Body::Supervisor { policy, .. } if policy.quarantined().is_some())
+            matches!(&above.body, TreeNodeKind::Supervisor { policy, .. } if policy.quarantined().is_some())
         });
-        let Some(holder) = holder else { return self.refuse(id, "release") };
+        let Some(holder) = holder else { return self.not_now_error(id, "release") };
         let whole = &holder.slot_state.path;
         let state = format!(
             "quarantined as a part of {whole} (`duramen actor release {whole}` brings all its parts back)"

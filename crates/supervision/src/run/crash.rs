@@ -1,7 +1,7 @@
 //! Assembles crash reports from the tree and the recorders. The `CrashSink` writes them.
 
 use super::*;
-use crate::instance::LastReading;
+use crate::instance::FinalInstanceStats;
 use duramen_observe::{
     CrashEvent, CrashReason, CrashReport, Frames, InHand, Outcome, REPORT_EXITS_MAX,
     REPORT_RECORDERS_MAX, RecorderDump,
@@ -10,7 +10,7 @@ use duramen_observe::{
 impl Tree {
     /// Adds an exit to the history of an actor or supervisor.
     pub(super) fn remember_exit(&mut self, id: u64, generation: u64, reason: &ExitReason) {
-        let (at, at_ns) = self.moment();
+        let (at, at_ns) = self.current_timestamps();
         let Some(node) = self.nodes.get_mut(id) else { return };
         if node.exits.len() >= REPORT_EXITS_MAX {
             node.exits.pop_front();
@@ -31,7 +31,7 @@ impl Tree {
         id: u64,
         generation: u64,
         reason: &ExitReason,
-        last: Option<LastReading>,
+        last: Option<FinalInstanceStats>,
     ) {
         if !reason.is_crash() || *reason == ExitReason::Abandoned {
             return;
@@ -61,7 +61,7 @@ impl Tree {
         generation: u64,
         event: CrashEvent,
         reason: impl FnOnce() -> CrashReason,
-        last: Option<LastReading>,
+        last: Option<FinalInstanceStats>,
     ) {
         let Some(sink) = &self.shared.environment.crashes else { return };
         let Some(node) = self.nodes.get(id) else { return };
@@ -69,8 +69,8 @@ impl Tree {
         let Some(suppressed) = sink.admit(slot_state.path.as_str(), event, self.now()) else {
             return;
         };
-        let (at, at_ns) = self.moment();
-        let last = last.unwrap_or_else(|| LastReading {
+        let (at, at_ns) = self.current_timestamps();
+        let last = last.unwrap_or_else(|| FinalInstanceStats {
             reading: slot_state.recorder().reading(),
             in_flight: slot_state.in_flight(),
         });
@@ -86,7 +86,7 @@ impl Tree {
             restarts: slot_state.lifecycle().restarts,
             mailbox: last.reading.mailbox,
             in_flight: last.in_flight as u64,
-            in_hand: in_hand(&last, recorders.first(), instance_since_ns(node)),
+            in_hand: message_in_progress(&last, recorders.first(), instance_since_ns(node)),
             exits: self.exits_below(id),
             recorders,
             recorders_left_out,
@@ -94,7 +94,7 @@ impl Tree {
         sink.take_of_shard(report, slot_state.shard.get().copied());
     }
 
-    fn moment(&self) -> (Timestamp, u64) {
+    fn current_timestamps(&self) -> (Timestamp, u64) {
         let at_ns = u64::try_from(self.now().as_nanos()).unwrap_or(u64::MAX);
         (self.shared.environment.clock.wall(), at_ns)
     }
@@ -106,8 +106,8 @@ impl Tree {
         let own = &node.slot_state.path;
         let above = node.parent.and_then(|parent| self.nodes.get(parent));
         let domain = above.filter(|above| match &above.body {
-            Body::Supervisor { policy, .. } => policy.is_one_domain(),
-            Body::Actor { .. } => false,
+            TreeNodeKind::Supervisor { policy, .. } => policy.is_one_domain(),
+            TreeNodeKind::Actor { .. } => false,
         });
         let widest = domain.map_or(own, |above| &above.slot_state.path);
         let recorders = self.shared.environment.hub.recorders_within(widest.as_str());
@@ -139,7 +139,7 @@ impl Tree {
         let (mut exits, mut pending) = (Vec::new(), vec![id]);
         while let Some(node) = pending.pop().and_then(|id| self.nodes.get(id)) {
             exits.extend(node.exits.iter().cloned());
-            if let Body::Supervisor { policy, .. } = &node.body {
+            if let TreeNodeKind::Supervisor { policy, .. } = &node.body {
                 pending.extend(policy.children());
             }
         }
@@ -150,13 +150,13 @@ impl Tree {
 }
 
 /// Returns the earliest time at which the exited instance can have started, which is when its predecessor exited.
-fn instance_since_ns(node: &Node) -> u64 {
+fn instance_since_ns(node: &TreeNode) -> u64 {
     node.exits.iter().rev().nth(1).map_or(0, |exit| exit.at_ns)
 }
 
 /// Returns the message whose handler is running or has just panicked. Recorders outlive instances, so messages of
 /// earlier instances are ignored.
-fn in_hand(last: &LastReading, own: Option<&RecorderDump>, since_ns: u64) -> Option<InHand> {
+fn message_in_progress(last: &FinalInstanceStats, own: Option<&RecorderDump>, since_ns: u64) -> Option<InHand> {
     if let Some((message, id, since_ns)) = last.reading.handling {
         return Some(InHand { message, id: id.0, since_ns });
     }

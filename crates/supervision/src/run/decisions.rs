@@ -4,21 +4,21 @@ use super::*;
 use std::sync::atomic::Ordering;
 
 impl Tree {
-    pub(super) fn carry_out(&mut self, supervisor: u64, decision: Decision) {
+    pub(super) fn carry_out(&mut self, supervisor: u64, decision: SupervisorDecision) {
         match decision {
-            Decision::Start { child, generation } => self.start_child(child, generation),
-            Decision::Stop { child } => self.stop_child(child),
-            Decision::ArmTimer { child, until } => {
+            SupervisorDecision::Start { child, generation } => self.start_child(child, generation),
+            SupervisorDecision::Stop { child } => self.stop_child(child),
+            SupervisorDecision::ArmTimer { child, until } => {
                 self.timers.push(Reverse((until, Timer::Wake { supervisor })));
                 self.emit(child, EventKind::Restarting { until });
             }
-            Decision::Quarantine { child, reason } => {
-                self.quarantined(child.unwrap_or(supervisor), reason);
+            SupervisorDecision::Quarantine { child, reason } => {
+                self.on_quarantined(child.unwrap_or(supervisor), reason);
             }
-            Decision::Up => self.supervisor_up(supervisor),
-            Decision::Done => self.supervisor_down(supervisor, ExitReason::Normal),
-            Decision::Escalate { child, reason } => self.escalated(supervisor, child, &reason),
-            Decision::Removed { child } => self.forget(child),
+            SupervisorDecision::Up => self.supervisor_up(supervisor),
+            SupervisorDecision::Done => self.supervisor_down(supervisor, ExitReason::Normal),
+            SupervisorDecision::Escalate { child, reason } => self.on_escalated(supervisor, child, &reason),
+            SupervisorDecision::Removed { child } => self.forget(child),
         }
     }
 
@@ -42,24 +42,24 @@ impl Tree {
             is_again
         };
         match &mut node.body {
-            Body::Supervisor { .. } => self.decide(id, Policy::start),
-            Body::Actor { runner, hang_after, instance, .. } => {
+            TreeNodeKind::Supervisor { .. } => self.decide(id, Policy::start),
+            TreeNodeKind::Actor { runner, hang_after, instance, .. } => {
                 if is_again {
                     self.shared.tally.lock().restarted(&node.slot_state.path);
                 }
                 let inbox = &self.shared.inbox;
                 match contain(|| runner.start(id, generation, inbox, &logger)) {
                     Ok(handle) => {
-                        let watch = Watch::new(*hang_after, id);
+                        let watch = InstanceWatchdog::new(*hang_after, id);
                         let interval = watch.interval();
                         *instance = Some((handle, watch));
                         let check = Timer::Check { id, generation };
-                        self.timers.push(Reverse((on_grid(now, interval), check)));
+                        self.timers.push(Reverse((next_aligned_check(now, interval), check)));
                     }
                     // Most likely a thread could not be spawned. Treat it as an ordinary crash, so that the start is
                     // retried later.
                     Err(reason) => {
-                        self.shared.inbox.send(Input::Exited { id, generation, reason });
+                        self.shared.inbox.send(TreeInput::Exited { id, generation, reason });
                     }
                 }
             }
@@ -68,7 +68,7 @@ impl Tree {
 
     fn stop_child(&mut self, id: u64) {
         let Some(node) = self.nodes.get_mut(id) else { return };
-        let Body::Actor { shutdown_grace, instance, .. } = &mut node.body else {
+        let TreeNodeKind::Actor { shutdown_grace, instance, .. } = &mut node.body else {
             return self.decide(id, Policy::stop);
         };
         let grace = *shutdown_grace;
@@ -76,15 +76,15 @@ impl Tree {
             let generation = handle.generation;
             handle.state.account.close();
             // If the send fails, the actor has already exited and reported that.
-            drop(handle.control.unbounded_send(Control::Stop));
+            drop(handle.control.unbounded_send(InstanceControl::Stop));
             self.arm(grace, Timer::Overdue { id, generation, aborted: false });
         }
     }
 
     /// Handles an instance that has not stopped in time. The first timeout aborts it, and the second abandons its
     /// thread.
-    pub(super) fn overdue(&mut self, id: u64, generation: u64, aborted: bool) {
-        let Some(Node { body: Body::Actor { shutdown_grace, instance, .. }, slot_state, .. }) =
+    pub(super) fn handle_stop_timeout(&mut self, id: u64, generation: u64, aborted: bool) {
+        let Some(TreeNode { body: TreeNodeKind::Actor { shutdown_grace, instance, .. }, slot_state, .. }) =
             self.nodes.get_mut(id)
         else {
             return;
@@ -117,7 +117,7 @@ impl Tree {
     /// Checks whether an instance makes progress.
     pub(super) fn check(&mut self, id: u64, generation: u64) {
         let now = self.now();
-        let Some(Node { body: Body::Actor { instance, .. }, .. }) = self.nodes.get_mut(id) else {
+        let Some(TreeNode { body: TreeNodeKind::Actor { instance, .. }, .. }) = self.nodes.get_mut(id) else {
             return;
         };
         let Some((handle, watch)) =
@@ -125,16 +125,16 @@ impl Tree {
         else {
             return;
         };
-        let reading = Reading::take(&handle.progress, handle.state.account.finished());
+        let reading = ProgressSnapshot::take(&handle.progress, handle.state.account.finished());
         let interval = watch.interval();
         match watch.check(reading, now) {
-            Verdict::Wait => {}
-            Verdict::Ping(number) => drop(handle.control.unbounded_send(Control::Ping(number))),
-            Verdict::Hung(silent_for) if handle.thread.is_some() => {
+            WatchdogDecision::Wait => {}
+            WatchdogDecision::Ping(number) => drop(handle.control.unbounded_send(InstanceControl::Ping(number))),
+            WatchdogDecision::Hung(silent_for) if handle.thread.is_some() => {
                 let thread = handle.thread.clone().expect("just seen");
                 return self.abandon(thread, id, ExitReason::Hung { silent_for });
             }
-            Verdict::Stuck(silent_for) | Verdict::Hung(silent_for) => {
+            WatchdogDecision::Stuck(silent_for) | WatchdogDecision::Hung(silent_for) => {
                 handle.state.set_reason(ExitReason::Hung { silent_for });
                 if let Some(kill) = handle.kill.take() {
                     // If the send fails, the actor has already exited and reported that.
@@ -143,14 +143,14 @@ impl Tree {
                 }
             }
         }
-        self.timers.push(Reverse((on_grid(now, interval), Timer::Check { id, generation })));
+        self.timers.push(Reverse((next_aligned_check(now, interval), Timer::Check { id, generation })));
     }
 
     /// Returns the actor that the given thread is currently polling. If the thread hangs, that actor is the cause, even
     /// if the hang was first detected on another actor.
     fn blocking_actor(&self, (shard, thread): &(Arc<Shard>, u64)) -> Option<u64> {
-        let is_blocking = |node: &Node| {
-            let Body::Actor { instance: Some((handle, _)), .. } = &node.body else { return false };
+        let is_blocking = |node: &TreeNode| {
+            let TreeNodeKind::Actor { instance: Some((handle, _)), .. } = &node.body else { return false };
             let on_it = handle.thread.as_ref();
             on_it.is_some_and(|(other, at)| Arc::ptr_eq(other, shard) && at == thread)
                 && handle.progress.in_poll.load(Ordering::Acquire)
@@ -166,7 +166,7 @@ impl Tree {
         let (shard, thread) = hung;
         let mut there: Vec<(u64, u64)> = Vec::new();
         for (id, node) in self.nodes.iter_mut() {
-            let Body::Actor { runner, instance: Some((handle, _)), .. } = &mut node.body else {
+            let TreeNodeKind::Actor { runner, instance: Some((handle, _)), .. } = &mut node.body else {
                 continue;
             };
             let on_it = handle.thread.as_ref();
@@ -176,7 +176,7 @@ impl Tree {
             // From here on the actor can neither send nor receive, and no caller waits for it.
             let why = if id == culprit { reason.clone() } else { ExitReason::Abandoned };
             handle.state.set_reason(why);
-            handle.state.save_reading(node.slot_state.recorder());
+            handle.state.save_final_stats(node.slot_state.recorder());
             handle.state.account.end();
             runner.retract(handle.generation);
             if let Some(kill) = handle.kill.take() {
@@ -197,8 +197,8 @@ impl Tree {
 
     pub(super) fn actor_started(&mut self, id: u64, generation: u64) {
         let now = self.now();
-        let Some(Node {
-            parent: Some(parent), slot_state, body: Body::Actor { instance, .. }, ..
+        let Some(TreeNode {
+            parent: Some(parent), slot_state, body: TreeNodeKind::Actor { instance, .. }, ..
         }) = self.nodes.get(id)
         else {
             return;
@@ -216,17 +216,17 @@ impl Tree {
 
     pub(super) fn actor_exited(&mut self, id: u64, generation: u64, reason: ExitReason) {
         let chance = self.chance.fraction();
-        let Some(Node { parent: Some(parent), slot_state, body, .. }) = self.nodes.get_mut(id)
+        let Some(TreeNode { parent: Some(parent), slot_state, body, .. }) = self.nodes.get_mut(id)
         else {
             return;
         };
-        let Body::Actor { instance, ended, .. } = body else { return };
+        let TreeNodeKind::Actor { instance, ended, .. } = body else { return };
         // An instance that was abandoned with its thread may report its exit much later.
         if generation <= *ended || generation != slot_state.lifecycle().generation {
             return;
         }
         *ended = generation;
-        let last = instance.take().and_then(|(handle, _)| handle.state.last());
+        let last = instance.take().and_then(|(handle, _)| handle.state.final_stats());
         {
             let mut lifecycle = slot_state.lifecycle();
             lifecycle.started_at = None;
@@ -242,7 +242,7 @@ impl Tree {
         self.decide(parent, |policy, now| policy.exited(id, generation, &reason, chance, now));
     }
 
-    fn quarantined(&mut self, id: u64, reason: String) {
+    fn on_quarantined(&mut self, id: u64, reason: String) {
         let since = self.shared.environment.clock.wall();
         let Some(node) = self.nodes.get_mut(id) else { return };
         node.quarantined_at = since;
@@ -276,7 +276,7 @@ impl Tree {
                     lifecycle.state = State::Running;
                 }
                 drop(lifecycle);
-                self.shared.stage.send_replace(Stage::Up);
+                self.shared.stage.send_replace(TreePhase::Up);
             }
         }
     }
@@ -302,14 +302,14 @@ impl Tree {
         }
     }
 
-    fn escalated(&mut self, id: u64, child: u64, reason: &ExitReason) {
+    fn on_escalated(&mut self, id: u64, child: u64, reason: &ExitReason) {
         let culprit = self.nodes.get(child).map(|node| match &node.body {
-            Body::Supervisor { blame: Some(blame), .. } => blame.clone(),
-            Body::Supervisor { .. } | Body::Actor { .. } => node.slot_state.path.clone(),
+            TreeNodeKind::Supervisor { blame: Some(blame), .. } => blame.clone(),
+            TreeNodeKind::Supervisor { .. } | TreeNodeKind::Actor { .. } => node.slot_state.path.clone(),
         });
         let Some(node) = self.nodes.get_mut(id) else { return };
         let path = culprit.unwrap_or_else(|| node.slot_state.path.clone());
-        if let Body::Supervisor { blame, .. } = &mut node.body {
+        if let TreeNodeKind::Supervisor { blame, .. } = &mut node.body {
             *blame = Some(path.clone());
         }
         slog::error!(self.shared.environment.logger, "supervisor gives up";
@@ -342,7 +342,7 @@ impl Tree {
         let mut gone = vec![id];
         while let Some(id) = gone.pop() {
             let Some(node) = self.nodes.remove(id) else { continue };
-            if let Body::Supervisor { policy, .. } = &node.body {
+            if let TreeNodeKind::Supervisor { policy, .. } = &node.body {
                 gone.extend(policy.children());
             }
             let generation = {
@@ -361,7 +361,7 @@ impl Tree {
 }
 
 /// Returns the time of the next check, rounded so that all checks with the same interval share one wake-up.
-fn on_grid(now: Duration, interval: Duration) -> Duration {
+fn next_aligned_check(now: Duration, interval: Duration) -> Duration {
     let step = interval.as_nanos().max(1);
     let next = (now.as_nanos() / step + 1) * step;
     Duration::from_nanos(u64::try_from(next).unwrap_or(u64::MAX))

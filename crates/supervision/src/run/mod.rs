@@ -7,44 +7,44 @@ mod decisions;
 mod nodes;
 
 use super::exit::contain;
-use super::instance::{Control, InstanceHandle, Runner};
-use super::policy::{Changed, ChildId, Decision, Policy, View};
+use super::instance::{InstanceControl, InstanceHandle, ChildRunner};
+use super::policy::{ChangedChildren, ChildId, SupervisorDecision, Policy, VisibleChildState};
 use super::shard::Shard;
 use super::slot::SlotState;
-use super::tree::{Shared, Stage};
-use super::watchdog::{CONTROL_BEAT, ControlWatch, Reading, Verdict, Watch};
+use super::tree::{SharedTreeState, TreePhase};
+use super::watchdog::{CONTROL_BEAT, ControlThreadWatchdog, ProgressSnapshot, WatchdogDecision, InstanceWatchdog};
 use super::{
     ActorPath, ChildSpec, Escalation, EventKind, ExitReason, Fault, State, SupervisorSpec,
     TreeError,
 };
 use duramen_model::{Chance, Timestamp};
 use duramen_observe::PastExit;
-use nodes::Nodes;
+use nodes::TreeNodeMap;
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, BinaryHeap, HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 
-type Done = oneshot::Sender<Result<(), TreeError>>;
+type CommandReplySender = oneshot::Sender<Result<(), TreeError>>;
 
 /// The sending end of the tree's input channel.
 #[derive(Clone)]
-pub(super) struct Inbox(mpsc::UnboundedSender<Input>);
+pub(super) struct Inbox(mpsc::UnboundedSender<TreeInput>);
 
 impl Inbox {
-    pub(super) fn new(sender: mpsc::UnboundedSender<Input>) -> Self {
+    pub(super) fn new(sender: mpsc::UnboundedSender<TreeInput>) -> Self {
         Self(sender)
     }
 
-    pub(super) fn send(&self, input: Input) {
+    pub(super) fn send(&self, input: TreeInput) {
         // A stopped tree needs no events, and callers that wait for a reply also watch for the tree to stop.
         drop(self.0.send(input));
     }
 }
 
 /// A command or event that the tree receives.
-pub(super) enum Input {
+pub(super) enum TreeInput {
     Command(Command),
     Started { id: u64, generation: u64 },
     Exited { id: u64, generation: u64, reason: ExitReason },
@@ -63,55 +63,55 @@ pub(super) enum Command {
         parent: u64,
         spec: Box<ChildSpec>,
         slot_state: Arc<SlotState>,
-        runner: Box<dyn Runner>,
+        runner: Box<dyn ChildRunner>,
         is_vital: bool,
     },
     Remove {
         id: u64,
-        done: Done,
+        done: CommandReplySender,
     },
     Inject {
         id: u64,
         fault: Fault,
-        done: Done,
+        done: CommandReplySender,
     },
     Restart {
         id: u64,
-        done: Done,
+        done: CommandReplySender,
     },
     Quarantine {
         id: u64,
         reason: String,
-        done: Done,
+        done: CommandReplySender,
     },
     Release {
         id: u64,
-        done: Done,
+        done: CommandReplySender,
     },
     Shutdown,
 }
 
-struct Node {
+struct TreeNode {
     parent: Option<u64>,
     slot_state: Arc<SlotState>,
     /// The time at which this node was quarantined by its own policy or its parent's.
     quarantined_at: Timestamp,
     /// The most recent exits, oldest first.
     exits: VecDeque<PastExit>,
-    body: Body,
+    body: TreeNodeKind,
 }
 
-enum Body {
+enum TreeNodeKind {
     Supervisor {
         policy: Policy,
         /// The actor that caused this supervisor to give up.
         blame: Option<ActorPath>,
     },
     Actor {
-        runner: Box<dyn Runner>,
+        runner: Box<dyn ChildRunner>,
         hang_after: Duration,
         shutdown_grace: Duration,
-        instance: Option<(InstanceHandle, Watch)>,
+        instance: Option<(InstanceHandle, InstanceWatchdog)>,
         /// The last generation whose exit was seen.
         ended: u64,
     },
@@ -134,32 +134,32 @@ const ALL: ChildId = 0;
 
 /// The state of the running tree.
 pub(super) struct Tree {
-    shared: Arc<Shared>,
-    inbox: mpsc::UnboundedReceiver<Input>,
-    nodes: Nodes,
+    shared: Arc<SharedTreeState>,
+    inbox: mpsc::UnboundedReceiver<TreeInput>,
+    nodes: TreeNodeMap,
     root: u64,
     timers: BinaryHeap<Reverse<(Duration, Timer)>>,
     chance: Chance,
     /// The highest generation of any removed child. A child that is added again under the same path continues from this
     /// value, because a fence must never see a generation twice.
     generation_floor: u64,
-    removals: HashMap<u64, Vec<Done>>,
-    todo: VecDeque<(u64, Decision)>,
+    removals: HashMap<u64, Vec<CommandReplySender>>,
+    todo: VecDeque<(u64, SupervisorDecision)>,
     /// The supervisor and child pairs whose published state may be outdated. [`ALL`] stands for every child of the
     /// supervisor.
     stale: BTreeSet<(u64, ChildId)>,
     outcome: Option<Result<(), Escalation>>,
-    watch: ControlWatch,
+    watch: ControlThreadWatchdog,
 }
 
 /// Publishes the tree's outcome when dropped, no matter how the tree's task exits.
 struct OutcomeGuard {
-    shared: Arc<Shared>,
+    shared: Arc<SharedTreeState>,
     outcome: Result<(), Escalation>,
 }
 
 impl OutcomeGuard {
-    fn new(shared: Arc<Shared>) -> Self {
+    fn new(shared: Arc<SharedTreeState>) -> Self {
         let path = ActorPath::root("tree");
         let reason = "the task that runs the tree ended".to_owned();
         Self { shared, outcome: Err(Escalation { path, reason }) }
@@ -174,19 +174,19 @@ impl Drop for OutcomeGuard {
                 lifecycle.state = State::Stopped;
             }
         }
-        self.shared.stage.send_replace(Stage::Over(self.outcome.clone()));
+        self.shared.stage.send_replace(TreePhase::Over(self.outcome.clone()));
     }
 }
 
 impl Tree {
-    pub(super) fn new(shared: Arc<Shared>, inbox: mpsc::UnboundedReceiver<Input>) -> Self {
-        let watch = ControlWatch::start(shared.environment.logger.clone());
+    pub(super) fn new(shared: Arc<SharedTreeState>, inbox: mpsc::UnboundedReceiver<TreeInput>) -> Self {
+        let watch = ControlThreadWatchdog::start(shared.environment.logger.clone());
         *shared.watchdog.lock() = watch.trace();
         Self {
             chance: Chance::new(shared.environment.seed),
             shared,
             inbox,
-            nodes: Nodes::default(),
+            nodes: TreeNodeMap::default(),
             root: 0,
             timers: BinaryHeap::new(),
             generation_floor: 0,
@@ -210,7 +210,7 @@ impl Tree {
         self.nodes[self.root].slot_state.lifecycle().generation = 1;
         self.decide(self.root, |policy, _| policy.start(now));
         loop {
-            self.settle();
+            self.apply_decisions();
             if let Some(outcome) = self.outcome.take() {
                 outcome_guard.outcome = outcome;
                 return;
@@ -242,30 +242,30 @@ impl Tree {
         self.timers.push(Reverse((at, timer)));
     }
 
-    fn receive(&mut self, input: Input) {
+    fn receive(&mut self, input: TreeInput) {
         match input {
-            Input::Command(command) => self.execute(command),
-            Input::Started { id, generation } => self.actor_started(id, generation),
-            Input::Exited { id, generation, reason } => self.actor_exited(id, generation, reason),
+            TreeInput::Command(command) => self.execute(command),
+            TreeInput::Started { id, generation } => self.actor_started(id, generation),
+            TreeInput::Exited { id, generation, reason } => self.actor_exited(id, generation, reason),
         }
-        self.settle();
+        self.apply_decisions();
     }
 
     /// Passes an event to a supervisor's policy and queues the decisions for [`Tree::settle`].
     fn decide(
         &mut self,
         supervisor: u64,
-        event: impl FnOnce(&mut Policy, Duration) -> Vec<Decision>,
+        event: impl FnOnce(&mut Policy, Duration) -> Vec<SupervisorDecision>,
     ) {
         let now = self.now();
-        if let Some(Node { body: Body::Supervisor { policy, .. }, .. }) =
+        if let Some(TreeNode { body: TreeNodeKind::Supervisor { policy, .. }, .. }) =
             self.nodes.get_mut(supervisor)
         {
             let decisions = event(policy, now);
             self.todo.extend(decisions.into_iter().map(|decision| (supervisor, decision)));
             match policy.take_changed() {
-                Changed::All => drop(self.stale.insert((supervisor, ALL))),
-                Changed::These(children) => {
+                ChangedChildren::All => drop(self.stale.insert((supervisor, ALL))),
+                ChangedChildren::These(children) => {
                     self.stale.extend(children.into_iter().map(|child| (supervisor, child)));
                 }
             }
@@ -273,7 +273,7 @@ impl Tree {
     }
 
     /// Carries out the queued decisions, including any that they trigger, and then publishes the new states.
-    fn settle(&mut self) {
+    fn apply_decisions(&mut self) {
         while let Some((supervisor, decision)) = self.todo.pop_front() {
             self.carry_out(supervisor, decision);
         }
@@ -295,7 +295,7 @@ impl Tree {
             match timer {
                 Timer::Wake { supervisor } => self.decide(supervisor, Policy::wake),
                 Timer::Overdue { id, generation, aborted } => {
-                    self.overdue(id, generation, aborted);
+                    self.handle_stop_timeout(id, generation, aborted);
                 }
                 Timer::Check { id, generation } => self.check(id, generation),
                 Timer::Beat => {
@@ -303,13 +303,13 @@ impl Tree {
                     self.arm(CONTROL_BEAT, Timer::Beat);
                 }
             }
-            self.settle();
+            self.apply_decisions();
         }
     }
 
     /// Publishes the states of all children, as the policy sees them.
     fn publish(&self, supervisor: u64) {
-        let Some(Node { body: Body::Supervisor { policy, .. }, .. }) = self.nodes.get(supervisor)
+        let Some(TreeNode { body: TreeNodeKind::Supervisor { policy, .. }, .. }) = self.nodes.get(supervisor)
         else {
             return;
         };
@@ -322,27 +322,27 @@ impl Tree {
         let (Some(node), Some(child)) = (self.nodes.get(supervisor), self.nodes.get(id)) else {
             return;
         };
-        let Body::Supervisor { policy, .. } = &node.body else { return };
+        let TreeNodeKind::Supervisor { policy, .. } = &node.body else { return };
         let mine = node.slot_state.lifecycle().state.clone();
         let since = match &mine {
             State::Quarantined { since, .. } => *since,
             _ => child.quarantined_at,
         };
         let mut state = match policy.view(id) {
-            View::Starting => State::Starting,
-            View::Running => State::Running,
-            View::Stopping => State::Stopping,
-            View::Restarting { until } => State::Restarting { until },
-            View::Quarantined { reason } => State::Quarantined { reason, since },
-            View::Stopped if policy.is_down() => match mine {
+            VisibleChildState::Starting => State::Starting,
+            VisibleChildState::Running => State::Running,
+            VisibleChildState::Stopping => State::Stopping,
+            VisibleChildState::Restarting { until } => State::Restarting { until },
+            VisibleChildState::Quarantined { reason } => State::Quarantined { reason, since },
+            VisibleChildState::Stopped if policy.is_down() => match mine {
                 // A supervisor can be down because it has not started yet, so its children inherit its state unless
                 // that is `Running`.
                 State::Running => State::Stopped,
                 other => other,
             },
-            View::Stopped => State::Stopped,
+            VisibleChildState::Stopped => State::Stopped,
         };
-        if let Body::Supervisor { policy, .. } = &child.body
+        if let TreeNodeKind::Supervisor { policy, .. } = &child.body
             && let Some(reason) = policy.quarantined()
             && !matches!(state, State::Quarantined { .. })
         {

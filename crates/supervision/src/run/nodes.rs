@@ -1,43 +1,43 @@
 //! The tree's actors and supervisors, by id. The entries are boxed because a hash table has up to twice as many slots
 //! as entries.
 
-use super::Node;
+use super::TreeNode;
 use std::collections::HashMap;
 use std::ops::Index;
 
 #[derive(Default)]
-pub(super) struct Nodes(HashMap<u64, Box<Node>>);
+pub(super) struct TreeNodeMap(HashMap<u64, Box<TreeNode>>);
 
-impl Nodes {
-    pub fn get(&self, id: u64) -> Option<&Node> {
+impl TreeNodeMap {
+    pub fn get(&self, id: u64) -> Option<&TreeNode> {
         self.0.get(&id).map(|node| &**node)
     }
 
-    pub fn get_mut(&mut self, id: u64) -> Option<&mut Node> {
+    pub fn get_mut(&mut self, id: u64) -> Option<&mut TreeNode> {
         self.0.get_mut(&id).map(|node| &mut **node)
     }
 
-    pub fn insert(&mut self, id: u64, node: Node) {
+    pub fn insert(&mut self, id: u64, node: TreeNode) {
         self.0.insert(id, Box::new(node));
     }
 
-    pub fn remove(&mut self, id: u64) -> Option<Box<Node>> {
+    pub fn remove(&mut self, id: u64) -> Option<Box<TreeNode>> {
         self.0.remove(&id)
     }
 
-    pub fn iter(&self) -> impl Iterator<Item = (u64, &Node)> {
+    pub fn iter(&self) -> impl Iterator<Item = (u64, &TreeNode)> {
         self.0.iter().map(|(id, node)| (*id, &**node))
     }
 
-    pub fn iter_mut(&mut self) -> impl Iterator<Item = (u64, &mut Node)> {
+    pub fn iter_mut(&mut self) -> impl Iterator<Item = (u64, &mut TreeNode)> {
         self.0.iter_mut().map(|(id, node)| (*id, &mut **node))
     }
 }
 
-impl Index<u64> for Nodes {
-    type Output = Node;
+impl Index<u64> for TreeNodeMap {
+    type Output = TreeNode;
 
-    fn index(&self, id: u64) -> &Node {
+    fn index(&self, id: u64) -> &TreeNode {
         &self.0[&id]
     }
 }

@@ -108,21 +108,21 @@ fn a_panic_in_stopped_is_seen_and_ends_nothing_else() {
 
 #[test]
 fn a_panic_in_a_destructor_is_contained() {
-    struct Bomb;
-    impl Drop for Bomb {
+    struct PanicsOnDrop;
+    impl Drop for PanicsOnDrop {
         fn drop(&mut self) {
             panic!("panic in drop");
         }
     }
     struct Armed {
-        _bomb: Bomb,
+        _bomb: PanicsOnDrop,
     }
     impl Actor for Armed {
         type Context = Context<Self>;
     }
     on_system(async {
         let root = root(plan("node", Strategy::OneForOne, 9));
-        let armed = root.child(spec("a"), ActorThread::Control, |_, _| Armed { _bomb: Bomb });
+        let armed = root.child(spec("a"), ActorThread::Control, |_, _| Armed { _bomb: PanicsOnDrop });
         let mut watched = WatchedTree::start(&root).await;
         watched.tree.inject(armed.path(), Fault::Exit).await.unwrap();
         let reason = watched.exit_of(armed.path()).await;

@@ -19,9 +19,9 @@ use tokio::sync::broadcast;
 const LONG: Duration = Duration::from_secs(30);
 
 /// Blocks a thread until the test drops the sending end.
-type Gate = std::sync::mpsc::Receiver<()>;
+type ThreadBlocker = std::sync::mpsc::Receiver<()>;
 
-fn gate() -> (std::sync::mpsc::Sender<()>, Gate) {
+fn gate() -> (std::sync::mpsc::Sender<()>, ThreadBlocker) {
     std::sync::mpsc::channel()
 }
 
@@ -64,12 +64,12 @@ enum Ask {
     Owe(Reply<u64>),
     Panic(Reply<u64>),
     PanicLater(Reply<u64>),
-    Block(Gate, Reply<u64>),
+    Block(ThreadBlocker, Reply<u64>),
     /// Waits for itself forever.
     Deadlock,
     Fail(&'static str, Disposition),
     /// Sends to another actor after blocking: an abandoned thread must not succeed.
-    BlockThenTell(Gate, ActorRef<Adder>, std::sync::mpsc::Sender<Result<(), Refused>>),
+    BlockThenTell(ThreadBlocker, ActorRef<Adder>, std::sync::mpsc::Sender<Result<(), Refused>>),
     Forget,
 }
 
