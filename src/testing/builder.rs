@@ -3,9 +3,9 @@
 use super::address::free_port;
 use super::chance::seed;
 use super::control::ControlThread;
-use super::machine::Machine;
-use super::node::{Running, TestNode};
-use super::story::Story;
+use super::machine::SwitchableDisk;
+use super::node::{TestNodeIncarnation, TestNode};
+use super::story::NodeMessageLog;
 use super::wait::{PATIENCE, until_or};
 use crate::log::disk::{Disk, RealDisk, SimDisk};
 use crate::node::{NodeError, Surroundings};
@@ -113,9 +113,9 @@ impl TestNodeBuilder {
         let directory = TempDir::with_prefix("duramen-test-")
             .expect("a test needs a directory for temporary files");
         settings.data_dir = directory.path().join("data");
-        let story = Story::begin(seed);
+        let story = NodeMessageLog::begin(seed);
         let is_alone = !settings.gossip.joins();
-        Installation {
+        TestNodeInstallation {
             _directory: directory,
             settings,
             sim_disk,
@@ -132,7 +132,7 @@ impl TestNodeBuilder {
 
 /// The state of a node under test that survives its restarts.
 #[derive(Debug)]
-pub(super) struct Installation {
+pub(super) struct TestNodeInstallation {
     pub(super) _directory: TempDir,
     pub(super) settings: Settings,
     pub(super) sim_disk: Option<SimDisk>,
@@ -140,18 +140,18 @@ pub(super) struct Installation {
     log_control: Option<LogControl>,
     pub(super) seed: u64,
     pub(super) patience: Duration,
-    pub(super) story: Arc<Story>,
+    pub(super) story: Arc<NodeMessageLog>,
     /// Whether the node is independent of other nodes: it joins none, and its cluster had no other member at any stop.
     pub(super) is_alone: bool,
 }
 
-impl Installation {
+impl TestNodeInstallation {
     pub(super) fn start(self, settles: bool) -> Result<TestNode, NodeError> {
         let disk: Arc<dyn Disk> = match &self.sim_disk {
             Some(disk) => Arc::new(disk.clone()),
             None => Arc::new(RealDisk),
         };
-        let machine = Machine::new(disk);
+        let machine = SwitchableDisk::new(disk);
         let surroundings = || Surroundings {
             disk: Arc::new(machine.clone()),
             seed: Some(self.seed),
@@ -167,8 +167,8 @@ impl Installation {
                 started => break started?,
             }
         };
-        self.story.lives(&handles.hub);
-        let node = TestNode { live: Some(Running { thread, handles, machine }), kept: Some(self) };
+        self.story.attach_hub(&handles.hub);
+        let node = TestNode { live: Some(TestNodeIncarnation { thread, handles, machine }), kept: Some(self) };
         // Use the default timeout, because a shorter configured one is meant only for the test's own conditions.
         let is_over = || {
             let state = node.log_if_here().map(|log| log.describe().state);

@@ -3,7 +3,7 @@
 
 use super::address::Subnet;
 use super::builder::TestNodeBuilder;
-use super::load::{Aim, Load, LoadPlan};
+use super::load::{LoadTarget, Load, LoadPlan};
 use super::node::TestNode;
 use super::settle;
 use super::stopped::Stopped;
@@ -27,7 +27,7 @@ const GOSSIP_PORT: u16 = 8401;
 /// Stopped nodes can be restarted, and then use different ports. Dropping the cluster stops all nodes immediately,
 /// without further checks.
 pub struct Cluster {
-    members: Vec<Member>,
+    members: Vec<TestClusterMember>,
     subnet: Subnet,
     aims: Arc<RwLock<Vec<String>>>,
     settings: Box<dyn Fn(&mut Settings)>,
@@ -35,7 +35,7 @@ pub struct Cluster {
     cuts: RefCell<BTreeSet<(usize, usize)>>,
 }
 
-enum Member {
+enum TestClusterMember {
     Up(Box<TestNode>),
     Down(Box<Stopped>),
     Gone,
@@ -99,8 +99,8 @@ impl Cluster {
     /// See [`Cluster::add`].
     pub fn admit(&mut self, node: TestNode) -> usize {
         node.until("it is a member of the cluster", |node| node.cluster().control.node().is_some());
-        self.members.push(Member::Up(Box::new(node)));
-        self.aim();
+        self.members.push(TestClusterMember::Up(Box::new(node)));
+        self.update_load_addresses();
         self.until_settled();
         self.members.len()
     }
@@ -120,16 +120,16 @@ impl Cluster {
     /// Panics if the node is not running.
     pub fn node(&self, number: usize) -> &TestNode {
         match &self.members[number - 1] {
-            Member::Up(node) => node,
-            Member::Down(_) | Member::Gone => panic!("node {number} does not run"),
+            TestClusterMember::Up(node) => node,
+            TestClusterMember::Down(_) | TestClusterMember::Gone => panic!("node {number} does not run"),
         }
     }
 
     /// The nodes that run, with their numbers.
     pub fn nodes(&self) -> impl Iterator<Item = (usize, &TestNode)> {
         (1..).zip(&self.members).filter_map(|(number, member)| match member {
-            Member::Up(node) => Some((number, &**node)),
-            Member::Down(_) | Member::Gone => None,
+            TestClusterMember::Up(node) => Some((number, &**node)),
+            TestClusterMember::Down(_) | TestClusterMember::Gone => None,
         })
     }
 
@@ -266,12 +266,12 @@ impl Cluster {
 
     /// Starts producing to and consuming from partition 0 of a topic, rotating through the nodes.
     pub fn load(&self, topic: &str, plan: LoadPlan) -> Load {
-        let aim = Aim { addresses: Arc::clone(&self.aims), topic: topic.into() };
+        let aim = LoadTarget { addresses: Arc::clone(&self.aims), topic: topic.into() };
         Load::start(aim, plan, PATIENCE)
     }
 
     /// Updates the addresses that load clients use to those of the running nodes.
-    fn aim(&self) {
+    fn update_load_addresses(&self) {
         let all = self.nodes().map(|(_, node)| node.rpc_addr().to_string()).collect();
         *self.aims.write().unwrap_or_else(PoisonError::into_inner) = all;
     }
@@ -284,7 +284,7 @@ impl Cluster {
     /// See [`TestNode::crash`].
     pub fn crash(&mut self, number: usize) {
         let stopped = self.take(number).crash();
-        self.members[number - 1] = Member::Down(Box::new(stopped));
+        self.members[number - 1] = TestClusterMember::Down(Box::new(stopped));
     }
 
     /// Stops a node gracefully.
@@ -293,7 +293,7 @@ impl Cluster {
     /// See [`TestNode::stop`].
     pub fn stop_node(&mut self, number: usize) {
         let stopped = self.take(number).stop();
-        self.members[number - 1] = Member::Down(Box::new(stopped));
+        self.members[number - 1] = TestClusterMember::Down(Box::new(stopped));
     }
 
     /// Starts a crashed or stopped node again from its stored data, on other ports. Then calls
@@ -312,8 +312,8 @@ impl Cluster {
     /// See [`Cluster::restart`].
     pub fn restart_unsettled(&mut self, number: usize) {
         let node = self.stopped(number).start_unsettled();
-        self.members[number - 1] = Member::Up(Box::new(node));
-        self.aim();
+        self.members[number - 1] = TestClusterMember::Up(Box::new(node));
+        self.update_load_addresses();
     }
 
     /// Removes a crashed or stopped node from this `Cluster`, so that the test can inspect it or start it manually.
@@ -321,9 +321,9 @@ impl Cluster {
     /// # Panics
     /// Panics if the node is running.
     pub fn stopped(&mut self, number: usize) -> Stopped {
-        match std::mem::replace(&mut self.members[number - 1], Member::Gone) {
-            Member::Down(stopped) => *stopped,
-            Member::Up(_) | Member::Gone => panic!("node {number} was not stopped"),
+        match std::mem::replace(&mut self.members[number - 1], TestClusterMember::Gone) {
+            TestClusterMember::Down(stopped) => *stopped,
+            TestClusterMember::Up(_) | TestClusterMember::Gone => panic!("node {number} was not stopped"),
         }
     }
 
@@ -332,22 +332,22 @@ impl Cluster {
     /// # Panics
     /// Panics if the node is not running.
     pub fn take(&mut self, number: usize) -> TestNode {
-        let Member::Up(node) = std::mem::replace(&mut self.members[number - 1], Member::Gone)
+        let TestClusterMember::Up(node) = std::mem::replace(&mut self.members[number - 1], TestClusterMember::Gone)
         else {
             panic!("node {number} does not run");
         };
-        self.aim();
+        self.update_load_addresses();
         *node
     }
 
     /// Drops messages between the replicas of two nodes. Gossip and calls still work.
     pub fn cut(&self, one: usize, other: usize) {
-        self.link(one, other, true);
+        self.set_link_cut(one, other, true);
     }
 
     /// Restores the link between two nodes.
     pub fn mend(&self, one: usize, other: usize) {
-        self.link(one, other, false);
+        self.set_link_cut(one, other, false);
     }
 
     /// Cuts a node off from all others that run.
@@ -365,7 +365,7 @@ impl Cluster {
         }
     }
 
-    fn link(&self, one: usize, other: usize, is_cut: bool) {
+    fn set_link_cut(&self, one: usize, other: usize, is_cut: bool) {
         let pair = (one.min(other), one.max(other));
         if is_cut {
             self.cuts.borrow_mut().insert(pair);

@@ -1,6 +1,6 @@
 //! The thread of a node under test, with its own actix system.
 
-use super::history::History;
+use super::history::SupervisionEventHistory;
 use super::wait::eventually;
 use crate::actors::replicator::Peers;
 use crate::node::{ClusterView, Node, NodeError, Partitions, Surroundings};
@@ -19,7 +19,7 @@ use tokio::sync::oneshot;
 
 /// The handles to a running node that a test uses.
 #[derive(Debug)]
-pub(super) struct Handles {
+pub(super) struct TestNodeHandles {
     pub(super) rpc_addr: SocketAddr,
     pub(super) http_addr: SocketAddr,
     pub(super) kafka_addr: Option<SocketAddr>,
@@ -31,7 +31,7 @@ pub(super) struct Handles {
     pub(super) hub: Arc<Hub>,
     pub(super) shard: ShardThreads,
     pub(super) traces: Vec<(&'static str, Weak<dyn Any + Send + Sync>)>,
-    pub(super) history: Arc<History>,
+    pub(super) history: Arc<SupervisionEventHistory>,
     pub(super) view: ClusterView,
     pub(super) peers: Arc<Peers>,
 }
@@ -50,7 +50,7 @@ impl ControlThread {
     pub(super) fn start(
         settings: Settings,
         surroundings: Surroundings,
-    ) -> Result<(Self, Handles), NodeError> {
+    ) -> Result<(Self, TestNodeHandles), NodeError> {
         let (sender, receiver) = sync_channel(1);
         let (end, ended) = oneshot::channel();
         let body = move || {
@@ -60,13 +60,13 @@ impl ControlThread {
                     Err(error) => return drop(sender.send(Err(error))),
                 };
                 // Subscribe before the tree first runs, to miss no event.
-                let history = Arc::new(History::of(node.tree().subscribe()));
+                let history = Arc::new(SupervisionEventHistory::of(node.tree().subscribe()));
                 let bell = node.tree().subscribe();
                 let following = {
                     let history = Arc::clone(&history);
                     actix_rt::spawn(async move { history.follow(bell).await })
                 };
-                if sender.send(Ok(Handles::of(&node, history))).is_err() {
+                if sender.send(Ok(TestNodeHandles::of(&node, history))).is_err() {
                     return;
                 }
                 match ended.await {
@@ -97,8 +97,8 @@ impl ControlThread {
     }
 }
 
-impl Handles {
-    fn of(node: &Node, history: Arc<History>) -> Self {
+impl TestNodeHandles {
+    fn of(node: &Node, history: Arc<SupervisionEventHistory>) -> Self {
         Self {
             rpc_addr: node.rpc_addr(),
             http_addr: node.http_addr(),

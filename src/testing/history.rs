@@ -54,19 +54,19 @@ impl Mark {
 
 /// The events so far, up to `EVENTS_MAX`.
 #[derive(Debug)]
-pub(super) struct History {
-    recorded: Mutex<Recorded>,
+pub(super) struct SupervisionEventHistory {
+    recorded: Mutex<SupervisionEventBuffer>,
 }
 
 #[derive(Debug)]
-struct Recorded {
+struct SupervisionEventBuffer {
     /// Drained on every access, so that each access sees all events emitted before it.
     news: broadcast::Receiver<Event>,
     events: Vec<Event>,
     missed: u64,
 }
 
-impl Recorded {
+impl SupervisionEventBuffer {
     fn catch_up(&mut self) {
         loop {
             match self.news.try_recv() {
@@ -79,9 +79,9 @@ impl Recorded {
     }
 }
 
-impl History {
+impl SupervisionEventHistory {
     pub(super) fn of(news: broadcast::Receiver<Event>) -> Self {
-        Self { recorded: Mutex::new(Recorded { news, events: Vec::new(), missed: 0 }) }
+        Self { recorded: Mutex::new(SupervisionEventBuffer { news, events: Vec::new(), missed: 0 }) }
     }
 
     /// Records events until the tree is dropped. `bell` is a second subscription that serves only as a wake-up.
@@ -110,7 +110,7 @@ impl History {
     }
 
     /// The last events, and how many were missed.
-    pub(super) fn lately(&self, events_max: usize) -> (Vec<Event>, u64) {
+    pub(super) fn recent_events(&self, events_max: usize) -> (Vec<Event>, u64) {
         let recorded = self.recorded();
         let from = recorded.events.len().saturating_sub(events_max);
         (recorded.events[from..].to_vec(), recorded.missed)
@@ -122,7 +122,7 @@ impl History {
         since.iter().find(|event| event.path == *path && What::of(&event.kind) == what).cloned()
     }
 
-    fn recorded(&self) -> MutexGuard<'_, Recorded> {
+    fn recorded(&self) -> MutexGuard<'_, SupervisionEventBuffer> {
         let mut recorded = self.recorded.lock().unwrap_or_else(PoisonError::into_inner);
         recorded.catch_up();
         recorded
@@ -157,7 +157,7 @@ mod tests {
     #[test]
     fn a_look_sees_what_was_emitted_before_it() {
         let (tree, news) = broadcast::channel(8);
-        let history = History::of(news);
+        let history = SupervisionEventHistory::of(news);
         tree.send(event(1)).unwrap();
         let mark = history.mark();
         assert_eq!(mark, Mark(1), "nobody had to follow first");
@@ -168,11 +168,11 @@ mod tests {
     #[test]
     fn where_events_were_missed_nothing_is_ruled_out() {
         let (tree, news) = broadcast::channel(2);
-        let history = History::of(news);
+        let history = SupervisionEventHistory::of(news);
         for generation in 0..5 {
             tree.send(event(generation)).unwrap();
         }
-        assert_eq!(history.lately(8), (vec![event(3), event(4)], 3));
+        assert_eq!(history.recent_events(8), (vec![event(3), event(4)], 3));
         let refused = std::panic::catch_unwind(|| history.since(Mark::START)).unwrap_err();
         assert!(refused.downcast::<String>().unwrap().contains("3 events were missed"));
     }

@@ -1,7 +1,7 @@
 //! Finds resources that a node leaked when it stopped. Every check looks only at this node's paths, sockets and
 //! references, so tests can run concurrently in one process.
 
-use super::control::Handles;
+use super::control::TestNodeHandles;
 use crate::log::disk::SimDisk;
 use duramen_observe::Hub;
 use duramen_supervision::ShardThreads;
@@ -77,7 +77,7 @@ impl fmt::Display for Leak {
 
 /// The data for checking a node after it has stopped.
 #[derive(Debug)]
-pub(super) struct Remains {
+pub(super) struct NodeLeakChecker {
     hub: Arc<Hub>,
     shard: ShardThreads,
     parts: Vec<(&'static str, Weak<dyn Any + Send + Sync>)>,
@@ -88,9 +88,9 @@ pub(super) struct Remains {
     listeners: BTreeSet<u64>,
 }
 
-impl Remains {
+impl NodeLeakChecker {
     /// Collects the resources to check later. This must be called while the node is running.
-    pub(super) fn of(handles: &Handles, data_dir: &Path, sim_disk: Option<SimDisk>) -> Self {
+    pub(super) fn of(handles: &TestNodeHandles, data_dir: &Path, sim_disk: Option<SimDisk>) -> Self {
         let open = [Some(handles.rpc_addr), Some(handles.http_addr), handles.kafka_addr];
         let ports: Vec<u16> = open.into_iter().flatten().map(|addr| addr.port()).collect();
         let mine = open_sockets();
@@ -128,7 +128,7 @@ impl Remains {
     }
 
     /// Returns all resources that still exist.
-    pub(super) fn look(&self) -> Vec<Leak> {
+    pub(super) fn find_leaks(&self) -> Vec<Leak> {
         let mut leaks: Vec<Leak> = Vec::new();
         let recorders = self.hub.recorders();
         leaks.extend(
@@ -155,19 +155,19 @@ impl Remains {
 
     fn open_ports(&self) -> Vec<Leak> {
         let (all, mine) = (sockets(), open_sockets());
-        let ours = |socket: &&Socket| mine.contains(&socket.inode);
+        let ours = |socket: &&TcpSocketEntry| mine.contains(&socket.inode);
         let mut leaks = Vec::new();
         for port in self.ports.iter().copied() {
-            let here: Vec<&Socket> =
+            let here: Vec<&TcpSocketEntry> =
                 all.iter().filter(|socket| socket.port == port).filter(ours).collect();
-            let listens = |socket: &Socket| socket.state == LISTENING;
-            let is_own = |socket: &Socket| self.listeners.contains(&socket.inode);
+            let listens = |socket: &TcpSocketEntry| socket.state == LISTENING;
+            let is_own = |socket: &TcpSocketEntry| self.listeners.contains(&socket.inode);
             if here.iter().any(|socket| listens(socket) && is_own(socket)) {
                 leaks.push(Leak::Socket { port, listens: true });
             }
             // The OS may have reassigned the port to another node, whose connections are not leaks.
             let is_taken = here.iter().any(|socket| listens(socket) && !is_own(socket));
-            let is_open = |socket: &Socket| [ESTABLISHED, CLOSE_WAIT].contains(&&*socket.state);
+            let is_open = |socket: &TcpSocketEntry| [ESTABLISHED, CLOSE_WAIT].contains(&&*socket.state);
             if !is_taken && here.iter().any(|socket| is_open(socket)) {
                 leaks.push(Leak::Socket { port, listens: false });
             }
@@ -176,7 +176,7 @@ impl Remains {
     }
 }
 
-struct Socket {
+struct TcpSocketEntry {
     port: u16,
     state: String,
     inode: u64,
@@ -184,14 +184,14 @@ struct Socket {
 
 /// The TCP sockets of this network namespace, by their local port.
 #[allow(clippy::disallowed_methods, reason = "procfs, not a file of the log")]
-fn sockets() -> Vec<Socket> {
+fn sockets() -> Vec<TcpSocketEntry> {
     let table = |path| std::fs::read_to_string(path).unwrap_or_default();
     let read = |line: &str| {
         let mut fields = line.split_whitespace();
         let port = fields.nth(1)?.rsplit(':').next()?;
         let state = fields.nth(1)?.to_owned();
         let inode = fields.nth(5)?.parse().ok()?;
-        Some(Socket { port: u16::from_str_radix(port, 16).ok()?, state, inode })
+        Some(TcpSocketEntry { port: u16::from_str_radix(port, 16).ok()?, state, inode })
     };
     ["/proc/self/net/tcp", "/proc/self/net/tcp6"]
         .map(table)

@@ -10,15 +10,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 /// A disk with an off switch. Clones share the switch.
 #[derive(Debug, Clone)]
-pub(super) struct Machine {
+pub(super) struct SwitchableDisk {
     disk: Arc<dyn Disk>,
-    switch: Switch,
+    switch: DiskPowerSwitch,
 }
 
 #[derive(Clone, Default)]
-struct Switch(Arc<AtomicBool>);
+struct DiskPowerSwitch(Arc<AtomicBool>);
 
-impl Switch {
+impl DiskPowerSwitch {
     fn is_off(&self) -> bool {
         self.0.load(Ordering::Acquire)
     }
@@ -31,15 +31,15 @@ impl Switch {
     }
 }
 
-impl fmt::Debug for Switch {
+impl fmt::Debug for DiskPowerSwitch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(if self.is_off() { "off" } else { "on" })
     }
 }
 
-impl Machine {
+impl SwitchableDisk {
     pub(super) fn new(disk: Arc<dyn Disk>) -> Self {
-        Self { disk, switch: Switch::default() }
+        Self { disk, switch: DiskPowerSwitch::default() }
     }
 
     pub(super) fn switch_off(&self) {
@@ -47,11 +47,11 @@ impl Machine {
     }
 
     fn file(&self, file: Arc<dyn DiskFile>) -> Arc<dyn DiskFile> {
-        Arc::new(MachineFile { file, switch: self.switch.clone() })
+        Arc::new(SwitchableDiskFile { file, switch: self.switch.clone() })
     }
 }
 
-impl Disk for Machine {
+impl Disk for SwitchableDisk {
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
         self.switch.check()?;
         self.disk.create_dir_all(path)
@@ -99,12 +99,12 @@ impl Disk for Machine {
 }
 
 #[derive(Debug)]
-struct MachineFile {
+struct SwitchableDiskFile {
     file: Arc<dyn DiskFile>,
-    switch: Switch,
+    switch: DiskPowerSwitch,
 }
 
-impl DiskFile for MachineFile {
+impl DiskFile for SwitchableDiskFile {
     fn len(&self) -> io::Result<u64> {
         self.switch.check()?;
         self.file.len()
@@ -148,17 +148,17 @@ impl DiskFile for MachineFile {
     fn map(&self, len_bytes: usize) -> io::Result<Box<dyn Map>> {
         self.switch.check()?;
         let map = self.file.map(len_bytes)?;
-        Ok(Box::new(MachineMap { map, switch: self.switch.clone() }))
+        Ok(Box::new(SwitchableDiskMap { map, switch: self.switch.clone() }))
     }
 }
 
 #[derive(Debug)]
-struct MachineMap {
+struct SwitchableDiskMap {
     map: Box<dyn Map>,
-    switch: Switch,
+    switch: DiskPowerSwitch,
 }
 
-impl Map for MachineMap {
+impl Map for SwitchableDiskMap {
     fn len(&self) -> usize {
         self.map.len()
     }

@@ -1,11 +1,11 @@
 //! A node under test, which a test can start, inspect, inject faults into, stop and restart.
 
-use super::builder::{Installation, TestNodeBuilder};
-use super::control::{ControlThread, Handles};
+use super::builder::{TestNodeInstallation, TestNodeBuilder};
+use super::control::{ControlThread, TestNodeHandles};
 use super::history::{EventLine, Mark, What};
-use super::leaks::Remains;
-use super::load::{Aim, Load, LoadPlan};
-use super::machine::Machine;
+use super::leaks::NodeLeakChecker;
+use super::load::{LoadTarget, Load, LoadPlan};
+use super::machine::SwitchableDisk;
 use super::stopped::Stopped;
 use super::wait::{block_on, until_or};
 use super::{settle, story};
@@ -32,18 +32,18 @@ const EVENTS_SHOWN: usize = 40;
 
 /// One run of a node, from its start until it stops.
 #[derive(Debug)]
-pub(super) struct Running {
+pub(super) struct TestNodeIncarnation {
     pub(super) thread: ControlThread,
-    pub(super) handles: Handles,
-    pub(super) machine: Machine,
+    pub(super) handles: TestNodeHandles,
+    pub(super) machine: SwitchableDisk,
 }
 
 /// A running node under test. Dropping it stops the node without further checks, and prints its messages if the test is
 /// panicking.
 pub struct TestNode {
     /// `None` only while it is being stopped.
-    pub(super) live: Option<Running>,
-    pub(super) kept: Option<Installation>,
+    pub(super) live: Option<TestNodeIncarnation>,
+    pub(super) kept: Option<TestNodeInstallation>,
 }
 
 impl TestNode {
@@ -85,17 +85,17 @@ impl TestNode {
 
     /// Returns the node's data directory.
     pub fn data_dir(&self) -> &Path {
-        &self.kept().settings.data_dir
+        &self.installation().settings.data_dir
     }
 
     /// Returns the settings that the node was started with.
     pub fn settings(&self) -> &Settings {
-        &self.kept().settings
+        &self.installation().settings
     }
 
     /// The seed of random decisions.
     pub fn seed(&self) -> u64 {
-        self.kept().seed
+        self.installation().seed
     }
 
     /// Returns partition 0 of the topic `log`, for access without a network.
@@ -155,7 +155,7 @@ impl TestNode {
     /// # Panics
     /// See [`TestNode::until`].
     pub fn until_some<T>(&self, what: &str, mut find: impl FnMut(&Self) -> Option<T>) -> T {
-        let patience = self.kept().patience;
+        let patience = self.installation().patience;
         until_or(patience, || find(self), || format!("{what}\n{}", self.sight()))
     }
 
@@ -166,7 +166,7 @@ impl TestNode {
     /// returns immediately for a node that depends on other nodes; see
     /// [`Cluster::until_settled`](super::Cluster::until_settled).
     pub fn until_settled(&self) {
-        if self.kept().is_alone {
+        if self.installation().is_alone {
             settle::until_settled(&[self]);
         }
     }
@@ -259,7 +259,7 @@ impl TestNode {
     /// Returns the paths of all the node's actors.
     pub fn actors(&self) -> Vec<ActorPath> {
         let status = self.tree().status();
-        places(&status)
+        flatten_tree(&status)
             .into_iter()
             .filter(|place| place.kind == Kind::Actor)
             .map(|place| place.path.clone())
@@ -280,7 +280,7 @@ impl TestNode {
     /// See [`TestNode::path`].
     pub fn place(&self, path: &str) -> TreeStatus {
         let status = self.tree().status();
-        let all = places(&status);
+        let all = flatten_tree(&status);
         let ends = |place: &&&TreeStatus| {
             let rest = place.path.as_str().strip_suffix(path);
             rest.is_some_and(|rest| rest.is_empty() || rest.ends_with('/'))
@@ -353,13 +353,13 @@ impl TestNode {
         for trouble in self.cluster().status().troubles {
             text += &format!("  {trouble}\n");
         }
-        for place in places(&self.tree().status()) {
+        for place in flatten_tree(&self.tree().status()) {
             let TreeStatus { path, state, generation, in_flight, refused, .. } = place;
             text += &format!(
                 "  {path}: {state}, life {generation}, {in_flight} in flight, {refused} refused\n"
             );
         }
-        let (events, missed) = self.handles().history.lately(EVENTS_SHOWN);
+        let (events, missed) = self.handles().history.recent_events(EVENTS_SHOWN);
         text += &show(&events);
         match missed {
             0 => text,
@@ -399,7 +399,7 @@ impl TestNode {
     /// # Panics
     /// Panics if the node was started without one. See [`TestNodeBuilder::sim_disk`].
     pub fn sim_disk(&self) -> &SimDisk {
-        let disk = self.kept().sim_disk.as_ref();
+        let disk = self.installation().sim_disk.as_ref();
         disk.expect("the node was built with sim_disk(…), to be able to fail it")
     }
 
@@ -442,7 +442,7 @@ impl TestNode {
 
     /// Begins to produce and consume through gRPC clients.
     pub fn load(&self, plan: LoadPlan) -> Load {
-        Load::start(Aim::at(self.rpc_addr()), plan, self.kept().patience)
+        Load::start(LoadTarget::at(self.rpc_addr()), plan, self.installation().patience)
     }
 
     // Stopping
@@ -462,7 +462,7 @@ impl TestNode {
     /// # Panics
     /// Panics if the node's threads do not exit in time.
     pub fn crash(mut self) -> Stopped {
-        self.life().machine.switch_off();
+        self.incarnation().machine.switch_off();
         let stopped = self.end(None);
         stopped.await_threads();
         stopped
@@ -481,20 +481,20 @@ impl TestNode {
     }
 
     /// Collects the resources to check for leaks after the node has stopped.
-    pub(super) fn remains(&self) -> Remains {
-        let Installation { settings, sim_disk, .. } = self.kept();
-        Remains::of(self.handles(), &settings.data_dir, sim_disk.clone())
+    pub(super) fn leak_checker(&self) -> NodeLeakChecker {
+        let TestNodeInstallation { settings, sim_disk, .. } = self.installation();
+        NodeLeakChecker::of(self.handles(), &settings.data_dir, sim_disk.clone())
     }
 
     fn end(&mut self, grace: Option<Duration>) -> Stopped {
-        let remains = self.remains();
+        let remains = self.leak_checker();
         let life = self.live.take().expect("a node ends once");
         let mut kept = self.kept.take().expect("taken together");
-        let Running { thread, handles, machine: _ } = life;
+        let TestNodeIncarnation { thread, handles, machine: _ } = life;
         kept.is_alone &= handles.view.control.catalogue().nodes.len() <= 1;
         let patience = kept.patience + 2 * grace.unwrap_or_default();
         let is_over = thread.end(grace, patience);
-        kept.story.ends();
+        kept.story.save_entries();
         drop(handles);
         let stopped = Stopped { kept: Some(kept), remains };
         assert!(is_over, "the node did not end within {patience:?}");
@@ -505,23 +505,23 @@ impl TestNode {
         self.handles().log()
     }
 
-    fn life(&self) -> &Running {
+    fn incarnation(&self) -> &TestNodeIncarnation {
         self.live.as_ref().expect("a node that is stopped is consumed")
     }
 
-    fn handles(&self) -> &Handles {
-        &self.life().handles
+    fn handles(&self) -> &TestNodeHandles {
+        &self.incarnation().handles
     }
 
-    fn kept(&self) -> &Installation {
+    fn installation(&self) -> &TestNodeInstallation {
         self.kept.as_ref().expect("a node that is stopped is consumed")
     }
 }
 
 impl Drop for TestNode {
     fn drop(&mut self) {
-        story::tell_if_panicking();
-        if let Some(Running { thread, .. }) = self.live.take() {
+        story::print_if_panicking();
+        if let Some(TestNodeIncarnation { thread, .. }) = self.live.take() {
             // Only `stop`, `crash` and `power_cut` check that the node actually stops.
             thread.end(Some(Duration::ZERO), Duration::from_secs(10));
         }
@@ -534,7 +534,7 @@ impl fmt::Debug for TestNode {
     }
 }
 
-pub(super) fn places(status: &TreeStatus) -> Vec<&TreeStatus> {
+pub(super) fn flatten_tree(status: &TreeStatus) -> Vec<&TreeStatus> {
     let mut all = vec![status];
     let mut next = 0;
     while let Some(place) = all.get(next).copied() {

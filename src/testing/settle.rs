@@ -1,6 +1,6 @@
 //! Waits for the conditions that tests assume of a node, but that do not hold immediately after its start.
 
-use super::node::{TestNode, places};
+use super::node::{TestNode, flatten_tree};
 use super::wait::eventually;
 use duramen_api::partition::{PartitionApi, PartitionState};
 use duramen_metadata::cluster::{Catalogue, NodeState, PROTOCOL, Placement, ReplicaState, Topic};
@@ -52,7 +52,7 @@ fn can_settle(node: &TestNode, nodes: &[&TestNode], running: &BTreeSet<NodeId>) 
         let (state, reason) = log.state();
         state == PartitionState::Serving && !reason.is_empty()
     });
-    let has_no_controller = places(&node.tree().status()).iter().any(|part| {
+    let has_no_controller = flatten_tree(&node.tree().status()).iter().any(|part| {
         part.path.as_str().starts_with("node/controller")
             && matches!(part.state, State::Quarantined { .. })
     });

@@ -1,7 +1,7 @@
 //! A stopped node, which can be checked for leaks and started again.
 
-use super::builder::Installation;
-use super::leaks::{Leak, Remains};
+use super::builder::TestNodeInstallation;
+use super::leaks::{Leak, NodeLeakChecker};
 use super::node::TestNode;
 use super::story;
 use super::wait::{eventually, until_or};
@@ -12,24 +12,24 @@ use std::path::Path;
 /// A node that has stopped. Its data directory or simulated disk still exists.
 #[derive(Debug)]
 pub struct Stopped {
-    pub(super) kept: Option<Installation>,
-    pub(super) remains: Remains,
+    pub(super) kept: Option<TestNodeInstallation>,
+    pub(super) remains: NodeLeakChecker,
 }
 
 impl Stopped {
     /// Returns the actors, threads, files and sockets that the node leaked in this process, after waiting a while for
     /// them to be released.
     pub fn leaks(&self) -> Vec<Leak> {
-        let patience = self.kept().patience;
-        let gone = eventually(patience, || self.remains.look().is_empty().then_some(()));
-        if gone.is_some() { Vec::new() } else { self.remains.look() }
+        let patience = self.installation().patience;
+        let gone = eventually(patience, || self.remains.find_leaks().is_empty().then_some(()));
+        if gone.is_some() { Vec::new() } else { self.remains.find_leaks() }
     }
 
     /// Waits until the node's shard and log threads have exited. Unlike the threads of a killed process, they could
     /// otherwise run alongside those of the next start.
     pub(super) fn await_threads(&self) {
         let find = || self.remains.threads().is_empty().then_some(());
-        until_or(self.kept().patience, find, || {
+        until_or(self.installation().patience, find, || {
             let left = self.remains.threads();
             let listed: String = left.iter().map(|leak| format!("  {leak}\n")).collect();
             format!("the threads of a node that counts as killed to end:\n{listed}")
@@ -48,7 +48,7 @@ impl Stopped {
 
     /// Returns the node's data directory.
     pub fn data_dir(&self) -> &Path {
-        &self.kept().settings.data_dir
+        &self.installation().settings.data_dir
     }
 
     /// Replaces the simulated disk, for example by a damaged one.
@@ -83,13 +83,13 @@ impl Stopped {
         started.unwrap_or_else(|error| panic!("the node does not start: {error}"))
     }
 
-    fn kept(&self) -> &Installation {
+    fn installation(&self) -> &TestNodeInstallation {
         self.kept.as_ref().expect("a node that is started again is consumed")
     }
 }
 
 impl Drop for Stopped {
     fn drop(&mut self) {
-        story::tell_if_panicking();
+        story::print_if_panicking();
     }
 }

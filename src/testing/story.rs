@@ -11,13 +11,13 @@ const LINES_MAX: usize = 200;
 
 thread_local! {
     /// The nodes that this thread started, in order.
-    static STORIES: RefCell<Vec<Weak<Story>>> = const { RefCell::new(Vec::new()) };
+    static STORIES: RefCell<Vec<Weak<NodeMessageLog>>> = const { RefCell::new(Vec::new()) };
     static IS_TOLD: Cell<bool> = const { Cell::new(false) };
 }
 
 /// The messages of a node, over all its restarts.
 #[derive(Debug)]
-pub(super) struct Story {
+pub(super) struct NodeMessageLog {
     /// The node's number among those that its thread started, counting from 1.
     number: usize,
     name: String,
@@ -27,7 +27,7 @@ pub(super) struct Story {
     past: Mutex<Vec<(Arc<str>, Entry)>>,
 }
 
-impl Story {
+impl NodeMessageLog {
     /// Begins the record of a node that the calling thread is starting.
     pub(super) fn begin(seed: u64) -> Arc<Self> {
         // A thread may run one test after another.
@@ -44,12 +44,12 @@ impl Story {
         })
     }
 
-    pub(super) fn lives(&self, hub: &Arc<Hub>) {
+    pub(super) fn attach_hub(&self, hub: &Arc<Hub>) {
         *self.hub.lock().unwrap_or_else(PoisonError::into_inner) = Some(Arc::clone(hub));
     }
 
     /// Saves the contents of the recorders before the node is dropped.
-    pub(super) fn ends(&self) {
+    pub(super) fn save_entries(&self) {
         let hub = self.hub.lock().unwrap_or_else(PoisonError::into_inner).take();
         let mut past = self.past.lock().unwrap_or_else(PoisonError::into_inner);
         past.extend(hub.iter().flat_map(|hub| entries(hub)));
@@ -76,21 +76,21 @@ fn entries(hub: &Hub) -> Vec<(Arc<str>, Entry)> {
 
 /// If this thread is panicking, prints the messages of all its nodes, once.
 #[allow(clippy::print_stderr, reason = "what a failing test has to say goes where panics go")]
-pub(super) fn tell_if_panicking() {
+pub(super) fn print_if_panicking() {
     if std::thread::panicking() && !IS_TOLD.replace(true) {
-        eprintln!("{}", tell());
+        eprintln!("{}", format_merged_messages());
     }
 }
 
 /// The messages of all nodes of this thread, merged.
-pub(super) fn tell() -> String {
-    let stories: Vec<Arc<Story>> =
+pub(super) fn format_merged_messages() -> String {
+    let stories: Vec<Arc<NodeMessageLog>> =
         STORIES.with_borrow(|stories| stories.iter().filter_map(Weak::upgrade).collect());
     let mut lines: Vec<(usize, Arc<str>, Entry)> = Vec::new();
     let mut text = String::new();
     let variable = super::SEED_VARIABLE;
     for (number, story) in stories.iter().enumerate() {
-        let Story { name, seed, .. } = &**story;
+        let NodeMessageLog { name, seed, .. } = &**story;
         writeln!(text, "{name}: seed {seed}; the same again with {variable}={seed}")
             .expect("a string accepts any text");
         lines.extend(story.entries().into_iter().map(|(path, entry)| (number, path, entry)));

@@ -56,9 +56,9 @@ fn handles_and_files_of_a_stopped_node_are_reported_as_leaks() {
 fn a_running_nodes_threads_and_sockets_are_seen() {
     let node = TestNode::start();
     let _client = std::net::TcpStream::connect(node.http_addr()).unwrap();
-    let remains = node.remains();
+    let remains = node.leak_checker();
     node.until("the connection is accepted", |_| {
-        let leaks = remains.look();
+        let leaks = remains.find_leaks();
         let (http, rpc) = (node.http_addr().port(), node.rpc_addr().port());
         [
             Leak::Threads { count: 1 },
@@ -251,7 +251,7 @@ fn a_failure_prints_the_seed_and_the_messages_of_all_nodes_in_the_order_of_sendi
         second.append(value).unwrap();
     }
     let _past = first.stop();
-    let printed = super::story::tell();
+    let printed = super::story::format_merged_messages();
     assert!(
         printed.contains("node 1: seed 41") && printed.contains("DURAMEN_SEED=42"),
         "{printed}"

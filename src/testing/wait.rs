@@ -129,9 +129,9 @@ pub fn runtime() -> tokio::runtime::Handle {
     RUNTIME.clone()
 }
 
-struct Unpark(Thread);
+struct UnparkingWaker(Thread);
 
-impl Wake for Unpark {
+impl Wake for UnparkingWaker {
     fn wake(self: Arc<Self>) {
         self.0.unpark();
     }
@@ -142,7 +142,7 @@ impl Wake for Unpark {
 pub fn block_on<F: Future>(future: F) -> F::Output {
     let runtime = runtime();
     let _entered = runtime.enter();
-    let waker = Waker::from(Arc::new(Unpark(std::thread::current())));
+    let waker = Waker::from(Arc::new(UnparkingWaker(std::thread::current())));
     let mut context = Context::from_waker(&waker);
     let mut future = pin!(future);
     loop {

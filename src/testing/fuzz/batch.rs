@@ -19,11 +19,11 @@ const WIDE: BatchLimits =
     BatchLimits { batch_bytes_max: MIB, record_bytes_max: MIB, decompressed_bytes_max: MIB };
 
 pub(super) fn run(bytes: &[u8]) {
-    taken_as_it_is(Bytes::copy_from_slice(bytes));
+    check_raw_batches(Bytes::copy_from_slice(bytes));
     if let Some(sealed) = sealed(bytes) {
-        taken_as_it_is(sealed);
+        check_raw_batches(sealed);
     }
-    built(bytes);
+    check_built_records(bytes);
 }
 
 /// Turns the bytes into one batch with a valid length and checksum, so that mutations get past those checks.
@@ -40,7 +40,7 @@ fn sealed(bytes: &[u8]) -> Option<Bytes> {
     Some(batch.into())
 }
 
-fn taken_as_it_is(bytes: Bytes) {
+fn check_raw_batches(bytes: Bytes) {
     let taken = validate(bytes.clone(), &LIMITS);
     assert_eq!(taken, validate(bytes.clone(), &LIMITS), "two looks at the same bytes");
     // Splitting and reading also work on invalid bytes, up to the first error.
@@ -58,12 +58,12 @@ fn taken_as_it_is(bytes: Bytes) {
     let again: Result<Vec<_>, _> = records(valid.bytes().clone(), LIMITS).collect();
     assert_eq!(again.as_ref(), Ok(&read), "the records are taken as they are");
     assert_eq!(read.len(), valid.record_count() as usize, "as many as stated");
-    stamped(&valid, &read);
-    written_again(&valid, &read);
+    check_stamping(&valid, &read);
+    check_reencoding(&valid, &read);
 }
 
 /// Checks that stamping makes offsets contiguous, and leaves checksums and records unchanged.
-fn stamped(valid: &ValidBatches, read: &[(Offset, Record)]) {
+fn check_stamping(valid: &ValidBatches, read: &[(Offset, Record)]) {
     let stamped = valid.clone().stamped(Offset(1000), 7);
     for (_, batch) in stamped.batches() {
         assert!(verify_crc(&batch).is_ok(), "stamps are not under the checksum");
@@ -78,7 +78,7 @@ fn stamped(valid: &ValidBatches, read: &[(Offset, Record)]) {
     );
 }
 
-fn written_again(valid: &ValidBatches, read: &[(Offset, Record)]) {
+fn check_reencoding(valid: &ValidBatches, read: &[(Offset, Record)]) {
     let first = valid.batches().next().expect("there is one").0;
     let compression = first.compression().expect("it was taken");
     let mut builder = BatchBuilder::new().with_compression(compression).with_limits(WIDE);
@@ -98,7 +98,7 @@ fn written_again(valid: &ValidBatches, read: &[(Offset, Record)]) {
 }
 
 /// Builds records from the bytes, and round-trips them through a codec.
-fn built(bytes: &[u8]) {
+fn check_built_records(bytes: &[u8]) {
     let Some((codec, rest)) = super::choice(bytes, Compression::ALL.len() as u8) else { return };
     let compression = Compression::ALL[usize::from(codec)];
     let mut builder = BatchBuilder::new().with_compression(compression).with_limits(WIDE);

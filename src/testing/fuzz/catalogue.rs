@@ -28,13 +28,13 @@ pub(super) fn run(bytes: &[u8]) {
             Ok(ReplayOutcome::Applied(Err(_))) | Err(_) => {
                 assert_eq!(one.catalogue(), before.as_ref(), "refused, and changed");
             }
-            Ok(_) => sound(one.catalogue().expect("it begins at the beginning")),
+            Ok(_) => check_invariants(one.catalogue().expect("it begins at the beginning")),
         }
     }
 }
 
 /// Checks what must hold for every catalogue that commands have produced.
-fn sound(catalogue: &Catalogue) {
+fn check_invariants(catalogue: &Catalogue) {
     assert_eq!(catalogue.fault(), None, "a catalogue that nobody could read again");
     let record = CatalogueRecord::Snapshot {
         catalogue: catalogue.clone(),
@@ -57,7 +57,7 @@ fn sound(catalogue: &Catalogue) {
 /// Plans the placement for a cluster that is derived from the bytes. Every step must be accepted, and planning must
 /// terminate.
 pub(super) fn placement(bytes: &[u8]) {
-    let mut catalogue = founded();
+    let mut catalogue = founded_catalogue();
     let mut sight = NodeLiveness { alive: BTreeSet::from([NodeId(1)]), ..NodeLiveness::default() };
     let mut joined = 1;
     for [operation, number] in bytes.as_chunks().0.iter().take(40) {
@@ -100,25 +100,25 @@ pub(super) fn placement(bytes: &[u8]) {
                 continue;
             }
             _ => {
-                groups_follow(&mut catalogue);
+                report_desired_voters(&mut catalogue);
                 continue;
             }
         };
         // The command may be rejected.
         let _ = catalogue.apply(&command);
-        sound(&catalogue);
+        check_invariants(&catalogue);
     }
     let planned = plan(&catalogue, &sight, 4096);
     assert!(planned.len() < 4096, "planning has no end: {:?}", planned.last());
     assert_eq!(planned, plan(&catalogue, &sight, 4096), "two looks at the same cluster");
     for step in planned {
         catalogue.apply(&step).expect("what is planned is taken");
-        sound(&catalogue);
+        check_invariants(&catalogue);
     }
 }
 
 /// Makes each group report that it has the desired voters.
-fn groups_follow(catalogue: &mut Catalogue) {
+fn report_desired_voters(catalogue: &mut Catalogue) {
     let reports: Vec<Command> = catalogue
         .partitions()
         .map(|(group, .., placement)| Command::GroupIs {
@@ -146,13 +146,13 @@ fn node_self(number: u32, label: u8) -> NodeReport {
     }
 }
 
-fn found() -> Command {
+fn founding_command() -> Command {
     Command::Found { cluster_id: "c1".into(), node: node_self(1, 0) }
 }
 
-fn founded() -> Catalogue {
+fn founded_catalogue() -> Catalogue {
     let mut catalogue = Catalogue::default();
-    catalogue.apply(&found()).expect("the first command");
+    catalogue.apply(&founding_command()).expect("the first command");
     catalogue
 }
 
@@ -179,10 +179,10 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
     let group = (2 << 32) | 1;
     let replica = ReplicaId::new(NodeId(2), 3);
     let commands = [
-        vec![found()],
-        vec![found(), Command::Register(node_self(2, 1)), create.clone()],
+        vec![founding_command()],
+        vec![founding_command(), Command::Register(node_self(2, 1)), create.clone()],
         vec![
-            found(),
+            founding_command(),
             Command::Register(node_self(2, 1)),
             create,
             Command::AddReplica { group, node: NodeId(1) },
@@ -209,13 +209,13 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
         .map(|all| all.into_iter().map(line).collect::<Vec<_>>().join(&b'\n'))
         .collect();
     seeds.push(snapshot_at(0));
-    seeds.push([line(found()), snapshot_at(1)].join(&b'\n'));
+    seeds.push([line(founding_command()), snapshot_at(1)].join(&b'\n'));
     let mut policy = b"p, root, *, *\np, alice, orders-*, produce\ng, alice, role:w".to_vec();
     if let Ok(policy) = String::from_utf8(std::mem::take(&mut policy)).expect("text").parse() {
         use duramen_metadata::cluster::AccessChange;
         let load = Command::Access(AccessChange::Load(policy));
         let on = Command::Access(AccessChange::Switch { on: true });
-        seeds.push([line(found()), line(load), line(on)].join(&b'\n'));
+        seeds.push([line(founding_command()), line(load), line(on)].join(&b'\n'));
     }
     let answer = ForwardedCommandResponse {
         offset: Offset(9),
@@ -236,6 +236,6 @@ pub(super) fn placement_seeds() -> Vec<Vec<u8>> {
 }
 
 fn snapshot_at(offset: u64) -> Vec<u8> {
-    let (catalogue, users) = (founded(), Default::default());
+    let (catalogue, users) = (founded_catalogue(), Default::default());
     CatalogueRecord::Snapshot { catalogue, users, at: Offset(offset) }.encode().to_vec()
 }

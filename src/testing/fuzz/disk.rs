@@ -10,7 +10,7 @@ use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
 /// The files of a log's directory, by name.
-pub(super) type Files = BTreeMap<String, Vec<u8>>;
+pub(super) type FilesByName = BTreeMap<String, Vec<u8>>;
 
 const DIRECTORY: &str = "/log";
 const NOW: Timestamp = Timestamp(1_700_000_000_000);
@@ -34,7 +34,7 @@ pub(super) fn options() -> LogOptions {
     }
 }
 
-pub(super) fn disk_of(files: &Files) -> SimDisk {
+pub(super) fn disk_of(files: &FilesByName) -> SimDisk {
     let disk = SimDisk::new();
     disk.create_dir_all(directory()).expect("an empty disk");
     for (name, bytes) in files {
@@ -46,7 +46,7 @@ pub(super) fn disk_of(files: &Files) -> SimDisk {
     disk
 }
 
-pub(super) fn files_of(disk: &SimDisk) -> Files {
+pub(super) fn files_of(disk: &SimDisk) -> FilesByName {
     let read = |name: String| {
         let file = disk.open(&directory().join(&name)).expect("it is listed");
         let mut bytes = vec![0; file.len().expect("nothing fails") as usize];
@@ -64,8 +64,8 @@ pub(super) fn open(disk: &SimDisk) -> Result<(Log, Recovered), LogError> {
 
 /// The log of [`written`]: its files, and the record at each offset.
 #[derive(Debug)]
-pub(super) struct Written {
-    pub files: Files,
+pub(super) struct ReferenceLogFixture {
+    pub files: FilesByName,
     pub values: Vec<(Timestamp, Vec<u8>)>,
     pub last: RaftIndex,
 }
@@ -84,8 +84,8 @@ pub(super) fn entry(index: u64, term: u64, values: &[(Timestamp, Vec<u8>)]) -> E
 
 /// A log as a killed process leaves it: at least three segments with three
 /// terms, a checkpoint, entries after the checkpoint, and zeros after those.
-pub(super) fn written() -> &'static Written {
-    static WRITTEN: OnceLock<Written> = OnceLock::new();
+pub(super) fn reference_log() -> &'static ReferenceLogFixture {
+    static WRITTEN: OnceLock<ReferenceLogFixture> = OnceLock::new();
     WRITTEN.get_or_init(|| {
         let disk = SimDisk::new();
         let (mut log, _) = open(&disk).expect("an empty directory");
@@ -108,22 +108,22 @@ pub(super) fn written() -> &'static Written {
         let files = files_of(&disk);
         let stores = files.keys().filter(|name| name.ends_with(".store")).count();
         assert!(stores >= 3, "{stores} segments");
-        Written { files, values, last: RaftIndex(30) }
+        ReferenceLogFixture { files, values, last: RaftIndex(30) }
     })
 }
 
 /// The files after an input's edits.
 #[derive(Debug, Default)]
-pub(super) struct Edited {
-    pub files: Files,
+pub(super) struct EditedLogFiles {
+    pub files: FilesByName,
     /// Checksums were corrected, so reads may return what was never written.
     pub is_sealed: bool,
 }
 
 /// Applies the edits in `script` to the files that `takes` selects. An edit consists of an operation, a file, a
 /// position, a length and that many bytes, each limited to what is available.
-pub(super) fn edited(mut script: &[u8], takes: impl Fn(&str) -> bool) -> Edited {
-    let mut edited = Edited { files: written().files.clone(), is_sealed: false };
+pub(super) fn apply_edits(mut script: &[u8], takes: impl Fn(&str) -> bool) -> EditedLogFiles {
+    let mut edited = EditedLogFiles { files: reference_log().files.clone(), is_sealed: false };
     for _ in 0..EDITS_MAX {
         let Some((&[operation, file, high, low, length], rest)) = script.split_first_chunk() else {
             break;
@@ -201,7 +201,7 @@ fn reseal_frame(bytes: &mut [u8], place: usize) {
 
 /// Returns the first offset whose timestamp is at or after `time`, by a linear search.
 pub(super) fn first_at(time: Timestamp) -> Offset {
-    let values = &written().values;
+    let values = &reference_log().values;
     let found = values.iter().position(|(at, _)| *at >= time);
     Offset(found.unwrap_or(values.len()) as u64)
 }

@@ -23,9 +23,9 @@ pub(super) fn run(bytes: &[u8]) {
         1 => drop(HardState::decode(1, ME, bytes)),
         2 => vote_file(bytes),
         3 => checkpoint(bytes),
-        4 => read_again::<Cluster>(bytes),
+        4 => check_json_round_trip::<Cluster>(bytes),
         5 => replicas(bytes),
-        6 => read_again::<MirrorOf>(bytes),
+        6 => check_json_round_trip::<MirrorOf>(bytes),
         _ => audit(bytes),
     }
 }
@@ -77,7 +77,7 @@ fn disk_with(name: &str, bytes: &[u8]) -> SimDisk {
 }
 
 /// JSON that the node writes must read the same when it is written again.
-fn read_again<T: Serialize + DeserializeOwned + PartialEq + std::fmt::Debug>(bytes: &[u8]) {
+fn check_json_round_trip<T: Serialize + DeserializeOwned + PartialEq + std::fmt::Debug>(bytes: &[u8]) {
     let Ok(read) = serde_json::from_slice::<T>(bytes) else { return };
     let written = serde_json::to_vec(&read).expect("texts and numbers");
     let again = serde_json::from_slice::<T>(&written).expect("written by us");
@@ -85,7 +85,7 @@ fn read_again<T: Serialize + DeserializeOwned + PartialEq + std::fmt::Debug>(byt
 }
 
 fn replicas(bytes: &[u8]) {
-    read_again::<Replicas>(bytes);
+    check_json_round_trip::<Replicas>(bytes);
     let Some(Replicas { replicas, .. }) = Replicas::parse(bytes) else { return };
     for record in replicas {
         for id in record.founders.iter().chain([&record.replica]) {

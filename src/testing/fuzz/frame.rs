@@ -7,11 +7,11 @@ use crc32c::{crc32c, crc32c_append};
 use duramen_model::{Offset, Record, Timestamp};
 
 pub(super) fn run(bytes: &[u8]) {
-    looked_at(bytes);
-    looked_at(&sealed(bytes));
+    check_frame(bytes);
+    check_frame(&sealed(bytes));
 }
 
-fn looked_at(bytes: &[u8]) {
+fn check_frame(bytes: &[u8]) {
     let found = verify(bytes);
     assert_eq!(found, verify(bytes), "two looks at the same bytes");
     let Ok(header) = found else { return };

@@ -9,14 +9,14 @@ use std::collections::BTreeMap;
 const KINDS: u8 = 8;
 
 #[derive(Debug, Default, PartialEq)]
-struct Found {
+struct ParsedInputFile {
     entries: Vec<String>,
     values: Vec<Vec<u8>>,
     last_line: u64,
     error: Option<InputError>,
 }
 
-impl Sink for Found {
+impl Sink for ParsedInputFile {
     type Error = InputError;
 
     fn record(&mut self, entry: InputRecord<'_>) -> Result<(), InputError> {
@@ -57,22 +57,22 @@ pub(super) fn run(bytes: &[u8]) {
             Format::Csv if options.escapes == Some(Escapes::Mysql) => {
                 serde_json::from_slice::<IgnoredAny>(value).expect("JSON");
             }
-            Format::Csv => written_and_read_again(value),
+            Format::Csv => check_csv_round_trip(value),
             Format::Jsonl => drop(serde_json::from_slice::<IgnoredAny>(value).expect("JSON")),
             Format::Records => {}
         }
     }
 }
 
-fn read(format: Format, options: &Options, bytes: &[u8], piece_bytes: usize) -> Found {
-    let (mut reader, mut found) = (Reader::new(format, options), Found::default());
+fn read(format: Format, options: &Options, bytes: &[u8], piece_bytes: usize) -> ParsedInputFile {
+    let (mut reader, mut found) = (Reader::new(format, options), ParsedInputFile::default());
     let outcome = bytes.chunks(piece_bytes).try_for_each(|piece| reader.push_bytes(piece, &mut found));
     found.error = outcome.and_then(|()| reader.finish(&mut found)).err();
     found
 }
 
 /// Checks that a row is an object of strings, and that the strings round-trip through a quoted CSV file.
-fn written_and_read_again(value: &[u8]) {
+fn check_csv_round_trip(value: &[u8]) {
     let object = |json: &[u8]| -> BTreeMap<String, String> {
         serde_json::from_slice(json).expect("an object of texts")
     };

@@ -43,7 +43,7 @@ pub(super) fn run(bytes: &[u8]) {
     // An error closes the connection, which is what most inputs lead to.
     let _ = RUNTIME.with(|runtime| {
         runtime.block_on(serve_stream(
-            Topics::new(Empty),
+            Topics::new(EmptyTopicNode),
             duramen_admin::kafka::serve,
             control,
             groups,
@@ -51,15 +51,15 @@ pub(super) fn run(bytes: &[u8]) {
             stream,
         ))
     });
-    let asked = numbers(bytes, PREFIX_BYTES);
+    let asked = correlation_ids(bytes, PREFIX_BYTES);
     let mut asked = asked.into_iter();
-    for answered in numbers(&answers, 0) {
+    for answered in correlation_ids(&answers, 0) {
         assert!(asked.any(|number| number == answered), "answers leave in the order of requests");
     }
 }
 
 /// Returns the correlation ids of the requests or responses in `bytes`. Each id is `at` bytes after the length prefix.
-fn numbers(mut bytes: &[u8], at: usize) -> Vec<[u8; 4]> {
+fn correlation_ids(mut bytes: &[u8], at: usize) -> Vec<[u8; 4]> {
     let mut numbers = Vec::new();
     while let Some((prefix, rest)) = bytes.split_first_chunk::<PREFIX_BYTES>() {
         let Some((frame, rest)) = rest.split_at_checked(u32::from_be_bytes(*prefix) as usize)
@@ -119,9 +119,9 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
 
 /// A node with one topic.
 #[derive(Clone)]
-struct Empty;
+struct EmptyTopicNode;
 
-impl TopicsApi for Empty {
+impl TopicsApi for EmptyTopicNode {
     fn partition(&self, topic: &str, partition: u32) -> Result<Found, TopicError> {
         match (topic, partition) {
             (TOPIC, 0) => Ok(Found::Here(Partition::new(self.clone()))),
@@ -197,7 +197,7 @@ impl TopicsApi for Empty {
     }
 }
 
-impl PartitionApi for Empty {
+impl PartitionApi for EmptyTopicNode {
     fn propose_records(&self, _: Vec<Record>) -> Result<PendingAck, ProduceError> {
         Err(ProduceError::Deadline)
     }

@@ -1,8 +1,8 @@
 //! Opens logs with arbitrary changes: to all files, to index files only, or with arbitrary bytes as the one store.
 
 use super::disk::{
-    CHECKPOINTED, Edited, Files, directory, disk_of, edited, entry, files_of, first_at, open,
-    written,
+    CHECKPOINTED, EditedLogFiles, FilesByName, directory, disk_of, apply_edits, entry, files_of, first_at, open,
+    reference_log,
 };
 use crate::log::batch::{BatchLimits, records};
 use crate::log::disk::SimDisk;
@@ -14,15 +14,15 @@ use std::sync::Arc;
 /// Changes or removes index and time files. The log must still open and return
 /// all that was written: these files are never the only copy of anything.
 pub(super) fn index(bytes: &[u8]) {
-    let Edited { files, is_sealed } =
-        edited(bytes, |name| name.ends_with(".index") || name.ends_with(".time"));
+    let EditedLogFiles { files, is_sealed } =
+        apply_edits(bytes, |name| name.ends_with(".index") || name.ends_with(".time"));
     let disk = disk_of(&files);
     let (log, recovered) = open(&disk).expect("an index is rebuilt");
-    let wanted = written();
+    let wanted = reference_log();
     assert_eq!(recovered.last_index, wanted.last, "all entries");
     assert_eq!(recovered.cut_bytes, 0, "an index says nothing of what must be cut");
     let view = log.view();
-    let shown: Vec<_> = shown(&view).expect("every place can be read").into_iter().collect();
+    let shown: Vec<_> = read_all_records(&view).expect("every place can be read").into_iter().collect();
     assert_eq!(shown.len(), wanted.values.len(), "all records");
     for ((offset, record), (at, value)) in shown.iter().zip(&wanted.values) {
         assert!(record.timestamp == *at && value_of(record) == value, "the record at {offset}");
@@ -45,16 +45,16 @@ pub(super) fn index(bytes: &[u8]) {
 /// truncate entries that were proven durable, or return data that was not written. Opening it again must give the same
 /// result.
 pub(super) fn recovery(bytes: &[u8]) {
-    let Edited { files, is_sealed } = edited(bytes, |_| true);
-    let proven = proven(&files);
-    opened(&files, |log, disk| {
+    let EditedLogFiles { files, is_sealed } = apply_edits(bytes, |_| true);
+    let proven = last_proven_durable_index(&files);
+    check_open(&files, |log, disk| {
         if is_sealed {
             return;
         }
         let last = log.last_index();
         assert!(last >= proven, "entry {proven} was proven durable, the log ends at {last}");
-        if disk == FilesPresent::All {
-            only_what_was_written(&log.view());
+        if disk == LogFileCompleteness::All {
+            check_records_match_written(&log.view());
         }
     });
 }
@@ -64,12 +64,12 @@ pub(super) fn store(bytes: &[u8]) {
     let name = format!("{:020}.store", 0);
     let sealed = sealed(bytes);
     for content in [bytes.to_vec(), sealed] {
-        opened(&Files::from([(name.clone(), content)]), |_, _| {});
+        check_open(&FilesByName::from([(name.clone(), content)]), |_, _| {});
     }
 }
 
 #[derive(PartialEq, Eq, Clone, Copy)]
-enum FilesPresent {
+enum LogFileCompleteness {
     /// All files are there.
     All,
     /// A file is missing.
@@ -77,9 +77,9 @@ enum FilesPresent {
 }
 
 /// Checks what must hold for every directory.
-fn opened(files: &Files, check: impl Fn(&Log, FilesPresent)) {
+fn check_open(files: &FilesByName, check: impl Fn(&Log, LogFileCompleteness)) {
     let disk = disk_of(files);
-    looked_into(&disk);
+    run_offline_tools(&disk);
     assert_eq!(files_of(&disk), *files, "reading changes nothing");
     let (log, recovered) = match open(&disk) {
         Ok(opened) => opened,
@@ -95,27 +95,27 @@ fn opened(files: &Files, check: impl Fn(&Log, FilesPresent)) {
         }
         Err(error) => panic!("neither opened nor called damaged: {error}"),
     };
-    let kept = if files.keys().eq(written().files.keys()) {
-        FilesPresent::All
+    let kept = if files.keys().eq(reference_log().files.keys()) {
+        LogFileCompleteness::All
     } else {
-        FilesPresent::Partly
+        LogFileCompleteness::Partly
     };
     check(&log, kept);
     let bounds =
         |log: &Log| (log.first_index(), log.last_index(), log.log_start(), log.next_offset());
-    let (before, seen) = (bounds(&log), shown(&log.view()).map_err(|error| error.to_string()));
+    let (before, seen) = (bounds(&log), read_all_records(&log.view()).map_err(|error| error.to_string()));
     drop(log);
     let (log, again) = open(&disk).expect("what was opened opens again");
     assert_eq!(bounds(&log), before, "the second time as the first");
     assert_eq!(again.cut_bytes, 0, "what had to be cut is cut");
     assert_eq!(again.terms, recovered.terms, "the same terms");
-    let seen_again = shown(&log.view()).map_err(|error| error.to_string());
+    let seen_again = read_all_records(&log.view()).map_err(|error| error.to_string());
     assert!(seen_again == seen, "the same records");
-    goes_on(&disk, log);
+    check_append_after_open(&disk, log);
 }
 
 /// Appends an entry and closes the log cleanly. The entry must be there when the log is reopened.
-fn goes_on(disk: &SimDisk, mut log: Log) {
+fn check_append_after_open(disk: &SimDisk, mut log: Log) {
     let next = log.last_index().next();
     let term = log.last_term().0.max(1);
     // This is refused only if the index or the term has reached its maximum.
@@ -133,7 +133,7 @@ fn goes_on(disk: &SimDisk, mut log: Log) {
 }
 
 /// Runs the offline tools on the files.
-fn looked_into(disk: &SimDisk) {
+fn run_offline_tools(disk: &SimDisk) {
     let reports = inspect::verify(disk, directory()).map_err(|error| error.to_string());
     let again = inspect::verify(disk, directory()).map_err(|error| error.to_string());
     assert_eq!(reports, again, "two looks at the same files");
@@ -152,7 +152,7 @@ fn looked_into(disk: &SimDisk) {
 }
 
 /// All records from the start, or the first error.
-fn shown(view: &LogView) -> Result<Vec<(Offset, Record)>, LogError> {
+fn read_all_records(view: &LogView) -> Result<Vec<(Offset, Record)>, LogError> {
     let (mut from, until) = (view.start(), view.next_offset());
     let mut found = Vec::new();
     while from < until {
@@ -177,18 +177,18 @@ fn value_of(record: &Record) -> &[u8] {
 }
 
 /// Every record must have the content that was written at its offset.
-fn only_what_was_written(view: &LogView) {
-    let Ok(shown) = shown(view) else { return };
+fn check_records_match_written(view: &LogView) {
+    let Ok(shown) = read_all_records(view) else { return };
     for (offset, record) in shown {
-        let (at, value) = &written().values[offset.0 as usize];
+        let (at, value) = &reference_log().values[offset.0 as usize];
         assert!(record.timestamp == *at && value_of(&record) == value, "the record at {offset}");
     }
 }
 
 /// Returns the last entry that the checkpoint, or a frame that is still in place, proves to be durable. Only unmodified
 /// checkpoints and frames count.
-fn proven(files: &Files) -> RaftIndex {
-    let original = &written().files;
+fn last_proven_durable_index(files: &FilesByName) -> RaftIndex {
+    let original = &reference_log().files;
     let is_kept = |name: &str| files.get(name) == original.get(name);
     let mut proven = if is_kept("checkpoint") { CHECKPOINTED } else { RaftIndex(0) };
     for (name, bytes) in original.iter().filter(|(name, _)| name.ends_with(".store")) {
@@ -239,7 +239,7 @@ pub(super) fn index_seeds() -> Vec<Vec<u8>> {
 }
 
 pub(super) fn recovery_seeds() -> Vec<Vec<u8>> {
-    let names: Vec<&String> = written().files.keys().collect();
+    let names: Vec<&String> = reference_log().files.keys().collect();
     let of = |ending: &str, n: usize| {
         let ending = names.iter().enumerate().filter(|(_, name)| name.ends_with(ending));
         ending.map(|(at, _)| at as u8).nth(n).expect("there are three segments")

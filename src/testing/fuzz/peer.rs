@@ -23,15 +23,15 @@ pub(super) fn run(bytes: &[u8]) {
     match kind {
         0 => frame(bytes, false),
         1 => frame(bytes, true),
-        2 => looked_at::<pb::JoinRequest>(bytes),
-        3 => looked_at::<pb::ChangeRequest>(bytes),
-        4 => looked_at::<pb::PeerNotice>(bytes),
-        5 => looked_at::<pb::JoinResponse>(bytes),
+        2 => check_message::<pb::JoinRequest>(bytes),
+        3 => check_message::<pb::ChangeRequest>(bytes),
+        4 => check_message::<pb::PeerNotice>(bytes),
+        5 => check_message::<pb::JoinResponse>(bytes),
         _ => snapshot(bytes),
     }
 }
 
-fn looked_at<M: Bounded + PartialEq + std::fmt::Debug>(bytes: &[u8]) {
+fn check_message<M: Bounded + PartialEq + std::fmt::Debug>(bytes: &[u8]) {
     drop(decoded::<M>(bytes, false));
 }
 

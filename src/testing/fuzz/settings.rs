@@ -21,7 +21,7 @@ fn file(name: &str, text: &str) {
     let file = Some((PathBuf::from(name), text.to_owned()));
     let sources = SettingSources { file, ..SettingSources::default() };
     match sources.merge_and_validate() {
-        Ok(loaded) => written_again(&loaded),
+        Ok(loaded) => check_round_trip(&loaded),
         Err(error) => {
             let again = sources.merge_and_validate().expect_err("as before");
             assert_eq!(again.to_string(), error.to_string(), "two looks at the same file");
@@ -30,7 +30,7 @@ fn file(name: &str, text: &str) {
 }
 
 /// Settings written to a file must read back as the same settings.
-fn written_again(loaded: &Loaded) {
+fn check_round_trip(loaded: &Loaded) {
     let mut text = String::new();
     for field in FIELDS {
         let (section, name) = field.section_and_name();
@@ -62,7 +62,7 @@ fn value(text: &str) {
     match (by_flag, by_variable) {
         (Ok(flag), Ok(variable)) => {
             assert!(flag.settings == variable.settings, "flag and variable, one meaning");
-            written_again(&flag);
+            check_round_trip(&flag);
         }
         (Err(_), Err(_)) => {}
         _ => panic!("{key}: a flag may say what a variable may not, or the other way round"),

@@ -1,4 +1,4 @@
-use super::disk::written;
+use super::disk::reference_log;
 use super::log::{edit, index, recovery};
 use crate::log::control::{InjectedBug, with_injected};
 use std::panic::catch_unwind;
@@ -12,7 +12,7 @@ fn is_noticed(bug: InjectedBug, target: fn(&[u8]), inputs: &[Vec<u8>]) -> bool {
 
 /// Returns the same edit at many positions of the last file whose name has the given suffix.
 fn everywhere(operation: u8, ending: &str, given: &[u8]) -> Vec<Vec<u8>> {
-    let files = &written().files;
+    let files = &reference_log().files;
     let place = files.keys().rposition(|name| name.ends_with(ending)).expect("there is one");
     let length = files.values().nth(place).expect("as before").len();
     let at = |position: usize| edit(operation, place as u8, position as u16, given);
@@ -30,7 +30,7 @@ fn the_target_of_recovery_notices_a_log_that_shows_what_was_not_written() {
 
 #[test]
 fn the_target_of_the_index_notices_a_recovery_that_trusts_a_short_index() {
-    let files = &written().files;
+    let files = &reference_log().files;
     let first = files.keys().filter(|name| name.ends_with(".index")).count();
     assert!(first >= 3, "{first} segments");
     let cuts: Vec<_> = (0..8).map(|entry| edit(1, 0, entry * 12, &[])).collect();

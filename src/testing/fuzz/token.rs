@@ -46,8 +46,8 @@ fn keys() -> &'static TokenKeys {
 pub(super) fn run(bytes: &[u8]) {
     let Some((kind, bytes)) = super::choice(bytes, KINDS) else { return };
     match kind {
-        0 => forged(bytes),
-        1 => signed(bytes),
+        0 => check_forged_token(bytes),
+        1 => check_signed_claims(bytes),
         _ => keys_file(bytes),
     }
 }
@@ -65,7 +65,7 @@ fn verified(token: &str) -> Result<VerifiedToken, TokenError> {
 
 /// Checks that tokens cannot be forged without a key. Any accepted token must be for the only subject that was ever
 /// signed.
-fn forged(bytes: &[u8]) {
+fn check_forged_token(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else { return };
     if let Ok(proven) = verified(text) {
         assert_eq!(&*proven.subject, SIGNED_FOR, "nobody signed that");
@@ -82,7 +82,7 @@ struct Claims {
 }
 
 /// Signs arbitrary claims: name, issuer, audience and expiry must still be checked.
-fn signed(bytes: &[u8]) {
+fn check_signed_claims(bytes: &[u8]) {
     let header = r#"{"alg":"HS256","typ":"JWT","kid":"k1"}"#;
     let encode = |bytes: &[u8]| URL_SAFE_NO_PAD.encode(bytes);
     let content = format!("{}.{}", encode(header.as_bytes()), encode(bytes));

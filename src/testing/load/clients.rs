@@ -1,7 +1,7 @@
 //! The clients of a load: producers that give every record a unique name, and consumers that tail the log.
 
-use super::ledger::{Ledger, Name};
-use super::{Aim, LoadPlan};
+use super::ledger::{Ledger, LoadRecordId};
+use super::{LoadTarget, LoadPlan};
 use crate::log::batch::{self, BatchBuilder, BatchLimits};
 use bytes::Bytes;
 use duramen_client::{
@@ -21,8 +21,8 @@ const PAUSE: Duration = Duration::from_millis(2);
 const PAUSE_MAX: Duration = Duration::from_millis(50);
 
 /// The state shared by the clients, the test and the thread between them.
-pub(super) struct Shared {
-    aim: Aim,
+pub(super) struct SharedLoadState {
+    aim: LoadTarget,
     /// A connection counter, used to rotate through the nodes.
     turn: AtomicUsize,
     plan: LoadPlan,
@@ -37,8 +37,8 @@ pub(super) struct Shared {
     ledger: Mutex<Ledger>,
 }
 
-impl Shared {
-    pub(super) fn new(aim: Aim, plan: LoadPlan) -> Self {
+impl SharedLoadState {
+    pub(super) fn new(aim: LoadTarget, plan: LoadPlan) -> Self {
         static RUNS: AtomicU64 = AtomicU64::new(1);
         Self {
             aim,
@@ -63,7 +63,7 @@ impl Shared {
     }
 
     /// Counts an error of a consumer.
-    fn stumble(&self, kind: String) {
+    fn count_consumer_error(&self, kind: String) {
         *self.ledger().consumer_errors.entry(kind).or_default() += 1;
         self.errors.fetch_add(1, Ordering::AcqRel);
     }
@@ -73,7 +73,7 @@ impl Shared {
     }
 
     /// Whether there is another node to connect to.
-    fn has_choice(&self) -> bool {
+    fn has_other_nodes(&self) -> bool {
         self.aim.addresses.read().unwrap_or_else(PoisonError::into_inner).len() > 1
     }
 
@@ -89,7 +89,7 @@ impl Shared {
 
 /// Runs all clients to completion, and then reads everything back.
 #[allow(clippy::disallowed_methods, reason = "a client of a test, which is awaited")]
-pub(super) async fn run(shared: Arc<Shared>, patience: Duration) -> Ledger {
+pub(super) async fn run(shared: Arc<SharedLoadState>, patience: Duration) -> Ledger {
     let (goal, goals) = watch::channel(None);
     let Ok(begin) = tokio::time::timeout(patience, end_of_log(&shared)).await else {
         panic!(
@@ -140,27 +140,27 @@ pub(super) async fn run(shared: Arc<Shared>, patience: Duration) -> Ledger {
 }
 
 /// The current end of the log. Retries until it is known.
-async fn end_of_log(shared: &Shared) -> u64 {
+async fn end_of_log(shared: &SharedLoadState) -> u64 {
     loop {
         let described = async { shared.connect().await?.describe(&shared.aim.topic).await };
         match described.await {
             Ok(status) => match status.partitions.first() {
                 Some(partition) => return partition.high_watermark,
-                None => shared.stumble("describe names no partition".into()),
+                None => shared.count_consumer_error("describe names no partition".into()),
             },
-            Err(error) => shared.stumble(kind_of(&error)),
+            Err(error) => shared.count_consumer_error(kind_of(&error)),
         }
         tokio::time::sleep(PAUSE).await;
     }
 }
 
-async fn produce(shared: Arc<Shared>, producer: u32) {
+async fn produce(shared: Arc<SharedLoadState>, producer: u32) {
     let (target, mut builder) = (Target::topic(&shared.aim.topic), BatchBuilder::new());
     let now = SystemClock::new().wall();
     let mut client = None;
     let mut number = 0;
     while !shared.is_stopping() {
-        let names: Vec<Name> =
+        let names: Vec<LoadRecordId> =
             (number..number + u64::from(shared.plan.records)).map(|n| (producer, n)).collect();
         let body = encode(&mut builder, shared.run, &names, shared.plan.value_bytes, now);
         let sent = async {
@@ -188,7 +188,7 @@ async fn produce(shared: Arc<Shared>, producer: u32) {
                 }
                 *ledger.errors.entry(kind_of(&error)).or_default() += 1;
                 drop(ledger);
-                if shared.has_choice() {
+                if shared.has_other_nodes() {
                     client = None;
                 }
                 Some(pause_after(&error))
@@ -211,19 +211,19 @@ async fn produce(shared: Arc<Shared>, producer: u32) {
 
 /// Follows the log until the goal is known and reached. Returns how far it read, and the digest.
 async fn consume(
-    shared: Arc<Shared>,
+    shared: Arc<SharedLoadState>,
     begin: u64,
     mut goals: watch::Receiver<Option<u64>>,
-) -> Reader {
-    let mut reader = Reader::at(begin);
+) -> DigestingLogReader {
+    let mut reader = DigestingLogReader::at(begin);
     loop {
         let (next, mut goal) = (reader.next, goals.clone());
         tokio::select! {
-            () = reached(&mut goals, next) => return reader,
+            () = wait_until_goal_reached(&mut goals, next) => return reader,
             followed = follow(&shared, &mut reader, &mut goal) => match followed {
                 Ok(()) => return reader,
                 Err(error) => {
-                    shared.stumble(kind_of(&error));
+                    shared.count_consumer_error(kind_of(&error));
                     tokio::time::sleep(pause_after(&error)).await;
                 }
             }
@@ -232,14 +232,14 @@ async fn consume(
 }
 
 /// Waits until the goal is known, and `next` has reached it.
-async fn reached(goals: &mut watch::Receiver<Option<u64>>, next: u64) {
+async fn wait_until_goal_reached(goals: &mut watch::Receiver<Option<u64>>, next: u64) {
     // An error means that the load was abandoned: stop as well.
     drop(goals.wait_for(|goal| goal.is_some_and(|goal| next >= goal)).await.map(drop));
 }
 
 async fn follow(
-    shared: &Shared,
-    reader: &mut Reader,
+    shared: &SharedLoadState,
+    reader: &mut DigestingLogReader,
     goals: &mut watch::Receiver<Option<u64>>,
 ) -> Result<(), ClientError> {
     let mut client = shared.connect().await?;
@@ -248,26 +248,26 @@ async fn follow(
     loop {
         let next = reader.next;
         tokio::select! {
-            () = reached(goals, next) => return Ok(()),
+            () = wait_until_goal_reached(goals, next) => return Ok(()),
             chunk = chunks.next() => match chunk? {
                 Some(chunk) => {
                     let read = reader.take(chunk.batches, |_, _| {});
                     shared.consumed.fetch_add(read, Ordering::AcqRel);
                 }
-                None => return Err(ended()),
+                None => return Err(stream_ended_error()),
             },
         }
     }
 }
 
 /// Reads everything from `begin` on, and collects this load's records. Retries until it succeeds.
-async fn read_back(shared: &Shared, begin: u64, found: &mut Vec<(u64, Name)>) -> Reader {
-    let mut reader = Reader::at(begin);
+async fn read_back(shared: &SharedLoadState, begin: u64, found: &mut Vec<(u64, LoadRecordId)>) -> DigestingLogReader {
+    let mut reader = DigestingLogReader::at(begin);
     loop {
         match read_on(shared, &mut reader, found).await {
             Ok(()) => return reader,
             Err(error) => {
-                shared.stumble(kind_of(&error));
+                shared.count_consumer_error(kind_of(&error));
                 tokio::time::sleep(pause_after(&error)).await;
             }
         }
@@ -275,9 +275,9 @@ async fn read_back(shared: &Shared, begin: u64, found: &mut Vec<(u64, Name)>) ->
 }
 
 async fn read_on(
-    shared: &Shared,
-    reader: &mut Reader,
-    found: &mut Vec<(u64, Name)>,
+    shared: &SharedLoadState,
+    reader: &mut DigestingLogReader,
+    found: &mut Vec<(u64, LoadRecordId)>,
 ) -> Result<(), ClientError> {
     let mut client = shared.connect().await?;
     let mut options = fetch_from(reader.next, false);
@@ -300,14 +300,14 @@ fn fetch_from(next: u64, follow: bool) -> FetchOptions {
 
 /// A resumable read position, with a digest of the records read so far.
 #[derive(Debug, Default)]
-struct Reader {
+struct DigestingLogReader {
     next: u64,
     digest: u64,
     /// The first offset that was missing or could not be read.
     gap: Option<u64>,
 }
 
-impl Reader {
+impl DigestingLogReader {
     fn at(next: u64) -> Self {
         Self { next, ..Self::default() }
     }
@@ -339,7 +339,7 @@ impl Reader {
 fn encode(
     builder: &mut BatchBuilder,
     run: u64,
-    names: &[Name],
+    names: &[LoadRecordId],
     value_bytes: usize,
     now: Timestamp,
 ) -> Bytes {
@@ -354,7 +354,7 @@ fn encode(
     batch.stamped(Offset(0), 0).into_bytes()
 }
 
-fn name_of(value: &[u8], run: u64) -> Option<Name> {
+fn name_of(value: &[u8], run: u64) -> Option<LoadRecordId> {
     let mut parts = std::str::from_utf8(value).ok()?.split(':');
     if parts.next()?.parse() != Ok(run) {
         return None;
@@ -391,7 +391,7 @@ fn pause_after(error: &ClientError) -> Duration {
     }
 }
 
-fn ended() -> ClientError {
+fn stream_ended_error() -> ClientError {
     let source = "a read that follows has ended".into();
     ClientError::Lost { address: String::new(), source }
 }

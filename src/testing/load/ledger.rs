@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::fmt;
 
 /// The name of a record: its producer and its sequence number.
-pub(super) type Name = (u32, u64);
+pub(super) type LoadRecordId = (u32, u64);
 
 /// The maximum number of violations that a failure message lists.
 const SHOWN_MAX: usize = 20;
@@ -92,15 +92,15 @@ impl fmt::Display for Violation {
 #[derive(Debug, Clone, Default)]
 pub struct Ledger {
     /// Acknowledged records with their offsets.
-    pub(super) acknowledged: Vec<(Name, u64)>,
+    pub(super) acknowledged: Vec<(LoadRecordId, u64)>,
     /// The records that the node definitely rejected.
-    pub(super) refused: Vec<Name>,
+    pub(super) refused: Vec<LoadRecordId>,
     /// The number of records with an unknown outcome.
     pub(super) unknown: u64,
     pub(super) errors: BTreeMap<String, u64>,
     pub(super) consumer_errors: BTreeMap<String, u64>,
     /// The records of this load in the log, in order.
-    pub(super) found: Vec<(u64, Name)>,
+    pub(super) found: Vec<(u64, LoadRecordId)>,
     /// The number of records that others appended meanwhile.
     pub(super) others: u64,
     /// The first offset without a record.
@@ -148,7 +148,7 @@ impl Ledger {
     /// All broken guarantees.
     pub fn violations(&self) -> Vec<Violation> {
         let mut violations = Vec::new();
-        let mut places: HashMap<Name, u64> = HashMap::with_capacity(self.found.len());
+        let mut places: HashMap<LoadRecordId, u64> = HashMap::with_capacity(self.found.len());
         let mut newest: HashMap<u32, u64> = HashMap::new();
         violations.extend(self.gap.map(|offset| Violation::Gap { offset }));
         for &(offset, name @ (producer, number)) in &self.found {

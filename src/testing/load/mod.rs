@@ -7,7 +7,7 @@ mod ledger;
 pub use ledger::{Ledger, Violation};
 
 use super::wait::until_or;
-use clients::Shared;
+use clients::SharedLoadState;
 use duramen_model::FIRST_TOPIC;
 use std::fmt;
 use std::net::SocketAddr;
@@ -37,14 +37,14 @@ impl Default for LoadPlan {
 
 /// The target of a load.
 #[derive(Debug, Clone)]
-pub(super) struct Aim {
+pub(super) struct LoadTarget {
     /// The addresses of the currently running nodes. After an error, a client moves on to another one.
     pub addresses: Arc<RwLock<Vec<String>>>,
     /// The topic; only partition 0 is used.
     pub topic: String,
 }
 
-impl Aim {
+impl LoadTarget {
     /// The topic `log` at one node.
     pub fn at(addr: SocketAddr) -> Self {
         let addresses = Arc::new(RwLock::new(vec![addr.to_string()]));
@@ -54,14 +54,14 @@ impl Aim {
 
 /// A running load, which continues until `finish` is called.
 pub struct Load {
-    shared: Arc<Shared>,
+    shared: Arc<SharedLoadState>,
     thread: Option<JoinHandle<Ledger>>,
     patience: Duration,
 }
 
 impl Load {
-    pub(super) fn start(aim: Aim, plan: LoadPlan, patience: Duration) -> Self {
-        let shared = Arc::new(Shared::new(aim, plan));
+    pub(super) fn start(aim: LoadTarget, plan: LoadPlan, patience: Duration) -> Self {
+        let shared = Arc::new(SharedLoadState::new(aim, plan));
         let mine = Arc::clone(&shared);
         let body = move || {
             let runtime = tokio::runtime::Builder::new_current_thread()
