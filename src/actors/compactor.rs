@@ -87,7 +87,7 @@ pub(crate) struct QueuePass {
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(crate) struct CancelPass {
-    /// The [`PassTask::cancel`] flag of the run, which the sender has set.
+    /// The [`CompactionRunTask::cancel`] flag of the run, which the sender has set.
     pub cancel: Arc<AtomicBool>,
 }
 

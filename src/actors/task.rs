@@ -1,5 +1,5 @@
 //! The actor that runs one future: a front end, or a background task. It owns the future's lifetime, the future owns
-//! everything else. A task makes its work visible as [`Step`]s.
+//! everything else. A task makes its work visible as [`TaskStep`]s.
 //!
 //! A front end's listening socket outlives the actor, so a restart loses no client in its backlog. A panic in a
 //! connection closes only that connection. A crash of this actor closes them all, and clients reconnect to its
@@ -48,7 +48,7 @@ impl TaskFactory {
         Self { serve: Arc::new(serve), at_failure: Disposition::RebuildActor }
     }
 
-    /// As [`Serve::new`], but a failure is not retried: the actor is quarantined until an operator acts.
+    /// As [`TaskFactory::new`], but a failure is not retried: the actor is quarantined until an operator acts.
     pub fn or_out_of_service(serve: impl Fn(DrainSignal) -> ServeFuture + Send + Sync + 'static) -> Self {
         Self { serve: Arc::new(serve), at_failure: Disposition::Quarantine }
     }
@@ -103,7 +103,7 @@ tokio::task_local! {
     static RECORDER: Arc<Recorder>;
 }
 
-/// Runs a future whose [`Step`]s are recorded by `recorder`.
+/// Runs a future whose [`TaskStep`]s are recorded by `recorder`.
 pub fn with_recorder<F: Future>(
     recorder: Arc<Recorder>,
     work: F,

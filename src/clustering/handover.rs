@@ -58,7 +58,7 @@ impl ShutdownHandOver {
         }
         let has_clients = self.kafka_connections.as_ref().is_some_and(|them| them.open() > 0);
         if has_clients && self.transferable_groups().len() < count {
-            // `keep_on` never returns, so this always times out.
+            // `keep_transferring` never returns, so this always times out.
             let _ = tokio::time::timeout(REDIRECT_FOR, self.keep_transferring()).await;
         }
     }

@@ -62,7 +62,7 @@ impl TombstoneExpiryState {
         self.replicas = replicas;
     }
 
-    /// Discards the response, so that the next [`Expiry::take`] makes a new request.
+    /// Discards the response, so that the next [`TombstoneExpiryState::take`] makes a new request.
     pub(super) fn discard_response(&mut self) {
         self.answer = None;
     }

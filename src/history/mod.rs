@@ -1,6 +1,6 @@
 //! Decides what happens to a replica's old records: compaction runs, copies of a leader's cold files, uploads to the
 //! store, deletions there, and how all of these wait for backups. It is a pure state machine that turns events into
-//! commands. Start reading at `History::step`.
+//! commands. Start reading at `HistoryStateMachine::step`.
 //!
 //! The log actor runs it (`runner/`), because its commands must be ordered with the log's appends and resets. After
 //! each event the actor publishes a copy of the state, which readers and reports use. The decisions about the store are
@@ -68,7 +68,7 @@ pub struct HistoryStateMachine {
     /// The damage that a reader found in a cold file. The text names the file.
     damage: Option<String>,
     wants_reminder: bool,
-    /// The last housekeeping run did not apply the retention limits: see [`Facts::has_current_settings`].
+    /// The last housekeeping run did not apply the retention limits: see [`HistoryInputs::has_current_settings`].
     awaits_settings: bool,
     expiry: TombstoneExpiryState,
     tier: Option<TierState>,
@@ -223,7 +223,7 @@ impl HistoryStateMachine {
     }
 
     /// Returns the compaction status, or `None` if the replica neither has, creates nor copies cold files. For
-    /// `requests`, see [`Facts::requests`].
+    /// `requests`, see [`HistoryInputs::requests`].
     pub fn status(&self, list: Option<&ColdList>, requests: u64) -> Option<CompactionStatus> {
         let is_in_use = self.policy.has_passes || list.is_some_and(|list| !list.is_empty());
         if !is_in_use && matches!(self.status.state, CompactionState::Clean | CompactionState::Off)

@@ -71,7 +71,7 @@ pub struct BacklogMeasurement {
     pub stable: Offset,
     pub committed: Offset,
     pub log_end: Offset,
-    /// The follower of [`Measure`], and where its log ends; `None` for one that needs the cold files.
+    /// The follower of [`BacklogMeasurementPlan`], and where its log ends; `None` for one that needs the cold files.
     pub follower: Option<(NodeId, Option<Offset>)>,
 }
 

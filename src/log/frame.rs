@@ -326,12 +326,12 @@ impl FrameEncoder {
         self.bytes = 0;
     }
 
-    /// As [`Encoder::clear`], but frees all buffers.
+    /// As [`FrameEncoder::clear`], but frees all buffers.
     pub fn rest(&mut self) {
         *self = Self::new(self.identity);
     }
 
-    /// The frames encoded since [`Encoder::clear`].
+    /// The frames encoded since [`FrameEncoder::clear`].
     pub fn frames(&self) -> &[EncodedFrame] {
         &self.frames
     }

@@ -105,7 +105,7 @@ impl SegmentIndex {
         Ok(())
     }
 
-    /// Adds entries from number `first` on, replacing any existing ones. They may be buffered until [`Index::flush`].
+    /// Adds entries from number `first` on, replacing any existing ones. They may be buffered until [`SegmentIndex::flush`].
     pub fn append(&self, first: u64, entries: impl Iterator<Item = IndexEntry>) -> io::Result<()> {
         const ENTRY: u64 = INDEX_ENTRY_BYTES as u64;
         let mut held = self.held.lock();
@@ -187,7 +187,7 @@ fn map_or_fall_back(file: &Arc<dyn DiskFile>, len_bytes: u64) -> Box<dyn Map> {
     file.map(len_bytes as usize).unwrap_or_else(|_| unmapped())
 }
 
-/// The fallback of [`look_at`], which reads the file instead of mapping it.
+/// The fallback of [`map_or_fall_back`], which reads the file instead of mapping it.
 #[derive(Debug)]
 struct UnmappedIndexFile {
     file: Arc<dyn DiskFile>,

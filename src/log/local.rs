@@ -1,6 +1,6 @@
 //! The records on a replica's own disk: the log, and the cold files before it. Only this file chooses between the two.
 //!
-//! Background work reads a fixed list of cold files, with `LocalReader`. Clients read with `LiveReader`, which follows
+//! Background work reads a fixed list of cold files, with `LocalRecordReader`. Clients read with `LiveRecordReader`, which follows
 //! changes of the list and of the log's start.
 
 use super::batch::{self, BatchHeader};
@@ -107,7 +107,7 @@ pub(crate) struct LiveRecordReader<'l> {
     pub cold: &'l ArcSwapOption<ColdStore>,
 }
 
-/// The reason why a [`LiveReader`] returned no records.
+/// The reason why a [`LiveRecordReader`] returned no records.
 #[derive(Debug)]
 pub(crate) enum LiveReadError {
     /// The log's start has passed the offset during the read. The records may be elsewhere now, so read again.

@@ -156,7 +156,7 @@ impl Log {
         self.options.retention_age_max.is_some_and(|age_max| age_ms > age_max.as_millis() as i128)
     }
 
-    /// Like [`Log::roll_if_room`]. `is_unneeded` says that no record of the active segment is needed any more.
+    /// Like [`Log::roll_if_space_allows`]. `is_unneeded` says that no record of the active segment is needed any more.
     fn try_roll(&mut self, is_unneeded: bool) -> Result<(), LogError> {
         self.check_alive()?;
         if self.active.segment.base == self.next_offset() {

@@ -201,7 +201,7 @@ fn to_engine_snapshot(snapshot: &PeerSnapshot, term: Term, view: &MessageValidat
     Ok(made)
 }
 
-/// Decodes the snapshot data that [`begin`] wrote: the members, the index of the change that led to them, and the state
+/// Decodes the snapshot data that [`to_engine_snapshot`] wrote: the members, the index of the change that led to them, and the state
 /// of the log.
 pub(super) fn decode_snapshot_data(snapshot: &Snapshot) -> Option<(Membership, RaftIndex, Bytes)> {
     let (rest, len) = snapshot.data.split_last_chunk::<8>()?;
@@ -266,7 +266,7 @@ pub(super) fn to_peer(group: GroupId, me: ReplicaId, made: Message) -> Option<Pe
     Some(message)
 }
 
-/// The change in an entry that the engine made here, or that [`checked`] made for it.
+/// The change in an entry that the engine made here, or that [`to_engine_message`] made for it.
 fn change_of(entry: &Entry) -> Option<MembershipChange> {
     let mut change = ConfChangeV2::default();
     change.merge_from_bytes(&entry.data).ok()?;

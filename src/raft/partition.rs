@@ -157,7 +157,7 @@ impl PartitionRaft {
     }
 
     /// Handles a message from another replica. The payloads of its data entries are not kept here: the
-    /// caller keeps them by index and term, until the entries come back in [`super::Effects::entries`].
+    /// caller keeps them by index and term, until the entries come back in [`super::RaftStepEffects::entries`].
     ///
     /// # Errors
     /// [`RaftError::Peer`] when the message is invalid; it then has no effect.
@@ -325,7 +325,7 @@ impl PartitionRaft {
         self.engine.raft.election_elapsed = self.engine.raft.randomized_election_timeout();
     }
 
-    /// Requests the index that a read must see. The response arrives in [`super::Effects::reads`]. If the leader
+    /// Requests the index that a read must see. The response arrives in [`super::RaftStepEffects::reads`]. If the leader
     /// changes or a message is lost there is no response, and the caller retries with another id.
     pub fn read_index(&mut self, read: u64) {
         if self.may_read() {

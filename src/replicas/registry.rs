@@ -26,7 +26,7 @@ struct ReplicaRegistryInner {
     by_group: RwLock<BTreeMap<GroupId, Arc<LocalReplica>>>,
     /// Notified when replicas are added.
     added: Notify,
-    /// See [`Registry::has_recovered`].
+    /// See [`LocalReplicaRegistry::has_recovered`].
     has_recovered: AtomicBool,
 }
 
@@ -101,7 +101,7 @@ impl LocalReplicaRegistry {
         local.started().map(|started| started.handle.clone())
     }
 
-    /// Like [`Registry::get`], for clients: an internal topic is read-only, and a topic that is being restored is
+    /// Like [`LocalReplicaRegistry::get`], for clients: an internal topic is read-only, and a topic that is being restored is
     /// hidden. `read_only` is the reason why this node accepts no records at all.
     pub fn get_for_clients(
         &self,

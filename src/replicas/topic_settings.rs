@@ -56,10 +56,10 @@ pub(crate) fn to_catalogue_value(name: &str, value: &str) -> Result<String, Stri
     })
 }
 
-/// Like [`to_store`], on a node without an object store.
+/// Like [`to_catalogue_value`], on a node without an object store.
 ///
 /// # Errors
-/// Fails in the same cases as `to_store`, and for tiering settings.
+/// Fails in the same cases as `to_catalogue_value`, and for tiering settings.
 pub(crate) fn without_store(name: &str, value: &str) -> Result<String, String> {
     if [LOCAL_RETENTION, LOCAL_RETENTION_BYTES].contains(&name) && !value.is_empty() {
         return Err(format!("{name}: {NO_STORE}"));

@@ -98,7 +98,7 @@ impl NodeTransactionCoordinators {
         first.map(|(name, topic)| (name.clone(), topic.id))
     }
 
-    /// Like [`NodeTransactions::topic`], but returns an error that explains why there is no usable topic.
+    /// Like [`NodeTransactionCoordinators::topic`], but returns an error that explains why there is no usable topic.
     fn usable_topic(&self) -> Result<TopicId, TransactionError> {
         let Inner { topics, hosts, .. } = &*self.0;
         if topics.read_only.is_some() {
@@ -204,7 +204,7 @@ impl NodeTransactionCoordinators {
         }
     }
 
-    /// Lists the transactional ids in one partition of the internal topic. With `Scope::Here`, a partition that another
+    /// Lists the transactional ids in one partition of the internal topic. With `CoordinatorScope::Here`, a partition that another
     /// node leads contributes nothing.
     async fn list_in_partition(
         &self,

@@ -31,7 +31,7 @@ impl NodeTransactionCoordinators {
         self.finish_reporting(host, delivery, &mut |_| true).await;
     }
 
-    /// Like [`NodeTransactions::finish`], but calls `failed` after each failed attempt, which returns whether to
+    /// Like [`NodeTransactionCoordinators::finish`], but calls `failed` after each failed attempt, which returns whether to
     /// continue.
     pub(super) async fn finish_reporting(
         &self,

@@ -28,7 +28,7 @@ pub enum ConfirmLeadershipError {
 /// everything that was committed by then.
 ///
 /// # Errors
-/// [`Unconfirmed`].
+/// [`ConfirmLeadershipError`].
 pub async fn confirm_leadership<P: PartitionApi>(
     partition: &P,
     term: Term,

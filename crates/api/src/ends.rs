@@ -67,13 +67,13 @@ pub trait EndOffsetsApi: Send + Sync + fmt::Debug {
     /// Returns the end offset of each partition from its leader, or `None` where the leader is unreachable.
     fn ends(&self, partitions: Vec<TopicPartition>) -> EndOffsetsFuture;
 
-    /// Like [`EndsApi::here`], but also returns the start offsets and the timestamps of at most [`TIMES_MAX`] records.
+    /// Like [`EndOffsetsApi::here`], but also returns the start offsets and the timestamps of at most [`TIMES_MAX`] records.
     fn extents_here(&self, sought: Vec<ExtentQuery>) -> PartitionExtentsFuture {
         let partitions: Vec<_> = sought.into_iter().map(|(at, _)| at).collect();
         Box::pin(std::future::ready(extents_from_ends(self.here(&partitions))))
     }
 
-    /// Returns the extent of each partition from its leader, as [`EndsApi::ends`] does for end offsets.
+    /// Returns the extent of each partition from its leader, as [`EndOffsetsApi::ends`] does for end offsets.
     fn extents(&self, sought: Vec<ExtentQuery>) -> PartitionExtentsFuture {
         let ends = self.ends(sought.into_iter().map(|(at, _)| at).collect());
         Box::pin(async move { extents_from_ends(ends.await) })

@@ -131,7 +131,7 @@ pub enum EndTransactionGuard {
     /// The request ends only the transaction with this number, which is the last transaction that its connection was
     /// used in.
     Number(u32),
-    /// Like [`EndGuard::Number`], but the request may also end a transaction that was open at this time on the node's
+    /// Like [`EndTransactionGuard::Number`], but the request may also end a transaction that was open at this time on the node's
     /// monotonic clock, when the connection's client was seen to be alive.
     NumberOrTime(u32, Duration),
     /// There is no protection. The request ends whichever transaction is open.

@@ -1,5 +1,5 @@
 //! Reads and writes by key, for gRPC and HTTP. A read queries a local or remote replica of each partition that may hold
-//! the key. A write goes to the leader of the key's partition. Start reading at `Keys::get` and `Keys::put`.
+//! the key. A write goes to the leader of the key's partition. Start reading at `KeyRequestHandler::get` and `KeyRequestHandler::put`.
 
 use crate::net::authenticator::AuthContext;
 use crate::peers::links::{CallError, NodeLinks, with_topic_id};

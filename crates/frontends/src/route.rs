@@ -1,5 +1,5 @@
 //! Routes a request to the partition on this node or to its leader on another node, or rejects it with the reason.
-//! Start reading at `Route::append` and `Route::readable`.
+//! Start reading at `PartitionRouter::append` and `PartitionRouter::readable`.
 
 use crate::net::authenticator::AuthContext;
 use crate::net::quota::{OverQuota, Quotas};
@@ -88,7 +88,7 @@ impl PartitionRouter {
     /// client `forward_for`, unless that is `None`. Never waits. The request is charged to the quota of `client`.
     ///
     /// # Errors
-    /// [`NotTaken`]: nothing is stored.
+    /// [`RouteAppendError`]: nothing is stored.
     pub fn append(
         &self,
         topic: &str,
@@ -101,10 +101,10 @@ impl PartitionRouter {
         self.append_admitted(topic, partition, what, forward_for, client)
     }
 
-    /// As [`Route::append`], for a part of a request that the client's quota has admitted as a whole.
+    /// As [`PartitionRouter::append`], for a part of a request that the client's quota has admitted as a whole.
     ///
     /// # Errors
-    /// [`NotTaken`]: nothing is stored.
+    /// [`RouteAppendError`]: nothing is stored.
     pub fn append_admitted(
         &self,
         topic: &str,
@@ -166,7 +166,7 @@ impl PartitionRouter {
     /// counts the bytes that were read, with [`Quotas::count_read`].
     ///
     /// # Errors
-    /// Returns [`NotRead`] if this node has no replica, or the client is over its quota.
+    /// Returns [`RouteReadError`] if this node has no replica, or the client is over its quota.
     pub fn readable(
         &self,
         topic: &str,
@@ -189,11 +189,11 @@ impl PartitionRouter {
         }
     }
 
-    /// As [`Route::readable`], once the replica has every record that was acknowledged before this call. It waits at
+    /// As [`PartitionRouter::readable`], once the replica has every record that was acknowledged before this call. It waits at
     /// most `time` for them.
     ///
     /// # Errors
-    /// Those of [`Route::readable`], or no majority has confirmed the topic or the partition's end.
+    /// Those of [`PartitionRouter::readable`], or no majority has confirmed the topic or the partition's end.
     pub async fn linearizable(
         &self,
         topic: &str,

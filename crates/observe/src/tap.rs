@@ -88,7 +88,7 @@ impl TapFilter {
 
 struct TapSender {
     number: u64,
-    /// The tap's bit in [`Interest::taps`].
+    /// The tap's bit in [`TapInterest::taps`].
     bit: u16,
     filter: TapFilter,
     queue: mpsc::Sender<Arc<TappedMessage>>,
@@ -216,7 +216,7 @@ pub struct Hub {
     dropped: AtomicU64,
 }
 
-/// The most taps that can be open: each needs a bit of [`Interest::taps`].
+/// The most taps that can be open: each needs a bit of [`TapInterest::taps`].
 const TAPS_MAX: usize = u16::BITS as usize;
 
 /// The limit of open taps is reached.
@@ -384,7 +384,7 @@ impl Hub {
         self.rate.refused.load(Ordering::Relaxed)
     }
 
-    /// Passes a message to the log and taps that want it, after [`Hub::choose`].
+    /// Passes a message to the log and taps that want it, after [`Hub::apply_sampling`].
     pub(super) fn publish(&self, interest: TapInterest, seen: TappedMessage) {
         match (interest.log, interest.taps) {
             (true, 0) => return self.log(seen),

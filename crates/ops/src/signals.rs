@@ -10,7 +10,7 @@ use std::sync::Once;
 use std::time::Duration;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// The maximum time for a command to exit after a signal that it handles with [`stopped`].
+/// The maximum time for a command to exit after a signal that it handles with [`wait_for_stop_signal`].
 const EXIT_MAX: Duration = Duration::from_secs(10);
 
 /// A signal that stops the process.

@@ -57,7 +57,7 @@ pub trait Service: Send + Sync + 'static {
     /// Applies a committed record. Called with the log's records in order, never while this replica leads.
     fn apply(&mut self, key: &[u8], value: Option<&[u8]>);
 
-    /// Returns the current state of a key, encoded as for a [`Change`], or `None` if there is no such key. `stored` is
+    /// Returns the current state of a key, encoded as for a [`KeyChange`], or `None` if there is no such key. `stored` is
     /// the value of the key's newest record.
     fn encoded(&self, key: &[u8], stored: &Bytes) -> Option<Bytes>;
 

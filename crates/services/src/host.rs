@@ -76,18 +76,18 @@ impl<S: Service> ServiceHandle<S> {
     /// Sends a request to the service, and waits for the response.
     ///
     /// # Errors
-    /// [`NotServed`].
+    /// [`ServiceUnavailable`].
     pub async fn request(&self, request: S::Request) -> Result<S::Answer, ServiceUnavailable> {
         let (answer, answered) = oneshot::channel();
         self.send(Request::Ask(request, self.1.stamp(), answer))?;
         answered.await.map_err(|_| ServiceUnavailable::NotLeader)
     }
 
-    /// Like [`ServiceHandle::ask`], but an immediate response needs no leadership confirmation, so a deposed leader may
+    /// Like [`ServiceHandle::request`], but an immediate response needs no leadership confirmation, so a deposed leader may
     /// return a stale one. This is meant for metrics, whose polling would otherwise wake the partition's Raft group.
     ///
     /// # Errors
-    /// [`NotServed`].
+    /// [`ServiceUnavailable`].
     pub async fn request_hint(&self, request: S::Request) -> Result<S::Answer, ServiceUnavailable> {
         let (answer, answered) = oneshot::channel();
         self.send(Request::Hint(request, self.1.stamp(), answer))?;
@@ -98,7 +98,7 @@ impl<S: Service> ServiceHandle<S> {
     /// An offset is valid until the record is moved or removed.
     ///
     /// # Errors
-    /// [`NotServed`].
+    /// [`ServiceUnavailable`].
     pub async fn locate(&self, keys: Vec<S::Key>) -> Result<Vec<Option<Offset>>, ServiceUnavailable> {
         let (answer, answered) = oneshot::channel();
         self.send(Request::Locate(keys, answer))?;

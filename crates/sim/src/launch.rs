@@ -59,14 +59,14 @@ pub fn parse_seeds(text: &str) -> Option<RangeInclusive<u64>> {
     Some(first.parse().ok()?..=last.parse().ok()?).filter(|seeds| !seeds.is_empty())
 }
 
-/// The seed of this process, if a [`Launch`] has started it.
+/// The seed of this process, if a [`SeedLauncher`] has started it.
 pub fn launched_seed() -> Option<u64> {
     std::env::var(SEED_VARIABLE).ok()?.parse().ok()
 }
 
 /// Simulates this process from here on, runs `test`, and exits: with status 0 if it returns true.
 ///
-/// Only for a process that a [`Launch`] has started. Threads that exist already must do nothing from now on.
+/// Only for a process that a [`SeedLauncher`] has started. Threads that exist already must do nothing from now on.
 pub fn enter(seed: u64, test: impl FnOnce() -> bool + Send + 'static) -> ! {
     let is_traced = std::env::var(TRACE_VARIABLE).is_ok_and(|it| it == "1");
     let processor = std::env::var(PROCESSOR_VARIABLE).ok().and_then(|it| it.parse().ok());

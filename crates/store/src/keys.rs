@@ -100,7 +100,7 @@ fn choose_role_source(
         ));
     }
     if let Some(url) = url(FULL_URI, "")? {
-        // Without a token file, `object_store` would query the metadata address instead. `KeyRequests` adds the real
+        // Without a token file, `object_store` would query the metadata address instead. `CredentialHttpService` adds the real
         // token.
         let builder = builder.with_config(Key::ContainerAuthorizationTokenFile, "/dev/null");
         return Ok((builder.with_config(Key::ContainerCredentialsFullUri, url), container, token));

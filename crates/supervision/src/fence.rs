@@ -89,7 +89,7 @@ impl Fence {
         Ok(FenceToken { fence: Arc::clone(self), generation })
     }
 
-    /// Acquires a guard for one call that modifies the disk. Prefer [`FencePass::enter`] if you have a token.
+    /// Acquires a guard for one call that modifies the disk. Prefer [`FenceToken::enter`] if you have a token.
     ///
     /// # Errors
     /// Returns [`FenceError::Fenced`] unless this generation was the last to advance the fence, and

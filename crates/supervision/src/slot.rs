@@ -134,7 +134,7 @@ impl InFlightAccount {
     }
 }
 
-/// See [`Account::inject_load`].
+/// See [`InFlightAccount::inject_load`].
 pub(super) struct InjectedLoad {
     account: Arc<InFlightAccount>,
     messages: usize,

@@ -44,7 +44,7 @@ type CommandApplyResult = Result<Outcome, Rejection>;
 #[derive(Clone)]
 pub struct ControllerHandle(Arc<ControllerHandleState>);
 
-/// The dependencies of a [`Control`].
+/// The dependencies of a [`ControllerHandle`].
 #[derive(Debug)]
 pub struct ControllerDependencies {
     /// The known leaders of all Raft groups.

@@ -1,7 +1,7 @@
 //! The controller: builds the catalogue from the records of group 0. On the node
 //! that leads this group it also proposes the changes that the cluster needs.
 //!
-//! Other components use it through [`Control`], which stays valid across restarts of the actor, and serves the last
+//! Other components use it through [`ControllerHandle`], which stays valid across restarts of the actor, and serves the last
 //! applied catalogue.
 
 mod calls;

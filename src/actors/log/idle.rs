@@ -44,7 +44,7 @@ impl OpenLog {
         }
     }
 
-    /// Does the work that is due once [`OpenLog::idle_for`] has elapsed. Blocks.
+    /// Does the work that is due once [`OpenLog::idle_timeout`] has elapsed. Blocks.
     pub fn run_idle_work(&mut self) -> Result<(), LogWorkerFailure> {
         if let Some((enough, _)) = self.awaiting_space {
             self.poll_free_space(enough);

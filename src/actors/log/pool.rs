@@ -139,7 +139,7 @@ impl IoPool {
         self.state.lock().join_round(log, timers::now);
     }
 
-    /// Handles the expiry of an [`Action::Alarm`].
+    /// Handles the expiry of an [`SchedulerAction::Alarm`].
     pub(super) fn alarm(self: &Arc<Self>) {
         let mut state = self.state.lock();
         let action = state.alarm(timers::now());

@@ -37,7 +37,7 @@ struct LogJobQueueState {
     is_over: bool,
     /// The log, while it is neither with a thread nor in a round of the journal.
     parked: Option<Box<OpenLog>>,
-    /// Whether the pool already has a task for the log, for [`Rank::Awaited`] and [`Rank::Other`] respectively.
+    /// Whether the pool already has a task for the log, for [`IoTaskPriority::Awaited`] and [`IoTaskPriority::Other`] respectively.
     is_called: [bool; 2],
     /// The time at which the parked log needs a thread for its idle work.
     idle_until: Option<Instant>,

@@ -32,7 +32,7 @@ pub(super) enum IoTaskPriority {
 
 /// `T` is a task, `L` a log that waits for a round, and `W` what wakes a thread.
 pub(super) struct Scheduler<T, L, W> {
-    /// One queue per [`Rank`], with each task's arrival time.
+    /// One queue per [`IoTaskPriority`], with each task's arrival time.
     tasks: [VecDeque<(Instant, T)>; 3],
     /// The logs that could not be opened. They are retried at `retry_at`.
     put_off: Vec<(IoTaskPriority, T)>,
@@ -65,7 +65,7 @@ pub(super) enum PoolWorkItem<T, L> {
 pub(super) enum SchedulerAction<W> {
     Nothing,
     Wake(W),
-    /// Start a thread, or call [`Scheduler::not_started`].
+    /// Start a thread, or call [`Scheduler::on_spawn_failed`].
     Start(RunningEpoch),
     /// Call [`Scheduler::alarm`] at this time.
     Alarm(Instant),
@@ -155,7 +155,7 @@ impl<T, L, W> Scheduler<T, L, W> {
         self.dispatch(now)
     }
 
-    /// Records that the thread of an [`Action::Start`] could not be spawned. No other method may be called in between.
+    /// Records that the thread of an [`SchedulerAction::Start`] could not be spawned. No other method may be called in between.
     pub fn on_spawn_failed(&mut self, now: Instant) -> SchedulerAction<W> {
         (self.threads, self.running) = (self.threads - 1, 0);
         let action = self.set_alarm(now);

@@ -1,4 +1,4 @@
-//! Plugins: programs that serve `duramen.plugin.v1`. An actor for each one runs its [`Program`]. A partition whose
+//! Plugins: programs that serve `duramen.plugin.v1`. An actor for each one runs its [`PluginProgram`]. A partition whose
 //! topic names plugins has a further actor, which takes requests from a [`PluginQueue`] through a [`Chain`].
 
 mod chain;

@@ -55,7 +55,7 @@ impl PendingLogResets {
         Some(oldest.old_sequences)
     }
 
-    /// Takes the terms of the log on disk. They are available once after [`Resets::undo`].
+    /// Takes the terms of the log on disk. They are available once after [`PendingLogResets::undo`].
     pub fn take_restored(&mut self) -> Option<RunLengthTerms> {
         self.restored.take()
     }

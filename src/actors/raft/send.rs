@@ -29,7 +29,7 @@ impl RaftActor {
         }
     }
 
-    /// Sends the [`HeldHandOver`], if it is time.
+    /// Sends the [`DeferredHandOver`], if it is time.
     pub(super) fn release_hand_over(&mut self) {
         let is_due = |held: &mut Box<DeferredHandOver>| {
             !self.proposals.has_in_flight() || self.ticks >= held.since_tick + SETTLE_TICKS_MAX

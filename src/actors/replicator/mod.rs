@@ -2,7 +2,7 @@
 //! that are lost with the connection.
 //!
 //! The path of a message: a raft actor posts it → [`Carry`] → the bounded outbox → a frame with all other waiting
-//! messages → the peer's front end → its [`Inbox`] → the raft actor of its group. Frequent kinds of message skip the
+//! messages → the peer's front end → its [`PeerMessageInbox`] → the raft actor of its group. Frequent kinds of message skip the
 //! [`Carry`] unless it is being observed.
 
 mod fill;

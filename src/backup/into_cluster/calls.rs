@@ -105,7 +105,7 @@ impl<'t> RestoreConnections<'t> {
         Self { target, addresses: target.addresses.clone(), asked: None, has_answered: false }
     }
 
-    /// Returns the node that responded to [`Nodes::describe`].
+    /// Returns the node that responded to [`RestoreConnections::describe`].
     pub fn current_node(&self) -> Result<&RestoreConnection, BackupError> {
         self.asked.as_ref().ok_or_else(|| interrupted("no node answers"))
     }

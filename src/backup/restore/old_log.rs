@@ -74,7 +74,7 @@ impl SurvivorLog {
         self.cold.view().size_bytes() + self.view.size_bytes()
     }
 
-    /// Returns the cold files that overlap [`OldLog::offsets`].
+    /// Returns the cold files that overlap [`SurvivorLog::offsets`].
     pub fn cold_files(&self) -> Vec<ColdFile> {
         let mut files = self.cold.view().list().files.clone();
         files.retain(|file| file.end > self.offsets.start);

@@ -22,7 +22,7 @@ const PARTS: [&str; 6] = [PARTITIONS, CONTROLLER, MARK, "NODE", "replicas.json",
 /// The directory mode. Only the node's user may access the records and the users' keys.
 const OWN_MODE: u32 = 0o700;
 
-/// A locked directory without data. If it is dropped before [`Target::publish`], everything that was written is
+/// A locked directory without data. If it is dropped before [`TargetDirectory::publish`], everything that was written is
 /// removed.
 #[derive(Debug)]
 pub(super) struct TargetDirectory {

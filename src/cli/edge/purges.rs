@@ -126,7 +126,7 @@ pub struct PurgeFollower {
 }
 
 impl PurgeFollower {
-    /// Starts reading at the end of the topic. If no node is reachable, [`Follower::follow`] retries.
+    /// Starts reading at the end of the topic. If no node is reachable, [`PurgeFollower::follow`] retries.
     pub async fn begin(topic: PurgeTopic, logger: Logger) -> Self {
         let mut new = Self { topic, logger, open: None, next: None, is_away: false };
         let opened = tokio::time::timeout(FIRST_MAX, new.topic.open(None)).await;

@@ -73,7 +73,7 @@ pub(super) fn explain_retained_file(partition: &str, facts: &NodeObservations) -
     })
 }
 
-/// Returns the `kept_for` findings of the first few partitions that hold on to a journal file.
+/// Returns the `explain_retained_file` findings of the first few partitions that hold on to a journal file.
 pub(super) fn explain_retained_files(facts: &NodeObservations) -> impl Iterator<Item = Explanation> {
     let holders = facts.cluster.journal_holders.iter().take(ALSO_MAX);
     holders.filter_map(|holder| explain_retained_file(holder, facts))

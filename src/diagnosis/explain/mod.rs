@@ -1,6 +1,6 @@
 //! Explains why something makes no progress: in one sentence, with a reason from a closed list.
 //!
-//! The rules are pure functions from [`Facts`] to an [`Explanation`]. They never guess, because the code that waits
+//! The rules are pure functions from [`NodeObservations`] to an [`Explanation`]. They never guess, because the code that waits
 //! records what it is waiting for ([`duramen_observe::Wait`], [`duramen_api::readers`], the tree's states).
 
 mod actor;

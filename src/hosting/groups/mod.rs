@@ -276,7 +276,7 @@ impl NodeGroupCoordinators {
             && topics.leader(name.as_str(), partition).is_some_and(is_me)
     }
 
-    /// Like [`NodeGroups::host_of`], but first waits for a starting coordinator, because librdkafka's admin client does
+    /// Like [`NodeGroupCoordinators::host_of`], but first waits for a starting coordinator, because librdkafka's admin client does
     /// not retry.
     async fn started_host_of(&self, group: &str) -> Result<ServiceHandle<GroupCoordinatorState>, GroupError> {
         let until = Instant::now() + LOADING_MAX;

@@ -132,7 +132,7 @@ impl ColdFileWriter {
         offset == self.next && self.rows.map_or(self.records == 0, is_alike)
     }
 
-    /// Adds a row, in memory: see [`Writer::takes_row`] and [`Writer::write_if_due`].
+    /// Adds a row, in memory: see [`ColdFileWriter::takes_row`] and [`ColdFileWriter::write_if_due`].
     pub fn push_row(&mut self, timestamp: Timestamp, value: &[u8], has_append_time: bool) {
         let rows = self.rows.unwrap_or_else(|| {
             let one = FixedRowLayout { record_bytes: value.len() as u32, per_block: 1, has_append_time };

@@ -14,7 +14,7 @@ pub(super) const MARKER_KEPT_MS: i64 = 3_600_000;
 /// The maximum number of producers that are kept for their last marker. This limit ensures that the table fits into a
 /// snapshot.
 pub(super) const MARKERS_MAX: usize = 50_000;
-/// `since` of a transaction that was opened after the last [`ProducerTable::date_open`].
+/// `since` of a transaction that was opened after the last [`ProducerTable::stamp_open_transactions`].
 const UNDATED: Timestamp = Timestamp(i64::MIN);
 
 /// The state of a producer that has used transactions.

@@ -74,7 +74,7 @@ struct DiskSpaceLedger {
 #[derive(Debug, Clone, Copy)]
 struct FreeSpaceMeasurement {
     free_bytes: u64,
-    /// The value of [`Ledger::settled_bytes`] before the measurement. `free_bytes` may not reflect any later write.
+    /// The value of [`DiskSpaceLedger::settled_bytes`] before the measurement. `free_bytes` may not reflect any later write.
     settled_bytes: u64,
 }
 
@@ -244,7 +244,7 @@ impl SpaceAccount {
     }
 
     /// As [`SpaceAccount::forget`], after files were removed. A full disk is measured at once, so that every
-    /// [`SpaceWait`] learns of the room. Blocks.
+    /// [`FreeSpaceWaiter`] learns of the room. Blocks.
     pub(super) fn note_removal(&self) {
         if !self.is_full() || self.measure().is_err() {
             self.forget();

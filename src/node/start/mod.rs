@@ -1,4 +1,4 @@
-//! Starts a node. All its components are built from one [`Base`], in dependency order: partitions, the cluster, the
+//! Starts a node. All its components are built from one [`NodeStartContext`], in dependency order: partitions, the cluster, the
 //! APIs of the front ends, and the listeners.
 
 mod dry_run;

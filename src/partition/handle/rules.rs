@@ -46,7 +46,7 @@ impl PartitionHandle {
         self.inner.published.table().map(|table| table.placement).filter(|it| it.partitions > 1)
     }
 
-    /// Returns the records that exceed the node's size limit or, with `by_rules`, break a rule of the topic. The result
+    /// Returns the records that exceed the node's size limit or, with `apply_record_rules`, break a rule of the topic. The result
     /// is empty if the batches are damaged or too large as a whole.
     pub(super) fn find_invalid_records(&self, raw: &Bytes, by_rules: bool) -> Vec<RecordFault> {
         let rules =

@@ -16,7 +16,7 @@ const DIRECTORY: &str = "/log";
 const NOW: Timestamp = Timestamp(1_700_000_000_000);
 const FILE_BYTES_MAX: usize = 32 << 10;
 const EDITS_MAX: usize = 64;
-/// The last entry that the checkpoint of [`written`] covers.
+/// The last entry that the checkpoint of [`reference_log`] covers.
 pub(super) const CHECKPOINTED: RaftIndex = RaftIndex(27);
 
 pub(super) fn directory() -> &'static Path {
@@ -62,7 +62,7 @@ pub(super) fn open(disk: &SimDisk) -> Result<(Log, Recovered), LogError> {
     Log::open(Arc::new(disk.clone()), clock, directory(), options(), &mut |_, _| {})
 }
 
-/// The log of [`written`]: its files, and the record at each offset.
+/// The log of [`reference_log`]: its files, and the record at each offset.
 #[derive(Debug)]
 pub(super) struct ReferenceLogFixture {
     pub files: FilesByName,

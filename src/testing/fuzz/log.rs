@@ -220,7 +220,7 @@ fn sealed(bytes: &[u8]) -> Vec<u8> {
     store
 }
 
-/// Encodes an edit for [`edited`].
+/// Encodes an edit for [`apply_edits`].
 pub(super) fn edit(operation: u8, file: u8, place: u16, given: &[u8]) -> Vec<u8> {
     let [high, low] = place.to_be_bytes();
     [&[operation, file, high, low, given.len() as u8], given].concat()

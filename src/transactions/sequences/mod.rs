@@ -199,7 +199,7 @@ impl ProducerSequenceTracker {
         self.is_unsaved |= self.committed.forget_idle(now) || has_dropped;
     }
 
-    /// Makes [`Sequences::take_unsaved`] return the table again, because it was not saved.
+    /// Makes [`ProducerSequenceTracker::take_unsaved`] return the table again, because it was not saved.
     pub fn mark_unsaved(&mut self) {
         self.is_unsaved = true;
     }

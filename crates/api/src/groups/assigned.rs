@@ -69,12 +69,12 @@ impl GroupType {
 /// The requests that a group accepts in addition to [`super::GroupRequest`].
 #[derive(Debug, Clone)]
 pub enum ConsumerRequest {
-    /// Joins, stays in or leaves the group. Returns [`ConsumerAnswer::Assigned`].
+    /// Joins, stays in or leaves the group. Returns [`ConsumerResponse::Assigned`].
     Heartbeat(Box<ConsumerHeartbeat>),
     /// Checks that a member may commit with this epoch. The check always succeeds in a classic group. Returns
-    /// [`ConsumerAnswer::Checked`].
+    /// [`ConsumerResponse::Checked`].
     CheckEpoch(GroupMemberIdentity),
-    /// Describes a group of either type. Returns [`ConsumerAnswer::Described`].
+    /// Describes a group of either type. Returns [`ConsumerResponse::Described`].
     Describe,
 }
 
@@ -85,7 +85,7 @@ pub struct ConsumerHeartbeat {
     pub member: String,
     /// The epoch from the last response, or [`JOINS`], [`LEAVES`] or [`PAUSES`].
     pub epoch: i32,
-    /// See [`Membership::instance`].
+    /// See [`GroupMemberIdentity::instance`].
     pub instance: Option<String>,
     pub rack: Option<String>,
     /// The client id.

@@ -100,7 +100,7 @@ pub trait GroupsApi: Send + Sync + fmt::Debug {
         self.ask(group, GroupRequest::Describe, None)
     }
 
-    /// Sends a request about transactional offset commits to a group. Only [`PositionsRequest::Pending`] returns
+    /// Sends a request about transactional offset commits to a group. Only [`TxnOffsetsRequest::Pending`] returns
     /// partitions.
     fn ask_transactional(
         &self,
@@ -183,24 +183,24 @@ pub trait Permissions: Send + Sync + fmt::Debug {
 /// A request to a consumer group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum GroupRequest {
-    /// Joins the next generation. Returns [`GroupAnswer::Joined`] when that generation begins.
+    /// Joins the next generation. Returns [`GroupResponse::Joined`] when that generation begins.
     Join(Box<JoinGroup>),
-    /// Requests the member's assignment. The leader's request carries all assignments. Returns [`GroupAnswer::Synced`].
+    /// Requests the member's assignment. The leader's request carries all assignments. Returns [`GroupResponse::Synced`].
     Sync(SyncGroup),
-    /// Keeps a member's session alive. Returns [`GroupAnswer::Done`].
+    /// Keeps a member's session alive. Returns [`GroupResponse::Done`].
     Heartbeat(GroupMemberIdentity),
-    /// Removes members. Returns [`GroupAnswer::Left`].
+    /// Removes members. Returns [`GroupResponse::Left`].
     Leave(Vec<LeavingMember>),
-    /// Commits offsets. Returns [`GroupAnswer::Done`].
+    /// Commits offsets. Returns [`GroupResponse::Done`].
     Commit(CommitOffsets),
     /// Reads the committed offsets of these partitions, or all of the group's offsets for `None`. Returns
-    /// [`GroupAnswer::Positions`].
+    /// [`GroupResponse::Positions`].
     Fetch(Option<Vec<TopicPartition>>),
-    /// Describes the group and its members. Returns [`GroupAnswer::Described`].
+    /// Describes the group and its members. Returns [`GroupResponse::Described`].
     Describe,
-    /// Deletes a group that has no members, along with its committed offsets. Returns [`GroupAnswer::Done`].
+    /// Deletes a group that has no members, along with its committed offsets. Returns [`GroupResponse::Done`].
     Delete,
-    /// Deletes committed offsets, except in topics that members read. Returns [`GroupAnswer::Kept`].
+    /// Deletes committed offsets, except in topics that members read. Returns [`GroupResponse::Kept`].
     DeletePositions(Vec<TopicPartition>),
 }
 
@@ -220,7 +220,7 @@ pub struct GroupMemberIdentity {
 pub struct JoinGroup {
     /// The id that the coordinator gave to the member; empty if none yet.
     pub member: String,
-    /// See [`Membership::instance`].
+    /// See [`GroupMemberIdentity::instance`].
     pub instance: Option<String>,
     /// The client id.
     pub client: String,
@@ -270,7 +270,7 @@ pub struct SyncGroup {
 pub struct LeavingMember {
     /// The member id. It may be empty if `instance` is set.
     pub member: String,
-    /// See [`Membership::instance`].
+    /// See [`GroupMemberIdentity::instance`].
     pub instance: Option<String>,
     /// The reason for leaving, as given by the client.
     pub reason: Option<String>,
@@ -362,7 +362,7 @@ pub struct JoinGroupOutcome {
 pub struct JoinedMember {
     /// The member's id.
     pub member: String,
-    /// See [`Membership::instance`].
+    /// See [`GroupMemberIdentity::instance`].
     pub instance: Option<String>,
     /// The member's metadata for the chosen protocol.
     pub metadata: Payload,
@@ -455,7 +455,7 @@ pub struct DescribedGroup {
 pub struct DescribedMember {
     /// The member's id.
     pub member: String,
-    /// See [`Membership::instance`].
+    /// See [`GroupMemberIdentity::instance`].
     pub instance: Option<String>,
     /// The client id.
     pub client: String,

@@ -233,7 +233,7 @@ pub struct LeaseMessagesRequest {
     pub lease: Duration,
 }
 
-/// A request for an [`Offer`].
+/// A request for an [`ShardDeliveryPreview`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DeliveryPreviewRequest {
     /// The queue to inspect.
@@ -323,14 +323,14 @@ pub struct SettleMessageRequest {
     /// The message.
     pub id: MessageId,
     /// The attempt number that the worker received, or `None` to match any attempt. If the message has been redelivered
-    /// since, only [`Verdict::Done`] takes effect.
+    /// since, only [`SettleAction::Done`] takes effect.
     pub attempt: Option<u16>,
     /// The action to apply to the message.
     pub verdict: SettleAction,
-    /// A record to append to a topic, for use with [`Verdict::Done`]. It is appended exactly once, and only if this
+    /// A record to append to a topic, for use with [`SettleAction::Done`]. It is appended exactly once, and only if this
     /// request completes the message.
     pub produce: Option<JobResultRecord>,
-    /// The reason why the work failed, for use with [`Verdict::Return`]. May be empty.
+    /// The reason why the work failed, for use with [`SettleAction::Return`]. May be empty.
     pub error: String,
 }
 
@@ -349,7 +349,7 @@ pub struct JobResultRecord {
     pub on_behalf_of: String,
 }
 
-/// See [`Settle`].
+/// See [`SettleMessageRequest`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SettleAction {
     /// The work is done, and the message is removed.

@@ -400,7 +400,7 @@ impl ClusterClient {
         }
     }
 
-    /// Records a permanent TLS failure, then returns the error of [`ClusterClient::turned_away`], if any. Returns
+    /// Records a permanent TLS failure, then returns the error of [`ClusterClient::fatal_tls_error`], if any. Returns
     /// `None` for a refusal, because that node accepted this client.
     fn fatal_error_after(&self, error: &ClientError, is_unknown: bool) -> Option<ClientError> {
         if matches!(error, ClientError::Refused(_)) {

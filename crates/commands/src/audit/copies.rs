@@ -41,7 +41,7 @@ pub(super) struct AuditLogCopies {
 pub(super) struct AuditLineAuthor {
     /// The key of the node's records, which is its id, such as `n2`.
     pub label: String,
-    /// The value of [`Copies::restores`] when the line was read.
+    /// The value of [`AuditLogCopies::restores`] when the line was read.
     restores: u64,
 }
 
@@ -81,7 +81,7 @@ impl AuditLogCopies {
     /// Reads all copies, and passes each line once to `each`, with the node that wrote it.
     ///
     /// # Errors
-    /// Fails if the topic cannot be read. Inconsistent lines are not an error here: [`Copies::report`] lists them.
+    /// Fails if the topic cannot be read. Inconsistent lines are not an error here: [`AuditLogCopies::report`] lists them.
     pub async fn read(
         &mut self,
         address: &ClusterAddress,

@@ -87,7 +87,7 @@ pub fn send_idempotent<T>(
     block_on(with_admin_timeout(async { send_idempotent_with(&about.cluster.connect(None).await?, question).await }))
 }
 
-/// Like [`ask`], but uses an existing connection to the cluster.
+/// Like [`send_idempotent`], but uses an existing connection to the cluster.
 pub async fn send_idempotent_with<T>(
     cluster: &ClusterClient,
     question: impl AsyncFn(&mut Queue) -> Result<T, ClientError>,

@@ -103,7 +103,7 @@ pub fn admin_failure(error: ClientError) -> Failure {
     }
 }
 
-/// Like [`failed`], but for a request that may change something. If the request may have taken effect, the failure says
+/// Like [`admin_failure`], but for a request that may change something. If the request may have taken effect, the failure says
 /// so.
 pub fn change_failed(error: ClientError) -> Failure {
     let is_interrupted = match &error {

@@ -59,7 +59,7 @@ impl NodeNameMap {
         label.strip_prefix('n')?.parse().ok()
     }
 
-    /// Like [`Shape::print`], but adds the field `node_names` to the JSON object.
+    /// Like [`OutputFormatArgs::print`], but adds the field `node_names` to the JSON object.
     pub fn print<T: Serialize>(
         &self,
         shape: OutputFormatArgs,

@@ -189,7 +189,7 @@ impl Reader {
     /// Emits the rows that were buffered to detect the header. Call this when the input has been idle for a while.
     ///
     /// # Errors
-    /// Fails in the same cases as [`Reader::take`].
+    /// Fails in the same cases as [`Reader::push_bytes`].
     pub fn pause<S: Sink>(&mut self, sink: &mut S) -> Result<(), S::Error> {
         match &mut self.parser {
             Parser::Csv(csv) => csv.pause(sink),
@@ -200,7 +200,7 @@ impl Reader {
     /// Processes the remaining input at the end of the file.
     ///
     /// # Errors
-    /// Fails in the same cases as [`Reader::take`].
+    /// Fails in the same cases as [`Reader::push_bytes`].
     pub fn finish<S: Sink>(&mut self, sink: &mut S) -> Result<(), S::Error> {
         self.lines.push_bytes(&[], true, sink, |line, sink| self.parser.push_line(line, sink))?;
         match &mut self.parser {

@@ -1,7 +1,7 @@
 //! A cached response, and the RFC 9111 rules that apply to it. This module does no I/O, and takes the time as an
 //! argument.
 //!
-//! Only [`Stored::admit`] creates a cached response, and only [`Stored::permits`] decides whether it may be served
+//! Only [`CachedResponse::admit`] creates a cached response, and only [`CachedResponse::permits`] decides whether it may be served
 //! without contacting the origin.
 
 use super::answer::{CacheStatus, full};
@@ -182,7 +182,7 @@ impl CachedResponse {
         reuses.into_iter().any(|reuse| self.origin_permits(reuse, now))
     }
 
-    /// Builds the response for a client, if [`Stored::permits`] allows it.
+    /// Builds the response for a client, if [`CachedResponse::permits`] allows it.
     pub fn serve(
         &self,
         asked: &CacheRequest,
@@ -209,7 +209,7 @@ impl CachedResponse {
         tag.into_iter().chain(date.map(|date| (IF_MODIFIED_SINCE, date.clone())))
     }
 
-    /// Expands the origin's 304 reply to [`Stored::conditions`] into a full response for the client, and returns the
+    /// Expands the origin's 304 reply to [`CachedResponse::conditions`] into a full response for the client, and returns the
     /// cached body.
     pub fn expand_not_modified(&self, confirmation: &mut response::Parts) -> Bytes {
         let mut new = std::mem::replace(&mut confirmation.headers, self.headers.clone());

@@ -425,7 +425,7 @@ fn unimplemented() -> BoxFuture<GrpcHttpResponse, Infallible> {
     Box::pin(std::future::ready(Ok(Status::unimplemented(message).into_http())))
 }
 
-/// The future of a call's response, which it passes through [`rewritten`].
+/// The future of a call's response, which it passes through [`rewrite_response`].
 pub struct GrpcResponseFuture {
     reply: BoxFuture<GrpcHttpResponse, Infallible>,
     client: Option<ConnectedClient>,

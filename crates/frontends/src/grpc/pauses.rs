@@ -54,7 +54,7 @@ impl LanePauses {
     /// Pauses the lane of a rejected request, before the client has learned of the rejection.
     ///
     /// # Errors
-    /// Returns [`TooMany`] if the limit on paused lanes has been reached.
+    /// Returns [`TooManyPausedLanes`] if the limit on paused lanes has been reached.
     pub fn begin(&mut self, lane: u64, refusal: &Refusal, now: Instant) -> Result<(), TooManyPausedLanes> {
         if refusal.retry_after().is_none() || self.0.contains_key(&lane) {
             return Ok(());
@@ -66,7 +66,7 @@ impl LanePauses {
     /// retry.
     ///
     /// # Errors
-    /// Returns [`TooMany`] if the limit on paused lanes has been reached.
+    /// Returns [`TooManyPausedLanes`] if the limit on paused lanes has been reached.
     pub fn record_rejection_sent(&mut self, lane: u64, refusal: &Refusal, now: Instant) -> Result<(), TooManyPausedLanes> {
         let Some(after) = refusal.retry_after() else { return Ok(()) };
         let until = Some(now + after);

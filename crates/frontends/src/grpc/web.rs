@@ -1,5 +1,5 @@
 //! gRPC-Web: gRPC over HTTP/1.1, with the trailers at the end of the body. The HTTP port serves it for browsers.
-//! Calls go through the same [`Dispatch`] as those of the gRPC port, with the same limits and permission checks.
+//! Calls go through the same [`GrpcDispatcher`] as those of the gRPC port, with the same limits and permission checks.
 
 use super::ConnectedClient;
 use super::dispatch::GrpcDispatcher;

@@ -102,7 +102,7 @@ impl<S: AsyncRead + Unpin> RequestFrameReader<S> {
         poll_fn(|cx| self.poll_next(cx)).await
     }
 
-    /// Whether anything has arrived that [`Frames::next`] has yet to return, the connection's end included.
+    /// Whether anything has arrived that [`RequestFrameReader::next`] has yet to return, the connection's end included.
     pub fn has_input(&mut self) -> bool {
         !self.buffer.is_empty() || {
             // Bypass tokio's cooperative budget, because a task that has exhausted it would see no input.

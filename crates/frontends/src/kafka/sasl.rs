@@ -2,7 +2,7 @@
 //! with one of the node's access tokens (`OAUTHBEARER`, or as the password of `PLAIN`).
 //!
 //! After version 0 of the handshake, SASL's messages are *raw tokens*: a length and the message, without a request header
-//! or an error code. Both forms are verified by [`Session::sign_in`].
+//! or an error code. Both forms are verified by [`KafkaSession::sign_in`].
 
 use super::errors::{Code, OK};
 use super::fields::FatalRequestError;

@@ -185,7 +185,7 @@ impl KafkaSession {
         self.pause(self.app.quotas.throttle(Some(&self.auth), flow, 1, bytes))
     }
 
-    /// As [`Session::throttle`], for a partition that the client may be flooding.
+    /// As [`KafkaSession::throttle`], for a partition that the client may be flooding.
     pub fn throttle_flood(&mut self, topic: &str, partition: u32, bytes: usize) -> i32 {
         let flood = self.app.quotas.floods().find(topic, partition);
         flood.map_or(0, |flood| self.pause(flood.count(&self.auth, bytes)))

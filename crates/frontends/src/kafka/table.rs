@@ -1,5 +1,5 @@
 //! The requests that the node serves. A new one needs a handler, a row here, and its fields in `shape/requests.rs`.
-//! `ApiVersions` lists the rows. The handlers of the rows with `admin::pass_on` are in `duramen-admin`.
+//! `ApiVersions` lists the rows. The handlers of the rows with `admin::dispatch_admin` are in `duramen-admin`.
 
 use super::fields::FatalRequestError;
 use super::frame::{ResponseFrame, Request};
@@ -49,7 +49,7 @@ pub enum ServeMode {
 }
 
 /// Serves a request that `kafka-protocol` decodes, with a handler from request to response. The request's type must
-/// implement [`Shape`]. A word before the handler changes how it is called:
+/// implement [`RequestLayout`]. A word before the handler changes how it is called:
 ///
 /// - `try`: the handler returns a `Result`, whose error closes the connection.
 /// - `informed`: the handler is called only once the node knows all topics and the policy, because the response has no

@@ -20,7 +20,7 @@ pub const PARTITIONS_MAX: usize = 2_000;
 /// Describes the named topics, or all, in the order of their names and from the cursor on.
 ///
 /// # Errors
-/// Returns the errors of [`metadata::answer`].
+/// Returns the errors of [`metadata::handle_metadata`].
 pub async fn describe_topic_partitions(
     session: &mut KafkaSession,
     asked: DescribeTopicPartitionsRequest,

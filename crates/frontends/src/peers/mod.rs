@@ -1,5 +1,5 @@
 //! Calls to other nodes, which receive them in `grpc/peer.rs`. The folders `groups/`, `storage/` and `transactions/`
-//! add the calls of their features to [`OtherNode`]. Start reading at `links.rs`.
+//! add the calls of their features to [`RemoteNodeClient`]. Start reading at `links.rs`.
 
 pub mod forward;
 pub mod links;

@@ -1,6 +1,6 @@
 //! The work queue front end, shared by all protocols. It validates requests, checks permissions, and calls the leaders
 //! of the namespace's shards, on this node or on others. Requests and responses are the messages of `duramen.v1.Queue`.
-//! Start reading at `QueueRoute`.
+//! Start reading at `QueueRouter`.
 
 mod convert;
 mod inspect;

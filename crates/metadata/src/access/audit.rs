@@ -132,7 +132,7 @@ impl AuditHashChain {
 /// `None`, earlier lines are unknown and a new chain starts here.
 ///
 /// # Errors
-/// [`AuditFault`].
+/// [`AuditChainError`].
 pub fn verify_line(chain: &mut Option<AuditHashChain>, line: &str) -> Result<AuditEntry, AuditChainError> {
     let HashedEntry { entry, hash } =
         serde_json::from_str(line).map_err(|_| AuditChainError::Unreadable)?;

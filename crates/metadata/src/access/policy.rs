@@ -44,7 +44,7 @@ pub struct Rule {
     /// A name, `role:NAME`, or `*` for every authenticated client.
     pub subject: String,
     /// A topic, a topic prefix (`orders-*`), or `*` for everything, including requests that do not concern a topic. A
-    /// Kafka ACL also stores its operation here; see [`Acl`].
+    /// Kafka ACL also stores its operation here; see [`KafkaAcl`].
     pub object: String,
     /// The actions that the rule covers.
     pub action: Actions,

@@ -226,7 +226,7 @@ impl ForwardedCommandResponse {
         json(self)
     }
 
-    /// Reads what [`Answer::encode`] wrote; `None` for anything else.
+    /// Reads what [`ForwardedCommandResponse::encode`] wrote; `None` for anything else.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         serde_json::from_slice(bytes).ok().filter(|_| bytes.len() <= BYTES_MAX)
     }

@@ -85,12 +85,12 @@ impl CatalogueReplay {
         }
     }
 
-    /// The catalogue before [`Replay::next`]; `None` until it is known.
+    /// The catalogue before [`CatalogueReplay::next`]; `None` until it is known.
     pub fn catalogue(&self) -> Option<&Catalogue> {
         self.catalogue.as_ref()
     }
 
-    /// The users before [`Replay::next`], once the catalogue is known.
+    /// The users before [`CatalogueReplay::next`], once the catalogue is known.
     pub fn users(&self) -> &Users {
         &self.users
     }

@@ -68,7 +68,7 @@ impl RecordCursor {
         self.record
     }
 
-    /// Returns whether [`Cursor::next`] has enough input for the next record, because the record is complete or its
+    /// Returns whether [`RecordCursor::next`] has enough input for the next record, because the record is complete or its
     /// length is already invalid.
     pub(super) fn has_next_record(&self, records: &[u8]) -> bool {
         let mut at = self.position;

@@ -16,7 +16,7 @@ pub struct UnpackedBatch {
     records: Bytes,
 }
 
-/// One record of an [`Unpacked`] batch.
+/// One record of an [`UnpackedBatch`] batch.
 pub struct RawRecord<'b> {
     /// The record's offset.
     pub offset: Offset,
@@ -72,7 +72,7 @@ impl UnpackedBatch {
     /// The batch keeps its base offset, base timestamp, codec, flags and producer, and ends at its last record.
     ///
     /// # Errors
-    /// Returns the same errors as [`Unpacked::each`].
+    /// Returns the same errors as [`UnpackedBatch::each`].
     pub fn rebuild(
         &self,
         keeps: &mut dyn FnMut(&RawRecord<'_>) -> bool,
@@ -101,7 +101,7 @@ impl UnpackedBatch {
     /// codec, flags and producer, and each record its offset, time and sequence number.
     ///
     /// # Errors
-    /// Returns the same errors as [`Unpacked::each`].
+    /// Returns the same errors as [`UnpackedBatch::each`].
     pub fn starting_at(&self, from: Offset) -> Result<Option<Bytes>, BatchError> {
         let mut header =
             BatchHeader { record_count: 0, max_timestamp: Timestamp(i64::MIN), ..self.header };

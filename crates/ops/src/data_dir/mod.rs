@@ -390,7 +390,7 @@ fn read_small(file: &Path) -> io::Result<Option<String>> {
     Ok(Some(String::from_utf8_lossy(&bytes).into_owned()))
 }
 
-/// Like [`write_whole`], but atomic only for concurrent readers. After a power cut, the file may be empty.
+/// Like [`write_atomically`], but atomic only for concurrent readers. After a power cut, the file may be empty.
 #[allow(clippy::disallowed_methods, reason = "the edge that owns the data directory")]
 pub(crate) fn write_unsynced(directory: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
     let new = directory.join(format!("{name}.new"));

@@ -1,6 +1,6 @@
 //! The four layers that a setting may come from, and which of them applies to each key.
 //!
-//! [`Sources::gather`] reads the environment and the file. The rest works on what it returns.
+//! [`SettingSources::gather`] reads the environment and the file. The rest works on what it returns.
 
 use super::error::{SettingProblem, SettingsError};
 use super::fields::{self, FIELDS, Field};

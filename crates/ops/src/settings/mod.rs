@@ -3,7 +3,7 @@
 //! `settings/list.rs` declares each setting once; a new one needs no other entry. A setting is identified by its key
 //! (`log.batch_bytes_max`). The same key is used in the TOML file (`[log]`, `batch_bytes_max`), in the environment
 //! (`DURAMEN_LOG_BATCH_BYTES_MAX`), in `duramen config show` and in every error. For each key, a flag overrides the
-//! variable, the variable overrides the file, and the file overrides the default ([`Sources::layer`]).
+//! variable, the variable overrides the file, and the file overrides the default ([`SettingSources::merge_and_validate`]).
 
 mod cluster;
 #[macro_use]

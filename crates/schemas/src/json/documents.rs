@@ -22,9 +22,9 @@ pub struct SchemaDocuments<'d> {
     by_file: BTreeMap<&'d str, Option<&'d Value>>,
     /// The base for relative names in each schema: its `$id`, or else its name.
     locations: BTreeMap<*const Value, &'d str>,
-    /// Anchors indexed by [`Scope::resource`], as the specification defines them.
+    /// Anchors indexed by [`SubschemaScope::resource`], as the specification defines them.
     anchors: BTreeMap<(*const Value, &'d str), &'d Value>,
-    /// Anchors indexed by [`Place::base`], for generated schemas whose ids are not meant to start a new resource.
+    /// Anchors indexed by [`SubschemaRef::base`], for generated schemas whose ids are not meant to start a new resource.
     anchors_by_base: BTreeMap<(*const Value, &'d str), &'d Value>,
     /// The scope of each subschema that has a `$ref`.
     scopes: BTreeMap<*const Value, SubschemaScope<'d>>,

@@ -15,7 +15,7 @@ use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::OnceLock;
 
-/// The position of a rule in its [`Rules`].
+/// The position of a rule in its [`CompiledJsonSchema`].
 type SubschemaId = usize;
 /// The rules of `true` and `false`.
 const ANYTHING: SubschemaId = 0;

@@ -148,7 +148,7 @@ impl Printer {
         fields
     }
 
-    /// Collects declarations, and sorts them if the order is [`Order::Sorted`].
+    /// Collects declarations, and sorts them if the order is [`DeclarationOrder::Sorted`].
     fn sorted_by<T, K: Ord>(&self, all: impl Iterator<Item = T>, key: impl Fn(&T) -> K) -> Vec<T> {
         let mut all = Vec::from_iter(all);
         if self.order == DeclarationOrder::Sorted {

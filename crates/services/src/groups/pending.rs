@@ -207,7 +207,7 @@ fn field<'v>(rest: &mut &'v [u8]) -> Option<&'v [u8]> {
 }
 
 impl GroupCoordinatorState {
-    /// Handles a transaction's request. Returns partitions for [`PositionsRequest::Pending`], and an empty list
+    /// Handles a transaction's request. Returns partitions for [`TxnOffsetsRequest::Pending`], and an empty list
     /// otherwise.
     pub(super) fn handle_transactional_request(
         &mut self,

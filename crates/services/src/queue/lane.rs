@@ -14,7 +14,7 @@ pub(super) struct FairnessLane {
     pub messages: usize,
     /// The ready messages by rank. An entry is stale, and ignored, if its message's rank or state has changed since.
     pub ready: BinaryHeap<Reverse<LaneHeapEntry>>,
-    /// The lane's position in [`Turns`], if it is listed there.
+    /// The lane's position in [`LaneRoundRobin`], if it is listed there.
     position: Option<u64>,
 }
 

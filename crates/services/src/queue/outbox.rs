@@ -85,7 +85,7 @@ pub struct RejectedResult {
     pub cause: ResultRejectionCause,
 }
 
-/// The reason why a result is [`Refused`].
+/// The reason why a result is [`RejectedResult`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ResultRejectionCause {
     /// The result will never be accepted, and is dropped.

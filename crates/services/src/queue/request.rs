@@ -14,40 +14,40 @@ use prost::Message;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum QueueShardRequest {
     /// Adds messages. The number is a generation of the namespace's shards in which this shard accepts messages. The
-    /// response is [`Answer::Enqueued`].
+    /// response is [`QueueShardResponse::Enqueued`].
     Enqueue(Vec<NewMessage>, u64),
     /// If the shard is empty, makes it refuse messages of earlier generations from now on. A node with a stale
     /// catalogue then cannot store a message in a shard that no worker polls any more. The response is
-    /// [`Answer::Sealed`].
+    /// [`QueueShardResponse::Sealed`].
     Seal(u64),
-    /// Reports what a queue would deliver next. The response is [`Answer::Offered`], sent at the latest when the wait
+    /// Reports what a queue would deliver next. The response is [`QueueShardResponse::Offered`], sent at the latest when the wait
     /// times out.
     Look(DeliveryPreviewRequest),
-    /// Leases messages. The response is [`Answer::Leased`], sent at the latest when the wait times out.
+    /// Leases messages. The response is [`QueueShardResponse::Leased`], sent at the latest when the wait times out.
     Dequeue(LeaseMessagesRequest),
-    /// Applies workers' verdicts on leased messages. The response is [`Answer::Settled`].
+    /// Applies workers' verdicts on leased messages. The response is [`QueueShardResponse::Settled`].
     Settle(Vec<SettleMessageRequest>),
-    /// Releases messages that were leased but could not be delivered. The response is [`Answer::Noted`].
+    /// Releases messages that were leased but could not be delivered. The response is [`QueueShardResponse::Noted`].
     Undelivered(Vec<Xid>),
-    /// Lists the shard's queues. The response is [`Answer::Queues`].
+    /// Lists the shard's queues. The response is [`QueueShardResponse::Queues`].
     Queues,
-    /// Lists the partitions that have pending results. The response is [`Answer::Targets`].
+    /// Lists the partitions that have pending results. The response is [`QueueShardResponse::Targets`].
     Targets,
-    /// Reports the outcome of the results sent to a partition. The response is [`Answer::Outgoing`].
+    /// Reports the outcome of the results sent to a partition. The response is [`QueueShardResponse::Outgoing`].
     Appended(OutboxProgress),
-    /// Returns the next messages of a queue without leasing them. The response is [`Answer::Peeked`].
+    /// Returns the next messages of a queue without leasing them. The response is [`QueueShardResponse::Peeked`].
     Peek(String, usize),
-    /// Performs one step of a purge or redrive. The response is [`Answer::Swept`].
+    /// Performs one step of a purge or redrive. The response is [`QueueShardResponse::Swept`].
     Sweep(String, QueueSweepKind, SweepCursor),
-    /// Looks up one message. The response is [`Answer::Shown`].
+    /// Looks up one message. The response is [`QueueShardResponse::Shown`].
     Show(MessageRef),
-    /// Returns one page of a listing. The response is [`Answer::Listed`].
+    /// Returns one page of a listing. The response is [`QueueShardResponse::Listed`].
     List(ListRequest),
-    /// Removes or redrives one message. The response is [`Answer::MessageSwept`].
+    /// Removes or redrives one message. The response is [`QueueShardResponse::MessageSwept`].
     SweepMessage(MessageRef, QueueSweepKind),
 }
 
-/// The response to a [`Request`].
+/// The response to a [`QueueShardRequest`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum QueueShardResponse {
     /// One entry for each message.

@@ -36,7 +36,7 @@ const LOOKED_AT_MAX: usize = 10_000;
 pub(super) struct Message {
     pub id: Xid,
     lane: u32,
-    /// As in [`Head::at`].
+    /// As in [`DeliveryHeader::at`].
     pub at: i64,
     /// The expiry time in milliseconds, little-endian, or 0 for never. It has six bytes so that a message takes 40.
     expires_ms: [u8; 6],
@@ -181,7 +181,7 @@ impl ShardMessages {
         *attempts = if counts { attempts.saturating_add(1) } else { attempts.saturating_sub(1) };
     }
 
-    /// Records why a delivery failed, before [`Messages::give_back`]. A dead letter keeps its failure, unless a worker
+    /// Records why a delivery failed, before [`ShardMessages::requeue_or_dead_letter`]. A dead letter keeps its failure, unless a worker
     /// of the dead-letter queue gives another error.
     pub fn fail(&mut self, at: u32, failure: StoredFailure) {
         let message = self.get(at);
@@ -262,7 +262,7 @@ impl ShardMessages {
         leased
     }
 
-    /// Returns the messages that [`Messages::lease`] would take. No lane loses its turn.
+    /// Returns the messages that [`ShardMessages::lease`] would take. No lane loses its turn.
     pub fn peek(&mut self, queue: &str, limit: usize, now: i64) -> Vec<u32> {
         let Some(queue) = self.by_name.get(queue) else { return Vec::new() };
         let (mut turns, mut again) = (self.queues[*queue as usize].turns.iter(), VecDeque::new());
@@ -465,7 +465,7 @@ impl ShardMessages {
         }
     }
 
-    /// The opposite of [`Messages::enter`]. The lane stays, even if it is empty.
+    /// The opposite of [`ShardMessages::add_to_indexes`]. The lane stays, even if it is empty.
     fn remove_from_indexes(&mut self, at: u32) {
         let message = &self.messages[at as usize];
         if let Some(due) = message.due() {

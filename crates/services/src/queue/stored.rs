@@ -122,7 +122,7 @@ pub(super) enum StoredState {
 pub(super) struct MessageEventRecord {
     #[prost(enumeration = "MessageEventKind", tag = "1")]
     pub event: i32,
-    /// The new time of the first message (see [`Head::at`]). Each further message is a microsecond later.
+    /// The new time of the first message (see [`DeliveryHeader::at`]). Each further message is a microsecond later.
     #[prost(int64, tag = "2")]
     pub at: i64,
     /// The concatenated ids of the messages.
@@ -143,7 +143,7 @@ pub(super) struct MessageEventRecord {
     pub errors: Vec<String>,
 }
 
-/// The event of a [`Note`].
+/// The event of a [`MessageEventRecord`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
 pub(super) enum MessageEventKind {
     /// Written by a newer release.

@@ -33,7 +33,7 @@ pub(super) struct TransactionalIdState {
     /// The number of the open or last transaction, counted for each producer id.
     pub number: u32,
     pub phase: TransactionPhase,
-    /// Whether the transaction is being aborted for a new producer, which then starts in [`Phase::Empty`].
+    /// Whether the transaction is being aborted for a new producer, which then starts in [`TransactionPhase::Empty`].
     pub is_replaced: bool,
     pub timeout: Duration,
     pub began: Timestamp,

@@ -39,7 +39,7 @@ pub(super) unsafe fn real_syscall(number: i64, arguments: Arguments) -> i64 {
     unsafe { duramen_sim_syscall(number, &arguments) }
 }
 
-/// The instruction pointer that the filter sees during [`real`].
+/// The instruction pointer that the filter sees during [`real_syscall`].
 pub(super) fn real_call_address() -> u64 {
     duramen_sim_syscall_return as *const () as u64
 }

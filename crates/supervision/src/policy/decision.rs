@@ -77,7 +77,7 @@ pub enum VisibleChildState {
     Stopped,
 }
 
-/// The children whose [`View`] may have changed.
+/// The children whose [`VisibleChildState`] may have changed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ChangedChildren {
     /// Any child may have changed.

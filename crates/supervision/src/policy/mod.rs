@@ -1,6 +1,6 @@
 //! The restart policy of one supervisor. It decides which children restart, after what delay, and when to give up.
 //!
-//! The policy is a pure state machine. It takes events with their time and returns [`Decision`]s, which the tree
+//! The policy is a pure state machine. It takes events with their time and returns [`SupervisorDecision`]s, which the tree
 //! carries out. It never waits, but requests a timer instead.
 //!
 //! Invariants:
@@ -102,7 +102,7 @@ impl Policy {
         self.step(now)
     }
 
-    /// Stops the supervisor; [`Decision::Done`] follows.
+    /// Stops the supervisor; [`SupervisorDecision::Done`] follows.
     pub fn stop(&mut self, now: Duration) -> Vec<SupervisorDecision> {
         self.goal = SupervisorGoal::Stop(AfterStopAction::Done);
         self.step(now)
@@ -214,7 +214,7 @@ impl Policy {
         Some(self.step(now))
     }
 
-    /// Stops a child and removes it; [`Decision::Removed`] follows.
+    /// Stops a child and removes it; [`SupervisorDecision::Removed`] follows.
     pub fn remove(&mut self, child: ChildId, now: Duration) -> Vec<SupervisorDecision> {
         if self.children.get(child).is_some_and(|record| record.state.is_active()) {
             self.stop_one(child);

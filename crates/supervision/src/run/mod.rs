@@ -251,7 +251,7 @@ impl Tree {
         self.apply_decisions();
     }
 
-    /// Passes an event to a supervisor's policy and queues the decisions for [`Tree::settle`].
+    /// Passes an event to a supervisor's policy and queues the decisions for [`Tree::apply_decisions`].
     fn decide(
         &mut self,
         supervisor: u64,

@@ -19,7 +19,7 @@ struct KeySearchHit {
     is_transactional: bool,
 }
 
-/// Maps each wanted key to its index in [`Search::newest`].
+/// Maps each wanted key to its index in [`BackwardKeySearch::newest`].
 type KeyPositionMap = HashMap<Bytes, usize>;
 
 struct BackwardKeySearch<'p> {

@@ -32,16 +32,16 @@ pub type ShareResponseFuture = Pin<Box<dyn Future<Output = Result<ShareGroupResp
 /// A request that clients send directly to a share group's coordinator.
 #[derive(Debug, Clone)]
 pub enum ShareRequest {
-    /// Joins, stays in or leaves the group. Returns [`ShareAnswer::Assigned`].
+    /// Joins, stays in or leaves the group. Returns [`ShareGroupResponse::Assigned`].
     Heartbeat(ShareHeartbeat),
-    /// Describes the group. Returns [`ShareAnswer::Described`].
+    /// Describes the group. Returns [`ShareGroupResponse::Described`].
     Describe,
     /// Like `Describe`, but intended for metrics, because a coordinator that has just lost leadership may still
     /// respond.
     DescribeHint,
     /// Sets the start offsets of a group that has no members. Creates the group if it does not exist.
     SetStarts(Vec<(TopicPartition, u64)>),
-    /// Deletes the state for these topics from a group that has no members. Returns [`ShareAnswer::Forgotten`].
+    /// Deletes the state for these topics from a group that has no members. Returns [`ShareGroupResponse::Forgotten`].
     Forget(Vec<TopicName>),
 }
 

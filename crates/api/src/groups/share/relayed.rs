@@ -17,18 +17,18 @@ pub type ShareOffsetRange = Range<u64>;
 /// A request that is relayed to the coordinator. All of these requests are safe to retry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RelayedShareRequest {
-    /// Acknowledges and acquires records. Returns [`RelayedAnswer::Exchanged`].
+    /// Acknowledges and acquires records. Returns [`RelayedShareResponse::Exchanged`].
     Exchange(AckAndAcquireRequest),
-    /// Waits for records to deliver. Returns [`RelayedAnswer::Woken`].
+    /// Waits for records to deliver. Returns [`RelayedShareResponse::Woken`].
     Wait(ShareWaitRequest),
     /// Releases the locks of a session that has ended.
     Close(ShareFetchId),
-    /// Reads the group's settings. Returns [`RelayedAnswer::Settings`].
+    /// Reads the group's settings. Returns [`RelayedShareResponse::Settings`].
     Settings,
     /// Sets the given settings, or resets them to their defaults. With `is_whole`, all other settings are reset too.
     Configure { edits: Vec<(String, Option<String>)>, is_whole: bool, is_trial: bool },
     /// Lists the groups that have settings on this partition of the internal topic, or on all partitions for `None`.
-    /// This request is not addressed to a single group. Returns [`RelayedAnswer::Names`].
+    /// This request is not addressed to a single group. Returns [`RelayedShareResponse::Names`].
     Configured(Option<u32>),
 }
 
@@ -137,7 +137,7 @@ pub struct ShareWaitRequest {
     pub at_most: Duration,
 }
 
-/// The response to a [`Relayed`] request.
+/// The response to a [`RelayedShareRequest`] request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RelayedShareResponse {
     Exchanged(AckAndAcquireResponse),
@@ -163,13 +163,13 @@ pub struct PartitionAcquireOutcome {
     /// All records that this request has locked so far.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub acquired: Vec<AcquiredRecordRange>,
-    /// Whether the group starts at a timestamp in this partition, and therefore needs [`Offer::begin`].
+    /// Whether the group starts at a timestamp in this partition, and therefore needs [`AvailableOffsets::begin`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub needs_begin: bool,
     /// Whether the partition has reached its limit of unsettled records.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_full: bool,
-    /// The first offset that is left to deliver. Only reported for an offer with [`Offer::readable_from`].
+    /// The first offset that is left to deliver. Only reported for an offer with [`AvailableOffsets::readable_from`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next_delivery: Option<u64>,
 }
@@ -194,7 +194,7 @@ pub enum AckError {
     TooMany,
 }
 
-/// The reason why a [`Relayed`] request failed.
+/// The reason why a [`RelayedShareRequest`] request failed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum RelayError {
     /// The coordinator is unreachable. The request may have taken effect.

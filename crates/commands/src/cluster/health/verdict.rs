@@ -96,7 +96,7 @@ impl MemberHealthReports {
 }
 
 impl ClusterHealthSummary {
-    /// Builds the verdict from the status of one node and the replies of the [`members_to_ask`].
+    /// Builds the verdict from the status of one node and the replies of the [`members_to_query`].
     pub fn of_cluster(
         first: &pb::ClusterStatus,
         replies: &[(Member, MemberReply<pb::ClusterStatus>)],

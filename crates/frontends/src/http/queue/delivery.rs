@@ -6,7 +6,7 @@ use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::Payload;
 use serde::Serialize;
 
-/// The fields of a [`Delivery`]. Workers may send one back as it is, to acknowledge it or to extend its lease.
+/// The fields of a [`DeliveryJson`]. Workers may send one back as it is, to acknowledge it or to extend its lease.
 pub const FIELDS: [&str; 15] = [
     "id",
     "topic",

@@ -1,4 +1,4 @@
-//! Fires the fault for a request. `Produce` and `Fetch` call [`Session::inject`] themselves; other requests reach it
+//! Fires the fault for a request. `Produce` and `Fetch` call [`KafkaSession::inject`] themselves; other requests reach it
 //! through [`super::wrap()`].
 
 use super::rule::{KafkaFaultEffect, RequestKind};
@@ -41,7 +41,7 @@ impl InjectedFaultEffects {
 }
 
 impl KafkaSession {
-    /// Applies the first fault that matches a request from [`Session::client`], if any. `names` returns whether the
+    /// Applies the first fault that matches a request from [`KafkaSession::client`], if any. `names` returns whether the
     /// request includes a given topic.
     ///
     /// # Errors

@@ -1,6 +1,6 @@
 //! Tracks the partitions of a fetch: what the client requested from each, what was read, and which are due to be read.
 //!
-//! If a partition is not due, it has nothing to send, its [`Ends`] are current, and its next change will mark it as
+//! If a partition is not due, it has nothing to send, its [`FetchPartitionOffsets`] are current, and its next change will mark it as
 //! due.
 
 use super::request::{TopicKey, PartitionFetchParams};

@@ -21,7 +21,7 @@ impl AuthContext {
         denied
     }
 
-    /// Like [`AuthContext::refused`], for a failed authentication. The entry has no subject, because the name was not
+    /// Like [`AuthContext::record_denial`], for a failed authentication. The entry has no subject, because the name was not
     /// verified.
     pub(super) fn record_failed_sign_in(&self, FailedSignIn { denied, user }: FailedSignIn) -> Denied {
         match user {

@@ -375,7 +375,7 @@ impl SigningKeys {
         Ok(Self(vec![jwk]))
     }
 
-    /// Reads the output of [`Secret::text`], or the keys of another issuer. Keys of other kinds are ignored.
+    /// Reads the output of [`SigningKeys::text`], or the keys of another issuer. Keys of other kinds are ignored.
     ///
     /// # Errors
     /// [`TokenKeysError`].

@@ -67,7 +67,7 @@ impl ConsumerGroupState {
         }
     }
 
-    /// Returns the details that [`Consumers::described`] cannot express.
+    /// Returns the details that [`ConsumerGroupState::to_description`] cannot express.
     pub(super) fn details(&self) -> ConsumerGroup {
         let list = &*self.list;
         let member = |member: &ConsumerMemberState| ConsumerMember {

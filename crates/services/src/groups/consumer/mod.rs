@@ -93,7 +93,7 @@ impl ConsumerGroupState {
         if is_valid { Ok(()) } else { Err(ConsumerError::StaleEpoch) }
     }
 
-    /// As [`Consumers::check_epoch`], but an older epoch is valid for partitions that the member has held since then.
+    /// As [`ConsumerGroupState::check_epoch`], but an older epoch is valid for partitions that the member has held since then.
     pub fn check_commit(
         &self,
         by: &GroupMemberIdentity,
@@ -118,7 +118,7 @@ impl ConsumerGroupState {
         }
     }
 
-    /// When [`Consumers::tick`] is next needed.
+    /// When [`ConsumerGroupState::tick`] is next needed.
     pub fn next_due(&self) -> Option<Duration> {
         self.checks_at.into_iter().chain(self.is_outdated.then_some(self.assigns_at)).min()
     }

@@ -95,7 +95,7 @@ impl ShareGroupState {
         AckAndAcquireResponse { terms, partitions }
     }
 
-    /// Begins to read a partition, unless the group does so already. Returns false if that needs [`Offer::begin`].
+    /// Begins to read a partition, unless the group does so already. Returns false if that needs [`AvailableOffsets::begin`].
     fn begin(&mut self, one: &PartitionAckAndAcquire, offer: AvailableOffsets, turn: &GroupStep) -> bool {
         let key = (one.topic, one.partition);
         if self.partitions.contains_key(&key)

@@ -4,7 +4,7 @@ use super::{SocketKind, SocketId};
 use crate::kernel::Kernel;
 use crate::machine::{Machine, with_kernel_mut};
 
-/// The half of an exchange that a [`Delay`] holds back.
+/// The half of an exchange that a [`MessageDelay`] holds back.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DelayedDirection {
     /// The matching write itself. The sender's connection is reset, but the receiver does not notice that.
