@@ -12,7 +12,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 fn open(directory: &Path) -> Log {
-    let (disk, clock) = (Arc::new(RealDisk), Arc::new(SystemClock::new()));
+    let disk = Arc::new(RealDisk);
+    let clock = Arc::new(SystemClock::new());
     Log::open(disk, clock, directory, LogOptions::default(), &mut |_, _| {}).unwrap().0
 }
 
@@ -69,7 +70,8 @@ fn filled(directory: &Path, bytes: u64) -> Log {
 fn read(c: &mut Criterion) {
     let directory = tempfile::tempdir_in("target").unwrap();
     let log = filled(directory.path(), 64 << 20);
-    let (view, end) = (log.view(), log.next_offset());
+    let view = log.view();
+    let end = log.next_offset();
     let mut group = c.benchmark_group("read");
     group.sample_size(20).throughput(Throughput::Bytes(view.size_bytes()));
     for kib in [64, 256] {

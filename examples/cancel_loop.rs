@@ -38,7 +38,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_turn_in_progress_is_the_last_one_and_ends() {
-        let (stop, mut saved) = (CancellationToken::new(), 0);
+        let stop = CancellationToken::new();
+        let mut saved = 0;
         let turns = repeat(stop.clone(), async || {
             if saved == 2 {
                 stop.cancel();

@@ -55,7 +55,8 @@ mod tests {
     #[tokio::test]
     async fn short_failures_stay_hidden_and_long_ones_are_reported_at_once() {
         let is_down = Arc::new(AtomicBool::new(false));
-        let (down, mut requests) = (is_down.clone(), 0);
+        let down = is_down.clone();
+        let mut requests = 0;
         let server = http::serve(move |_| {
             requests += 1;
             if requests % 2 == 1 || down.load(SeqCst) { 503 } else { 200 }

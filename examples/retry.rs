@@ -8,7 +8,8 @@ use std::net::SocketAddr;
 
 /// Up to four tries. `http::get` marks its errors as retryable or permanent.
 async fn get(server: SocketAddr, path: &str) -> Outcome<String, Marked<io::Error>> {
-    let (clock, mut chance) = (SystemClock::new(), chance_of_machine());
+    let clock = SystemClock::new();
+    let mut chance = chance_of_machine();
     let call = async || http::get(server, path).await;
     retry(RetryPolicy::default(), &clock, &mut chance, call).await
 }

@@ -26,7 +26,9 @@ impl<J: Send + 'static> WorkerPool<J> {
         let queue = Arc::new(Mutex::new(queue));
         let mut tasks = JoinSet::new();
         for _ in 0..workers {
-            let (queue, results, work) = (queue.clone(), results.clone(), work.clone());
+            let queue = queue.clone();
+            let results = results.clone();
+            let work = work.clone();
             tasks.spawn(async move {
                 while let Some(job) = next(&queue).await {
                     if results.send(work(job).await).await.is_err() {

@@ -94,7 +94,8 @@ impl HousekeepingActor {
         space: Arc<SpaceAccount>,
         every: Duration,
     ) -> Self {
-        let (reminded, reported) = (BTreeMap::new(), BTreeSet::new());
+        let reminded = BTreeMap::new();
+        let reported = BTreeSet::new();
         Self { env, partitions, space, has_space_error: false, every, round: 0, reminded, reported }
     }
 
@@ -120,11 +121,13 @@ impl HousekeepingActor {
         // On a full disk, no write arrives that would make a log due, so logs must not wait for their turn.
         let is_short = self.space.is_short();
         let known = std::mem::take(&mut self.reminded);
-        let (mut due, mut changed) = (Vec::new(), Vec::new());
+        let mut due = Vec::new();
+        let mut changed = Vec::new();
         for (round, partition) in (self.round..).zip(partitions) {
             let WatchedPartition { log, handle, has_age_limit, has_excess } = partition;
             let published = handle.published();
-            let (view, cold) = (published.view(), published.history());
+            let view = published.view();
+            let cold = published.history();
             let unneeded = published.needed_from().max(published.deleted_before());
             let now = LastReminder {
                 unneeded,

@@ -66,7 +66,8 @@ impl JournalActor {
         find: FindLogs,
         age_max: Duration,
     ) -> Self {
-        let (actor, recorder) = (env.addr(context), env.recorder().below("rounds"));
+        let actor = env.addr(context);
+        let recorder = env.recorder().below("rounds");
         let host = Arc::new(JournalHost { actor, recorder });
         io_pool.set_journal_host(&host);
         Self {

@@ -73,16 +73,18 @@ pub(super) async fn check_file_sizes(
         *bytes = file.bytes.max(*bytes);
     }
     let listing = StoredObjects::of(store).await?;
-    let (mut asked, mut others) = (Vec::new(), Vec::new());
+    let mut asked = Vec::new();
+    let mut others = Vec::new();
     for (age, (key, at, file)) in files.into_iter().enumerate() {
         let is_largest = largest.get(file.backup.as_str()) == Some(&file.bytes);
         if is_largest {
             largest.remove(file.backup.as_str());
         }
-        match is_largest || age < OLDEST_ASKED_MAX || listing.bytes(&key) != Some(file.bytes) {
-            true => asked.push((key, at, file)),
-            false => others.push((key, at, file)),
-        }
+        if is_largest || age < OLDEST_ASKED_MAX || listing.bytes(&key) != Some(file.bytes) {
+asked.push((key, at, file))
+} else {
+others.push((key, at, file))
+}
     }
     let mut faults = request_file_sizes(store, &listing, asked).await?;
     if faults.iter().any(|(_, fault)| matches!(fault, BackupError::Store(_))) {
@@ -99,7 +101,8 @@ async fn request_file_sizes(
     files: Vec<(String, usize, &StoredFile)>,
 ) -> Result<Vec<(usize, BackupError)>, BackupError> {
     let sizes = stream::iter(&files).map(|(key, ..)| store.size(key)).buffered(QUESTIONS_MAX);
-    let (mut answers, mut faults) = (sizes.zip(stream::iter(&files)), Vec::new());
+    let mut answers = sizes.zip(stream::iter(&files));
+    let mut faults = Vec::new();
     while let Some((size, (key, at, file))) = answers.next().await {
         let checked = match size {
             Ok(bytes) => check_length(store.name(key), file, Some(bytes)),
@@ -154,7 +157,8 @@ pub async fn check(
     }
     let read = |(of, file)| async move { (file, load(store, of, file).await.map(drop)) };
     let mut reads = stream::iter(manifest.files()).map(read).buffered(READS_MAX);
-    let (mut faults, mut done_bytes) = (Vec::new(), 0u64);
+    let mut faults = Vec::new();
+    let mut done_bytes = 0u64;
     while let Some((file, outcome)) = reads.next().await {
         match outcome {
             Err(error) if error.is_of_store() => return Err(error),

@@ -24,7 +24,8 @@ pub async fn other_clusters(
     store: &Store,
     chosen: &Manifest,
 ) -> (Vec<OtherCluster>, Option<BackupError>) {
-    let (mut others, mut fault) = (Vec::<OtherCluster>::new(), None);
+    let mut others = Vec::<OtherCluster>::new();
+    let mut fault = None;
     let names = match names(store).await {
         Ok(names) => names,
         Err(error) => return (others, Some(error)),

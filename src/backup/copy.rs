@@ -36,7 +36,8 @@ pub(super) async fn copy(
     let from = files.last().map_or(Offset(cut.start), |last| last.end);
     let mut counted: u64 = files.iter().map(|file| file.bytes).sum::<u64>().min(cut.size_bytes);
     to.meter.advance(counted);
-    let (topic, partition) = (TopicId(cut.topic_id), cut.partition);
+    let topic = TopicId(cut.topic_id);
+    let partition = cut.partition;
     let [start, end, stable] = [cut.start, cut.end, cut.stable].map(Offset);
     let done = Partition { topic, partition, start, end, stable, cut_id: at.cut_id, files };
     let mut writer = Writer::new(to, done);

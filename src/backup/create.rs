@@ -36,14 +36,16 @@ pub async fn create(
     let held_at = Instant::now();
     let cluster_id = cluster.cluster_id.clone();
     let copy = async |to: BackupDestination<'_>, stored| {
-        let cluster = match held_at.elapsed() < HOLD_IDLE_MAX {
-            true => cluster,
-            false => attempts.hold_again(&cluster_id).await?,
-        };
+        let cluster = if held_at.elapsed() < HOLD_IDLE_MAX {
+cluster
+} else {
+attempts.hold_again(&cluster_id).await?
+};
         attempts.copy_all(to, cluster, stored).await
     };
     let published = async |manifest: &Manifest, mut cluster: ClusterRetentionHold| {
-        let (backup, taken_ms) = (manifest.name.clone(), manifest.taken_ms);
+        let backup = manifest.name.clone();
+        let taken_ms = manifest.taken_ms;
         let finish = pb::HoldRequest { backup, taken_ms, ..hold_request(pb::HoldStep::Finish) };
         if let Err(error) = cluster.step(&finish).await {
             meter.add_warning(format!("a node has not learnt of the backup: {error}"));
@@ -125,7 +127,8 @@ async fn attempt(
     to.meter.set(0, cut.partitions.iter().map(|at| at.cut.size_bytes).sum());
     let admins: Vec<_> = cluster.nodes.iter().map(|node| node.admin.clone()).collect();
     let is_read = |node: usize| cut.partitions.iter().any(|at| at.node == node);
-    let (earlier, mut copied) = (&*stored, Vec::new());
+    let earlier = &*stored;
+    let mut copied = Vec::new();
     let copying = async {
         let copies = stream::iter(&cut.partitions).map(|at| {
             let earlier = earlier.get(&(TopicId(at.cut.topic_id), at.cut.partition)).cloned();

@@ -95,7 +95,8 @@ async fn record_cut_id(cluster: &mut ClusterRetentionHold, mut cut: ConsistentCu
     };
     let noted: Vec<_> = answers.into_iter().map(|it| it.noted_cuts.map(Arc::new)).collect();
     for at in &mut cut.partitions {
-        (at.cut_id, at.noted) = (cut_id, noted[at.node].clone());
+        at.cut_id = cut_id;
+at.noted = noted[at.node].clone();
     }
     Ok(cut)
 }
@@ -113,7 +114,8 @@ async fn check_obstacles(cluster: &mut ClusterRetentionHold, catalogue: &Catalog
         let (_, number) = group.partition().filter(|partition| !led.contains(partition))?;
         Some(format!("{name}/{number}"))
     });
-    let (named, mut obstacles) = (Vec::from_iter(missing.by_ref().take(NAMED_MAX)), Vec::new());
+    let named = Vec::from_iter(missing.by_ref().take(NAMED_MAX));
+    let mut obstacles = Vec::new();
     match missing.count() {
         _ if named.is_empty() => {}
         0 => obstacles.push(format!("no leader answers for {}", named.join(", "))),
@@ -154,7 +156,8 @@ async fn try_once(cluster: &mut ClusterRetentionHold) -> Result<ConsistentCut, C
 }
 
 async fn while_paused(cluster: &mut ClusterRetentionHold, before: &Catalogue) -> Result<ConsistentCut, CutAttemptError> {
-    let (taken_ms, mut ends) = (now_ms(), CutEndOffsets::new());
+    let taken_ms = now_ms();
+    let mut ends = CutEndOffsets::new();
     let of_users: fn(&Topic) -> bool = |topic| topic.internal().is_none();
     if is_injected(InjectedBug::CutTopicsFirst) {
         add_ends(cluster, before, of_users, &mut ends).await?;
@@ -203,10 +206,11 @@ async fn add_schemas(
     if known.topics.values().any(of_schemas) {
         return add_ends(cluster, known, of_schemas, ends).await;
     }
-    match fetch_catalogue(cluster).await?.0.topics.values().any(of_schemas) {
-        true => Err(CutAttemptError::Again("the first schema was registered".into())),
-        false => Ok(()),
-    }
+    if fetch_catalogue(cluster).await?.0.topics.values().any(of_schemas) {
+Err(CutAttemptError::Again("the first schema was registered".into()))
+} else {
+Ok(())
+}
 }
 
 /// Undoes record deletions made since `before`, because they may extend beyond the committed offsets in the cut.

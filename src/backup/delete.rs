@@ -150,7 +150,8 @@ async fn search<'l>(
     listing: &'l StoredObjects,
     lease: Duration,
 ) -> Result<UnusedFileScan<'l>, UnusedScanError> {
-    let (backups, noted) = (listed_names(store).await?, unfinished::list_notes(store).await?);
+    let backups = listed_names(store).await?;
+    let noted = unfinished::list_notes(store).await?;
     let Leases { running, leased } = leases(store, &backups, lease).await?;
     // A run that has finished in the meantime has left a manifest or progress notes. A run that starts later builds on
     // the backups that are known here.
@@ -173,7 +174,8 @@ async fn search<'l>(
         return Err(UnusedScanError::Changed);
     }
     let is_needed = mark_needed_files(store, &backups, listing).await?.ok_or(UnusedScanError::Changed)?;
-    let (mut unused, mut gone) = (Vec::new(), index::read(store).await?);
+    let mut unused = Vec::new();
+    let mut gone = index::read(store).await?;
     for (object, _) in listing.0.iter().zip(is_needed).filter(|(_, is_needed)| !is_needed) {
         if let Some(writer) = writer_of(&object.key).filter(|writer| !leased.contains(*writer)) {
             unused.push(object);

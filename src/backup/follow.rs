@@ -80,7 +80,8 @@ impl BackupFollower {
         let present = self.keep_only(Some(&next)).await?;
         let missing: Vec<_> =
             next.files().filter(|(of, it)| !present.contains(&of.key(it))).collect();
-        let (needed_bytes, free_bytes) = (missing.iter().map(|it| it.1.bytes).sum(), free_bytes());
+        let needed_bytes = missing.iter().map(|it| it.1.bytes).sum();
+        let free_bytes = free_bytes();
         if free_bytes < needed_bytes {
             return Err(BackupError::NoRoom { needed_bytes, free_bytes });
         }

@@ -52,7 +52,8 @@ pub(super) fn checksum_at(batches: Bytes, end: Offset) -> Option<u32> {
     let mut records = batch::records(batches, BatchLimits::STORED).map_while(Result::ok);
     let (_, record) = records.find(|(offset, _)| offset.next() == end)?;
     let time = record.timestamp.0.to_be_bytes();
-    let (key, value) = (record.key.unwrap_or_default().0, record.value.unwrap_or_default().0);
+    let key = record.key.unwrap_or_default().0;
+    let value = record.value.unwrap_or_default().0;
     Some([&time[..], &key, &value].into_iter().fold(0, crc32c::crc32c_append))
 }
 
@@ -120,7 +121,8 @@ impl RecordRangeDigest {
         for (offset, record) in batch::records(batches, BatchLimits::STORED).map_while(Result::ok) {
             if self.left.contains(&offset) {
                 self.left.start = offset.next();
-                let (key, value) = (bytes(record.key.as_ref()), bytes(record.value.as_ref()));
+                let key = bytes(record.key.as_ref());
+                let value = bytes(record.value.as_ref());
                 (offset.0, record.timestamp.0, key, value, record.headers.len())
                     .hash(&mut self.hasher);
                 for header in &record.headers {

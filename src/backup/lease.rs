@@ -41,7 +41,8 @@ impl<'s> BackupLease<'s> {
     ) -> Result<Self, BackupError> {
         needed.retain(|other| *other != name);
         let lines = std::iter::once(name).chain(needed).flat_map(|name| [name, "\n"]);
-        let (key, content) = (format!("{LEASES}/{name}"), lines.collect::<String>().into());
+        let key = format!("{LEASES}/{name}");
+        let content = lines.collect::<String>().into();
         let lease = Self { store, key, content, written_ms: Cell::new(now_ms()) };
         lease.renew().await?;
         Ok(lease)

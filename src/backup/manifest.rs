@@ -180,7 +180,8 @@ impl Manifest {
 
     /// Prepends the header line, which holds the length and the checksum of `body`.
     pub(crate) fn with_header(body: &[u8]) -> Vec<u8> {
-        let (length, crc) = (body.len(), crc32c::crc32c(body));
+        let length = body.len();
+        let crc = crc32c::crc32c(body);
         let head = format!("{MAGIC} {VERSION} {length} {crc:08x}");
         let line = format!("{head} {:08x}\n", crc32c::crc32c(head.as_bytes()));
         [line.as_bytes(), body].concat()

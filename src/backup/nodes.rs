@@ -82,7 +82,8 @@ pub(super) fn timeout_error(address: &str) -> BackupError {
 impl NodeRetentionHold {
     /// Starts a hold on a node, and returns it with the node's cluster id.
     async fn of(client: Client) -> Result<(Self, String), BackupError> {
-        let (mut admin, address) = (client.admin(), client.address());
+        let mut admin = client.admin();
+        let address = client.address();
         let hold = timeout(BEGIN_MAX, admin.hold()).await.map_err(|_| timeout_error(address))?;
         let mut node = Self { admin, hold: hold.map_err(|error| classify_client_error(address, error))? };
         let cluster_id = node.step(hold_request(pb::HoldStep::Check)).await?.cluster_id;
@@ -91,8 +92,8 @@ impl NodeRetentionHold {
 
     /// Runs one step on the node. An error means that the hold is lost.
     pub async fn step(&mut self, step: pb::HoldRequest) -> Result<pb::HoldResponse, BackupError> {
-        let (answer, address) =
-            (timeout(STEP_MAX, self.hold.step(step)).await, self.admin.address());
+        let answer = timeout(STEP_MAX, self.hold.step(step)).await;
+        let address = self.admin.address();
         answer.map_err(|_| timeout_error(address))?.map_err(|error| classify_client_error(address, error))
     }
 

@@ -49,7 +49,8 @@ pub(super) fn files_to_compare(earlier_cut_id: u64, noted: Option<&pb::NotedCuts
 
 fn first_to_merge(files: &[StoredFile]) -> Option<usize> {
     let small = files.iter().enumerate().rev().take_while(|(_, file)| file.bytes < FILE_BYTES / 2);
-    let (mut first, mut later_bytes) = (None, 0);
+    let mut first = None;
+    let mut later_bytes = 0;
     for (at, file) in small {
         if files.len() - at >= MERGED_MIN && file.bytes <= later_bytes {
             first = Some(at);

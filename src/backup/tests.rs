@@ -7,21 +7,26 @@ use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::{Chance, Offset};
 
 fn file(base: u64, end: u64, bytes: u64) -> StoredFile {
-    let (name, records) = (format!("{base:020}-{end:020}-7-0123abcd.cold"), end - base);
+    let name = format!("{base:020}-{end:020}-7-0123abcd.cold");
+    let records = end - base;
     let like = sample().partitions.remove(0).files.remove(0);
     StoredFile { name, base: Offset(base), end: Offset(end), records, bytes, ..like }
 }
 
 fn partition(files: Vec<StoredFile>, stable: u64) -> Partition {
     let end = files.last().map_or(0, |file| file.end.0).max(stable);
-    let (start, end, stable) = (Offset(0), Offset(end), Offset(stable));
+    let start = Offset(0);
+    let end = Offset(end);
+    let stable = Offset(stable);
     Partition { start, end, stable, files, ..sample().partitions.remove(0) }
 }
 
 #[test]
 fn a_manifest_reads_back_and_any_changed_or_missing_byte_is_damage() {
     for seed in 0..30 {
-        let (mut chance, mut files, mut next) = (Chance::new(seed), Vec::new(), 0);
+        let mut chance = Chance::new(seed);
+        let mut files = Vec::new();
+        let mut next = 0;
         for _ in 0..chance.below(6) {
             let base = next + chance.below(3);
             next = base + 1 + chance.below(1 << 40);
@@ -86,18 +91,22 @@ fn files_are_shared_only_while_they_are_what_the_partition_has() {
 #[test]
 fn a_year_of_hourly_backups_leaves_few_small_files_and_writes_each_record_a_few_times() {
     const HOURLY: u64 = 5_000;
-    let (like, mut stored, mut written) = (file(0, 1, 0), partition(Vec::new(), 0), 0);
+    let like = file(0, 1, 0);
+    let mut stored = partition(Vec::new(), 0);
+    let mut written = 0;
     for end in (1..=24 * 365).map(|hour| hour * HOURLY) {
         let cut = pb::PartitionCut { stable: end, end, ..Default::default() };
         stored.files = reusable(&stored, &cut);
         let mut next = stored.files.last().map_or(0, |file| file.end.0);
         written += end - next;
         while next < end {
-            let (base, bytes) = (Offset(next), FILE_BYTES.min(end - next));
+            let base = Offset(next);
+            let bytes = FILE_BYTES.min(end - next);
             stored.files.push(StoredFile { base, end: base.plus(bytes), bytes, ..like.clone() });
             next += bytes;
         }
-        (stored.end, stored.stable) = (Offset(end), Offset(end));
+        stored.end = Offset(end);
+stored.stable = Offset(end);
         assert!(stored.files.len() <= 24, "{} files", stored.files.len());
     }
     assert!(written <= 12 * stored.end.0, "{written}");

@@ -126,7 +126,8 @@ impl UnfinishedBackup {
         name: &str,
         fits: impl Fn(&ProgressNote) -> bool,
     ) -> Result<Option<Self>, BackupError> {
-        let (mut changes, mut notes) = (Vec::new(), 0);
+        let mut changes = Vec::new();
+        let mut notes = 0;
         loop {
             let note = match store.get(&note_key(name, notes)).await {
                 Err(error) if error.is_not_found() || error.is_denied() || error.is_archived() => {

@@ -39,7 +39,8 @@ impl<'a> Writer<'a> {
 
     /// Sets the end offset of a partition that has no open transactions.
     pub fn extend_to(&mut self, end: Offset) {
-        (self.done.end, self.done.stable) = (end, end);
+        self.done.end = end;
+self.done.stable = end;
     }
 
     /// Waits until all files are stored, and returns the partition.
@@ -86,7 +87,8 @@ impl<'a> Writer<'a> {
             last_crc: checksum_at(last, file.end).unwrap_or(0),
         };
         self.until_uploaded().await?;
-        let (store, key) = (self.to.store.clone(), self.done.key(&file));
+        let store = self.to.store.clone();
+        let key = self.done.key(&file);
         let bytes = Bytes::from(bytes);
         // The records after this file are not stored yet.
         let stable = self.done.stable.min(file.end);

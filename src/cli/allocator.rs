@@ -71,10 +71,11 @@ mod here {
                 libc::malloc_trim(0);
             }
             let given = before.saturating_sub(resident_bytes().unwrap_or(before));
-            interval = match given < GIVEN_BYTES_MIN {
-                true => (interval * 2).min(LOOK_INTERVAL_MAX),
-                false => LOOK_INTERVAL,
-            };
+            interval = if given < GIVEN_BYTES_MIN {
+(interval * 2).min(LOOK_INTERVAL_MAX)
+} else {
+LOOK_INTERVAL
+};
         }
     }
 }

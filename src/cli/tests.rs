@@ -33,8 +33,10 @@ fn a_node_alone_is_started_as_by_all_commands_together() {
         |rest: &str| -> Vec<OsString> { rest.split_whitespace().map(OsString::from).collect() };
     for rest in ["--help", "-h", "--nonsense", "more", "--log", "--data-dir a --data-dirr b"] {
         let args = line(&format!("duramen serve {rest}"));
-        let (alone, together) = (Cli::of(&args), parse_args::<Cli>(&args));
-        let (alone, together) = (alone.unwrap_err(), together.unwrap_err());
+        let alone = Cli::of(&args);
+        let together = parse_args::<Cli>(&args);
+        let alone = alone.unwrap_err();
+        let together = together.unwrap_err();
         assert_eq!(alone.to_string(), together.to_string(), "{rest}");
     }
     let args = line("duramen serve --data-dir a --join b,c --data-dir d");
@@ -123,7 +125,8 @@ fn the_commands_are_read_as_they_are_documented() {
 fn check_paths(command: &clap::Command) {
     for argument in command.get_arguments() {
         let parser = format!("{:?}", argument.get_value_parser());
-        let (command, id) = (command.get_name(), argument.get_id());
+        let command = command.get_name();
+        let id = argument.get_id();
         assert_ne!(parser, "ValueParser::path_buf", "{command} {id}: path() knows ~");
     }
     command.get_subcommands().for_each(check_paths);

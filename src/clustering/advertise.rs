@@ -235,7 +235,8 @@ mod tests {
         settings.gossip.join = join.map(HostPort::from).collect();
         let rpc_addr = format!("{listens}:8400").parse().unwrap();
         let settled = fill_advertised(&settings, rpc_addr, machine);
-        let (rpc, gossip) = (&settled.cluster.advertise_rpc, settled.gossip.advertise);
+        let rpc = &settled.cluster.advertise_rpc;
+        let gossip = settled.gossip.advertise;
         (rpc.as_ref().unwrap().to_string(), gossip.unwrap().to_string())
     }
 
@@ -318,7 +319,8 @@ mod tests {
 
     #[test]
     fn the_most_labels_and_listeners_leave_room_for_the_labels_of_a_slow_and_a_damaged_disk() {
-        let (mut settings, addr) = (Settings::default(), "127.0.0.1:1".parse().unwrap());
+        let mut settings = Settings::default();
+        let addr = "127.0.0.1:1".parse().unwrap();
         settings.node.labels = most(|at| format!("l{at}=a"));
         settings.kafka.listeners = most(|at| format!("l{at}=127.0.0.1:1"));
         settings.kafka.advertised_addr = HostPort::read("localhost:1");

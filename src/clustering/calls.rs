@@ -75,10 +75,11 @@ impl PeerCalls for ControllerPeerClient {
             let (_shared, mut client) = calls.connect(&addr).await?;
             let asked = pb::ChangeRequest { cluster_id, from: from.0, command };
             let answer = client.change(asked).await.map_err(denied)?;
-            Ok(match answer.ask_addr.is_empty() {
-                true => Answered::Here(answer.outcome),
-                false => Answered::AskAt(answer.ask_addr),
-            })
+            Ok(if answer.ask_addr.is_empty() {
+Answered::Here(answer.outcome)
+} else {
+Answered::AskAt(answer.ask_addr)
+})
         })
     }
 

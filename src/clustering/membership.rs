@@ -45,7 +45,8 @@ pub(crate) fn spawn_membership(
         ..SupervisorSpec::new("membership", Strategy::OneForOne, Exhausted::Quarantine)
     });
     own.child(membership::spec(), ActorThread::Control, move |_, env| {
-        let (options, me) = (Arc::clone(&options), me.clone());
+        let options = Arc::clone(&options);
+        let me = me.clone();
         MembershipActor::new(env, options, me, board.clone(), catalogue.clone())
     })
 }

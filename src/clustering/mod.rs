@@ -150,7 +150,8 @@ pub(crate) fn peer_proof(settings: &Settings) -> PeerProof {
 }
 
 fn formation_options(settings: &Settings, me: &LocalNodeInfo) -> FormationOptions {
-    let (joins, cluster_id) = (settings.gossip.joins(), uuid::Uuid::new_v4().to_string());
+    let joins = settings.gossip.joins();
+    let cluster_id = uuid::Uuid::new_v4().to_string();
     let usual = FormationOptions::new(own_node_report(settings, me), joins, Vec::new(), cluster_id);
     FormationOptions { founders: settings.cluster.founders.clone(), ..usual }
 }
@@ -255,10 +256,14 @@ impl NodeFormationHost {
             tls: tls.clone(),
             seed: *seed,
         };
-        let (peers, parent, place) = (Arc::clone(peers), parent.clone(), shard.clone());
+        let peers = Arc::clone(peers);
+        let parent = parent.clone();
+        let place = shard.clone();
         let known = known.clone();
         task::spawn(root, "members", move || {
-            let (peers, parent, place) = (Arc::clone(&peers), parent.clone(), place.clone());
+            let peers = Arc::clone(&peers);
+            let parent = parent.clone();
+            let place = place.clone();
             follow_members(peers, parent, place, parts.clone(), known.clone(), logger.clone())
         });
     }

@@ -97,7 +97,8 @@ pub async fn follow_members(
     known: MemberListFile,
     logger: Logger,
 ) {
-    let (tree, me) = (parent.handle(), parts.me.node);
+    let tree = parent.handle();
+    let me = parts.me.node;
     let addresses: Arc<Addresses> = Arc::clone(&parts.addresses);
     let mut changes = addresses.changes();
     let follow = async {

@@ -29,7 +29,8 @@ impl UsageMeter {
     /// Queries the leaders for their end offsets, and then for the timestamps of their newest records. Returns `None`
     /// while the node is stopping.
     pub async fn measure(&self) -> Option<BTreeMap<GroupId, PartitionUsage>> {
-        let (catalogue, ends) = (self.control.upgrade()?.catalogue(), self.ends.upgrade()?);
+        let catalogue = self.control.upgrade()?.catalogue();
+        let ends = self.ends.upgrade()?;
         let places = catalogue.partitions().filter_map(|(group, topic, ..)| {
             Some((group, TopicPartition { topic: topic.clone(), partition: group.partition()?.1 }))
         });

@@ -120,7 +120,8 @@ impl NodeExplainer {
 
     fn cluster(&self) -> ClusterObservations {
         let view = &self.groups.view;
-        let (catalogue, me) = (view.control.catalogue(), view.control.node());
+        let catalogue = view.control.catalogue();
+        let me = view.control.node();
         let state = me.and_then(|me| Some(catalogue.nodes.get(&me)?.state));
         let leaves = me.filter(|_| state == Some(NodeState::Leaving));
         let elsewhere = catalogue.partitions().filter_map(|(group, name, _, placement)| {
@@ -195,7 +196,8 @@ impl NodeExplainer {
     }
 
     fn outlook(&self) -> EarlyWarningInputs {
-        let ((free_bytes, trend), now) = (self.space.last_measurement(), self.groups.clock.monotonic());
+        let (free_bytes, trend) = self.space.last_measurement();
+        let now = self.groups.clock.monotonic();
         let certificate = self.certificates.as_ref().and_then(|all| all.served_certificate());
         EarlyWarningInputs {
             free_bytes,
@@ -244,7 +246,8 @@ impl Explainer for NodeExplainer {
 
     fn shards(&self) -> ShardsReport {
         let mut report = ShardsReport::default();
-        (report.each, report.actors) = (self.shards.report(&self.partitions), self.tree.shards());
+        report.each = self.shards.report(&self.partitions);
+report.actors = self.tree.shards();
         report
     }
 

@@ -68,10 +68,11 @@ impl HistoryStateMachine {
         let is_copied = self.has_copied(&source.list);
         let is_known = self.wanted.as_ref().is_some_and(|wanted| wanted.source == source);
         let wanted = Some(PendingColdCopy { source: Arc::clone(&source), is_copied, offered_at: facts.now });
-        match is_known {
-            true => self.wanted = wanted,
-            false => self.set_pending_copy(wanted, out),
-        }
+        if is_known {
+self.wanted = wanted;
+} else {
+self.set_pending_copy(wanted, out)
+}
         self.wants_reminder = true;
         // A cancelled compaction run or copy finishes soon. The next snapshot then starts this copy.
         if is_copied || self.is_copying || self.pass.is_some() || facts.now < self.retry_at {

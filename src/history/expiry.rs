@@ -51,7 +51,8 @@ impl TombstoneExpiryState {
     }
 
     pub(super) fn record_response(&mut self, limit: TombstoneExpiryLimit, now: Duration) {
-        (self.asked_at, self.answer) = (None, Some((limit, now)));
+        self.asked_at = None;
+self.answer = Some((limit, now));
     }
 
     /// Notes the replicas that the catalogue lists.
@@ -90,7 +91,8 @@ mod tests {
 
     #[test]
     fn tombstones_stay_without_an_answer_and_after_a_replica_has_left() {
-        let (mut expiry, at) = (TombstoneExpiryState::default(), Duration::from_secs);
+        let mut expiry = TombstoneExpiryState::default();
+        let at = Duration::from_secs;
         let kept_from = |expiry: &mut TombstoneExpiryState, now| Some(expiry.take(at(60), at(now))?.kept_from.0);
         let allowed = TombstoneExpiryLimit { kept_from: Offset(9), reason: String::new() };
         let on = |nodes: [u32; 2]| nodes.map(|node| ReplicaId::new(NodeId(node), node)).to_vec();

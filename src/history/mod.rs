@@ -185,12 +185,14 @@ impl HistoryStateMachine {
     }
 
     fn enter_state(&mut self, state: CompactionState, reason: impl Into<String>) {
-        (self.status.state, self.status.reason) = (state, reason.into());
+        self.status.state = state;
+self.status.reason = reason.into();
     }
 
     /// Reports a failure, which has changed nothing, and delays the next attempt.
     fn record_failure(&mut self, CompactionFailure { state, reason }: CompactionFailure, now: Duration) {
-        (self.retry_at, self.wants_reminder) = (now + RETRY_AFTER, true);
+        self.retry_at = now + RETRY_AFTER;
+self.wants_reminder = true;
         self.enter_state(state, reason);
     }
 
@@ -239,7 +241,8 @@ impl HistoryStateMachine {
         let Some(list) = list else { return Some(status) };
         let is_listed = |damage: &&String| list.files.iter().any(|it| damage.contains(&it.name()));
         if let Some(damage) = self.damage.as_ref().filter(is_listed) {
-            (status.state, status.reason) = (CompactionState::Damaged, events::with_repair_advice(damage));
+            status.state = CompactionState::Damaged;
+status.reason = events::with_repair_advice(damage);
         }
         Some(CompactionStatus {
             cold_bytes: list.size_bytes(),

@@ -127,7 +127,8 @@ impl HistoryStateMachine {
         followers: &FollowerTracker,
         facts: &HistoryInputs<'_>,
     ) -> (HousekeepingPlan, Vec<Command>) {
-        let (mut plan, mut commands) = (HousekeepingPlan::default(), Vec::new());
+        let mut plan = HousekeepingPlan::default();
+        let mut commands = Vec::new();
         if facts.is_held {
             return (plan, commands);
         }
@@ -178,7 +179,8 @@ impl HistoryStateMachine {
     /// Accepts new client requests. A request that arrives during a compaction run gets a run of its own.
     fn take_request(&mut self, requests: u64) {
         if requests > self.requests_taken {
-            (self.request, self.requests_taken) = (CompactionRequestState::New, requests);
+            self.request = CompactionRequestState::New;
+self.requests_taken = requests;
             self.expiry.discard_response();
         } else if self.request == CompactionRequestState::Passed && self.status.state.is_trouble() {
             // The requested run has failed. The status keeps showing the failure.
@@ -264,7 +266,8 @@ impl HistoryStateMachine {
         it: &BacklogMeasurement,
         facts: &HistoryInputs<'_>,
     ) -> Result<(Offset, bool), (State, String)> {
-        let (backlog, now) = (&it.backlog, facts.now);
+        let backlog = &it.backlog;
+        let now = facts.now;
         self.status.dirty_bytes =
             backlog.dirty_bytes + backlog.young_bytes + backlog.unstable_bytes;
         self.status.open_bytes = backlog.open_bytes;
@@ -345,7 +348,8 @@ impl HistoryStateMachine {
         let (has_ended, needs_pause) = match outcome {
             CompactionRunOutcome::Finished { took, has_changed } => {
                 self.status.passes += 1;
-                (self.status.last_pass, self.status.last_pass_took) = (Some(facts.wall), took);
+                self.status.last_pass = Some(facts.wall);
+self.status.last_pass_took = took;
                 (true, !has_changed)
             }
             CompactionRunOutcome::Abandoned { has_changed } => (false, !has_changed),

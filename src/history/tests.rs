@@ -161,7 +161,8 @@ impl HistorySimulation {
             }
             4 if self.fault(2) => self.tell(Event::Resetting),
             5 if self.fault(10) => {
-                (self.history, self.running) = (self.history.restarted(), WorkInProgress::default());
+                self.history = self.history.restarted();
+self.running = WorkInProgress::default();
                 self.tell(Event::Opened { floor: None });
             }
             6..=8 => self.disk.closed_end.0 += SEGMENT,
@@ -180,10 +181,11 @@ impl HistorySimulation {
             0 => self.housekeep(),
             1 => std::mem::take(&mut self.running.pass)
                 .then(|| Event::PassEnded(self.pass_outcome())),
-            2 => self.running.copy.take().map(|source| match self.fault(3) {
-                true => Event::CopyEnded(CopyOutcome::Failed(Self::trouble())),
-                false => Event::CopyEnded(CopyOutcome::Copied(source)),
-            }),
+            2 => self.running.copy.take().map(|source| if self.fault(3) {
+Event::CopyEnded(CopyOutcome::Failed(Self::trouble()))
+} else {
+Event::CopyEnded(CopyOutcome::Copied(source))
+}),
             3 => self.running.turns.pop().map(|may_upload| Event::StoreTurn { may_upload }),
             4 => self.running.request.take().map(|request| Event::Store(self.answer(request))),
             _ => Some(Event::Look),
@@ -216,13 +218,15 @@ impl HistorySimulation {
             self.running.housekeeping = Some(plan);
             return None;
         };
-        let (end, granted) = (self.disk.closed_end, plan.removal.and_then(|it| it.granted));
+        let end = self.disk.closed_end;
+        let granted = plan.removal.and_then(|it| it.granted);
         if let Some(granted) = granted {
             assert!(granted <= self.store.contiguous_end(self.store.start()), "records are lost");
             self.disk.start = self.disk.start.max(granted);
         }
         let verdict = if self.fault(2) { Verdict::Due } else { Verdict::Wait(Wait::NothingNew) };
-        let (backlog, follower) = (Backlog::default(), None);
+        let backlog = Backlog::default();
+        let follower = None;
         let measured =
             BacklogMeasurement { backlog, verdict, stable: end, committed: end, log_end: end, follower };
         Some(Event::Housekept(HousekeepingOutcome {
@@ -269,7 +273,9 @@ impl HistorySimulation {
             self.disturb();
             self.step();
         }
-        (self.has_faults, self.is_held, self.leads) = (false, false, true);
+        self.has_faults = false;
+self.is_held = false;
+self.leads = true;
         (0..20_000).any(|_| {
             self.step();
             is_done(self)

@@ -102,7 +102,8 @@ impl<S: Service> ServiceHosts<S> {
         clock: Arc<dyn Clock>,
         create: impl Fn(TopicId, u32) -> S + Send + Sync + 'static,
     ) -> Arc<Self> {
-        let (create, running) = (Box::new(create), ArcSwap::default());
+        let create = Box::new(create);
+        let running = ArcSwap::default();
         let (actors, task, task_starts) = Default::default();
         Arc::new(Self { service, topics, clock, create, running, actors, task, task_starts })
     }
@@ -186,8 +187,8 @@ impl<S: Service> ServiceHosts<S> {
         what: &str,
         logger: &Logger,
     ) {
-        let (knows_all, catalogue) =
-            (self.is_catalogue_current(), self.topics.control().catalogue_with_restoring());
+        let knows_all = self.is_catalogue_current();
+        let catalogue = self.topics.control().catalogue_with_restoring();
         if !knows_all || self.topics_in(&catalogue).next().is_some() {
             return;
         }
@@ -229,7 +230,8 @@ impl<S: Service> ServiceHosts<S> {
     /// service's host still has its name.
     async fn reconcile_hosts(self: &Arc<Self>, catalogue: &Catalogue, place: &ServiceHostPlacement) -> bool {
         let parent = &place.parent;
-        let (me, mut wanted) = (self.topics.control().node(), BTreeMap::new());
+        let me = self.topics.control().node();
+        let mut wanted = BTreeMap::new();
         for (name, topic) in self.topics_in(catalogue) {
             let here = (0..)
                 .zip(&topic.partitions)
@@ -245,7 +247,9 @@ impl<S: Service> ServiceHosts<S> {
         }
         for (hosted, topic) in wanted.iter().filter(|(hosted, _)| !known.contains_key(hosted)) {
             // The name must not be `TOPIC/N`, which commands interpret as the short name of a partition.
-            let (name, hosted, this) = (format!("{topic}-{}", hosted.1), *hosted, Arc::clone(self));
+            let name = format!("{topic}-{}", hosted.1);
+            let hosted = *hosted;
+            let this = Arc::clone(self);
             let path = parent.path().child(&name);
             if task::try_spawn(parent, name, place.thread(), move || Arc::clone(&this).run_host(hosted))
                 .is_ok()

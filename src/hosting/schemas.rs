@@ -58,8 +58,8 @@ impl NodeSchemaRegistry {
         &self,
         (name, id): &(TopicName, TopicId),
     ) -> Result<ServiceHandle<SchemaStoreService>, SchemasError> {
-        let (leader, me) =
-            (self.topics.leader(name.as_str(), PARTITION), self.topics.control().node());
+        let leader = self.topics.leader(name.as_str(), PARTITION);
+        let me = self.topics.control().node();
         match leader.filter(|leader| Some(leader.node) != me) {
             Some(leader) => Err(SchemasError::Elsewhere(leader)),
             None => self.hosts.get(*id, PARTITION).ok_or(SchemasError::NoLeader),

@@ -226,7 +226,8 @@ impl IntegrityChecker {
 
     /// Checks all files of a replica. If any cannot be read, returns the first error.
     async fn check_replica(&self, target: &IntegrityCheckTarget, count: &dyn Fn(u64)) -> Result<(), String> {
-        let (mut outcome, rate) = (Ok(()), self.settings.urgent_bytes_per_second);
+        let mut outcome = Ok(());
+        let rate = self.settings.urgent_bytes_per_second;
         for file in self.files_of(target).await?.map(|files| files.list()).unwrap_or_default() {
             outcome = outcome.and(self.check_file(target, &file, rate, count).await);
         }

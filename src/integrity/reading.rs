@@ -89,7 +89,8 @@ impl IntegrityChecker {
                     None
                 }
                 Verdict::Damaged { offset, reason } => {
-                    let (name, end) = (file.name.clone(), file.offsets.end.max(offset));
+                    let name = file.name.clone();
+                    let end = file.offsets.end.max(offset);
                     Some(FileDamageRecord { replica: now.key, name, offset, end, reason })
                 }
             };

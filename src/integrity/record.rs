@@ -89,8 +89,9 @@ impl PersistedCheckState {
 impl IntegrityChecker {
     /// Saves the record. If that fails, the record stays in memory and is saved by the next write.
     pub(super) async fn save(&self) {
-        let (disk, path, saving) =
-            (Arc::clone(&self.disk), self.path.clone(), Arc::clone(&self.saving));
+        let disk = Arc::clone(&self.disk);
+        let path = self.path.clone();
+        let saving = Arc::clone(&self.saving);
         // Lock before reading the record, so that an older version never overwrites a newer one.
         let turn = saving.lock_owned().await;
         let bytes = serde_json::to_vec(&*self.record.lock()).expect("plain values");

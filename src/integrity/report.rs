@@ -97,7 +97,8 @@ impl IntegrityChecker {
     pub fn hand_over(&self, catalogue: &Catalogue) {
         for (IntegrityCheckTarget { handle, local, .. }, _) in self.damaged() {
             let (Some(handle), Some(local)) = (handle, local) else { continue };
-            let (group, me) = (local.plan.group, local.plan.me);
+            let group = local.plan.group;
+            let me = local.plan.me;
             let wanted = catalogue.placement(group).map(Placement::wanted).unwrap_or_default();
             let progress = &handle.published().replica().progress;
             let may_lead = |other: &&ReplicaId| {

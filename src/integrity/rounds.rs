@@ -31,7 +31,8 @@ impl IntegrityChecker {
             }
             *record.cursor.get_or_insert_default()
         };
-        let (resumed, mut saved_at) = (cursor, self.clock.monotonic());
+        let resumed = cursor;
+        let mut saved_at = self.clock.monotonic();
         for target in self.targets().iter().filter(|target| target.key.0 >= resumed.group) {
             let files = self.files_of(target).await.unwrap_or_else(|why| {
                 self.skip(target, &why, &mut cursor);
@@ -44,7 +45,8 @@ impl IntegrityChecker {
                 if let Err(why) = self.check_file(target, &file, rate, &|_| {}).await {
                     self.skip(target, &why, &mut cursor);
                 }
-                (cursor.group, cursor.offset) = (target.key.0, file.offsets.end);
+                cursor.group = target.key.0;
+cursor.offset = file.offsets.end;
                 self.record.lock().cursor = Some(cursor);
                 if self.clock.monotonic().saturating_sub(saved_at) >= SAVE_INTERVAL {
                     self.save().await;
@@ -101,7 +103,8 @@ mod tests {
 
     #[test]
     fn a_restart_neither_puts_off_a_round_nor_begins_it_again() {
-        let (second, now) = (Duration::from_secs(1), Timestamp(100_000));
+        let second = Duration::from_secs(1);
+        let now = Timestamp(100_000);
         let due = |began_ms, cursor| {
             time_until_next_round(&PersistedCheckState { began_ms, cursor, ..PersistedCheckState::default() }, 10 * second, now).as_secs()
         };

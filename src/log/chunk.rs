@@ -35,9 +35,11 @@ pub(super) struct ExtractedBatches {
 
 /// Checks the frames in `run` and moves their batches together, next to the first.
 pub(super) fn extract_batches(mut run: PooledReadBuffer, wanted: BatchExtractionRange) -> ExtractedBatches {
-    let (mut source, mut shown) = (0, 0..0);
+    let mut source = 0;
+    let mut shown = 0..0;
     let mut out = ExtractedBatches { chunk: None, frames: 0, fault: None, bounded: false };
-    let (mut base, mut next): (Option<Offset>, Option<Offset>) = (None, None);
+    let mut base: Option<Offset> = None;
+    let mut next: Option<Offset> = None;
     while source < run.len() {
         let header = match frame::verify(&run[source..]) {
             Ok(header) => header,
@@ -89,7 +91,8 @@ pub(super) fn truncate_chunk(mut chunk: Chunk, max_bytes: usize) -> Chunk {
     while let Ok(header) = BatchHeader::parse(&chunk.batches[end..])
         && (end == 0 || end + header.length_bytes <= max_bytes)
     {
-        (end, chunk.next) = (end + header.length_bytes, header.next_offset());
+        end = end + header.length_bytes;
+chunk.next = header.next_offset();
     }
     chunk.batches.truncate(end);
     Chunk { records: chunk.next.0 - chunk.base.0, ..chunk }
@@ -97,7 +100,8 @@ pub(super) fn truncate_chunk(mut chunk: Chunk, max_bytes: usize) -> Chunk {
 
 /// Returns the total size of the verified batches that end at or below `from`, and the offset that follows them.
 fn skip_below(batches: &[u8], base: Offset, from: Offset) -> (usize, Offset) {
-    let (mut at, mut first) = (0, base);
+    let mut at = 0;
+    let mut first = base;
     while at < batches.len() {
         let header = BatchHeader::parse(&batches[at..]).expect("the frame was verified");
         if header.next_offset() > from {
@@ -111,7 +115,9 @@ fn skip_below(batches: &[u8], base: Offset, from: Offset) -> (usize, Offset) {
 
 /// Returns the newest timestamp in a verified data frame, and its number of batches.
 pub(super) fn newest_timestamp_and_batch_count(frame: &[u8]) -> (Option<Timestamp>, u32) {
-    let (mut at, mut newest, mut count) = (HEADER_BYTES, None, 0);
+    let mut at = HEADER_BYTES;
+    let mut newest = None;
+    let mut count = 0;
     while at < frame.len() {
         let header = BatchHeader::parse(&frame[at..]).expect("the frame was verified");
         newest = newest.max(Some(header.newest()));

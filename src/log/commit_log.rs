@@ -201,7 +201,8 @@ impl Log {
         self.check_alive()?;
         let needed = self.check_entries(entries)?;
         let _claim = self.space.claim(needed, self.priority)?;
-        let (last, last_term) = (self.last_index(), self.last_term);
+        let last = self.last_index();
+        let last_term = self.last_term;
         let mut appended = Appended { placed: Vec::with_capacity(entries.len()), bytes: 0 };
         let outcome = self.append_runs(entries, &mut appended);
         self.encoder.clear();
@@ -300,7 +301,8 @@ impl Log {
         let mut last = self.last_term;
         let mut needed = 0;
         for entry in entries {
-            let (index, found) = (entry.index, entry.term);
+            let index = entry.index;
+            let found = entry.term;
             if index != expected {
                 return Err(LogError::NotContiguous { expected, found: index });
             }
@@ -316,7 +318,8 @@ impl Log {
             if frame_bytes > frame_bytes_max || records > u64::from(u32::MAX) {
                 return Err(LogError::EntryTooLarge { frame_bytes, frame_bytes_max });
             }
-            (expected, last) = (index.next(), found);
+            expected = index.next();
+last = found;
             needed += frame_bytes;
         }
         Ok(needed)
@@ -416,7 +419,9 @@ impl Log {
                 let relative_next = (extent.next.0 - segment.base.0) as u32;
                 times.note(newest, relative_next, extent.bytes);
             }
-            let (index, base, records) = (frame.index, frame.base, frame.records);
+            let index = frame.index;
+            let base = frame.base;
+            let records = frame.records;
             out.placed.push(Placed { index, base, records });
         }
         out.bytes += self.encoder.bytes();
@@ -447,7 +452,8 @@ impl Log {
                     .store
                     .set_len(position)
                     .map_err(|source| write_failed("cut", &segment.path, source))?;
-                (self.active.zeroed_bytes, self.active.may_have_remains) = (position, true);
+                self.active.zeroed_bytes = position;
+self.active.may_have_remains = true;
             }
             return Err(self.io_error("write", &segment.path, source));
         }
@@ -477,7 +483,8 @@ impl Log {
         let mark = self.active.mark();
         let segment = &self.active.segment;
         segment.store.sync_data().map_err(|source| sync_failed(&segment.path, source))?;
-        (self.durable, self.active.may_have_remains) = (mark, false);
+        self.durable = mark;
+self.active.may_have_remains = false;
         self.member.iter_mut().for_each(JournalMembership::segment_synced);
         Ok(())
     }

@@ -49,8 +49,10 @@ impl Log {
     /// single large entry exceeds the limit in any case, so it counts only in the first segment, where it is all that
     /// the log ever had.
     fn has_outgrown(&self, bytes: u64) -> bool {
-        let (segment, extent) = (&self.active.segment, self.active.segment.extent());
-        let (records, mut end_bytes) = (extent.next.0 - segment.base.0, extent.bytes);
+        let segment = &self.active.segment;
+        let extent = self.active.segment.extent();
+        let records = extent.next.0 - segment.base.0;
+        let mut end_bytes = extent.bytes;
         for place in (0..extent.entries).rev().map(|number| segment.place(number)) {
             if u64::from(place.relative) < records {
                 return end_bytes > bytes && (place.relative > 0 || segment.base == Offset(0));

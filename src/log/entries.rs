@@ -22,11 +22,14 @@ impl LogView {
     /// is at least 1 if `low` is present and below `high`, and 0 otherwise. Served from memory, so it never blocks.
     pub fn fit(&self, low: RaftIndex, high: RaftIndex, bytes_max: u64) -> u64 {
         let segments = self.segments.load();
-        let (mut next, mut left, mut count) = (low, bytes_max, 0);
+        let mut next = low;
+        let mut left = bytes_max;
+        let mut count = 0;
         while next < high
             && let Some(segment) = segment_containing(&segments, next)
         {
-            let (extent, number) = (segment.extent(), next.0 - segment.first_index.0);
+            let extent = segment.extent();
+            let number = next.0 - segment.first_index.0;
             let index = segment.index.entries(extent.entries);
             let most = high.0 - next.0;
             let fits = index.fit(number, most, left, extent.bytes);
@@ -35,7 +38,8 @@ impl LogView {
             }
             let end = index.end_of(number + fits - 1, extent.bytes);
             left = left.saturating_sub(end.saturating_sub(index.get(number).position_bytes));
-            (next, count) = (next.plus(fits), count + fits);
+            next = next.plus(fits);
+count = count + fits;
             if number + fits < extent.entries {
                 break;
             }
@@ -54,7 +58,8 @@ impl LogView {
             return Some(first.base);
         }
         let segment = segment_containing(&segments, index)?;
-        let (extent, next) = (segment.extent(), index.next().0 - segment.first_index.0);
+        let extent = segment.extent();
+        let next = index.next().0 - segment.first_index.0;
         if next >= extent.entries {
             return Some(extent.next);
         }
@@ -135,7 +140,8 @@ fn read_run(
     bytes_max: u64,
 ) -> Result<Vec<StoredEntry>, LogError> {
     let segment = segment_containing(segments, first).ok_or_else(|| out_of_range(segments, first))?;
-    let (extent, number) = (segment.extent(), first.0 - segment.first_index.0);
+    let extent = segment.extent();
+    let number = first.0 - segment.first_index.0;
     let index = segment.index.entries(extent.entries);
     let count = index.fit(number, most, bytes_max, extent.bytes);
     let begin = index.get(number).position_bytes;

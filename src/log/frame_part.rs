@@ -70,7 +70,8 @@ pub(super) fn read(
     let extent = segment.extent();
     let entries = segment.index.entries(extent.entries);
     let number = entries.holding(u32::try_from(from.0 - segment.base.0).ok()?)?;
-    let (entry, end) = (entries.get(number), entries.end_of(number, extent.bytes));
+    let entry = entries.get(number);
+    let end = entries.end_of(number, extent.bytes);
     let bytes = usize::try_from(end.checked_sub(entry.position_bytes)?).ok()?;
     if bytes <= max_bytes.max(WHOLE_BYTES_MAX) || end > extent.bytes {
         return None;
@@ -99,7 +100,8 @@ impl PartialFrameReader<'_> {
 
     fn read(&self, header: &FrameHeader, from: Offset, max_bytes: usize) -> Result<Chunk, PartialReadAbort> {
         let (start, first) = self.find(header, from)?;
-        let (left, first_bytes) = (self.bytes - start, first.length_bytes);
+        let left = self.bytes - start;
+        let first_bytes = first.length_bytes;
         if first_bytes > left || HEADER_BYTES + first_bytes == self.bytes {
             return Err(PartialReadAbort::ReadWhole);
         }
@@ -110,14 +112,17 @@ impl PartialFrameReader<'_> {
         // at the end.
         let mut bytes = PooledReadBuffer::take((first_bytes * (max_bytes / first_bytes).max(1)).min(left));
         self.fill(&mut bytes, start)?;
-        let (base, epoch) = (first.base_offset, (header.term.0 & i32::MAX as u64) as u32);
-        let (mut end, mut next) = (0, base);
+        let base = first.base_offset;
+        let epoch = (header.term.0 & i32::MAX as u64) as u32;
+        let mut end = 0;
+        let mut next = base;
         while let Ok(batch) = frame::check_batch(&bytes[end..])
             && (batch.base_offset, batch.leader_epoch) == (next, epoch)
             && batch.length_bytes <= bytes.len() - end
             && batch.next_offset() <= header.next_offset()
         {
-            (end, next) = (end + batch.length_bytes, batch.next_offset());
+            end = end + batch.length_bytes;
+next = batch.next_offset();
         }
         if next <= from {
             return Err(PartialReadAbort::ReadWhole);
@@ -134,7 +139,8 @@ impl PartialFrameReader<'_> {
         let known = read_ends.before(from.0 - base.0).map(|(offset, at)| (base.plus(offset), at));
         let known = known.filter(|(offset, _)| *offset > header.base);
         let (mut offset, mut at) = known.unwrap_or((header.base, HEADER_BYTES));
-        let (mut window, mut held) = ([0; SEARCH_BYTES], 0..0);
+        let mut window = [0; SEARCH_BYTES];
+        let mut held = 0..0;
         while at + batch::HEADER_BYTES <= self.bytes {
             if at + batch::HEADER_BYTES > held.end {
                 held = at..(at + SEARCH_BYTES).min(self.bytes);
@@ -145,7 +151,8 @@ impl PartialFrameReader<'_> {
             if batch.next_offset() > from {
                 return Ok((at, batch));
             }
-            (offset, at) = (batch.next_offset(), at + batch.length_bytes);
+            offset = batch.next_offset();
+at = at + batch.length_bytes;
         }
         Err(PartialReadAbort::ReadWhole)
     }

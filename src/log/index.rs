@@ -77,13 +77,15 @@ impl SegmentIndex {
     /// Opens the file as it is, which takes no space: a log must open on a full disk.
     pub fn open(path: PathBuf, file: Arc<dyn DiskFile>) -> io::Result<Self> {
         let map = ArcSwap::from_pointee(map_or_fall_back(&file, file.len()?));
-        let (held, written) = (Mutex::default(), AtomicU64::new(u64::MAX));
+        let held = Mutex::default();
+        let written = AtomicU64::new(u64::MAX);
         Ok(Self { path, file, map, held, written, may_trim: true })
     }
 
     /// The same file for a truncated segment: earlier readers may still look beyond the new end.
     pub fn reopened(&self) -> io::Result<Self> {
-        let (held, written) = (Mutex::new(self.held.lock().clone()), self.written().into());
+        let held = Mutex::new(self.held.lock().clone());
+        let written = self.written().into();
         Ok(Self {
             held,
             written,
@@ -115,7 +117,8 @@ impl SegmentIndex {
         let kept_bytes = (first - held.first) * ENTRY;
         held.bytes.truncate(kept_bytes as usize);
         entries.for_each(|entry| held.bytes.extend_from_slice(&entry.encode()));
-        let (from, end) = (held.first * ENTRY, held.first * ENTRY + held.bytes.len() as u64);
+        let from = held.first * ENTRY;
+        let end = held.first * ENTRY + held.bytes.len() as u64;
         self.written.store(held.first, Ordering::Release);
         drop(held);
         let is_held = end <= from.next_multiple_of(HELD_BYTES_MAX);
@@ -231,7 +234,8 @@ impl SegmentIndexView<'_> {
         if let Some(entry) = (number >= self.written).then(|| self.index.buffered_entry(number)).flatten() {
             return entry;
         }
-        let (at, mut bytes) = (number as usize * INDEX_ENTRY_BYTES, [0; INDEX_ENTRY_BYTES]);
+        let at = number as usize * INDEX_ENTRY_BYTES;
+        let mut bytes = [0; INDEX_ENTRY_BYTES];
         if at + INDEX_ENTRY_BYTES <= self.map.len() {
             self.map.load(at, &mut bytes);
         }
@@ -273,7 +277,8 @@ impl SegmentIndexView<'_> {
                 && self.end_of(number, end) <= limit
         };
         // A read is short compared to the segment: gallop, then search the last stride.
-        let (mut low, mut stride) = (first + 1, 1);
+        let mut low = first + 1;
+        let mut stride = 1;
         while low + stride <= self.count && fits(low + stride - 1) {
             low += stride;
             stride *= 2;
@@ -305,7 +310,8 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("index");
         let mut index = SegmentIndex::open(path.clone(), RealDisk.create_new(&path).unwrap()).unwrap();
-        let (mut chance, mut expected) = (duramen_model::Chance::new(7), Vec::new());
+        let mut chance = duramen_model::Chance::new(7);
+        let mut expected = Vec::new();
         let mut writes = 0;
         for position_bytes in 0..2_000 {
             if chance.below(50) == 0 {

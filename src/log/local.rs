@@ -36,7 +36,8 @@ impl Local {
     pub fn bytes_from(&self, from: Offset) -> u64 {
         let files = self.cold.list().files.iter();
         let cold: u64 = files.map(|file| bytes_from(from, file.base..file.end, file.bytes)).sum();
-        let (from, segments) = (from.max(self.cold.end()), self.log.segments.load());
+        let from = from.max(self.cold.end());
+        let segments = self.log.segments.load();
         let log = segments.iter().map(|segment| {
             let extent = segment.extent();
             bytes_from(from, segment.base..extent.next, extent.bytes)
@@ -73,10 +74,11 @@ impl LocalRecordReader<'_> {
     /// `None` at the end.
     pub fn read(self, from: Offset, bytes_max: usize) -> Result<Option<LocalBatchRange>, LogError> {
         // The log is read without a bound, because a bound between a frame's batches would exclude the whole frame.
-        let outcome = match from < self.cold.end() {
-            true => self.cold.read(from, self.cold.end(), bytes_max, ReadMode::Blocking),
-            false => self.log.read(from, Offset(u64::MAX), bytes_max, ReadMode::Blocking),
-        };
+        let outcome = if from < self.cold.end() {
+self.cold.read(from, self.cold.end(), bytes_max, ReadMode::Blocking)
+} else {
+self.log.read(from, Offset(u64::MAX), bytes_max, ReadMode::Blocking)
+};
         let ReadOutcome::Chunk(chunk) = outcome? else { return Ok(None) };
         Ok(Some(LocalBatchRange { offsets: chunk.base..chunk.next, bytes: chunk.batches }))
     }

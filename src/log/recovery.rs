@@ -204,10 +204,11 @@ impl Recovery<'_> {
         let path = SegmentFileKind::Index.path(self.directory, facts.base);
         let failed = |source| self.io_error("repair", &path, source);
         let exists = self.disk.exists(&path).map_err(failed)?;
-        let file = match exists {
-            true => self.disk.open(&path),
-            false => self.disk.create_new(&path),
-        };
+        let file = if exists {
+self.disk.open(&path)
+} else {
+self.disk.create_new(&path)
+};
         let file = file.map_err(failed)?;
         let mut is_behind = false;
         if let Some(entries) = &facts.rebuilt {
@@ -218,7 +219,8 @@ impl Recovery<'_> {
                 Err(error) => return Err(failed(error)),
             }
         }
-        let (store, bytes) = (&facts.store, facts.extent.bytes);
+        let store = &facts.store;
+        let bytes = facts.extent.bytes;
         if !is_active && facts.rebuilt.is_some() {
             // Trim the zeros written ahead: a crash prevented that before.
             roll::ignore_disk_full(store.1.set_len(bytes))
@@ -278,10 +280,12 @@ fn read(facts: &SegmentInspection, position_bytes: u64, to: u64) -> Result<Vec<u
 /// Whether the disk itself holds what the page cache shows.
 fn is_on_disk(facts: &SegmentInspection, from: u64, to: u64) -> Result<bool, LogError> {
     let checksum = || {
-        let (mut sum, mut position) = (0, from);
+        let mut sum = 0;
+        let mut position = from;
         while position < to {
             let bytes = read(facts, position, to)?;
-            (sum, position) = (crc32c::crc32c_append(sum, &bytes), position + bytes.len() as u64);
+            sum = crc32c::crc32c_append(sum, &bytes);
+position = position + bytes.len() as u64;
         }
         Ok(sum)
     };

@@ -80,7 +80,8 @@ impl Log {
         let checkpoint = Checkpoint { begins_anew: false, ..self.persisted.clone() };
         checkpoint.write(self.disk.as_ref(), &self.directory)?;
         self.persisted = checkpoint;
-        (self.last_term, self.previous_term) = (start.term, start.term);
+        self.last_term = start.term;
+self.previous_term = start.term;
         self.view.segments.store(Arc::new(vec![active.segment.clone()]));
         self.view.set_start(start.offset);
         self.durable = active.mark();

@@ -80,7 +80,9 @@ pub(super) fn scan(
         durable: from.durable,
         tail: Tail::End,
     };
-    let (mut expected, mut next, mut term) = (from.index, from.next, from.term);
+    let mut expected = from.index;
+    let mut next = from.next;
+    let mut term = from.term;
     let mut identity = from.identity;
     let fault = loop {
         progress(scan.end_bytes);
@@ -100,7 +102,8 @@ pub(super) fn scan(
         }
         expected = Some(header.index.next());
         identity = Some(header.identity);
-        (next, term) = (header.next_offset(), header.term);
+        next = header.next_offset();
+term = header.term;
         scan.durable = scan.durable.max(header.durable);
         scan.end_bytes += header.frame_bytes;
         scan.frames.push(found);
@@ -153,7 +156,8 @@ fn classify_tail(
     match window.find_head(place, later)? {
         None => Ok(Tail::Torn { reason: fault.to_string() }),
         Some((position, header)) => {
-            let (index, durable) = (header.index, header.durable);
+            let index = header.index;
+            let durable = header.durable;
             let reason = format!(
                 "{fault}, yet entry {index} at byte {position} says that all up to {durable} was durable"
             );
@@ -227,7 +231,8 @@ impl<'f> FileScanWindow<'f> {
         wanted: impl Fn(&FrameHeader) -> bool,
     ) -> io::Result<Option<(u64, FrameHeader)>> {
         while position + HEADER_BYTES as u64 <= self.len_bytes {
-            let (file, len_bytes) = (self.file, self.len_bytes);
+            let file = self.file;
+            let len_bytes = self.len_bytes;
             let bytes = self.get(position, READ_BYTES)?;
             let places = bytes.len() - (HEADER_BYTES - 1);
             let mut at = 0;

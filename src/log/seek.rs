@@ -56,7 +56,8 @@ impl LogView {
     ) -> Option<(Range<Offset>, Timestamp)> {
         let segments = self.segments.load();
         segments.iter().find_map(|segment| {
-            let (newest, end) = (segment.times()?.newest()?, segment.extent().next);
+            let newest = segment.times()?.newest()?;
+            let end = segment.extent().next;
             (newest > at && end > from).then_some((segment.base..end, newest))
         })
     }

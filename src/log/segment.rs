@@ -208,7 +208,8 @@ impl Segment {
         mut wanted: impl FnMut(u64, u64, &FrameHeader) -> bool,
     ) -> Result<Option<(u64, u64, FrameHeader)>, LogError> {
         let extent = self.extent();
-        let (mut position, mut next) = (0, self.base);
+        let mut position = 0;
+        let mut next = self.base;
         for number in 0..extent.entries {
             let header = self.header_at(position)?;
             let follows = header.index.0 == self.first_index.0 + number && header.base == next;

@@ -182,7 +182,8 @@ impl LogDirectoryInspector<'_> {
         {
             self.identity = Some(end.identity);
             let extent = SegmentExtent { entries, bytes: store_bytes, next: end.next_offset() };
-            let (rebuilt, times) = (None, None);
+            let rebuilt = None;
+            let times = None;
             return Ok(SegmentInspection {
                 base,
                 first_index,
@@ -377,7 +378,8 @@ impl LogDirectoryInspector<'_> {
         store_bytes: u64,
         from: scan::FrameScanStart,
     ) -> Result<FrameScanResult, LogError> {
-        let (begin, done) = (from.position_bytes, self.scanned_bytes);
+        let begin = from.position_bytes;
+        let done = self.scanned_bytes;
         let total = done + store_bytes - begin;
         let mut reported = 0;
         let progress = &mut *self.progress;
@@ -422,7 +424,8 @@ impl LogDirectoryInspector<'_> {
             }
         }
         let extent = SegmentExtent { entries: entries.len() as u64, bytes: scan.end_bytes, next };
-        let (rebuilt, times) = (Some(entries), Some(times));
+        let rebuilt = Some(entries);
+        let times = Some(times);
         SegmentInspection { base, first_index, extent, store, store_bytes, rebuilt, times, terms }
     }
 

@@ -24,7 +24,8 @@ impl Local {
         now: Timestamp,
     ) -> Result<Option<(ColdFile, Vec<u8>)>, LogError> {
         let capacity = self.bytes_from(offsets.start).min(bytes_max) as usize + STEP_BYTES;
-        let (mut encoder, mut from) = (None::<ColdEncoder>, offsets.start);
+        let mut encoder = None::<ColdEncoder>;
+        let mut from = offsets.start;
         'reading: while from < offsets.end && !(encoder.is_some() && self.begins_segment(from)) {
             let Some(batches) = self.reader().read(from, STEP_BYTES)? else { break };
             let aborted = aborted.within(batches.offsets.clone());

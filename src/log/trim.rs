@@ -30,7 +30,8 @@ impl Log {
     /// - [`LogError::DiskFull`]: nothing was removed. Others poison the log.
     pub fn truncate_after(&mut self, index: RaftIndex) -> Result<(), LogError> {
         self.check_alive()?;
-        let (first, last) = (self.first_index(), self.last_index());
+        let first = self.first_index();
+        let last = self.last_index();
         if index >= last {
             return Ok(());
         }
@@ -40,14 +41,13 @@ impl Log {
         self.count_cut()?;
         let outcome = self.cut_after(index);
         self.poison_unless_full(outcome)?;
-        self.last_term = match index.next() == first {
-            true => self.previous_term,
-            false => {
-                let header = locate(&self.active.segment, index).map(|(_, header)| header);
+        self.last_term = if index.next() == first {
+self.previous_term
+} else {
+let header = locate(&self.active.segment, index).map(|(_, header)| header);
                 let header = self.poison_unless_full(header)?;
                 header.term
-            }
-        };
+};
         Ok(())
     }
 
@@ -185,7 +185,8 @@ impl Log {
     fn count_to_drop(&self, committed: Offset) -> (usize, u32) {
         let segments = self.view.segments.load_full();
         let mut size = self.view.size_bytes();
-        let (mut count, mut unread) = (0, Vec::new());
+        let mut count = 0;
+        let mut unread = Vec::new();
         for (place, segment) in segments[..segments.len() - 1].iter().enumerate() {
             let extent = segment.extent();
             if !self.may_remove(segment, committed) {
@@ -250,7 +251,8 @@ impl Log {
         checkpoint.identity = self.identity();
         checkpoint.clean = false;
         if checkpoint.mark.base < rest[0].base {
-            let (base, first) = (rest[0].base, rest[0].first_index);
+            let base = rest[0].base;
+            let first = rest[0].first_index;
             let index = RaftIndex(first.0 - 1);
             checkpoint.mark = DurableLogPosition { base, position_bytes: 0, entries: 0, index, next: base };
             checkpoint.segment_since = self.active.since;
@@ -330,15 +332,18 @@ impl Log {
         };
         let times = times_of(self.disk.as_ref(), kept, &self.directory)?;
         let times = times.encode(extent.next.0 - kept.base.0);
-        let since = match kept.base == self.active.segment.base {
-            true => self.active.since,
-            false => self.clock.wall(),
-        };
+        let since = if kept.base == self.active.segment.base {
+self.active.since
+} else {
+self.clock.wall()
+};
         // The mark may also lie at the very start of a removed segment, and cover none of it.
         if self.persisted.mark.index > index || self.persisted.mark.base > kept.base {
             let mut checkpoint = self.persisted.clone();
-            (checkpoint.mark, checkpoint.clean) = (mark, false);
-            (checkpoint.segment_since, checkpoint.times) = (since, times.clone());
+            checkpoint.mark = mark;
+checkpoint.clean = false;
+            checkpoint.segment_since = since;
+checkpoint.times = times.clone();
             self.persist_before_removal(checkpoint, &segments[place + 1..])?;
         }
         let segment = self.reopen_truncated(kept, extent, &times)?;
@@ -394,7 +399,8 @@ impl Log {
         let times = TimeIndex::decode(times, segment_bytes, extent.bytes);
         let times = times.expect("encoded by this program");
         let store = (segment.path.clone(), segment.store.clone());
-        let (base, first) = (segment.base, segment.first_index);
+        let base = segment.base;
+        let first = segment.first_index;
         Ok(Arc::new(Segment::new(base, first, store, index, Some(times), extent)))
     }
 
@@ -413,7 +419,8 @@ impl Log {
             if walked.is_err() {
                 continue; // readers of that place get an error; the rest of the log is intact
             }
-            let (path, count) = (&segment.index.path, entries.len() as u64);
+            let path = &segment.index.path;
+            let count = entries.len() as u64;
             segment.index.write(0, entries.into_iter()).map_err(|source| {
                 segment.suspect.store(true, Ordering::Relaxed);
                 self.io_error("repair", path, source)
@@ -430,7 +437,8 @@ impl Log {
 /// all that a cut removes: so none of these frames may claim that another of them was durable.
 fn truncation_steps(segment: &Segment, extent: SegmentExtent) -> Vec<u64> {
     let mut steps = Vec::new();
-    let (mut claimed, mut end_bytes) = (RaftIndex(0), 0);
+    let mut claimed = RaftIndex(0);
+    let mut end_bytes = 0;
     for number in (extent.entries..segment.extent().entries).rev() {
         // A frame that cannot be read claims nothing.
         let index = segment.first_index.plus(number);
@@ -439,7 +447,8 @@ fn truncation_steps(segment: &Segment, extent: SegmentExtent) -> Vec<u64> {
             steps.push(end_bytes);
             claimed = RaftIndex(0);
         }
-        (claimed, end_bytes) = (claimed.max(header.durable), position);
+        claimed = claimed.max(header.durable);
+end_bytes = position;
     }
     steps.push(extent.bytes);
     steps

@@ -53,7 +53,8 @@ impl LogView {
         limits: BatchLimits,
     ) -> Self {
         let segments = ArcSwap::from_pointee(segments);
-        let (start, damage) = (AtomicU64::new(start.0), DamageSink::default());
+        let start = AtomicU64::new(start.0);
+        let damage = DamageSink::default();
         Self {
             segments,
             disk,
@@ -267,10 +268,11 @@ fn plan_at(
     let position = entries.get(first).position_bytes;
     let until_relative = until.0.saturating_sub(segment.base.0);
     let last = entries.read_end(first, until_relative, max_bytes as u64, extent.bytes);
-    let end = match last < entries.count() {
-        true => entries.get(last).position_bytes,
-        false => extent.bytes,
-    };
+    let end = if last < entries.count() {
+entries.get(last).position_bytes
+} else {
+extent.bytes
+};
     if position >= end || end > extent.bytes {
         return None;
     }

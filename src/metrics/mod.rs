@@ -123,7 +123,8 @@ impl NodeMetrics {
 
     fn read_shards(&self, snapshot: &mut Snapshot) {
         for (number, shard) in self.shards.report(&self.partitions).iter().enumerate() {
-            let (number, busy) = (number.to_string(), shard.busy.unwrap_or_default());
+            let number = number.to_string();
+            let busy = shard.busy.unwrap_or_default();
             snapshot.number(&of::SHARD_CPU, &[&number], busy.as_secs_f64());
             snapshot.number(&of::SHARD_CONNECTIONS, &[&number], shard.connections as f64);
             snapshot.number(&of::SHARD_PARTITIONS, &[&number], shard.partitions as f64);

@@ -34,7 +34,8 @@ impl DiskSpaceMonitor {
 
     /// Measures the free space. There is no timeout, so this takes as long as the disk does.
     pub async fn measure(&self, now: Duration) {
-        let (disk, directory) = (Arc::clone(&self.disk), self.directory.clone());
+        let disk = Arc::clone(&self.disk);
+        let directory = self.directory.clone();
         let measure = move || (disk.free_bytes(&directory), total_bytes(&directory));
         // Errors are ignored here, because the partitions report file system failures.
         if let (Ok(free_bytes), total_bytes) = task::blocking(measure).await {

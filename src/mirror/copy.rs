@@ -57,12 +57,14 @@ pub(super) async fn run(mirror: Arc<Mirror>, client: ClusterClient, partition: u
         is_tiered: false,
         chance: chance_of_machine(),
     };
-    let (mut failures, mut reached) = (0, Offset(0));
+    let mut failures = 0;
+    let mut reached = Offset(0);
     loop {
         let Err(trouble) = copy.follow().await;
         let now = copy.copied_offset();
         if now > reached {
-            (failures, reached) = (0, now);
+            failures = 0;
+reached = now;
         }
         match trouble {
             MirrorError::Stop(reason) => {
@@ -117,7 +119,8 @@ impl ContiguousBatchPrefix {
                 break;
             }
             dense.has_transactions |= header.is_transactional();
-            (dense.bytes, dense.next) = (dense.bytes + header.length_bytes, next);
+            dense.bytes = dense.bytes + header.length_bytes;
+dense.next = next;
         }
         dense
     }
@@ -290,7 +293,9 @@ impl PartitionCopier {
             raised.map_err(|error| MirrorError::Passing(with_causes(&error)))?;
             self.has_new_format = true;
         }
-        let (base, bytes, records) = (open.next, batches.len(), next.0 - open.next.0);
+        let base = open.next;
+        let bytes = batches.len();
+        let records = next.0 - open.next.0;
         let pending = here.copy_batches(batches).map_err(|error| self.handle_append_error(here, &error))?;
         open.bytes += bytes;
         open.next = next;
@@ -349,7 +354,8 @@ impl PartitionCopier {
         let Some(source) = partitions.find(|known| known.id == self.target.partition) else {
             return MirrorError::Passing("the source does not report this partition".into());
         };
-        let (start, end) = (source.start_offset, source.high_watermark);
+        let start = source.start_offset;
+        let end = source.high_watermark;
         if start > next.0 {
             return MirrorError::Stop(format!(
                 "the source has dropped the records {next} to {} before they were copied \

@@ -15,7 +15,8 @@ const FILLER: Marker = Marker { producer_id: i64::MAX, epoch: 0, number: 1, is_c
 pub(super) fn fill_gaps(chunk: &Chunk, from: Offset, bytes_max: usize) -> Option<(Bytes, Offset)> {
     // Use the oldest possible timestamp, so that no lookup by time stops at the marker.
     let marker = FILLER.to_batch(Timestamp(0))?.into_bytes();
-    let (mut bytes, mut next) = (Vec::new(), from);
+    let mut bytes = Vec::new();
+    let mut next = from;
     let batches = batch::batches(&chunk.batches);
     let mut batches = batches
         .skip_while(|one| one.as_ref().is_ok_and(|(it, _)| it.base_offset < from))

@@ -152,10 +152,11 @@ impl MirrorProgressTracker {
             let partition = partition.to_string();
             let place = [self.topic.as_str(), &partition];
             let lag = (known.end.0 - known.copied.0) as f64;
-            let silence = match known.end == known.copied {
-                true => Duration::ZERO,
-                false => now.saturating_sub(known.current),
-            };
+            let silence = if known.end == known.copied {
+Duration::ZERO
+} else {
+now.saturating_sub(known.current)
+};
             snapshot.number(&of::MIRROR_LAG, &place, lag);
             snapshot.number(&of::MIRROR_SILENCE, &place, silence.as_secs_f64());
         }
@@ -409,7 +410,8 @@ impl Mirror {
         let partitions = found.partitions.len() as u32;
         let catalogue = self.control.build_catalogue(&found.of, partitions);
         if known.is_none() {
-            let (data_dir, of) = (Arc::clone(&self.data_dir), found.of.clone());
+            let data_dir = Arc::clone(&self.data_dir);
+            let of = found.of.clone();
             let written = blocking(move || data_dir.set_mirror(&of)).await;
             written.map_err(|error| MirrorError::Passing(with_causes(&error)))?;
             *known = Some(found.of.clone());
@@ -425,7 +427,8 @@ impl Mirror {
             }
             info!(self.logger, "the source has dropped what came before: the copy begins there";
                 "partition" => hosted.partition, "offset" => start.0);
-            let (context, plan) = (self.context.clone(), plan_from(&hosted, &catalogue));
+            let context = self.context.clone();
+            let plan = plan_from(&hosted, &catalogue);
             let begun = blocking(move || begin_at(&context, &plan, start)).await;
             begun.map_err(MirrorError::Passing)?;
         }
@@ -455,7 +458,8 @@ struct SourceTopicDescription {
 /// Creates the log of a new partition so that its first record gets the offset `start`. The replica's mark is written
 /// last, because a log without a mark is created again. Blocks on disk I/O.
 fn begin_at(context: &PartitionContext, plan: &PartitionPlan, start: Offset) -> Result<(), String> {
-    let (disk, directory) = (&*context.disk, plan.directory(&context.settings));
+    let disk = &*context.disk;
+    let directory = plan.directory(&context.settings);
     let failed = |error: &dyn std::error::Error| {
         format!("{} cannot be made: {}", directory.display(), with_causes(error))
     };
@@ -463,7 +467,8 @@ fn begin_at(context: &PartitionContext, plan: &PartitionPlan, start: Offset) -> 
     files::wipe(disk, &directory).map_err(|error| failed(&error))?;
     disk.create_dir_all(&directory).map_err(|error| failed(&error))?;
     let options = log_options(&context.settings.log);
-    let (disk_of_log, clock) = (Arc::clone(&context.disk), Arc::clone(&context.clock));
+    let disk_of_log = Arc::clone(&context.disk);
+    let clock = Arc::clone(&context.clock);
     let begun = || {
         let (mut log, _) = Log::open(disk_of_log, clock, &directory, options, &mut |_, _| ())?;
         log.reset(ResetTo { index: RaftIndex(0), term: Term(0), offset: start })?;

@@ -19,7 +19,8 @@ pub(crate) fn spawn(
     space: Arc<SpaceAccount>,
 ) {
     let watched: housekeeping::ListPartitions = Arc::new(move || {
-        let (all, controller) = (partitions.all(), home.as_ref().and_then(|home| home.group()));
+        let all = partitions.all();
+        let controller = home.as_ref().and_then(|home| home.group());
         let started = all.iter().filter_map(|(_, _, local)| local.started());
         let watched = started.chain(&controller).map(|partition| WatchedPartition {
             log: partition.log.clone(),

@@ -62,7 +62,8 @@ pub struct Surroundings {
 impl Surroundings {
     /// Uses the machine's disk and clock, and the given logger, whose levels the node does not change.
     pub fn of(logger: Logger) -> Self {
-        let (disk, clock) = (Arc::new(PatientDisk(RealDisk)), Arc::new(SystemClock::new()));
+        let disk = Arc::new(PatientDisk(RealDisk));
+        let clock = Arc::new(SystemClock::new());
         Self { disk, clock, logger, log_control: None, seed: None, mirror: None }
     }
 }

@@ -140,7 +140,8 @@ impl Node {
     /// is the only one in its cluster, this also waits up to `CATALOGUE_PATIENCE` for it to read its catalogue, so that
     /// it knows all topics.
     pub async fn ready(&self) -> PartitionState {
-        let (partitions, begun) = (self.partitions.registry(), Instant::now());
+        let partitions = self.partitions.registry();
+        let begun = Instant::now();
         partitions.wait_until_recovered().await;
         while self.reads_its_catalogue() && begun.elapsed() < CATALOGUE_PATIENCE {
             tokio::time::sleep(Duration::from_micros(500)).await;

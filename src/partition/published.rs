@@ -337,7 +337,8 @@ impl Published {
 
     /// Publishes the state of the replica, and its term.
     pub(crate) fn set_replica_view(&self, term: Term, view: ReplicaView) {
-        let (role, view) = (view.role, Arc::new(view));
+        let role = view.role;
+        let view = Arc::new(view);
         // Update term and role under the same lock: see `leads`.
         let mut replica = self.replica.write();
         let old_term = self.term.swap(term.0, Ordering::Relaxed);
@@ -423,7 +424,8 @@ mod tests {
     fn each_change_that_a_fetch_could_see_is_marked_and_no_other() {
         use duramen_api::changes::ChangeSet;
         use duramen_model::{Clock, ManualClock};
-        let (published, changes) = (Published::default(), Arc::<ChangeSet>::default());
+        let published = Published::default();
+        let changes = Arc::<ChangeSet>::default();
         let clock: Arc<dyn Clock> = Arc::<ManualClock>::default();
         let reader = published.readers().open(None, Offset(0), &clock);
         let marks = |change: &dyn Fn()| {

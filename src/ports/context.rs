@@ -76,7 +76,8 @@ impl FrontendContext {
 
     /// Builds the backend for the front end with the given name and counters.
     pub(super) fn backend(&self, name: &str, counters: &Arc<ConnectionCounters>) -> Backend {
-        let (partitions, groups) = (self.topics.partitions.clone(), self.topics.groups.clone());
+        let partitions = self.topics.partitions.clone();
+        let groups = self.topics.groups.clone();
         Backend {
             topics: Topics::new(self.topics.clone()),
             node: Arc::clone(&self.info),

@@ -93,7 +93,8 @@ async fn watch(
             continue;
         }
         seen = now;
-        let (step, loaded) = (task::TaskStep::named("LoadRecords"), read(&path));
+        let step = task::TaskStep::named("LoadRecords");
+        let loaded = read(&path);
         step.end(loaded.is_ok());
         match loaded {
             Ok(changed) => {

@@ -90,8 +90,9 @@ pub fn kafka(settings: &Settings) -> KafkaLimits {
 /// `rpc.message_bytes_max`, so that still applies while the former is at its default.
 fn request_bytes_max(Settings { kafka, rpc, .. }: &Settings) -> ByteSize {
     let is_default = kafka.request_bytes_max == Settings::default().kafka.request_bytes_max;
-    match is_default && rpc.message_bytes_max > kafka.request_bytes_max {
-        true => rpc.message_bytes_max,
-        false => kafka.request_bytes_max,
-    }
+    if is_default && rpc.message_bytes_max > kafka.request_bytes_max {
+rpc.message_bytes_max
+} else {
+kafka.request_bytes_max
+}
 }

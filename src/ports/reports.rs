@@ -20,7 +20,8 @@ pub(crate) struct NodeReports {
 
 impl NodeReports {
     fn settings(&self) -> Value {
-        let (loaded, defaults) = (self.loaded.load_full(), Settings::default());
+        let loaded = self.loaded.load_full();
+        let defaults = Settings::default();
         let settings = loaded.as_ref().map_or(&*self.settings, |loaded| &loaded.settings);
         let shown = FIELDS.iter().map(|field| {
             json!({

@@ -69,7 +69,9 @@ impl PartitionRaft {
             let announced = &mut self.followers.of(raft.term, *id).commit;
             if let Some(to) = ReplicaId::from_raw(*id).filter(|_| *announced < commit) {
                 *announced = commit;
-                let (group, from, term) = (self.config.group, self.config.me, Term(raft.term));
+                let group = self.config.group;
+                let from = self.config.me;
+                let term = Term(raft.term);
                 send(CommitNotice { group, from, to, term, commit: RaftIndex(commit) });
             }
         }
@@ -77,7 +79,8 @@ impl PartitionRaft {
 
     /// On a follower, applies a commit notice from its leader. Any other notice is ignored.
     pub fn learn_commit(&mut self, notice: &CommitNotice) {
-        let (is_installing, raft) = (self.is_installing(), &mut self.engine.raft);
+        let is_installing = self.is_installing();
+        let raft = &mut self.engine.raft;
         let is_of_leader = raft.state == StateRole::Follower
             && (notice.from.raw(), notice.term.0) == (raft.leader_id, raft.term)
             && (notice.group, notice.to) == (self.config.group, self.config.me);

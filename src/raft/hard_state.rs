@@ -85,7 +85,8 @@ impl HardState {
     /// Drops the pending changes that are not in the recovered log, and applies those that the replica had already
     /// applied. Returns whether there were any, in which case the vote file still lists them.
     pub(super) fn settle_pending(&mut self, log: &RunLengthTerms) -> bool {
-        let (before, count_before) = (log.first().0 - 1, self.pending.len());
+        let before = log.first().0 - 1;
+        let count_before = self.pending.len();
         self.pending.retain(|pending| {
             let is_there = log.term(pending.index) == Some(pending.term);
             pending.index > self.membership_index && (pending.index.0 < before || is_there)
@@ -117,7 +118,8 @@ impl HardState {
         if self.term < last_term {
             // A vote file is written before the first entry of its term; should it be lost, the
             // log still bounds the term from below.
-            (self.term, self.vote) = (last_term, None);
+            self.term = last_term;
+self.vote = None;
         }
     }
 
@@ -268,7 +270,9 @@ mod tests {
         let me = replica(3);
         let read = HardState::decode(1, me, &bytes).expect("a file of layout 1");
         let lone = HardState::bootstrap(Membership::lone(me));
-        let (term, vote, commit) = (Term(4), Some(me), RaftIndex(77));
+        let term = Term(4);
+        let vote = Some(me);
+        let commit = RaftIndex(77);
         assert_eq!(read, HardState { term, vote, commit, ..lone });
         assert!(HardState::decode(1, me, &bytes[1..]).is_err());
         let later = HardState::decode(3, me, &bytes);

@@ -88,10 +88,14 @@ pub(super) fn to_engine_message(message: &PeerMessage, view: &MessageValidationC
     let mut made = Message::default();
     let kind = KINDS.iter().find(|(kind, _)| *kind == message.kind).expect("all kinds are listed");
     made.set_msg_type(kind.1);
-    (made.from, made.to) = (message.from.raw(), message.to.raw());
-    (made.term, made.log_term) = (message.term.0, message.log_term.0);
-    (made.index, made.commit) = (message.index.0, message.commit.0);
-    (made.commit_term, made.reject) = (message.commit_term.0, message.reject);
+    made.from = message.from.raw();
+made.to = message.to.raw();
+    made.term = message.term.0;
+made.log_term = message.log_term.0;
+    made.index = message.index.0;
+made.commit = message.commit.0;
+    made.commit_term = message.commit_term.0;
+made.reject = message.reject;
     made.reject_hint = message.reject_hint.0;
     if matches!(message.kind, PeerKind::ReadIndex | PeerKind::ReadIndexAnswer) {
         let named = Entry { data: message.context.to_vec().into(), ..Entry::default() };
@@ -145,7 +149,8 @@ fn is_response(kind: PeerKind) -> bool {
 }
 
 fn entries(message: &PeerMessage) -> Result<Vec<Entry>, InvalidPeerMessage> {
-    let (mut index, mut term) = (message.index, message.log_term);
+    let mut index = message.index;
+    let mut term = message.log_term;
     let mut made = Vec::with_capacity(message.entries.len());
     for entry in &message.entries {
         if entry.index != index.next()
@@ -155,7 +160,8 @@ fn entries(message: &PeerMessage) -> Result<Vec<Entry>, InvalidPeerMessage> {
         {
             return Err(InvalidPeerMessage::Entries);
         }
-        (index, term) = (entry.index, entry.term);
+        index = entry.index;
+term = entry.term;
         let mut one = Entry { index: index.0, term: term.0, ..Entry::default() };
         match &entry.payload {
             PeerPayload::Data(_) => {
@@ -190,7 +196,8 @@ fn to_engine_snapshot(snapshot: &PeerSnapshot, term: Term, view: &MessageValidat
     }
     let mut made = Snapshot::default();
     let meta = made.mut_metadata();
-    (meta.index, meta.term) = (snapshot.index.0, snapshot.term.0);
+    meta.index = snapshot.index.0;
+meta.term = snapshot.term.0;
     meta.set_conf_state(members.to_engine());
     let mut data = encode_with_index(members, at).to_vec();
     // After the members comes the state of the sender's log.
@@ -235,8 +242,10 @@ pub(super) fn to_peer(group: GroupId, me: ReplicaId, made: Message) -> Option<Pe
     let from = ReplicaId::from_raw(made.from).unwrap_or(me);
     let mut message = PeerMessage::new(group, kind, from, to, Term(made.term));
     message.log_term = Term(made.log_term);
-    (message.index, message.commit) = (RaftIndex(made.index), RaftIndex(made.commit));
-    (message.commit_term, message.reject) = (Term(made.commit_term), made.reject);
+    message.index = RaftIndex(made.index);
+message.commit = RaftIndex(made.commit);
+    message.commit_term = Term(made.commit_term);
+message.reject = made.reject;
     message.reject_hint = RaftIndex(made.reject_hint);
     message.context = made.context.to_vec().into();
     match kind {
@@ -253,7 +262,8 @@ pub(super) fn to_peer(group: GroupId, me: ReplicaId, made: Message) -> Option<Pe
             message.entries = made.entries.iter().map(stored).collect();
         }
         PeerKind::Snapshot => {
-            let (meta, data) = (made.get_snapshot().get_metadata(), &made.get_snapshot().data);
+            let meta = made.get_snapshot().get_metadata();
+            let data = &made.get_snapshot().data;
             message.snapshot = Some(PeerSnapshot {
                 index: RaftIndex(meta.index),
                 term: Term(meta.term),

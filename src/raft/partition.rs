@@ -63,7 +63,8 @@ pub struct PartitionRaft {
 impl std::fmt::Debug for PartitionRaft {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let raft = &self.engine.raft;
-        let (group, me) = (self.config.group, self.config.me);
+        let group = self.config.group;
+        let me = self.config.me;
         write!(f, "PartitionRaft({group} {me}, term {}, {:?})", raft.term, raft.state)
     }
 }
@@ -202,7 +203,8 @@ impl PartitionRaft {
     }
 
     fn check(&self, message: &PeerMessage) -> Result<Message, InvalidPeerMessage> {
-        let (raft, state) = (&self.engine.raft, self.storage.0.borrow());
+        let raft = &self.engine.raft;
+        let state = self.storage.0.borrow();
         let term_of = |index| raft.raft_log.term(index).ok().filter(|term| *term > 0);
         messages::to_engine_message(
             message,
@@ -229,7 +231,8 @@ impl PartitionRaft {
         }
         let matched = progress.matched;
         if answer.reject_hint < matched {
-            (answer.reject_hint, answer.log_term) = (matched, 0);
+            answer.reject_hint = matched;
+answer.log_term = 0;
         }
         answer.index <= matched && matched > 0
     }
@@ -290,7 +293,8 @@ impl PartitionRaft {
             return;
         }
         let Some(leader) = self.leader() else { return };
-        let (group, me) = (self.config.group, self.config.me);
+        let group = self.config.group;
+        let me = self.config.me;
         let kind = PeerKind::TransferLeader;
         let mut wish = PeerMessage::new(group, kind, me, leader, Term(0));
         wish.context = Bytes::copy_from_slice(&to.raw().to_be_bytes());

@@ -69,14 +69,16 @@ impl PartitionRaft {
         let hard = &mut self.storage.0.borrow_mut().hard;
         let vote = ReplicaId::from_raw(engine.vote);
         let changed = (engine.term, vote) != (hard.term.0, hard.vote);
-        (hard.term, hard.vote) = (Term(engine.term), vote);
+        hard.term = Term(engine.term);
+hard.vote = vote;
         hard.commit = RaftIndex(engine.commit);
         changed
     }
 
     fn note_start(&mut self, ready: &Ready) -> Option<LogStart> {
         let meta = ready.snapshot().get_metadata();
-        let (index, term) = (RaftIndex(meta.index), Term(meta.term));
+        let index = RaftIndex(meta.index);
+        let term = Term(meta.term);
         if index == RaftIndex(0) {
             return None;
         }
@@ -86,7 +88,8 @@ impl PartitionRaft {
         state.hard.membership.clone_from(&membership);
         state.hard.membership_index = at;
         state.hard.pending.clear();
-        (self.installing, self.replaced) = (Some((ready.number(), index)), ready.number());
+        self.installing = Some((ready.number(), index));
+self.replaced = ready.number();
         Some(LogStart { index, term, membership, state: log })
     }
 
@@ -98,7 +101,8 @@ impl PartitionRaft {
         // From its next call on, the engine reads these entries from the storage.
         let mut state = self.storage.0.borrow_mut();
         let entries = ready.take_entries().into_iter().map(|entry| {
-            let (index, term) = (RaftIndex(entry.index), Term(entry.term));
+            let index = RaftIndex(entry.index);
+            let term = Term(entry.term);
             if index <= state.terms.last() {
                 state.terms.truncate_after(RaftIndex(index.0 - 1));
                 let kept = state.hard.pending.partition_point(|pending| pending.index < index);
@@ -163,7 +167,8 @@ impl PartitionRaft {
             let state = self.storage.0.borrow();
             // The engine does not measure entries that are not written yet: the message may need a split.
             while let [first, .., last] = &message.entries[..] {
-                let (low, high) = (first.index, last.index.next());
+                let low = first.index;
+                let high = last.index.next();
                 let fits = state.sizes.fit(low, high, self.config.message_bytes_max).max(1);
                 let fits = usize::try_from(fits).unwrap_or(usize::MAX).min(messages::ENTRIES_MAX);
                 if fits >= message.entries.len() {
@@ -172,7 +177,8 @@ impl PartitionRaft {
                 let mut rest = message.clone();
                 rest.entries = message.entries.split_off(fits);
                 let before = &message.entries[fits - 1];
-                (rest.index, rest.log_term) = (before.index, before.term);
+                rest.index = before.index;
+rest.log_term = before.term;
                 self.outbox.send(std::mem::replace(&mut message, rest));
             }
             self.outbox.send(message);

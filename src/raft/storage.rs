@@ -103,7 +103,8 @@ impl raft::Storage for Storage {
         }
         let mut snapshot = Snapshot::default();
         let meta = snapshot.mut_metadata();
-        (meta.index, meta.term) = (index, term.0);
+        meta.index = index;
+meta.term = term.0;
         meta.set_conf_state(state.hard.membership.to_engine());
         let membership = encode_with_index(&state.hard.membership, state.hard.membership_index);
         snapshot.data = membership.to_vec().into();

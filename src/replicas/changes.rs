@@ -45,7 +45,8 @@ pub(super) fn changed_topics(
     {
         return None;
     }
-    let (mut changed, mut old) = (BTreeSet::new(), before.topics.iter().peekable());
+    let mut changed = BTreeSet::new();
+    let mut old = before.topics.iter().peekable();
     for (name, topic) in &now.topics {
         let mut was = old.next_if(|(known, _)| *known == name);
         if was.is_none() {

@@ -132,8 +132,8 @@ impl CompactionApi for NodeCompactionService {
             let started = local.as_ref().and_then(|local| local.started());
             let open = started.and_then(|it| Some((it, it.handle.published().history().store()?)));
             let (started, store) = open.ok_or("it has no open replica of this partition")?;
-            let (damage, path) =
-                (started.handle.published().damage(), started.plan.directory.join(&file));
+            let damage = started.handle.published().damage();
+            let path = started.plan.directory.join(&file);
             let _turn = self.reading.acquire().await;
             let part = blocking(move || store.read_raw(&file, position_bytes, PART_BYTES)).await;
             match &part {

@@ -84,7 +84,8 @@ impl PartitionOffsetLookup {
     async fn local_leader_offsets(&self, sought: &[ExtentQuery]) -> Vec<Option<PartitionExtent>> {
         let led = |(at, _): &ExtentQuery| self.extent_here(at).filter(|extent| extent.is_led);
         let mut extents: Vec<_> = sought.iter().map(led).collect();
-        let (until, mut reads) = (Instant::now() + READING_MAX, 0);
+        let until = Instant::now() + READING_MAX;
+        let mut reads = 0;
         for ((at, offset), extent) in sought.iter().zip(&mut extents) {
             let (Some(offset), Some(extent)) = (*offset, extent) else { continue };
             if offset < extent.end && reads < TIMES_MAX && Instant::now() < until {

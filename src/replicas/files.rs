@@ -139,7 +139,8 @@ mod tests {
 
     #[test]
     fn a_mark_is_read_back_until_the_directory_is_wiped() {
-        let (disk, directory) = (SimDisk::new(), Path::new("/d/partitions/orders/0"));
+        let disk = SimDisk::new();
+        let directory = Path::new("/d/partitions/orders/0");
         assert_eq!(ReplicaDirectoryMarker::read(&disk, directory).unwrap(), None);
         let mark = ReplicaDirectoryMarker::new(GroupId::LOG, ReplicaId::new(NodeId(3), 9));
         for _ in 0..2 {

@@ -42,8 +42,8 @@ pub(crate) fn open(
 /// Puts the journal's actor below `root`.
 pub(crate) fn spawn(root: &Supervisor, partitions: &Partitions) {
     let age_max = partitions.0.context.settings.log.journal_age_max;
-    let (io_pool, partitions) =
-        (Arc::clone(&partitions.0.context.io_pool), partitions.registry().clone());
+    let io_pool = Arc::clone(&partitions.0.context.io_pool);
+    let partitions = partitions.registry().clone();
     let find: FindLogs = Arc::new(move |sorted| {
         let all = partitions.all();
         let named = all.iter().filter(|(_, _, local)| {

@@ -226,7 +226,8 @@ impl Partitions {
             catalogue.topics.keys().cloned().chain(self.0.registry.topics()).collect()
         });
         let PlannedReplicas { wanted, placements } = PlannedReplicas::of(catalogue, &names, me);
-        let (mut unlisted, mut changed) = (Vec::new(), Vec::new());
+        let mut unlisted = Vec::new();
+        let mut changed = Vec::new();
         for here in self.0.registry.of_topics(&names) {
             let (_, _, local) = &here;
             match wanted.get(&local.plan.me) {
@@ -318,11 +319,12 @@ impl Partitions {
                 "replica" => %plan.me);
             let Some((topic, partition)) = plan.place.clone() else { continue };
             let inner = Arc::clone(&self.0);
-            let local = match plan.starts_from_uploaded_files() || twins::has_case_collision(&plan, &names) {
-                // Check the files first: the replica must not start empty, nor on the files of another replica.
-                true => blocking(move || recover(&inner.parent, &inner.context, plan)).await,
-                false => start(&inner.parent, &inner.context, plan),
-            };
+            let local = if plan.starts_from_uploaded_files() || twins::has_case_collision(&plan, &names) {
+// Check the files first: the replica must not start empty, nor on the files of another replica.
+blocking(move || recover(&inner.parent, &inner.context, plan)).await
+} else {
+start(&inner.parent, &inner.context, plan)
+};
             started.push((topic, partition, local));
         }
         self.0.registry.put(started);
@@ -345,7 +347,8 @@ impl Partitions {
             return removed;
         }
         let plans: Vec<_> = closed.iter().map(|(_, _, local)| local.plan.clone()).collect();
-        let (context, data_dir) = (self.0.context.clone(), Arc::clone(&self.0.data_dir));
+        let context = self.0.context.clone();
+        let data_dir = Arc::clone(&self.0.data_dir);
         let registry = self.0.registry.clone();
         blocking(move || delete(&plans, &registry, &context, &data_dir)).await?;
         for (_, _, local) in &closed {
@@ -364,7 +367,8 @@ impl Partitions {
         recorded: ReplicasChange,
         new: Vec<PartitionPlan>,
     ) -> Result<(), ReconcileError> {
-        let (context, data_dir) = (self.0.context.clone(), Arc::clone(&self.0.data_dir));
+        let context = self.0.context.clone();
+        let data_dir = Arc::clone(&self.0.data_dir);
         let registry = self.0.registry.clone();
         blocking(move || {
             let new = twins::with_own_directory(&new, &registry, &context);
@@ -392,7 +396,8 @@ impl Partitions {
         &self,
         all: Vec<RegistryEntry>,
     ) -> (Vec<RegistryEntry>, Result<(), ReconcileError>) {
-        let (mut closed, mut outcome) = (Vec::with_capacity(all.len()), Ok(()));
+        let mut closed = Vec::with_capacity(all.len());
+        let mut outcome = Ok(());
         let mut left = all.into_iter();
         loop {
             let some: Vec<_> = left.by_ref().take(REMOVED_AT_ONCE).collect();

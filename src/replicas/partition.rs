@@ -151,7 +151,8 @@ impl PartitionPlan {
 
     /// Marks the directory of a new replica as its own, after deleting what another replica left there. Blocks.
     pub fn prepare(&self, context: &PartitionContext) -> io::Result<()> {
-        let (disk, directory) = (&*context.disk, self.directory(&context.settings));
+        let disk = &*context.disk;
+        let directory = self.directory(&context.settings);
         files::reject_symlinks(&context.settings.data_dir, &directory)?;
         if self.starts_from_uploaded_files() {
             return context.uploads.lock_partition(self.group).adopt(self.me, &directory);
@@ -247,7 +248,8 @@ impl RunningReplica {
                 .with_space(&context.space, wanted.priority()),
         });
         plan.set_config(config);
-        let (members, shard) = (Wanted::default(), shards.of_replica(wanted));
+        let members = Wanted::default();
+        let shard = shards.of_replica(wanted);
         let log = spawn_log(&supervisor, context, &plan, shard.clone())?;
         let raft_plan = Arc::new(RaftPlan {
             group: wanted.group,
@@ -337,7 +339,8 @@ fn spawn_log(
     shard: ActorThread,
 ) -> Result<ActorRef<LogActor>, TreeError> {
     let hang_after = context.settings.supervision.hang_after;
-    let (spec, plan) = (ChildSpec { hang_after, ..log_actor::spec() }, Arc::clone(plan));
+    let spec = ChildSpec { hang_after, ..log_actor::spec() };
+    let plan = Arc::clone(plan);
     supervisor
         .try_child(spec, shard, move |context, env| LogActor::new(context, env, Arc::clone(&plan)))
 }

@@ -17,13 +17,15 @@ use std::sync::Arc;
 
 /// Adds the plugins below `root`. Added before the partitions and the front ends, they stop after them.
 pub(crate) fn spawn(root: &Supervisor, settings: &Settings, logger: &Logger) -> Arc<Plugins> {
-    let (wanted, bytes_max) = (&settings.plugins, settings.rpc.message_bytes_max.len());
+    let wanted = &settings.plugins;
+    let bytes_max = settings.rpc.message_bytes_max.len();
     let mut plugins = Plugins::new(settings.rpc.request_deadline);
     if wanted.programs.0.is_empty() && wanted.servers.0.is_empty() {
         return Arc::new(plugins);
     }
     let mut spec = supervisor("plugins", Strategy::OneForOne, Exhausted::Quarantine, settings);
-    (spec.order, spec.intensity.restarts_max) = (Order::Together, wanted.restarts_max);
+    spec.order = Order::Together;
+spec.intensity.restarts_max = wanted.restarts_max;
     let parent = root.supervisor(spec);
     let add = |name: &str, serve: TaskFactory| {
         let _ = parent.child(PluginProgram::spec(name), ActorThread::Control, move |_, env| {
@@ -40,7 +42,8 @@ pub(crate) fn spawn(root: &Supervisor, settings: &Settings, logger: &Logger) -> 
         add(name, TaskFactory::new(move |draining| Box::pin(program.clone().run(draining))));
     }
     for (name, address) in &wanted.servers.0 {
-        let (plugin, address) = (plugins.add(name, bytes_max), address.to_string());
+        let plugin = plugins.add(name, bytes_max);
+        let address = address.to_string();
         let attach = || async move {
             let _attachment = plugin.attach(address, None)?;
             std::future::pending().await

@@ -77,7 +77,8 @@ impl NodeShardThreads {
 
     /// Adds the actor that lends the shard's runtime to connections. The watchdog sees only actors.
     fn add_actor(&self, parent: &Supervisor, number: usize, thread: ActorThread) {
-        let (pool, hang_after) = (Arc::clone(&self.view.pool), self.hang_after);
+        let pool = Arc::clone(&self.view.pool);
+        let hang_after = self.hang_after;
         let serve = TaskFactory::new(move |draining| {
             let lent = pool.lend(number);
             until_stopped(draining, async move {
@@ -100,7 +101,8 @@ impl ShardThreadsView {
         let report = |(thread, connections): (Option<u32>, ShardConnections)| {
             let mut report = ShardReport::default();
             report.busy = thread.and_then(thread_cpu_seconds).map(Duration::from_secs_f64);
-            (report.connections, report.silent_for) = (connections.open, connections.silent_for);
+            report.connections = connections.open;
+report.silent_for = connections.silent_for;
             report
         };
         let mut reports: Vec<_> = threads.zip(self.pool.connections()).map(report).collect();

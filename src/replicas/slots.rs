@@ -28,7 +28,8 @@ pub(super) fn recover(
             directory.display()
         ),
         Ok(None) if plan.is_dropped(context) => {
-            let (path, reason) = (parent.path().child(&plan.name()), DROPPED.into());
+            let path = parent.path().child(&plan.name());
+            let reason = DROPPED.into();
             return Arc::new(LocalReplica { slot: ReplicaSlot::Absent(path, reason), plan });
         }
         Ok(None) => format!("its files are gone ({})", directory.display()),

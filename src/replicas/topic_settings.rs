@@ -95,7 +95,8 @@ pub(crate) fn overridden(own: &Settings, topic: &TopicSettings, logger: &Logger)
         }
     }
     if !topic.has_retention() {
-        (settings.log.retention_age, settings.log.retention_bytes) = (None, None);
+        settings.log.retention_age = None;
+settings.log.retention_bytes = None;
     }
     settings.log
 }
@@ -106,7 +107,8 @@ mod tests {
 
     #[test]
     fn every_setting_that_a_topic_may_have_changes_its_log() {
-        let (own, logger) = (Settings::default(), Logger::root(slog::Discard, slog::o!()));
+        let own = Settings::default();
+        let logger = Logger::root(slog::Discard, slog::o!());
         for name in topic_setting_names() {
             let changes = |value: &&str| {
                 let topic = TopicSettings([(name.to_owned(), (*value).to_owned())].into());

@@ -260,7 +260,8 @@ impl TopicsApi for NodeTopics {
     fn keyed(&self, name: &str) -> Option<KeyedTopic> {
         let catalogue = self.control().catalogue();
         let Topic { id, partitions, settings, .. } = catalogue.topics.get(name)?;
-        let (count, is_table) = (partitions.len() as u32, settings.is_table());
+        let count = partitions.len() as u32;
+        let is_table = settings.is_table();
         Some(KeyedTopic::new(&catalogue.cluster_id, id.0, count, is_table))
     }
 

@@ -133,7 +133,8 @@ impl AuditLogCopier {
 /// Call this before anything is written to the audit log, because new lines could fill the gap in the numbers and hide
 /// it.
 pub(crate) fn report_truncated_log(audit: &AuditLog, data_dir: &Path, logger: &Logger) {
-    let (directory, copied) = (audit.directory(), last_copied_line(audit.directory()));
+    let directory = audit.directory();
+    let copied = last_copied_line(audit.directory());
     let go_on = |end: u64| {
         if end >= copied {
             return Ok(());

@@ -135,7 +135,9 @@ impl Certificates {
     }
 
     fn warn(&self) -> Faults {
-        let (now, wall, logger) = (self.tls.now(), self.clock.wall(), &self.logger);
+        let now = self.tls.now();
+        let wall = self.clock.wall();
+        let logger = &self.logger;
         let faults = self.tls.faults(wall);
         for fault in &faults.served {
             warn!(logger, "nodes and clients with the same CAs will not connect to this node: they \

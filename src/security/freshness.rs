@@ -97,10 +97,11 @@ mod tests {
             self.asked.fetch_add(1, Ordering::AcqRel);
             self.clock.advance(STALE_AFTER / CONFIRMED_TIMES);
             let message = "nobody leads".into();
-            let answer = match self.is_there.load(Ordering::Acquire) {
-                true => Ok(()),
-                false => Err(ControlError::Unavailable { message, retry_after: ASK_AGAIN }),
-            };
+            let answer = if self.is_there.load(Ordering::Acquire) {
+Ok(())
+} else {
+Err(ControlError::Unavailable { message, retry_after: ASK_AGAIN })
+};
             Box::pin(std::future::ready(answer))
         }
 

@@ -99,7 +99,8 @@ impl NodeAccessControl {
         let starts_unknown = enabled || is_new || directory.join(MARK).exists();
         let is_held = !starts_unknown && data_dir.cluster().is_some();
         let held_until = is_held.then(|| Instant::now() + START_HOLD_MAX);
-        let (gate, tokens) = (Gate::default(), TokenShelf::default());
+        let gate = Gate::default();
+        let tokens = TokenShelf::default();
         let proof = peer_proof(settings);
         warn_of_unauthenticated_peers(settings, &logger);
         let audit = Some(Arc::new(audit.clone()) as Arc<dyn AuditSink>);
@@ -117,8 +118,8 @@ impl NodeAccessControl {
             authenticator.release_clients();
         }
         authenticator.set_users(None);
-        let (settings, clock) =
-            (AccessSettings { enabled, ..settings.access.clone() }, Arc::clone(clock));
+        let settings = AccessSettings { enabled, ..settings.access.clone() };
+        let clock = Arc::clone(clock);
         let access = Self {
             authenticator,
             gate,
@@ -188,7 +189,8 @@ impl NodeAccessControl {
         mut doubts: watch::Receiver<bool>,
     ) {
         let mut catalogues = control.watch();
-        let (mut known, mut known_users) = (None, None);
+        let mut known = None;
+        let mut known_users = None;
         loop {
             // Check this first, so that the catalogue that is read afterwards is at least as new.
             let has_caught_up = control.is_current();

@@ -186,7 +186,8 @@ impl TestNodeInstallation {
 
 /// Replaces port 0 in the client addresses with ports from [`free_port`]. Returns the new settings and those ports.
 fn with_free_ports(settings: &Settings) -> (Settings, Vec<u16>) {
-    let (mut settings, mut ports) = (settings.clone(), Vec::new());
+    let mut settings = settings.clone();
+    let mut ports = Vec::new();
     let kafka = match &mut settings.kafka.addr {
         KafkaAddr::At(addr) => Some(addr),
         KafkaAddr::Auto | KafkaAddr::Off => None,

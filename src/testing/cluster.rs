@@ -73,7 +73,8 @@ impl Cluster {
     /// Returns a builder for an additional node, which joins through the first node.
     pub fn builder(&self) -> TestNodeBuilder {
         let number = self.members.len() + 1;
-        let (own, first) = (self.gossip_addr(number), self.gossip_addr(1));
+        let own = self.gossip_addr(number);
+        let first = self.gossip_addr(1);
         TestNode::builder().settings(|settings| {
             settings.gossip.addr = own;
             settings.node.name = Some(format!("n{number}"));

@@ -154,7 +154,8 @@ impl NodeLeakChecker {
     }
 
     fn open_ports(&self) -> Vec<Leak> {
-        let (all, mine) = (sockets(), open_sockets());
+        let all = sockets();
+        let mine = open_sockets();
         let ours = |socket: &&TcpSocketEntry| mine.contains(&socket.inode);
         let mut leaks = Vec::new();
         for port in self.ports.iter().copied() {

@@ -429,7 +429,8 @@ impl TestNode {
                 Ok(_) | Err(_) => Some(()),
             }
         });
-        let (mut from, end) = (log.start_offset(), log.stable_offset());
+        let mut from = log.start_offset();
+        let end = log.stable_offset();
         let mut values = Vec::new();
         while from < end {
             let page = block_on(log.read_page(from, 10_000, 1 << 20))?;

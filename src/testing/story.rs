@@ -37,7 +37,8 @@ impl NodeMessageLog {
             let last = stories.last().and_then(Weak::upgrade).map_or(0, |story| story.number);
             let number = last + 1;
             let name = format!("node {number}");
-            let (hub, past) = (Mutex::default(), Mutex::default());
+            let hub = Mutex::default();
+            let past = Mutex::default();
             let story = Arc::new(Self { number, name, seed, hub, past });
             stories.push(Arc::downgrade(&story));
             story

@@ -59,7 +59,8 @@ fn a_running_nodes_threads_and_sockets_are_seen() {
     let remains = node.leak_checker();
     node.until("the connection is accepted", |_| {
         let leaks = remains.find_leaks();
-        let (http, rpc) = (node.http_addr().port(), node.rpc_addr().port());
+        let http = node.http_addr().port();
+        let rpc = node.rpc_addr().port();
         [
             Leak::Threads { count: 1 },
             Leak::Socket { port: http, listens: true },
@@ -97,8 +98,10 @@ fn was_closed(stopped: &Stopped) -> bool {
         let file = file.unwrap();
         std::fs::copy(file.path(), copy.path().join(file.file_name())).unwrap();
     }
-    let (disk, clock) = (Arc::new(RealDisk), Arc::new(SystemClock::new()));
-    let (options, mut progress) = (LogOptions::default(), |_, _| {});
+    let disk = Arc::new(RealDisk);
+    let clock = Arc::new(SystemClock::new());
+    let options = LogOptions::default();
+    let mut progress = |_, _| {};
     let (_, recovered) = Log::open(disk, clock, copy.path(), options, &mut progress).unwrap();
     recovered.clean
 }

@@ -101,11 +101,15 @@ pub(crate) struct TieredObjectCache {
 impl TieredObjectCache {
     /// Returns the part and the offset at which to read in it, or `None` while it is being fetched.
     pub fn get(&self, wanted: ObjectRangeLoad) -> Result<Option<(Arc<CachedObjectRange>, Offset)>, ReadError> {
-        let (mut content, key, now) = (self.content.lock(), wanted.key(), Instant::now());
+        let mut content = self.content.lock();
+        let key = wanted.key();
+        let now = Instant::now();
         for entry in content.entries.iter_mut().filter(|entry| entry.key == key) {
-            let (offset, held) = (wanted.offset(&entry.piece.index), &entry.piece.part.offsets);
+            let offset = wanted.offset(&entry.piece.index);
+            let held = &entry.piece.part.offsets;
             if held.contains(&offset) || offset >= wanted.object.end {
-                (entry.used_at, entry.is_spent) = (now, false);
+                entry.used_at = now;
+entry.is_spent = false;
                 return Ok(Some((Arc::clone(&entry.piece), offset)));
             }
         }
@@ -137,7 +141,8 @@ impl TieredObjectCache {
 
     /// Starts the next load if there is room for it. Returns it with the index of its object, if that is known.
     pub fn begin(&self) -> Option<(ObjectRangeLoad, Option<Arc<ColdIndex>>)> {
-        let (mut content, now) = (self.content.lock(), Instant::now());
+        let mut content = self.content.lock();
+        let now = Instant::now();
         content.entries.retain(|entry| now - entry.used_at < UNUSED_MAX);
         let load = content.waiting.front()?.clone();
         let same = content.entries.iter().find(|entry| entry.key == load.key());
@@ -156,7 +161,8 @@ impl TieredObjectCache {
 
     /// Completes a load, and wakes its readers.
     pub fn end(&self, load: &ObjectRangeLoad, outcome: Result<CachedObjectRange, ReadError>) {
-        let (mut content, key) = (self.content.lock(), load.key());
+        let mut content = self.content.lock();
+        let key = load.key();
         content.running.retain(|running| running.key() != key);
         match outcome.map(Arc::new) {
             Ok(piece) => {

@@ -37,6 +37,7 @@ pub(crate) fn explain_tiering(known: &PartitionFacts) -> Option<Explanation> {
     };
     let is_trouble = status.state.is_trouble();
     let reason = if is_trouble { Reason::ServiceFailing } else { Reason::Housekeeping };
-    let (sentence, next) = (format!("tiering: {}", status.reason), next.into());
+    let sentence = format!("tiering: {}", status.reason);
+    let next = next.into();
     Some(Explanation { sentence, next, advice: advice.into(), ..blank_explanation(known.path(), reason) })
 }

@@ -35,7 +35,9 @@ pub struct PartitionObjectListing {
 impl PartitionObjectListing {
     /// Builds a listing from the names and lengths of the objects. Unknown names are ignored.
     pub fn new(entries: &mut dyn Iterator<Item = (&str, u64)>) -> Self {
-        let (mut all, mut starts, mut conflict) = (Vec::new(), Vec::new(), None);
+        let mut all = Vec::new();
+        let mut starts = Vec::new();
+        let mut conflict = None;
         for (name, bytes) in entries {
             all.extend(TieredObject::parse(name, bytes));
             starts.extend(parse_start(name));
@@ -101,7 +103,8 @@ impl PartitionObjectListing {
     /// Returns this listing without the deleted objects.
     #[must_use]
     pub fn without(&self, names: &[String]) -> Self {
-        let (mut all, mut starts) = (self.all.clone(), self.starts.clone());
+        let mut all = self.all.clone();
+        let mut starts = self.starts.clone();
         all.retain(|object| object.end > self.start() || !names.contains(&object.name()));
         starts.retain(|start| !names.contains(&start_name(*start)));
         Self::of(all, starts)
@@ -155,14 +158,16 @@ impl PartitionObjectListing {
     /// Returns the start offset that retention requires. `local_bytes` is the size of the records that are not in the
     /// store yet.
     pub fn retention_start(&self, limits: TieredRetentionLimits, local_bytes: u64, now: Timestamp) -> Offset {
-        let (mut size, mut start) = (self.bytes.saturating_add(local_bytes), self.start());
+        let mut size = self.bytes.saturating_add(local_bytes);
+        let mut start = self.start();
         for object in &self.needed {
             let is_too_old = limits.age_max.is_some_and(|age| is_older(object.newest, age, now));
             let is_surplus = limits.bytes_max.is_some_and(|max| is_surplus(object, size, max));
             if !is_too_old && !is_surplus {
                 break;
             }
-            (size, start) = (size.saturating_sub(object.bytes), object.end);
+            size = size.saturating_sub(object.bytes);
+start = object.end;
         }
         start
     }

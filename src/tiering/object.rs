@@ -24,7 +24,8 @@ impl TieredObject {
     /// Parses an object's name. Returns `None` if it is not the name of a cold file.
     pub fn parse(name: &str, bytes: u64) -> Option<Self> {
         let mut parts = name.strip_suffix(".cold")?.split('-');
-        let (base, end) = (offset(parts.next()?)?, offset(parts.next()?)?);
+        let base = offset(parts.next()?)?;
+        let end = offset(parts.next()?)?;
         let newest = Timestamp(parts.next()?.parse().ok()?);
         let crc = u32::from_str_radix(parts.next()?, 16).ok()?;
         Some(Self { base, end, newest, bytes, crc }).filter(|it| base < end && it.name() == name)

@@ -85,7 +85,8 @@ pub async fn copy_partition(
     group: GroupId,
 ) -> Result<Offset, StoreError> {
     let listing = list_twice(store, from_cluster, group).await?;
-    let (from, to) = (partition_prefix(from_cluster, group), partition_prefix(to_cluster, group));
+    let from = partition_prefix(from_cluster, group);
+    let to = partition_prefix(to_cluster, group);
     for object in listing.objects() {
         let name = object.name();
         store.copy(&format!("{from}/{name}"), &format!("{to}/{name}")).await?;

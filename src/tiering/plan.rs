@@ -78,7 +78,8 @@ impl TierState {
     }
 
     pub(super) fn due_work(&self, facts: &HistoryInputs<'_>) -> DueTieringWork {
-        let (HistoryInputs { instant: now, deleted, led, .. }, listing) = (*facts, &self.listing);
+        let HistoryInputs { instant: now, deleted, led, .. } = *facts;
+        let listing = &self.listing;
         let Some(local) = facts.local.filter(|_| self.retry_at.is_none_or(|at| at <= now)) else {
             return DueTieringWork::default();
         };
@@ -89,7 +90,8 @@ impl TierState {
             return DueTieringWork { lists: now - listed_at >= REFRESH_WITH_GAP, ..DueTieringWork::default() };
         }
         let first = start.max(deleted);
-        let (covered, from) = (listing.contiguous_end(first), listing.contiguous_end(first.max(local.start())));
+        let covered = listing.contiguous_end(first);
+        let from = listing.contiguous_end(first.max(local.start()));
         let pending = self.retention.bytes_max.map_or(0, |_| local.bytes_from(from));
         // An object that one listing lacks may exist, and be younger than those after it.
         let seen = if self.gap.is_some() { listing.end() } else { covered };
@@ -102,7 +104,8 @@ impl TierState {
         if led.is_none() {
             return DueTieringWork { lists, is_at_rest, ..DueTieringWork::default() };
         }
-        let (until, reached) = (local.closed_end().min(facts.stable), from.max(self.searched));
+        let until = local.closed_end().min(facts.stable);
+        let reached = from.max(self.searched);
         DueTieringWork {
             lists: lists || listed_as != led,
             begins_at: Some(start).filter(|start| *start > listing.start()),

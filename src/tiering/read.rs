@@ -138,7 +138,8 @@ fn cache_of(tier: &TieredReplica) -> Result<&TieredObjectCache, ReadError> {
 
 /// Waits until the cache has a part.
 async fn wait_for_cached_range(tier: &TieredReplica, wanted: ObjectRangeLoad) -> Result<(Arc<CachedObjectRange>, Offset), ReadError> {
-    let (cache, until) = (cache_of(tier)?, Instant::now() + WAIT_MAX);
+    let cache = cache_of(tier)?;
+    let until = Instant::now() + WAIT_MAX;
     loop {
         let mut loaded = pin!(cache.loaded.notified());
         loaded.as_mut().enable();

@@ -88,8 +88,11 @@ impl TieredReplica {
 impl Published {
     /// `None` if the topic is not tiered.
     pub(crate) fn tiering(&self) -> Option<TieringStatus> {
-        let (tier, state, local) = (self.tier()?, self.history().state(), self.local());
-        let (local, now) = (local.as_ref(), tokio::time::Instant::now().into_std());
+        let tier = self.tier()?;
+        let state = self.history().state();
+        let local = self.local();
+        let local = local.as_ref();
+        let now = tokio::time::Instant::now().into_std();
         let local = local.map(|local| local as &dyn LocalRecords);
         let mut status = state.tier()?.status(local, self.deleted_before(), now);
         status.uploaded_bytes = tier.uploaded_bytes.load(Ordering::Relaxed);

@@ -120,7 +120,8 @@ impl TierState {
         facts: &HistoryInputs<'_>,
         out: &mut Vec<Command>,
     ) {
-        (self.is_open, self.floor) = (true, floor.unwrap_or(self.floor));
+        self.is_open = true;
+self.floor = floor.unwrap_or(self.floor);
         self.check_for_work(facts, out);
     }
 
@@ -147,13 +148,15 @@ impl TierState {
     ) -> bool {
         let is_same = self.listed.is_some() && *self.listing == listing;
         self.poll = if is_same { (2 * self.poll).clamp(PAUSE_MIN, POLL_MAX) } else { PAUSE_MIN };
-        (self.listed, self.is_doubted) = (Some((facts.instant, led)), false);
+        self.listed = Some((facts.instant, led));
+self.is_doubted = false;
         let start = self.set_listing(listing).max(facts.deleted);
         let gap = self.listing.gap(start..local_start);
         self.judged_end = local_start;
         let before = std::mem::replace(&mut self.suspected, gap.clone());
         self.gap = gap.filter(|gap| before.is_some_and(|before| before.contains(&gap.start)));
-        let (before, covered) = (self.granted, self.listing.contiguous_end(start));
+        let before = self.granted;
+        let covered = self.listing.contiguous_end(start);
         self.granted = self.listing.conflict().map_or(self.wanted.min(covered), |_| Offset(0));
         self.granted > before.max(local_start)
     }
@@ -164,7 +167,8 @@ impl TierState {
         // had them.
         let is_below_floor = listing.contiguous_end(listing.start()) < self.floor;
         let start = if is_below_floor { self.floor } else { listing.start() };
-        (self.listing, self.start) = (Arc::new(listing), Some(start));
+        self.listing = Arc::new(listing);
+self.start = Some(start);
         start
     }
 

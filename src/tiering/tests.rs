@@ -25,7 +25,8 @@ fn any_overlapping_objects_cover_just_the_offsets_that_one_of_them_has() {
             let base = chance.below(40);
             base..base + 1 + chance.below(12)
         };
-        let (ranges, start) = ([(); 7].map(|()| range()), range().start / 2);
+        let ranges = [(); 7].map(|()| range());
+        let start = range().start / 2;
         let mut names = ranges.clone().map(|range| name(range.start, range.end)).to_vec();
         names.extend([start_name(Offset(start)), start_name(Offset(start / 2)), "other".into()]);
         let listed = listing(&names);
@@ -70,7 +71,8 @@ fn a_large_object_goes_only_if_the_whole_limit_remains_without_it() {
 #[test]
 fn a_changed_name_is_ignored_or_read_back_as_it_is() {
     for seed in 0..2_000 {
-        let (mut chance, mut bytes) = (Chance::new(seed), name(5, 17).into_bytes());
+        let mut chance = Chance::new(seed);
+        let mut bytes = name(5, 17).into_bytes();
         let at = chance.below(bytes.len() as u64) as usize;
         bytes[at] = b"0189+-aF./"[chance.below(10) as usize];
         let changed = String::from_utf8(bytes).unwrap();
@@ -117,7 +119,8 @@ fn no_damaged_object_passes_for_whole() {
     let check = |bytes: Bytes| ColdReader::of_bytes("o", bytes).and_then(|reader| reader.verify());
     check(whole.clone()).unwrap();
     for seed in 0..60 {
-        let (mut chance, mut bytes) = (Chance::new(seed), whole.to_vec());
+        let mut chance = Chance::new(seed);
+        let mut bytes = whole.to_vec();
         let length = bytes.len() as u64;
         let places = [chance.below(64), chance.below(length), length - 1 - chance.below(200)];
         let at = places[seed as usize % 3] as usize;

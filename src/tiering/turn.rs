@@ -156,10 +156,11 @@ impl TierState {
         };
         self.end_cycle(failure, facts, out);
         // Without a pause, upkeep that stays due would call the store in a tight loop.
-        match has_uploaded {
-            true => self.check_for_work(facts, out),
-            false => out.push(Command::LookIn(Self::LOOK_SOON)),
-        }
+        if has_uploaded {
+self.check_for_work(facts, out)
+} else {
+out.push(Command::LookIn(Self::LOOK_SOON))
+}
     }
 
     /// Applies a response, and returns the next request, or `None` to end the turn.
@@ -204,7 +205,8 @@ impl TierState {
     fn list(&mut self, turn: TieringSyncCycle, facts: &HistoryInputs<'_>) -> Option<StoreRequest> {
         let local_start = facts.local.filter(|_| self.due_work(facts).lists)?.start();
         self.turn = Some(TieringSyncCycle { before: (local_start, facts.led), ..turn });
-        let (known, from) = (Arc::clone(&self.listing), self.begin_listing(local_start, facts));
+        let known = Arc::clone(&self.listing);
+        let from = self.begin_listing(local_start, facts);
         Some(StoreRequest::List { known, from, leads: facts.led.is_some() })
     }
 
@@ -230,10 +232,11 @@ impl TierState {
     }
 
     fn confirm(&self, facts: &HistoryInputs<'_>) -> Option<StoreRequest> {
-        match self.due_work(facts).starts_at.is_some() && !facts.is_held {
-            true => Some(StoreRequest::Confirm),
-            false => self.move_start(false, facts),
-        }
+        if self.due_work(facts).starts_at.is_some() && !facts.is_held {
+Some(StoreRequest::Confirm)
+} else {
+self.move_start(false, facts)
+}
     }
 
     fn move_start(&self, may_remove: bool, facts: &HistoryInputs<'_>) -> Option<StoreRequest> {
@@ -243,10 +246,11 @@ impl TierState {
     }
 
     fn delete(&self, facts: &HistoryInputs<'_>) -> Option<StoreRequest> {
-        match self.due_work(facts).deletes && !facts.is_held {
-            true => Some(StoreRequest::Delete(self.listing.obsolete_names(DELETIONS_MAX))),
-            false => self.upload(facts),
-        }
+        if self.due_work(facts).deletes && !facts.is_held {
+Some(StoreRequest::Delete(self.listing.obsolete_names(DELETIONS_MAX)))
+} else {
+self.upload(facts)
+}
     }
 
     fn upload(&self, facts: &HistoryInputs<'_>) -> Option<StoreRequest> {
@@ -265,7 +269,8 @@ impl TierState {
         }
         self.retry_at = failure.as_ref().map(|_| facts.instant + RETRIES.pause(self.failures, 0.0));
         self.failures = failure.as_ref().map_or(0, |_| self.failures.saturating_add(1));
-        (self.failure, self.turn) = (failure, None);
+        self.failure = failure;
+self.turn = None;
         out.push(Command::EndTurn);
     }
 }

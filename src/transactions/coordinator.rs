@@ -77,7 +77,8 @@ impl NodeTransactionCoordinators {
         let outcomes = Arc::clone(&metrics.outcomes);
         let create = move |_, _| TransactionCoordinatorState::new(seeds.lock().next_u64(), Arc::clone(&outcomes));
         let hosts = ServiceHosts::new(SERVICE, topics.clone(), Arc::clone(&clock), create);
-        let (wanted, commits) = (Notify::new(), Arc::default());
+        let wanted = Notify::new();
+        let commits = Arc::default();
         Self(Arc::new(Inner {
             topics,
             groups,
@@ -257,7 +258,8 @@ fn partition_of(id: &str) -> u32 {
 
 impl TransactionsApi for NodeTransactionCoordinators {
     fn coordinator(&self, id: &str) -> TransactionFuture<NodeId> {
-        let (this, partition) = (self.clone(), partition_of(id));
+        let this = self.clone();
+        let partition = partition_of(id);
         Box::pin(async move {
             let until = Instant::now() + ELECTION_MAX;
             let mut wait = LeaderWait::new(&this.0.topics);
@@ -277,7 +279,8 @@ impl TransactionsApi for NodeTransactionCoordinators {
     }
 
     fn ask(&self, id: &str, request: TransactionRequest, by: TransactionCaller) -> TransactionFuture<TransactionGrant> {
-        let (this, id) = (self.clone(), id.to_owned());
+        let this = self.clone();
+        let id = id.to_owned();
         Box::pin(async move {
             let answer = this.handle_locally(&id, request, by).await;
             if let (Err(TransactionError::NotCoordinator), Some((_, topic))) =
@@ -290,7 +293,8 @@ impl TransactionsApi for NodeTransactionCoordinators {
     }
 
     fn enlist(&self, id: &str, enlist: EnlistParticipants, by: TransactionCaller) -> TransactionFuture<u32> {
-        let (this, id) = (self.clone(), id.to_owned());
+        let this = self.clone();
+        let id = id.to_owned();
         Box::pin(async move {
             // A produce response cannot redirect the producer to another coordinator, so this node follows a leader
             // change itself.
@@ -319,7 +323,8 @@ impl TransactionsApi for NodeTransactionCoordinators {
     }
 
     fn abort(&self, id: &str, number: Option<u32>, scope: CoordinatorScope) -> TransactionFuture<()> {
-        let (this, id) = (self.clone(), id.to_owned());
+        let this = self.clone();
+        let id = id.to_owned();
         Box::pin(async move {
             let topic = this.confirmed_topic().await?.ok_or(TransactionError::UnknownId)?;
             let request = TransactionRequest::Abort(number);

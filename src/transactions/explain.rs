@@ -44,10 +44,11 @@ pub(crate) fn explain_open_transaction(known: &PartitionFacts, facts: &NodeObser
 /// Returns explanations for the first few transactions whose markers this node cannot deliver.
 pub(crate) fn explain_undelivered_markers(facts: &NodeObservations) -> impl Iterator<Item = Explanation> {
     facts.cluster.markers.iter().take(ALSO_MAX).map(|StuckTransactionMarker { id, participant, error, lasts }| {
-        let advice = match participant.starts_with("partition ") {
-            true => format!("duramen explain {participant}"),
-            false => "duramen cluster health".into(),
-        };
+        let advice = if participant.starts_with("partition ") {
+format!("duramen explain {participant}")
+} else {
+"duramen cluster health".into()
+};
         Explanation {
             sentence: format!(
                 "the transaction of \"{id}\" cannot end: its marker is not stored in {participant}: {error}"

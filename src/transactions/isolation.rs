@@ -47,7 +47,9 @@ pub(crate) fn filter_visible_batches(
     let next = chunk.next.min(settled.stable).max(from);
     let aborted = settled.aborted.within(chunk.base..next);
     let mut runs: Vec<Range<usize>> = Vec::new();
-    let (mut at, mut base, mut records) = (0, None, 0);
+    let mut at = 0;
+    let mut base = None;
+    let mut records = 0;
     while at < chunk.batches.len() {
         let header =
             BatchHeader::parse(&chunk.batches[at..]).map_err(|error| ReadError::Corrupt {
@@ -62,10 +64,11 @@ pub(crate) fn filter_visible_batches(
                 && header.producer_id == producer
                 && header.base_offset >= first
         };
-        let is_seen = match header.is_control() {
-            true => has_markers,
-            false => !aborted.holds(&header) && !open.iter().any(is_in),
-        };
+        let is_seen = if header.is_control() {
+has_markers
+} else {
+!aborted.holds(&header) && !open.iter().any(is_in)
+};
         if is_seen {
             base.get_or_insert(header.base_offset);
             records += u64::from(header.record_count);

@@ -12,8 +12,13 @@ pub(crate) fn read(
     group: &[&PartitionHandle],
     whole: bool,
 ) {
-    let (mut stable, mut open, mut aborted, mut commits, mut aborts) = (0, 0, 0, 0, 0);
-    let (mut age_ms, mut is_shown) = (0, whole);
+    let mut stable = 0;
+    let mut open = 0;
+    let mut aborted = 0;
+    let mut commits = 0;
+    let mut aborts = 0;
+    let mut age_ms = 0;
+    let mut is_shown = whole;
     for partition in group {
         let settled = partition.published().settled();
         let transactions = partition.open_transactions();
@@ -22,7 +27,8 @@ pub(crate) fn read(
         stable += partition.stable_offset().0;
         open += transactions.len();
         aborted += settled.aborted.len();
-        (commits, aborts) = (commits + markers.0, aborts + markers.1);
+        commits = commits + markers.0;
+aborts = aborts + markers.1;
         if let Some(oldest) = transactions.first() {
             age_ms = age_ms.max(partition.age_ms(oldest));
         }

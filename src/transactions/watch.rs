@@ -44,7 +44,8 @@ impl NodeTransactionCoordinators {
     pub fn spawn(&self, root: &Supervisor, place: ServiceHostPlacement) {
         let this = self.clone();
         task::spawn_on(root, "transactions", place.thread(), move || {
-            let (this, place) = (this.clone(), place.clone());
+            let this = this.clone();
+            let place = place.clone();
             async move {
                 let watching = async {
                     this.until_topic().await;
@@ -75,7 +76,8 @@ impl NodeTransactionCoordinators {
 
     /// Delivers the markers that are left over after a timeout, after a failover, or when a client has given up.
     async fn finish_overdue(&self) {
-        let (mut tasks, mut running) = (JoinSet::new(), HashSet::<Arc<str>>::new());
+        let mut tasks = JoinSet::new();
+        let mut running = HashSet::<Arc<str>>::new();
         self.0.metrics.failures.lock().clear();
         loop {
             while let Some(ended) = tasks.try_join_next() {
@@ -124,13 +126,16 @@ impl NodeTransactionCoordinators {
         host: ServiceHandle<TransactionCoordinatorState>,
         delivery: MarkerDelivery,
     ) -> Arc<str> {
-        let (id, clock) = (Arc::clone(&delivery.id), &self.0.clock);
-        let (since, mut logged) = (clock.monotonic(), LogThrottle::default());
+        let id = Arc::clone(&delivery.id);
+        let clock = &self.0.clock;
+        let since = clock.monotonic();
+        let mut logged = LogThrottle::default();
         let mut failed = |unmarked: &UndeliveredMarkers| {
             let lasts = clock.monotonic().saturating_sub(since);
             if let Some((participant, error)) = unmarked.first().filter(|_| lasts >= REPORTED_AFTER)
             {
-                let (participant, error) = (self.participant_name(participant), error.clone());
+                let participant = self.participant_name(participant);
+                let error = error.clone();
                 if logged.try_report(since + lasts, LOG_INTERVAL) {
                     warn!(self.0.logger, "a transaction cannot end: a marker is not stored";
                         "id" => &*id, "participant" => &participant, "error" => &error);
@@ -180,7 +185,8 @@ impl NodeTransactionCoordinators {
                 let filter =
                     TransactionFilter { producers, phases: TransactionPhase::UNFINISHED.into(), ..TransactionFilter::default() };
                 for one in self.list(filter, CoordinatorScope::Cluster).await.unwrap_or_default() {
-                    let (id, client) = (one_line(&one.id).into(), one_line(&one.client));
+                    let id = one_line(&one.id).into();
+                    let client = one_line(&one.client);
                     names.insert(one.producer.id, (id, format!("{client} at {}", one.host)));
                 }
             }

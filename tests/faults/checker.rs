@@ -104,18 +104,22 @@ pub fn check(ledger: &Ledger, copies: &BTreeMap<u32, Vec<Copy>>) -> Vec<String> 
         for other in &copies[1..] {
             let ends = |copy: &Copy| copy.start + copy.values.len() as u64;
             if ends(other) != ends(first) {
-                let (a, b) = (ends(first), ends(other));
-                let (node, with) = (&first.node, &other.node);
+                let a = ends(first);
+                let b = ends(other);
+                let node = &first.node;
+                let with = &other.node;
                 wrong.push(format!("partition {partition}: {node} ends at {a}, {with} at {b}"));
             }
             let from = first.start.max(other.start);
             let tail = |copy: &Copy| copy.values[(from - copy.start) as usize..].to_vec();
             if tail(first) != tail(other) {
-                let (node, with) = (&first.node, &other.node);
+                let node = &first.node;
+                let with = &other.node;
                 wrong.push(format!("partition {partition}: {node} and {with} hold other records"));
             }
             if first.start == other.start && first.digest != other.digest {
-                let (node, with) = (&first.node, &other.node);
+                let node = &first.node;
+                let with = &other.node;
                 wrong.push(format!("partition {partition}: {node} and {with} hold other bytes"));
             }
         }

@@ -146,7 +146,8 @@ impl Cluster {
             });
         }
         let flags = flags.iter().map(|flag| (*flag).to_owned()).collect();
-        let (directory, exe) = (directory.to_owned(), exe());
+        let directory = directory.to_owned();
+        let exe = exe();
         Self { net, nodes, directory, exe, flags, is_founded: false }
     }
 
@@ -222,7 +223,8 @@ impl Cluster {
     /// Drops all packets between two nodes, which are counted from 0.
     pub fn cut_both(&self, one: usize, other: usize) {
         for (from, to) in [(one + 1, other + 1), (other + 1, one + 1)] {
-            let (inside, source) = (namespace(to), address(from));
+            let inside = namespace(to);
+            let source = address(from);
             assert!(run(&format!("ip netns exec {inside} iptables -A INPUT -s {source} -j DROP")));
         }
     }
@@ -260,7 +262,8 @@ impl Drop for Cluster {
 }
 
 fn bridge_up() {
-    let (bridge, client) = (format!("{}br", prefix()), address(254));
+    let bridge = format!("{}br", prefix());
+    let client = address(254);
     assert!(
         run(&format!(
             "ip link add {bridge} type bridge && ip link set {bridge} up \
@@ -271,7 +274,8 @@ fn bridge_up() {
 }
 
 fn namespace_up(number: usize) {
-    let (space, link) = (namespace(number), link(number));
+    let space = namespace(number);
+    let link = link(number);
     let made = run(&format!(
         "ip netns add {space} && ip link add {link} type veth peer name e0 netns {space} \
          && ip link set {link} master {}br up && ip -n {space} addr add {}/24 dev e0 \

@@ -83,7 +83,8 @@ impl Load {
             ledger: Mutex::new(Ledger { run, ..Ledger::default() }),
             progress: Mutex::new((0..partitions).map(progress).collect()),
         });
-        let (addresses, topic) = (addresses.to_vec(), topic.to_owned());
+        let addresses = addresses.to_vec();
+        let topic = topic.to_owned();
         let for_thread = Arc::clone(&shared);
         let thread = std::thread::spawn(move || {
             let runtime = tokio::runtime::Builder::new_current_thread()
@@ -93,7 +94,8 @@ impl Load {
             runtime.block_on(async {
                 let mut all = Vec::new();
                 for producer in 0..producers {
-                    let (addresses, topic) = (addresses.clone(), topic.clone());
+                    let addresses = addresses.clone();
+                    let topic = topic.clone();
                     let shared = Arc::clone(&for_thread);
                     let partition = producer % partitions;
                     let slower = producers.div_ceil(FAST_PRODUCERS_MAX);
@@ -103,7 +105,8 @@ impl Load {
                     }));
                 }
                 for partition in 0..if is_read { partitions.min(READERS_MAX) } else { 0 } {
-                    let (addresses, topic) = (addresses.clone(), topic.clone());
+                    let addresses = addresses.clone();
+                    let topic = topic.clone();
                     let shared = Arc::clone(&for_thread);
                     all.push(tokio::spawn(async move {
                         read(&shared, &addresses, &topic, partition).await;

@@ -213,12 +213,14 @@ fn under_load(rung: &Rung, directory: &Path) -> Stage {
     if rung.needs == Needs::Released {
         cluster.exe = cluster::released().expect("looked for already");
     }
-    let (partitions, producers) = (PARTITIONS, PRODUCERS);
+    let partitions = PARTITIONS;
+    let producers = PRODUCERS;
     let begun = Instant::now();
     cluster.start();
     let mut stage = Stage { cluster, load: None, partitions };
     stage.until_whole();
-    let (count, replicas) = (partitions.to_string(), NODES.to_string());
+    let count = partitions.to_string();
+    let replicas = NODES.to_string();
     let numbers = ["--partitions", &count, "--replication-factor", &replicas];
     let create = [&["topic", "create", TOPIC][..], &numbers].concat();
     // An attempt that has timed out may have created it.
@@ -255,7 +257,8 @@ fn play(rung: &Rung, count: u32, seed: u64) -> bool {
     }
     let lasted = begun.elapsed();
     let (ledger, mut wrong) = stage.judge();
-    let (acked, sent) = (ledger.acked.len(), ledger.sent.values().sum::<u64>());
+    let acked = ledger.acked.len();
+    let sent = ledger.sent.values().sum::<u64>();
     let reads = |event: &&checker::Event| matches!(event, checker::Event::ReadSaw { .. });
     let reads = ledger.history.iter().filter(reads).count();
     println!(

@@ -52,8 +52,11 @@ pub fn play(directory: &Path, count: u32, seed: u64) -> Vec<String> {
     stage.load =
         Some(Load::start(&stage.cluster.addresses(), TOPIC, PARTITIONS, PARTITIONS, false));
     stage.until_acknowledged("before the first cut");
-    let (mut chance, begun) = (Chance::new(seed), Instant::now());
-    let (mut replayed, mut reused, mut number) = (0, 0, 0);
+    let mut chance = Chance::new(seed);
+    let begun = Instant::now();
+    let mut replayed = 0;
+    let mut reused = 0;
+    let mut number = 0;
     while number < count || replayed == 0 && number < count + EXTRA_CUTS_MAX {
         if number.is_multiple_of(REUSE_EVERY) {
             stage.until("a file of the journal is reused", |stage| counter(stage, REUSED) > 0);
@@ -75,7 +78,8 @@ pub fn play(directory: &Path, count: u32, seed: u64) -> Vec<String> {
         let readable = started.elapsed();
         stage.until_acknowledged("after the power came back");
         if crate::is_verbose() {
-            let (all, written) = (begun.elapsed(), started.elapsed());
+            let all = begun.elapsed();
+            let written = started.elapsed();
             println!("  {all:.2?}: read after {readable:.2?}, written after {written:.2?}");
         }
         number += 1;
@@ -96,8 +100,8 @@ pub fn play(directory: &Path, count: u32, seed: u64) -> Vec<String> {
 
 /// The partitions that end before these offsets. Producers may never get on there, so this cannot wait for the end.
 fn lost(stage: &mut Stage, acknowledged: &[u64]) -> Vec<String> {
-    let (address, mut ends) =
-        (stage.cluster.nodes[0].rpc.clone(), vec![None::<u64>; acknowledged.len()]);
+    let address = stage.cluster.nodes[0].rpc.clone();
+    let mut ends = vec![None::<u64>; acknowledged.len()];
     let is_refused = |stage: &Stage| stage.cluster.last_lines(0, 5).contains(".journal is damaged");
     stage.until("every partition can be read", |stage| {
         block_on(async {

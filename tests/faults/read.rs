@@ -67,7 +67,8 @@ pub fn spans_of(address: &str, topic: &str) -> Option<BTreeMap<u32, (u64, u64)>>
 /// below it. `None`: the node refuses.
 pub async fn linearizable_end(client: &mut Client, topic: &str, partition: u32) -> Option<u64> {
     let target = Target { topic: topic.into(), partition };
-    let (position, consistency) = (Position::BeforeEnd(1), Consistency::Linearizable);
+    let position = Position::BeforeEnd(1);
+    let consistency = Consistency::Linearizable;
     let options = FetchOptions { position, consistency, ..from_start() };
     let mut chunks = client.fetch(&target, options).await.ok()?;
     let mut end = 0;

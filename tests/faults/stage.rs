@@ -152,7 +152,8 @@ impl Stage {
             let of_partition: &mut Vec<Copy> = copies.entry(partition).or_default();
             for number in 0..self.cluster.nodes.len() {
                 let node = &self.cluster.nodes[number];
-                let (name, rpc) = (node.name.clone(), node.rpc.clone());
+                let name = node.name.clone();
+                let rpc = node.rpc.clone();
                 let mut read = None;
                 self.until(&format!("{name} reads partition {partition}"), |_| {
                     read = replica_of(&rpc, TOPIC, partition);

@@ -111,7 +111,9 @@ fn asked_for_more(attacker: &Attacker<'_>, deadline: &Deadline) -> &'static str 
     let Ok(own) = socket.local_addr() else { return "no socket" };
     let ping = forge::ping(&attacker.target.uuid, own, attacker.target.gossip);
     let asks = OPEN.packet(vec![ping]);
-    let (mut sent, mut heard, mut buffer) = (0, 0, [0; 65536]);
+    let mut sent = 0;
+    let mut heard = 0;
+    let mut buffer = [0; 65536];
     let timed = socket.set_read_timeout(Some(Duration::from_millis(5)));
     for _ in 0..20 {
         if timed.is_err() || deadline.is_over() {
@@ -166,8 +168,10 @@ impl Attacker<'_> {
     }
 
     fn said(&self, chance: &mut Chance) -> Said {
-        let (name, other) = (self.name(chance), self.name(chance));
-        let (at, by) = (self.anywhere(chance), self.anywhere(chance));
+        let name = self.name(chance);
+        let other = self.name(chance);
+        let at = self.anywhere(chance);
+        let by = self.anywhere(chance);
         let incarnation = odd(chance) as u32;
         match chance.below(7) {
             0 => forge::ping(&name, by, at),
@@ -188,10 +192,11 @@ impl Attacker<'_> {
     fn plain(&self, chance: &mut Chance) -> Vec<u8> {
         let around = 2 + OPEN.label.len();
         let is_stream = chance.below(2) == 0;
-        let whole = match is_stream {
-            true => OPEN.message(self.said(chance)),
-            false => OPEN.packet(self.many(chance)),
-        };
+        let whole = if is_stream {
+OPEN.message(self.said(chance))
+} else {
+OPEN.packet(self.many(chance))
+};
         whole[around..].to_vec()
     }
 
@@ -255,7 +260,8 @@ fn wrapping(attacker: &Attacker<'_>, chance: &mut Chance) -> Vec<u8> {
 
 /// False news about the node itself: dead, suspected or elsewhere, in any incarnation.
 fn rumour(attacker: &Attacker<'_>, chance: &mut Chance) -> Vec<u8> {
-    let (own, at) = (attacker.target.uuid.as_str(), attacker.anywhere(chance));
+    let own = attacker.target.uuid.as_str();
+    let at = attacker.anywhere(chance);
     let incarnation = match chance.below(2) {
         0 => odd(chance) as u32,
         _ => chance.below(1 << 30) as u32,
@@ -299,7 +305,8 @@ fn long_names(attacker: &Attacker<'_>, chance: &mut Chance) -> Vec<u8> {
 }
 
 fn forged_sender(attacker: &Attacker<'_>, chance: &mut Chance) -> Vec<u8> {
-    let (by, at) = (attacker.anywhere(chance), attacker.anywhere(chance));
+    let by = attacker.anywhere(chance);
+    let at = attacker.anywhere(chance);
     let said = match chance.below(2) {
         0 => forge::ping(&attacker.target.uuid, by, attacker.target.gossip),
         _ => forge::indirect_ping("ghost-1", by, at),

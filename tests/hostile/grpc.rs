@@ -215,10 +215,11 @@ fn rapid_reset(target: &Target, chance: &mut Chance) -> Result<()> {
         for number in 0..200 {
             let stream = 2 * (200 * round + number) + 1;
             bytes.extend(frame(HEADERS, END_HEADERS, stream, &call(APPEND)));
-            bytes.extend(match is_own {
-                true => frame(RST_STREAM, 0, stream, &8u32.to_be_bytes()),
-                false => frame(WINDOW_UPDATE, 0, stream, &0u32.to_be_bytes()),
-            });
+            bytes.extend(if is_own {
+frame(RST_STREAM, 0, stream, &8u32.to_be_bytes())
+} else {
+frame(WINDOW_UPDATE, 0, stream, &0u32.to_be_bytes())
+});
         }
         if !wire.send(&bytes) {
             break;

@@ -59,7 +59,8 @@ impl Shared {
         who: &'static str,
         asked: impl Future<Output = Result<T, E>>,
     ) -> Option<T> {
-        let (begun, starved_before) = (Instant::now(), starved(self.pid));
+        let begun = Instant::now();
+        let starved_before = starved(self.pid);
         self.waits().open.insert(who, begun);
         let answered = tokio::time::timeout(ANSWER_MAX, asked).await;
         let mut waits = self.waits();
@@ -93,7 +94,8 @@ impl Healthy {
             ledger: Mutex::default(),
             waits: Mutex::default(),
         });
-        let (address, options) = (node.target().rpc.to_string(), node.options());
+        let address = node.target().rpc.to_string();
+        let options = node.options();
         let for_thread = Arc::clone(&shared);
         let thread = std::thread::spawn(move || {
             let runtime = tokio::runtime::Builder::new_current_thread()
@@ -166,7 +168,8 @@ async fn begin(mut client: Client) {
 }
 
 async fn produce(shared: &Shared, mut client: Client) {
-    let (mut first, target) = (RECORDS, target());
+    let mut first = RECORDS;
+    let target = target();
     while !shared.is_over() {
         tokio::time::sleep(PAUSE).await;
         let asked = client.produce_once(&target, numbered(first));

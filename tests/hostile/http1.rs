@@ -180,7 +180,8 @@ fn lengths_that_lie(target: &Target, chance: &mut Chance) -> Result<()> {
     let lengths =
         ["-1", "18446744073709551616", "9223372036854775807", "5, 6", "+5", "0x5", "", "1e3"];
     for _ in 0..5 {
-        let (path, length) = (pick(chance, &ROUTES), pick(chance, &lengths));
+        let path = pick(chance, &ROUTES);
+        let length = pick(chance, &lengths);
         let twice = if chance.coin() { "content-length: 3\r\n" } else { "" };
         let expect = if chance.coin() { "expect: 100-continue\r\n" } else { "" };
         let head = format!(
@@ -280,10 +281,11 @@ fn giant_bodies(target: &Target, chance: &mut Chance) -> Result<()> {
     for _ in 0..4 + chance.below(12) {
         let mut wire = connect(target)?;
         let path = pick(chance, &["/", "/v1/topics/hostile/records"]);
-        let head = match chance.coin() {
-            true => "content-length: 16777216\r\n\r\n",
-            false => "transfer-encoding: chunked\r\n\r\nffffff\r\n",
-        };
+        let head = if chance.coin() {
+"content-length: 16777216\r\n\r\n"
+} else {
+"transfer-encoding: chunked\r\n\r\nffffff\r\n"
+};
         wire.send(format!("POST {path} HTTP/1.1\r\nhost: x\r\n{head}").as_bytes());
         for _ in 0..250 {
             if !wire.send(&[b' '; 64 << 10]) {

@@ -199,7 +199,8 @@ struct Wishes {
 fn wishes() -> Result<Wishes, String> {
     let hang_max = Duration::from_secs(if cfg!(debug_assertions) { 5 } else { 1 });
     let seed = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos() as u64;
-    let (listeners, seconds) = (Vec::new(), SECONDS_SHORT);
+    let listeners = Vec::new();
+    let seconds = SECONDS_SHORT;
     let mut wishes = Wishes { listeners, seconds, cpu_seconds: None, seed, hang_max };
     let mut arguments = arguments::own();
     while let Some(argument) = arguments.next() {
@@ -294,7 +295,8 @@ fn play(listener: &Listener, wishes: &Wishes) -> bool {
     healthy.until_acknowledged();
     let mut observed = Observed { hang_max: wishes.hang_max, ..Observed::default() };
     observed.calm = healthy.take_longest();
-    (observed.sockets_before, observed.memory_before) = (node.sockets(), node.memory_from_now_on());
+    observed.sockets_before = node.sockets();
+observed.memory_before = node.memory_from_now_on();
     let begun = Instant::now();
     let cpu_before = cpu_of(node.pid()) + cpu_of(std::process::id());
     let rounds = Mutex::new(BTreeMap::new());
@@ -302,12 +304,16 @@ fn play(listener: &Listener, wishes: &Wishes) -> bool {
     std::thread::scope(|scope| {
         for number in 0..HOSTILE {
             let chance = Chance::new(wishes.seed ^ number.wrapping_mul(Chance::STEP));
-            let (target, rounds, cpu) = (node.target(), &rounds, &cpu);
+            let target = node.target();
+            let rounds = &rounds;
+            let cpu = &cpu;
             scope.spawn(move || flood(listener, wishes, target, chance, rounds, (begun, cpu)));
         }
     });
-    let (lasted, cpu) = (begun.elapsed(), cpu());
-    (observed.longest, observed.starved) = (healthy.take_longest(), healthy.longest_starved());
+    let lasted = begun.elapsed();
+    let cpu = cpu();
+    observed.longest = healthy.take_longest();
+observed.starved = healthy.longest_starved();
     observed.machine = machine.longest_stall();
     eventually(SETTLES, || {
         observed.sockets_after = node.sockets();
@@ -319,7 +325,8 @@ fn play(listener: &Listener, wishes: &Wishes) -> bool {
     observed.crashes = node.crash_reports();
     observed.restarts = node.restarts();
     let ledger = healthy.finish();
-    (observed.found, observed.ledger) = (healthy::read_all(&node), ledger);
+    observed.found = healthy::read_all(&node);
+observed.ledger = ledger;
     observed.rounds = rounds.into_inner().expect("nobody panics with it");
     println!("  {lasted:.1?}, {cpu:.1?} of CPU; {observed}");
     let wrong = observed.judge();

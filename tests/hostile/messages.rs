@@ -39,7 +39,8 @@ fn log_of_the_book() -> Vec<Said> {
 }
 
 pub fn produce(batch: Vec<u8>, records: Vec<pb::Record>) -> Vec<u8> {
-    let (topic, batch) = (HOSTILE.into(), Bytes::from(batch));
+    let topic = HOSTILE.into();
+    let batch = Bytes::from(batch);
     pb::ProduceRequest { topic, records, batch, correlation_id: 1, ..Default::default() }
         .encode_to_vec()
 }
@@ -92,7 +93,8 @@ fn admin() -> Vec<Said> {
     let name = || NOBODY.to_owned();
     let values = [("retention_bytes".to_owned(), "no size".to_owned())].into();
     let settings = Some(pb::TopicSettings { values });
-    let (partitions, replication_factor) = (u32::MAX, 0);
+    let partitions = u32::MAX;
+    let replication_factor = 0;
     let create = pb::CreateTopicRequest {
         name: name(),
         partitions,
@@ -136,7 +138,8 @@ fn observe() -> Vec<Said> {
     let tap = pb::TapRequest { pattern: pattern(), sample: 1, queue_len: 16, ..Default::default() };
     let partition = pb::explain_request::Subject::Partition(format!("{HOSTILE}/0"));
     let explain = pb::ExplainRequest { subject: Some(partition) };
-    let (path, reason) = ("nowhere/at/all".into(), NOBODY.into());
+    let path = "nowhere/at/all".into();
+    let reason = NOBODY.into();
     let command = pb::CommandRequest { action: pb::Action::Restart.into(), path, reason };
     let levels = pb::SetLogLevelsRequest { spec: "nonsense=loud".into() };
     vec![

@@ -94,7 +94,8 @@ fn hang(
     let _quiet = QUIET.write().unwrap_or_else(PoisonError::into_inner);
     let silent = TcpListener::bind((from, 0))?;
     silent.set_nonblocking(true)?;
-    let (socket, begun) = (speaking(from)?, Instant::now());
+    let socket = speaking(from)?;
+    let begun = Instant::now();
     while begun.elapsed() < CALLED && !deadline.is_over() {
         socket.send_to(&told(from, silent.local_addr()?.port(), chance), group)?;
         std::thread::sleep(PAUSE);

@@ -78,13 +78,14 @@ impl Pki {
     /// Puts a certificate into a directory of its own.
     fn issue(&self, name: &str, is_node: bool) -> PathBuf {
         let host = "127.0.0.1".parse().expect("an address");
-        let (who, wanted) = match is_node {
-            true => (
+        let (who, wanted) = if is_node {
+(
                 "node",
                 CertificateOwner::Node { name: name.into(), hosts: vec![host], also_client: false },
-            ),
-            false => ("client", CertificateOwner::Client { name: name.into() }),
-        };
+            )
+} else {
+("client", CertificateOwner::Client { name: name.into() })
+};
         let issued = self.authority.issue(&wanted, SystemClock::new().wall(), 30).expect("signed");
         let at = self.directory.join(name);
         std::fs::create_dir_all(&at).expect("a directory for a certificate");
@@ -156,7 +157,8 @@ impl Node {
         let multicast = flags.contains(&DISCOVERS).then(free_group);
         command.args(flags.iter().filter(|flag| ![NO_KEY, DISCOVERS].contains(flag)));
         let mut options = ClientOptions::default();
-        let (mut as_client, mut as_node) = (None, None);
+        let mut as_client = None;
+        let mut as_node = None;
         let pki = is_tls.then(|| Pki::new(directory.join("tls")));
         if let Some(pki) = &pki {
             command.arg("--tls-dir").arg(pki.issue(NAME, true));
@@ -179,7 +181,8 @@ impl Node {
         let [rpc, http, gossip] =
             [&*ports.rpc, &*ports.http, line["addr"].as_str().unwrap_or_default()]
                 .map(|address: &str| address.parse().expect("an address"));
-        let (cluster_id, uuid) = (String::new(), String::new());
+        let cluster_id = String::new();
+        let uuid = String::new();
         let gossip_key = GOSSIP_KEY;
         let target = Target {
             rpc,

@@ -95,7 +95,8 @@ impl Observed {
             wrong.push(format!("memory grew by {} MiB", growth >> 20));
         }
         if self.sockets_after > self.sockets_before {
-            let (before, after) = (self.sockets_before, self.sockets_after);
+            let before = self.sockets_before;
+            let after = self.sockets_after;
             wrong.push(format!("{after} sockets are open, {before} were before"));
         }
         for (offset, value) in &self.ledger.acknowledged {

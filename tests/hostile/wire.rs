@@ -66,7 +66,8 @@ impl Wire {
 
     /// Reads until the time is up, the connection ends, or `bytes_max` have arrived.
     pub fn hear(&mut self, time: Duration, bytes_max: usize) -> Vec<u8> {
-        let (mut heard, mut piece) = (Vec::new(), [0; 16 << 10]);
+        let mut heard = Vec::new();
+        let mut piece = [0; 16 << 10];
         let until = Instant::now() + time;
         while heard.len() < bytes_max {
             let left = until.saturating_duration_since(Instant::now());

@@ -45,7 +45,8 @@ fn append(node: &TestNode, records: usize) -> (u16, String) {
 #[test]
 #[ignore = "soak: run by .ci/nightly"]
 fn a_node_leads_nothing_while_its_disk_is_slow() {
-    let (mut cluster, disk) = (Cluster::start(2), SimDisk::new());
+    let mut cluster = Cluster::start(2);
+    let disk = SimDisk::new();
     let reacts =
         cluster.builder().settings(quick).settings(|all| all.alerts.hand_over_leadership = true);
     cluster.admit(reacts.sim_disk(&disk).start());
@@ -161,7 +162,8 @@ fn a_dead_letter_raises_an_alert_that_names_its_queue() {
 fn a_flood_names_its_client_and_slows_it_down_only_if_that_is_turned_on() {
     for throttles in [false, true] {
         let builder = TestNode::builder().sim_disk(&SimDisk::new()).settings(|settings| {
-            (settings.alerts.interval, settings.alerts.throttle_floods) = (2 * ROUND, throttles);
+            settings.alerts.interval = 2 * ROUND;
+settings.alerts.throttle_floods = throttles;
         });
         let node = builder.start();
         teach(&node);

@@ -107,7 +107,8 @@ fn a_request_to_a_service_is_drawn_up_to_its_answer() {
 #[test]
 fn a_tap_shows_a_rebalance() {
     let node = TestNode::start();
-    let (client, mut groups) = (&mut block_on(Kafka::connect(node.kafka_addr())), 0..);
+    let client = &mut block_on(Kafka::connect(node.kafka_addr()));
+    let mut groups = 0..;
     let seen = tapped(&node, ["JoinGroup", "SyncGroup"], || {
         member(client, &format!("g{}", groups.next().unwrap()), "log");
     });

@@ -140,8 +140,10 @@ impl Member {
         cluster: Option<(String, NodeId)>,
     ) -> Self {
         let logger = Logger::root(slog::Discard, o!());
-        let (leadership, presence) = (Arc::new(Leadership::default()), PresenceBoard::default());
-        let (acts, clock) = (Arc::new(Acts::default()), Arc::new(SystemClock::new()));
+        let leadership = Arc::new(Leadership::default());
+        let presence = PresenceBoard::default();
+        let acts = Arc::new(Acts::default());
+        let clock = Arc::new(SystemClock::new());
         let control = ControllerHandle::new(ControllerDependencies {
             leadership: Arc::clone(&leadership),
             presence: presence.clone(),

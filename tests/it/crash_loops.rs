@@ -32,8 +32,10 @@ fn is_quarantined(node: &TestNode, actor: &str) -> bool {
 
 #[test]
 fn a_crash_loop_of_any_actor_takes_only_its_fault_domain_out_of_service() {
-    let (pki, (_store, faults)) = (Pki::new(), Store::in_memory());
-    let (certificates, url) = (pki.node("n1"), faults.url());
+    let pki = Pki::new();
+    let (_store, faults) = Store::in_memory();
+    let certificates = pki.node("n1");
+    let url = faults.url();
     let records = tempfile::NamedTempFile::new().unwrap();
     let path = records.path().to_owned();
     let builder = TestNode::builder().settings(move |settings| {
@@ -110,7 +112,8 @@ fn a_crash_loop_of_a_vital_part_ends_the_node() {
         });
         let node = builder.start();
         node.ready();
-        let (tree, path) = (node.tree(), node.path(actor));
+        let tree = node.tree();
+        let path = node.path(actor);
         let outcome = node.until_some("the node ends", |_| {
             // Refused between two lives.
             let _ = block_on(tree.inject(&path, Fault::Panic("injected loop".into())));

@@ -55,7 +55,8 @@ fn cli(arguments: &[&str], data_dir: &Path) -> String {
 #[test]
 fn the_report_of_a_panic_has_the_messages_before_it_and_no_user_data() {
     let directory = tempfile::tempdir().unwrap();
-    let (lines, data_dir) = (Lines::default(), directory.path());
+    let lines = Lines::default();
+    let data_dir = directory.path();
     let (logger, handle) = logger::start_on(
         lines.clone(),
         LogFormat::Json,

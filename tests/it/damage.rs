@@ -129,7 +129,8 @@ fn a_bit_flipped_in_ten_old_files_is_found_not_served_and_repaired() {
     }
     expect(cluster.node(1), "topic compact keys", 0, "");
     let bad = cluster.leader_of("plain", 0);
-    let (node, good) = (cluster.node(bad), bad % 3 + 1);
+    let node = cluster.node(bad);
+    let good = bad % 3 + 1;
     assert_eq!(checked(node, ""), [""; 0].map(PathBuf::from));
     let cold = [0, 1].map(|partition| files(node, "keys", partition, "cold").remove(0));
     let rotten = [&cold[..], &files(node, "plain", 0, "store")[..8]].concat();
@@ -150,7 +151,8 @@ fn a_bit_flipped_in_ten_old_files_is_found_not_served_and_repaired() {
 
     cluster.crash(bad);
     cluster.restart(bad);
-    let (node, old) = (cluster.node(bad), incarnation(cluster.node(bad), "plain"));
+    let node = cluster.node(bad);
+    let old = incarnation(cluster.node(bad), "plain");
     assert_eq!(damaged_files(node), 10);
     let (_, explained) = duramen(node, "explain partition plain/0");
     for part in [rotten[2].to_str().unwrap(), "at offset 0", "duramen partition repair plain/0"] {
@@ -177,11 +179,13 @@ fn a_leader_that_cannot_read_for_a_follower_hands_over_and_a_repair_survives_a_c
     let mut cluster = Cluster::start_with(3, quick);
     create(&cluster, "t", 1, "segment_bytes_max=64KiB");
     let bad = cluster.leader_of("t", 0);
-    let (behind, good) = (bad % 3 + 1, (bad + 1) % 3 + 1);
+    let behind = bad % 3 + 1;
+    let good = (bad + 1) % 3 + 1;
     cluster.crash(behind);
     fill(&cluster, "t", 0, 4);
     // A restart drops the entries that the leader keeps in memory.
-    let (before, path) = (cluster.node(bad).partition("t", 0).restarts(), "partitions/t/0/raft");
+    let before = cluster.node(bad).partition("t", 0).restarts();
+    let path = "partitions/t/0/raft";
     expect(cluster.node(bad), &format!("actor restart node/{path}"), 0, "");
     cluster.until("it leads again", |cluster| {
         let replica = cluster.node(bad).partition("t", 0);

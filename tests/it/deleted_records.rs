@@ -18,7 +18,8 @@ use std::time::Duration;
 const VALUES: [&str; 5] = ["gone", "gone", "gone", "a", "b"];
 
 fn delete_three(node: &TestNode) {
-    let (name, before) = (TopicName::new("log").unwrap(), [(0, Offset(3))].into());
+    let name = TopicName::new("log").unwrap();
+    let before = [(0, Offset(3))].into();
     block_on(node.cluster().control.change(Command::DeleteRecords { name, before })).unwrap();
     node.until("they are deleted", |node| node.log().start_offset() == Offset(3));
 }
@@ -43,7 +44,8 @@ fn shown(batches: bytes::Bytes) -> String {
 
 async fn read_by_client(address: String, position: Position) -> String {
     let cluster = ClusterClient::connect(&[address], Default::default(), None).await.unwrap();
-    let (consistency, patience) = (Consistency::Committed, Duration::from_secs(30));
+    let consistency = Consistency::Committed;
+    let patience = Duration::from_secs(30);
     let options = FetchOptions {
         position,
         chunk_bytes_max: 0,
@@ -100,8 +102,10 @@ fn no_client_reads_them() {
 
 #[test]
 fn a_restore_does_not_bring_them_back() {
-    let (node, directory) = (shortened(), tempfile::tempdir().unwrap());
-    let (backup, data) = (directory.path().join("backup"), directory.path().join("data"));
+    let node = shortened();
+    let directory = tempfile::tempdir().unwrap();
+    let backup = directory.path().join("backup");
+    let data = directory.path().join("data");
     done(&node, &format!("backup create {}", backup.display()), "");
     let words = ["restore", backup.to_str().unwrap(), "--data-dir", data.to_str().unwrap()];
     assert!(run(&words, b"").status.success());
@@ -111,12 +115,14 @@ fn a_restore_does_not_bring_them_back() {
 
 #[test]
 fn a_mirror_begins_after_them_also_within_a_transaction() {
-    let (source, directory) = (TestNode::start(), tempfile::tempdir().unwrap());
+    let source = TestNode::start();
+    let directory = tempfile::tempdir().unwrap();
     let mut builder = BatchBuilder::new().with_producer(1, 0, 0).transactional();
     for value in VALUES {
         builder.push(&Record::of_value(value, Timestamp(7))).unwrap();
     }
-    let (log, batch) = (source.log(), builder.finish().unwrap().into_bytes());
+    let log = source.log();
+    let batch = builder.finish().unwrap().into_bytes();
     log.propose_transactional(batch, Some(1), false).and_then(block_on).unwrap();
     let marker = Marker { producer_id: 1, epoch: 0, number: 1, is_commit: true };
     log.propose_marker(marker).and_then(block_on).unwrap();

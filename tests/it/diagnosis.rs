@@ -58,7 +58,9 @@ impl Scenario {
         let directory = tempfile::tempdir().unwrap();
         let mut settings = settings(directory.path());
         change(&mut settings);
-        let (disk, clock, lines) = (SimDisk::new(), Arc::<AheadClock>::default(), Lines::default());
+        let disk = SimDisk::new();
+        let clock = Arc::<AheadClock>::default();
+        let lines = Lines::default();
         let level = "info".parse().unwrap();
         let (logger, handle) =
             start_on(lines.clone(), LogFormat::Logfmt, level, Arc::clone(&clock) as _);

@@ -37,7 +37,8 @@ fn both_refuse(data: &Path, flags: &[&str], code: i32) -> String {
 fn certificates_keys_and_lists_that_a_start_would_refuse_are_refused() {
     let directory = tempfile::tempdir().unwrap();
     let path = |name: &str| directory.path().join(name).display().to_string();
-    let (tls, data) = (path("tls"), directory.path().join("data"));
+    let tls = path("tls");
+    let data = directory.path().join("data");
     let made = run(&["tls", "init", "--dir", &tls, "--node-name", "n1"], b"");
     assert!(made.status.success(), "{}", told(&made));
     let sound = dry_run(&data, &["--tls-dir", &tls, "--node-name", "n1"]);
@@ -70,7 +71,9 @@ fn files_that_a_node_would_start_without_and_deny_are_a_failure() {
     let directory = tempfile::tempdir().unwrap();
     let path = |name: &str| directory.path().join(name).display().to_string();
     let data = directory.path().join("data");
-    let (model, policy, keys) = (path("model.conf"), path("policy.csv"), path("keys.json"));
+    let model = path("model.conf");
+    let policy = path("policy.csv");
+    let keys = path("keys.json");
     for (flags, missing) in [
         (&["--acl-model-file", &model, "--acl-policy-file", &policy][..], "model.conf"),
         (&["--token-keys-file", &keys], "keys.json"),

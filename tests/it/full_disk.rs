@@ -144,14 +144,16 @@ fn produce(rpc: &str, first: usize, is_over: &AtomicBool) {
 #[ignore = "writes for a fixed time: .ci/nightly runs it"]
 fn a_node_outlives_a_full_btrfs_and_starts_on_it_for_reading() {
     let Some(disk) = Btrfs::mounted() else { return };
-    let (data_dir, log) = (disk.path().join("data"), disk.directory.path().join("log"));
+    let data_dir = disk.path().join("data");
+    let log = disk.directory.path().join("log");
     let mut node = Node::start(&data_dir, &log);
     let partitions = PARTITIONS.to_string();
     let made = run(&["topic", "create", "q", "-p", &partitions, "--rpc-addr", &node.rpc], b"");
     assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
     let is_over = AtomicBool::new(false);
     thread::scope(|scope| {
-        let (rpc, is_over) = (&node.rpc, &is_over);
+        let rpc = &node.rpc;
+        let is_over = &is_over;
         for first in 0..PRODUCERS {
             scope.spawn(move || produce(rpc, first, is_over));
         }

@@ -92,7 +92,8 @@ fn lines(output: &Path) -> Vec<String> {
 #[test]
 fn members_share_partitions_and_the_others_go_on_where_one_was_killed() {
     let world = World::new("2");
-    let (one, two) = (world.member("billing", "one"), world.member("billing", "two"));
+    let one = world.member("billing", "one");
+    let two = world.member("billing", "two");
     until("each has a partition", || {
         let output = world.run(&["group", "describe", "billing"], "");
         output.status.success() && {
@@ -210,7 +211,8 @@ fn a_member_that_begins_at_the_end_reads_new_partitions_from_their_start() {
 fn a_member_that_ends_after_one_record_leaves_a_position_in_every_partition() {
     let cluster = Cluster::start(3);
     cluster.create_topic("orders", 3, 1);
-    let (near, late) = (cluster.leader_of("orders", 0), cluster.leader_of("orders", 1));
+    let near = cluster.leader_of("orders", 0);
+    let late = cluster.leader_of("orders", 1);
     let address = cluster.node(near).rpc_addr().to_string();
     let ok = |line: &str| {
         let output = run(&line.split(' ').chain(["--addr", &address]).collect::<Vec<_>>(), b"");

@@ -53,7 +53,8 @@ fn url(node: &TestNode) -> String {
 fn fetch(node: &TestNode, request: pb::FetchRequest) -> Result<Vec<pb::FetchResponse>, Status> {
     block_on(async {
         let mut client = LogClient::connect(url(node)).await.unwrap();
-        let (mut stream, mut all) = (client.fetch(request).await?.into_inner(), Vec::new());
+        let mut stream = client.fetch(request).await?.into_inner();
+        let mut all = Vec::new();
         while let Some(response) = stream.message().await? {
             all.push(response);
         }
@@ -206,8 +207,8 @@ fn a_linearizable_read_names_the_open_transaction_that_it_waits_for() {
             follow: false,
             consistency: Consistency::Linearizable,
         };
-        let (target, patience) =
-            (Target { topic: "log".into(), partition: 0 }, std::time::Duration::from_secs(8));
+        let target = Target { topic: "log".into(), partition: 0 };
+        let patience = std::time::Duration::from_secs(8);
         let error = block_on(cluster.fetch(&target, options, patience)).unwrap_err();
         assert!(error.to_string().contains("open transaction"), "{error}");
     });

@@ -134,7 +134,8 @@ fn the_description_has_exactly_the_paths_and_methods_that_are_served() {
         }
     }
     for query in ["", "?partition=key"] {
-        let (path, body) = ("/v1/topics/{topic}/records", r#"{"records":[{"value":"v"}]}"#);
+        let path = "/v1/topics/{topic}/records";
+        let body = r#"{"records":[{"value":"v"}]}"#;
         let target = format!("/v1/topics/log/records{query}");
         until("it is stored", || api.checked("POST", path, &target, body).0 == 200);
         api.checked("GET", path, "/v1/topics/log/records", "");
@@ -192,7 +193,8 @@ fn delayed_messages_are_listed_page_by_page_and_removed() {
     api.ok("/message/ack", json!([{"id": id, "ack": false, "delaySeconds": 600}]));
     let stats = api.ok("/queue/stats", json!({"namespace": "work"}));
     assert_eq!((&stats["queues"][0]["delayed"], list(&stats["shards"]).count()), (&json!(2), 2));
-    let (mut listed, mut from) = (0, Value::Null);
+    let mut listed = 0;
+    let mut from = Value::Null;
     until("the last page is read", || {
         let request = of("q", json!({"state": "delayed", "limit": 1, "from": from}));
         let page = api.ok("/queue/list", request);

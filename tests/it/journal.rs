@@ -25,7 +25,8 @@ fn node_with_topic(disk: &SimDisk) -> TestNode {
 }
 
 fn with_topic(node: TestNode) -> TestNode {
-    let (name, partitions) = ("busy".into(), PARTITIONS);
+    let name = "busy".into();
+    let partitions = PARTITIONS;
     let asked = pb::CreateTopicRequest { name, partitions, replication_factor: 1, settings: None };
     let url = format!("http://{}", node.rpc_addr());
     block_on(async {
@@ -142,7 +143,8 @@ fn a_log_that_hangs_holds_up_only_itself() {
     simulate(|| {
         let disk = SimDisk::new();
         let node = node_with_topic(&disk);
-        let ((entered, has_entered), (release, released)) = (channel(), channel::<()>());
+        let (entered, has_entered) = channel();
+        let (release, released) = channel::<()>();
         let released = parking_lot::Mutex::new(released);
         disk.set_sync_hook(Some(Arc::new(move |path| {
             if path.parent().is_some_and(|directory| directory.ends_with("log/0")) {
@@ -193,10 +195,11 @@ fn panics_in_the_journal_are_reported_and_take_only_the_journal_out_of_service()
 fn a_quiet_node_erases_its_journal_and_loses_nothing_in_a_power_cut() {
     simulate(|| {
         let builder = TestNode::builder().sim_disk(&SimDisk::new()).settings(|it| {
-            (it.log.journal_bytes, it.log.journal_age_max) =
-                (ByteSize(1 << 20), Duration::from_secs(1));
+            it.log.journal_bytes = ByteSize(1 << 20);
+it.log.journal_age_max = Duration::from_secs(1);
         });
-        let (node, mut rounds) = (with_topic(builder.start()), 0);
+        let node = with_topic(builder.start());
+        let mut rounds = 0;
         for _ in 0..2 {
             let before = metric(&node, "duramen_journal_appends_total");
             let is_used = || metric(&node, "duramen_journal_appends_total") > before;

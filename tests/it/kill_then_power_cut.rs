@@ -40,13 +40,15 @@ fn the_directory_of_a_replica_survives_wherever_the_first_start_was_killed() {
 
 /// Opens the log and syncs one more entry. Returns that entry's index, and leaves the log open, as a kill does.
 fn append(machine: Machine) -> u64 {
-    let (disk, clock) = (Arc::new(RealDisk), Arc::new(SystemClock::new()));
+    let disk = Arc::new(RealDisk);
+    let clock = Arc::new(SystemClock::new());
     let opened =
         Log::open(disk, clock, &machine.directory(), LogOptions::default(), &mut |_, _| {});
-    let (mut log, mut batch) = (opened.unwrap().0, BatchBuilder::new());
+    let mut log = opened.unwrap().0;
+    let mut batch = BatchBuilder::new();
     batch.push(&Record::of_value("x", Timestamp(1))).unwrap();
-    let (index, payload) =
-        (log.last_index().next(), EntryPayload::Data(vec![batch.finish().unwrap()]));
+    let index = log.last_index().next();
+    let payload = EntryPayload::Data(vec![batch.finish().unwrap()]);
     log.append(&[Entry { term: Term(1), index, payload }]).unwrap();
     let _synced = log.sync().unwrap();
     std::mem::forget(log);

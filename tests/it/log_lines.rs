@@ -35,7 +35,8 @@ fn produce(node: &Binary) {
 #[test]
 fn levels_hold_for_actors_messages_and_libraries_and_change_with_sighup() {
     let directory = tempfile::tempdir().unwrap();
-    let (config, log) = (directory.path().join("node.toml"), directory.path().join("log"));
+    let config = directory.path().join("node.toml");
+    let log = directory.path().join("log");
     let spec = |spec: &str| {
         std::fs::write(&config, format!("[logger]\nspec = \"{spec}\"\nformat = \"json\"\n"))
             .unwrap();

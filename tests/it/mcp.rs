@@ -18,7 +18,8 @@ impl Session {
         let mut command = Command::new(EXE);
         command.arg("mcp").args(flags).stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut process = Process::spawn(&mut command);
-        let (input, output) = (process.stdin(), BufReader::new(process.stdout()));
+        let input = process.stdin();
+        let output = BufReader::new(process.stdout());
         let mut session = Self { process, input, output };
         let client = json!({"name": "test", "version": "1"});
         let hello =
@@ -136,7 +137,8 @@ fn answers_are_bounded_and_continue_without_a_gap() {
     succeeds(&node, "produce log", format!("{}end", "x".repeat(100_000)).as_bytes());
     let mut session = Session::start(&["--addr", &node.rpc]);
 
-    let (mut next, mut found) = (json!({"topic": "t", "pattern": "^1", "limit": 100}), Vec::new());
+    let mut next = json!({"topic": "t", "pattern": "^1", "limit": 100});
+    let mut found = Vec::new();
     while !next.is_null() {
         let mut answer = session.answer("read_records", next);
         assert!(answer["data"].to_string().len() <= 32 << 10 && answer["notes"].is_null());
@@ -157,7 +159,8 @@ fn answers_are_bounded_and_continue_without_a_gap() {
 #[test]
 fn a_user_changes_only_what_the_policy_permits_and_the_node_audits_it() {
     let dir = tempfile::tempdir().unwrap();
-    let (data, password) = (dir.path().join("data"), dir.path().join("password"));
+    let data = dir.path().join("data");
+    let password = dir.path().join("password");
     let node = Binary::start(&data);
     let secret = "a password of the test";
     std::fs::write(&password, secret).unwrap();
@@ -237,7 +240,8 @@ fn a_client_of_each_version_connects_and_no_error_has_a_null_id() {
         let hello = answers.iter().find(|answer| answer["id"] == 1).unwrap();
         assert_eq!(hello["result"]["protocolVersion"], version);
         let batch = answers.iter().find(|answer| answer.is_array()).unwrap();
-        let (ping, unknown) = (&batch[0], &batch[1]);
+        let ping = &batch[0];
+        let unknown = &batch[1];
         assert!(ping["id"] == 2 && unknown["id"] == 3 && unknown["error"].is_object(), "{batch}");
         let errors: Vec<_> = answers.iter().filter(|answer| answer["error"].is_object()).collect();
         assert!(errors.iter().all(|error| error.get("id").is_none()), "{errors:?}");

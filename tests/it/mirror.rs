@@ -22,7 +22,8 @@ use tempfile::TempDir;
 const GRACE: Duration = Duration::from_secs(2);
 
 fn try_mirror(directory: &Path, from: &str, topic: &str) -> Result<Node, NodeError> {
-    let (topic, token) = (TopicName::new(topic).unwrap(), Bearer::default());
+    let topic = TopicName::new(topic).unwrap();
+    let token = Bearer::default();
     let plan = MirrorPlan { from: vec![from.into()], topic, token };
     let surroundings = Surroundings { mirror: Some(plan), ..Surroundings::of(silent()) };
     Node::start_with(&settings(directory), surroundings)
@@ -67,7 +68,8 @@ async fn batches(addr: &str, topic: &str, partition: u32) -> (u64, Vec<u8>) {
     };
     let target = Target { topic: topic.into(), partition };
     let mut chunks = cluster.fetch(&target, options, GRACE).await.unwrap();
-    let (mut start, mut bytes) = (None, Vec::new());
+    let mut start = None;
+    let mut bytes = Vec::new();
     while let Some(chunk) = chunks.next().await.unwrap() {
         start.get_or_insert(chunk.base.0);
         bytes.extend_from_slice(&chunk.batches);
@@ -295,7 +297,8 @@ fn a_mirror_refuses_a_recreated_topic_and_another_cluster() {
 
 #[test]
 fn a_mirror_copies_transactions_and_serves_only_the_committed_ones() {
-    let (source, directory) = (TestNode::start(), TempDir::new().unwrap());
+    let source = TestNode::start();
+    let directory = TempDir::new().unwrap();
     for (producer, is_commit) in [(1, false), (2, true)] {
         holes::begin(&source, producer, 2);
         holes::end(&source, producer, is_commit);
@@ -318,7 +321,8 @@ fn a_mirror_copies_transactions_and_serves_only_the_committed_ones() {
 
 #[test]
 fn a_mirror_copies_up_to_a_hole_and_says_why_it_stops() {
-    let (source, directory) = (TestNode::start(), TempDir::new().unwrap());
+    let source = TestNode::start();
+    let directory = TempDir::new().unwrap();
     holes::done(&source, "topic alter log --set cleanup=compact", "");
     holes::done(&source, "produce log -k a 0", "");
     holes::done(&source, "produce log -k b 1 2", "");

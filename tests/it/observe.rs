@@ -30,7 +30,8 @@ struct Load {
 impl Load {
     fn on(node: &Binary, producers: usize) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
-        let (mut feeders, mut children) = (Vec::new(), Vec::new());
+        let mut feeders = Vec::new();
+        let mut children = Vec::new();
         for _ in 0..producers {
             let mut child = Process::spawn(
                 Command::new(EXE)
@@ -273,7 +274,8 @@ fn an_unread_tap_blocks_no_request() {
             let request = TapRequest { pattern, queue_len: 64, ..TapRequest::default() };
             client.observer().tap(request).await.unwrap()
         };
-        let (unread, mut read) = (open().await, open().await);
+        let unread = open().await;
+        let mut read = open().await;
         let first = read.next().await.unwrap().expect("a tap says that it is open");
         assert!(first.envelopes.is_empty() && first.warnings.is_empty());
         let tree = json(&node, &["ps"]);

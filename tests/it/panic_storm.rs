@@ -71,8 +71,10 @@ impl Seen {
 
 impl Probe {
     fn start(mut ask: impl FnMut() -> Result<(), String> + Send + 'static) -> Self {
-        let (stop, seen) = (Arc::<AtomicBool>::default(), Arc::<Mutex<Seen>>::default());
-        let (stopped, notes) = (Arc::clone(&stop), Arc::clone(&seen));
+        let stop = Arc::<AtomicBool>::default();
+        let seen = Arc::<Mutex<Seen>>::default();
+        let stopped = Arc::clone(&stop);
+        let notes = Arc::clone(&seen);
         let thread = std::thread::spawn(move || {
             while !stopped.load(Ordering::Acquire) {
                 let asked = Instant::now();
@@ -380,16 +382,19 @@ fn warm_up(node: &TestNode) {
 #[test]
 #[ignore = "measures the memory of its process, so it must run alone: .ci/nightly does that"]
 fn a_panic_storm_loses_no_record_affects_no_other_actor_and_leaks_nothing() {
-    let (node, count) = (start(), crashes());
+    let node = start();
+    let count = crashes();
     // Create whatever is made on first use before the baseline is taken.
     warm_up(&node);
     let calm = round(&node, None, 10 + count / 4);
-    let (baseline, mark) = (process(), node.mark());
+    let baseline = process();
+    let mark = node.mark();
     for victim in VICTIMS {
         let seen = round(&node, Some(victim), count);
         println!("  {:?}", process());
         for ((onlooker, storm), (_, calm)) in seen.iter().zip(&calm) {
-            let (p99, calm_p99) = (storm.percentile_us(0.99), calm.percentile_us(0.99));
+            let p99 = storm.percentile_us(0.99);
+            let calm_p99 = calm.percentile_us(0.99);
             println!(
                 "  {onlooker}{}: p99 {p99} us, calm {calm_p99} us, ratio {:.2}; median {} us, \
                  calm {} us; {} answers, errors {:?}",

@@ -47,7 +47,8 @@ fn append(log: &PartitionHandle, value: &str) -> Result<Ack, ProduceError> {
 
 /// The committed values, without the long ones that only fill segments.
 fn committed(log: &PartitionHandle) -> Vec<String> {
-    let (mut values, mut from) = (Vec::new(), log.start_offset());
+    let mut values = Vec::new();
+    let mut from = log.start_offset();
     while from < log.stable_offset() {
         let page = block_on(log.read_page(from, 1000, 1 << 20)).unwrap();
         let found = page.records.iter().filter_map(|(_, record)| record.value.as_deref());
@@ -87,7 +88,8 @@ fn listed(client: &mut Client, time: i64, isolation: i8) -> i64 {
 #[test]
 fn each_isolation_sees_its_part_and_the_open_transaction_is_named() {
     let node = TestNode::start();
-    let (log, mut client) = (node.log(), block_on(Client::connect(node.kafka_addr())));
+    let log = node.log();
+    let mut client = block_on(Client::connect(node.kafka_addr()));
     assert!(log.propose_batches(transactional(1, 0, "not enlisted")).is_err());
     append(log, "plain").unwrap();
     begin(log, 1, "aborted");
@@ -261,7 +263,8 @@ fn a_restart_after_100_000_aborted_transactions_is_as_cheap_as_after_10_000() {
         until("the table is saved", || size() <= bytes_max);
         let mut fastest = f64::MAX;
         for _ in 0..9 {
-            let (stopped, began) = (node.stop(), Instant::now());
+            let stopped = node.stop();
+            let began = Instant::now();
             node = stopped.start();
             fastest = fastest.min(began.elapsed().as_secs_f64());
         }

@@ -190,7 +190,8 @@ fn nothing_overtakes_a_request_whose_plugin_hangs_and_explain_names_the_plugin()
 
 #[test]
 fn a_stream_keeps_its_order_if_a_plugin_fails_while_an_older_request_waits_for_the_disk() {
-    let (disk, servers) = (SimDisk::new(), format!("a={}", marker("+a")));
+    let disk = SimDisk::new();
+    let servers = format!("a={}", marker("+a"));
     let builder = TestNode::builder().sim_disk(&disk).settings(|settings| {
         settings.plugins.servers = <_>::read(&servers).unwrap();
         settings.log.plugins = vec!["a".into()];
@@ -274,7 +275,8 @@ fn in_a_cluster_only_the_leader_calls_the_plugin() {
 
 #[test]
 fn a_program_that_cannot_start_is_taken_out_of_service_with_the_reason() {
-    let (hour, brief) = (Duration::from_secs(3600), Duration::from_millis(100));
+    let hour = Duration::from_secs(3600);
+    let brief = Duration::from_millis(100);
     for (program, start_timeout, expected) in [
         ("/no/such/program", hour, "cannot start /no/such/program"),
         ("sh -c 'echo no schema >&2; exit 3'", hour, "(exit status: 3); its last line: no schema"),
@@ -282,7 +284,8 @@ fn a_program_that_cannot_start_is_taken_out_of_service_with_the_reason() {
     ] {
         let node = node("a", |settings| {
             settings.plugins.programs = <_>::read(&format!("broken={program}")).unwrap();
-            (settings.plugins.restarts_max, settings.plugins.start_timeout) = (0, start_timeout);
+            settings.plugins.restarts_max = 0;
+settings.plugins.start_timeout = start_timeout;
         });
         let reason =
             node.until_some("it is quarantined", |node| match node.place("broken").state {

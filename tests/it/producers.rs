@@ -50,7 +50,8 @@ fn metric(node: &TestNode, name: &str) -> u64 {
 #[test]
 fn a_batch_that_is_sent_again_is_answered_with_its_first_place() {
     let node = TestNode::start();
-    let (one, two) = (batch(5, 0, &["a", "b"]), batch(5, 2, &["c"]));
+    let one = batch(5, 0, &["a", "b"]);
+    let two = batch(5, 2, &["c"]);
     let first = send(&node, &one).unwrap();
     assert_eq!((first.base_offset.0, first.records), (0, 2));
     node.append("between").unwrap();
@@ -168,7 +169,9 @@ async fn stream(
     is_last: impl Fn(usize) -> bool,
     before_last: impl Future<Output = ()>,
 ) -> Vec<ClientError> {
-    let (mut receipts, mut failed, mut before_last) = (Vec::new(), Vec::new(), Some(before_last));
+    let mut receipts = Vec::new();
+    let mut failed = Vec::new();
+    let mut before_last = Some(before_last);
     while before_last.is_some() {
         let number = receipts.len();
         if let Some(before_last) = before_last.take_if(|_| is_last(number)) {
@@ -195,7 +198,8 @@ fn a_stream_through_a_dying_partition_is_stored_once_and_in_order() {
         let address = node.rpc_addr().to_string();
         let sent = Arc::new(AtomicUsize::new(0));
         let has_died_enough = Arc::new(AtomicBool::new(false));
-        let (counter, may_end) = (Arc::clone(&sent), Arc::clone(&has_died_enough));
+        let counter = Arc::clone(&sent);
+        let may_end = Arc::clone(&has_died_enough);
         let sending = runtime().spawn(async move {
             let producer = producer(&[address], "log", idempotent).await;
             let is_last = |number| number >= 299 && may_end.load(Ordering::Acquire);
@@ -309,7 +313,8 @@ fn a_stream_through_killed_leaders_is_stored_once_and_in_order() {
     assert!(created.status.success(), "{created:?}");
     leader_in_time(&nodes);
     let sent = Arc::new(AtomicUsize::new(0));
-    let (counter, seeds) = (Arc::clone(&sent), addresses.clone());
+    let counter = Arc::clone(&sent);
+    let seeds = addresses.clone();
     let (killed, both_killed) = tokio::sync::oneshot::channel::<()>();
     let sending = runtime().spawn(async move {
         let producer = producer(&seeds, "orders", true).await;

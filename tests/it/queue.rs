@@ -242,7 +242,8 @@ fn a_worker_retries_failed_jobs_and_each_result_is_appended_once() {
                 if job.attempt == 1 && job.payload.ends_with(b"7") {
                     return Err("not today");
                 }
-                let (topic, key) = ("results".to_owned(), Some(job.payload.clone()));
+                let topic = "results".to_owned();
+                let key = Some(job.payload.clone());
                 Ok(Some(JobResult { topic, key, value: job.payload }))
             })
             .await

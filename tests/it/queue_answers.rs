@@ -27,7 +27,8 @@ fn runtime() -> Runtime {
 }
 
 fn done(id: &str, produce: Option<pb::ProducedResult>) -> pb::SettleRequest {
-    let (id, verdict) = (id.into(), Some(Verdict::Done(true)));
+    let id = id.into();
+    let verdict = Some(Verdict::Done(true));
     let done = pb::SettledMessage { id, verdict, produce, ..Default::default() };
     pb::SettleRequest { messages: vec![done] }
 }
@@ -53,7 +54,8 @@ fn enqueue(namespace: &str, payloads: impl IntoIterator<Item = Vec<u8>>) -> pb::
 }
 
 fn dequeue(limit: u32) -> pb::DequeueRequest {
-    let (namespace, queue) = ("work".into(), "q".into());
+    let namespace = "work".into();
+    let queue = "q".into();
     pb::DequeueRequest { namespace, queue, limit, wait_ms: 0, lease_ms: 600_000 }
 }
 
@@ -113,7 +115,8 @@ impl Site {
 #[test]
 fn a_node_that_is_behind_takes_nothing_for_missing() {
     simulate(|| {
-        let (runtime, cluster) = (runtime(), Cluster::start(3));
+        let runtime = runtime();
+        let cluster = Cluster::start(3);
         cluster.until_healthy();
         let [mut ahead, mut behind] = [1, 3].map(|number| cluster.client(number).queue());
         let patiently = |what: &str, ask: &mut dyn FnMut() -> bool| cluster.until(what, |_| ask());
@@ -192,7 +195,8 @@ fn an_answer_fits_the_size_limit_of_grpc_clients() {
 #[test]
 fn results_go_on_after_their_topic_has_lost_its_end() {
     let directory = tempfile::tempdir().unwrap();
-    let (data, older) = (directory.path().join("data"), directory.path().join("older"));
+    let data = directory.path().join("data");
+    let older = directory.path().join("older");
     let copy = |from: &Path, to: &Path| {
         assert!(Command::new("cp").arg("-a").args([from, to]).status().unwrap().success());
     };
@@ -250,7 +254,8 @@ fn a_late_return_does_not_end_the_lease_of_another_worker() {
             json!({"namespace": "work", "topic": "q", "timeoutSeconds": 15, "leaseSeconds": lease});
         site.post("/message/dequeue", &request).1["messages"][0].take()
     };
-    let (mut first, second) = (take(0.001), take(600.0));
+    let mut first = take(0.001);
+    let second = take(600.0);
     assert_eq!((&first["attempt"], &second["attempt"]), (&json!(1), &json!(2)));
     first["ack"] = false.into();
     let id = first["id"].as_str().unwrap();

@@ -43,8 +43,8 @@ fn a_dead_letter_says_why_after_a_crash_and_is_sent_back_or_deleted_by_its_id() 
     let shown = lines(&node.rpc, &format!("queue show {back}"), "").remove(0);
     let facts = [&shown["queue"], &shown["dead"]["attempts"], &shown["dead"]["error"]];
     assert_eq!(facts, [&json!("q.dead"), &json!(1), &json!("no\x1b[2Juser")]);
-    let (text, details) =
-        (ask(&format!("queue show {back} --table")).1, ask("queue peek work/q.dead --table").2);
+    let text = ask(&format!("queue show {back} --table")).1;
+    let details = ask("queue peek work/q.dead --table").2;
     for said in [text, details] {
         assert!(said.contains("[2Juser") && !said.contains('\x1b'), "{said}");
     }

@@ -40,8 +40,10 @@ impl Jobs {
 
     /// Adds a message that has one attempt, and returns its id.
     fn enqueue(&self, payload: &[u8], metadata: &[u8]) -> String {
-        let (payload, metadata) = (payload.to_vec().into(), metadata.to_vec().into());
-        let (queue, attempts_max) = ("q".into(), 1);
+        let payload = payload.to_vec().into();
+        let metadata = metadata.to_vec().into();
+        let queue = "q".into();
+        let attempts_max = 1;
         let message =
             pb::QueueMessage { queue, payload, metadata, attempts_max, ..Default::default() };
         let request = pb::EnqueueRequest { namespace: "jobs".into(), messages: vec![message] };
@@ -104,7 +106,8 @@ impl Jobs {
 fn commands_get_their_messages_and_run_at_the_same_time() {
     let jobs = Jobs::start();
     let large: Vec<u8> = (0..=255).cycle().take(1 << 20).collect();
-    let (first, second) = (jobs.enqueue(&large, b"tenant 7"), jobs.enqueue(b"", b"a\0b"));
+    let first = jobs.enqueue(&large, b"tenant 7");
+    let second = jobs.enqueue(b"", b"a\0b");
     let script = r#"id=$DURAMEN_MESSAGE_ID; cat >$id.in
         { echo $DURAMEN_MESSAGE_ATTEMPT "$1" ${DURAMEN_MESSAGE_METADATA-unset}
           cat ${DURAMEN_MESSAGE_METADATA_FILE-}; } >$id.env

@@ -56,7 +56,8 @@ impl Work {
 
     /// Waits for messages, and leases them. An election ends a wait without any.
     async fn lease(&mut self, limit: u32, lease_ms: u64) -> Vec<String> {
-        let (namespace, queue) = ("work".into(), "q".into());
+        let namespace = "work".into();
+        let queue = "q".into();
         let request = pb::DequeueRequest { namespace, queue, limit, wait_ms: 30_000, lease_ms };
         let taken =
             until_ok_async("dequeue", async || match self.0.dequeue(request.clone()).await {
@@ -227,10 +228,12 @@ fn every_node_serves_all_shards_and_the_loss_of_one_node_loses_nothing() {
 async fn a_stream_delivers_as_much_as_the_worker_gave_credit_for() {
     for shards in [1, 3] {
         let (_directory, node, mut work) = Work::start(shards).await;
-        let (namespace, queue) = ("work".into(), "q".into());
+        let namespace = "work".into();
+        let queue = "q".into();
         let request = pb::DequeueStreamRequest { namespace, queue, lease_ms: 600_000, credit: 0 };
         let mut stream = work.0.dequeue_stream(request).await.unwrap();
-        let (ids, mut taken) = (work.add_keyed(10).await, Vec::new());
+        let ids = work.add_keyed(10).await;
+        let mut taken = Vec::new();
         for (credit, total) in [(3, 3), (1, 4), (20, 10)] {
             stream.grant(credit).await;
             while taken.len() < total {
@@ -270,7 +273,8 @@ const SLOW_SHARD: u32 = 2;
 
 /// Starts three nodes that lead one shard each. The third is reached through the link, which has no delay yet.
 fn with_slow_link() -> (Cluster, SlowLink, Work) {
-    let (mut cluster, rpc) = (Cluster::start(2), free_addr());
+    let mut cluster = Cluster::start(2);
+    let rpc = free_addr();
     let link = SlowLink::to(&rpc);
     let third = cluster.builder().settings(|settings| {
         settings.rpc.addr = rpc.parse().unwrap();
@@ -284,7 +288,8 @@ fn with_slow_link() -> (Cluster, SlowLink, Work) {
     cluster.until_healthy();
     let mut admin = cluster.admin(1);
     for (partition, leader) in [(0, 1), (1, 2), (SLOW_SHARD, 3)] {
-        let (topic, to) = ("work".into(), format!("n{leader}"));
+        let topic = "work".into();
+        let to = format!("n{leader}");
         let request = pb::TransferLeaderRequest { topic, partition, to };
         block_on(until_ok_async("transfer", async || admin.transfer_leader(request.clone()).await));
         cluster.until("it leads", |cluster| cluster.leader_of("work", partition) == leader);
@@ -322,7 +327,8 @@ fn a_slow_shard_delivers_whether_or_not_the_others_have_messages() {
         block_on(async {
             let mut left = BTreeSet::from_iter(work.add_keyed(60).await);
             link.delay(Duration::from_millis(300));
-            let (namespace, queue) = ("work".into(), "idle".into());
+            let namespace = "work".into();
+            let queue = "idle".into();
             let request = pb::DequeueStreamRequest { namespace, queue, lease_ms: 0, credit: 1 };
             let _waits_at_another_queue = work.0.dequeue_stream(request).await.unwrap();
             let mut complete = 0;
@@ -344,7 +350,8 @@ fn a_slow_shard_delivers_whether_or_not_the_others_have_messages() {
             while !left.is_empty() {
                 assert!(work.take(100).await.iter().all(|id| left.remove(id)), "none comes twice");
             }
-            let (namespace, queue) = ("work".into(), "q".into());
+            let namespace = "work".into();
+            let queue = "q".into();
             let request = pb::DequeueRequest { namespace, queue, ..Default::default() };
             let last =
                 until_ok_async("empty", async || work.0.dequeue(request.clone()).await).await;

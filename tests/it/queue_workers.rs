@@ -44,7 +44,8 @@ fn waiting(client: &mut QueueClient<Channel>) -> Option<usize> {
 
 /// Asks for a message once, and tells whether it got one.
 fn dequeue(mut client: QueueClient<Channel>) -> JoinHandle<bool> {
-    let (namespace, queue) = ("work".into(), "q".into());
+    let namespace = "work".into();
+    let queue = "q".into();
     let request = pb::DequeueRequest { namespace, queue, limit: 1, wait_ms: 600_000, lease_ms: 0 };
     runtime().spawn(async move {
         client.dequeue(request).await.is_ok_and(|answer| !answer.get_ref().messages.is_empty())

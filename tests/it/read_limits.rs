@@ -29,12 +29,14 @@ fn admin(node: &TestNode) -> Admin {
 /// Creates a topic, and appends entries of ten batches with one record each.
 fn fill(node: &TestNode, name: &str, settings: &[(&str, &str)]) {
     let values = settings.iter().map(|&(key, value)| (key.into(), value.into())).collect();
-    let (partitions, settings) = (1, Some(pb::TopicSettings { values }));
+    let partitions = 1;
+    let settings = Some(pb::TopicSettings { values });
     let request =
         pb::CreateTopicRequest { name: name.into(), partitions, replication_factor: 1, settings };
     block_on(admin(node).create_topic(request)).unwrap();
     let batch = |number: u64| {
-        let (mut builder, key) = (BatchBuilder::new(), Some(number.to_be_bytes().to_vec().into()));
+        let mut builder = BatchBuilder::new();
+        let key = Some(number.to_be_bytes().to_vec().into());
         let record = Record::of_value(vec![b'x'; RECORD_BYTES], Timestamp(1));
         builder.push(&Record { key, ..record }).unwrap();
         builder.finish().unwrap().into_bytes()
@@ -58,7 +60,8 @@ fn by_grpc(node: &TestNode, request: pb::FetchRequest, message_bytes: usize) -> 
     request.metadata_mut().insert(MESSAGE_BYTES_MAX_KEY, message_bytes.into());
     block_on(async {
         let mut client = LogClient::connect(format!("http://{}", node.rpc_addr())).await.unwrap();
-        let (mut responses, mut all) = (client.fetch(request).await.unwrap().into_inner(), vec![]);
+        let mut responses = client.fetch(request).await.unwrap().into_inner();
+        let mut all = vec![];
         while let Some(one) = responses.message().await.unwrap() {
             let decoded = one.records.iter().map(|record| record.offset);
             all.push(decoded.chain(offsets(&one.batches)).collect());
@@ -85,7 +88,8 @@ fn check(node: &TestNode, name: &str) {
     }
     for format in [pb::FetchFormat::Batches, pb::FetchFormat::Records] {
         for (max_bytes, message_bytes) in [(LIMIT as u32, 1 << 20), (0, LIMIT)] {
-            let (topic, format) = (name.into(), format.into());
+            let topic = name.into();
+            let format = format.into();
             let request = pb::FetchRequest { topic, format, max_bytes, ..Default::default() };
             let responses = by_grpc(node, request, message_bytes);
             assert!(responses.iter().all(|one| one.len() <= 2), "{name}: {responses:?}");

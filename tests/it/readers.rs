@@ -182,7 +182,8 @@ fn deleting_a_topic_ends_all_its_readers() {
         let told = responses.message().await.unwrap_err();
         done(&node, &["topic", "create", "t"], "");
         done(&node, &["produce", "t", "new", "newer"], "");
-        let (position, topic_id) = (Some(At::Offset(first.next_offset)), first.topic_id);
+        let position = Some(At::Offset(first.next_offset));
+        let topic_id = first.topic_id;
         let resume = pb::FetchRequest { position, topic_id, ..fetch };
         (told, client.fetch(resume).await.map(drop).unwrap_err())
     });

@@ -163,8 +163,8 @@ fn a_registry_client_gets_an_empty_object_at_the_root() {
 fn check_names_the_field_and_a_permanent_deletion_forgets_the_schema() {
     let node = TestNode::builder().start();
     fill(&node);
-    let (check, changed) =
-        ("schema check orders-value - --reference Money=money:1", ORDER.replace("long", "int"));
+    let check = "schema check orders-value - --reference Money=money:1";
+    let changed = ORDER.replace("long", "int");
     let (code, _, errors) = typed(&node, check, &changed);
     assert!(code == 1 && errors.contains("field Order.id: long cannot be read as int"), "{errors}");
     assert_eq!(typed(&node, check, "{").0, 64);
@@ -194,7 +194,8 @@ fn printed_audit(node: &TestNode) -> String {
 
 #[test]
 fn an_import_keeps_ids_levels_and_deletions_and_can_be_repeated() {
-    let (old, new) = (TestNode::builder().start(), TestNode::builder().start());
+    let old = TestNode::builder().start();
+    let new = TestNode::builder().start();
     fill(&old);
     printed(&old, "schema add gone -", r#""int""#);
     printed(&old, "schema delete gone", "");

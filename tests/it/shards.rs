@@ -50,7 +50,8 @@ fn of_shards(node: &TestNode, field: &str) -> Value {
 }
 
 fn shard_of(node: &TestNode, path: &str) -> usize {
-    let (tree, path) = (tree(node), node.path(path));
+    let tree = tree(node);
+    let path = node.path(path);
     let mut places = tree["places"].as_array().unwrap().iter();
     places.find(|place| place["path"] == path.as_str()).unwrap()["shard"].as_u64().unwrap() as usize
 }
@@ -158,7 +159,8 @@ fn restarts_of_actors_under_load_from_three_shards_lose_and_reorder_nothing() {
 fn a_hung_shard_stops_only_its_own_partitions_and_connections_until_it_is_replaced() {
     let node = start(|settings| settings.supervision.hang_after = FOR_EVER);
     create_orders(&node);
-    let (_before, others) = (connect_to_each(&node), ["orders/1/raft", "frontends/kafka"]);
+    let _before = connect_to_each(&node);
+    let others = ["orders/1/raft", "frontends/kafka"];
     let generations = others.map(|path| node.generation(path));
     node.on_message("orders/0/raft", "Propose", 1, MessageFault::Delay(FOR_EVER));
     let _held = node.partition("orders", 0).propose_batches(batch(1, 0)).unwrap();

@@ -83,7 +83,8 @@ impl Temporary {
 
     fn start_as(command: &mut Command, tmp: TempDir) -> Self {
         let mut process = Process::spawn(command);
-        let (input, output) = (Some(process.stdin()), BufReader::new(process.stdout()));
+        let input = Some(process.stdin());
+        let output = BufReader::new(process.stdout());
         let mut started = Self { process, input, output, line: Value::Null, tmp };
         started.line = started.next_line();
         started
@@ -157,7 +158,8 @@ fn without_a_pipe_a_signal_ends_it_and_nothing_is_left() {
 #[test]
 fn three_nodes_survive_a_kill_at_once_and_come_back_at_their_addresses() {
     let mut cluster = Temporary::start(&["--nodes=3", "--topic=orders:3"]);
-    let (line, nodes) = (cluster.line.clone(), cluster.line["nodes"].as_array().unwrap().clone());
+    let line = cluster.line.clone();
+    let nodes = cluster.line["nodes"].as_array().unwrap().clone();
     assert_eq!(text(&line["kafka"]).split(',').count(), 3);
     assert_eq!(cluster.ask("kill 1")["nodes"][0]["pid"], Value::Null);
     until("the others store a record", || append(&nodes[1]).0 == 200);

@@ -108,7 +108,8 @@ fn a_node_that_is_to_join_by_the_port_of_clients_ends_and_names_the_right_one() 
 #[test]
 fn a_tilde_is_the_home_directory_in_flags_variables_and_files() {
     let directory = tempfile::tempdir().unwrap();
-    let (home, here) = (directory.path().join("home"), directory.path().join("here"));
+    let home = directory.path().join("home");
+    let here = directory.path().join("here");
     fs::create_dir_all(&home).unwrap();
     fs::create_dir_all(&here).unwrap();
     fs::write(home.join("node.toml"), "data_dir = \"~/by-file\"\n").unwrap();

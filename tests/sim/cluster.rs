@@ -148,7 +148,8 @@ impl Cluster {
     pub fn hold(&self, node: usize) {
         Machine::new(node).kill();
         if let Some(member) = self.members.borrow_mut().get_mut(&node) {
-            (member.process, member.holds) = (None, member.holds + 1);
+            member.process = None;
+member.holds = member.holds + 1;
         }
     }
 
@@ -202,7 +203,8 @@ impl Cluster {
         what: &str,
         mut attempt: impl AsyncFnMut() -> Result<T, String>,
     ) -> T {
-        let (waiting, mut pause) = (Waiting::new(what.into()), RETRY_PAUSE_MIN);
+        let waiting = Waiting::new(what.into());
+        let mut pause = RETRY_PAUSE_MIN;
         loop {
             match timeout(ANSWER_MAX * 2, attempt()).await.unwrap_or(Err("no answer".into())) {
                 Ok(found) => return found,
@@ -311,7 +313,8 @@ impl Cluster {
     /// Waits until every node reports a healthy cluster of just these nodes, in which no replica is missing or moving.
     pub async fn until_whole(&self) -> pb::ClusterStatus {
         let attempt = async || {
-            let (nodes, mut last) = (self.nodes(), pb::ClusterStatus::default());
+            let nodes = self.nodes();
+            let mut last = pb::ClusterStatus::default();
             for &node in &nodes {
                 last = status(node).await?;
                 check_whole(&last, nodes.len()).map_err(|why| format!("n{node}: {why}"))?;

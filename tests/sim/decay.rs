@@ -29,7 +29,8 @@ pub async fn decay_and_repair(
     if segments.is_empty() {
         return;
     }
-    let (file, seed) = (pick(chance, &Vec::from_iter(&segments)).clone(), chance.next_u64());
+    let file = pick(chance, &Vec::from_iter(&segments)).clone();
+    let seed = chance.next_u64();
     story::say(format!("a bit of {} changes", file.display()));
     let _excused = cluster.excuse(node, Excuse::Damage);
     cluster.hold(node);
@@ -54,7 +55,8 @@ fn closed_segments(directory: &Path) -> Vec<PathBuf> {
 
 fn flip_bit(path: &Path, seed: u64) -> std::io::Result<()> {
     let file = std::fs::File::options().read(true).write(true).open(path)?;
-    let (mut byte, at) = ([0], seed % file.metadata()?.len().max(1));
+    let mut byte = [0];
+    let at = seed % file.metadata()?.len().max(1);
     file.read_exact_at(&mut byte, at)?;
     file.write_all_at(&[byte[0] ^ 1], at)?;
     file.sync_all()
@@ -77,7 +79,8 @@ async fn repair(cluster: &Cluster, node: usize, topic: &str) -> Result<(), Strin
 }
 
 async fn check(admin: &mut Admin, node: usize, topic: &str) -> Result<pb::ReplicaCheck, String> {
-    let (topic, node) = (topic.into(), format!("n{node}"));
+    let topic = topic.into();
+    let node = format!("n{node}");
     let mut request = pb::CheckReplicasRequest { topic, partition: Some(0), node, start: true };
     loop {
         let checks = admin.check_replicas(request.clone()).await.map_err(|it| it.to_string())?;

@@ -161,7 +161,8 @@ impl Fault {
     }
 
     async fn hit(&self, cluster: &Cluster, node: usize, chance: &mut Chance) {
-        let (Self { number, kind, lasts, .. }, machine) = (self, Machine::new(node));
+        let Self { number, kind, lasts, .. } = self;
+        let machine = Machine::new(node);
         story::say(format!("fault {number}: {kind:?} at n{node}, for {lasts:?}"));
         story::count("faults", 1);
         match kind {

@@ -34,7 +34,9 @@ pub fn address(node: usize, port: Port) -> SocketAddr {
 
 /// The settings of a new node, which joins through these others.
 pub fn settings(number: usize, common: Settings, others: &[usize]) -> Settings {
-    let (mut settings, name, machine) = (common, format!("n{number}"), Machine::new(number));
+    let mut settings = common;
+    let name = format!("n{number}");
+    let machine = Machine::new(number);
     crate::rights::configure(&name, machine, &mut settings);
     settings.node.name = Some(name);
     settings.data_dir = machine.directory().join("data");

@@ -114,7 +114,8 @@ pub async fn outage(cluster: &Cluster, seed: u32) {
     cluster.create_topic(TOPIC, 1, &[]).await;
     append(cluster, 1, 0, 10).await;
     cluster.until_whole().await;
-    let (nodes, same) = (cluster.nodes(), ALL.get(seed as usize - 1).copied());
+    let nodes = cluster.nodes();
+    let same = ALL.get(seed as usize - 1).copied();
     let spared = (nodes.len() > 1).then(|| crate::plan::pick(chance, &nodes));
     let choices = if spared.is_some() { &ALL[..] } else { &ALL[5..] };
     let mut draw =
@@ -163,7 +164,8 @@ async fn until_paged(running: &[usize], is_idle: bool) {
         if !is_idle && accepts_a_record(running[turn % running.len()]).await {
             accepted = elapsed();
         }
-        let (silence, pages) = (elapsed() - accepted, raised(running, false).await);
+        let silence = elapsed() - accepted;
+        let pages = raised(running, false).await;
         if !pages.is_empty() {
             return story::say(format!("after {silence:?} without a record: {pages:?}"));
         } else if silence >= SILENCE_MAX {

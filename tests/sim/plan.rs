@@ -61,8 +61,8 @@ impl Plan {
         // The cluster promises to survive damage only while it has two other replicas.
         let mut may_decay = shape.nodes >= 3 && !changes_members;
         faults.retain(|it| it.kind != FaultKind::Decay || std::mem::take(&mut may_decay));
-        let (timing, outcast) =
-            (draw_timing(chance), 1 + chance.below(shape.nodes as u64) as usize);
+        let timing = draw_timing(chance);
+        let outcast = 1 + chance.below(shape.nodes as u64) as usize;
         let is_kept = |part: &str| !options.without.iter().any(|dropped| dropped == part);
         faults.retain(|fault| is_kept(&fault.number.to_string()));
         let seeded = workloads.into_iter().map(|kind| (kind, chance.next_u64()));
@@ -103,7 +103,8 @@ fn draw_workloads(chance: &mut Chance, options: &Options) -> (Shape, Vec<&'stati
 impl Shape {
     /// Without TLS or a store.
     pub fn plain(nodes: usize) -> Self {
-        let (segment_bytes, journal_bytes) = (1 << 20, 4 << 20);
+        let segment_bytes = 1 << 20;
+        let journal_bytes = 4 << 20;
         Self {
             nodes,
             shards: 1,
@@ -168,7 +169,8 @@ fn draw_faults(chance: &mut Chance, at_founding: bool, wanted: &[FaultKind]) -> 
     let early = if at_founding && !crashes.is_empty() { chance.below(4) } else { 0 };
     let draw = |number| {
         let is_aimed = !crashes.is_empty() && (number < early || chance.coin());
-        let (steps_max, lasts_max) = (pick(chance, &[6, 20, 60]), pick(chance, &[100, 1500, 6000]));
+        let steps_max = pick(chance, &[6, 20, 60]);
+        let lasts_max = pick(chance, &[100, 1500, 6000]);
         Fault {
             number,
             at: if number < early {
@@ -177,10 +179,11 @@ fn draw_faults(chance: &mut Chance, at_founding: bool, wanted: &[FaultKind]) -> 
                 FIRST_FAULT + up_to(chance, Duration::from_secs(seconds))
             },
             kind: pick(chance, if is_aimed { &crashes } else { &kinds }),
-            aim: is_aimed.then(|| match chance.coin() {
-                true => Aim::AtSyncOrRename(1 + chance.below(steps_max) as u32),
-                false => Aim::AfterRename(1 + chance.below(RENAMES_MAX) as u32),
-            }),
+            aim: is_aimed.then(|| if chance.coin() {
+Aim::AtSyncOrRename(1 + chance.below(steps_max) as u32)
+} else {
+Aim::AfterRename(1 + chance.below(RENAMES_MAX) as u32)
+}),
             lasts: up_to(chance, Duration::from_millis(lasts_max)),
             seed: chance.next_u64(),
         }

@@ -313,7 +313,9 @@ async fn new_topic_beside_a_wrong_address(cluster: &Cluster) {
     while admin.cluster_status(pb::ClusterStatusRequest {}).await.unwrap().nodes.len() < 2 {
         sleep(Duration::from_millis(1)).await;
     }
-    let (name, partitions, replication_factor) = (TOPIC.into(), 1, 3);
+    let name = TOPIC.into();
+    let partitions = 1;
+    let replication_factor = 3;
     let request = pb::CreateTopicRequest { name, partitions, replication_factor, settings: None };
     admin.create_topic(request.clone()).await.unwrap();
     append(cluster, 1, 0, 10).await;
@@ -339,7 +341,8 @@ async fn full_disk_while_founding(cluster: &Cluster, step: u32) {
 
 /// The node must become a member once the disk has room, without an operator.
 async fn full_disk_at_the_first_start(cluster: &Cluster, step: u32) {
-    let (machine, _excused) = (Machine::new(2), cluster.excuse(2, Excuse::Crashes));
+    let machine = Machine::new(2);
+    let _excused = cluster.excuse(2, Excuse::Crashes);
     cluster.add(|_| {});
     machine.pause_at_disk_step(step);
     until_paused(2).await;
@@ -411,7 +414,8 @@ async fn retention_of_an_uncommitted_entry(cluster: &Cluster) {
         pb::TransferLeaderRequest { topic: TOPIC.into(), partition: 0, to: String::new() };
     let mut admin = admin(old).await;
     Machine::new(old).set_disk_delay(Duration::from_millis(100));
-    let (new, mut client) = (3 - old as u32, connect(3 - old, client_options()).await.unwrap());
+    let new = 3 - old as u32;
+    let mut client = connect(3 - old, client_options()).await.unwrap();
     let elected = async {
         while client.describe(TOPIC).await.unwrap().partitions[0]
             .leader
@@ -517,7 +521,8 @@ async fn new_topic_at_a_node_that_is_behind(cluster: &Cluster) {
 
 /// The answers to each kind of request for a topic, by gRPC and by HTTP.
 async fn codes_at_node_3(name: &str) -> ([Code; 6], u16) {
-    let (mut client, target) = (connect(3, client_options()).await.unwrap(), Target::topic(name));
+    let mut client = connect(3, client_options()).await.unwrap();
+    let target = Target::topic(name);
     let (mut sink, mut acks) = client.produce_stream(target.clone(), 1).await.unwrap();
     sink.send(batch(10)).await.unwrap();
     let Some(Answer::Refused { refusal, .. }) = acks.next().await.unwrap() else {

@@ -70,7 +70,8 @@ pub fn command(seed: u64, options: &Options) -> String {
 
 /// Runs one seed, and prints its story.
 fn tell(seed: u64, options: &Options) -> bool {
-    let (mut run, mut options) = (finish(launch(seed, options)), options.clone());
+    let mut run = finish(launch(seed, options));
+    let mut options = options.clone();
     if options.shrink {
         run = shrink(seed, &mut options, run);
     }
@@ -120,7 +121,8 @@ fn difference(seed: u64, options: &Options, first: &SeedOutcome) -> Option<Strin
 }
 
 fn search_for(time: Duration, options: &Options) -> bool {
-    let (start, first) = (Instant::now(), UNIX_EPOCH.elapsed().unwrap().as_secs() * 1000);
+    let start = Instant::now();
+    let first = UNIX_EPOCH.elapsed().unwrap().as_secs() * 1000;
     let totals = search((first..).take_while(|_| start.elapsed() < time), options);
     let has_passed = totals.print();
     let of_workloads = workloads::ALL.iter().flat_map(|kind| kind.counters.iter().copied());
@@ -161,7 +163,9 @@ pub fn on_all_jobs(options: &Options, work: impl Fn(usize) + Sync) {
 }
 
 fn search(seeds: impl Iterator<Item = u64> + Send, options: &Options) -> Totals {
-    let (start, seeds, totals) = (Instant::now(), Mutex::new(seeds), Mutex::new(Totals::default()));
+    let start = Instant::now();
+    let seeds = Mutex::new(seeds);
+    let totals = Mutex::new(Totals::default());
     let is_found = || {
         options.bug.is_some()
             && options.regression.is_none()

@@ -107,7 +107,8 @@ struct NodeLog {
 
 impl NodeLog {
     fn judge(&self, message: &str, fields: &str) {
-        let (excuse, detail) = (self.process.state().excuse, || format!("n{}{fields}", self.node));
+        let excuse = self.process.state().excuse;
+        let detail = || format!("n{}{fields}", self.node);
         match message {
             DIED if fields.contains("panicked") && !fields.contains(INJECTED) => {
                 broken("nothing panics", detail());
@@ -141,7 +142,8 @@ impl slog::Drain for NodeLog {
         }
         // Also a line that is not shown is formatted, so that the heap is the same with any filter.
         unobserved(|| {
-            let (message, mut fields) = (record.msg().to_string(), Fields(String::new()));
+            let message = record.msg().to_string();
+            let mut fields = Fields(String::new());
             record.kv().serialize(record, &mut fields).unwrap();
             values.serialize(record, &mut fields).unwrap();
             if is_shown {

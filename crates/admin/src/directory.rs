@@ -18,10 +18,12 @@ pub async fn register(
     asked: pb::RegisterServiceRequest,
 ) -> Result<pb::RegisterServiceResponse, Refusal> {
     let pb::RegisterServiceRequest { name, address, ttl_ms } = asked;
-    let (name, address) = (parse_service_name(&name)?, parse_service_address(&address)?);
+    let name = parse_service_name(&name)?;
+    let address = parse_service_address(&address)?;
     let ttl = Duration::from_millis(ttl_ms);
     if !TTL.contains(&ttl) {
-        let (least, most) = (TTL.start(), TTL.end());
+        let least = TTL.start();
+        let most = TTL.end();
         let message = format!("{ttl:?} is no time to live: give {least:?} to {most:?}");
         return Err(Refusal::invalid(message));
     }

@@ -29,14 +29,17 @@ pub fn alerts(observer: &dyn ObserveApi) -> pb::AlertsResponse {
     };
     let of_service = |ServiceAlert { condition, since, ended }| {
         let Condition { kind, subject, sentence, advice, .. } = condition;
-        let (kind, since_ms, ended_ms) = (kind.into(), since.0, ended.map(|at| at.0));
+        let kind = kind.into();
+        let since_ms = since.0;
+        let ended_ms = ended.map(|at| at.0);
         pb::Alert { kind, subject, sentence, advice, since_ms, ended_ms, ..Default::default() }
     };
     let mut alerts: Vec<_> = observer.alerts().into_iter().map(alert).collect();
     alerts.extend(observer.service_alerts().into_iter().map(of_service));
     for alert in &mut alerts {
         if let Some(kind) = Kind::named(&alert.kind) {
-            (alert.severity, alert.runbook) = (kind.severity.name().into(), kind.runbook.into());
+            alert.severity = kind.severity.name().into();
+alert.runbook = kind.runbook.into();
         }
     }
     alerts.sort_by_key(|alert| {

@@ -121,7 +121,8 @@ impl Addresses {
             if known.state == NodeState::Removed {
                 members.remove(node);
             } else {
-                let (uuid, rpc_addr) = (known.uuid.clone(), known.rpc_addr.clone());
+                let uuid = known.uuid.clone();
+                let rpc_addr = known.rpc_addr.clone();
                 members.insert(*node, NodeLocation { uuid, rpc_addr, name: known.name.clone() });
             }
         }

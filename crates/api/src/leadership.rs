@@ -195,7 +195,8 @@ impl Leadership {
         let Some(entry) = known.get_mut(&group).filter(led) else {
             return;
         };
-        (entry.leader, entry.led_here) = (None, None);
+        entry.leader = None;
+entry.led_here = None;
         self.set_has_leader(group, false);
         drop(known);
         self.changes.send_modify(|count| *count += 1);
@@ -255,7 +256,8 @@ mod tests {
     fn the_newest_term_wins_and_a_known_leader_is_not_forgotten_within_it() {
         let table = Leadership::default();
         let changes = table.changes();
-        let (one, two) = (ReplicaId::new(NodeId(1), 1), ReplicaId::new(NodeId(2), 2));
+        let one = ReplicaId::new(NodeId(1), 1);
+        let two = ReplicaId::new(NodeId(2), 2);
         table.learn(GroupId::LOG, Term(3), Some(one));
         table.learn(GroupId::LOG, Term(2), Some(two));
         table.learn(GroupId::LOG, Term(3), None);
@@ -287,7 +289,8 @@ mod tests {
 
     #[test]
     fn a_term_that_was_not_written_does_not_hide_the_leader() {
-        let (table, one) = (Leadership::default(), ReplicaId::new(NodeId(1), 1));
+        let table = Leadership::default();
+        let one = ReplicaId::new(NodeId(1), 1);
         table.learn(GroupId::LOG, Term(2), None);
         table.starts_at(GroupId::LOG, Term(1));
         table.learn(GroupId::LOG, Term(1), Some(one));

@@ -149,7 +149,8 @@ impl Reader {
             if status.wait != wait || status.next != next {
                 status.since = now;
             }
-            (status.wait, status.next) = (wait, next);
+            status.wait = wait;
+status.next = next;
         }
     }
 }

@@ -26,7 +26,8 @@ impl Admin {
     pub async fn hold(&mut self) -> Result<Hold, ClientError> {
         let (steps, sent) = mpsc::channel(1);
         let answered = self.grpc.hold(self.client.request(ReceiverStream::new(sent))).await;
-        let (answers, address) = (self.client.unwrap_response(answered)?, self.address().to_owned());
+        let answers = self.client.unwrap_response(answered)?;
+        let address = self.address().to_owned();
         Ok(Hold { address, steps, answers, unanswered: 0 })
     }
 

@@ -183,7 +183,8 @@ impl Chunk {
     /// `from` may also lie inside a batch. The rest of that batch is then re-encoded.
     pub(super) fn starting_at(self, from: Offset) -> Result<Self, ClientError> {
         let broken = |error: BatchError| ClientError::Protocol { what: error.to_string() };
-        let (mut rebuilt, mut dropped) = (Vec::new(), 0);
+        let mut rebuilt = Vec::new();
+        let mut dropped = 0;
         for one in batch::batches(&self.batches) {
             let (header, one) = one.map_err(broken)?;
             if header.base_offset >= from {
@@ -208,7 +209,8 @@ impl Chunk {
 fn rest_of(whole: Bytes, from: Offset) -> Result<Vec<u8>, BatchError> {
     let limits = BatchLimits::STORED;
     let epoch = batch::verify_crc(&whole)?.leader_epoch;
-    let (mut rest, mut builder) = (Vec::new(), BatchBuilder::new().with_limits(limits));
+    let mut rest = Vec::new();
+    let mut builder = BatchBuilder::new().with_limits(limits);
     for one in batch::records(whole, limits) {
         let (offset, record) = one?;
         if offset >= from {

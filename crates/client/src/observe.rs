@@ -79,7 +79,8 @@ impl Observer {
         path: &str,
         reason: &str,
     ) -> Result<pb::CommandResponse, ClientError> {
-        let (path, reason) = (path.into(), reason.into());
+        let path = path.into();
+        let reason = reason.into();
         let request = pb::CommandRequest { action: action.into(), path, reason };
         let answered = self.grpc.command(self.client.request(request)).await;
         self.client.unwrap_response(answered)

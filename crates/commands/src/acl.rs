@@ -200,13 +200,14 @@ pub fn run(args: AclArgs) -> Result<(), Failure> {
         AclCommand::Test(case) => {
             let tested = test(&case)?;
             case.about.shape.print(&tested, format_access_decision)?;
-            match tested.permitted {
-                true => Ok(()),
-                false => Err(Failure::new(
+            if tested.permitted {
+Ok(())
+} else {
+Err(Failure::new(
                     FailureClass::Permission,
                     format!("{} may not {} {}", case.subject, case.action, case.object),
-                )),
-            }
+                ))
+}
         }
         AclCommand::Explain(case) => {
             let tested = test(&case)?;
@@ -232,7 +233,8 @@ fn load(file: &std::path::Path, about: &ClusterCommonArgs) -> Result<(), Failure
 }
 
 fn test(case: &AclTestArgs) -> Result<TestAccessResponse, Failure> {
-    let (subject, action) = (case.subject.clone(), case.action.clone());
+    let subject = case.subject.clone();
+    let action = case.action.clone();
     let request = TestAccessRequest { subject, action, object: case.object.clone() };
     case.about.request_blocking(async |admin| admin.test_access(request).await)
 }

@@ -176,11 +176,13 @@ fn remarks(described: &DescribeResponse) -> String {
             );
         }
         if let Some(known) = &partition.tiering {
-            let (id, bytes) = (partition.id, ByteSize(known.stored_bytes).approximate());
+            let id = partition.id;
+            let bytes = ByteSize(known.stored_bytes).approximate();
             text += &format!("\npartition {id}: {bytes} in the object store; {}\n", known.reason);
         }
         if let Some(known) = &partition.compaction {
-            let (id, bytes) = (partition.id, ByteSize(known.reclaimed_bytes).approximate());
+            let id = partition.id;
+            let bytes = ByteSize(known.reclaimed_bytes).approximate();
             text +=
                 &format!("\npartition {id}: compaction has reclaimed {bytes}; {}\n", known.reason);
         }

@@ -25,7 +25,8 @@ pub fn run(args: &GetserversArgs) -> Result<(), Failure> {
 pub(crate) fn as_text(servers: &[Server]) -> String {
     let line = |server: &Server| {
         let leads = if server.is_leader { " is_leader:true" } else { "" };
-        let (id, addr) = (one_line(&server.id), one_line(&server.rpc_addr));
+        let id = one_line(&server.id);
+        let addr = one_line(&server.rpc_addr);
         format!("\t- id:\"{id}\" rpc_addr:\"{addr}\"{leads}\n")
     };
     format!("servers:\n{}", servers.iter().map(line).collect::<String>())

@@ -82,7 +82,8 @@ pub fn run(args: QuotaArgs) -> Result<(), Failure> {
             about.shape.print(&quota, sentence)
         }
         QuotaCommand::Delete { whose, about } => {
-            let (user, is_default) = (whose.name.unwrap_or_default(), whose.default);
+            let user = whose.name.unwrap_or_default();
+            let is_default = whose.default;
             let text = format!("{} is deleted\n", title(&user, is_default));
             let json = serde_json::json!({ "deleted": user, "is_default": is_default });
             let request = pb::DeleteQuotaRequest { user, is_default };

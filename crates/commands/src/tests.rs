@@ -105,7 +105,9 @@ fn every_refusal_says_what_to_type_next() {
         (Code::Unavailable, 75),
         (Code::Unimplemented, 69),
     ] {
-        let (message, retry_after, leader) = ("no".into(), None, None);
+        let message = "no".into();
+        let retry_after = None;
+        let leader = None;
         let refusal = Refusal { code, message, retry_after, definite: true, leader };
         let failure = admin_failure(ClientError::Refused(refusal));
         assert_eq!(failure.class.code(), class, "{code:?}");

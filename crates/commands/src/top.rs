@@ -158,7 +158,8 @@ mod tests {
 
     #[test]
     fn rates_are_those_between_two_looks_and_the_busiest_comes_first() {
-        let (first, second) = (tree(1000, [10, 10]), tree(3000, [20, 210]));
+        let first = tree(1000, [10, 10]);
+        let second = tree(3000, [20, 210]);
         let text = as_table(&second, Some(&first));
         let rows = rows(&text);
         assert_eq!((rows[0][0], rows[0][1]), ("node/b", "100"), "{text}");

@@ -109,8 +109,10 @@ fn table(listed: &TransactionList, all: bool) -> String {
     let head = ["ID", "STATE", "AGE", "TIMEOUT", "PARTITIONS", "CLIENT"];
     let mut rows = vec![head.map(str::to_owned).to_vec()];
     for one in &listed.transactions {
-        let (id, state) = (one_line(&one.id).into(), one_line(&one.state).into());
-        let (age, timeout) = (time_ms(one.age_ms), time_ms(Some(one.timeout_ms)));
+        let id = one_line(&one.id).into();
+        let state = one_line(&one.state).into();
+        let age = time_ms(one.age_ms);
+        let timeout = time_ms(Some(one.timeout_ms));
         rows.push(vec![id, state, age, timeout, one.partitions.len().to_string(), client(one)]);
     }
     align(&rows) + if listed.more { "… and more\n" } else { "" }

@@ -90,7 +90,8 @@ impl EdgeCache {
     /// Unless the origin fails, its response supersedes the cached one, even if it is not cacheable itself. If it is
     /// uncacheable only because of the request, the cached response is kept; otherwise any client could evict it.
     async fn fetch_from_origin(&self, asked: &CacheRequest) -> Result<(Response<Body>, bool), OriginError> {
-        let (purges, sent) = (self.purge_counter(&asked.url).load(Ordering::SeqCst), self.now());
+        let purges = self.purge_counter(&asked.url).load(Ordering::SeqCst);
+        let sent = self.now();
         let known = self.find(asked).await;
         let mut request = Request::from_parts(asked.head.clone(), full(Bytes::new()));
         if let Some(known) = &known {
@@ -168,7 +169,8 @@ impl EdgeCache {
     /// Buffers a body for the cache. Returns it as a stream instead if it is too large, or if other bodies have used up
     /// the buffer space.
     async fn buffer_body(&self, mut body: Incoming) -> Result<Result<Bytes, Body>, OriginError> {
-        let (mut bytes, mut room) = (Vec::new(), self.room.try_acquire_many(0).ok());
+        let mut bytes = Vec::new();
+        let mut room = self.room.try_acquire_many(0).ok();
         while room.is_some() && bytes.len() as u64 + body.size_hint().lower() <= BODY_BYTES_MAX {
             let frame = tokio::time::timeout(ANSWER_MAX, body.frame()).await;
             let frame = frame.map_err(|_| OriginError::Silent { after: ANSWER_MAX })?;

@@ -105,7 +105,8 @@ impl HttpPreconditions {
             return self.since.is_some() && self.since.as_ref() == answer.get(LAST_MODIFIED);
         };
         let strong = |tag: &str| tag.trim().trim_start_matches("W/").to_owned();
-        let (tags, tag) = (tags.to_str().unwrap_or_default(), answer.get(ETAG));
+        let tags = tags.to_str().unwrap_or_default();
+        let tag = answer.get(ETAG);
         let tag = tag.and_then(|tag| tag.to_str().ok()).map(strong);
         tag.is_some_and(|tag| tags.split(',').any(|one| strong(one) == tag))
     }

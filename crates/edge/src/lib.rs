@@ -142,7 +142,9 @@ impl EdgeCache {
     }
 
     fn listing(&self) -> CacheListing {
-        let (mut entries, mut left_out, now) = (Vec::new(), 0, self.now());
+        let mut entries = Vec::new();
+        let mut left_out = 0;
+        let now = self.now();
         for (url, variants) in self.stored.entries() {
             for stored in variants.all() {
                 if entries.len() == LISTED_MAX {

@@ -47,7 +47,8 @@ impl EdgeCache {
     async fn serve_connection(self: Arc<Self>, admitted: Admitted) {
         let Admitted { stream, peer, drain, slot, .. } = admitted;
         let service = service_fn(move |request| {
-            let (edge, call) = (Arc::clone(&self), slot.call().authorized());
+            let edge = Arc::clone(&self);
+            let call = slot.call().authorized();
             async move {
                 let response = edge.handle_request(request, peer).await;
                 // The connection is in use until the body ends.

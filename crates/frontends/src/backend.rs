@@ -78,8 +78,10 @@ impl Backend {
         drain: &Drain,
     ) -> QueueRouter {
         let links = forward.then(|| self.links.clone());
-        let (quotas, drain) = (self.quotas.clone(), drain.clone());
-        let (tracer, clock) = (Arc::clone(&self.instruments.tracer), Arc::clone(&self.clock));
+        let quotas = self.quotas.clone();
+        let drain = drain.clone();
+        let tracer = Arc::clone(&self.instruments.tracer);
+        let clock = Arc::clone(&self.clock);
         QueueRouter { queue, links, quotas, wait_max, drain, tracer, clock, merging: Arc::default() }
     }
 
@@ -92,8 +94,10 @@ impl Backend {
         drain: &Drain,
         grace: Duration,
     ) -> Listener {
-        let (counters, clock) = (Arc::clone(&self.counters), Arc::clone(&self.clock));
-        let (logger, drain) = (self.logger.clone(), drain.clone());
+        let counters = Arc::clone(&self.counters);
+        let clock = Arc::clone(&self.clock);
+        let logger = self.logger.clone();
+        let drain = drain.clone();
         Listener {
             sockets: vec![socket],
             connections_max,
@@ -114,7 +118,8 @@ impl Backend {
         handshake_max: Duration,
         rotation_grace: Duration,
     ) -> Option<Arc<Secured>> {
-        let (tls, clock) = (self.tls.clone()?, Arc::clone(&self.clock));
+        let tls = self.tls.clone()?;
+        let clock = Arc::clone(&self.clock);
         Some(Arc::new(Secured { tls, alpn, handshake_max, rotation_grace, clock }))
     }
 }

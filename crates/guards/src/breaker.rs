@@ -315,7 +315,8 @@ mod tests {
         let clock = Arc::new(ManualClock::at(Timestamp(0)));
         let options = BreakerOptions { failures_max: 1, ..BreakerOptions::default() };
         let breaker = Breaker::new(options, clock.clone());
-        let (slow, slower) = (breaker.enter().unwrap(), breaker.enter().unwrap());
+        let slow = breaker.enter().unwrap();
+        let slower = breaker.enter().unwrap();
         breaker.enter().unwrap().failed();
         clock.advance(OPEN_FOR);
         let trial = breaker.enter().unwrap();

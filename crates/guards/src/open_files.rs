@@ -67,7 +67,8 @@ impl Drop for OpeningLog<'_> {
 impl OpenFiles {
     /// Creates a budget. `count` queries the operating system; if it returns `None`, nothing is refused.
     pub const fn new(count: fn() -> Option<Usage>) -> Self {
-        let (connections, opening) = (AtomicUsize::new(0), AtomicUsize::new(0));
+        let connections = AtomicUsize::new(0);
+        let opening = AtomicUsize::new(0);
         Self { count, known: Mutex::new(None), connections, opening }
     }
 

@@ -104,7 +104,8 @@ mod tests {
 
     #[tokio::test]
     async fn what_may_pass_is_tried_again_and_what_will_not_is_not() {
-        let (clock, mut chance) = (SystemClock::new(), Chance::new(7));
+        let clock = SystemClock::new();
+        let mut chance = Chance::new(7);
         let mut left = 2;
         let outcome = retry(quick(), &clock, &mut chance, async || {
             left -= 1;
@@ -122,7 +123,9 @@ mod tests {
 
     #[tokio::test]
     async fn dropping_it_ends_the_wait() {
-        let (clock, mut chance, mut calls) = (SystemClock::new(), Chance::new(7), 0);
+        let clock = SystemClock::new();
+        let mut chance = Chance::new(7);
+        let mut calls = 0;
         {
             let policy = RetryPolicy { initial: Duration::from_secs(30), ..RetryPolicy::default() };
             let mut retrying = Box::pin(retry(policy, &clock, &mut chance, async || {

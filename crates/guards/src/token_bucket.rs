@@ -105,8 +105,8 @@ mod tests {
     #[test]
     fn tokens_taken_in_advance_are_paid_off_first() {
         let options = TokenBucketOptions { capacity: 10, refill_per_second: 10 };
-        let (mut bucket, second) =
-            (TokenBucket::new(options, Duration::ZERO), Duration::from_secs(1));
+        let mut bucket = TokenBucket::new(options, Duration::ZERO);
+        let second = Duration::from_secs(1);
         assert_eq!(bucket.wait_for(30, Duration::ZERO), Duration::ZERO, "it is full");
         bucket.take(30, Duration::ZERO);
         assert_eq!(bucket.wait_for(0, Duration::ZERO), 2 * second);

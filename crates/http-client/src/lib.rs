@@ -62,7 +62,8 @@ impl OriginClient {
     /// # Errors
     /// The certificates of CAs cannot be read.
     pub fn new(address: Uri, ca_file: Option<&Path>) -> io::Result<Self> {
-        let (provider, builder) = (ring::default_provider(), HttpsConnectorBuilder::new());
+        let provider = ring::default_provider();
+        let builder = HttpsConnectorBuilder::new();
         let builder = if ca_file.is_none() && address.scheme() == Some(&Scheme::HTTPS) {
             builder.with_provider_and_native_roots(provider)?
         } else {

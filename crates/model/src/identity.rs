@@ -90,8 +90,8 @@ pub fn find_node<'a>(
         let number = digits.parse().ok().filter(|_| is_number).map(NodeId);
         nodes.clone().find(|node| Some(node.id) == number)
     };
-    let (named, numbered) =
-        (nodes.clone().find(|node| node.is_member && node.name == asked), by_number(asked));
+    let named = nodes.clone().find(|node| node.is_member && node.name == asked);
+    let numbered = by_number(asked);
     match (named, numbered) {
         (Some(named), Some(numbered)) if numbered.is_member && named.id != numbered.id => {
             Err(NodeNotFound::Ambiguous {

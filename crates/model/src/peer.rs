@@ -251,14 +251,17 @@ mod tests {
 
     #[test]
     fn a_message_is_shown_by_what_matters_and_never_by_its_payload() {
-        let (from, to) = (ReplicaId::new(NodeId(1), 1), ReplicaId::new(NodeId(2), 4));
+        let from = ReplicaId::new(NodeId(1), 1);
+        let to = ReplicaId::new(NodeId(2), 4);
         let mut message = PeerMessage::new(GroupId::LOG, PeerKind::Append, from, to, Term(5));
         message.entries = vec![PeerEntry {
             term: Term(5),
             index: RaftIndex(8),
             payload: PeerPayload::Data(vec![Bytes::from_static(b"a secret")]),
         }];
-        (message.index, message.log_term, message.commit) = (RaftIndex(7), Term(4), RaftIndex(6));
+        message.index = RaftIndex(7);
+message.log_term = Term(4);
+message.commit = RaftIndex(6);
         let shown = "Append(1/0 n1#1->n2#4 term 5, after 7/4, 1 entries 8B, commit 6)";
         assert_eq!(format!("{message:?}"), shown);
         let vote = PeerMessage::new(GroupId::CONTROLLER, PeerKind::VoteAnswer, to, from, Term(6));

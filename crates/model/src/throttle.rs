@@ -34,7 +34,8 @@ mod tests {
     #[test]
     fn the_first_report_is_due_at_once_and_the_next_after_the_interval() {
         let at = Duration::from_millis;
-        let (mut throttle, every) = (LogThrottle::default(), at(1000));
+        let mut throttle = LogThrottle::default();
+        let every = at(1000);
         assert!(throttle.try_report(at(0), every));
         assert!(!throttle.try_report(at(999), every));
         assert!(throttle.is_due(at(1000), every) && throttle.try_report(at(1000), every));

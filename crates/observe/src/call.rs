@@ -55,8 +55,10 @@ impl FromStr for TraceContext {
             }
             u128::from_str_radix(part, 16).map_err(|_| NotATraceParent)
         };
-        let (version, trace_id) = (hex(2)?, hex(32)?);
-        let (span_id, flags) = (hex(16)? as u64, hex(2)?);
+        let version = hex(2)?;
+        let trace_id = hex(32)?;
+        let span_id = hex(16)? as u64;
+        let flags = hex(2)?;
         let is_over = parts.next().is_none();
         // Later versions may have more parts; the first version has these four.
         if version == 0xff || trace_id == 0 || span_id == 0 || (version == 0 && !is_over) {

@@ -100,7 +100,8 @@ impl InvalidRequestLog {
                 "requests" => entry.unlogged, "reason" => &reason,
                 "untold_of_others" => unlogged.saturating_sub(entry.unlogged));
             entry.last_logged.record_report(now);
-            (entry.unlogged, *unlogged) = (0, 0);
+            entry.unlogged = 0;
+*unlogged = 0;
         }
         entry.invalid.reason = reason;
     }
@@ -144,8 +145,8 @@ mod tests {
     }
 
     fn noted() -> (Arc<InvalidRequestLog>, Arc<ManualClock>, Arc<Warnings>) {
-        let (clock, warnings) =
-            (Arc::new(ManualClock::at(Timestamp(0))), Arc::<Warnings>::default());
+        let clock = Arc::new(ManualClock::at(Timestamp(0)));
+        let warnings = Arc::<Warnings>::default();
         let logger = Logger::root(Arc::clone(&warnings), o!());
         (InvalidRequestLog::new(Arc::clone(&clock) as _, logger), clock, warnings)
     }

@@ -104,7 +104,8 @@ impl fmt::Display for Pattern {
 
 /// Whether one step matches; `*` matches any characters. Linear in time: only the last `*` is retried.
 fn step_matches(pattern: &[u8], name: &[u8]) -> bool {
-    let (mut p, mut n) = (0, 0);
+    let mut p = 0;
+    let mut n = 0;
     let mut star: Option<(usize, usize)> = None;
     while n < name.len() {
         match pattern.get(p) {
@@ -119,7 +120,8 @@ fn step_matches(pattern: &[u8], name: &[u8]) -> bool {
             _ => {
                 let Some((star_at, taken)) = star else { return false };
                 star = Some((star_at, taken + 1));
-                (p, n) = (star_at + 1, taken + 1);
+                p = star_at + 1;
+n = taken + 1;
             }
         }
     }

@@ -323,14 +323,15 @@ impl Recorder {
             else {
                 continue; // the entry was overwritten
             };
-            (packed.answer, packed.answered_ns) =
-                (Some(answer), now_ns.saturating_sub(packed.sent_ns));
+            packed.answer = Some(answer);
+packed.answered_ns = now_ns.saturating_sub(packed.sent_ns);
             let packed = *packed;
             let entry = state.entry(&packed);
             let (_, interest) = state.kind(entry.message, &self.hub, &self.text);
             let (interest, _) = self.hub.apply_sampling(self.hub.admit(interest, now_ns));
             if interest.any() {
-                let (path, shown) = (Arc::clone(&self.text), String::new());
+                let path = Arc::clone(&self.text);
+                let shown = String::new();
                 self.hub.publish(interest, TappedMessage { path, entry, shown });
             }
         }
@@ -382,7 +383,8 @@ impl Recorder {
 
     /// Like [`Recorder::plan`], but only for the `n`-th matching message from now on, counted from 1.
     pub fn plan_nth(&self, message: Option<&str>, fault: MessageFault, n: u32) {
-        let (message, skip) = (message.map(str::to_owned), n.saturating_sub(1));
+        let message = message.map(str::to_owned);
+        let skip = n.saturating_sub(1);
         self.schedule(PlannedFault { message, fault, times: 1, skip });
     }
 
@@ -435,7 +437,8 @@ impl Recorder {
         let Some(packed) = state.ring.get_mut(slot).filter(|packed| packed.id == id) else {
             return;
         };
-        (packed.handled_ns, packed.outcome) = (handled_ns, outcome);
+        packed.handled_ns = handled_ns;
+packed.outcome = outcome;
         if interest.any() {
             // Publish only the handler's outcome, because the response is reported separately.
             let packed = *packed;

@@ -29,7 +29,8 @@ impl MessageRateWindow {
         let passed = now_ns.saturating_sub(self.since_ns);
         if passed >= RATE_WINDOW_NS {
             self.per_second = self.rate(passed);
-            (self.since_ns, self.handled) = (now_ns, 0);
+            self.since_ns = now_ns;
+self.handled = 0;
         }
         self.handled += 1;
     }
@@ -152,7 +153,8 @@ impl RecorderState {
         });
         let kind = &mut self.kinds[known];
         if kind.epoch != epoch {
-            (kind.epoch, kind.interest) = (epoch, hub.interest(path, message));
+            kind.epoch = epoch;
+kind.interest = hub.interest(path, message);
         }
         (known, kind.interest)
     }

@@ -218,7 +218,8 @@ impl Tracer {
         let Some(sink) = &self.sink else { return };
         let epoch_ns = self.epoch_ns();
         let wall = |at: Duration| epoch_ns.saturating_add(nanos(at));
-        let (start_ns, end_ns) = (wall(from), wall(to));
+        let start_ns = wall(from);
+        let end_ns = wall(to);
         sink.submit(SpanRecord {
             name,
             kind,
@@ -237,7 +238,8 @@ impl Tracer {
     /// Follows adjustments of the wall clock while the node runs. Small differences are ignored: they
     /// come from the clock's resolution and would shift the spans of a trace against each other.
     fn epoch_ns(&self) -> u64 {
-        let (known, fresh) = (self.epoch_ns.load(Ordering::Relaxed), epoch_ns(&*self.clock));
+        let known = self.epoch_ns.load(Ordering::Relaxed);
+        let fresh = epoch_ns(&*self.clock);
         if fresh.abs_diff(known) < EPOCH_SLACK_NS {
             return known;
         }
@@ -359,7 +361,8 @@ mod tests {
 
     #[test]
     fn a_span_has_the_wall_time_that_holds_when_it_is_recorded() {
-        let (kept, clock) = (Arc::<RecordedSpans>::default(), Arc::<AdjustableClock>::default());
+        let kept = Arc::<RecordedSpans>::default();
+        let clock = Arc::<AdjustableClock>::default();
         let tracer = Tracer::new(Arc::clone(&kept) as _, 1.0, 7, Arc::clone(&clock) as _);
         let instruments = Instruments { tracer: Arc::new(tracer), ..Instruments::default() };
         clock.by_ms.store(5_000, Ordering::SeqCst);

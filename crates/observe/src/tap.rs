@@ -342,7 +342,8 @@ impl Hub {
     /// interest, and whether the message's `Debug` output is needed. Taps for slow messages
     /// choose later, when the duration is known. No `Debug` output is made for them alone.
     pub(super) fn apply_sampling(&self, interest: TapInterest) -> (TapInterest, bool) {
-        let (mut taps, mut is_shown) = (0, interest.log);
+        let mut taps = 0;
+        let mut is_shown = interest.log;
         if interest.taps != 0 {
             for tap in self.taps.lock().iter().filter(|tap| tap.bit & interest.taps != 0) {
                 if !tap.filter.slower_than.is_zero() {

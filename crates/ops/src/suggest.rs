@@ -28,7 +28,8 @@ mod tests {
     fn case_is_ignored_and_a_dissimilar_or_overlong_text_gets_no_suggestion() {
         assert_eq!(nearest("append", ["Append", "Attach"], 0.75), Some("Append"));
         assert_eq!(nearest("xyz", ["Append", "Attach"], 0.75), None);
-        let (longest, long) = ("x".repeat(256), "x".repeat(257));
+        let longest = "x".repeat(256);
+        let long = "x".repeat(257);
         assert!(nearest(&longest, [&*longest], 0.75).is_some());
         assert_eq!(nearest(&long, [&*longest], 0.75), None, "too long for a guess");
     }

@@ -20,7 +20,9 @@ pub fn imports<E: From<Error>>(
     definition: &SchemaDefinition,
     fetch: &mut dyn FnMut(&SchemaReference) -> Result<SchemaDefinition, E>,
 ) -> Result<Vec<Import>, E> {
-    let (mut found, mut names, mut bytes) = (Vec::new(), BTreeSet::new(), 0);
+    let mut found = Vec::new();
+    let mut names = BTreeSet::new();
+    let mut bytes = 0;
     let mut open = vec![(None, definition.references.clone().into_iter())];
     while let Some((_, references)) = open.last_mut() {
         let Some(reference) = references.next() else {

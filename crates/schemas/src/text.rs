@@ -15,7 +15,8 @@ pub fn value_of(json: &[u8]) -> Result<Value, Error> {
 /// Removes the white space between the tokens of valid JSON. Unlike parsing, this keeps the order of keys and all
 /// digits.
 pub fn compact(json: &str) -> String {
-    let (mut is_quoted, mut is_escaped) = (false, false);
+    let mut is_quoted = false;
+    let mut is_escaped = false;
     let is_kept = |c: &char| {
         is_quoted ^= *c == '"' && !is_escaped;
         is_escaped = is_quoted && *c == '\\' && !is_escaped;

@@ -196,7 +196,8 @@ impl<K: Eq + Hash + for<'a> From<&'a [u8]>> LiveRecords<K> {
         // This is rare: the leader normally rewrites the oldest records before so many outdated entries accumulate.
         if places.len() as u64 > by_key.len() as u64 * LOG_PER_LIVE + 2 * LOG_SLACK {
             places.retain(|place| place.offset != OUTDATED);
-            (*first, *by_key) = (0, HashTable::with_capacity(places.len()));
+            *first = 0;
+*by_key = HashTable::with_capacity(places.len());
             let hash_of = |number: &u32| hasher.hash_one(&places[*number as usize].key);
             for number in 0..places.len() as u32 {
                 by_key.insert_unique(hash_of(&number), number, hash_of);
@@ -215,7 +216,8 @@ impl<K: Eq + Hash + for<'a> From<&'a [u8]>> LiveRecords<K> {
 impl KeyChange {
     /// Returns the record that stores this change.
     pub fn record(&self, at: Timestamp) -> Record {
-        let (key, value) = (Some(self.key.clone().into()), self.value.clone().map(Into::into));
+        let key = Some(self.key.clone().into());
+        let value = self.value.clone().map(Into::into);
         Record { key, value, timestamp: at, headers: Vec::new() }
     }
 }

@@ -277,7 +277,8 @@ impl<S: Service> ServiceReplica<S> {
     }
 
     fn apply_record(&mut self, offset: Offset, record: Record) {
-        let (key, value) = (record.key.unwrap_or_default().0, record.value);
+        let key = record.key.unwrap_or_default().0;
+        let value = record.value;
         self.service.apply(&key, value.as_deref());
         self.live.track_record(offset, &key, value.is_none());
     }
@@ -291,7 +292,8 @@ impl<S: Service> ServiceReplica<S> {
         let mut next = Some(first);
         let mut round = ServiceStep::default();
         loop {
-            let (mut taken, mut bytes) = (0, round.bytes());
+            let mut taken = 0;
+            let mut bytes = round.bytes();
             let mut hints = Vec::new();
             while let Some(request) = next.take() {
                 let is_hint = matches!(request, Request::Hint(..));
@@ -438,7 +440,8 @@ impl<S: Service> ServiceReplica<S> {
     /// which must be more than the round appends, so that the log shrinks.
     async fn add_rewritten_records(&mut self, changes: &mut Vec<KeyChange>, wanted: usize) -> bool {
         let changed: HashSet<Bytes> = changes.iter().map(|change| change.key.clone()).collect();
-        let (mut next, mut left) = (self.live.needed_from(), wanted);
+        let mut next = self.live.needed_from();
+        let mut left = wanted;
         let mut bytes = 0;
         while left > 0 && next < self.live.next() && bytes < MOVED_BYTES_MAX {
             let read = self.partition.read_records(next, left, READ_BYTES_MAX).await;
@@ -446,7 +449,8 @@ impl<S: Service> ServiceReplica<S> {
                 read.inspect_err(|error| self.partition.service_failed(Some(&error.to_string())));
             let Ok(records) = read else { return false };
             let Some((last, _)) = records.last() else { break };
-            (next, left) = (last.next(), left.saturating_sub(records.len()));
+            next = last.next();
+left = left.saturating_sub(records.len());
             for (offset, record) in records {
                 let key = record.key.unwrap_or_default().0;
                 let is_live = self.live.offset_of(&key[..].into()) == Some(offset);

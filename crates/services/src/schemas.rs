@@ -56,8 +56,8 @@ impl Service for SchemaStoreService {
             SchemaStoreRequest::Read => (Vec::new(), SchemaStoreResponse::Snapshot(Arc::clone(&self.0))),
             SchemaStoreRequest::Write(seen, edits) if Arc::ptr_eq(&seen, &self.0) || is_ignored => {
                 drop(seen);
-                let (changes, registry) =
-                    (edits.iter().map(change_of).collect(), Arc::make_mut(&mut self.0));
+                let changes = edits.iter().map(change_of).collect();
+                let registry = Arc::make_mut(&mut self.0);
                 edits.into_iter().for_each(|edit| registry.apply(edit));
                 (changes, SchemaStoreResponse::Written)
             }

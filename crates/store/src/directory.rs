@@ -46,7 +46,8 @@ impl DirectoryBackend {
         &self,
         step: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
     ) -> Result<T, BackendError> {
-        let (root, (done, result)) = (Arc::clone(&self.root), tokio::sync::oneshot::channel());
+        let root = Arc::clone(&self.root);
+        let (done, result) = tokio::sync::oneshot::channel();
         let task = move || drop(done.send(step(&root).map_err(|error| classify_io_error(&root, &error))));
         // The task is boxed so that tokio's generic task code is instantiated only once.
         tokio::task::spawn_blocking(Box::new(task) as Box<dyn FnOnce() + Send>);
@@ -80,7 +81,8 @@ impl Backend for DirectoryBackend {
     }
 
     async fn list(&self, prefix: &str) -> Result<Vec<Object>, BackendError> {
-        let (mut folders, prefix) = (vec![prefix.to_owned()], prefix.to_owned());
+        let mut folders = vec![prefix.to_owned()];
+        let prefix = prefix.to_owned();
         self.run(move |root| {
             let mut objects = Vec::new();
             while let Some(folder) = folders.pop() {
@@ -112,7 +114,8 @@ impl Backend for DirectoryBackend {
     }
 
     async fn copy(&self, from: &str, to: &str) -> Result<(), BackendError> {
-        let (from, to) = (from.to_owned(), to.to_owned());
+        let from = from.to_owned();
+        let to = to.to_owned();
         self.run(move |root| {
             let mut source = File::open(root.join(from))?;
             let mut target = UploadFile::create(root)?;
@@ -142,7 +145,8 @@ impl Writer for FileWriter {
     }
 
     async fn finish(&mut self, part: Vec<Bytes>) -> Result<(), BackendError> {
-        let (file, key) = (self.file.take(), self.key.clone());
+        let file = self.file.take();
+        let key = self.key.clone();
         self.directory.run(move |root| append(root, file, &part)?.publish(root, &key)).await
     }
 }

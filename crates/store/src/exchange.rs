@@ -74,11 +74,13 @@ impl BucketHttpService {
 
 /// Returns the target of a redirect, or `None` if the redirect drops TLS or leaves the server's domain.
 fn redirect_target(from: &Uri, location: &str) -> Option<Uri> {
-    let to: Uri = match location.starts_with('/') {
-        true => format!("{}://{}{location}", from.scheme()?, from.authority()?).parse().ok()?,
-        false => location.parse().ok()?,
-    };
-    let (old, new) = (from.host()?, to.host()?);
+    let to: Uri = if location.starts_with('/') {
+format!("{}://{}{location}", from.scheme()?, from.authority()?).parse().ok()?
+} else {
+location.parse().ok()?
+};
+    let old = from.host()?;
+    let new = to.host()?;
     // `s3.example.com` may redirect to `eu.example.com`, and any host to its subdomains.
     let parent = old.split_once('.').map(|(_, rest)| rest).filter(|rest| rest.contains('.'));
     let domain =
@@ -106,10 +108,11 @@ fn validate_response(request: &HttpRequest, answer: Response<Bytes>) -> Result<R
             // duramen stores no markup, but someone else may have overwritten an object.
             let is_markup = answer.body().trim_ascii_start().starts_with(b"<")
                 || header(&answer, "content-type").is_some_and(|it| it.starts_with("text/html"));
-            let is_object = match is_markup {
-                true => has("x-amz-request-id") && has("last-modified"),
-                false => has("x-amz-request-id") || has("last-modified") || has("etag"),
-            };
+            let is_object = if is_markup {
+has("x-amz-request-id") && has("last-modified")
+} else {
+has("x-amz-request-id") || has("last-modified") || has("etag")
+};
             (is_object || answer.status() == StatusCode::PARTIAL_CONTENT, "the object")
         }
         Method::PUT if request.headers().contains_key("x-amz-copy-source") => (

@@ -91,7 +91,8 @@ fn choose_role_source(
     }
     let file = variables("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE").map(|it| ContainerAuthToken::File(it.into()));
     let text = variables("AWS_CONTAINER_AUTHORIZATION_TOKEN").map(|it| ContainerAuthToken::Text(Secret(it)));
-    let (container, token) = ("the container's credentials endpoint", file.or(text));
+    let container = "the container's credentials endpoint";
+    let token = file.or(text);
     if let Some(path) = url(RELATIVE_URI, "http://169.254.170.2")? {
         return Ok((
             builder.with_config(Key::ContainerCredentialsRelativeUri, path),

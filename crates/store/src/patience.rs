@@ -67,7 +67,8 @@ impl Patience {
     /// Returns a budget of five minutes per request once the store has responded, and of less than 30 seconds until
     /// then. `on_retry` receives a human-readable message at the first retry, and periodically afterwards.
     pub fn long(on_retry: impl Fn(&str) + Send + Sync + 'static) -> Self {
-        let (prompt, on_retry) = (FailFastScope::UntilFirstAnswer, Some(Arc::new(on_retry) as RetryCallback));
+        let prompt = FailFastScope::UntilFirstAnswer;
+        let on_retry = Some(Arc::new(on_retry) as RetryCallback);
         Self { span: COMMAND_SPAN, silence: SILENCE, prompt, on_retry }
     }
 
@@ -200,7 +201,8 @@ mod tests {
             sleep(if is_silent { current_idle_timeout() } else { Duration::ZERO }).await;
             Err(BackendError::new(StoreErrorKind::Unavailable, "slow down"))
         });
-        let (is_ok, seconds) = (outcome.await.is_ok(), begun.elapsed().as_secs());
+        let is_ok = outcome.await.is_ok();
+        let seconds = begun.elapsed().as_secs();
         if is_ok { Ok(seconds) } else { Err(seconds) }
     }
 

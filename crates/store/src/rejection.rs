@@ -32,8 +32,10 @@ const ENCRYPTION: &str =
     "check that the bucket's KMS key is enabled, and that its policy allows this";
 
 pub(crate) fn rejection(answer: &Response<Bytes>) -> BackendError {
-    let (document, status) = (String::from_utf8_lossy(answer.body()), answer.status());
-    let (code, message) = (element(&document, "Code"), element(&document, "Message"));
+    let document = String::from_utf8_lossy(answer.body());
+    let status = answer.status();
+    let code = element(&document, "Code");
+    let message = element(&document, "Message");
     let mut said = format!("the server answered {status}");
     for text in [code, message].into_iter().filter(|text| !text.is_empty()) {
         said.push_str(": ");
@@ -113,12 +115,13 @@ pub(crate) fn is_region(text: &str) -> bool {
 
 fn wrong_region(said: String, answer: &Response<Bytes>, document: &str) -> BackendError {
     let region = header(answer, "x-amz-bucket-region").unwrap_or(element(document, "Region"));
-    let advice = match is_region(region) {
-        true => format!(
+    let advice = if is_region(region) {
+format!(
             "the bucket is in the region {region:.64}; set AWS_REGION={region:.64} or \
             --store-region (for a node: store.region), and an endpoint of that region if you give one"
-        ),
-        false => "the bucket is elsewhere; check its region and the endpoint".into(),
-    };
+        )
+} else {
+"the bucket is elsewhere; check its region and the endpoint".into()
+};
     BackendError::new(StoreErrorKind::Misconfigured, said).with_advice(advice)
 }

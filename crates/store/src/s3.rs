@@ -92,7 +92,8 @@ impl BucketBackend {
         prefix: &str,
         mut options: PaginatedListOptions,
     ) -> Result<(Vec<Object>, Vec<String>), BackendError> {
-        let (mut objects, mut prefixes) = (Vec::new(), Vec::new());
+        let mut objects = Vec::new();
+        let mut prefixes = Vec::new();
         let prefix = Some(prefix).filter(|prefix| !prefix.is_empty());
         for _ in 0..PAGES_MAX {
             let page = || async { Ok(self.plain.list_paginated(prefix, options.clone()).await?) };
@@ -182,7 +183,8 @@ impl Backend for BucketBackend {
     }
 
     async fn copy(&self, from: &str, to: &str) -> Result<(), BackendError> {
-        let (from, to) = (path(from)?, path(to)?);
+        let from = path(from)?;
+        let to = path(to)?;
         self.retries.run(|| async { Ok(self.plain.copy(&from, &to).await?) }).await
     }
 }
@@ -205,7 +207,9 @@ impl Writer for ObjectWriter {
     }
 
     async fn finish(&mut self, part: Vec<Bytes>) -> Result<(), BackendError> {
-        let (bucket, path, content) = (&self.bucket, path(&self.key)?, PutPayload::from_iter(part));
+        let bucket = &self.bucket;
+        let path = path(&self.key)?;
+        let content = PutPayload::from_iter(part);
         let checksum = bucket.sends_checksums.load(Relaxed);
         match bucket.put(&path, &content, checksum).await {
             Err(cause) if cause.kind == StoreErrorKind::ChecksumHeader => {

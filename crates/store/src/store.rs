@@ -112,7 +112,8 @@ impl Store {
 
     /// Reads exactly the given range of an object, at most [`READ_BYTES_MAX`] bytes. An empty range sends no request.
     pub async fn get_range(&self, key: &str, range: Range<u64>) -> Result<Bytes, StoreError> {
-        let (full, wanted) = (self.full_key(key)?, range.end.saturating_sub(range.start));
+        let full = self.full_key(key)?;
+        let wanted = range.end.saturating_sub(range.start);
         let read = match wanted {
             0 => Ok(Bytes::new()),
             1..=READ_BYTES_MAX => self.backend.get(&full, Some(range)).await,

@@ -28,7 +28,8 @@ pub(crate) fn connector(
     ca_file: Option<&Path>,
     needs_tls: bool,
 ) -> io::Result<HttpsConnectorBuilder<WantsSchemes>> {
-    let (provider, builder) = (ring::default_provider(), HttpsConnectorBuilder::new());
+    let provider = ring::default_provider();
+    let builder = HttpsConnectorBuilder::new();
     if ca_file.is_none() && needs_tls {
         return builder.with_provider_and_native_roots(provider);
     }

@@ -130,7 +130,8 @@ async fn collect(server: &str, mut body: Incoming) -> Result<Bytes, BackendError
         0..=READ_BYTES_MAX => Ok(bytes as usize),
         _ => Err(BackendError::too_large()),
     };
-    let (mut bytes, limit) = (Vec::with_capacity(check(body.size_hint().lower())?), current_idle_timeout());
+    let mut bytes = Vec::with_capacity(check(body.size_hint().lower())?);
+    let limit = current_idle_timeout();
     while let Some(frame) = timeout(limit, body.frame()).await.map_err(|_| timeout_error(server))? {
         if let Some(data) = frame.map_err(|error| connection_error(server, &error))?.data_ref() {
             check((bytes.len() + data.len()) as u64)?;

@@ -30,7 +30,8 @@ impl Upload {
                 self.is_broken = true;
                 let written = self.writer.write(mem::take(&mut self.part)).await;
                 written.map_err(|cause| cause.into_store_error(self.name.clone()))?;
-                (self.is_broken, self.buffered_bytes) = (false, 0);
+                self.is_broken = false;
+self.buffered_bytes = 0;
             }
             let piece = bytes.split_to(bytes.len().min(part_bytes - self.buffered_bytes));
             self.buffered_bytes += piece.len();

@@ -39,16 +39,18 @@ pub(crate) fn root(document: &str) -> Option<&str> {
     }
     let (tag, content) = rest.strip_prefix('<')?.split_once('>')?;
     let name = tag.split(|c: char| c.is_whitespace() || c == '/').next()?;
-    let is_whole = match tag.ends_with('/') {
-        true => content.is_empty(),
-        false => content.contains(&format!("</{name}>")),
-    };
+    let is_whole = if tag.ends_with('/') {
+content.is_empty()
+} else {
+content.contains(&format!("</{name}>"))
+};
     is_whole.then_some(name)
 }
 
 /// Returns the document without the `name` elements whose content `keeps` rejects.
 fn retain_elements(mut rest: &str, name: &str, keeps: impl Fn(&str) -> bool) -> Option<String> {
-    let (open, close) = (format!("<{name}>"), format!("</{name}>"));
+    let open = format!("<{name}>");
+    let close = format!("</{name}>");
     let mut kept = String::with_capacity(rest.len());
     while let Some((before, entry)) = rest.split_once(&open) {
         let (entry, after) = entry.split_once(&close)?;

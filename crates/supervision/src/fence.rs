@@ -100,7 +100,8 @@ impl Fence {
             return Err(FenceError::Fenced { generation, current: state.current });
         }
         if state.held > 0 && state.holder != generation {
-            let (holder, waited) = (state.holder, Duration::ZERO);
+            let holder = state.holder;
+            let waited = Duration::ZERO;
             return Err(FenceError::Busy { generation, holder, waited });
         }
         state.holder = generation;
@@ -203,7 +204,8 @@ mod tests {
         let disk = AtomicU64::new(0);
         std::thread::scope(|scope| {
             for generation in 1..=8 {
-                let (fence, disk) = (&fence, &disk);
+                let fence = &fence;
+                let disk = &disk;
                 scope.spawn(move || {
                     let Ok(pass) = fence.advance(generation, LONG) else { return };
                     for _ in 0..2_000 {

@@ -75,7 +75,8 @@ impl InstanceState {
     /// Saves the current statistics, unless they have already been saved.
     pub(super) fn save_final_stats(&self, recorder: &Recorder) {
         self.last.lock().get_or_insert_with(|| {
-            let (reading, in_flight) = (recorder.reading(), self.account.in_flight());
+            let reading = recorder.reading();
+            let in_flight = self.account.in_flight();
             Box::new(FinalInstanceStats { reading, in_flight })
         });
     }
@@ -297,9 +298,11 @@ impl<A: Child> InstanceInit<A> {
                 None
             }
             Ok((addr, actor)) => {
-                let (generation, account) = (exit_guard.generation, Arc::clone(&state.account));
+                let generation = exit_guard.generation;
+                let account = Arc::clone(&state.account);
                 exit_guard.slot.publish(LiveInstance { generation, addr, account, mailbox });
-                let (actor, killed) = (Some(actor), Some(killed));
+                let actor = Some(actor);
+                let killed = Some(killed);
                 Some(Instance { actor, killed, progress, begun: false, exit_guard })
             }
         }
@@ -410,7 +413,8 @@ impl<A: Child> Future for Instance<A> {
             Ok(Poll::Pending) => {
                 if !this.begun {
                     this.begun = true;
-                    let (id, generation) = (this.exit_guard.id, this.exit_guard.generation);
+                    let id = this.exit_guard.id;
+                    let generation = this.exit_guard.generation;
                     this.exit_guard.inbox.send(TreeInput::Started { id, generation });
                 }
                 Poll::Pending

@@ -197,7 +197,8 @@ impl fmt::Debug for Shard {
 fn start(name: &str, threads: Arc<ShardThreadTracker>) -> ArbiterThread {
     let arbiter = Arbiter::new();
     let fence = Arc::new(AtomicBool::new(false));
-    let (mine, name) = (Arc::clone(&fence), name.to_owned());
+    let mine = Arc::clone(&fence);
+    let name = name.to_owned();
     arbiter.spawn_fn(move || {
         name_thread(&name);
         threads.newest.store(system_id().unwrap_or(0), Ordering::Relaxed);

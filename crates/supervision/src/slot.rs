@@ -330,7 +330,8 @@ impl<A: Child> Slot<A> {
 
     /// Makes an instance reachable, unless it has been superseded or abandoned.
     pub(super) fn publish(&self, live: LiveInstance<A>) {
-        let (generation, account) = (live.generation, Arc::clone(&live.account));
+        let generation = live.generation;
+        let account = Arc::clone(&live.account);
         let live = Arc::new(live);
         self.live.rcu(|known| match known {
             Some(known) if known.generation > generation => Some(Arc::clone(known)),

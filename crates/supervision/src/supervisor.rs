@@ -58,7 +58,9 @@ impl Supervisor {
         let (id, slot_state) = shared
             .register(&path, None, Kind::Supervisor, spec.is_one_domain())
             .expect("the first name is free");
-        let (parent, spec, is_vital) = (None, Box::new(spec), false);
+        let parent = None;
+        let spec = Box::new(spec);
+        let is_vital = false;
         let command = Command::AddSupervisor { id, parent, spec, slot_state, is_vital };
         shared.inbox.send(TreeInput::Command(command));
         Self { shared, id, path, adds_vital: false }
@@ -131,9 +133,11 @@ impl Supervisor {
         }
         let slot = Slot::<A>::new(Arc::clone(&slot_state), spec.admission);
         let actor = ActorRef::new(Arc::clone(&slot));
-        let (mailbox_len_max, factory) = (spec.mailbox_len_max, Arc::new(factory));
+        let mailbox_len_max = spec.mailbox_len_max;
+        let factory = Arc::new(factory);
         let runner = TypedRunner { slot, mailbox_len_max, thread, factory };
-        let (spec, runner) = (Box::new(spec), Box::new(runner));
+        let spec = Box::new(spec);
+        let runner = Box::new(runner);
         let is_vital = self.adds_vital;
         let command = Command::AddActor { id, parent, spec, slot_state, runner, is_vital };
         self.shared.inbox.send(TreeInput::Command(command));

@@ -218,7 +218,8 @@ impl TreeHandle {
     pub fn supervisor(&self, path: &ActorPath) -> Result<Supervisor, TreeError> {
         let (id, kind) = self.shared.find(path)?;
         if kind == Kind::Actor {
-            let (path, state) = (path.clone(), "an actor".to_owned());
+            let path = path.clone();
+            let state = "an actor".to_owned();
             return Err(TreeError::NotNow { path, verb: "add a child to", state });
         }
         Ok(Supervisor {

@@ -233,7 +233,8 @@ mod tests {
             let mut reading = WELL;
             for (check, asked) in (1..).zip(&mut asked) {
                 if let WatchdogDecision::Ping(number) = watch.check(reading, watch.interval() * check) {
-                    (reading.answered, reading.polls) = (number, reading.polls + 1);
+                    reading.answered = number;
+reading.polls = reading.polls + 1;
                     *asked += 1;
                 }
             }

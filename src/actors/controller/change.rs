@@ -429,7 +429,8 @@ impl ControlApi for ControllerHandle {
     }
 
     fn change_quota(&self, by: Option<OnBehalf>, change: QuotaChange) -> Answering<Outcome> {
-        let (control, record) = (self.clone(), CatalogueRecord::Quota { change, by });
+        let control = self.clone();
+        let record = CatalogueRecord::Quota { change, by };
         Box::pin(async move { control.change_anywhere(record).await })
     }
 

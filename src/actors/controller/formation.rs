@@ -171,7 +171,8 @@ impl FormationTask {
         let mut backoff = self.options.backoff();
         // After a crash between founding the cluster and saving that, the cluster is already in the catalogue.
         while !self.control.catalogue().is_founded() {
-            let (cluster_id, node) = (self.options.cluster_id.clone(), self.options.me.clone());
+            let cluster_id = self.options.cluster_id.clone();
+            let node = self.options.me.clone();
             match self.control.change(Command::Found { cluster_id, node }).await {
                 Ok(_) | Err(ControlError::Rejected(_)) => {}
                 Err(error) => self.log_waiting(&format!("its own first record ({error})")),

@@ -67,7 +67,8 @@ pub(super) async fn run(
     let mut leaders = control.dependencies().leadership.changes();
     let mut presence = control.dependencies().presence.watch();
     let mut catalogue = control.watch_with_restoring();
-    let (silent, upgrade) = (BTreeMap::new(), UpgradeWait::default());
+    let silent = BTreeMap::new();
+    let upgrade = UpgradeWait::default();
     let mut maintenance = Maintenance {
         control,
         logger,
@@ -120,7 +121,8 @@ impl Maintenance {
         if !self.control.is_leader() {
             self.silent.clear();
             self.upgrade = UpgradeWait::default();
-            (self.desired, self.settled) = (None, None);
+            self.desired = None;
+self.settled = None;
             self.balancer = Balancer::default();
             return;
         }
@@ -362,7 +364,8 @@ mod tests {
     #[test]
     fn a_newer_protocol_waits_for_a_day_so_that_nodes_can_go_back() {
         let after = MaintenanceOptions::default().finish_upgrade_after;
-        let (begun, second) = (Duration::from_secs(7), Duration::from_secs(1));
+        let begun = Duration::from_secs(7);
+        let second = Duration::from_secs(1);
         let mut wait = UpgradeWait::default();
         assert_eq!(wait.due(None, begun, after), None, "nothing newer is spoken by all");
         assert_eq!(wait.due(Some(4), begun, after), None);

@@ -104,8 +104,10 @@ impl Actor for FormationActor {
     type Context = Context<Self>;
 
     fn started(&mut self, context: &mut Self::Context) {
-        let (control, host) = (self.control.clone(), Arc::clone(&self.host));
-        let (clock, logger) = (self.env.clock().clone(), self.env.logger().clone());
+        let control = self.control.clone();
+        let host = Arc::clone(&self.host);
+        let clock = self.env.clock().clone();
+        let logger = self.env.logger().clone();
         let forming = form(control, host, self.options.clone(), clock, logger).into_actor(self);
         context.spawn(forming.map(|error, actor, context: &mut Context<Self>| {
             actor.env.fail(error.to_string(), error.disposition());

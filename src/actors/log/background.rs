@@ -130,7 +130,8 @@ impl BackgroundWorkState {
 
 impl Background {
     pub fn begin(self: &Arc<Self>, work: Work) -> Running {
-        let (busy, now) = (&mut self.0.lock().busy[work as usize], timers::now());
+        let busy = &mut self.0.lock().busy[work as usize];
+        let now = timers::now();
         busy.extend(now, now);
         busy.running += 1;
         Running(Arc::clone(self), work)
@@ -160,7 +161,8 @@ impl Background {
 
 impl Drop for Running {
     fn drop(&mut self) {
-        let (busy, now) = (&mut self.0.0.lock().busy[self.1 as usize], timers::now());
+        let busy = &mut self.0.0.lock().busy[self.1 as usize];
+        let now = timers::now();
         busy.extend(now, now);
         busy.running -= 1;
     }

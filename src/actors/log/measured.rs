@@ -25,7 +25,8 @@ impl FlushMeasurement {
         queued_at: Duration,
     ) -> Self {
         let records = entries.iter().map(|entry| entry.payload.records()).sum();
-        let (since, bytes) = (plan.clock.monotonic(), super::bytes_of(entries));
+        let since = plan.clock.monotonic();
+        let bytes = super::bytes_of(entries);
         Self { since, queued_at, records, bytes, traces }
     }
 
@@ -42,7 +43,8 @@ impl FlushMeasurement {
         outcome: &Result<AppendResult, LogError>,
     ) {
         let Self { since, queued_at, records, bytes, traces } = self;
-        let (metrics, now) = (&plan.metrics, plan.clock.monotonic());
+        let metrics = &plan.metrics;
+        let now = plan.clock.monotonic();
         match outcome {
             Ok(_) if records == 0 => {}
             Ok(_) => {

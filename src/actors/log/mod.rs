@@ -173,7 +173,8 @@ impl LogActor {
     /// Creates the actor, and starts opening the log.
     pub fn new(context: &mut Context<Self>, env: ActorEnv<Self>, plan: Arc<LogPlan>) -> Self {
         let raft = AttachedRaftAddr::default();
-        let (log, is_over) = (env.addr(context), Arc::<AtomicBool>::default());
+        let log = env.addr(context);
+        let is_over = Arc::<AtomicBool>::default();
         let reports = ReportRecipients { log, raft: Arc::clone(&raft), is_over: Arc::clone(&is_over) };
         let config = plan.config();
         let history = HistoryRunner::new(&plan, &config, &env);

@@ -99,7 +99,8 @@ impl OpenLog {
                 }
             }
         }
-        let (pool, at_work) = (Arc::clone(&self.plan.io_pool), self.plan.count_thread());
+        let pool = Arc::clone(&self.plan.io_pool);
+        let at_work = self.plan.count_thread();
         pool.join_round(JournalRoundWaiter { log: self, queue: Arc::clone(queue), at_work });
         Ok(())
     }
@@ -224,7 +225,8 @@ impl OpenLog {
         if queued.always_blocks() {
             slot.may_block();
         }
-        let (recorder, counted) = (Arc::clone(&self.worker.recorder), queued.counted.take());
+        let recorder = Arc::clone(&self.worker.recorder);
+        let counted = queued.counted.take();
         let queued_at = queued.since();
         let (job, _handled) = queued.begin(&recorder);
         match job {

@@ -29,7 +29,8 @@ pub(super) fn start(
     recorder.waits_by(waits);
     waits.set(Wait::Recovery, &*plan.clock);
     let (sender, jobs) = queue::channel(&recorder, &plan, config.durability);
-    let (io_pool, at_work) = (Arc::clone(&plan.io_pool), plan.count_thread());
+    let io_pool = Arc::clone(&plan.io_pool);
+    let at_work = plan.count_thread();
     let worker = Worker { plan, first_config: config, env: env.clone(), reports, recorder };
     let opening = OpenLogTask { at_work, worker, jobs, fence: None, shortage: None };
     if let Err(error) = io_pool.submit(IoTask::Open(Box::new(opening))) {
@@ -76,8 +77,8 @@ impl OpenLogTask {
         }
         let Self { at_work, worker, jobs, mut fence, .. } = self;
         let admitted = files.admit_log(plan.clock.monotonic());
-        let (mut shortage, mut reason) =
-            (admitted.is_none().then_some(ResourceShortage::Files), String::new());
+        let mut shortage = admitted.is_none().then_some(ResourceShortage::Files);
+        let mut reason = String::new();
         if shortage.is_none() {
             worker.run(|| match OpenLog::begin(worker.clone(), &mut fence) {
                 Ok(log) => {
@@ -85,7 +86,8 @@ impl OpenLogTask {
                     Box::new(log).run(&jobs, slot)
                 }
                 Err(stop) if stop.shortage.is_some() => {
-                    (shortage, reason) = (stop.shortage, stop.reason);
+                    shortage = stop.shortage;
+reason = stop.reason;
                     Ok(())
                 }
                 Err(stop) => Err(stop),

@@ -128,7 +128,8 @@ impl IoPool {
     /// # Errors
     /// No thread runs, and none can be started. The task waits for the next attempt.
     pub(super) fn submit(self: &Arc<Self>, task: IoTask) -> io::Result<()> {
-        let (rank, now) = (task.rank(), timers::now());
+        let rank = task.rank();
+        let now = timers::now();
         let mut state = self.state.lock();
         let action = state.submit(rank, task, now);
         self.act(state, action)
@@ -164,11 +165,12 @@ impl IoPool {
                 self.timers.set(at, AlarmTarget::Pool(Arc::downgrade(self)));
             }
             SchedulerAction::Start(counted) => {
-                let (pool, thread) = (Arc::clone(self), std::thread::Builder::new());
+                let pool = Arc::clone(self);
+                let thread = std::thread::Builder::new();
                 if let Err(error) = thread.name("duramen-logs".into()).spawn(|| pool.work(counted))
                 {
-                    let (action, has_thread) =
-                        (state.on_spawn_failed(timers::now()), state.threads() > 0);
+                    let action = state.on_spawn_failed(timers::now());
+                    let has_thread = state.threads() > 0;
                     return self.act(state, action).and(if has_thread {
                         Ok(())
                     } else {
@@ -211,7 +213,8 @@ impl IoPool {
                 let _ = self.act(state, action);
                 return Some(work);
             }
-            let (me, until) = (std::thread::current().id(), now + LINGER);
+            let me = std::thread::current().id();
+            let until = now + LINGER;
             loop {
                 MutexGuard::unlocked(&mut state, || std::thread::park_timeout(until - now));
                 now = timers::now();

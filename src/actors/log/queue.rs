@@ -71,7 +71,8 @@ pub(super) fn channel(
     plan: &LogPlan,
     durability: Durability,
 ) -> (LogJobSender, Arc<LogJobQueue>) {
-    let (io_pool, is_urgent) = (Arc::clone(&plan.io_pool), plan.is_urgent);
+    let io_pool = Arc::clone(&plan.io_pool);
+    let is_urgent = plan.is_urgent;
     let queue = Arc::new(LogJobQueue { state: Mutex::default(), io_pool, is_urgent });
     let mailbox = Mailbox::for_new_incarnation(recorder);
     let mut jobs = LogJobSender { queue: Arc::clone(&queue), mailbox, may_share_syncs: false };

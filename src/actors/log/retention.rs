@@ -71,13 +71,15 @@ impl OpenLog {
         let published = &self.plan.published;
         let committed = published.removable();
         self.log.keep_after(published.committed_index());
-        let (needed_from, deleted) = (published.needed_from(), published.deleted_before());
+        let needed_from = published.needed_from();
+        let deleted = published.deleted_before();
         let mut wanted = self.trim_cold(deleted.max(needed_from).min(committed), removal)?;
         if deleted > self.log.view().start() {
             let released = self.log.release(deleted.min(committed));
             self.unless_fatal(released, "deleted records stay on disk")?;
         }
-        let (start, end) = (self.log.view().start(), self.log.view().next_offset());
+        let start = self.log.view().start();
+        let end = self.log.view().next_offset();
         if needed_from.min(committed) == end && end.0 - start.0 >= UNNEEDED_RECORDS_MIN {
             let closed = self.log.close_segment();
             self.unless_fatal(closed, "records that no service needs stay on disk")?;

@@ -78,7 +78,8 @@ impl JournalRounds {
             let show = || format!("Sync({} logs, {bytes}B)", logs.len());
             recorder.begin(&Stamp::now(&**recorder.clock()), "Sync", load, show)
         });
-        let (began, files) = (timers::now(), journal.files_begun());
+        let began = timers::now();
+        let files = journal.files_begun();
         let due = match duramen_supervision::contain(|| journal.sync()) {
             Ok(due) => due,
             // No log is covered, so each syncs its own segment.

@@ -20,10 +20,12 @@ pub(super) fn recover_producers(
     view: &LogView,
     recovered: &Recovered,
 ) -> Result<RecoveredProducerState, LogWorkerFailure> {
-    let (first, last) = (recovered.first_index, recovered.last_index);
+    let first = recovered.first_index;
+    let last = recovered.last_index;
     let (upto, table) = producers::load_matching(plan.disk.as_ref(), &plan.directory, first, last)?;
     plan.published.transactions().set_saved_end(view.end_of(upto).unwrap_or_default());
-    let (mut behind, mut damage) = (Vec::new(), None);
+    let mut behind = Vec::new();
+    let mut damage = None;
     let mut has_transactions = table.has_transactions();
     let mut next = upto.next();
     while next <= last {

@@ -160,7 +160,8 @@ fn no_task_is_left_without_a_thread_and_no_idle_thread_stays() {
 
 #[test]
 fn votes_of_partitions_do_not_overtake_the_controllers_log() {
-    let (mut pool, now) = (Scheduler::<_, (), ()>::default(), super::timers::now());
+    let mut pool = Scheduler::<_, (), ()>::default();
+    let now = super::timers::now();
     let SchedulerAction::Start(mut thread) = pool.submit(IoTaskPriority::Other, "open", now) else { panic!() };
     let _ = pool.submit(IoTaskPriority::Awaited, "first vote", now);
     let _ = pool.submit(IoTaskPriority::Controller, "controller", now);

@@ -67,7 +67,8 @@ impl Timers {
         let mut state = self.state.lock();
         let mut has_lingered = false;
         while !(state.is_over || has_lingered && state.alarms.is_empty()) {
-            let (now, next) = (now(), state.alarms.keys().next().map(|(at, _)| *at));
+            let now = now();
+            let next = state.alarms.keys().next().map(|(at, _)| *at);
             has_lingered = next.is_none();
             match next {
                 Some(at) if at <= now => {

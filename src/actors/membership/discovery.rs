@@ -27,7 +27,9 @@ pub fn announcement(found: &DiscoveredNode) -> String {
 pub fn parse_announcement(bytes: &[u8], from: SocketAddr) -> Option<DiscoveredNode> {
     let text = std::str::from_utf8(bytes).ok().filter(|text| text.len() < BYTES_MAX)?;
     let mut parts = text.split(' ');
-    let (greeting, address, uuid) = (parts.next()?, parts.next()?, parts.next()?);
+    let greeting = parts.next()?;
+    let address = parts.next()?;
+    let uuid = parts.next()?;
     let gossip_addr: SocketAddr = address.parse().ok()?;
     let is_uuid = (1..=64).contains(&uuid.len()) && uuid.bytes().all(|b| b.is_ascii_graphic());
     let is_sound = greeting == GREETING && is_uuid && parts.next().is_none();

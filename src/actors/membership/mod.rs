@@ -151,7 +151,8 @@ impl MembershipActor {
 
     /// Returns the callback for changes, which coalesces any number of changes into one message.
     fn change_callback(&self, context: &Context<Self>) -> Box<dyn Fn() + Send + Sync> {
-        let (to_me, is_noticed) = (self.env.addr(context), Arc::clone(&self.is_noticed));
+        let to_me = self.env.addr(context);
+        let is_noticed = Arc::clone(&self.is_noticed);
         Box::new(move || {
             if !is_noticed.swap(true, Ordering::AcqRel) {
                 to_me.complete(Noticed);
@@ -175,7 +176,8 @@ impl MembershipActor {
         (new.cluster_id, new.node) =
             mine.or(known).map_or_else(Default::default, |(cluster, number)| (cluster, number.0));
         if heard > new.generation {
-            (new.generation, new.version) = (heard + 1, 0);
+            new.generation = heard + 1;
+new.version = 0;
         }
         let is_news = new != self.own_meta || new.version == 0;
         if is_news {
@@ -188,15 +190,19 @@ impl MembershipActor {
     fn start_gossip(&mut self, context: &mut Context<Self>) {
         self.update_own_metadata();
         self.attempt.is_under_way = true;
-        let (options, uuid) = (Arc::clone(&self.options), self.me.uuid.clone());
-        let (meta, noticed) = (self.own_meta.encode_bounded(), self.change_callback(context));
-        let (clock, logger) = (Arc::clone(self.env.clock()), self.env.logger().clone());
+        let options = Arc::clone(&self.options);
+        let uuid = self.me.uuid.clone();
+        let meta = self.own_meta.encode_bounded();
+        let noticed = self.change_callback(context);
+        let clock = Arc::clone(self.env.clock());
+        let logger = self.env.logger().clone();
         let gate = GossipFilter::new(&options, self.catalogue.clone(), clock, logger);
         let starting = async move { Gossip::start(&options, uuid, gate, meta, noticed).await };
         context.spawn(starting.into_actor(self).map(|started, actor, context| match started {
             Ok(gossip) => actor.on_gossip_started(gossip, context),
             Err(error) => {
-                let (addr, logger) = (actor.options.addr, actor.env.logger());
+                let addr = actor.options.addr;
+                let logger = actor.env.logger();
                 if actor.attempt.failures == 0 {
                     warn!(logger, "cannot gossip, and tries again"; "addr" => %addr,
                         "error" => error, "advice" => "set gossip.addr to an address that is free");
@@ -218,7 +224,8 @@ impl MembershipActor {
         if let Some(group) = self.options.multicast {
             self.discover(group, gossip.addr(), context);
         }
-        let (board, logger) = (self.board.clone(), self.env.logger().clone());
+        let board = self.board.clone();
+        let logger = self.env.logger().clone();
         let watching = duplicates::watch(gossip, board, self.options.pace.look, logger);
         context.spawn(watching.into_actor(self));
         self.poll_members(context);
@@ -256,7 +263,8 @@ impl MembershipActor {
             if let Err(error) = left {
                 debug!(actor.env.logger(), "could not announce leaving"; "error" => error);
             }
-            (actor.ending, actor.gossip) = (LeavePhase::Gone, None);
+            actor.ending = LeavePhase::Gone;
+actor.gossip = None;
             context.stop();
         }));
     }
@@ -266,7 +274,8 @@ impl Actor for MembershipActor {
     type Context = Context<Self>;
 
     fn started(&mut self, context: &mut Self::Context) {
-        let (mut catalogue, noticed) = (self.catalogue.clone(), self.change_callback(context));
+        let mut catalogue = self.catalogue.clone();
+        let noticed = self.change_callback(context);
         let changes = async move {
             while catalogue.changed().await.is_ok() {
                 noticed();

@@ -38,7 +38,8 @@ impl MembershipActor {
             }
         };
         let me = DiscoveredNode { uuid: self.me.uuid.clone(), gossip_addr };
-        let (to_me, is_alone) = (self.env.me().clone(), Arc::clone(&self.is_alone));
+        let to_me = self.env.me().clone();
+        let is_alone = Arc::clone(&self.is_alone);
         let looking = async move {
             let mut every = tokio::time::interval(ANNOUNCE_EVERY);
             let mut buffer = [0; discovery::BYTES_MAX];

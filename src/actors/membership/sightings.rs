@@ -27,7 +27,8 @@ impl MembershipActor {
     }
 
     fn update_presence(&mut self, sightings: Vec<GossipMember>) {
-        let (now, known) = (self.now(), self.board.now());
+        let now = self.now();
+        let known = self.board.now();
         let mut presence = Presence::new();
         let own = self.own_meta.cluster_id.clone();
         for sighting in sightings {

@@ -108,10 +108,12 @@ struct RunningGossipNode {
 }
 
 fn start(plan: GossipNodeSpec) -> RunningGossipNode {
-    let (board, lines) = (PresenceBoard::default(), LoggedMessages::default());
+    let board = PresenceBoard::default();
+    let lines = LoggedMessages::default();
     let (catalogue, watched) = watch::channel(Arc::default());
     let (end, ended) = oneshot::channel();
-    let (board_inside, lines_inside) = (board.clone(), lines.clone());
+    let board_inside = board.clone();
+    let lines_inside = lines.clone();
     let uuid = plan.uuid;
     let life = async move {
         let clock = (plan.clock)();
@@ -278,7 +280,8 @@ async fn a_node_without_the_key_cannot_join() {
     };
     let one = with_key("a", &[], Some(7));
     let join = [one.addr().await];
-    let (other, none) = (with_key("x", &join, Some(8)), with_key("y", &join, None));
+    let other = with_key("x", &join, Some(8));
+    let none = with_key("y", &join, None);
     other.lines.logged("cannot reach a node, and tries again").await;
     none.lines.logged("cannot reach a node, and tries again").await;
     let two = with_key("b", &join, Some(7));
@@ -291,7 +294,8 @@ async fn a_node_without_the_key_cannot_join() {
 
 #[tokio::test]
 async fn a_member_of_the_catalogue_is_looked_for_and_reports_its_number() {
-    let (one, two) = (start(plan("a", &[])), start(plan("b", &[])));
+    let one = start(plan("a", &[]));
+    let two = start(plan("b", &[]));
     let nodes =
         [(NodeId(1), node("a", one.addr().await)), (NodeId(2), node("b", two.addr().await))];
     let catalogue = Catalogue {
@@ -389,7 +393,9 @@ async fn two_nodes_without_an_address_find_each_other_by_multicast() {
         plan.options.multicast = Some(group);
         start(plan)
     };
-    let (one, two, other) = (looking("a"), looking("b"), start(plan("x", &[])));
+    let one = looking("a");
+    let two = looking("b");
+    let other = start(plan("x", &[]));
     one.sees_alive(&["a", "b"]).await;
     two.sees_alive(&["a", "b"]).await;
     other.addr().await;
@@ -406,11 +412,13 @@ async fn news_travels_by_multicast_alone_and_only_to_nodes_with_the_key() {
     }
     let in_group = |uuid, join: &[String], key| {
         let mut plan = plan(uuid, join);
-        (plan.options.multicast_rounds, plan.options.key) = (Some(group), Some([key; 32]));
+        plan.options.multicast_rounds = Some(group);
+plan.options.key = Some([key; 32]);
         start(plan)
     };
     // No node knows the addresses of these two, and they know no addresses themselves.
-    let (listener, stranger) = (in_group("l", &[], 7), in_group("x", &[], 8));
+    let listener = in_group("l", &[], 7);
+    let stranger = in_group("x", &[], 8);
     listener.addr().await;
     stranger.addr().await;
     let one = in_group("a", &[], 7);
@@ -441,7 +449,8 @@ async fn new_nodes_that_see_only_each_other_keep_looking_for_their_cluster() {
 async fn multicast_works(group: SocketAddr) -> Result<(), String> {
     let local: SocketAddr = "127.0.0.1:1".parse().unwrap();
     let open = || discovery::open(group, local).map_err(|error| error.to_string());
-    let (speaks, hears) = (open()?, open()?);
+    let speaks = open()?;
+    let hears = open()?;
     let mut buffer = [0; 16];
     for _ in 0..20 {
         speaks.send_to(b"anybody?", group).await.map_err(|error| error.to_string())?;

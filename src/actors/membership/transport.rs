@@ -116,7 +116,9 @@ async fn forward_streams(
             oldest.abort();
             gate.record_rejection(GossipRefused::Crowded, its);
         }
-        let (gate, answering, go) = (Arc::clone(&gate), Arc::clone(&answering), go.clone());
+        let gate = Arc::clone(&gate);
+        let answering = Arc::clone(&answering);
+        let go = go.clone();
         let one = reading.spawn(async move {
             let mut stream = FilteredStream::new(stream);
             let read = tokio::time::timeout(gate.message_timeout, stream.reader.fill(&gate));
@@ -286,7 +288,8 @@ impl Reader {
         if self.is_filled {
             return Ok(());
         }
-        let (mut bytes, mut buffer) = (BytesMut::new(), vec![0; READ_BYTES]);
+        let mut bytes = BytesMut::new();
+        let mut buffer = vec![0; READ_BYTES];
         let len = loop {
             match gate.frame_len(&bytes)? {
                 Some(len) if bytes.len() >= len => break len,
@@ -299,7 +302,8 @@ impl Reader {
         };
         bytes.truncate(len);
         gate.validate_bytes(&bytes, GossipChannel::Stream).await?;
-        (self.message, self.is_filled) = (bytes.freeze(), true);
+        self.message = bytes.freeze();
+self.is_filled = true;
         Ok(())
     }
 

@@ -177,7 +177,8 @@ fn rebuild(
     records: &[Record],
     limits: BatchLimits,
 ) -> Result<ValidBatches, BatchError> {
-    let (mut records, mut rebuilt) = (records.iter(), Vec::new());
+    let mut records = records.iter();
+    let mut rebuilt = Vec::new();
     for (header, bytes) in batches.batches() {
         let mut builder =
             BatchBuilder::new().with_limits(limits).with_compression(header.compression()?);

@@ -70,11 +70,14 @@ impl PluginProgram {
     /// Fails if the process does not start, or exits by itself.
     pub async fn run(self, mut draining: DrainSignal) -> Result<(), String> {
         let mut child = self.spawn()?;
-        let (group, pid, input) = (ProcessGroup::of(&child), child.id(), child.stdin.take());
+        let group = ProcessGroup::of(&child);
+        let pid = child.id();
+        let input = child.stdin.take();
         let mut output =
             pin!(stream::select(lines(child.stdout.take()), lines(child.stderr.take())));
         let mut late = pin!(sleep(self.start_timeout));
-        let (mut attachment, mut last_line) = (None, None);
+        let mut attachment = None;
+        let mut last_line = None;
         let mut log = |line: String| {
             info!(self.logger, "output"; "line" => &line);
             last_line = Some(line);
@@ -134,7 +137,8 @@ impl PluginProgram {
 
 fn lines(pipe: Option<impl AsyncRead + Unpin>) -> impl Stream<Item = String> {
     stream::unfold(pipe.map(BufReader::new), |reader| async {
-        let (mut reader, mut line) = (reader?, Vec::new());
+        let mut reader = reader?;
+        let mut line = Vec::new();
         let read = (&mut reader).take(LINE_BYTES_MAX).read_until(b'\n', &mut line).await.ok()?;
         (read > 0).then(|| (String::from_utf8_lossy(&line).trim_end().to_owned(), Some(reader)))
     })

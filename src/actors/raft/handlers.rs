@@ -49,17 +49,19 @@ impl RaftActor {
         if self.raft.is_none()
             && let Phase::Unopened { reason } = &*self.plan.published.phase()
         {
-            let (message, retry_after) = (reason.clone(), LOOK_FOR_FILES_AFTER);
+            let message = reason.clone();
+            let retry_after = LOOK_FOR_FILES_AFTER;
             let answers =
                 self.proposals.reject_pending(&ProduceError::Restarting { message, retry_after });
             return self.record_outcomes(answers);
         }
         // Draining the rest of the mailbox first saves no sync when the journal already shares one sync among many
         // partitions.
-        match self.plan.published.shares_syncs() && !self.pump_queued {
-            true => self.pump_now(context),
-            false => self.queue_pump(context),
-        }
+        if self.plan.published.shares_syncs() && !self.pump_queued {
+self.pump_now(context)
+} else {
+self.queue_pump(context)
+}
     }
 }
 

@@ -42,7 +42,8 @@ impl RaftActor {
     /// voters come first. Voters on sick nodes are excluded, and so is this replica while its disk is full.
     fn candidates(&self, lost: NodeId) -> Vec<ReplicaId> {
         let Some(raft) = &self.raft else { return Vec::new() };
-        let (members, wanted) = (raft.membership(), self.plan.wanted.load());
+        let members = raft.membership();
+        let wanted = self.plan.wanted.load();
         let rest = members.voters.iter().filter(|voter| !wanted.contains(voter));
         let may_stand = |one: &&ReplicaId| {
             let is_able = **one != self.plan.me || self.full.is_none();
@@ -56,8 +57,8 @@ impl RaftActor {
     pub(super) fn next_step(&self) -> Option<MembershipReconcileAction> {
         let raft = self.raft.as_ref().filter(|raft| raft.role() == Role::Leader)?;
         // This node's catalogue may be behind, as after a start. A member that it does not know yet is not surplus.
-        let (planned, members) =
-            (self.plan.planned_incarnation.load(Ordering::Acquire), raft.membership());
+        let planned = self.plan.planned_incarnation.load(Ordering::Acquire);
+        let members = raft.membership();
         let is_unknown = |replica: &ReplicaId| replica.incarnation() > planned;
         if self.plan.group != GroupId::CONTROLLER
             && members.voters.iter().chain(&members.learners).any(is_unknown)
@@ -194,7 +195,8 @@ impl actix::Handler<Transfer> for RaftActor {
             }
             return;
         }
-        let (me, last) = (self.plan.me, raft.last());
+        let me = self.plan.me;
+        let last = raft.last();
         let able = |p: &&RaftProgress| p.is_active && !p.is_learner;
         let progress = raft.progress();
         let others = progress.iter().filter(able).filter(|p| p.replica != me);

@@ -269,7 +269,8 @@ impl ProposalBody {
 /// Shows payloads by count, length and checksum. User bytes are never printed.
 impl fmt::Debug for ProposalBody {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (mut bytes, mut crc) = (0, 0);
+        let mut bytes = 0;
+        let mut crc = 0;
         let mut take = |part: &[u8]| {
             bytes += part.len();
             crc = crc32c::crc32c_append(crc, part);

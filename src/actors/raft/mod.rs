@@ -416,16 +416,17 @@ impl RaftActor {
             Some(_) => ProduceError::DiskFull { message: reason.clone() },
             None => ProduceError::TooLarge { message: reason.clone() },
         };
-        let in_flight = match self.is_alone() {
-            true => refused.clone(),
-            false => ProduceError::Unknown {
+        let in_flight = if self.is_alone() {
+refused.clone()
+} else {
+ProduceError::Unknown {
                 message: format!(
                     "the leader could not write its own copy ({reason}); the records \
                     may be stored by the others: send them again with the same producer id, or \
                     read the log's end before"
                 ),
-            },
-        };
+            }
+};
         let answers = self.proposals.fail_in_flight(&in_flight);
         self.record_outcomes(answers);
         self.persisted_entries.clear();

@@ -58,7 +58,9 @@ impl RaftActor {
     /// Publishes the role of this replica, if it has changed.
     pub(super) fn publish_role(&mut self) {
         let Some(raft) = &self.raft else { return };
-        let (role, term, leader) = (raft.role(), raft.term(), raft.leader());
+        let role = raft.role();
+        let term = raft.term();
+        let leader = raft.leader();
         if leader.is_some() {
             self.election_permit = None;
         }
@@ -68,10 +70,11 @@ impl RaftActor {
         if is_same {
             return;
         }
-        let members = match *self.published_role.members == *raft.membership() {
-            true => Arc::clone(&self.published_role.members),
-            false => Arc::new(raft.membership().clone()),
-        };
+        let members = if *self.published_role.members == *raft.membership() {
+Arc::clone(&self.published_role.members)
+} else {
+Arc::new(raft.membership().clone())
+};
         let was_leader = self.published_role.role == Some(Role::Leader);
         if role == Role::Leader && !was_leader {
             self.successor = None;
@@ -86,7 +89,8 @@ impl RaftActor {
         }
         self.published_role =
             PublishedRole { role: Some(role), term, leader, members: Arc::clone(&members) };
-        let (group, me) = (self.plan.group, self.plan.me);
+        let group = self.plan.group;
+        let me = self.plan.me;
         if role == Role::Leader {
             self.plan.leadership.leads_here(group, term, me, Arc::clone(&members));
         } else {

@@ -102,14 +102,16 @@ mod tests {
     #[test]
     fn a_state_is_read_back_and_no_damaged_one_is_accepted() {
         let mut list = ColdList::default();
-        (list.end, list.compacted) = (Offset(9), Offset(9));
+        list.end = Offset(9);
+list.compacted = Offset(9);
         let state =
             |start| encode(&list, &snapshot_state(Offset(start), &ProducerTable::default()));
         assert_eq!(decode(state(9)), Ok((Offset(9), ProducerTable::default(), list.clone())));
         assert!(decode(state(10)).is_err(), "offset 9 would be missing");
         assert!(read_snapshot_state(state(9)).is_err(), "older nodes must not accept it");
         for seed in 0..500 {
-            let (mut chance, mut bytes) = (Chance::new(seed), state(9).to_vec());
+            let mut chance = Chance::new(seed);
+            let mut bytes = state(9).to_vec();
             let at = chance.below(bytes.len() as u64) as usize;
             match chance.below(2) {
                 0 => bytes[at] ^= 1 << chance.below(8),

@@ -33,7 +33,8 @@ impl RaftActor {
         };
         let published = &self.plan.published;
         let table = published.table().filter(|_| self.is_all_committed());
-        let (end, start) = (published.high_watermark(), published.deleted_before());
+        let end = published.high_watermark();
+        let start = published.deleted_before();
         let look_up = |key| table?.look_up(key, end, start);
         let answers = self.proposals.evaluate_conditions(look_up, &self.sequences, raft.term());
         self.record_outcomes(answers);

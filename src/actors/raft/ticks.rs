@@ -33,7 +33,8 @@ impl RaftActor {
             }
             (Some(handle), false) => {
                 context.cancel_future(handle);
-                (self.ticking, self.ticked) = (None, None);
+                self.ticking = None;
+self.ticked = None;
             }
             _ => {}
         }
@@ -152,8 +153,11 @@ impl RaftActor {
         if self.next_step().is_some() {
             return; // a step became possible since the last check, and only ticks execute it
         }
-        let (group, me, term) = (self.plan.group, self.plan.me, raft.term());
-        let (last, commit) = (raft.last(), raft.commit());
+        let group = self.plan.group;
+        let me = self.plan.me;
+        let term = raft.term();
+        let last = raft.last();
+        let commit = raft.commit();
         let messages = others.iter().map(|progress| PeerMessage {
             index: last,
             commit,
@@ -203,7 +207,8 @@ mod tests {
 
     #[test]
     fn a_pause_of_the_thread_counts_as_one_tick_and_a_late_one_as_one() {
-        let (began, tick) = (Instant::now(), Duration::from_millis(50));
+        let began = Instant::now();
+        let tick = Duration::from_millis(50);
         let fired = [0, 50, 100, 600, 600, 600, 601, 650, 720, 750].map(Duration::from_millis);
         let mut last = None;
         let mut counted = Vec::new();

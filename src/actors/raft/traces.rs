@@ -69,14 +69,16 @@ impl ProposalTracer {
         let span = (since, persisted_at);
         self.tracer.internal("append", append, request.span_id, span, attributes, None);
         let attributes = vec![("duramen.entry_base_offset", base.0.into())];
-        let (place, span) = (self.tracer.below(request), (persisted_at, now));
+        let place = self.tracer.below(request);
+        let span = (persisted_at, now);
         self.tracer.internal("commit", place, request.span_id, span, attributes, None);
     }
 
     /// Records that the proposal has failed.
     pub fn record_failure(&self, appending: AppendSpan, reason: &str) {
         let AppendSpan { request, append, since } = appending;
-        let (span, error) = ((since, self.tracer.now()), Some(reason.to_owned().into()));
+        let span = (since, self.tracer.now());
+        let error = Some(reason.to_owned().into());
         self.tracer.internal("append", append, request.span_id, span, Vec::new(), error);
     }
 }

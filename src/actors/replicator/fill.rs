@@ -64,7 +64,8 @@ impl PayloadLoader {
 
     /// Returns the message if it can be sent at once, and otherwise queues it.
     pub fn pass_or_enqueue(&mut self, held: DequeuedMessage) -> Option<DequeuedMessage> {
-        let (group, kind) = (held.outgoing.message.group, held.outgoing.message.kind);
+        let group = held.outgoing.message.group;
+        let kind = held.outgoing.message.kind;
         let waits =
             is_stored(&held) || kind == PeerKind::Append && self.groups.contains_key(&group);
         if !waits {
@@ -82,7 +83,8 @@ impl PayloadLoader {
                 let Some(held) = self.waiting.pop_front() else {
                     return std::future::pending().await;
                 };
-                let (group, counted_bytes) = (held.outgoing.message.group, held.counted_bytes);
+                let group = held.outgoing.message.group;
+                let counted_bytes = held.counted_bytes;
                 if !is_stored(&held) {
                     self.decrement_group(group);
                     return Ok(held);
@@ -92,8 +94,9 @@ impl PayloadLoader {
                 continue;
             };
             let outcome = (&mut reading.task).await;
-            let (group, counted_bytes, is_stale) =
-                (reading.group, reading.counted_bytes, reading.is_stale);
+            let group = reading.group;
+            let counted_bytes = reading.counted_bytes;
+            let is_stale = reading.is_stale;
             self.reading = None;
             if is_stale {
                 continue;
@@ -140,13 +143,15 @@ fn read(log: &LogView, meant: &PeerEntry) -> Result<PeerPayload, String> {
     let stored = log.entry(meant.index).inspect_err(|error| log.damage().note(error));
     let stored = stored.map_err(|error| with_causes(&error))?;
     if stored.term != meant.term {
-        let (index, found) = (meant.index, stored.term);
+        let index = meant.index;
+        let found = stored.term;
         return Err(format!("entry {index} is of term {found} now, not {}", meant.term));
     }
-    Ok(match stored.is_data {
-        true => PeerPayload::Data(vec![stored.payload]),
-        false => PeerPayload::Internal(stored.payload),
-    })
+    Ok(if stored.is_data {
+PeerPayload::Data(vec![stored.payload])
+} else {
+PeerPayload::Internal(stored.payload)
+})
 }
 
 #[cfg(test)]
@@ -155,10 +160,12 @@ mod tests {
     use duramen_model::{NodeId, PeerMessage, RaftIndex, ReplicaId, Term};
 
     fn append_after(index: u64) -> DequeuedMessage {
-        let (one, two) = (ReplicaId::new(NodeId(1), 1), ReplicaId::new(NodeId(2), 2));
+        let one = ReplicaId::new(NodeId(1), 1);
+        let two = ReplicaId::new(NodeId(2), 2);
         let mut message = PeerMessage::new(GroupId::LOG, PeerKind::Append, one, two, Term(1));
         message.index = RaftIndex(index);
-        let (term, index) = (Term(1), RaftIndex(index + 1));
+        let term = Term(1);
+        let index = RaftIndex(index + 1);
         message.entries.push(PeerEntry { term, index, payload: PeerPayload::Stored });
         DequeuedMessage { outgoing: Outgoing { message, log: None }, counted_bytes: 0 }
     }

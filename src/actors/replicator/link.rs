@@ -320,7 +320,9 @@ impl PeerLink {
             }
         }
         frame.messages.reserve(queue.ready.len());
-        let (mut bytes, mut gone, mut gone_bytes) = (0, 0, 0);
+        let mut bytes = 0;
+        let mut gone = 0;
+        let mut gone_bytes = 0;
         while let Some(held) = queue.ready.front() {
             let size = wire_bytes(&held.outgoing.message);
             if !frame.messages.is_empty() && bytes + size > self.parts.options.frame_bytes {
@@ -328,7 +330,8 @@ impl PeerLink {
             }
             let Some(held) = queue.ready.pop_front() else { break };
             queue.ready_bytes = queue.ready_bytes.saturating_sub(size);
-            (gone, gone_bytes) = (gone + 1, gone_bytes + held.counted_bytes);
+            gone = gone + 1;
+gone_bytes = gone_bytes + held.counted_bytes;
             let group = held.outgoing.message.group;
             match message_to_pb(held.outgoing.message) {
                 Ok(message) => {
@@ -343,10 +346,11 @@ impl PeerLink {
         }
         self.outbox.gone(gone, gone_bytes);
         let commits = std::mem::take(&mut queue.commits).into_values();
-        match peer.takes_commits() {
-            true => frame.commits.extend(commits.map(commit_to_pb)),
-            false => frame.messages.extend(commits.flat_map(|it| message_to_pb(it.to_heartbeat()))),
-        }
+        if peer.takes_commits() {
+frame.commits.extend(commits.map(commit_to_pb))
+} else {
+frame.messages.extend(commits.flat_map(|it| message_to_pb(it.to_heartbeat())))
+}
         let has_news = !frame.leads.is_empty() || frame.condition.is_some();
         if frame.messages.is_empty() && frame.commits.is_empty() && !has_news {
             return None;
@@ -384,7 +388,8 @@ impl DropLog {
         if self.last_logged.is_none_or(|last| now.saturating_sub(last) >= LOG_INTERVAL) {
             warn!(link.logger, "messages to a peer are dropped"; "messages" => self.unlogged,
                 "group" => %group, "last" => reason);
-            (self.last_logged, self.unlogged) = (Some(now), 0);
+            self.last_logged = Some(now);
+self.unlogged = 0;
         }
     }
 }

@@ -206,7 +206,8 @@ impl Handler<ConnectionLost> for ReplicatorActor {
 
     fn handle(&mut self, message: ConnectionLost, _: &mut Self::Context) {
         let ConnectionLost { address, reason } = message;
-        let (logger, peer) = (self.env.logger(), self.peer);
+        let logger = self.env.logger();
+        let peer = self.peer;
         let name = self.parts.addresses.name_of(peer);
         if self.lost.as_ref() == Some(&reason) {
             debug!(logger, "no connection to a peer"; "peer" => %peer, "peer_name" => name,
@@ -236,7 +237,8 @@ mod tests {
     fn an_election_can_be_read_from_the_tapped_messages() {
         let outbox = Outbox::new(ReplicatorOptions::default().outbox);
         outbox.open();
-        let (one, two) = (ReplicaId::new(NodeId(1), 1), ReplicaId::new(NodeId(2), 4));
+        let one = ReplicaId::new(NodeId(1), 1);
+        let two = ReplicaId::new(NodeId(2), 4);
         let vote = PeerMessage::new(GroupId::LOG, PeerKind::Vote, one, two, Term(5));
         let carry = |count| {
             let outgoing = || Outgoing { message: vote.clone(), log: None };

@@ -133,10 +133,11 @@ impl Outbox {
             });
         }
         let is_admitted = waiting.open && fits(waiting.load);
-        match is_admitted {
-            true => waiting.load = waiting.load.plus(wanted),
-            false => self.counters.dropped.add(wanted.messages as u64),
-        }
+        if is_admitted {
+waiting.load = waiting.load.plus(wanted);
+} else {
+self.counters.dropped.add(wanted.messages as u64)
+}
         is_admitted
     }
 
@@ -276,7 +277,8 @@ mod tests {
     use duramen_model::{RaftIndex, ReplicaId, Term};
 
     fn message(kind: PeerKind, bytes: usize) -> Outgoing {
-        let (from, to) = (ReplicaId::FIRST, ReplicaId::new(NodeId(2), 2));
+        let from = ReplicaId::FIRST;
+        let to = ReplicaId::new(NodeId(2), 2);
         let mut message = PeerMessage::new(GroupId::LOG, kind, from, to, Term(1));
         if bytes > 0 {
             let payload = PeerPayload::Data(vec![vec![7; bytes].into()]);

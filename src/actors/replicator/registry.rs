@@ -128,7 +128,8 @@ impl Peers {
         thread: &ActorThread,
         parts: &PeersParts,
     ) -> Result<(), TreeError> {
-        let (outbox, parts) = (Outbox::new(parts.options.outbox), Arc::new(parts.clone()));
+        let outbox = Outbox::new(parts.options.outbox);
+        let parts = Arc::new(parts.clone());
         let spec = spec().named(node.label());
         let to_actor = Arc::clone(&outbox);
         let actor = above.try_child(spec, thread.clone(), move |_, env| {

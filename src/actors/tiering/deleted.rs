@@ -65,7 +65,8 @@ async fn sweep(
         if is_live || number > catalogue.last_topic {
             continue;
         }
-        let (topic, marks) = (format!("{cluster}/{number}"), format!("{cluster}/{number}/deleted"));
+        let topic = format!("{cluster}/{number}");
+        let marks = format!("{cluster}/{number}/deleted");
         let marked = request(REQUEST_MAX, Box::pin(store.list(&marks))).await?;
         let since = marked.iter().filter_map(|mark| last_number::<i64>(&mark.key)).max();
         if since.is_some_and(|since| now.0.saturating_sub(since) < KEPT_MS) {

@@ -89,10 +89,11 @@ impl TieringContext {
     }
 
     async fn fetch_index(&self, key: &str, object: TieredObject) -> Result<ColdIndex, ObjectLoadError> {
-        let header = match object.bytes < ColdIndex::HEADER.end {
-            true => Bytes::new(),
-            false => self.fetch_range(key, ColdIndex::HEADER).await?,
-        };
+        let header = if object.bytes < ColdIndex::HEADER.end {
+Bytes::new()
+} else {
+self.fetch_range(key, ColdIndex::HEADER).await?
+};
         let (file, table) = ColdIndex::header(key, &header, object.bytes)?;
         if TieredObject::of(&file) != Some(object) {
             return Err(ObjectLoadError::Damage(format!("the object {key} has the content of another")));

@@ -50,10 +50,11 @@ impl TieringContext {
             None => self.write_marker(cluster).await?,
         };
         let marker = StoreIdentityMarker::new(cluster, &id);
-        match request(REQUEST_MAX, Box::pin(marker.is_in(&self.store))).await? {
-            true => Ok(()),
-            false => Err(marker.missing_marker_message(&self.store)),
-        }
+        if request(REQUEST_MAX, Box::pin(marker.is_in(&self.store))).await? {
+Ok(())
+} else {
+Err(marker.missing_marker_message(&self.store))
+}
     }
 
     /// Checks the store at startup and when an upgrade finishes, even if no topic needs it yet.
@@ -143,7 +144,8 @@ impl TieringContext {
             while !is_open() && replica.state().0 == PartitionState::Recovering {
                 sleep(LOOK_INTERVAL).await;
             }
-            let (state, deleted) = (published.history().state(), published.deleted_before());
+            let state = published.history().state();
+            let deleted = published.deleted_before();
             let known = state.tier().zip(published.local());
             if known.is_some_and(|(state, local)| state.expects_objects(local.start(), deleted)) {
                 let listed = list_objects(&self.store, cluster, tier.group);

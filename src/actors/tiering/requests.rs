@@ -138,8 +138,9 @@ impl StoreRequestExecutor<'_> {
         // Take this before reading the log, so that it has the outcome of all transactions below its stable offset.
         let aborted = self.published.settled().aborted;
         let Some(local) = self.published.local() else { return Ok(ObjectStoreResponse::Unanswered) };
-        let (end, bytes_max, now) =
-            (offsets.end, self.tier.config.load().object_bytes_max(), self.node.clock.wall());
+        let end = offsets.end;
+        let bytes_max = self.tier.config.load().object_bytes_max();
+        let now = self.node.clock.wall();
         let made = blocking(move || local.object(offsets, &aborted, bytes_max, now)).await;
         let made = made.map_err(|error| {
             self.published.damage().note(&error);

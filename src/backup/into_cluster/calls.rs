@@ -127,7 +127,8 @@ impl<'t> RestoreConnections<'t> {
                 Ok((node, state)) => {
                     let new = state.rpc_addrs.iter().filter(|it| !self.addresses.contains(it));
                     self.addresses.extend(new.cloned().collect::<Vec<_>>());
-                    (self.asked, self.has_answered) = (Some(node), true);
+                    self.asked = Some(node);
+self.has_answered = true;
                     return Ok(state);
                 }
                 Err(BackupError::Node(error @ ClientError::Unavailable { .. })) => {

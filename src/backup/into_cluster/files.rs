@@ -60,10 +60,13 @@ async fn upload(
     of: &Partition,
     file: &StoredFile,
 ) -> Result<(), BackupError> {
-    let (mut rest, mut position) = (load(run.store, of, file).await?, 0);
+    let mut rest = load(run.store, of, file).await?;
+    let mut position = 0;
     while !rest.is_empty() {
         let part = rest.split_to(PART_BYTES.min(rest.len()));
-        let (partition, file, is_last) = (of.partition, file.name.clone(), rest.is_empty());
+        let partition = of.partition;
+        let file = file.name.clone();
+        let is_last = rest.is_empty();
         let request = pb::UploadPartRequest { topic_id, partition, file, position, part, is_last };
         position += request.part.len() as u64;
         node.call(async |mut it| it.upload_part(request).await).await?;

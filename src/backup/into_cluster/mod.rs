@@ -127,18 +127,22 @@ pub async fn restore_into_cluster(
     if let Some(fault) = check(store, &needed, VerifyDepth::Sizes, &mut |_| {}).await?.pop() {
         return Err(fault);
     }
-    let positions = match target.has_positions {
-        true => OffsetsToRestore::read(store, manifest, &catalogue, &wanted).await?,
-        false => OffsetsToRestore::of(std::iter::empty(), &wanted),
-    };
+    let positions = if target.has_positions {
+OffsetsToRestore::read(store, manifest, &catalogue, &wanted).await?
+} else {
+OffsetsToRestore::of(std::iter::empty(), &wanted)
+};
     let schemas = if target.has_schemas {
         BackupSchemas::read(store, manifest, &catalogue).await?
     } else {
         None
     };
-    let (nodes, backup, advanced_at) =
-        (RestoreConnections::new(target), &*manifest.name, Cell::new(Instant::now()));
-    let (ids, failed_rounds, has_begun) = (Vec::new(), 0, false);
+    let nodes = RestoreConnections::new(target);
+    let backup = &*manifest.name;
+    let advanced_at = Cell::new(Instant::now());
+    let ids = Vec::new();
+    let failed_rounds = 0;
+    let has_begun = false;
     let mut run = ClusterRestoreRun {
         store,
         meter,
@@ -167,7 +171,8 @@ pub async fn restore_into_cluster(
             groups: *groups,
         }
     });
-    let (topics, OffsetsToRestore { lowered, omitted, .. }) = (topics.collect(), run.positions);
+    let topics = topics.collect();
+    let OffsetsToRestore { lowered, omitted, .. } = run.positions;
     let schemas = run.restored_schemas;
     Ok(RestoredTopics { topics, lowered_positions: lowered, omitted_groups: omitted, schemas })
 }
@@ -197,8 +202,8 @@ impl<'m> TopicToRestore<'m> {
     }
 
     fn begin_request(&self, backup: &str, target: &ClusterTarget) -> pb::BeginRestoreRequest {
-        let (mut settings, mut origin) =
-            (self.old.settings.clone(), format!("--backup {backup} --topic {}", self.from));
+        let mut settings = self.old.settings.clone();
+        let mut origin = format!("--backup {backup} --topic {}", self.from);
         if target.ends_retention {
             settings.end_retention();
             origin += " --no-retention";
@@ -291,7 +296,8 @@ impl ClusterRestoreRun<'_> {
     /// Starts restoring the topics that have not been started, unless one of the names is taken. Schemas are restored
     /// first, so a topic that has been started always has its schemas.
     async fn begin(&mut self, found: &[Option<&pb::RestoringTopic>]) -> Result<(), BackupError> {
-        let (mut beginnings, mut taken) = (Vec::new(), Vec::new());
+        let mut beginnings = Vec::new();
+        let mut taken = Vec::new();
         for (wanted, found) in self.wanted.iter().zip(found) {
             let beginning = wanted.begin_request(self.backup, self.target);
             match found {
@@ -345,7 +351,8 @@ impl ClusterRestoreRun<'_> {
             }
         });
         // A node that fails does not hold up the partitions of the others.
-        let (mut fills, mut outcome) = (fills.buffer_unordered(COPIES_MAX), Ok(()));
+        let mut fills = fills.buffer_unordered(COPIES_MAX);
+        let mut outcome = Ok(());
         while let Some(filled) = fills.next().await {
             match filled {
                 Err(error @ BackupError::Interrupted { .. }) => outcome = Err(error),

@@ -48,7 +48,8 @@ impl OffsetsToRestore {
             (is_its && (stored.at.partition as usize) < wanted[at].partitions.len()).then_some(at)
         };
         let of_groups = catalogue.topics.values().filter(|topic| topic.internal() == Some(SERVICE));
-        let (mut newest, mut settings) = (BTreeMap::new(), BTreeMap::new());
+        let mut newest = BTreeMap::new();
+        let mut settings = BTreeMap::new();
         for partition in of_groups.flat_map(|topic| partitions_of(manifest, topic)) {
             for file in &partition.files {
                 let visit = |record: Record| {
@@ -81,11 +82,12 @@ impl OffsetsToRestore {
         let mut all = Self { groups: vec![0; wanted.len()], ..Self::default() };
         let mut by_group = BTreeMap::<_, Vec<_>>::new();
         for (place, StoredGroupOffset { group, is_share, at, position, .. }) in found {
-            let (partition, end) =
-                (at.partition, wanted[place].partitions[at.partition as usize].end.0);
+            let partition = at.partition;
+            let end = wanted[place].partitions[at.partition as usize].end.0;
             let offset = position.offset.min(end.cast_signed());
             if offset < position.offset {
-                let (group, topic) = (group.clone(), wanted[place].name.clone());
+                let group = group.clone();
+                let topic = wanted[place].name.clone();
                 all.lowered.push(LoweredPosition {
                     group,
                     topic,
@@ -100,7 +102,8 @@ impl OffsetsToRestore {
         for ((group, is_share_group, place), positions) in by_group {
             all.groups[place] += 1;
             all.left.extend(positions.chunks(POSITIONS_MAX).map(|some| {
-                let (group, positions) = (group.clone(), some.to_vec());
+                let group = group.clone();
+                let positions = some.to_vec();
                 (
                     place,
                     pb::RestorePositionsRequest {

@@ -85,10 +85,11 @@ fn cluster_id_in(answer: &MetadataResponse) -> String {
 }
 
 fn addresses_in(answer: &MetadataResponse) -> BTreeMap<i32, String> {
-    let all = answer.brokers.iter().map(|it| match it.host.contains(':') {
-        true => (it.node_id.0, format!("[{}]:{}", &*it.host, it.port)),
-        false => (it.node_id.0, format!("{}:{}", &*it.host, it.port)),
-    });
+    let all = answer.brokers.iter().map(|it| if it.host.contains(':') {
+(it.node_id.0, format!("[{}]:{}", &*it.host, it.port))
+} else {
+(it.node_id.0, format!("{}:{}", &*it.host, it.port))
+});
     all.collect()
 }
 
@@ -251,7 +252,8 @@ impl<'s> SourceBrokers<'s> {
     /// Fetches the metadata of these topics, or of all topics, from any reachable broker.
     async fn metadata(&self, topics: Option<&[&str]>) -> Result<MetadataResponse, KafkaError> {
         let request = metadata_request(topics);
-        let (addresses, mut failure) = (self.addresses.borrow().clone(), None);
+        let addresses = self.addresses.borrow().clone();
+        let mut failure = None;
         for address in addresses {
             match self.send_request(&address, 4..=12, &request).await {
                 Ok(answer)

@@ -104,7 +104,8 @@ impl<'s> KafkaCopyLayout<'s> {
         let mut last = known.last_key_value().map_or(GROUPS, |(id, _)| *id);
         let known: BTreeMap<_, _> =
             known.into_iter().map(|(id, identity)| (identity, id)).collect();
-        let (all, mut topics) = (Vec::from_iter(&survey.topics), Vec::new());
+        let all = Vec::from_iter(&survey.topics);
+        let mut topics = Vec::new();
         let mut left_out = BTreeMap::<String, Vec<&str>>::new();
         for some in all.chunks(TOPICS_MAX) {
             let described = brokers.with_retries(async || settings(brokers, some).await).await?;
@@ -158,8 +159,8 @@ impl<'s> KafkaCopyLayout<'s> {
             let (start, end, stable, files) = Default::default();
             Partition { topic, partition, start, end, stable, cut_id: 0, files }
         };
-        let (now, mut records) =
-            (Timestamp(now_ms()), vec![Vec::new(); groups::PARTITIONS as usize]);
+        let now = Timestamp(now_ms());
+        let mut records = vec![Vec::new(); groups::PARTITIONS as usize];
         for ((group, at), position) in &survey.positions {
             let topic = self.catalogue.topics.get(&at.topic).map(|topic| topic.id);
             let stored = StoredGroupOffset {
@@ -174,8 +175,8 @@ impl<'s> KafkaCopyLayout<'s> {
         }
         let mut partitions = Vec::new();
         for (number, records) in (0..).zip(records) {
-            let (mut writer, mut builder) =
-                (Writer::new(to, empty(GROUPS, number)), BatchBuilder::new());
+            let mut writer = Writer::new(to, empty(GROUPS, number));
+            let mut builder = BatchBuilder::new();
             writer.extend_to(Offset(records.len() as u64));
             for (first, some) in (0..).step_by(POSITIONS_MAX).zip(records.chunks(POSITIONS_MAX)) {
                 some.iter().try_for_each(|record| builder.push(record)).map_err(failed)?;
@@ -265,8 +266,9 @@ fn catalogue(
         catalogue.apply(&command).map_err(|no| no.message)?;
     }
     for topic in topics {
-        let (name, settings, partitions) =
-            (topic.name.clone(), topic.settings.clone(), topic.source.leaders.len() as u32);
+        let name = topic.name.clone();
+        let settings = topic.settings.clone();
+        let partitions = topic.source.leaders.len() as u32;
         let replication_factor = (topic.source.replicas as u32).clamp(1, REPLICATION_MAX);
         let command = if topic.id == FIRST {
             Command::AlterTopic {

@@ -53,7 +53,8 @@ pub(crate) fn extract_committed(
             found.next = wanted.end;
             break;
         }
-        let (one, end) = (records.split_to(header.length_bytes), header.next_offset());
+        let one = records.split_to(header.length_bytes);
+        let end = header.next_offset();
         let at = |error| (header.base_offset, error);
         while let Some((_, producer)) =
             aborted.pop_if(|(first, _)| i128::from(*first) < i128::from(end.0))

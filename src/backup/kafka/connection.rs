@@ -158,10 +158,11 @@ impl Connection {
         let answer = self.send_request(&request, version, GREETING_BYTES_MAX).await?;
         if answer.error_code != 0 {
             let offered: Vec<&str> = answer.mechanisms.iter().map(|it| &**it).collect();
-            let why = match offered.is_empty() {
-                true => "has no SASL on this listener".into(),
-                false => format!("offers {}, and not {mechanism}", offered.join(", ")),
-            };
+            let why = if offered.is_empty() {
+"has no SASL on this listener".into()
+} else {
+format!("offers {}, and not {mechanism}", offered.join(", "))
+};
             let reason = format!("the broker at {} {why}", self.address);
             return Err(KafkaFault::Misconfigured.with_reason(reason));
         }

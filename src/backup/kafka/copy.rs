@@ -134,14 +134,17 @@ impl<'c> Copier<'c> {
         Range { start, mut end }: Range<Offset>,
         files: Vec<StoredFile>,
     ) -> Result<Result<Partition, Offset>, BackupError> {
-        let (mut next, began) = (files.last().map_or(start, |last| last.end), Instant::now());
-        let (topic, partition, cut_id) = (self.topic.id, self.number as u32, self.topic.identity);
+        let mut next = files.last().map_or(start, |last| last.end);
+        let began = Instant::now();
+        let topic = self.topic.id;
+        let partition = self.number as u32;
+        let cut_id = self.topic.identity;
         let mut writer = Writer::new(
             self.to,
             Partition { topic, partition, start, end, stable: end, cut_id, files },
         );
-        let (mut records, mut extensions) =
-            (0, self.topic.tombstones_kept.map_or(0, |_| EXTENSIONS_MAX));
+        let mut records = 0;
+        let mut extensions = self.topic.tombstones_kept.map_or(0, |_| EXTENSIONS_MAX);
         while next < end {
             let (found, stable) = match self.reader.read(next..end, FetchAmount::Bulk).await? {
                 FetchOutcome::Batches(found, stable) => (found, stable),
@@ -151,11 +154,14 @@ impl<'c> Copier<'c> {
                 found.next.0 - next.0,
                 found.batches.iter().map(|it| it.len() as u64).sum(),
             );
-            (next, end, records) = (found.next, end.max(found.next), records + found.records);
+            next = found.next;
+end = end.max(found.next);
+records = records + found.records;
             // The log cleaner may have removed a record in favour of a newer one beyond the end. Extend the copy, or
             // that key would be missing.
             if next == end && stable > end && extensions > 0 {
-                (end, extensions) = (stable, extensions - 1);
+                end = stable;
+extensions = extensions - 1;
             }
             writer.extend_to(end);
             for batch in found.batches {

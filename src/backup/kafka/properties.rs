@@ -16,7 +16,8 @@ pub(crate) fn parse(bytes: &[u8]) -> Result<Properties, String> {
     }
     let latin = |_| bytes.iter().copied().map(char::from).collect();
     let text = std::str::from_utf8(&bytes).map_or_else(latin, str::to_owned);
-    let (mut lines, mut properties) = (lines_of(&text).zip(1..), Properties::new());
+    let mut lines = lines_of(&text).zip(1..);
+    let mut properties = Properties::new();
     while let Some((line, number)) = lines.next() {
         let mut entry = line.trim_start().to_owned();
         if entry.is_empty() || entry.starts_with(['#', '!']) {
@@ -37,7 +38,8 @@ pub(crate) fn parse(bytes: &[u8]) -> Result<Properties, String> {
 }
 
 fn unescaped(text: &str) -> Option<String> {
-    let (mut units, mut rest) = (Vec::new(), text.chars());
+    let mut units = Vec::new();
+    let mut rest = text.chars();
     while let Some(mut next) = rest.next() {
         if next == '\\' {
             next = match rest.next() {

@@ -43,13 +43,15 @@ struct Log {
 
 impl Log {
     fn random(chance: &mut Chance) -> Self {
-        let (mut log, mut open) = (Self::default(), [const { Vec::<u64>::new() }; 3]);
+        let mut log = Self::default();
+        let mut open = [const { Vec::<u64>::new() }; 3];
         for step in 0..43 {
             let producer = if step < 40 { chance.below(4) as usize } else { step - 40 };
             let base = log.end + chance.below(2);
             let bytes = match open.get_mut(producer) {
                 Some(offsets) if step >= 40 || chance.below(3) == 0 => {
-                    let (producer_id, is_commit) = (producer as i64, chance.coin());
+                    let producer_id = producer as i64;
+                    let is_commit = chance.coin();
                     match std::mem::take(offsets) {
                         offsets if is_commit || offsets.is_empty() => log.committed.extend(offsets),
                         offsets => log.aborted.push((offsets[0] as i64, producer_id, base)),
@@ -64,8 +66,8 @@ impl Log {
                         .to_vec()
                 }
                 offsets => {
-                    let (count, horizon) =
-                        (chance.below(4), DELETE_HORIZON * u8::from(chance.coin()));
+                    let count = chance.below(4);
+                    let horizon = DELETE_HORIZON * u8::from(chance.coin());
                     let flags = horizon | if offsets.is_some() { TRANSACTIONAL } else { 0 };
                     offsets.unwrap_or(&mut log.committed).extend(base..base + count);
                     log.end = base + count.max(1) + chance.below(2);
@@ -93,7 +95,8 @@ fn exactly_the_committed_records_are_kept_wherever_fetches_begin_and_end() {
         let chance = &mut Chance::new(seed);
         let log = Log::random(chance);
         let start = chance.below(log.end / 2);
-        let (mut next, mut found) = (Offset(start), Vec::new());
+        let mut next = Offset(start);
+        let mut found = Vec::new();
         while next.0 < log.end {
             let (bytes, aborted) = log.fetch(next.0, chance.below(600) as usize);
             let kept =
@@ -133,10 +136,8 @@ fn old_formats_damage_and_large_batches_are_rejected_with_their_offset() {
     let error = |change: fn(&mut Vec<u8>), batch_bytes_max| {
         let mut second = batch_at(7, (9, 9), -1, 0);
         change(&mut second);
-        let (bytes, limits) = (
-            [batch_at(5, (2, 2), -1, 0), second].concat(),
-            BatchLimits { batch_bytes_max, ..BatchLimits::default() },
-        );
+        let bytes = [batch_at(5, (2, 2), -1, 0), second].concat();
+        let limits = BatchLimits { batch_bytes_max, ..BatchLimits::default() };
         let (offset, error) =
             extract_committed(bytes.into(), Vec::new(), Offset(5)..Offset(99), &limits).unwrap_err();
         assert_eq!(offset, Offset(7));

@@ -27,11 +27,14 @@ pub(crate) struct LastBackup {
 impl LastBackup {
     /// Loads the time of the last backup. An unreadable file counts as no backup. This function blocks.
     pub fn load(context: &PartitionContext, clock: &Arc<dyn Clock>) -> Arc<Self> {
-        let (disk, path) = (Arc::clone(&context.disk), context.settings.data_dir.join(NAME));
+        let disk = Arc::clone(&context.disk);
+        let path = context.settings.data_dir.join(NAME);
         let read = stable::read(&*disk, &path, MAGIC, VERSION).ok();
         let at = read.and_then(|(_, bytes)| Some(i64::from_be_bytes(bytes.try_into().ok()?)));
-        let (clock, holds) = (Arc::clone(clock), context.history.holds.clone());
-        let (at, writing) = (Mutex::new(at.map(Timestamp)), Mutex::default());
+        let clock = Arc::clone(clock);
+        let holds = context.history.holds.clone();
+        let at = Mutex::new(at.map(Timestamp));
+        let writing = Mutex::default();
         Arc::new(Self { disk, path, clock, holds, at, writing })
     }
 

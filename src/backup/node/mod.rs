@@ -138,7 +138,8 @@ impl NodeBackups {
                 cutting.push(cut_of(topic, partition, replica.handle.with_deleted()));
             }
         }
-        let (mut cuts, until) = (Vec::new(), Instant::now() + CONFIRM_MAX);
+        let mut cuts = Vec::new();
+        let until = Instant::now() + CONFIRM_MAX;
         while let Ok(Some(cut)) = timeout_at(until, cutting.next()).await {
             cuts.extend(cut);
         }
@@ -175,7 +176,8 @@ impl NodeBackups {
             .ok_or_else(|| Refusal::not_found("the topic was deleted, or its replica has moved"))?;
         started.plan.io_pool.background().note(Work::Backup, Duration::ZERO, STORING_TIME);
         let replica = started.handle.with_deleted();
-        let (from, end) = (Offset(request.from), Offset(cut.end));
+        let from = Offset(request.from);
+        let end = Offset(cut.end);
         let behind = || Refusal::unavailable("the replica does not have all records of the cut");
         if replica.high_watermark() < end {
             return Err(behind());

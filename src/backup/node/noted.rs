@@ -26,7 +26,8 @@ impl CutHistory {
         directory: &Path,
         cut_id: u64,
     ) -> (pb::NotedCuts, Result<(), LogError>) {
-        let (path, mut cuts) = (directory.join(NAME), self.0.lock());
+        let path = directory.join(NAME);
+        let mut cuts = self.0.lock();
         let cuts = cuts.get_or_insert_with(|| {
             let (_, bytes) = stable::read(disk, &path, MAGIC, VERSION).unwrap_or_default();
             let ids = bytes.as_chunks::<8>().0.iter().map(|id| u64::from_be_bytes(*id));

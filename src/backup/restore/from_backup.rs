@@ -76,7 +76,8 @@ pub(super) fn build(
         return Err(fault.into());
     }
     fix_tiered_starts(&mut catalogue, &manifest);
-    let (bytes, settings_access) = (manifest.bytes(), manifest.settings_access);
+    let bytes = manifest.bytes();
+    let settings_access = manifest.settings_access;
     let origin = OldClusterState {
         catalogue: &catalogue,
         users: &users,

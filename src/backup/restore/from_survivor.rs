@@ -129,7 +129,9 @@ impl<'s> Survivor<'s> {
                 replicas.insert(known.group, known.replica);
             }
         }
-        let (findings, path, highest_term) = (Findings::default(), path.to_owned(), term.into());
+        let findings = Findings::default();
+        let path = path.to_owned();
+        let highest_term = term.into();
         let mut survivor =
             Self { findings, path, tier, journal, replicas, catalogue, users, highest_term, _lock };
         survivor.check_store()?;
@@ -159,10 +161,11 @@ impl<'s> Survivor<'s> {
         let marked = self.tier.zip(self.catalogue.store_marker()).filter(|_| is_needed);
         let Some(((store, runtime), id)) = marked else { return Ok(()) };
         let marker = tiering::StoreIdentityMarker::new(&self.catalogue.cluster_id, id);
-        match runtime.block_on(marker.is_in(store))? {
-            true => Ok(()),
-            false => Err(StoreError::invalid("--store", marker.missing_marker_message(store)).into()),
-        }
+        if runtime.block_on(marker.is_in(store))? {
+Ok(())
+} else {
+Err(StoreError::invalid("--store", marker.missing_marker_message(store)).into())
+}
     }
 
     /// Checks that the new directory is not inside the old one.
@@ -186,8 +189,10 @@ impl<'s> Survivor<'s> {
     /// [`RestoreError`].
     pub fn recover(&self, path: &Path, progress: OnProgress<'_>) -> Result<Restored, RestoreError> {
         Self::check_apart(&self.path, path)?;
-        let (Self { catalogue, users, .. }, found) = (self, &self.findings.partitions);
-        let (term, bytes) = (*self.highest_term.lock(), found.iter().map(|it| it.bytes).sum());
+        let Self { catalogue, users, .. } = self;
+        let found = &self.findings.partitions;
+        let term = *self.highest_term.lock();
+        let bytes = found.iter().map(|it| it.bytes).sum();
         let settings_access = Some(self.settings_access()?);
         let origin = OldClusterState { catalogue, users, chosen: &[], term, bytes, settings_access };
         let node = DataDirBuilder::begin((path, false), origin, progress)?;
@@ -219,7 +224,8 @@ impl<'s> Survivor<'s> {
             read.map_err(|source| unreadable(&self.catalogue.name_of(one.group), source))?;
             lowered_positions.extend(corrections.finish().1);
         }
-        let (cluster_id, node) = (self.catalogue.cluster_id.clone(), self.name_of(me));
+        let cluster_id = self.catalogue.cluster_id.clone();
+        let node = self.name_of(me);
         Ok(Findings { cluster_id, node, partitions, lowered_positions })
     }
 
@@ -231,8 +237,8 @@ impl<'s> Survivor<'s> {
         topic: &Topic,
     ) -> Result<FoundPartition, RestoreError> {
         let partition = group.partition().map_or(0, |(_, number)| number);
-        let (placement, log) =
-            (&topic.partitions[partition as usize], self.log(group, name, partition)?);
+        let placement = &topic.partitions[partition as usize];
+        let log = self.log(group, name, partition)?;
         let offsets =
             log.as_ref().map_or(placement.start..placement.start, |it| it.offsets.clone());
         let tiered_end = match self.tier {
@@ -276,8 +282,8 @@ impl<'s> Survivor<'s> {
         let Some(replica) = self.replicas.get(&group) else { return Ok(None) };
         let name = format!("{topic}/{partition}");
         let deleted = self.catalogue.topics[topic].partitions[partition as usize].start;
-        let (directory, key) =
-            (self.path.join(PARTITIONS).join(&name), LogKey::new(group, *replica));
+        let directory = self.path.join(PARTITIONS).join(&name);
+        let key = LogKey::new(group, *replica);
         let log = SurvivorLog::open(&directory, (&self.journal, key), deleted);
         let log = log.map_err(|source| unreadable(&name, source))?;
         let mut highest = self.highest_term.lock();
@@ -286,9 +292,11 @@ impl<'s> Survivor<'s> {
     }
 
     fn copy(&self, found: &FoundPartition, node: &DataDirBuilder<'_>) -> Result<(), RestoreError> {
-        let (replica, mut tiered_end) = (node.replica(found.group), Offset(0));
+        let replica = node.replica(found.group);
+        let mut tiered_end = Offset(0);
         if let Some((store, runtime)) = self.tier.filter(|_| found.tiered_end.is_some()) {
-            let (old, new) = (&self.catalogue.cluster_id, &node.catalogue.cluster_id);
+            let old = &self.catalogue.cluster_id;
+            let new = &node.catalogue.cluster_id;
             tiered_end = runtime.block_on(tiering::copy_partition(store, old, new, found.group))?;
             let start =
                 self.catalogue.topics[&found.topic].partitions[found.partition as usize].start;
@@ -318,7 +326,8 @@ fn copy_records(
         replica.copy(&log.cold, &file)?;
         node.advance(file.bytes);
     }
-    let (mut from, mut open) = (log.after_cold(), None::<ColdEncoder>);
+    let mut from = log.after_cold();
+    let mut open = None::<ColdEncoder>;
     while let Some(batches) = log.next_batches(&mut from).map_err(|it| replica.unreadable(it))? {
         let mut bytes = 0;
         for (header, batch) in batches {

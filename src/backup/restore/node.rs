@@ -62,8 +62,8 @@ impl<'n> DataDirBuilder<'n> {
     ) -> Result<Self, RestoreError> {
         let target = TargetDirectory::begin(path, if is_standby { 0 } else { origin.bytes }, is_standby)?;
         let data_dir = DataDir::open(&target.staging())?;
-        let (cluster_id, term) =
-            (uuid::Uuid::new_v4().to_string(), first_term(origin.catalogue, origin.term));
+        let cluster_id = uuid::Uuid::new_v4().to_string();
+        let term = first_term(origin.catalogue, origin.term);
         let ids = (&*cluster_id, data_dir.node_id());
         let mut catalogue = build_new_catalogue(origin.catalogue, origin.chosen, ids, term)?;
         let access = RestoredAccess::of(origin.catalogue, origin.users, origin.settings_access);
@@ -87,7 +87,8 @@ impl<'n> DataDirBuilder<'n> {
             replicas.lock().insert(*group, replica);
             Ok(())
         })?;
-        let (replicas, done_bytes) = (replicas.into_inner(), AtomicU64::new(0));
+        let replicas = replicas.into_inner();
+        let done_bytes = AtomicU64::new(0);
         on_progress(0, origin.bytes);
         Ok(Self { origin, catalogue, term, replicas, done_bytes, on_progress, data_dir, target })
     }
@@ -142,10 +143,11 @@ impl<'n> DataDirBuilder<'n> {
             let known = ends.entry(name.clone()).or_insert((topic.id, Vec::new()));
             known.1.push(self.replica(group).offsets().end);
         }
-        let (all, lowered): (Vec<_>, _) =
-            (self.replicas.values().collect(), Mutex::new(Vec::new()));
+        let all: Vec<_> = self.replicas.values().collect();
+        let lowered: _ = Mutex::new(Vec::new());
         in_parallel(WAITING_THREADS, all.len(), &|number| {
-            let (replica, mut corrections) = (all[number], OffsetCorrections::default());
+            let replica = all[number];
+            let mut corrections = OffsetCorrections::default();
             let service = replica.record.settings.get(INTERNAL);
             if service.is_some_and(|service| service == groups::SERVICE) {
                 replica.read(&mut |batches| corrections.scan_batches(batches, &ends))?;
@@ -159,10 +161,12 @@ impl<'n> DataDirBuilder<'n> {
     }
 
     fn write_controller(&self) -> Result<(), RestoreError> {
-        let (catalogue, users) = (self.catalogue.clone(), self.origin.users.clone());
+        let catalogue = self.catalogue.clone();
+        let users = self.origin.users.clone();
         let snapshot = CatalogueRecord::Snapshot { catalogue, users, at: CATALOGUE_AT };
         let record = Record::of_value(snapshot.encode(), SystemClock::new().wall());
-        let (directory, me) = (self.data_dir.path().join(CONTROLLER), ReplicaId::new(NODE, 1));
+        let directory = self.data_dir.path().join(CONTROLLER);
+        let me = ReplicaId::new(NODE, 1);
         let disk: Arc<dyn Disk> = Arc::new(RealDisk);
         Ok(write_log(
             (new_log(&disk, &directory)?, &*disk, &directory),

@@ -35,7 +35,8 @@ impl SurvivorLog {
         (journal, key): (&JournalFiles, LogKey),
         deleted: Offset,
     ) -> Result<Self, LogError> {
-        let (disk, clock) = (Arc::new(OverlayDisk::default()), Arc::new(SystemClock::new()));
+        let disk = Arc::new(OverlayDisk::default());
+        let clock = Arc::new(SystemClock::new());
         let options = LogOptions {
             segment_bytes_max: FRAME_BYTES_MAX,
             frame_bytes_max: FRAME_BYTES_MAX,
@@ -44,7 +45,8 @@ impl SurvivorLog {
         };
         let (mut log, _) = Log::open(disk.clone(), clock, directory, options, &mut |_, _| {})?;
         journal.replay_into(&mut log, key)?;
-        let (view, last) = (log.view(), log.last_index());
+        let view = log.view();
+        let last = log.last_index();
         let (mut upto, mut table) =
             producers::load_matching(&*disk, directory, log.first_index(), last)?;
         while upto < last {
@@ -61,7 +63,8 @@ impl SurvivorLog {
         let cold = ColdStore::open(disk, directory)?;
         let start = cold.view().start_with(view.start()).max(deleted);
         let offsets = start..view.next_offset().max(cold.view().end()).max(start);
-        let (last_term, transactions) = (log.last_term(), table.transaction_view());
+        let last_term = log.last_term();
+        let transactions = table.transaction_view();
         Ok(Self { cold, offsets, last_term, view, transactions })
     }
 
@@ -83,7 +86,8 @@ impl SurvivorLog {
 
     /// Passes all records to `take`, starting with those in cold files.
     pub fn read_all(&self, take: BatchCallback<'_>) -> Result<(), LogError> {
-        let (mut from, end) = (self.offsets.start, self.cold.view().end());
+        let mut from = self.offsets.start;
+        let end = self.cold.view().end();
         while from < end
             && let Some(batches) = self.local().reader().read(from, STEP_BYTES)?
         {
@@ -117,7 +121,8 @@ impl SurvivorLog {
         }
         let Some(batches) = self.local().reader().read(*from, STEP_BYTES)? else { return Ok(None) };
         let TransactionView { open, aborted, .. } = &self.transactions;
-        let (aborted, mut kept) = (aborted.within(batches.offsets.clone()), Vec::new());
+        let aborted = aborted.within(batches.offsets.clone());
+        let mut kept = Vec::new();
         for read in batches.each() {
             let (header, batch) = read?;
             let own = open.binary_search_by_key(&header.producer_id, |open| open.producer_id);

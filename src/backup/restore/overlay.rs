@@ -140,7 +140,8 @@ impl OverlayFile {
         rest.fill(0);
         for (number, page) in changes.pages.range(position / PAGE_BYTES..end.div_ceil(PAGE_BYTES)) {
             let begin = number * PAGE_BYTES;
-            let (from, to) = (begin.max(position), (begin + PAGE_BYTES).min(end));
+            let from = begin.max(position);
+            let to = (begin + PAGE_BYTES).min(end);
             let part = &page[(from - begin) as usize..(to - begin) as usize];
             buffer[(from - position) as usize..][..part.len()].copy_from_slice(part);
         }
@@ -169,7 +170,8 @@ impl DiskFile for OverlayFile {
         let mut changes = self.changes.lock();
         for mut rest in parts.iter().copied() {
             while !rest.is_empty() {
-                let (number, within) = (position_bytes / PAGE_BYTES, position_bytes % PAGE_BYTES);
+                let number = position_bytes / PAGE_BYTES;
+                let within = position_bytes % PAGE_BYTES;
                 let (part, after) = rest.split_at(rest.len().min((PAGE_BYTES - within) as usize));
                 let mut page = vec![0; PAGE_BYTES as usize];
                 self.fill(&changes, &mut page, number * PAGE_BYTES)?;
@@ -179,7 +181,8 @@ impl DiskFile for OverlayFile {
                     target.copy_from_slice(part);
                     changes.pages.insert(number, page);
                 }
-                (rest, position_bytes) = (after, position_bytes + part.len() as u64);
+                rest = after;
+position_bytes = position_bytes + part.len() as u64;
                 changes.len_bytes = changes.len_bytes.max(position_bytes);
             }
         }
@@ -196,7 +199,8 @@ impl DiskFile for OverlayFile {
 
     fn set_len(&self, len_bytes: u64) -> io::Result<()> {
         let mut changes = self.changes.lock();
-        (changes.len_bytes, changes.real_bytes) = (len_bytes, changes.real_bytes.min(len_bytes));
+        changes.len_bytes = len_bytes;
+changes.real_bytes = changes.real_bytes.min(len_bytes);
         changes.pages.retain(|number, _| number * PAGE_BYTES < len_bytes);
         if let Some(page) = changes.pages.get_mut(&(len_bytes / PAGE_BYTES)) {
             page[(len_bytes % PAGE_BYTES) as usize..].fill(0);
@@ -246,16 +250,19 @@ mod tests {
     #[test]
     fn a_file_shows_its_changes_and_the_real_one_has_none() {
         let directory = tempfile::tempdir().unwrap();
-        let (old, new) = (directory.path().join("old"), directory.path().join("new"));
+        let old = directory.path().join("old");
+        let new = directory.path().join("new");
         let original: Vec<u8> = (0..40_000).map(|at| (at % 251) as u8).collect();
         std::fs::write(&old, &original).unwrap();
         for seed in 0..20 {
-            let (disk, mut chance, mut model) =
-                (OverlayDisk::default(), Chance::new(seed), original.clone());
+            let disk = OverlayDisk::default();
+            let mut chance = Chance::new(seed);
+            let mut model = original.clone();
             disk.rename(&old, &new).unwrap();
             assert_eq!(disk.list(directory.path()).unwrap(), ["new"]);
             for _ in 0..10 {
-                let (file, at) = (disk.open(&new).unwrap(), chance.below(50_000) as usize);
+                let file = disk.open(&new).unwrap();
+                let at = chance.below(50_000) as usize;
                 if chance.below(3) == 0 {
                     file.set_len(at as u64).unwrap();
                     model.resize(at, 0);

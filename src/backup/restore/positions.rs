@@ -24,7 +24,8 @@ impl OffsetCorrections {
             let (id, ends) = ends.get(topic)?;
             Some((*id, *ends.get(partition as usize)?))
         };
-        let (mut offset, now) = (Offset(0), SystemClock::new().wall());
+        let mut offset = Offset(0);
+        let now = SystemClock::new().wall();
         for read in batch::records(batches.clone(), BatchLimits::default()) {
             let (at, record) = read.map_err(|source| LogError::Undecodable { offset, source })?;
             offset = at.next();
@@ -41,10 +42,12 @@ impl OffsetCorrections {
     /// Returns the records to append, and the committed offsets that they lower.
     pub fn finish(self) -> (Vec<Record>, Vec<LoweredPosition>) {
         let now = SystemClock::new().wall();
-        let (mut records, mut lowered) = (Vec::new(), Vec::new());
+        let mut records = Vec::new();
+        let mut lowered = Vec::new();
         for (key, RestoredRecordCorrection { value, lowered: position }) in self.0 {
             if let Some((group, at, from, Offset(to))) = position {
-                let (topic, partition) = (at.topic, at.partition);
+                let topic = at.topic;
+                let partition = at.partition;
                 lowered.push(LoweredPosition { group, topic, partition, from, to });
             }
             records.push(KeyChange { key, value }.record(now));

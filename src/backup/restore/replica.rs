@@ -178,7 +178,8 @@ impl ReplicaBuilder {
     }
 
     fn read_file(&self, file: &ColdFile, take: BatchCallback<'_>) -> Result<(), LogError> {
-        let (reader, mut from) = (self.open(file)?, file.base);
+        let reader = self.open(file)?;
+        let mut from = file.base;
         while let Some(ReadOutcome::Chunk(chunk)) =
             reader.read(from, file.end, STEP_BYTES, ReadMode::Blocking)?
         {
@@ -190,7 +191,8 @@ impl ReplicaBuilder {
 }
 
 pub(super) fn new_log(disk: &Arc<dyn Disk>, directory: &Path) -> Result<Log, LogError> {
-    let (disk, clock) = (Arc::clone(disk), Arc::new(SystemClock::new()));
+    let disk = Arc::clone(disk);
+    let clock = Arc::new(SystemClock::new());
     Ok(Log::open(disk, clock, directory, LogOptions::default(), &mut |_, _| {})?.0)
 }
 

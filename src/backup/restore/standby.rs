@@ -91,7 +91,8 @@ impl Standby {
             let mut options = OpenOptions::new();
             options.write(true).create(true).truncate(false).open(own.join(name)).map_err(io_error_at(&own))
         };
-        let (finish, lock) = (open(FINISH)?, open(LOCK)?);
+        let finish = open(FINISH)?;
+        let lock = open(LOCK)?;
         if !take(&finish, &lock) {
             return Err(RestoreError::InUse { path });
         }

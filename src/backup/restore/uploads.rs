@@ -152,7 +152,8 @@ impl PartitionUploads<'_> {
 
     /// Appends to a file. A write at position 0 starts the file from scratch.
     pub fn write(&self, name: &str, position_bytes: u64, bytes: &[u8]) -> Result<(), UploadError> {
-        let (disk, path) = (self.disk(), self.path(name, PART));
+        let disk = self.disk();
+        let path = self.path(name, PART);
         if !is_file_name(name) {
             return Err(UploadError::Invalid("that is not the name of a cold file"));
         }
@@ -165,10 +166,11 @@ impl PartitionUploads<'_> {
             LogError::DiskFull { free_bytes, .. } => UploadError::NoRoom(free_bytes),
             other => UploadError::Io(io::Error::other(other)),
         })?;
-        let file = match disk.exists(&path)? {
-            true => disk.open(&path)?,
-            false => disk.create_new(&path)?,
-        };
+        let file = if disk.exists(&path)? {
+disk.open(&path)?
+} else {
+disk.create_new(&path)?
+};
         if position_bytes == 0 {
             file.set_len(0)?;
         } else if file.len()? != position_bytes {
@@ -179,7 +181,8 @@ impl PartitionUploads<'_> {
 
     /// Verifies and syncs a file whose parts have all arrived, and marks it as complete.
     pub fn complete(&self, name: &str) -> Result<(), UploadError> {
-        let (disk, path) = (self.disk(), self.path(name, PART));
+        let disk = self.disk();
+        let path = self.path(name, PART);
         let checked = ColdReader::open(disk, &path, None).and_then(|it| it.verify().map(|()| it));
         let reader = checked.map_err(|error| UploadError::Again(error.to_string()))?;
         if reader.file().name() != name {
@@ -236,9 +239,11 @@ impl PartitionUploads<'_> {
 
     /// Rolls back an interrupted sealing, and removes unwanted files. Returns the names of the files that are present.
     fn reset_to_uploads(&self, wanted: &BTreeSet<&str>) -> io::Result<BTreeSet<String>> {
-        let (disk, mut present) = (self.disk(), BTreeSet::new());
+        let disk = self.disk();
+        let mut present = BTreeSet::new();
         for found in files::names(disk, &self.directory)? {
-            let (path, name) = (self.directory.join(&found), found.trim_end_matches(UPLOAD));
+            let path = self.directory.join(&found);
+            let name = found.trim_end_matches(UPLOAD);
             if !wanted.contains(name) {
                 disk.remove(&path)?;
                 continue;
@@ -270,7 +275,8 @@ impl PartitionUploads<'_> {
         let replica = ReplicaBuilder::create(place, record, offsets.start)?;
         replica.extend_offsets(offsets);
         for file in cold {
-            let (from, to) = (self.path(&file.name(), UPLOAD), replica.path_of(file));
+            let from = self.path(&file.name(), UPLOAD);
+            let to = replica.path_of(file);
             self.disk().rename(&from, &to).map_err(io_error_at(&to))?;
             replica.add_to_list(file);
         }
@@ -280,7 +286,8 @@ impl PartitionUploads<'_> {
     /// Moves the sealed directory to `target`, as the directory of replica `me`. This is idempotent. If there is no
     /// sealed directory, `target` is left without a mark, like a replica that has lost its files.
     pub fn adopt(&self, me: ReplicaId, target: &Path) -> io::Result<()> {
-        let (disk, mark) = (self.disk(), ReplicaDirectoryMarker::new(self.group, me));
+        let disk = self.disk();
+        let mark = ReplicaDirectoryMarker::new(self.group, me);
         let parent = target.parent().unwrap_or(target);
         if ReplicaDirectoryMarker::read(disk, target)? != Some(mark) {
             files::wipe(disk, target)?;
@@ -338,7 +345,8 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let settings = Settings { data_dir: directory.path().into(), ..Settings::default() };
         let uploads = uploads(&settings);
-        let (partition, topic) = (uploads.lock_partition(GroupId::LOG), TopicName::new("orders").unwrap());
+        let partition = uploads.lock_partition(GroupId::LOG);
+        let topic = TopicName::new("orders").unwrap();
         for (asked, stored) in [(5, 5), (1_005, 1_005), (5, 1_005)] {
             partition.seal(&topic, &[], Offset(0)..Offset(0), Term(asked)).unwrap();
             assert_eq!(partition.read_hard_state().unwrap().unwrap().term, Term(stored));

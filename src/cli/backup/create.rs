@@ -82,7 +82,8 @@ enum BackupSourceKind {
 
 impl CreateArgs {
     async fn origin(&self) -> Result<BackupSourceKind, Failure> {
-        let (Self { kafka, full: is_full, .. }, defaults) = (self, BatchLimits::default());
+        let Self { kafka, full: is_full, .. } = self;
+        let defaults = BatchLimits::default();
         if kafka.from_kafka.is_empty() {
             let (addresses, options) = self.cluster.nodes().await?;
             return Ok(BackupSourceKind::Cluster(BackupSource { addresses, options, is_full: *is_full }));
@@ -162,7 +163,8 @@ impl BackupRunner<'_> {
     }
 
     async fn run_once(&mut self) -> Result<(), Failure> {
-        let (meter, store) = (ProgressReporter::default(), &self.store);
+        let meter = ProgressReporter::default();
+        let store = &self.store;
         if self.taken_ms.is_some()
             && backup::names(store).await.map_err(failure::not_created)?.is_empty()
         {

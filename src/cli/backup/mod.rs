@@ -115,7 +115,9 @@ pub fn run(args: BackupArgs) -> Result<(), Failure> {
 
 /// Runs `work`, and shows its progress and warnings. `first` is the label shown until the total size is known.
 pub(super) async fn with_progress<T>(meter: &ProgressReporter, first: &str, work: impl Future<Output = T>) -> T {
-    let (progress, mut work, mut tick) = (Progress::begin(Some(0)), Box::pin(work), 0_u64);
+    let progress = Progress::begin(Some(0));
+    let mut work = Box::pin(work);
+    let mut tick = 0_u64;
     loop {
         let outcome = tokio::time::timeout(PROGRESS_INTERVAL, &mut work).await;
         meter.take_warnings().iter().for_each(|note| progress.note(note));
@@ -147,13 +149,14 @@ async fn delete(store: &Store, names: Vec<String>) -> Result<BackupDeleteReport,
              a lifecycle rule expires noncurrent versions",
         );
     }
-    let (removed_files, removed_bytes) = (collected.files, collected.bytes);
+    let removed_files = collected.files;
+    let removed_bytes = collected.bytes;
     Ok(BackupDeleteReport { deleted: names, removed_files, removed_bytes, running: collected.running })
 }
 
 async fn list(place: &BackupLocationArgs, topic: Option<&TopicName>) -> Result<(), Failure> {
-    let (store, mut listed) =
-        (place.open()?.with_patience(Patience::short(note)), BackupListReport::default());
+    let store = place.open()?.with_patience(Patience::short(note));
+    let mut listed = BackupListReport::default();
     for name in backup::names(&store).await.map_err(failure::backup_failure)? {
         match backup::open(&store, Some(&name)).await {
             Ok(manifest) => match topic {
@@ -191,7 +194,8 @@ async fn verify(
     for name in names {
         let faults = match backup::open(&store, Some(&name)).await {
             Ok(manifest) => {
-                let (total, progress) = (manifest.bytes(), Progress::begin(Some(0)));
+                let total = manifest.bytes();
+                let progress = Progress::begin(Some(0));
                 let mut show = |done| progress.show(done, total, name.clone());
                 let checked = backup::check(&store, &manifest, depth, &mut show).await;
                 progress.end();

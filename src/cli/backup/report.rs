@@ -111,8 +111,10 @@ impl BackupListReport {
         let head = ["NAME", "CLUSTER", "PARTITIONS", "RECORDS", "SIZE", "NEW"];
         let mut rows = vec![head.map(str::to_owned).to_vec()];
         rows.extend(self.backups.iter().map(|it| {
-            let (partitions, records) = (it.partitions.to_string(), it.records.to_string());
-            let (name, cluster) = (it.name.clone(), it.cluster_id.clone());
+            let partitions = it.partitions.to_string();
+            let records = it.records.to_string();
+            let name = it.name.clone();
+            let cluster = it.cluster_id.clone();
             vec![name, cluster, partitions, records, format_size(it.bytes), format_size(it.added_bytes)]
         }));
         self.unreadable.iter().fold(align(&rows), |text, verdict| text + verdict.text().as_str())

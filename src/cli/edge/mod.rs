@@ -176,7 +176,8 @@ fn as_table(listing: &CacheListing) -> String {
         _ => time_ms(Some(count.saturating_mul(1000))),
     };
     let rows = listing.entries.iter().map(|entry| {
-        let (age, fresh_for) = (seconds(entry.age_s), seconds(entry.fresh_for_s));
+        let age = seconds(entry.age_s);
+        let fresh_for = seconds(entry.fresh_for_s);
         let bytes = ByteSize(entry.bytes as u64).approximate();
         vec![entry.url.clone(), bytes, age, fresh_for, entry.hits.to_string(), entry.host.clone()]
     });

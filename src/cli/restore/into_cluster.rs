@@ -75,7 +75,8 @@ pub(super) async fn run(args: &RestoreArgs, store: &Store) -> Result<(), Failure
         ),
         _ => failure,
     })?;
-    let (name, taken) = (&manifest.name, Timestamp(manifest.taken_ms).rfc3339());
+    let name = &manifest.name;
+    let taken = Timestamp(manifest.taken_ms).rfc3339();
     if args.json {
         return print_json(&json!({"backup": name, "taken": taken, "restored": restored}));
     }

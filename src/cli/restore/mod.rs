@@ -152,7 +152,8 @@ impl RestoreArgs {
         if self.no_retention {
             end_retention(&mut manifest).map_err(restore_failure)?;
         }
-        let (name, taken) = (manifest.name.clone(), Timestamp(manifest.taken_ms).rfc3339());
+        let name = manifest.name.clone();
+        let taken = Timestamp(manifest.taken_ms).rfc3339();
         let progress = Progress::begin(Some(manifest.bytes()));
         let restored =
             build(manifest, &|done, total| progress.show(done, total, "restoring".into()));
@@ -170,7 +171,8 @@ impl RestoreArgs {
 
 /// Returns the error for a topic that the chosen backup lacks. It names the newest backups that have the topic.
 async fn missing_topic_failure(store: &Store, chosen: &Manifest, topic: &TopicName) -> Failure {
-    let (names, mut found) = (backup::names(store).await.unwrap_or_default(), Vec::new());
+    let names = backup::names(store).await.unwrap_or_default();
+    let mut found = Vec::new();
     for name in names.iter().rev().take(SEARCHED_MAX) {
         let own = backup::open(store, Some(name)).await.ok().and_then(|it| it.of_topic(topic));
         found.extend(own.map(|own| format!("--backup {name} ({} records)", own.records())));
@@ -179,12 +181,13 @@ async fn missing_topic_failure(store: &Store, chosen: &Manifest, topic: &TopicNa
         }
     }
     let list = format!("`duramen backup list URL --topic {topic}`");
-    let advice = match found.is_empty() {
-        true => format!(
+    let advice = if found.is_empty() {
+format!(
             "check the name: no other backup with it was found, and {list} searches all; nothing was changed"
-        ),
-        false => format!("choose one that has it: {}; {list} shows all", found.join(", ")),
-    };
+        )
+} else {
+format!("choose one that has it: {}; {list} shows all", found.join(", "))
+};
     Failure::new(
         FailureClass::BadInput,
         format!("there is no topic {topic} in the backup {}", chosen.name),
@@ -269,7 +272,8 @@ fn lowered_text(positions: &[LoweredPosition]) -> String {
 
 fn outcome_text(restored: &Restored, directory: &Path) -> String {
     let Restored { cluster_id, bytes, partitions, omitted_topics, .. } = restored;
-    let (directory, size) = (directory.display(), indicatif::HumanBytes(*bytes));
+    let directory = directory.display();
+    let size = indicatif::HumanBytes(*bytes);
     let mut text = format!(
         "{directory} holds the first node of the new cluster {cluster_id}: {} partitions, {size}\n",
         partitions.len()

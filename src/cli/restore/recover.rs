@@ -45,7 +45,8 @@ pub fn run_recover(args: RecoverArgs) -> Result<(), Failure> {
     run_blocking(Box::new(move |runtime| {
         let tier = store.as_ref().map(|store| (store, runtime));
         let survivor = Survivor::open(&args.survivor, &args.without, tier).map_err(restore_failure)?;
-        let (found, can_ask) = (&survivor.findings, std::io::stdin().is_terminal());
+        let found = &survivor.findings;
+        let can_ask = std::io::stdin().is_terminal();
         match args.json {
             false => stdout::write_text(&findings_text(found))?,
             true if args.yes => {}
@@ -65,10 +66,11 @@ pub fn run_recover(args: RecoverArgs) -> Result<(), Failure> {
         progress.end();
         let restored = restored.map_err(restore_failure)?;
         note_access(survivor.access().map_err(restore_failure)?);
-        match args.json {
-            true => print_json(&json!({"found": found, "restored": restored})),
-            false => stdout::write_text(&outcome_text(&restored, &args.data_dir)),
-        }
+        if args.json {
+print_json(&json!({"found": found, "restored": restored}))
+} else {
+stdout::write_text(&outcome_text(&restored, &args.data_dir))
+}
     }))
 }
 
@@ -91,7 +93,8 @@ fn findings_text(found: &Findings) -> String {
 }
 
 fn loss_text(one: &FoundPartition) -> String {
-    let (what, others) = (one.service.as_deref(), one.other_nodes.join(", "));
+    let what = one.service.as_deref();
+    let others = one.other_nodes.join(", ");
     let what = match what {
         Some("groups") => "positions",
         Some("queue") => "messages",

@@ -72,8 +72,8 @@ pub(super) async fn follow(
     directory: &Path,
 ) -> Result<(), Failure> {
     let standby = Standby::follow(directory).map_err(restore_failure)?;
-    let (mut follower, figures) =
-        (BackupFollower::open(standby.store.clone()).await.map_err(backup_failure)?, StandbyMetrics::default());
+    let mut follower = BackupFollower::open(standby.store.clone()).await.map_err(backup_failure)?;
+    let figures = StandbyMetrics::default();
     figures.set_backup(follower.local_manifest());
     let mut socket = None;
     if let Some(address) = args.metrics_addr {
@@ -196,12 +196,14 @@ async fn catch_up(
 }
 
 fn print(args: &RestoreArgs, held: &Manifest) -> Result<(), Failure> {
-    let (name, taken, age_ms) =
-        (&held.name, Timestamp(held.taken_ms).rfc3339(), age_ms(held.taken_ms));
+    let name = &held.name;
+    let taken = Timestamp(held.taken_ms).rfc3339();
+    let age_ms = age_ms(held.taken_ms);
     if args.json {
         return print_json(&json!({"backup": name, "taken": taken, "behind_ms": age_ms}));
     }
-    let (records, size) = (held.records(), format_size(held.bytes()));
+    let records = held.records();
+    let size = format_size(held.bytes());
     stdout::write_text(&format!(
         "the standby holds {name}: {records} records, {size}; {}\n",
         format_lag(age_ms)

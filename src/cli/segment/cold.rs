@@ -94,7 +94,8 @@ impl ColdFileReport {
     /// Formats the report as JSON. It includes the fields of a store file's report, so that scripts can treat both
     /// alike.
     pub fn json(&self) -> String {
-        let ((verdict, reason), file) = (self.status(), self.file.as_ref());
+        let (verdict, reason) = self.status();
+        let file = self.file.as_ref();
         json!({
             "file": self.path.display().to_string(),
             "kind": "cold",
@@ -136,9 +137,11 @@ pub fn dump(
         reader.read(from, end, STEP_BYTES, ReadMode::Blocking).map_err(failed)?
     {
         for (header, batch) in batch::batches(&chunk.batches).map_while(Result::ok) {
-            let (base, next, records) =
-                (header.base_offset, header.next_offset(), header.record_count);
-            let (bytes, place) = (batch.len(), format!("the batch at offset {base}"));
+            let base = header.base_offset;
+            let next = header.next_offset();
+            let records = header.record_count;
+            let bytes = batch.len();
+            let place = format!("the batch at offset {base}");
             let mut text = if style.as_json {
                 let mut object = json!({
                     "file": path.display().to_string(),

@@ -32,15 +32,14 @@ pub fn verify(data_dir: &Path, as_json: bool) -> Result<(), Failure> {
             let reason = with_causes(&error);
             stdout::write_as(
                 as_json,
-                &match as_json {
-                    true => {
-                        format!(
+                &if as_json {
+format!(
                             "{}\n",
                             json!({"file": file, "verdict": "corrupt", "reason": reason})
                         )
-                    }
-                    false => format!("journal corrupt: {reason}\n"),
-                },
+} else {
+format!("journal corrupt: {reason}\n")
+},
             )?;
             Err(Failure::new(
                 FailureClass::Io,

@@ -26,10 +26,11 @@ pub fn run(path: &Path, as_json: bool) -> Result<(), Failure> {
     if OF_DATA_DIR.iter().any(|name| path.join(name).exists()) {
         return verify_all_logs(path, as_json).and(super::journal::verify(path, as_json));
     }
-    let reports = match cold::is_file(path) {
-        true => cold::files(path).map(|_| Vec::new()),
-        false => inspect::verify(&RealDisk, path),
-    };
+    let reports = if cold::is_file(path) {
+cold::files(path).map(|_| Vec::new())
+} else {
+inspect::verify(&RealDisk, path)
+};
     let reports = reports.map_err(|error| unreadable(&error))?;
     let refused = |error| {
         let (class, reason) = classify_log_error(&error);
@@ -68,12 +69,11 @@ fn verify_all_logs(data_dir: &Path, as_json: bool) -> Result<(), Failure> {
             }
             Err((class, reason)) => {
                 let file = log.display().to_string();
-                let line = match as_json {
-                    true => {
-                        json!({"file": file, "verdict": "corrupt", "reason": reason}).to_string()
-                    }
-                    false => format!("{} corrupt: {reason}", name(log)),
-                };
+                let line = if as_json {
+json!({"file": file, "verdict": "corrupt", "reason": reason}).to_string()
+} else {
+format!("{} corrupt: {reason}", name(log))
+};
                 stdout::write_as(as_json, &format!("{line}\n"))?;
                 Err(Failure::new(class, file).cause(reason))
             }
@@ -87,11 +87,11 @@ fn verify_all_logs(data_dir: &Path, as_json: bool) -> Result<(), Failure> {
         format!("{log}: {}", failure.cause.as_deref().unwrap_or(&failure.error))
     });
     let causes = causes.collect::<Vec<_>>().join("\n");
-    let (class, state, advice) = match failed.iter().any(|(_, failure)| failure.class == FailureClass::Io)
-    {
-        true => (FailureClass::Io, "damaged", ADVICE_DAMAGED),
-        false => (FailureClass::Config, "unreadable", ADVICE_NEWER),
-    };
+    let (class, state, advice) = if failed.iter().any(|(_, failure)| failure.class == FailureClass::Io) {
+(FailureClass::Io, "damaged", ADVICE_DAMAGED)
+} else {
+(FailureClass::Config, "unreadable", ADVICE_NEWER)
+};
     let error =
         format!("{state} logs in {}: {} of {}", data_dir.display(), failed.len(), logs.len());
     Err(Failure::new(class, error).cause(causes).advice(advice))
@@ -149,10 +149,11 @@ fn print(
         text.push('\n');
     }
     for report in reports {
-        match as_json {
-            true => text.push_str(&report_json(report)),
-            false => text.push_str(&report_text(report, &name(&report.path))),
-        }
+        if as_json {
+text.push_str(&report_json(report))
+} else {
+text.push_str(&report_text(report, &name(&report.path)))
+}
         text.push('\n');
     }
     stdout::write_as(as_json, &text)

@@ -151,7 +151,9 @@ mod tests {
         let given = flags(&["--server-tls-cert-file=/flag", "--peer-tls-ca-file="]).unwrap();
         let environment = ["CERT_FILE", "KEY_FILE", "PEER_CA_FILE"]
             .map(|key| (format!("DURAMEN_TLS_{key}"), "/environment".to_owned()));
-        let (flags, environment, file) = (given, environment.into(), books_file("/file"));
+        let flags = given;
+        let environment = environment.into();
+        let file = books_file("/file");
         let sources = SettingSources { flags, environment, file, ..SettingSources::default() };
         let loaded = sources.merge_and_validate().unwrap();
         let tls = &loaded.settings.tls;

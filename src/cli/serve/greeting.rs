@@ -10,7 +10,8 @@ use std::net::{IpAddr, SocketAddr};
 pub async fn print(node: &Node, settings: &Settings) {
     if io::stdout().is_terminal() {
         let program = std::env::args().next().unwrap_or_else(|| "duramen".into());
-        let (rpc, http) = (node.rpc_addr(), node.http_addr());
+        let rpc = node.rpc_addr();
+        let http = node.http_addr();
         let all = node.ports().listening().map(|(port, addr)| (port.title, addr));
         let others = all.filter(|(_, addr)| ![rpc, http].contains(addr));
         let others: Vec<_> = others.chain(node.ports().listeners()).collect();
@@ -36,7 +37,8 @@ fn text(
         };
         format!("{ip}:{}", address.port())
     };
-    let (rpc, http) = (local(rpc), local(http));
+    let rpc = local(rpc);
+    let http = local(http);
     let other = |&(title, addr): &(&str, SocketAddr)| {
         let is_moved = title == "Kafka"
             && settings.kafka.addr == KafkaAddr::Auto

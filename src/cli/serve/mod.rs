@@ -154,10 +154,11 @@ pub(super) fn run_as(args: ServeArgs, mirror: Option<MirrorPlan>) -> Result<(), 
     let mut sources = SettingSources::gather(args.flags()?, args.config.as_deref())?;
     let startup = args.temporary.is_on.then(|| Startup::of(&args.temporary));
     // The temporary directory is removed at the end of this function, after the node's threads have exited.
-    let ((_directory, ignored), input) = match args.temporary.is_on {
-        true => (temporary::isolate(&args, &mut sources)?, StdinWatcher::watch()?),
-        false => ((None, Vec::new()), StdinWatcher::IGNORED),
-    };
+    let ((_directory, ignored), input) = if args.temporary.is_on {
+(temporary::isolate(&args, &mut sources)?, StdinWatcher::watch()?)
+} else {
+((None, Vec::new()), StdinWatcher::IGNORED)
+};
     let mut loaded = sources.merge_and_validate()?;
     loaded.warnings.extend(ignored);
     if args.dry_run {

@@ -86,8 +86,10 @@ impl RunningNode<'_> {
         signals: &mut Signals,
         startup: Option<Startup>,
     ) -> Result<(), Failure> {
-        let (node, notifier) = (self.node, self.notifier.clone());
-        let (settings, logger) = (self.settings.clone(), self.logger);
+        let node = self.node;
+        let notifier = self.notifier.clone();
+        let settings = self.settings.clone();
+        let logger = self.logger;
         // The controller runs on this thread and has not run yet, so it cannot have founded or joined a cluster.
         let is_restart = node.data_dir().cluster().is_some();
         let mut announced = pin!(async {
@@ -103,7 +105,8 @@ impl RunningNode<'_> {
         let mut given_back = pin!(allocator::give_back());
         let mut no_node_to_join =
             pin!(joining::no_node_to_join(node, self.settings.gossip.clone()));
-        let (mut is_announced, mut is_watched) = (false, true);
+        let mut is_announced = false;
+        let mut is_watched = true;
         loop {
             tokio::select! {
                 request = signals.next() => match request {

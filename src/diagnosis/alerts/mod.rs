@@ -92,7 +92,8 @@ impl Alerter {
         loop {
             self.until_next_check().await;
             // With thousands of partitions, this takes too long to run on the actors' thread.
-            let (explainer, now) = (Arc::clone(&self.explainer), self.clock.monotonic());
+            let explainer = Arc::clone(&self.explainer);
+            let now = self.clock.monotonic();
             let mut found = task::blocking(move || explainer.symptoms()).await;
             found.extend(self.metrics.queue.slow_shards.symptoms(now));
             symptoms.borrow_mut().observe(found, now);
@@ -100,7 +101,8 @@ impl Alerter {
     }
 
     async fn evaluate_alerts(&self, symptoms: &RefCell<SymptomTracker>) {
-        let (mut watches, mut reactions) = (BTreeMap::new(), self.reactions());
+        let mut watches = BTreeMap::new();
+        let mut reactions = self.reactions();
         let mut stops = PlannedStops::default();
         loop {
             tokio::time::sleep(self.settings.interval).await;
@@ -114,8 +116,10 @@ impl Alerter {
                 }
             }
             for alert in changed {
-                let (kind, subject) = (alert.worst.cause.kind(), alert.subject());
-                let (sentence, advice) = (alert.sentence(), alert.advice());
+                let kind = alert.worst.cause.kind();
+                let subject = alert.subject();
+                let sentence = alert.sentence();
+                let advice = alert.advice();
                 let condition = Condition { kind, subject, sentence, advice, culprits: Vec::new() };
                 self.log(condition, alert.ended.is_some());
             }
@@ -152,7 +156,8 @@ impl Alerter {
         watches: &mut BTreeMap<ReplicaId, Box<PartitionBaselines>>,
         stops: &PlannedStops,
     ) -> Vec<Finding> {
-        let (mut before, mut found) = (std::mem::take(watches), Vec::new());
+        let mut before = std::mem::take(watches);
+        let mut found = Vec::new();
         let now = self.clock.monotonic();
         for (topic, number, local) in self.metrics.partitions.all() {
             let (Some(partition), me) = (local.started(), local.plan.me) else { continue };
@@ -173,8 +178,8 @@ impl Alerter {
 }
 
 fn sample(RunningReplica { handle, metrics, .. }: &RunningReplica, me: ReplicaId, now: Duration) -> ReplicaCounterSample {
-    let (replica, (wait, since)) =
-        (handle.published().replica(), handle.published().flush_wait().get());
+    let replica = handle.published().replica();
+    let (wait, since) = handle.published().flush_wait().get();
     let (flushes, flush_time) = metrics.flush_totals();
     let followers = replica.progress.iter().filter(|one| one.replica != me && !one.is_learner);
     ReplicaCounterSample {

@@ -89,7 +89,8 @@ pub(super) struct ThrottleFloods {
 
 impl Reaction for ThrottleFloods {
     fn react(&mut self, active: &mut BTreeMap<Cause, Alert>) {
-        let (floods, mut lasting) = (self.quotas.floods(), Vec::new());
+        let floods = self.quotas.floods();
+        let mut lasting = Vec::new();
         for (cause, alert) in active {
             let Cause::Flood(partition) = cause else { continue };
             let flood = floods.of(partition, &self.clock);

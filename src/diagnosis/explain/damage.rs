@@ -9,16 +9,16 @@ pub(super) fn find_damage<'f>(name: &str, facts: &'f NodeObservations) -> Option
 }
 
 pub(super) fn explain_damage(damage: &DamagedReplicaInfo, path: &str) -> Explanation {
-    let (reason, next) = match damage.is_out_of_service {
-        true => {
-            (Reason::Quarantined, "nothing, until it is repaired; other replicas go on without it")
-        }
-        false => (
+    let (reason, next) = if damage.is_out_of_service {
+(Reason::Quarantined, "nothing, until it is repaired; other replicas go on without it")
+} else {
+(
             Reason::ServiceFailing,
             "damaged records are not served; an intact replica leads, if there is one",
-        ),
-    };
-    let (sentence, advice) = (damage.sentence.clone(), damage.advice.clone());
+        )
+};
+    let sentence = damage.sentence.clone();
+    let advice = damage.advice.clone();
     Explanation { sentence, next: next.into(), advice, ..blank_explanation(path, reason) }
 }
 

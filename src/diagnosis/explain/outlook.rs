@@ -53,8 +53,10 @@ fn between(earlier: Timestamp, later: Timestamp) -> Duration {
 }
 
 fn disk(facts: &NodeObservations) -> Option<(&'static Kind, Explanation)> {
-    let (outlook, path) = (&facts.outlook, facts.tree.path.as_str());
-    let (free, advice) = (format_size(outlook.free_bytes), FULL_DISK_ADVICE.into());
+    let outlook = &facts.outlook;
+    let path = facts.tree.path.as_str();
+    let free = format_size(outlook.free_bytes);
+    let advice = FULL_DISK_ADVICE.into();
     if let Some(since) = outlook.full_for {
         let full = Explanation {
             sentence: format!(

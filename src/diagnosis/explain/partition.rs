@@ -219,7 +219,8 @@ fn plugins(known: &PartitionFacts) -> Option<Explanation> {
 
 pub(super) fn service(known: &PartitionFacts) -> Option<Explanation> {
     let series = known.service_failures.as_ref()?;
-    let (count, reason) = (series.count, &series.reason);
+    let count = series.count;
+    let reason = &series.reason;
     Some(Explanation {
         sentence: format!(
             "its service failed {count} times in a row to read or store its state: {reason}"

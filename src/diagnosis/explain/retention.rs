@@ -6,7 +6,8 @@ use super::{Explanation, NodeObservations, PartitionFacts, Reason};
 /// Reports a record with a future timestamp, which keeps its segment and all later ones from expiring.
 pub(super) fn explain_future_timestamp(known: &PartitionFacts) -> Option<Explanation> {
     let (offsets, timestamp) = known.future_timestamp.clone()?;
-    let (first, end) = (offsets.start, offsets.end);
+    let first = offsets.start;
+    let end = offsets.end;
     Some(Explanation {
         sentence: format!(
             "retention by age stops at offset {first}: a record from there to before {end} has the \
@@ -27,7 +28,8 @@ pub(super) fn too_large(known: &PartitionFacts, facts: &NodeObservations) -> Opt
     let excess = facts.cluster.excess.get(known.name())?;
     let topic = known.name().split('/').next().unwrap_or_default();
     let setting = if excess.is_local_limit { "local_retention_bytes" } else { "retention_bytes" };
-    let (open, closes_at) = (format_size(excess.open_bytes), format_size(excess.open_bytes_max));
+    let open = format_size(excess.open_bytes);
+    let closes_at = format_size(excess.open_bytes_max);
     let mut advice = String::new();
     let next = if let Some(file_bytes) = excess.kept_file_bytes {
         advice = format!(
@@ -47,13 +49,14 @@ pub(super) fn too_large(known: &PartitionFacts, facts: &NodeObservations) -> Opt
         if !excess.rolls_early {
             advice += "; for smaller segments from then on, set retention_bytes for the topic anew";
         }
-        match excess.open_bytes < excess.open_bytes_max {
-            true => format!(
+        if excess.open_bytes < excess.open_bytes_max {
+format!(
                 "the open segment has {open}, and its space comes free when it is closed, at \
                  {closes_at} or by its age"
-            ),
-            false => format!("the open segment has {open}, and goes after the next append"),
-        }
+            )
+} else {
+format!("the open segment has {open}, and goes after the next append")
+}
     } else if known.tiering.is_some() {
         "space comes free as soon as the oldest segments are in the store".into()
     } else {
@@ -61,7 +64,8 @@ pub(super) fn too_large(known: &PartitionFacts, facts: &NodeObservations) -> Opt
          follower needs them, or the node is cut off from its cluster"
             .into()
     };
-    let (has, limit) = (format_size(excess.size_bytes), format_size(excess.limit_bytes));
+    let has = format_size(excess.size_bytes);
+    let limit = format_size(excess.limit_bytes);
     let sentence = format!("it has {has}, more than {setting} ({limit}): {next}");
     Some(Explanation { sentence, next, advice, ..blank_explanation(known.path(), Reason::Housekeeping) })
 }

@@ -76,7 +76,8 @@ pub(super) fn diagnose_components(facts: &NodeObservations) -> Vec<Explanation> 
     });
     let mut found: Vec<Explanation> = Vec::new();
     // The ancestors and descendants of a partition are covered by that partition's explanation.
-    let (mut partitions, mut above) = (BTreeSet::new(), BTreeSet::new());
+    let mut partitions = BTreeSet::new();
+    let mut above = BTreeSet::new();
     for known in &facts.partitions {
         let mut whole = partition_at(known, places.get(known.path()).copied(), facts);
         found.append(&mut whole.also);
@@ -111,7 +112,8 @@ fn node(facts: &NodeObservations) -> Explanation {
     if facts.cluster.is_removed {
         return removed(facts);
     }
-    let (path, mut found) = (facts.tree.path.to_string(), diagnose_components(facts));
+    let path = facts.tree.path.to_string();
+    let mut found = diagnose_components(facts);
     found.extend(outlook::early_warnings(facts).into_iter().map(|(_, finding)| finding));
     if found.iter().all(|other| other.reason != Reason::SlowFlush) {
         found.extend(super::stall::stalled_disk(facts));

@@ -13,7 +13,8 @@ pub(super) fn explain_missing_index(known: &PartitionFacts) -> Option<Explanatio
     let (reason, (sentence, advice)) = match status.state.trouble() {
         Some(trouble) => (Reason::ServiceFailing, trouble),
         None => {
-            let (at, end) = (status.end, known.status.high_watermark);
+            let at = status.end;
+            let end = known.status.high_watermark;
             (
                 Reason::Housekeeping,
                 (

@@ -179,8 +179,10 @@ impl ObserveApi for NodeObserver {
     }
 
     fn act(&self, action: Action, place: String, reason: String) -> Acting {
-        let (tree, logger) = (self.tree.clone(), self.logger.clone());
-        let (places, entrance) = (self.component_reports(), self.entrance.clone());
+        let tree = self.tree.clone();
+        let logger = self.logger.clone();
+        let places = self.component_reports();
+        let entrance = self.entrance.clone();
         Box::pin(async move {
             let paths: Vec<String> = places.iter().map(|place| place.path.clone()).collect();
             check_len(&place)?;
@@ -344,7 +346,8 @@ mod tests {
 
     #[test]
     fn the_advice_for_a_quarantined_actor_is_release_and_not_restart() {
-        let (path, state) = ("node/p".into(), "quarantined since 7: fsync failed".into());
+        let path = "node/p".into();
+        let state = "quarantined since 7: fsync failed".into();
         let error = TreeError::NotNow { path, verb: "restart", state };
         let since = duramen_model::Timestamp(7);
         let quarantined = State::Quarantined { reason: "fsync failed".into(), since };

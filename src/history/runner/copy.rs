@@ -67,11 +67,13 @@ impl ColdCopyTask {
     }
 
     async fn copy_missing(&self) -> Result<(), ColdCopyInterruption> {
-        let (source, wanted) = (&self.source, Arc::clone(&self.source));
+        let source = &self.source;
+        let wanted = Arc::clone(&self.source);
         let missing = self.blocking(move |session| {
             session.store.discard_copies(&wanted.list)?;
             // Local files of the same name are checked, and copied only if they are damaged.
-            let (mut files, own) = (session.store.missing(&wanted.list)?, session.store.view());
+            let mut files = session.store.missing(&wanted.list)?;
+            let own = session.store.view();
             files.extend(own.list().files.iter().filter(|file| wanted.list.files.contains(file)));
             Ok(files)
         });

@@ -59,7 +59,8 @@ impl OpenLog {
 
     fn remove_cold(&self, change: Option<Change>) -> Result<(), LogError> {
         let Some(change) = change else { return Ok(()) };
-        let (store, log_start) = (&self.cold.store, self.log.view().start());
+        let store = &self.cold.store;
+        let log_start = self.log.view().start();
         let bytes = store.view().size_bytes().saturating_sub(change.list().size_bytes());
         let switched = self.unless_fatal(store.switch(change, log_start), "cold files stay")?;
         if switched == Some(true) && bytes > 0 {
@@ -92,7 +93,8 @@ impl OpenLog {
         list: &ColdList,
         is_copying: bool,
     ) -> Result<(), LogError> {
-        let (store, state) = (&self.cold.store, self.cold.published());
+        let store = &self.cold.store;
+        let state = self.cold.published();
         // A copy for another snapshot removes files that it does not need. The leader sends a snapshot again.
         if is_copying || !store.missing(list)?.is_empty() {
             let file = self.plan.directory.display().to_string();

@@ -139,9 +139,11 @@ impl LogActor {
     }
 
     fn decide<T>(&mut self, decide: impl FnOnce(&mut HistoryStateMachine, &HistoryInputs<'_>) -> T) -> T {
-        let (plan, published) = (&self.plan, &self.plan.published);
-        let (node, local, no_files) =
-            (&plan.shared.history, published.local(), ColdList::default());
+        let plan = &self.plan;
+        let published = &self.plan.published;
+        let node = &plan.shared.history;
+        let local = published.local();
+        let no_files = ColdList::default();
         let settled = published.settled();
         let facts = HistoryInputs {
             now: plan.clock.monotonic(),

@@ -42,8 +42,11 @@ impl OpenLog {
     fn measure(&mut self, BacklogMeasurementPlan { kept_from, follower }: BacklogMeasurementPlan) -> Result<BacklogMeasurement, LogError> {
         let config = &self.config;
         let settled = self.plan.published.settled();
-        let (stable, committed) = (settled.stable, settled.high_watermark);
-        let (log, cold, now) = (self.log.view(), self.cold.store.view(), self.plan.clock.wall());
+        let stable = settled.stable;
+        let committed = settled.high_watermark;
+        let log = self.log.view();
+        let cold = self.cold.store.view();
+        let now = self.plan.clock.wall();
         // A follower may have written an entry before its leader has.
         let follower = follower.map(|(node, last)| (node, log.end_of(last.min(log.last_index()))));
         // Records that a follower lacks stay in the log. While it copies the cold files, those stay too.
@@ -63,7 +66,8 @@ impl OpenLog {
             self.log.close_segment()?;
             backlog = measure()?;
         }
-        let (verdict, log_end) = (backlog.verdict(&config.rules, now), log.next_offset());
+        let verdict = backlog.verdict(&config.rules, now);
+        let log_end = log.next_offset();
         Ok(BacklogMeasurement { backlog, verdict, stable, committed, log_end, follower })
     }
 }

@@ -80,14 +80,16 @@ impl CompactionRunTask {
     }
 
     fn run_inside(&self) -> CompactionRunOutcome {
-        let (plan, before) = (&self.session.worker.plan, self.extent());
-        let (begun, _running) = (plan.clock.monotonic(), plan.begin_background_work(Work::Compaction));
+        let plan = &self.session.worker.plan;
+        let before = self.extent();
+        let begun = plan.clock.monotonic();
+        let _running = plan.begin_background_work(Work::Compaction);
         let outcome = if self.is_wanted() { self.run_steps() } else { Ok(false) };
         let has_changed = self.extent() != before;
         match if self.is_wanted() { outcome } else { Ok(false) } {
             Ok(true) => {
-                let (took, (end, _, bytes)) =
-                    (plan.clock.monotonic().saturating_sub(begun), self.extent());
+                let took = plan.clock.monotonic().saturating_sub(begun);
+                let (end, _, bytes) = self.extent();
                 info!(plan.logger, "a pass ended"; "cold_end" => end.0, "cold_bytes" => bytes,
                     "elapsed_ms" => took.as_millis() as u64);
                 CompactionRunOutcome::Finished { took, has_changed }
@@ -111,7 +113,8 @@ impl CompactionRunTask {
     fn run_steps(&self) -> Result<bool, LogError> {
         let session = &*self.session;
         session.report(Event::PassBegan);
-        let (log, store) = (Arc::clone(&self.log), Arc::clone(&session.store));
+        let log = Arc::clone(&self.log);
+        let store = Arc::clone(&session.store);
         let aborted = self.aborted.within(log.start()..self.until);
         let pass = Pass::new(log, store, self.rules.clone(), self.until);
         let mut pass = pass.keeping_tombstones_from(self.kept_from);
@@ -135,7 +138,8 @@ impl CompactionRunTask {
 
     /// Asks the open log to list a change. Returns whether it did.
     fn switch(&self, change: Change) -> Result<bool, LogError> {
-        let (change, (answer, answered)) = (Arc::new(Mutex::new(Some(change))), sync_channel(1));
+        let change = Arc::new(Mutex::new(Some(change)));
+        let (answer, answered) = sync_channel(1);
         let written = WrittenFile { change: Arc::clone(&change), answer };
         self.session.worker.reports.log.complete(Report::ColdFileWritten(written));
         let outcome = loop {

@@ -90,7 +90,8 @@ impl PublishedHistory {
     /// Returns the compaction status, or `None` if the replica neither has, creates nor copies cold files.
     pub fn status(&self) -> Option<CompactionStatus> {
         // Read in this order, so that the list is at least as new as a state that shows a run as finished.
-        let (requests, state) = (self.requests(), self.state());
+        let requests = self.requests();
+        let state = self.state();
         let view = self.store().map(|store| store.view());
         let mut status = state.status(view.as_ref().map(|view| view.list()), requests)?;
         if matches!(status.state, CompactionState::Running | CompactionState::Copying) {

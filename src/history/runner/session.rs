@@ -93,7 +93,9 @@ impl HistorySession {
 /// the replica, because tiering may be the only way to free its full disk.
 fn load_floor(plan: &LogPlan, local_start: Offset) -> Option<Offset> {
     plan.published.tier()?;
-    let (disk, directory, mut found) = (&*plan.disk, &plan.directory, None);
+    let disk = &*plan.disk;
+    let directory = &plan.directory;
+    let mut found = None;
     let outcome = read_floor(disk, directory).and_then(|saved| {
         found = Some(saved.unwrap_or(local_start));
         saved.map_or_else(|| save_floor(disk, directory, local_start), |_| Ok(()))

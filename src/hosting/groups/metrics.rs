@@ -155,7 +155,8 @@ impl GroupMetrics {
     /// Returns a human-readable count of groups and members, or `None` if there are no groups.
     pub fn summary_text(&self) -> Option<String> {
         let latest = self.latest.load();
-        let (groups, members) = (latest.states.iter().sum::<u64>(), latest.members);
+        let groups = latest.states.iter().sum::<u64>();
+        let members = latest.members;
         (groups > 0).then(|| format!("consumer groups: {groups}, members: {members}"))
     }
 
@@ -450,7 +451,8 @@ mod tests {
     #[tokio::test]
     async fn a_group_that_is_stuck_for_a_minute_raises_an_alert_until_it_moves_to_another_node() {
         let clock = Arc::new(ManualClock::at(Timestamp(0)));
-        let (metrics, mut alerts) = (GroupMetrics::new(clock.clone()), Vec::new());
+        let metrics = GroupMetrics::new(clock.clone());
+        let mut alerts = Vec::new();
         for groups in [1, 1, 1, 0, 1] {
             metrics.gather(&FakeGroupsApi(groups), &FakeEndOffsets::default(), &mut OffsetTimestampCache::default()).await;
             alerts.push(metrics.conditions().len());

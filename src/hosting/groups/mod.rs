@@ -103,7 +103,8 @@ impl NodeGroupCoordinators {
         logger: Logger,
         metrics: Arc<GroupMetrics>,
     ) -> Self {
-        let (wall, rebalances) = (Arc::clone(&clock), Arc::clone(&metrics.rebalances));
+        let wall = Arc::clone(&clock);
+        let rebalances = Arc::clone(&metrics.rebalances);
         let known: Arc<dyn TopicLookup> = Arc::new(topics.clone());
         // Each successive coordinator needs a different seed, because member ids are derived from it.
         let create = move |_, partition: u32| {
@@ -118,7 +119,9 @@ impl NodeGroupCoordinators {
     pub fn spawn(&self, root: &Supervisor, place: ServiceHostPlacement, ends: Arc<dyn EndOffsetsApi>) {
         let groups = self.clone();
         task::spawn(root, "coordinator", move || {
-            let (groups, place, ends) = (groups.clone(), place.clone(), Arc::clone(&ends));
+            let groups = groups.clone();
+            let place = place.clone();
+            let ends = Arc::clone(&ends);
             async move {
                 let metrics = groups.0.metrics.run(&groups, &*ends);
                 tokio::select! {
@@ -187,7 +190,8 @@ impl NodeGroupCoordinators {
         if topics.read_only.is_some() || !hosts.is_catalogue_current() {
             return (Vec::new(), topics.read_only.is_some());
         }
-        let (catalogue, me) = (topics.control().catalogue(), topics.control().node());
+        let catalogue = topics.control().catalogue();
+        let me = topics.control().node();
         let Some((_, topic)) = self.topic(&catalogue) else { return (Vec::new(), true) };
         let mut asked = Vec::new();
         for (partition, placement) in (0..).zip(&topic.partitions) {
@@ -220,8 +224,8 @@ impl NodeGroupCoordinators {
 
     /// Returns a permanent error if retrying cannot help this node find a coordinator.
     fn permanent_error(&self) -> Option<GroupError> {
-        let (catalogue, read_only) =
-            (self.0.topics.control().catalogue(), &self.0.topics.read_only);
+        let catalogue = self.0.topics.control().catalogue();
+        let read_only = &self.0.topics.read_only;
         let is_known = self.0.hosts.is_catalogue_current();
         let why = match () {
             () if read_only.is_some() => "a mirror has no consumer groups: use those of its source",
@@ -301,7 +305,9 @@ impl NodeGroupCoordinators {
         by: CallerPermissions,
         confirmation: LeadershipCheckMode,
     ) -> GroupFuture<GroupResponse> {
-        let (this, group, control) = (self.clone(), group.to_owned(), self.0.topics.control());
+        let this = self.clone();
+        let group = group.to_owned();
+        let control = self.0.topics.control();
         // Confirm the catalogue, because the topic may just have been recreated. If the controller is unavailable, that
         // cannot have happened, so consumers proceed anyway.
         let confirmed = matches!(request, GroupRequest::Fetch(Some(_))).then(|| control.confirm());
@@ -361,8 +367,8 @@ impl GroupsApi for NodeGroupCoordinators {
     }
 
     fn restore(&self, group: &str, positions: RestoredGroupOffsets) -> GroupFuture<()> {
-        let (coordinator, request) =
-            (self.host_of(group), GroupCoordinatorRequest::Restore(group.into(), positions));
+        let coordinator = self.host_of(group);
+        let request = GroupCoordinatorRequest::Restore(group.into(), positions);
         Box::pin(async move {
             match coordinator?.request(request).await {
                 Ok(GroupCoordinatorResponse::Group(answer)) => answer.map(drop),
@@ -392,7 +398,8 @@ impl GroupsApi for NodeGroupCoordinators {
             by.as_ref().map_or(Ok(()), |by| by.check_named(action, Named::Group, group));
         let coordinator = permitted.and_then(|()| self.host_of(group));
         let is_early = is_heartbeat && self.0.topics.control().catalogue().protocol < USERS_SINCE;
-        let (this, group) = (self.clone(), group.to_owned());
+        let this = self.clone();
+        let group = group.to_owned();
         let request = GroupCoordinatorRequest::Consumer { group: group.clone(), request, by };
         Box::pin(async move {
             let coordinator = coordinator?;

@@ -70,7 +70,8 @@ impl TopQueueBacklogs {
     /// Adds the metrics to a snapshot.
     pub fn add_to_snapshot(&self, snapshot: &mut Snapshot) {
         for (namespace, queue, QueueBacklogMetrics { messages, ready_for }) in &self.named {
-            let (namespace, queue) = (namespace.as_str(), queue.as_str());
+            let namespace = namespace.as_str();
+            let queue = queue.as_str();
             for (state, count) in STATES.into_iter().zip(messages) {
                 snapshot.number(&of::QUEUE_BACKLOG, &[namespace, queue, state], *count as f64);
             }

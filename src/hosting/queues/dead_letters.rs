@@ -92,7 +92,8 @@ mod tests {
                 next_in: None,
             };
             let shards = [None, Some(vec![status("mail"), status("mail.dead")])];
-            let (before, namespace) = (std::mem::take(&mut known), TopicName::new("n").unwrap());
+            let before = std::mem::take(&mut known);
+            let namespace = TopicName::new("n").unwrap();
             known.add(&before, &namespace, &shards, Duration::from_secs(second));
             known.conditions().into_iter().map(|one| one.subject).collect::<Vec<_>>()
         };

@@ -41,7 +41,8 @@ impl QueueDiskReserve {
         {
             return Ok(());
         }
-        let (disk, directory) = (Arc::clone(&self.disk), self.directory.clone());
+        let disk = Arc::clone(&self.disk);
+        let directory = self.directory.clone();
         // Ignore errors from the file system here, because the append will report them.
         let free = task::blocking(move || disk.free_bytes(&directory).unwrap_or(u64::MAX)).await;
         let left = free.saturating_sub(self.kept_bytes).checked_sub(needed);

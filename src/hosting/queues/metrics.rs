@@ -50,8 +50,10 @@ impl QueueMetrics {
     pub async fn run(&self, queue: &NodeQueues) {
         loop {
             tokio::time::sleep(GATHER_INTERVAL).await;
-            let (mut gathered, mut backlogs) = (Vec::new(), TopQueueBacklogs::default());
-            let (before, mut dead) = (self.dead_letters.load_full(), DeadLetterTracker::default());
+            let mut gathered = Vec::new();
+            let mut backlogs = TopQueueBacklogs::default();
+            let before = self.dead_letters.load_full();
+            let mut dead = DeadLetterTracker::default();
             let now = self.began.get_or_init(Instant::now).elapsed();
             for namespace in queue.namespaces().into_iter().flatten() {
                 let shards =
@@ -94,7 +96,8 @@ impl QueueMetrics {
 
 impl NamespaceMetrics {
     fn of(namespace: TopicName, queues: &[QueueStatus]) -> Self {
-        let (mut messages, mut ready_for) = ([0; 4], Duration::ZERO);
+        let mut messages = [0; 4];
+        let mut ready_for = Duration::ZERO;
         for QueueStatus { queue, ready, delayed, leased, ready_for: since, .. } in queues {
             if queue.ends_with(DEAD_SUFFIX) {
                 messages[3] += ready + delayed + leased;

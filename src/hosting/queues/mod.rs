@@ -106,7 +106,8 @@ impl NodeQueues {
         clock: Arc<dyn Clock>,
         logger: Logger,
     ) -> QueueResultsTask {
-        let (hosts, wanted) = (Arc::clone(&self.hosts), Arc::clone(&self.results_wanted));
+        let hosts = Arc::clone(&self.hosts);
+        let wanted = Arc::clone(&self.results_wanted);
         let failures = Arc::clone(&metrics.failures);
         let control = Arc::clone(&self.topics.groups.view.control);
         QueueResultsTask { hosts, route, control, wanted, failures, clock, logger }
@@ -121,10 +122,13 @@ impl NodeQueues {
         results: QueueResultsTask,
         metrics: &Arc<QueueMetrics>,
     ) {
-        let (queues, metrics) = (self.clone(), Arc::clone(metrics));
+        let queues = self.clone();
+        let metrics = Arc::clone(metrics);
         task::spawn_on(root, "queues", place.thread(), move || {
-            let (queues, metrics) = (queues.clone(), Arc::clone(&metrics));
-            let (results, place) = (results.clone(), place.clone());
+            let queues = queues.clone();
+            let metrics = Arc::clone(&metrics);
+            let results = results.clone();
+            let place = place.clone();
             async move {
                 tokio::select! {
                     () = results.run() => {}
@@ -163,7 +167,8 @@ impl NodeQueues {
             for Namespace { id, shards, .. } in namespaces_in(&control.catalogue()) {
                 let Some(shard) = shards.next_to_retire() else { continue };
                 is_draining = true;
-                let (topic, generation) = (TopicId(id), shards.generation);
+                let topic = TopicId(id);
+                let generation = shards.generation;
                 let sealed = self.call_shard((topic, shard), QueueShardRequest::Seal(generation)).await;
                 if matches!(sealed, Ok(QueueShardResponse::Sealed(true))) {
                     // If this fails, the next iteration retries.
@@ -348,7 +353,8 @@ impl QueueApi for NodeQueues {
         shard: u32,
         messages: Vec<NewMessage>,
     ) -> QueueFuture<Vec<EnqueueOutcome>> {
-        let (queues, at) = (self.clone(), (TopicId(namespace.id), shard));
+        let queues = self.clone();
+        let at = (TopicId(namespace.id), shard);
         let shards = namespace.shards;
         let is_served = || {
             let replica = self.topics.partitions.get(namespace.name.as_str(), shard);
@@ -374,8 +380,10 @@ impl QueueApi for NodeQueues {
         shard: u32,
         dequeue: LeaseMessagesRequest,
     ) -> QueueFuture<Vec<Delivery>> {
-        let (queues, at) = (self.clone(), (TopicId(namespace.id), shard));
-        let (name, generation) = (namespace.name.clone(), namespace.shards.generation);
+        let queues = self.clone();
+        let at = (TopicId(namespace.id), shard);
+        let name = namespace.name.clone();
+        let generation = namespace.shards.generation;
         Box::pin(async move {
             let waits = !dequeue.wait.is_zero();
             let answer = tokio::select! {
@@ -391,7 +399,8 @@ impl QueueApi for NodeQueues {
     }
 
     fn offer(&self, namespace: &Namespace, shard: u32, look: DeliveryPreviewRequest) -> QueueFuture<ShardDeliveryPreview> {
-        let (queues, at) = (self.clone(), (TopicId(namespace.id), shard));
+        let queues = self.clone();
+        let at = (TopicId(namespace.id), shard);
         Box::pin(async move {
             match queues.call_shard(at, QueueShardRequest::Look(look)).await? {
                 QueueShardResponse::Offered(offer) => Ok(offer),
@@ -407,7 +416,8 @@ impl QueueApi for NodeQueues {
         queue: String,
         limit: usize,
     ) -> QueueFuture<Vec<Delivery>> {
-        let (queues, at) = (self.clone(), (TopicId(namespace.id), shard));
+        let queues = self.clone();
+        let at = (TopicId(namespace.id), shard);
         Box::pin(async move {
             match queues.call_shard(at, QueueShardRequest::Peek(queue, limit)).await? {
                 QueueShardResponse::Peeked(peeked) => queues.load_deliveries(at, peeked, false).await,
@@ -422,7 +432,8 @@ impl QueueApi for NodeQueues {
         shard: u32,
         messages: Vec<SettleMessageRequest>,
     ) -> QueueFuture<Vec<bool>> {
-        let (queues, at) = (self.clone(), (TopicId(namespace.id), shard));
+        let queues = self.clone();
+        let at = (TopicId(namespace.id), shard);
         Box::pin(async move {
             let has_results = messages.iter().any(|message| message.produce.is_some());
             match queues.call_shard(at, QueueShardRequest::Settle(messages)).await? {
@@ -438,7 +449,8 @@ impl QueueApi for NodeQueues {
     }
 
     fn queues(&self, namespace: &Namespace, shard: u32) -> QueueFuture<Vec<QueueStatus>> {
-        let (queues, at) = (self.clone(), (TopicId(namespace.id), shard));
+        let queues = self.clone();
+        let at = (TopicId(namespace.id), shard);
         Box::pin(async move {
             match queues.call_shard(at, QueueShardRequest::Queues).await? {
                 QueueShardResponse::Queues(queues) => Ok(queues),
@@ -454,20 +466,24 @@ impl QueueApi for NodeQueues {
         queue: String,
         sweep: QueueSweepKind,
     ) -> QueueFuture<usize> {
-        let (queues, at) = (self.clone(), (TopicId(namespace.id), shard));
+        let queues = self.clone();
+        let at = (TopicId(namespace.id), shard);
         Box::pin(async move {
-            let (mut swept, mut next) = (0, Some(SweepCursor::default()));
+            let mut swept = 0;
+            let mut next = Some(SweepCursor::default());
             while let Some(cursor) = next {
                 let step = queues.call_shard(at, QueueShardRequest::Sweep(queue.clone(), sweep, cursor)).await?;
                 let QueueShardResponse::Swept(count, rest) = step else { return Err(QueueError::Busy) };
-                (swept, next) = (swept + count, rest);
+                swept = swept + count;
+next = rest;
             }
             Ok(swept)
         })
     }
 
     fn message(&self, message: MessageRef) -> QueueFuture<(Delivery, String)> {
-        let (queues, at) = (self.clone(), shard_of(message.id));
+        let queues = self.clone();
+        let at = shard_of(message.id);
         Box::pin(async move {
             let QueueShardResponse::Shown(shown) = queues.call_shard(at, QueueShardRequest::Show(message)).await? else {
                 return Err(QueueError::Busy);
@@ -479,7 +495,8 @@ impl QueueApi for NodeQueues {
     }
 
     fn sweep_message(&self, message: MessageRef, sweep: QueueSweepKind) -> QueueFuture<()> {
-        let (queues, at) = (self.clone(), shard_of(message.id));
+        let queues = self.clone();
+        let at = shard_of(message.id);
         Box::pin(async move {
             match queues.call_shard(at, QueueShardRequest::SweepMessage(message, sweep)).await? {
                 QueueShardResponse::MessageSwept(swept) => swept,
@@ -494,7 +511,8 @@ impl QueueApi for NodeQueues {
         shard: u32,
         list: ListRequest,
     ) -> QueueFuture<(Vec<Delivery>, Option<ListCursor>)> {
-        let (queues, at) = (self.clone(), (TopicId(namespace.id), shard));
+        let queues = self.clone();
+        let at = (TopicId(namespace.id), shard);
         Box::pin(async move {
             match queues.call_shard(at, QueueShardRequest::List(list)).await? {
                 QueueShardResponse::Listed(listed, next) => {

@@ -20,7 +20,8 @@ impl NodeQueues {
         messages: Vec<ShardLeasedMessage>,
         are_leased: bool,
     ) -> Result<Vec<Delivery>, QueueError> {
-        let (mut deliveries, mut undelivered) = (Vec::new(), Vec::new());
+        let mut deliveries = Vec::new();
+        let mut undelivered = Vec::new();
         for mut message in messages {
             let stored = match message.stored.take() {
                 None => self.read_stored_message(at, message.id.xid).await,

@@ -106,7 +106,8 @@ impl ResultAppendError {
 impl QueueResultsTask {
     /// Appends results for as long as the node runs.
     pub async fn run(self) {
-        let (mut tasks, mut running) = (JoinSet::new(), HashSet::new());
+        let mut tasks = JoinSet::new();
+        let mut running = HashSet::new();
         let asking = Arc::new(Semaphore::new(ASKING_MAX));
         loop {
             let hosts = self.hosts.all();
@@ -116,7 +117,9 @@ impl QueueResultsTask {
                 let Ok(QueueShardResponse::Targets(shard, targets)) = answer else { continue };
                 for target in targets.into_iter().filter(|target| running.insert((shard, *target)))
                 {
-                    let (results, host, asking) = (self.clone(), host.clone(), Arc::clone(&asking));
+                    let results = self.clone();
+                    let host = host.clone();
+                    let asking = Arc::clone(&asking);
                     tasks.spawn(async move {
                         QueueResultAppender { results, host, asking, shard, target }.run().await;
                         (shard, target)
@@ -144,8 +147,10 @@ impl QueueResultAppender {
     /// Runs until no results are waiting or the shard stops responding.
     async fn run(self) {
         let QueueResultsTask { failures, clock, logger, .. } = &self.results;
-        let (mut appended, mut refused) = (Vec::new(), None);
-        let (mut series, mut is_renumbered) = (None::<ResultFailureSeries>, false);
+        let mut appended = Vec::new();
+        let mut refused = None;
+        let mut series = None::<ResultFailureSeries>;
+        let mut is_renumbered = false;
         loop {
             let next = self.advance(std::mem::take(&mut appended), refused.take()).await;
             let Some(next) = next else { return sleep(LOOK_INTERVAL).await };
@@ -154,12 +159,14 @@ impl QueueResultAppender {
             let error = match self.append_some(&next).await {
                 Ok(count) => {
                     appended = next[..count].iter().map(|outgoing| outgoing.id.xid).collect();
-                    (series, is_renumbered) = (None, false);
+                    series = None;
+is_renumbered = false;
                     continue;
                 }
                 Err(error) => error,
             };
-            let (cause, mut error) = (error.cause(), with_causes(&error));
+            let cause = error.cause();
+            let mut error = with_causes(&error);
             let renumbers = matches!(cause, Some(ResultRejectionCause::OutOfSequence | ResultRejectionCause::Fenced));
             if cause == Some(ResultRejectionCause::Rejected) {
                 warn!(logger, "the result of a message is dropped";
@@ -206,7 +213,8 @@ impl QueueResultAppender {
     /// Appends results, and returns the length of the prefix that was stored. An error applies only to the first
     /// result. The others may have been stored or may have failed because of it, and are handled when their turn comes.
     async fn append_some(&self, next: &[OutgoingResult]) -> Result<usize, ResultAppendError> {
-        let (mut outcome, mut next) = (self.append_together(next).await, Cow::Borrowed(next));
+        let mut outcome = self.append_together(next).await;
+        let mut next = Cow::Borrowed(next);
         // The results are older than the topic allows, so retry with the current time. A result that is already stored
         // is still recognised by its sequence number.
         if outcome.as_ref().is_err_and(ResultAppendError::is_invalid_timestamp) {

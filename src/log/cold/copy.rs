@@ -66,7 +66,8 @@ impl ColdStore {
     /// # Errors
     /// [`LogError::DiskFull`], [`LogError::WriteFailed`], [`LogError::ReadFailed`].
     pub fn receive(self: &Arc<Self>, file: &ColdFile) -> Result<Incoming, LogError> {
-        let (disk, name) = (self.disk.as_ref(), file.name());
+        let disk = self.disk.as_ref();
+        let name = file.name();
         let partial = format!("{name}{PARTIAL}");
         let path = self.directory.join(&partial);
         let here = ColdReader::open(disk, &self.directory.join(name), Some(file));
@@ -90,7 +91,8 @@ impl ColdStore {
     /// [`LogError::WriteFailed`], [`LogError::ReadFailed`].
     pub fn discard_copies(&self, wanted: &ColdList) -> Result<(), LogError> {
         let _changing = self.changing.lock();
-        let (disk, view) = (self.disk.as_ref(), self.view());
+        let disk = self.disk.as_ref();
+        let view = self.view();
         let kept: Vec<String> =
             wanted.files.iter().chain(&view.list.files).map(ColdFile::name).collect();
         for name in names(disk, &self.directory)? {
@@ -119,7 +121,8 @@ impl Incoming {
     /// # Errors
     /// [`LogError::Corrupt`]: more bytes than the file has. [`LogError::DiskFull`], [`LogError::WriteFailed`].
     pub fn write(&mut self, bytes: &[u8], reserve_bytes: u64) -> Result<(), LogError> {
-        let (disk, count) = (self.store.disk.as_ref(), bytes.len() as u64);
+        let disk = self.store.disk.as_ref();
+        let count = bytes.len() as u64;
         let end = self.position_bytes + count;
         let Some(handle) = self.handle.as_ref().filter(|_| end <= self.file.bytes) else {
             return Err(corrupt(&self.path, self.file.bytes, "more was sent than the file has"));

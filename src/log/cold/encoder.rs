@@ -33,7 +33,9 @@ impl ColdEncoder {
     pub fn in_buffer(base: Offset, mut bytes: Vec<u8>) -> Self {
         bytes.clear();
         bytes.resize(HEADER_BYTES, 0);
-        let (blocks, block_at, block_newest) = (Vec::new(), HEADER_BYTES, Timestamp(i64::MIN));
+        let blocks = Vec::new();
+        let block_at = HEADER_BYTES;
+        let block_newest = Timestamp(i64::MIN);
         Self { base, next: base, records: 0, bytes, blocks, block_at, block_newest }
     }
 
@@ -63,7 +65,8 @@ impl ColdEncoder {
                 return Err(LogError::Corrupt { file, position_bytes: self.bytes(), reason });
             };
             self.bytes.extend_from_slice(batch);
-            (self.next, batches) = (header.next_offset(), rest);
+            self.next = header.next_offset();
+batches = rest;
             self.records += u64::from(header.record_count);
             self.block_newest = self.block_newest.max(header.newest());
             if (self.bytes.len() - self.block_at) as u64 >= BLOCK_BYTES {
@@ -106,6 +109,7 @@ impl ColdEncoder {
             bytes: u32::try_from(block.len()).expect("a batch is below 2 GiB"),
             crc: crc32c::crc32c(block),
         });
-        (self.block_at, self.block_newest) = (self.bytes.len(), Timestamp(i64::MIN));
+        self.block_at = self.bytes.len();
+self.block_newest = Timestamp(i64::MIN);
     }
 }

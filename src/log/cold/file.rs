@@ -115,7 +115,9 @@ impl ColdFile {
             }
             _ => return Err("the header has an impossible layout"),
         };
-        let (base, end, newest) = (Offset(base), Offset(end), Timestamp(newest as i64));
+        let base = Offset(base);
+        let end = Offset(end);
+        let newest = Timestamp(newest as i64);
         Ok(Self { base, end, newest, records, bytes, layout, content_crc })
     }
 }

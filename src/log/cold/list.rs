@@ -104,9 +104,11 @@ impl ColdList {
     pub fn decode(bytes: &[u8]) -> Result<Self, &'static str> {
         let (mut head, rest) = bytes.split_at_checked(64).ok_or("the list is too short")?;
         let [start, end, compacted, expired] = [(); 4].map(|()| Offset(head.get_u64()));
-        let (reclaimed_bytes, removed_records) = (head.get_u64(), head.get_u64());
+        let reclaimed_bytes = head.get_u64();
+        let removed_records = head.get_u64();
         let compacted_at = Some(head.get_i64()).filter(|at| *at != NEVER).map(Timestamp);
-        let (times, files) = (u64::from(head.get_u32()), u64::from(head.get_u32()));
+        let times = u64::from(head.get_u32());
+        let files = u64::from(head.get_u32());
         if rest.len() as u64 != times * 16 + files * HEADER_BYTES as u64 {
             return Err("the length of the list does not match");
         }

@@ -28,7 +28,8 @@ pub(super) struct ColdFileHandle {
 
 impl ColdFileHandle {
     pub fn new(directory: &Path, file: ColdFile) -> Arc<Self> {
-        let (path, reader) = (directory.join(file.name()), ArcSwapOption::empty());
+        let path = directory.join(file.name());
+        let reader = ArcSwapOption::empty();
         Arc::new(Self { file, path, reader, was_read: AtomicBool::new(false) })
     }
 

@@ -60,7 +60,8 @@ impl ColdIndex {
     /// # Errors
     /// [`LogError::Corrupt`].
     pub fn new(name: &str, file: ColdFile, table: &[u8]) -> Result<Self, LogError> {
-        let (path, at) = (PathBuf::from(name), file.bytes.saturating_sub(table.len() as u64));
+        let path = PathBuf::from(name);
+        let at = file.bytes.saturating_sub(table.len() as u64);
         let blocks = table::decode(&file, table).map_err(|reason| corrupt(&path, at, reason))?;
         if blocks.is_empty() {
             return Err(corrupt(&path, at, "the table is empty"));

@@ -71,7 +71,8 @@ impl ColdReader {
         if let Ok(found) = ColdFile::version(&header)
             && found > VERSION
         {
-            let (file, supported) = (path.display().to_string(), VERSION.into());
+            let file = path.display().to_string();
+            let supported = VERSION.into();
             return Err(LogError::UnknownVersion { file, found: found.into(), supported });
         }
         let file = ColdFile::decode(&header).map_err(|reason| corrupt(path, 0, reason))?;
@@ -149,13 +150,15 @@ impl ColdReader {
             let older = self.blocks[first..].iter().take_while(|block| block.newest < at);
             return Ok(older.last().map_or(from, |block| block.next));
         };
-        let (mut low, mut high) = (0, rows.blocks(self.file.records));
+        let mut low = 0;
+        let mut high = rows.blocks(self.file.records);
         while low < high {
             let middle = low.midpoint(high);
-            match self.trailer(rows, middle)?.0 < at {
-                true => low = middle + 1,
-                false => high = middle,
-            }
+            if self.trailer(rows, middle)?.0 < at {
+low = middle + 1;
+} else {
+high = middle;
+}
         }
         Ok(self.first_row(rows, low).min(self.file.end).max(from))
     }
@@ -203,7 +206,10 @@ impl ColdReader {
             blocks.iter().take_while(|block| crc32c::crc32c(&bytes[within(block)]) == block.crc);
         let end = intact.last().map(|block| within(block).end);
         let end = end.ok_or_else(|| corrupt(&self.path, start, DAMAGED))?;
-        let (mut shown, mut base, mut next, mut records) = (0..0, None, from, 0);
+        let mut shown = 0..0;
+        let mut base = None;
+        let mut next = from;
+        let mut records = 0;
         while shown.end < end {
             let header = self.header(&bytes[shown.end..end], start + shown.end as u64)?;
             let after = shown.end + header.length_bytes;
@@ -220,7 +226,8 @@ impl ColdReader {
             if base.is_some() && header.base_offset < next {
                 return Err(corrupt(&self.path, start + shown.end as u64, "batches overlap"));
             }
-            (shown.end, next) = (after, header.next_offset());
+            shown.end = after;
+next = header.next_offset();
             base = base.or(Some(header.base_offset));
             records += u64::from(header.record_count);
         }
@@ -237,7 +244,8 @@ impl ColdReader {
     }
 
     fn count_records(&self) -> Result<u64, LogError> {
-        let (mut records, mut next) = (0, Offset(0));
+        let mut records = 0;
+        let mut next = Offset(0);
         for block in &self.blocks {
             let damaged = |reason: &dyn ToString| {
                 corrupt(&self.path, block.position_bytes, reason.to_string())
@@ -252,7 +260,8 @@ impl ColdReader {
                 if header.base_offset < next || header.next_offset() <= self.file.base {
                     return Err(damaged(&"batches overlap"));
                 }
-                (rest, next) = (&rest[header.length_bytes..], header.next_offset());
+                rest = &rest[header.length_bytes..];
+next = header.next_offset();
                 records += u64::from(header.record_count);
             }
             if next != block.next {
@@ -277,7 +286,8 @@ impl ColdReader {
         if first >= until {
             return Ok(Some(hole(from, until)));
         }
-        let (row, per_block) = (first.0 - self.file.base.0, u64::from(rows.per_block));
+        let row = first.0 - self.file.base.0;
+        let per_block = u64::from(rows.per_block);
         let count =
             (max_bytes as u64 / rows.row_bytes()).clamp(1, until.min(self.file.end).0 - first.0);
         let block = row / per_block;
@@ -318,8 +328,9 @@ impl ColdReader {
 
 /// Returns the outcome of a read that finds no record in `[from, next)`.
 pub(super) fn hole(from: Offset, next: Offset) -> ReadOutcome {
-    match next > from {
-        true => ReadOutcome::Chunk(Chunk { batches: Bytes::new(), base: next, next, records: 0 }),
-        false => ReadOutcome::AtEnd,
-    }
+    if next > from {
+ReadOutcome::Chunk(Chunk { batches: Bytes::new(), base: next, next, records: 0 })
+} else {
+ReadOutcome::AtEnd
+}
 }

@@ -78,7 +78,9 @@ impl FixedRowLayout {
             decompressed_bytes_max: most,
         };
         let mut builder = BatchBuilder::new().with_limits(limits);
-        let (mut built, mut next, mut first) = (Vec::new(), from, Timestamp(0));
+        let mut built = Vec::new();
+        let mut next = from;
+        let mut first = Timestamp(0);
         let mut finish = |builder: &mut BatchBuilder, first| {
             let Some(mut batch) = builder.finish() else { return };
             if self.has_append_time {
@@ -92,10 +94,11 @@ impl FixedRowLayout {
         for mut row in rows.take(wanted.end).skip(wanted.start) {
             let timestamp = Timestamp(row.get_i64());
             // A batch has a single append time. Other timestamps are stored as 64-bit deltas.
-            let fits = match self.has_append_time {
-                true => timestamp == first,
-                false => timestamp.0.checked_sub(first.0).is_some(),
-            };
+            let fits = if self.has_append_time {
+timestamp == first
+} else {
+timestamp.0.checked_sub(first.0).is_some()
+};
             if !builder.is_empty() {
                 let open_bytes = builder.estimated_bytes();
                 if closed_bytes + open_bytes + row.len() + OVERHEAD_BYTES_MAX > max_bytes {
@@ -130,7 +133,8 @@ pub(super) fn checksum(first: Offset, covered: &[u8]) -> u32 {
 /// damaged.
 pub(super) fn check(first: Offset, block: &[u8]) -> Option<(Timestamp, u32)> {
     let mut trailer = &block[block.len() - TRAILER_BYTES..];
-    let (newest, crc) = (Timestamp(trailer.get_i64()), trailer.get_u32());
+    let newest = Timestamp(trailer.get_i64());
+    let crc = trailer.get_u32();
     (checksum(first, &block[..block.len() - 4]) == crc).then_some((newest, crc))
 }
 

@@ -57,7 +57,8 @@ impl ColdStore {
     /// # Errors
     /// As [`ColdList::load`]; [`LogError::FileMissing`] for a listed file. Then nothing was removed.
     pub fn open(disk: Arc<dyn Disk>, directory: &Path) -> Result<Self, LogError> {
-        let (list, files) = (ColdList::default(), Vec::new());
+        let list = ColdList::default();
+        let files = Vec::new();
         let view =
             ArcSwap::from_pointee(ColdView { disk: disk.clone(), list, files, generation: 0 });
         let space = Arc::new(SpaceAccount::new(Arc::clone(&disk), directory, 0));
@@ -109,7 +110,8 @@ impl ColdStore {
     /// [`LogError::DiskFull`]: nothing changed. After other errors the next start finds either list.
     pub fn switch(&self, change: Change, log_start: Offset) -> Result<bool, LogError> {
         let _changing = self.changing.lock();
-        let (disk, old) = (self.disk.as_ref(), self.view());
+        let disk = self.disk.as_ref();
+        let old = self.view();
         let Change { generation, list, added } = change;
         let is_overtaken = old.end() < log_start && list.start < log_start && !list.is_empty();
         if generation != old.generation || is_overtaken {
@@ -211,8 +213,8 @@ impl ColdStore {
         let listed = |file: &ColdFile| {
             find(known, file).cloned().unwrap_or_else(|| ColdFileHandle::new(&self.directory, *file))
         };
-        let (files, generation) =
-            (list.files.iter().map(listed).collect(), self.view().generation + 1);
+        let files = list.files.iter().map(listed).collect();
+        let generation = self.view().generation + 1;
         let view = Arc::new(ColdView { disk: self.disk.clone(), list, files, generation });
         duramen_metadata::injected::check_invariants(|| {
             [(view.list.is_ordered(), "the offsets of a list of cold files are in order")]

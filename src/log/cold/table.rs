@@ -41,15 +41,18 @@ pub(super) fn decode(file: &ColdFile, table: &[u8]) -> Result<Vec<ColdBlockEntry
         return Err("the checksum of the table does not match");
     }
     let mut blocks = Vec::with_capacity(table.len() / ENTRY_BYTES);
-    let (mut position_bytes, mut before) = (HEADER_BYTES as u64, file.base);
+    let mut position_bytes = HEADER_BYTES as u64;
+    let mut before = file.base;
     for mut entry in table.chunks_exact(ENTRY_BYTES) {
-        let (next, newest) = (Offset(entry.get_u64()), Timestamp(entry.get_i64()));
+        let next = Offset(entry.get_u64());
+        let newest = Timestamp(entry.get_i64());
         let block =
             ColdBlockEntry { next, newest, position_bytes, bytes: entry.get_u32(), crc: entry.get_u32() };
         if next <= before || next > file.end || block.bytes == 0 || block.end_bytes() > file.bytes {
             return Err("the table has an impossible block");
         }
-        (position_bytes, before) = (block.end_bytes(), next);
+        position_bytes = block.end_bytes();
+before = next;
         blocks.push(block);
     }
     if position_bytes + table.len() as u64 != file.bytes {

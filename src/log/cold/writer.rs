@@ -172,7 +172,9 @@ impl ColdFileWriter {
         };
         // Kafka's clients write -1 for "no timestamp". Retention then counts from now.
         let newest = if self.newest < Timestamp(0) { now } else { self.newest };
-        let (base, records, bytes) = (self.base, self.records, self.bytes());
+        let base = self.base;
+        let records = self.records;
+        let bytes = self.bytes();
         let file = ColdFile { base, end, newest, records, bytes, layout, content_crc };
         let header = file.encode();
         assert_eq!(header.first_chunk().map(ColdFile::decode), Some(Ok(file)), "it reads back");
@@ -211,12 +213,14 @@ impl ColdFileWriter {
                 crc: crc32c::crc32c(&self.pending[self.block_at..]),
             }),
         }
-        (self.block_at, self.block_newest) = (self.pending.len(), Timestamp(i64::MIN));
+        self.block_at = self.pending.len();
+self.block_newest = Timestamp(i64::MIN);
     }
 
     fn write_closed(&mut self) -> Result<(), LogError> {
         let TemporaryColdFile { disk, path } = &self.temporary;
-        let (disk, bytes) = (disk.as_ref(), self.block_at as u64);
+        let disk = disk.as_ref();
+        let bytes = self.block_at as u64;
         let _claim = self.space.claim_above(bytes, self.shape.reserve_free_bytes)?;
         let failed = |source| write_error(disk, path, bytes, source);
         let handle = match &self.handle {

@@ -72,7 +72,8 @@ impl Backlog {
         stable: Offset,
         now: Timestamp,
     ) -> Result<Self, LogError> {
-        let (list, is_by_key) = (cold.list(), rules.mode == Mode::ByKey);
+        let list = cold.list();
+        let is_by_key = rules.mode == Mode::ByKey;
         let seen = if is_by_key { list.compacted } else { list.end };
         let from = seen.max(cold.start_with(log.start()));
         let tombstones_since = list.tombstone_times.first().map(|(_, at)| *at);

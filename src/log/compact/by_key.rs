@@ -43,7 +43,8 @@ impl KeyCompactionRound {
         (until, kept_from): (Offset, Offset),
         now: Timestamp,
     ) -> Result<Self, CompactionStopReason> {
-        let (from, is_aborted) = (list.compacted, source.is_aborted);
+        let from = list.compacted;
+        let is_aborted = source.is_aborted;
         let until = until.max(from);
         let mut map = KeyMap::new(rules.map_bytes_max, until.0 - from.0, now.0 as u64);
         let upto = source.scan(from..until, &mut |header, batch| {
@@ -103,10 +104,11 @@ impl KeyCompactionRound {
                     read_bytes += batch.len() as u64;
                 }
                 read_records += u64::from(header.record_count);
-                let fate = match header.next_offset() <= unchanged {
-                    true => BatchCompactionOutcome::Copied,
-                    false => self.compact_batch(header, batch, &mut rebuilt)?,
-                };
+                let fate = if header.next_offset() <= unchanged {
+BatchCompactionOutcome::Copied
+} else {
+self.compact_batch(header, batch, &mut rebuilt)?
+};
                 match fate {
                     BatchCompactionOutcome::Copied => writer.push_batch(header, batch)?,
                     BatchCompactionOutcome::Dropped => {}
@@ -148,14 +150,17 @@ impl KeyCompactionRound {
         rules: &Rules,
     ) -> Option<(&'l [ColdFile], Range<Offset>)> {
         let rest = &list.files[list.files.partition_point(|file| file.end <= self.done)..];
-        let (mut count, mut bytes) = (0, 0);
+        let mut count = 0;
+        let mut bytes = 0;
         for file in rest.iter().take_while(|file| file.base < self.dirty.end) {
             if count > 0 && bytes + file.bytes > rules.file_bytes_max {
                 break;
             }
-            (count, bytes) = (count + 1, bytes + file.bytes);
+            count = count + 1;
+bytes = bytes + file.bytes;
         }
-        let (files, new) = (&rest[..count], list.end..self.dirty.end);
+        let files = &rest[..count];
+        let new = list.end..self.dirty.end;
         let (Some(first), Some(last)) = (files.first(), files.last()) else {
             return (!new.is_empty()).then_some((files, new));
         };

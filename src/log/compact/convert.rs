@@ -20,7 +20,8 @@ pub(super) fn convert(
     now: Timestamp,
 ) -> Result<RewrittenOffsetRange, CompactionStopReason> {
     let is_aborted = source.is_aborted;
-    let (mut read_bytes, mut read_records) = (0, 0);
+    let mut read_bytes = 0;
+    let mut read_records = 0;
     let end = source.records.segment_end(range.start).min(range.end);
     let end = source.scan(range.start..end, &mut |header, batch| {
         if read_bytes > 0 && writer.bytes() >= rules.file_bytes_max {
@@ -33,10 +34,11 @@ pub(super) fn convert(
         if !is_row && writer.has_rows() {
             return Ok(false);
         }
-        let stays = match header.is_control() {
-            true => header.next_offset() == range.end,
-            false => !is_aborted(header),
-        };
+        let stays = if header.is_control() {
+header.next_offset() == range.end
+} else {
+!is_aborted(header)
+};
         if !is_row && stays {
             writer.push_batch(header, batch)?;
         }

@@ -45,7 +45,8 @@ impl KeyMap {
     /// Makes room for the records of a batch. Returns false if the map is full. The first batch always fits.
     pub fn admit(&mut self, header: &BatchHeader) -> bool {
         // An eighth of the memory is reserved for the bitmap.
-        let (count, offsets_max) = (header.record_count as usize, self.bytes_max as u64);
+        let count = header.record_count as usize;
+        let offsets_max = self.bytes_max as u64;
         let slots_for = |keys: usize| keys + keys / 4 + 1;
         if self.slots.is_empty() {
             let span = self.span.min(offsets_max) as usize;
@@ -64,7 +65,8 @@ impl KeyMap {
 
     /// Inserts the records of a batch that was admitted.
     pub fn insert(&mut self, batch: &UnpackedBatch) -> Result<(), BatchError> {
-        let (mut group, mut count) = ([[0; 5]; GROUP_KEYS], 0);
+        let mut group = [[0; 5]; GROUP_KEYS];
+        let mut count = 0;
         batch.each(&mut |record| {
             let relative = (record.offset.0 - self.origin.0) as u32;
             self.stays[relative as usize / 64] |= 1 << (relative % 64);

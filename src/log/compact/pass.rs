@@ -101,7 +101,8 @@ impl Pass {
         is_aborted: &dyn Fn(&BatchHeader) -> bool,
         go_on: &mut dyn FnMut(Progress) -> bool,
     ) -> Result<Step, LogError> {
-        let (log, view) = (self.log.clone(), self.cold.view());
+        let log = self.log.clone();
+        let view = self.cold.view();
         let is_first = self.expected.is_none();
         if self
             .expected
@@ -221,7 +222,8 @@ impl RewrittenOffsetRange {
         list.files.splice(first..last, file);
         list.end = list.end.max(self.offsets.end);
         let (bytes, records) = file.map_or((0, 0), |file| (file.bytes, file.records));
-        let (bytes, records) = (self.read_bytes.saturating_sub(bytes), self.read_records - records);
+        let bytes = self.read_bytes.saturating_sub(bytes);
+        let records = self.read_records - records;
         list.reclaimed_bytes = list.reclaimed_bytes.saturating_add(bytes);
         list.removed_records = list.removed_records.saturating_add(records);
         (list, self.added)

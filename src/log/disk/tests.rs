@@ -137,7 +137,8 @@ fn allocation_lengthens_by_zeros_and_never_shortens() {
 #[test]
 fn a_rename_replaces_its_target_and_handles_follow_the_file() {
     on_both(|disk, root| {
-        let (from, to) = (root.join("from"), root.join("to"));
+        let from = root.join("from");
+        let to = root.join("to");
         let file = disk.create_new(&from).unwrap();
         let replaced = disk.create_new(&to).unwrap();
         replaced.write_at(&[b"old"], 0).unwrap();

@@ -38,7 +38,8 @@ mod tests {
 
     #[test]
     fn appends_are_written_back_in_steps_without_a_gap_or_their_last_block() {
-        let (mut behind, mut started) = (WriteBackTracker::default(), 100);
+        let mut behind = WriteBackTracker::default();
+        let mut started = 100;
         for at in (100..10_000_000).step_by(3_000) {
             if let Some(step) = behind.wrote(at..at + 3_000) {
                 assert_eq!(step.start, started);

@@ -57,7 +57,8 @@ impl Journal {
         writing.current.take_if(|current| slots & 1 << current.open.listed.slot != 0);
         let state = self.state.lock();
         let going = slots & !state.pins.slots();
-        let (mut kept, salt) = (state.held.files.clone(), state.held.salt.unwrap_or(0));
+        let mut kept = state.held.files.clone();
+        let salt = state.held.salt.unwrap_or(0);
         drop(state);
         if going == 0 {
             return Ok(());

@@ -99,7 +99,8 @@ impl JournalFiles {
     pub(super) fn entry(&self, place: &JournalEntryLocation) -> Result<Entry, LogError> {
         let file = self.files.iter().find(|file| file.listed.slot == usize::from(place.slot));
         let OpenJournalFile { path, file, .. } = file.expect("places lie in listed files");
-        let (mut bytes, at) = (vec![0; place.len_bytes as usize], u64::from(place.position_bytes));
+        let mut bytes = vec![0; place.len_bytes as usize];
+        let at = u64::from(place.position_bytes);
         file.read_at(&mut bytes, at).map_err(|source| read_failed(path, at, source))?;
         let entry = JournalEntryCopy::parse(&bytes).and_then(|copy| copy.entry());
         let entry = entry.filter(|entry| entry.index == place.index);
@@ -140,7 +141,8 @@ impl<'a> Reader<'a> {
     }
 
     fn scan(mut self, found: &mut dyn FnMut(u64, JournalEntryCopy<'_>)) -> Result<(), LogError> {
-        let (open, mut at) = (self.open, 0);
+        let open = self.open;
+        let mut at = 0;
         let bad_round = |at: u64| damaged(&open.path, &format!("the round at byte {at} is bad"));
         while let Some(header) = self.header(at)? {
             let body_at = at + HEADER_BYTES as u64;

@@ -53,7 +53,8 @@ impl JournalFileList {
             if slot >= FILES_MAX || list.files.iter().any(|file| file.slot == slot) {
                 return None;
             }
-            let (salt, end) = (bytes.try_get_u64().ok()?, bytes.try_get_u64().ok()?);
+            let salt = bytes.try_get_u64().ok()?;
+            let end = bytes.try_get_u64().ok()?;
             list.files.push(JournalListEntry { slot, salt, end_bytes: (end != OPEN).then_some(end) });
         }
         Some(list)

@@ -55,7 +55,8 @@ impl Log {
         key: LogKey,
         recovered: &mut Recovered,
     ) -> Result<u64, LogError> {
-        let (mut cuts, before) = (self.read_cuts()?, self.last_index());
+        let mut cuts = self.read_cuts()?;
+        let before = self.last_index();
         if let Some((copies, has_staged)) = journal.copies_after(key, before)? {
             self.replay(&copies, key, cuts, &mut recovered.terms)?;
             // A round of the log's previous writer may still be under way, with entries that the log has lost.
@@ -68,7 +69,8 @@ impl Log {
         journal.release(key);
         self.member = Some(JournalMembership { journal: Arc::clone(journal), key, cuts, staged: None });
         let replayed = self.last_index().0 - before.0;
-        (recovered.last_index, recovered.next_offset) = (self.last_index(), self.next_offset());
+        recovered.last_index = self.last_index();
+recovered.next_offset = self.next_offset();
         recovered.clean &= replayed == 0;
         journal.count_replayed(replayed);
         Ok(replayed)
@@ -78,7 +80,8 @@ impl Log {
     /// durable. Returns whether it did: then call [`Journal::sync`], and then [`Log::sync_staged`].
     #[doc(hidden)]
     pub fn stage(&mut self, entries: &[Entry]) -> bool {
-        let (last, durable) = (self.last_index(), self.durable_index());
+        let last = self.last_index();
+        let durable = self.durable_index();
         let (Some(member), Some(first)) = (&mut self.member, entries.first()) else { return false };
         // At a weaker durability, earlier entries are neither synced nor in the journal.
         let is_rest_durable = durable.max(member.last_durable_index().unwrap_or_default()).next()
@@ -117,10 +120,11 @@ impl Log {
     #[doc(hidden)]
     pub fn sync_staged(&mut self) -> Result<Synced, LogError> {
         self.check_alive()?;
-        match self.is_covered() {
-            true => Ok(Synced::new(self.last_index(), self.next_offset())),
-            false => self.sync(),
-        }
+        if self.is_covered() {
+Ok(Synced::new(self.last_index(), self.next_offset()))
+} else {
+self.sync()
+}
     }
 
     /// Syncs the segment, so that the journal can reuse the files with this log's copies. Blocks.
@@ -178,7 +182,8 @@ impl Log {
         cuts: u64,
         terms: &mut Vec<(RaftIndex, Term)>,
     ) -> Result<(), LogError> {
-        let (places, last) = (copies.places.get(&key).into_iter().flatten(), self.last_index());
+        let places = copies.places.get(&key).into_iter().flatten();
+        let last = self.last_index();
         let missing: Vec<_> = places.filter(|at| at.cuts >= cuts && at.index > last).collect();
         for some in missing.chunks(REPLAYED_AT_ONCE) {
             let entries = some.iter().map(|at| copies.entry(at)).collect::<Result<Vec<_>, _>>()?;

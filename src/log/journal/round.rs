@@ -91,12 +91,16 @@ impl<'a> JournalEntryCopy<'a> {
     pub fn parse(bytes: &'a [u8]) -> Option<Self> {
         let (mut header, rest) = bytes.split_at_checked(COPY_HEADER_BYTES)?;
         let key = LogKey { group: header.get_u64(), replica: header.get_u64() };
-        let (cuts, term, index) = (header.get_u64(), header.get_u64(), header.get_u64());
+        let cuts = header.get_u64();
+        let term = header.get_u64();
+        let index = header.get_u64();
         let payload = rest.get(..header.get_u32() as usize)?;
         let kind = header.get_u8();
         // Frames cannot hold larger numbers.
         (term.max(index) <= i64::MAX as u64).then_some(())?;
-        let (term, index, is_data) = (Term(term), RaftIndex(index), kind == DATA);
+        let term = Term(term);
+        let index = RaftIndex(index);
+        let is_data = kind == DATA;
         (is_data || kind == INTERNAL).then_some(Self { key, cuts, index, term, is_data, payload })
     }
 
@@ -114,10 +118,11 @@ impl<'a> JournalEntryCopy<'a> {
             decompressed_bytes_max: most,
         };
         let bytes = Bytes::copy_from_slice(self.payload);
-        let payload = match self.is_data {
-            true => EntryPayload::Data(vec![batch::receive(bytes, &unlimited).ok()?]),
-            false => EntryPayload::Internal(bytes),
-        };
+        let payload = if self.is_data {
+EntryPayload::Data(vec![batch::receive(bytes, &unlimited).ok()?])
+} else {
+EntryPayload::Internal(bytes)
+};
         Some(Entry { term: self.term, index: self.index, payload })
     }
 }

@@ -182,7 +182,8 @@ impl Journal {
 
     pub fn status(&self) -> JournalStatus {
         let state = self.state.lock();
-        let (files, logs) = (state.held.files.len(), state.pins.len());
+        let files = state.held.files.len();
+        let logs = state.pins.len();
         let mut status = JournalStatus { files, logs, ..state.status.clone() };
         let has_free_file = (state.pins.slots().count_ones() as usize) < FILES_MAX;
         status.trouble.take_if(|it| has_free_file && matches!(it, JournalTrouble::AllNeeded(_)));
@@ -248,7 +249,8 @@ impl Journal {
         body: &[u8],
         logs: &[LogKey],
     ) -> Result<(), JournalTrouble> {
-        let (bytes, file_bytes) = (round::round_bytes(body.len()), self.options.file_bytes());
+        let bytes = round::round_bytes(body.len());
+        let file_bytes = self.options.file_bytes();
         let current = match writing.current.take() {
             Some(current) if current.end_bytes + bytes <= file_bytes => current,
             _ => self.next_file(writing)?,
@@ -268,7 +270,8 @@ impl Journal {
         if !is_injected(InjectedBug::JournalNotSynced) {
             file.sync_data().map_err(|source| to_journal_failure(sync_failed(path, source)))?;
         }
-        (*end_bytes, *len_bytes) = (end, upto.max(*len_bytes));
+        *end_bytes = end;
+*len_bytes = upto.max(*len_bytes);
         let mut state = self.state.lock();
         for key in logs {
             state.pins.add(*key, RaftIndex(0), 1 << listed.slot, self.options.bytes_max);
@@ -297,7 +300,8 @@ impl Journal {
         // Erase the file if it has expired. Otherwise a busy journal might reuse it forever.
         let expired = self.state.lock().ages.expired();
         self.erase(writing, expired & 1 << slot).map_err(to_journal_failure)?;
-        let (disk, path) = (&*self.disk, file_path(&self.data_dir, slot));
+        let disk = &*self.disk;
+        let path = file_path(&self.data_dir, slot);
         let failed = |source| to_journal_failure(write_failed("creation", &path, source));
         let is_reused = disk.exists(&path).map_err(failed)?;
         let wanted_bytes = self.options.reserve_free_bytes + 2 * self.options.bytes_max;
@@ -324,7 +328,8 @@ impl Journal {
             last.listed.end_bytes = Some(0);
         }
         let mut state = self.state.lock();
-        (state.held.files, state.held.salt) = (files, Some(salt));
+        state.held.files = files;
+state.held.salt = Some(salt);
         state.status.reused_files += u64::from(is_reused);
         drop(state);
         // The configured size may have been lowered. The file can only be trimmed now, because the previous list may
@@ -340,10 +345,11 @@ impl Journal {
     /// The files that logs need, and the last salt.
     fn needed_files(&self) -> (Vec<OpenJournalFile>, Option<u64>) {
         let state = self.state.lock();
-        let slots = match is_injected(InjectedBug::ReuseNeededFiles) {
-            true => 0,
-            false => state.pins.slots(),
-        };
+        let slots = if is_injected(InjectedBug::ReuseNeededFiles) {
+0
+} else {
+state.pins.slots()
+};
         let files = state.held.files.iter().filter(|file| slots & 1 << file.listed.slot != 0);
         (files.cloned().collect(), state.held.salt)
     }
@@ -370,7 +376,8 @@ impl Journal {
         let state = self.state.lock();
         let Some(slots) = state.pins.slots_after(key, last) else { return Ok(None) };
         let files = state.held.files.iter().filter(|file| slots & 1 << file.listed.slot != 0);
-        let (files, places) = (files.cloned().collect(), state.held.places.get(&key).cloned());
+        let files = files.cloned().collect();
+        let places = state.held.places.get(&key).cloned();
         drop(state);
         Ok(Some(match places {
             Some(places) => {

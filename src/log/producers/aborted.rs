@@ -128,7 +128,8 @@ impl AbortedWithin {
         if !batch.is_transactional() || batch.is_control() {
             return false;
         }
-        let (id, offset) = (batch.producer_id, batch.base_offset);
+        let id = batch.producer_id;
+        let offset = batch.base_offset;
         let after = self.ranges.partition_point(|one| (one.producer_id, one.first) <= (id, offset));
         self.ranges[..after].last().is_some_and(|one| one.producer_id == id && offset < one.marker)
     }

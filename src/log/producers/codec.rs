@@ -117,10 +117,11 @@ impl ProducerTable {
         if table.by_position.len() > producers_max as usize {
             return Err(damaged("its limit makes no sense"));
         }
-        match bytes.is_empty() {
-            true => Ok(table),
-            false => Err(damaged("more follows than it has producers")),
-        }
+        if bytes.is_empty() {
+Ok(table)
+} else {
+Err(damaged("more follows than it has producers"))
+}
     }
 }
 

@@ -102,10 +102,11 @@ fn or_empty(
 /// already. The caller makes the name durable.
 pub(in crate::log) fn install_snapshot_table(disk: &dyn Disk, directory: &Path) -> Result<(), LogError> {
     let ahead = directory.join(AHEAD);
-    let rename = || match disk.exists(&ahead)? {
-        true => disk.rename(&ahead, &directory.join(NAME)),
-        false => Ok(()),
-    };
+    let rename = || if disk.exists(&ahead)? {
+disk.rename(&ahead, &directory.join(NAME))
+} else {
+Ok(())
+};
     rename().map_err(|source| LogError::WriteFailed {
         action: "rename",
         file: ahead.display().to_string(),

@@ -118,10 +118,11 @@ impl ProducerTable {
         if batch.epoch < producer.epoch {
             return Verdict::Fenced { epoch: producer.epoch };
         }
-        let expected = match batch.epoch == producer.epoch {
-            true => sequence_after(producer.newest().last_sequence, 1),
-            false => 0,
-        };
+        let expected = if batch.epoch == producer.epoch {
+sequence_after(producer.newest().last_sequence, 1)
+} else {
+0
+};
         if batch.first_sequence == expected {
             return Verdict::New;
         }

@@ -152,10 +152,11 @@ fn take(step: &ProducerTestAction, partition: &mut ModelPartition, clients: &mut
             // Not the first batch: after the wrap-around its sequence may be the next one again.
             let Some(place @ 1..) = client.sent.len().checked_sub(back + 1) else { return };
             let (batch, base_offset) = client.sent[place];
-            let wanted = match back < BATCHES_KEPT {
-                true => Verdict::Duplicate { base_offset },
-                false => Verdict::OutOfOrder { expected: client.next },
-            };
+            let wanted = if back < BATCHES_KEPT {
+Verdict::Duplicate { base_offset }
+} else {
+Verdict::OutOfOrder { expected: client.next }
+};
             assert_eq!(partition.send(batch), wanted);
         }
         ProducerTestAction::Skip(id, gap) => {
@@ -331,7 +332,8 @@ fn a_start_goes_on_from_the_table_saved_last() {
     let (table, log) = started(&disk);
     assert_eq!(table.check(&facts(1, 0, 4, 1)), Verdict::New);
     assert_eq!(table.check(&facts(52, 0, 1, 1)), Verdict::New);
-    let (first, last) = (log.first_index(), log.last_index());
+    let first = log.first_index();
+    let last = log.last_index();
     assert_eq!(load(&disk, directory(), first, last).unwrap(), (RaftIndex(2), all));
 }
 
@@ -339,7 +341,8 @@ fn a_start_goes_on_from_the_table_saved_last() {
 fn the_error_for_a_damaged_table_says_what_to_do() {
     let disk = SimDisk::new();
     let (_, log) = started(&disk);
-    let (first, last) = (log.first_index(), log.last_index());
+    let first = log.first_index();
+    let last = log.last_index();
     save(&disk, directory(), RaftIndex(0), &some_table()).unwrap();
     disk.flip_bit(directory().join("producers"), 60, 3);
     let error = load(&disk, directory(), first, last).unwrap_err();
@@ -355,8 +358,8 @@ fn no_crash_while_beginning_anew_leaves_a_table_of_another_log() {
         let mut torn = 0;
         for stop in 0.. {
             let disk = SimDisk::new();
-            let (sent, before) =
-                (some_table(), ResetTo { index: RaftIndex(4), term: Term(1), offset: Offset(40) });
+            let sent = some_table();
+            let before = ResetTo { index: RaftIndex(4), term: Term(1), offset: Offset(40) };
             let (_, mut log) = started(&disk);
             append(&mut log, 1, 0);
             let (mut old, _) = started(&disk);
@@ -370,10 +373,11 @@ fn no_crash_while_beginning_anew_leaves_a_table_of_another_log() {
             let start = ResetTo { index: RaftIndex(9), term: Term(2), offset: Offset(90) };
             disk.stop_after(disk.mutations() + stop);
             let install = |log: &mut Log| {
-                match ahead {
-                    true => save_ahead(&disk, directory(), start.index, &sent)?,
-                    false => save(&disk, directory(), start.index, &sent)?,
-                }
+                if ahead {
+save_ahead(&disk, directory(), start.index, &sent)?
+} else {
+save(&disk, directory(), start.index, &sent)?
+}
                 log.reset(start)
             };
             let done = install(&mut log).is_ok();

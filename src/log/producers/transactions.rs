@@ -102,7 +102,8 @@ impl PartitionTransactionTable {
     fn end(&mut self, facts: &BatchFacts, marker: Offset, number: u32, is_commit: bool) {
         let BatchFacts { producer_id, max_timestamp: now, .. } = *facts;
         let known = self.touch(facts);
-        (known.last_marker, known.marked_at) = (known.last_marker.max(number), now);
+        known.last_marker = known.last_marker.max(number);
+known.marked_at = now;
         self.idle.insert((now, producer_id));
         let Ok(at) = self.find_open(producer_id) else { return };
         let first = Arc::make_mut(&mut self.open).remove(at).first_offset;
@@ -214,7 +215,8 @@ impl ProducerTable {
         let transactors = &self.transactions.producers;
         let ids: BTreeSet<i64> = self.producers.keys().chain(transactors.keys()).copied().collect();
         for id in ids {
-            let (sender, marks) = (self.producers.get(&id), transactors.get(&id));
+            let sender = self.producers.get(&id);
+            let marks = transactors.get(&id);
             let epoch = sender.map(|one| one.epoch).max(marks.map(|one| one.epoch)).unwrap_or(0);
             let newest = sender.and_then(|one| one.kept.back());
             let sequence = newest.filter(|_| sender.is_some_and(|one| one.epoch == epoch));

@@ -39,7 +39,8 @@ impl PartitionTransactionTable {
 
     /// Decodes the transactions. All offsets must lie below `applied`.
     pub(super) fn decode(bytes: &mut &[u8], applied: Offset) -> Result<Self, ProducersError> {
-        let (mut all, mut before) = (Self::default(), -1);
+        let mut all = Self::default();
+        let mut before = -1;
         for _ in 0..bytes.try_get_u32()? {
             let producer_id = bytes.try_get_i64()?;
             let producer = TransactionalProducerEntry {
@@ -57,7 +58,8 @@ impl PartitionTransactionTable {
                 all.idle.insert((producer.marked_at, producer_id));
                 continue;
             }
-            let (epoch, first_offset) = (bytes.try_get_i16()?, Offset(bytes.try_get_u64()?));
+            let epoch = bytes.try_get_i16()?;
+            let first_offset = Offset(bytes.try_get_u64()?);
             let since = Timestamp(bytes.try_get_i64()?);
             if !(0..=producer.epoch).contains(&epoch) || first_offset >= applied {
                 return Err(damaged("an open transaction makes no sense"));
@@ -75,7 +77,8 @@ impl PartitionTransactionTable {
         let mut before = Offset(0);
         for _ in 0..bytes.try_get_u32()? {
             let producer_id = bytes.try_get_i64()?;
-            let (first, marker) = (Offset(bytes.try_get_u64()?), Offset(bytes.try_get_u64()?));
+            let first = Offset(bytes.try_get_u64()?);
+            let marker = Offset(bytes.try_get_u64()?);
             if producer_id < 0 || marker <= first.max(before) || marker >= applied {
                 return Err(damaged("an aborted transaction makes no sense"));
             }

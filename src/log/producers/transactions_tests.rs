@@ -65,7 +65,9 @@ fn what_is_left_of_many_aborted_transactions_and_used_ids_does_not_depend_on_the
 
 #[test]
 fn copies_of_the_aborted_ranges_keep_what_they_had() {
-    let (mut chance, mut aborted, mut all) = (Chance::new(1), Aborted::default(), Vec::new());
+    let mut chance = Chance::new(1);
+    let mut aborted = Aborted::default();
+    let mut all = Vec::new();
     let mut copies = Vec::new();
     for marker in (1..1500).map(|number| Offset(2 * number)) {
         let first = Offset(marker.0.saturating_sub(1 + chance.below(700)));
@@ -87,7 +89,8 @@ fn copies_of_the_aborted_ranges_keep_what_they_had() {
         assert_eq!(aborted.count_before(at), all.iter().filter(|one| one.marker < at).count());
         let within = aborted.within(at..at.next());
         for range in all {
-            (header.producer_id, header.base_offset) = (range.producer_id, at);
+            header.producer_id = range.producer_id;
+header.base_offset = at;
             assert_eq!(within.holds(&header), (range.first..range.marker).contains(&at));
         }
     }
@@ -95,7 +98,8 @@ fn copies_of_the_aborted_ranges_keep_what_they_had() {
 
 #[test]
 fn only_a_table_with_transactions_has_format_2_and_must_fit_its_log() {
-    let (disk, directory) = (SimDisk::new(), Path::new("/log"));
+    let disk = SimDisk::new();
+    let directory = Path::new("/log");
     disk.create_dir_all(directory).unwrap();
     let mut table = ProducerTable::default();
     append(&mut table, 1, BatchKind::Plain, 0);
@@ -119,7 +123,8 @@ fn changed_bytes_are_rejected_or_are_another_table() {
     let mut table = ProducerTable::default();
     (0..3).for_each(|id| abort(&mut table, id, id));
     append(&mut table, 1, BatchKind::Transactional, 0);
-    let (bytes, mut chance) = (table.encode(), Chance::new(2));
+    let bytes = table.encode();
+    let mut chance = Chance::new(2);
     for _ in 0..2000 {
         let mut changed = bytes.to_vec();
         changed[chance.below(bytes.len() as u64) as usize] ^= 1 << chance.below(8);

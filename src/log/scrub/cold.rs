@@ -20,7 +20,8 @@ pub(super) struct ColdFileCheck {
 impl ColdFileCheck {
     pub fn new(log: &Arc<LogView>, store: &Arc<ColdStore>, name: &str) -> Option<Self> {
         let file = *store.view().list().files.iter().find(|file| file.name() == name)?;
-        let (log, store) = (Arc::clone(log), Arc::clone(store));
+        let log = Arc::clone(log);
+        let store = Arc::clone(store);
         Some(Self { log, store, file, reader: None, next: file.base })
     }
 

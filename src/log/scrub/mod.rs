@@ -103,7 +103,8 @@ impl Files {
             }
         }
         for segment in self.log.segments.load().iter() {
-            let (name, extent) = (SegmentFileKind::Store.name(segment.base), segment.extent());
+            let name = SegmentFileKind::Store.name(segment.base);
+            let extent = segment.extent();
             if extent.bytes > 0 {
                 all.push(Listed { name, offsets: segment.base..extent.next, bytes: extent.bytes });
             }

@@ -58,9 +58,11 @@ impl SegmentCheck {
         if self.position_bytes == self.extent.bytes {
             return Ok(Step::Ended(self.finish()));
         }
-        let (start, first) = (self.position_bytes, self.frames);
+        let start = self.position_bytes;
+        let first = self.frames;
         let bytes = self.read_frames()?;
-        let (mut at, mut index) = (0, Vec::new());
+        let mut at = 0;
+        let mut index = Vec::new();
         while at < bytes.len() {
             let header = match frame::verify(&bytes[at..]).and_then(|header| self.check_continuity(header)) {
                 Ok(header) => header,
@@ -73,7 +75,8 @@ impl SegmentCheck {
             index.extend(IndexEntry { relative, position_bytes: self.position_bytes }.encode());
             at += header.frame_bytes as usize;
             self.position_bytes += header.frame_bytes;
-            (self.frames, self.next) = (self.frames + 1, header.next_offset());
+            self.frames = self.frames + 1;
+self.next = header.next_offset();
         }
         self.has_wrong_index = self.has_wrong_index || self.index_differs(first, &index);
         Ok(Step::Read(at as u64))
@@ -88,7 +91,8 @@ impl SegmentCheck {
 
     /// Reads the bytes for one step, which include at least the whole next frame.
     fn read_frames(&mut self) -> Result<PooledReadBuffer, LogError> {
-        let (segment, start) = (&self.segment, self.position_bytes);
+        let segment = &self.segment;
+        let start = self.position_bytes;
         let store = match &mut self.store {
             Some(store) => store,
             none => none.insert(UncachedFile::open(&*self.log.disk, &segment.path)?),

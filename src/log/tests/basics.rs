@@ -270,7 +270,8 @@ fn retention_by_age_removes_segments_whose_newest_record_is_too_old() {
         segment_age_max: Some(Duration::from_secs(30)),
         ..small()
     };
-    let (disk, clock) = (SimDisk::new(), clock());
+    let disk = SimDisk::new();
+    let clock = clock();
     let (mut log, _) = open_at(&disk, &options, clock.clone()).unwrap();
     log.append(&[data(1, 1, &[value(1, 10)])]).unwrap();
     assert_eq!(log.retain(Offset(1)).unwrap().segments, 0);
@@ -376,7 +377,8 @@ fn readers_follow_a_writer_without_a_lock_and_miss_nothing() {
     let disk = std::sync::Arc::new(crate::log::disk::RealDisk);
     let opened = Log::open(disk, clock(), directory.path(), options, &mut |_, _| {});
     let (mut log, _) = opened.unwrap();
-    let (view, committed) = (log.view(), AtomicU64::new(0));
+    let view = log.view();
+    let committed = AtomicU64::new(0);
     let follow = || {
         let mut from = 0;
         while from < RECORDS {

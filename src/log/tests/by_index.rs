@@ -10,7 +10,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 /// Compares the results of all reads by index with the model's list of entries.
 pub fn check_by_index(log: &Log, model: &Model) -> Result<(), String> {
     let view = log.view();
-    let (first, last) = (log.first_index().0, model.last());
+    let first = log.first_index().0;
+    let last = model.last();
     if view.first_index().0 != first || view.last_index().0 != last {
         return Err(format!("[{}, {}]", view.first_index(), view.last_index()));
     }
@@ -31,7 +32,8 @@ pub fn check_by_index(log: &Log, model: &Model) -> Result<(), String> {
         let low = RaftIndex(first + place as u64);
         for bytes_max in [0, 1, 200, 1000, 5000, u64::MAX] {
             for count_max in [1, 3, 1000] {
-                let (mut wanted, mut bytes) = (0, 0);
+                let mut wanted = 0;
+                let mut bytes = 0;
                 while wanted < count_max && place + wanted < all.len() {
                     bytes += stored(place + wanted);
                     if bytes > bytes_max && wanted > 0 {
@@ -164,9 +166,11 @@ fn readers_by_index_are_never_shown_a_mixture() {
     const ROUNDS: u64 = 3000;
     let disk = SimDisk::new();
     let (mut log, _) = open(&disk, &small()).unwrap();
-    let (view, done) = (log.view(), AtomicBool::new(false));
+    let view = log.view();
+    let done = AtomicBool::new(false);
     let read = || {
-        let (mut dice, mut seen) = (Chance::new(7), 0u64);
+        let mut dice = Chance::new(7);
+        let mut seen = 0u64;
         while !done.load(Ordering::Relaxed) || seen == 0 {
             let last = view.last_index().0;
             let index = RaftIndex((last + 2).saturating_sub(dice.below(12)));

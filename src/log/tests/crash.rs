@@ -143,7 +143,8 @@ fn torn_crashes_at_random_points_of_many_workloads_lose_nothing() {
         let mutations = mutations_of(&options, seed);
         let mut dice = Chance::new(seed);
         for _ in 0..8 {
-            let (stop, mode) = (1 + dice.below(mutations), CrashMode::Torn);
+            let stop = 1 + dice.below(mutations);
+            let mode = CrashMode::Torn;
             one_crash(&options, seed, stop, mode, AckPolicy::AcknowledgesAfterSync)
                 .unwrap_or_else(|error| panic!("seed {seed}, stop {stop}, {mode:?}: {error}"));
         }

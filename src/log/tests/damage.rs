@@ -211,7 +211,8 @@ fn flip_all(
 fn after_a_crash_each_flipped_bit_is_corruption_but_in_the_last_entry_which_is_cut() {
     let (files, model, options) = one_segment(14);
     let places = frame_places(&files[&store(0)]);
-    let (last, end) = (places[places.len() - 2], places[places.len() - 1]);
+    let last = places[places.len() - 2];
+    let end = places[places.len() - 1];
     let bits = (last - 1000) * 8..end * 8;
     flip_all(&files, &store(0), bits, &model, &options, |byte, opened| {
         opened == if byte < last { OpenOutcome::Refused } else { OpenOutcome::Cut(1) }
@@ -306,7 +307,8 @@ fn mixed_blocks(files: &Files, name: &str, blocks: usize) -> Vec<(usize, String,
                 bytes.copy_within(block(first), second * 512);
             });
             push(first.max(second), format!("blocks {first} and {second} swapped"), &|bytes| {
-                let (one, other) = (bytes[block(first)].to_vec(), bytes[block(second)].to_vec());
+                let one = bytes[block(first)].to_vec();
+                let other = bytes[block(second)].to_vec();
                 bytes[block(first)].copy_from_slice(&other);
                 bytes[block(second)].copy_from_slice(&one);
             });

@@ -46,7 +46,8 @@ fn a_segment_that_is_larger_already_fills_up_and_only_later_ones_end_early() {
 fn only_a_segment_beyond_the_limit_is_closed_into_the_reserve() {
     for (limit, segments) in [(3000, 1), (1000, 2)] {
         let disk = SimDisk::new();
-        let (retention_bytes_max, reserve_free_bytes) = (Some(limit), 1 << 20);
+        let retention_bytes_max = Some(limit);
+        let reserve_free_bytes = 1 << 20;
         let options = LogOptions { retention_bytes_max, reserve_free_bytes, ..small() };
         let (mut log, _) = open(&disk, &options).unwrap();
         append(&mut log, &[700, 700]);

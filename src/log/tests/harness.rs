@@ -226,7 +226,8 @@ impl Model {
     /// Checks the log's content against the model. The error describes the mismatch.
     pub fn check(&self, log: &Log) -> Result<(), String> {
         let view = log.view();
-        let (first, last) = (log.first_index().0, log.last_index().0);
+        let first = log.first_index().0;
+        let last = log.last_index().0;
         if last != self.last() || view.next_offset().0 != self.next_offset() {
             return Err(format!("ends at {last}/{}", view.next_offset()));
         }
@@ -337,7 +338,8 @@ pub fn outcome_of_open(
         return Err(wrong);
     }
     let mut model = model.clone();
-    (model.durable, model.start) = (0, (0, 0));
+    model.durable = 0;
+model.start = (0, 0);
     let lost = model.last() - last;
     match model.check_recovered(&log, &recovered) {
         Ok(()) if lost == 0 => Ok(OpenOutcome::Whole),
@@ -352,7 +354,8 @@ fn first_wrong(log: &Log, model: &Model) -> Result<Option<String>, String> {
     let view = log.view();
     for entry in model.entries.iter().take(log.last_index().0 as usize) {
         let Some(values) = &entry.values else { continue };
-        let (from, until) = (Offset(entry.base), view.next_offset());
+        let from = Offset(entry.base);
+        let until = view.next_offset();
         let outcome = match view.read(from, until, 1, ReadMode::Blocking) {
             Ok(ReadOutcome::Chunk(chunk)) => chunk,
             Ok(other) => return Err(format!("{other:?} at {from}")),

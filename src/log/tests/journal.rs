@@ -86,13 +86,15 @@ impl JournalTestMachine {
         let exists = |found| expected.keys().any(|number| key(*number) == found);
         let journal = Journal::open(Arc::new(disk.clone()), Path::new(DATA_DIR), OPTIONS, exists)?;
         journal.allow();
-        let (disk, journal) = (disk.clone(), Arc::new(journal));
+        let disk = disk.clone();
+        let journal = Arc::new(journal);
         Ok(Self { disk, journal, logs: BTreeMap::new(), expected, values: 0 })
     }
 
     fn log(&mut self, number: u64) -> Result<&mut Log, LogError> {
         if !self.logs.contains_key(&number) {
-            let (disk, path) = (Arc::new(self.disk.clone()), directory(number));
+            let disk = Arc::new(self.disk.clone());
+            let path = directory(number);
             let (mut log, mut found) = Log::open(disk, clock(), &path, small(), &mut |_, _| {})?;
             log.join(&self.journal, key(number), &mut found)?;
             assert_eq!(
@@ -109,7 +111,8 @@ impl JournalTestMachine {
         let index = self.log(number)?.last_index().0 + 1;
         self.values += 1;
         let expected = self.expected.entry(number).or_default();
-        let (term, value) = (expected.term + 1, value(self.values, 180));
+        let term = expected.term + 1;
+        let value = value(self.values, 180);
         expected.entries.insert(index, (term, value.clone()));
         let entry = data(index, term, &[value]);
         self.log(number)?.append(std::slice::from_ref(&entry))?;
@@ -140,11 +143,13 @@ impl JournalTestMachine {
         expected.entries.retain(|index, _| *index <= kept && !is_reset);
         expected.acknowledged = expected.acknowledged.min(kept);
         expected.term += 1;
-        let (index, term) = (RaftIndex(kept), Term(expected.term));
-        match is_reset {
-            true => self.log(number)?.reset(ResetTo { index, term, offset: Offset(1000) })?,
-            false => self.log(number)?.truncate_after(index)?,
-        }
+        let index = RaftIndex(kept);
+        let term = Term(expected.term);
+        if is_reset {
+self.log(number)?.reset(ResetTo { index, term, offset: Offset(1000) })?
+} else {
+self.log(number)?.truncate_after(index)?
+}
         self.expected.get_mut(&number).unwrap().before = None;
         Ok(())
     }
@@ -181,15 +186,18 @@ impl JournalTestMachine {
     fn check(&mut self) -> Result<(), String> {
         for (number, expected) in self.expected.clone() {
             let log = self.log(number).map_err(|error| format!("log {number}: {error}"))?;
-            let (found, last) = (entries_of(log), log.last_index().0);
+            let found = entries_of(log);
+            let last = log.last_index().0;
             let is_start_of = |all: &EntriesByIndex| found.iter().eq(all.range(..=last));
             let is_right =
                 is_start_of(&expected.entries) || expected.before.iter().any(is_start_of);
             if last < expected.acknowledged || !is_right {
-                let (found, acknowledged) = (found.keys(), expected.acknowledged);
+                let found = found.keys();
+                let acknowledged = expected.acknowledged;
                 return Err(format!("log {number} has {found:?}; {acknowledged} was acknowledged"));
             }
-            let (entries, term) = (found, expected.term + 1);
+            let entries = found;
+            let term = expected.term + 1;
             self.expected
                 .insert(number, ExpectedLogContent { entries, acknowledged: last, term, before: None });
         }
@@ -349,7 +357,8 @@ fn power_cut_after_an_unsynced_truncation() -> Result<JournalTestMachine, String
 #[test]
 fn files_shrink_at_their_next_use_after_the_size_was_lowered() {
     let mut machine = new_machine();
-    let (disk, larger) = (machine.disk.clone(), JournalOptions { bytes_max: 1 << 16, ..OPTIONS });
+    let disk = machine.disk.clone();
+    let larger = JournalOptions { bytes_max: 1 << 16, ..OPTIONS };
     let journal = Journal::open(Arc::new(disk), Path::new(DATA_DIR), larger, |_| true).unwrap();
     journal.allow();
     machine.journal = Arc::new(journal);
@@ -465,7 +474,8 @@ fn replay_ignores_the_reserve_and_lowered_limits_and_keeps_raft_s_own_entries() 
     let disk = machine.disk.after_crash(0, CrashMode::Lost);
     disk.set_capacity(1 << 20);
     let mut options = small();
-    (options.frame_bytes_max, options.reserve_free_bytes) = (100, 1 << 30);
+    options.frame_bytes_max = 100;
+options.reserve_free_bytes = 1 << 30;
     let opened = Log::open(Arc::new(disk.clone()), clock(), &directory(0), options, &mut |_, _| {});
     let (mut log, _) = opened.unwrap();
     let files = JournalFiles::read(&disk, Path::new(DATA_DIR)).unwrap();

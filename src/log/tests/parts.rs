@@ -53,9 +53,12 @@ fn only_a_single_batch_exceeds_the_limit_wherever_a_read_begins() {
 fn a_reader_goes_on_inside_a_frame_without_a_search_and_never_beyond_its_bound() {
     let disk = SimDisk::new();
     let log = log_of(&disk, &[vec![10_000; 100]]);
-    let (before, mut from, mut reads) = (disk.calls(DiskCall::Read), 0, 0);
+    let before = disk.calls(DiskCall::Read);
+    let mut from = 0;
+    let mut reads = 0;
     while from < 200 {
-        (from, reads) = (read(&log, from, 25_000).unwrap().next.0, reads + 1);
+        from = read(&log, from, 25_000).unwrap().next.0;
+reads = reads + 1;
     }
     assert_eq!((reads, disk.calls(DiskCall::Read) - before), (50, 3 * 50));
     let bounded = log.view().read_within(Offset(0), Offset(199), 25_000, ReadMode::Blocking);

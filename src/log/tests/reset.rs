@@ -41,7 +41,8 @@ fn places() -> Vec<ResetTo> {
 fn a_log_goes_on_from_the_position_of_a_reset() {
     for start in places() {
         let (disk, mut log, mut model) = filled();
-        let (view, identity) = (log.view(), log.identity());
+        let view = log.view();
+        let identity = log.identity();
         log.reset(start).unwrap();
         model.reset(start);
         assert_eq!((log.first_index(), log.last_index()), (start.index.next(), start.index));
@@ -191,7 +192,8 @@ fn a_reset_is_finished_by_recovery_however_often_that_is_cut_short() {
 #[test]
 fn a_call_that_fails_leaves_the_log_as_it_was_or_closed_to_writes() {
     let start = to(100, 4, 500);
-    let (mut refused, mut closed) = (0, 0);
+    let mut refused = 0;
+    let mut closed = 0;
     for call in [DiskCall::Write, DiskCall::Sync, DiskCall::SyncDir, DiskCall::Create] {
         for nth in 1..6 {
             let (disk, mut log, mut model) = filled();

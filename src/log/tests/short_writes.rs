@@ -156,13 +156,15 @@ fn run(disk: Arc<dyn Disk>, seed: u64) -> Result<Model, String> {
 
 /// Compares the files of a stuttering device with those of a smooth one, byte by byte.
 fn effect_of_stutter(seed: u64, rest: ShortWriteRemainder) -> Result<(), String> {
-    let (smooth, rough) = (SimDisk::new(), SimDisk::new());
+    let smooth = SimDisk::new();
+    let rough = SimDisk::new();
     run(Arc::new(smooth.clone()), seed)?;
     let mut model = run(Arc::new(ShortWriteDisk::new(&rough, seed, rest)), seed)?;
     if rest == ShortWriteRemainder::Written && rough.calls(DiskCall::Write) < 2 * smooth.calls(DiskCall::Write) {
         return Err("hardly a write was split".into());
     }
-    let (wanted, found) = (files_of(&smooth), files_of(&rough));
+    let wanted = files_of(&smooth);
+    let found = files_of(&rough);
     let differs = |name: &&String| found.get(*name) != wanted.get(*name);
     if let Some(name) = wanted.keys().chain(found.keys()).find(differs) {
         return Err(format!("{name} differs"));

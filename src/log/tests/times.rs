@@ -48,7 +48,8 @@ fn a_day() -> LogOptions {
 
 /// A log with one closed segment, and an active one of another entry.
 fn two_segments(entry: impl Fn(u64) -> Entry) -> (SimDisk, Log, Arc<ManualClock>) {
-    let (disk, clock) = (SimDisk::new(), clock());
+    let disk = SimDisk::new();
+    let clock = clock();
     let (mut log, _) = open_at(&disk, &a_day(), clock.clone()).unwrap();
     log.append(&[entry(1), entry(2)]).unwrap();
     let _ = log.sync().unwrap();
@@ -172,7 +173,8 @@ fn the_times_in_a_checkpoint_of_an_older_version_are_not_relied_on() {
 /// Kafka's clients may write -1 for "no timestamp".
 #[test]
 fn records_without_a_time_go_with_the_next_that_have_expired() {
-    let (disk, clock) = (SimDisk::new(), clock());
+    let disk = SimDisk::new();
+    let clock = clock();
     let (mut log, _) = open_at(&disk, &a_day(), clock.clone()).unwrap();
     let at = |index, time| entry(index, batch_at(&[value(index, 10)], time));
     log.append(&[at(1, Timestamp(-1)), at(2, NOW), at(3, NOW)]).unwrap();
@@ -183,7 +185,8 @@ fn records_without_a_time_go_with_the_next_that_have_expired() {
 
 #[test]
 fn records_without_any_time_are_as_old_as_the_first_look_at_them() {
-    let (disk, clock) = (SimDisk::new(), clock());
+    let disk = SimDisk::new();
+    let clock = clock();
     let (mut log, _) = open_at(&disk, &a_day(), clock.clone()).unwrap();
     let untimed = |index| entry(index, batch_at(&[value(index, 10)], Timestamp(-1)));
     log.append(&[untimed(1), untimed(2), untimed(3)]).unwrap();
@@ -213,7 +216,8 @@ fn an_upgraded_log_reads_no_segment_again_to_learn_that_its_records_are_young() 
 #[test]
 fn records_of_a_quiet_log_expire_with_nothing_but_their_retention_set() {
     let options = LogOptions { segment_entries_max: 100, ..a_day() };
-    let (disk, clock) = (SimDisk::new(), clock());
+    let disk = SimDisk::new();
+    let clock = clock();
     let (mut log, _) = open_at(&disk, &options, clock.clone()).unwrap();
     log.append(&[data(1, 1, &[value(1, 10)])]).unwrap();
     clock.advance(Duration::from_secs(23 * 3600));

@@ -111,15 +111,18 @@ impl Node {
         mut surroundings: Surroundings,
         more: &[&'static Port],
     ) -> Result<Self, NodeError> {
-        let (mirrored, store) = (surroundings.mirror.take(), services::open_store(settings)?);
+        let mirrored = surroundings.mirror.take();
+        let store = services::open_store(settings)?;
         let (base, sockets) = NodeStartContext::open(settings, surroundings, mirrored.as_ref(), more)?;
         let partitions = base.partitions(mirrored.is_some())?;
-        let (registry, (audit, access)) = (partitions.registry(), base.audit_and_access());
+        let registry = partitions.registry();
+        let (audit, access) = base.audit_and_access();
         let read_only = mirrored.as_ref().map(MirrorPlan::read_only);
         let (cluster, copies) = base.cluster(mirrored, registry);
         access.clone().spawn(&base.root, Arc::clone(&cluster.control), base.limits.quotas.clone());
         let metrics = base.metrics(registry, copies, &access, &cluster);
-        let (view, invalid_requests) = (base.view(&cluster, &access), base.invalid_request_log());
+        let view = base.view(&cluster, &access);
+        let invalid_requests = base.invalid_request_log();
         let groups = base.group_health(&view, &cluster);
         let explainer = base.explainer(groups.clone(), &invalid_requests, &metrics);
         let health = base.health_check(groups.clone(), &metrics);
@@ -128,7 +131,8 @@ impl Node {
         base.spawn_condition_monitor(&cluster, &metrics);
         let topics = NodeTopics { partitions: registry.clone(), groups, read_only };
         base.copy_audit(&audit, &topics, &access);
-        let (observer, files) = (base.observer(explainer, &metrics), base.compaction_and_integrity_apis(&topics, &metrics));
+        let observer = base.observer(explainer, &metrics);
+        let files = base.compaction_and_integrity_apis(&topics, &metrics);
         let groups = base.start_consumer_groups(&topics, base.end_offsets_api(&cluster, &topics), &metrics);
         let transactions = base.start_transactions(&topics, &groups, &metrics);
         let context = FrontendContext {
@@ -225,7 +229,8 @@ impl NodeStartContext {
         let journal = journal::open(&settings, &disk, &space, &data_dir, seed)?;
         let spec = supervisor("node", Strategy::OneForOne, Exhausted::Quarantine, &settings);
         let root = Supervisor::new(spec, environment(&clock, seed, &logger, &hub, &crashes));
-        let (shards, peers) = (NodeShardThreads::new(&root, &settings), Arc::<Peers>::default());
+        let shards = NodeShardThreads::new(&root, &settings);
+        let peers = Arc::<Peers>::default();
         let leadership = Arc::new(Leadership::new(Arc::clone(&clock)));
         let compactor = Compactor::spawn(&root);
         let partition_context = PartitionContext {
@@ -281,10 +286,11 @@ impl NodeStartContext {
     }
 
     fn requested_faults(&self) -> RequestedFaults {
-        let kafka = match self.settings.kafka.allow_faults {
-            true => KafkaFaults::allowed(self.named_logger("node/frontends/kafka")),
-            false => KafkaFaults::default(),
-        };
+        let kafka = if self.settings.kafka.allow_faults {
+KafkaFaults::allowed(self.named_logger("node/frontends/kafka"))
+} else {
+KafkaFaults::default()
+};
         RequestedFaults { dns: DnsFaults::new(chance_of_machine().next_u64()), kafka }
     }
 
@@ -293,7 +299,8 @@ impl NodeStartContext {
     }
 
     fn partitions(&self, is_mirror: bool) -> Result<Partitions, NodeError> {
-        let (context, data_dir) = (self.partition_context.clone(), Arc::clone(&self.data_dir));
+        let context = self.partition_context.clone();
+        let data_dir = Arc::clone(&self.data_dir);
         let partitions = Partitions::start_recorded(&self.root, context, data_dir)?;
         journal::spawn(&self.root, &partitions);
         if self.is_new && !is_mirror {
@@ -320,7 +327,8 @@ impl NodeStartContext {
         self.spawn_tiering(store, partitions.registry(), &cluster.control);
         let space = Arc::clone(&self.partition_context.space);
         housekeeping::spawn(&self.root, partitions.registry().clone(), cluster.home.clone(), space);
-        let (control, actor_logger) = (Arc::clone(&cluster.control), self.named_logger("node/planter"));
+        let control = Arc::clone(&cluster.control);
+        let actor_logger = self.named_logger("node/planter");
         reconcile::spawn(&self.root, partitions.clone(), control, actor_logger);
         alerter.spawn(&self.root);
     }
@@ -452,7 +460,8 @@ impl NodeStartContext {
         access: &NodeAccessControl,
         cluster: &ClusterComponents,
     ) -> Arc<NodeMetrics> {
-        let (context, controller) = (&self.partition_context, Arc::clone(&cluster.controller));
+        let context = &self.partition_context;
+        let controller = Arc::clone(&cluster.controller);
         // Register each protocol's series now, so that they exist even before the front ends start.
         for state in &self.ports.0 {
             self.instruments.metrics.protocol(state.port.protocol);

@@ -100,7 +100,8 @@ impl NodeStartContext {
             Arc::clone(&self.clock),
             *seed,
         );
-        let (route, actor_logger) = (self.route(topics), self.named_logger("node/queues"));
+        let route = self.route(topics);
+        let actor_logger = self.named_logger("node/queues");
         let results = queues.results_task(route, &metrics.queue, Arc::clone(&self.clock), actor_logger);
         queues.spawn(&self.root, self.host_placement(shard), results, &metrics.queue);
         Some(Arc::new(queues))
@@ -112,8 +113,10 @@ impl NodeStartContext {
         ends: Arc<dyn EndOffsetsApi>,
         metrics: &NodeMetrics,
     ) -> GroupsServiceDeps {
-        let (clock, actor_logger) = (Arc::clone(&self.clock), self.named_logger("node/coordinator"));
-        let (seed, metrics) = (self.partition_context.seed, Arc::clone(&metrics.groups));
+        let clock = Arc::clone(&self.clock);
+        let actor_logger = self.named_logger("node/coordinator");
+        let seed = self.partition_context.seed;
+        let metrics = Arc::clone(&metrics.groups);
         let session_timeout = self.settings.kafka.group_session_timeout;
         let gather = self.settings.kafka.group_initial_rebalance_delay;
         let options = Options { gather, session_timeout, ..Options::default() };
@@ -162,7 +165,8 @@ impl NodeStartContext {
         transactions: &NodeTransactionCoordinators,
         metrics: &NodeMetrics,
     ) -> Option<BackupBackends> {
-        let (context, last) = (&self.partition_context, Arc::clone(&metrics.backup));
+        let context = &self.partition_context;
+        let last = Arc::clone(&metrics.backup);
         let logger = self.named_logger("node/backups");
         let node = NodeBackups::new(context, topics.clone(), transactions.clone(), last, logger);
         let control = Arc::clone(&topics.groups.view.control);

@@ -37,7 +37,8 @@ impl PartitionHandle {
 
     /// Builds the `NotLeader` error. The front end that forwards the request adds the leader's name and address.
     pub(super) fn not_leader(&self) -> ProduceError {
-        let (view, term) = (self.inner.published.replica(), self.inner.published.term());
+        let view = self.inner.published.replica();
+        let term = self.inner.published.term();
         let node = view.leader.map(ReplicaId::node);
         let message = match node {
             Some(_) => "this replica does not lead; another one does",

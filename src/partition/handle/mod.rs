@@ -506,7 +506,8 @@ impl PartitionApi for PartitionHandle {
 
     fn describe(&self) -> PartitionStatus {
         let Inner { raft, published, .. } = &*self.inner;
-        let (view, replica) = (published.view(), published.replica());
+        let view = published.view();
+        let replica = published.replica();
         let (state, reason) = self.state();
         PartitionStatus {
             state,

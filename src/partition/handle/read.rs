@@ -80,7 +80,8 @@ impl PartitionHandle {
         if published.leads().is_none() || published.leads_alone() {
             return false;
         }
-        let (now, mut met) = (self.inner.clock.monotonic(), self.inner.damage_met.lock());
+        let now = self.inner.clock.monotonic();
+        let mut met = self.inner.damage_met.lock();
         let series = met.filter(|(_, last)| now.saturating_sub(*last) < DAMAGE_SERIES_GAP);
         let first = series.map_or(now, |(first, _)| first);
         *met = Some((first, now));

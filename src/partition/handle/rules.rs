@@ -51,13 +51,16 @@ impl PartitionHandle {
     pub(super) fn find_invalid_records(&self, raw: &Bytes, by_rules: bool) -> Vec<RecordFault> {
         let rules =
             if by_rules { self.rules().unwrap_or_default() } else { RecordRules::default() };
-        let (limits, now) = (&self.inner.limits, self.inner.clock.wall());
-        let (mut faults, mut index) = (Vec::new(), 0);
+        let limits = &self.inner.limits;
+        let now = self.inner.clock.wall();
+        let mut faults = Vec::new();
+        let mut index = 0;
         let mut judge = |shape, time, bytes: usize| {
-            let kind = match bytes > limits.record_bytes_max {
-                true => Some(FaultKind::TooLarge),
-                false => broken_rule(&rules, shape, time, now),
-            };
+            let kind = if bytes > limits.record_bytes_max {
+Some(FaultKind::TooLarge)
+} else {
+broken_rule(&rules, shape, time, now)
+};
             if let Some(kind) = kind.filter(|_| faults.len() < RECORD_FAULTS_MAX) {
                 faults.push(RecordFault::new(index, kind));
             }
@@ -172,7 +175,8 @@ fn check_placement(placement: Placement, body: &ProposalBody) -> Result<(), Prod
 
 /// Returns the first records whose keys belong to another partition, each as its index and that partition.
 fn find_misplaced_keys(placement: Placement, batches: &Bytes) -> Result<Vec<(u32, u32)>, BatchError> {
-    let (mut found, mut index) = (Vec::new(), 0);
+    let mut found = Vec::new();
+    let mut index = 0;
     for one in batch::batches(batches) {
         let (header, bytes) = one?;
         UnpackedBatch::new(&header, &bytes)?.each(&mut |record| {
@@ -268,7 +272,8 @@ fn into_batches(
     limits: BatchLimits,
     timestamp: Timestamp,
 ) -> Result<ValidBatches, BatchError> {
-    let (mut builder, mut batches) = (BatchBuilder::new().with_limits(limits), Vec::new());
+    let mut builder = BatchBuilder::new().with_limits(limits);
+    let mut batches = Vec::new();
     for record in records {
         let record = Record { timestamp, ..record };
         if builder.push(&record).is_err() {

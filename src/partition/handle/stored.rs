@@ -23,7 +23,8 @@ impl PartitionHandle {
         until: Offset,
         max_bytes: usize,
     ) -> Result<Chunk, ReadError> {
-        let (view, mut at) = (self.view()?, from);
+        let view = self.view()?;
+        let mut at = from;
         // Each round continues at a later offset, or follows a move of the log's start beyond `at`.
         loop {
             self.check_range(&view, at, until)?;
@@ -63,7 +64,8 @@ impl PartitionHandle {
     /// The first committed offset whose record is at or after `at`; the high watermark if there is none.
     pub(super) async fn find_stored(&self, at: Timestamp) -> Result<Offset, ReadError> {
         let Some(tier) = self.inner.published.tier() else { return self.find_local(at).await };
-        let (view, mut from) = (self.view()?, self.start_if_known()?);
+        let view = self.view()?;
+        let mut from = self.start_if_known()?;
         loop {
             let local_start = self.local_start(&view);
             if let Some(found) = Box::pin(self.find_tiered(tier, at, from, local_start)).await? {

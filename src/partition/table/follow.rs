@@ -107,12 +107,14 @@ async fn step(
 ) -> Result<IndexCatchUpStatus, ReadError> {
     // Check this after the generation was read, so that a snapshot that begins later discards the records read here.
     partition.check_whole_history()?;
-    let (settled, start) = (partition.published().settled(), partition.start_offset());
+    let settled = partition.published().settled();
+    let start = partition.start_offset();
     let end_of = |part| table.indexed.read().index.end_of(part).max(start);
-    let (part, isolation) = match end_of(KeyIndexSection::Stable) < settled.stable {
-        true => (KeyIndexSection::Stable, Isolation::Committed),
-        false => (KeyIndexSection::Unstable, Isolation::Everything),
-    };
+    let (part, isolation) = if end_of(KeyIndexSection::Stable) < settled.stable {
+(KeyIndexSection::Stable, Isolation::Committed)
+} else {
+(KeyIndexSection::Unstable, Isolation::Everything)
+};
     let from = end_of(part);
     let mut end = from;
     if from < settled.high_watermark {
@@ -148,7 +150,8 @@ async fn read(
     from: Offset,
 ) -> Result<Offset, ReadError> {
     let chunk = partition.read_advancing(from, READ_BYTES, isolation).await?;
-    let (table, end) = (Arc::clone(table), chunk.next);
+    let table = Arc::clone(table);
+    let end = chunk.next;
     let add = move |batches: &_| {
         table.add(generation, part, &keyed_records(batches, from)?, end);
         Ok(end)

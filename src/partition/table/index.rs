@@ -182,7 +182,8 @@ mod tests {
         for seed in 0..300 {
             let mut chance = Chance::new(seed);
             let mut draw = |offset| {
-                let (is_tombstone, is_transactional) = (chance.below(4) == 0, chance.coin());
+                let is_tombstone = chance.below(4) == 0;
+                let is_transactional = chance.coin();
                 let is_aborted = is_transactional && chance.coin();
                 (
                     KeyedRecord {
@@ -213,8 +214,8 @@ mod tests {
                     index.prune();
                 }
                 let last = index.end_of(KeyIndexSection::Unstable).0;
-                let (key, wanted) =
-                    (record(chance.below(4), 0).key, last + 1 - chance.below(last + 2).min(4));
+                let key = record(chance.below(4), 0).key;
+                let wanted = last + 1 - chance.below(last + 2).min(4);
                 match index.look_up(key, Offset(wanted)) {
                     KeyLookupResult::Known(found) => {
                         assert!(
@@ -233,7 +234,8 @@ mod tests {
 
     #[test]
     fn a_key_takes_at_most_64_bytes_and_deleted_keys_give_their_memory_back() {
-        let (mut index, mut records) = (KeyIndex::default(), Vec::new());
+        let mut index = KeyIndex::default();
+        let mut records = Vec::new();
         for step in 0..100 {
             let more: Vec<_> =
                 (step * 1000..(step + 1) * 1000).map(|key| record(key, key)).collect();

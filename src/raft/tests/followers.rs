@@ -35,7 +35,9 @@ fn only_a_notice_of_the_present_leader_commits_and_it_is_not_answered() {
     let entries = vec![PeerEntry { term: Term(1), index: RaftIndex(1), payload }];
     raft.receive(&PeerMessage { entries, ..message(PeerKind::Append, 2, 1, 1) }).expect("fine");
     settle(&mut raft);
-    let (group, from, to) = (GroupId::LOG, replica(2), replica(1));
+    let group = GroupId::LOG;
+    let from = replica(2);
+    let to = replica(1);
     let right = CommitNotice { group, from, to, term: Term(1), commit: RaftIndex(1) };
     for wrong in [
         CommitNotice { from: replica(3), ..right },

@@ -79,13 +79,16 @@ fn any_message() -> impl Strategy<Value = PeerMessage> {
             (skewed, request, internal()).prop_map(move |(skew, request, context)| {
                 let timeless = matches!(kind, PeerKind::TransferLeader | PeerKind::ReadIndex);
                 let mut made = message(kind, from, 1, if timeless { 0 } else { numbers[0] });
-                (made.log_term, made.index) = (Term(numbers[1]), RaftIndex(numbers[2]));
-                (made.commit, made.commit_term) = (RaftIndex(numbers[3]), Term(numbers[4]));
+                made.log_term = Term(numbers[1]);
+made.index = RaftIndex(numbers[2]);
+                made.commit = RaftIndex(numbers[3]);
+made.commit_term = Term(numbers[4]);
                 let answers = matches!(
                     kind,
                     PeerKind::AppendAnswer | PeerKind::PreVoteAnswer | PeerKind::VoteAnswer
                 );
-                (made.reject, made.reject_hint) = (reject && answers, RaftIndex(numbers[5]));
+                made.reject = reject && answers;
+made.reject_hint = RaftIndex(numbers[5]);
                 made.request_snapshot = RaftIndex(request);
                 made.context = context.clone();
                 if kind == PeerKind::Append {

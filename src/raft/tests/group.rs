@@ -15,8 +15,9 @@ fn follower() -> PartitionRaft {
 
 fn append(term: u64, after: (u64, u64), terms: &[u64], commit: u64) -> PeerMessage {
     let mut made = message(PeerKind::Append, 2, 1, term);
-    (made.index, made.log_term, made.commit) =
-        (RaftIndex(after.0), Term(after.1), RaftIndex(commit));
+    made.index = RaftIndex(after.0);
+made.log_term = Term(after.1);
+made.commit = RaftIndex(commit);
     let entry = |(index, term): (u64, &u64)| PeerEntry {
         term: Term(*term),
         index: RaftIndex(index),
@@ -90,7 +91,8 @@ fn a_follower_with_a_slow_disk_still_answers_heartbeats() {
 fn a_vote_leaves_when_it_is_durable() {
     let mut raft = follower();
     let mut asks = message(PeerKind::Vote, 3, 1, 5);
-    (asks.index, asks.log_term) = (RaftIndex(1), Term(1));
+    asks.index = RaftIndex(1);
+asks.log_term = Term(1);
     raft.receive(&asks).expect("fine");
     let effects = steps(&mut raft);
     let state = effects[0].hard_state.clone().expect("a vote");
@@ -239,7 +241,8 @@ fn a_snapshot_that_got_lost_is_sent_again() {
     raft.receive(&message(PeerKind::VoteAnswer, 2, 1, 2)).expect("fine");
     settle(&mut raft);
     let mut no = message(PeerKind::AppendAnswer, 3, 1, 2);
-    (no.reject, no.index) = (true, RaftIndex(60));
+    no.reject = true;
+no.index = RaftIndex(60);
     raft.receive(&no).expect("fine");
     let first = settle(&mut raft);
     assert_eq!(kinds(&first), [PeerKind::Snapshot]);
@@ -275,7 +278,9 @@ fn what_is_sent_next_stays_above_what_is_known_to_be_there() {
     settle(&mut raft);
     raft.report_unreachable(replica(2));
     let mut late = message(PeerKind::AppendAnswer, 2, 1, 2);
-    (late.reject, late.index, late.reject_hint) = (true, RaftIndex(8), RaftIndex(2));
+    late.reject = true;
+late.index = RaftIndex(8);
+late.reject_hint = RaftIndex(2);
     raft.receive(&late).expect("fine");
     raft.propose(PayloadPlaceholder { records: 1, bytes: 1 }).expect("leads");
     let to_two = settle(&mut raft).into_iter().filter(|m| m.to == replica(2));
@@ -342,7 +347,8 @@ fn a_follower_passes_the_wish_for_another_leader_on() {
     raft.receive(&yes(3, 2, 1)).expect("fine");
     settle(&mut raft);
     let mut wish = wish;
-    (wish.from, wish.to) = (replica(2), replica(1));
+    wish.from = replica(2);
+wish.to = replica(1);
     raft.receive(&wish).expect("fine");
     let messages = settle(&mut raft);
     assert!(

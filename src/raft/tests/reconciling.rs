@@ -112,7 +112,8 @@ fn a_learner_that_never_answered_gets_no_vote_however_short_the_log_is() {
 
 #[test]
 fn leadership_goes_back_only_to_one_that_has_everything_and_away_from_one_that_leaves_before() {
-    let (me, other) = (replica(1), replica(2));
+    let me = replica(1);
+    let other = replica(2);
     let voters = [me, other, replica(3)].into();
     let membership = Membership { voters, ..Membership::default() };
     let step = |lag: u64, wanted: &[u32]| {

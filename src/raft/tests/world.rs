@@ -160,7 +160,8 @@ impl SimulatedRaftGroup {
         flushed.into_iter().for_each(|write| {
             node.disk.write(write, bug);
         });
-        (node.raft, node.proposed) = (None, BTreeMap::new());
+        node.raft = None;
+node.proposed = BTreeMap::new();
         node.reads.clear();
         self.counts.crashes += 1;
     }
@@ -483,7 +484,8 @@ impl SimulatedRaftGroup {
 
     /// Clears all faults. The group must converge on the wanted members and keep everything that was committed.
     pub fn heal(&mut self) {
-        (self.loss_percent, self.cut) = (0, BTreeSet::new());
+        self.loss_percent = 0;
+self.cut = BTreeSet::new();
         let ids: Vec<ReplicaId> = self.nodes.keys().copied().collect();
         self.wanted.clone_from(&ids);
         for round in 0..3000 {

@@ -47,7 +47,8 @@ fn kafka_records(bytes: &[u8]) {
         let crc = crc32c::crc32c(&bytes[batch::PREFIX_BYTES..header.length_bytes]);
         bytes[17..21].copy_from_slice(&crc.to_be_bytes());
     }
-    let (wanted, limits) = (Offset(1)..Offset(1 << 40), BatchLimits::default());
+    let wanted = Offset(1)..Offset(1 << 40);
+    let limits = BatchLimits::default();
     let Ok(found) = extract_committed(bytes.into(), vec![(0, 7)], wanted.clone(), &limits) else { return };
     let mut next = wanted.start;
     for one in found.batches {
@@ -121,7 +122,8 @@ pub(crate) fn sample() -> Manifest {
         protocol_max: PROTOCOL,
         labels: Default::default(),
     };
-    let (mut catalogue, name) = (Catalogue::default(), "20260101T000000.000Z-0123abcd");
+    let mut catalogue = Catalogue::default();
+    let name = "20260101T000000.000Z-0123abcd";
     catalogue.apply(&Command::Found { cluster_id: "c".into(), node }).expect("it is the first");
     let file = StoredFile {
         backup: name.into(),

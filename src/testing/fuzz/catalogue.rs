@@ -11,7 +11,8 @@ use std::time::Duration;
 
 /// Decodes a record from each line, and applies it to two catalogues, which must stay equal.
 pub(super) fn run(bytes: &[u8]) {
-    let (mut one, mut other) = (CatalogueReplay::from(Offset(0)), CatalogueReplay::from(Offset(0)));
+    let mut one = CatalogueReplay::from(Offset(0));
+    let mut other = CatalogueReplay::from(Offset(0));
     for line in bytes.split(|byte| *byte == b'\n') {
         if let Some(answer) = ForwardedCommandResponse::decode(line) {
             assert_eq!(ForwardedCommandResponse::decode(&answer.encode()), Some(answer), "written and read again");
@@ -20,7 +21,8 @@ pub(super) fn run(bytes: &[u8]) {
             let again = CatalogueRecord::decode(&record.encode());
             assert_eq!(again, Ok(record), "written and read again");
         }
-        let (next, before) = (one.next(), one.catalogue().cloned());
+        let next = one.next();
+        let before = one.catalogue().cloned();
         let folded = one.apply_record(next, line);
         assert_eq!(folded, other.apply_record(next, line), "two nodes, one answer");
         assert_eq!(one.catalogue(), other.catalogue(), "two nodes, one catalogue");
@@ -236,6 +238,7 @@ pub(super) fn placement_seeds() -> Vec<Vec<u8>> {
 }
 
 fn snapshot_at(offset: u64) -> Vec<u8> {
-    let (catalogue, users) = (founded_catalogue(), Default::default());
+    let catalogue = founded_catalogue();
+    let users = Default::default();
     CatalogueRecord::Snapshot { catalogue, users, at: Offset(offset) }.encode().to_vec()
 }

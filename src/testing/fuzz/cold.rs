@@ -53,7 +53,8 @@ fn object(bytes: &[u8]) {
 
 /// Checks that reads advance or report damage, and that a file that passes verification can be read to its end.
 fn file(bytes: &[u8]) {
-    let (disk, path) = (SimDisk::new(), Path::new("/log/a.cold"));
+    let disk = SimDisk::new();
+    let path = Path::new("/log/a.cold");
     disk.create_dir_all(Path::new("/log")).expect("an empty disk");
     disk.create_new(path).and_then(|file| file.write_at(&[bytes], 0)).expect("there is room");
     let reader = match ColdReader::open(&disk, path, None) {
@@ -61,13 +62,16 @@ fn file(bytes: &[u8]) {
         Err(LogError::Corrupt { .. } | LogError::UnknownVersion { .. }) => return,
         Err(error) => panic!("{error}"),
     };
-    let (is_whole, file) = (reader.verify().is_ok(), reader.file());
-    let (mut from, mut records) = (file.base, 0);
+    let is_whole = reader.verify().is_ok();
+    let file = reader.file();
+    let mut from = file.base;
+    let mut records = 0;
     loop {
         match reader.read(from, file.end, 100, ReadMode::Blocking) {
             Ok(Some(ReadOutcome::Chunk(chunk))) => {
                 assert!(from < chunk.next && chunk.next <= file.end, "{chunk:?} from {from}");
-                (from, records) = (chunk.next, records + chunk.records);
+                from = chunk.next;
+records = records + chunk.records;
             }
             Ok(None) => break,
             Err(LogError::Corrupt { .. }) if !is_whole => return,
@@ -85,7 +89,9 @@ fn rebuild(bytes: Bytes) {
         return;
     }
     let unpacked = UnpackedBatch::new(&header, &batch).expect("nothing to decompress");
-    let (mut target, mut kept, mut keeps) = (Vec::new(), Vec::new(), false);
+    let mut target = Vec::new();
+    let mut kept = Vec::new();
+    let mut keeps = false;
     let mut every_other = |record: &batch::RawRecord<'_>| {
         keeps = !keeps;
         kept.extend(keeps.then_some((record.offset, record.timestamp)));
@@ -96,7 +102,8 @@ fn rebuild(bytes: Bytes) {
     if count == header.record_count || !ascends {
         return;
     }
-    let (header, mut found) = (batch::verify_crc(&target).expect("it was sealed"), Vec::new());
+    let header = batch::verify_crc(&target).expect("it was sealed");
+    let mut found = Vec::new();
     let again = UnpackedBatch::new(&header, &target.into()).expect("nothing to decompress");
     again.each(&mut |record| found.push((record.offset, record.timestamp))).expect("written by us");
     assert_eq!(found, kept);
@@ -104,7 +111,8 @@ fn rebuild(bytes: Bytes) {
 
 /// Corrects the checksums of the header and of the table, and that of the batches in a file of one block.
 fn with_checksums(mut bytes: Vec<u8>) -> Vec<u8> {
-    let (length, is_rows) = (bytes.len(), bytes.get(7) != Some(&0));
+    let length = bytes.len();
+    let is_rows = bytes.get(7) != Some(&0);
     let mut seal = |at: usize, covered: std::ops::Range<usize>| {
         let crc = crc32c::crc32c(&bytes[covered]);
         bytes[at..at + 4].copy_from_slice(&crc.to_be_bytes());
@@ -151,7 +159,8 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
         rows.put_slice(part);
     }
     rows.put_u32(crc32c::crc32c_append(crc32c::crc32c(&5u64.to_be_bytes()), &rows));
-    let (batches, rows) = (file_of(0, 0, 1, &block), file_of(1, 2, 2, &rows));
+    let batches = file_of(0, 0, 1, &block);
+    let rows = file_of(1, 2, 2, &rows);
     let mut list = Vec::new();
     for number in [5, 7, 7, 0, 100, 3, 9, 1 << 32 | 1, 7, 9] {
         list.put_u64(number);

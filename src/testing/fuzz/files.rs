@@ -54,7 +54,8 @@ fn checkpoint(bytes: &[u8]) {
     let file = stable::encode(*b"DPRD", 1, bytes);
     let disk = disk_with("producers", &file);
     let directory = Path::new(DIRECTORY);
-    let (first, last) = (RaftIndex(1), RaftIndex(1000));
+    let first = RaftIndex(1);
+    let last = RaftIndex(1000);
     match producers::load(&disk, directory, first, last) {
         Ok((upto, table)) => {
             assert!(upto <= last, "behind what the log holds");

@@ -44,7 +44,8 @@ pub(super) fn run(bytes: &[u8]) {
         5 => (Format::Csv, Options { quote: Some(Quote::None), ..plain }),
         6 => (Format::Csv, Options { escapes: Some(Escapes::Spark), ..plain }),
         _ => {
-            let (quote, escapes) = (Some(Quote::Character(b'\'')), Some(Escapes::Mysql));
+            let quote = Some(Quote::Character(b'\''));
+            let escapes = Some(Escapes::Mysql);
             (Format::Csv, Options { quote, escapes, ..plain })
         }
     };
@@ -65,7 +66,8 @@ pub(super) fn run(bytes: &[u8]) {
 }
 
 fn read(format: Format, options: &Options, bytes: &[u8], piece_bytes: usize) -> ParsedInputFile {
-    let (mut reader, mut found) = (Reader::new(format, options), ParsedInputFile::default());
+    let mut reader = Reader::new(format, options);
+    let mut found = ParsedInputFile::default();
     let outcome = bytes.chunks(piece_bytes).try_for_each(|piece| reader.push_bytes(piece, &mut found));
     found.error = outcome.and_then(|()| reader.finish(&mut found)).err();
     found

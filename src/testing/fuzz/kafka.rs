@@ -38,7 +38,8 @@ thread_local! {
 pub(super) fn run(bytes: &[u8]) {
     let mut answers = Vec::new();
     let stream = tokio::io::join(bytes, &mut answers);
-    let (control, groups) = (Arc::new(IdleServices), Arc::new(IdleServices));
+    let control = Arc::new(IdleServices);
+    let groups = Arc::new(IdleServices);
     let limits = port_limits::kafka(&Settings::default());
     // An error closes the connection, which is what most inputs lead to.
     let _ = RUNTIME.with(|runtime| {
@@ -142,7 +143,9 @@ impl TopicsApi for EmptyTopicNode {
     }
 
     fn cluster(&self) -> ClusterView {
-        let (id, name, rpc_addr) = (NodeId(1), "n".to_owned(), "127.0.0.1:8400".to_owned());
+        let id = NodeId(1);
+        let name = "n".to_owned();
+        let rpc_addr = "127.0.0.1:8400".to_owned();
         let partition =
             PartitionView { partition: 0, leader: Some(id), term: Term(1), replicas: vec![id] };
         ClusterView {
@@ -204,8 +207,10 @@ impl PartitionApi for EmptyTopicNode {
 
     fn propose_batches(&self, raw: Bytes) -> Result<PendingAck, ProduceError> {
         let (answer, pending) = PendingAck::channel();
-        let (base_offset, records) = (Offset(0), raw.len() as u32);
-        let (timestamp, durability) = (Timestamp(0), Durability::Fsync);
+        let base_offset = Offset(0);
+        let records = raw.len() as u32;
+        let timestamp = Timestamp(0);
+        let durability = Durability::Fsync;
         answer.send(Ok(Ack { base_offset, records, timestamp, durability }));
         Ok(pending)
     }

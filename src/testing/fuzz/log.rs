@@ -103,7 +103,8 @@ fn check_open(files: &FilesByName, check: impl Fn(&Log, LogFileCompleteness)) {
     check(&log, kept);
     let bounds =
         |log: &Log| (log.first_index(), log.last_index(), log.log_start(), log.next_offset());
-    let (before, seen) = (bounds(&log), read_all_records(&log.view()).map_err(|error| error.to_string()));
+    let before = bounds(&log);
+    let seen = read_all_records(&log.view()).map_err(|error| error.to_string());
     drop(log);
     let (log, again) = open(&disk).expect("what was opened opens again");
     assert_eq!(bounds(&log), before, "the second time as the first");
@@ -153,7 +154,8 @@ fn run_offline_tools(disk: &SimDisk) {
 
 /// All records from the start, or the first error.
 fn read_all_records(view: &LogView) -> Result<Vec<(Offset, Record)>, LogError> {
-    let (mut from, until) = (view.start(), view.next_offset());
+    let mut from = view.start();
+    let until = view.next_offset();
     let mut found = Vec::new();
     while from < until {
         let ReadOutcome::Chunk(chunk) = view.read(from, until, 700, ReadMode::Blocking)? else {

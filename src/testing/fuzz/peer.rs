@@ -118,7 +118,8 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
         sent.iter().map(|one| super::of_kind(0, frame(vec![one.clone()]))).collect();
     let mut whole = pb::PeerFrame { messages: sent.to_vec(), ..Default::default() };
     whole.leads = vec![pb::Leads { group: 1 << 32, term: 2, replica: replica(1).raw() }; 3];
-    let (from, to) = (replica(1).raw(), replica(2).raw());
+    let from = replica(1).raw();
+    let to = replica(2).raw();
     whole.commits = vec![pb::CommitNotice { group: 1 << 32, from, to, term: 2, commit: 7 }; 2];
     seeds.push(super::of_kind(0, whole.encode_to_vec()));
     let introduction = pb::Introduction { uuid: "uuid-1".into(), ..Default::default() };
@@ -135,7 +136,8 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
     seeds.push(super::of_kind(6, of_one_producer()));
     seeds.push(super::of_kind(6, with_transactions()));
     let mut list = ColdList::default();
-    (list.end, list.compacted) = (Offset(40), Offset(40));
+    list.end = Offset(40);
+list.compacted = Offset(40);
     seeds.push(super::of_kind(6, snapshots::encode(&list, &snapshot_state(Offset(40), &table))));
     seeds
 }

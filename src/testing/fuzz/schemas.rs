@@ -34,8 +34,8 @@ fn check(bytes: &[u8]) {
     let parse = |text: &[u8]| Schema::parse(format, &String::from_utf8_lossy(text), &[]).ok();
     let (text, record) =
         rest.split_at(rest.iter().position(|byte| *byte == 0).unwrap_or(rest.len()));
-    let (record, of_descriptor) =
-        (record.get(1..).unwrap_or_default(), || parse(STANDARD.encode(rest).as_bytes()));
+    let record = record.get(1..).unwrap_or_default();
+    let of_descriptor = || parse(STANDARD.encode(rest).as_bytes());
     let Some(schema) =
         parse(text).or_else(|| of_descriptor().filter(|_| format == SchemaFormat::Protobuf))
     else {

@@ -47,7 +47,8 @@ fn check_round_trip(loaded: &Loaded) {
 fn value(text: &str) {
     let Some((key, value)) = text.split_once('=') else { return };
     let Some(field) = FIELDS.iter().find(|field| field.key == key) else { return };
-    let (mut one, mut other) = (Settings::default(), Settings::default());
+    let mut one = Settings::default();
+    let mut other = Settings::default();
     if (field.set)(&mut one, value) {
         let shown = (field.show)(&one);
         assert!((field.set)(&mut other, &shown), "{key} is shown as what it does not take");

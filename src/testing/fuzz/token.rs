@@ -26,10 +26,8 @@ fn secret() -> &'static SigningKeys {
 fn keys_text() -> String {
     let k = URL_SAFE_NO_PAD.encode(SECRET);
     // The test key from RFC 8037, appendix A.
-    let (d, x) = (
-        "nWGxne_9WmC6hEr0kuwsxERJxWl7MmkZcDusAxyuf2A",
-        "11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo",
-    );
+    let d = "nWGxne_9WmC6hEr0kuwsxERJxWl7MmkZcDusAxyuf2A";
+    let x = "11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo";
     format!(
         r#"{{"keys":[{{"kid":"e1","kty":"OKP","alg":"EdDSA","crv":"Ed25519","x":"{x}","d":"{d}"}},
         {{"kid":"k1","kty":"oct","alg":"HS256","k":"{k}"}}]}}"#

@@ -15,7 +15,9 @@ pub(super) fn run(bytes: &[u8]) {
 pub(super) fn seeds() -> Vec<Vec<u8>> {
     let open = [&[1, 1, 0][..], &[0; 66]].concat();
     let participants = [1, 0, 0, 0, 7, 0, 0, 0, 3, 2, 0, 0, 0, 1, b'g'];
-    let (one, topic, partition) = ([0, 0, 0, 1], [0, 0, 0, 7], [0, 0, 0, 3]);
+    let one = [0, 0, 0, 1];
+    let topic = [0, 0, 0, 7];
+    let partition = [0, 0, 0, 3];
     // Epochs, a timeout and six empty texts; a name and its topic; a partition to read, and none to release.
     let member =
         [&[1][..], &[0; 45], &one, &one, b"t", &one, &topic, &one, &topic, &partition, &[0; 4]]

@@ -135,7 +135,8 @@ pub(super) async fn run(shared: Arc<SharedLoadState>, patience: Duration) -> Led
     };
     ledger.others = all.next - begin - found.len() as u64;
     ledger.gap = all.gap;
-    (ledger.found, ledger.misread) = (found, misread);
+    ledger.found = found;
+ledger.misread = misread;
     ledger
 }
 
@@ -155,7 +156,8 @@ async fn end_of_log(shared: &SharedLoadState) -> u64 {
 }
 
 async fn produce(shared: Arc<SharedLoadState>, producer: u32) {
-    let (target, mut builder) = (Target::topic(&shared.aim.topic), BatchBuilder::new());
+    let target = Target::topic(&shared.aim.topic);
+    let mut builder = BatchBuilder::new();
     let now = SystemClock::new().wall();
     let mut client = None;
     let mut number = 0;
@@ -217,7 +219,8 @@ async fn consume(
 ) -> DigestingLogReader {
     let mut reader = DigestingLogReader::at(begin);
     loop {
-        let (next, mut goal) = (reader.next, goals.clone());
+        let next = reader.next;
+        let mut goal = goals.clone();
         tokio::select! {
             () = wait_until_goal_reached(&mut goals, next) => return reader,
             followed = follow(&shared, &mut reader, &mut goal) => match followed {

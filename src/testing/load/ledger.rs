@@ -169,7 +169,8 @@ impl Ledger {
         }
         for name @ (producer, number) in &self.refused {
             if let Some(&offset) = places.get(name) {
-                let (producer, number) = (*producer, *number);
+                let producer = *producer;
+                let number = *number;
                 violations.push(Violation::Refused { producer, number, offset });
             }
         }

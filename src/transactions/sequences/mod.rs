@@ -163,7 +163,8 @@ impl ProducerSequenceTracker {
     /// Applies all entries up to `index`, which must be committed and in the log. Returns the numbers of commit markers
     /// and abort markers that were applied.
     pub fn commit(&mut self, index: RaftIndex) -> (u64, u64) {
-        let (mut commits, mut aborts) = (0, 0);
+        let mut commits = 0;
+        let mut aborts = 0;
         while let Some(uncommitted) =
             self.uncommitted.pop_front_if(|uncommitted| uncommitted.index <= index)
         {
@@ -308,10 +309,11 @@ impl ProducerSequenceTracker {
         if batch.epoch < newest.epoch {
             return Verdict::Fenced { epoch: newest.epoch };
         }
-        let expected = match batch.epoch == newest.epoch {
-            true => sequence_after(newest.last_sequence(), 1),
-            false => 0,
-        };
+        let expected = if batch.epoch == newest.epoch {
+sequence_after(newest.last_sequence(), 1)
+} else {
+0
+};
         if batch.first_sequence == expected {
             return Verdict::New;
         }

@@ -19,7 +19,8 @@ fn facts(id: i64, epoch: i16, sequence: i32, records: usize) -> ProducerBatch {
 /// Appends entry `index` with these batches at offset `base`.
 pub(super) fn store(sequences: &mut ProducerSequenceTracker, index: u64, base: u64, batches: Vec<ValidBatches>) {
     let payload = EntryPayload::Data(batches);
-    let (index, records) = (RaftIndex(index), payload.records() as u32);
+    let index = RaftIndex(index);
+    let records = payload.records() as u32;
     sequences.append(index, &payload);
     sequences.record_base_offset(&Placed { index, base: Offset(base), records });
 }
@@ -69,7 +70,8 @@ fn what_cannot_be_next_is_refused_with_what_to_do() {
 
 #[test]
 fn an_unknown_producer_resumes_at_any_sequence_and_a_follower_gets_the_same_table() {
-    let (mut leader, mut follower) = (ProducerSequenceTracker::default(), ProducerSequenceTracker::default());
+    let mut leader = ProducerSequenceTracker::default();
+    let mut follower = ProducerSequenceTracker::default();
     assert_eq!(leader.resumed(&facts(7, 0, 40, 2)), BatchAdmissionDecision::New);
     assert_eq!(leader.resumed(&facts(7, 0, 40, 2)), BatchAdmissionDecision::UnderWay);
     assert!(refused(&leader.resumed(&facts(7, 0, 50, 1)), "where 42 comes next"));

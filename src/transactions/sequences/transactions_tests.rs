@@ -139,7 +139,8 @@ fn a_plain_batch_does_not_fence_a_producer_before_its_first_transaction_here() {
 
 #[test]
 fn at_the_limits_no_transaction_opens_but_open_ones_go_on() {
-    let (batch, idle) = (facts(&records(7, 0, 0)), TransactionState::default());
+    let batch = facts(&records(7, 0, 0));
+    let idle = TransactionState::default();
     for counts in [(rules::OPEN_MAX, 0), (0, rules::ABORTED_MAX)] {
         let refused = rules::admit(&batch, Some(1), idle, counts);
         assert!(
@@ -182,10 +183,11 @@ impl TransactionRulesSimulation {
 
     fn send(&mut self, id: usize, is_marker: bool) {
         let number = self.producers[id].0 + 1;
-        let batch = match is_marker {
-            true => marker(id as i64, 0, number, commits(number)),
-            false => records(id as i64, 0, self.producers[id].1),
-        };
+        let batch = if is_marker {
+marker(id as i64, 0, number, commits(number))
+} else {
+records(id as i64, 0, self.producers[id].1)
+};
         self.network.push((batch, number));
     }
 
@@ -211,7 +213,8 @@ impl TransactionRulesSimulation {
     }
 
     fn restart(&mut self) {
-        let (upto, table) = (self.saved.0, ProducerTable::decode(&self.saved.1.encode()).unwrap());
+        let upto = self.saved.0;
+        let table = ProducerTable::decode(&self.saved.1.encode()).unwrap();
         let entries = (0..).zip(&self.leader.log).skip(upto.0 as usize);
         let behind = entries.map(|(at, batch)| (RaftIndex(at + 1), Offset(at), vec![facts(batch)]));
         let behind = behind.collect();
@@ -250,7 +253,8 @@ impl TransactionRulesSimulation {
 #[test]
 fn outcomes_hold_through_late_requests_truncations_restarts_and_snapshots() {
     for seed in 0..20 {
-        let (mut chance, mut world) = (Chance::new(seed), TransactionRulesSimulation::default());
+        let mut chance = Chance::new(seed);
+        let mut world = TransactionRulesSimulation::default();
         let mut below = |bound: usize| chance.below(bound as u64) as usize;
         for _ in 0..400 {
             let some_entry = world.committed + below(world.leader.log.len() - world.committed + 1);

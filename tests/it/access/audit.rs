@@ -40,11 +40,13 @@ fn duramen(arguments: &[&str]) -> (Option<i32>, String) {
 
 #[test]
 fn a_restored_cluster_begins_new_logs_and_that_is_no_tampering() {
-    let (issuer, backup) = (Issuer::new(), tempfile::tempdir().unwrap());
+    let issuer = Issuer::new();
+    let backup = tempfile::tempdir().unwrap();
     let trusted = issuer.trusted();
     let mut cluster = Cluster::start_with(1, move |settings: &mut Settings| trusted(settings));
     issuer.enforce(cluster.node(1).rpc_addr(), "p, olga, *, *");
-    let (token, url) = (issuer.token("olga"), backup.path().display().to_string());
+    let token = issuer.token("olga");
+    let url = backup.path().display().to_string();
     let ask = |node: &TestNode, arguments: &[&str]| {
         let address = node.rpc_addr().to_string();
         duramen(&[arguments, &["--addr", &address, "--token", &token]].concat())
@@ -101,7 +103,8 @@ fn the_topic_has_the_entries_of_each_node_and_reveals_a_recreated_file() {
 
     // The file is rewritten with a valid chain: its own verification finds nothing.
     let own = place.join(audit::DIRECTORY).join("current.jsonl");
-    let (mut chain, mut anew) = (AuditHashChain::default(), String::new());
+    let mut chain = AuditHashChain::default();
+    let mut anew = String::new();
     for line in fs::read_to_string(&own).unwrap().lines() {
         let mut entry = verify_line(&mut None, line).unwrap();
         entry.subject = entry.subject.map(|subject| subject.replace("mallory", "alice"));
@@ -137,10 +140,12 @@ fn lines_that_are_missing_at_an_end_show_and_a_node_that_lost_some_goes_on_copyi
     let copied = || audit::last_copied_line(&place.join(audit::DIRECTORY));
     until("all was copied", || lines() > 6 && copied() == lines());
     cluster.stop_node(1);
-    let (text, last) = (fs::read_to_string(&file).unwrap(), copied());
+    let text = fs::read_to_string(&file).unwrap();
+    let last = copied();
     assert_eq!(last, lines(), "nothing was noted since");
 
-    let (address, token) = (cluster.node(2).rpc_addr().to_string(), issuer.token("olga"));
+    let address = cluster.node(2).rpc_addr().to_string();
+    let token = issuer.token("olga");
     let directory = place.display().to_string();
     let of = ["--data-dir", &directory];
     let at = ["--cluster", "--addr", &address, "--token", &token];

@@ -92,7 +92,8 @@ fn lacking(path: &str) -> String {
 
 #[test]
 fn a_certificate_without_rights_gets_nothing_by_any_method_and_one_with_them_does() {
-    let (pki, issuer) = (Pki::new(), Issuer::new());
+    let pki = Pki::new();
+    let issuer = Issuer::new();
     let node = node(&pki, &issuer);
     let [root, canary] = ["root", "canary"].map(|name| pki.client(name));
     enforce(&mut client(node.rpc_addr(), options(&root)).admin(), "");
@@ -143,7 +144,8 @@ fn https(
 
 #[test]
 fn the_http_port_judges_certificates_and_the_tokens_that_come_with_them() {
-    let (pki, issuer) = (Pki::new(), Issuer::new());
+    let pki = Pki::new();
+    let issuer = Issuer::new();
     let node = node(&pki, &issuer);
     let [root, canary, alice] = ["root", "canary", "alice"].map(|name| pki.client(name));
     let policy = "p, alice, log, produce\np, alice, log, consume\np, alice, *, observe";
@@ -176,7 +178,8 @@ fn the_http_port_judges_certificates_and_the_tokens_that_come_with_them() {
 
 #[test]
 fn a_token_within_tls_identifies_the_client() {
-    let (pki, issuer) = (Pki::new(), Issuer::new());
+    let pki = Pki::new();
+    let issuer = Issuer::new();
     let node = node(&pki, &issuer);
     let canary = options(&pki.client("canary"));
     let root = options(&pki.client("root"));
@@ -204,7 +207,8 @@ fn a_token_within_tls_identifies_the_client() {
 
 #[test]
 fn a_node_joins_by_its_certificate_and_is_trusted_to_name_the_clients_it_forwards() {
-    let (pki, issuer) = (Rc::new(Pki::new()), Issuer::new());
+    let pki = Rc::new(Pki::new());
+    let issuer = Issuer::new();
     let of_nodes = Rc::clone(&pki);
     let trusted = issuer.trusted();
     let mut cluster = Cluster::start_with(2, move |settings| {

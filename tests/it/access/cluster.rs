@@ -77,11 +77,16 @@ struct Canary {
 
 impl Canary {
     fn start(issuer: &Arc<Issuer>, who: &'static str, aims: Vec<SocketAddr>) -> Self {
-        let (stop, tried) = (Arc::<AtomicBool>::default(), Arc::<AtomicU64>::default());
-        let (got, aims) = (Arc::<Mutex<Vec<String>>>::default(), Arc::new(Mutex::new(aims)));
+        let stop = Arc::<AtomicBool>::default();
+        let tried = Arc::<AtomicU64>::default();
+        let got = Arc::<Mutex<Vec<String>>>::default();
+        let aims = Arc::new(Mutex::new(aims));
         let thread = {
-            let (issuer, stop, tried) = (Arc::clone(issuer), Arc::clone(&stop), Arc::clone(&tried));
-            let (got, aims) = (Arc::clone(&got), Arc::clone(&aims));
+            let issuer = Arc::clone(issuer);
+            let stop = Arc::clone(&stop);
+            let tried = Arc::clone(&tried);
+            let got = Arc::clone(&got);
+            let aims = Arc::clone(&aims);
             std::thread::spawn(move || {
                 while !stop.load(Ordering::Acquire) {
                     let aims = aims.lock().unwrap().clone();

@@ -127,7 +127,9 @@ fn join(
     subject: &str,
     (group, id): (&str, &str),
 ) -> Option<Code> {
-    let (group, id, topics) = (group.into(), id.into(), vec!["other".into()]);
+    let group = group.into();
+    let id = id.into();
+    let topics = vec!["other".into()];
     let request = Some(Request::Member(JoinAs { group, id, topics, ..JoinAs::default() }));
     let first = tokio_stream::once(pb::MemberRequest { request }.encode_to_vec().into());
     let requests = tokio_stream::StreamExt::chain(first, tokio_stream::pending());
@@ -155,7 +157,8 @@ fn is_permitted_by_kafka(code: i16) -> bool {
 fn the_kafka_port_and_grpc_let_the_same_clients_change_a_group() {
     let issuer = Issuer::new();
     let node = start(&issuer);
-    let (mut root, mut groups_made) = (signed_in(&issuer, &node, "root"), 0);
+    let mut root = signed_in(&issuer, &node, "root");
+    let mut groups_made = 0;
     let mut group = || {
         groups_made += 1;
         let name = format!("g{groups_made}");
@@ -192,8 +195,8 @@ fn a_consumer_is_told_whether_its_topic_or_its_group_is_denied() {
     let mut alice = signed_in(&issuer, &node, "alice");
     kafka::member(&mut alice, "classic", "log");
     assert_eq!(beat(&mut alice, &joining("new", "a", "log")).error_code, 0);
-    let (topic, group) =
-        (ResponseError::TopicAuthorizationFailed, ResponseError::GroupAuthorizationFailed);
+    let topic = ResponseError::TopicAuthorizationFailed;
+    let group = ResponseError::GroupAuthorizationFailed;
     for (subject, reads, code) in
         [("nobody", "log", topic), ("bob", "log", topic), ("bob", "other", group)]
     {

@@ -45,7 +45,8 @@ fn kafkas_clients_prove_their_name_by_a_token() {
     let issuer = Issuer::new();
     let node = TestNode::builder().settings(issuer.trusted()).start();
     issuer.enforce(node.rpc_addr(), "p, alice, log, consume");
-    let (address, failed) = (node.kafka_addr(), Err(Code::SaslAuthenticationFailed.code()));
+    let address = node.kafka_addr();
+    let failed = Err(Code::SaslAuthenticationFailed.code());
     block_on(async {
         let mut client = Client::connect(address).await;
         let early = authenticate(&mut client, "x".into()).await;

@@ -180,7 +180,9 @@ fn a_consumers_rules_reserve_its_group_on_all_ports_until_they_are_removed() {
     let described = block_on(by_grpc.groups().describe("shop"));
     assert_eq!(code(&described), Some(tonic::Code::PermissionDenied));
     assert_eq!(block_on(by_grpc.groups().list()).unwrap().len(), 1);
-    let (subject, action, object) = ("bob".into(), "consume".into(), "group:shop".into());
+    let subject = "bob".into();
+    let action = "consume".into();
+    let object = "group:shop".into();
     let case = pb::TestAccessRequest { subject, action, object };
     let tested = block_on(issuer.admin(node.rpc_addr()).test_access(case)).unwrap();
     let line = "p, ada, group:shop, Read, allow";

@@ -101,7 +101,8 @@ fn the_books_files_decide_in_the_books_words_and_are_read_again_when_they_change
     const POLICY: &str = "p, root, *, produce\np, root, *, consume\n";
     let issuer = Issuer::new();
     let files = tempfile::tempdir().unwrap();
-    let (model, policy) = (files.path().join("model.conf"), files.path().join("policy.csv"));
+    let model = files.path().join("model.conf");
+    let policy = files.path().join("policy.csv");
     std::fs::write(&model, MODEL).unwrap();
     std::fs::write(&policy, POLICY).unwrap();
     let node = TestNode::builder()
@@ -111,7 +112,8 @@ fn the_books_files_decide_in_the_books_words_and_are_read_again_when_they_change
             settings.access.policy_file = Some(policy.clone());
         })
         .start();
-    let (root, nobody) = (issuer.token("root"), issuer.token("nobody"));
+    let root = issuer.token("root");
+    let nobody = issuer.token("nobody");
     assert!(book_calls(&node, &root).iter().all(Result::is_ok));
     let refused = book_calls(&node, &nobody).map(|outcome| outcome.unwrap_err());
     let words = ["produce", "consume", "produce"];
@@ -145,11 +147,14 @@ struct Canary {
 
 impl Canary {
     fn start(issuer: &Arc<Issuer>, address: Arc<Mutex<std::net::SocketAddr>>) -> Self {
-        let (stop, tried) = (Arc::<AtomicBool>::default(), Arc::<AtomicU64>::default());
+        let stop = Arc::<AtomicBool>::default();
+        let tried = Arc::<AtomicU64>::default();
         let got = Arc::<Mutex<Vec<String>>>::default();
         let thread = {
-            let (issuer, stop, tried, got) =
-                (Arc::clone(issuer), Arc::clone(&stop), Arc::clone(&tried), Arc::clone(&got));
+            let issuer = Arc::clone(issuer);
+            let stop = Arc::clone(&stop);
+            let tried = Arc::clone(&tried);
+            let got = Arc::clone(&got);
             std::thread::spawn(move || {
                 while !stop.load(Ordering::Acquire) {
                     let at = *address.lock().unwrap();

@@ -88,10 +88,12 @@ pub(super) fn scram_exchange(
     let first = format!("n={name},r=abc");
     let challenge = say(format!("n,,{first}"))?;
     let fields: Vec<_> = challenge.split(',').map(|field| &field[2..]).collect();
-    let (salt, iterations) = (STANDARD.decode(fields[1]).unwrap(), fields[2].parse().unwrap());
+    let salt = STANDARD.decode(fields[1]).unwrap();
+    let iterations = fields[2].parse().unwrap();
     let salted = mechanism.salted_password(password.as_bytes(), &salt, iterations);
     let last = format!("c=biws,r={}", fields[0]);
-    let (transcript, key) = (format!("{first},{challenge},{last}"), sign(&salted, "Client Key"));
+    let transcript = format!("{first},{challenge},{last}");
+    let key = sign(&salted, "Client Key");
     let signature = sign(digest::digest(algorithm.digest_algorithm(), &key).as_ref(), &transcript);
     let proof: Vec<u8> = key.iter().zip(signature).map(|(one, other)| one ^ other).collect();
     let answer = say(format!("{last},p={}", STANDARD.encode(proof)))?;
@@ -205,8 +207,10 @@ fn failures_of_scram_slow_down_the_address_on_all_ports() {
 
 #[test]
 fn an_outdated_password_or_token_slows_down_only_its_client_and_the_logs_name_the_user() {
-    let (issuer, directory) = (Issuer::new(), tempfile::tempdir().unwrap());
-    let (data, log) = (directory.path().join("data"), directory.path().join("log"));
+    let issuer = Issuer::new();
+    let directory = tempfile::tempdir().unwrap();
+    let data = directory.path().join("data");
+    let log = directory.path().join("log");
     let keys = issuer.keys_file().display().to_string();
     let file = std::fs::File::create(&log).unwrap();
     let mut node = binary::Binary::start_logging_to(&data, &["--token-keys-file", &keys], file);

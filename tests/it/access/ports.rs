@@ -75,7 +75,8 @@ fn every_method_refuses_a_client_without_permission() {
     let node = TestNode::builder().settings(issuer.trusted()).start();
     issuer.enforce(node.rpc_addr(), "");
     raw::create_group(issuer.client(node.rpc_addr(), "root").groups());
-    let (root, canary) = (issuer.token("root"), issuer.token("canary"));
+    let root = issuer.token("root");
+    let canary = issuer.token("canary");
     for (at, path) in raw::methods().into_iter().enumerate() {
         let is_of_nodes = path.starts_with("/duramen.v1.Peer/");
         if !is_of_nodes {

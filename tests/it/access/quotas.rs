@@ -77,8 +77,8 @@ fn a_quota_set_at_a_follower_limits_one_direction_of_one_user_at_every_node() {
     let mut cluster = three_nodes(&issuer);
     let number = follower(&cluster);
     let node = cluster.node(number);
-    let (mut admin, mut ada) =
-        (issuer.admin(node.rpc_addr()), issuer.client(node.rpc_addr(), "ada"));
+    let mut admin = issuer.admin(node.rpc_addr());
+    let mut ada = issuer.client(node.rpc_addr(), "ada");
     let mut olga = issuer.client(node.rpc_addr(), "olga").admin();
     let denied = block_on(olga.set_quota(rates("ada", Some(1), None)));
     assert_eq!(code(&denied), Some(Code::PermissionDenied));
@@ -124,8 +124,8 @@ fn a_stream_that_waits_for_its_quota_goes_on_when_that_is_removed() {
     let issuer = Issuer::new();
     let node = TestNode::builder().settings(issuer.trusted()).start();
     issuer.enforce(node.rpc_addr(), POLICY);
-    let (mut admin, mut ada) =
-        (issuer.admin(node.rpc_addr()), issuer.client(node.rpc_addr(), "ada"));
+    let mut admin = issuer.admin(node.rpc_addr());
+    let mut ada = issuer.client(node.rpc_addr(), "ada");
     until_ok("it is stored", || block_on(admin.set_quota(rates("ada", None, Some(1)))));
     assert_eq!([0; 2].map(|_| writes(&issuer, &node, "ada")), [200; 2]);
     let one_by_one = FetchOptions { chunk_bytes_max: 1, ..FOLLOW };
@@ -186,13 +186,14 @@ fn kafkas_requests_change_and_describe_the_same_quotas() {
         entry("user", Some(""), &[(WRITE, 1.0)]),
         entry("user", Some("ada"), &[(WRITE, 1.0)]),
     ];
-    let (unsupported, wrong) = (Some(KafkaCode::PolicyViolation), Some(KafkaCode::InvalidRequest));
+    let unsupported = Some(KafkaCode::PolicyViolation);
+    let wrong = Some(KafkaCode::InvalidRequest);
     let codes = [&[None; 2][..], &[unsupported; 3], &[wrong; 4]].concat();
     assert_eq!(alter(root, changes.clone(), true), codes);
     assert!(described(root, 2, None).is_empty(), "a trial changes nothing");
     assert_eq!(alter(root, changes, false), codes);
-    let (default, ada) =
-        (format!("<default> {READ}=3000"), format!("ada {WRITE}=1000 {READ}=2000"));
+    let default = format!("<default> {READ}=3000");
+    let ada = format!("ada {WRITE}=1000 {READ}=2000");
     assert_eq!(described(root, 2, None), [default.as_str(), &ada]);
     assert_eq!(described(root, 1, None), [default]);
     assert_eq!(described(root, 0, Some("ada")), [ada]);

@@ -56,7 +56,9 @@ pub fn methods() -> Vec<String> {
     for file in &set.file {
         for service in &file.service {
             for method in &service.method {
-                let (package, service, method) = (file.package(), service.name(), method.name());
+                let package = file.package();
+                let service = service.name();
+                let method = method.name();
                 found.push(format!("/{package}.{service}/{method}"));
             }
         }

@@ -43,7 +43,8 @@ fn a_call_whose_message_comes_late_is_judged_when_it_has_come() {
     // Two calls of each. One is finished before the permission is revoked, which shows that both were let through.
     let hold = |path: &'static str| {
         let (finish, messages) = mpsc::channel::<Bytes>(1);
-        let (channel, token) = (channel.clone(), bearer(&token));
+        let channel = channel.clone();
+        let token = bearer(&token);
         let call = std::thread::spawn(move || {
             block_on(async {
                 let answers =
@@ -119,7 +120,8 @@ fn a_body_that_comes_late_is_judged_when_it_has_come() {
         }
         statuses
     };
-    let (control, held) = (begin(), begin());
+    let control = begin();
+    let held = begin();
     assert_eq!(finish(control), ["200", "200"]);
     issuer.change(node.rpc_addr(), Change::Remove("p, mallory, log, produce".into()));
     assert_eq!(finish(held), ["403", "403"]);
@@ -177,7 +179,8 @@ fn streams_of_a_token_go_on_when_another_key_comes_beside_its_own() {
     let issued = {
         use duramen::access::{TokenTerms, new_token};
         use duramen::model::{Clock, SystemClock};
-        let (now, hour) = (SystemClock::new().wall(), Duration::from_secs(3600));
+        let now = SystemClock::new().wall();
+        let hour = Duration::from_secs(3600);
         new_token(&another, "alice", &TokenTerms::default(), now, hour).unwrap()
     };
     until("the new key counts", || {

@@ -25,13 +25,14 @@ fn subjects_follow_their_topics_and_references_those_that_use_them() {
     let money = body(r#"{"type":"fixed","name":"Secret","size":1}"#);
     let reference = json!({"name": "Secret", "subject": "shared/money.avsc", "version": 1});
     let order = json!({"schema": r#"["null","Secret"]"#, "references": [reference]}).to_string();
-    let (of_money, of_order) =
-        ("POST /subjects/shared%2Fmoney.avsc/versions", "POST /subjects/orders-value/versions");
+    let of_money = "POST /subjects/shared%2Fmoney.avsc/versions";
+    let of_order = "POST /subjects/orders-value/versions";
     until("it is registered", || ask(1, "owner", of_money, &money).0 == 200);
     assert_eq!(ask(2, "writer", of_order, &order).0, 403, "it may not read the reference yet");
     assert_eq!(ask(2, "root", of_order, &order).0, 200);
-    let (int, level, decoded) =
-        (body(r#""int""#), r#"{"compatibility":"NONE"}"#, r#"["AAAAAAIA"]"#);
+    let int = body(r#""int""#);
+    let level = r#"{"compatibility":"NONE"}"#;
+    let decoded = r#"["AAAAAAIA"]"#;
     for node in 1..=3 {
         for (who, line, body, status) in [
             ("reader", "GET /schemas/ids/2", "", 200),

@@ -19,7 +19,8 @@ fn acl_on_names_a_node_that_is_down_and_that_node_holds_clients_back_at_its_star
     cluster.until_healthy();
     let away = cluster.node(3).rpc_addr().to_string();
     cluster.stop_node(3);
-    let (address, token) = (cluster.node(1).rpc_addr().to_string(), issuer.token("root"));
+    let address = cluster.node(1).rpc_addr().to_string();
+    let token = issuer.token("root");
     until("only the node that is down is named", || {
         let output = run(&["acl", "on", "--addr", &address, "--token", &token], b"");
         let notes = String::from_utf8(output.stderr).unwrap();
@@ -33,7 +34,9 @@ fn acl_on_names_a_node_that_is_down_and_that_node_holds_clients_back_at_its_star
     let began = Instant::now();
     cluster.restart_unsettled(3);
     let node = cluster.node(3);
-    let (rpc, web, kafka) = (node.rpc_addr(), node.http_addr().to_string(), node.kafka_addr());
+    let rpc = node.rpc_addr();
+    let web = node.http_addr().to_string();
+    let kafka = node.kafka_addr();
     let clients: [&(dyn Fn() + Sync); 3] = [
         &|| assert_eq!(http(&web, "GET", "/observe/settings", "").0, 200),
         &|| assert!(run(&["ps", "--addr", &rpc.to_string()], b"").status.success()),

@@ -104,7 +104,8 @@ fn a_node_reports_its_rules_also_while_the_policy_is_not_in_force() {
         p = sub, obj, act\n[policy_effect]\ne = some(where (p.eft == allow))\n[matchers]\n\
         m = r.sub == p.sub && r.obj == p.obj && r.act == p.act\n";
     let files = tempfile::tempdir().unwrap();
-    let (model, policy) = (files.path().join("model.conf"), files.path().join("policy.csv"));
+    let model = files.path().join("model.conf");
+    let policy = files.path().join("policy.csv");
     std::fs::write(&model, MODEL).unwrap();
     std::fs::write(&policy, "p, root, *, admin\n").unwrap();
     let keys = issuer.keys_file();

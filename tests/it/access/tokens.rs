@@ -68,7 +68,8 @@ fn keys_are_changed_with_commands_alone_and_flags_go_before_the_environment() {
     owner.keys("old.json");
     let config = dir.join("node.toml");
     std::fs::write(&config, SETTINGS).unwrap();
-    let (config, keys) = (config.to_str().unwrap(), dir.join("keys.json"));
+    let config = config.to_str().unwrap();
+    let keys = dir.join("keys.json");
     let flags = ["--config", config, "--token-keys-file", keys.to_str().unwrap()];
     let node = Binary::start_with(&dir.join("data"), &flags);
     owner.rpc.clone_from(&node.rpc);
@@ -102,7 +103,8 @@ fn keys_are_changed_with_commands_alone_and_flags_go_before_the_environment() {
 
 #[test]
 fn a_replaced_file_of_keys_is_read_again_although_size_and_time_are_the_same() {
-    let (old, new) = (super::Issuer::new(), super::Issuer::new());
+    let old = super::Issuer::new();
+    let new = super::Issuer::new();
     for issuer in [&old, &new] {
         let file = std::fs::File::options().write(true).open(issuer.keys_file()).unwrap();
         file.set_modified(std::time::UNIX_EPOCH).unwrap();
@@ -148,7 +150,9 @@ fn a_node_that_starts_warns_of_its_keys_once() {
     let dir = directory.path();
     let owner = Owner { dir, rpc: "127.0.0.1:0".into() };
     owner.text("token keys --new pair.json");
-    let (config, keys, log) = (dir.join("node.toml"), dir.join("pair.json"), dir.join("log"));
+    let config = dir.join("node.toml");
+    let keys = dir.join("pair.json");
+    let log = dir.join("log");
     std::fs::write(&config, SETTINGS).unwrap();
     let [config, keys] = [&config, &keys].map(|file| file.to_str().unwrap());
     let flags = ["--config", config, "--token-keys-file", keys];

@@ -39,8 +39,8 @@ fn without_a_majority_a_node_neither_denies_permission_nor_lists_no_topics() {
         }
         let named = block_on(client.ask(9, &kafka::metadata("log")));
         assert_eq!(named.topics[0].error_code, KafkaCode::LeaderNotAvailable.code());
-        let (mut all, mut configs) =
-            (signed_in(&issuer, node, "alice"), signed_in(&issuer, node, "alice"));
+        let mut all = signed_in(&issuer, node, "alice");
+        let mut configs = signed_in(&issuer, node, "alice");
         block_on(async {
             all.send(9, 1, &MetadataRequest::default().with_topics(None)).await;
             let of = DescribeConfigsResource::default().with_resource_type(2);
@@ -50,7 +50,9 @@ fn without_a_majority_a_node_neither_denies_permission_nor_lists_no_topics() {
         });
 
         let mut alice = issuer.client(node.rpc_addr(), "alice");
-        let (subject, action, object) = ("alice".into(), "consume".into(), "log".into());
+        let subject = "alice".into();
+        let action = "consume".into();
+        let object = "log".into();
         let test = pb::TestAccessRequest { subject, action, object };
         let codes = [
             code(&block_on(alice.metadata(Vec::new()))),

@@ -99,7 +99,8 @@ impl Scene {
 
 /// Enqueues two messages, and leases one.
 async fn leased_job(root: &duramen::wire::client::Client) -> String {
-    let (mut queue, namespace) = (root.queue(), NAMESPACE.to_owned());
+    let mut queue = root.queue();
+    let namespace = NAMESPACE.to_owned();
     let create = pb::CreateNamespaceRequest { name: namespace.clone(), shards: 1 };
     queue.create_namespace(create).await.unwrap();
     let job = pb::QueueMessage { queue: "q".into(), payload: SECRET.into(), ..Default::default() };
@@ -126,7 +127,8 @@ where
 
 /// Requests for records.
 fn for_records(scene: &Scene, client: &mut Client, key: ApiKey) -> Option<()> {
-    let (name, id) = (topic(TOPIC), scene.topic_id);
+    let name = topic(TOPIC);
+    let id = scene.topic_id;
     let codes = match key {
         ApiKey::Produce => {
             let part = produce_request::PartitionProduceData::default();
@@ -247,7 +249,8 @@ fn for_topics(scene: &Scene, client: &mut Client, key: ApiKey) -> Option<()> {
 
 /// Requests that change groups, in the name of the member where they name one.
 fn for_groups(scene: &Scene, client: &mut Client, key: ApiKey) -> Option<()> {
-    let (id, generation) = (scene.member.member_id.clone(), scene.member.generation_id);
+    let id = scene.member.member_id.clone();
+    let generation = scene.member.generation_id;
     let code = match key {
         ApiKey::JoinGroup => {
             let worker = kafka::join("new", TOPIC).with_protocol_type("connect".into());
@@ -423,7 +426,8 @@ fn message(scene: &Scene, path: &str) -> Bytes {
         ("Groups", "DescribeGroup") => naming(&[RUNNING]),
         ("Groups", "CommitPositions" | "DeleteGroup") => naming(&[STOPPED]),
         ("Groups", "Join") => {
-            let (group, topics) = (RUNNING.into(), vec![TOPIC.into()]);
+            let group = RUNNING.into();
+            let topics = vec![TOPIC.into()];
             let id = scene.member.member_id.to_string();
             let join = pb::member_request::JoinAs { group, topics, id, ..Default::default() };
             let request = Some(pb::member_request::Request::Member(join));

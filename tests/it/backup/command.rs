@@ -15,20 +15,22 @@ fn backup(arguments: &[&str]) -> (Option<i32>, Value, String) {
 
 #[test]
 fn the_commands_need_permission_leave_a_trace_and_name_what_is_damaged() {
-    let (issuer, directory) = (Issuer::new(), tempfile::tempdir().unwrap());
+    let issuer = Issuer::new();
+    let directory = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start_with(1, issuer.trusted());
     append(&cluster, "log", &["a"]);
     let policy = "p, keeper, *, admin\np, keeper, *, consume\np, keeper, *, observe\n\
                   p, partial, *, admin\np, partial, other, consume\np, reader, *, consume";
     issuer.enforce(cluster.node(1).rpc_addr(), policy);
-    let (url, address) =
-        (directory.path().to_str().unwrap(), cluster.node(1).rpc_addr().to_string());
+    let url = directory.path().to_str().unwrap();
+    let address = cluster.node(1).rpc_addr().to_string();
     let create = |who| {
         backup(&["create", url, "--keep=1", "--addr", &address, "--token", &issuer.token(who)])
     };
     assert_eq!(["partial", "reader"].map(|who| create(who).0), [Some(77); 2]);
     assert_eq!(backup(&["verify", url]).0, Some(64), "there is none");
-    let (first, (code, second, errors)) = (create("keeper").1, create("keeper"));
+    let first = create("keeper").1;
+    let (code, second, errors) = create("keeper");
     assert_eq!(
         (code, &second["pruned"]["deleted"][0]),
         (Some(0), &first["backup"]["name"]),
@@ -42,7 +44,8 @@ fn the_commands_need_permission_leave_a_trace_and_name_what_is_damaged() {
     cluster.stop_node(1);
     assert_eq!(create("keeper").0, Some(69));
     cluster.restart(1);
-    let (http, token) = (cluster.node(1).http_addr().to_string(), issuer.token("root"));
+    let http = cluster.node(1).http_addr().to_string();
+    let token = issuer.token("root");
     until("the age outlasts a restart", || {
         let (_, text) =
             http_with(&http, "GET", "/metrics", &format!("authorization: Bearer {token}\r\n"), "");
@@ -58,7 +61,8 @@ fn the_commands_need_permission_leave_a_trace_and_name_what_is_damaged() {
     let (code, _, errors) = backup(&["verify", url, name]);
     assert!(code == Some(74) && errors.contains(file.file_name().to_str().unwrap()), "{errors}");
     assert_eq!(backup(&["verify", url, "--quick"]).0, Some(0));
-    let (address, token) = (cluster.node(1).rpc_addr().to_string(), issuer.token("keeper"));
+    let address = cluster.node(1).rpc_addr().to_string();
+    let token = issuer.token("keeper");
     let (code, _, errors) =
         backup(&["create", url, "--full", "--addr", &address, "--token", &token]);
     assert_eq!((code, backup(&["verify", url]).0), (Some(0), Some(0)), "{errors}");

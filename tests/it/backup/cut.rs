@@ -19,7 +19,8 @@ const COMMIT_MAX: Duration = Duration::from_millis(200);
 
 /// Appends a record, and moves a group behind it.
 fn read_one(cluster: &Cluster) {
-    let (topic, offset) = ("log".to_owned(), Some(append(cluster, "log", &["x"])));
+    let topic = "log".to_owned();
+    let offset = Some(append(cluster, "log", &["x"]));
     let positions = vec![pb::PartitionPosition { topic, partition: 0, offset }];
     let mut groups = cluster.client(1).groups();
     until_ok("it is committed", || block_on(groups.commit("readers", positions.clone())));
@@ -27,16 +28,19 @@ fn read_one(cluster: &Cluster) {
 
 #[test]
 fn a_commit_or_a_position_between_any_two_steps_of_a_cut_leaves_it_consistent() {
-    let (cluster, (store, _)) = (Cluster::start(1), Store::in_memory());
+    let cluster = Cluster::start(1);
+    let (store, _) = Store::in_memory();
     cluster.create_topic("to", 1, 1);
     read_one(&cluster);
-    let (address, source) = (cluster.node(1).kafka_addr(), source(&cluster));
+    let address = cluster.node(1).kafka_addr();
+    let source = source(&cluster);
     let mut producer = Producer::start(address, "a", 600_000);
     let kafka = &mut block_on(Kafka::connect(address));
     for step in 0.. {
         until_ok("it is sent", || producer.send(kafka, "to", 0, &step.to_string()));
         until_ok("it is set", || producer.set_position(kafka, step));
-        let (meter, mut left) = (ProgressReporter::default(), step);
+        let meter = ProgressReporter::default();
+        let mut left = step;
         let mut creating = pin!(backup::create(&store, &source, &meter));
         let is_cut = block_on(poll_fn(|context| {
             if left > 0 {
@@ -54,11 +58,11 @@ fn a_commit_or_a_position_between_any_two_steps_of_a_cut_leaves_it_consistent() 
             (block_on(creating).unwrap(), committing.join().unwrap().unwrap())
         });
         producer = next;
-        let (written, billed) =
-            (values(&store, &manifest, "to"), position(&store, &manifest, "billing"));
+        let written = values(&store, &manifest, "to");
+        let billed = position(&store, &manifest, "billing");
         assert_eq!(written.last(), Some(&billed.to_string()), "step {step}: a transaction is torn");
-        let (read, end) =
-            (position(&store, &manifest, "readers"), partitions(&manifest, "log")[0].end);
+        let read = position(&store, &manifest, "readers");
+        let end = partitions(&manifest, "log")[0].end;
         assert!(read <= end.0, "step {step}: the position {read} is beyond the end {end}");
         if is_cut {
             break;

@@ -26,10 +26,12 @@ fn append_at(cluster: &Cluster, time: Timestamp, value: &str) {
 
 #[test]
 fn a_partition_that_was_rolled_back_and_has_the_same_last_record_is_stored_anew() {
-    let (mut cluster, (store, _)) = (Cluster::start(1), Store::in_memory());
+    let mut cluster = Cluster::start(1);
+    let (store, _) = Store::in_memory();
     let time = Timestamp(UNIX_EPOCH.elapsed().unwrap().as_millis() as i64);
     let root = tempfile::tempdir().unwrap();
-    let (data, copy) = (cluster.node(1).data_dir().to_owned(), root.path().join("copy"));
+    let data = cluster.node(1).data_dir().to_owned();
+    let copy = root.path().join("copy");
     cluster.stop_node(1);
     replace(&data, &copy);
     for first in ["wrong", "right"] {
@@ -57,14 +59,15 @@ fn a_partition_that_was_rolled_back_and_has_the_same_last_record_is_stored_anew(
 
 #[test]
 fn files_stay_shared_after_a_restart_and_with_a_backup_whose_cut_no_node_has_noted() {
-    let (mut cluster, (store, _)) = (Cluster::start(1), Store::in_memory());
+    let mut cluster = Cluster::start(1);
+    let (store, _) = Store::in_memory();
     for batch in [["a", "b"], ["c", "d"]] {
         append(&cluster, "log", &batch);
         create(&store, &cluster);
     }
     // The first file then begins below the start.
-    let (name, before) =
-        (duramen::model::TopicName::new("log").unwrap(), [(0, duramen::model::Offset(1))].into());
+    let name = duramen::model::TopicName::new("log").unwrap();
+    let before = [(0, duramen::model::Offset(1))].into();
     let delete = duramen::cluster::Command::DeleteRecords { name, before };
     block_on(cluster.node(1).cluster().control.change(delete)).unwrap();
     cluster.stop_node(1);

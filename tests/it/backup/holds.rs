@@ -22,17 +22,20 @@ fn step(step: pb::HoldStep) -> pb::HoldRequest {
 
 #[test]
 fn records_that_are_replaced_or_deleted_after_the_cut_are_in_the_backup() {
-    let (cluster, (store, _)) = (Cluster::start(1), Store::in_memory());
+    let cluster = Cluster::start(1);
+    let (store, _) = Store::in_memory();
     create_compacted(&cluster, "state");
     append(&cluster, "state", &["old"]);
     append(&cluster, "log", &["a", "b", "c"]);
-    let (state, log) = (cluster.node(1).partition("state", 0), cluster.node(1).partition("log", 0));
+    let state = cluster.node(1).partition("state", 0);
+    let log = cluster.node(1).partition("log", 0);
     let (held, _) = create_around(&store, &source(&cluster), || {
         append(&cluster, "state", &["new"]);
         block_on(cluster.admin(1).compact_topic(pb::CompactTopicRequest { name: "state".into() }))
             .unwrap();
         until("the pass waits", || state.compaction().unwrap().reason.contains("a backup"));
-        let (name, before) = (TopicName::new("log").unwrap(), [(0, Offset(2))].into());
+        let name = TopicName::new("log").unwrap();
+        let before = [(0, Offset(2))].into();
         block_on(cluster.node(1).cluster().control.change(Command::DeleteRecords { name, before }))
             .unwrap();
         until("clients no longer see them", || log.start_offset() == Offset(2));
@@ -47,7 +50,8 @@ fn records_that_are_replaced_or_deleted_after_the_cut_are_in_the_backup() {
 
 #[test]
 fn a_key_whose_tombstone_has_expired_since_the_last_backup_is_not_in_the_next() {
-    let (cluster, (store, _)) = (Cluster::start(1), Store::in_memory());
+    let cluster = Cluster::start(1);
+    let (store, _) = Store::in_memory();
     create_compacted(&cluster, "state");
     append(&cluster, "state", &["deleted", "kept"]);
     create(&store, &cluster);
@@ -69,10 +73,11 @@ fn a_key_whose_tombstone_has_expired_since_the_last_backup_is_not_in_the_next() 
 
 #[test]
 fn an_open_transaction_is_left_out_whenever_it_commits_and_a_pause_ends_by_itself() {
-    let (cluster, (store, _)) = (Cluster::start(1), Store::in_memory());
+    let cluster = Cluster::start(1);
+    let (store, _) = Store::in_memory();
     let address = cluster.node(1).kafka_addr();
-    let (producer, kafka) =
-        (Producer::start(address, "a", 600_000), &mut block_on(Kafka::connect(address)));
+    let producer = Producer::start(address, "a", 600_000);
+    let kafka = &mut block_on(Kafka::connect(address));
     append(&cluster, "log", &["before"]);
     producer.send(kafka, "log", 0, "open").unwrap();
     append(&cluster, "log", &["after"]);
@@ -96,7 +101,8 @@ fn an_open_transaction_is_left_out_whenever_it_commits_and_a_pause_ends_by_itsel
 #[test]
 fn a_backup_goes_on_through_a_change_of_leaders_and_starts_over_without_a_dead_node() {
     simulate(|| {
-        let (mut cluster, (store, _)) = (Cluster::start(3), Store::in_memory());
+        let mut cluster = Cluster::start(3);
+        let (store, _) = Store::in_memory();
         cluster.create_topic("t", 1, 3);
         append(&cluster, "t", &["a"]);
         let first = cluster.leader_of("t", 0);
@@ -122,8 +128,11 @@ fn a_backup_goes_on_through_a_change_of_leaders_and_starts_over_without_a_dead_n
 #[test]
 fn a_stuck_commit_and_a_missing_leader_are_named_before_any_commit_is_paused() {
     simulate(|| {
-        let (cluster, (store, _)) = (Cluster::start(1), Store::in_memory());
-        let (node, source, meter) = (cluster.node(1), source(&cluster), ProgressReporter::default());
+        let cluster = Cluster::start(1);
+        let (store, _) = Store::in_memory();
+        let node = cluster.node(1);
+        let source = source(&cluster);
+        let meter = ProgressReporter::default();
         cluster.create_topic("down", 1, 1);
         let producer = Producer::start(node.kafka_addr(), "stuck", 600_000);
         let kafka = &mut block_on(Kafka::connect(node.kafka_addr()));

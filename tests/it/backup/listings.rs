@@ -20,7 +20,8 @@ fn hide(bucket: &Bucket, part: &str) {
 
 /// The first backup is deleted, and only the second needs its files. That one has written none, or some.
 fn an_unlisted_backup_keeps_its_files(has_files: bool, has_index: bool, hidden: &str) {
-    let (cluster, bucket) = (Cluster::start(1), Bucket::start());
+    let cluster = Cluster::start(1);
+    let bucket = Bucket::start();
     let store = bucket.store("p");
     append(&cluster, "log", &["a"]);
     let first = create(&store, &cluster);
@@ -61,7 +62,8 @@ fn a_backup_of_an_older_version_keeps_its_files_if_it_is_not_listed() {
 
 #[test]
 fn a_running_backup_whose_lease_is_not_listed_keeps_its_files() {
-    let (cluster, bucket) = (Cluster::start(1), Bucket::start());
+    let cluster = Cluster::start(1);
+    let bucket = Bucket::start();
     let store = bucket.store("p");
     append(&cluster, "log", &["a"]);
     let first = create(&store, &cluster);
@@ -76,8 +78,10 @@ fn a_running_backup_whose_lease_is_not_listed_keeps_its_files() {
 
 #[test]
 fn foreign_objects_stop_nothing_and_stay() {
-    let (cluster, bucket) = (Cluster::start(1), Bucket::start());
-    let (store, name) = (bucket.store("p"), "20200101T000000.000Z-0123abcd");
+    let cluster = Cluster::start(1);
+    let bucket = Bucket::start();
+    let store = bucket.store("p");
+    let name = "20200101T000000.000Z-0123abcd";
     let mut foreign = Vec::new();
     for folder in ["backups", "data", "running", "unfinished"] {
         for rest in ["", "/x", "../x", "a\tb", "NAME/", "NAME/notes.cold", "NAME/a/b.cold"] {
@@ -96,8 +100,10 @@ fn foreign_objects_stop_nothing_and_stay() {
 
 #[test]
 fn a_replica_lists_only_its_newest_objects_and_asks_for_one_that_is_left_out() {
-    let (bucket, group) = (Bucket::start(), GroupId::partition_of(TopicId(2), 0));
-    let (store, prefix) = (bucket.store("p"), partition_prefix("c", group));
+    let bucket = Bucket::start();
+    let group = GroupId::partition_of(TopicId(2), 0);
+    let store = bucket.store("p");
+    let prefix = partition_prefix("c", group);
     let key = |at: u64| format!("p/{prefix}/{at:020}-{:020}-7-0123abcd.cold", at + 1);
     (0..40).for_each(|at| bucket.insert(&key(at), Bytes::new()));
     let known = block_on(list_objects(&store, "c", group)).unwrap();

@@ -61,7 +61,8 @@ impl Load {
         let mut nodes: Vec<_> = kafka.iter().map(|at| block_on(Kafka::connect(*at))).collect();
         let mut producer = Producer::start(kafka[0], "transfers", 600_000);
         for number in self.numbers() {
-            let (text, is_commit) = (number.to_string(), !number.is_multiple_of(5));
+            let text = number.to_string();
+            let is_commit = !number.is_multiple_of(5);
             let is_written = nodes.iter_mut().any(|at| producer.send(at, "from", 0, &text).is_ok())
                 && nodes.iter_mut().any(|at| producer.set_position(at, number as i64).is_ok())
                 && nodes.iter_mut().any(|at| producer.send(at, "to", 0, &text).is_ok());
@@ -81,7 +82,8 @@ impl Load {
                 let mut node = block_on(cluster.any())?;
                 block_on(node.produce_once(&Target::topic("state"), value(number)))
             });
-            let (topic, offset) = ("state".to_owned(), Some(stored.base_offset.0 + 1));
+            let topic = "state".to_owned();
+            let offset = Some(stored.base_offset.0 + 1);
             let positions = vec![pb::PartitionPosition { topic, partition: 0, offset }];
             let ask = async |groups: &mut Groups| groups.commit("readers", positions.clone()).await;
             if block_on(cluster.ask_group(PATIENCE, ask)).is_ok() {
@@ -93,7 +95,8 @@ impl Load {
     /// Enqueues jobs, and finishes each with its number as the result.
     fn work(&self, cluster: &ClusterClient) {
         for number in self.numbers() {
-            let (queue, payload) = ("q".into(), number.to_string().into());
+            let queue = "q".into();
+            let payload = number.to_string().into();
             let messages = vec![pb::QueueMessage { queue, payload, ..Default::default() }];
             let request = pb::EnqueueRequest { namespace: "jobs".into(), messages };
             until_ok("the job is stored", || {
@@ -107,7 +110,8 @@ impl Load {
 
 fn work_off(cluster: &ClusterClient) -> Result<(), ClientError> {
     let mut queue = block_on(cluster.any())?.queue();
-    let (namespace, name) = ("jobs".into(), "q".into());
+    let namespace = "jobs".into();
+    let name = "q".into();
     let request =
         pb::DequeueRequest { namespace, queue: name, limit: 50, wait_ms: 0, lease_ms: 1_000 };
     for job in block_on(queue.dequeue(request))?.messages {
@@ -140,7 +144,8 @@ pub fn position(store: &Store, manifest: &Manifest, group: &str) -> u64 {
 }
 
 fn assert_consistent(store: &Store, manifest: &Manifest, acknowledged: u64) {
-    let (from, to) = (values(store, manifest, "from"), values(store, manifest, "to"));
+    let from = values(store, manifest, "from");
+    let to = values(store, manifest, "to");
     assert_eq!(from, to, "the sums hold");
     let numbers: Vec<u64> = from.iter().map(|text| text.parse().unwrap()).collect();
     assert!(numbers.iter().all(|number| !number.is_multiple_of(5)), "aborted: {numbers:?}");
@@ -150,7 +155,8 @@ fn assert_consistent(store: &Store, manifest: &Manifest, acknowledged: u64) {
         Some(&position(store, manifest, "billing")),
         "a transaction is whole"
     );
-    let (read, end) = (position(store, manifest, "readers"), partitions(manifest, "state")[0].end);
+    let read = position(store, manifest, "readers");
+    let end = partitions(manifest, "state")[0].end;
     assert!(read <= end.0, "the position {read} is beyond the end {end}");
     let keys = records(store, manifest, "state").into_iter().map(|(_, it)| it.key.unwrap().0);
     assert_eq!(keys.collect::<BTreeSet<_>>().len(), KEYS, "each key has a value");
@@ -164,7 +170,8 @@ pub fn consumed(node: &Binary, topic: &str) -> Vec<String> {
 
 #[test]
 fn backups_under_load_keep_transactions_positions_and_jobs() {
-    let (cluster, directory) = (Cluster::start(3), tempfile::tempdir().unwrap());
+    let cluster = Cluster::start(3);
+    let directory = tempfile::tempdir().unwrap();
     let url = directory.path().join("backups").display().to_string();
     let store = Store::open(&Location::parse(&url).unwrap(), &StoreOptions::default()).unwrap();
     ["from", "to", "results"].iter().for_each(|topic| cluster.create_topic(topic, 1, 3));
@@ -174,14 +181,16 @@ fn backups_under_load_keep_transactions_positions_and_jobs() {
     let namespace = pb::CreateNamespaceRequest { name: "jobs".into(), shards: 2 };
     block_on(cluster.client(1).queue().create_namespace(namespace)).unwrap();
     let kafka: Vec<_> = cluster.nodes().map(|(_, node)| node.kafka_addr()).collect();
-    let (addresses, load) = (super::source(&cluster).addresses, Load::default());
+    let addresses = super::source(&cluster).addresses;
+    let load = Load::default();
     let (last, jobs) = std::thread::scope(|scope| {
         let _ending = Ending(&load);
         scope.spawn(|| load.transfer(&kafka));
         scope.spawn(|| load.read(&connect(&addresses)));
         scope.spawn(|| load.work(&connect(&addresses)));
         let counts = || [&load.transfers, &load.positions, &load.jobs].map(|it| it.load(SeqCst));
-        let (mut before, mut last) = ([0; 3], None);
+        let mut before = [0; 3];
+        let mut last = None;
         for _ in 0..BACKUPS {
             until("all clients go on", || counts().iter().zip(before).all(|(now, was)| *now > was));
             let compact = pb::CompactTopicRequest { name: "state".into() };

@@ -27,7 +27,8 @@ fn ends(bucket: &Bucket, line: &str, code: i32, words: &str) {
 
 #[test]
 fn a_bucket_with_object_lock_versions_and_an_archive_gets_whole_backups() {
-    let (cluster, bucket) = (Cluster::start(1), Bucket::start());
+    let cluster = Cluster::start(1);
+    let bucket = Bucket::start();
     append(&cluster, "log", &["a"]);
     let create = format!("backup create s3://b/p --keep 1 --addr {}", cluster.node(1).rpc_addr());
     let mut is_first = true;
@@ -62,7 +63,8 @@ fn a_bucket_with_object_lock_versions_and_an_archive_gets_whole_backups() {
 
 #[test]
 fn keys_that_may_list_only_the_prefix_are_enough() {
-    let (cluster, bucket) = (Cluster::start(1), Bucket::start());
+    let cluster = Cluster::start(1);
+    let bucket = Bucket::start();
     append(&cluster, "log", &["a"]);
     let create =
         format!("backup create s3://b/p --keep 1 --full --addr {}", cluster.node(1).rpc_addr());
@@ -87,7 +89,8 @@ fn a_self_signed_certificate_is_trusted_if_it_is_named_and_fits() {
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.not_after = date_time_ymd(until_year, 1, 1);
         let key = KeyPair::generate().unwrap();
-        let (certificate, file) = (params.self_signed(&key).unwrap(), directory.path().join(file));
+        let certificate = params.self_signed(&key).unwrap();
+        let file = directory.path().join(file);
         std::fs::write(&file, certificate.pem()).unwrap();
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let tls = rustls::ServerConfig::builder_with_provider(provider);

@@ -24,8 +24,10 @@ fn shares(manifest: &Manifest, key: &str) -> bool {
 
 #[test]
 fn a_backup_that_is_killed_within_a_partition_is_continued_after_its_last_file() {
-    let (cluster, bucket) = (Cluster::start(1), Bucket::start());
-    let (store, value) = (bucket.store("p"), "x".repeat(900_000));
+    let cluster = Cluster::start(1);
+    let bucket = Bucket::start();
+    let store = bucket.store("p");
+    let value = "x".repeat(900_000);
     (0..20).for_each(|_| _ = append(&cluster, "log", &[&value]));
     let (stuck, is_stuck) = tokio::sync::oneshot::channel();
     let mut stuck = Some(stuck);
@@ -37,7 +39,8 @@ fn a_backup_that_is_killed_within_a_partition_is_continued_after_its_last_file()
         })
     });
     block_on(async {
-        let (source, meter) = (source(&cluster), ProgressReporter::default());
+        let source = source(&cluster);
+        let meter = ProgressReporter::default();
         tokio::select! {
             ended = backup::create(&store, &source, &meter) => panic!("{ended:?}"),
             _ = is_stuck => {}
@@ -57,15 +60,18 @@ fn a_backup_that_is_killed_within_a_partition_is_continued_after_its_last_file()
 
 #[test]
 fn the_files_of_failed_backups_are_judged_like_any_that_are_shared() {
-    let (cluster, bucket) = (Cluster::start(1), Bucket::start());
-    let (store, plain) = (bucket.store("p"), source(&cluster));
+    let cluster = Cluster::start(1);
+    let bucket = Bucket::start();
+    let store = bucket.store("p");
+    let plain = source(&cluster);
     let full = BackupSource { is_full: true, ..plain.clone() };
     let create_full = || block_on(backup::create(&store, &full, &ProgressReporter::default())).unwrap();
     let fail_after = |value, source| {
         append(&cluster, "log", &[value]);
         fail_at_the_end(&bucket, source).remove(0)
     };
-    let (first, second) = (fail_after("a", &plain), fail_after("b", &plain));
+    let first = fail_after("a", &plain);
+    let second = fail_after("b", &plain);
     let manifest = create(&store, &cluster);
     assert!(shares(&manifest, &first) && shares(&manifest, &second), "of two in a row");
 
@@ -78,7 +84,8 @@ fn the_files_of_failed_backups_are_judged_like_any_that_are_shared() {
     assert!(!shares(&create(&store, &cluster), &file));
 
     // The same offsets and values in another cluster.
-    let (file, other) = (fail_after("f", &full), Cluster::start(1));
+    let file = fail_after("f", &full);
+    let other = Cluster::start(1);
     ["a", "b", "c", "d", "e", "f"].iter().for_each(|value| _ = append(&other, "log", &[value]));
     assert!(!shares(&create(&store, &other), &file));
     assert_eq!(block_on(backup::collect(&store, LEASE)).unwrap().running, 6);

@@ -20,7 +20,9 @@ const KEPT: usize = 2;
 
 /// A tenth of the requests fail, and listings are wrong in spells.
 fn misbehaving(seed: u64) -> impl FnMut(&Request) -> Option<Fault> + Send {
-    let (mut chance, mut spell, mut spared) = (Chance::new(seed), (0, 0u64), false);
+    let mut chance = Chance::new(seed);
+    let mut spell = (0, 0u64);
+    let mut spared = false;
     move |request| {
         // A node doubles its pause after each wrong listing, so it gets no two in a row.
         let is_of_node = request.key.starts_with("tier/");
@@ -29,7 +31,8 @@ fn misbehaving(seed: u64) -> impl FnMut(&Request) -> Option<Fault> + Send {
                 spell = (1 + chance.below(6), chance.next_u64());
             }
             if spell.0 > 0 {
-                (spell.0, spared) = (spell.0 - 1, spared || is_of_node);
+                spell.0 = spell.0 - 1;
+spared = spared || is_of_node;
                 let salt = spell.1;
                 return Some(Fault::Hide(Box::new(move |key| {
                     let mut hasher = DefaultHasher::new();
@@ -80,9 +83,12 @@ async fn prune(store: &Store) -> Result<(), BackupError> {
 }
 
 fn run_seed(seed: u64) {
-    let (bucket, mut chance) = (Bucket::start(), Chance::new(seed));
-    let (cluster, store) = (tiered_cluster(&bucket), bucket.store("p"));
-    let (mut records, mut backups) = (Vec::new(), Vec::new());
+    let bucket = Bucket::start();
+    let mut chance = Chance::new(seed);
+    let cluster = tiered_cluster(&bucket);
+    let store = bucket.store("p");
+    let mut records = Vec::new();
+    let mut backups = Vec::new();
     for round in 0..ROUNDS {
         bucket.disturb(misbehaving(chance.next_u64()));
         // Some backups write no file, so that no listing of files shows them.

@@ -40,7 +40,8 @@ fn follow_through_kills(cluster: &Cluster, load: &Load, url: &str, follow: &str)
     until("a transfer is committed", || load.transfers.load(SeqCst) > 0);
     let mut creating =
         spawn(&format!("backup create {url} --every 200ms --keep 2 --addr {addresses}"));
-    let (mut created, mut chance) = (names(&mut creating, "/backup/name"), Chance::new(1));
+    let mut created = names(&mut creating, "/backup/name");
+    let mut chance = Chance::new(1);
     for _ in 0..KILLS {
         created.next().unwrap();
         let following = spawn(follow);
@@ -78,11 +79,15 @@ fn is_mended(own: &Path) {
 
 #[test]
 fn a_standby_that_was_killed_at_random_starts_with_whole_transactions() {
-    let (cluster, directory) = (Cluster::start(3), tempfile::tempdir().unwrap());
+    let cluster = Cluster::start(3);
+    let directory = tempfile::tempdir().unwrap();
     ["from", "to"].iter().for_each(|topic| cluster.create_topic(topic, 1, 3));
     append(&cluster, "log", &["order"; TRANSFERS_MAX]);
-    let (store, standby) = (directory.path().join("backups"), directory.path().join("standby"));
-    let (url, metrics, load) = (store.to_str().unwrap(), free_addr(), Load::default());
+    let store = directory.path().join("backups");
+    let standby = directory.path().join("standby");
+    let url = store.to_str().unwrap();
+    let metrics = free_addr();
+    let load = Load::default();
     let follow = format!(
         "restore {url} --follow --every 100ms --json --metrics-addr {metrics} --data-dir {}",
         standby.display()
@@ -111,7 +116,8 @@ fn a_standby_that_was_killed_at_random_starts_with_whole_transactions() {
     assert!(code == Some(0) && following.wait().success(), "{errors}");
 
     let node = Binary::start(&standby);
-    let (from, to) = (consumed(&node, "from"), consumed(&node, "to"));
+    let from = consumed(&node, "from");
+    let to = consumed(&node, "to");
     assert_eq!(from, to, "the sums hold");
     assert!(from.contains(&acknowledged.to_string()), "{acknowledged} in {from:?}");
     let client = connect(std::slice::from_ref(&node.rpc));

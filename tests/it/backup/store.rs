@@ -29,7 +29,8 @@ fn assert_only_needed_objects(store: &Store) {
 
 #[test]
 fn after_one_percent_of_new_records_a_backup_uploads_at_most_five_percent() {
-    let (cluster, (store, faults)) = (Cluster::start(1), Store::in_memory());
+    let cluster = Cluster::start(1);
+    let (store, faults) = Store::in_memory();
     let value = "x".repeat(1_000);
     (0..10).for_each(|_| _ = append(&cluster, "log", &[&*value; 100]));
     create(&store, &cluster);
@@ -42,7 +43,9 @@ fn after_one_percent_of_new_records_a_backup_uploads_at_most_five_percent() {
 
 #[test]
 fn files_are_not_shared_with_another_cluster_topic_or_history() {
-    let (one, other, (store, _)) = (Cluster::start(1), Cluster::start(1), Store::in_memory());
+    let one = Cluster::start(1);
+    let other = Cluster::start(1);
+    let (store, _) = Store::in_memory();
     for (cluster, value) in [(&one, "first"), (&other, "other cluster"), (&one, "created again")] {
         let _ =
             block_on(cluster.admin(1).delete_topic(pb::DeleteTopicRequest { name: "t".into() }));
@@ -79,10 +82,11 @@ fn whichever_change_fails_earlier_backups_stay_whole_and_a_second_run_succeeds()
             }
             let before = all_whole(&store);
             faults.fail_change(step);
-            let has_failed = match is_creating {
-                true => try_create(&store, &cluster).is_err(),
-                false => prune(&store, LEASE).is_err(),
-            };
+            let has_failed = if is_creating {
+try_create(&store, &cluster).is_err()
+} else {
+prune(&store, LEASE).is_err()
+};
             faults.fail_change(0);
             let after = all_whole(&store);
             assert!(after.contains(before.last().unwrap()), "step {step}");
@@ -102,7 +106,8 @@ fn whichever_change_fails_earlier_backups_stay_whole_and_a_second_run_succeeds()
 
 #[test]
 fn a_deletion_spares_the_files_that_a_running_backup_builds_on() {
-    let (cluster, (store, _)) = (Cluster::start(1), Store::in_memory());
+    let cluster = Cluster::start(1);
+    let (store, _) = Store::in_memory();
     append(&cluster, "log", &["a"]);
     let first = create(&store, &cluster);
     append(&cluster, "log", &["b"]);

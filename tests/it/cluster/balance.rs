@@ -9,7 +9,8 @@ use serde_json::{Value, json};
 /// `tests/fixtures/make-controller-log` has made both files.
 #[test]
 fn a_controllers_log_of_765f2046_gives_the_same_replicas() {
-    let (mut replay, mut placed) = (CatalogueReplay::from(Offset(0)), 0);
+    let mut replay = CatalogueReplay::from(Offset(0));
+    let mut placed = 0;
     for record in include_str!("../../fixtures/controller-log/records.jsonl").lines() {
         replay.apply_record(replay.next(), record.as_bytes()).unwrap();
     }

@@ -116,7 +116,8 @@ fn a_follower_that_is_behind_the_retention_point_comes_up_by_a_snapshot() {
     cluster.restart(behind);
     cluster.until("it begins where the others do and holds what they hold", |cluster| {
         let leader = cluster.leader_of(FIRST_TOPIC, 0);
-        let (node, leader) = (cluster.node(behind).log(), cluster.node(leader).log());
+        let node = cluster.node(behind).log();
+        let leader = cluster.node(leader).log();
         node.start_offset() > Offset(0)
             && node.high_watermark() == leader.high_watermark()
             && cluster.node(behind).values().is_ok()

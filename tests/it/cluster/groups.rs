@@ -152,7 +152,8 @@ fn a_deleted_topic_keeps_no_member_from_the_others() {
             assert_eq!(described(&client).await.partitions[0].position, Some(0));
             member.leave().await;
             let topics = vec!["deleted".into(), "orders".into()];
-            let (group, id) = ("billing".into(), "from an earlier connection".into());
+            let group = "billing".into();
+            let id = "from an earlier connection".into();
             let again = JoinAs { group, topics, id, ..JoinAs::default() };
             let (requests, to_node) = mpsc::channel(1);
             requests.send(MemberRequest { request: Some(Request::Member(again)) }).await.unwrap();

@@ -170,7 +170,8 @@ fn a_node_does_not_start_with_the_files_of_anothers_replica() {
         let mut cluster = Cluster::start(3);
         append(&cluster, "one");
         let of = |number: usize| cluster.node(number).data_dir().join("partitions/log/0");
-        let (theirs, own) = (of(2), of(3));
+        let theirs = of(2);
+        let own = of(3);
         cluster.stop_node(2);
         cluster.stop_node(3);
         fs::remove_dir_all(&own).unwrap();
@@ -229,7 +230,8 @@ fn a_node_of_a_later_protocol_is_rejected_with_the_reason() {
         let control = Arc::clone(&cluster.node(1).cluster().control);
         let refused = block_on(control.join_here(asked)).unwrap_err();
         let ControlError::Rejected(refused) = refused else { panic!("{refused:?}") };
-        let (min, max) = (PROTOCOL + 1, PROTOCOL + 2);
+        let min = PROTOCOL + 1;
+        let max = PROTOCOL + 2;
         let told = format!(
             "the node later (version 9.9.9) speaks protocols {min} to {max}, the cluster {PROTOCOL}: \
          upgrade the cluster's nodes first"

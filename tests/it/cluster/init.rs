@@ -45,8 +45,10 @@ fn listing(dir: &Path) -> Vec<String> {
 
 #[test]
 fn three_nodes_from_its_output_form_a_cluster_that_asks_for_passwords_and_can_grow() {
-    let (home, subnet) = (tempfile::tempdir().unwrap(), Subnet::allocate());
-    let (home, [a, b, c, d]) = (home.path(), [1, 2, 3, 4].map(|number| subnet.host(number)));
+    let home = tempfile::tempdir().unwrap();
+    let subnet = Subnet::allocate();
+    let home = home.path();
+    let [a, b, c, d] = [1, 2, 3, 4].map(|number| subnet.host(number));
     let steps = run(home, &format!("cluster init n1={a} n2={b} n3={c} --dir c"), "").unwrap();
     assert!(steps.contains("duramen serve --config c/n2/node.toml"), "{steps}");
     let _nodes = ["n3", "n2", "n1"].map(|name| {

@@ -40,7 +40,8 @@ fn a_joining_node_can_be_killed_before_each_of_its_files_and_the_first_node_goes
     if !can_kill("a_joining_node_can_be_killed") {
         return;
     }
-    let (cluster, directory) = (Cluster::start(1), tempfile::tempdir().unwrap());
+    let cluster = Cluster::start(1);
+    let directory = tempfile::tempdir().unwrap();
     let join = cluster.join_addr(1).to_string();
     let flags = ["--node-name", "n2", "--join", &join];
     for name in ["controller", "members.json.new", "replicas.json.new", "CLUSTER.new"] {
@@ -60,7 +61,8 @@ fn a_node_that_cannot_be_reached_gets_no_vote_and_no_part_in_new_topics() {
         let nowhere = free_addr().parse::<std::net::SocketAddr>().unwrap().into();
         let second = cluster.builder().settings(|it| it.cluster.advertise_rpc = Some(nowhere));
         let _second = second.unsettled().start();
-        let (first, control) = (cluster.node(1), &cluster.node(1).cluster().control);
+        let first = cluster.node(1);
+        let control = &cluster.node(1).cluster().control;
         first.until("both groups have taken the learner", |first| {
             control.catalogue().controller.learners.len() == 1
                 && first.log().describe().replicas.len() == 2

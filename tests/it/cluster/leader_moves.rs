@@ -62,7 +62,8 @@ fn a_node_that_stops_sends_its_producers_and_consumers_to_the_next_leader() {
     simulate(|| {
         let mut cluster = cluster(1);
         let old = cluster.leader_of(TOPIC, 0);
-        let (mut producer, mut consumer) = (connect(&cluster, old), connect(&cluster, old));
+        let mut producer = connect(&cluster, old);
+        let mut consumer = connect(&cluster, old);
         let mut waiting = fetch(0, 20_000);
         waiting.topics[0].topic = Default::default();
         waiting.topics[0].topic_id =
@@ -71,7 +72,8 @@ fn a_node_that_stops_sends_its_producers_and_consumers_to_the_next_leader() {
         let node = cluster.take(old);
         let stopping = std::thread::spawn(move || drop(node.stop()));
         let fetched = block_on(consumer.answer::<FetchRequest>(16, 1));
-        let (partition, next) = (&fetched.responses[0].partitions[0], leader(&cluster));
+        let partition = &fetched.responses[0].partitions[0];
+        let next = leader(&cluster);
         assert_eq!(partition.error_code, Code::NotLeaderOrFollower.code());
         assert_eq!((fetched.node_endpoints[0].port, partition.current_leader.leader_epoch), next);
         assert_eq!(redirected(&block_on(producer.ask(12, &produce()))), Some(next));
@@ -125,7 +127,9 @@ fn new_partitions_wait_for_their_preferred_leader_if_it_starts_late() {
         let cluster = Cluster::start(3);
         let controller = cluster.leader_now(duramen::model::GroupId::CONTROLLER).unwrap();
         cluster.isolate(other_than(&cluster, controller));
-        let (name, partitions, replication_factor) = (TOPIC.into(), 6, 3);
+        let name = TOPIC.into();
+        let partitions = 6;
+        let replication_factor = 3;
         let asked = pb::CreateTopicRequest { name, partitions, replication_factor, settings: None };
         let mut admin = cluster.admin(controller);
         let creating = std::thread::spawn(move || block_on(admin.create_topic(asked)).unwrap());
@@ -165,7 +169,8 @@ fn followers_learn_of_commits_at_once_by_lists_that_are_not_answered() {
         let leaders: Vec<_> = (0..PARTITIONS).map(led).collect();
         let replicas = |number| cluster.nodes().map(move |(_, node)| node.partition(TOPIC, number));
         let replicas: Vec<_> = (0..PARTITIONS).flat_map(replicas).collect();
-        let (before, mut waited) = (peer_messages(&cluster), Duration::ZERO);
+        let before = peer_messages(&cluster);
+        let mut waited = Duration::ZERO;
         for round in 1..=ROUNDS {
             let pending = leaders.iter().map(|it| it.propose_records(vec![record()]).unwrap());
             pending.collect::<Vec<_>>().into_iter().for_each(|it| _ = block_on(it).unwrap());

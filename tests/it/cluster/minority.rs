@@ -84,7 +84,8 @@ fn after_a_restart_it_does_not_say_that_a_topic_that_it_has_missed_does_not_exis
         });
         assert!(known.incomplete);
 
-        let (mut named, mut all) = (connect(&cluster), connect(&cluster));
+        let mut named = connect(&cluster);
+        let mut all = connect(&cluster);
         let (named, is_closed) = block_on(async {
             all.send(9, 1, &MetadataRequest::default().with_topics(None)).await;
             (named.ask(9, &kafka::metadata("late")).await, all.is_closed().await)
@@ -101,7 +102,8 @@ fn after_a_restart_it_does_not_say_that_a_topic_that_it_has_missed_does_not_exis
         let again = [KafkaCode::NotCoordinator, KafkaCode::CoordinatorLoadInProgress];
         assert!(again.iter().any(|again| again.code() == code), "{code}");
 
-        let (mut admin, mut groups) = (grpc.admin(), grpc.groups());
+        let mut admin = grpc.admin();
+        let mut groups = grpc.groups();
         let (topic, access, listed) = block_on(futures_util::future::join3(
             grpc.metadata(vec!["late".into()]),
             admin.get_access(pb::GetAccessRequest {}),

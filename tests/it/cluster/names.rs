@@ -58,7 +58,8 @@ fn commands_and_metrics_give_the_name_with_or_in_place_of_the_number() {
 #[test]
 fn a_dead_node_is_reported_by_its_name() {
     let mut cluster = crossed();
-    let (second, third) = (cluster.node(2).rpc_addr(), cluster.node(3).rpc_addr());
+    let second = cluster.node(2).rpc_addr();
+    let third = cluster.node(3).rpc_addr();
     cluster.crash(2);
     until_printed(&cluster, "cluster health --table", &format!("n3 (node 2, {second})"));
     until_printed(&cluster, "partition check log --table", "log/0 on n3 (node 2) was not checked");

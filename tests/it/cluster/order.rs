@@ -26,7 +26,8 @@ fn leader_at(node: &Binary) -> Option<(u32, u64)> {
 
 /// The leader of the topic `log` and its term, once that is the preferred one: any other is about to hand over.
 fn preferred_leader(cluster: &BinaryCluster) -> (u32, u64) {
-    let (first, mut known) = (cluster.nodes().next().unwrap(), None);
+    let first = cluster.nodes().next().unwrap();
+    let mut known = None;
     until("the preferred replica leads", || {
         known = leader_at(first);
         let preferred = partition(first).map(|partition| partition.replicas[0].node);
@@ -85,7 +86,8 @@ fn every_message_of_a_fail_over_is_read_in_order_from_three_nodes_and_from_their
     let directory = tempfile::tempdir().unwrap();
     let flags = ["--log", "info,partitions/**:trace,replicators/**:trace", "--log-format", "json"];
     let mut cluster = BinaryCluster::start(directory.path(), 3, &flags);
-    let (addresses, tapped) = (cluster.addresses(), directory.path().join("tapped"));
+    let addresses = cluster.addresses();
+    let tapped = directory.path().join("tapped");
     let tap = Process::spawn(
         Command::new(EXE)
             .args(["tap", "**", "--table", "-m", "Carry", "-m", "Carried", "--addr"])
@@ -107,7 +109,8 @@ fn every_message_of_a_fail_over_is_read_in_order_from_three_nodes_and_from_their
     let mut election = None;
     until("the tap shows a whole election, in order", || {
         // The winner may have handed over since, which needs no pre-vote.
-        let (shown, latest) = (read(), leader_at(survivor).map_or(0, |(_, term)| term));
+        let shown = read();
+        let latest = leader_at(survivor).map_or(0, |(_, term)| term);
         let terms =
             |winner| (before + 1..=latest).map(move |term| (winner, 6 - winner - leader, term));
         let mut possible = (1..=3).filter(|node| *node != leader).flat_map(terms);

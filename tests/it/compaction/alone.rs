@@ -24,7 +24,8 @@ fn cold_files(node: &TestNode) -> Vec<PathBuf> {
 }
 
 fn delete_before(node: &TestNode, offset: u64) {
-    let (name, before) = (TopicName::new(TOPIC).unwrap(), [(0, Offset(offset))].into());
+    let name = TopicName::new(TOPIC).unwrap();
+    let before = [(0, Offset(offset))].into();
     block_on(node.cluster().control.change(Command::DeleteRecords { name, before })).unwrap();
     node.until("they are deleted", |it| it.partition(TOPIC, 0).start_offset() == Offset(offset));
 }
@@ -89,7 +90,8 @@ fn a_damaged_cold_file_is_not_served_and_explain_names_it() {
     let node = started("cleanup=compact");
     write_keys(&node, 100, "value");
     compact(&node);
-    let (file, stopped) = (cold_files(&node).remove(0), node.stop());
+    let file = cold_files(&node).remove(0);
+    let stopped = node.stop();
     let mut bytes = std::fs::read(&file).unwrap();
     let middle = bytes.len() / 2;
     bytes[middle] ^= 1;

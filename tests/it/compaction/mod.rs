@@ -28,13 +28,15 @@ pub fn settings(text: &str) -> Option<pb::TopicSettings> {
 
 /// Returns the error's text.
 fn try_create(node: &TestNode, replication_factor: u32, text: &str) -> Result<(), String> {
-    let (name, settings) = (TOPIC.into(), settings(text));
+    let name = TOPIC.into();
+    let settings = settings(text);
     let request = pb::CreateTopicRequest { name, partitions: 1, replication_factor, settings };
     block_on(admin(node).create_topic(request)).map(drop).map_err(|error| error.to_string())
 }
 
 pub fn alter(node: &TestNode, text: &str) -> Result<(), String> {
-    let (name, settings) = (TOPIC.into(), settings(text));
+    let name = TOPIC.into();
+    let settings = settings(text);
     let request = pb::AlterTopicRequest { name, settings, ..Default::default() };
     block_on(admin(node).alter_topic(request)).map(drop).map_err(|error| error.to_string())
 }
@@ -80,7 +82,8 @@ fn records(node: &TestNode) -> Vec<(Offset, Record)> {
     node.until("the replica can be read", |node| {
         node.partitions().get(TOPIC, 0).is_some_and(|partition| partition.readable().is_ok())
     });
-    let (partition, mut all) = (node.partition(TOPIC, 0), Vec::new());
+    let partition = node.partition(TOPIC, 0);
+    let mut all = Vec::new();
     let mut from = partition.start_offset();
     while from < partition.high_watermark() {
         let page = block_on(partition.read_page(from, 1000, 1 << 20)).unwrap();

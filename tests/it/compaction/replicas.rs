@@ -62,7 +62,8 @@ fn a_key_stays_deleted_when_a_follower_that_missed_its_tombstone_leads() {
 
     cluster.restart(away);
     until_level(&cluster, leader);
-    let (topic, to) = (TOPIC.into(), format!("n{away}"));
+    let topic = TOPIC.into();
+    let to = format!("n{away}");
     let transfer = pb::TransferLeaderRequest { topic, partition: 0, to };
     block_on(cluster.admin(leader).transfer_leader(transfer)).unwrap();
     cluster.until("it leads", |cluster| cluster.leader_of(TOPIC, 0) == away);
@@ -94,7 +95,8 @@ fn a_new_replica_receives_about_the_live_bytes() {
     assert_eq!(records(cluster.node(new)), records(cluster.node(1)));
     let partition = cluster.node(new).partition(TOPIC, 0);
     assert_eq!(partition.compaction().unwrap().passes, 0, "it has not compacted by itself");
-    let (bytes, live) = (partition.describe().size_bytes as usize, KEYS * VALUE_BYTES);
+    let bytes = partition.describe().size_bytes as usize;
+    let live = KEYS * VALUE_BYTES;
     assert!((live..live * 11 / 10).contains(&bytes), "{bytes} bytes");
 }
 
@@ -105,7 +107,8 @@ fn a_panic_in_the_copy_of_cold_files_is_a_crash_of_the_log() {
     write_keys(cluster.node(1), 10, "cold");
     compact(cluster.node(1));
     write_keys(cluster.node(1), 1, "in the log");
-    let (disk, is_armed) = (SimDisk::new(), AtomicBool::new(true));
+    let disk = SimDisk::new();
+    let is_armed = AtomicBool::new(true);
     disk.set_sync_hook(Some(Arc::new(move |path| {
         let is_copy = path.to_string_lossy().contains(".cold");
         assert!(!(is_copy && is_armed.swap(false, Ordering::SeqCst)), "injected into the copy");

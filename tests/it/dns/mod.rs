@@ -28,7 +28,8 @@ struct Upstream {
 impl Upstream {
     fn start() -> Self {
         let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
-        let (address, asked) = (socket.local_addr().unwrap(), Arc::new(AtomicUsize::new(0)));
+        let address = socket.local_addr().unwrap();
+        let asked = Arc::new(AtomicUsize::new(0));
         let count = Arc::clone(&asked);
         // It ends with the test's process.
         std::thread::spawn(move || {
@@ -123,7 +124,8 @@ fn query(name: &str, kind: RecordType) -> Message {
 #[test]
 fn records_of_a_file_are_answered_and_read_again_when_it_changes() {
     let directory = tempfile::tempdir().unwrap();
-    let (data_dir, file) = (directory.path().join("data"), directory.path().join("records"));
+    let data_dir = directory.path().join("data");
+    let file = directory.path().join("records");
     // As an editor on Windows saves it.
     let text = "\u{feff}blog.acme.com. 10.0.0.7\r\nwww.acme.com. CNAME blog.acme.com.\r\nads.example. BLOCK\r\n";
     let utf16: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
@@ -189,7 +191,8 @@ fn nodes_topics_and_kafkas_ports_have_names() {
 #[test]
 fn an_answer_too_large_for_udp_is_truncated_and_whole_by_tcp() {
     let directory = tempfile::tempdir().unwrap();
-    let (data_dir, file) = (directory.path().join("data"), directory.path().join("records"));
+    let data_dir = directory.path().join("data");
+    let file = directory.path().join("records");
     let lines: String = (1..=60).map(|host| format!("many.example. 10.0.0.{host}\n")).collect();
     fs::write(&file, lines).unwrap();
     let flags = ["--dns-addr", "127.0.0.1:0", "--dns-records", file.to_str().unwrap()];
@@ -219,7 +222,8 @@ fn an_answer_too_large_for_udp_is_truncated_and_whole_by_tcp() {
 
 #[test]
 fn answers_of_another_server_are_kept_for_the_time_that_it_allows() {
-    let (directory, upstream) = (tempfile::tempdir().unwrap(), Upstream::start());
+    let directory = tempfile::tempdir().unwrap();
+    let upstream = Upstream::start();
     let address = upstream.address.to_string();
     let flags = ["--dns-addr", "127.0.0.1:0", "--dns-upstream", &address];
     let _node = Binary::start_with(directory.path(), &flags);
@@ -253,8 +257,8 @@ fn answers_of_another_server_are_kept_for_the_time_that_it_allows() {
 #[test]
 fn names_of_the_cluster_are_answered_while_the_other_server_is_away() {
     // It takes queries and answers none.
-    let (directory, silent) =
-        (tempfile::tempdir().unwrap(), UdpSocket::bind("127.0.0.1:0").unwrap());
+    let directory = tempfile::tempdir().unwrap();
+    let silent = UdpSocket::bind("127.0.0.1:0").unwrap();
     let address = silent.local_addr().unwrap().to_string();
     let flags = ["--dns-addr", "127.0.0.1:0", "--node-name", "n1", "--dns-upstream", &address];
     let _node = Binary::start_with(directory.path(), &flags);
@@ -281,7 +285,8 @@ fn rules_spoil_answers_until_they_are_deleted() {
         let faults: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
         faults["faults"].as_array().unwrap().len()
     };
-    let (name, whole) = ("n1.node.duramen.", query("n1.node.duramen.", RecordType::A));
+    let name = "n1.node.duramen.";
+    let whole = query("n1.node.duramen.", RecordType::A);
     fault(&["add", "node.duramen", "--fail"]);
     assert_eq!(client.ask(name, RecordType::A).metadata.response_code, ResponseCode::ServFail);
     assert_eq!(fault(&["clear"]), 0);
@@ -368,8 +373,8 @@ fn every_node_lists_and_deregisters_services() {
         assert_eq!(service(at, &["list"]), [one, two, three, other]);
         assert_eq!(service(at, &["deregister", "Web", one]), [one]);
         assert!(service(at, &["deregister", "web", one]).is_empty());
-        let (port, body) =
-            (node.http_addr().to_string(), r#"{"name":"web","address":"10.0.0.2:80"}"#);
+        let port = node.http_addr().to_string();
+        let body = r#"{"name":"web","address":"10.0.0.2:80"}"#;
         until("it is deregistered", || http(&port, "DELETE", "/v1/services", body).0 == 200);
         assert_eq!(service(at, &["list", "web"]), [three]);
         assert_eq!(service(at, &["deregister", "web"]), [three]);

@@ -15,7 +15,8 @@ use tempfile::TempDir;
 /// A node `n1` with this record file.
 fn node(records: &str, flags: &[&str]) -> (Binary, Client, TempDir) {
     let directory = tempfile::tempdir().unwrap();
-    let (data_dir, file) = (directory.path().join("data"), directory.path().join("records"));
+    let data_dir = directory.path().join("data");
+    let file = directory.path().join("records");
     fs::write(&file, records).unwrap();
     let own = ["--dns-addr=127.0.0.1:0", "--node-name=n1", "--dns-records", file.to_str().unwrap()];
     let node = Binary::start_with(&data_dir, &[&own, flags].concat());
@@ -27,7 +28,8 @@ fn node(records: &str, flags: &[&str]) -> (Binary, Client, TempDir) {
 fn upstream(addresses: u32, by_udp: fn(&str, &mut Vec<u8>)) -> String {
     let answer = move |packet: &[u8]| {
         let mut answer = Message::from_vec(packet).unwrap().into_response();
-        let (name, code) = (answer.queries[0].name.clone(), answer.queries[0].query_type);
+        let name = answer.queries[0].name.clone();
+        let code = answer.queries[0].query_type;
         let rdata = NULL::with(u16::from(code).to_be_bytes().to_vec());
         let data = match code {
             RecordType::A => (0..addresses).map(|n| RData::A(A(Ipv4Addr::from_bits(n)))).collect(),
@@ -117,7 +119,8 @@ fn negative_answers_are_authoritative_and_say_how_long_they_hold() {
         office.test. SOA ns.office.test. admin.office.test. 1 1d 2h 4w 60\n";
     let (node, client, _directory) = node(records, &[]);
     assert!(run(&["topic", "create", "orders.v2", "--addr", &node.rpc], b"").status.success());
-    let (none, empty) = (ResponseCode::NXDomain, ResponseCode::NoError);
+    let none = ResponseCode::NXDomain;
+    let empty = ResponseCode::NoError;
     for (name, code, zone, ttl) in [
         ("absent.service.duramen.", none, "duramen.", 5),
         ("2.topic.duramen.", none, "duramen.", 5),

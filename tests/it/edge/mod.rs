@@ -61,14 +61,18 @@ impl Origin {
     fn listen(handler: Arc<Handler>, tls: Option<Arc<ServerConfig>>) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
-        let (asked, is_over) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicBool::new(false)));
-        let (count, ends) = (Arc::clone(&asked), Arc::clone(&is_over));
+        let asked = Arc::new(AtomicUsize::new(0));
+        let is_over = Arc::new(AtomicBool::new(false));
+        let count = Arc::clone(&asked);
+        let ends = Arc::clone(&is_over);
         let accepting = std::thread::spawn(move || {
             for tcp in listener.incoming() {
                 if ends.load(Ordering::SeqCst) {
                     return;
                 }
-                let (tcp, tls, count) = (tcp.unwrap(), tls.clone(), Arc::clone(&count));
+                let tcp = tcp.unwrap();
+                let tls = tls.clone();
+                let count = Arc::clone(&count);
                 let handler = Arc::clone(&handler);
                 std::thread::spawn(move || match tls {
                     None => answer(Box::new(tcp), &*handler, &count),
@@ -267,7 +271,8 @@ fn a_post_invalidates_its_url() {
 fn without_its_origin_an_edge_gives_what_the_headers_permit() {
     let origin = Origin::start("cache-control: max-age=0, stale-if-error=600\r\netag: \"one\"\r\n");
     let strict = Origin::start("cache-control: max-age=0\r\netag: \"one\"\r\n");
-    let (edge, edge_of_strict) = (Edge::alone(&origin), Edge::alone(&strict));
+    let edge = Edge::alone(&origin);
+    let edge_of_strict = Edge::alone(&strict);
     for edge in [&edge, &edge_of_strict] {
         assert_eq!(edge.get("/"), pair("miss", "1"));
         assert_eq!(edge.get("/"), pair("revalidated", "1"));
@@ -332,7 +337,8 @@ fn a_purge_reaches_all_edges_also_after_their_node_was_away() {
             until("the purge arrives", || edge.get(target).1 != *old);
         }
     };
-    let (first, other) = (fill("/a?b"), fill("/other"));
+    let first = fill("/a?b");
+    let other = fill("/other");
     purge("https://www.example.com/a?b");
     arrives(&first, "/a?b");
     node.kill();

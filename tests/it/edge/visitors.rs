@@ -195,7 +195,8 @@ impl Page {
             3.. if is_valid => 304,
             _ => 200,
         };
-        let (sets_cookie, is_old) = (percent(chance, 20), percent(chance, 10));
+        let sets_cookie = percent(chance, 20);
+        let is_old = percent(chance, 10);
         let mut headers = String::from(if is_old { LONG_AGO } else { "" });
         if sets_cookie {
             headers += &format!("set-cookie: {step}\r\n");

@@ -63,7 +63,8 @@ impl Production {
         let pki = Rc::new(Pki::new());
         let of_nodes = Rc::clone(&pki);
         let mut cluster = Cluster::start_with(0, move |settings| secure(&of_nodes, settings));
-        let (levels, clock) = ("info".parse().unwrap(), Arc::new(SystemClock::new()));
+        let levels = "info".parse().unwrap();
+        let clock = Arc::new(SystemClock::new());
         let (_, logs) = logger::start_on(std::io::sink(), LogFormat::Json, levels, clock);
         for _ in 0..3 {
             let node = cluster.builder().log_control(logs.control()).start();
@@ -71,7 +72,8 @@ impl Production {
         }
         cluster.until_healthy();
         cluster.until_settled();
-        let (root, address) = (pki.client("root"), cluster.node(1).rpc_addr().to_string());
+        let root = pki.client("root");
+        let address = cluster.node(1).rpc_addr().to_string();
         let mut admin = block_on(Client::connect(&address, options(&root))).unwrap().admin();
         users.values().for_each(|user| set_user(&mut admin, user, PASSWORD));
         std::fs::write(pki.dir.path().join("policy"), policy(users)).unwrap();
@@ -94,7 +96,8 @@ impl Production {
 
     /// Opens a transaction that another node than this one coordinates, and returns its id.
     pub fn open_transaction(&self, number: usize) -> String {
-        let (own, mut tries) = (self.cluster.node(number).kafka_addr(), 0);
+        let own = self.cluster.node(number).kafka_addr();
+        let mut tries = 0;
         until_ok("a transaction is open", || {
             tries += 1;
             let id: &'static str = format!("pay-{number}-{tries}").leak();

@@ -47,7 +47,9 @@ fn table() -> Vec<(String, Vec<Row>)> {
         }
         let mut columns = line.split('|').map(str::trim);
         let mut column = || columns.next().unwrap_or_default();
-        let (permissions, command, expected) = (column(), column(), column());
+        let permissions = column();
+        let command = column();
+        let expected = column();
         let (command, input) = command.split_once(" < ").unwrap_or((command, ""));
         sections.last_mut().unwrap().1.push(Row {
             permissions: permissions.into(),
@@ -100,7 +102,8 @@ impl Operator<'_> {
     /// The exit code, and all that was printed. A command that goes on as it should has the code 0.
     fn attempt(&self, row: &Row, expected: &str) -> (Option<i32>, String) {
         let path = self.directory.join(self.filled("output-{n}"));
-        let (file, mut command) = (File::create(&path).unwrap(), self.command(row));
+        let file = File::create(&path).unwrap();
+        let mut command = self.command(row);
         command.stdin(Stdio::piped()).stdout(file.try_clone().unwrap()).stderr(file);
         let mut process = Process::spawn(&mut command);
         let mut input = process.stdin();
@@ -118,7 +121,8 @@ impl Operator<'_> {
     }
 
     fn run(&mut self, row: &Row) {
-        let (expected, began) = (self.filled(&row.expected), Instant::now());
+        let expected = self.filled(&row.expected);
+        let began = Instant::now();
         let (code, printed) = loop {
             let (code, printed) = self.attempt(row, &expected);
             let is_good = code == Some(0) && printed.contains(&expected);

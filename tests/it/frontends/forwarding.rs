@@ -35,7 +35,8 @@ fn record(value: &'static str) -> book::ProduceRequest {
 
 /// Two nodes: the first follows, the second leads log/0.
 async fn follower_and_leader(limits: RpcLimits) -> (Server, Server) {
-    let (follower, leader) = (Server::start_with(limits).await, Server::start().await);
+    let follower = Server::start_with(limits).await;
+    let leader = Server::start().await;
     follower.partition.follows();
     follower.topics.node(2, "two", &leader.address.to_string());
     follower.topics.led_by("log", 0, 2, &leader.address.to_string());
@@ -140,7 +141,8 @@ async fn a_leader_that_is_gone_is_a_definite_refusal_and_one_that_goes_is_an_unk
 async fn a_refusal_of_the_leader_comes_back_in_its_own_words() {
     let (follower, leader) = follower_and_leader(rpc_limits()).await;
     let mut client = follower.duramen().await;
-    let (message, retry_after) = ("slow down".to_owned(), Duration::from_millis(7));
+    let message = "slow down".to_owned();
+    let retry_after = Duration::from_millis(7);
     for (error, code) in [
         (ProduceError::Invalid { message: message.clone() }, Code::InvalidArgument),
         (
@@ -174,7 +176,8 @@ async fn one_stream_carries_several_partitions_and_a_pause_of_one_holds_up_no_ot
     let server = Server::start().await;
     let orders = MemoryPartition::new();
     server.topics.put("orders", 3, Some(&orders));
-    let (message, retry_after) = ("full".to_owned(), Duration::from_secs(60));
+    let message = "full".to_owned();
+    let retry_after = Duration::from_secs(60);
     server.partition.refuse_next(ProduceError::Overloaded { message, retry_after });
     let requests = [("log", 0), ("orders", 3), ("log", 0), ("orders", 3)];
     let requests = requests.into_iter().zip(0..).map(|((t, p), id)| produce(t, p, id));

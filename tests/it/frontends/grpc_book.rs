@@ -152,7 +152,8 @@ async fn a_consume_stream_reads_on_and_waits_at_the_end_even_beyond_it() {
     let mut from = async |offset| {
         client.consume_stream(pb::ConsumeRequest { offset }).await.unwrap().into_inner()
     };
-    let (mut all, mut later) = (from(0).await, from(3).await);
+    let mut all = from(0).await;
+    let mut later = from(3).await;
     let mut read = Vec::new();
     for _ in 0..2 {
         read.push(all.message().await.unwrap().unwrap().record.unwrap());

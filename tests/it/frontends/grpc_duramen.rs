@@ -245,7 +245,8 @@ async fn a_following_fetch_waits_for_records_and_gets_them_as_they_come() {
 async fn stored_batches_are_given_out_as_they_are() {
     let server = Server::start().await;
     let mut client = server.duramen().await;
-    let (first, second) = (fake_batch(3, &[]), fake_batch(2, &[]));
+    let first = fake_batch(3, &[]);
+    let second = fake_batch(2, &[]);
     for batch in [first.clone(), second.clone()] {
         let request = pb::ProduceRequest { batch, ..produce(1, &[]) };
         client.produce_once(request).await.unwrap();

@@ -84,7 +84,8 @@ async fn other_methods_are_not_allowed_other_paths_not_found_other_failures_500(
 async fn a_temporary_refusal_is_counted_as_such_though_all_errors_share_one_status() {
     let server = HttpServer::start().await;
     let counted = || Outcome::ALL.map(|outcome| server.requests("book", outcome));
-    let (message, retry_after) = ("not now".to_owned(), Duration::from_millis(5));
+    let message = "not now".to_owned();
+    let retry_after = Duration::from_millis(5);
     for error in [
         ProduceError::Overloaded { message: message.clone(), retry_after },
         ProduceError::Restarting { message: message.clone(), retry_after },

@@ -73,7 +73,8 @@ async fn a_silent_connection_is_closed() {
     let header_read_max = Duration::from_millis(300);
     let server = HttpServer::start_with(HttpLimits { header_read_max, ..http_limits() }).await;
     let connect = async || TcpStream::connect(server.address).await.unwrap();
-    let (mut silent, _other) = (connect().await, connect().await);
+    let mut silent = connect().await;
+    let _other = connect().await;
     until_async("both are accepted", async || server.counters.accepted() == 2).await;
     silent.write_all(b"GET /livez HTTP/1.1\r\n").await.unwrap();
     let mut rest = Vec::new();

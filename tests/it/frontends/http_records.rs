@@ -164,7 +164,8 @@ async fn a_read_outside_the_log_or_of_damaged_data_says_so() {
     server.partition.fail_next_read(damaged);
     let answer = server.send("GET", &format!("{RECORDS}?offset=0"), "").await;
     assert_eq!((answer.status, &answer.json()["error"]["code"]), (500, &json!("corrupt")));
-    let (start, end) = (Offset(2), Offset(3));
+    let start = Offset(2);
+    let end = Offset(3);
     server.partition.fail_next_read(ReadError::OutOfRange { offset: Offset(1), start, end });
     let answer = server.send("GET", &format!("{RECORDS}?offset=1"), "").await;
     assert_eq!(answer.json()["error"]["message"], "offset 1 is outside the log [2, 3)");

@@ -24,7 +24,8 @@ pub struct ReportedReadiness(Mutex<Vec<SubsystemStatus>>);
 
 impl ReportedReadiness {
     pub fn report(&self, subsystem: &str, condition: Condition, reason: &str) {
-        let (subsystem, reason) = (subsystem.to_owned(), reason.to_owned());
+        let subsystem = subsystem.to_owned();
+        let reason = reason.to_owned();
         self.0.lock().unwrap().push(SubsystemStatus { subsystem, condition, reason });
     }
 }

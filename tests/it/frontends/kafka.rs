@@ -75,8 +75,8 @@ impl Server {
     }
 
     fn start_with(limits: KafkaLimits, quotas: Quotas) -> Self {
-        let (partition, socket) =
-            (MemoryPartition::new(), TcpListener::bind("127.0.0.1:0").unwrap());
+        let partition = MemoryPartition::new();
+        let socket = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = socket.local_addr().unwrap();
         let (backend, topics) = super::server::backend(&partition, address);
         let invalid_requests = Arc::clone(&backend.invalid_requests);
@@ -257,7 +257,8 @@ async fn every_version_that_is_offered_is_answered_in_full() {
 /// After "no coordinator", librdkafka may never send the offsets of its transaction.
 #[tokio::test]
 async fn the_search_for_a_groups_coordinator_waits_for_its_election() {
-    let (server, request) = (Server::start(), FindCoordinatorRequest::default());
+    let server = Server::start();
+    let request = FindCoordinatorRequest::default();
     let found = server.client().await.ask(3, &request.with_key("g".into())).await;
     assert_eq!((found.error_code, found.node_id.0), (0, 1));
 }
@@ -346,7 +347,8 @@ async fn a_producer_waits_for_an_overloaded_partition_and_its_records_stay_in_or
 #[tokio::test]
 async fn the_timeout_of_a_producer_counts_only_if_it_asks_for_all_replicas() {
     let server = Server::start();
-    let (mut one, mut all) = (server.client().await, server.client().await);
+    let mut one = server.client().await;
+    let mut all = server.client().await;
     server.partition.hold();
     one.send(9, 1, &produce(1, "x").with_timeout_ms(0)).await;
     until_async("it is proposed", async || server.partition.proposals() == 1).await;
@@ -417,7 +419,8 @@ async fn consumers_are_checked_against_the_leader_epoch_that_they_know() {
     let mut client = server.client().await;
     server.partition.leads_again();
     let now = server.partition.leads().unwrap().0 as i32;
-    let (fenced, unknown) = (Code::FencedLeaderEpoch.code(), Code::UnknownLeaderEpoch.code());
+    let fenced = Code::FencedLeaderEpoch.code();
+    let unknown = Code::UnknownLeaderEpoch.code();
     for (epoch, code) in [(-1, 0), (now - 1, fenced), (now, 0), (now + 1, unknown)] {
         let mut request = fetch(0, 0);
         request.topics[0].partitions[0].current_leader_epoch = epoch;
@@ -510,7 +513,8 @@ async fn an_overloaded_partition_holds_back_its_own_batches_and_no_others() {
     let server = Server::start();
     // Both partitions write to one log, whose offsets so show the order of all proposals.
     server.topics.put("log", 1, Some(&server.partition));
-    let (message, retry_after) = ("no room".to_owned(), Duration::from_millis(1));
+    let message = "no room".to_owned();
+    let retry_after = Duration::from_millis(1);
     server.partition.refuse_next(ProduceError::Overloaded { message, retry_after });
     let topics = [(0, "first"), (0, "second"), (1, "other")].map(|(index, value)| {
         let mut topic = produce(-1, value).topic_data.remove(0);

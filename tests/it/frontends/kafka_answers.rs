@@ -47,8 +47,10 @@ fn a_rejected_batch_names_the_records_at_fault_and_no_others() {
     let node = TestNode::builder().settings(|it| it.log.record_bytes_max = ByteSize(1000)).start();
     let admin = Admin(node.kafka_addr());
     admin.create("t", "cleanup.policy=compact message.timestamp.after.max.ms=1000");
-    let (good, keyless) = (record(Some("k"), 1, 1), record(None, 1, 1));
-    let (late, large) = (record(Some("k"), 1, i64::MAX / 2), record(Some("k"), 1000, 1));
+    let good = record(Some("k"), 1, 1);
+    let keyless = record(None, 1, 1);
+    let late = record(Some("k"), 1, i64::MAX / 2);
+    let large = record(Some("k"), 1000, 1);
     for compression in [Compression::None, Compression::Gzip] {
         for (first, second, code, named) in [
             (&keyless, &keyless, Code::InvalidRecord, vec![1, 3]),

@@ -97,7 +97,8 @@ fn a_partition_goes_to_a_new_member_after_the_old_one_has_released_it() {
     let create = metadata("news").with_allow_auto_topic_creation(true);
     until("there is a topic", || block_on(client.ask(12, &create)).topics[0].error_code == 0);
     until("the pattern has found it", || a.beat(client) == 2);
-    let (all, mut b) = (a.owned.clone(), Member::join(client, "b", joining("g", "b", "news")));
+    let all = a.owned.clone();
+    let mut b = Member::join(client, "b", joining("g", "b", "news"));
     until("one is revoked", || a.beat(client) == 1);
     let revoking = a.epoch;
     a.owned = all;

@@ -64,7 +64,8 @@ fn an_error_stores_nothing_and_spares_other_topics_and_clients() {
     let cluster = start();
     cluster.create_topic("other", 1, 1);
     cluster.until_settled();
-    let (node, error) = (cluster.node(1), Code::NotLeaderOrFollower.code());
+    let node = cluster.node(1);
+    let error = Code::NotLeaderOrFollower.code();
     add(node, &json!({"request": "produce", "disconnect": true, "client_id": "somebody else"}));
     let addr = node.rpc_addr().to_string();
     let words = "fault add produce --error NOT_LEADER_OR_FOLLOWER --times 2 --topic log --addr";
@@ -90,7 +91,8 @@ fn a_repeated_record_is_stored_twice_only_after_a_lost_answer_to_a_plain_produce
     for (effect, sequence, copies) in
         [("lose_answer", None, 2), ("lose_answer", Some(0), 1), ("disconnect", None, 1)]
     {
-        let (before, request) = (node.log().high_watermark().0, produce(&["log"], sequence));
+        let before = node.log().high_watermark().0;
+        let request = produce(&["log"], sequence);
         add(node, &json!({"request": "produce", effect: true}));
         let mut first = connect(node);
         // The second request is behind the fault, and must not be read.
@@ -105,7 +107,8 @@ fn a_repeated_record_is_stored_twice_only_after_a_lost_answer_to_a_plain_produce
 #[test]
 fn a_delayed_request_waits_while_others_are_served() {
     let cluster = start();
-    let (node, request) = (cluster.node(1), produce(&["log"], None));
+    let node = cluster.node(1);
+    let request = produce(&["log"], None);
     add(node, &json!({"request": "produce", "delay_ms": 600_000}));
     let mut delayed = connect(node);
     block_on(delayed.send(9, 1, &request));
@@ -145,7 +148,8 @@ fn a_fetch_that_is_waiting_meets_a_new_fault() {
 #[test]
 fn commits_and_heartbeats_of_both_protocols_get_their_errors() {
     let cluster = start();
-    let (node, error) = (cluster.node(1), Code::RebalanceInProgress.code());
+    let node = cluster.node(1);
+    let error = Code::RebalanceInProgress.code();
     let client = &mut connect(node);
     let joined = member(client, "g", "log");
     add(node, &json!({"request": "offset-commit", "error": "REBALANCE_IN_PROGRESS"}));
@@ -196,7 +200,8 @@ fn an_error_for_one_topic_of_a_commit_spares_the_other() {
 fn a_transaction_stays_open_after_an_error_and_is_committed_after_a_lost_answer() {
     let cluster = start();
     let node = cluster.node(1);
-    let (producer, client) = (Producer::start(node.kafka_addr(), "a", 600_000), &mut connect(node));
+    let producer = Producer::start(node.kafka_addr(), "a", 600_000);
+    let client = &mut connect(node);
     producer.send(client, "log", 0, "paid").unwrap();
     add(node, &json!({"request": "offset-commit", "error": "ILLEGAL_GENERATION"}));
     assert_eq!(producer.set_position(client, 0), Err(Code::IllegalGeneration));

@@ -211,17 +211,19 @@ fn a_fetch_reads_only_the_partition_that_changed_with_and_without_a_session() {
     for has_session in [false, true] {
         consumer.session = (0, 0);
         let mut ask = |offsets: &[(i32, i64)], is_first: bool| {
-            let request = match has_session {
-                true => consumer.request(if is_first { offsets } else { &offsets[..1] }),
-                false => consumer.request(offsets).with_session_epoch(-1),
-            };
+            let request = if has_session {
+consumer.request(if is_first { offsets } else { &offsets[..1] })
+} else {
+consumer.request(offsets).with_session_epoch(-1)
+};
             consumer.ask(&request)
         };
         ask(&offsets, true);
         // Now and then a request reads all.
         until("a request reads one partition", || {
             append(&node, 0);
-            let (before, answer) = (reads(&node), ask(&offsets, false));
+            let before = reads(&node);
+            let answer = ask(&offsets, false);
             offsets[0].1 += 1;
             assert_eq!(answer[0], (0, 0, offsets[0].1, true));
             assert_eq!(answer.len(), if has_session { 1 } else { offsets.len() });

@@ -110,7 +110,8 @@ fn pages_of_any_size_describe_each_partition_once() {
     cluster.create_topic("b", 2, 1);
     let client = &mut block_on(Client::connect(cluster.node(1).kafka_addr()));
     for limit in 1..=7 {
-        let (mut seen, mut cursor) = (String::new(), None);
+        let mut seen = String::new();
+        let mut cursor = None;
         loop {
             let request = DescribeTopicPartitionsRequest::default().with_cursor(cursor);
             let page = block_on(client.ask(0, &request.with_response_partition_limit(limit)));
@@ -176,11 +177,13 @@ fn leaders_are_elected_and_consumers_read_in_their_rack_while_its_replica_keeps_
         answers.len() == 1 && voters.filter(|voter| voter.log_end_offset > 0).count() == 3
     });
 
-    let (mut client, target) = (cluster.client(leader), Target::topic("t"));
+    let mut client = cluster.client(leader);
+    let target = Target::topic("t");
     until("it has a record", || {
         block_on(client.produce_once(&target, crate::access::batch("x"))).is_ok()
     });
-    let (at_leader, at_follower) = (cluster.node(leader), cluster.node(1));
+    let at_leader = cluster.node(leader);
+    let at_follower = cluster.node(1);
     until("the leader names node 1", || read_at(at_leader, "n1") == (0, 1, false));
     until("node 1 serves its rack", || read_at(at_follower, "n1") == (0, -1, true));
     let sent_back = (Code::NotLeaderOrFollower.code(), -1, false);

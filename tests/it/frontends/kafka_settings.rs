@@ -207,7 +207,8 @@ fn the_time_of_the_append_replaces_the_producers_on_every_replica() {
     let cluster = Cluster::start(2);
     Admin(cluster.node(1).kafka_addr()).create("t", "message.timestamp.type=LogAppendTime");
     cluster.until_healthy();
-    let (leader, before) = (cluster.node(cluster.leader_of("t", 0)), now());
+    let leader = cluster.node(cluster.leader_of("t", 0));
+    let before = now();
     let first = Admin(leader.kafka_addr()).produce("t", b"x", &[before * 1000, 1]).unwrap();
     let pending =
         leader.partition("t", 0).propose_records(vec![Record::of_value("y", Timestamp(1))]);
@@ -226,7 +227,8 @@ fn the_time_of_the_append_replaces_the_producers_on_every_replica() {
 #[test]
 fn a_trial_judges_a_new_topic_as_its_creation_does() {
     let node = TestNode::start();
-    let (admin, topic) = (Admin(node.kafka_addr()), || creatable("t", ""));
+    let admin = Admin(node.kafka_addr());
+    let topic = || creatable("t", "");
     for is_trial in [true, false] {
         for replicas in [0, 9] {
             let created = admin.try_create(topic().with_replication_factor(replicas), is_trial);
@@ -243,7 +245,8 @@ fn a_trial_judges_a_new_topic_as_its_creation_does() {
 
 #[test]
 fn an_advertised_loopback_address_is_passed_on_by_other_nodes() {
-    let (mut cluster, port) = (Cluster::start(1), free_port());
+    let mut cluster = Cluster::start(1);
+    let port = free_port();
     let node = cluster.builder().settings(|settings| {
         settings.rpc.addr = ([127, 0, 0, 1], port).into();
         // In capitals it resolves all the same, and counts as the name of another machine.

@@ -356,7 +356,8 @@ fn markers_are_never_delivered_and_aborted_records_only_if_the_group_reads_uncom
 #[test]
 fn a_waiting_fetch_gets_the_records_of_a_member_whose_connection_ends_while_it_waits_too() {
     let node = TestNode::start();
-    let (mut first, mut second) = (fill(&node), Member::join(&[&node], "b"));
+    let mut first = fill(&node);
+    let mut second = Member::join(&[&node], "b");
     for member in [&mut second, &mut first] {
         let request = member.request(&[]).with_max_wait_ms(600_000);
         block_on(member.client.send(1, 7, &request));
@@ -430,7 +431,8 @@ fn a_fetch_at_a_follower_names_the_leader() {
         let mut member = Member::join(&nodes, "a");
         let request = member.request(&[]);
         let answer = block_on(member.client.ask(1, &request));
-        let (part, named) = (&answer.responses[0].partitions[0], &answer.node_endpoints[0]);
+        let part = &answer.responses[0].partitions[0];
+        let named = &answer.node_endpoints[0];
         assert_eq!(part.error_code, Code::NotLeaderOrFollower.code());
         assert_eq!(part.current_leader.leader_id, named.node_id.0);
         assert_eq!(named.port, i32::from(nodes[2].kafka_addr().port()));

@@ -48,7 +48,8 @@ impl Producer {
         let request = InitProducerIdRequest::default().with_transaction_timeout_ms(timeout_ms);
         let request = request.with_transactional_id(Some(TransactionalId(name.into())));
         let answer = block_on(client.ask(4, &request));
-        let (id, epoch) = (answer.producer_id.0, answer.producer_epoch);
+        let id = answer.producer_id.0;
+        let epoch = answer.producer_epoch;
         outcome(answer.error_code).map(|()| Self { name, id, epoch, is_new: true })
     }
 
@@ -149,7 +150,9 @@ fn position(client: &mut Client) -> Result<i64, Code> {
 /// The committed values of a partition, if no transaction is open in it.
 pub fn settled(cluster: &Cluster, name: &str) -> Option<Vec<String>> {
     let partition = cluster.node(cluster.leader_of(name, 0)).partition(name, 0);
-    let (mut values, mut next, end) = (Vec::new(), Offset(0), partition.high_watermark());
+    let mut values = Vec::new();
+    let mut next = Offset(0);
+    let end = partition.high_watermark();
     while next < partition.stable_offset() {
         let page = block_on(partition.read_page(next, 100, 1 << 20)).ok()?;
         let found = page.records.into_iter().map(|(_, record)| record.value.unwrap().0);
@@ -229,14 +232,16 @@ fn late_requests_of_an_older_client_open_no_transaction_and_do_not_end_the_next_
 #[test]
 fn a_new_connection_ends_the_transaction_during_which_its_api_versions_was_answered() {
     let (cluster, mut client, producer) = one_node(false);
-    let (client, address) = (&mut client, cluster.node(1).kafka_addr());
+    let client = &mut client;
+    let address = cluster.node(1).kafka_addr();
     let greeted = || {
         let mut new = connect(address);
         block_on(versions(&mut new));
         new
     };
     producer.add(client, "log").and(producer.send(client, "log", 0, "first")).unwrap();
-    let (mut abandoned, mut reconnected) = (greeted(), greeted());
+    let mut abandoned = greeted();
+    let mut reconnected = greeted();
     producer.end(&mut reconnected, true).unwrap();
     let mut between = greeted();
 
@@ -244,7 +249,8 @@ fn a_new_connection_ends_the_transaction_during_which_its_api_versions_was_answe
     for late in [&mut abandoned, &mut between, &mut connect(address)] {
         assert_eq!(producer.end(late, true).unwrap_err(), Code::CoordinatorLoadInProgress);
     }
-    let (hello, mut delayed) = (ApiVersionsRequest::default(), connect(address));
+    let hello = ApiVersionsRequest::default();
+    let mut delayed = connect(address);
     let whole = [Client::frame(0, 1, &hello), Client::frame(3, 2, &producer.ending(true))];
     let answer = block_on(async {
         delayed.write(&whole.concat()).await;

@@ -26,7 +26,8 @@ enum Trouble {
 /// The address of a proxy before `target`, and its switch.
 async fn proxy(target: SocketAddr) -> (String, broadcast::Sender<Trouble>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (address, (switch, _)) = (listener.local_addr().unwrap(), broadcast::channel(4));
+    let address = listener.local_addr().unwrap();
+    let (switch, _) = broadcast::channel(4);
     let troubles = switch.clone();
     tokio::spawn(async move {
         while let Ok((mut near, _)) = listener.accept().await {
@@ -83,7 +84,8 @@ async fn a_call_ends_at_its_time_limit_and_the_next_one_has_a_new_connection() {
 
 #[tokio::test]
 async fn an_append_to_a_silent_leader_ends_long_before_its_deadline_and_the_next_one_is_stored() {
-    let (follower, leader) = (Server::start().await, Server::start().await);
+    let follower = Server::start().await;
+    let leader = Server::start().await;
     let (address, switch) = proxy(leader.address).await;
     follower.partition.follows();
     follower.topics.node(2, "two", &address);

@@ -116,7 +116,8 @@ impl MemoryPartition {
     /// From now on this replica leads, in a new term.
     pub fn leads_again(&self) {
         let mut state = self.state.lock().unwrap();
-        (state.follows, state.term) = (false, state.term + 1);
+        state.follows = false;
+state.term = state.term + 1;
     }
 
     /// Sets the offset up to which the leader says that records are acknowledged.
@@ -181,7 +182,8 @@ impl MemoryPartition {
             return Err(error);
         }
         state.reads += 1;
-        let (start, end) = (Offset(state.start), *self.end.borrow());
+        let start = Offset(state.start);
+        let end = *self.end.borrow();
         if from < start || from > end {
             return Err(ReadError::OutOfRange { offset: from, start, end });
         }

@@ -250,7 +250,8 @@ impl Sender {
         );
         let above = spawn_replicators(&root);
         let tree = root.start();
-        let (lost, leadership) = (Arc::<Unreachable>::default(), Arc::<Leadership>::default());
+        let lost = Arc::<Unreachable>::default();
+        let leadership = Arc::<Leadership>::default();
         let presence = PresenceBoard::default();
         let control = Arc::new(controller.clone());
         let parts = PeersParts {
@@ -289,7 +290,8 @@ impl Sender {
     pub fn reading(&self, name: &str, node: NodeId) -> u64 {
         let mut snapshot = Snapshot::default();
         self.peers.read(&mut snapshot);
-        let (text, start) = (snapshot.text(), format!("{name}{{node=\"{}\"}} ", node.label()));
+        let text = snapshot.text();
+        let start = format!("{name}{{node=\"{}\"}} ", node.label());
         let line = text.lines().find_map(|line| line.strip_prefix(&start));
         line.unwrap_or_else(|| panic!("no {start} in {text}")).parse::<f64>().unwrap() as u64
     }
@@ -305,7 +307,8 @@ pub fn quick() -> ReplicatorOptions {
 }
 
 pub fn message(group: GroupId, kind: PeerKind, index: u64) -> PeerMessage {
-    let (from, to) = (ReplicaId::new(N1, 1), ReplicaId::new(N2, 2));
+    let from = ReplicaId::new(N1, 1);
+    let to = ReplicaId::new(N2, 2);
     let mut message = PeerMessage::new(group, kind, from, to, Term(3));
     message.index = RaftIndex(index);
     message

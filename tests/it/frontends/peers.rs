@@ -290,7 +290,8 @@ fn a_member_that_speaks_for_another_node_is_cut_off() {
 fn a_member_that_announces_the_commit_of_another_node_is_cut_off() {
     on_system(async {
         let receiver = Receiver::start(identity(N2), &Controller::of_nodes(&[N1, N2, N3]));
-        let (from, to) = (ReplicaId::new(N3, 1).raw(), ReplicaId::new(N2, 2).raw());
+        let from = ReplicaId::new(N3, 1).raw();
+        let to = ReplicaId::new(N2, 2).raw();
         let commits = vec![pb::CommitNotice { from, to, ..Default::default() }];
         let (frames, mut notices) =
             introduce(receiver.server.address, introduction()).await.unwrap();
@@ -425,7 +426,8 @@ impl pb::peer_server::Peer for Listless {
 /// A log of three entries in term 3: a no-op, and two with a record each.
 fn a_log(directory: &std::path::Path) -> Log {
     let options = LogOptions::default();
-    let (clock, disk) = (Arc::new(SystemClock::new()), Arc::new(RealDisk));
+    let clock = Arc::new(SystemClock::new());
+    let disk = Arc::new(RealDisk);
     let (mut log, _) = Log::open(disk, clock, directory, options, &mut |_, _| {}).unwrap();
     let entry = |index, payload| Entry { term: Term(3), index: RaftIndex(index), payload };
     let data = |text: &[u8]| {

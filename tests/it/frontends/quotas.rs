@@ -49,7 +49,8 @@ fn counted(quotas: &Quotas, protocol: &'static Protocol, quota: &str) -> bool {
 async fn a_grpc_client_over_its_quota_is_rejected_until_its_retry_time() {
     let (quotas, clock) = quotas(Some(2), None);
     let server = Server::start_with_quotas(quotas.clone()).await;
-    let (mut client, mut book) = (server.duramen().await, server.book().await);
+    let mut client = server.duramen().await;
+    let mut book = server.book().await;
     client.produce_once(produce(1)).await.unwrap();
     client.fetch_once(fetch()).await.unwrap();
     let request_quota = ("REQUEST_QUOTA".to_owned(), SECOND);

@@ -109,7 +109,8 @@ impl Server {
 pub fn backend(partition: &MemoryPartition, address: SocketAddr) -> (Backend, MemoryTopics) {
     let clock = Arc::new(ManualClock::at(Timestamp(NOW_MS)));
     let logger = slog::Logger::root(slog::Discard, slog::o!());
-    let (node_id, rpc_addr) = ("node-under-test".to_owned(), address.to_string());
+    let node_id = "node-under-test".to_owned();
+    let rpc_addr = address.to_string();
     let topics = MemoryTopics::of_one(partition, &node_id, &rpc_addr);
     let backend = Backend {
         topics: Topics::new(topics.clone()),

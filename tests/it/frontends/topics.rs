@@ -41,7 +41,9 @@ impl MemoryTopics {
 
     /// Adds a node.
     pub fn node(&self, id: u32, name: &str, rpc_addr: &str) {
-        let (id, name, rpc_addr) = (NodeId(id), name.to_owned(), rpc_addr.to_owned());
+        let id = NodeId(id);
+        let name = name.to_owned();
+        let rpc_addr = rpc_addr.to_owned();
         self.0.lock().unwrap().nodes.push(NodeAt { id, name, rpc_addr, is_there: true });
     }
 
@@ -53,7 +55,8 @@ impl MemoryTopics {
 
     /// Sets the leader of a partition.
     pub fn led_by(&self, topic: &str, partition: u32, node: u32, rpc_addr: &str) {
-        let (node, rpc_addr) = (NodeId(node), rpc_addr.to_owned());
+        let node = NodeId(node);
+        let rpc_addr = rpc_addr.to_owned();
         let hint = LeaderHint { node, rpc_addr, term: Term(4) };
         self.0.lock().unwrap().leaders.insert((topic.to_owned(), partition), hint);
     }
@@ -125,7 +128,8 @@ impl TopicsApi for MemoryTopics {
                 replicas: here.chain(others).collect(),
             });
         }
-        let (cluster_id, nodes) = ("c1".to_owned(), state.nodes.clone());
+        let cluster_id = "c1".to_owned();
+        let nodes = state.nodes.clone();
         ClusterView { cluster_id, nodes, topics, controller_leader: Some(NodeId(1)) }
     }
 

@@ -64,7 +64,8 @@ impl Bucket {
         let server = bucket.clone();
         std::thread::spawn(move || {
             for socket in listener.incoming().flatten() {
-                let (server, tls) = (server.clone(), tls.clone());
+                let server = server.clone();
+                let tls = tls.clone();
                 std::thread::spawn(move || match tls {
                     Some(tls) => {
                         let connection = rustls::ServerConnection::new(tls).unwrap();
@@ -181,7 +182,8 @@ impl Bucket {
         let shown: Vec<_> = shown.take(PAGE_KEYS).collect();
         let mut page = String::new();
         for (key, (bytes, at_ms)) in &shown {
-            let (size, at) = (bytes.len(), Timestamp(*at_ms).rfc3339());
+            let size = bytes.len();
+            let at = Timestamp(*at_ms).rfc3339();
             page += &format!(
                 "<Contents><Key>{key}</Key><LastModified>{at}</LastModified><Size>{size}</Size></Contents>"
             );
@@ -208,7 +210,8 @@ fn read(socket: &mut impl BufRead) -> Option<Request> {
     let mut body = vec![0; header("content-length: ").map_or(0, |it| it.parse().unwrap())];
     socket.read_exact(&mut body).ok()?;
     let mut words = head.split(' ');
-    let (method, target) = (words.next()?.to_owned(), words.next()?);
+    let method = words.next()?.to_owned();
+    let target = words.next()?;
     let (path, query) = target.split_once('?').unwrap_or((target, ""));
     let pairs = query.split('&').filter_map(|pair| pair.split_once('='));
     let query: BTreeMap<_, _> = pairs.map(|(name, it)| (name.to_owned(), decoded(it))).collect();

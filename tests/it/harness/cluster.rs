@@ -42,7 +42,8 @@ impl BinaryCluster {
     /// Starts a node, and waits only until it is ready.
     pub fn restart_unsettled(&mut self, number: usize) {
         let gossip = |number| format!("{}:8401", self.network.host(number));
-        let (name, own) = (format!("n{number}"), gossip(number));
+        let name = format!("n{number}");
+        let own = gossip(number);
         let data_dir = self.directory.join(&name);
         let rpc = &self.addresses[number - 1];
         let mut command =

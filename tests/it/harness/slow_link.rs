@@ -18,7 +18,8 @@ impl SlowLink {
     pub fn to(target: &str) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let link = Self { addr: listener.local_addr().unwrap(), delay_ms: Arc::default() };
-        let (target, delay_ms) = (target.to_owned(), Arc::clone(&link.delay_ms));
+        let target = target.to_owned();
+        let delay_ms = Arc::clone(&link.delay_ms);
         thread::spawn(move || {
             for client in listener.incoming().flatten() {
                 // While the target does not listen, the client's connection closes.

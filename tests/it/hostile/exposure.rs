@@ -76,7 +76,9 @@ fn listening(pid: u32) -> BTreeSet<(&'static str, u16)> {
         let text = fs::read_to_string(format!("/proc/{pid}/net/{table}")).unwrap_or_default();
         for line in text.lines().skip(1) {
             let fields: Vec<&str> = line.split_whitespace().collect();
-            let (local, state, inode) = (fields[1], fields[3], fields[9]);
+            let local = fields[1];
+            let state = fields[3];
+            let inode = fields[9];
             // TCP sockets count if they listen; a UDP socket is always open to all.
             if own.contains(inode) && (protocol == "UDP" || state == "0A") {
                 let (_, port) = local.rsplit_once(':').unwrap();

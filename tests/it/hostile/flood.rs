@@ -17,7 +17,8 @@ fn while_others_are_served(node: &Binary, attack: impl FnOnce()) {
     std::thread::scope(|scope| {
         let healthy = scope.spawn(|| {
             // On a busy machine one or two appends may time out.
-            let (mut served, mut late) = (0, 0);
+            let mut served = 0;
+            let mut late = 0;
             while served < 3 || !is_over.load(Ordering::Acquire) {
                 let out = run(&["produce", "log", "--rpc-addr", &node.rpc], b"healthy\n");
                 if out.status.success() {

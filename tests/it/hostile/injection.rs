@@ -121,8 +121,10 @@ fn attack(node: &Binary) {
 fn what_clients_send_forges_no_line_of_a_nodes_log_or_audit() {
     for format in ["text", "logfmt", "json"] {
         let directory = tempfile::tempdir().unwrap();
-        let (data_dir, log) = (directory.path().join("data"), directory.path().join("log"));
-        let (keys, public) = (directory.path().join("k.json"), directory.path().join("p.json"));
+        let data_dir = directory.path().join("data");
+        let log = directory.path().join("log");
+        let keys = directory.path().join("k.json");
+        let public = directory.path().join("p.json");
         let made = run(&["token", "keys", "--new", keys.to_str().unwrap()], b"");
         assert!(made.status.success());
         let public_keys = run(&["token", "keys", "--public", keys.to_str().unwrap()], b"").stdout;

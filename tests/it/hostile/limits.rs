@@ -251,7 +251,8 @@ fn requests_for_more_partitions_than_there_can_be_cost_the_cluster_nothing() {
         || metric(&node, "duramen_actor_messages_total{actor=\"raft\",message=\"Propose\"");
     assert_serves(&node);
     let entries = || std::fs::read_dir(directory.path().join("data/partitions")).unwrap().count();
-    let (before, entries_before) = (proposed(), entries());
+    let before = proposed();
+    let entries_before = entries();
     let ask = async |client: &mut AdminClient<Channel>, name: String, partitions: u32| {
         let request = pb::CreateTopicRequest { name, partitions, ..Default::default() };
         client.create_topic(request).await.map(|_| ())

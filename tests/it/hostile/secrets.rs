@@ -117,7 +117,8 @@ impl Outputs {
         }
         let mut seen = Vec::new();
         for (place, bytes) in &self.0 {
-            let (mut offsets, mut last) = (Vec::new(), 0);
+            let mut offsets = Vec::new();
+            let mut last = 0;
             for (at, byte) in bytes.iter().enumerate() {
                 last = last_three(last, byte);
                 if at >= 2 && is_beginning[last] {
@@ -182,7 +183,8 @@ struct Secrets {
 impl Secrets {
     fn new() -> Self {
         let pki = Pki::new();
-        let (node, client) = (pki.node("n1"), pki.client("root"));
+        let node = pki.node("n1");
+        let client = pki.client("root");
         let path = |name: &str| pki.dir.path().join(name).to_str().unwrap().to_owned();
         let keys = |file: &str, kid: &str| {
             let made =
@@ -191,7 +193,8 @@ impl Secrets {
             let new = ["token", "new", "--key", &path(file), "--subject", "root"];
             String::from_utf8(run(&new, b"").stdout).unwrap().trim().to_owned()
         };
-        let (token, bad_token) = (keys("keys.json", "k1"), keys("others.json", "k1"));
+        let token = keys("keys.json", "k1");
+        let bad_token = keys("others.json", "k1");
         let text = fs::read_to_string(path("keys.json")).unwrap();
         let text: serde_json::Value = serde_json::from_str(&text).unwrap();
         let secret = URL_SAFE_NO_PAD.decode(text["keys"][0]["k"].as_str().unwrap()).unwrap();
@@ -354,7 +357,9 @@ fn a_nodes_life_leaves_its_secrets_in_no_output() {
         ),
     )
     .unwrap();
-    let (err, config, keys) = (path("stderr"), path("node.toml"), secrets.keys_file());
+    let err = path("stderr");
+    let config = path("node.toml");
+    let keys = secrets.keys_file();
     let flags = [
         ["--config", config.as_str()],
         ["--tls-dir", secrets.node.to_str().unwrap()],
@@ -367,7 +372,8 @@ fn a_nodes_life_leaves_its_secrets_in_no_output() {
     let node = Binary::start_logging_to(data_dir.as_ref(), &flags, fs::File::create(&err).unwrap());
     // A tap, which shows messages while they are handled.
     let tap = {
-        let (rpc, token) = (node.rpc.clone(), secrets.token.clone());
+        let rpc = node.rpc.clone();
+        let token = secrets.token.clone();
         let mut command = Command::new(EXE);
         command.args(["tap", "node/**", "--count", "50", "--json"]);
         command.env("DURAMEN_RPC_ADDR", rpc).env("DURAMEN_TOKEN", token);
@@ -469,7 +475,8 @@ fn errors_about_keys_tokens_and_files_do_not_show_their_content() {
         outputs.add(flags.join(" "), [told.stdout, told.stderr].concat());
     }
     // Errors in files that are read while the node runs are in its log.
-    let (log, keys) = (path("log"), path("keys"));
+    let log = path("log");
+    let keys = path("keys");
     let flags = ["--token-keys-file", &keys];
     let node = Binary::start_logging_to(data.as_ref(), &flags, fs::File::create(&log).unwrap());
     until("it has read them", || {
@@ -520,7 +527,8 @@ fn crashes_of_all_parts_and_the_debug_forms_of_settings_hold_no_secret() {
         })
         .start();
     outputs.add("Debug of settings", format!("{:?}", node.settings()));
-    let (rpc, http) = (node.rpc_addr().to_string(), node.http_addr().to_string());
+    let rpc = node.rpc_addr().to_string();
+    let http = node.http_addr().to_string();
     let (ok, told) = secrets.command(&rpc, &secrets.token, &["produce", "log"]);
     assert!(ok, "{}", String::from_utf8_lossy(&told));
     secrets.use_a_password(&rpc, &mut outputs);

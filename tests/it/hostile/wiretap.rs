@@ -14,7 +14,8 @@ pub fn wiretap(to: SocketAddr) -> (SocketAddr, Arc<Mutex<Vec<u8>>>) {
     std::thread::spawn(move || {
         for from in listener.incoming().flatten() {
             let Ok(there) = TcpStream::connect(to) else { continue };
-            let (mut back, mut answers) = (from.try_clone().unwrap(), there.try_clone().unwrap());
+            let mut back = from.try_clone().unwrap();
+            let mut answers = there.try_clone().unwrap();
             std::thread::spawn(move || std::io::copy(&mut answers, &mut back));
             let kept = Arc::clone(&kept);
             std::thread::spawn(move || pass_on(from, there, &kept));

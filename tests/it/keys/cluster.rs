@@ -38,7 +38,8 @@ fn sixteen_clients_raise_a_counter_through_kills_of_leaders_and_it_ends_exact() 
     create(&cluster.client(1), (1, 3), TABLE).unwrap();
     cluster.until_healthy();
     let clients: Vec<_> = (0..CLIENTS as usize).map(|n| keys(cluster.node(n % 3 + 1))).collect();
-    let (begun, done) = (AtomicU32::new(0), AtomicU32::new(0));
+    let begun = AtomicU32::new(0);
+    let done = AtomicU32::new(0);
     let count = async |table: &TopicKeys| {
         while begun.fetch_add(1, Ordering::Relaxed) < RAISES {
             raise(table).await;

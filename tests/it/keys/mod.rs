@@ -37,7 +37,8 @@ pub fn create(
     (partitions, replication_factor): (u32, u32),
     settings: &str,
 ) -> Result<(), String> {
-    let (name, settings) = (TOPIC.into(), crate::compaction::settings(settings));
+    let name = TOPIC.into();
+    let settings = crate::compaction::settings(settings);
     let request = pb::CreateTopicRequest { name, partitions, replication_factor, settings };
     block_on(client.admin().create_led_topic(request, PATIENCE))
         .map(drop)

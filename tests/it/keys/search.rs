@@ -30,7 +30,8 @@ fn a_key_is_found_in_whichever_partition_has_it() {
     }
     assert_eq!(get(&keys, "key-2000"), None);
 
-    let (first, other) = (place("key-0"), (place("key-0") + 1) % 5);
+    let first = place("key-0");
+    let other = (place("key-0") + 1) % 5;
     append(&node.partition(TOPIC, other), vec![record("key-0", Some("moved"), 6)]);
     let moved = block_on(keys.get("key-0")).unwrap().unwrap();
     assert_eq!(
@@ -51,7 +52,9 @@ fn a_key_is_found_in_whichever_partition_has_it() {
 fn an_open_transaction_holds_back_only_its_own_keys() {
     for settings in ["", TABLE] {
         let node = node_with(1, settings);
-        let (partition, keys, client) = (node.partition(TOPIC, 0), keys(&node), client(&node));
+        let partition = node.partition(TOPIC, 0);
+        let keys = keys(&node);
+        let client = client(&node);
         append(&partition, ["a", "b", "c"].map(|key| record(key, Some("before"), 1)).into());
         begin(&partition, 1, "a", Some("committed"));
         begin(&partition, 2, "b", Some("aborted"));
@@ -77,7 +80,8 @@ fn an_open_transaction_holds_back_only_its_own_keys() {
 fn a_key_that_is_rewritten_and_compacted_all_the_time_is_never_missed() {
     for settings in ["cleanup=compact", TABLE] {
         let node = node_with(1, settings);
-        let (partition, keys) = (node.partition(TOPIC, 0), keys(&node));
+        let partition = node.partition(TOPIC, 0);
+        let keys = keys(&node);
         let round = |round: u32| {
             let others = (0..3000).map(|key| record(&key.to_string(), Some("filling"), 1));
             append(
@@ -115,7 +119,8 @@ fn a_fetch_for_keys_gets_no_other_records() {
         block_on(ClusterClient::connect(&[node.rpc_addr().to_string()], Default::default(), None))
             .unwrap();
     let offsets = |has_encoded_keys| {
-        let (position, consistency) = (Position::Start, Consistency::Committed);
+        let position = Position::Start;
+        let consistency = Consistency::Committed;
         let options = FetchOptions {
             position,
             chunk_bytes_max: 2000,

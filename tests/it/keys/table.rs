@@ -90,14 +90,15 @@ fn of_many_writes_with_one_condition_one_is_stored_and_a_repeated_one_gets_its_a
 #[test]
 fn a_condition_waits_for_the_transaction_that_has_written_its_key() {
     let node = node_with(1, TABLE);
-    let (partition, table) = (node.partition(TOPIC, 0), keys(&node));
+    let partition = node.partition(TOPIC, 0);
+    let table = keys(&node);
     for (producer, is_commit) in [(1, false), (2, true)] {
         let key = producer.to_string();
         begin(&partition, producer, &key, Some("in a transaction"));
         let beside = put(&table, "beside", "1", Always).unwrap();
         assert!(put(&table, "beside", "2", Version(beside)).is_ok());
-        let (recorder, is_judged) =
-            (node.recorder("t/0/raft"), |it: &&duramen::observe::Entry| it.message == "ProposeIf");
+        let recorder = node.recorder("t/0/raft");
+        let is_judged = |it: &&duramen::observe::Entry| it.message == "ProposeIf";
         let judged =
             || recorder.ring().iter().filter(is_judged).filter(|it| it.answer.is_some()).count();
         let before = judged();
@@ -149,7 +150,8 @@ fn a_table_keeps_each_key_in_one_partition() {
     let records = vec![record(&own, Some("v"), 1), record(&other, Some("v"), 1)];
     let mut batch = BatchBuilder::new().with_compression(duramen::log::batch::Compression::Lz4);
     records.iter().for_each(|record| batch.push(record).unwrap());
-    let (partition, batch) = (node.partition(TOPIC, 0), batch.finish().unwrap().into_bytes());
+    let partition = node.partition(TOPIC, 0);
+    let batch = batch.finish().unwrap().into_bytes();
     for refused in [partition.propose_records(records), partition.propose_batches(batch.clone())] {
         assert!(refused.unwrap_err().to_string().contains("partitioner=murmur2_random"));
     }
@@ -169,7 +171,8 @@ fn a_table_keeps_each_key_in_one_partition() {
 fn beyond_the_limit_the_largest_index_is_given_up_and_returns_when_there_is_room() {
     let node =
         TestNode::builder().settings(|it| it.tables.index_bytes_max = ByteSize(600 << 10)).start();
-    let (client, address) = (client(&node), node.rpc_addr().to_string());
+    let client = client(&node);
+    let address = node.rpc_addr().to_string();
     create(&client, (1, 1), TABLE).unwrap();
     let fill = |topic: &str, keys: u32| {
         append(

@@ -15,13 +15,15 @@ fn built(command: &str, new: &Path) -> (String, bool) {
 #[test]
 fn access_control_is_on_from_the_first_start_whether_a_command_or_a_setting_had_turned_it_on() {
     for is_by_setting in [false, true] {
-        let (issuer, root) = (Issuer::new(), tempfile::tempdir().unwrap());
+        let issuer = Issuer::new();
+        let root = tempfile::tempdir().unwrap();
         let trusted = issuer.trusted();
         let mut old = Cluster::start_with(1, move |settings| {
             trusted(settings);
             settings.access.enabled = is_by_setting;
         });
-        let (backups, data) = (root.path().join("backups"), old.node(1).data_dir().to_owned());
+        let backups = root.path().join("backups");
+        let data = old.node(1).data_dir().to_owned();
         old.until("it knows its policy", |it| it.node(1).cluster().gate.waits_for().is_none());
         if !is_by_setting {
             issuer.enforce(old.node(1).rpc_addr(), "");
@@ -48,11 +50,13 @@ fn access_control_is_on_from_the_first_start_whether_a_command_or_a_setting_had_
 
 #[test]
 fn only_an_older_backup_with_users_or_rules_warns_that_the_node_will_be_open() {
-    let (older, root) = (unpacked("backup-1.tar.gz"), tempfile::tempdir().unwrap());
+    let older = unpacked("backup-1.tar.gz");
+    let root = tempfile::tempdir().unwrap();
     let (text, is_closed) =
         built(&format!("restore {}", older.path().display()), &root.path().join("a"));
     assert!(!is_closed && text.contains("warning: the new node will be open"), "{text}");
-    let (open, backups) = (Cluster::start(1), root.path().join("backups"));
+    let open = Cluster::start(1);
+    let backups = root.path().join("backups");
     ask(open.node(1), "acl add alice log consume");
     ask(open.node(1), &format!("backup create {}", backups.display()));
     let (text, is_closed) =

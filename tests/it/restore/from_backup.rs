@@ -20,7 +20,8 @@ fn restored(backup: &Path, flags: &str) -> Cluster {
 
 #[test]
 fn all_kinds_of_topic_are_restored_and_survive_the_first_node() {
-    let (old, backup) = (Cluster::start(1), tempfile::tempdir().unwrap());
+    let old = Cluster::start(1);
+    let backup = tempfile::tempdir().unwrap();
     fill(&old);
     let before = TOPICS.map(|topic| records(old.node(1), topic));
     ask(old.node(1), "quota set ada --write-bytes 1000B");
@@ -32,8 +33,8 @@ fn all_kinds_of_topic_are_restored_and_survive_the_first_node() {
     let new = restored(backup.path(), "");
     assert!(ask(new.node(1), "quota list").contains(r#""write_bytes_per_second":1000"#));
     // Kafka's consumers reach the end behind the dropped transactions, and accept the leader's epoch.
-    let (log, mut client) =
-        (new.node(1).log(), block_on(Client::connect(new.node(1).kafka_addr())));
+    let log = new.node(1).log();
+    let mut client = block_on(Client::connect(new.node(1).kafka_addr()));
     let answer = block_on(client.ask(12, &fetch(1, 0)));
     let fetched = answer.responses[0].partitions[0].records.clone().unwrap();
     let (last, _) = batches(&fetched).last().unwrap().unwrap();
@@ -51,7 +52,8 @@ fn among_backups_of_several_clusters_the_newest_is_taken_and_the_others_are_name
             serde_json::from_str(&ask(cluster.node(1), &format!("backup create {url}"))).unwrap();
         made["backup"]["name"].as_str().unwrap().to_owned()
     };
-    let (real, empty) = (Cluster::start(1), Cluster::start(1));
+    let real = Cluster::start(1);
+    let empty = Cluster::start(1);
     ask(real.node(1), "produce log a b c");
     let [older, wanted, _, newest] = [&real, &real, &empty, &empty].map(back_up);
     let restore = |flags: &str, new: &str| {
@@ -97,7 +99,8 @@ fn a_released_backup_is_restored_whole_or_by_topic() {
 
 #[test]
 fn a_damaged_or_missing_object_is_named_and_nothing_can_be_started() {
-    let (backup, root) = (unpacked(FIXTURE), tempfile::tempdir().unwrap());
+    let backup = unpacked(FIXTURE);
+    let root = tempfile::tempdir().unwrap();
     let new = root.path().join("new");
     let line = format!("restore {} --data-dir {}", backup.path().display(), new.display());
     let is_cold = |(path, _): &(PathBuf, _)| path.extension().is_some_and(|it| it == "cold");
@@ -135,7 +138,8 @@ fn a_restore_can_be_killed_at_each_step() {
 
 #[test]
 fn a_restored_topic_has_its_schemas_and_their_ids_are_not_given_again() {
-    let (old, backup) = (Cluster::start(1), tempfile::tempdir().unwrap());
+    let old = Cluster::start(1);
+    let backup = tempfile::tempdir().unwrap();
     crate::schemas::fill(old.node(1));
     ask(old.node(1), &format!("backup create {}", backup.path().display()));
     let new = restored(backup.path(), "--topic orders");
@@ -146,7 +150,8 @@ fn a_restored_topic_has_its_schemas_and_their_ids_are_not_given_again() {
 
 #[test]
 fn a_restored_share_group_has_its_deliveries_without_the_locks() {
-    let (old, backup) = (Cluster::start(1), tempfile::tempdir().unwrap());
+    let old = Cluster::start(1);
+    let backup = tempfile::tempdir().unwrap();
     let _holder = crate::frontends::kafka_shares::fill(old.node(1));
     ask(old.node(1), &format!("backup create {}", backup.path().display()));
     crate::frontends::kafka_shares::assert_restored(restored(backup.path(), "").node(1));

@@ -8,10 +8,12 @@ use duramen::testing::{Cluster, TestNode};
 
 #[test]
 fn a_second_run_adds_what_is_new_and_the_restore_has_offsets_and_positions() {
-    let (old, directory) = (Cluster::start(1), tempfile::tempdir().unwrap());
+    let old = Cluster::start(1);
+    let directory = tempfile::tempdir().unwrap();
     fill(&old);
     let url = directory.path().join("backups");
-    let (node, url) = (old.node(1), url.display());
+    let node = old.node(1);
+    let url = url.display();
     let create = format!("backup create {url} --from-kafka {}", node.kafka_addr());
     ask(node, "topic create _schemas --replication-factor 1");
     ends(&create, 0, "--final");
@@ -39,13 +41,14 @@ fn a_second_run_adds_what_is_new_and_the_restore_has_offsets_and_positions() {
 
 #[test]
 fn a_wrong_password_an_absent_source_and_a_large_batch_leave_earlier_backups_whole() {
-    let (issuer, directory) = (Issuer::new(), tempfile::tempdir().unwrap());
+    let issuer = Issuer::new();
+    let directory = tempfile::tempdir().unwrap();
     let node = TestNode::builder().settings(issuer.trusted()).start();
     issuer.enforce(node.rpc_addr(), "p, mover, *, *");
     set_user(&mut issuer.admin(node.rpc_addr()), "mover", "the-right-password");
     ask(&node, &format!("produce log {} --token {}", "x".repeat(3000), issuer.token("root")));
-    let (url, file) =
-        (directory.path().join("backups"), directory.path().join("client.properties"));
+    let url = directory.path().join("backups");
+    let file = directory.path().join("client.properties");
     let create = |address: &str, mechanism: &str, password: &str| {
         let module = if mechanism == "PLAIN" { "plain.Plain" } else { "scram.Scram" };
         let text = format!(

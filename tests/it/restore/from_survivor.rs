@@ -22,12 +22,14 @@ fn until_caught_up(cluster: &Cluster, number: usize) {
 
 #[test]
 fn one_survivor_of_three_founds_a_cluster_that_outlives_it() {
-    let (mut old, scratch) = (Cluster::start(3), tempfile::tempdir().unwrap());
+    let mut old = Cluster::start(3);
+    let scratch = tempfile::tempdir().unwrap();
     fill(&old);
     old.until_healthy();
     let before = TOPICS.map(|topic| records(old.node(1), topic));
     until_caught_up(&old, 3);
-    let (survivor, unused) = (old.node(3).data_dir().to_owned(), scratch.path().join("new"));
+    let survivor = old.node(3).data_dir().to_owned();
+    let unused = scratch.path().join("new");
     let (code, text) = recover(&survivor, &unused, "--yes");
     assert!(code == 73 && text.contains("stop"), "a running node: {text}");
     (1..=3).for_each(|number| old.crash(number));
@@ -52,7 +54,8 @@ fn a_damaged_partition_is_named_and_can_be_given_up() {
     ask(&node, "produce orders a b c");
     ask(&node, "consume orders --group billing");
     let stopped = node.stop();
-    let (old, scratch) = (stopped.data_dir(), tempfile::tempdir().unwrap());
+    let old = stopped.data_dir();
+    let scratch = tempfile::tempdir().unwrap();
     std::fs::write(old.join("partitions/orders/0/checkpoint"), "damaged").unwrap();
     let (code, text) = recover(old, scratch.path(), "--yes");
     assert!(code == 74 && text.contains("--without orders/0"), "{text}");
@@ -96,9 +99,11 @@ fn a_tiered_topic_keeps_its_old_records_and_continues_after_the_newest_object() 
     let settings = "--set segment_bytes_max=64KiB --set local_retention_bytes=48KiB";
     ask(&node, &format!("topic create old {settings}"));
     (0..4).for_each(|_| drop(ask(&node, &format!("produce old {}", "x".repeat(40_000)))));
-    let (before, first) = (records(&node, "old"), "partitions/old/0/00000000000000000000.store");
+    let before = records(&node, "old");
+    let first = "partitions/old/0/00000000000000000000.store";
     node.until("old records are only in the store", |node| !node.data_dir().join(first).exists());
-    let (stopped, scratch) = (node.stop(), tempfile::tempdir().unwrap());
+    let stopped = node.stop();
+    let scratch = tempfile::tempdir().unwrap();
     let (code, text) = recover(stopped.data_dir(), scratch.path(), "--yes");
     assert!(code == 64 && text.contains("--store"), "{text}");
     for (flags, kept) in [("", 4), ("--without old/0", 3)] {
@@ -124,12 +129,14 @@ fn an_empty_directory_is_not_taken_for_the_store_by_recover_or_by_a_cluster_with
         let url = point.to_str().unwrap().parse().unwrap();
         TestNode::builder().settings(|settings| settings.store.url = Some(url))
     };
-    let (node, empty) = (builder().start(), builder().start().stop());
+    let node = builder().start();
+    let empty = builder().start().stop();
     ask(&node, "topic create old --set local_retention_bytes=1KiB");
     ask(&node, &format!("produce old {}", "x".repeat(4000)));
     let tiering = |node: &TestNode| node.partitions().get("old", 0)?.tiering();
     node.until("the record has left", |node| tiering(node).is_some_and(|it| it.local_start.0 == 1));
-    let (before, stopped) = (records(&node, "old"), node.stop());
+    let before = records(&node, "old");
+    let stopped = node.stop();
     std::fs::remove_dir_all(empty.data_dir()).unwrap();
     let flags = format!("--yes --store {}", point.display());
     assert_eq!(recover(stopped.data_dir(), empty.data_dir(), &flags).0, 0);

@@ -16,8 +16,10 @@ fn ends(node: &TestNode, line: &str, code: i32, words: &str) {
 
 #[test]
 fn deleted_topics_come_back_with_offsets_settings_and_positions_on_a_majority() {
-    let (mut cluster, directory) = (Cluster::start(3), tempfile::tempdir().unwrap());
-    let (url, topics) = (directory.path().display(), ["orders", "users", "ticks"]);
+    let mut cluster = Cluster::start(3);
+    let directory = tempfile::tempdir().unwrap();
+    let url = directory.path().display();
+    let topics = ["orders", "users", "ticks"];
     fill(&cluster);
     let node = cluster.node(1);
     let before = topics.map(|topic| records(node, topic));
@@ -64,7 +66,8 @@ fn upload_part(cluster: &Cluster, topic: &str, file: String) {
 
 #[test]
 fn a_killed_restore_leaves_a_hidden_topic_which_is_continued_or_given_up() {
-    let (mut cluster, bucket) = (Cluster::start(1), Bucket::start());
+    let mut cluster = Cluster::start(1);
+    let bucket = Bucket::start();
     let keys = tempfile::tempdir().unwrap();
     let key = keys.path().join("key").display().to_string();
     std::fs::write(&key, "key").unwrap();
@@ -117,8 +120,10 @@ fn a_killed_restore_leaves_a_hidden_topic_which_is_continued_or_given_up() {
 
 #[test]
 fn a_table_and_a_share_group_go_on_in_the_restored_topic() {
-    let (cluster, directory) = (Cluster::start(1), tempfile::tempdir().unwrap());
-    let (node, url) = (cluster.node(1), directory.path().display());
+    let cluster = Cluster::start(1);
+    let directory = tempfile::tempdir().unwrap();
+    let node = cluster.node(1);
+    let url = directory.path().display();
     let _holder = kafka_shares::fill(node);
     ask(node, "topic create prices --partitions 2 --set cleanup=compact --set key_index=true");
     ask(node, "put prices tea 3");
@@ -142,7 +147,8 @@ fn a_table_and_a_share_group_go_on_in_the_restored_topic() {
 
 #[test]
 fn a_share_group_brings_its_settings_unless_the_cluster_knows_it() {
-    let (old, directory) = (TestNode::start(), tempfile::tempdir().unwrap());
+    let old = TestNode::start();
+    let directory = tempfile::tempdir().unwrap();
     let url = directory.path().display();
     let _holder = kafka_shares::fill(&old);
     ask(&old, &format!("backup create {url}"));

@@ -122,7 +122,8 @@ fn grows_and_serves(mut cluster: Cluster, before: &[String]) {
 /// Copies the directory after each step, as a kill would leave it. No node takes a copy, and a second run does.
 fn is_safe_to_kill(build: &dyn Fn(&Path, OnProgress<'_>) -> Result<Restored, RestoreError>) {
     let root = tempfile::tempdir().unwrap();
-    let (first, copies) = (root.path().join("first"), Mutex::new(Vec::<PathBuf>::new()));
+    let first = root.path().join("first");
+    let copies = Mutex::new(Vec::<PathBuf>::new());
     let whole = build(&first, &|_, _| {
         let mut copies = copies.lock().unwrap();
         let copy = root.path().join(copies.len().to_string());
@@ -131,7 +132,8 @@ fn is_safe_to_kill(build: &dyn Fn(&Path, OnProgress<'_>) -> Result<Restored, Res
         copies.push(copy);
     });
     let partitions = |restored: Restored| serde_json::to_value(restored.partitions).unwrap();
-    let (whole, copies): (Value, _) = (partitions(whole.unwrap()), copies.into_inner().unwrap());
+    let whole: Value = partitions(whole.unwrap());
+    let copies: _ = copies.into_inner().unwrap();
     assert!(copies.len() >= 9, "{copies:?}");
     for copy in copies {
         let refused = DataDir::open(&copy).unwrap_err();
@@ -149,10 +151,11 @@ fn files(directory: &Path) -> Vec<(PathBuf, Vec<u8>)> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(directory).unwrap() {
         let path = entry.unwrap().path();
-        match path.is_dir() {
-            true => found.extend(files(&path)),
-            false => found.push((path.clone(), std::fs::read(path).unwrap())),
-        }
+        if path.is_dir() {
+found.extend(files(&path))
+} else {
+found.push((path.clone(), std::fs::read(path).unwrap()))
+}
     }
     found.sort();
     found

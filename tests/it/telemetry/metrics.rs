@@ -165,7 +165,9 @@ fn labels_are_those_of_the_catalogue_and_name_kinds_of_actors_only() {
 fn markdown() -> String {
     let mut text = String::new();
     for family in CATALOGUE {
-        let (name, kind, labels) = (family.name, family.kind.name(), family.labels.join(","));
+        let name = family.name;
+        let kind = family.kind.name();
+        let labels = family.labels.join(",");
         assert_eq!(name.ends_with("_total"), kind == "counter", "{name}");
         let labels = if labels.is_empty() { labels } else { format!("{{{labels}}}") };
         let kind = if kind == "histogram" { " (histogram)" } else { "" };
@@ -215,7 +217,8 @@ fn a_crash_is_counted_by_kind_of_actor_and_reason_and_refusals_by_their_reason()
             matches!(proposed, Err(ProduceError::Restarting { .. }))
         };
         // A busy machine may miss the pause before a restart. It doubles with each crash.
-        let (mut crashes, mut was_refused) = (0, false);
+        let mut crashes = 0;
+        let mut was_refused = false;
         while !was_refused {
             node.tree().inject(&raft, Fault::Panic("on purpose".into())).await.unwrap();
             crashes += 1;

@@ -275,7 +275,8 @@ fn the_debug_flag_leaves_files_of_metrics_and_traces_with_content() {
         assert!(ours.next().is_none());
         text
     };
-    let (metrics, traces) = (content("metrics-"), content("traces-"));
+    let metrics = content("metrics-");
+    let traces = content("traces-");
     assert!(metrics.contains("duramen_log_appended_records_total"), "{metrics}");
     for name in ["duramen.v1.Log/Produce", "queue", "append", "flush", "commit"] {
         assert!(traces.contains(&format!("\"name\":\"{name}\"")), "{name} is not in {traces}");

@@ -99,7 +99,8 @@ fn a_slow_object_holds_back_no_other_partition_and_wakes_its_fetch() {
     let (node, _store, faults) = tiered();
     node.append("recent").unwrap();
     faults.hold(true);
-    let (mut client, mut request) = (kafka(&node), fetch(0, 600_000));
+    let mut client = kafka(&node);
+    let mut request = fetch(0, 600_000);
     request.topics.insert(0, request.topics[0].clone().with_topic(topic(TOPIC)));
     let answer = block_on(client.ask(12, &request));
     assert_eq!(fetched(&answer), (0, 30, 0));
@@ -117,7 +118,8 @@ fn objects_may_overlap_but_one_that_is_missing_or_changed_is_damage() {
     let (node, store, _faults) = tiered();
     let all = objects(&store);
     // As from another leader, whose segments ended elsewhere. It takes the place of the records 3 to 5.
-    let (mut encoder, mut from) = (ColdEncoder::new(Offset(2), 0), Offset(2));
+    let mut encoder = ColdEncoder::new(Offset(2), 0);
+    let mut from = Offset(2);
     while from < Offset(7) {
         let chunk = block_on(replica(&node).read_batches(from, 1)).unwrap();
         encoder.push(&chunk.batches).unwrap();
@@ -188,7 +190,8 @@ fn the_store_gets_no_open_or_aborted_transaction() {
     let committed = Vec::from_iter((0..3).chain([200]).chain(3..30));
     assert_eq!(numbers(&node), committed);
 
-    let (from, end) = (vec![node.rpc_addr().to_string()], replica(&node).high_watermark());
+    let from = vec![node.rpc_addr().to_string()];
+    let end = replica(&node).high_watermark();
     let plan = MirrorPlan { from, topic: TopicName::new(TOPIC).unwrap(), token: Bearer::default() };
     let home = tempfile::tempdir().unwrap();
     on_a_system(async {
@@ -196,7 +199,8 @@ fn the_store_gets_no_open_or_aborted_transaction() {
         let mirror = Node::start_with(&settings(home.path()), surroundings).unwrap();
         let copy = || mirror.partitions().get(TOPIC, 0).filter(|it| it.high_watermark() == end);
         until_async("the mirror has all offsets", async || copy().is_some()).await;
-        let (mut copied, mut from) = (Vec::new(), Offset(0));
+        let mut copied = Vec::new();
+        let mut from = Offset(0);
         while from < end {
             let page = copy().unwrap().read_page(from, 99, 1 << 20).await.unwrap();
             copied.extend(page.records.iter().map(|(_, it)| (it.timestamp.0 - 1000) as u64));

@@ -51,8 +51,8 @@ fn an_open_segment_beyond_retention_bytes_stays_and_the_commands_say_how_to_free
     set(&node, "").unwrap();
     append(&node, 0..12);
     let limits = "--set retention_bytes=128KiB --set local_retention_bytes=64KiB";
-    let (said, advice) =
-        (typed(&node, &format!("topic alter t {limits}")), "t --set segment_age_max=1s");
+    let said = typed(&node, &format!("topic alter t {limits}"));
+    let advice = "t --set segment_age_max=1s";
     assert!(said.contains("stays until it is full") && said.contains(advice), "{said}");
     until_explained(&node, "comes free when it is closed, at 256.0 MiB");
     until_explained(&node, advice);

@@ -7,7 +7,8 @@ use std::fs;
 #[test]
 fn nothing_goes_below_the_mount_point_of_a_missing_disk() {
     let scratch = tempfile::tempdir().unwrap();
-    let (point, disk) = (scratch.path().join("point"), scratch.path().join("disk"));
+    let point = scratch.path().join("point");
+    let disk = scratch.path().join("disk");
     fs::create_dir(&point).unwrap();
     let url = point.to_str().unwrap().parse().unwrap();
     let node = TestNode::builder().settings(|settings| settings.store.url = Some(url)).start();

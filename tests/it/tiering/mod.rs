@@ -40,7 +40,8 @@ fn with_store(faults: &Faults) -> impl Fn(&mut Settings) + 'static {
 fn set(node: &TestNode, text: &str) -> Result<(), String> {
     let pairs = text.split_whitespace().map(|pair| pair.split_once('=').unwrap());
     let values = pairs.map(|(key, value)| (key.into(), value.into())).collect();
-    let (name, settings) = (TOPIC.to_owned(), Some(pb::TopicSettings { values }));
+    let name = TOPIC.to_owned();
+    let settings = Some(pb::TopicSettings { values });
     let address = node.rpc_addr().to_string();
     let mut admin = block_on(Client::connect(&address, ClientOptions::default())).unwrap().admin();
     let outcome = if node.cluster().control.catalogue().topics.contains_key(TOPIC) {
@@ -86,7 +87,8 @@ fn numbers(node: &TestNode) -> Vec<u64> {
             .filter(|it| !matches!(it, Err(ReadError::Unavailable { .. })))
             .map(Result::unwrap)
     }
-    let (here, mut all) = (replica(node), Vec::new());
+    let here = replica(node);
+    let mut all = Vec::new();
     let mut from = node.until_some("the start is known", |_| retried(here.known_start()));
     while from < here.stable_offset() {
         let page =

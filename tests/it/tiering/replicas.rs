@@ -54,7 +54,8 @@ fn a_replacement_takes_only_the_local_part_from_its_leader_and_serves_all() {
         let metrics = scrape(&node.http_addr().to_string()).1;
         sum(&metrics, "duramen_peer_sent_bytes_total", &[("node", &id)]) as u64
     });
-    let (sent, local) = (sent.sum::<u64>(), replica(node).describe().size_bytes);
+    let sent = sent.sum::<u64>();
+    let local = replica(node).describe().size_bytes;
     assert!(
         local <= 9 * RECORD_BYTES && (local..RECORDS * RECORD_BYTES / 4).contains(&sent),
         "{sent}"

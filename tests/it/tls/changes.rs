@@ -22,7 +22,8 @@ const FOLLOW: FetchOptions = FetchOptions {
 fn a_revoked_client_is_disconnected_and_rejected_on_every_port() {
     let pki = Pki::new();
     let dir = pki.node("n1");
-    let (ada, bob) = (pki.client("ada"), pki.client("bob"));
+    let ada = pki.client("ada");
+    let bob = pki.client("bob");
     // Its connections are on several threads.
     let told = LoggedNode::start(&dir, |settings| settings.node.shards = Some(3));
     let address = told.node.rpc_addr().to_string();
@@ -57,7 +58,8 @@ fn a_revoked_client_is_disconnected_and_rejected_on_every_port() {
 fn a_client_that_reloads_its_files_leaves_a_revoked_server() {
     let pki = Pki::new();
     let dir = pki.node("n1");
-    let (ada, bob) = (pki.client("ada"), pki.client("bob"));
+    let ada = pki.client("ada");
+    let bob = pki.client("bob");
     let told = LoggedNode::start(&dir, |_| {});
     let address = told.node.rpc_addr().to_string();
     let tls = Tls::open(TlsFiles::in_dir(&ada, "client"), None).unwrap();
@@ -65,8 +67,8 @@ fn a_client_that_reloads_its_files_leaves_a_revoked_server() {
     block_on(async {
         let mut client = Client::connect(&address, renewed).await.unwrap();
         let mut once = Client::connect(&address, options(&ada)).await.unwrap();
-        let (log, all) =
-            (Target::topic("log"), FetchOptions { position: Position::Start, ..FOLLOW });
+        let log = Target::topic("log");
+        let all = FetchOptions { position: Position::Start, ..FOLLOW };
         let mut chunks = client.fetch(&log, all).await.unwrap();
         pki.revoke(&bob, &ada);
         assert_eq!(tls.reload(false).unwrap(), Reloaded::Changed);

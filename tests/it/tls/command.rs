@@ -97,7 +97,8 @@ fn from_nothing_to_a_node_that_authenticates_every_client() {
 #[test]
 fn a_hangup_reads_the_files_again_also_where_none_has_changed() {
     let directory = tempfile::tempdir().unwrap();
-    let (dir, log) = (directory.path().join("tls"), directory.path().join("log"));
+    let dir = directory.path().join("tls");
+    let log = directory.path().join("log");
     let at = dir.to_str().unwrap();
     duramen(&["tls", "init", "--dir", at, "--node-name", "n1"], b"");
     let node = Binary::start_logging_to(
@@ -166,7 +167,8 @@ fn files_that_do_not_fit_are_named_before_a_port_is_opened() {
 #[test]
 fn a_check_and_a_start_report_certificates_that_clients_would_reject() {
     let directory = tempfile::tempdir().unwrap();
-    let (dir, data) = (directory.path().join("tls"), directory.path().join("data"));
+    let dir = directory.path().join("tls");
+    let data = directory.path().join("data");
     let at = dir.to_str().unwrap();
     duramen(&["tls", "init", "--dir", at, "--node-name", "n1"], b"");
     let other = directory.path().join("other");
@@ -177,7 +179,8 @@ fn a_check_and_a_start_report_certificates_that_clients_would_reject() {
     ];
     let check = check.concat();
     duramen(&check, b"");
-    let (peer, its_key) = (other.join("node.pem"), other.join("node-key.pem"));
+    let peer = other.join("node.pem");
+    let its_key = other.join("node-key.pem");
     let [peer, its_key] = [&peer, &its_key].map(|file| file.to_str().unwrap());
     let of_a_peer = [&check[..], &["--peer-tls-cert-file", peer, "--peer-tls-key-file", its_key]];
     let told = refused(&of_a_peer.concat(), 78);
@@ -214,7 +217,8 @@ fn a_check_and_a_start_report_certificates_that_clients_would_reject() {
 fn a_ca_takes_back_its_own_certificates_and_leaves_lists_of_others_as_they_are() {
     let directory = tempfile::tempdir().unwrap();
     let path = |name: &str| directory.path().join(name);
-    let (one, other) = (path("one"), path("other"));
+    let one = path("one");
+    let other = path("other");
     let at = |dir: &Path| dir.to_str().unwrap().to_owned();
     for dir in [&one, &other] {
         duramen(&["tls", "init", "--dir", &at(dir), "--node-name", "n1"], b"");
@@ -334,7 +338,9 @@ fn the_books_certificates_work_and_its_file_and_its_flags_name_them() {
     std::fs::write(&config, lines.concat()).unwrap();
     let flags = named.map(|(name, of)| format!("--{name}={}", file(of)));
     let node = Binary::start_with(&dir.join("other"), &flags.each_ref().map(String::as_str));
-    let (ca, cert, key) = (file("ca.pem"), file("root-client.pem"), file("root-client-key.pem"));
+    let ca = file("ca.pem");
+    let cert = file("root-client.pem");
+    let key = file("root-client-key.pem");
     let tls = ["--ca", &ca, "--cert", &cert, "--key", &key];
     let produce = [&["produce", "log", "--addr", &node.rpc][..], &tls].concat();
     duramen(&produce, b"hello\n");
@@ -348,7 +354,8 @@ fn the_books_certificates_work_and_its_file_and_its_flags_name_them() {
     assert!(shown.contains("\"client root\"") && shown.contains("RSA 2048"), "{shown}");
     duramen(&["tls", "revoke", &file("nobody-client.pem"), "--dir", dir.to_str().unwrap()], b"");
     // A server's certificate is not valid for a client.
-    let (cert, key) = (file("server.pem"), file("server-key.pem"));
+    let cert = file("server.pem");
+    let key = file("server-key.pem");
     let tls = ["--ca", &ca, "--cert", &cert, "--key", &key];
     refused(&[&["consume", "log", "--addr", &node.rpc][..], &tls].concat(), 69);
 }

@@ -49,14 +49,16 @@ async fn refused(told: &LoggedNode, port: Port, pki: &Pki, shown: Option<&Issued
 
 #[test]
 fn an_untrusted_client_is_refused_on_every_port_and_logged() {
-    let (pki, other) = (Pki::new(), Pki::new());
+    let pki = Pki::new();
+    let other = Pki::new();
     let dir = pki.node("n1");
     let gone = pki.client("gone");
     pki.revoke(&gone, &dir);
     let told = LoggedNode::start(&dir, |_| {});
     let impostor =
         pki.impostor().issue(&CertificateOwner::Client { name: "ada".into() }, now(), 30).unwrap();
-    let (good, gone) = (issued(&pki.client("ada"), "client"), issued(&gone, "client"));
+    let good = issued(&pki.client("ada"), "client");
+    let gone = issued(&gone, "client");
     let stranger = issued(&other.client("ada"), "client");
     let odd = |odd: Odd| pki.odd(&odd);
     let named = || Odd { common: Some("ada"), ..Odd::default() };
@@ -115,7 +117,8 @@ fn an_untrusted_client_is_refused_on_every_port_and_logged() {
 
 #[test]
 fn a_client_without_tls_and_one_with_the_wrong_host_or_ca_find_out_themselves() {
-    let (pki, other) = (Pki::new(), Pki::new());
+    let pki = Pki::new();
+    let other = Pki::new();
     let told = LoggedNode::start(&pki.node("n1"), |_| {});
     let address = told.node.rpc_addr().to_string();
     let ada = pki.client("ada");
@@ -144,7 +147,8 @@ fn a_node_is_no_client_and_a_client_is_no_node() {
         let files = duramen::guards::tls::TlsFiles::in_dir(dir, who);
         duramen::guards::tls::ClientTls::new(&files.load().unwrap()).unwrap()
     };
-    let (ada, n2) = (pki.client("ada"), pki.node("n2"));
+    let ada = pki.client("ada");
+    let n2 = pki.node("n2");
     let code = |error: ClientError| match error {
         ClientError::Refused(refusal) => (refusal.code, refusal.message),
         other => panic!("{other}"),
@@ -169,7 +173,8 @@ fn a_node_is_no_client_and_a_client_is_no_node() {
             name: name.into(),
             ..Default::default()
         };
-        let (as_ada, as_n2) = (as_client(&ada, "client"), as_client(&n2, "node"));
+        let as_ada = as_client(&ada, "client");
+        let as_n2 = as_client(&n2, "node");
         for (tls, name, expected) in [
             (&as_ada, "n2", "only nodes may call this"),
             (&as_n2, "n3", "the certificate is that of the node n2"),

@@ -63,10 +63,12 @@ impl Pki {
     pub fn impostor(&self) -> Authority {
         let own = CertificateDer::from_pem_slice(self.ca.certificate.as_bytes()).unwrap();
         let name = describe(&own).unwrap().subject;
-        let (mut params, key) = (CertificateParams::default(), KeyPair::generate().unwrap());
+        let mut params = CertificateParams::default();
+        let key = KeyPair::generate().unwrap();
         params.distinguished_name.push(DnType::CommonName, name.strip_prefix("CN=").unwrap());
         params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
-        let (cert, key) = (params.self_signed(&key).unwrap().pem(), key.serialize_pem());
+        let cert = params.self_signed(&key).unwrap().pem();
+        let key = key.serialize_pem();
         let file = Path::new("impostor.pem");
         Authority::read((file, cert.as_bytes()), (file, key.as_bytes())).unwrap()
     }
@@ -115,7 +117,8 @@ impl Pki {
             time::OffsetDateTime::from_unix_timestamp(seconds).unwrap()
         };
         let (from, to) = odd.valid.unwrap_or((-1, 1));
-        (params.not_before, params.not_after) = (at(from), at(to));
+        params.not_before = at(from);
+params.not_after = at(to);
         let certificate = if odd.self_signed {
             params.self_signed(&key).unwrap()
         } else {

@@ -39,8 +39,8 @@ fn root(pki: &Pki, node: &TestNode) -> Admin {
 fn exchange(pki: &Pki, address: SocketAddr, request: &[u8]) -> Vec<u8> {
     block_on(async {
         let tcp = tokio::net::TcpStream::connect(address).await.unwrap();
-        let (connector, name) =
-            (TlsConnector::from(pki.config(None, b"")), ServerName::from(address.ip()));
+        let connector = TlsConnector::from(pki.config(None, b""));
+        let name = ServerName::from(address.ip());
         let mut stream = connector.connect(name, tcp).await.unwrap();
         stream.write_all(request).await.unwrap();
         let mut answer = Vec::new();

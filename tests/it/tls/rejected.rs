@@ -19,9 +19,11 @@ fn rejection(arguments: &[&str]) -> String {
 
 #[test]
 fn a_command_that_every_node_rejects_ends_with_the_reason_and_advice() {
-    let (pki, other) = (Pki::new(), Pki::new());
+    let pki = Pki::new();
+    let other = Pki::new();
     let dir = pki.node("n1");
-    let (gone, stranger) = (pki.client("gone"), other.client("ada"));
+    let gone = pki.client("gone");
+    let stranger = other.client("ada");
     pki.revoke(&gone, &dir);
     let data = tempfile::tempdir().unwrap();
     let flags = ["--tls-dir", dir.to_str().unwrap(), "--node-name", "n1"];
@@ -45,7 +47,8 @@ fn a_command_that_every_node_rejects_ends_with_the_reason_and_advice() {
 #[test]
 fn a_reader_that_waits_ends_when_its_certificate_is_revoked() {
     let pki = Pki::new();
-    let (dir, ada) = (pki.node("n1"), pki.client("ada"));
+    let dir = pki.node("n1");
+    let ada = pki.client("ada");
     let data = tempfile::tempdir().unwrap();
     let flags = ["--tls-dir", dir.to_str().unwrap(), "--node-name", "n1"];
     let node = Binary::start_with(data.path(), &flags);
@@ -74,7 +77,9 @@ fn a_reader_that_waits_ends_when_its_certificate_is_revoked() {
 #[test]
 fn a_client_that_one_node_rejects_uses_another_that_accepts_it() {
     let pki = Pki::new();
-    let (first, second, ada) = (pki.node("n1"), pki.node("n2"), pki.client("ada"));
+    let first = pki.node("n1");
+    let second = pki.node("n2");
+    let ada = pki.client("ada");
     pki.revoke(&ada, &first);
     let nodes = [LoggedNode::start(&first, |_| {}), LoggedNode::start(&second, |_| {})];
     let addresses = nodes.each_ref().map(|told| told.node.rpc_addr().to_string());

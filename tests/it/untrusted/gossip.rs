@@ -77,8 +77,10 @@ fn rumours_without_the_key_are_not_heard_and_with_it_they_are_answered() {
     let cluster = Cluster::start_with(3, with_key);
     all_see_all(&cluster);
     let before = standing(&cluster);
-    let (one, victim) = (cluster.node(1), uuid(&cluster, 2));
-    let (to, at) = (gossip_addr(one), gossip_addr(cluster.node(2)));
+    let one = cluster.node(1);
+    let victim = uuid(&cluster, 2);
+    let to = gossip_addr(one);
+    let at = gossip_addr(cluster.node(2));
     let strangers = [
         OPEN,
         Forge { key: Some([8; 32]), label: "duramen" },
@@ -131,8 +133,10 @@ impl Tap {
         let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
         socket.set_read_timeout(Some(Duration::from_millis(50))).unwrap();
         let addr = socket.local_addr().unwrap();
-        let (kept, stop) = (Arc::<Mutex<Vec<_>>>::default(), Arc::<AtomicBool>::default());
-        let (keep, stopped) = (Arc::clone(&kept), Arc::clone(&stop));
+        let kept = Arc::<Mutex<Vec<_>>>::default();
+        let stop = Arc::<AtomicBool>::default();
+        let keep = Arc::clone(&kept);
+        let stopped = Arc::clone(&stop);
         std::thread::spawn(move || {
             let mut buffer = [0; 65536];
             while !stopped.load(Ordering::Acquire) {
@@ -169,7 +173,8 @@ fn gossip_that_was_captured_and_is_sent_again_changes_nothing_for_good() {
     cluster.until_healthy();
     all_see_all(&cluster);
     // The captured packets include the news of a node's death.
-    let (victim, kept) = (uuid(&cluster, 2), Arc::clone(&tap.kept));
+    let victim = uuid(&cluster, 2);
+    let kept = Arc::clone(&tap.kept);
     cluster.crash(2);
     cluster.until("both miss it", |cluster| {
         cluster.nodes().all(|(_, node)| sees(node, &victim) == Some(Seen::Dead))
@@ -204,11 +209,14 @@ fn gossip_that_was_captured_and_is_sent_again_changes_nothing_for_good() {
 #[test]
 fn without_a_key_answers_are_short_and_the_number_of_known_nodes_is_bounded() {
     let node = TestNode::start();
-    let (to, own) = (gossip_addr(&node), node.node_id().to_owned());
+    let to = gossip_addr(&node);
+    let own = node.node_id().to_owned();
     let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
     socket.set_read_timeout(Some(Duration::from_millis(200))).unwrap();
     let asks = OPEN.packet(vec![forge::ping(&own, socket.local_addr().unwrap(), to)]);
-    let (mut answers, mut longest, mut buffer) = (0, 0, [0; 65536]);
+    let mut answers = 0;
+    let mut longest = 0;
+    let mut buffer = [0; 65536];
     let mut ask = || {
         socket.send_to(&asks, to).unwrap();
         if let Ok((len, _)) = socket.recv_from(&mut buffer) {

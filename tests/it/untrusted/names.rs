@@ -155,7 +155,8 @@ fn open_files(pid: u32) -> Vec<PathBuf> {
 fn every_interface_refuses_an_invalid_name_and_opens_no_file_for_it() {
     let outer = tempfile::tempdir().unwrap();
     let outer = outer.path().canonicalize().unwrap();
-    let (data, work) = (outer.join("data"), outer.join("work"));
+    let data = outer.join("data");
+    let work = outer.join("work");
     std::fs::create_dir(&work).unwrap();
     let made = |arguments: &[&str]| {
         let output = run(arguments, b"");
@@ -207,7 +208,8 @@ fn every_interface_refuses_an_invalid_name_and_opens_no_file_for_it() {
 fn no_call_of_the_system_leads_out_of_the_data_directory() {
     let outer = tempfile::tempdir().unwrap();
     let outer = outer.path().canonicalize().unwrap();
-    let (data, trace) = (outer.join("data"), outer.join("trace"));
+    let data = outer.join("data");
+    let trace = outer.join("trace");
     let traced = Command::new("strace").args(["-f", "-qq", "true"]).output();
     if !traced.is_ok_and(|output| output.status.success()) {
         return crate::harness::skip::skip("names", "strace is not installed, or may not trace");
@@ -218,7 +220,8 @@ fn no_call_of_the_system_leads_out_of_the_data_directory() {
     strace.arg(EXE).args(serve.get_args()).stdin(Stdio::null()).stderr(Stdio::null());
     strace.env("LLVM_PROFILE_FILE", "/dev/null"); // or a build for coverage writes its counters
     let node = Binary::start_as(&data, &mut strace);
-    let (rpc, http) = (node.rpc.as_str(), node.http.as_str());
+    let rpc = node.rpc.as_str();
+    let http = node.http.as_str();
     for name in no_names() {
         block_on(by_grpc(rpc, &name));
         by_http(http, &name);
@@ -229,7 +232,8 @@ fn no_call_of_the_system_leads_out_of_the_data_directory() {
     node.stop("TERM");
 
     let text = std::fs::read_to_string(&trace).unwrap();
-    let (mut inside, mut odd) = (0, Vec::new());
+    let mut inside = 0;
+    let mut odd = Vec::new();
     for line in text.lines() {
         let Some(path) = line.split('"').nth(1).map(Path::new) else { continue };
         if path.starts_with(&data) {
@@ -252,7 +256,8 @@ fn no_call_of_the_system_leads_out_of_the_data_directory() {
 #[test]
 fn a_link_in_place_of_a_topics_directory_starts_nothing_and_wipes_nothing() {
     let outer = tempfile::tempdir().unwrap();
-    let (data, elsewhere) = (outer.path().join("data"), outer.path().join("elsewhere"));
+    let data = outer.path().join("data");
+    let elsewhere = outer.path().join("elsewhere");
     let log = || std::fs::File::options().append(true).create(true).open(outer.path().join("log"));
     let node = Binary::start_logging_to(&data, &[], log().unwrap());
     let command = |node: &Binary, arguments: &[&str]| {
@@ -312,7 +317,8 @@ fn a_link_in_place_of_a_segment_is_not_written_through() {
     let directory = data.join("partitions/log/0");
     let store = listing(&directory, Path::new("/"));
     let store = store.into_iter().find(|path| path.extension().is_some_and(|it| it == "store"));
-    let (store, precious) = (store.unwrap(), outer.path().join("precious"));
+    let store = store.unwrap();
+    let precious = outer.path().join("precious");
     std::fs::rename(&store, &precious).unwrap();
     // A torn end, which recovery would cut off.
     let mut bytes = std::fs::read(&precious).unwrap();

@@ -197,7 +197,8 @@ fn a_node_moves_a_term(cluster: &Cluster, node: &Caller) {
     });
     cluster.until_healthy();
     let topic = TopicName::new("made-by-a-node").unwrap();
-    let (name, settings) = (topic.clone(), TopicSettings::default());
+    let name = topic.clone();
+    let settings = TopicSettings::default();
     let make = Command::CreateTopic { name, partitions: 1, replication_factor: 1, settings };
     for number in 1..=3 {
         // A node that does not lead names the leader.
@@ -211,8 +212,8 @@ fn a_node_moves_a_term(cluster: &Cluster, node: &Caller) {
 #[test]
 fn a_peer_without_the_key_changes_no_term_leader_or_member() {
     let cluster = Cluster::start_with(3, with_key);
-    let (stranger, guesses) =
-        (Caller::default(), Caller { proof: PeerProof::of(&[8; 32]), ..Caller::default() });
+    let stranger = Caller::default();
+    let guesses = Caller { proof: PeerProof::of(&[8; 32]), ..Caller::default() };
     let wanted = Code::Unauthenticated;
     cluster.until_healthy();
     let load = cluster.load(FIRST_TOPIC, LOAD);
@@ -238,7 +239,8 @@ fn within_tls_a_client_is_no_node_and_a_node_no_other() {
     // The gossip key proves nothing within TLS.
     client.proof = PeerProof::of(&KEY);
     moves_nothing(&cluster, &[(&client, Code::PermissionDenied)]);
-    let (before, other) = (standing(&cluster), shows(&pki.node("n7"), "node"));
+    let before = standing(&cluster);
+    let other = shows(&pki.node("n7"), "node");
     block_on(async {
         for to in 1..=3 {
             let from = if to == 2 { 3 } else { 2 };

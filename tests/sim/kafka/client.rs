@@ -96,7 +96,8 @@ impl Client {
         (version, request): (i16, Q),
         code_of: fn(&Q::Response) -> i16,
     ) -> Answered<Q::Response> {
-        let (frame, mut pause) = (frame_of(version, &request), RETRY_PAUSE_MIN);
+        let frame = frame_of(version, &request);
+        let mut pause = RETRY_PAUSE_MIN;
         let waiting =
             Waiting::new(format!("{:?} for {target:?}", ApiKey::try_from(Q::KEY).unwrap()));
         loop {
@@ -104,7 +105,8 @@ impl Client {
             if let Some((_, reaction)) = self.hold.filter(|(key, _)| *key as i16 == Q::KEY)
                 && let Some(connection) = self.take_connection(node).await
             {
-                (self.hold, self.held) = (None, Some(Held { connection, frame: frame.clone() }));
+                self.hold = None;
+self.held = Some(Held { connection, frame: frame.clone() });
                 if reaction == Reaction::GiveUp {
                     return Err(Code::RequestTimedOut);
                 }
@@ -142,8 +144,8 @@ impl Client {
         let of = produce_request::TopicProduceData::default().with_name(topic_name(topic));
         let request = ProduceRequest::default().with_acks(-1).with_timeout_ms(30_000);
         let request = request.with_topic_data(vec![of.with_partition_data(vec![part])]);
-        let (target, request) =
-            (Target::Partition(topic, index), request.with_transactional_id(id));
+        let target = Target::Partition(topic, index);
+        let request = request.with_transactional_id(id);
         let asked = self.ask(&target, (version, request), |it| {
             it.responses[0].partition_responses[0].error_code
         });
@@ -208,8 +210,8 @@ impl Client {
         if let Some(node) = self.routes.get(target) {
             return *node;
         }
-        let (waiting, mut pause) =
-            (Waiting::new(format!("the node of {target:?}")), RETRY_PAUSE_MIN);
+        let waiting = Waiting::new(format!("the node of {target:?}"));
+        let mut pause = RETRY_PAUSE_MIN;
         loop {
             let asked = (self.next_node)();
             if let Some(node) = self.find(asked, target).await {

@@ -181,7 +181,8 @@ async fn succeeded(
     paths: [String; 6],
     (request, body): (&str, &str),
 ) -> Option<String> {
-    let (address, tls) = (crate::cluster::rpc_address(node), options.tls.as_ref());
+    let address = crate::cluster::rpc_address(node);
+    let tls = options.tls.as_ref();
     let channel = duramen::wire::dial::to_node(&address, tls, ANSWER_MAX, ANSWER_MAX).await.ok()?;
     for path in paths {
         if let Ok(Some(_)) = raw::call(channel.clone(), &path, &[], message(&path).into()).await {
@@ -289,7 +290,8 @@ impl Access {
         });
         loop {
             sleep(Duration::from_secs(1)).await;
-            let (node, request) = (self.cluster.any_node(), pick(&mut chance, &HTTP_REQUESTS));
+            let node = self.cluster.any_node();
+            let request = pick(&mut chance, &HTTP_REQUESTS);
             let paths = [(); 6].map(|()| pick(&mut chance, &Vec::from_iter(&paths)).clone());
             if let Ok(Some(call)) =
                 timeout(ANSWER_MAX, succeeded(node, &options, paths, request)).await
@@ -306,7 +308,8 @@ impl Access {
         builder
             .push(&Record::of_value(elapsed().as_micros().to_string().into_bytes(), Timestamp(1)))
             .unwrap();
-        let (began, batch) = (elapsed(), builder.finish().unwrap().into_bytes());
+        let began = elapsed();
+        let batch = builder.finish().unwrap().into_bytes();
         let is_permitted =
             match connect(node, options).await?.produce_once(&Target::topic(TOPIC), batch).await {
                 Ok(_) => true,

@@ -48,7 +48,8 @@ impl Workload for Backups {
 
     fn load(&self) -> Step<'_> {
         Box::pin(async {
-            let (chance, waiting) = (&mut Chance::new(self.seed), Waiting::new("a backup".into()));
+            let chance = &mut Chance::new(self.seed);
+            let waiting = Waiting::new("a backup".into());
             loop {
                 sleep(up_to(chance, PAUSE_MAX)).await;
                 let is_abandoned = chance.below(ABANDON_ONE_IN) == 0;
@@ -75,7 +76,8 @@ impl Workload for Backups {
 
     fn check(&self) -> Step<'_> {
         Box::pin(async {
-            let (store, mut taken) = (&self.cluster.backups.0, self.taken.borrow().clone());
+            let store = &self.cluster.backups.0;
+            let mut taken = self.taken.borrow().clone();
             for (name, _) in &taken {
                 let manifest = backup::open(store, Some(name)).await.unwrap();
                 let faults = backup::check(store, &manifest, VerifyDepth::Contents, &mut |_| {}).await;
@@ -96,7 +98,9 @@ impl Workload for Backups {
 
 impl Backups {
     async fn take(&self) -> Result<(), String> {
-        let (cluster, began, meter) = (&self.cluster, elapsed(), ProgressReporter::default());
+        let cluster = &self.cluster;
+        let began = elapsed();
+        let meter = ProgressReporter::default();
         let addresses = cluster.nodes().into_iter().map(rpc_address).collect();
         let source = BackupSource { addresses, options: client_options(), is_full: false };
         story::say("a backup begins");
@@ -113,9 +117,11 @@ impl Backups {
     /// What a restore has written must survive a power cut.
     async fn restore(&self, node: usize, name: &str, began: Duration) {
         story::say(format!("{name} is restored as n{node}"));
-        let (machine, store) = (Machine::new(node), self.cluster.backups.0.clone());
+        let machine = Machine::new(node);
+        let store = self.cluster.backups.0.clone();
         let manifest = backup::open(&store, Some(name)).await.unwrap();
-        let (runtime, path) = (tokio::runtime::Handle::current(), machine.directory().join("data"));
+        let runtime = tokio::runtime::Handle::current();
+        let path = machine.directory().join("data");
         let restoring =
             machine.spawn(move || restore((&store, &runtime), manifest, &[], &path, &|_, _| {}));
         while !restoring.is_finished() {

@@ -113,7 +113,8 @@ impl Compaction {
 
     /// Writes a record, and sometimes asks for a pass. Returns whether the node has served both.
     async fn write(&self, client: &mut Client, node: usize, chance: &mut Chance) -> bool {
-        let (number, began) = (self.writes.borrow().len(), elapsed());
+        let number = self.writes.borrow().len();
+        let began = elapsed();
         let key = format!("key-{}", number as u64 / WRITES_PER_KEY + chance.below(KEYS));
         let is_tombstone = chance.below(3) == 0;
         let mut record =

@@ -101,8 +101,8 @@ impl Workload for Records {
         Box::pin(async {
             let sent = self.ledger.borrow().sent.clone();
             let is_served = |producer: &u32| {
-                let (first, ledger) =
-                    (sent.get(producer).copied().unwrap_or(0), self.ledger.borrow());
+                let first = sent.get(producer).copied().unwrap_or(0);
+                let ledger = self.ledger.borrow();
                 ledger.acked.iter().rev().any(|it| it.producer == *producer && it.number >= first)
             };
             let attempt = async || match (0..self.partitions).find(|producer| !is_served(producer))
@@ -140,7 +140,8 @@ impl Workload for Records {
 
     fn check_restored<'a>(&'a self, restored: &'a Restored) -> Step<'a> {
         Box::pin(async {
-            let (address, mut copies) = (rpc_address(restored.node), BTreeMap::new());
+            let address = rpc_address(restored.node);
+            let mut copies = BTreeMap::new();
             for partition in 0..self.partitions {
                 let read = async || {
                     let mut client = connect(restored.node, client_options()).await?;
@@ -167,7 +168,8 @@ impl Records {
         padding_max: u64,
         mut chance: Chance,
     ) -> Box<dyn Workload> {
-        let (partitions, seed) = (pick(&mut chance, &[1, 2, 4]), chance.next_u64());
+        let partitions = pick(&mut chance, &[1, 2, 4]);
+        let seed = chance.next_u64();
         let (ledger, acknowledged_at, rejected) = Default::default();
         Box::new(Self {
             cluster,
@@ -271,7 +273,8 @@ impl Records {
 
     /// Writes and reads at one node, whatever has become of it, and repeats nothing.
     async fn stay_with_node(&self, place: usize, mut chance: Chance) {
-        let (mut producer, mut connection) = (self.new_producer(), None);
+        let mut producer = self.new_producer();
+        let mut connection = None;
         loop {
             self.cluster.pause(&mut chance).await;
             let nodes = self.cluster.nodes();

@@ -165,8 +165,8 @@ impl Restores {
     }
 
     async fn append(&self, topic: &str, partition: u32, value: Bytes) {
-        let (target, mut builder) =
-            (Target { topic: topic.into(), partition }, BatchBuilder::new());
+        let target = Target { topic: topic.into(), partition };
+        let mut builder = BatchBuilder::new();
         builder.push(&Record::of_value(value.clone(), SystemClock::new().wall())).unwrap();
         let batch = builder.finish().unwrap().into_bytes();
         let attempt = async || {
@@ -188,7 +188,8 @@ impl Restores {
         name: &str,
         chance: &mut Chance,
     ) {
-        let (waiting, mut has_run) = (story::Waiting::new(format!("the restore of {name}")), false);
+        let waiting = story::Waiting::new(format!("the restore of {name}"));
+        let mut has_run = false;
         loop {
             let target = ClusterTarget {
                 addresses: self.addresses(),
@@ -262,8 +263,8 @@ impl Restores {
         let target = Target { topic: name.into(), partition };
         let options = FetchOptions { consistency: Consistency::Linearizable, ..read::from_start() };
         let failed = |error: ClientError| format!("n{node}: {error}");
-        let (mut chunks, mut found) =
-            (client.fetch(&target, options).await.map_err(failed)?, BTreeMap::new());
+        let mut chunks = client.fetch(&target, options).await.map_err(failed)?;
+        let mut found = BTreeMap::new();
         while let Some(chunk) = chunks.next().await.map_err(failed)? {
             let records = batch::records(chunk.batches, BatchLimits::default()).map(Result::unwrap);
             found.extend(records.map(|(offset, record)| (offset.0, record.value.unwrap().0)));

@@ -134,9 +134,11 @@ fn name_in(answer: &Value) -> Option<String> {
 
 impl Schemas {
     async fn produce(&self, producer: u64) {
-        let (chance, any) = (&mut Chance::new(self.seed ^ producer), || self.cluster.any_node());
+        let chance = &mut Chance::new(self.seed ^ producer);
+        let any = || self.cluster.any_node();
         for number in 0.. {
-            let (name, began) = (format!("P{producer}N{number}"), elapsed());
+            let name = format!("P{producer}N{number}");
+            let began = elapsed();
             let id = self.register(any, &name, &name).await;
             story::count(REGISTERED, 1);
             self.served_at.set(began);
@@ -170,7 +172,8 @@ impl Schemas {
     async fn register(&self, node: impl Fn() -> usize, subject: &str, name: &str) -> u64 {
         let body = json!({"schema": json!({"type": "fixed", "name": name, "size": 1}).to_string()})
             .to_string();
-        let (request, as_admin) = (format!("POST /subjects/{subject}/versions"), subject != name);
+        let request = format!("POST /subjects/{subject}/versions");
+        let as_admin = subject != name;
         let answer = self
             .cluster
             .retry("a schema is registered", async || send(node(), &request, &body, as_admin).await)
@@ -185,13 +188,15 @@ impl Schemas {
         };
         let mut batch = BatchBuilder::new();
         batch.push(&Record::of_value(format!("{id} {name}").into_bytes(), Timestamp(1))).unwrap();
-        let (target, batch) = (Target::topic(TOPIC), batch.finish().unwrap().into_bytes());
+        let target = Target::topic(TOPIC);
+        let batch = batch.finish().unwrap().into_bytes();
         let _ = timeout(ANSWER_MAX, client.produce_once(&target, batch)).await;
     }
 
     /// The id and name that each record has.
     async fn records(&self, node: usize) -> Vec<(u64, String)> {
-        let (mut all, mut next) = (Vec::new(), 0);
+        let mut all = Vec::new();
+        let mut next = 0;
         loop {
             let request = format!("GET /v1/topics/{TOPIC}/records?offset={next}");
             let page = self

@@ -74,7 +74,8 @@ impl Workload for Topics {
 
 impl Topics {
     async fn round(&self, name: &str, chance: &mut Chance) -> Answered {
-        let (mut client, partition) = (Client::new(&self.cluster), (name, 0));
+        let mut client = Client::new(&self.cluster);
+        let partition = (name, 0);
         self.create(name).await;
         self.use_at_once(name, chance).await;
         client.commit(GROUP, NO_MEMBER, partition, 1).await?;
@@ -117,10 +118,8 @@ impl Topics {
     }
 
     async fn create(&self, name: &str) {
-        let (began, request) = (
-            elapsed(),
-            pb::CreateTopicRequest { name: name.into(), partitions: 1, ..Default::default() },
-        );
+        let began = elapsed();
+        let request = pb::CreateTopicRequest { name: name.into(), partitions: 1, ..Default::default() };
         let create =
             async |mut admin: Admin| unless_it_exists(admin.create_topic(request.clone()).await);
         self.cluster.beginnings.send_replace(self.cluster.any_node());
@@ -133,7 +132,8 @@ impl Topics {
     async fn use_at_once(&self, name: &str, chance: &mut Chance) {
         let node = self.cluster.any_node();
         let Ok(mut client) = connect(node, client_options()).await else { return };
-        let (target, mut batch) = (Target::topic(name), BatchBuilder::new());
+        let target = Target::topic(name);
+        let mut batch = BatchBuilder::new();
         batch.push(&Record::of_value("first", Timestamp(1))).unwrap();
         let batch = batch.finish().unwrap().into_bytes();
         let asked = async {

@@ -163,7 +163,8 @@ impl pb::observe_server::Observe for ObserveService {
                 return Err(Refusal::invalid(format!("action {action} is unknown")).into());
             }
         };
-        let (path, reason) = (check_text_length(path, "path")?, check_text_length(reason, "reason")?);
+        let path = check_text_length(path, "path")?;
+        let reason = check_text_length(reason, "reason")?;
         let what = format!("{action:?} {path}");
         let acting =
             self.observer.act(action, path, reason).map(|acted| acted.map_err(Refusal::from));

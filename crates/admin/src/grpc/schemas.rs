@@ -25,9 +25,10 @@ impl SchemasService {
 #[tonic::async_trait]
 impl pb::schemas_server::Schemas for SchemasService {
     async fn send(&self, request: Request<pb::SchemaRequest>) -> GrpcResult<pb::SchemaResponse> {
-        let (auth, metadata) = (AuthContext::of(request.extensions()), request.metadata());
-        let (time, is_forwarded) =
-            (deadline::at_most(self.wait_max, metadata), metadata.contains_key(FORWARDED));
+        let auth = AuthContext::of(request.extensions());
+        let metadata = request.metadata();
+        let time = deadline::at_most(self.wait_max, metadata);
+        let is_forwarded = metadata.contains_key(FORWARDED);
         let client = schemas::RegistryCaller { auth, time, is_forwarded };
         Ok(Response::new(
             schemas::serve(self.registry.as_deref(), &client, request.into_inner()).await?,

@@ -30,8 +30,8 @@ pub struct TransactionsService {
 impl TransactionsService {
     pub fn of(admin: &AdminService) -> Option<Self> {
         let AdminService { anyone_may_act, wait_max, .. } = *admin;
-        let (transactions, control) =
-            (admin.transactions.clone()?, Arc::clone(&admin.view.control));
+        let transactions = admin.transactions.clone()?;
+        let control = Arc::clone(&admin.view.control);
         Some(Self { transactions, control, anyone_may_act, wait_max })
     }
 }

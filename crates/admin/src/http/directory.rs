@@ -46,7 +46,8 @@ pub(super) async fn register(
     let here = directory::register(app.directory.as_deref(), asked.clone()).await;
     let registered = match here {
         Err(Refusal { leader: Some(leader), .. }) if app.limits.forward => {
-            let (links, time) = (&app.backend.links, app.limits.request_deadline);
+            let links = &app.backend.links;
+            let time = app.limits.request_deadline;
             let answer = links.ask(&leader.rpc_addr, time, &client, asked, |to, request| async {
                 AdminClient::new(to).register_service(request).await
             });
@@ -71,7 +72,8 @@ pub(super) async fn deregister(
     let here = directory::deregister(app.directory.as_deref(), asked.clone()).await;
     Ok(Json(match here {
         Err(Refusal { leader: Some(leader), .. }) if app.limits.forward => {
-            let (links, time) = (&app.backend.links, app.limits.request_deadline);
+            let links = &app.backend.links;
+            let time = app.limits.request_deadline;
             let answer = links.call(&leader.rpc_addr, time, &client, asked, |to, request| async {
                 AdminClient::new(to).deregister_service(request).await
             });

@@ -136,7 +136,8 @@ fn matches(filter: &Filter, binding: &Binding) -> bool {
 
 /// Returns the ACLs that any valid filter matches, and their bindings grouped by the first filter that matches them.
 fn select(policy: &Policy, filters: &[Filter]) -> (Policy, Vec<Vec<Binding>>) {
-    let (mut selected, mut found) = (Policy::default(), vec![Vec::new(); filters.len()]);
+    let mut selected = Policy::default();
+    let mut found = vec![Vec::new(); filters.len()];
     for rule in &policy.rules {
         let Some(binding) = binding_of(rule) else { continue };
         let is_it = |filter: &Filter| matches(filter, &binding) && check_filter(filter).is_ok();

@@ -120,16 +120,18 @@ async fn create_one(
 ) -> Result<NewTopicSummary, KafkaError> {
     let name = check_may_change(session, Action::Create, &asked.name)?;
     until_current_within(session, deadline).await?;
-    let (catalogue, limits) = (session.app.control.catalogue_with_restoring(), &session.app.limits);
+    let catalogue = session.app.control.catalogue_with_restoring();
+    let limits = &session.app.limits;
     let unused = catalogue.check_not_restoring(&name, RejectionKind::Exists);
     unused.map_err(|no| (Code::TopicAlreadyExists, no.message))?;
     if catalogue.topics.contains_key(&name) {
         return Err((Code::TopicAlreadyExists, format!("the topic {name} exists already")));
     }
-    let RequestedTopicLayout { partitions, replicas, nodes } = match asked.assignments.is_empty() {
-        true => RequestedTopicLayout::from_counts(asked, (limits.partitions, limits.replication_factor))?,
-        false => RequestedTopicLayout::from_assignments(asked, &catalogue)?,
-    };
+    let RequestedTopicLayout { partitions, replicas, nodes } = if asked.assignments.is_empty() {
+RequestedTopicLayout::from_counts(asked, (limits.partitions, limits.replication_factor))?
+} else {
+RequestedTopicLayout::from_assignments(asked, &catalogue)?
+};
     let edits = asked.configs.iter().map(|c| (&*c.name, ConfigEdit::Set(c.value.as_deref())));
     let none = TopicSettings::default();
     let settings =
@@ -270,20 +272,23 @@ pub async fn create_topics(
     session: &mut KafkaSession,
     asked: CreateTopicsRequest,
 ) -> CreateTopicsResponse {
-    let (session, is_trial) = (&*session, asked.validate_only);
+    let session = &*session;
+    let is_trial = asked.validate_only;
     let deadline = deadline_of(session, asked.timeout_ms);
     let topics = distinct(&asked.topics, |topic| &topic.name);
     let mut creations = Vec::with_capacity(topics.len());
     for (topic, is_only) in topics.iter().copied() {
         creations.push(async move {
-            match is_only {
-                true => create_one(session, topic, is_trial, deadline).await,
-                false => Err((Code::InvalidRequest, NAMED_TWICE.into())),
-            }
+            if is_only {
+create_one(session, topic, is_trial, deadline).await
+} else {
+Err((Code::InvalidRequest, NAMED_TWICE.into()))
+}
         });
     }
     let outcomes = run_concurrently(creations).await;
-    let (mut answers, mut made) = (Vec::with_capacity(topics.len()), Vec::new());
+    let mut answers = Vec::with_capacity(topics.len());
+    let mut made = Vec::new();
     for ((topic, _), outcome) in topics.into_iter().zip(outcomes) {
         let (code, message) = code_and_text(&outcome);
         let answer = match &outcome {
@@ -303,20 +308,23 @@ pub async fn create_partitions(
     session: &mut KafkaSession,
     asked: CreatePartitionsRequest,
 ) -> CreatePartitionsResponse {
-    let (session, is_trial) = (&*session, asked.validate_only);
+    let session = &*session;
+    let is_trial = asked.validate_only;
     let deadline = deadline_of(session, asked.timeout_ms);
     let topics = distinct(&asked.topics, |topic| &topic.name);
     let mut changes = Vec::with_capacity(topics.len());
     for (topic, is_only) in topics.iter().copied() {
         changes.push(async move {
-            match is_only {
-                true => add_topic_partitions(session, topic, is_trial, deadline).await,
-                false => Err((Code::InvalidRequest, NAMED_TWICE.into())),
-            }
+            if is_only {
+add_topic_partitions(session, topic, is_trial, deadline).await
+} else {
+Err((Code::InvalidRequest, NAMED_TWICE.into()))
+}
         });
     }
     let outcomes = run_concurrently(changes).await;
-    let (mut results, mut made) = (Vec::with_capacity(topics.len()), Vec::new());
+    let mut results = Vec::with_capacity(topics.len());
+    let mut made = Vec::new();
     for ((topic, _), outcome) in topics.into_iter().zip(outcomes) {
         let (code, message) = code_and_text(&outcome);
         made.extend((outcome.is_ok() && !is_trial).then_some(&topic.name));

@@ -56,10 +56,11 @@ async fn delete_in(session: &KafkaSession, asked: &DeleteRecordsTopic) -> Vec<Re
     }
     let before: BTreeMap<u32, Offset> =
         found.iter().flatten().map(|(n, at, _)| (*n, *at)).collect();
-    let deleted = match before.is_empty() {
-        true => Ok(()),
-        false => delete_before(session, topic, before).await,
-    };
+    let deleted = if before.is_empty() {
+Ok(())
+} else {
+delete_before(session, topic, before).await
+};
     let left = found.into_iter().map(|found| {
         let (_, _, here) = found?;
         deleted.as_ref().map(|()| here.start_offset()).map_err(|(code, _)| *code)

@@ -52,7 +52,8 @@ fn with_configs<R>(
     let stored = &catalogue.topics.get(topic).ok_or_else(unknown)?.settings;
     let partitions = session.app.topics.topic(topic).map(|topic| topic.partitions);
     let replicas = partitions.iter().flatten().next().map_or(1, |first| first.replicas.len());
-    let (defaults, protocol) = (&session.app.limits.defaults, catalogue.protocol);
+    let defaults = &session.app.limits.defaults;
+    let protocol = catalogue.protocol;
     Ok(look(TopicConfigs { stored, replicas, defaults, protocol }))
 }
 
@@ -124,7 +125,8 @@ async fn alter(
     if is_trial {
         return Ok(());
     }
-    let (partitions, replication_factor) = (None, None);
+    let partitions = None;
+    let replication_factor = None;
     let command = Command::AlterTopic { name: topic, partitions, replication_factor, settings };
     let changed = session.change(command).await;
     changed.map_err(|error| (control_error_code(&error), error.to_string()))
@@ -222,7 +224,8 @@ pub async fn incremental_alter_configs(
 ) -> IncrementalAlterConfigsResponse {
     let mut responses = Vec::with_capacity(asked.resources.len());
     for resource in asked.resources {
-        let (kind, name) = (resource.resource_type, &resource.resource_name);
+        let kind = resource.resource_type;
+        let name = &resource.resource_name;
         let edits = resource.configs.iter().map(|config| {
             let edit = match (config.config_operation, config.value.as_deref()) {
                 (SET, value @ Some(_)) => ConfigEdit::Set(value),
@@ -257,7 +260,8 @@ pub async fn alter_configs(
 ) -> AlterConfigsResponse {
     let mut responses = Vec::with_capacity(asked.resources.len());
     for resource in asked.resources {
-        let (kind, name) = (resource.resource_type, &resource.resource_name);
+        let kind = resource.resource_type;
+        let name = &resource.resource_name;
         let edits = resource.configs.iter().map(|c| (&*c.name, ConfigEdit::Set(c.value.as_deref())));
         let edits: Vec<_> = edits.collect();
         let altered = alter(session, kind, name, &edits, (true, asked.validate_only)).await;

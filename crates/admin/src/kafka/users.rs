@@ -146,7 +146,8 @@ pub async fn alter(
 fn change(name: &str, wanted: &ScramCredentialChanges<'_>) -> Result<UserChange, KafkaError> {
     let unacceptable = |message| (Code::UnacceptableCredential, message);
     check_user_name(name).map_err(|rejection| unacceptable(rejection.message))?;
-    let (mut remove, mut set) = (Vec::new(), Vec::new());
+    let mut remove = Vec::new();
+    let mut set = Vec::new();
     for (at, (asked, upsertion)) in wanted.iter().enumerate() {
         let Some(mechanism) = Scram::ALL.into_iter().find(|known| number(*known) == *asked) else {
             let message = "the mechanisms are SCRAM-SHA-256 and SCRAM-SHA-512";

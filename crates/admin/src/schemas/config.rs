@@ -24,7 +24,8 @@ impl RegistryRequestContext<'_> {
     }
 
     fn value_of(&self, setting: RegistrySettingKind, subject: &str, inherits: bool) -> RegistryResult<Value> {
-        let (own, inherits) = (self.registry.config(subject), inherits || subject == GLOBAL);
+        let own = self.registry.config(subject);
+        let inherits = inherits || subject == GLOBAL;
         let (code, what) = match setting {
             RegistrySettingKind::Level if inherits || own.level.is_some() => {
                 let mut value = json!({"compatibilityLevel": self.registry.level(subject)});
@@ -61,8 +62,8 @@ impl RegistryRequestContext<'_> {
 
     pub fn set(&self, setting: RegistrySettingKind, subject: &SubjectName) -> RegistryResult {
         self.check_change(setting, subject)?;
-        let (mut body, mut config): (Map<String, Value>, _) =
-            (self.request.body()?, self.registry.config(subject));
+        let mut body: Map<String, Value> = self.request.body()?;
+        let mut config: _ = self.registry.config(subject);
         if config == Config::default() {
             self.check_capacity(0)?;
         }

@@ -22,8 +22,10 @@ impl RegistryRequestContext<'_> {
                 format!("at most {VALUES_MAX} values are decoded at once"),
             ));
         }
-        let (mut decoder, budget, mut bytes, mut failures) =
-            (Decoder::default(), &mut SchemaWorkBudget::default(), 0, 0);
+        let mut decoder = Decoder::default();
+        let budget = &mut SchemaWorkBudget::default();
+        let mut bytes = 0;
+        let mut failures = 0;
         let mut has_schema = std::collections::BTreeSet::new();
         let decode = |value: &String| {
             let value = STANDARD

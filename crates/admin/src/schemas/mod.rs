@@ -184,8 +184,9 @@ impl SchemaRegistry {
             _ => &self.readers,
         };
         let permit = Arc::clone(workers).acquire_owned().await;
-        let (registry, auth, request) =
-            (Arc::clone(snapshot), client.auth.clone(), Arc::clone(request));
+        let registry = Arc::clone(snapshot);
+        let auth = client.auth.clone();
+        let request = Arc::clone(request);
         let restores = self.api.restores();
         let (done, outcome) = oneshot::channel();
         let work = move || {

@@ -36,8 +36,9 @@ impl RegistryRequestContext<'_> {
         budget: &mut SchemaWorkBudget,
     ) -> RegistryResult<Value> {
         let mut shown = self.definition(version.id, budget)?;
-        (shown["subject"], shown["version"], shown["id"]) =
-            (subject.into(), number.into(), version.id.into());
+        shown["subject"] = subject.into();
+shown["version"] = number.into();
+shown["id"] = version.id.into();
         if version.deleted {
             shown["deleted"] = true.into();
         }
@@ -102,7 +103,8 @@ impl RegistryRequestContext<'_> {
     }
 
     pub fn schemas(&self) -> RegistryResult<Value> {
-        let (query, budget) = (&self.request.query, &mut SchemaWorkBudget::default());
+        let query = &self.request.query;
+        let budget = &mut SchemaWorkBudget::default();
         let all = self.visible()?.into_iter().flat_map(|subject| {
             let latest = self.listed_versions(subject).next_back().filter(|_| query.latest_only);
             let versions =

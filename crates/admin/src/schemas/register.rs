@@ -153,10 +153,8 @@ impl RegistryRequestContext<'_> {
     /// Checks a reference, and replaces the version -1 by the latest.
     fn resolve(&self, reference: SchemaReference, is_imported: bool) -> RegistryResult<SchemaReference> {
         let SchemaReference { name, subject, version } = reference;
-        let (subject, which) = (
-            named_subject(&subject)?,
-            if version == -1 { VersionSelector::Latest } else { VersionSelector::Number(version) },
-        );
+        let subject = named_subject(&subject)?;
+        let which = if version == -1 { VersionSelector::Latest } else { VersionSelector::Number(version) };
         let found = self.find(&subject, which, is_imported || self.request.query.deleted);
         self.check_may_read_version(&subject, found.as_ref().map_or(0, |(number, _)| *number))?;
         // Other registries hold schemas whose references were deleted.
@@ -171,7 +169,8 @@ impl RegistryRequestContext<'_> {
     }
 
     pub fn lookup(&self, subject: &str) -> RegistryResult<Value> {
-        let (budget, with_deleted) = (&mut SchemaWorkBudget::default(), self.request.query.deleted);
+        let budget = &mut SchemaWorkBudget::default();
+        let with_deleted = self.request.query.deleted;
         if let Err(missing) = self.find(subject, VersionSelector::Latest, with_deleted) {
             return self.check_may_read_subject(subject).and(Err(missing));
         }
@@ -204,10 +203,11 @@ impl RegistryRequestContext<'_> {
             None => self.versions_to_check(subject),
         };
         let obstacles = self.find_incompatibilities(subject, &candidate, &earlier, budget)?;
-        Ok(match self.request.query.verbose {
-            true => json!({"is_compatible": obstacles.is_empty(), "messages": obstacles}),
-            false => json!({"is_compatible": obstacles.is_empty()}),
-        })
+        Ok(if self.request.query.verbose {
+json!({"is_compatible": obstacles.is_empty(), "messages": obstacles})
+} else {
+json!({"is_compatible": obstacles.is_empty()})
+})
     }
 
     /// Returns the versions that a new version must be compatible with, latest first.
@@ -224,7 +224,8 @@ impl RegistryRequestContext<'_> {
         budget: &mut SchemaWorkBudget,
     ) -> RegistryResult<Vec<String>> {
         self.check_if_new(subject, new)?;
-        let (level, mut found) = (self.registry.level(subject), Vec::new());
+        let level = self.registry.level(subject);
+        let mut found = Vec::new();
         for (number, version) in
             earlier.iter().filter(|_| level.is_backward() || level.is_forward())
         {

@@ -103,10 +103,11 @@ impl Request {
         let parts: Vec<_> = path.trim_matches('/').split('/').collect();
         let Some(operation) = operation(method, &parts)? else {
             let is_other = |other: &&str| matches!(self::operation(other, &parts), Ok(Some(_)));
-            return Err(match ["GET", "POST"].iter().any(is_other) {
-                true => RegistryApiError::unsupported(405, "this method for this path"),
-                false => RegistryApiError::unsupported(404, "this path"),
-            });
+            return Err(if ["GET", "POST"].iter().any(is_other) {
+RegistryApiError::unsupported(405, "this method for this path")
+} else {
+RegistryApiError::unsupported(404, "this path")
+});
         };
         Ok(Self { operation, query: Query::parse(query)?, body: body.clone() })
     }

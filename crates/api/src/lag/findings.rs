@@ -128,7 +128,8 @@ impl GroupDiagnosis {
         about: &[&GroupPartitionProgress],
     ) -> Self {
         let partitions = about.iter().copied().take(PARTITIONS_MAX).map(format_partition).collect();
-        let (advice, member) = (String::new(), String::new());
+        let advice = String::new();
+        let member = String::new();
         Self { kind, severity, sentence, since: None, advice, member, partitions }
     }
 
@@ -234,7 +235,8 @@ impl<'a> GroupDiagnosisInput<'a> {
     }
 
     fn diagnose_members(&self) -> Vec<GroupDiagnosis> {
-        let (group, mut found) = (self.group, Vec::new());
+        let group = self.group;
+        let mut found = Vec::new();
         if group.state == GroupState::Empty {
             found.push(self.no_members());
         }
@@ -303,7 +305,8 @@ impl<'a> GroupDiagnosisInput<'a> {
         let is_stable = self.group.state == GroupState::Stable;
         let unassigned = self.partitions_where(|one| is_stable && one.member.is_none() && one.has_unread());
         if !unassigned.is_empty() {
-            let (at, left) = (format_partitions(&unassigned), self.describe_unread(&unassigned));
+            let at = format_partitions(&unassigned);
+            let left = self.describe_unread(&unassigned);
             let sentence = format!("no member reads {at}; {left}");
             let finding = GroupDiagnosis::new(GroupDiagnosisKind::Unassigned, Severity::Warning, sentence, &unassigned);
             found.push(finding.advice("let a member subscribe to this topic"));
@@ -311,7 +314,8 @@ impl<'a> GroupDiagnosisInput<'a> {
         let new =
             self.partitions_where(|one| one.has_leader() && one.committed().is_none() && one.unread() != Some(0));
         if !new.is_empty() {
-            let (at, left) = (format_partitions(&new), self.describe_unread(&new));
+            let at = format_partitions(&new);
+            let left = self.describe_unread(&new);
             let sentence =
                 format!("it has no position in {at}, so all records there count: {left}");
             found.push(GroupDiagnosis::new(GroupDiagnosisKind::NoPosition, Severity::Info, sentence, &new));
@@ -326,7 +330,8 @@ impl<'a> GroupDiagnosisInput<'a> {
     /// Diagnoses each member across all its partitions, because clients often work through one partition while the
     /// others wait.
     fn diagnose_consumption(&self) -> Vec<GroupDiagnosis> {
-        let (mut members, is_memberless) = (BTreeMap::new(), self.is_read_without_members());
+        let mut members = BTreeMap::new();
+        let is_memberless = self.is_read_without_members();
         for one in self.partitions.iter().filter(|one| one.member.is_some() || is_memberless) {
             // No member is to blame for records that the node cannot read.
             if let Some(trail) = self.samples_of(one)
@@ -336,7 +341,8 @@ impl<'a> GroupDiagnosisInput<'a> {
                 members.entry(id).or_insert_with(Vec::new).push((one, trail));
             }
         }
-        let (mut found, mut trends) = (Vec::new(), BTreeMap::<GroupDiagnosisKind, MemberLagTrend<'_>>::new());
+        let mut found = Vec::new();
+        let mut trends = BTreeMap::<GroupDiagnosisKind, MemberLagTrend<'_>>::new();
         for (id, mut own) in members {
             let commits = own.iter().any(|(one, _)| one.committed().is_some());
             let is_busy = own.iter().any(|(_, trail)| trail.is_busy(self.now));
@@ -372,7 +378,8 @@ impl<'a> GroupDiagnosisInput<'a> {
         let since = standing.iter().map(|(_, trail)| trail.waited(self.now)).max();
         let member = self.group.members.iter().find(|one| one.member == id);
         let host = member.map_or("", |one| &one.host);
-        let (at, left) = (format_partitions(&partitions), self.describe_unread(&partitions));
+        let at = format_partitions(&partitions);
+        let left = self.describe_unread(&partitions);
         let (what, advice) = if commits {
             ("has stopped advancing", "look at this client: it hangs, or fails at one record")
         } else {
@@ -387,7 +394,8 @@ impl<'a> GroupDiagnosisInput<'a> {
 
     fn trend(&self, kind: GroupDiagnosisKind, MemberLagTrend { partitions, pace, needs }: &MemberLagTrend<'_>) -> GroupDiagnosis {
         const MORE: &str = "make the members faster, or add members and partitions for them";
-        let (at, left) = (format_partitions(partitions), self.describe_unread(partitions));
+        let at = format_partitions(partitions);
+        let left = self.describe_unread(partitions);
         let rates =
             format!("it reads {} records/s, and {} arrive", rate(pace.read), rate(pace.arriving));
         let (severity, sentence, advice) = match kind {

@@ -22,7 +22,8 @@ pub(super) fn trend(trails: &[&OffsetSampleSeries]) -> Option<(GroupDiagnosisKin
     let sums = sums(trails);
     let commits = sums.windows(2).filter(|pair| pair[0].read > pair[1].read);
     let commits: Vec<OffsetSample> = commits.map(|pair| pair[0]).collect();
-    let (last, first) = (commits.first()?, commits.last()?);
+    let last = commits.first()?;
+    let first = commits.last()?;
     let whole = last.at.saturating_sub(first.at);
     if whole < SPAN_MIN {
         return None;

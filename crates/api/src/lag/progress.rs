@@ -117,7 +117,8 @@ pub fn progress_of(
     fn entry(all: &mut BTreeMap<TopicPartition, GroupPartitionProgress>, at: TopicPartition) -> &mut GroupPartitionProgress {
         all.entry(at).or_insert_with_key(|at| GroupPartitionProgress::new(at.clone()))
     }
-    let (mut all, mut topics) = (BTreeMap::new(), BTreeSet::<TopicName>::new());
+    let mut all = BTreeMap::new();
+    let mut topics = BTreeSet::<TopicName>::new();
     for (at, position) in positions {
         if let Some(position) = position {
             entry(&mut all, at).position = Some(position.offset);
@@ -165,7 +166,8 @@ pub async fn measure(api: &dyn EndOffsetsApi, groups: &mut [Vec<GroupPartitionPr
     let extents = if sought.is_empty() { Vec::new() } else { api.extents(sought).await };
     let extents: HashMap<_, _> = asked.into_iter().zip(extents).collect();
     let id_of = |at: &TopicPartition| api.topic_id(&at.topic);
-    let (before, mut missing) = (std::mem::take(&mut times.0), BTreeSet::new());
+    let before = std::mem::take(&mut times.0);
+    let mut missing = BTreeSet::new();
     for one in groups.iter_mut().flatten() {
         one.extent = extents.get(&one.at).copied().flatten();
         let (Some(first), Some(PartitionExtent { end, .. })) = (one.first_unread(), one.extent) else {

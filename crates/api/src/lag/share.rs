@@ -125,7 +125,8 @@ impl<'a> ShareDiagnosisInput<'a> {
         let idle = self.all.iter().filter(|(one, _)| standing.iter().any(|it| it.at == one.at));
         let since = idle.map(|(one, _)| one.idle_for).min();
         if since > Some(STUCK_MIN.max(self.group.terms.lock)) {
-            let (at, left) = (format_partitions(&standing), records(count));
+            let at = format_partitions(&standing);
+            let left = records(count);
             let sentence = format!("its members settle nothing in {at}; {left} to settle");
             let finding = GroupDiagnosis::new(GroupDiagnosisKind::Stuck, Severity::Error, sentence, &standing);
             let advice = "look at these clients: they hang, or do not acknowledge";
@@ -175,7 +176,8 @@ impl<'a> ShareDiagnosisInput<'a> {
                 let Some((member, held)) = &run.lock else { continue };
                 if *held >= self.group.terms.lock / 2 {
                     let (count, longest, partitions) = holders.entry(member).or_default();
-                    (*count, *longest) = (*count + run.count(), (*longest).max(*held));
+                    *count = *count + run.count();
+*longest = (*longest).max(*held);
                     partitions.push(measured);
                     partitions.dedup_by_key(|it| &it.at);
                 }
@@ -187,7 +189,8 @@ impl<'a> ShareDiagnosisInput<'a> {
             None => format!("member {id}, which has left,"),
         };
         let holding = holders.into_iter().take(SAME_KIND_MAX).map(|(id, (count, held, at))| {
-            let (count, lock) = (records(count), time(self.group.terms.lock));
+            let count = records(count);
+            let lock = time(self.group.terms.lock);
             let sentence =
                 format!("{} holds {count} of {}; a lock lasts {lock}", who(id), format_partitions(&at));
             let finding = GroupDiagnosis::new(GroupDiagnosisKind::HoldsLocks, Severity::Warning, sentence, &at)
@@ -224,6 +227,7 @@ impl<'a> ShareDiagnosisInput<'a> {
 
 /// Returns the command line that prints a record.
 fn print_record_command(one: &SharePartition, offset: u64) -> String {
-    let (topic, partition) = (quoted(one.at.topic.as_str()), one.at.partition);
+    let topic = quoted(one.at.topic.as_str());
+    let partition = one.at.partition;
     format!("duramen consume {topic} --partition {partition} -o {offset} -n 1")
 }

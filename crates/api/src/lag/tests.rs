@@ -74,7 +74,8 @@ impl SimulatedGroup {
     }
 
     fn findings(&self) -> Vec<GroupDiagnosis> {
-        let (mut history, now) = (self.history.clone(), Duration::from_secs(self.second));
+        let mut history = self.history.clone();
+        let now = Duration::from_secs(self.second);
         history.observe(&self.group, &self.partitions, now);
         diagnose_group(&self.group, &self.partitions, &history, (now, Timestamp(600_000)))
     }
@@ -208,7 +209,8 @@ fn a_group_keeps_rebalancing_until_it_has_been_calm_for_a_while() {
 #[test]
 fn a_group_without_members_needs_a_look_unless_its_positions_advance() {
     let mut world = SimulatedGroup::of(&[(Some(0), 9)]);
-    (world.group.state, world.partitions[0].member) = (GroupState::Empty, None);
+    world.group.state = GroupState::Empty;
+world.partitions[0].member = None;
     assert_eq!(world.idle(60), ["no_members"]);
     assert_eq!(world.findings()[0].severity, Severity::Warning);
     world.run(60, 10, 100, 5);

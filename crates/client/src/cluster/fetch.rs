@@ -108,7 +108,8 @@ impl ClusterChunks {
         options: FetchOptions,
         patience: Duration,
     ) -> Self {
-        let (since, turn) = (cluster.now(), cluster.0.turn.fetch_add(1, Ordering::Relaxed));
+        let since = cluster.now();
+        let turn = cluster.0.turn.fetch_add(1, Ordering::Relaxed);
         Self {
             cluster,
             target: target.clone(),
@@ -164,7 +165,8 @@ impl ClusterChunks {
 
     /// Resolves a position among all records acknowledged so far; `None` if no node can do so in time.
     async fn locate_newest(&mut self, position: Position) -> Option<ResolvedPosition> {
-        let (time, pauses) = (NEWEST_MAX.min(self.patience / 2), self.cluster.0.options.pauses);
+        let time = NEWEST_MAX.min(self.patience / 2);
+        let pauses = self.cluster.0.options.pauses;
         let located = async {
             loop {
                 let error = match self.request_offset(position, Consistency::Linearizable).await {
@@ -385,7 +387,8 @@ impl ClusterChunks {
     /// Sleeps before the next retry, or returns the error if the read must not be retried.
     async fn on_failure(&mut self, error: ClientError) -> Result<(), ClientError> {
         if self.fruitless == 0 {
-            (self.since, self.of_store) = (self.cluster.now(), None);
+            self.since = self.cluster.now();
+self.of_store = None;
         }
         if let ClientError::Refused(refusal) = &error
             && error.waits_for_store()

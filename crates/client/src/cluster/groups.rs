@@ -47,7 +47,9 @@ impl ClusterClient {
                 Err(error) => return (Err(error), None),
             }
         }
-        let (mut list, mut failed, mut retry_after) = (GroupList::default(), None, None);
+        let mut list = GroupList::default();
+        let mut failed = None;
+        let mut retry_after = None;
         for address in &addresses {
             let listed = async { self.node(address).await?.groups().list().await };
             let is_only_node = addresses.len() == 1;
@@ -190,7 +192,8 @@ impl NodeFinder {
         if self.failures == 0 {
             self.since = now;
         }
-        let (failures, waited) = (self.failures, now.saturating_sub(self.since));
+        let failures = self.failures;
+        let waited = now.saturating_sub(self.since);
         self.failures = failures.saturating_add(1);
         if let Some(error) = self.cluster.fatal_error_after(&error, false) {
             return Err(error);

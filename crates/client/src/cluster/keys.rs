@@ -178,7 +178,8 @@ impl TopicKeys {
         condition: Condition,
     ) -> Result<Written, ClientError> {
         use pb::put_key_request::Condition::{IfAbsent, IfVersion};
-        let (target, writers) = (self.target_of(&key).await?, &self.cluster.0.key_writers);
+        let target = self.target_of(&key).await?;
+        let writers = &self.cluster.0.key_writers;
         let idle = writers.lock().get_mut(&target).and_then(Vec::pop);
         let (id, sequence) =
             idle.unwrap_or_else(|| ((chance_of_machine().next_u64() >> 1) as i64, 0));
@@ -212,14 +213,15 @@ impl TopicKeys {
             writers.lock().entry(target).or_default().push((id, next));
         }
         let version = Some(answer.version).filter(|version| !version.is_empty());
-        Ok(match answer.stored {
-            true => Written::Stored {
+        Ok(if answer.stored {
+Written::Stored {
                 version,
                 partition: answer.partition,
                 offset: Offset(answer.offset),
-            },
-            false => Written::Conflict { current: version },
-        })
+            }
+} else {
+Written::Conflict { current: version }
+})
     }
 
     fn unknown(&self, last: ClientError) -> ClientError {
@@ -256,7 +258,8 @@ impl TopicKeys {
         call: impl Fn(AppendDestination) -> F,
         is_unknown: &mut bool,
     ) -> Result<A, ClientError> {
-        let (cluster, mut chance) = (&self.cluster, None);
+        let cluster = &self.cluster;
+        let mut chance = None;
         let since = cluster.now();
         let left = || self.patience.saturating_sub(cluster.now().saturating_sub(since));
         let mut failures = 0;

@@ -98,12 +98,11 @@ impl Lane {
             }
             self.window.begin();
             self.is_overtaken = false;
-            let destination = match self.options.follow_leader {
-                true => {
-                    self.before_deadline(self.cluster.clone().destination_of(&self.target.clone())).await
-                }
-                false => self.before_deadline(self.cluster.clone().only_destination()).await,
-            };
+            let destination = if self.options.follow_leader {
+self.before_deadline(self.cluster.clone().destination_of(&self.target.clone())).await
+} else {
+self.before_deadline(self.cluster.clone().only_destination()).await
+};
             let (asked, end) = match destination {
                 Some(Ok(destination)) => {
                     let asked = destination.client.address().to_owned();

@@ -59,7 +59,8 @@ impl ClusterClient {
         client: &str,
         patience: Duration,
     ) -> GroupMember {
-        let (group, client) = (group.into(), client.into());
+        let group = group.into();
+        let client = client.into();
         let asked = JoinAs { group, topics, client, ..JoinAs::default() };
         let finder = NodeFinder::new(self.clone(), patience);
         GroupMember { finder, asked, opening: JoinSet::new(), stream: None }

@@ -417,11 +417,13 @@ impl ClusterClient {
         let nodes = self.nodes();
         let turned_away = |address: &String| nodes.get(address)?.turned_away.clone();
         let reasons: Option<Vec<TlsRejection>> = addresses.iter().map(turned_away).collect();
-        let (address, source) = (addresses.first()?.clone(), Box::new(reasons?.swap_remove(0)));
-        Some(match is_unknown {
-            true => ClientError::Lost { address, source },
-            false => ClientError::Unavailable { address, source },
-        })
+        let address = addresses.first()?.clone();
+        let source = Box::new(reasons?.swap_remove(0));
+        Some(if is_unknown {
+ClientError::Lost { address, source }
+} else {
+ClientError::Unavailable { address, source }
+})
     }
 
     /// Returns the destination for appends: the leader if it is known, or else any node, which may redirect or forward
@@ -507,7 +509,8 @@ impl ClusterClient {
     }
 
     fn breaker(&self, address: &str) -> Breaker {
-        let (options, clock) = (self.0.options.breaker, self.0.clock.clone());
+        let options = self.0.options.breaker;
+        let clock = self.0.clock.clone();
         let Some(BreakerListener(listener)) = self.0.options.told.clone() else {
             return Breaker::new(options, clock);
         };

@@ -37,7 +37,8 @@ impl ClusterClient {
         if let Some(count) = self.routes().partitions(topic) {
             return Ok(Some(count));
         }
-        let (since, mut failures) = (self.now(), 0_u32);
+        let since = self.now();
+        let mut failures = 0_u32;
         loop {
             let refreshed = self.try_refresh().await;
             let count = self.routes().partitions(topic);

@@ -64,7 +64,8 @@ impl Routes {
             return false;
         }
         let is_news = moved || route.leader != leader.node || route.term != leader.term;
-        (route.leader, route.term) = (leader.node, leader.term.max(route.term));
+        route.leader = leader.node;
+route.term = leader.term.max(route.term);
         is_news
     }
 

@@ -102,7 +102,8 @@ impl<R> Window<R> {
             pending.is_maybe_stored |= std::mem::take(&mut pending.is_open);
             pending.refusal = None;
         }
-        (self.sent, self.refused) = (0, 0);
+        self.sent = 0;
+self.refused = 0;
     }
 
     /// Returns the next batch to send on the current stream, and marks it as sent.
@@ -171,7 +172,9 @@ impl<R> Window<R> {
             }
         }
         self.producer = self.producer.map(|_| producer);
-        (self.next_sequence, self.sent, self.refused) = (0, 0, 0);
+        self.next_sequence = 0;
+self.sent = 0;
+self.refused = 0;
         for pending in kept {
             self.push(pending.batch, pending.records, pending.deadline, pending.reply);
         }
@@ -187,7 +190,9 @@ mod tests {
     use tonic::Code;
 
     fn refusal(definite: bool) -> Refusal {
-        let (message, retry_after, leader) = ("no".into(), None, None);
+        let message = "no".into();
+        let retry_after = None;
+        let leader = None;
         Refusal { code: Code::Unavailable, message, retry_after, definite, leader }
     }
 

@@ -83,8 +83,11 @@ struct WorkerQueueSource {
 impl ClusterClient {
     /// Creates a worker for a queue. By default it processes one message at a time, until it is dropped.
     pub fn worker(&self, namespace: impl Into<String>, queue: impl Into<String>) -> Worker {
-        let (cluster, namespace, queue) = (self.clone(), namespace.into(), queue.into());
-        let (concurrency, lease) = (1, Duration::from_secs(30));
+        let cluster = self.clone();
+        let namespace = namespace.into();
+        let queue = queue.into();
+        let concurrency = 1;
+        let lease = Duration::from_secs(30);
         let source = WorkerQueueSource { cluster, namespace, queue, concurrency, lease };
         Worker { source, stop: Box::pin(std::future::pending()) }
     }
@@ -163,7 +166,8 @@ impl Worker {
         let mut finder = NodeFinder::new(source.cluster.clone(), PATIENCE);
         // No request begins after the stop.
         while poll_fn(|context| Poll::Ready(stop.as_mut().poll(context).is_pending())).await {
-            let (busy, concurrency) = (working.len(), source.concurrency as usize);
+            let busy = working.len();
+            let concurrency = source.concurrency as usize;
             let mut asking = pin!(source.lease_next(&mut finder, busy));
             let messages = tokio::select! {
                 biased;
@@ -296,13 +300,16 @@ impl LeasedMessage {
             key,
             value: Some(value),
         });
-        let (id, attempt, verdict) = (self.id.clone(), self.attempt, Some(verdict));
+        let id = self.id.clone();
+        let attempt = self.attempt;
+        let verdict = Some(verdict);
         let request = pb::SettleRequest {
             messages: vec![pb::SettledMessage { id, attempt, verdict, produce, error }],
         };
         let wait = (self.lease / 4).max(SETTLE_WAIT_MIN);
         let settle = |client: Client| {
-            let (request, address) = (request.clone(), client.address().to_owned());
+            let request = request.clone();
+            let address = client.address().to_owned();
             let answer = async move { client.traced(&self.trace).queue().settle(request).await };
             async move {
                 let late = |_| Err(ClientError::Lost { address, source: "no answer".into() });

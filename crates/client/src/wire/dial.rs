@@ -79,9 +79,11 @@ async fn open_channel(
 ) -> Result<Channel, DialError> {
     let Some(tls) = tls else { return Ok(endpoint.connect().await?) };
     let origin: Uri = format!("https://{address}").parse()?;
-    let (tls, address) = (tls.clone(), address.to_owned());
+    let tls = tls.clone();
+    let address = address.to_owned();
     let connector = service_fn(move |_: Uri| {
-        let (tls, address) = (tls.clone(), address.clone());
+        let tls = tls.clone();
+        let address = address.clone();
         async move { connect_tls(&address, &tls).await.map(TokioIo::new) }
     });
     Ok(endpoint.origin(origin).connect_with_connector(connector).await?)

@@ -120,7 +120,8 @@ mod tests {
                     sender.write_all(&bytes(count)).await.unwrap();
                 });
                 let mut reader = ReadAhead::new(receiver);
-                let (mut read, mut piece) = (Vec::new(), vec![0; room]);
+                let mut read = Vec::new();
+                let mut piece = vec![0; room];
                 loop {
                     match reader.read(&mut piece).await.unwrap() {
                         0 => break,

@@ -120,7 +120,8 @@ impl AuditLogCopies {
                     let bytes = bytes.map(|bytes| bytes.0).unwrap_or_default();
                     String::from_utf8_lossy(&bytes).into_owned()
                 };
-                let (node, line) = (text(record.key), text(record.value));
+                let node = text(record.key);
+                let line = text(record.value);
                 if let Some(entry) = self.check_line(offset, &node, &line) {
                     each(AuditLineAuthor { label: node, restores: self.restores }, entry);
                 }
@@ -175,7 +176,8 @@ impl AuditLogCopies {
                 ),
             );
         } else if number != known.last() + 1 {
-            let (from, to) = (known.last() + 1, number - 1);
+            let from = known.last() + 1;
+            let to = number - 1;
             *known = NodeAuditChain { first: number, ..NodeAuditChain::default() };
             self.record_problem(node, format!("lines {from} to {to} were not copied"));
         } else if entry.previous != known.last_hash {
@@ -253,7 +255,9 @@ impl AuditLogCopies {
         }
         let mut text = String::new();
         for (node, _, lines) in self.chains() {
-            let (count, first, last) = (lines.marks.len(), lines.first, lines.last());
+            let count = lines.marks.len();
+            let first = lines.first;
+            let last = lines.last();
             // Writing to a `String` cannot fail.
             let _ = writeln!(
                 text,
@@ -352,7 +356,8 @@ mod tests {
     #[test]
     fn a_log_that_ends_before_its_copies_shows_and_one_that_is_ahead_of_them_is_right() {
         let mut chain = AuditHashChain::default();
-        let (copied, next) = (lines(&mut chain, 41, "a"), lines(&mut chain, 2, "a"));
+        let copied = lines(&mut chain, 41, "a");
+        let next = lines(&mut chain, 2, "a");
         let mut copies = AuditLogCopies::default();
         assert_eq!(take(&mut copies, &copied).len(), 41);
         assert_eq!(copies.compare(&own(&copied)).unwrap(), ("node 1".into(), 41));
@@ -366,7 +371,8 @@ mod tests {
     fn a_log_that_went_on_from_before_what_was_copied_is_one_fault_and_its_lines_are_shown() {
         let mut before = AuditHashChain::default();
         let kept = lines(&mut before, 20, "a");
-        let (gone, anew) = (lines(&mut before.clone(), 21, "a"), lines(&mut before, 30, "b"));
+        let gone = lines(&mut before.clone(), 21, "a");
+        let anew = lines(&mut before, 30, "b");
         let mut copies = AuditLogCopies::default();
         take(&mut copies, &[&kept[..], &gone[..]].concat());
         assert_eq!(take(&mut copies, &anew), (21..=50).collect::<Vec<_>>());

@@ -123,7 +123,8 @@ pub fn run(args: AuditArgs) -> Result<(), Failure> {
             // Read the number of the last copied line before the log itself, because a running node writes a line
             // before it copies it.
             let copied = audit::last_copied_line(&place.directory()?);
-            let (mut first, mut count) = (None, 0u64);
+            let mut first = None;
+            let mut count = 0u64;
             let AuditHashChain { number: last, .. } = place.read(|entry| {
                 first.get_or_insert(entry.number);
                 count += 1;

@@ -111,7 +111,8 @@ pub fn text(json: &str, messages_max: usize) -> Result<String, serde_json::Error
     }
     for RecordedActor { path, messages, .. } in &report.recorders {
         let shown = &messages[messages.len().saturating_sub(messages_max)..];
-        let (count, all) = (shown.len(), messages.len());
+        let count = shown.len();
+        let all = messages.len();
         writeln!(
             text,
             "\nmessages of {path}: the last {count} of {all}\n{}",

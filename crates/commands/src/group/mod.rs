@@ -323,7 +323,8 @@ async fn resolve_reset_offset(
             before.saturating_add_signed(count)
         }
     };
-    let (start, end) = (offset_of(Position::Start).await?, offset_of(Position::End).await?);
+    let start = offset_of(Position::Start).await?;
+    let end = offset_of(Position::End).await?;
     Ok(Offset(wanted.clamp(start.0, end.0.max(start.0))))
 }
 
@@ -386,7 +387,8 @@ fn as_text(group: &GroupDescription, names: &NodeNameMap) -> String {
     }
     for found in &group.findings {
         let since = found.since_ms.map(|ms| format!(" for {}", time_ms(Some(ms))));
-        let (kind, since) = (one_line(&found.kind), since.unwrap_or_default());
+        let kind = one_line(&found.kind);
+        let since = since.unwrap_or_default();
         writeln!(text, "{kind}{since}: {}", one_line(&found.sentence)).expect("a string");
     }
     if group.group_type == "share" {

@@ -145,7 +145,8 @@ mod tests {
         let long: Vec<Value> =
             (0..300).map(|n| format!("{n:0>width$}", width = n * 5).into()).collect();
         let whole = json!({"name": "g", "long": long, "short": [1, 2, 3]});
-        let (mut joined, mut skip) = (json!({"name": "g", "long": [], "short": []}), Some(0));
+        let mut joined = json!({"name": "g", "long": [], "short": []});
+        let mut skip = Some(0);
         while let Some(from) = skip {
             let mut page = answer(whole.clone());
             skip = page.page(from);

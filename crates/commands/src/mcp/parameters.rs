@@ -120,7 +120,8 @@ fn is_empty(value: &Value) -> bool {
 
 /// Returns the JSON Schema of a tool's arguments.
 pub fn schema(parameters: &[Parameter]) -> Value {
-    let (mut properties, mut required) = (Map::new(), Vec::new());
+    let mut properties = Map::new();
+    let mut required = Vec::new();
     for parameter in parameters {
         let mut schema = parameter.kind.schema();
         schema["description"] = parameter.description.into();

@@ -65,7 +65,8 @@ impl Session {
                 {
                     self.needs_ids = version < ERRORS_WITHOUT_ID_SINCE;
                 }
-                let (server, answered) = (Arc::clone(&self.server), Some(id.clone()));
+                let server = Arc::clone(&self.server);
+                let answered = Some(id.clone());
                 let task =
                     tokio::spawn(
                         async move { reply(answered, server.handle_request(&method, params).await) },

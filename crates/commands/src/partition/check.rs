@@ -74,8 +74,8 @@ async fn check(args: &PartitionCheckArgs, progress: &Progress) -> Result<(Replic
     let mut looks = 0;
     while all.replicas.iter().any(is_running) {
         let sum = |of: fn(&ReplicaCheck) -> u64| all.replicas.iter().map(of).sum();
-        let (count, left) =
-            (all.replicas.len(), all.replicas.iter().filter(|it| is_running(it)).count());
+        let count = all.replicas.len();
+        let left = all.replicas.iter().filter(|it| is_running(it)).count();
         let message = format!("{} of {count} replicas done", count - left);
         progress.show(sum(|one| one.checked_bytes), sum(|one| one.size_bytes), message);
         crate::support::admin::pause_after(&mut looks).await;

@@ -61,8 +61,8 @@ impl ReplicaCheckClient {
     ) -> Result<Self, Failure> {
         about.cluster.read_password()?;
         let cluster = with_admin_timeout(about.cluster.connect(None)).await?;
-        let ((topic, partition), node) =
-            (place.cloned().unwrap_or_default(), node.cloned().unwrap_or_default());
+        let (topic, partition) = place.cloned().unwrap_or_default();
+        let node = node.cloned().unwrap_or_default();
         Ok(Self { cluster, request: CheckReplicasRequest { topic, partition, node, start: false } })
     }
 

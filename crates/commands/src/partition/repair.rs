@@ -93,10 +93,11 @@ pub(super) fn run(args: &PartitionRepairArgs) -> Result<(), Failure> {
 
 fn as_text(report: &Report, names: &NodeNameMap) -> String {
     let line = |one: &RepairedReplica| format!("{} on {} was replaced\n", one.name, names.full(one.node));
-    match report.repaired.is_empty() {
-        true => "no damage is known; `duramen partition check` reads the files now\n".into(),
-        false => report.repaired.iter().map(line).collect(),
-    }
+    if report.repaired.is_empty() {
+"no damage is known; `duramen partition check` reads the files now\n".into()
+} else {
+report.repaired.iter().map(line).collect()
+}
 }
 
 impl RepairTracker {
@@ -104,8 +105,11 @@ impl RepairTracker {
         let replicas =
             ReplicaCheckClient::connect(&args.about, args.place.as_ref(), args.node.as_ref()).await?;
         self.names = NodeNameMap::of(&replicas.cluster);
-        let (mut all, clock) = (replicas.fetch_checks(false).await?, SystemClock::new());
-        let (mut looks, mut before, mut since) = (0, Vec::new(), clock.monotonic());
+        let mut all = replicas.fetch_checks(false).await?;
+        let clock = SystemClock::new();
+        let mut looks = 0;
+        let mut before = Vec::new();
+        let mut since = clock.monotonic();
         loop {
             let mut trouble = None;
             for partition in all.replicas.chunk_by(|a, b| a.group == b.group) {
@@ -118,7 +122,8 @@ impl RepairTracker {
             }
             let now = self.show(&all, progress);
             if now != before {
-                (before, since) = (now, clock.monotonic());
+                before = now;
+since = clock.monotonic();
             }
             loop {
                 if clock.monotonic().saturating_sub(since) > args.patience {
@@ -142,7 +147,8 @@ impl RepairTracker {
         partition: &[ReplicaCheck],
         node: u32,
     ) -> Result<(), Failure> {
-        let (group, name) = (partition[0].group, &partition[0].name);
+        let group = partition[0].group;
+        let name = &partition[0].name;
         let goal = partition.iter().map(|one| one.high_watermark).max().unwrap_or(0);
         if self.seen.insert(group) && is_changing(partition, goal) {
             self.pending.insert(group, PendingPartitionRepair { goal, replaced: None });
@@ -217,7 +223,9 @@ impl RepairTracker {
 
     /// Updates the progress display, and returns values that change whenever a repair makes progress.
     fn show(&self, all: &ReplicaChecks, progress: &Progress) -> Vec<(u32, String, u64)> {
-        let (mut done, mut total, mut marks) = (0, 0, Vec::new());
+        let mut done = 0;
+        let mut total = 0;
+        let mut marks = Vec::new();
         for partition in all.replicas.chunk_by(|a, b| a.group == b.group) {
             let Some(pending) = self.pending.get(&partition[0].group) else { continue };
             let size = |one: &ReplicaCheck| one.size_bytes;
@@ -232,7 +240,8 @@ impl RepairTracker {
                 marks.push((one.incarnation, one.state.clone(), mark));
             }
         }
-        let (repaired, pending) = (self.report.repaired.len(), self.pending.len());
+        let repaired = self.report.repaired.len();
+        let pending = self.pending.len();
         progress.show(done, total, format!("{repaired} replicas replaced, {pending} under way"));
         marks
     }

@@ -132,7 +132,9 @@ pub fn append_details(text: &mut String, places: &[Place]) {
         }
         listed.push((&place.path, &place.reason));
         let since = place.since_ms.map(|ms| format!(" since {}", rfc3339(Timestamp(ms))));
-        let (path, state, reason) = (&place.path, &place.state, one_line(&place.reason));
+        let path = &place.path;
+        let state = &place.state;
+        let reason = one_line(&place.reason);
         let since = since.unwrap_or_default();
         write!(text, "\n{path}: {state}{since}: {reason}\n").expect("a string accepts any text");
     }
@@ -145,7 +147,8 @@ pub fn append_details(text: &mut String, places: &[Place]) {
             write!(text, "\n{}: last exit: {}\n", place.path, one_line(exit)).expect("text");
         }
         if let Some(ms) = place.again_in_ms {
-            let (path, wait) = (&place.path, time(ms.saturating_mul(1_000_000)));
+            let path = &place.path;
+            let wait = time(ms.saturating_mul(1_000_000));
             write!(text, "\n{path}: restarts in {wait}\n").expect("a string accepts any text");
         }
     }

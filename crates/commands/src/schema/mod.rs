@@ -148,8 +148,8 @@ pub fn run(args: SchemaArgs) -> Result<(), Failure> {
         SchemaCommand::List { deleted, about } => list(deleted, &about),
         SchemaCommand::Show(args) => show(&args),
         SchemaCommand::Add { subject, file, about } => {
-            let (target, schema) =
-                (format!("/subjects/{}/versions", escaped(&subject)), json!(file.read()?));
+            let target = format!("/subjects/{}/versions", escaped(&subject));
+            let schema = json!(file.read()?);
             let mut added: Value = about.registry()?.send_or_fail(Method::POST, &target, &schema)?;
             added["subject"] = subject.as_str().into();
             about.shape.print(&added, |it| {
@@ -246,8 +246,10 @@ fn show(SchemaShowArgs { subject, version, id, raw, about }: &SchemaShowArgs) ->
 
 /// Indents JSON text without parsing it, because parsing and printing would reorder its keys.
 fn indented(json: &str) -> String {
-    let (mut text, mut depth, mut is_quoted, mut is_escaped) =
-        (String::new(), 0_usize, false, false);
+    let mut text = String::new();
+    let mut depth = 0_usize;
+    let mut is_quoted = false;
+    let mut is_escaped = false;
     for c in json.chars() {
         if !is_quoted && c.is_whitespace() {
             continue;

@@ -363,7 +363,9 @@ mod tests {
     fn an_unknown_outcome_is_not_called_a_refusal() {
         let codes = [Code::Unknown, Code::Unavailable, Code::ResourceExhausted];
         for (code, is_refused) in codes.into_iter().zip([false, false, true]) {
-            let (message, retry_after, leader) = ("no".into(), None, None);
+            let message = "no".into();
+            let retry_after = None;
+            let leader = None;
             let refusal = Refusal { code, message, retry_after, definite: false, leader };
             for text in [refusal.to_string(), format!("{:?}", rejection_to_failure(&refusal))] {
                 assert_eq!(text.contains("refused"), is_refused, "{text}");
@@ -381,8 +383,11 @@ mod tests {
                 object: "log".into(),
                 reason: reason.map(Into::into),
             };
-            let (code, message) = (Code::PermissionDenied, denied.to_string());
-            let (retry_after, definite, leader) = (None, true, None);
+            let code = Code::PermissionDenied;
+            let message = denied.to_string();
+            let retry_after = None;
+            let definite = true;
+            let leader = None;
             let refused = Refusal { code, message, retry_after, definite, leader };
             Failure::from(ClientError::Refused(refused)).advice
         };
@@ -394,7 +399,10 @@ mod tests {
     fn a_client_that_sent_a_token_is_not_advised_to_send_one() {
         use duramen_metadata::access::TokenError;
         let advice = |message: String| {
-            let (code, retry_after, definite, leader) = (Code::Unauthenticated, None, true, None);
+            let code = Code::Unauthenticated;
+            let retry_after = None;
+            let definite = true;
+            let leader = None;
             let refused = Refusal { code, message, retry_after, definite, leader };
             Failure::from(ClientError::Refused(refused)).advice.unwrap()
         };
@@ -422,8 +430,11 @@ mod tests {
     #[test]
     fn the_advice_for_an_unknown_topic_says_how_to_create_it() {
         let of = |message: &str| {
-            let (code, message) = (Code::NotFound, message.to_owned());
-            let (retry_after, definite, leader) = (None, true, None);
+            let code = Code::NotFound;
+            let message = message.to_owned();
+            let retry_after = None;
+            let definite = true;
+            let leader = None;
             let refused = Refusal { code, message, retry_after, definite, leader };
             Failure::from(ClientError::Refused(refused)).advice.unwrap()
         };

@@ -32,10 +32,11 @@ pub async fn connect(node: &NodeAddress) -> Result<Observer, Failure> {
 /// port.
 pub async fn diagnose_client_error(node: &NodeAddress, error: ClientError) -> Failure {
     let is_lost = matches!(error, ClientError::Lost { .. }) && error.turned_away().is_none();
-    match is_lost {
-        true => misdirected::http_port(&[node.address()]).await.unwrap_or_else(|| observe_failure(error)),
-        false => observe_failure(error),
-    }
+    if is_lost {
+misdirected::http_port(&[node.address()]).await.unwrap_or_else(|| observe_failure(error))
+} else {
+observe_failure(error)
+}
 }
 
 /// Returns whether the request was denied by the access policy, rather than because of the address it came from.

@@ -196,7 +196,8 @@ impl TokenArgs {
             let (name, password) = self.name_and_password(password::prompt_for_password)?;
             return sign_in(&name, &password);
         }
-        let (mut token, mut file) = (self.token.clone(), self.token_file.clone());
+        let mut token = self.token.clone();
+        let mut file = self.token_file.clone();
         if token.is_none() && file.is_none() {
             token = variable("DURAMEN_TOKEN").map(|token| token.to_string_lossy().into_owned());
             file = variable_path("DURAMEN_TOKEN_FILE")?;

@@ -43,7 +43,8 @@ impl MergedTapWriter {
         if args.sequence {
             stdout::check_write(output.write_all(b"sequenceDiagram\n"))?;
             for node in members.numbers() {
-                let (label, name) = (NodeId(node).label(), members.full(node));
+                let label = NodeId(node).label();
+                let name = members.full(node);
                 stdout::check_write(writeln!(output, "    participant {label} as {}", one_line(&name)))?;
             }
         }
@@ -227,8 +228,8 @@ pub fn from_logs(args: &TapArgs) -> Result<(), Failure> {
         logs.push(Some(BufReader::new(file).lines()));
     }
     let names = args.from_log.iter().map(|path| stem(path)).collect();
-    let (mut page, mut merge) =
-        (MergedTapWriter::open(args, names, &NodeNameMap::default())?, TapMerger::new(logs.len()));
+    let mut page = MergedTapWriter::open(args, names, &NodeNameMap::default())?;
+    let mut merge = TapMerger::new(logs.len());
     let wanted = |envelope: &Envelope| {
         pattern.covers(&envelope.path)
             && (args.messages.is_empty() || args.messages.contains(&envelope.message))

@@ -129,7 +129,8 @@ mod tests {
     }
 
     fn received(id: u64, time_ms: i64, shown: &str) -> Envelope {
-        let (message, shown) = (RECEIVED.into(), shown.into());
+        let message = RECEIVED.into();
+        let shown = shown.into();
         Envelope { id, time_ms, message, shown, ..Envelope::default() }
     }
 
@@ -183,7 +184,8 @@ mod tests {
         let ids = |merge: &mut TapMerger, now| -> Vec<u64> {
             std::iter::from_fn(|| merge.next(now)).map(|(_, envelope)| envelope.id).collect()
         };
-        let (mut merge, late) = (TapMerger::new(2), HOLD_BACK * 4);
+        let mut merge = TapMerger::new(2);
+        let late = HOLD_BACK * 4;
         for envelope in [sent(1, 10, VOTE), received(2, 13, ANSWER), received(3, 14, ANSWER)] {
             merge.push(0, envelope, Duration::ZERO);
         }

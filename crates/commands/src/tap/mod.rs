@@ -99,7 +99,8 @@ pub fn run(args: &TapArgs) -> Result<(), Failure> {
     };
     if args.sequence {
         // A diagram needs the fast messages of a slow request too.
-        (request.slower_than_us, request.queue_len) = (0, SEQUENCE_QUEUE);
+        request.slower_than_us = 0;
+request.queue_len = SEQUENCE_QUEUE;
     }
     let addresses = addresses(&args.addr);
     let [address] = &addresses[..] else { return many::tap(args, &addresses, &request) };

@@ -166,7 +166,8 @@ impl SequenceDiagramBuilder {
 
 /// Returns whether the response was sent while this message was being handled.
 fn sent_reply(envelope: &Envelope, answer: &Envelope) -> bool {
-    let (at, taken) = (replied_at(answer), handler_started_at(envelope));
+    let at = replied_at(answer);
+    let taken = handler_started_at(envelope);
     envelope.id >= answer.id
         && envelope.path == answer.path
         && taken <= at
@@ -197,9 +198,11 @@ fn render(request: &Envelope, answer: &Envelope, chain: &[&Envelope], together: 
         writeln!(text, "    participant {name} as {path}").expect("a string accepts any text");
     }
     let mut arrow = |step: &Envelope| {
-        let (from, to) = (actors.short_name(&step.sender), actors.short_name(&step.path));
+        let from = actors.short_name(&step.sender);
+        let to = actors.short_name(&step.path);
         let after = step.sent_ns.saturating_sub(request.sent_ns);
-        let (waited, took) = (time(step.waited_ns), time(step.handled_ns));
+        let waited = time(step.waited_ns);
+        let took = time(step.handled_ns);
         let load = format_payload_size(step);
         // A later request may have triggered the flush.
         let is_another = step.id != request.id && step.message == request.message;
@@ -215,7 +218,8 @@ fn render(request: &Envelope, answer: &Envelope, chain: &[&Envelope], together: 
     };
     arrow(request);
     chain.iter().for_each(|step| arrow(step));
-    let (from, to) = (actors.short_name(&request.path), actors.short_name(&request.sender));
+    let from = actors.short_name(&request.path);
+    let to = actors.short_name(&request.sender);
     let word = answer.answer.as_deref().unwrap_or("answered");
     let after = time(answer.answered_after_ns.unwrap_or_default());
     writeln!(text, "    {from}-->>{to}: {word} after {after}").expect("a string accepts any text");
@@ -295,7 +299,8 @@ mod tests {
 
     /// Returns `pump` and the messages that follow from it.
     fn flush_from(pump: Envelope) -> Vec<Envelope> {
-        let (id, at) = (pump.id, pump.sent_ns / 1000);
+        let id = pump.id;
+        let at = pump.sent_ns / 1000;
         vec![
             pump,
             envelope(id + 1, id, RAFT, LOG, "Append", at + 3),

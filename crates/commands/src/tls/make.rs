@@ -207,14 +207,16 @@ fn named<'a>(files: &'a [(&PathBuf, Vec<u8>)]) -> Vec<(&'a Path, &'a [u8])> {
 
 /// Loads the CA in a directory, and returns it together with the bytes of its certificate.
 fn authority(dir: &Path) -> Result<(Vec<u8>, Authority), Failure> {
-    let (cert, key) = (dir.join("ca.pem"), dir.join("ca-key.pem"));
+    let cert = dir.join("ca.pem");
+    let key = dir.join("ca-key.pem");
     let open = |file: &PathBuf| {
         read(file).map_err(|source| {
             Failure::from(TlsError::Read { file: file.clone(), source })
                 .advice("create a CA with `duramen tls init`, or give its directory with --dir")
         })
     };
-    let (ca, key_pem) = (open(&cert)?, open(&key)?);
+    let ca = open(&cert)?;
+    let key_pem = open(&key)?;
     let authority = Authority::read((&cert, &ca), (&key, &key_pem))?;
     Ok((ca, authority))
 }

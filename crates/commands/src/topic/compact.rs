@@ -68,7 +68,9 @@ async fn compact(args: &TopicCompactArgs, progress: &Progress) -> Result<(TopicC
         _ => admin_failure(error),
     };
     let first = with_admin_timeout(async { admin.compact_topic(request).await.map_err(refused) }).await?;
-    let (mut state, mut looks, mut noted) = (first.clone(), 0, BTreeSet::new());
+    let mut state = first.clone();
+    let mut looks = 0;
+    let mut noted = BTreeSet::new();
     loop {
         let all = state.replicas.iter().filter_map(|replica| replica.compaction.as_ref());
         let busy: Vec<_> = all.filter(|one| one.requested).collect();

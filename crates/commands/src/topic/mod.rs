@@ -227,7 +227,8 @@ struct TopicDescribeOutput {
 fn describe(TopicDescribeArgs { name, about }: TopicDescribeArgs) -> Result<(), Failure> {
     let (described, names) = about.request_blocking_with_names(async |admin| {
         let topic = admin.describe_topic(DescribeTopicRequest { name: name.clone() }).await?;
-        let (settings, mut compaction) = (settings_of(&topic), None);
+        let settings = settings_of(&topic);
+        let mut compaction = None;
         if settings.asks_compaction() || settings.record_bytes().is_some() {
             match admin.describe_compaction(DescribeCompactionRequest { name }).await {
                 Ok(known) => compaction = Some(known),
@@ -258,7 +259,8 @@ pub(crate) fn check_has_leaders(made: &TopicDescription) -> Result<(), Failure> 
     if count == 0 {
         return Ok(());
     }
-    let (name, all) = (&made.name, made.partitions.len());
+    let name = &made.name;
+    let all = made.partitions.len();
     let text =
         format!("topic {name} was created, but {count} of its {all} partitions have no leader");
     Err(Failure::new(FailureClass::Temporary, text).advice(format!(
@@ -324,7 +326,8 @@ fn would_end_compact(about: &ClusterCommonArgs, name: &str, changes: &[(String, 
 
 /// Returns a note on when a new size limit will free disk space, and how to free it sooner.
 fn space_note(topic: &TopicDescription, key: &str) -> Option<String> {
-    let (name, settings) = (&topic.name, settings_of(topic));
+    let name = &topic.name;
+    let settings = settings_of(topic);
     let value = settings.0.get(key)?;
     if cluster::UNLIMITED.iter().any(|(_, unlimited)| unlimited == value) {
         return None;
@@ -351,7 +354,8 @@ fn space_note(topic: &TopicDescription, key: &str) -> Option<String> {
 /// Returns a note for a topic that Kafka clients see as `compact` although it is not compacted, since the user's intent
 /// is unknown.
 pub(crate) fn compact_note(topic: &TopicDescription) -> Option<String> {
-    let (name, settings) = (&topic.name, settings_of(topic));
+    let name = &topic.name;
+    let settings = settings_of(topic);
     settings.only_reports_compact().then(|| {
         let cleanup = settings.compacting_cleanup();
         let keeps =

@@ -157,7 +157,8 @@ impl BenchCase {
                 })
                 .into(),
             Mode::Connect => {
-                let (crowd, every) = (connects::CROWD, connects::CROWD_EVERY);
+                let crowd = connects::CROWD;
+                let every = connects::CROWD_EVERY;
                 let beside = format!("p1-sync beside {crowd} greetings each {every:?}");
                 let visits = BenchLoadKind::Visits { at_once: 8 };
                 vec![case("connect, 8 at a time".into(), visits), case(beside, BenchLoadKind::Beside)]

@@ -96,7 +96,8 @@ pub async fn run_with_secured_nodes(
     guarded: &SecuredBenchNodes,
     turn: usize,
 ) -> Result<BenchRunResult, BenchError> {
-    let (mut run_plain, mut behind) = (None, Vec::new());
+    let mut run_plain = None;
+    let mut behind = Vec::new();
     let places = guarded.nodes.len() + 1;
     for step in 0..places {
         match (turn + step) % places {
@@ -162,7 +163,8 @@ struct Counters {
 
 impl Counters {
     async fn of(node: &BenchServer, topic: &str) -> Result<Self, BenchError> {
-        let (cpu_seconds, disk_syncs) = (node.cpu_seconds(), node.disk_syncs());
+        let cpu_seconds = node.cpu_seconds();
+        let disk_syncs = node.disk_syncs();
         let partitions = node.partitions(topic).await?;
         let sum = |of: fn(&pb::Partition) -> u64| partitions.iter().map(of).sum();
         Ok(Self {
@@ -213,7 +215,8 @@ async fn produce(
     route: &BenchTopicRoute,
     producers: Vec<LogGrpc>,
 ) -> Result<LoadSample, BenchError> {
-    let (bytes, reach) = (case.record_bytes, &route.nodes[0]);
+    let bytes = case.record_bytes;
+    let reach = &route.nodes[0];
     match case.load {
         BenchLoadKind::Steady(load) => steady::run(route, load, bytes, plan.window).await,
         BenchLoadKind::LockStep { connections, unary } if case.partitions > 1 => {

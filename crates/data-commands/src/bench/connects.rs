@@ -36,9 +36,11 @@ pub async fn measure_reconnects(
     let stop = window.warmup + window.measured;
     let mut visitors = JoinSet::new();
     for _ in 0..at_once {
-        let (reach, clock) = (reach.clone(), clock.clone());
+        let reach = reach.clone();
+        let clock = clock.clone();
         visitors.spawn(async move {
-            let (mut sample, mut now) = (LoadSample::empty(), clock.monotonic());
+            let mut sample = LoadSample::empty();
+            let mut now = clock.monotonic();
             while now < stop {
                 let began = now;
                 connect_and_request(&reach).await?;
@@ -93,9 +95,12 @@ pub async fn measure_during_connect_bursts(
 ) -> Result<LoadSample, BenchError> {
     let greeting = capture_handshake(reach).await?;
     let producer = load::connect_producers(reach, 1).await?;
-    let (is_over, came) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
+    let is_over = Arc::new(AtomicBool::new(false));
+    let came = Arc::new(AtomicU64::new(0));
     let crowds = {
-        let (addr, is_over, came) = (reach.addr.clone(), Arc::clone(&is_over), Arc::clone(&came));
+        let addr = reach.addr.clone();
+        let is_over = Arc::clone(&is_over);
+        let came = Arc::clone(&came);
         std::thread::Builder::new()
             .name("crowds".into())
             .spawn(move || run_connect_bursts(&addr, greeting.into(), &is_over, &came))
@@ -124,7 +129,8 @@ fn run_connect_bursts(
             next.tick().await;
             let mut crowd = JoinSet::new();
             for _ in 0..CROWD {
-                let (addr, greeting) = (addr.to_owned(), greeting.clone());
+                let addr = addr.to_owned();
+                let greeting = greeting.clone();
                 crowd.spawn(async move { replay_handshake(&addr, &greeting).await });
             }
             while let Some(greeted) = crowd.join_next().await {

@@ -54,7 +54,8 @@ pub fn measure(
     let clock = SystemClock::new();
     let mut latency = load::histogram();
     let mut file = prepare(directory, place, file_bytes).map_err(failed())?;
-    let (mut position, mut spent) = (0, Duration::ZERO);
+    let mut position = 0;
+    let mut spent = Duration::ZERO;
     while spent < time {
         if position + bytes as u64 > file_bytes {
             position = 0;

@@ -59,7 +59,8 @@ impl Log for EchoLogService {
         let batches = Bytes::from(vec![7; request.max_bytes as usize]);
         let message = move |at: u64| {
             let batches = batches.clone();
-            let (base_offset, next_offset) = (at, at + 1);
+            let base_offset = at;
+            let next_offset = at + 1;
             Ok(pb::FetchResponse { base_offset, next_offset, batches, ..Default::default() })
         };
         Ok(Response::new(Box::pin(tokio_stream::iter((0..messages).map(message)))))

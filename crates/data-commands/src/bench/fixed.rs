@@ -52,7 +52,8 @@ const FIGURES: [&str; 5] = [
 
 /// Runs the benchmark and prints the results.
 pub async fn run(args: FixedArgs) -> Result<(), BenchError> {
-    let (ordinary, fixed) = (measure(&args, false).await?, measure(&args, true).await?);
+    let ordinary = measure(&args, false).await?;
+    let fixed = measure(&args, true).await?;
     let rows = FIGURES.into_iter().zip(ordinary.into_iter().zip(fixed));
     if args.json {
         let row = |(name, (a, b)): (&str, _)| (name.into(), json!({"ordinary": a, "fixed": b}));
@@ -137,8 +138,9 @@ async fn read_at_random(
     reads: u32,
     before: &dyn Fn() -> Result<(), BenchError>,
 ) -> Result<f64, BenchError> {
-    let (clock, mut chance, mut times) =
-        (SystemClock::new(), chance_of_machine(), load::histogram());
+    let clock = SystemClock::new();
+    let mut chance = chance_of_machine();
+    let mut times = load::histogram();
     for _ in 0..reads {
         let offset = chance.next_u64() % records;
         let request = pb::FetchRequest {

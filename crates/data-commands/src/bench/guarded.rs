@@ -90,8 +90,8 @@ impl BenchCredentials {
         let node = CertificateOwner::Node { name: NODE.into(), hosts, also_client: false };
         let client = CertificateOwner::Client { name: CLIENT.into() };
         let made = Authority::new("duramen bench", now, DAYS).and_then(|(authority, ca)| {
-            let (node, client) =
-                (authority.issue(&node, now, DAYS)?, authority.issue(&client, now, DAYS)?);
+            let node = authority.issue(&node, now, DAYS)?;
+            let client = authority.issue(&client, now, DAYS)?;
             Ok([("ca", ca), ("node", node), ("client", client)])
         });
         for (stem, issued) in made.map_err(|error| odd(error.to_string()))? {
@@ -161,7 +161,8 @@ fn policy() -> Policy {
         }
     }
     for at in policy.rules.len() + policy.members.len()..RULES_MAX {
-        let (subject, object) = (format!("alone-{at:03}"), format!("own-{at:03}-*"));
+        let subject = format!("alone-{at:03}");
+        let object = format!("own-{at:03}-*");
         policy.rules.insert(rule(subject, object, "*", Effect::Allow));
     }
     policy

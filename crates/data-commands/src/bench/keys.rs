@@ -122,7 +122,8 @@ fn settings_of(pairs: &[(&str, &str)]) -> Option<pb::TopicSettings> {
 }
 
 async fn fill(client: &mut Client, keys: u64) -> Result<(), BenchError> {
-    let (mut builder, mut batches) = (BatchBuilder::new(), Vec::new());
+    let mut builder = BatchBuilder::new();
+    let mut batches = Vec::new();
     let template =
         Record::of_value(load::value(VALUE_BYTES), Timestamp(SystemClock::new().wall().0));
     for number in 0..keys {
@@ -150,7 +151,9 @@ fn put(key: Bytes, condition: Option<pb::put_key_request::Condition>) -> pb::Put
 /// Appends until the key index is built, which is when a conditional write can first be evaluated. Returns the seconds
 /// that took, the number of appends stored meanwhile, and the slowest append in milliseconds.
 async fn append_until_indexed(client: &Client) -> Result<[f64; 3], BenchError> {
-    let (clock, mut appends, mut slowest) = (SystemClock::new(), 0.0, Duration::ZERO);
+    let clock = SystemClock::new();
+    let mut appends = 0.0;
+    let mut slowest = Duration::ZERO;
     let began = clock.monotonic();
     // Conditional writes are rejected until the replica has the setting.
     let stored = async |request: pb::PutKeyRequest| match client.keys().put_key(request).await {
@@ -170,7 +173,8 @@ async fn append_until_indexed(client: &Client) -> Result<[f64; 3], BenchError> {
         loop {
             let sent = clock.monotonic();
             if stored(put("beside".into(), None)).await? {
-                (appends, slowest) = (appends + 1.0, slowest.max(clock.monotonic() - sent));
+                appends = appends + 1.0;
+slowest = slowest.max(clock.monotonic() - sent);
             }
         }
     };
@@ -180,8 +184,9 @@ async fn append_until_indexed(client: &Client) -> Result<[f64; 3], BenchError> {
 
 /// Returns the median and the 99th percentile of the read latency, in microseconds.
 async fn read_at_random(client: &Client, keys: u64) -> Result<[f64; 2], BenchError> {
-    let (clock, mut chance, mut times) =
-        (SystemClock::new(), chance_of_machine(), load::histogram());
+    let clock = SystemClock::new();
+    let mut chance = chance_of_machine();
+    let mut times = load::histogram();
     for _ in 0..READS {
         let number = chance.below(keys);
         let request = pb::GetKeysRequest {
@@ -206,8 +211,9 @@ async fn write_conditionally(target: &BenchServer) -> Result<f64, BenchError> {
     let began = clock.monotonic();
     let writer = async |number: u32| {
         let mut keys = Client::connect(&target.reach.addr, ClientOptions::default()).await?.keys();
-        let (key, mut condition, mut writes) =
-            (Bytes::from(format!("writer-{number}")), IfAbsent(true), 0.0);
+        let key = Bytes::from(format!("writer-{number}"));
+        let mut condition = IfAbsent(true);
+        let mut writes = 0.0;
         while clock.monotonic() - began < WRITE_TIME {
             let answer = keys.put_key(put(key.clone(), Some(condition))).await?;
             if !answer.stored {
@@ -215,7 +221,8 @@ async fn write_conditionally(target: &BenchServer) -> Result<f64, BenchError> {
                     what: "a key that nobody else writes has changed".into(),
                 });
             }
-            (condition, writes) = (IfVersion(answer.version), writes + 1.0);
+            condition = IfVersion(answer.version);
+writes = writes + 1.0;
         }
         Ok(writes)
     };

@@ -140,10 +140,11 @@ pub async fn lock_step(
     let producers = clients.into_iter().map(|client| {
         let clock = clock.clone();
         tokio::spawn(async move {
-            match unary {
-                true => lock_step_unary(client, record_bytes, window, clock).await,
-                false => lock_step_stream(client, record_bytes, window, clock).await,
-            }
+            if unary {
+lock_step_unary(client, record_bytes, window, clock).await
+} else {
+lock_step_stream(client, record_bytes, window, clock).await
+}
         })
     });
     let producers: Vec<_> = producers.collect();
@@ -164,7 +165,8 @@ async fn lock_step_stream(
     let request = one_record(record_bytes);
     let (sender, receiver) = mpsc::channel(1);
     let mut acks = client.produce(ReceiverStream::new(receiver)).await?.into_inner();
-    let (mut sample, stop) = (LoadSample::empty(), window.warmup + window.measured);
+    let mut sample = LoadSample::empty();
+    let stop = window.warmup + window.measured;
     let mut now = clock.monotonic();
     while now < stop {
         let began = now;
@@ -184,7 +186,8 @@ async fn lock_step_unary(
     clock: SystemClock,
 ) -> Result<LoadSample, BenchError> {
     let request = one_record(record_bytes);
-    let (mut sample, stop) = (LoadSample::empty(), window.warmup + window.measured);
+    let mut sample = LoadSample::empty();
+    let stop = window.warmup + window.measured;
     let mut now = clock.monotonic();
     while now < stop {
         let began = now;
@@ -222,9 +225,12 @@ pub async fn pipe(
         ProducerStopCondition::Time(window) => (window.warmup, window.warmup + window.measured, u64::MAX),
         ProducerStopCondition::Batches(count) => (Duration::ZERO, Duration::MAX, count),
     };
-    let (mut sample, mut sent) = (LoadSample::empty(), std::collections::VecDeque::new());
-    let (mut begun, mut now) = (0, clock.monotonic());
-    let (mut first, mut last) = (None, now);
+    let mut sample = LoadSample::empty();
+    let mut sent = std::collections::VecDeque::new();
+    let mut begun = 0;
+    let mut now = clock.monotonic();
+    let mut first = None;
+    let mut last = now;
     loop {
         while sent.len() < outstanding && now < stop && begun < batches_max {
             let _ = sender.send(request.clone()).await;
@@ -284,7 +290,8 @@ pub async fn tail(
     let (sender, receiver) = mpsc::channel(1);
     let mut acks = producer.produce(ReceiverStream::new(receiver)).await?.into_inner();
     let request = one_record(record_bytes);
-    let (mut sample, stop) = (LoadSample::empty(), window.warmup + window.measured);
+    let mut sample = LoadSample::empty();
+    let stop = window.warmup + window.measured;
     let clock = SystemClock::new();
     let mut now = clock.monotonic();
     while now < stop {

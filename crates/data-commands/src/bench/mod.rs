@@ -259,18 +259,20 @@ async fn run_loads(loads: BenchLoadArgs, reached: ClientOptions) -> Result<(), B
         }
         None => BenchServer::start(&loads.dir, &loads.durability).await?,
     };
-    let echo = match loads.baseline {
-        true => Some(BenchServer::start_echo().await?),
-        false => None,
-    };
+    let echo = if loads.baseline {
+Some(BenchServer::start_echo().await?)
+} else {
+None
+};
     let cluster = match loads.cluster {
         Some(count) => Some(Cluster::start(&loads.dir, count, &loads.durability).await?),
         None => None,
     };
-    let guarded = match loads.guarded {
-        true => Some(SecuredBenchNodes::start(&loads.dir, &loads.durability).await?),
-        false => None,
-    };
+    let guarded = if loads.guarded {
+Some(SecuredBenchNodes::start(&loads.dir, &loads.durability).await?)
+} else {
+None
+};
     let plan = compare::BenchSettings {
         window: load::MeasurementWindow {
             warmup: Duration::from_secs_f64(loads.warmup),

@@ -93,7 +93,8 @@ async fn measure(args: &PartitionsArgs, partitions: u32) -> Result<PartitionBenc
     let kib = |target: &BenchServer| target.resident_bytes().map(|bytes| bytes as f64 / 1024.0);
     let target = BenchServer::start(&args.dir, "fsync").await?;
     rest().await;
-    let (kib_before, disk_before) = (kib(&target), target.disk_bytes());
+    let kib_before = kib(&target);
+    let disk_before = target.disk_bytes();
     let began = clock.monotonic();
     let topics = create(&target, partitions).await?;
     wait_for_leaders(&target, &topics).await?;
@@ -135,7 +136,8 @@ async fn create(target: &BenchServer, partitions: u32) -> Result<Vec<(String, u3
     let mut topics = Vec::new();
     let mut left = partitions;
     while left > 0 {
-        let (name, partitions) = (format!("empty-{}", topics.len()), left.min(PER_TOPIC));
+        let name = format!("empty-{}", topics.len());
+        let partitions = left.min(PER_TOPIC);
         let request =
             pb::CreateTopicRequest { name: name.clone(), partitions, ..Default::default() };
         admin.create_topic(request).await.map_err(refused)?;

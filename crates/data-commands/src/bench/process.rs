@@ -134,7 +134,8 @@ impl BenchServer {
             .spawn()
             .map_err(BenchError::io("cannot start the echo server"))?;
         let stdout = child.stdout.take().expect("stdout is piped");
-        let (reach, pid) = (ServerAccess::default(), Some(child.id()));
+        let reach = ServerAccess::default();
+        let pid = Some(child.id());
         let mut target = Self { reach, pid, child: Some(child), home: None };
         let mut line = String::new();
         let read = BufReader::new(stdout).read_line(&mut line);
@@ -189,7 +190,8 @@ impl BenchServer {
         /// The index of the "flush I/Os" field in a block device's `stat` file.
         const FLUSHES: usize = 15;
         let device = rustix::fs::stat(self.home.as_ref()?.path()).ok()?.st_dev;
-        let (major, minor) = (rustix::fs::major(device), rustix::fs::minor(device));
+        let major = rustix::fs::major(device);
+        let minor = rustix::fs::minor(device);
         let device = PathBuf::from(format!("/sys/dev/block/{major}:{minor}"));
         // Only whole disks count flushes, not their partitions.
         let stat = if device.join("partition").exists() { "../stat" } else { "stat" };

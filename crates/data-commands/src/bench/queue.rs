@@ -132,7 +132,8 @@ fn messages(queue: &str, count: u64, size: u32) -> pb::EnqueueRequest {
 }
 
 fn dequeue_request(queue: &str, limit: u32, wait_ms: u64) -> pb::DequeueRequest {
-    let (namespace, queue) = (NAMESPACE.into(), queue.into());
+    let namespace = NAMESPACE.into();
+    let queue = queue.into();
     pb::DequeueRequest { namespace, queue, limit, wait_ms, lease_ms: 0 }
 }
 
@@ -196,14 +197,16 @@ async fn batched(target: &BenchServer, args: &QueueArgs) -> Result<f64, BenchErr
 
 /// Measures full cycles per second, with clients that send one message at a time.
 async fn one_by_one(target: &BenchServer, args: &QueueArgs) -> Result<f64, BenchError> {
-    let (clock, cycles) = (SystemClock::new(), AtomicU64::new(0));
+    let clock = SystemClock::new();
+    let cycles = AtomicU64::new(0);
     let mut clients = Vec::new();
     for number in 0..args.connections {
         clients.push((format!("single{number}"), connect(target).await?));
     }
     let until = clock.monotonic() + Duration::from_secs_f64(args.seconds);
     let working = clients.iter_mut().map(|(name, queue)| {
-        let (clock, cycles) = (&clock, &cycles);
+        let clock = &clock;
+        let cycles = &cycles;
         async move {
             while clock.monotonic() < until {
                 queue.enqueue(messages(name, 1, args.size)).await.map_err(to_bench_error)?;

@@ -27,7 +27,8 @@ impl MedianAndRange {
     pub fn of(figures: impl Iterator<Item = f64>) -> Option<Self> {
         let mut sorted: Vec<f64> = figures.filter(|figure| figure.is_finite()).collect();
         sorted.sort_unstable_by(f64::total_cmp);
-        let (min, max) = (*sorted.first()?, *sorted.last()?);
+        let min = *sorted.first()?;
+        let max = *sorted.last()?;
         let middle = sorted.len() / 2;
         let median = match sorted.len() % 2 {
             1 => sorted[middle],
@@ -302,7 +303,8 @@ fn print_secured(rows: &[Row]) {
             (row.case.min_secured_throughput_ratio(), row.ratio_to_plain(guard))
         {
             let verdict = if median >= floor { "reached" } else { "MISSED" };
-            let (case, guard) = (&row.case.name, guard.name());
+            let case = &row.case.name;
+            let guard = guard.name();
             println!(
                 "{case}, {guard}: {median:.2} [{min:.2} .. {max:.2}] of plain, floor {floor}: {verdict}"
             );

@@ -58,7 +58,8 @@ pub async fn produce(
         }
         connected.push(streams);
     }
-    let (clock, mut running) = (SystemClock::new(), JoinSet::new());
+    let clock = SystemClock::new();
+    let mut running = JoinSet::new();
     for (first, streams) in connected.into_iter().enumerate() {
         let leaders = route.leaders.clone();
         let producer = Producer { streams, leaders, next: first, step: producers };
@@ -101,7 +102,8 @@ impl Producer {
         window: MeasurementWindow,
         clock: SystemClock,
     ) -> Result<LoadSample, BenchError> {
-        let (mut sample, mut sent) = (LoadSample::empty(), VecDeque::new());
+        let mut sample = LoadSample::empty();
+        let mut sent = VecDeque::new();
         let stop = window.warmup + window.measured;
         loop {
             while sent.len() < outstanding && clock.monotonic() < stop {

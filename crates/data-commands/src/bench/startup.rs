@@ -29,7 +29,9 @@ pub struct StartupArgs {
 
 /// Runs the benchmark and prints the results.
 pub async fn run(args: StartupArgs) -> Result<(), BenchError> {
-    let (mut times, mut memory, mut disk) = (Vec::new(), Vec::new(), Vec::new());
+    let mut times = Vec::new();
+    let mut memory = Vec::new();
+    let mut disk = Vec::new();
     for _ in 0..args.runs {
         let clock = SystemClock::new();
         let began = clock.monotonic();

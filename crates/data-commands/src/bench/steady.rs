@@ -53,7 +53,8 @@ pub async fn run(
     let mut readers = ResponseReaderTasks::new();
     let senders = producers(route, steady.connections, &mut readers).await?;
     let fetches = fetches(route, steady.connections).await?;
-    let (clock, sample) = (SystemClock::new(), Arc::new(Mutex::new(LoadSample::empty())));
+    let clock = SystemClock::new();
+    let sample = Arc::new(Mutex::new(LoadSample::empty()));
     for fetch in fetches {
         readers.spawn(consume(fetch, Arc::clone(&sample), clock.clone(), window.warmup));
     }
@@ -142,12 +143,14 @@ async fn send(
     clock: &SystemClock,
 ) -> u64 {
     let due = |number: u64| Duration::from_secs(number) / rate;
-    let (stop, filling) = (window.warmup + window.measured, load::value(record_bytes));
+    let stop = window.warmup + window.measured;
+    let filling = load::value(record_bytes);
     let round_max = (ROUND_BYTES_MAX / record_bytes).max(1) as u64;
     let mut next = 0;
     while due(next) < stop && clock.monotonic() < stop {
         tokio::time::sleep(due(next).saturating_sub(clock.monotonic())).await;
-        let (now, end) = (clock.monotonic().min(stop), next + round_max);
+        let now = clock.monotonic().min(stop);
+        let end = next + round_max;
         let mut round: BTreeMap<usize, Vec<pb::Record>> = BTreeMap::new();
         while next < end && due(next) < now {
             let mut value = filling.to_vec();
@@ -157,7 +160,8 @@ async fn send(
             next += 1;
         }
         for (index, records) in round {
-            let (topic, partition) = (route.topic.clone(), index as u32);
+            let topic = route.topic.clone();
+            let partition = index as u32;
             let request = pb::ProduceRequest { topic, partition, records, ..Default::default() };
             // If the stream is closed, the missing acknowledgement shows it.
             let _ = senders[index].send(request).await;
@@ -173,7 +177,8 @@ async fn consume(
     warm: Duration,
 ) -> Result<(), BenchError> {
     while let Some(response) = fetch.message().await? {
-        let (now, mut sample) = (clock.monotonic(), sample.lock());
+        let now = clock.monotonic();
+        let mut sample = sample.lock();
         for record in response.records {
             let stamp = record.value.and_then(|value| value.first_chunk::<STAMP_BYTES>().copied());
             let due = stamp.map(|stamp| Duration::from_nanos(u64::from_le_bytes(stamp)));

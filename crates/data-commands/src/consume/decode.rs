@@ -29,7 +29,9 @@ pub struct RegistryRecordDecoder {
 
 impl RegistryRecordDecoder {
     pub fn new(registry: RegistryClient) -> Self {
-        let (decoder, clock, noted) = (Decoder::default(), SystemClock::new(), BTreeSet::new());
+        let decoder = Decoder::default();
+        let clock = SystemClock::new();
+        let noted = BTreeSet::new();
         Self { registry, decoder, clock, failed_at: None, outage: None, noted }
     }
 

@@ -58,7 +58,8 @@ mod tests {
 
     #[test]
     fn a_record_needs_one_of_the_keys_and_one_of_the_patterns() {
-        let (keys, patterns) = (["ada", "bob"], ["^paid", "(?i)sent"]);
+        let keys = ["ada", "bob"];
+        let patterns = ["^paid", "(?i)sent"];
         assert!(accepts(&keys, &patterns, Some("bob"), Some(b"\xff SENT")));
         assert!(!accepts(&keys, &patterns, Some("adam"), Some(b"paid")));
         assert!(!accepts(&keys, &patterns, Some("ada"), Some(b"unpaid")));

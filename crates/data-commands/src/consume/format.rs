@@ -246,7 +246,8 @@ pub fn write_json(
     (record, decoded): (&Record, &DecodedKeyAndValue),
     for_terminal: bool,
 ) {
-    let (mut line, start) = (JsonRecord::of(place, record), output.len());
+    let mut line = JsonRecord::of(place, record);
+    let start = output.len();
     let is_json = |decoded: &Option<DecodedPayload>| decoded.as_ref().is_some_and(|it| it.json.is_ok());
     line.key.take_if(|_| is_json(&decoded[0]));
     line.value.take_if(|_| is_json(&decoded[1]));

@@ -51,7 +51,8 @@ impl<'r> GroupReader<'r> {
     ) -> Self {
         let topics = vec![reading.topic().to_owned()];
         let member = reading.cluster().member(group, topics, "duramen-consume", PATIENCE);
-        let (stored, sent) = (BTreeMap::new(), None);
+        let stored = BTreeMap::new();
+        let sent = None;
         Self { reading, member, to_print, printed, stored, sent }
     }
 
@@ -111,18 +112,22 @@ impl<'r> GroupReader<'r> {
         partitions: Vec<(Target, Option<Offset>)>,
     ) -> Result<PartitionReadFutures<'r>, Failure> {
         let stored = partitions.iter().filter_map(|(at, next)| Some((at.partition, (*next)?)));
-        (self.stored, self.sent) = (stored.collect(), None);
+        self.stored = stored.collect();
+self.sent = None;
         let is_assigned = |partition| partitions.iter().any(|(at, _)| at.partition == partition);
         self.printed.send_modify(|printed| printed.retain(|partition, _| is_assigned(*partition)));
-        let (reads, mut cluster) = (PartitionReadFutures::new(), self.reading.cluster().clone());
+        let reads = PartitionReadFutures::new();
+        let mut cluster = self.reading.cluster().clone();
         let unplaced = partitions.iter().filter(|(_, stored)| stored.is_none()).count();
         let unplaced = watch::Sender::new(unplaced);
         for (count, (at, stored)) in (1..).zip(partitions) {
             // After a lost connection, more may have been printed than was committed.
             let next = stored.max(self.printed.borrow().get(&at.partition).copied());
-            let (reading, client) = (self.reading, cluster.clone());
+            let reading = self.reading;
+            let client = cluster.clone();
             let or = reading.position_in(at.partition);
-            let (printed, to_print) = (Arc::clone(&self.printed), self.to_print.clone());
+            let printed = Arc::clone(&self.printed);
+            let to_print = self.to_print.clone();
             let unplaced = unplaced.clone();
             let read = async move {
                 let partition = at.partition;

@@ -233,7 +233,9 @@ fn start_printer(
     // Show progress only when writing to a file. Otherwise the terminal may be showing the records, or another
     // program's output.
     let is_file = output.get_ref().metadata().is_ok_and(|metadata| metadata.is_file());
-    let (filter, format, wanted) = (args.filter.clone(), args.format.clone(), args.count);
+    let filter = args.filter.clone();
+    let format = args.format.clone();
+    let wanted = args.count;
     let fields = args.columns.clone().map(|columns| JsonColumnWriter::new(columns.0));
     let decoding = args.registry.open(&args.cluster, args.decode, "--decode")?.map(RegistryRecordDecoder::new);
     let print = move || {

@@ -109,7 +109,8 @@ impl<W: Write> Printer<W> {
         let mut next = chunk.base;
         let mut text = Vec::with_capacity(PIECE_BYTES * 2);
         let bytes = chunk.batches.len() as u64;
-        let (mut printed, mut unprinted) = (0, None);
+        let mut printed = 0;
+        let mut unprinted = None;
         for batch in batches(&chunk.batches) {
             let checked =
                 batch.and_then(|(_, batch)| verify_crc(&batch).map(|header| (header, batch)));
@@ -233,7 +234,9 @@ mod tests {
 
     fn printer<W: Write>(output: W, wanted: Option<u64>) -> Printer<W> {
         let progress = Progress::begin(None);
-        let (format, for_terminal, printed) = (Format::Text, false, None);
+        let format = Format::Text;
+        let for_terminal = false;
+        let printed = None;
         Printer {
             output,
             decoding: None,
@@ -252,7 +255,8 @@ mod tests {
         let mut printer = printer(&mut output, wanted);
         let mut demand = PrinterDemand::More;
         for chunk in chunks {
-            let (first, end) = (Offset(range.start), Offset(range.end));
+            let first = Offset(range.start);
+            let end = Offset(range.end);
             demand = printer.print(ChunkToPrint { first, end, ..everything(chunk) }).unwrap();
             if demand == PrinterDemand::Enough {
                 break;
@@ -275,7 +279,8 @@ mod tests {
     #[test]
     fn a_report_names_the_next_record_that_is_not_printed() {
         let reached = |wanted| {
-            let (mut output, printed) = (Vec::new(), PrintedOffsets::default());
+            let mut output = Vec::new();
+            let printed = PrintedOffsets::default();
             let mut printer = printer(&mut output, wanted);
             printer.printed = Some(Arc::clone(&printed));
             printer.print(everything(chunk(0, 5, &[batch(0, 3), batch(3, 2)]))).unwrap();

@@ -162,7 +162,8 @@ impl<'a> ConsumeSession<'a> {
     async fn follow(&self, to_print: &Sender<ChunkToPrint>) -> Result<(), Failure> {
         let mut clients = vec![self.cluster.clone()];
         let mut readers = FuturesUnordered::new();
-        let (mut position, mut count) = (self.position, 0);
+        let mut position = self.position;
+        let mut count = 0;
         let mut partitions = self.partitions.clone();
         loop {
             for partition in partitions.drain(..) {
@@ -205,7 +206,8 @@ impl<'a> ConsumeSession<'a> {
             consistency: self.consistency,
         };
         let mut chunks = loop {
-            let (target, selection) = (self.target(partition), self.selection.clone());
+            let target = self.target(partition);
+            let selection = self.selection.clone();
             match cluster.fetch_selected(&target, options, PATIENCE, selection).await {
                 Err(error) if self.should_retry(&error) => {}
                 fetched => break fetched.map_err(failed)?,

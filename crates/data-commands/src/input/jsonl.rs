@@ -73,7 +73,8 @@ impl Jsonl {
 
     fn emit_record<S: Sink>(&mut self, line: u64, text: &str, sink: &mut S) -> Result<(), S::Error> {
         let key = self.key(line, text, sink)?;
-        let (key, value) = (key.as_deref().map(str::as_bytes), Some(text.as_bytes()));
+        let key = key.as_deref().map(str::as_bytes);
+        let value = Some(text.as_bytes());
         sink.record(InputRecord { line, last_line: line, key, value, ..InputRecord::default() })
     }
 

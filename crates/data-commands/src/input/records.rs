@@ -39,7 +39,8 @@ struct ExportedHeader {
 }
 
 pub fn parse_line<S: Sink>(line: Line<'_>, sink: &mut S) -> Result<(), S::Error> {
-    let (text, line) = (line.without_bom().trim(), line.number);
+    let text = line.without_bom().trim();
+    let line = line.number;
     if text.is_empty() {
         return Ok(());
     }
@@ -51,10 +52,11 @@ pub fn parse_line<S: Sink>(line: Line<'_>, sink: &mut S) -> Result<(), S::Error>
     if !text.starts_with('{') {
         return Err(wrong("it is not a JSON object".into()).into());
     }
-    let record: ExportedRecord = serde_json::from_str(text).map_err(|error| match error.is_data() {
-        true => wrong(reason(&error).chars().take(CAUSE_CHARS_MAX).collect()),
-        false => not_json(line, text, &error),
-    })?;
+    let record: ExportedRecord = serde_json::from_str(text).map_err(|error| if error.is_data() {
+wrong(reason(&error).chars().take(CAUSE_CHARS_MAX).collect())
+} else {
+not_json(line, text, &error)
+})?;
     // A null value deletes its key in a compacted topic, so a missing value is never treated as null.
     if record.value.is_none() && record.value_base64.is_none() {
         return Err(wrong("it has neither value nor value_base64".into()).into());

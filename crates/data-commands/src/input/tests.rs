@@ -29,7 +29,8 @@ impl Sink for ParsedFileOutput {
 /// Reads a file both in one piece and byte by byte, and checks that the results are equal.
 fn read(format: Format, options: &Options, file: impl AsRef<[u8]>) -> ParsedFileOutput {
     let [whole, cut] = [usize::MAX, 1].map(|piece_bytes| {
-        let (mut reader, mut found) = (Reader::new(format, options), ParsedFileOutput::default());
+        let mut reader = Reader::new(format, options);
+        let mut found = ParsedFileOutput::default();
         let mut pieces = file.as_ref().chunks(piece_bytes);
         let outcome = pieces.try_for_each(|piece| reader.push_bytes(piece, &mut found));
         if let Err(error) = outcome.and_then(|()| reader.finish(&mut found)) {
@@ -243,7 +244,8 @@ fn a_continued_file_is_read_as_the_whole_one() {
 
 #[test]
 fn a_pause_releases_the_rows_that_were_held() {
-    let (mut reader, mut found) = (Reader::new(Format::Csv, &by("a")), ParsedFileOutput::default());
+    let mut reader = Reader::new(Format::Csv, &by("a"));
+    let mut found = ParsedFileOutput::default();
     for (piece, records) in [("a,b\n", 0), ("x,y\n", 1)] {
         reader.push_bytes(piece.as_bytes(), &mut found).unwrap();
         assert!(found.records.is_empty());
@@ -254,7 +256,8 @@ fn a_pause_releases_the_rows_that_were_held() {
 
 #[test]
 fn an_open_quote_is_not_read_beyond_the_limit_of_a_row() {
-    let (mut reader, mut found) = (Reader::new(Format::Csv, &by("a")), ParsedFileOutput::default());
+    let mut reader = Reader::new(Format::Csv, &by("a"));
+    let mut found = ParsedFileOutput::default();
     reader.push_bytes(b"a,b\nx,\"", &mut found).unwrap();
     let line = "y".repeat(1 << 16) + "\n";
     let error = (0..300).find_map(|_| reader.push_bytes(line.as_bytes(), &mut found).err());

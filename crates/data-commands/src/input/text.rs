@@ -64,7 +64,8 @@ pub struct InputLineSplitter {
 
 impl InputLineSplitter {
     pub fn new(given: Option<&'static Encoding>, line_bytes_max: usize, is_cr_text: bool) -> Self {
-        let (start, line) = (Vec::new(), String::new());
+        let start = Vec::new();
+        let line = String::new();
         Self {
             given,
             start,
@@ -209,10 +210,11 @@ impl InputLineSplitter {
     }
 
     fn too_long(&self) -> InputError {
-        let advice = match self.line.starts_with('[') {
-            true => super::jsonl::SPLIT_THE_ARRAY,
-            false => "split or leave out that line",
-        };
+        let advice = if self.line.starts_with('[') {
+super::jsonl::SPLIT_THE_ARRAY
+} else {
+"split or leave out that line"
+};
         let cause = format!("it has more than {} bytes", self.line_bytes_max);
         InputError::new(self.number, "is too large for a record", cause, advice)
     }

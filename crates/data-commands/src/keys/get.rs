@@ -103,7 +103,8 @@ pub fn run(mut args: GetArgs) -> Result<(), Failure> {
 }
 
 fn format_entries(args: &GetArgs, found: Vec<Option<Entry>>, mut decoding: Option<RegistryRecordDecoder>) -> Vec<u8> {
-    let (mut text, for_terminal) = (Vec::from(args.format.header()), io::stdout().is_terminal());
+    let mut text = Vec::from(args.format.header());
+    let for_terminal = io::stdout().is_terminal();
     let notes = Progress::none();
     for (key, entry) in args.keys.iter().zip(found) {
         let Some(Entry { mut record, partition, offset, version, other_partitions, .. }) = entry

@@ -168,7 +168,8 @@ mod tests {
     #[test]
     fn acknowledged_batches_add_up_to_the_line_to_resume_behind() {
         let mut ledger = ProduceTracker::default();
-        let (first, second) = (ledger.record_sent(&batch(5)), ledger.record_sent(&batch(3)));
+        let first = ledger.record_sent(&batch(5));
+        let second = ledger.record_sent(&batch(3));
         assert_eq!(ledger.record_outcome(first, vec![stored(100, Durability::Fsync)]), Some((5, 50)));
         assert_eq!((ledger.totals().records, ledger.unconfirmed_records()), (5, 3));
         ledger.record_outcome(second, vec![stored(105, Durability::Os)]);
@@ -207,7 +208,8 @@ mod tests {
     #[test]
     fn a_run_counts_only_when_all_of_its_batches_are_stored() {
         let mut ledger = ProduceTracker::default();
-        let (first, second) = (ledger.record_sent(&batch(5)), ledger.record_sent(&batch(3)));
+        let first = ledger.record_sent(&batch(5));
+        let second = ledger.record_sent(&batch(3));
         let stored = |partition| stored_in(partition, 0, Durability::Fsync);
         assert_eq!(ledger.record_outcome(first, vec![stored(0), stored(1)]), Some((5, 50)));
         assert!(ledger.totals().is_spread);

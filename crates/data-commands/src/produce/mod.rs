@@ -142,7 +142,8 @@ impl ProduceArgs {
 
     /// Rejects flags that do not go together.
     fn check(&self) -> Result<(), Failure> {
-        let (has_key, has_separator) = (self.record_key.is_some(), self.key_separator.is_some());
+        let has_key = self.record_key.is_some();
+        let has_separator = self.key_separator.is_some();
         self.format.check(has_key, has_separator)?;
         let has_keys = has_key
             || has_separator

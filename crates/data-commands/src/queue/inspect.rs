@@ -77,7 +77,8 @@ pub(super) fn peek(args: QueuePeekArgs) -> Result<(), Failure> {
 
 /// Prints messages page by page. Requests one message more than `limit`, to detect whether there are more.
 fn list(about: &ClusterCommonArgs, mut request: pb::ListMessagesRequest, limit: u32) -> Result<(), Failure> {
-    let (mut seen, mut left) = (HashSet::new(), limit as usize);
+    let mut seen = HashSet::new();
+    let mut left = limit as usize;
     loop {
         request.limit = u32::try_from(left + 1).map_or(PAGE_MAX, |wanted| wanted.min(PAGE_MAX));
         let mut page = send_idempotent(about, async |queue| queue.list_messages(request.clone()).await)?;
@@ -93,7 +94,8 @@ fn list(about: &ClusterCommonArgs, mut request: pb::ListMessagesRequest, limit: 
         if !more.is_empty() || page.next.is_none() {
             return Ok(());
         }
-        (left, request.from) = (left - wanted.len(), page.next);
+        left = left - wanted.len();
+request.from = page.next;
     }
 }
 

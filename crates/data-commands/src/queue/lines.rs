@@ -70,7 +70,8 @@ impl LineEnqueuer {
             |kind| signal(kind).map_err(|error| Failure::io("cannot listen for signals", &error));
         let mut interrupt = listen(SignalKind::interrupt())?;
         let mut terminate = listen(SignalKind::terminate())?;
-        let (stop, mut stopped) = (Notify::new(), None);
+        let stop = Notify::new();
+        let mut stopped = None;
         let mut sending = pin!(self.send_all(spawn_stdin_reader()?, &stop));
         let ended = |signal| Failure::new(FailureClass::Signal(signal), format!("ended by {signal}"));
         loop {
@@ -88,9 +89,11 @@ impl LineEnqueuer {
     }
 
     async fn send_all(&mut self, mut pieces: StdinChunkReceiver, stop: &Notify) -> Result<(), Failure> {
-        let (mut splitter, mut is_stopped) = (LineSplitter::default(), false);
+        let mut splitter = LineSplitter::default();
+        let mut is_stopped = false;
         loop {
-            let (mut read, mut lines) = (Vec::new(), Vec::new());
+            let mut read = Vec::new();
+            let mut lines = Vec::new();
             tokio::select! {
                 biased;
                 () = stop.notified() => {

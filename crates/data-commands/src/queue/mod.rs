@@ -192,10 +192,11 @@ fn enqueue(args: EnqueueArgs) -> Result<(), Failure> {
     let done = change(&args.about, async |queue| queue.enqueue(request.clone()).await)?;
     warn(&done.warnings);
     args.about.shape.print(&done, |done| {
-        let ids = done.messages.iter().map(|message| match message.existed {
-            true => format!("{} (it was there already)\n", message.id),
-            false => format!("{}\n", message.id),
-        });
+        let ids = done.messages.iter().map(|message| if message.existed {
+format!("{} (it was there already)\n", message.id)
+} else {
+format!("{}\n", message.id)
+});
         ids.collect()
     })
 }
@@ -206,8 +207,10 @@ fn dequeue(args: DequeueArgs) -> Result<(), Failure> {
     let messages = loop {
         let at_once = left.min(WAIT_AT_ONCE);
         left -= at_once;
-        let (namespace, queue) = (namespace.clone(), queue.clone());
-        let (wait_ms, lease_ms) = (millis(at_once), millis(lease));
+        let namespace = namespace.clone();
+        let queue = queue.clone();
+        let wait_ms = millis(at_once);
+        let lease_ms = millis(lease);
         let request = pb::DequeueRequest { namespace, queue, limit, wait_ms, lease_ms };
         let answer = send_idempotent(&about, async |queue| queue.dequeue(request.clone()).await)?;
         if !answer.messages.is_empty() || left.is_zero() {

@@ -90,14 +90,15 @@ fn print_lines(
 ) -> Result<usize, Failure> {
     let mut output = stdout::buffered()?;
     for (number, printed) in messages.iter().map(MessageSummaryOutput::of).enumerate() {
-        let line = match about.shape.is_json() {
-            true => json_line(&printed),
-            false => format!(
+        let line = if about.shape.is_json() {
+json_line(&printed)
+} else {
+format!(
                 "{} {}\n",
                 printed.id,
                 as_text(&printed.payload, printed.payload_base64.as_deref())
-            ),
-        };
+            )
+};
         if !stdout::check_write(output.write_all(line.as_bytes()).and_then(|()| output.flush()))? {
             return Ok(number);
         }

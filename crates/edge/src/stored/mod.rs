@@ -100,7 +100,8 @@ impl CachedResponse {
         sent: SystemTime,
         received: SystemTime,
     ) -> Option<Self> {
-        let (request, mut headers) = (&asked.head.headers, answer.headers.clone());
+        let request = &asked.head.headers;
+        let mut headers = answer.headers.clone();
         normalise(&mut headers);
         let initial_age = initial_age(&headers, sent, received);
         headers.remove(AGE);

@@ -96,7 +96,8 @@ fn the_age_counts_from_the_date() {
 
 #[test]
 fn what_is_private_or_could_never_be_given_again_is_not_kept() {
-    let (cookie, login) = (&["cookie: a"][..], &["authorization: a"][..]);
+    let cookie = &["cookie: a"][..];
+    let login = &["authorization: a"][..];
     for (request, lines, is_kept) in [
         (&[][..], &["cache-control: max-age=1"][..], true),
         (&[], &["etag: 1"], true),

@@ -13,7 +13,8 @@ fn cache(capacity_bytes: u64, time_to_live: Duration) -> Cache<String> {
 
 #[tokio::test]
 async fn past_the_time_to_live_a_get_misses() {
-    let (short, long) = (cache(1000, Duration::from_millis(20)), cache(1000, LONG));
+    let short = cache(1000, Duration::from_millis(20));
+    let long = cache(1000, LONG);
     for cache in [&short, &long] {
         cache.insert("a", "1".into()).await;
     }
@@ -34,7 +35,8 @@ async fn at_capacity_entries_go() {
 
 #[tokio::test]
 async fn concurrent_callers_ask_the_source_once() {
-    let (cache, asked) = (cache(1000, LONG), AtomicUsize::new(0));
+    let cache = cache(1000, LONG);
+    let asked = AtomicUsize::new(0);
     let fetch = || async {
         asked.fetch_add(1, Ordering::Relaxed);
         tokio::time::sleep(Duration::from_millis(5)).await;

@@ -255,7 +255,8 @@ impl ClusterView {
     /// Like [`ClusterView::status`], but includes this node's quarantined replicas, which other nodes do not know
     /// about.
     pub fn status_with(&self, replicas: &dyn LocalReplicas) -> pb::ClusterStatus {
-        let (mut status, quarantined) = (self.status(), replicas.quarantined());
+        let mut status = self.status();
+        let quarantined = replicas.quarantined();
         if !quarantined.is_empty() {
             status.healthy = false;
             status.troubles.push(format!(

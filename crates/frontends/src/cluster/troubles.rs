@@ -13,7 +13,8 @@ use std::collections::BTreeSet;
 
 /// Returns the symptom of a node that is not ready. `problem` completes a sentence about "this node".
 fn not_ready(problem: &str) -> Symptom {
-    let (part, advice) = (Part::Other("node".into()), "duramen explain node".into());
+    let part = Part::Other("node".into());
+    let advice = "duramen explain node".into();
     Symptom { kind: &NOT_READY, part, sentence: format!("{THIS_NODE}{problem}"), advice }
 }
 
@@ -123,7 +124,8 @@ impl ClusterView {
             let is_gone = matches!(self.gossip_state(**node), Some(Seen::Dead | Seen::Left));
             is_gone || self.peers.misses(**node)
         };
-        let (all, lost) = (voters.len(), voters.iter().filter(is_lost).count());
+        let all = voters.len();
+        let lost = voters.iter().filter(is_lost).count();
         if all > 0 && all - lost <= all / 2 {
             let there = all - lost;
             let why = format!("no leader that can act: {there} of its {all} replicas are there");

@@ -167,7 +167,8 @@ impl Resolver {
         client: SocketAddr,
         answer: &mut Message,
     ) -> ResponseCode {
-        let (mut name, kind) = (question.name.clone(), question.query_type);
+        let mut name = question.name.clone();
+        let kind = question.query_type;
         for _ in 0..ALIASES_MAX {
             let records = match self.look_up_locally(&name, client) {
                 LocalNameLookup::Records(records) => records,

@@ -95,11 +95,13 @@ impl DnsFrontend {
         udp.set_nonblocking(true)?;
         let udp = Arc::new(UdpSocket::from_std(udp)?);
         let metrics = self.backend.instruments.metrics.protocol(&PROTOCOL);
-        let (limits, logger) = (self.limits.clone(), self.backend.logger.clone());
+        let limits = self.limits.clone();
+        let logger = self.backend.logger.clone();
         let listener = self.backend.listener(tcp, None, CONNECTIONS_MAX, &drain, limits.grace);
         let resolver = Arc::new(self.resolver());
         let connections = listener.run(|admitted| {
-            let (resolver, metrics) = (Arc::clone(&resolver), Arc::clone(&metrics));
+            let resolver = Arc::clone(&resolver);
+            let metrics = Arc::clone(&metrics);
             let logger = logger.clone();
             async move {
                 let peer = admitted.peer;
@@ -188,10 +190,12 @@ impl UdpQueryServer {
                 }
             };
             self.metrics.received.add(len as u64);
-            let (resolver, packet) = (Arc::clone(&self.resolver), buffer[..len].to_vec());
+            let resolver = Arc::clone(&self.resolver);
+            let packet = buffer[..len].to_vec();
             let answer = async move { resolver.handle_packet(&packet, client, Transport::Udp).await };
             let mut answer = Box::pin(answer);
-            let (socket, metrics) = (Arc::clone(&self.socket), Arc::clone(&self.metrics));
+            let socket = Arc::clone(&self.socket);
+            let metrics = Arc::clone(&self.metrics);
             let send = async move |answer: Option<Vec<u8>>| {
                 let Some(answer) = answer else { return };
                 // If the send fails, the client will retry.

@@ -147,7 +147,8 @@ impl<D: ProduceStreamProtocol> AckStream<D> {
 
     /// Proposes a request, and queues it among the outstanding requests.
     fn propose_and_queue(&mut self, request: D::Request, prepared: Result<(), Refusal>, cx: &mut Context<'_>) {
-        let (tag, lane) = (self.dialect.tag(&request), self.dialect.lane(&request));
+        let tag = self.dialect.tag(&request);
+        let lane = self.dialect.lane(&request);
         let begun = self.calls.begin(self.head);
         self.pause_if_newest_rejected(lane, cx);
         let waiting = match self.propose(prepared.map(|()| request), lane, &begun) {
@@ -239,7 +240,9 @@ impl<D: ProduceStreamProtocol> Stream for AckStream<D> {
                 outcome.take().expect("an outcome is taken once, then leaves the queue")
             }
         };
-        let (tag, lane, begun) = (*tag, *lane, *begun);
+        let tag = *tag;
+        let lane = *lane;
+        let begun = *begun;
         this.outstanding.pop_front();
         let calls = &this.calls;
         match &outcome {

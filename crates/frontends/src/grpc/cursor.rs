@@ -47,7 +47,8 @@ impl PartitionReadCursor {
         quotas: Quotas,
         drain: Drain,
     ) -> Self {
-        let (reader, high_watermark) = (partition.reader(peer, next), partition.watch());
+        let reader = partition.reader(peer, next);
+        let high_watermark = partition.watch();
         let isolation = Isolation::Committed;
         Self { partition, next, isolation, drain, topic, pass, quotas, high_watermark, reader }
     }
@@ -107,10 +108,12 @@ impl PartitionReadCursor {
     /// # Errors
     /// Fails if no more records will arrive, or if the node is shutting down.
     pub async fn wait_for_record(&mut self) -> Result<bool, Refusal> {
-        let (next, reader) = (self.next, self.reader.as_ref());
+        let next = self.next;
+        let reader = self.reader.as_ref();
         let is_gone =
             || reader.is_some_and(|reader| reader.gone().is_some() || reader.is_left_behind());
-        let (partition, isolation) = (&self.partition, self.isolation);
+        let partition = &self.partition;
+        let isolation = self.isolation;
         let is_there = |_| end_for(partition, isolation) > next || is_gone();
         tokio::select! {
             moved = until_stable(partition, &mut self.high_watermark, is_there) => {

@@ -13,7 +13,9 @@ pub fn without_deleted(chunk: Chunk, start: Offset) -> Result<Chunk, ReadError> 
     let damaged = |error: BatchError| ReadError::Corrupt {
         message: format!("the batch at offset {start} cannot be decoded: {error}"),
     };
-    let (mut kept, mut base, mut records) = (Vec::new(), None, 0);
+    let mut kept = Vec::new();
+    let mut base = None;
+    let mut records = 0;
     for stored in batch::batches(&chunk.batches) {
         let (mut header, mut bytes) = stored.map_err(damaged)?;
         if header.base_offset < start {
@@ -21,7 +23,8 @@ pub fn without_deleted(chunk: Chunk, start: Offset) -> Result<Chunk, ReadError> 
             batch::verify_crc(&bytes).map_err(damaged)?;
             let rest = UnpackedBatch::new(&header, &bytes).and_then(|it| it.starting_at(start));
             let Some(rest) = rest.map_err(damaged)? else { continue };
-            (header, bytes) = (batch::BatchHeader::parse(&rest).map_err(damaged)?, rest);
+            header = batch::BatchHeader::parse(&rest).map_err(damaged)?;
+bytes = rest;
         }
         base.get_or_insert(header.base_offset);
         records += u64::from(header.record_count);

@@ -143,8 +143,11 @@ impl GrpcDispatcher {
         authenticator: Arc<Authenticator>,
         limits: PortLimits,
     ) -> Self {
-        let (others, call_limits) = (Arc::default(), limits.of_connection());
-        let (client, reserved, relay) = (None, None, None);
+        let others = Arc::default();
+        let call_limits = limits.of_connection();
+        let client = None;
+        let reserved = None;
+        let relay = None;
         Self {
             log_v1,
             duramen,
@@ -313,7 +316,8 @@ impl GrpcDispatcher {
     /// Limits the time and memory that a call's request may take.
     fn limit_request(&self, call: http::Request<Incoming>, needed: Needed) -> GrpcHttpRequest {
         let (head, body) = call.into_parts();
-        let (path, limits) = (head.uri.path(), &self.limits);
+        let path = head.uri.path();
+        let limits = &self.limits;
         let (request_budget, bytes_max) = match needed {
             Needed::Node => (&limits.of_nodes, MessageSizeLimit::Other),
             _ if WITH_RECORDS.iter().any(|service| path.starts_with(service)) => {
@@ -369,10 +373,11 @@ impl GrpcDispatcher {
             auth.is_client()?;
         }
         let is_log_v1 = path.starts_with("/log.v1.");
-        let admitted = auth.has(needed).map_err(|denied| match is_log_v1 {
-            true => denied.of_the_book(),
-            false => denied,
-        });
+        let admitted = auth.has(needed).map_err(|denied| if is_log_v1 {
+denied.of_the_book()
+} else {
+denied
+});
         if !methods::is_stream(path) && !matches!(needed, Needed::Topic(_)) {
             let again = auth.clone();
             call.body_mut().require(again, needed);
@@ -384,7 +389,8 @@ impl GrpcDispatcher {
     /// Assigns a call its id and trace context. In a produce stream, each request gets its own when it is read.
     fn begin_call(&self, call: &mut GrpcHttpRequest) -> Option<OpenCall> {
         let path = call.uri().path();
-        let (counts_requests, method) = (methods::counts_requests(path), methods::index(path));
+        let counts_requests = methods::counts_requests(path);
+        let method = methods::index(path);
         let head = CallLabels::new(method, call.headers());
         if counts_requests {
             call.extensions_mut().insert(head);

@@ -87,14 +87,16 @@ impl GrpcFetchState {
         if let Some(Position::Offset(offset)) = request.position {
             catch_up_to(&partition, Offset(offset)).await?;
         }
-        let (start, end) = (partition.start_offset(), end_for(&partition, isolation));
+        let start = partition.start_offset();
+        let end = end_for(&partition, isolation);
         let next = match request.position {
             None | Some(Position::Start(_)) => partition.known_start()?,
             Some(Position::End(_)) => end.max(start),
             Some(Position::BeforeEnd(count)) => before_end(&partition, start..end, count).await,
             Some(Position::TimestampMs(at)) => partition.find_time(Timestamp(at)).await?,
             Some(Position::Offset(offset)) => {
-                let (offset, end) = (Offset(offset), partition.high_watermark());
+                let offset = Offset(offset);
+                let end = partition.high_watermark();
                 if offset < start || offset > end {
                     return Err(ReadError::OutOfRange { offset, start, end }.into());
                 }
@@ -188,7 +190,8 @@ impl GrpcFetchState {
     }
 
     async fn read_records(&self) -> Result<pb::FetchResponse, Refusal> {
-        let (from, end) = (self.cursor.next, self.end.unwrap_or(Offset(u64::MAX)));
+        let from = self.cursor.next;
+        let end = self.end.unwrap_or(Offset(u64::MAX));
         let wanted = self.wanted.unwrap_or(u64::MAX).min(RESPONSE_RECORDS_MAX);
         let count =
             if self.filter.is_some() { RESPONSE_RECORDS_MAX } else { wanted }.min(end.0 - from.0);

@@ -23,7 +23,9 @@ pub fn before_hole(chunk: Chunk, from: Offset) -> Result<Chunk, Refusal> {
     if is_dense || chunk.next <= from {
         return Ok(chunk);
     }
-    let (mut base, mut next, mut bytes) = (from, from, 0..0);
+    let mut base = from;
+    let mut next = from;
+    let mut bytes = 0..0;
     for (header, _) in batch::batches(&chunk.batches).flatten() {
         let end = bytes.end + header.length_bytes;
         if header.next_offset() <= from {
@@ -34,7 +36,9 @@ pub fn before_hole(chunk: Chunk, from: Offset) -> Result<Chunk, Refusal> {
         if header.base_offset > next || !is_dense {
             break;
         }
-        (base, next, bytes.end) = (base.min(header.base_offset), header.next_offset(), end);
+        base = base.min(header.base_offset);
+next = header.next_offset();
+bytes.end = end;
     }
     if next == from {
         return Err(Refusal::hole(from));
@@ -46,7 +50,9 @@ pub fn before_hole(chunk: Chunk, from: Offset) -> Result<Chunk, Refusal> {
 /// Beyond the limits above, or if a read fails, each offset is counted as a record.
 pub async fn before_end(partition: &Partition, log: Range<Offset>, count: u64) -> Offset {
     let back = |from: Offset, count: u64| Offset(from.0.saturating_sub(count)).max(log.start);
-    let (mut end, mut missing, mut step) = (log.end, count, count);
+    let mut end = log.end;
+    let mut missing = count;
+    let mut step = count;
     let mut budget = BackwardScanBudget { bytes: COUNTED_BYTES_MAX, reads: COUNTING_READS_MAX };
     while (1..=COUNTED_RECORDS_MAX).contains(&missing) && end > log.start {
         let from = back(end, step);
@@ -54,7 +60,9 @@ pub async fn before_end(partition: &Partition, log: Range<Offset>, count: u64) -
         if let Some(first) = found.len().checked_sub(missing as usize) {
             return found[first];
         }
-        (end, missing, step) = (from, missing - found.len() as u64, step.saturating_mul(2));
+        end = from;
+missing = missing - found.len() as u64;
+step = step.saturating_mul(2);
     }
     back(end, missing)
 }
@@ -71,7 +79,8 @@ async fn offsets_in(
     range: Range<Offset>,
     budget: &mut BackwardScanBudget,
 ) -> Option<Vec<Offset>> {
-    let (mut offsets, mut next) = (Vec::new(), range.start);
+    let mut offsets = Vec::new();
+    let mut next = range.start;
     while next < range.end {
         budget.reads = budget.reads.checked_sub(1)?;
         let records_max = (range.end.0 - next.0).min(COUNTED_RECORDS_MAX) as usize;

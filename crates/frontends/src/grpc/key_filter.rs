@@ -38,7 +38,9 @@ impl KeyFilter {
 
     /// Returns a chunk that covers the same offsets, as if compaction had removed the records that do not match.
     pub fn apply(&self, chunk: Chunk) -> Result<Chunk, ReadError> {
-        let (mut kept, mut rebuilt, mut records) = (Vec::new(), Vec::new(), 0);
+        let mut kept = Vec::new();
+        let mut rebuilt = Vec::new();
+        let mut records = 0;
         let sifted = batch::batches(&chunk.batches).try_for_each(|one| {
             let (header, bytes) = one?;
             let count = UnpackedBatch::new(&header, &bytes)?

@@ -306,11 +306,14 @@ impl ProduceProposer {
     /// Returns a future that catches up with the catalogue if the partition may be missing from it. This is skipped for
     /// unauthorized clients, so that it reveals nothing to them.
     fn catalogue_catch_up(&self, request: &pb::ProduceRequest, pass: &StreamPass) -> Option<PrepareFuture> {
-        let (topics, topic, partition) = (&self.route.topics, &request.topic, request.partition);
+        let topics = &self.route.topics;
+        let topic = &request.topic;
+        let partition = request.partition;
         if !topics.may_lack(topic, partition) || !pass.auth().may(Action::Produce, topic) {
             return None;
         }
-        let (topics, topic) = (topics.clone(), topic.clone());
+        let topics = topics.clone();
+        let topic = topic.clone();
         Some(Box::pin(async move { Ok(catch_up_if_unknown(&topics, &topic, partition).await?) }))
     }
 

@@ -121,7 +121,8 @@ impl pb::log_server::Log for LogV1Service {
         let peer = request.extensions().get::<ConnectedClient>().map(|client| client.peer);
         let message = MessageLimit::of(request.metadata())?;
         let next = Offset(request.into_inner().offset);
-        let (topic, drain) = (FIRST_TOPIC.to_owned(), self.drain.clone());
+        let topic = FIRST_TOPIC.to_owned();
+        let drain = self.drain.clone();
         let quotas = self.route.quotas.clone();
         let cursor = PartitionReadCursor::new(partition, topic, next, peer, pass, quotas, drain);
         let follower = LogV1TailReader { cursor, ahead: VecDeque::new(), message };
@@ -140,7 +141,8 @@ impl pb::log_server::Log for LogV1Service {
         &self,
         request: Request<Streaming<pb::ProduceRequest>>,
     ) -> GrpcResult<Self::ProduceStreamStream> {
-        let (route, clock) = (self.route.clone(), Arc::clone(&self.clock));
+        let route = self.route.clone();
+        let clock = Arc::clone(&self.clock);
         let is_forwarded = is_forwarded(request.metadata().as_ref());
         let pass = AuthContext::of(request.extensions()).pass(false);
         let dialect = LogV1ProduceStream { route, clock, is_forwarded, pass };
@@ -231,10 +233,12 @@ impl LogV1TailReader {
             if !cursor.wait_for_record().await? {
                 continue;
             }
-            let (next, records_max) = (cursor.next, READ_AHEAD_RECORDS);
+            let next = cursor.next;
+            let records_max = READ_AHEAD_RECORDS;
             let read = cursor.partition.read_page(next, records_max, READ_AHEAD_BYTES);
             let page = read.await.map_err(status)?;
-            (self.ahead, cursor.next) = (page.records.into(), page.next);
+            self.ahead = page.records.into();
+cursor.next = page.next;
             cursor.charge_quota(|| self.ahead.iter().map(|(_, record)| record.len_bytes()).sum());
             if !self.ahead.is_empty() {
                 cursor.set_wait_reason(ReaderWait::Client);

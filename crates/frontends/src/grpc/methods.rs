@@ -280,7 +280,8 @@ mod tests {
         for file in &set.file {
             for service in &file.service {
                 for method in service.method.iter().filter(|method| method.client_streaming()) {
-                    let (package, service) = (file.package(), service.name());
+                    let package = file.package();
+                    let service = service.name();
                     streams.insert(format!("/{package}.{service}/{}", method.name()));
                 }
             }
@@ -300,7 +301,8 @@ mod tests {
             .chain(&health.file)
             .flat_map(|file| {
                 file.service.iter().flat_map(move |service| {
-                    let (package, service_name) = (file.package(), service.name());
+                    let package = file.package();
+                    let service_name = service.name();
                     let of = move |method: &prost_types::MethodDescriptorProto| {
                         format!("/{package}.{service_name}/{}", method.name())
                     };

@@ -106,7 +106,8 @@ mod tests {
 
     #[test]
     fn nothing_overtakes_what_was_refused_before_the_client_could_know() {
-        let (mut pauses, no) = (LanePauses::default(), for_now());
+        let mut pauses = LanePauses::default();
+        let no = for_now();
         let start = Instant::now();
         let at = |milliseconds: u64| start + Duration::from_millis(milliseconds);
         pauses.begin(7, &no, start).unwrap();
@@ -124,8 +125,10 @@ mod tests {
 
     #[test]
     fn the_lanes_of_a_client_are_limited_and_old_ones_are_dropped() {
-        let (mut pauses, no) = (LanePauses::default(), for_now());
-        let (now, max) = (Instant::now(), PAUSES_MAX as u64);
+        let mut pauses = LanePauses::default();
+        let no = for_now();
+        let now = Instant::now();
+        let max = PAUSES_MAX as u64;
         assert!((0..max).all(|lane| pauses.record_rejection_sent(lane, &no, now).is_ok()));
         assert_eq!(pauses.record_rejection_sent(max, &no, now), Err(TooManyPausedLanes));
         assert_eq!(pauses.begin(max, &no, now), Err(TooManyPausedLanes));

@@ -170,8 +170,8 @@ impl PeerService {
     }
 
     fn check_protocol(&self, node: NodeId, said: &pb::Introduction) -> Result<(), Status> {
-        let (theirs, spoken) =
-            (said.protocol_min..=said.protocol_max, self.parts.addresses.protocol());
+        let theirs = said.protocol_min..=said.protocol_max;
+        let spoken = self.parts.addresses.protocol();
         let overlap = theirs.start().max(&PROTOCOL_MIN) <= theirs.end().min(&PROTOCOL_MAX);
         if overlap && spoken.is_none_or(|protocol| theirs.contains(&protocol)) {
             return Ok(());
@@ -226,7 +226,8 @@ impl PeerService {
             if (message.from.node(), message.to.node()) != (from, me) {
                 return Err(wrong(format!("a message from {} to {}", message.from, message.to)));
             }
-            let (group, to) = (message.group, message.to);
+            let group = message.group;
+            let to = message.to;
             if let Err(why) = self.parts.inbox.deliver(message) {
                 debug!(self.parts.logger, "a peer's message was not delivered"; "peer" => %from,
                     "peer_name" => self.parts.addresses.name_of(from), "group" => %group, "to" => %to, "why" => ?why);
@@ -373,7 +374,8 @@ impl Peer for DrainablePeerService {
             "from" => peer.map(|peer| peer.to_string()), "version" => sanitize_text(&said.version));
         // The peer may have restarted, so reset its condition. If it is unhealthy, its next frame will say so.
         self.service.parts.leadership.conditions().learn(from, NodeCondition::default());
-        let (service, me) = (self.service.clone(), me.node);
+        let service = self.service.clone();
+        let me = me.node;
         let drain = self.drain.clone();
         let changes = service.parts.addresses.changes();
         let due = Instant::now();
@@ -460,7 +462,8 @@ impl Peer for DrainablePeerService {
     }
 
     async fn share(&self, request: Request<pb::ShareRequest>) -> GrpcResult<pb::ShareResponse> {
-        let (parts, asked) = (&self.service.parts, request.into_inner());
+        let parts = &self.service.parts;
+        let asked = request.into_inner();
         if parts.me.get().is_none_or(|me| me.cluster_id != asked.cluster_id) {
             return Err(Status::permission_denied("this node is no member of that cluster"));
         }

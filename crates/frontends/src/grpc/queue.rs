@@ -93,7 +93,8 @@ impl pb::queue_server::Queue for QueueService {
         &self,
         request: Request<Streaming<pb::DequeueStreamRequest>>,
     ) -> GrpcResult<Self::DequeueStreamStream> {
-        let (client, (answers, to_client)) = (client(&request), mpsc::channel(1));
+        let client = client(&request);
+        let (answers, to_client) = mpsc::channel(1);
         tokio::spawn(self.0.clone().dequeue_stream(request.into_inner(), client, answers));
         Ok(Response::new(ReceiverStream::new(to_client)))
     }

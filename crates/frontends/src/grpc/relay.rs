@@ -104,7 +104,8 @@ impl CallRelay {
         for topic in topics {
             auth.check(Action::Consume, &topic).map_err(Refusal::from)?;
         }
-        let (call, client) = (Request::from_parts(head, body), auth.name());
+        let call = Request::from_parts(head, body);
+        let client = auth.name();
         let answer = self.links.ask(address, Self::ANSWER_MAX, client, call, send);
         Ok(answer.await.map_err(Refusal::from)?)
     }

@@ -130,7 +130,9 @@ mod tests {
 
     #[test]
     fn an_offset_that_is_not_there_is_counted_alike_in_both_interfaces() {
-        let (offset, start, end) = (Offset(7), Offset(0), Offset(3));
+        let offset = Offset(7);
+        let start = Offset(0);
+        let end = Offset(3);
         let duramen: Status = Refusal::from(ReadError::OutOfRange { offset, start, end }).into();
         for status in [duramen, log_v1_out_of_range(7)] {
             // Write the status to headers and read it back, which is how the dispatcher sees it.

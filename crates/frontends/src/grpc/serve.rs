@@ -188,7 +188,8 @@ impl GrpcFrontend {
             kept: if peer.is_some() { PEER_CONNECTIONS } else { 0 },
             ..backend.listener(socket, secured, limits.connections_max, &drain, limits.grace)
         };
-        let (limits, metrics) = (Arc::new(limits), backend.instruments.metrics.protocol(&PROTOCOL));
+        let limits = Arc::new(limits);
+        let metrics = backend.instruments.metrics.protocol(&PROTOCOL);
         let health = health.follow(&services, &*backend.readiness, drain);
         let accepting = listener.run(|Admitted { stream, peer, caller, drain, slot, is_kept }| {
             let invalid_requests = Arc::clone(&backend.invalid_requests);
@@ -232,7 +233,8 @@ impl GrpcFrontend {
     }
 
     fn for_clients(&self, drain: &Drain) -> GrpcDispatcher {
-        let (backend, limits) = (&self.backend, &self.limits);
+        let backend = &self.backend;
+        let limits = &self.limits;
         let calls = Arc::new(CallRecorder::new(backend.instruments.clone(), &PROTOCOL));
         let route = backend.route(limits.forward, limits.message_bytes_max);
         let keys =
@@ -324,10 +326,11 @@ where
     {
         return Ok(());
     }
-    let [of_stream, of_connection] = match client.is_node() {
-        true => WINDOWS_OF_NODES,
-        false => windows_of_clients(limits.connections_max),
-    };
+    let [of_stream, of_connection] = if client.is_node() {
+WINDOWS_OF_NODES
+} else {
+windows_of_clients(limits.connections_max)
+};
     let mut builder = http2::Builder::new(TokioExecutor::new());
     builder
         .timer(TokioTimer::new())

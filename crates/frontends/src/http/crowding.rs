@@ -63,10 +63,11 @@ impl HttpOverloadReason {
         };
         let error = HttpError::new(StatusCode::TOO_MANY_REQUESTS, "overloaded", message);
         let error = HttpError { retry_after: Some(RETRY_AFTER), ..error };
-        with_connection_close(match queue::serves(path) {
-            true => QueueFailure::from(error).into_response(),
-            false => error.into_response(),
-        })
+        with_connection_close(if queue::serves(path) {
+QueueFailure::from(error).into_response()
+} else {
+error.into_response()
+})
     }
 }
 

@@ -41,7 +41,8 @@ pub struct HttpError {
 impl HttpError {
     /// Creates an error that is not retriable.
     pub fn new(status: StatusCode, code: &str, message: impl Into<String>) -> Self {
-        let (code, message) = (code.to_owned(), message.into());
+        let code = code.to_owned();
+        let message = message.into();
         Self { status, code, message, noted: ErrorLogText::Message, retry_after: None }
     }
 

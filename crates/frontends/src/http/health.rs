@@ -26,7 +26,8 @@ pub async fn readyz(
 ) -> Response {
     let mut parts = app.backend.readiness.readiness();
     if app.drain.has_begun() {
-        let (subsystem, reason) = ("node".into(), "the node is stopping".into());
+        let subsystem = "node".into();
+        let reason = "the node is stopping".into();
         parts.push(SubsystemStatus { subsystem, condition: Condition::NotReady, reason });
     }
     let worst = parts.iter().map(|part| part.condition).max().unwrap_or(Condition::Ready);
@@ -56,7 +57,9 @@ fn describe(parts: &[SubsystemStatus], worst: Condition, node_id: &str) -> Strin
             Condition::NotReady => '-',
         };
         let separator = if part.reason.is_empty() { "" } else { ": " };
-        let (subsystem, word, reason) = (&part.subsystem, part.condition.name(), &part.reason);
+        let subsystem = &part.subsystem;
+        let word = part.condition.name();
+        let reason = &part.reason;
         let line = writeln!(text, "[{mark}] {subsystem} {word}{separator}{reason}");
         line.expect("a string accepts any text");
     }

@@ -132,8 +132,8 @@ impl HttpFrontend {
         };
         let header_read_max = limits.header_read_max;
         let metrics = backend.instruments.metrics.protocol(&PROTOCOL);
-        let (logger, invalid_requests) =
-            (backend.logger.clone(), Arc::clone(&backend.invalid_requests));
+        let logger = backend.logger.clone();
+        let invalid_requests = Arc::clone(&backend.invalid_requests);
         let calls = Arc::new(CallRecorder::new(backend.instruments.clone(), &PROTOCOL));
         let route = backend.route(limits.forward, 2 * limits.body_bytes_max);
         let wait_max = limits.request_deadline;

@@ -61,7 +61,8 @@ pub async fn append(
     MultiPartitionAppend { topic, by_key, forward_for, auth, call }: MultiPartitionAppend<'_>,
     records: Vec<Record>,
 ) -> Result<Response, HttpError> {
-    let (route, partitions) = (&app.route, partitions(&app.route.topics, topic)?);
+    let route = &app.route;
+    let partitions = partitions(&app.route.topics, topic)?;
     // Check the quota once for the whole request, so that it never rejects only some of the partitions.
     route.quotas.admit_write(Some(auth), || records.iter().map(Record::len_bytes).sum())?;
     let in_turn = app.turn.fetch_add(1, Ordering::Relaxed) % partitions;

@@ -45,7 +45,8 @@ pub struct NamedListener {
 impl NamedListener {
     /// Returns whether a connection to `local` belongs to this listener.
     pub(super) fn accepts_at(&self, local: SocketAddr) -> bool {
-        let (own, used) = (self.addr.ip().to_canonical(), local.ip().to_canonical());
+        let own = self.addr.ip().to_canonical();
+        let used = local.ip().to_canonical();
         let is_any = own.is_unspecified() && (own.is_ipv6() || used.is_ipv4());
         self.addr.port() == local.port() && (is_any || own == used)
     }

@@ -79,7 +79,9 @@ pub struct RequestFrameReader<S> {
 impl<S: AsyncRead + Unpin> RequestFrameReader<S> {
     /// Reads requests of at most `bytes_max` bytes.
     pub fn new(stream: S, arriving: IncomingRequestLimiter, memory: RequestMemory, bytes_max: usize) -> Self {
-        let (buffer, reserving, reservation) = (BytesMut::new(), None, None);
+        let buffer = BytesMut::new();
+        let reserving = None;
+        let reservation = None;
         Self {
             stream,
             is_stranger: false,
@@ -138,10 +140,11 @@ impl<S: AsyncRead + Unpin> RequestFrameReader<S> {
                 return Poll::Ready(Err(error.into()));
             }
             let missing = wanted - self.buffer.len();
-            let (least, most) = match is_large {
-                true => (0, missing),
-                false => (READ_BYTES / 2, UNRESERVED_BYTES_MAX),
-            };
+            let (least, most) = if is_large {
+(0, missing)
+} else {
+(READ_BYTES / 2, UNRESERVED_BYTES_MAX)
+};
             // Growing in steps would copy a large request several times.
             let is_trusted = self.reservation.is_some() && self.buffer.len() >= RESERVED_BYTES_MAX;
             let step = if is_trusted { missing } else { RESERVED_BYTES_MAX.max(self.buffer.len()) };
@@ -262,7 +265,9 @@ impl Request {
     /// Reads the part of the header that all versions have.
     pub fn of(frame: Bytes) -> Result<Self, FatalRequestError> {
         let mut reader = Reader::new(frame, false);
-        let (key, version, correlation_id) = (reader.i16()?, reader.i16()?, reader.i32()?);
+        let key = reader.i16()?;
+        let version = reader.i16()?;
+        let correlation_id = reader.i32()?;
         Ok(Self { key, version, correlation_id, rest: reader.rest().clone() })
     }
 
@@ -425,7 +430,8 @@ mod tests {
     #[tokio::test]
     async fn a_large_request_waits_for_memory_and_small_ones_do_not() {
         let memory = RequestMemory::new(32 << 20);
-        let (small, large) = (frame(100), frame(3 << 20));
+        let small = frame(100);
+        let large = frame(3 << 20);
         let frames = |sent| {
             let arriving = RequestBudget::new(1 << 20).frame_limiter(&PROTOCOL, LONG);
             RequestFrameReader::<&[u8]>::new(sent, arriving, memory.clone(), 32 << 20)
@@ -475,7 +481,8 @@ mod tests {
 
     #[tokio::test]
     async fn an_unauthenticated_client_reserves_nothing_and_is_held_to_the_request_budget() {
-        let (large, memory) = (frame(3 << 20), RequestMemory::new(32 << 20));
+        let large = frame(3 << 20);
+        let memory = RequestMemory::new(32 << 20);
         let _all = memory.reserve(64 << 20).await;
         let arriving = RequestBudget::new(1 << 20).frame_limiter(&PROTOCOL, LONG);
         let mut frames = RequestFrameReader::new(&large[..], arriving, memory, 32 << 20);

@@ -37,8 +37,10 @@ pub async fn serve_stream(
     let arriving = limits.request_budget.frame_limiter(&PROTOCOL, limits.request_deadline);
     let memory = RequestMemory::new(limits.request_bytes_max);
     let frames = RequestFrameReader::new(stream, arriving, memory, limits.request_bytes_max);
-    let (ids, calls) = (TopicIds::default(), CallRecorder::new(Instruments::default(), &PROTOCOL));
-    let (calls, drained) = (Arc::new(calls), drain.clone());
+    let ids = TopicIds::default();
+    let calls = CallRecorder::new(Instruments::default(), &PROTOCOL);
+    let calls = Arc::new(calls);
+    let drained = drain.clone();
     let quotas = Quotas::default();
     let app = Arc::new(KafkaPortState {
         invalid_requests: None,
@@ -66,6 +68,7 @@ pub async fn serve_stream(
     let auth = AuthContext::of(&http::Extensions::new());
     let here = SocketAddr::from((Ipv4Addr::LOCALHOST, 9092));
     let session = KafkaSession::new(app, here, here, auth);
-    let (slot, waiting) = (ConnectionSlot::default(), VecDeque::new());
+    let slot = ConnectionSlot::default();
+    let waiting = VecDeque::new();
     KafkaConnection { session, frames, slot, waiting }.run(drained).await
 }

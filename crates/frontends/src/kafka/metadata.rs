@@ -147,9 +147,11 @@ impl KafkaSession {
         may_create: bool,
         is_informed: bool,
     ) -> Vec<TopicLookupResult> {
-        let (mut found, mut seen) = (Vec::new(), BTreeSet::new());
+        let mut found = Vec::new();
+        let mut seen = BTreeSet::new();
         for topic in named {
-            let (name, id) = (topic.name.map(|name| name.0), topic.topic_id);
+            let name = topic.name.map(|name| name.0);
+            let id = topic.topic_id;
             // Java's consumer sends an empty name when it looks up a topic by id.
             let name = name.filter(|name| !name.is_empty() || id.is_nil());
             if !seen.insert((name.clone(), id)) {

@@ -40,7 +40,8 @@ pub async fn handle_list_offsets(session: &mut KafkaSession, asked: ListOffsetsR
     for topic in asked.topics {
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for partition in topic.partitions {
-            let (index, at) = (partition.partition_index, partition.timestamp);
+            let index = partition.partition_index;
+            let at = partition.timestamp;
             let found = session.find_offset(
                 &topic.name,
                 index,
@@ -201,7 +202,8 @@ async fn find_max_timestamp(partition: &Partition) -> Result<(i64, i64), ReadErr
         return Ok(NONE);
     }
     let (mut known, _) = first_from(partition, Offset(end.0 - 1)).await?;
-    let (mut tried, mut at_most) = (known.saturating_add(1), i64::MAX);
+    let mut tried = known.saturating_add(1);
+    let mut at_most = i64::MAX;
     while known < at_most {
         match first_at_or_after(partition, Timestamp(tried)).await? {
             (later, 0..) if later >= tried => known = later,

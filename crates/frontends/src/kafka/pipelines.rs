@@ -122,7 +122,8 @@ impl InFlightIdempotentBatch {
 fn producer_of(batch: &[u8]) -> Option<(i64, EpochSequence)> {
     let (id, rest) = batch.get(PRODUCER_AT..)?.split_first_chunk()?;
     let (epoch, rest) = rest.split_first_chunk()?;
-    let (id, epoch) = (i64::from_be_bytes(*id), i16::from_be_bytes(*epoch));
+    let id = i64::from_be_bytes(*id);
+    let epoch = i16::from_be_bytes(*epoch);
     let sequence = i32::from_be_bytes(*rest.first_chunk()?);
     (id >= 0).then_some((id, EpochSequence { epoch, sequence }))
 }
@@ -137,13 +138,16 @@ mod tests {
 
     #[test]
     fn only_the_first_batch_that_is_missing_may_resume_its_producer() {
-        let (pipelines, now) = (ProducerPipelines::default(), Instant::now());
+        let pipelines = ProducerPipelines::default();
+        let now = Instant::now();
         let begin = |sequence| pipelines.begin(b"t", 0, &batch(7, sequence), now).unwrap();
-        let (first, second) = (begin(10), begin(11));
+        let first = begin(10);
+        let second = begin(11);
         assert_eq!((first.may_resume, second.may_resume), (true, false));
         first.end(false, now);
         second.end(false, now);
-        let (third, again) = (begin(12), begin(10));
+        let third = begin(12);
+        let again = begin(10);
         assert_eq!((third.may_resume, again.may_resume), (false, true));
         third.end(false, now);
         again.end(true, now);
@@ -152,7 +156,8 @@ mod tests {
 
     #[test]
     fn a_rejected_batch_holds_back_only_its_own_pipeline_and_not_for_ever() {
-        let (pipelines, now) = (ProducerPipelines::default(), Instant::now());
+        let pipelines = ProducerPipelines::default();
+        let now = Instant::now();
         pipelines.begin(b"t", 0, &batch(7, 10), now).unwrap().end(false, now);
         for (topic, index, producer, at) in [
             (b"u", 0, 7, now),
@@ -166,7 +171,8 @@ mod tests {
 
     #[test]
     fn batches_without_a_producer_and_those_beyond_the_limit_are_not_tracked() {
-        let (pipelines, now) = (ProducerPipelines::default(), Instant::now());
+        let pipelines = ProducerPipelines::default();
+        let now = Instant::now();
         let whole = batch(7, 0);
         assert!((0..whole.len()).all(|length| producer_of(&whole[..length]).is_none()));
         assert!(pipelines.begin(b"t", 0, &batch(-1, -1), now).is_none());

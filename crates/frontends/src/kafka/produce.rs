@@ -73,7 +73,8 @@ struct PartitionProduceState {
 
 impl PartitionProduceState {
     fn reject(&mut self, refusal: BatchRejection) {
-        (self.unsent, self.proposed) = (None, Err(refusal));
+        self.unsent = None;
+self.proposed = Err(refusal);
     }
 }
 
@@ -102,10 +103,11 @@ async fn propose_all(
             Ok(asked) => asked,
             Err(error) => return Box::pin(ready(Err(error))),
         };
-    let injected = match session.app.faults.is_armed() {
-        true => Box::pin(inject(session, &request, &asked)).await,
-        false => Ok(InjectedFaultEffects::default()),
-    };
+    let injected = if session.app.faults.is_armed() {
+Box::pin(inject(session, &request, &asked)).await
+} else {
+Ok(InjectedFaultEffects::default())
+};
     let injected = match injected {
         Ok(injected) => injected,
         Err(error) => return Box::pin(ready(Err(error))),
@@ -151,10 +153,11 @@ async fn propose_all(
             Box::pin(build_response(route, request, is_flexible, topics, until, throttle_ms))
         }
     };
-    match injected.loses_answer {
-        true => Box::pin(async move { injected.deliver(answering.await?) }),
-        false => answering,
-    }
+    if injected.loses_answer {
+Box::pin(async move { injected.deliver(answering.await?) })
+} else {
+answering
+}
 }
 
 /// Applies an injected fault. If the fault closes the connection, no later request is read, because its response would
@@ -183,7 +186,8 @@ fn read(
     }
     let mut message = request.message(is_flexible)?;
     let transactional_id = message.text()?;
-    let (acks, time_ms) = (message.i16()?, message.i32()?);
+    let acks = message.i16()?;
+    let time_ms = message.i32()?;
     let mut topics = Vec::new();
     for _ in 0..message.array_len()? {
         let topic = RequestTopicRef::read(&mut message, request.version >= IDS_SINCE, session)?;
@@ -215,7 +219,8 @@ impl KafkaSession {
     /// Creates the state for one partition's batches, which have not been proposed yet.
     fn new_partition_state(&self, topic: &RequestTopicRef, index: i32, batches: Bytes) -> PartitionProduceState {
         let numbered = self.pipelines.begin(topic_identifier(topic), index, &batches, Instant::now());
-        let (unsent, proposed) = (Some(batches), Err(BatchRejection::UNTRIED));
+        let unsent = Some(batches);
+        let proposed = Err(BatchRejection::UNTRIED);
         PartitionProduceState {
             index,
             start: -1,
@@ -235,15 +240,18 @@ impl KafkaSession {
         adds: bool,
         until: Instant,
     ) {
-        let (mut first, mut participants, mut waiting) = (None, Vec::new(), Vec::new());
+        let mut first = None;
+        let mut participants = Vec::new();
+        let mut waiting = Vec::new();
         for (topic, parts) in topics {
             for part in parts {
                 let producer = part.unsent.as_deref().and_then(transactional_producer);
                 let (Some(producer), Ok(name)) = (producer, topic.name()) else { continue };
-                let participant = match *first.get_or_insert(producer) == producer {
-                    true => self.to_enlist(name, part.index, producer),
-                    false => Err(Code::InvalidRecord),
-                };
+                let participant = if *first.get_or_insert(producer) == producer {
+self.to_enlist(name, part.index, producer)
+} else {
+Err(Code::InvalidRecord)
+};
                 match participant {
                     Ok(participant) => {
                         waiting.push((part, participant.is_some()));
@@ -276,7 +284,8 @@ impl KafkaSession {
             let topic: &RequestTopicRef = topic;
             for part in parts {
                 let Some(batches) = part.unsent.take() else { continue };
-                let (index, place) = (part.index, (topic_identifier(topic), part.index));
+                let index = part.index;
+                let place = (topic_identifier(topic), part.index);
                 let may_resume = part.numbered.as_ref().is_some_and(|batch| batch.may_resume);
                 let facts = (&mut part.start, &mut part.sets_timestamps);
                 part.proposed = match overloaded.get(&place) {
@@ -387,10 +396,11 @@ async fn complete_without_response(
     let mut deadline = pin!(sleep_until(until));
     for (_, parts) in topics {
         for PartitionProduceState { proposed, numbered, .. } in parts {
-            let refused = match is_large || numbered.is_some() {
-                true => wait_for_ack(proposed, numbered, deadline.as_mut()).await.err(),
-                false => proposed.err(),
-            };
+            let refused = if is_large || numbered.is_some() {
+wait_for_ack(proposed, numbered, deadline.as_mut()).await.err()
+} else {
+proposed.err()
+};
             if let Some(BatchRejection { code, message, .. }) = refused {
                 let message = format!("records that are sent without acks were refused: {message}");
                 let is_transient = matches!(
@@ -400,10 +410,11 @@ async fn complete_without_response(
                         | Code::NotEnoughReplicas
                         | Code::RequestTimedOut
                 );
-                return Err(match is_transient {
-                    true => FatalRequestError::NotNow(message),
-                    false => FatalRequestError::Invalid(message),
-                });
+                return Err(if is_transient {
+FatalRequestError::NotNow(message)
+} else {
+FatalRequestError::Invalid(message)
+});
             }
         }
     }
@@ -418,8 +429,10 @@ async fn build_response(
     until: Instant,
     throttle_ms: i32,
 ) -> Result<Option<ResponseFrame>, FatalRequestError> {
-    let (mut answer, mut outcome) = (Writer::new(is_flexible), Outcome::Ok);
-    let (mut deadline, mut redirects) = (pin!(sleep_until(until)), LeaderRedirects::default());
+    let mut answer = Writer::new(is_flexible);
+    let mut outcome = Outcome::Ok;
+    let mut deadline = pin!(sleep_until(until));
+    let mut redirects = LeaderRedirects::default();
     answer.array_len(Some(topics.len()));
     for (topic, parts) in topics {
         topic.write(&mut answer);

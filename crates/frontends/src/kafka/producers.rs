@@ -18,15 +18,17 @@ pub async fn describe(
     session: &mut KafkaSession,
     asked: DescribeProducersRequest,
 ) -> DescribeProducersResponse {
-    let (mut topics, mut listed) = (Vec::with_capacity(asked.topics.len()), 0);
+    let mut topics = Vec::with_capacity(asked.topics.len());
+    let mut listed = 0;
     for topic in asked.topics {
         let mut partitions = Vec::with_capacity(topic.partition_indexes.len());
         for index in topic.partition_indexes {
-            let found = match listed < PRODUCERS_MAX {
-                true => session.producers_of(&topic.name, index).await,
-                // This error makes clients retry the remaining partitions.
-                false => Err(Code::NotLeaderOrFollower),
-            };
+            let found = if listed < PRODUCERS_MAX {
+session.producers_of(&topic.name, index).await
+} else {
+// This error makes clients retry the remaining partitions.
+Err(Code::NotLeaderOrFollower)
+};
             let answer = PartitionResponse::default().with_partition_index(index);
             partitions.push(match found {
                 Ok(all) => {

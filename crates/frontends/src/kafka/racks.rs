@@ -96,7 +96,8 @@ impl KafkaSession {
             return None;
         }
         let leader = self.leader_to_read(topic, partition, known_epoch).ok()?;
-        let (brokers, replicas) = (self.brokers(), leader.describe().replicas);
+        let brokers = self.brokers();
+        let replicas = leader.describe().replicas;
         let able = replicas.iter().filter(|progress| {
             let condition = self.app.topics.condition_of(progress.replica.node());
             keeps_up(progress)

@@ -56,7 +56,8 @@ impl LeaderRedirects {
         topic: &str,
         index: i32,
     ) -> Option<CurrentLeader> {
-        let (topics, partition) = (&route.app.topics, u32::try_from(index).ok()?);
+        let topics = &route.app.topics;
+        let partition = u32::try_from(index).ok()?;
         let until = *self.until.get_or_insert_with(|| Instant::now() + ELECTION_WAIT_MAX);
         // A timeout leaves the leader unknown.
         let _ = timeout_at(until, topics.until_elected(topic, partition)).await;
@@ -84,9 +85,10 @@ impl LeaderRedirects {
 
     /// Ends a response, with the leaders' addresses as its first tagged field if there are any.
     pub fn end(&self, answer: &mut Writer) {
-        match self.nodes.is_empty() {
-            true => answer.end_struct(),
-            false => answer.end_struct_with_tag(0, |field| self.write(field)),
-        }
+        if self.nodes.is_empty() {
+answer.end_struct()
+} else {
+answer.end_struct_with_tag(0, |field| self.write(field))
+}
     }
 }

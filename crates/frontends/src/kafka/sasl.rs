@@ -263,7 +263,8 @@ impl KafkaSession {
         shown: &PresentedCredentials<'_>,
     ) -> Result<(Option<AuthContext>, String), Denied> {
         let until = Instant::now() + self.app.limits.request_deadline;
-        let (connection, pending) = (&self.connection, self.sasl.scram.take());
+        let connection = &self.connection;
+        let pending = self.sasl.scram.take();
         if !matches!(shown, PresentedCredentials::Token(_)) {
             wait_until(|| connection.knows_users()).await;
         }

@@ -104,7 +104,8 @@ impl KafkaFrontend {
         let metrics = instruments.metrics.protocol(&PROTOCOL);
         let fetches = FetchCache::new(Arc::clone(&instruments.metrics));
         let calls = Arc::new(CallRecorder::new(instruments, &PROTOCOL));
-        let (ids, memory) = (TopicIds::default(), RequestMemory::new(limits.request_bytes_max));
+        let ids = TopicIds::default();
+        let memory = RequestMemory::new(limits.request_bytes_max);
         let app = Arc::new(KafkaPortState {
             invalid_requests: Some(Arc::clone(&invalid_requests)),
             topics,
@@ -127,9 +128,13 @@ impl KafkaFrontend {
         });
         listener
             .run(|admitted| {
-                let (peer, logger, memory) = (admitted.peer, logger.clone(), memory.clone());
-                let (app, invalid_requests) = (Arc::clone(&app), Arc::clone(&invalid_requests));
-                let (authenticator, metrics) = (Arc::clone(&authenticator), Arc::clone(&metrics));
+                let peer = admitted.peer;
+                let logger = logger.clone();
+                let memory = memory.clone();
+                let app = Arc::clone(&app);
+                let invalid_requests = Arc::clone(&invalid_requests);
+                let authenticator = Arc::clone(&authenticator);
+                let metrics = Arc::clone(&metrics);
                 async move {
                     let ended = serve_connection(app, admitted, &authenticator, metrics, memory).await;
                     let Err(error) = ended else { return };
@@ -206,8 +211,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> KafkaConnection<S> {
         let mut drained = std::pin::pin!(drain.begun());
         let outstanding_max = self.session.app.limits.outstanding_max;
         loop {
-            let (is_due, has_room) =
-                (!self.waiting.is_empty(), self.waiting.len() < outstanding_max);
+            let is_due = !self.waiting.is_empty();
+            let has_room = self.waiting.len() < outstanding_max;
             let auth = &self.session.auth;
             self.frames.is_stranger = auth.caller().subject.is_none() && auth.is_judged();
             self.frames.expects_raw_token = self.session.sasl.expects_raw_token();
@@ -295,7 +300,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> KafkaConnection<S> {
         call: &OpenCall,
     ) -> Result<KafkaResponseFuture<'static>, FrameError> {
         let app = &self.session.app;
-        let (calls, write_max) = (Arc::clone(&app.calls), app.limits.write_max);
+        let calls = Arc::clone(&app.calls);
+        let write_max = app.limits.write_max;
         let mut beginning = begin(&mut self.session, request, api);
         loop {
             let begun = poll_fn(|cx| {

@@ -205,7 +205,8 @@ impl KafkaSession {
 impl KafkaSession {
     /// Waits briefly for a node that has just started to learn all topics and the access policy.
     pub async fn wait_for_metadata(&self) -> Result<(), FatalRequestError> {
-        let (topics, auth) = (&self.app.topics, &self.auth);
+        let topics = &self.app.topics;
+        let auth = &self.auth;
         wait_until(|| topics.is_current() && auth.check_policy_known().is_ok()).await;
         auth.check_policy_known().map_err(|denied| FatalRequestError::denied(&denied))?;
         if topics.is_current() {
@@ -218,10 +219,11 @@ impl KafkaSession {
     /// Returns the error code for a group request that this node cannot decide yet. Clients either retry here or look
     /// up the coordinator again.
     pub(super) fn not_ready_code(&self) -> Code {
-        match self.app.topics.is_cut_off() {
-            true => Code::NotCoordinator,
-            false => Code::CoordinatorLoadInProgress,
-        }
+        if self.app.topics.is_cut_off() {
+Code::NotCoordinator
+} else {
+Code::CoordinatorLoadInProgress
+}
     }
 
     fn consume_denial_code(&self, denied: &Denied) -> Code {

@@ -38,7 +38,8 @@ pub async fn describe_topic_partitions(
     let mut room = (asked.response_partition_limit.max(1) as usize).min(PARTITIONS_MAX);
     let mut response = DescribeTopicPartitionsResponse::default().with_next_cursor(None);
     for topic in found.topics {
-        let (name, mut partitions) = (topic.name.unwrap_or_default(), topic.partitions);
+        let name = topic.name.unwrap_or_default();
+        let mut partitions = topic.partitions;
         if name < from.topic_name {
             continue;
         }

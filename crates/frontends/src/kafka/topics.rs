@@ -92,7 +92,8 @@ impl KafkaPortState {
 
     /// Returns the name and the numeric id of the topic with this UUID.
     pub fn name_and_number(&self, id: TopicUuid) -> Option<(Arc<str>, u32)> {
-        let (catalogue, table) = (self.control.catalogue(), self.ids.load());
+        let catalogue = self.control.catalogue();
+        let table = self.ids.load();
         // Another topic may have the name by now.
         let is_still = |(name, number): &(Arc<str>, u32)| {
             let listed = catalogue.topics.get(&**name).map(|topic| topic.id.0);

@@ -30,10 +30,11 @@ pub fn handle_api_versions(session: &mut KafkaSession, request: &Request) -> Res
             .with_max_version(max)
     });
     let is_known = KafkaApiSpec::find(request.key).is_some_and(|(_, api)| api.supports_version(request.version));
-    let (version, code) = match is_known {
-        true => (request.version, OK),
-        false => (0, Code::UnsupportedVersion.code()),
-    };
+    let (version, code) = if is_known {
+(request.version, OK)
+} else {
+(0, Code::UnsupportedVersion.code())
+};
     let mut response =
         ApiVersionsResponse::default().with_error_code(code).with_api_keys(versions.collect());
     if version >= FEATURES_SINCE {

@@ -63,7 +63,8 @@ impl CallLimit {
     }
 
     fn with(calls_max: usize, few: usize) -> Self {
-        let (taken, refused) = (AtomicUsize::new(0), Counter::default());
+        let taken = AtomicUsize::new(0);
+        let refused = Counter::default();
         Self(Arc::new(CallLimitState { calls_max, few, taken, refused }))
     }
 
@@ -118,7 +119,8 @@ mod tests {
     #[test]
     fn at_the_limit_a_connection_with_few_calls_is_served_and_one_with_many_is_refused() {
         let places = CallLimit::new(100);
-        let (greedy, other) = (places.of_connection(), places.of_connection());
+        let greedy = places.of_connection();
+        let other = places.of_connection();
         let all = held(&greedy, 1_000);
         assert_eq!(all.len(), 100);
         let message = greedy.try_acquire().unwrap_err().to_string();

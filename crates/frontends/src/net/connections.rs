@@ -282,7 +282,8 @@ mod tests {
 
     impl TestPort {
         fn new(limit: usize, counters: ConnectionCounters) -> Self {
-            let (clock, counters) = (Arc::new(ManualClock::default()), Arc::new(counters));
+            let clock = Arc::new(ManualClock::default());
+            let counters = Arc::new(counters);
             let logger = Logger::root(slog::Discard, slog::o!());
             let table = ConnectionTable::new((limit, 2), counters.clone(), clock.clone(), logger);
             Self { table, counters, clock }

@@ -46,7 +46,8 @@ impl Floods {
     /// [set](Floods::set).
     pub fn of(&self, partition: &PartitionName, clock: &Arc<dyn Clock>) -> Arc<Flood> {
         self.find(partition.0.as_str(), partition.1).unwrap_or_else(|| {
-            let (partition, since) = (partition.clone(), clock.monotonic());
+            let partition = partition.clone();
+            let since = clock.monotonic();
             Arc::new(Flood {
                 partition,
                 clock: Arc::clone(clock),
@@ -65,8 +66,8 @@ impl Floods {
 impl Flood {
     /// Counts a request. Returns how long its client must pause after it.
     pub fn count(&self, client: &AuthContext, bytes: usize) -> Duration {
-        let (client, now) =
-            (client.quota_client().map(|(client, _)| client), self.clock.monotonic());
+        let client = client.quota_client().map(|(client, _)| client);
+        let now = self.clock.monotonic();
         let FloodClientUsage { bytes: counted, throttled } = &mut *self.clients();
         match throttled {
             Some((slowed, bucket)) if client.as_ref() == Some(slowed) => {

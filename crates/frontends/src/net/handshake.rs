@@ -190,7 +190,8 @@ impl HandshakeRunner {
         let clock = Arc::clone(&secured.clock);
         let lines = Mutex::new((TokenBucket::new(LINES, clock.monotonic()), 0));
         let log = Arc::new(HandshakeLog { logger, clock, lines });
-        let (under_way, by_age) = (JoinSet::new(), VecDeque::new());
+        let under_way = JoinSet::new();
+        let by_age = VecDeque::new();
         Self { secured, log, counters, under_way, by_age }
     }
 
@@ -236,7 +237,8 @@ impl HandshakeRunner {
         if self.by_age.len() >= 2 * HANDSHAKES_MAX {
             self.by_age.retain(|one| !one.is_finished());
         }
-        let (secured, log) = (Arc::clone(&self.secured), Arc::clone(&self.log));
+        let secured = Arc::clone(&self.secured);
+        let log = Arc::clone(&self.log);
         let counters = Arc::clone(&self.counters);
         let handle = self.under_way.spawn(async move {
             let shaking = perform_handshake(&secured, stream, peer);
@@ -382,7 +384,8 @@ async fn refuse_plaintext(stream: &mut TcpStream, first: &[u8]) -> std::io::Resu
 async fn close_gracefully(mut stream: TcpStream) -> std::io::Result<()> {
     stream.shutdown().await?;
     // Closing with unread bytes would reset the connection, and the client would lose the response.
-    let (mut rest, mut left) = ([0; 1 << 10], REST_MAX);
+    let mut rest = [0; 1 << 10];
+    let mut left = REST_MAX;
     while left > 0 {
         match stream.read(&mut rest).await? {
             0 => break,

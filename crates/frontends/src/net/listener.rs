@@ -232,7 +232,8 @@ impl Listener {
         let mut entry = match &self.secured {
             None => ConnectionSource::Open(Acceptor::new(sockets)?),
             Some(secured) => {
-                let (counters, logger) = (Arc::clone(&self.counters), self.logger.clone());
+                let counters = Arc::clone(&self.counters);
+                let logger = self.logger.clone();
                 ConnectionSource::Tls(TlsListener::open(sockets, Arc::clone(secured), counters, logger)?)
             }
         };
@@ -247,7 +248,8 @@ impl Listener {
             has_closed: false,
         };
         let shards = self.counters.shards.get().cloned().unwrap_or_default();
-        let (mut placing, mut ended) = (FuturesUnordered::new(), shards.watch_lease_ends());
+        let mut placing = FuturesUnordered::new();
+        let mut ended = shards.watch_lease_ends();
         let serve = move |admitted| Box::pin(serve(admitted)) as ConnectionFuture;
         let mut drained = std::pin::pin!(self.drain.clone().begun());
         loop {
@@ -338,8 +340,11 @@ impl Listener {
         placed: ShardAssignment,
     ) {
         let Some(class) = self.make_room(open, &stream, peer) else { return };
-        let (stream, drain, slot) = (Stream::Plain(stream), self.drain.clone(), self.slot());
-        let (is_kept, caller) = (class == ConnectionClass::Reserved, Caller::nobody());
+        let stream = Stream::Plain(stream);
+        let drain = self.drain.clone();
+        let slot = self.slot();
+        let is_kept = class == ConnectionClass::Reserved;
+        let caller = Caller::nobody();
         let admitted = Admitted { stream, peer, caller, drain, slot: slot.clone(), is_kept };
         open.begin(slot, class, placed, None, serve(admitted));
     }
@@ -350,10 +355,12 @@ impl Listener {
         let Some(secured) = self.secured.clone() else { return };
         let Some(class) = self.make_room(open, stream.tcp(), peer) else { return };
         let (farewell, drain) = Drain::channel();
-        let (is_kept, slot) = (class == ConnectionClass::Reserved, self.slot());
+        let is_kept = class == ConnectionClass::Reserved;
+        let slot = self.slot();
         let (lives, ended) = oneshot::channel::<()>();
         let connection = {
-            let (caller, slot) = (caller.clone(), slot.clone());
+            let caller = caller.clone();
+            let slot = slot.clone();
             serve(Admitted { stream, peer, caller, drain, slot, is_kept })
         };
         let handle = open.begin(slot, class, placed, Some(lives), connection);
@@ -400,7 +407,8 @@ impl ActiveConnections {
         lives: Option<oneshot::Sender<()>>,
         connection: ConnectionFuture,
     ) -> AbortHandle {
-        let (open, lease) = (self.table.track_open(&slot), placed.lease());
+        let open = self.table.track_open(&slot);
+        let lease = placed.lease();
         let handle = self.connections.spawn(async move {
             let _held = (placed, open, lives);
             connection.await;

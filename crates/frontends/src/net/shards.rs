@@ -68,7 +68,8 @@ impl ShardPool {
     pub fn new(count: usize, start: Box<dyn Fn(usize) + Send + Sync>) -> Self {
         let shard =
             |_| PooledShard { lease: watch::Sender::new(None), is_unused: AtomicBool::new(true) };
-        let (others, ended) = ((1..count).map(shard).collect(), watch::Sender::new(()));
+        let others = (1..count).map(shard).collect();
+        let ended = watch::Sender::new(());
         Self { home: Arc::default(), others, start, ended, draws: AtomicU64::new(0) }
     }
 

@@ -78,7 +78,8 @@ impl AuthFailureLimiter {
 
     /// Records a failed attempt.
     pub fn record_failure(&mut self, address: IpAddr, name: Option<&str>, now: Duration) {
-        let (source, name) = (source(address), name.map(|name| self.names.hash_one(name)));
+        let source = source(address);
+        let name = name.map(|name| self.names.hash_one(name));
         if self.failures.len() >= SOURCES_MAX && !self.failures.contains_key(&source) {
             self.make_room(now);
         }
@@ -161,7 +162,8 @@ mod tests {
 
     #[test]
     fn a_few_names_fail_alone_and_all_further_ones_together() {
-        let (sources, allowance) = (&mut AuthFailureLimiter::default(), FAILURES.capacity as usize);
+        let sources = &mut AuthFailureLimiter::default();
+        let allowance = FAILURES.capacity as usize;
         for name in 0..NAMES_MAX {
             assert_eq!(heard(sources, std::iter::repeat_n(name, 100), NOW), allowance);
             assert!(is_heard(sources, "192.0.2.1"), "others at the address are not slowed");

@@ -102,7 +102,8 @@ impl QueueRouter {
             return link.send_request(request, async |to, ask| to.list_messages(ask).await).await;
         }
         let pb::ListPosition { leader, due, place, .. } = request.from.unwrap_or_default();
-        let (from, limit) = (ListCursor { leader, due, place }, limit(request.limit));
+        let from = ListCursor { leader, due, place };
+        let limit = limit(request.limit);
         let list = ListRequest { queue: request.queue, leased: request.leased, limit, from };
         let (deliveries, next) = self.queue.list(&scope.namespace, shard, list).await?;
         let position =

@@ -151,11 +151,12 @@ impl QueueRouter {
     fn watch(&self, scope: &QueueRequestScope, queue: &str, wait_list: &Arc<WaitList>) {
         let mut watched = wait_list.watched.lock();
         let workers = Arc::strong_count(wait_list).saturating_sub(watched.len()) as u32;
-        let (queue, wait_ms) = (queue.into(), millis(WATCH));
+        let queue = queue.into();
+        let wait_ms = millis(WATCH);
         let request = pb::GetOfferRequest { queue, wait_ms, workers, ..Default::default() };
         for shard in scope.shards().filter(|shard| watched.insert(*shard)) {
-            let (offered, wait_list) =
-                (self.offer_of(scope, shard, request.clone()), Arc::clone(wait_list));
+            let offered = self.offer_of(scope, shard, request.clone());
+            let wait_list = Arc::clone(wait_list);
             tokio::spawn(async move {
                 if offered.await.1.is_err() {
                     sleep(AGAIN_AFTER).await;

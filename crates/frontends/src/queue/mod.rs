@@ -159,7 +159,8 @@ impl QueueRouter {
         shards
             .check_resize(&name, shard_count(request.shards)?)
             .map_err(|rejection| Refusal::invalid(rejection.message))?;
-        let (shards, auth) = (request.shards, client.auth());
+        let shards = request.shards;
+        let auth = client.auth();
         let what = format!("resize the namespace {name} to {shards} shards");
         let resized = self.queue.resize_namespace(name, shards, auth.on_behalf()).await;
         auth.acted(what, resized.as_ref().map_or_else(ToString::to_string, |_| "done".into()));
@@ -187,7 +188,8 @@ impl QueueRouter {
 
     /// Handles `ListNamespaces`.
     pub fn namespaces(&self, client: &QueueCaller) -> Result<Vec<pb::Namespace>, Refusal> {
-        let (all, uses) = (self.queue.namespaces()?, [Action::Produce, Action::Consume]);
+        let all = self.queue.namespaces()?;
+        let uses = [Action::Produce, Action::Consume];
         let usable = client.auth().permitted(&uses, all, |namespace| namespace.name.as_str())?;
         Ok(usable.into_iter().map(wire_namespace).collect())
     }
@@ -200,7 +202,8 @@ impl QueueRouter {
     ) -> Result<pb::EnqueueResponse, Refusal> {
         let scope = self.find(&request.namespace, Action::Produce, client).await?;
         let mut messages = request.messages;
-        let (bytes, warnings) = (validate_messages(&messages)?, warnings(&messages));
+        let bytes = validate_messages(&messages)?;
+        let warnings = warnings(&messages);
         self.quotas.admit_write(client.pass.client(), || bytes)?;
         if let Some(trace) = client.trace.map(|trace| trace.to_string()) {
             let untraced = messages.iter_mut().filter(|message| message.traceparent.is_empty());
@@ -287,7 +290,8 @@ impl QueueRouter {
             let id = messages[0].id;
             // Messages of a deleted namespace are gone.
             let Some(namespace) = self.queue.namespace_of(id) else { continue };
-            let (scope, all) = (client.scope(Action::Consume, namespace)?, &request.messages);
+            let scope = client.scope(Action::Consume, namespace)?;
+            let all = &request.messages;
             settling.push(async move {
                 let as_asked = || places.iter().map(|place| all[*place].clone()).collect();
                 let done = self.settle_at(&scope, id.partition(), messages, &as_asked).await;

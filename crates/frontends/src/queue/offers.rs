@@ -37,7 +37,8 @@ impl QueueRouter {
     ) -> BoxFuture<'static, ShardOfferResult> {
         let request =
             pb::GetOfferRequest { namespace: scope.namespace.name.to_string(), ..request };
-        let (route, scope) = (self.clone(), scope.clone());
+        let route = self.clone();
+        let scope = scope.clone();
         Box::pin(async move { (shard, with_shard_timeout(route.offer_at(&scope, shard, request)).await) })
     }
 
@@ -52,7 +53,8 @@ impl QueueRouter {
     ) -> Result<(ShardDeliveryOrder, Option<Refusal>), Refusal> {
         let request =
             pb::GetOfferRequest { queue: queue.into(), limit: asked, ..Default::default() };
-        let (merging, now) = (self.merging.get(), self.clock.monotonic());
+        let merging = self.merging.get();
+        let now = self.clock.monotonic();
         let ShardQueryPlan { prompt, due, last } = merging.lateness.lock().plan(
             purpose,
             scope.namespace.id,
@@ -76,7 +78,8 @@ impl QueueRouter {
             match offer {
                 Ok(offer) => {
                     silent.retain(|other| *other != shard);
-                    (offers[shard as usize], answered) = (offer, Ok(()));
+                    offers[shard as usize] = offer;
+answered = Ok(());
                 }
                 Err(refusal) => answered = answered.or(Err(refusal)),
             }
@@ -101,7 +104,8 @@ impl QueueRouter {
     ) -> Vec<ShardOfferResult> {
         let mut asking: FuturesUnordered<_> =
             missing.iter().map(|shard| self.offer_of(scope, *shard, request.clone())).collect();
-        let (mut answers, mut patience) = (Vec::with_capacity(missing.len()), ANSWER_MAX);
+        let mut answers = Vec::with_capacity(missing.len());
+        let mut patience = ANSWER_MAX;
         while let Ok(Some((shard, offer))) = timeout(patience, asking.next()).await {
             missing.retain(|other| *other != shard);
             if offer.is_ok() {
@@ -110,7 +114,8 @@ impl QueueRouter {
             answers.push((shard, offer));
         }
         if !missing.is_empty() {
-            let (merging, clock) = (self.merging.get(), Arc::clone(&self.clock));
+            let merging = self.merging.get();
+            let clock = Arc::clone(&self.clock);
             let namespace = scope.namespace.id;
             for shard in missing {
                 merging.lateness.lock().record_skipped((namespace, shard), clock.monotonic());
@@ -139,7 +144,8 @@ impl QueueRouter {
         let asking = shards.into_iter().map(|(shard, patience)| async move {
             let asked = self.clock.monotonic();
             let answer = timeout(patience, self.offer_of(scope, shard, request.clone())).await.ok();
-            let (merging, key) = (self.merging.get(), (scope.namespace.id, shard));
+            let merging = self.merging.get();
+            let key = (scope.namespace.id, shard);
             match answer {
                 Some((_, Ok(_))) => {
                     merging.lateness.lock().record_response(key, asked, self.clock.monotonic());

@@ -110,7 +110,8 @@ impl QueueRouter {
             0 => LEASE_DEFAULT,
             millis => Duration::from_millis(millis),
         };
-        let (limit, wait) = (limit(request.limit), self.capped_wait(request.wait_ms));
+        let limit = limit(request.limit);
+        let wait = self.capped_wait(request.wait_ms);
         let dequeue = LeaseMessagesRequest { queue: request.queue, limit, wait, lease };
         let deliveries = tokio::select! {
             deliveries = self.queue.dequeue(&scope.namespace, shard, dequeue) => deliveries?,
@@ -124,7 +125,8 @@ impl QueueRouter {
     fn record_queue_span(&self, mut delivery: Delivery) -> Delivery {
         let above = delivery.message.trace.parse::<TraceContext>();
         if let Some(above) = above.ok().filter(|above| above.sampled && self.tracer.is_on()) {
-            let (now, place) = (self.tracer.now(), self.tracer.below(above));
+            let now = self.tracer.now();
+            let place = self.tracer.below(above);
             let waited = self.clock.wall().0.saturating_sub(delivery.enqueued.0);
             let waited = Duration::from_millis(u64::try_from(waited).unwrap_or_default());
             let id = Attribute::Text(delivery.id.to_string().into());
@@ -146,7 +148,8 @@ impl QueueRouter {
         if let Some(link) = self.link(scope, shard)? {
             return link.send_request(request, async |to, ask| to.get_offer(ask).await).await;
         }
-        let (limit, wait) = (limit(request.limit), self.capped_wait(request.wait_ms));
+        let limit = limit(request.limit);
+        let wait = self.capped_wait(request.wait_ms);
         let look =
             DeliveryPreviewRequest { queue: request.queue, limit, wait, workers: request.workers as usize };
         let ShardDeliveryPreview { ranks, fairness_key } = tokio::select! {

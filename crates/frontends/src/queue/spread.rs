@@ -24,8 +24,8 @@ impl QueueRouter {
             (!key.is_empty()).then(|| partition_of_key(key, scope.namespace.shards.keyed))
         };
         let order: Vec<Option<u32>> = messages.iter().map(shard_of).collect();
-        let (mut keyed, mut others) =
-            (vec![Vec::new(); scope.namespace.shards.keyed as usize], Vec::new());
+        let mut keyed = vec![Vec::new(); scope.namespace.shards.keyed as usize];
+        let mut others = Vec::new();
         for (shard, message) in order.iter().zip(messages) {
             shard.map_or(&mut others, |shard| &mut keyed[shard as usize]).push(message);
         }
@@ -36,7 +36,8 @@ impl QueueRouter {
             keyed.push(stored?.into_iter());
         }
         let mut shards: Vec<u32> = (0..scope.namespace.shards.active).collect();
-        let (merging, now) = (self.merging.get(), self.clock.monotonic());
+        let merging = self.merging.get();
+        let now = self.clock.monotonic();
         shards.rotate_left(merging.random_shard(scope.namespace.shards.active as usize));
         shards.sort_by_cached_key(|shard| {
             merging.lateness.lock().is_late((scope.namespace.id, *shard), now)
@@ -80,7 +81,8 @@ impl QueueRouter {
         if let Some(Err(refusal)) = answers.iter().min_by_key(|answer| answer.is_err()) {
             return Err(refusal.clone());
         }
-        let (mut queues, mut shards) = (BTreeMap::new(), Vec::new());
+        let mut queues = BTreeMap::new();
+        let mut shards = Vec::new();
         for (shard, answer) in (0..).zip(answers) {
             let error = answer.as_ref().err().map(Refusal::message).unwrap_or_default().to_owned();
             let mut messages = 0;

@@ -44,7 +44,8 @@ impl QueueRouter {
         let pb::DequeueStreamRequest { namespace, queue, lease_ms, mut credit } = first;
         let request =
             pb::DequeueRequest { namespace, queue, lease_ms, limit: 0, wait_ms: u64::MAX };
-        let (mut watching, mut is_open) = (client.clone(), true);
+        let mut watching = client.clone();
+        let mut is_open = true;
         self.find(&request.namespace, Action::Consume, &mut watching).await?;
         while is_open || credit > 0 {
             let limit = credit;

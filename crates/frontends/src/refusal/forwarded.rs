@@ -16,7 +16,8 @@ const OF_THAT_NODE: [&str; 2] = [NOT_LEADER, "STOPPING"];
 impl Refusal {
     /// Converts the status returned by the leader that a call was forwarded to.
     pub fn of_leader(status: Status) -> Self {
-        let (code, message) = (status.code(), status.message());
+        let code = status.code();
+        let message = status.message();
         let mut refusal = match code {
             Code::Unavailable => Self::unavailable(message),
             _ => Self::new(code, reason_of_status(code), message),
@@ -98,7 +99,8 @@ mod tests {
     use duramen_api::queue::QueueError;
 
     fn every_produce_error() -> Vec<ProduceError> {
-        let (message, retry_after) = (|| "because".to_owned(), Duration::from_millis(7));
+        let message = || "because".to_owned();
+        let retry_after = Duration::from_millis(7);
         let leader = LeaderHint { node: NodeId(2), rpc_addr: "n2:8400".into(), term: Term(5) };
         let sequence = |fault| ProduceError::Sequence { message: message(), fault };
         vec![

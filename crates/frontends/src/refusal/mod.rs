@@ -67,7 +67,8 @@ pub struct Refusal {
 
 impl Refusal {
     fn new(code: Code, reason: &'static str, message: impl Into<String>) -> Self {
-        let (reason, message) = (reason.into(), message.into());
+        let reason = reason.into();
+        let message = message.into();
         Self {
             code,
             reason,
@@ -300,7 +301,8 @@ impl From<ProduceError> for Refusal {
             ProduceError::Deadline => (Code::DeadlineExceeded, "DEADLINE"),
         };
         let message = error.to_string();
-        let (retry_after, definite) = (error.retry_after(), error.is_definite());
+        let retry_after = error.retry_after();
+        let definite = error.is_definite();
         let (leader, fault) = match error {
             ProduceError::NotLeader { leader, .. } => (leader, None),
             ProduceError::Sequence { fault, .. } => (None, Some(fault)),

@@ -21,7 +21,8 @@ impl RemoteNodeClient<'_> {
         (name, id): (&TopicName, TopicId),
         start: bool,
     ) -> Result<Vec<pb::ReplicaCompaction>, String> {
-        let (cluster_id, topic) = (self.cluster_id.clone(), name.to_string());
+        let cluster_id = self.cluster_id.clone();
+        let topic = name.to_string();
         let request = pb::CompactRequest { cluster_id, topic, topic_id: id.0, start };
         let answer = self.links.ask(&self.address, REPORT_MAX, OWN, request, |to, request| async {
             PeerClient::new(to).compact(request).await
@@ -38,7 +39,8 @@ impl RemoteNodeClient<'_> {
         file: String,
         position_bytes: u64,
     ) -> Result<Bytes, String> {
-        let (cluster_id, group) = (self.cluster_id.clone(), group.raw());
+        let cluster_id = self.cluster_id.clone();
+        let group = group.raw();
         let request = pb::ReadColdRequest { cluster_id, group, file, position_bytes };
         let answer = self.links.ask(&self.address, PART_MAX, OWN, request, |to, request| async {
             PeerClient::new(to).read_cold(request).await

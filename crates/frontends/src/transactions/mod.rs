@@ -68,14 +68,16 @@ pub fn phase_named(name: &str) -> Option<TransactionPhase> {
 }
 
 pub fn description_to_pb(described: TransactionDescription, catalogue: &Catalogue) -> pb::Transaction {
-    let (mut partitions, mut groups) = (Vec::<pb::TransactionPartition>::new(), Vec::new());
+    let mut partitions = Vec::<pb::TransactionPartition>::new();
+    let mut groups = Vec::new();
     for participant in described.participants {
         match participant {
             Participant::Partition(number, partition) => {
                 let same = partitions.last().filter(|last| last.topic_id == number.0);
                 let topic = same.map(|last| last.topic.clone());
                 let topic = topic.or_else(|| Some(catalogue.topic_name(number)?.to_string()));
-                let (topic, topic_id) = (topic.unwrap_or_default(), number.0);
+                let topic = topic.unwrap_or_default();
+                let topic_id = number.0;
                 partitions.push(pb::TransactionPartition { topic, topic_id, partition });
             }
             Participant::Group(group) => groups.push(group),

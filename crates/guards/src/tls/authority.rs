@@ -267,7 +267,8 @@ impl Authority {
                 is_signed_by(&own, read.issuer(), |key| read.verify_signature(Some(key)).is_ok())
             });
             if !is_own {
-                let (ca, issuer) = (own.subject().to_string(), described.issuer);
+                let ca = own.subject().to_string();
+                let issuer = described.issuer;
                 return Err(IssueError::NotOurs { file: path, ca, issuer });
             }
             revoked.entry(described.serial_bytes.clone()).or_insert(now);

@@ -93,7 +93,8 @@ fn check_names_differ(file: &Path, authorities: &[CertificateDer<'_>]) -> Result
     for authority in authorities {
         let (_, read) = x509_parser::parse_x509_certificate(authority)
             .map_err(|error| TlsError::content(file, error))?;
-        let (name, key) = (read.subject().as_raw().to_vec(), read.public_key().raw.to_vec());
+        let name = read.subject().as_raw().to_vec();
+        let key = read.public_key().raw.to_vec();
         if *keys.entry(name).or_insert_with(|| key.clone()) != key {
             let what = format!(
                 "it holds two CAs of the name {}, and a list of revoked certificates cannot tell \
@@ -278,7 +279,8 @@ impl Credentials {
         side: Side,
     ) -> Vec<String> {
         let now = unix_time(now);
-        let (own, others) = (&chain[0], &chain[1..]);
+        let own = &chain[0];
+        let others = &chain[1..];
         let names = match describe(own) {
             Ok(read) => read.names,
             Err(fault) => return vec![fault],

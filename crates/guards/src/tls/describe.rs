@@ -75,7 +75,8 @@ pub struct ExpiredAuthority {
 
 impl fmt::Display for ExpiredAuthority {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (subject, until) = (self.subject.escape_debug(), self.not_after.rfc3339());
+        let subject = self.subject.escape_debug();
+        let until = self.not_after.rfc3339();
         write!(
             f,
             "the CA {subject} expired on {until}: curl and others reject what it has signed; make a \

@@ -94,7 +94,9 @@ impl TlsFiles {
     /// # Errors
     /// A file cannot be used. The error names the file and the reason.
     pub fn load(&self) -> Result<Credentials, TlsError> {
-        let (ca, cert, key) = (read(&self.ca)?, read(&self.cert)?, read(&self.key)?);
+        let ca = read(&self.ca)?;
+        let cert = read(&self.cert)?;
+        let key = read(&self.key)?;
         let crl = self.read_crl()?;
         let crl = crl.as_ref().map(|(file, bytes)| (*file, bytes.as_slice()));
         Credentials::read((&self.ca, &ca), (&self.cert, &cert), (&self.key, &key), crl)
@@ -141,7 +143,8 @@ impl TlsFiles {
 pub(super) fn normalize_pem(file: &Path, pem: &[u8]) -> Result<Vec<u8>, TlsError> {
     const BEGIN: &[u8] = b"-----BEGIN ";
     let pem = strip_bom(pem).map_err(|error| TlsError::content(file, error))?;
-    let (mut lines, mut rest) = (Vec::with_capacity(pem.len()), &*pem);
+    let mut lines = Vec::with_capacity(pem.len());
+    let mut rest = &*pem;
     while let Some(at) = rest.windows(BEGIN.len()).position(|bytes| bytes == BEGIN) {
         let (before, from) = rest.split_at(at);
         lines.extend_from_slice(before);

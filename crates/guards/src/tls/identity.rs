@@ -58,7 +58,8 @@ impl Identity {
         let names = certificate
             .subject_alternative_name()
             .map_err(|error| IdentityError::Unreadable(error.to_string()))?;
-        let (mut clients, mut peers) = (Vec::new(), Vec::new());
+        let mut clients = Vec::new();
+        let mut peers = Vec::new();
         for name in names.iter().flat_map(|names| &names.value.general_names) {
             let GeneralName::URI(uri) = name else { continue };
             if let Some(node) = uri.strip_prefix(PEER) {

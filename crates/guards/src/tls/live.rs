@@ -216,7 +216,8 @@ impl Tls {
         let generation = self.now();
         let NodeFiles { served, dialed, .. } = &self.files;
         let dialed = dialed.as_ref().unwrap_or(served);
-        let (own, other) = (generation.served(), generation.dialed());
+        let own = generation.served();
+        let other = generation.dialed();
         let named = |files: &TlsFiles, faults: Vec<String>| -> Vec<String> {
             faults.iter().map(|fault| format!("{}: {fault}", files.cert.display())).collect()
         };

@@ -193,7 +193,9 @@ impl<'r> KafkaAcl<'r> {
 
     /// Checks that this ACL can be written in a policy's text and can be enforced.
     pub(super) fn check(&self, effect: Effect) -> Result<(), PolicyError> {
-        let (pattern, kind, operation) = (self.pattern, self.resource.name(), self.operation);
+        let pattern = self.pattern;
+        let kind = self.resource.name();
+        let operation = self.operation;
         let name = pattern.strip_suffix(ANYONE).unwrap_or(pattern);
         let is_name = !pattern.is_empty() && name.len() <= NAME_BYTES_MAX && is_field(pattern);
         let fault = match self.resource {
@@ -238,7 +240,8 @@ impl Rule {
         effect: Effect,
     ) -> Result<Self, PolicyError> {
         let unknown = |known: &[&str]| {
-            let (action, known) = (sanitize_name(action), known.join(", "));
+            let action = sanitize_name(action);
+            let known = known.join(", ");
             PolicyError(format!("there is no action {action:?}; there are {known}, and * for all"))
         };
         let rule = if let Some((resource, pattern)) = Resource::split(object) {

@@ -118,7 +118,8 @@ impl FromStr for Policy {
                     policy.rules.insert(rule);
                 }
                 ["g", subject, role] => {
-                    let (subject, role) = ((*subject).to_owned(), (*role).to_owned());
+                    let subject = (*subject).to_owned();
+                    let role = (*role).to_owned();
                     let member = Membership { subject, role };
                     member.check().map_err(|error| odd(&error.0))?;
                     policy.members.insert(member);

@@ -104,7 +104,8 @@ impl Evaluator {
     /// [`BrokenPolicy`]: the policy is invalid.
     pub fn of(policy: &Policy) -> Result<Self, BrokenPolicy> {
         policy.check().map_err(|error| BrokenPolicy(error.to_string()))?;
-        let (mut rules, mut roles) = (HashMap::new(), HashMap::new());
+        let mut rules = HashMap::new();
+        let mut roles = HashMap::new();
         let mut named = Vec::new();
         for rule in &policy.rules {
             let of_subject: &mut Vec<_> = rules.entry(rule.subject.clone()).or_default();
@@ -112,7 +113,8 @@ impl Evaluator {
             match KafkaAcl::of(rule) {
                 None => of_subject.push((rule.object.clone(), rule.action, effect)),
                 Some(acl @ KafkaAcl { resource: Resource::Named(kind), pattern, .. }) => {
-                    let (pattern, subject) = (pattern.to_owned(), rule.subject.clone());
+                    let pattern = pattern.to_owned();
+                    let subject = rule.subject.clone();
                     let actions = acl.actions(effect).collect();
                     named.push(NamedResourceAcl { kind, pattern, subject, actions, effect });
                 }
@@ -136,7 +138,8 @@ impl Evaluator {
         if model.len() > MODEL_BYTES_MAX {
             return Err(BrokenPolicy("the model is too long".into()));
         }
-        let (mut rules, mut roles) = (Vec::new(), Vec::new());
+        let mut rules = Vec::new();
+        let mut roles = Vec::new();
         for (line, mut fields) in csv::lines(policy).map_err(|error| broken("the policy", error))? {
             let kind = fields.remove(0);
             match kind.as_str() {
@@ -194,7 +197,8 @@ impl Evaluator {
     pub fn permits_named(&self, subject: &str, action: Action, named: Named, name: &str) -> bool {
         let Self::Own(index) = self else { return true };
         let roles = index.roles.get(subject).map(Vec::as_slice).unwrap_or_default();
-        let (mut is_reserved, mut is_given) = (false, false);
+        let mut is_reserved = false;
+        let mut is_given = false;
         for rule in &index.named {
             if rule.kind != named || !matches(&rule.pattern, name) {
                 continue;
@@ -282,7 +286,9 @@ impl Files {
 
 /// Whether a matcher is safe to evaluate: casbin's engine supports loops, and has no limit for nested expressions.
 fn is_bounded(matcher: &str) -> bool {
-    let (mut parts, mut depth, mut in_word) = (0, 0_usize, false);
+    let mut parts = 0;
+    let mut depth = 0_usize;
+    let mut in_word = false;
     for c in matcher.chars() {
         let is_word = c.is_alphanumeric() || c == '_';
         parts += usize::from(!(c.is_whitespace() || is_word && in_word));

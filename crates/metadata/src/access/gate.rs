@@ -187,7 +187,8 @@ impl Gate {
     /// A gate with these policies.
     pub fn new(policies: Policies) -> Self {
         let state = AuthorizerState { is_open: policies.are_off(), policies };
-        let (generation, changes) = (AtomicU64::new(0), watch::Sender::new(0));
+        let generation = AtomicU64::new(0);
+        let changes = watch::Sender::new(0);
         Self(Arc::new(AuthorizerInner { state: ArcSwap::from_pointee(state), generation, changes }))
     }
 
@@ -461,7 +462,8 @@ impl DecisionCache {
     pub fn check(&mut self, caller: &Caller, action: Action, object: &str) -> Result<(), Denied> {
         let generation = self.gate.generation();
         if self.generation != generation {
-            (self.generation, self.granted) = (generation, Vec::new());
+            self.generation = generation;
+self.granted = Vec::new();
         }
         let is_it = |granted: &(Option<Arc<str>>, Action, Box<str>)| {
             granted.1 == action && *granted.2 == *object && granted.0 == caller.subject

@@ -36,7 +36,8 @@ pub enum AccessChange {
 impl AccessChange {
     /// Returns the changes that enable access control in a new cluster and give `admin` all permissions.
     pub fn first_for(admin: &str) -> Vec<Self> {
-        let (subject, object) = (admin.into(), ANYONE.into());
+        let subject = admin.into();
+        let object = ANYONE.into();
         let rule = Rule { subject, object, action: Actions::All, effect: Effect::Allow };
         vec![
             Self::Add(Policy { rules: [rule].into(), ..Policy::default() }),
@@ -87,7 +88,9 @@ impl Access {
             return Ok(());
         }
         let caller = Caller { subject: subject.map(Into::into), ..Caller::nobody() };
-        let (subject, object, reason) = (caller.to_string(), object.to_owned(), None);
+        let subject = caller.to_string();
+        let object = object.to_owned();
+        let reason = None;
         let denied = Denied::Forbidden { subject, action, object, reason };
         Err(Rejection::new(RejectionKind::Denied, denied.to_string()))
     }

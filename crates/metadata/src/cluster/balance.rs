@@ -120,10 +120,12 @@ impl Balancer {
                 && !node.labels.contains_key(SLOW_DISK_LABEL)
                 && !node.labels.contains_key(DAMAGED_LABEL)
         });
-        let (fit, takers): (BTreeSet<_>, _) = (fit.map(|(id, _)| id).collect(), plan.eligible_nodes());
+        let fit: BTreeSet<_> = fit.map(|(id, _)| id).collect();
+        let takers: _ = plan.eligible_nodes();
         let before = self.nodes.take().unwrap_or_else(|| {
             // The last leader of the controller may have stopped in the middle of its work.
-            let (all, is_quiet) = (plan.catalogue.nodes.keys().copied(), plan.has_no_replica_moves());
+            let all = plan.catalogue.nodes.keys().copied();
+            let is_quiet = plan.has_no_replica_moves();
             let known = all.filter(|node| is_quiet && plan.loads.replicas(*node) > 0);
             BalancerNodeSets { known: known.collect(), fit: BTreeSet::new() }
         });
@@ -194,7 +196,8 @@ impl PlacementPlanner<'_> {
     /// Moves one leadership if a node leads too many more partitions than
     /// another one that can take over from it, directly or through other nodes.
     fn balance_leaders(&self, balance: &BalanceParameters, tolerance: ImbalanceTolerance) -> Option<Command> {
-        let (ways, load) = (self.cheapest_transfers(balance), |node: &NodeId| self.loads.leaders(*node));
+        let ways = self.cheapest_transfers(balance);
+        let load = |node: &NodeId| self.loads.leaders(*node);
         let direct = ways.iter().flat_map(|(from, ways)| {
             ways.iter().filter_map(move |(to, ((class, bytes), step))| {
                 let gap = load(from).saturating_sub(load(to));
@@ -241,7 +244,8 @@ impl PlacementPlanner<'_> {
     /// Taking that step does not lengthen the rest of the chain.
     fn find_leader_transfer(&self, start: NodeId, ways: &LeaderTransfers, tolerance: ImbalanceTolerance) -> Option<Command> {
         let most = self.loads.leaders(start);
-        let (mut seen, mut queue) = (BTreeSet::from([start]), VecDeque::from([start]));
+        let mut seen = BTreeSet::from([start]);
+        let mut queue = VecDeque::from([start]);
         while let Some(node) = queue.pop_front() {
             for (next, (_, step)) in ways.get(&node).into_iter().flatten() {
                 if self.loads.leaders(*next) + tolerance(most) < most {

@@ -197,7 +197,8 @@ impl<'a> PlacementPlanner<'a> {
     }
 
     fn has_majority(&self, voters: impl Iterator<Item = ReplicaId>) -> bool {
-        let (mut all, mut alive) = (0, 0);
+        let mut all = 0;
+        let mut alive = 0;
         for voter in voters {
             all += 1;
             alive += usize::from(self.is_alive(voter.node()));
@@ -230,7 +231,8 @@ impl<'a> PlacementPlanner<'a> {
     }
 
     fn next_repair(&self) -> Option<Command> {
-        let (takers, active) = (self.eligible_nodes(), self.catalogue.active_nodes().count());
+        let takers = self.eligible_nodes();
+        let active = self.catalogue.active_nodes().count();
         self.catalogue.partitions().find_map(|(group, _, topic, placement)| {
             self.repair_partition(group, topic, placement, &takers, active)
         })

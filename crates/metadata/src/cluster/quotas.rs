@@ -162,7 +162,8 @@ impl UserQuotas {
     /// Returns a [`Rejection`] and leaves the quotas unchanged.
     pub fn apply(&mut self, change: &QuotaChange) -> Result<bool, Rejection> {
         change.check()?;
-        let (user, before) = (change.user(), self.stored(change.user()));
+        let user = change.user();
+        let before = self.stored(change.user());
         let after = match change {
             QuotaChange::Delete { .. } if before.is_empty() => {
                 let message = match user {
@@ -271,7 +272,8 @@ mod tests {
                 ReplayOutcome::Passed => panic!("a change is applied or rejected"),
             }
         };
-        let (set, none) = (alter(Some("ada"), Set(5), Keep), Users::default());
+        let set = alter(Some("ada"), Set(5), Keep);
+        let none = Users::default();
         let early = rejection(&mut replay(QUOTAS_SINCE - 1, &none), set.clone(), None).unwrap();
         assert!(early.message.contains("finish-upgrade"), "{early}");
         let mut first = replay(QUOTAS_SINCE, &none);

@@ -169,18 +169,22 @@ impl CatalogueRecord {
         };
         match self {
             Self::Command { command, absent, by } => {
-                (written.command, written.absent) = (Some(command), absent.clone());
+                written.command = Some(command);
+written.absent = absent.clone();
                 written.by.clone_from(by);
             }
             Self::Users { change, by } => {
-                (written.user_change, written.by) = (Some(change.clone()), by.clone());
+                written.user_change = Some(change.clone());
+written.by = by.clone();
             }
             Self::Quota { change, by } => {
-                (written.quota_change, written.by) = (Some(change.clone()), by.clone());
+                written.quota_change = Some(change.clone());
+written.by = by.clone();
             }
             Self::Snapshot { catalogue, users, at } => {
                 written.users = (*users != Users::default()).then(|| users.clone());
-                (written.snapshot, written.at) = (Some(catalogue), Some(*at));
+                written.snapshot = Some(catalogue);
+written.at = Some(*at);
             }
         }
         json(&written)
@@ -208,7 +212,8 @@ impl CatalogueRecord {
             }
             (None, Some(change), None, None) if users.is_none() => Ok(Self::Users { change, by }),
             (None, None, Some(snapshot), Some(at)) if by.is_none() => {
-                let (catalogue, users): (Catalogue, _) = (snapshot, users.unwrap_or_default());
+                let catalogue: Catalogue = snapshot;
+                let users: _ = users.unwrap_or_default();
                 match catalogue.fault() {
                     Some(fault) => Err(unknown(&fault)),
                     None if !users.are_valid() => Err(unknown("the users are not possible")),

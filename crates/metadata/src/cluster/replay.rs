@@ -117,12 +117,14 @@ impl CatalogueReplay {
             .map_err(|source| ReplayError::Record { offset, source })?;
         let folded = match (decoded, &mut self.catalogue) {
             (CatalogueRecord::Command { command, absent, by }, Some(catalogue)) => {
-                (self.commands, self.bytes) = (self.commands + 1, self.bytes + record.len() as u64);
+                self.commands = self.commands + 1;
+self.bytes = self.bytes + record.len() as u64;
                 let judged = by.map_or(Ok(()), |by| catalogue.access.authorize_command(&by, &command));
                 ReplayOutcome::Applied(judged.and_then(|()| catalogue.apply_avoiding(&command, &absent)))
             }
             (CatalogueRecord::Users { change, by }, Some(catalogue)) => {
-                (self.commands, self.bytes) = (self.commands + 1, self.bytes + record.len() as u64);
+                self.commands = self.commands + 1;
+self.bytes = self.bytes + record.len() as u64;
                 let judged =
                     by.map_or(Ok(()), |by| catalogue.access.check(&by, Action::Admin, ANYONE));
                 let allowed = judged.and_then(|()| catalogue.check_stores_users());
@@ -131,7 +133,8 @@ impl CatalogueReplay {
                 )
             }
             (CatalogueRecord::Quota { change, by }, Some(catalogue)) => {
-                (self.commands, self.bytes) = (self.commands + 1, self.bytes + record.len() as u64);
+                self.commands = self.commands + 1;
+self.bytes = self.bytes + record.len() as u64;
                 let judged =
                     by.map_or(Ok(()), |by| catalogue.access.check(&by, Action::Admin, ANYONE));
                 let allowed = judged.and_then(|()| catalogue.check_stores_quotas());
@@ -153,8 +156,10 @@ impl CatalogueReplay {
             }
             (CatalogueRecord::Snapshot { catalogue, users, .. }, _) => {
                 self.users = users;
-                (self.catalogue, self.written_at) = (Some(catalogue), Some(offset));
-                (self.commands, self.bytes) = (0, 0);
+                self.catalogue = Some(catalogue);
+self.written_at = Some(offset);
+                self.commands = 0;
+self.bytes = 0;
                 ReplayOutcome::Passed
             }
         };

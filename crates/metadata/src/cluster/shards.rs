@@ -51,7 +51,8 @@ impl Catalogue {
         let partitions = active.max(topic.partitions.len() as u32);
         self.alter_topic(name, (Some(partitions), None), &TopicSettings::default(), absent)?;
         if let Some(topic) = self.topics.get_mut(name) {
-            let (used, generation) = (used.max(active), generation.saturating_add(1));
+            let used = used.max(active);
+            let generation = generation.saturating_add(1);
             topic.resized = Some(Shards { keyed, active, used, generation });
         }
         Ok(Outcome::Done)
@@ -112,7 +113,8 @@ mod tests {
         let (name, topic) = catalogue.topics.iter_mut().next().unwrap();
         topic.settings.0.insert(INTERNAL.into(), "queue".into());
         topic.partitions.push(Placement::default());
-        let (name, topic) = (name.clone(), topic.id);
+        let name = name.clone();
+        let topic = topic.id;
         let resize = |shards| Command::ResizeNamespace { name: name.clone(), shards };
         let retire = |shard, generation| Command::RetireShard { topic, shard, generation };
         assert_eq!(catalogue.apply(&resize(4)).unwrap_err().kind, RejectionKind::NotNow);

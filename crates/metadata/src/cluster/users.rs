@@ -251,7 +251,8 @@ mod tests {
     /// Returns a replay that starts from a snapshot with this protocol and these users.
     fn replay(protocol: u32, users: &Users) -> CatalogueReplay {
         let catalogue = Catalogue { cluster_id: "c".into(), protocol, ..Catalogue::default() };
-        let (users, at) = (users.clone(), Offset(5));
+        let users = users.clone();
+        let at = Offset(5);
         let mut replay = CatalogueReplay::from(at);
         replay.apply_record(at, &CatalogueRecord::Snapshot { catalogue, users, at }.encode()).unwrap();
         replay

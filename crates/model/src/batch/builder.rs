@@ -132,7 +132,8 @@ impl BatchBuilder {
             + varint::len(header_count)
             + headers_bytes;
         if header_count > HEADERS_MAX as i64 {
-            let (record, problem) = (self.record_count, TOO_MANY_HEADERS);
+            let record = self.record_count;
+            let problem = TOO_MANY_HEADERS;
             return Err(BatchError::MalformedRecord { record, problem });
         }
         self.reserve_record(body_bytes)?;

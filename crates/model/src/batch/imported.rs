@@ -22,7 +22,8 @@ pub fn import_batch(
     from: Offset,
     limits: &BatchLimits,
 ) -> Result<Option<Bytes>, BatchError> {
-    let (batch_bytes, batch_bytes_max) = (batch.len(), limits.batch_bytes_max);
+    let batch_bytes = batch.len();
+    let batch_bytes_max = limits.batch_bytes_max;
     if batch_bytes > batch_bytes_max {
         return Err(BatchError::BatchTooLarge { batch_bytes, batch_bytes_max });
     }

@@ -105,13 +105,15 @@ impl UnpackedBatch {
     pub fn starting_at(&self, from: Offset) -> Result<Option<Bytes>, BatchError> {
         let mut header =
             BatchHeader { record_count: 0, max_timestamp: Timestamp(i64::MIN), ..self.header };
-        let (mut target, mut start) = (BytesMut::zeroed(HEADER_BYTES), BytesMut::new());
+        let mut target = BytesMut::zeroed(HEADER_BYTES);
+        let mut start = BytesMut::new();
         self.each(&mut |record| {
             if record.offset < from {
                 return;
             }
             if header.record_count == 0 {
-                (header.base_offset, header.base_timestamp) = (record.offset, record.timestamp);
+                header.base_offset = record.offset;
+header.base_timestamp = record.timestamp;
             }
             header.record_count += 1;
             header.last_offset_delta = record.offset.0.saturating_sub(header.base_offset.0) as u32;
@@ -153,13 +155,15 @@ impl UnpackedBatch {
                 Some(Some(part))
             }
         };
-        let (key, value) = (nullable()?, nullable()?);
+        let key = nullable()?;
+        let value = nullable()?;
         (delta <= self.header.last_offset_delta).then_some(RawRecord {
             offset: self.header.base_offset.plus(u64::from(delta)),
-            timestamp: match self.has_append_time() {
-                true => self.header.max_timestamp,
-                false => Timestamp(created),
-            },
+            timestamp: if self.has_append_time() {
+self.header.max_timestamp
+} else {
+Timestamp(created)
+},
             key,
             value,
             has_headers: varint::read_i32(bytes, &mut at)? != 0,

@@ -87,7 +87,8 @@ impl Marker {
             base_sequence: -1,
             record_count: 1,
         };
-        let (mut head, mut record) = ([0; HEADER_BYTES], RECORD);
+        let mut head = [0; HEADER_BYTES];
+        let mut record = RECORD;
         header.write(&mut head);
         record[OUTCOME_AT] = u8::from(self.is_commit);
         record[NUMBER_AT..NUMBER_AT + 4].copy_from_slice(&self.number.to_be_bytes());

@@ -65,7 +65,8 @@ fn validate_as(
     is_transactional: bool,
 ) -> Result<ValidBatches, BatchError> {
     let mut decompressed_bytes_left = limits.decompressed_bytes_max;
-    let (mut at, mut wrong) = (0, Vec::new());
+    let mut at = 0;
+    let mut wrong = Vec::new();
     let mut valid = check_each_batch(bytes, |header, batch| {
         check_whole(header, batch, limits)?;
         if header.is_log_append_time()
@@ -111,7 +112,8 @@ fn check_each_batch(
     let mut batch_count = 0u32;
     let mut record_count = 0u32;
     let mut max_timestamp = Timestamp(i64::MIN);
-    let (mut has_producers, mut has_transactions) = (false, false);
+    let mut has_producers = false;
+    let mut has_transactions = false;
     for batch in batches(&bytes) {
         let (header, batch) = batch?;
         max_timestamp = max_timestamp.max(check(&header, &batch)?);
@@ -139,7 +141,8 @@ impl ValidBatches {
     /// Wraps a batch that was built here, and is therefore valid by construction.
     pub(super) fn of_built(bytes: Bytes, header: &BatchHeader) -> Self {
         let BatchHeader { record_count, max_timestamp, .. } = *header;
-        let (has_producers, has_transactions) = (header.has_producer(), header.is_transactional());
+        let has_producers = header.has_producer();
+        let has_transactions = header.is_transactional();
         Self { bytes, batch_count: 1, record_count, max_timestamp, has_producers, has_transactions }
     }
 
@@ -234,9 +237,11 @@ impl ValidBatches {
             return all.into_iter().next();
         }
         let mut bytes = BytesMut::with_capacity(all.iter().map(Self::len_bytes).sum());
-        let (mut batch_count, mut record_count) = (0u32, 0u32);
+        let mut batch_count = 0u32;
+        let mut record_count = 0u32;
         let mut max_timestamp = Timestamp(i64::MIN);
-        let (mut has_producers, mut has_transactions) = (false, false);
+        let mut has_producers = false;
+        let mut has_transactions = false;
         for one in &all {
             bytes.extend_from_slice(&one.bytes);
             batch_count = batch_count.checked_add(one.batch_count)?;
@@ -282,10 +287,11 @@ fn check_whole(
         });
     }
     verify_crc(batch)?;
-    let fits_its_bits = match header.is_control() {
-        true => Marker::of(header, batch).is_some(),
-        false => header.has_producer() || !header.is_transactional(),
-    };
+    let fits_its_bits = if header.is_control() {
+Marker::of(header, batch).is_some()
+} else {
+header.has_producer() || !header.is_transactional()
+};
     if header.has_special_attributes() || !fits_its_bits {
         // Unknown compressions (5 to 7) use allowed bits: they are rejected below.
         return Err(BatchError::UnsupportedAttributes { attributes: header.attributes });
@@ -344,7 +350,8 @@ fn check_parts(
     decompressed_bytes_left: &mut usize,
     damaged: impl Fn(std::io::Error) -> BatchError,
 ) -> Result<(), BatchError> {
-    let (mut held, bytes_max) = (Vec::new(), *decompressed_bytes_left);
+    let mut held = Vec::new();
+    let bytes_max = *decompressed_bytes_left;
     loop {
         let read = decoder.by_ref().take(PART_BYTES).read_to_end(&mut held).map_err(&damaged)?;
         *decompressed_bytes_left =

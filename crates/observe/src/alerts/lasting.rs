@@ -107,7 +107,8 @@ mod tests {
 
     fn leaderless(partition: &u32) -> Symptom {
         let name = format!("orders/{partition}");
-        let (sentence, advice) = (name.clone(), String::new());
+        let sentence = name.clone();
+        let advice = String::new();
         Symptom { kind: &NO_LEADER, part: Part::Partition(name), sentence, advice }
     }
 

@@ -108,9 +108,11 @@ impl Alerts {
     pub fn update(&mut self, mut findings: Vec<Finding>, now: Timestamp) -> Vec<Alert> {
         let excess = |finding: &Finding| finding.departure.value / finding.departure.threshold;
         findings.sort_by(|a, b| a.cause.cmp(&b.cause).then(excess(b).total_cmp(&excess(a))));
-        let (mut before, mut changed) = (std::mem::take(&mut self.active), Vec::new());
+        let mut before = std::mem::take(&mut self.active);
+        let mut changed = Vec::new();
         for same in findings.chunk_by(|a, b| a.cause == b.cause) {
-            let (worst, partitions) = (same[0].clone(), same.len());
+            let worst = same[0].clone();
+            let partitions = same.len();
             let alert = match before.remove(&worst.cause) {
                 Some(known) => Alert { worst, partitions, ..known },
                 None => {

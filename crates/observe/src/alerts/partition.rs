@@ -88,8 +88,8 @@ impl PartitionBaselines {
             self.records.observe(rate(|s| s.records)).or(self.bytes.observe(rate(|s| s.bytes)));
         // Followers learn the rates for when they lead. A follower that receives much may only be catching up.
         if flood.is_some() && sample.leads_up_to.is_none() {
-            (self.records, self.bytes) =
-                (RollingBaseline::new(Quantity::Records), RollingBaseline::new(Quantity::Bytes));
+            self.records = RollingBaseline::new(Quantity::Records);
+self.bytes = RollingBaseline::new(Quantity::Bytes);
         }
         found.extend(sample.leads_up_to.and(flood).map(|d| (Cause::Flood(name()), d)));
         let restarts = self.restarts.observe(Some(grown(|s| s.restarts)));

@@ -50,7 +50,8 @@ pub struct ServiceAlerts {
 impl ServiceAlerts {
     /// Applies all conditions of a round. Returns the alerts that were raised or resolved as a result.
     pub fn update(&mut self, conditions: Vec<Condition>, now: Timestamp) -> Vec<ServiceAlert> {
-        let (mut before, mut changed) = (std::mem::take(&mut self.active), Vec::new());
+        let mut before = std::mem::take(&mut self.active);
+        let mut changed = Vec::new();
         for condition in conditions {
             if self.count(condition.kind) == ACTIVE_MAX {
                 continue;

@@ -115,7 +115,8 @@ impl RollingBaseline {
         } else if let Some(value) = value {
             self.unusual = self.unusual << 1 | u8::from(unusual.is_some());
             if self.unusual.count_ones() >= quantity.rule().rounds {
-                (self.rounds, self.unusual) = (Some((0, 0)), 0);
+                self.rounds = Some((0, 0));
+self.unusual = 0;
             } else if unusual.is_none() {
                 self.learn(value);
             }

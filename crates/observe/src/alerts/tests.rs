@@ -74,7 +74,8 @@ impl AlertHarness {
 
 #[test]
 fn a_day_of_noise_short_spikes_and_slow_growth_raises_nothing() {
-    let (mut world, mut chance) = (AlertHarness::of(1), Chance::new(1));
+    let mut world = AlertHarness::of(1);
+    let mut chance = Chance::new(1);
     for round in 0..u64::from(24 * 60 * MINUTE) {
         let spike = if round % 100 < 4 { 100 } else { 1 };
         let load = Load {

@@ -15,8 +15,8 @@ impl Alert {
     /// Describes the measured value and its baseline.
     pub fn sentence(&self) -> String {
         const MIB: f32 = 1_048_576.0;
-        let (Departure { quantity, value, usual, .. }, name) =
-            (self.worst.departure, self.partition());
+        let Departure { quantity, value, usual, .. } = self.worst.departure;
+        let name = self.partition();
         let mut sentence = match quantity {
             Quantity::FlushTime => {
                 format!(

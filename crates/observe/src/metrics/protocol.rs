@@ -85,7 +85,8 @@ impl ProtocolMetrics {
             requests: Default::default(),
             duration: Histogram::of_durations(),
         });
-        let (received, sent) = (Counter::default(), Counter::default());
+        let received = Counter::default();
+        let sent = Counter::default();
         Self { protocol, received, sent, methods: methods.collect() }
     }
 

@@ -89,7 +89,8 @@ impl PendingAuditEvents {
     fn try_admit(&mut self, note: &AuditNote, now: i64) -> bool {
         let (since, given) = &mut self.shares;
         if !(0..SHARE_WINDOW_MS).contains(&(now - *since)) {
-            (*since, *given) = (now, HashMap::new());
+            *since = now;
+*given = HashMap::new();
         }
         // Limits the size of the table: further sources get no line of their own.
         let source = (note.subject.clone(), note.peer.clone());
@@ -115,9 +116,11 @@ impl AuditLog {
         (file_bytes_max, files_max): (u64, usize),
     ) -> Self {
         let directory = data_dir.join(DIRECTORY);
-        let (waiting, changed) = (Mutex::default(), Condvar::new());
-        let (stored, written, lost) =
-            (watch::Sender::new(0), Counter::default(), Counter::default());
+        let waiting = Mutex::default();
+        let changed = Condvar::new();
+        let stored = watch::Sender::new(0);
+        let written = Counter::default();
+        let lost = Counter::default();
         let shared = AuditWriterState {
             directory,
             clock,
@@ -357,6 +360,7 @@ impl AuditWriterState {
 /// Converts an event into an entry. The chain fills in the number and the previous hash later.
 fn entry_of(note: AuditNote) -> AuditEntry {
     let AuditNote { kind, subject, peer, call, what, outcome } = note;
-    let (kind, previous) = (kind.into(), String::new());
+    let kind = kind.into();
+    let previous = String::new();
     AuditEntry { number: 0, at_ms: 0, kind, subject, peer, call, what, outcome, times: 1, previous }
 }

@@ -197,7 +197,8 @@ fn a_tail_reads_each_line_once_from_one_file_to_the_next_also_while_they_are_wri
     let log = log(base.path());
     let mut tail = log.tail(0);
     assert_eq!(tail.read(1 << 20).unwrap(), []);
-    let (mut chain, mut numbers) = (AuditHashChain::default(), Vec::new());
+    let mut chain = AuditHashChain::default();
+    let mut numbers = Vec::new();
     for _ in 0..3 {
         let mut text = String::new();
         for line in 0..3 {

@@ -171,7 +171,8 @@ impl DataDir {
         &self,
         addresses: BTreeMap<&str, SocketAddr>,
     ) -> Result<(), DataDirError> {
-        let (pid, node_id) = (std::process::id(), &*self.node_id);
+        let pid = std::process::id();
+        let node_id = &*self.node_id;
         let ports = PortsFile { pid, node_id, addresses };
         let mut text = serde_json::to_vec_pretty(&ports).expect("addresses are plain values");
         text.push(b'\n');
@@ -224,7 +225,8 @@ pub fn inspect_ignoring_lock(path: &Path) -> Result<Option<Cluster>, DataDirErro
         stored_node_id(path)?;
         known = cluster::read_cluster_identity(path)?;
         if let Some(MirrorOf { topic, .. }) = cluster::read_mirrored_topic(path)? {
-            let (path, topic) = (path.to_owned(), topic.to_string());
+            let path = path.to_owned();
+            let topic = topic.to_string();
             return Err(DataDirError::OfAMirror { path, topic });
         }
         replicas::read_assigned_replicas(path, known.as_ref())?;
@@ -338,7 +340,8 @@ fn try_lock(mut lock: &File, path: &Path) -> Result<(), DataDirError> {
             // The other process may still be writing this line, so an empty file is not an error.
             let _ = lock.rewind().and_then(|()| lock.take(4096).read_to_string(&mut holder));
             let (pid, host) = holder.trim().split_once(' ').unwrap_or(("?", "?"));
-            let (pid, host) = (pid.into(), host.into());
+            let pid = pid.into();
+            let host = host.into();
             Err(DataDirError::Locked { path: path.to_owned(), pid, host })
         }
         Err(errno) => Err(DataDirError::at(path.join(LOCK), errno.into())),

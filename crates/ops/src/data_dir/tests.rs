@@ -69,7 +69,8 @@ fn a_second_node_is_refused_with_the_holder_of_the_lock() {
 
 #[test]
 fn a_link_in_the_directory_is_refused_and_what_it_points_to_stays() {
-    let (base, elsewhere) = (temporary(), temporary());
+    let base = temporary();
+    let elsewhere = temporary();
     fs::write(elsewhere.path().join("precious"), "kept").unwrap();
     let path = base.path().join("data");
     drop(DataDir::open(&path).unwrap());

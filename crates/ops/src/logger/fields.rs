@@ -50,8 +50,8 @@ impl LineFields {
 
 impl Drop for LineFields {
     fn drop(&mut self) {
-        let (mut actor, mut message) =
-            (std::mem::take(&mut self.actor), std::mem::take(&mut self.message));
+        let mut actor = std::mem::take(&mut self.actor);
+        let mut message = std::mem::take(&mut self.message);
         if actor.capacity() <= KEPT_BYTES && message.capacity() <= KEPT_BYTES {
             actor.clear();
             message.clear();

@@ -55,7 +55,8 @@ impl<W: Write> Drain for TextDrain<W> {
     type Err = io::Error;
 
     fn log(&self, record: &Record<'_>, values: &OwnedKVList) -> io::Result<()> {
-        let (time, pairs) = (time_of(record), KeyValuePairs::collect(record, values).pairs);
+        let time = time_of(record);
+        let pairs = KeyValuePairs::collect(record, values).pairs;
         let level = record.level().as_short_str();
         let mut line = format!("{time} {level} ");
         line.push_str(&one_line(&record.msg().to_string()));
@@ -84,7 +85,8 @@ impl<W: Write> Drain for LogfmtDrain<W> {
     type Err = io::Error;
 
     fn log(&self, record: &Record<'_>, values: &OwnedKVList) -> io::Result<()> {
-        let (time, pairs) = (time_of(record), KeyValuePairs::collect(record, values).pairs);
+        let time = time_of(record);
+        let pairs = KeyValuePairs::collect(record, values).pairs;
         let level = record.level().as_str().to_ascii_lowercase();
         let mut line = format!("ts={time} level={level} msg=");
         push_value(&mut line, &record.msg().to_string());

@@ -95,7 +95,8 @@ fn handling(message: &'static str, request: u64) -> duramen_observe::ScopeGuard 
     let actor = duramen_observe::PathId::of("node/partitions/log/0/log");
     let call = duramen_observe::Call { request, trace: None };
     let mut scope = WorkScope::of_call(actor, call);
-    (scope.message, scope.name) = (duramen_observe::MessageId(77), message);
+    scope.message = duramen_observe::MessageId(77);
+scope.name = message;
     duramen_observe::enter(scope)
 }
 
@@ -290,7 +291,8 @@ impl Write for BlockingLogWriter {
 #[test]
 fn a_stalled_reader_blocks_no_thread_and_dropped_lines_are_counted() {
     let (entered, has_entered): (Sender<()>, Receiver<()>) = channel();
-    let (open, output) = (Arc::new((Mutex::new(false), Condvar::new())), CapturedLogOutput::default());
+    let open = Arc::new((Mutex::new(false), Condvar::new()));
+    let output = CapturedLogOutput::default();
     let stuck = BlockingLogWriter { entered, open: Arc::clone(&open), output: output.clone() };
     let clock = Arc::new(ManualClock::at(Timestamp(0)));
     let (logger, handle) = start_on(stuck, LogFormat::Text, LevelSpec::default(), clock);

@@ -240,7 +240,8 @@ impl SettingsMerger {
             if let Ok(rest) = Path::new(&text).strip_prefix(CONFIG_DIR) {
                 let Origin::File { file, .. } = &origin else {
                     let rule = format!("{CONFIG_DIR} has a meaning only in the configuration file");
-                    let (key, value) = (field.key, text);
+                    let key = field.key;
+                    let value = text;
                     return self.faults.push(SettingProblem::Forbidden { origin, key, value, rule });
                 };
                 text = resolve_relative_to(file, rest).to_string_lossy().into_owned();
@@ -248,7 +249,9 @@ impl SettingsMerger {
             match home::resolved(text.as_ref(), self.home.as_deref()) {
                 Some(path) => text = path.to_string_lossy().into_owned(),
                 None => {
-                    let (key, value, rule) = (field.key, text, home::HOMELESS.into());
+                    let key = field.key;
+                    let value = text;
+                    let rule = home::HOMELESS.into();
                     return self.faults.push(SettingProblem::Forbidden { origin, key, value, rule });
                 }
             }
@@ -257,10 +260,11 @@ impl SettingsMerger {
             self.origins.insert(field.key, origin);
         } else {
             // Do not show a rejected store URL, because it may contain a key anywhere.
-            let found = match fields::is_secret(field.key) || field.key.starts_with("store.") {
-                true => "not one".to_owned(),
-                false => format!("\"{}\"", without_user(&text)),
-            };
+            let found = if fields::is_secret(field.key) || field.key.starts_with("store.") {
+"not one".to_owned()
+} else {
+format!("\"{}\"", without_user(&text))
+};
             self.wrong_kind(field, found, origin);
         }
     }

@@ -30,7 +30,8 @@ pub fn find_violations(settings: &Settings) -> Vec<(&'static str, String)> {
 }
 
 fn check_plugins(settings: &Settings, broken: &mut Vec<(&'static str, String)>) {
-    let (programs, servers) = (&settings.plugins.programs.0, &settings.plugins.servers.0);
+    let programs = &settings.plugins.programs.0;
+    let servers = &settings.plugins.servers.0;
     if let Some(name) = servers.keys().find(|name| programs.contains_key(*name)) {
         broken.push(("plugins.servers", format!("plugins.programs has {name} too; rename one")));
     }

@@ -250,7 +250,8 @@ fn labels_are_pairs_of_short_words() {
 #[test]
 fn a_key_is_read_as_base64_or_hexadecimal_and_shown_nowhere() {
     let of = |key: &str| file(&format!("[gossip]\nkey = \"{key}\"\n"));
-    let (hex, base64) = ("07".repeat(32), "BwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwc=");
+    let hex = "07".repeat(32);
+    let base64 = "BwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwc=";
     for key in [hex.as_str(), base64] {
         let settings = of(key).merge_and_validate().unwrap().settings;
         assert_eq!(settings.gossip.key.as_ref().map(GossipKey::bytes), Some([7; 32]));

@@ -43,7 +43,8 @@ fn cpu_seconds(stat: &str) -> Option<f64> {
     let (_, rest) = stat.rsplit_once(')')?;
     let mut fields = rest.split_ascii_whitespace().skip(11);
     let mut ticks = || fields.next()?.parse::<u64>().ok();
-    let (user, system) = (ticks()?, ticks()?);
+    let user = ticks()?;
+    let system = ticks()?;
     Some((user + system) as f64 / rustix::param::clock_ticks_per_second() as f64)
 }
 

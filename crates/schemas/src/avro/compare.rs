@@ -26,8 +26,8 @@ impl AvroSchema {
         found: &mut Vec<Error>,
     ) -> Result<(), Error> {
         let open = vec![(self.root, writer.root, None)];
-        let (mut comparison, mut seen) =
-            (Comparison { reader: self, writer, open, budget, found }, BTreeSet::new());
+        let mut comparison = Comparison { reader: self, writer, open, budget, found };
+        let mut seen = BTreeSet::new();
         while let Some(pair) =
             comparison.open.pop().filter(|_| comparison.found.len() < OBSTACLES_MAX)
         {
@@ -47,7 +47,8 @@ impl<'s> Comparison<'s> {
     }
 
     fn step(&mut self, (reads, wrote, place): ReaderWriterPair<'s>) -> Result<(), Error> {
-        let (reader, writer) = (&self.reader.types[reads], &self.writer.types[wrote]);
+        let reader = &self.reader.types[reads];
+        let writer = &self.writer.types[wrote];
         self.budget.spend(reader.aliases.len())?;
         match (&reader.kind, &writer.kind) {
             (_, AvroTypeKind::Union(union)) => {

@@ -219,12 +219,12 @@ impl Writer<'_> {
             (Value::Number(number), Some(decimal @ AvroLogicalType::Decimal { .. })) => {
                 let text =
                     if number.is_f64() { number.as_f64()?.to_string() } else { number.to_string() };
-                match number.is_f64()
-                    && text.trim_start_matches(['-', '0', '.']).len() > EXACT_DIGITS_MAX
-                {
-                    true => Err(Error::new("a decimal with so many digits must be in quotes")),
-                    false => decimal.bytes(&text, size),
-                }
+                if number.is_f64()
+                    && text.trim_start_matches(['-', '0', '.']).len() > EXACT_DIGITS_MAX {
+Err(Error::new("a decimal with so many digits must be in quotes"))
+} else {
+decimal.bytes(&text, size)
+}
             }
             (Value::String(text), None) if self.is_default => {
                 Ok(text.chars().map(|c| u8::try_from(c).ok()).collect::<Option<_>>()?)

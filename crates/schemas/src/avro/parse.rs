@@ -164,10 +164,11 @@ fn attributes(object: &Object, structural_keys: &[&str]) -> Object {
 const NAME_BYTES_MAX: usize = 512;
 
 fn qualified(name: &str, namespace: &str) -> Result<String, Error> {
-    let full = match name.contains('.') || namespace.is_empty() {
-        true => name.trim_start_matches('.').to_owned(),
-        false => format!("{namespace}.{name}"),
-    };
+    let full = if name.contains('.') || namespace.is_empty() {
+name.trim_start_matches('.').to_owned()
+} else {
+format!("{namespace}.{name}")
+};
     if full.len() > NAME_BYTES_MAX {
         return Err(Error::limit(format!("a full name has at most {NAME_BYTES_MAX} bytes")));
     }

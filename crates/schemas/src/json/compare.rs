@@ -93,7 +93,8 @@ impl<'s> Comparison<'s> {
     fn prove(&mut self, claim: CompatibilityClaim) -> ProofResult {
         self.budget.spend(4)?;
         let (reader, writer) = self.sides(claim);
-        let (reads, wrote) = (reader.target(claim.reads), writer.target(claim.wrote));
+        let reads = reader.target(claim.reads);
+        let wrote = writer.target(claim.wrote);
         let claim = CompatibilityClaim { reads, wrote, types: claim.types & writer.all[wrote].types(), ..claim };
         if claim.types == 0 || reader.all[reads] == CompiledSubschema::default() || !self.assumed.insert(claim) {
             return Ok(());
@@ -114,7 +115,8 @@ impl<'s> Comparison<'s> {
     /// Proves a claim from the writer's enumerated values, its branches or one of its `allOf` parts, any of which is
     /// sufficient. Falls back to the writer's own keywords.
     fn prove_by_writer(&mut self, claim: CompatibilityClaim) -> ProofResult {
-        let ((reader, writer), (reads, wrote)) = (self.sides(claim), self.rules(claim));
+        let (reader, writer) = self.sides(claim);
+        let (reads, wrote) = self.rules(claim);
         if let Some(values) = &wrote.values {
             let mut values = values.iter().filter(|value| type_of(value) & claim.types != 0);
             return values.try_for_each(|value| {
@@ -226,9 +228,11 @@ impl<'s> Comparison<'s> {
     }
 
     fn keywords(&mut self, claim: CompatibilityClaim) -> ProofResult {
-        let ((reads, wrote), types) = (self.rules(claim), claim.types);
+        let (reads, wrote) = self.rules(claim);
+        let types = claim.types;
         if types & reads.excluded != 0 {
-            let (wrote, reads) = (type_names(types & reads.excluded), type_names(reads.types()));
+            let wrote = type_names(types & reads.excluded);
+            let reads = type_names(reads.types());
             return Err(Error::new(format!("the writer permits {wrote}, and the reader {reads}")));
         }
         let narrower =

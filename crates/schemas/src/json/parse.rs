@@ -108,7 +108,8 @@ impl<'d> Parser<'d> {
     }
 
     fn rule(&mut self, place: SubschemaRef<'d>) -> Result<CompiledSubschema, Error> {
-        let (mut rule, value) = (CompiledSubschema::default(), place.value);
+        let mut rule = CompiledSubschema::default();
+        let value = place.value;
         if let Some(reference) = typed((value, "$ref"), "a string", Value::as_str)? {
             rule.all_of.push(self.id_of(self.documents.resolve(place, reference)?)?);
             if !self.documents.applies_ref_siblings(place) {
@@ -152,7 +153,8 @@ impl<'d> Parser<'d> {
     }
 
     fn objects(&mut self, place: SubschemaRef<'d>, rule: &mut CompiledSubschema) -> Result<(), Error> {
-        let (value, outer) = (place.value, self.property);
+        let value = place.value;
+        let outer = self.property;
         for (name, schema) in entries((value, "properties"))? {
             self.property = name;
             let id = self.id_of(place.inner(schema)).map_err(|error| error.within(name))?;

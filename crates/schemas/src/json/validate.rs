@@ -57,7 +57,8 @@ impl CompiledJsonSchema {
         budget: &mut SchemaWorkBudget,
         depth: usize,
     ) -> Result<(), Error> {
-        let (rule, depth) = (&self.all[id], deeper(depth)?);
+        let rule = &self.all[id];
+        let depth = deeper(depth)?;
         budget.spend(1 + rule.values.as_ref().map_or(0, Vec::len) / 16)?;
         let found = || text::describe_value(value);
         if rule.excluded & type_of(value) != 0 {
@@ -143,7 +144,8 @@ impl CompiledJsonSchema {
         budget: &mut SchemaWorkBudget,
         depth: usize,
     ) -> Result<(), Error> {
-        let (mut seen, mut contained) = (BTreeSet::new(), 0.0);
+        let mut seen = BTreeSet::new();
+        let mut contained = 0.0;
         for (index, item) in items.iter().enumerate() {
             let within = |error: Error| error.within(&format!("[{index}]"));
             self.validate(rule.of_item(index), item, budget, depth).map_err(within)?;

@@ -19,7 +19,8 @@ impl ProtobufSchema {
         budget: &mut SchemaWorkBudget,
         found: &mut Vec<Error>,
     ) -> Result<(), Error> {
-        let (reads, wrote) = (self.file.package_name(), writer.file.package_name());
+        let reads = self.file.package_name();
+        let wrote = writer.file.package_name();
         if reads != wrote {
             return Err(Error::new(format!(
                 "the writer's package is {wrote:?}, the reader's {reads:?}"
@@ -86,7 +87,8 @@ fn find_incompatibilities(
         if let Some(other) = written
             .find(|other| real_oneof(other).is_none() || real_oneof(other) != real_oneof(&first))
         {
-            let (first, of) = (first.name(), of.name());
+            let first = first.name();
+            let of = of.name();
             report(
                 &other,
                 &format!(
@@ -122,7 +124,8 @@ fn mismatch(
     written: &FieldDescriptor,
     open: &mut Vec<MessagePair>,
 ) -> Option<String> {
-    let (reads, wrote) = (read.kind(), written.kind());
+    let reads = read.kind();
+    let wrote = written.kind();
     if let (Kind::Message(reads), Kind::Message(wrote)) = (&reads, &wrote)
         && read.is_map()
         && written.is_map()

@@ -175,7 +175,8 @@ impl ProtobufSchema {
 
     /// Returns all messages of the file, including nested ones but excluding map entries.
     fn messages(&self) -> Vec<MessageDescriptor> {
-        let (mut all, mut next) = (Vec::from_iter(self.file.messages()), 0);
+        let mut all = Vec::from_iter(self.file.messages());
+        let mut next = 0;
         while let Some(message) = all.get(next).cloned() {
             all.extend(message.child_messages().filter(|child| !child.is_map_entry()));
             next += 1;

@@ -20,7 +20,10 @@ fn too_deep() -> Error {
 
 pub fn check(source: &str) -> Result<(), Error> {
     // For each open bracket, `scopes` holds the total length of the names before it and before its enclosing brackets.
-    let (mut rest, mut scopes, mut parts, mut name_bytes) = (source.as_bytes(), Vec::new(), 0, 0);
+    let mut rest = source.as_bytes();
+    let mut scopes = Vec::new();
+    let mut parts = 0;
+    let mut name_bytes = 0;
     while let [first, tail @ ..] = rest {
         rest = tail;
         match first {
@@ -34,7 +37,8 @@ pub fn check(source: &str) -> Result<(), Error> {
             _ => {}
         }
         if b";=,:{}[]".contains(first) {
-            (parts, name_bytes) = (0, 0);
+            parts = 0;
+name_bytes = 0;
         }
         // White space may appear between the components of a name.
         name_bytes += usize::from(first.is_ascii_alphanumeric() || b"_.".contains(first));

@@ -223,12 +223,15 @@ impl Printer {
     }
 
     fn field(&mut self, field: &FieldDescriptor) {
-        let (proto, kind) = (field.field_descriptor_proto(), field.kind());
-        let (label, rest) = (self.label(proto), number_and_options(proto, &kind, &field.options()));
+        let proto = field.field_descriptor_proto();
+        let kind = field.kind();
+        let label = self.label(proto);
+        let rest = number_and_options(proto, &kind, &field.options());
         match &kind {
             Kind::Message(entry) if field.is_map() && self.is_implicit_entry(entry) => {
                 let [key, value] = [entry.map_entry_key_field(), entry.map_entry_value_field()];
-                let (key, value) = (type_name(&key.kind()), type_name(&value.kind()));
+                let key = type_name(&key.kind());
+                let value = type_name(&value.kind());
                 self.line(&format!("map<{key}, {value}> {} {rest};", field.name()));
             }
             Kind::Message(group) if field.is_group() => {
@@ -255,7 +258,8 @@ impl Printer {
     }
 
     fn extension(&mut self, extension: &ExtensionDescriptor) {
-        let (proto, kind) = (extension.field_descriptor_proto(), extension.kind());
+        let proto = extension.field_descriptor_proto();
+        let kind = extension.kind();
         let rest = number_and_options(proto, &kind, &extension.options());
         let field =
             format!("{}{} {} {rest};", self.label(proto), type_name(&kind), extension.name());

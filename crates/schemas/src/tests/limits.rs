@@ -46,10 +46,11 @@ fn chains_of_references_end() {
         SchemaDefinition { format: Protobuf, text, references: vec![reference] }
     };
     let chain = |length: usize| {
-        imports::<Error>(&referring(1), &mut |it| match it.version == length as i32 {
-            true => Ok(SchemaDefinition { format: Protobuf, ..SchemaDefinition::default() }),
-            false => Ok(referring(it.version + 1)),
-        })
+        imports::<Error>(&referring(1), &mut |it| if it.version == length as i32 {
+Ok(SchemaDefinition { format: Protobuf, ..SchemaDefinition::default() })
+} else {
+Ok(referring(it.version + 1))
+})
     };
     Schema::parse(Protobuf, &referring(1).text, &chain(IMPORTS_MAX).unwrap()).unwrap();
     assert!(chain(IMPORTS_MAX + 1).unwrap_err().to_string().contains("at most"));

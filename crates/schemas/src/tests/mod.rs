@@ -65,7 +65,9 @@ fn obstacles(reader: &Schema, writer: &Schema) -> String {
 
 #[test]
 fn each_pair_of_the_table_has_its_verdict_and_each_schema_reads_itself() {
-    let (mut format, mut pairs, mut wrong) = (SchemaFormat::Avro, 0, Vec::new());
+    let mut format = SchemaFormat::Avro;
+    let mut pairs = 0;
+    let mut wrong = Vec::new();
     for line in
         include_str!("pairs.txt").lines().filter(|line| !line.is_empty() && !line.starts_with('#'))
     {
@@ -73,7 +75,8 @@ fn each_pair_of_the_table_has_its_verdict_and_each_schema_reads_itself() {
             format = SchemaFormat::ALL.into_iter().find(|format| line == format!("[{format}]")).unwrap();
             continue;
         };
-        let (reader, writer) = (schema(format, reader), schema(format, writer));
+        let reader = schema(format, reader);
+        let writer = schema(format, writer);
         let found = obstacles(&reader, &writer);
         let of_itself = obstacles(&reader, &reader) + &obstacles(&writer, &writer);
         if !of_itself.is_empty()

@@ -47,7 +47,8 @@ impl Generator {
     }
 
     fn field(&mut self, number: u32, depth: u32) -> Option<Value> {
-        let (of, name) = (self.of(depth - 1), format!("f{number}"));
+        let of = self.of(depth - 1);
+        let name = format!("f{number}");
         match self.below(4) {
             0 => None,
             1 if of != "null" => Some(json!({"name": name, "type": ["null", of], "default": null})),
@@ -84,7 +85,8 @@ fn datum(of: &Value, chance: &mut Chance) -> Value {
 
 #[test]
 fn another_implementation_reads_whatever_counts_as_compatible() {
-    let (mut changed_and_read, mut rejected) = (0, 0);
+    let mut changed_and_read = 0;
+    let mut rejected = 0;
     for seed in 0..SEEDS {
         let [wrote, reads] = [None, Some(Chance::new(!seed))]
             .map(|change| Generator { shape: Chance::new(seed), change, names: 0 }.of(3));

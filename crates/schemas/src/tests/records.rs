@@ -154,7 +154,8 @@ fn a_protobuf_record_names_its_message_by_position() {
 
 #[test]
 fn a_decoder_fetches_each_schema_once_and_passes_over_other_bytes() {
-    let (mut decoder, mut fetched) = (Decoder::default(), Vec::new());
+    let mut decoder = Decoder::default();
+    let mut fetched = Vec::new();
     let mut decode = |bytes: &[u8]| {
         let fetch = |id| {
             fetched.push(id);
@@ -200,7 +201,8 @@ fn a_pattern_may_repeat_a_class_of_unicode() {
 #[test]
 fn the_decoder_counts_the_imports_of_the_schemas_that_it_keeps() {
     let large = crate::Import { name: "a".into(), text: format!("{{}}{}", " ".repeat(600_000)) };
-    let (mut decoder, mut fetched) = (crate::Decoder::default(), Vec::new());
+    let mut decoder = crate::Decoder::default();
+    let mut fetched = Vec::new();
     for id in [1, 2, 2, 3, 1] {
         decoder.decode(&[0, 0, 0, 0, id, b'1'], |id| {
             fetched.push(id);

@@ -173,9 +173,10 @@ mod tests {
 
     #[test]
     fn an_address_is_found_until_its_time_ends_and_every_replica_knows_the_same() {
-        let (known, copied) = (Registrations::default(), Registrations::default());
-        let (mut leader, mut follower) =
-            (Directory::new(known.clone()), Directory::new(copied.clone()));
+        let known = Registrations::default();
+        let copied = Registrations::default();
+        let mut leader = Directory::new(known.clone());
+        let mut follower = Directory::new(copied.clone());
         let mut follow = |step: ServiceStep<DirectoryResult>| {
             for KeyChange { key, value } in step.changes {
                 follower.apply(&key, value.as_deref());

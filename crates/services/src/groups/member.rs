@@ -42,7 +42,8 @@ pub(super) struct Subscription {
 
 impl Subscription {
     pub fn of(protocols: &[AssignmentProtocol]) -> Self {
-        let (mut topics, mut is_whole) = (Vec::new(), true);
+        let mut topics = Vec::new();
+        let mut is_whole = true;
         for protocol in protocols {
             is_whole &= consumer::read_topics(&protocol.metadata, &mut topics);
         }

@@ -100,7 +100,8 @@ impl PendingTransactionOffsets {
     }
 
     fn store(&self, key: &GroupProducerKey, turn: &mut GroupStep) {
-        let (group, producer) = (key.0.as_bytes(), key.1.to_be_bytes());
+        let group = key.0.as_bytes();
+        let producer = key.1.to_be_bytes();
         turn.change([&[KIND][..], &producer, group].concat().into(), self.value(key));
     }
 
@@ -250,7 +251,8 @@ impl GroupCoordinatorState {
         by: &CallerPermissions,
         turn: &mut GroupStep,
     ) -> Result<(), GroupError> {
-        let (pending, id) = (&mut self.pending, key.0.as_str());
+        let pending = &mut self.pending;
+        let id = key.0.as_str();
         let is_known = pending.open.contains_key(&key) || pending.ended.contains_key(&key);
         if !is_known && pending.open.len() + pending.ended.len() >= RECORDS_MAX
             || !self.groups.contains_key(id) && self.groups.len() >= GROUPS_MAX

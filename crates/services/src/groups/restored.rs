@@ -44,9 +44,11 @@ pub fn correction(
     let mut committed = stored::read_offset(value).ok()?;
     let (_, end) = end_of(&at.topic, at.partition)
         .filter(|(topic, _)| committed.topic.is_none_or(|own| own == *topic))?;
-    let (from, to) = (committed.position.offset, i64::try_from(end.0).ok()?);
+    let from = committed.position.offset;
+    let to = i64::try_from(end.0).ok()?;
     if from > to {
-        (committed.position.offset, committed.position.leader_epoch) = (to, -1);
+        committed.position.offset = to;
+committed.position.leader_epoch = -1;
     } else if now.0.saturating_sub(committed.at.0) < RENEWED_AFTER_MS {
         return None;
     }
@@ -64,7 +66,8 @@ mod tests {
     #[test]
     fn pending_positions_go_and_others_are_lowered_or_renewed() {
         let at = TopicPartition { topic: TopicName::new("orders").unwrap(), partition: 0 };
-        let (key, now) = (stored::offset_key("g", &at), Timestamp(RENEWED_AFTER_MS));
+        let key = stored::offset_key("g", &at);
+        let now = Timestamp(RENEWED_AFTER_MS);
         let value = |offset, at, topic| {
             let position = CommittedOffset { offset, leader_epoch: -1, text: "text".into() };
             let topic = Some(TopicId(topic));
@@ -75,7 +78,8 @@ mod tests {
         };
         assert_eq!(corrected(&key, value(5, now, 2)), None);
         assert_eq!(corrected(&key, value(9, now, 1)), None, "of a deleted topic with that name");
-        let (renewed, lowered) = (Some(value(5, now, 2)), Some(("g".into(), at, 9, Offset(5))));
+        let renewed = Some(value(5, now, 2));
+        let lowered = Some(("g".into(), at, 9, Offset(5)));
         let expected = RestoredRecordCorrection { value: renewed.clone(), lowered };
         assert_eq!(corrected(&key, value(9, now, 2)), Some(expected));
         let expected = RestoredRecordCorrection { value: renewed, lowered: None };

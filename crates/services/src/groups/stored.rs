@@ -51,7 +51,8 @@ pub(super) fn group_key(group: &str) -> Bytes {
 
 pub(super) fn offset_key(group: &str, at: &TopicPartition) -> Bytes {
     let length = u8::try_from(group.len()).unwrap_or(u8::MAX);
-    let (partition, topic) = (at.partition.to_be_bytes(), at.topic.as_str().as_bytes());
+    let partition = at.partition.to_be_bytes();
+    let topic = at.topic.as_str().as_bytes();
     [&[POSITION, length], group.as_bytes(), &partition, topic].concat().into()
 }
 
@@ -98,7 +99,8 @@ pub(super) fn read_offset(value: &[u8]) -> Result<CommittedOffsetEntry, Unreadab
     let stores_topic = value.first() == Some(&NUMBERED);
     let version = if stores_topic { NUMBERED } else { VERSION };
     let mut reader = Reader::new(Bytes::copy_from_slice(value), version)?;
-    let (offset, leader_epoch) = (reader.0.try_get_i64()?, reader.0.try_get_i32()?);
+    let offset = reader.0.try_get_i64()?;
+    let leader_epoch = reader.0.try_get_i32()?;
     let at = Timestamp(reader.0.try_get_i64()?);
     let position = CommittedOffset { offset, leader_epoch, text: reader.text()? };
     let topic = stores_topic.then(|| reader.0.try_get_u32().map(TopicId)).transpose()?;
@@ -143,7 +145,8 @@ pub(super) fn read_group(value: Bytes) -> Result<Group, UnreadableGroupRecord> {
         ..Group::default()
     };
     for _ in 0..reader.count(MEMBERS_MAX)? {
-        let (id, member) = (reader.text()?, reader.member()?);
+        let id = reader.text()?;
+        let member = reader.member()?;
         group.members.insert(id, member);
     }
     reader.end(group)
@@ -186,7 +189,8 @@ impl Reader {
 
     fn member(&mut self) -> Result<ClassicMemberState, UnreadableGroupRecord> {
         let instance = (self.0.try_get_u8()? != 0).then(|| self.text()).transpose()?;
-        let (client, host) = (self.text()?, self.text()?);
+        let client = self.text()?;
+        let host = self.text()?;
         let session_timeout = Duration::from_millis(self.0.try_get_u64()?);
         let rebalance_timeout = Duration::from_millis(self.0.try_get_u64()?);
         let mut protocols = Vec::new();
@@ -194,7 +198,9 @@ impl Reader {
             protocols.push(AssignmentProtocol { name: self.text()?, metadata: Payload(self.bytes()?) });
         }
         let assignment = Payload(self.bytes()?);
-        let (expires, waits, has_synced) = (Duration::ZERO, None, true);
+        let expires = Duration::ZERO;
+        let waits = None;
+        let has_synced = true;
         Ok(ClassicMemberState {
             instance,
             client,

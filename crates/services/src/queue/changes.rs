@@ -36,7 +36,8 @@ pub(super) fn to_stored_message(message: NewMessage, now: i64, ready: i64) -> St
         fairness_key: message.fairness_key,
         failure: None,
     };
-    let (payload, metadata) = (message.payload.0, message.metadata.0);
+    let payload = message.payload.0;
+    let metadata = message.metadata.0;
     StoredMessage { head: Some(head), payload, metadata, trace: message.trace, result: None }
 }
 

@@ -70,7 +70,8 @@ impl StoredFailure {
 
     /// Converts the failure to the form that clients see.
     pub fn to_client_failure(&self, is_dead: bool) -> DeliveryFailure {
-        let (attempts, time) = (self.attempts, Timestamp(self.at / 1_000));
+        let attempts = self.attempts;
+        let time = Timestamp(self.at / 1_000);
         DeliveryFailure { attempts, error: self.text().to_owned(), time, is_dead }
     }
 }

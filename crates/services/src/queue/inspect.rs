@@ -12,7 +12,8 @@ const CURSOR_BYTES: usize = 64;
 impl QueueShard {
     /// Describes the message at slab index `at`. Its content must be read from the log.
     pub(super) fn describe_message(&self, at: u32) -> ShardLeasedMessage {
-        let (message, status) = (self.messages.get(at), self.messages.status(at));
+        let message = self.messages.get(at);
+        let status = self.messages.status(at);
         ShardLeasedMessage { id: self.id(message.id), attempt: message.attempts, stored: None, status }
     }
 
@@ -39,8 +40,9 @@ impl QueueShard {
         let leader = self.own.iter().fold(0, |number, byte| number << 8 | u64::from(*byte));
         // After a leader change, messages with the same time are listed again rather than skipped.
         let first = (from.due, if from.leader == leader { from.place } else { 0 });
-        let (all, mut listed, mut bytes) =
-            (self.messages.count(queue, state), Vec::new(), CURSOR_BYTES);
+        let all = self.messages.count(queue, state);
+        let mut listed = Vec::new();
+        let mut bytes = CURSOR_BYTES;
         for (looked_at, (due, place)) in self.messages.timers_from(first).enumerate() {
             if listed.len() == all {
                 break;

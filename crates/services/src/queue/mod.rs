@@ -217,7 +217,8 @@ impl QueueShard {
                 self.messages.remove(at);
                 continue;
             }
-            let (state, time) = (message.state, message.at);
+            let state = message.state;
+            let time = message.at;
             match state {
                 State::Leased => self.messages.end_lease(at),
                 State::Delayed | State::Ready => self.messages.set(at, State::Ready, time),
@@ -343,7 +344,8 @@ impl Service for QueueShard {
 
     fn handle(&mut self, ticket: RequestTicket, request: QueueShardRequest, moment: StepTime) -> ServiceStep<QueueShardResponse> {
         self.seen = moment;
-        let (now, mut step) = (micros(moment.wall), ServiceStep::default());
+        let now = micros(moment.wall);
+        let mut step = ServiceStep::default();
         self.process_due_timers(now, &mut step);
         let answer = match request {
             QueueShardRequest::Enqueue(_, generation) if generation < self.sealed => {
@@ -424,7 +426,8 @@ impl Service for QueueShard {
     }
 
     fn take_back(&mut self, answer: QueueShardResponse, moment: StepTime) -> ServiceStep<QueueShardResponse> {
-        let (now, mut step) = (micros(moment.wall), ServiceStep::default());
+        let now = micros(moment.wall);
+        let mut step = ServiceStep::default();
         if let QueueShardResponse::Leased(leased) = answer {
             let ids = leased.into_iter().map(|leased| leased.id.xid).collect();
             self.release(ids, now, &mut step);

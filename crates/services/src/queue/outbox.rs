@@ -198,7 +198,8 @@ impl Outbox {
                 on_behalf_of: result.on_behalf_of.clone(),
             };
             let sequence = (result.number.wrapping_sub(first) % SEQUENCES) as i32;
-            let (id, at) = (MessageId { shard, xid: *id }, Timestamp(result.at));
+            let id = MessageId { shard, xid: *id };
+            let at = Timestamp(result.at);
             OutgoingResult { id, produce, at, epoch, sequence }
         });
         next.collect()
@@ -208,7 +209,8 @@ impl Outbox {
     pub fn advance(&mut self, progress: &OutboxProgress, changes: &mut Vec<KeyChange>) {
         let appended = progress.appended.iter().filter(|id| self.remove(**id));
         changes.extend(appended.map(|id| removal(*id)));
-        let (target, numbers) = (progress.target, self.numbers(progress.target));
+        let target = progress.target;
+        let numbers = self.numbers(progress.target);
         let Some(RejectedResult { id, epoch, cause }) = progress.refused else { return };
         // Another leader may have made progress since, and the results that it sent must keep their sequence numbers.
         let first = self.waiting(target).next().filter(|(first, _)| *first == id);

@@ -21,7 +21,9 @@ impl QueueShard {
         }
         let with_error = settled.iter().filter(|settle| !settle.error.is_empty());
         let room = self.messages.failures.error_bytes_max(with_error.count());
-        let (mut returned, mut errors, mut released) = (Vec::new(), Vec::new(), Vec::new());
+        let mut returned = Vec::new();
+        let mut errors = Vec::new();
+        let mut released = Vec::new();
         let done = settled.iter().map(|SettleMessageRequest { id, attempt, verdict, produce, error }| {
             let Some(at) = self.messages.find(id.xid) else { return false };
             let message = self.messages.get(at);

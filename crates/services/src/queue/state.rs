@@ -143,7 +143,8 @@ impl ShardMessages {
             state,
             size: CompactMessageSize::of(stored_bytes),
         }) as u32;
-        let (messages, hasher) = (&self.messages, &self.hasher);
+        let messages = &self.messages;
+        let hasher = &self.hasher;
         let hash_of = |at: &u32| hasher.hash_one(messages[*at as usize].id);
         self.by_id.insert_unique(hasher.hash_one(id), at, hash_of);
         self.unique.add(at, &head.queue, &head.unique_key);
@@ -171,7 +172,8 @@ impl ShardMessages {
     pub fn set(&mut self, at: u32, state: State, time: i64) {
         self.remove_from_indexes(at);
         let message = &mut self.messages[at as usize];
-        (message.state, message.at) = (state, time);
+        message.state = state;
+message.at = time;
         self.add_to_indexes(at);
     }
 
@@ -229,8 +231,10 @@ impl ShardMessages {
         let key = self.lanes[before as usize].key.clone();
         let lane = self.lane(queue, &key);
         let message = &mut self.messages[at as usize];
-        (message.lane, message.attempts) = (lane, 0);
-        (message.state, message.at) = (State::Ready, time);
+        message.lane = lane;
+message.attempts = 0;
+        message.state = State::Ready;
+message.at = time;
         self.add_to_indexes(at);
         self.prune(before);
     }
@@ -239,7 +243,8 @@ impl ShardMessages {
     /// previous one.
     pub fn lease(&mut self, queue: &str, limit: usize, now: i64, until: i64) -> Vec<u32> {
         let Some(queue) = self.by_name.get(queue).copied() else { return Vec::new() };
-        let (mut leased, mut bytes) = (Vec::new(), 0);
+        let mut leased = Vec::new();
+        let mut bytes = 0;
         while leased.len() < limit {
             let turns = &mut self.queues[queue as usize].turns;
             let Some(number) = turns.first() else { break };
@@ -265,8 +270,10 @@ impl ShardMessages {
     /// Returns the messages that [`ShardMessages::lease`] would take. No lane loses its turn.
     pub fn peek(&mut self, queue: &str, limit: usize, now: i64) -> Vec<u32> {
         let Some(queue) = self.by_name.get(queue) else { return Vec::new() };
-        let (mut turns, mut again) = (self.queues[*queue as usize].turns.iter(), VecDeque::new());
-        let (mut taken, mut bytes) = (Vec::new(), 0);
+        let mut turns = self.queues[*queue as usize].turns.iter();
+        let mut again = VecDeque::new();
+        let mut taken = Vec::new();
+        let mut bytes = 0;
         while taken.len() < limit && bytes <= ANSWER_BYTES_MAX {
             let Some(number) = turns.next().or_else(|| again.pop_front()) else { break };
             if let Some(next) = self.lanes[number as usize].pop(number, &self.messages, now) {
@@ -289,7 +296,8 @@ impl ShardMessages {
     pub fn offer(&mut self, queue: &str, limit: usize, now: i64) -> ShardDeliveryPreview {
         let mut offer = ShardDeliveryPreview::default();
         let Some(queue) = self.by_name.get(queue) else { return offer };
-        let (queue, mut from) = (&mut self.queues[*queue as usize], 0);
+        let queue = &mut self.queues[*queue as usize];
+        let mut from = 0;
         while let Some((position, number)) = queue.turns.first_from(from) {
             from = position + 1;
             let lane = &mut self.lanes[number as usize];
@@ -456,7 +464,8 @@ impl ShardMessages {
             lane.ready.push(Reverse(LaneHeapEntry { rank: message.rank(), at }));
             // Only deliveries pop entries, and a follower delivers nothing, so stale entries must be pruned here.
             if lane.ready.len() > 2 * lane.messages + STALE_MAX {
-                let (messages, number) = (&self.messages, message.lane);
+                let messages = &self.messages;
+                let number = message.lane;
                 lane.ready.retain(|&Reverse(LaneHeapEntry { rank, at })| {
                     messages.get(at as usize).is_some_and(|known| known.is_ready(number, rank))
                 });

@@ -39,7 +39,8 @@ impl QueueShard {
         step: &mut ServiceStep<QueueShardResponse>,
     ) -> QueueShardResponse {
         let from = if cursor.leader == self.own { cursor.place } else { 0 };
-        let (end, mut place) = (self.messages.index_bound(), from + STEP_PLACES_MAX);
+        let end = self.messages.index_bound();
+        let mut place = from + STEP_PLACES_MAX;
         let waiting = self.messages.waiting(queue, from..place.min(end));
         let waiting: Vec<u32> = waiting.take(STEP_MESSAGES_MAX).collect();
         if let Some(last) = waiting.get(STEP_MESSAGES_MAX - 1) {
@@ -64,7 +65,8 @@ impl QueueShard {
         now: i64,
         step: &mut ServiceStep<QueueShardResponse>,
     ) -> Result<(), QueueError> {
-        let (at, id) = (self.slab_index_of(message)?, message.id);
+        let at = self.slab_index_of(message)?;
+        let id = message.id;
         let queue = self.messages.queue_of(at);
         match (sweep, queue.strip_suffix(DEAD_SUFFIX)) {
             (QueueSweepKind::Purge, _) => step.changes.push(removal(self.messages.remove(at))),

@@ -113,7 +113,8 @@ impl TransactionalIdState {
         }
         self.is_replaced = self.phase == TransactionPhase::Open;
         self.phase = if self.is_replaced { TransactionPhase::Aborting } else { TransactionPhase::Empty };
-        (self.previous, self.timeout) = (current, timeout);
+        self.previous = current;
+self.timeout = timeout;
         self.client = by.client.chars().take(CLIENT_CHARS_MAX).collect();
         self.host.clone_from(&by.host);
         Ok(TransactionEffect::Changed)
@@ -141,8 +142,11 @@ impl TransactionalIdState {
                 // Clients respond to this error by requesting a new epoch.
                 return Err(TransactionError::UnknownProducer);
             }
-            (self.number, self.marked_as, self.previous) = (last + 1, producer, None);
-            (self.phase, self.began) = (TransactionPhase::Open, now);
+            self.number = last + 1;
+self.marked_as = producer;
+self.previous = None;
+            self.phase = TransactionPhase::Open;
+self.began = now;
         }
         self.participants = all;
         Ok(TransactionEffect::Changed)
@@ -254,7 +258,8 @@ impl TransactionalIdState {
     }
 
     fn marker(&self) -> Option<Marker> {
-        let (ProducerIdAndEpoch { id: producer_id, epoch }, number) = (self.marked_as, self.number);
+        let ProducerIdAndEpoch { id: producer_id, epoch } = self.marked_as;
+        let number = self.number;
         let is_commit = self.phase == TransactionPhase::Committing;
         self.phase.is_ending().then_some(Marker { producer_id, epoch, number, is_commit })
     }

@@ -125,7 +125,8 @@ impl TransactionCoordinatorState {
     /// Creates a coordinator without ids. Every coordinator needs its own seed, because producer ids are drawn from it.
     pub fn new(seed: u64, outcomes: Arc<TransactionOutcomeCounters>) -> Self {
         let (entries, timers, unfinished, unreadable) = Default::default();
-        let (chance, expiry_due) = (Chance::new(seed), Duration::ZERO);
+        let chance = Chance::new(seed);
+        let expiry_due = Duration::ZERO;
         Self { chance, entries, timers, unfinished, expiry_due, unreadable, outcomes }
     }
 
@@ -141,8 +142,8 @@ impl TransactionCoordinatorState {
         let fresh = self.fresh_producer_id();
         let entry = self.entries.get_mut(&id).ok_or(TransactionError::UnknownId)?;
         entry.check_owner(by)?;
-        let (was_open, is_init) =
-            (entry.phase == TransactionPhase::Open, matches!(request, TransactionRequest::Init { .. }));
+        let was_open = entry.phase == TransactionPhase::Open;
+        let is_init = matches!(request, TransactionRequest::Init { .. });
         let effect = match request {
             TransactionRequest::Init { timeout, current } => {
                 entry.init(timeout, current, is_new, by, fresh)
@@ -197,7 +198,8 @@ impl TransactionCoordinatorState {
                 Err(TransactionError::TooManyIds)
             }
             TransactionRequest::Init { .. } => {
-                let (id, entry) = (Arc::from(id), TransactionalIdState::new(self.fresh_producer_id()));
+                let id = Arc::from(id);
+                let entry = TransactionalIdState::new(self.fresh_producer_id());
                 self.entries.insert(Arc::clone(&id), entry);
                 Ok((id, true))
             }
@@ -252,9 +254,10 @@ impl TransactionCoordinatorState {
     }
 
     fn poll(&self, now: StepTime) -> TransactionCoordinatorResponse {
-        let (ids, unfinished) = (self.entries.len(), self.unfinished.len());
-        let (mut summary, mut due) =
-            (TransactionStats { ids, unfinished, ..TransactionStats::default() }, Vec::new());
+        let ids = self.entries.len();
+        let unfinished = self.unfinished.len();
+        let mut summary = TransactionStats { ids, unfinished, ..TransactionStats::default() };
+        let mut due = Vec::new();
         for (id, overdue) in &self.unfinished {
             let Some(entry) = self.entries.get(id) else { continue };
             summary.oldest = summary.oldest.max(entry.age(now.wall));
@@ -356,7 +359,8 @@ impl Service for TransactionCoordinatorState {
     }
 
     fn tick(&mut self, now: StepTime) -> ServiceStep<TransactionCoordinatorResponse> {
-        let (mut changes, mut bytes) = (Vec::new(), 0);
+        let mut changes = Vec::new();
+        let mut bytes = 0;
         while changes.len() < TICK_CHANGES_MAX
             && bytes < TICK_BYTES_MAX
             && self.timers.first().is_some_and(|(due, _)| *due <= now.monotonic)

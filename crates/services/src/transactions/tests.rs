@@ -22,7 +22,8 @@ struct TransactionHarness {
 
 impl TransactionHarness {
     fn new(seed: u64) -> Self {
-        let (service, now) = (TransactionCoordinatorState::new(seed, Arc::default()), Duration::ZERO);
+        let service = TransactionCoordinatorState::new(seed, Arc::default());
+        let now = Duration::ZERO;
         Self { service, now, log: BTreeMap::new(), appends: 0, delivered: Vec::new(), seed }
     }
 
@@ -145,7 +146,8 @@ fn a_transaction_costs_the_coordinator_two_appends_and_its_end_can_be_repeated()
 
 #[test]
 fn a_time_counts_only_if_the_coordinator_knows_that_the_transaction_was_open_then() {
-    let (mut world, second) = (TransactionHarness::new(1), Duration::from_secs(1));
+    let mut world = TransactionHarness::new(1);
+    let second = Duration::from_secs(1);
     world.pass(second);
     let producer = world.begin();
     let end_at = |time| end(producer, true, EndTransactionGuard::NumberOrTime(0, time));
@@ -212,7 +214,9 @@ fn used_up_epochs_and_numbers_give_a_new_producer_id() {
         let mut world = TransactionHarness::new(1);
         let old = ProducerIdAndEpoch { epoch, ..world.begin() };
         let entry = world.entry();
-        (entry.producer, entry.marked_as, entry.number) = (old, old, number);
+        entry.producer = old;
+entry.marked_as = old;
+entry.number = number;
         let new = world.ask(end(old, true, EndTransactionGuard::NewEpoch)).unwrap().producer;
         assert_eq!(world.markers(), [(epoch + 1, number, true)]);
         assert!(world.delivered[0].0.producer_id == old.id && new.id != old.id && new.epoch == 0);
@@ -271,7 +275,8 @@ fn a_damaged_record_is_read_consistently_and_a_newer_one_is_kept() {
     let mut world = TransactionHarness::new(1);
     world.begin();
     world.entry().participants.insert(Participant::Group("billing".into()));
-    let (key, value) = (stored::key("a"), stored::encode_entry(world.entry()));
+    let key = stored::key("a");
+    let value = stored::encode_entry(world.entry());
     assert_eq!(
         stored::read(&value),
         Some(TransactionalIdState { wakes: None, open_since: Duration::MAX, ..world.entry().clone() })
@@ -371,8 +376,10 @@ impl Client {
 fn under_failovers_and_late_requests_each_transaction_ends_once_and_as_its_client_said() {
     let mut committed = 0;
     for seed in 0..100 {
-        let (mut world, mut chance) = (TransactionHarness::new(seed), Chance::new(seed));
-        let (mut seen, mut clients) = (History::default(), [Client::default(); 2]);
+        let mut world = TransactionHarness::new(seed);
+        let mut chance = Chance::new(seed);
+        let mut seen = History::default();
+        let mut clients = [Client::default(); 2];
         for _ in 0..300 {
             match chance.below(20) {
                 0 => world.pass(Duration::from_secs(chance.below(45))),

@@ -62,7 +62,9 @@ unsafe fn futex<'a>([word, operation, value, timeout, ..]: Arguments) -> Option<
 
 unsafe fn socket_call<'a>(number: i64, [_, b, c, d, e, f]: Arguments) -> Option<SocketCall<'a>> {
     use SocketCall::*;
-    let (level, name, count) = (b as c_int, c as c_int, i64::from(c as c_int));
+    let level = b as c_int;
+    let name = c as c_int;
+    let count = i64::from(c as c_int);
     // SAFETY: each pointer is used with the type and length that the call's manual page gives it.
     unsafe {
         Some(match number {

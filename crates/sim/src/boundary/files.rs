@@ -123,7 +123,8 @@ const ON_DESCRIPTORS: [i64; 19] = [
 
 /// Converts a call into its `*at` equivalent, which takes a directory descriptor with each path.
 fn modern_form(number: i64, arguments: Arguments) -> (i64, Arguments) {
-    let ([a, b, c, d, ..], here) = (arguments, AT_FDCWD.into());
+    let [a, b, c, d, ..] = arguments;
+    let here = AT_FDCWD.into();
     match number {
         libc::SYS_open => (libc::SYS_openat, [here, a, b, c, 0, 0]),
         libc::SYS_mkdir => (libc::SYS_mkdirat, [here, a, b, 0, 0, 0]),

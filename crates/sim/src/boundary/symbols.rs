@@ -37,7 +37,8 @@ unsafe extern "C" fn clock_gettime(clock: c_int, out: *mut libc::timespec) -> c_
     }
     let is_wall = matches!(clock, libc::CLOCK_REALTIME | libc::CLOCK_REALTIME_COARSE);
     let time = kernel::with(|kernel| kernel.read_clock(is_wall));
-    let (tv_sec, tv_nsec) = (time.as_secs() as i64, time.subsec_nanos().into());
+    let tv_sec = time.as_secs() as i64;
+    let tv_nsec = time.subsec_nanos().into();
     // SAFETY: the caller passes room for the time.
     unsafe { out.write(libc::timespec { tv_sec, tv_nsec }) };
     0

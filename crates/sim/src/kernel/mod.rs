@@ -58,7 +58,9 @@ pub(crate) struct MachineState {
 
 impl MachineState {
     pub(crate) fn resume(&mut self) {
-        (self.is_paused, self.disk_steps_until_pause, self.renames_until_pause) = (false, 0, 0);
+        self.is_paused = false;
+self.disk_steps_until_pause = 0;
+self.renames_until_pause = 0;
     }
 }
 

@@ -142,7 +142,9 @@ pub(super) fn block(until: Option<Duration>) -> bool {
         let timeout =
             until.map(|at| kernel.timeline.schedule(at.saturating_add(late), TimelineEvent::Timeout(id)));
         let thread = &mut kernel.threads.all[id.0];
-        (thread.state, thread.timeout, thread.has_timed_out) = (ThreadRunState::Blocked, timeout, false);
+        thread.state = ThreadRunState::Blocked;
+thread.timeout = timeout;
+thread.has_timed_out = false;
     });
     with(|kernel| !kernel.threads.all[kernel.threads.running.0].has_timed_out)
 }

@@ -27,7 +27,9 @@ impl SyscallTrace {
             self.mix(value);
         }
         if self.is_written {
-            let (file, thread, hash) = (&mut self.file, thread.0, self.hash);
+            let file = &mut self.file;
+            let thread = thread.0;
+            let hash = self.hash;
             expect_written(writeln!(file, "{now:?} thread {thread} call {number} = {result} {hash:016x}"));
         }
     }

@@ -44,10 +44,12 @@ fn many_bytes() -> Vec<u8> {
 #[test]
 fn threads_take_turns_at_a_condition_variable() {
     on_both_kernels(|| {
-        let (count, changed) = (Mutex::new(0), Condvar::new());
+        let count = Mutex::new(0);
+        let changed = Condvar::new();
         thread::scope(|scope| {
             for own in 0..3 {
-                let (count, changed) = (&count, &changed);
+                let count = &count;
+                let changed = &changed;
                 scope.spawn(move || {
                     for _ in 0..50 {
                         *changed.wait_while(count.lock().unwrap(), |it| *it % 3 != own).unwrap() +=
@@ -100,7 +102,8 @@ fn a_half_closed_connection_carries_all_bytes_and_an_answer() {
     on_both_kernels(|| {
         let (mut client, mut server) = connection();
         let reader = thread::spawn(move || {
-            let (mut first, mut all) = ([9], Vec::new());
+            let mut first = [9];
+            let mut all = Vec::new();
             assert_eq!((server.peek(&mut first).unwrap(), first), (1, [0]));
             server.read_to_end(&mut all).unwrap();
             assert!(all == many_bytes());
@@ -165,7 +168,8 @@ fn tokio_echoes_and_is_woken_by_timers_and_other_threads() {
             let address = listener.local_addr().unwrap();
             let mut client = tokio::net::TcpStream::connect(address).await.unwrap();
             let (mut server, _) = listener.accept().await.unwrap();
-            let (sent, mut echoed) = (many_bytes(), Vec::new());
+            let sent = many_bytes();
+            let mut echoed = Vec::new();
             let (mut input, mut output) = client.split();
             let echo = async move {
                 let (mut input, mut output) = server.split();

@@ -30,10 +30,12 @@ impl CannedResponseServer {
         let url = format!("http://{}", listener.local_addr().unwrap());
         let answers: Vec<_> = answers.iter().map(|answer| answer.replace("URL", &url)).collect();
         let seen = Arc::new(Mutex::new(Vec::new()));
-        let (noted, mut open) = (Arc::clone(&seen), Vec::new());
+        let noted = Arc::clone(&seen);
+        let mut open = Vec::new();
         std::thread::spawn(move || {
             for (number, socket) in listener.incoming().enumerate() {
-                let (mut socket, mut head) = (BufReader::new(socket.unwrap()), String::new());
+                let mut socket = BufReader::new(socket.unwrap());
+                let mut head = String::new();
                 while socket.read_line(&mut head).unwrap_or(0) > 2 {}
                 let head = head.to_lowercase();
                 let length = head.lines().find_map(|line| line.strip_prefix("content-length: "));
@@ -41,7 +43,8 @@ impl CannedResponseServer {
                 noted.lock().push(head);
                 let answer = &answers[number.min(answers.len() - 1)];
                 let (head, body) = answer.split_once("\n\n").unwrap_or((answer.trim(), ""));
-                let (head, length) = (head.replace('\n', "\r\n"), body.len());
+                let head = head.replace('\n', "\r\n");
+                let length = body.len();
                 if answer != SILENCE {
                     let rest =
                         format!("connection: close\r\ncontent-length: {length}\r\n\r\n{body}");
@@ -150,7 +153,8 @@ async fn a_large_upload_is_one_request_that_is_repeated_after_silence() {
 
 #[tokio::test]
 async fn uploads_have_a_checksum_unless_the_server_rejects_it() {
-    let (lacks, demands) = (error("501", "NotImplemented", ""), error("400", "X", "Content-MD5"));
+    let lacks = error("501", "NotImplemented", "");
+    let demands = error("400", "X", "Content-MD5");
     let server = CannedResponseServer::new(&[STORED, &lacks, STORED, STORED, &demands, STORED]);
     let store = server.store(0);
     for _ in 0..4 {
@@ -169,8 +173,8 @@ async fn a_redirect_is_followed_with_a_new_signature_and_a_delete_marker_is_noti
         let seen = server.seen.lock();
         [0, 1].map(|at| seen[at].lines().find(|line| line.starts_with(name)).unwrap().to_owned())
     };
-    let ([first, second], [digest, same]) =
-        (values("authorization"), values("x-amz-content-sha256"));
+    let [first, second] = values("authorization");
+    let [digest, same] = values("x-amz-content-sha256");
     assert!(first != second && digest == same && !store.keeps_versions());
     store.delete("k").await.unwrap();
     assert!(store.keeps_versions());
@@ -194,7 +198,8 @@ async fn put_as_role(machine: &CannedResponseServer, variables: &[(&str, &str)])
 async fn a_container_gets_its_own_keys_and_never_those_of_the_machine() {
     const URI: &str = "AWS_CONTAINER_CREDENTIALS_FULL_URI";
     const TOKEN: &str = "AWS_CONTAINER_AUTHORIZATION_TOKEN";
-    let (keys, file) = (format!("200\n\n{KEYS}"), tempfile::NamedTempFile::new().unwrap());
+    let keys = format!("200\n\n{KEYS}");
+    let file = tempfile::NamedTempFile::new().unwrap();
     let machine = CannedResponseServer::new(&["200\n\ntoken\n", "200\n\nrole\n", &keys]);
     std::fs::write(&file, "secret\n").unwrap();
     let in_file = ("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE", file.path().to_str().unwrap());
@@ -203,8 +208,8 @@ async fn a_container_gets_its_own_keys_and_never_those_of_the_machine() {
         put_as_role(&machine, &[(URI, &container.url), token]).await.unwrap();
         assert_eq!(container.seen("authorization: secret\r"), [is_sent]);
     }
-    let (refusing, garbled) =
-        (CannedResponseServer::new(&["403"]), CannedResponseServer::new(&[&keys.replace("ROLE", "a\\nb")]));
+    let refusing = CannedResponseServer::new(&["403"]);
+    let garbled = CannedResponseServer::new(&[&keys.replace("ROLE", "a\\nb")]);
     for (variables, cause) in [
         ([(URI, refusing.url.as_str()), (TOKEN, "x")], "no keys from the container's"),
         ([(URI, &garbled.url), (TOKEN, "x")], "no usable keys"),

@@ -49,8 +49,8 @@ async fn keeps_the_contract(top: &Store) {
     assert!(store.put("../out", Bytes::new()).await.is_err());
 
     let piece: Bytes = (0..=250).collect::<Vec<u8>>().repeat(12_000).into();
-    let (mut kept, mut aborted) =
-        (store.upload("large").await.unwrap(), store.upload("aborted").await.unwrap());
+    let mut kept = store.upload("large").await.unwrap();
+    let mut aborted = store.upload("aborted").await.unwrap();
     for _ in 0..3 {
         kept.write(piece.clone()).await.unwrap();
         aborted.write(piece.clone()).await.unwrap();

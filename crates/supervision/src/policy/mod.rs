@@ -184,7 +184,8 @@ impl Policy {
                 self.stop_one(child);
                 if let Some(record) = self.children.get_mut(child) {
                     record.quarantine = Some(reason.to_owned());
-                    let (child, reason) = (Some(child), reason.to_owned());
+                    let child = Some(child);
+                    let reason = reason.to_owned();
                     self.out.push(SupervisorDecision::Quarantine { child, reason });
                 }
             }
@@ -352,7 +353,8 @@ impl Policy {
 
     fn drain_from(&mut self, first: ChildId, until: Duration) {
         let known = self.group.unwrap_or(GroupRestart { first, until });
-        let (first, until) = (first.min(known.first), until.max(known.until));
+        let first = first.min(known.first);
+        let until = until.max(known.until);
         self.group = Some(GroupRestart { first, until });
     }
 

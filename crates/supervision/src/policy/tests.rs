@@ -142,7 +142,8 @@ fn a_factory_that_crashes_counts_and_holds_its_group_back() {
 fn the_wait_doubles_up_to_its_bound_and_is_short_again_after_a_calm_window() {
     let mut policy = running(&spec(Strategy::OneForOne, Exhausted::Escalate, 100), 1);
     let mut waits = Vec::new();
-    let (mut now, mut generation) = (at(0), 1);
+    let mut now = at(0);
+    let mut generation = 1;
     for calm in [0, 0, 0, 0, 0, 60, 0] {
         now += Duration::from_secs(calm);
         let decisions = policy.exited(1, generation, &crash(), 0.0, now);

@@ -92,8 +92,9 @@ impl Tree {
             return self.shared.registry.lock().remove(id);
         }
         let floor = self.generation_floor;
-        let (parent_id, quarantined_at, exits) =
-            (Some(parent), Timestamp::default(), VecDeque::new());
+        let parent_id = Some(parent);
+        let quarantined_at = Timestamp::default();
+        let exits = VecDeque::new();
         let node = TreeNode { parent: parent_id, slot_state, quarantined_at, exits, body };
         self.nodes.insert(id, node);
         self.decide(parent, |policy, now| policy.add(id, restart, backoff, floor, now));
@@ -103,7 +104,8 @@ impl Tree {
         match self.nodes.get(id) {
             None => TreeError::Ended,
             Some(node) => {
-                let (path, lifecycle) = (node.slot_state.path.clone(), node.slot_state.lifecycle());
+                let path = node.slot_state.path.clone();
+                let lifecycle = node.slot_state.lifecycle();
                 TreeError::NotNow { path, verb, state: lifecycle.state.to_string() }
             }
         }

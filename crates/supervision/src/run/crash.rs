@@ -136,7 +136,8 @@ impl Tree {
 
     /// Returns the most recent exits of `id` and its descendants, oldest first.
     fn exits_below(&self, id: u64) -> Vec<PastExit> {
-        let (mut exits, mut pending) = (Vec::new(), vec![id]);
+        let mut exits = Vec::new();
+        let mut pending = vec![id];
         while let Some(node) = pending.pop().and_then(|id| self.nodes.get(id)) {
             exits.extend(node.exits.iter().cloned());
             if let TreeNodeKind::Supervisor { policy, .. } = &node.body {

@@ -263,7 +263,8 @@ impl Tree {
     fn supervisor_up(&mut self, id: u64) {
         let now = self.now();
         let Some(node) = self.nodes.get(id) else { return };
-        let (parent, generation) = (node.parent, node.slot_state.lifecycle().generation);
+        let parent = node.parent;
+        let generation = node.slot_state.lifecycle().generation;
         node.slot_state.lifecycle().started_at = Some(now);
         self.emit(id, EventKind::Started);
         match parent {
@@ -284,7 +285,8 @@ impl Tree {
     fn supervisor_down(&mut self, id: u64, reason: ExitReason) {
         let chance = self.chance.fraction();
         let Some(node) = self.nodes.get(id) else { return };
-        let (parent, generation) = (node.parent, node.slot_state.lifecycle().generation);
+        let parent = node.parent;
+        let generation = node.slot_state.lifecycle().generation;
         {
             let mut lifecycle = node.slot_state.lifecycle();
             lifecycle.started_at = None;
@@ -378,7 +380,9 @@ fn log_exit(logger: &slog::Logger, path: &ActorPath, generation: u64, reason: &E
     if let ExitReason::Panic { backtrace: Some(trace), .. } = reason
         && slog::Drain::is_debug_enabled(logger)
     {
-        let (logger, path, trace) = (logger.clone(), path.clone(), trace.clone());
+        let logger = logger.clone();
+        let path = path.clone();
+        let trace = trace.clone();
         actix_rt::task::spawn_blocking(move || {
             slog::debug!(logger, "backtrace of a panic";
                 "actor" => %path, "generation" => generation, "backtrace" => %trace);

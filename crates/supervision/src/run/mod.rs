@@ -346,7 +346,8 @@ impl Tree {
             && let Some(reason) = policy.quarantined()
             && !matches!(state, State::Quarantined { .. })
         {
-            let (reason, since) = (reason.to_owned(), child.quarantined_at);
+            let reason = reason.to_owned();
+            let since = child.quarantined_at;
             state = State::Quarantined { reason, since };
         }
         let changed = {

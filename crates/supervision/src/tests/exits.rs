@@ -201,7 +201,8 @@ fn a_storm_of_panics_leaks_neither_threads_nor_room() {
         let here = root.child(spec("here"), ActorThread::Control, adder());
         let there = root.child(spec("there"), ActorThread::Shard(shard), adder());
         let mut watched = WatchedTree::start(&root).await;
-        let (places, threads_before) = (watched.tree.status().len(), threads());
+        let places = watched.tree.status().len();
+        let threads_before = threads();
         for crash in 1..=200 {
             for actor in [&here, &there] {
                 actor.ask(100, LONG, Ask::Panic).await.unwrap_err();

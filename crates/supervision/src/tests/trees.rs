@@ -51,7 +51,8 @@ fn a_child_that_waits_for_its_turn_is_starting() {
         let root = root(plan("node", Strategy::OneForOne, 3));
         let first = root.supervisor(plan("first", Strategy::OneForOne, 3));
         let gate = Arc::new(std::sync::Barrier::new(2));
-        let (shut, build) = (Arc::clone(&gate), adder());
+        let shut = Arc::clone(&gate);
+        let build = adder();
         let slow = first.child(
             spec("slow"),
             ActorThread::Shard(Shard::new("shard-0")),
@@ -276,7 +277,8 @@ fn the_states_show_an_operators_command_when_it_is_answered() {
         let domain = root.supervisor(quarantining("orders/0", Strategy::RestForOne, 9));
         let actor = domain.child(spec("raft"), ActorThread::Control, adder());
         let mut watched = WatchedTree::start(&root).await;
-        let (tree, path) = (watched.tree.clone(), domain.path());
+        let tree = watched.tree.clone();
+        let path = domain.path();
         let of = (&tree, actor.path());
 
         let state = state_at_answer(of, tree.restart(path)).await;

@@ -83,7 +83,8 @@ async fn judged(gate: &GossipFilter, said: GossipMessage, channel: GossipChannel
 
 #[tokio::test]
 async fn only_what_is_encrypted_with_the_key_and_bears_our_label_goes_on() {
-    let (closed, open) = (plain_gate(Some(KEY)), plain_gate(None));
+    let closed = plain_gate(Some(KEY));
+    let open = plain_gate(None);
     let good = encoded(vec![ping()], Some(KEY), LABEL);
     assert_eq!(closed.validate_bytes(&good, GossipChannel::Packet).await, Ok(()));
     let clear = encoded(vec![ping(), ping()], None, LABEL);
@@ -221,7 +222,8 @@ fn sound() -> Vec<Vec<u8>> {
 fn checked_again(packet: &mut [u8]) {
     let start = 2 + LABEL.len();
     if packet.len() > start + 6 + 4 && packet[start] == 13 && packet[start + 1] == 1 {
-        let (payload, sum) = (start + 6, packet.len() - 4);
+        let payload = start + 6;
+        let sum = packet.len() - 4;
         let right = ChecksumAlgorithm::default().checksum(&packet[payload..sum]).unwrap();
         packet[sum..].copy_from_slice(&(right as u32).to_be_bytes());
     }

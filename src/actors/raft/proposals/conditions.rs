@@ -30,7 +30,9 @@ impl Proposals {
         sequences: &ProducerSequenceTracker,
         term: Term,
     ) -> ProposalOutcomes {
-        let (mut answers, mut passed, mut bytes) = (ProposalOutcomes::new(), Vec::new(), 0);
+        let mut answers = ProposalOutcomes::new();
+        let mut passed = Vec::new();
+        let mut bytes = 0;
         let mut written = HashSet::new();
         let entry_bytes_max = self.plan.entry_limits().entry_bytes_max;
         for (pending, precondition) in std::mem::take(&mut self.conditional) {

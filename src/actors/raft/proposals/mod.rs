@@ -142,7 +142,8 @@ impl Proposals {
     fn pending_of(&mut self, propose: Propose) -> PendingProposal {
         let Propose { body, bytes, answer, permit } = propose;
         self.pending_bytes += bytes;
-        let (receipt, traced) = (Receipt::of_current(), self.tracing.queued());
+        let receipt = Receipt::of_current();
+        let traced = self.tracing.queued();
         let asked = PendingRequester { answer, receipt, traced, permit };
         PendingProposal { body, bytes, asked }
     }
@@ -327,8 +328,8 @@ impl Proposals {
             | ProposalBody::Marker(whole) => whole.len_bytes(),
             // `pending.bytes` is only an estimate for these.
             ProposalBody::Records(records) => {
-                let (mut builder, mut batches) =
-                    (BatchBuilder::new().with_limits(options.limits), Vec::new());
+                let mut builder = BatchBuilder::new().with_limits(options.limits);
+                let mut batches = Vec::new();
                 records.iter().for_each(|record| push(&mut builder, record, &mut batches));
                 batches.into_iter().chain(builder.finish()).map(|batch| batch.len_bytes()).sum()
             }

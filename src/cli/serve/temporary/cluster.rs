@@ -219,7 +219,8 @@ impl ChildNode {
         let log = File::options().create(true).append(true).open(&self.log)?;
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(log).kill_on_drop(true);
         let mut child = command.spawn()?;
-        let (input, output) = (child.stdin.take(), child.stdout.take());
+        let input = child.stdin.take();
+        let output = child.stdout.take();
         let (child, _) = self.process.insert((child, input));
         let mut output = BufReader::new(output.ok_or(io::ErrorKind::BrokenPipe)?).lines();
         let Some(line) = output.next_line().await? else {

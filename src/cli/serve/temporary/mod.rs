@@ -124,7 +124,8 @@ pub(super) fn isolate(
     let directory = args.data_dir.is_none().then(directory).transpose()?;
     let path = directory.as_ref().map(|directory| directory.path().to_string_lossy());
     let data_dir = path.as_deref().map(|path| ("data_dir", path));
-    let (before, mut warnings) = (sources.merge_and_validate().ok(), Vec::new());
+    let before = sources.merge_and_validate().ok();
+    let mut warnings = Vec::new();
     for (key, value) in ISOLATED.into_iter().chain(data_dir) {
         if sources.flags.iter().any(|flag| flag.key == key) {
             continue;

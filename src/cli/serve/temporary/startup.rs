@@ -53,10 +53,11 @@ impl Startup {
         // Do not wait for a majority after a restart, because the caller may start the other nodes only after this
         // node's line.
         let lacks_others = is_restart && !node.cluster().control.is_current();
-        let member = self.member.unwrap_or(match lacks_others && self.topics.is_empty() {
-            true => ReadinessCondition::Recovered,
-            false => ReadinessCondition::Last,
-        });
+        let member = self.member.unwrap_or(if lacks_others && self.topics.is_empty() {
+ReadinessCondition::Recovered
+} else {
+ReadinessCondition::Last
+});
         if member != ReadinessCondition::Recovered {
             poll_until(|| check_membership(node, self.nodes)).await?;
             let topics = self.topics.iter().map(|topic| create(node, settings, topic));
@@ -95,7 +96,8 @@ fn check_free_space(settings: &Settings) -> Result<(), Failure> {
 
 /// Polls until `check` succeeds. An error from `check` describes what is still missing.
 async fn poll_until<T>(check: impl Fn() -> Result<T, String>) -> Result<T, Failure> {
-    let (mut last, mut since) = (String::new(), Instant::now());
+    let mut last = String::new();
+    let mut since = Instant::now();
     loop {
         match check() {
             Ok(found) => return Ok(found),
@@ -118,7 +120,8 @@ fn gossip_addr(node: &Node) -> Result<String, String> {
 
 fn check_membership(node: &Node, nodes: usize) -> Result<(), String> {
     let control = &node.cluster().control;
-    let (is_current, catalogue) = (control.is_current(), control.catalogue());
+    let is_current = control.is_current();
+    let catalogue = control.catalogue();
     let is_listed = control.node().is_some_and(|me| catalogue.nodes.contains_key(&me));
     if !is_current || !is_listed {
         return Err("it is no member of a cluster with a majority".into());
@@ -130,7 +133,8 @@ fn check_membership(node: &Node, nodes: usize) -> Result<(), String> {
 }
 
 fn check_partitions_serving(node: &Node, nodes: usize) -> Result<(), String> {
-    let (view, me) = (node.cluster(), node.cluster().control.node());
+    let view = node.cluster();
+    let me = node.cluster().control.node();
     for (group, name, topic, placement) in view.control.catalogue().partitions() {
         let number = group.partition().map_or(0, |(_, number)| number);
         let voters = placement.replicas.iter().filter(|one| one.state == ReplicaState::Member);
@@ -153,9 +157,11 @@ fn check_partitions_serving(node: &Node, nodes: usize) -> Result<(), String> {
 
 /// Creates a topic, unless it already exists with the requested partition count.
 async fn create(node: &Node, settings: &Settings, wanted: &NewTopic) -> Result<(), Failure> {
-    let (control, name) = (&node.cluster().control, &wanted.name);
+    let control = &node.cluster().control;
+    let name = &wanted.name;
     let failure = |class| Failure::new(class, format!("cannot create the topic {name}"));
-    let (partitions, began) = (wanted.partitions, Instant::now());
+    let partitions = wanted.partitions;
+    let began = Instant::now();
     let command = || Command::CreateTopic {
         name: name.clone(),
         partitions: partitions.unwrap_or(settings.kafka.num_partitions),
@@ -165,12 +171,13 @@ async fn create(node: &Node, settings: &Settings, wanted: &NewTopic) -> Result<(
     loop {
         if let Some(topic) = control.catalogue().topics.get(name) {
             let has = topic.partitions.len();
-            return match partitions.is_none_or(|partitions| partitions as usize == has) {
-                true => Ok(()),
-                false => Err(failure(FailureClass::BadInput)
+            return if partitions.is_none_or(|partitions| partitions as usize == has) {
+Ok(())
+} else {
+Err(failure(FailureClass::BadInput)
                     .cause(format!("it exists, and its number of partitions is {has}"))
-                    .advice(format!("give --topic {name}:{has}, or another name"))),
-            };
+                    .advice(format!("give --topic {name}:{has}, or another name")))
+};
         }
         match control.change(command()).await {
             Err(ControlError::Rejected(no)) if no.kind != RejectionKind::Exists => {

@@ -238,7 +238,8 @@ fn a_node_that_kafkas_clients_elsewhere_cannot_reach_says_so_and_is_well() {
 #[test]
 fn a_slowed_client_is_no_fault_and_is_named_beside_one() {
     let mut facts = calm();
-    let (client, quota) = ("the user ada".into(), "5 bytes per second for reading".into());
+    let client = "the user ada".into();
+    let quota = "5 bytes per second for reading".into();
     let lasts = std::time::Duration::from_secs(3);
     facts.cluster.slowed = vec![crate::diagnosis::explain::ThrottledClientInfo { client, quota, lasts }];
     for (is_removed, reason) in [(false, Reason::Serving), (true, Reason::Removed)] {

@@ -137,7 +137,8 @@ impl DamagedFileRange {
     /// Applies the damage to what was read from `at`.
     pub(super) fn apply_damage(&self, path: &Path, at: u64, buffer: &mut [u8]) -> Result<(), Errno> {
         let end = at + buffer.len() as u64;
-        let (from, to) = (self.range.start.max(at), self.range.end.min(end));
+        let from = self.range.start.max(at);
+        let to = self.range.end.min(end);
         if !path.ends_with(&self.file) || from >= to {
             return Ok(());
         }

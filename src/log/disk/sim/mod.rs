@@ -216,7 +216,8 @@ impl SimDisk {
 impl fmt::Debug for SimDisk {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let world = self.shared.world();
-        let (files, mutations) = (world.names.len(), world.mutations);
+        let files = world.names.len();
+        let mutations = world.mutations;
         write!(f, "SimDisk({files} files, {mutations} mutations, crashed: {})", world.crashed)
     }
 }

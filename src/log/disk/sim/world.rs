@@ -254,7 +254,8 @@ impl SimFileSystem {
         let id = self.names.remove(from).ok_or(io::ErrorKind::NotFound)?;
         let replaced = self.names.insert(to.to_owned(), id);
         self.node(id).path = to.to_owned();
-        let (from, to) = (from.to_owned(), to.to_owned());
+        let from = from.to_owned();
+        let to = to.to_owned();
         self.pending_names.push(UnsyncedDirectoryChange::Rename { from, to, id });
         if let Some(replaced) = replaced.filter(|replaced| *replaced != id) {
             self.remove_if_unreferenced(replaced);
@@ -400,7 +401,8 @@ impl SimFileSystem {
             let image = old.content_after_crash(&mut random, mode);
             let allocated_pages = old.allocated_pages.min(image.len().div_ceil(PAGE_BYTES));
             let path = path.clone();
-            let (seen, durable) = (image.clone(), image);
+            let seen = image.clone();
+            let durable = image;
             nodes.insert(*id, SimInode { path, seen, durable, allocated_pages, ..SimInode::default() });
         }
         Self {

@@ -21,7 +21,8 @@ fn compacted(seed: u64) -> Replica {
 fn a_read_at_any_offset_begins_with_the_next_batch_and_a_time_finds_its_record() {
     for seed in 0..3 {
         let replica = compacted(seed);
-        let (all, end) = (replica.batches(1 << 20), replica.cold.view().end());
+        let all = replica.batches(1 << 20);
+        let end = replica.cold.view().end();
         let next_of = |batch: &bytes::Bytes| batch::verify_crc(batch).unwrap().next_offset();
         for from in (0..end.0).map(Offset) {
             let next = all.iter().find(|batch| next_of(batch) > from).unwrap();
@@ -52,7 +53,8 @@ fn a_flipped_bit_anywhere_is_found_and_never_served() {
         let history = vec![plain(&record); 7];
         let mut replica = Replica::with(&history);
         replica.compact(&rules(mode), NOW).unwrap();
-        let (file, all) = (replica.files()[0], committed(stamped(&history)));
+        let file = replica.files()[0];
+        let all = committed(stamped(&history));
         let path = directory().join(file.name());
         let mut most_served = 0;
         for byte in 0..file.bytes {
@@ -104,7 +106,8 @@ fn a_log_that_never_had_cold_files_gets_none_by_a_snapshot() {
 
 #[test]
 fn a_copy_resumes_is_checked_and_replaces_a_damaged_file() {
-    let (leader, follower) = (compacted(1), Replica::with(&[]));
+    let leader = compacted(1);
+    let follower = Replica::with(&[]);
     let file = leader.files()[0];
     let bytes = leader.cold.read_raw(&file.name(), 0, usize::MAX).unwrap().to_vec();
     let unlisted = leader.cold.read_raw("checkpoint", 0, 9);
@@ -134,7 +137,8 @@ fn a_copy_resumes_is_checked_and_replaces_a_damaged_file() {
 fn only_a_few_files_stay_open_and_a_closed_one_is_not_opened_without_blocking() {
     let mut replica = Replica::with(&vec![plain("a=1"); 100]);
     replica.compact(&Rules { file_bytes_max: 1, ..rules(Mode::DropAborted) }, NOW).unwrap();
-    let (before, first) = (replica.disk.handles(), Offset(0));
+    let before = replica.disk.handles();
+    let first = Offset(0);
     assert_eq!(
         replica.cold.read(first, ALL, 0, ReadMode::Cached).unwrap(),
         ReadOutcome::NeedsBlocking
@@ -146,9 +150,10 @@ fn only_a_few_files_stay_open_and_a_closed_one_is_not_opened_without_blocking() 
 #[test]
 fn tombstone_times_stay_few_and_never_expire_a_tombstone_early() {
     for seed in 0..20 {
-        let (mut dice, mut now) = (Chance::new(seed), NOW);
-        let (mut list, mut times) =
-            (ColdList { end: Offset(200), ..ColdList::default() }, Vec::new());
+        let mut dice = Chance::new(seed);
+        let mut now = NOW;
+        let mut list = ColdList { end: Offset(200), ..ColdList::default() };
+        let mut times = Vec::new();
         for offset in 1..=200 {
             now = Timestamp(now.0 + dice.below(120_000) as i64);
             list.compact_to(Offset(offset), Some(now));
@@ -176,7 +181,8 @@ fn a_replica_lets_tombstones_expire_only_a_while_after_it_has_compacted_or_copie
 
 #[test]
 fn a_changed_list_is_rejected_or_reads_back_as_it_was_written() {
-    let (bytes, mut dice) = (compacted(2).cold.view().list().encode(), Chance::new(1));
+    let bytes = compacted(2).cold.view().list().encode();
+    let mut dice = Chance::new(1);
     let mut accepted = 0;
     for _ in 0..2000 {
         let mut changed = bytes.clone();

@@ -29,7 +29,8 @@ fn check_minimal(replica: &mut Replica, history: &[ValidBatches], case: &str) {
         replica.compact(&rules(Mode::ByKey), hours(hour)).unwrap();
     }
     check(replica, history, case);
-    let (live, held) = (fold(stamped(history)).len() as u64, replica.cold.view().list().records());
+    let live = fold(stamped(history)).len() as u64;
+    let held = replica.cold.view().list().records();
     assert!((live..=live + 1).contains(&held), "{case}: {held} records for {live} keys");
 }
 
@@ -106,7 +107,8 @@ fn a_key_that_was_deleted_while_a_follower_was_away_never_returns() {
 #[test]
 fn three_replicas_that_compact_at_different_times_fold_to_the_same_map() {
     for seed in 0..6 {
-        let (history, mut dice) = (history(seed, 120), Chance::new(seed));
+        let history = history(seed, 120);
+        let mut dice = Chance::new(seed);
         let mut replicas = [(); 3].map(|()| Replica::with(&[]));
         for (hour, known) in (0..).zip((3..=120).step_by(3)) {
             // A transaction is not known to be aborted before its marker.
@@ -134,7 +136,8 @@ fn three_replicas_that_compact_at_different_times_fold_to_the_same_map() {
         for replica in &mut replicas {
             replica.follow(&history).unwrap();
             check_minimal(replica, &history, &format!("seed {seed}, at the end"));
-            let (list, all) = (replica.cold.view().list().clone(), replica.log.next_offset().0);
+            let list = replica.cold.view().list().clone();
+            let all = replica.log.next_offset().0;
             assert_eq!(list.removed_records + list.records(), all, "seed {seed}");
             assert!(list.removed_records > all / 2 && list.reclaimed_bytes > list.size_bytes());
         }

@@ -60,11 +60,13 @@ fn a_rebuilt_batch_keeps_codec_producer_and_timestamps_and_ends_at_its_last_reco
         let history = [first, plain("a=1 c=1 e=1")];
         let mut replica = Replica::with(&history);
         replica.compact(&by_key(), NOW).unwrap();
-        let (before, after) = (stamped(&history).remove(0), replica.batches(1).remove(0));
+        let before = stamped(&history).remove(0);
+        let after = replica.batches(1).remove(0);
         let [old, new] = [&before, &after].map(|batch| BatchHeader::parse(batch).unwrap());
         let max_timestamp = if has_append_time { hours(3) } else { Timestamp(NOW.0 + 3) };
         let BatchHeader { length_bytes, crc, .. } = new;
-        let (record_count, last_offset_delta) = (2, 3);
+        let record_count = 2;
+        let last_offset_delta = 3;
         let expected = BatchHeader {
             length_bytes,
             crc,
@@ -92,7 +94,8 @@ fn a_file_that_loses_nothing_is_not_written_again() {
     let distinct = |from: u32| (from..from + 20).map(|key| plain(&format!("k{key}={key:0100}")));
     let mut replica = Replica::with(&distinct(0).collect::<Vec<_>>());
     replica.compact(&by_key(), NOW).unwrap();
-    let (before, writes) = (replica.files(), replica.disk.mutations());
+    let before = replica.files();
+    let writes = replica.disk.mutations();
     replica.compact(&by_key(), NOW).unwrap();
     assert_eq!(replica.disk.mutations(), writes);
     assert!(before.len() > 1 && before.iter().all(|file| file.bytes < 2000), "{before:?}");
@@ -164,7 +167,8 @@ fn a_full_disk_at_any_write_stops_a_pass_and_leaves_nothing_behind() {
 #[test]
 fn a_cancelled_pass_has_reported_progress_and_leaves_nothing_behind() {
     let mut replica = Replica::with(&history(4, 60));
-    let (mut pass, mut seen) = (replica.pass(&by_key(), NOW).unwrap(), Vec::new());
+    let mut pass = replica.pass(&by_key(), NOW).unwrap();
+    let mut seen = Vec::new();
     let step = pass.step(NOW, &is_aborted, &mut |progress| {
         seen.push(progress);
         progress.done_bytes == 0
@@ -180,10 +184,11 @@ fn a_change_is_refused_after_a_snapshot_or_retention_of_the_log() {
         let mut replica = Replica::with(&[plain("a=1 a=2")]);
         let mut pass = replica.pass(&by_key(), NOW).unwrap();
         let Ok(Step::Switch(change)) = pass.step(NOW, &is_aborted, &mut |_| true) else { panic!() };
-        match is_snapshot {
-            true => replica.cold.reload().unwrap(),
-            false => drop(replica.log.release(Offset(2)).unwrap()),
-        }
+        if is_snapshot {
+replica.cold.reload().unwrap()
+} else {
+drop(replica.log.release(Offset(2)).unwrap())
+}
         assert!(!replica.cold.switch(change, replica.log.log_start()).unwrap());
         assert!(matches!(pass.step(NOW, &is_aborted, &mut |_| true), Ok(Step::Superseded)));
         assert!(replica.files().is_empty());

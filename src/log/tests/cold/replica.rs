@@ -64,7 +64,8 @@ pub fn marker(producer_id: i64) -> ValidBatches {
 
 /// Values, tombstones, records without a key and transactions, over 24 keys.
 pub fn history(seed: u64, batches: usize) -> Vec<ValidBatches> {
-    let (mut dice, mut history) = (Chance::new(seed), Vec::new());
+    let mut dice = Chance::new(seed);
+    let mut history = Vec::new();
     while history.len() < batches {
         let records: Vec<String> = (0..=dice.below(4))
             .map(|_| match (dice.below(24), dice.below(20)) {
@@ -193,7 +194,8 @@ impl Replica {
             incoming.finish()?;
         }
         self.cold.save_ahead(&list)?;
-        let (index, offset) = (RaftIndex(leader.log.first_index().0 - 1), leader.log.log_start());
+        let index = RaftIndex(leader.log.first_index().0 - 1);
+        let offset = leader.log.log_start();
         self.log.reset(ResetTo { index, term: Term(1), offset })?;
         self.cold.reload()
     }
@@ -204,12 +206,14 @@ impl Replica {
 
     /// Every batch from the start, read `max_bytes` at a time.
     pub fn batches(&self, max_bytes: usize) -> Vec<Bytes> {
-        let (mut from, mut found) = (self.start(), Vec::new());
+        let mut from = self.start();
+        let mut found = Vec::new();
         while from < self.log.next_offset() {
-            let outcome = match from < self.log.log_start() {
-                true => self.cold.read(from, ALL, max_bytes, ReadMode::Blocking),
-                false => self.log.view().read(from, ALL, max_bytes, ReadMode::Blocking),
-            };
+            let outcome = if from < self.log.log_start() {
+self.cold.read(from, ALL, max_bytes, ReadMode::Blocking)
+} else {
+self.log.view().read(from, ALL, max_bytes, ReadMode::Blocking)
+};
             let Ok(ReadOutcome::Chunk(chunk)) = outcome else { panic!("{outcome:?} at {from}") };
             assert!(chunk.next > from, "{chunk:?} at {from}");
             let batches: Vec<_> = batch::batches(&chunk.batches).map(Result::unwrap).collect();

@@ -9,7 +9,8 @@ use duramen_model::{Chance, Offset, Timestamp};
 
 /// Batches of 1 to 3 values whose timestamps are out of order.
 fn values(count: u64, record_bytes: usize, dice: &mut Chance) -> Vec<ValidBatches> {
-    let (mut builder, mut batches) = (BatchBuilder::new(), Vec::new());
+    let mut builder = BatchBuilder::new();
+    let mut batches = Vec::new();
     for number in 1..=count {
         let value = vec![dice.next_u64() as u8; record_bytes];
         let at = Timestamp(NOW.0 + (number + dice.below(8)) as i64);
@@ -27,7 +28,8 @@ fn every_offset_and_time_reads_as_in_an_ordinary_log_at_the_edges_of_blocks_and_
     for (record_bytes, per_block) in [(1, 20), (32, 4), (179, 1), (400, 1)] {
         let mut dice = Chance::new(record_bytes as u64);
         let rules = rules(Mode::Rows { record_bytes: record_bytes as u32 });
-        let (mut ordinary, mut fixed) = (Replica::with(&[]), Replica::with(&[]));
+        let mut ordinary = Replica::with(&[]);
+        let mut fixed = Replica::with(&[]);
         let counts = [1, per_block + 1, per_block, (2 * per_block - 1).max(2), 2 * per_block];
         for count in counts {
             let batches = values(count, record_bytes, &mut dice);
@@ -40,7 +42,8 @@ fn every_offset_and_time_reads_as_in_an_ordinary_log_at_the_edges_of_blocks_and_
         let sizes: Vec<u64> = fixed.files().iter().map(|file| file.bytes).collect();
         assert_eq!(sizes, counts.map(size), "a header, rows and trailers, and no table");
 
-        let (all, end) = (committed(ordinary.batches(4096)), ordinary.log.next_offset());
+        let all = committed(ordinary.batches(4096));
+        let end = ordinary.log.next_offset();
         assert_eq!(fixed.log.log_start(), end);
         for from in 0..end.0 {
             for (until, max_bytes) in [(end.0, 0), (end.0, 200), (end.0, 1 << 20), (from + 2, 999)]
@@ -76,7 +79,8 @@ fn append_times_and_records_that_are_no_rows_are_kept_as_they_are() {
     replica.compact(&rules, NOW).unwrap();
     let kinds: Vec<_> = replica.files().iter().map(|file| file.record_bytes()).collect();
     assert_eq!(kinds, [Some(2), Some(2), None]);
-    let (before, after) = (stamped(&history), replica.batches(4096));
+    let before = stamped(&history);
+    let after = replica.batches(4096);
     let attributes = |batch: &bytes::Bytes| batch::verify_crc(batch).unwrap().attributes;
     assert!(before.iter().map(attributes).eq(after.iter().map(attributes)));
     assert_eq!(committed(after), committed(before));

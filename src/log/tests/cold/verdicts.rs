@@ -11,7 +11,8 @@ fn verdict(replica: &Replica, rules: &Rules, hour: i64) -> Verdict {
 
 #[test]
 fn the_dirty_ratio_decides_unless_the_maximum_lag_has_passed() {
-    let (rules, mut replica) = (rules(Mode::ByKey), Replica::with(&[]));
+    let rules = rules(Mode::ByKey);
+    let mut replica = Replica::with(&[]);
     let hurried = Rules { lag_max: Some(HOUR), ..rules.clone() };
     assert_eq!(verdict(&replica, &hurried, 9), Verdict::Wait(Wait::NothingNew));
     replica.append(&[plain(&format!("a={:0900}", 1))]).unwrap();
@@ -48,7 +49,8 @@ fn a_pass_ends_before_young_records_and_open_transactions() {
 
 #[test]
 fn expired_tombstones_are_due_once_also_if_the_last_record_is_one() {
-    let (rules, mut replica) = (rules(Mode::ByKey), Replica::with(&[plain("a=1 a b")]));
+    let rules = rules(Mode::ByKey);
+    let mut replica = Replica::with(&[plain("a=1 a b")]);
     replica.compact(&rules, hours(0)).unwrap();
     assert_eq!(verdict(&replica, &rules, 0), Verdict::Wait(Wait::NothingNew));
     assert_eq!(verdict(&replica, &rules, 1), Verdict::Due);

@@ -29,7 +29,8 @@ impl PartitionHandle {
     ) -> Result<Vec<Option<(Offset, Record)>>, KeyError> {
         self.readable()?;
         let wanted = if is_stale { Offset(0) } else { self.read_index().await? };
-        let (mut found, mut bytes) = (vec![None; keys.len()], 0);
+        let mut found = vec![None; keys.len()];
+        let mut bytes = 0;
         let mut open: Vec<usize> = (0..keys.len()).collect();
         for _ in 0..ATTEMPTS_MAX {
             let asked: Vec<Bytes> = open.iter().map(|place| keys[*place].clone()).collect();
@@ -74,7 +75,8 @@ impl PartitionHandle {
         keys: &[Bytes],
         wanted: Offset,
     ) -> Result<Option<Vec<Option<Offset>>>, KeyError> {
-        let (mut changes, mut until) = (table.changes(), None);
+        let mut changes = table.changes();
+        let mut until = None;
         let mut offsets = Vec::with_capacity(keys.len());
         for key in keys.iter().map(|key| KeyHash::of(key)) {
             loop {

@@ -80,7 +80,8 @@ impl BackwardKeySearch<'_> {
             }
             let from = Offset(end.0.saturating_sub(offsets)).max(start);
             self.read(from..end, Isolation::Committed).await?;
-            (end, offsets) = (from, offsets.saturating_mul(2));
+            end = from;
+offsets = offsets.saturating_mul(2);
         }
         Ok(())
     }
@@ -112,7 +113,8 @@ impl BackwardKeySearch<'_> {
                 }
                 chunk => chunk?,
             };
-            let (places, offsets) = (Arc::clone(&self.places), from..range.end);
+            let places = Arc::clone(&self.places);
+            let offsets = from..range.end;
             from = chunk.next;
             let hits =
                 self.partition.run_decoder(chunk, move |batches| find_newest_hits(batches, &places, offsets));

@@ -29,12 +29,13 @@ impl PartitionHandle {
             return Ok(Written::Stored(self.propose(ProposalBody::Resumed(batch), bytes)?.await?));
         };
         let table = self.table_for_conditions()?;
-        let (key, until) =
-            (KeyHash::of(record.key.as_deref().unwrap_or_default()), Instant::now() + WAIT_MAX);
+        let key = KeyHash::of(record.key.as_deref().unwrap_or_default());
+        let until = Instant::now() + WAIT_MAX;
         loop {
             self.check_writable()?;
             let body = self.apply_record_rules(ProposalBody::Resumed(batch.clone()))?;
-            let ((answer, pending), (unmet, judged)) = (PendingAck::channel(), oneshot::channel());
+            let (answer, pending) = PendingAck::channel();
+            let (unmet, judged) = oneshot::channel();
             let propose = Propose { body, bytes, answer, permit: self.admit(bytes)? };
             self.send_proposal(ProposeIf { propose, precondition: Precondition { key, condition, unmet } })?;
             match judged.await {

@@ -80,7 +80,8 @@ impl Member {
             if !is_fenced(code) {
                 story::broken("no client is denied", format!("{}: {code}", self.id));
             }
-            (self.epoch, self.owned) = (0, Vec::new());
+            self.epoch = 0;
+self.owned = Vec::new();
             if code == Code::UnknownMemberId {
                 self.id.clear();
             }
@@ -106,7 +107,9 @@ impl Member {
                     .map(drop)
             }
         };
-        (self.id, self.epoch, self.owned) = (String::new(), 0, Vec::new());
+        self.id = String::new();
+self.epoch = 0;
+self.owned = Vec::new();
     }
 
     async fn beat(&mut self, epoch: i32) -> Answered {
@@ -143,7 +146,8 @@ impl Member {
     }
 
     async fn join(&mut self) -> Answered {
-        let (group, target) = (group_id(self.protocol.group()), self.coordinator());
+        let group = group_id(self.protocol.group());
+        let target = self.coordinator();
         let protocol = join_group_request::JoinGroupRequestProtocol::default();
         let request = JoinGroupRequest::default()
             .with_group_id(group.clone())

@@ -123,9 +123,11 @@ impl Groups {
     async fn consume(&self, protocol: Protocol, mut chance: Chance) {
         let mut member = Member::new(protocol, Client::new(&self.cluster), chance.next_u64());
         loop {
-            let (asked_at, before) = (elapsed(), (member.epoch, member.owned()));
+            let asked_at = elapsed();
+            let before = (member.epoch, member.owned());
             member.poll().await;
-            let (owned_at, owned) = (elapsed(), member.owned());
+            let owned_at = elapsed();
+            let owned = member.owned();
             // An answer that changes nothing may come from a coordinator that was replaced.
             let is_new = |index: &&usize| !before.1.contains(index) || before.0 != member.epoch;
             owned
@@ -171,7 +173,8 @@ impl Groups {
 
     /// If another member has got the partition since `owned_at`, the commit must fail.
     async fn process(&self, member: &mut Member, index: usize, owned_at: Duration) -> Answered<()> {
-        let (key, Member { client, id, epoch, .. }) = ((member.protocol, index), member);
+        let key = (member.protocol, index);
+        let Member { client, id, epoch, .. } = member;
         self.check_position(client, key, elapsed()).await;
         let mut batch = BatchBuilder::new();
         batch.push(&Record::of_value("done", SystemClock::new().wall())).unwrap();

@@ -80,7 +80,8 @@ impl Caller {
     }
 
     async fn send(&mut self, node: usize, request: Request) -> Outcome {
-        let (history, options) = (&self.recorder.history, application_options());
+        let history = &self.recorder.history;
+        let options = application_options();
         let begin = || history.lock().unwrap().begin(node, request.clone());
         let (call, outcome) = match &request {
             Request::Ack { id } => {
@@ -164,7 +165,8 @@ impl Router {
 
     /// Asks the next broker who leads a partition.
     async fn leader(&mut self, (topic, index): Partition) -> Option<usize> {
-        let (node, request) = (self.next_broker(), Request::Metadata { topic: Some(topic) });
+        let node = self.next_broker();
+        let request = Request::Metadata { topic: Some(topic) };
         let Ok(Answer::Metadata { brokers, leaders }) = self.caller.call(node, request).await
         else {
             return None;

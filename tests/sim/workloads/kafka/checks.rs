@@ -274,7 +274,8 @@ fn ready_jobs(run: &Run, wrong: &mut Violations) {
         };
         Some((queue.as_str(), call.began, count))
     });
-    let (added, taken) = (Timeline::new(added, |a, b| a + b), Timeline::new(taken, |a, b| a + b));
+    let added = Timeline::new(added, |a, b| a + b);
+    let taken = Timeline::new(taken, |a, b| a + b);
     for (call, ended, answer) in run.history.answered() {
         let (queue, said) = match (&call.request, answer) {
             (Request::Dequeue { queue, .. } | Request::Peek { queue }, Answer::Names(ids))

@@ -36,7 +36,8 @@ pub const KIND: Kind = Kind {
     create: |cluster, mut chance| {
         let recorder =
             Arc::new(Recorder { nodes: cluster.shape.nodes, history: Default::default() });
-        let (pause, wake) = (pick(&mut chance, &PAUSES), cluster.wake.clone());
+        let pause = pick(&mut chance, &PAUSES);
+        let wake = cluster.wake.clone();
         let shared = Shared { recorder, board: Arc::default(), pause, wake };
         Box::new(Clients { cluster, seed: chance.next_u64(), shared, groups: RefCell::default() })
     },
@@ -90,9 +91,11 @@ impl Workload for Clients {
     }
 
     fn load(&self) -> Step<'_> {
-        let (nodes, groups, chance) =
-            (self.cluster.shape.nodes, self.groups.borrow(), &mut Chance::new(self.seed));
-        let (mut clients, shared): (Vec<Step<'_>>, _) = (Vec::new(), || self.shared.clone());
+        let nodes = self.cluster.shape.nodes;
+        let groups = self.groups.borrow();
+        let chance = &mut Chance::new(self.seed);
+        let mut clients: Vec<Step<'_>> = Vec::new();
+        let shared: _ = || self.shared.clone();
         for writer in roles::writers(&PARTITIONS, &groups, nodes) {
             clients.push(Box::pin(shared().write(format!("{writer:?}"), writer, self.router())));
         }

@@ -34,7 +34,8 @@ pub async fn ask(client: &mut Queue, request: &Request) -> Outcome {
     };
     match request.clone() {
         Request::Enqueue { queue, key } => {
-            let (unique_key, attempts_max) = (key.to_owned(), ATTEMPTS_MAX);
+            let unique_key = key.to_owned();
+            let attempts_max = ATTEMPTS_MAX;
             let job = pb::QueueMessage { queue, unique_key, attempts_max, ..Default::default() };
             let request = pb::EnqueueRequest { namespace, messages: vec![job] };
             let job = client.enqueue(request).await?.messages.remove(0);

@@ -167,7 +167,8 @@ impl Connection {
             .with_protocols(vec![protocol.with_metadata(subscription(RECORDS))]);
         let joined = self.exchange(2, request).await?;
         success(joined.error_code)?;
-        let (generation, member) = (joined.generation_id, joined.member_id);
+        let generation = joined.generation_id;
+        let member = joined.member_id;
         let assignment = SyncGroupRequestAssignment::default().with_member_id(member.clone());
         let request = SyncGroupRequest::default()
             .with_group_id(group_id(group))

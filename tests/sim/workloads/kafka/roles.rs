@@ -168,7 +168,8 @@ impl Shared {
 
     /// Reads a partition from its start. A step is successful if it reaches what was acknowledged before it.
     pub async fn consume(self, name: String, partition: Partition, mut router: Router) {
-        let (mut offset, mut wake) = (0, self.wake.subscribe());
+        let mut offset = 0;
+        let mut wake = self.wake.subscribe();
         loop {
             let began = self.board().next();
             let end = self.board().ends.get(&partition).copied().unwrap_or(0);
@@ -183,7 +184,8 @@ impl Shared {
     }
 
     pub async fn audit(self, question: Question, node: usize) {
-        let (mut caller, mut pause) = (Caller::patient(&self.recorder), self.pause);
+        let mut caller = Caller::patient(&self.recorder);
+        let mut pause = self.pause;
         let mut wake = self.wake.subscribe();
         loop {
             let Some(request) = self.request(&question, node) else {

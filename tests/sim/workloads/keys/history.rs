@@ -59,7 +59,8 @@ impl History {
             if !is_same || write.fate == Fate::Void || write.began > read.ended {
                 return Err((NEVER_WRITTEN, format!("{read:?} has the value of {write:?}")));
             }
-            (write.fate, write.offset) = (Fate::Stored, read.offset);
+            write.fate = Fate::Stored;
+write.offset = read.offset;
         }
         self.reads.iter().try_for_each(|read| self.check_read(read))?;
         self.writes.iter().try_for_each(|write| self.check_condition(write))

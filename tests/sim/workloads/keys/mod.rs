@@ -97,7 +97,8 @@ impl Workload for Table {
             let chance = |client| Chance::new(self.seed ^ client);
             let staying =
                 join_all((0..CLIENTS).map(|client| self.stay(client as usize, chance(client))));
-            let (mut producer, mut follower) = (chance(CLIENTS), chance(CLIENTS + 1));
+            let mut producer = chance(CLIENTS);
+            let mut follower = chance(CLIENTS + 1);
             let probing = join_all((0..self.cluster.shape.nodes).map(|place| self.probe(place)));
             join5(
                 staying,
@@ -165,7 +166,9 @@ impl Table {
         expected: Option<Option<u64>>,
     ) -> (usize, Option<Bytes>) {
         let writes = &mut self.history.borrow_mut().writes;
-        let (fate, began, number) = (Fate::Unknown, elapsed(), writes.len());
+        let fate = Fate::Unknown;
+        let began = elapsed();
+        let number = writes.len();
         writes.push(Write {
             key,
             is_tombstone,
@@ -188,7 +191,9 @@ impl Table {
         let write = &mut history.writes[number];
         match outcome {
             Ok(Written::Stored { offset, .. }) => {
-                (write.fate, write.offset, write.ended) = (Fate::Stored, Some(offset.0), elapsed());
+                write.fate = Fate::Stored;
+write.offset = Some(offset.0);
+write.ended = elapsed();
                 self.written.send_replace(write.key);
                 if write.expected.is_some() {
                     story::count(STORED, 1);
@@ -276,8 +281,8 @@ impl Table {
         }
         let version = (chance.below(5) > 0).then_some(version);
         // Two writes with the same condition, the second while the first may be in flight.
-        let (is_tombstone, delay) =
-            (chance.below(4) == 0, up_to(chance, Duration::from_millis(10)));
+        let is_tombstone = chance.below(4) == 0;
+        let delay = up_to(chance, Duration::from_millis(10));
         let rival = async {
             sleep(delay).await;
             self.write(client, key, false, version.clone()).await
@@ -307,14 +312,15 @@ impl Table {
             .map(|version| if version.is_empty() { IfAbsent(true) } else { IfVersion(version) });
         let request =
             pb::PutKeyRequest { topic: TOPIC.into(), record, condition, ..Default::default() };
-        let outcome = client.keys().put_key(request).await.map(|it| match it.stored {
-            true => Written::Stored {
+        let outcome = client.keys().put_key(request).await.map(|it| if it.stored {
+Written::Stored {
                 version: None,
                 partition: it.partition,
                 offset: duramen::model::Offset(it.offset),
-            },
-            false => Written::Conflict { current: Some(it.version) },
-        });
+            }
+} else {
+Written::Conflict { current: Some(it.version) }
+});
         self.end_write(number, &outcome, false);
         outcome.is_ok()
     }

@@ -26,15 +26,18 @@ pub async fn produce(table: &Table, chance: &mut Chance) {
 }
 
 async fn transact(table: &Table, client: &mut Client, chance: &mut Chance) -> Answered {
-    let (name, coordinator) = (TransactionalId(ID.into()), Target::Transaction(ID.into()));
+    let name = TransactionalId(ID.into());
+    let coordinator = Target::Transaction(ID.into());
     let init = InitProducerIdRequest::default().with_transactional_id(Some(name.clone()));
     let init = init
         .with_transaction_timeout_ms(TIMEOUT_MS)
         .with_producer_id((-1).into())
         .with_producer_epoch(-1);
     let granted = client.ask(&coordinator, (4, init), |it| it.error_code).await?;
-    let (id, epoch) = (granted.producer_id, granted.producer_epoch);
-    let (key, is_tombstone) = (table.hot_key(chance), chance.below(4) == 0);
+    let id = granted.producer_id;
+    let epoch = granted.producer_epoch;
+    let key = table.hot_key(chance);
+    let is_tombstone = chance.below(4) == 0;
     let partition = partition_of_key(&key_bytes(key), PARTITIONS) as usize;
     let of = add_partitions_to_txn_request::AddPartitionsToTxnTopic::default();
     let add = AddPartitionsToTxnRequest::default()

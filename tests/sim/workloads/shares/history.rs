@@ -69,16 +69,18 @@ impl Record {
         let is_broken = |(count, until): &(i16, Duration)| {
             self.deliveries.iter().any(|later| later.count > *count && later.answered_at < *until)
         };
-        match self.held.iter().any(is_broken) {
-            true => Err(("a record is locked by one member", format!("{at:?}: {self:?}"))),
-            false => Ok(()),
-        }
+        if self.held.iter().any(is_broken) {
+Err(("a record is locked by one member", format!("{at:?}: {self:?}")))
+} else {
+Ok(())
+}
     }
 }
 
 /// Shows that each check can fail.
 pub fn prove() {
-    let (at, ms) = ((0, 0), Duration::from_millis);
+    let at = (0, 0);
+    let ms = Duration::from_millis;
     let delivery = |count, time| Delivery { count, asked_at: ms(time), answered_at: ms(time + 1) };
     let after_second = |then: &dyn Fn(&mut History) -> Verdict| {
         let mut history = History::default();

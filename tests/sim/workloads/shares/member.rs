@@ -78,7 +78,8 @@ impl Member {
                 .await
             {
                 Ok(answer) => {
-                    (self.epoch, self.beat_at) = (answer.member_epoch, Some(elapsed()));
+                    self.epoch = answer.member_epoch;
+self.beat_at = Some(elapsed());
                     match answer.assignment.iter().flat_map(|it| &it.topic_partitions).next() {
                         Some(assigned) => self.topic = assigned.topic_id,
                         None => sleep(RETRY_PAUSE).await,
@@ -132,7 +133,8 @@ impl Member {
                 Session { connection, partition, epoch: 0 }
             }
         };
-        let (frame, asked_at) = (frame_of(1, &self.request(&session, acks, count)), elapsed());
+        let frame = frame_of(1, &self.request(&session, acks, count));
+        let asked_at = elapsed();
         let answer = timeout(ANSWER_MAX, session.connection.exchange(&frame)).await.ok()?.ok()?;
         let answer =
             Some(response_in::<ShareFetchRequest>(1, answer)).filter(|it| it.error_code == 0)?;

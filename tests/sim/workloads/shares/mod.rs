@@ -121,12 +121,13 @@ impl Workload for Shares {
 
 impl Shares {
     async fn produce(&self) {
-        let (mut chance, mut client) = (Chance::new(self.seed), Client::new(&self.cluster));
+        let mut chance = Chance::new(self.seed);
+        let mut client = Client::new(&self.cluster);
         loop {
-            let (partition, count) =
-                (chance.below(PARTITIONS as u64) as usize, 1 + chance.below(3));
-            let (mut batch, record) =
-                (BatchBuilder::new(), Record::of_value("job", SystemClock::new().wall()));
+            let partition = chance.below(PARTITIONS as u64) as usize;
+            let count = 1 + chance.below(3);
+            let mut batch = BatchBuilder::new();
+            let record = Record::of_value("job", SystemClock::new().wall());
             (0..count).for_each(|_| batch.push(&record).unwrap());
             let first = client.produce(9, (TOPIC, partition), batch, None).await.unwrap();
             for offset in first..first + count as i64 {
@@ -148,7 +149,8 @@ impl Shares {
             let settles =
                 || held.iter().zip(&acks).filter(|(_, ack)| ack.1 != RELEASE).map(|it| it.0.0);
             settles().for_each(|at| self.history.borrow_mut().record(at).may_be_settled = true);
-            let (partition, sent_at) = (chance.below(PARTITIONS as u64) as usize, elapsed());
+            let partition = chance.below(PARTITIONS as u64) as usize;
+            let sent_at = elapsed();
             let fetched = member.fetch(partition, &acks, 1 + chance.below(5) as i32).await;
             let Some(Fetched { is_acked, records }) = fetched else {
                 held.clear();
@@ -182,12 +184,13 @@ impl Shares {
     /// A new member accepts all that is left of the records which were produced before `since`.
     async fn check_rest(&self, client: Client, since: Duration) {
         let is_due = |record: &history::Record| record.produced_at.is_some_and(|at| at < since);
-        let (mut member, mut got) = (Member::new(client, WORKERS, "last".into()), BTreeSet::new());
+        let mut member = Member::new(client, WORKERS, "last".into());
+        let mut got = BTreeSet::new();
         for partition in 0..PARTITIONS {
             let is_last = |(at, it): &(&Place, &_)| at.0 == partition && is_due(it);
             let last = self.history.borrow().0.iter().rfind(is_last).map(|(at, _)| at.1);
-            let (mut acks, waiting) =
-                (Vec::new(), Waiting::new("the share group's rest".to_owned()));
+            let mut acks = Vec::new();
+            let waiting = Waiting::new("the share group's rest".to_owned());
             while let Some(last) = last {
                 let fetched = member.fetch(partition, &acks, 500).await;
                 let records = fetched.map(|it| it.records).unwrap_or_default();

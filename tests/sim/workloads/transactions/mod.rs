@@ -79,7 +79,8 @@ impl Workload for Transactions {
         let mut chance = || Chance::new(seeds.next_u64());
         let turn = Rc::default();
         let [older, newer] = [0, 1].map(|number| {
-            let (cluster, history) = (Rc::clone(&self.cluster), Rc::clone(&self.history));
+            let cluster = Rc::clone(&self.cluster);
+            let history = Rc::clone(&self.history);
             self.work(Worker::new(number, chance(), Rc::clone(&turn), cluster, history))
         });
         let watch = self.watch(chance());
@@ -137,7 +138,8 @@ impl Transactions {
     async fn work(&self, mut worker: Worker) {
         let scripts = [(); 3].map(|()| pick(&mut worker.chance, &Script::ALL));
         loop {
-            let (began, must_stop) = (elapsed(), self.must_stop.get());
+            let began = elapsed();
+            let must_stop = self.must_stop.get();
             if !must_stop && worker.chance.below(3) == 0 {
                 let script = pick(&mut worker.chance, &scripts);
                 worker.play(script).await;

@@ -90,7 +90,9 @@ impl Processor {
     }
 
     fn set_producer(&mut self, id: ProducerId, epoch: i16) {
-        (self.producer_id, self.epoch, self.sequences) = (id.0, epoch, [0; OUTPUTS]);
+        self.producer_id = id.0;
+self.epoch = epoch;
+self.sequences = [0; OUTPUTS];
     }
 
     /// Gets a new epoch: at first that fences the predecessor, later its own lost requests.
@@ -109,7 +111,8 @@ impl Processor {
     /// Takes the predecessor's place in the group, as a static member.
     pub async fn join(&mut self) -> Answered {
         let group = group_of(self.worker);
-        let (target, instance) = (Target::Group(group.clone()), Some(group.clone().into()));
+        let target = Target::Group(group.clone());
+        let instance = Some(group.clone().into());
         let protocol = join_group_request::JoinGroupRequestProtocol::default();
         let protocol = protocol.with_name("range".into()).with_metadata(subscription(INPUT));
         let request = JoinGroupRequest::default()
@@ -156,7 +159,8 @@ impl Processor {
 
     /// Reads the next inputs, and adds some if there are too few.
     pub async fn begin(&mut self, count: usize, script: &str) -> Answered<Open> {
-        let (inputs, from) = (self.position..self.position + count as i64, (INPUT, self.worker));
+        let inputs = self.position..self.position + count as i64;
+        let from = (INPUT, self.worker);
         while self.read_until < inputs.end {
             let at = self.read_until.max(inputs.start);
             let fetched = reader::fetch(&mut self.client, from, at, Isolation::Committed);
@@ -205,7 +209,8 @@ impl Processor {
             .transactional();
         let key = Some(format!("{:KEY_BYTES$}", output.text()).into_bytes().into());
         batch.push(&Record { key, ..record(output.text()) }).unwrap();
-        let (version, name) = (self.version(9, 12), self.name());
+        let version = self.version(9, 12);
+        let name = self.name();
         let offset = self.client.produce(version, (OUTPUT, index), batch, Some(name)).await?;
         self.sequences[index] += 1;
         self.history.borrow_mut().stored.push((offset, output));
@@ -250,7 +255,8 @@ impl Processor {
             .with_generation_id(self.member.0)
             .with_member_id(self.member.1.clone().into())
             .with_topics(vec![of.with_name(topic_name(INPUT)).with_partitions(vec![part])]);
-        let (target, request) = (Target::Group(group), (self.version(3, 5), request));
+        let target = Target::Group(group);
+        let request = (self.version(3, 5), request);
         self.client
             .ask(&target, request, |it| it.topics[0].partitions[0].error_code)
             .await

@@ -50,7 +50,8 @@ pub async fn fetch(
         found.aborted_transactions.iter().flatten().next().is_none(),
         "nodes filter themselves"
     );
-    let (mut values, mut next) = (Vec::new(), from);
+    let mut values = Vec::new();
+    let mut next = from;
     for stored in batch::batches(&found.records.clone().unwrap_or_default()) {
         let (header, bytes) = stored.expect("whole batches");
         next = next.max(header.next_offset().0 as i64);
@@ -72,7 +73,8 @@ pub async fn position(
     worker: usize,
     is_stable: bool,
 ) -> Answered<i64> {
-    let (group, confirmed) = (group_of(worker), history.borrow_mut().confirmed(worker));
+    let group = group_of(worker);
+    let confirmed = history.borrow_mut().confirmed(worker);
     let (input, note) = client.position(&group, (INPUT, worker), is_stable).await?;
     let found = (input >= 0)
         .then(|| Output { transaction: note.parse().expect("the note of a worker"), input });

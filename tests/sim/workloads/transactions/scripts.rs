@@ -59,7 +59,8 @@ impl Script {
 
     /// Each counts how often its script has taken effect.
     pub const NAMES: [&str; Self::ALL.len()] = {
-        let (mut names, mut at) = ([""; Self::ALL.len()], 0);
+        let mut names = [""; Self::ALL.len()];
+        let mut at = 0;
         while at < names.len() {
             names[at] = Self::ALL[at].0;
             at += 1;
@@ -127,7 +128,8 @@ impl Worker {
 
     /// The two transactions have different outcomes, so a request that affects the wrong one shows.
     async fn late(&mut self, mut processor: Processor, key: ApiKey) -> Ended {
-        let (open, is_commit) = (processor.begin(OUTPUTS, self.script).await?, self.chance.coin());
+        let open = processor.begin(OUTPUTS, self.script).await?;
+        let is_commit = self.chance.coin();
         processor.client.hold = Some((key, Reaction::Repeat));
         processor.write_all(open.outputs()).await?;
         processor.set_position(&open).await?;
@@ -168,8 +170,8 @@ impl Worker {
     }
 
     async fn late_marker(&mut self, mut processor: Processor) -> Ended {
-        let (open, is_commit) =
-            (processor.prepare(OUTPUTS, self.script).await?, self.chance.coin());
+        let open = processor.prepare(OUTPUTS, self.script).await?;
+        let is_commit = self.chance.coin();
         let delay = delay_call(processor.producer_id, DelayedDirection::Request);
         processor.end(&open, is_commit).await?;
         // If all participants are on the coordinator's node, the delay must not catch a later call.
@@ -290,7 +292,8 @@ impl Worker {
         if prepared.is_ok() {
             self.change_id();
         }
-        let (stale, successor) = (prepared?, self.take_processor().await?);
+        let stale = prepared?;
+        let successor = self.take_processor().await?;
         self.note_fenced(&stale);
         sleeper.end(&stale, true).await.unwrap_or_else(|code| self.note_error(code));
         Ok(Some(successor))

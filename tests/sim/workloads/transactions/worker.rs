@@ -43,7 +43,8 @@ impl Worker {
         cluster: Rc<Cluster>,
         history: Rc<RefCell<History>>,
     ) -> Self {
-        let (processor, predecessor) = (None, None);
+        let processor = None;
+        let predecessor = None;
         Self { number, chance, turn, script: "", cluster, history, processor, ids: 0, predecessor }
     }
 

@@ -34,7 +34,8 @@ pub(super) fn settings(
         return Err(Refusal::invalid(format!("at most {SETTINGS_MAX} settings are accepted")));
     }
     let values = values.into_iter().map(|(key, value)| {
-        let (key, value) = (check_text_length(key, "key")?, check_text_length(value, "value")?);
+        let key = check_text_length(key, "key")?;
+        let value = check_text_length(value, "value")?;
         let value = to_store(&key, &value).map_err(Refusal::invalid)?;
         Ok((key, value))
     });

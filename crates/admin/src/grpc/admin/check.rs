@@ -116,8 +116,8 @@ fn replica_check_rows(catalogue: &Catalogue, groups: &RangeInclusive<u64>) -> Ve
         let Some((_, number)) = group.partition().filter(|_| groups.contains(&group.raw())) else {
             continue;
         };
-        let (name, replicas_wanted) =
-            (format!("{name}/{number}"), topic.replication_factor.min(active));
+        let name = format!("{name}/{number}");
+        let replicas_wanted = topic.replication_factor.min(active);
         for replica in &placement.replicas {
             let state = match replica.state {
                 ReplicaState::Joining => "joining",

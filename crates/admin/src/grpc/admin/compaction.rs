@@ -37,10 +37,11 @@ fn check_supports_compaction(name: &TopicName, topic: &Topic, protocol: u32) -> 
     if topic.settings.asks_compaction() || topic.settings.record_bytes().is_some() {
         return Ok(());
     }
-    let cleanup = match topic.settings.only_reports_compact() {
-        true => topic.settings.compacting_cleanup(),
-        false => "compact",
-    };
+    let cleanup = if topic.settings.only_reports_compact() {
+topic.settings.compacting_cleanup()
+} else {
+"compact"
+};
     Err(Refusal::not_now(format!(
         "the topic {name} is not compacted; to keep only the newest record of each key: duramen \
          topic alter {name} --set cleanup={cleanup}"

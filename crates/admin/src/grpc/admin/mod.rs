@@ -111,7 +111,8 @@ impl AdminService {
     fn access(&self, auth: &AuthContext) -> pb::AccessState {
         let catalogue = self.view.control.catalogue();
         let access = &catalogue.access;
-        let (on, generation) = (access.is_on, access.generation);
+        let on = access.is_on;
+        let generation = access.generation;
         let here = auth.basis(on, generation);
         pb::AccessState { on, generation, policy: access.policy.to_string(), here }
     }

@@ -48,7 +48,8 @@ impl AdminService {
             tokio::time::timeout(deadline::at_most(self.wait_max, &by.metadata), confirmed);
         confirmed.await.map_err(|_| Refusal::action_deadline())??;
         let catalogue = self.view.control.catalogue();
-        let (name, node) = (catalogue.name_of(group), catalogue.node_name(replica.node()));
+        let name = catalogue.name_of(group);
+        let node = catalogue.node_name(replica.node());
         let what = format!("repair {name} on {node}");
         let refusal = match self.decide(group, replica).await? {
             RepairDecision::Drop => {
@@ -112,7 +113,8 @@ fn decision(
         return RepairDecision::Refuse(format!("it is the only replica; {WITHOUT_SOURCE}"));
     }
     if let Some(other) = others.iter().find(|one| one.state != "member") {
-        let (node, state) = (catalogue.node_name(NodeId(other.node)), &other.state);
+        let node = catalogue.node_name(NodeId(other.node));
+        let state = &other.state;
         return RepairDecision::Refuse(format!(
             "the replica on {node} is still {state}; try again later"
         ));

@@ -81,7 +81,8 @@ impl pb::restores_server::Restores for RestoresService {
     ) -> GrpcResult<pb::RestoreStepDone> {
         let (by, asked) = self.admin.split_mutating_request(request)?;
         let pb::BeginRestoreRequest { origin, partitions, replication_factor, .. } = asked;
-        let (name, term) = (topic_name(&asked.topic)?, Term(asked.term));
+        let name = topic_name(&asked.topic)?;
+        let term = Term(asked.term);
         let settings = TopicSettings(asked.settings.into_iter().collect());
         let bytes: usize = settings.0.iter().map(|(key, value)| key.len() + value.len()).sum();
         if bytes + origin.len() > SETTINGS_BYTES_MAX {
@@ -103,7 +104,8 @@ impl pb::restores_server::Restores for RestoresService {
         request: Request<pb::FillPartitionRequest>,
     ) -> GrpcResult<pb::FillPartitionResponse> {
         let (by, asked) = self.admin.split_mutating_request(request)?;
-        let (topic, partition) = (TopicId(asked.topic_id), asked.partition);
+        let topic = TopicId(asked.topic_id);
+        let partition = asked.partition;
         let start = Offset(asked.deleted_before);
         let missing = self.admin.backups()?.restores.seal(asked).await?;
         if missing.is_empty() {
@@ -143,7 +145,8 @@ impl pb::restores_server::Restores for RestoresService {
         let positions = asked.positions.into_iter().map(|it| {
             (it.partition, CommittedOffset { offset: it.offset, leader_epoch: -1, text: it.text })
         });
-        let (topic, is_share) = ((name.clone(), topic.id), asked.is_share_group);
+        let topic = (name.clone(), topic.id);
+        let is_share = asked.is_share_group;
         let settings = ShareSettings(asked.share_settings.into_iter().collect());
         settings.to_config().map_err(Refusal::invalid)?;
         let restored =

@@ -133,7 +133,9 @@ impl Cluster {
             control.apply(&Command::Register(node_self(number))).unwrap();
             let NodeReport { uuid, name, rpc_addr, gossip_addr, protocol_max, .. } =
                 node_self(number);
-            let (node, cluster_id, since) = (Some(NodeId(number)), "c1".into(), Duration::ZERO);
+            let node = Some(NodeId(number));
+            let cluster_id = "c1".into();
+            let since = Duration::ZERO;
             let present = Present {
                 uuid: uuid.clone(),
                 node,
@@ -328,7 +330,8 @@ async fn only_a_dead_node_is_replaced_and_its_replicas_go_to_the_named_node() {
     let cluster = Cluster::of([Seen::Alive, Seen::Alive, Seen::Dead]);
     cluster.control.apply(&Command::Register(node_self(4))).unwrap();
     let replace = |dead: &str, replacement: &str| {
-        let (dead, replacement) = (dead.into(), replacement.into());
+        let dead = dead.into();
+        let replacement = replacement.into();
         Request::new(pb::ReplaceNodeRequest { dead, replacement })
     };
     let living = cluster.service.replace_node(replace("2", "4")).await.unwrap_err();
@@ -345,7 +348,8 @@ async fn leadership_is_transferred_only_to_a_member_and_success_means_that_it_le
     let cluster = all_alive();
     cluster.control.apply(&Command::Register(node_self(4))).unwrap();
     let transfer = |to: &str| {
-        let (topic, to) = ("log".into(), to.into());
+        let topic = "log".into();
+        let to = to.into();
         Request::new(pb::TransferLeaderRequest { topic, partition: 0, to })
     };
     let refused = cluster.service.transfer_leader(transfer("4")).await.unwrap_err();

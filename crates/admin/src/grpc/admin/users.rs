@@ -20,8 +20,8 @@ pub(super) async fn set(
     check_name(&name)?;
     check_password(&password)?;
     let keys = by.auth.keys_of_new(password).await.map_err(Refusal::from)?;
-    let (change, time) =
-        (alter_user(name, Vec::new(), keys), deadline::at_most(admin.wait_max, &by.metadata));
+    let change = alter_user(name, Vec::new(), keys);
+    let time = deadline::at_most(admin.wait_max, &by.metadata);
     users::change(&*admin.view.control, &by.auth, change, time).await.map_err(Refusal::from)?;
     Ok(Response::new(pb::SetUserResponse {}))
 }
@@ -32,8 +32,8 @@ pub(super) async fn delete(
 ) -> GrpcResult<pb::DeleteUserResponse> {
     let (by, pb::DeleteUserRequest { name }) = admin.split_mutating_request(request)?;
     check_name(&name)?;
-    let (change, time) =
-        (UserChange::Delete { name }, deadline::at_most(admin.wait_max, &by.metadata));
+    let change = UserChange::Delete { name };
+    let time = deadline::at_most(admin.wait_max, &by.metadata);
     users::change(&*admin.view.control, &by.auth, change, time).await.map_err(Refusal::from)?;
     Ok(Response::new(pb::DeleteUserResponse {}))
 }

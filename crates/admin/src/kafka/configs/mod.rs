@@ -99,7 +99,8 @@ impl TopicConfigs<'_> {
         let configs = names().filter_map(|name| {
             let value = own.get(name).cloned().or_else(|| self.default_of(name))?;
             let (kind, default) = types::type_and_default(name);
-            let (is_own, of_broker) = (own.contains_key(name), default.zip(self.default_of(name)));
+            let is_own = own.contains_key(name);
+            let of_broker = default.zip(self.default_of(name));
             Some(KafkaConfigEntry { name, value, is_own, is_fixed: false, kind, of_broker })
         });
         configs.collect()
@@ -202,7 +203,8 @@ impl TopicConfigs<'_> {
 
     /// Returns the settings to store so that clients read back `wanted`. Unchanged values keep their stored form.
     fn settings_to_store(&self, wanted: &KafkaConfigValues) -> Result<TopicSettings, KafkaError> {
-        let (own, mut after) = (self.topic_overrides(), self.stored.clone());
+        let own = self.topic_overrides();
+        let mut after = self.stored.clone();
         for name in names().filter(|name| own.get(name) != wanted.get(name)) {
             after.0.retain(|key, _| key != name && key != key_of(name));
             let Some(value) = wanted.get(name) else { continue };

@@ -56,7 +56,8 @@ impl TopicConfigFixture {
         let stored = &TopicSettings::default();
         let new = TopicConfigs { stored, replicas: 3, defaults: &defaults, protocol };
         let settings = new.create(&edits(text)).map_err(|(code, _)| code)?;
-        let (partitions, replication_factor) = (1, 1);
+        let partitions = 1;
+        let replication_factor = 1;
         let create =
             Command::CreateTopic { name: name(), partitions, replication_factor, settings };
         catalogue.apply(&create).unwrap();
@@ -79,12 +80,14 @@ impl TopicConfigFixture {
     }
 
     fn configs(&self) -> TopicConfigs<'_> {
-        let (stored, protocol) = (self.stored(), self.catalogue.protocol);
+        let stored = self.stored();
+        let protocol = self.catalogue.protocol;
         TopicConfigs { stored, replicas: 3, defaults: &self.defaults, protocol }
     }
 
     fn apply(&mut self, settings: TopicSettings) {
-        let (partitions, replication_factor) = (None, None);
+        let partitions = None;
+        let replication_factor = None;
         let alter = Command::AlterTopic { name: name(), partitions, replication_factor, settings };
         self.catalogue.apply(&alter).unwrap();
     }
@@ -264,7 +267,8 @@ fn a_compact_that_was_stored_without_effect_gets_none_by_the_upgrade_or_by_writi
         let compacts = |topic: &TopicConfigFixture| {
             topic.stored().for_replica(topic.catalogue.protocol).compaction().is_some()
         };
-        let (before, protocol) = ((topic.all(), topic.expires()), duramen_model::COLD_FILES_SINCE);
+        let before = (topic.all(), topic.expires());
+        let protocol = duramen_model::COLD_FILES_SINCE;
         assert!(!compacts(&topic));
         topic.catalogue.nodes.values_mut().for_each(|node| node.protocol_max = protocol);
         topic.catalogue.apply(&Command::RaiseProtocol { protocol }).unwrap();

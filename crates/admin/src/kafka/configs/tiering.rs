@@ -48,13 +48,15 @@ impl TopicConfigs<'_> {
             after.0.retain(|key, _| LOCAL_RENAMED.iter().all(|(_, ours)| ours != key));
             return Ok(());
         }
-        let (own, is_new) = (self.topic_overrides(), !self.stored.is_tiered());
+        let own = self.topic_overrides();
+        let is_new = !self.stored.is_tiered();
         if is_new && !self.defaults.has_store {
             return Err(invalid(format!("{REMOTE_STORAGE}: {NO_STORE}")));
         }
         for (name, ours) in LOCAL_RENAMED {
             let is_changed = |name: &str| is_new || own.get(name) != wanted.get(name);
-            let (total, given) = (total_of(name), wanted.get(name));
+            let total = total_of(name);
+            let given = wanted.get(name);
             if is_changed(name) || is_changed(total) {
                 let all = wanted.get(total).cloned().or_else(|| self.default_of(total));
                 check_within(name, given, all.as_ref())?;
@@ -80,7 +82,8 @@ fn check_within(
     all: Option<&String>,
 ) -> Result<(), KafkaError> {
     let number = |value: Option<&String>| value?.parse::<i64>().ok();
-    let (local, all) = (number(local).unwrap_or(AS_RETENTION), number(all).unwrap_or(-1));
+    let local = number(local).unwrap_or(AS_RETENTION);
+    let all = number(all).unwrap_or(-1);
     if local < AS_RETENTION {
         return Err(invalid(format!("{name} is {local}: give {AS_RETENTION} or more")));
     }

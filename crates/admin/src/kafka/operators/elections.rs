@@ -73,7 +73,8 @@ pub async fn elect_leaders(
     if let Err((code, message)) = allowed {
         return rejection_response(asked, (code, message.into()), session.version);
     }
-    let (catalogue, topics) = (session.app.control.catalogue(), &session.app.topics);
+    let catalogue = session.app.control.catalogue();
+    let topics = &session.app.topics;
     let leader = |topic: &str, partition: i32| Some(topics.leader(topic, partition as u32)?.node);
     let nodes = topics.nodes();
     let is_there = |replica: ReplicaId| nodes.iter().any(|n| n.id == replica.node() && n.is_there);
@@ -86,9 +87,11 @@ pub async fn elect_leaders(
         })
     };
     let are_all = asked.topic_partitions.is_none();
-    let (mut results, mut awaited) = (Vec::new(), Vec::new());
+    let mut results = Vec::new();
+    let mut awaited = Vec::new();
     for named in asked.topic_partitions.unwrap_or_else(|| all_partitions(&catalogue)) {
-        let (topic, mut of_topic) = (&**named.topic, Vec::new());
+        let topic = &**named.topic;
+        let mut of_topic = Vec::new();
         for partition in named.partitions {
             let failure = match preferred(&catalogue, topic, partition) {
                 None => UNKNOWN,

@@ -16,7 +16,8 @@ type BrokerConfigEntry = (&'static str, ConfigType, String);
 
 /// Returns this node's settings. `name` must be empty or this node's id, because a node knows only its own settings.
 pub fn configs_of_node(session: &KafkaSession, name: &str) -> Result<Vec<KafkaConfigEntry>, KafkaError> {
-    let (id, limits) = (session.own_id(), &session.app.limits);
+    let id = session.own_id();
+    let limits = &session.app.limits;
     if !name.is_empty() && name.parse::<i32>() != Ok(id) {
         let message = format!("this is node {id}: ask each node by its number for its settings");
         return Err((Code::InvalidRequest, message));
@@ -39,7 +40,8 @@ pub fn configs_of_node(session: &KafkaSession, name: &str) -> Result<Vec<KafkaCo
 }
 
 fn of_node(session: &KafkaSession) -> Vec<BrokerConfigEntry> {
-    let (id, limits) = (session.own_id(), &session.app.limits);
+    let id = session.own_id();
+    let limits = &session.app.limits;
     let scheme = if limits.has_tls { "SSL" } else { "PLAINTEXT" };
     let mut all = vec![
         ("advertised.listeners", List, format!("{scheme}://{}", session.route.own_address())),

@@ -40,7 +40,8 @@ async fn quorum(
         );
         return Err((Code::NotLeaderOrFollower, message));
     }
-    let (end, now) = (status.high_watermark.0 as i64, SystemClock::new().wall());
+    let end = status.high_watermark.0 as i64;
+    let now = SystemClock::new().wall();
     let state = |replica: &ReplicaId| {
         // The lag counts entries, which mostly hold one record.
         let progress = status.replicas.iter().find(|known| known.replica == *replica);

@@ -115,7 +115,8 @@ pub async fn alter_quotas(
     let control = &*session.app.control;
     let until = Instant::now() + session.app.limits.request_deadline;
     let mut trial = asked.validate_only.then(|| control.users().quotas().clone());
-    let (mut named, mut results) = (BTreeSet::new(), Vec::new());
+    let mut named = BTreeSet::new();
+    let mut results = Vec::new();
     for entry in asked.entries {
         let outcome = match (allowed.clone().and_then(|()| change(&entry)), &mut trial) {
             (Err(refusal), _) => Err(refusal),
@@ -155,7 +156,9 @@ fn change(entry: &alter::EntryData) -> Result<QuotaChange, KafkaError> {
         }
         _ => return Err(invalid("the entity must be a user, or the default user")),
     };
-    let (mut write, mut read, mut keys) = (RateChange::Keep, RateChange::Keep, BTreeSet::new());
+    let mut write = RateChange::Keep;
+    let mut read = RateChange::Keep;
+    let mut keys = BTreeSet::new();
     for op in &entry.ops {
         if !keys.insert(&*op.key) {
             return Err(invalid("the request changes a quota of the user twice"));

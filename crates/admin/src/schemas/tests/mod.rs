@@ -36,7 +36,8 @@ impl RegistryFixture {
             target: target.into(),
             body: body.to_string().into(),
         };
-        let (auth, restores) = (AuthContext::of(&http::Extensions::new()), self.restores);
+        let auth = AuthContext::of(&http::Extensions::new());
+        let restores = self.restores;
         let worked = Request::parse(&asked).and_then(|request| {
             RegistryRequestContext {
                 registry: &self.registry,

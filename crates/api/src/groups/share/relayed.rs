@@ -80,8 +80,11 @@ pub struct PartitionAckAndAcquire {
 impl PartitionAckAndAcquire {
     /// Creates an exchange that changes nothing.
     pub fn new(name: TopicName, topic: TopicId, partition: u32) -> Self {
-        let (acks, holes) = (Vec::new(), Vec::new());
-        let (unsent_from, rest_of_batch, offer) = (None, None, None);
+        let acks = Vec::new();
+        let holes = Vec::new();
+        let unsent_from = None;
+        let rest_of_batch = None;
+        let offer = None;
         Self { name, topic, partition, acks, holes, unsent_from, rest_of_batch, offer }
     }
 }

@@ -103,7 +103,8 @@ async fn a_follower_that_lags_behind_what_was_read_is_passed_over() {
     let cluster = world.client(&[1]).await;
     {
         let mut state = world.lock();
-        (state.cut_reads_after, state.lag) = (Some(4), 0);
+        state.cut_reads_after = Some(4);
+state.lag = 0;
     }
     let mut chunks = cluster.fetch(&log(), OPTIONS, PATIENCE).await.unwrap();
     for _ in 0..4 {
@@ -185,13 +186,15 @@ async fn a_topic_that_is_deleted_ends_its_readers_also_when_another_has_its_name
         let mut chunks = cluster.fetch(&log(), FOLLOW, PATIENCE).await.unwrap();
         {
             let mut state = world.lock();
-            (state.is_deleted, state.topic_id) = (!is_made_anew, 8);
+            state.is_deleted = !is_made_anew;
+state.topic_id = 8;
             state.stopping.notify_one();
         }
         let error = chunks.next().await.unwrap_err();
         assert!(error.to_string().contains("log was deleted while it was read"), "{error}");
         assert_eq!(error.code(), Some(tonic::Code::NotFound));
         let mut state = world.lock();
-        (state.is_deleted, state.topic_id) = (false, 7);
+        state.is_deleted = false;
+state.topic_id = 7;
     }
 }

@@ -37,7 +37,8 @@ async fn a_node_that_cannot_be_reached_is_soon_left_alone_and_tried_again_later(
     let world = World::start(2);
     world.lead(1);
     let clock = Arc::new(ManualClock::at(Timestamp(0)));
-    let (seeds, options) = ([world.address(2)], ClusterOptions::default());
+    let seeds = [world.address(2)];
+    let options = ClusterOptions::default();
     let open_for = options.breaker.open_for;
     let cluster = ClusterClient::connect_with_clock(&seeds, options, None, clock.clone());
     let cluster = cluster.await.unwrap();

@@ -73,7 +73,8 @@ async fn a_dead_leader_and_a_time_without_one_hold_appends_up_and_lose_none() {
     world.stop(1);
     {
         let mut state = world.lock();
-        (state.leader, state.election) = (0, Some((3, 2)));
+        state.leader = 0;
+state.election = Some((3, 2));
     }
     for name in &names(5)[1..] {
         let receipt =

@@ -214,7 +214,8 @@ impl ScriptedClusterNode {
     fn append(&self, request: &pb::ProduceRequest) -> ScriptedProduceAction {
         let mut state = self.world.lock();
         let refused = |code: Code, message: &str, retry_after_ms, leader| {
-            let (message, definite) = (message.to_owned(), true);
+            let message = message.to_owned();
+            let definite = true;
             let code = code.into();
             let error = Some(pb::Error {
                 code,
@@ -232,7 +233,8 @@ impl ScriptedClusterNode {
                 state.election = Some((left - 1, elected));
                 return refused(Code::Unavailable, "nobody leads", 5, None);
             }
-            (state.election, state.leader) = (None, elected);
+            state.election = None;
+state.leader = elected;
             state.term += 1;
         }
         let leads = state.leader == self.node;
@@ -349,7 +351,8 @@ impl Log for ScriptedClusterNode {
         if !request.follow {
             return Ok(Response::new(Box::pin(chunks)));
         }
-        let (world, stopping) = (self.world.clone(), Arc::clone(&state.stopping));
+        let world = self.world.clone();
+        let stopping = Arc::clone(&state.stopping);
         let waits = futures_util::stream::once(async move {
             stopping.notified().await;
             world.lock().check_topic(&pb::FetchRequest::default())?;
@@ -401,7 +404,8 @@ impl Log for ScriptedClusterNode {
         });
         let nodes: Vec<_> = nodes.collect();
         let replicas = nodes.iter().map(|node| node.id).collect();
-        let (leader, term) = (state.leader, state.term);
+        let leader = state.leader;
+        let term = state.term;
         let partitions = vec![pb::MetadataPartition { partition: 0, leader, term, replicas }];
         let topics = vec![pb::MetadataTopic { name: "log".into(), id: 1, partitions }];
         Ok(Response::new(pb::MetadataResponse { nodes, topics, ..Default::default() }))

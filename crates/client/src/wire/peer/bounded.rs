@@ -118,7 +118,10 @@ impl Bounded for pb::PeerFrame {
     /// The numbers below are the field numbers in `peer.proto`.
     fn check(bytes: &[u8], first: bool) -> Result<(), Unbounded> {
         at_most(bytes, if first { INTRODUCTION_BYTES_MAX } else { FRAME_BYTES_MAX })?;
-        let (mut messages, mut leads, mut commits, mut entries) = (0, 0, 0, 0);
+        let mut messages = 0;
+        let mut leads = 0;
+        let mut commits = 0;
+        let mut entries = 0;
         let mut conditions = 0;
         fields(bytes, |number, field| match number {
             2 => {

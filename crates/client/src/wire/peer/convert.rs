@@ -314,9 +314,12 @@ mod tests {
             |(kind, from, to, (group, n, priority, reject), context, entries, snapshot)| {
                 let group = GroupId::from_raw(u64::from(group) << 32).unwrap();
                 let mut message = PeerMessage::new(group, kind, from, to, Term(n[0].into()));
-                (message.log_term, message.index) = (Term(n[1].into()), RaftIndex(n[2].into()));
-                (message.commit, message.commit_term) = (RaftIndex(n[3].into()), Term(n[4].into()));
-                (message.reject, message.priority) = (reject, priority);
+                message.log_term = Term(n[1].into());
+message.index = RaftIndex(n[2].into());
+                message.commit = RaftIndex(n[3].into());
+message.commit_term = Term(n[4].into());
+                message.reject = reject;
+message.priority = priority;
                 message.reject_hint = RaftIndex(n[5].into());
                 message.request_snapshot = RaftIndex(n[6].into());
                 message.context = context;
@@ -331,7 +334,8 @@ mod tests {
                 }
                 if kind == PeerKind::Snapshot {
                     let (index, membership, state) = snapshot;
-                    let (index, term) = (RaftIndex(index), Term(3));
+                    let index = RaftIndex(index);
+                    let term = Term(3);
                     message.snapshot = Some(PeerSnapshot { index, term, membership, state });
                 }
                 message
@@ -403,7 +407,8 @@ mod tests {
         let vote = |m: &mut pb::GroupMessage| m.kind = pb::PeerKind::Vote as i32;
         let what = "has entries";
         assert_eq!(refusal(vote), PeerWireError::Shape { kind: PeerKind::Vote, what });
-        let (kind, what) = (PeerKind::Append, "has an entry of two kinds");
+        let kind = PeerKind::Append;
+        let what = "has an entry of two kinds";
         let both = |m: &mut pb::GroupMessage| m.entries[0].internal = Bytes::from_static(b"x");
         assert_eq!(refusal(both), PeerWireError::Shape { kind, what });
         let many = |m: &mut pb::GroupMessage| {

@@ -73,8 +73,9 @@ mod tests {
 
     #[test]
     fn only_a_node_with_the_key_is_accepted_and_the_key_is_not_sent() {
-        let (own, same, other) =
-            (PeerProof::of(&[7; 32]), PeerProof::of(&[7; 32]), PeerProof::of(&[8; 32]));
+        let own = PeerProof::of(&[7; 32]);
+        let same = PeerProof::of(&[7; 32]);
+        let other = PeerProof::of(&[8; 32]);
         let headers = |proof: &PeerProof| {
             let mut request = tonic::Request::new(());
             proof.show(&mut request);

@@ -92,7 +92,8 @@ async fn status_at(client: Client) -> Result<ClusterStatus, ClientError> {
 /// group.
 fn lack_of_nodes(status: &ClusterStatus, wanted: usize) -> Option<String> {
     let active = || status.nodes.iter().filter(|node| node.state == "active");
-    let (nodes, voters) = (active().count(), active().filter(|it| it.controller_voter).count());
+    let nodes = active().count();
+    let voters = active().filter(|it| it.controller_voter).count();
     if nodes < wanted {
         return Some(format!(
             "the cluster has {nodes} of the {wanted} nodes that --nodes asks for"

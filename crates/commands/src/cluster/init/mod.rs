@@ -73,7 +73,9 @@ pub(super) fn run(ClusterInitArgs { nodes, dir, days }: &ClusterInitArgs) -> Res
 
 /// Writes the certificates, keys and settings into the empty directory `dir`.
 fn write(dir: &Path, machines: &[PlannedNode], days: u32) -> Result<(), Failure> {
-    let (now, gossip_key, admin) = (make::now(), gossip_key()?, dir.join(ADMIN_DIR));
+    let now = make::now();
+    let gossip_key = gossip_key()?;
+    let admin = dir.join(ADMIN_DIR);
     let (authority, ca) =
         Authority::new(&format!("duramen CA of {}", machines[0].name), now, CA_DAYS)?;
     let client = authority.issue(&CertificateOwner::Client { name: ADMIN.into() }, now, days)?;
@@ -84,7 +86,8 @@ fn write(dir: &Path, machines: &[PlannedNode], days: u32) -> Result<(), Failure>
     make::create(&admin.join("gossip.key"), format!("{gossip_key}\n").as_bytes(), 0o600)?;
     let gap_ms = expiry_gap_ms(days, machines.len());
     for (number, machine) in (1..).zip(machines) {
-        let (name, hosts) = (machine.name.clone(), make::hosts(&[machine.host()])?);
+        let name = machine.name.clone();
+        let hosts = make::hosts(&[machine.host()])?;
         let owner = CertificateOwner::Node { name, hosts, also_client: false };
         let node = authority.issue(&owner, Timestamp(now.0 - number * gap_ms), days)?;
         let settings = texts::settings(machine, machines, &gossip_key);

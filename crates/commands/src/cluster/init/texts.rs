@@ -48,10 +48,11 @@ fn addresses(all: &[PlannedNode], port: u16) -> Vec<String> {
 /// path.
 pub fn steps(all: &[PlannedNode], dir: &Path, admin: &Path, days: u32) -> String {
     let count = all.len();
-    let too_few = match count < NODES_ENOUGH {
-        true => "With fewer than three nodes, the cluster stops when one of them is lost.\n",
-        false => "",
-    };
+    let too_few = if count < NODES_ENOUGH {
+"With fewer than three nodes, the cluster stops when one of them is lost.\n"
+} else {
+""
+};
     format!(
         "created {}: a directory for each node, and {ADMIN_DIR} for you\n\n\
          {}\n\

@@ -20,8 +20,8 @@ pub struct CsvAmbiguityDetector {
 
 impl CsvAmbiguityDetector {
     pub fn new(layout: &Layout, options: &Options) -> Self {
-        let (is_quote_given, are_escapes_given) =
-            (options.quote.is_some(), options.escapes.is_some());
+        let is_quote_given = options.quote.is_some();
+        let are_escapes_given = options.escapes.is_some();
         let has_tabs = layout.dialect.separator == b'\t';
         Self {
             is_quote_given,
@@ -41,7 +41,8 @@ impl CsvAmbiguityDetector {
         rows: &CsvRowParser,
         sink: &mut impl Sink,
     ) -> Result<(), InputError> {
-        let (line, last) = (rows.line, rows.last_line);
+        let line = rows.line;
+        let last = rows.last_line;
         let has_tabs = layout.dialect.separator == b'\t';
         let mut note = |is_open: &mut bool, text: &str, advice: &str| {
             if std::mem::take(is_open) {

@@ -100,8 +100,8 @@ impl Layout {
             ));
         }
         let first_line = first_line.max(options.from_line);
-        let (trims, has_quoted_header) =
-            (first.is_spaced, first.is_quoted && options.columns.is_none());
+        let trims = first.is_spaced;
+        let has_quoted_header = first.is_quoted && options.columns.is_none();
         Ok(Some(Self { dialect, names, first_line, trims, width, key_column, has_quoted_header }))
     }
 }
@@ -115,11 +115,14 @@ pub fn split(head: &LeadingLines, dialect: Dialect) -> Vec<Row> {
             Ok(true) => (rows.cells(false).map(|cell| cell.trim().to_owned()).collect(), None),
             Err(error) => (vec![text.clone()], Some(error)),
         };
-        let (is_spaced, is_quoted) = (rows.is_spaced(), rows.quoted_cells().next().is_some());
+        let is_spaced = rows.is_spaced();
+        let is_quoted = rows.quoted_cells().next().is_some();
         found.push(Row { line: rows.line, last_line: *number, cells, is_spaced, is_quoted, error });
     }
     if let Err(error) = rows.finish() {
-        let (line, last_line, cells) = (rows.line, rows.last_line, vec!["\"".into()]);
+        let line = rows.line;
+        let last_line = rows.last_line;
+        let cells = vec!["\"".into()];
         found.push(Row {
             line,
             last_line,
@@ -155,7 +158,8 @@ pub fn separator(head: &LeadingLines, options: &Options) -> Result<u8, InputErro
     scores.sort_by_key(|(score, _)| std::cmp::Reverse(*score));
     let [(best, first), (next, second), ..] = scores;
     if best == next && best != (0, 0) {
-        let (first, second) = (flag_value(first), flag_value(second));
+        let first = flag_value(first);
+        let second = flag_value(second);
         return Err(InputError::new(
             head.first().map_or(1, |(number, _)| *number),
             "can be split in two ways",
@@ -193,7 +197,8 @@ fn header(
     options: &Options,
     sink: &mut impl Sink,
 ) -> Result<Vec<String>, InputError> {
-    let (line, mut names) = (row.line, row.cells.clone());
+    let line = row.line;
+    let mut names = row.cells.clone();
     if names[0].starts_with("{\"") {
         return Err(InputError::new(
             line,
@@ -219,7 +224,8 @@ fn header(
         let is_unnamed = |column: &usize| names.get(*column).is_none_or(String::is_empty);
         let mut filled = (0..below.cells.len()).filter(|column| !below.cells[*column].is_empty());
         if let Some(column) = filled.find(is_unnamed) {
-            let (other, column) = (below.line, column + 1);
+            let other = below.line;
+            let column = column + 1;
             return Err(InputError::new(
                 other,
                 format!("has a value in column {column}, which has no name"),

@@ -71,8 +71,8 @@ impl Csv {
         match (&self.table, self.options.header_line) {
             (Some(table), _) => Ok(table.finish()?),
             (None, Some(line)) => {
-                let (cause, advice) =
-                    ("the file has no row from there on", "correct --header-line");
+                let cause = "the file has no row from there on";
+                let advice = "correct --header-line";
                 Err(InputError::new(line, "cannot be the header", cause, advice).into())
             }
             (None, None) => Ok(()),
@@ -82,7 +82,8 @@ impl Csv {
     /// Counts the quotes in a line that are not escaped by a backslash.
     fn quotes_in(&self, line: &str) -> usize {
         let Dialect { quote, escapes, .. } = Dialect::new(b',', &self.options);
-        let (mut bytes, mut quotes) = (line.bytes(), 0);
+        let mut bytes = line.bytes();
+        let mut quotes = 0;
         while let Some(byte) = bytes.next() {
             quotes += usize::from(Some(byte) == quote);
             if byte == b'\\' && escapes != Escapes::None {
@@ -94,7 +95,8 @@ impl Csv {
 
     fn release<S: Sink>(&mut self, sink: &mut S) -> Result<(), S::Error> {
         let head = std::mem::take(&mut self.head);
-        (self.head_bytes, self.comments) = (0, 0);
+        self.head_bytes = 0;
+self.comments = 0;
         let Some(layout) = Layout::of(&head, &self.options, sink)? else { return Ok(()) };
         let table = self.table.insert(CsvToJsonConverter::new(layout, &self.options));
         head.iter().try_for_each(|(number, text)| table.push_line(Line { number: *number, text }, sink))

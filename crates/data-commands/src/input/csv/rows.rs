@@ -80,7 +80,9 @@ impl CsvRowParser {
         if self.open.is_none() {
             self.text.clear();
             self.cells.clear();
-            (self.line, self.line_cells, self.has_backslash) = (line.number, None, false);
+            self.line = line.number;
+self.line_cells = None;
+self.has_backslash = false;
             text = line.without_bom();
             if text == "\n" {
                 return Ok(true);
@@ -166,7 +168,8 @@ impl CsvRowParser {
         {
             // Keep the marker as the cell's text, so that a row of nulls is not mistaken for an empty row.
             self.text.extend_from_slice(NULL.as_bytes());
-            (cell.is_null, *rest) = (true, after);
+            cell.is_null = true;
+*rest = after;
         }
         cell
     }
@@ -181,7 +184,8 @@ impl CsvRowParser {
         let is_special = |byte: &u8| ends.contains(byte) || has_escapes && *byte == b'\\';
         while let Some(at) = rest.iter().position(is_special) {
             self.text.extend_from_slice(&rest[..at]);
-            let (byte, next) = (rest[at], rest.get(at + 1).copied());
+            let byte = rest[at];
+            let next = rest.get(at + 1).copied();
             *rest = &rest[at + 1..];
             let meant = match next {
                 _ if quote.is_none() && ends.contains(&byte) => return Ok(Some(byte)),

@@ -41,7 +41,8 @@ impl CsvToJsonConverter {
             label
         };
         let labels = layout.names.iter().map(label).collect();
-        let (rows, doubts) = (CsvRowParser::new(layout.dialect), CsvAmbiguityDetector::new(&layout, options));
+        let rows = CsvRowParser::new(layout.dialect);
+        let doubts = CsvAmbiguityDetector::new(&layout, options);
         let pads_rows = options.pads_rows;
         Self { layout, pads_rows, rows, doubts, labels, object: Vec::new(), noted: BTreeSet::new() }
     }
@@ -87,14 +88,16 @@ impl CsvToJsonConverter {
         for (column, label) in labels.iter().enumerate().filter(|(_, label)| !label.is_empty()) {
             object.push(if object.is_empty() { b'{' } else { b',' });
             object.extend_from_slice(label);
-            match rows.is_null(column) {
-                true => object.extend_from_slice(b"null"),
-                false => push_string(object, cells[column]),
-            }
+            if rows.is_null(column) {
+object.extend_from_slice(b"null")
+} else {
+push_string(object, cells[column])
+}
         }
         object.push(b'}');
         let key = key.filter(|key| !key.is_empty()).map(str::as_bytes);
-        let (last_line, value) = (rows.last_line, Some(object.as_slice()));
+        let last_line = rows.last_line;
+        let value = Some(object.as_slice());
         sink.record(InputRecord { line, last_line, key, value, ..InputRecord::default() })
     }
 
@@ -106,10 +109,12 @@ impl CsvToJsonConverter {
 /// Fails unless the cells match the columns. A surplus cell is an error even if it is empty, because an unquoted
 /// separator may have shifted the others.
 fn check(layout: &Layout, cells: &[&str], line: u64, pads_rows: bool) -> Result<(), InputError> {
-    let (names, count) = (&layout.names, cells.len());
+    let names = &layout.names;
+    let count = cells.len();
     let wrong_length = |advice: &str| {
         let problem = format!("has {count} {}", if count == 1 { "cell" } else { "cells" });
-        let (columns, separator) = (layout.columns(), flag_value(layout.dialect.separator));
+        let columns = layout.columns();
+        let separator = flag_value(layout.dialect.separator);
         let cause = format!("{columns} are expected, separated by {separator}: {}", listed(names));
         Err(InputError::new(line, problem, cause, advice))
     };

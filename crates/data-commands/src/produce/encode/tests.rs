@@ -105,7 +105,9 @@ fn records_are_parted_by_key_in_order_and_those_without_one_take_turns() {
     };
     let encoded = all(lines(numbers.join("\n")), parted);
     assert!(encoded.len() > 4, "several runs: {}", encoded.len());
-    let (mut seen, mut by_key, mut keyless) = (0, BTreeMap::new(), [0; 4]);
+    let mut seen = 0;
+    let mut by_key = BTreeMap::new();
+    let mut keyless = [0; 4];
     for run in &encoded {
         let mut numbers = Vec::new();
         for (place, batch) in &run.batches {

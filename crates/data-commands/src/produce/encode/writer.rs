@@ -48,7 +48,8 @@ impl BatchRunWriter {
         now: Timestamp,
         send: EmitRunFn<'_>,
     ) -> Result<(), EncodeAbort> {
-        let (line, EncodeOptions { schemas, key, .. }) = (entry.line, &self.options);
+        let line = entry.line;
+        let EncodeOptions { schemas, key, .. } = &self.options;
         let key = schemas.encode_key(line, entry.key.or(key.as_deref())).map_err(EncodeAbort::Failed)?;
         let value = schemas.encode_value(line, entry.value).map_err(EncodeAbort::Failed)?;
         let entry = InputRecord {
@@ -100,7 +101,8 @@ impl BatchRunWriter {
             let batch = builder.finish()?.into_bytes();
             Some((is_parted.then_some(*place), batch))
         });
-        let (batches, last_line) = (finished.collect(), self.last_line);
+        let batches = finished.collect();
+        let last_line = self.last_line;
         send(EncodedRun { batches, records, input_bytes, largest, last_line })
     }
 

@@ -32,7 +32,8 @@ impl ChildReaper {
     /// Spawns a task that reaps children from now on.
     #[allow(clippy::disallowed_methods, reason = "ends with the command")]
     pub fn watch() -> io::Result<Self> {
-        let (children, mut ends) = (Self::default(), signal(SignalKind::child())?);
+        let children = Self::default();
+        let mut ends = signal(SignalKind::child())?;
         let watched = children.clone();
         tokio::spawn(async move {
             watched.reap_exited();
@@ -47,7 +48,8 @@ impl ChildReaper {
         // Take the lock before spawning, so that the child cannot be reaped before it is registered.
         let mut running = self.0.lock();
         let mut child = command.spawn()?;
-        let (id, (sender, status)) = (Pid::from_child(&child), watch::channel(None));
+        let id = Pid::from_child(&child);
+        let (sender, status) = watch::channel(None);
         running.insert(id, sender);
         let mut started = Child { id, stdin: None, stderr: None, status };
         let mut connect = || {

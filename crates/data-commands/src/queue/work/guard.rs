@@ -93,7 +93,8 @@ pub fn run() -> Result<(), Failure> {
         // finishing commands.
         let kinds = [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()];
         let _caught = kinds.map(signal);
-        let (mut groups, mut bytes) = (BTreeSet::new(), [0; 4]);
+        let mut groups = BTreeSet::new();
+        let mut bytes = [0; 4];
         while io::stdin().read_exact(&mut bytes).is_ok() {
             match i32::from_ne_bytes(bytes) {
                 // Group 1 is excluded, because `kill` interprets it as all processes.

@@ -111,9 +111,11 @@ async fn work(
     let cluster = args.cluster.connect(None).await?;
     check_access(&cluster, path).await?;
     let guard = GuardProcess::start().map_err(|error| Failure::io("cannot start a process", &error))?;
-    let (name, arguments) = (name.to_owned(), arguments.to_vec());
+    let name = name.to_owned();
+    let arguments = arguments.to_vec();
     let program = JobProgram { name, arguments, time_limit: args.timeout, guard };
-    let (stage, start_failure) = (watch::Sender::new(WorkerShutdownStage::Working), OnceCell::new());
+    let stage = watch::Sender::new(WorkerShutdownStage::Working);
+    let start_failure = OnceCell::new();
     let signals = stop_at_signals(&stage)?;
     note(format!("working on {namespace}/{queue}; Ctrl-C stops it")).await;
     let worker = cluster.worker(namespace, queue).concurrency(args.concurrency).lease(args.lease);
@@ -123,7 +125,8 @@ async fn work(
             start_failure.get_or_init(|| cannot_start(&program.name, &error));
             advance(&stage, WorkerShutdownStage::Finishing);
         });
-        let (kill, stage) = (wait_for_stage(&stage, WorkerShutdownStage::Killing), stage.clone());
+        let kill = wait_for_stage(&stage, WorkerShutdownStage::Killing);
+        let stage = stage.clone();
         async move {
             let Ok(running) = started else { return Err(NotBegun.into()) };
             let Err(failed) = running.finish(kill).await else { return Ok(None) };
@@ -148,7 +151,8 @@ async fn work(
 
 /// Peeks at the queue, so that a wrong name or a missing permission fails with the same advice as in other commands.
 async fn check_access(cluster: &ClusterClient, path: &QueuePath) -> Result<(), Failure> {
-    let (namespace, queue) = (path.namespace.clone(), path.queue.clone());
+    let namespace = path.namespace.clone();
+    let queue = path.queue.clone();
     let peek = pb::PeekQueueRequest { namespace, queue, limit: 1 };
     send_idempotent_with(cluster, async |queue| match queue.peek_queue(peek.clone()).await {
         // One shard is unavailable, but the worker can still wait for messages from the others.

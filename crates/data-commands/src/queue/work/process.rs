@@ -78,7 +78,8 @@ impl JobProgram {
             };
         }
         let (child, group) = self.guard.spawn(&mut command)?;
-        let (payload, time_limit) = (job.payload.clone(), self.time_limit);
+        let payload = job.payload.clone();
+        let time_limit = self.time_limit;
         Ok(RunningJobCommand { child, group, payload, time_limit, metadata_file })
     }
 }
@@ -125,7 +126,8 @@ impl RunningJobCommand {
     /// command is killed.
     pub async fn finish(self, kill: impl Future<Output = ()>) -> Result<(), JobCommandFailure> {
         let Self { mut child, group, payload, time_limit, metadata_file: _kept } = self;
-        let (stdin, stderr) = (child.stdin.take(), child.stderr.take());
+        let stdin = child.stdin.take();
+        let stderr = child.stderr.take();
         let has_ended = watch::Sender::new(false);
         let wait = async {
             let outcome = tokio::select! {
@@ -186,7 +188,8 @@ fn check_exit_status(status: Option<ExitStatus>) -> Result<(), String> {
 
 /// Copies the command's standard error to the worker's, and returns its last bytes.
 async fn forward_stderr(stderr: Option<ChildStderr>, mut has_ended: watch::Receiver<bool>) -> Vec<u8> {
-    let (mut tail, mut late_pieces) = (Vec::new(), 0);
+    let mut tail = Vec::new();
+    let mut late_pieces = 0;
     let Some(mut stderr) = stderr else { return tail };
     while late_pieces < LATE_PIECES_MAX {
         let mut piece = Vec::with_capacity(PIECE_BYTES);

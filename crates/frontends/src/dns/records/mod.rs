@@ -39,7 +39,8 @@ impl DnsRecordFile {
     /// # Errors
     /// Returns an error if a line is invalid.
     pub fn parse(text: &str) -> Result<Self, RecordFileError> {
-        let (mut records, mut servers) = (Self::default(), Vec::new());
+        let mut records = Self::default();
+        let mut servers = Vec::new();
         let mut reader = parse::Reader::default();
         for (line, entry) in parse::entries(text)? {
             let at_line = |cause| RecordFileError { line, cause };

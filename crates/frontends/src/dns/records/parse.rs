@@ -30,13 +30,16 @@ const TTL_MAX: u32 = i32::MAX.unsigned_abs();
 /// unquoted `;` anywhere, or at an unquoted `#` at the beginning of a word. Lines in parentheses are joined, but `(`
 /// only counts at the beginning of a word.
 pub fn entries(text: &str) -> Result<Vec<(usize, String)>, RecordFileError> {
-    let (mut entries, mut entry) = (Vec::new(), String::new());
-    let (mut first, mut is_open) = (1, false);
+    let mut entries = Vec::new();
+    let mut entry = String::new();
+    let mut first = 1;
+    let mut is_open = false;
     for (number, line) in (1..).zip(lines_of(text)) {
         if !is_open {
             first = number;
         }
-        let (mut is_quoted, mut before) = (false, ' ');
+        let mut is_quoted = false;
+        let mut before = ' ';
         for c in line.chars() {
             let mut kept = c;
             match c {
@@ -101,7 +104,8 @@ impl Reader {
             _ => (self.name(first)?, rest),
         };
         self.last_name = Some(name.clone());
-        let (mut ttl, mut has_class) = (None, false);
+        let mut ttl = None;
+        let mut has_class = false;
         while let (next, behind) = word(rest)
             && !behind.is_empty()
         {

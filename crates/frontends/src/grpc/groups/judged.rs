@@ -52,7 +52,8 @@ pub fn partition(progress: &GroupPartitionProgress, wall: Timestamp) -> pb::Grou
 
 pub fn diagnosis_to_pb(finding: GroupDiagnosis) -> pb::GroupFinding {
     let GroupDiagnosis { kind, severity, sentence, since, advice, member, partitions } = finding;
-    let (kind, severity) = (kind.name().into(), severity.name().into());
+    let kind = kind.name().into();
+    let severity = severity.name().into();
     let since_ms = since.map(millis);
     pb::GroupFinding { kind, severity, sentence, since_ms, advice, member, partitions }
 }

@@ -89,8 +89,11 @@ impl GrpcGroupMember {
         requests: Streaming<pb::MemberRequest>,
         events: mpsc::Sender<Result<pb::MemberEvent, Status>>,
     ) -> Self {
-        let (asked, topics, id) = (JoinAs::default(), Vec::new(), String::new());
-        let (generation, counted) = (0, Vec::new());
+        let asked = JoinAs::default();
+        let topics = Vec::new();
+        let id = String::new();
+        let generation = 0;
+        let counted = Vec::new();
         Self { service, pass, host, requests, events, asked, topics, id, generation, counted }
     }
 
@@ -105,7 +108,8 @@ impl GrpcGroupMember {
             () = drain.begun() => MemberExitReason::Moved(Refusal::draining()),
         };
         if !matches!(end, MemberExitReason::Moved(_)) && !self.id.is_empty() {
-            let (member, reason) = (self.id.clone(), Some("its stream ended".to_owned()));
+            let member = self.id.clone();
+            let reason = Some("its stream ended".to_owned());
             let leave = GroupRequest::Leave(vec![LeavingMember { member, instance: None, reason }]);
             // A member leaves even if its permission was revoked. Before it has joined, its id is only the client's
             // claim, so permissions are checked then.
@@ -135,7 +139,8 @@ impl GrpcGroupMember {
             tries = 0;
             if let Some(partitions) = self.sync(joined).await? {
                 let partitions = self.with_committed_offsets(partitions).await?;
-                let (member_id, generation) = (self.id.clone(), self.generation);
+                let member_id = self.id.clone();
+                let generation = self.generation;
                 self.send_event(Event::Assigned(Assigned { member_id, generation, partitions })).await?;
                 self.heartbeat_until_rebalance().await?;
             }
@@ -281,7 +286,8 @@ impl GrpcGroupMember {
         };
         let assignments =
             if is_leader { range::assign(&joined.members, count) } else { Vec::new() };
-        let (protocol_type, protocol) = (Some(joined.protocol_type), Some(joined.protocol));
+        let protocol_type = Some(joined.protocol_type);
+        let protocol = Some(joined.protocol);
         let by = self.membership();
         let sync = SyncGroup { by, protocol_type, protocol, assignments };
         match self.send_rebalance_request(GroupRequest::Sync(sync)).await? {
@@ -331,7 +337,8 @@ impl GrpcGroupMember {
     /// Sends heartbeats and commits offsets until the group rebalances and the client has released its partitions.
     async fn heartbeat_until_rebalance(&mut self) -> Result<(), MemberExitReason> {
         let mut is_revoked = false;
-        let (mut heartbeats, mut looks) = (interval(HEARTBEAT_INTERVAL), interval(LOOK_INTERVAL));
+        let mut heartbeats = interval(HEARTBEAT_INTERVAL);
+        let mut looks = interval(LOOK_INTERVAL);
         heartbeats.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             let must_join_again = tokio::select! {
@@ -372,7 +379,8 @@ impl GrpcGroupMember {
 
     /// Commits the valid offsets, and reports the others to the client. Their topics may have been deleted.
     async fn commit(&mut self, commit: pb::Positions) -> Result<(), MemberExitReason> {
-        let (mut positions, mut invalid) = (Vec::new(), Vec::new());
+        let mut positions = Vec::new();
+        let mut invalid = Vec::new();
         for wanted in commit.positions {
             self.pass.check(Action::Consume, &wanted.topic)?;
             match self.service.validate_offset(wanted) {

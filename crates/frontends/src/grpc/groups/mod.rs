@@ -129,14 +129,16 @@ impl GroupsService {
         };
         let mut all = [self.partitions(&group, &described, auth).await?];
         lag::measure(&**ends, &mut all, &mut OffsetTimestampCache::default()).await;
-        let ([all], (_, wall)) = (all, histories.now());
+        let [all] = all;
+        let (_, wall) = histories.now();
         let GroupLagReport { lag, unread, oldest_unread_ms, findings } =
             GroupLagReport::of(&group, &described, &all, &**histories);
         let shown = |is_untouched: bool| {
             let some = all.iter().filter(|one| one.is_untouched() == is_untouched);
             some.map(|one| judged::partition(one, wall)).collect::<Vec<_>>()
         };
-        let (partitions, other_partitions) = (shown(false), shown(true));
+        let partitions = shown(false);
+        let other_partitions = shown(true);
         let troubles = troubles::group_problems(&described, &partitions);
         let coordinator = groups.coordinator(&group);
         let DescribedGroup { protocol_type, protocol, generation, .. } = described;
@@ -191,7 +193,8 @@ impl GroupsService {
         groups.retain(|(listed, _)| !shares.contains_key(&listed.group));
         let shares = shares.into_iter().collect();
         let shares = self.share_descriptions(shares).await.into_iter().map(share::summary);
-        let (mut described, mut partitions) = (Vec::new(), Vec::new());
+        let mut described = Vec::new();
+        let mut partitions = Vec::new();
         for (listed, _) in &groups {
             let (group, own) = self.find_group(&listed.group, auth).await.unzip();
             described.push(group);

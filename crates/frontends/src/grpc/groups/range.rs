@@ -27,8 +27,10 @@ pub fn assign(
             (Reverse(member.instance.is_some()), &member.instance, &member.member)
         });
         readers.dedup_by_key(|member| &member.member);
-        let (mut next, readers_count) = (0, readers.len() as u32);
-        let (each, more) = (count(&topic) / readers_count, count(&topic) % readers_count);
+        let mut next = 0;
+        let readers_count = readers.len() as u32;
+        let each = count(&topic) / readers_count;
+        let more = count(&topic) % readers_count;
         for (position, member) in (0..).zip(readers) {
             let end = next + each + u32::from(position < more);
             if end > next {

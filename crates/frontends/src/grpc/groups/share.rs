@@ -117,7 +117,8 @@ fn partition(
     };
     let unsettled = one.unsettled.iter().take(UNSETTLED_MAX).map(|run| {
         let (member, held) = run.lock.clone().unzip();
-        let (deliveries, member) = (run.deliveries.into(), member.unwrap_or_default());
+        let deliveries = run.deliveries.into();
+        let member = member.unwrap_or_default();
         pb::ShareRecords { deliveries, member, locked_ms: held.map(millis), ..range(&run.offsets) }
     });
     let deliveries = pb::ShareDeliveries {

@@ -53,7 +53,8 @@ pub fn group_problems(group: &DescribedGroup, partitions: &[pb::GroupPartition])
     }
     let lag = partitions.iter().filter_map(|at| at.lag).fold(0, u64::saturating_add);
     if let Some(worst) = partitions.iter().filter(has_lag).max_by_key(|at| at.lag) {
-        let (most, worst) = (worst.lag.unwrap_or(0), partition_label(worst));
+        let most = worst.lag.unwrap_or(0);
+        let worst = partition_label(worst);
         let sentence = format!("{lag} records are left to read, most in {worst}: {most}");
         let advice = "if this number grows, add members, or partitions for them".into();
         add("lag", sentence, None, advice);
@@ -98,7 +99,8 @@ mod tests {
     }
 
     fn partition(partition: u32, lag: u64, member: &str) -> pb::GroupPartition {
-        let (topic, member) = ("orders".into(), member.into());
+        let topic = "orders".into();
+        let member = member.into();
         let end = (partition != 9).then_some(100);
         pb::GroupPartition { topic, partition, end, lag: Some(lag), member, ..Default::default() }
     }

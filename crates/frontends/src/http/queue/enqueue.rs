@@ -63,10 +63,11 @@ pub async fn enqueue(QueueCall { route, mut client, body }: QueueCall) -> QueueH
     let (request, ignored) = read(&body)?;
     // Free the body's memory before waiting for the disk.
     drop(body);
-    let pb::EnqueueResponse { mut messages, warnings } = match request.messages.is_empty() {
-        true => pb::EnqueueResponse::default(),
-        false => route.enqueue(request, &mut client).await?,
-    };
+    let pb::EnqueueResponse { mut messages, warnings } = if request.messages.is_empty() {
+pb::EnqueueResponse::default()
+} else {
+route.enqueue(request, &mut client).await?
+};
     let ids = if is_list {
         let (msg_ids, existed) = messages.into_iter().map(|one| (one.id, one.existed)).unzip();
         EnqueuedMessageIds::List { msg_ids, existed }
@@ -85,10 +86,11 @@ fn is_list(body: &[u8]) -> bool {
 
 /// Parses the messages in a body.
 pub fn read(body: &[u8]) -> Result<(pb::EnqueueRequest, IgnoredFields), HttpError> {
-    let (all, ignored): (Vec<NewMessage>, _) = match is_list(body) {
-        true => call::list(body)?,
-        false => call::parse_one(body).map(|(one, ignored)| (vec![one], ignored))?,
-    };
+    let (all, ignored): (Vec<NewMessage>, _) = if is_list(body) {
+call::list(body)?
+} else {
+call::parse_one(body).map(|(one, ignored)| (vec![one], ignored))?
+};
     let mut request = pb::EnqueueRequest::default();
     let bytes = |text: Option<JsonBytes>| text.map(|text| text.0.0).unwrap_or_default();
     for asked in all {

@@ -90,7 +90,8 @@ impl AckRequestBody {
         let produce = produce.map(|ResultRecord { topic, partition, key, value }| {
             pb::ProducedResult { topic, partition, key: bytes(key), value: bytes(value) }
         });
-        let (attempt, error) = (attempt.unwrap_or_default(), error.unwrap_or_default());
+        let attempt = attempt.unwrap_or_default();
+        let error = error.unwrap_or_default();
         Ok(pb::SettledMessage { id, attempt, verdict: Some(verdict), produce, error })
     }
 }

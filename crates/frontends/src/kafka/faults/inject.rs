@@ -33,10 +33,11 @@ impl InjectedFaultEffects {
 
     /// Returns the response, or an error if the fault drops it.
     pub fn deliver<A>(&self, answer: A) -> Result<A, FatalRequestError> {
-        match self.loses_answer {
-            true => Err(FatalRequestError::NotNow("a requested fault loses the answer".into())),
-            false => Ok(answer),
-        }
+        if self.loses_answer {
+Err(FatalRequestError::NotNow("a requested fault loses the answer".into()))
+} else {
+Ok(answer)
+}
     }
 }
 

@@ -137,7 +137,8 @@ mod tests {
     #[test]
     fn a_fault_fires_as_often_as_asked_and_only_for_its_requests() {
         let (faults, by) = table();
-        let (topic, client_id) = (Some("orders".into()), Some("shop".into()));
+        let topic = Some("orders".into());
+        let client_id = Some("shop".into());
         let asked = pb::KafkaFault { times: Some(2), topic, client_id, ..fault("produce") };
         faults.add(asked, &by).unwrap();
         let fires = |kind, client, topic| faults.fire(kind, client, |it| it == topic).is_some();

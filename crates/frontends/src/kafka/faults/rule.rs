@@ -94,7 +94,8 @@ impl KafkaFaultEffect {
 impl KafkaFaultRule {
     /// Validates and converts a fault. The error describes what is wrong with it.
     pub fn read(asked: pb::KafkaFault) -> Result<Self, String> {
-        let (kind, effect) = (RequestKind::read(&asked.request)?, KafkaFaultEffect::read(&asked)?);
+        let kind = RequestKind::read(&asked.request)?;
+        let effect = KafkaFaultEffect::read(&asked)?;
         let pb::KafkaFault { topic, client_id, times, .. } = asked;
         if let Some(topic) = &topic {
             if matches!(kind, RequestKind::Heartbeat | RequestKind::EndTxn) {

@@ -98,7 +98,9 @@ impl FetchPartitionOffsets {
 
 impl FetchReadResult {
     pub fn empty(next: Offset) -> Self {
-        let (batches, nearer, leader) = (Vec::new(), None, None);
+        let batches = Vec::new();
+        let nearer = None;
+        let leader = None;
         Self { next, batches, bytes: 0, code: OK, has_more: false, nearer, leader }
     }
 
@@ -109,7 +111,8 @@ impl FetchReadResult {
 
 impl FetchPartitionState {
     fn new(topic: TopicKey, wanted: PartitionFetchParams, rank: u64) -> Self {
-        let (ends, found) = (FetchPartitionOffsets::UNKNOWN, FetchReadResult::empty(wanted.offset));
+        let ends = FetchPartitionOffsets::UNKNOWN;
+        let found = FetchReadResult::empty(wanted.offset);
         Self {
             topic,
             wanted,
@@ -189,7 +192,8 @@ impl FetchedPartitions {
                     FetchPartitionState::new(topic.clone(), *wanted, rank)
                 });
                 if part.wanted != *wanted {
-                    (part.wanted, part.found.next) = (*wanted, wanted.offset);
+                    part.wanted = *wanted;
+part.found.next = wanted.offset;
                     self.due.push(slot);
                 }
                 if sets_order {
@@ -213,7 +217,8 @@ impl FetchedPartitions {
     pub fn begin(&mut self, terms: FetchParams, now: Instant) {
         let read_all_at = *self.read_all_at.get_or_insert(now + READ_ALL_INTERVAL);
         if self.terms != terms || now >= read_all_at {
-            (self.terms, self.read_all_at) = (terms, Some(now + READ_ALL_INTERVAL));
+            self.terms = terms;
+self.read_all_at = Some(now + READ_ALL_INTERVAL);
             self.mark_all_due();
         }
     }
@@ -278,10 +283,11 @@ impl FetchedPartitions {
     /// Returns the partitions to include in the response, sorted by rank. Unless `is_full`, only those with something
     /// new are included.
     pub fn to_report(&self, is_full: bool) -> Vec<&FetchPartitionState> {
-        let mut slots = match is_full {
-            true => (0..self.parts.len() as u32).collect(),
-            false => self.answered.clone(),
-        };
+        let mut slots = if is_full {
+(0..self.parts.len() as u32).collect()
+} else {
+self.answered.clone()
+};
         self.sort(&mut slots);
         let parts = slots.iter().filter_map(|slot| self.parts[*slot as usize].as_ref());
         let has_news = |part: &&FetchPartitionState| part.found.must_be_sent() || part.ends != part.reported;

@@ -54,7 +54,8 @@ pub async fn handle_fetch(
 ) -> Result<Option<ResponseFrame>, FatalRequestError> {
     let is_flexible = api.is_flexible(request.version);
     let asked = FetchRequest::read(request.message(is_flexible)?, request.version)?;
-    let (now, principal) = (Instant::now(), &session.auth.caller().subject);
+    let now = Instant::now();
+    let principal = &session.auth.caller().subject;
     let mut fetch = match session.fetch.begin(&session.app.fetches, &asked, principal, now) {
         Ok(fetch) => fetch,
         Err(code) => {
@@ -62,10 +63,11 @@ pub async fn handle_fetch(
             return Ok(Some(response::write_error(&request, is_flexible, code, throttle_ms)));
         }
     };
-    let (mut injected, now) = match session.app.faults.is_armed() {
-        true => (Box::pin(session.inject_fetch(&request, &fetch.listing)).await?, Instant::now()),
-        false => (InjectedFaultEffects::default(), now),
-    };
+    let (mut injected, now) = if session.app.faults.is_armed() {
+(Box::pin(session.inject_fetch(&request, &fetch.listing)).await?, Instant::now())
+} else {
+(InjectedFaultEffects::default(), now)
+};
     let is_near = asked.rack.is_some() && session.own_rack().as_deref() == asked.rack.as_deref();
     let terms = FetchParams { isolation: asked.isolation, rack: asked.rack, is_near };
     fetch.listing.begin(terms, now);

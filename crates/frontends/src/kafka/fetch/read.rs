@@ -72,7 +72,8 @@ impl KafkaSession {
             // Discard the records read earlier, because the client may have lost its permission for them.
             progress.bytes -= part.found.bytes;
             part.found = FetchReadResult { code: code.code(), ..FetchReadResult::empty(part.wanted.offset) };
-            (part.attached, progress.is_urgent) = (None, true);
+            part.attached = None;
+progress.is_urgent = true;
             if matches!(code, Code::NotLeaderOrFollower | Code::FencedLeaderEpoch)
                 && let Some(name) = self.name_of(&part.topic)
                 && self.auth.may(Action::Consume, &name)
@@ -94,7 +95,8 @@ impl KafkaSession {
         if part.found.code != OK || part.found.nearer.is_some() {
             return Ok(());
         }
-        let (index, epoch) = (part.wanted.index, part.wanted.epoch);
+        let index = part.wanted.index;
+        let epoch = part.wanted.epoch;
         let (name, number) = match (&part.attached, &part.topic) {
             (Some((name, _)), _) | (None, TopicKey::Name(name)) => (Arc::clone(name), None),
             (None, TopicKey::Id(id)) => {
@@ -104,7 +106,9 @@ impl KafkaSession {
         if let (Some(rack), false, 0) = (&terms.rack, terms.is_near, part.found.bytes) {
             part.found.nearer = self.preferred_read_replica(&name, (index, epoch), rack);
             if part.found.nearer.is_some() {
-                (part.ends, part.attached, progress.is_urgent) = (FetchPartitionOffsets::UNKNOWN, None, true);
+                part.ends = FetchPartitionOffsets::UNKNOWN;
+part.attached = None;
+progress.is_urgent = true;
                 return Ok(());
             }
         }
@@ -123,11 +127,13 @@ impl KafkaSession {
             reader.mark_at_change(changes, slot);
             reader.gone().map_or(Ok(()), |gone| Err(gone_error_code(gone, &part.topic)))?;
         }
-        match terms.is_near && here.is_follower() {
-            true => self.check_follower(&here, &name, index).await?,
-            false => check_leads(&here, epoch)?,
-        }
-        let (from, mut is_confirmed) = (part.found.next, false);
+        if terms.is_near && here.is_follower() {
+self.check_follower(&here, &name, index).await?
+} else {
+check_leads(&here, epoch)?
+}
+        let from = part.found.next;
+        let mut is_confirmed = false;
         while let Err(code) = read_batches(&here, part, terms.isolation, progress).await {
             if code != Code::OffsetOutOfRange || is_confirmed {
                 return Err(code);
@@ -169,11 +175,13 @@ async fn read_batches(
     isolation: Isolation,
     progress: &mut FetchResponseProgress,
 ) -> Result<(), Code> {
-    let (mut empty_reads, mut last_bytes) = (0, 0);
+    let mut empty_reads = 0;
+    let mut last_bytes = 0;
     found.has_more = false;
     loop {
         // Read in this order, so that the reported stable offset never exceeds the high watermark.
-        let (stable, written) = (here.stable_offset(), here.high_watermark());
+        let stable = here.stable_offset();
+        let written = here.high_watermark();
         let start = here.start_offset().0 as i64;
         *ends = FetchPartitionOffsets { high_watermark: written.0 as i64, stable: stable.0 as i64, start };
         if found.next > here.written_end() {
@@ -202,7 +210,8 @@ async fn read_batches(
             return Ok(());
         };
         if chunk.batches.is_empty() && chunk.next > found.next {
-            (found.next, empty_reads) = (chunk.next, empty_reads + 1);
+            found.next = chunk.next;
+empty_reads = empty_reads + 1;
             continue;
         }
         if chunk.records == 0 {
@@ -218,7 +227,8 @@ async fn read_batches(
         found.next = chunk.next;
         found.batches.push(chunk.batches);
     }
-    (found.has_more, progress.is_urgent) = (true, true);
+    found.has_more = true;
+progress.is_urgent = true;
     Ok(())
 }
 
@@ -231,7 +241,8 @@ fn skip_hole(FetchPartitionState { wanted, found, .. }: &mut FetchPartitionState
     // Omit the leader epoch, because clients would adopt it as the epoch of their position.
     let batch = batch.stamped(Offset(found.next.0 - 1), NO_EPOCH.cast_unsigned()).into_bytes();
     if progress.bytes > 0 && batch.len() > progress.remaining_bytes().min(wanted.bytes_max) {
-        (found.has_more, progress.is_urgent) = (true, true);
+        found.has_more = true;
+progress.is_urgent = true;
         return;
     }
     progress.bytes += batch.len();

@@ -63,18 +63,23 @@ impl FetchRequest {
             // Skip the replica id, which only follower brokers set.
             message.i32()?;
         }
-        let (wait_ms, bytes_min, bytes_max) = (message.i32()?, message.i32()?, message.i32()?);
+        let wait_ms = message.i32()?;
+        let bytes_min = message.i32()?;
+        let bytes_max = message.i32()?;
         let isolation = isolation_of(message.i8()?);
-        let (has_sessions, has_ids) = (version >= SESSIONS_SINCE, version >= IDS_SINCE);
-        let (session_id, session_epoch) = match has_sessions {
-            true => (message.i32()?, message.i32()?),
-            false => (NO_SESSION, CLOSING_EPOCH),
-        };
+        let has_sessions = version >= SESSIONS_SINCE;
+        let has_ids = version >= IDS_SINCE;
+        let (session_id, session_epoch) = if has_sessions {
+(message.i32()?, message.i32()?)
+} else {
+(NO_SESSION, CLOSING_EPOCH)
+};
         let topics = read_topics(&mut message, has_ids, |message| PartitionFetchParams::read(message, version))?;
-        let forgotten = match has_sessions {
-            true => read_topics(&mut message, has_ids, Reader::i32)?,
-            false => Vec::new(),
-        };
+        let forgotten = if has_sessions {
+read_topics(&mut message, has_ids, Reader::i32)?
+} else {
+Vec::new()
+};
         let rack = if version >= RACK_SINCE { message.text()? } else { None };
         Ok(Self {
             wait: Duration::from_millis(positive(wait_ms) as u64),
@@ -126,10 +131,11 @@ fn read_topics<P>(
 ) -> Result<Vec<(TopicKey, Vec<P>)>, FatalRequestError> {
     let mut topics = Vec::new();
     for _ in 0..message.array_len()? {
-        let topic = match has_ids {
-            true => TopicKey::Id(message.array()?),
-            false => TopicKey::Name(message.text()?.unwrap_or_default().as_str().into()),
-        };
+        let topic = if has_ids {
+TopicKey::Id(message.array()?)
+} else {
+TopicKey::Name(message.text()?.unwrap_or_default().as_str().into())
+};
         let count = message.array_len()?;
         let mut partitions = Vec::with_capacity(count);
         for _ in 0..count {

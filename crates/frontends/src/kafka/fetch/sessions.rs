@@ -119,7 +119,8 @@ impl FetchCache {
     }
 
     fn register(&self) -> Arc<IdleFetchSlot> {
-        let (new, idle) = (Arc::default(), &mut self.connections.lock().idle);
+        let new = Arc::default();
+        let idle = &mut self.connections.lock().idle;
         if idle.len() == idle.capacity() {
             idle.retain(|known| known.strong_count() > 0);
             idle.reserve(idle.len());
@@ -216,7 +217,8 @@ impl ConnectionFetchCache {
         principal: &Option<Arc<str>>,
         now: Instant,
     ) -> KafkaFetchState {
-        let (opens, count) = (asked.session_epoch == OPENING_EPOCH, asked.partitions());
+        let opens = asked.session_epoch == OPENING_EPOCH;
+        let count = asked.partitions();
         let old = match &self.0 {
             None => None,
             Some(idle) => {
@@ -267,7 +269,8 @@ impl ConnectionFetchCache {
         if fetch.listing.is_empty() {
             return Ok(KafkaFetchState { session: None, charge: None, ..fetch });
         }
-        let (capacity, charge) = (fetch.listing.capacity(), fetch.charge.as_mut().ok_or(unknown)?);
+        let capacity = fetch.listing.capacity();
+        let charge = fetch.charge.as_mut().ok_or(unknown)?;
         if has_long_name(asked) || !cache.raise(charge, capacity, now) {
             return Err(unknown);
         }

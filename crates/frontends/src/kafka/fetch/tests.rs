@@ -14,9 +14,11 @@ use std::sync::Arc;
 use tokio::time::Instant;
 
 fn encoded(version: i16, (id, epoch): (i32, i32), listed: Range<i32>, gone: Range<i32>) -> Bytes {
-    let (mut topic, mut forgotten) = (FetchTopic::default(), ForgottenTopic::default());
+    let mut topic = FetchTopic::default();
+    let mut forgotten = ForgottenTopic::default();
     if version < 13 {
-        (topic.topic, forgotten.topic) = (TopicName("t".into()), TopicName("t".into()));
+        topic.topic = TopicName("t".into());
+forgotten.topic = TopicName("t".into());
     }
     topic.partitions = listed.map(|n| FetchPartition::default().with_partition(n)).collect();
     let request = messages::FetchRequest::default()
@@ -51,8 +53,10 @@ fn requests_are_read_in_every_version_and_damaged_ones_do_not_panic() {
     for seed in 0..500 {
         let mut chance = Chance::new(seed);
         let mut below = |bound: usize| chance.below(bound as u64) as i32;
-        let (version, session) = (7 + below(12) as i16, (below(1 << 30), below(9) - 1));
-        let (listed, gone) = (0..below(5), 3..below(8));
+        let version = 7 + below(12) as i16;
+        let session = (below(1 << 30), below(9) - 1);
+        let listed = 0..below(5);
+        let gone = 3..below(8);
         let bytes = encoded(version, session, listed.clone(), gone.clone());
         let read = |bytes| FetchRequest::read(Reader::new(bytes, version >= 12), version);
         let asked = read(bytes.clone()).unwrap();
@@ -68,8 +72,10 @@ fn requests_are_read_in_every_version_and_damaged_ones_do_not_panic() {
 
 #[test]
 fn a_full_cache_evicts_only_idle_sessions_and_gets_all_its_room_back() {
-    let (cache, now) = (FetchCache::with_capacity(10, Arc::default()), Instant::now());
-    let (mut first, mut second) = (ConnectionFetchCache::default(), ConnectionFetchCache::default());
+    let cache = FetchCache::with_capacity(10, Arc::default());
+    let now = Instant::now();
+    let mut first = ConnectionFetchCache::default();
+    let mut second = ConnectionFetchCache::default();
     let open = request((NO_SESSION, OPENING_EPOCH), 0..6);
     let id = ask(&mut first, &cache, &open, now).unwrap();
     assert_eq!(ask(&mut second, &cache, &open, now), Ok(NO_SESSION), "served without a session");
@@ -91,8 +97,10 @@ fn a_full_cache_evicts_only_idle_sessions_and_gets_all_its_room_back() {
 
 #[test]
 fn a_session_serves_only_its_principal_and_keeps_no_overlong_name() {
-    let (cache, now) = (FetchCache::new(Arc::default()), Instant::now());
-    let (mut kept, mut open) = (ConnectionFetchCache::default(), request((NO_SESSION, OPENING_EPOCH), 0..1));
+    let cache = FetchCache::new(Arc::default());
+    let now = Instant::now();
+    let mut kept = ConnectionFetchCache::default();
+    let mut open = request((NO_SESSION, OPENING_EPOCH), 0..1);
     let id = ask(&mut kept, &cache, &open, now).unwrap();
     let stranger = kept.begin(&cache, &request((id, 1), 0..0), &Some("eve".into()), now);
     assert_eq!(stranger.err(), Some(Code::FetchSessionIdNotFound));

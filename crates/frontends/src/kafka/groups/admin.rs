@@ -80,7 +80,8 @@ pub async fn describe_groups<C: GroupRequestContext>(
 fn hide_topics<C: GroupRequestContext>(from: &C, group: &mut DescribedGroup) -> Result<(), Code> {
     if !from.may_consume(None)? {
         for member in &mut group.members {
-            (member.metadata, member.assignment) = (Payload::default(), Payload::default());
+            member.metadata = Payload::default();
+member.assignment = Payload::default();
         }
     } else if group.protocol_type == consumer::PROTOCOL_TYPE {
         group.members.iter_mut().try_for_each(|member| hide_topics_of(from, member))?;

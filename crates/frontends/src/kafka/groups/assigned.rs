@@ -150,7 +150,8 @@ fn describe_member(
         }
         Ok::<_, Code>(shown::Assignment::default().with_topic_partitions(all))
     };
-    let (assigned, target) = (visible(details.assigned)?, visible(details.target)?);
+    let assigned = visible(details.assigned)?;
+    let target = visible(details.target)?;
     // A pattern can reveal topic names, so it is only shown if it matched a topic that the client may see.
     let is_shown = from.asker().is_none() || !target.topic_partitions.is_empty();
     let pattern = Some(details.pattern).filter(|pattern| is_shown || pattern.is_empty());

@@ -90,7 +90,8 @@ pub fn validate_offset<C: GroupRequestContext>(
     if text.len() > POSITION_TEXT_BYTES_MAX {
         return Err(Code::OffsetMetadataTooLarge);
     }
-    let (offset, leader_epoch) = (committed.committed_offset, committed.committed_leader_epoch);
+    let offset = committed.committed_offset;
+    let leader_epoch = committed.committed_leader_epoch;
     Ok((at, CommittedOffset { offset, leader_epoch, text: text.to_string() }))
 }
 
@@ -186,7 +187,8 @@ async fn fetch_stable<C: GroupRequestContext>(
     for (name, partitions) in &mut topics {
         for (index, code, position) in partitions {
             if *code == OK && pending.contains(&(name.as_str(), *index)) {
-                (*code, *position) = (Code::UnstableOffsetCommit.code(), NO_POSITION);
+                *code = Code::UnstableOffsetCommit.code();
+*position = NO_POSITION;
             }
         }
     }

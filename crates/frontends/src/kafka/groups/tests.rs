@@ -145,10 +145,11 @@ fn str(text: &'static str) -> StrBytes {
 fn the_coordinator_is_found_in_all_versions() {
     let request = |version: i16| {
         let request = FindCoordinatorRequest::default();
-        match version >= FIND_HAS_KEYS {
-            true => request.with_coordinator_keys(vec![str("g"), str("none")]),
-            false => request.with_key(str("g")),
-        }
+        if version >= FIND_HAS_KEYS {
+request.with_coordinator_keys(vec![str("g"), str("none")])
+} else {
+request.with_key(str("g"))
+}
     };
     talk!(0..=4, Ok(GroupResponse::Done), find_coordinator, request, |version, _fake, read| {
         if version < FIND_HAS_KEYS {
@@ -249,10 +250,11 @@ fn heartbeats_and_leaving_work_in_all_versions() {
     let request = |version| {
         let request = LeaveGroupRequest::default().with_group_id(str("g").into());
         let member = leave_group_request::MemberIdentity::default().with_member_id(str("m"));
-        match version >= LEAVE_HAS_MEMBERS {
-            true => request.with_members(vec![member]),
-            false => request.with_member_id(str("m")),
-        }
+        if version >= LEAVE_HAS_MEMBERS {
+request.with_members(vec![member])
+} else {
+request.with_member_id(str("m"))
+}
     };
     let left = Ok(GroupResponse::Left(vec![Err(GroupError::FencedInstance)]));
     talk!(0..=5, left.clone(), leave, request, |_version, fake, read| {

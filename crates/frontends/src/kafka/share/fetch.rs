@@ -120,7 +120,8 @@ impl KafkaSession {
         if asked.renews && limits.is_some() {
             return Err((Code::InvalidRequest, "a fetch that renews asks for no records".into()));
         }
-        let (node, now) = (self.app.control.node(), self.app.late_ends.clock.wall());
+        let node = self.app.control.node();
+        let now = self.app.late_ends.clock.wall();
         let principal = self.auth.caller().subject.clone();
         let visit = self.shares.begin_request(principal, &asked, (node.unwrap_or(NodeId(0)), now))?;
         let parts = self.share_partition_states(&mut asked, &visit);
@@ -247,7 +248,8 @@ impl KafkaSession {
         fetch: &mut ShareFetchState<'_>,
         records_max: u32,
     ) -> BTreeMap<usize, PartitionAcquireOutcome> {
-        let (mut asked, mut partitions) = (Vec::new(), Vec::new());
+        let mut asked = Vec::new();
+        let mut partitions = Vec::new();
         for (index, part) in fetch.parts.iter_mut().enumerate() {
             let Some(pending) = &mut part.pending else { continue };
             let nothing =
@@ -357,7 +359,8 @@ impl KafkaSession {
         let mut changes = here.watch();
         changes.mark_unchanged();
         let start = here.known_start().map_err(|error| read_error_code(&error))?.0;
-        let (stable, end) = (here.stable_offset().0, here.high_watermark().0);
+        let stable = here.stable_offset().0;
+        let end = here.high_watermark().0;
         let mut disk_start = here.disk_start().map(|at| at.0).filter(|at| *at > start);
         if is_injected(InjectedBug::LockBeforeLoad) {
             disk_start = None;
@@ -473,8 +476,8 @@ impl KafkaSession {
             let of = fetch.parts[one.part].pending.as_ref()?;
             Some((of.topic, of.partition, one.offer.end_for(&fetch.terms)))
         });
-        let (by, at_most) =
-            (fetch.visit.by.clone(), until.saturating_duration_since(Instant::now()));
+        let by = fetch.visit.by.clone();
+        let at_most = until.saturating_duration_since(Instant::now());
         let wait = RelayedShareRequest::Wait(ShareWaitRequest { by, partitions: partitions.collect(), at_most });
         let asked = self.app.groups.relay(fetch.group, wait);
         let released = async {

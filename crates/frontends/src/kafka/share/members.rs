@@ -114,7 +114,8 @@ impl KafkaSession {
         details: ShareMember,
     ) -> Result<shown::Member, KafkaError> {
         let name = |topic: TopicName| Name(String::from(topic).into());
-        let (mut names, mut assigned) = (Vec::new(), Vec::new());
+        let mut names = Vec::new();
+        let mut assigned = Vec::new();
         for topic in details.names {
             if self.may_reveal_topic(&topic)? {
                 names.push(name(topic));

@@ -47,12 +47,15 @@ pub async fn describe_offsets(
     session: &mut KafkaSession,
     request: Request,
 ) -> Result<Option<ResponseFrame>, FatalRequestError> {
-    let (mut message, mut answer) = (request.message(true)?, Writer::new(true));
-    let (groups, mut shown) = (message.array_len()?, 0);
+    let mut message = request.message(true)?;
+    let mut answer = Writer::new(true);
+    let groups = message.array_len()?;
+    let mut shown = 0;
     answer.i32(0);
     answer.array_len(Some(groups));
     for _ in 0..groups {
-        let (group, asked) = (message.text()?.unwrap_or_default(), read_requested_topics(&mut message)?);
+        let group = message.text()?.unwrap_or_default();
+        let asked = read_requested_topics(&mut message)?;
         let starts = session.share_start_offsets(&group, request.version >= LAG_SINCE).await;
         let (code, why) = code_and_text(&starts);
         let topics = match &starts {
@@ -170,7 +173,8 @@ pub async fn alter_offsets(
     session: &mut KafkaSession,
     asked: AlterShareGroupOffsetsRequest,
 ) -> AlterShareGroupOffsetsResponse {
-    let (mut starts, mut topics) = (Vec::new(), Vec::new());
+    let mut starts = Vec::new();
+    let mut topics = Vec::new();
     for topic in asked.topics {
         let partitions = topic.partitions.iter().map(|one| {
             let found = session.share_partition(&topic.topic_name, one.partition_index);
@@ -215,10 +219,11 @@ pub async fn delete_offsets(
         }
     };
     let topics = asked.topics.into_iter().zip(found).map(|(topic, found)| {
-        let (code, why) = code_and_text(&found.and_then(|name| match forgotten.contains(&name) {
-            true => Ok(()),
-            false => Err((Code::UnknownTopicOrPartition, "the group has no offsets in it".into())),
-        }));
+        let (code, why) = code_and_text(&found.and_then(|name| if forgotten.contains(&name) {
+Ok(())
+} else {
+Err((Code::UnknownTopicOrPartition, "the group has no offsets in it".into()))
+}));
         deleted::DeleteShareGroupOffsetsResponseTopic::default()
             .with_topic_id(session.uuid_of(&topic.topic_name, code == 0))
             .with_topic_name(topic.topic_name)

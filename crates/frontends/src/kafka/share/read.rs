@@ -43,7 +43,8 @@ impl ShareReadResult {
         isolation: Isolation,
         room: &mut ResponseSizeBudget,
     ) -> Self {
-        let (mut found, mut hole_reads) = (Self::default(), 0);
+        let mut found = Self::default();
+        let mut hole_reads = 0;
         while found.unsent_from.is_none() {
             let wanted = found.first_unread_range(locked);
             let is_in_hole = found.batches.is_empty()
@@ -130,7 +131,8 @@ impl ShareReadResult {
     /// Returns the remaining offsets of the last batch, provided that the locked records began at a batch boundary. If
     /// they did not, other members are acquiring records too, and have the rest by now.
     pub fn rest_of_batch(&self, locked: &[AcquiredRecordRange]) -> Option<ShareOffsetRange> {
-        let (AcquiredRecordRange(last, count), (batch, _)) = (locked.last()?, self.batches.last()?);
+        let AcquiredRecordRange(last, count) = locked.last()?;
+        let (batch, _) = self.batches.last()?;
         let is_aligned = self.batches.iter().any(|(offsets, _)| offsets.start == last.start);
         (*count == 1 && is_aligned && batch.contains(&last.end)).then_some(last.end..batch.end)
     }

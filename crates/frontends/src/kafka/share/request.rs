@@ -46,7 +46,8 @@ pub struct ShareFetchLimits {
 impl ShareRequest {
     pub fn read(mut message: Reader, version: i16, is_fetch: bool) -> Result<Self, FatalRequestError> {
         let mut text = || Ok::<_, FatalRequestError>(message.text()?.unwrap_or_default().to_string());
-        let (group, member) = (text()?, text()?);
+        let group = text()?;
+        let member = text()?;
         let mut asked = Self { group, member, epoch: message.i32()?, ..Self::default() };
         if is_fetch {
             let mut number = || message.i32().map(|number| number.max(0).cast_unsigned());
@@ -54,7 +55,8 @@ impl ShareRequest {
             let [wait, _, bytes_max, records_max, _] =
                 [number()?, number()?, number()?, number()?, number()?];
             let is_strict = version >= RENEWS_SINCE && message.i8()? == RECORD_LIMIT;
-            let (wait, bytes_max) = (Duration::from_millis(wait.into()), bytes_max as usize);
+            let wait = Duration::from_millis(wait.into());
+            let bytes_max = bytes_max as usize;
             let records_max = records_max.min(RECORDS_MAX);
             asked.limits = Some(ShareFetchLimits { wait, bytes_max, records_max, is_strict });
         }
@@ -88,7 +90,9 @@ fn read_acks(message: &mut Reader, renews: bool, room: &mut usize) -> Result<Par
     let mut acks = Ok(Vec::new());
     for _ in 0..message.array_len()? {
         // An array of `int8` has the same encoding as a bytes field.
-        let (first, last, kinds) = (message.i64()?, message.i64()?, message.blob()?);
+        let first = message.i64()?;
+        let last = message.i64()?;
+        let kinds = message.blob()?;
         message.skip_tagged_fields()?;
         acks = acks.and_then(|mut all| {
             add(&mut all, (first, last), &kinds.unwrap_or_default(), renews, room).map(|()| all)
@@ -105,7 +109,8 @@ fn add(
     renews: bool,
     room: &mut usize,
 ) -> Result<(), &'static str> {
-    let (mut next, end) = (first.cast_unsigned(), last.cast_unsigned().wrapping_add(1));
+    let mut next = first.cast_unsigned();
+    let end = last.cast_unsigned().wrapping_add(1);
     if first < 0 || last < first || acks.last().is_some_and(|before| next < before.0.end) {
         return Err("acknowledgements must be in the order of their offsets, and not overlap");
     }
@@ -131,7 +136,8 @@ mod tests {
     use proptest::prelude::*;
 
     fn read(batch: (i64, i64), kinds: &[u8], renews: bool) -> PartitionAcks {
-        let (mut acks, mut room) = (vec![ShareAcknowledgement(0..2, ShareAckKind::Accept)], ACKS_MAX);
+        let mut acks = vec![ShareAcknowledgement(0..2, ShareAckKind::Accept)];
+        let mut room = ACKS_MAX;
         add(&mut acks, batch, kinds, renews, &mut room).map(|()| acks.split_off(1))
     }
 

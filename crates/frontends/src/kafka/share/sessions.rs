@@ -150,8 +150,8 @@ impl ConnectionShareSessions {
             let why = format!("the ids of group and member have 1 to {NAME_BYTES_MAX} bytes");
             return Err((Code::InvalidRequest, why));
         }
-        let (key, mut table) =
-            ((principal, asked.group.clone(), asked.member.clone()), self.all.0.lock());
+        let key = (principal, asked.group.clone(), asked.member.clone());
+        let mut table = self.all.0.lock();
         table.ticks = (table.ticks + 1).max(now.0.max(0).cast_unsigned() << COUNTER_BITS);
         let stamp = table.ticks << NODE_BITS | (u64::from(node.0) % (1 << NODE_BITS));
         let mut kept = table.take(&key, asked, stamp)?;

@@ -33,7 +33,8 @@ impl KafkaSession {
     /// Returns whether the client may see a transactional id. It may see its own ids, those that an ACL grants it, and
     /// all ids if it may describe the cluster.
     fn may_see_transactional_id(&self, described: &TransactionDescription) -> Result<bool, Code> {
-        let (auth, id) = (&self.auth, &described.id);
+        let auth = &self.auth;
+        let id = &described.id;
         let sees = || -> Result<bool, Denied> {
             let is_own = described.owner == auth.name()
                 || auth.is_granted(Action::Describe, Named::Transaction, id);
@@ -60,7 +61,8 @@ impl KafkaSession {
         if marker.transaction_result {
             return Err(Code::InvalidRequest);
         }
-        let (producer_id, phases) = (marker.producer_id.0, TransactionPhase::UNFINISHED.into());
+        let producer_id = marker.producer_id.0;
+        let phases = TransactionPhase::UNFINISHED.into();
         let filter = TransactionFilter { producers: vec![producer_id], phases, ..TransactionFilter::default() };
         let found = self.list_transactional_ids(filter, CoordinatorScope::Cluster).await?.pop();
         let partition = u32::try_from(index).map_err(|_| Code::UnknownTopicOrPartition)?;
@@ -147,8 +149,8 @@ fn topics(session: &KafkaSession, participants: &[Participant]) -> Vec<TopicData
         Participant::Partition(topic, partition) => Some((*topic, partition.cast_signed())),
         Participant::Group(_) => None,
     });
-    let (partitions, catalogue): (Vec<_>, _) =
-        (partitions.collect(), session.app.control.catalogue());
+    let partitions: Vec<_> = partitions.collect();
+    let catalogue: _ = session.app.control.catalogue();
     let topics = partitions.chunk_by(|a, b| a.0 == b.0).filter_map(|some| {
         let name = catalogue.topic_name(some.first()?.0)?.as_str();
         let topic = TopicData::default().with_topic(StrBytes::from(name.to_owned()).into());
@@ -163,16 +165,18 @@ pub async fn write_markers(
     session: &mut KafkaSession,
     asked: WriteTxnMarkersRequest,
 ) -> WriteTxnMarkersResponse {
-    let (mut markers, mut is_first) = (Vec::new(), true);
+    let mut markers = Vec::new();
+    let mut is_first = true;
     for marker in &asked.markers {
         let mut topics = Vec::new();
         for topic in &marker.topics {
             let mut partitions = Vec::new();
             for index in &topic.partition_indexes {
-                let aborted = match std::mem::take(&mut is_first) {
-                    true => session.abort(marker, &topic.name, *index).await,
-                    false => Err(Code::OperationNotAttempted),
-                };
+                let aborted = if std::mem::take(&mut is_first) {
+session.abort(marker, &topic.name, *index).await
+} else {
+Err(Code::OperationNotAttempted)
+};
                 let code = aborted.map_or_else(|code| code.code(), |()| OK);
                 let result = WritableTxnMarkerPartitionResult::default();
                 partitions.push(result.with_partition_index(*index).with_error_code(code));

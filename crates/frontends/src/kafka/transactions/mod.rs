@@ -165,7 +165,8 @@ impl KafkaSession {
             TransactionRequest::Enlist(EnlistParticipants { producer, .. })
             | TransactionRequest::End(EndTransaction { producer, .. }) => *producer,
             _ => {
-                (by.client, by.host) = (self.client.clone(), self.host());
+                by.client = self.client.clone();
+by.host = self.host();
                 NO_PRODUCER
             }
         };
@@ -223,13 +224,15 @@ pub async fn find_coordinator(
     }
     let ids = if has_keys { asked.coordinator_keys } else { vec![asked.key] };
     let unavailable = Code::CoordinatorNotAvailable;
-    let (mut found, mut has_waited) = (Vec::with_capacity(ids.len()), false);
+    let mut found = Vec::with_capacity(ids.len());
+    let mut has_waited = false;
     for id in ids {
         // Wait for a missing coordinator only once per request.
-        let broker = match has_waited {
-            true => Err((unavailable, unavailable.to_string())),
-            false => session.coordinator_of(&id).await,
-        };
+        let broker = if has_waited {
+Err((unavailable, unavailable.to_string()))
+} else {
+session.coordinator_of(&id).await
+};
         has_waited = broker.as_ref().is_err_and(|(code, _)| *code == unavailable);
         let one = Coordinator::default().with_key(id);
         found.push(match broker {
@@ -295,7 +298,8 @@ pub async fn add_partitions(
     session: &mut KafkaSession,
     asked: AddPartitionsToTxnRequest,
 ) -> AddPartitionsToTxnResponse {
-    let (id, topics) = (&asked.v3_and_below_transactional_id, asked.v3_and_below_topics);
+    let id = &asked.v3_and_below_transactional_id;
+    let topics = asked.v3_and_below_topics;
     let producer =
         ProducerIdAndEpoch { id: asked.v3_and_below_producer_id.0, epoch: asked.v3_and_below_producer_epoch };
     let may_use = session.requester(id).map(drop);

@@ -21,7 +21,8 @@ pub async fn commit_offsets(
     asked: TxnOffsetCommitRequest,
 ) -> TxnOffsetCommitResponse {
     let may_use = session.requester(&asked.transactional_id).map(drop);
-    let (mut positions, mut topics) = (Vec::new(), Vec::with_capacity(asked.topics.len()));
+    let mut positions = Vec::new();
+    let mut topics = Vec::with_capacity(asked.topics.len());
     for topic in &asked.topics {
         let partitions = topic.partitions.iter().map(|sent| {
             let plain = OffsetCommitRequestPartition::default()

@@ -104,7 +104,9 @@ impl Authenticator {
         audit: Option<Arc<dyn AuditSink>>,
         logger: Logger,
     ) -> Arc<Self> {
-        let (good, failures, denials) = (Mutex::default(), Mutex::default(), Denials::default());
+        let good = Mutex::default();
+        let failures = Mutex::default();
+        let denials = Denials::default();
         let passwords = PasswordVerifier::default();
         Arc::new(Self {
             gate,
@@ -125,7 +127,9 @@ impl Authenticator {
 
     /// Creates an authenticator that accepts every request.
     pub fn open(clock: Arc<dyn Clock>) -> Arc<Self> {
-        let (gate, tokens, proof) = (Gate::default(), TokenShelf::default(), PeerProof::default());
+        let gate = Gate::default();
+        let tokens = TokenShelf::default();
+        let proof = PeerProof::default();
         let open = Self::new(gate, tokens, proof, false, clock, None, Logger::root(Discard, o!()));
         open.release_clients();
         open

@@ -248,7 +248,9 @@ impl Authenticator {
         if users.by_name.is_empty() || name.len().max(password.len()) > PASSWORD_BYTES_MAX {
             return Err(self.record_failure(peer, Some(name), ScramError::Wrong));
         }
-        let (own, name, password) = (Arc::clone(self), Arc::from(name), password.to_owned());
+        let own = Arc::clone(self);
+        let name = Arc::from(name);
+        let password = password.to_owned();
         self.passwords.run_serialized(Box::new(move || own.verify(name, &password, digest, peer))).await?
     }
 
@@ -301,9 +303,11 @@ mod tests {
 
     fn with_ada() -> (Arc<Authenticator>, Arc<ManualClock>) {
         let clock = Arc::new(ManualClock::at(Timestamp(0)));
-        let (authenticator, mut users) = (Authenticator::open(clock.clone()), Users::default());
+        let authenticator = Authenticator::open(clock.clone());
+        let mut users = Users::default();
         let set = vec![SaltedKeys::of_password(Scram::Sha256, "right", b"salt")];
-        let (name, seed) = ("ada".into(), SecretBytes(vec![1; 32]));
+        let name = "ada".into();
+        let seed = SecretBytes(vec![1; 32]);
         users.apply(&UserChange::Alter { name, remove: Vec::new(), set, seed }).unwrap();
         authenticator.set_users(Some(Arc::new(users)));
         (authenticator, clock)

@@ -68,7 +68,8 @@ impl AuthContext {
     ) -> Result<(Self, String), Denied> {
         let authenticator = self.require_authenticator()?;
         let users = authenticator.passwords.current_users()?;
-        let (PendingScram { exchange, name, generation }, source) = (pending, self.from.0.ip());
+        let PendingScram { exchange, name, generation } = pending;
+        let source = self.from.0.ip();
         if let Err(denied) = authenticator.check_failure_limit(source, Some(name)) {
             let user = authenticator.passwords.existing(Some(name));
             return Err(self.record_failed_sign_in(FailedSignIn { denied, user }));

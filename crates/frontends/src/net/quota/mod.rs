@@ -118,7 +118,8 @@ impl Quotas {
     /// Counts bytes that were read. If they exceed the quota, the client's next request has to wait.
     pub fn count_read(&self, client: Option<&AuthContext>, bytes: impl FnOnce() -> usize) {
         if let Some(ClientQuotaLimits { client, rate, .. }) = self.limits_for(client, Flow::Read) {
-            let (bytes, now) = (bytes() as u64, self.0.clock.monotonic());
+            let bytes = bytes() as u64;
+            let now = self.0.clock.monotonic();
             self.0.usage.lock().throttle(client, rate, 0, bytes, now);
         }
     }
@@ -134,7 +135,8 @@ impl Quotas {
         let Some(ClientQuotaLimits { client, rate, .. }) = self.limits_for(client, flow) else {
             return Duration::ZERO;
         };
-        let (bytes, now) = (bytes() as u64, self.0.clock.monotonic());
+        let bytes = bytes() as u64;
+        let now = self.0.clock.monotonic();
         let over = self.0.usage.lock().throttle(client.clone(), rate, requests, bytes, now);
         over.map_or(Duration::ZERO, |over| {
             self.0.slowed.lock().record(client, over, now);
@@ -189,7 +191,8 @@ impl Quotas {
     }
 
     fn admit(&self, limited: ClientQuotaLimits, bytes: usize) -> Result<(), OverQuota> {
-        let (ClientQuotaLimits { client, rate, protocol }, now) = (limited, self.0.clock.monotonic());
+        let ClientQuotaLimits { client, rate, protocol } = limited;
+        let now = self.0.clock.monotonic();
         let admitted = self.0.usage.lock().admit(client.clone(), rate, bytes as u64, now);
         admitted.inspect_err(|over| {
             self.0.rejected.increment(&of::QUOTA_REJECTED, protocol, over.quota.name());

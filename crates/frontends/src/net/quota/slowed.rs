@@ -60,7 +60,8 @@ impl ThrottledClients {
         if slowed.until <= now {
             slowed.since = now;
         }
-        (slowed.per_second, slowed.until) = (over.per_second, now + over.retry_after + RECENT);
+        slowed.per_second = over.per_second;
+slowed.until = now + over.retry_after + RECENT;
         slowed.requests += 1;
     }
 

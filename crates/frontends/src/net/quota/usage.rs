@@ -358,7 +358,9 @@ mod tests {
 
     #[test]
     fn a_rate_for_writing_slows_neither_reading_nor_another_client() {
-        let (mut usage, write, read) = (usage(0, 0), rate(Flow::Write, 1000), rate(Flow::Read, 10));
+        let mut usage = usage(0, 0);
+        let write = rate(Flow::Write, 1000);
+        let read = rate(Flow::Read, 10);
         assert_eq!(usage.admit(client(1), write, 3000, ms(0)), Ok(()));
         let over = usage.admit(client(1), write, 100, ms(0)).unwrap_err();
         let text = "this client is over its quota of 1000 bytes per second for writing \
@@ -374,7 +376,8 @@ mod tests {
 
     #[test]
     fn both_the_setting_and_the_users_rate_hold_and_a_rejection_counts_for_neither() {
-        let (mut usage, write) = (usage(0, 1000), rate(Flow::Write, 100));
+        let mut usage = usage(0, 1000);
+        let write = rate(Flow::Write, 100);
         assert_eq!(usage.admit(client(1), write, 100, ms(0)), Ok(()));
         let over = usage.admit(client(1), write, 900, ms(0)).unwrap_err();
         assert_eq!(over.quota, Quota::WriteBytes);
@@ -385,7 +388,8 @@ mod tests {
 
     #[test]
     fn a_changed_rate_holds_at_once_however_large_it_is() {
-        let (mut usage, slow) = (usage(0, 0), rate(Flow::Write, 1));
+        let mut usage = usage(0, 0);
+        let slow = rate(Flow::Write, 1);
         assert_eq!(pause(usage.throttle(client(1), slow, 1, 1001, ms(0))), ms(1_000_000));
         usage.apply_quota_change(&UserQuotas::default());
         assert_eq!(usage.admit(client(1), slow, 1001, ms(0)), Ok(()), "deleted and set again");

@@ -82,7 +82,8 @@ impl<B> RequestBody<B> {
         shape: BodyFramingKind,
         message_max: MessageSizeLimit,
     ) -> Self {
-        let (budget, framing) = (budget.clone(), GrpcFrameTracker::default());
+        let budget = budget.clone();
+        let framing = GrpcFrameTracker::default();
         Self {
             budget,
             protocol,

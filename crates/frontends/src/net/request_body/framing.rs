@@ -23,11 +23,13 @@ impl GrpcFrameTracker {
             if is_prefix {
                 self.prefix[self.arrived..self.arrived + part.len()].copy_from_slice(part);
             }
-            (self.arrived, bytes) = (self.arrived + part.len(), rest);
+            self.arrived = self.arrived + part.len();
+bytes = rest;
             if self.arrived >= PREFIX_BYTES {
                 self.longest = self.longest.max(self.message_len() - PREFIX_BYTES);
                 if self.arrived == self.message_len() {
-                    (self.arrived, is_complete) = (0, true);
+                    self.arrived = 0;
+is_complete = true;
                 }
             }
         }

@@ -93,7 +93,8 @@ struct RequestBudgetEntry {
 impl RequestBudget {
     /// Creates a budget of `bytes_max`, which must fit the largest request.
     pub fn new(bytes_max: usize) -> Self {
-        let (incomplete, rejected) = (Mutex::default(), LabeledCounters::default());
+        let incomplete = Mutex::default();
+        let rejected = LabeledCounters::default();
         Self(Arc::new(RequestBudgetState { bytes_max, incomplete, rejected }))
     }
 

@@ -105,7 +105,8 @@ async fn bodies_are_passed_on_as_they_arrive_and_a_message_that_is_cut_off_is_an
 #[allow(clippy::disallowed_methods, reason = "a task of a test")]
 async fn a_waiting_request_is_woken_when_it_is_rejected_for_the_budget() {
     let budget = RequestBudget::new(100);
-    let ((old, first), (young, second)) = (pipe(), pipe());
+    let (old, first) = pipe();
+    let (young, second) = pipe();
     let mut first = budget.of_request(&MAIL, first, LONG);
     send(&old, &[0; 90]).await;
     first.frame().await.unwrap().unwrap();

@@ -202,10 +202,8 @@ fn what_is_amiss_with_certificates_that_can_be_read_is_found() {
 #[test]
 fn what_a_node_shows_is_judged_as_others_with_its_settings_would() {
     let dir = tempfile::tempdir().unwrap();
-    let ((servers, servers_ca), (nodes, nodes_ca)) = (
-        Authority::new("servers", NOW, 30).unwrap(),
-        Authority::new("clients and nodes", NOW, 30).unwrap(),
-    );
+    let (servers, servers_ca) = Authority::new("servers", NOW, 30).unwrap();
+    let (nodes, nodes_ca) = Authority::new("clients and nodes", NOW, 30).unwrap();
     write(dir.path(), "servers.pem", &servers_ca.certificate);
     write(dir.path(), "nodes.pem", &nodes_ca.certificate);
     put(dir.path(), "served", &servers.issue(&node("n1"), NOW, 30).unwrap());
@@ -249,7 +247,8 @@ fn a_certificate_is_good_between_two_moments_and_for_one_side_of_a_connection() 
     let server_only = {
         let mut params = CertificateParams::new(vec!["localhost".into()]).unwrap();
         params.extended_key_usages = vec![rcgen::ExtendedKeyUsagePurpose::ServerAuth];
-        let (dir, key) = (dir.path(), KeyPair::generate().unwrap());
+        let dir = dir.path();
+        let key = KeyPair::generate().unwrap();
         let (_, ca) = Authority::new("x", NOW, 30).unwrap();
         let issuer_key = KeyPair::from_pem(&ca.key).unwrap();
         write(dir, "ca.pem", &ca.certificate);

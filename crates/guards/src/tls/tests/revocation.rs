@@ -7,10 +7,8 @@ fn a_revoked_client_is_rejected_even_after_the_list_is_deleted() {
     let (dir, authority) = directory();
     let path = dir.path().join("ada.pem");
     let tls = Tls::open(TlsFiles::in_dir(dir.path(), "node"), None).unwrap();
-    let (ada, bob) = (
-        authority.issue(&client("ada"), NOW, 30).unwrap(),
-        authority.issue(&client("bob"), NOW, 30).unwrap(),
-    );
+    let ada = authority.issue(&client("ada"), NOW, 30).unwrap();
+    let bob = authority.issue(&client("bob"), NOW, 30).unwrap();
     let first = tls.now();
     let (list, added) = authority.revoke(&[], &[(&path, ada.certificate.as_bytes())], NOW).unwrap();
     assert_eq!(added[0].role(), "client ada");
@@ -114,15 +112,18 @@ fn cas_with_the_same_name_are_reported_before_a_list_confuses_them() {
     assert_eq!(named.len(), "CN=".len() + 64, "{named}");
 
     let twin = || {
-        let (mut params, key) = (CertificateParams::default(), KeyPair::generate().unwrap());
+        let mut params = CertificateParams::default();
+        let key = KeyPair::generate().unwrap();
         params.distinguished_name.push(DnType::CommonName, "twin");
         params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
         let certificate = params.self_signed(&key).unwrap().pem();
         Issued { certificate, key: key.serialize_pem() }
     };
-    let (one, other) = (twin(), twin());
+    let one = twin();
+    let other = twin();
     let read = |ca: &Issued| {
-        let (cert, key) = (ca.certificate.as_bytes(), ca.key.as_bytes());
+        let cert = ca.certificate.as_bytes();
+        let key = ca.key.as_bytes();
         Authority::read((Path::new("ca.pem"), cert), (Path::new("ca-key.pem"), key)).unwrap()
     };
     let ada = read(&one).issue(&client("ada"), NOW, 30).unwrap();

@@ -32,7 +32,8 @@ impl ScramClient {
     /// The server's first message cannot be read, or asks for too few or too many iterations.
     pub fn prove(&self, password: &str, challenge: &str) -> Result<(String, String), ScramError> {
         let mut fields = check_length(challenge)?.split(',');
-        let (nonce, salt) = (field(fields.next(), "r=")?, field(fields.next(), "s=")?);
+        let nonce = field(fields.next(), "r=")?;
+        let salt = field(fields.next(), "s=")?;
         let salt = STANDARD.decode(salt).map_err(|_| ScramError::Unreadable)?;
         let iterations = field(fields.next(), "i=")?.parse().ok();
         let iterations =

@@ -74,7 +74,8 @@ impl<'m> ClientFirstMessage<'m> {
             return Err(ScramError::Unsupported);
         }
         let mut fields = bare.split(',');
-        let (name, nonce) = (field(fields.next(), "n=")?, field(fields.next(), "r=")?);
+        let name = field(fields.next(), "n=")?;
+        let nonce = field(fields.next(), "r=")?;
         if !matches!(binding, "n" | "y") || !nonce.bytes().all(|byte| byte.is_ascii_graphic()) {
             return Err(ScramError::Unreadable);
         }
@@ -110,7 +111,8 @@ impl ScramServerExchange {
         let (signed, proof) = check_length(message)?.rsplit_once(",p=").ok_or(ScramError::Unreadable)?;
         let proof = STANDARD.decode(proof).map_err(|_| ScramError::Unreadable)?;
         let mut fields = signed.split(',');
-        let (binding, nonce) = (field(fields.next(), "c=")?, field(fields.next(), "r=")?);
+        let binding = field(fields.next(), "c=")?;
+        let nonce = field(fields.next(), "r=")?;
         // librdkafka before 2.6.1 sends its own nonce twice.
         let before = nonce.strip_suffix(&self.nonce);
         let is_ours = before.is_some_and(|before| before.is_empty() || before == self.client_nonce);

@@ -128,7 +128,8 @@ impl SaltedKeys {
         salted: &[u8],
     ) -> Result<Self, String> {
         if salted.len() != mechanism.hash_len() {
-            let (name, bytes) = (mechanism.name(), mechanism.hash_len());
+            let name = mechanism.name();
+            let bytes = mechanism.hash_len();
             return Err(format!("a salted password of {name} has {bytes} bytes"));
         }
         let keys = Self::derive(mechanism, iterations, salt, salted);
@@ -186,7 +187,8 @@ impl SaltedKeys {
 
     /// Compares the hash of `client_key` with the stored key in constant time.
     fn matches_client_key(&self, client_key: &[u8]) -> bool {
-        let (shown, stored) = (self.mechanism.hash(client_key), &self.stored_key.0);
+        let shown = self.mechanism.hash(client_key);
+        let stored = &self.stored_key.0;
         let difference = shown.iter().zip(stored).fold(0, |all, (one, other)| all | (one ^ other));
         shown.len() == stored.len() && std::hint::black_box(difference) == 0
     }

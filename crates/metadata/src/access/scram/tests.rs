@@ -56,7 +56,8 @@ fn first_messages_are_read_by_the_grammar() {
 
 #[test]
 fn no_changed_message_is_accepted() {
-    let (keys, seed) = (keys(Scram::Sha256), 5802);
+    let keys = keys(Scram::Sha256);
+    let seed = 5802;
     let mut chance = Chance::new(seed);
     for round in 0..3000 {
         let mut messages = [FIRST, LAST].map(|text| text.chars().collect::<Vec<_>>());

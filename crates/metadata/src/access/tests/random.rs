@@ -57,11 +57,13 @@ m = (r.act == p.act || p.act == "*" && r.act != "peer") && covers(p.obj, r.obj) 
 /// Builds a casbin enforcer for `policy`.
 fn casbin_of(policy: &Policy) -> Enforcer {
     let rules = policy.rules.iter().map(|rule| {
-        let (subject, object) = (rule.subject.clone(), rule.object.clone());
+        let subject = rule.subject.clone();
+        let object = rule.object.clone();
         vec![subject, object, rule.action.to_string(), rule.effect.name().into()]
     });
     let roles = policy.members.iter().map(|member| {
-        let (subject, role) = (member.subject.clone(), member.role.clone());
+        let subject = member.subject.clone();
+        let role = member.role.clone();
         vec![subject, role]
     });
     let mut enforcer = enforcer(OWN_MODEL, rules.collect(), roles.collect()).unwrap();

@@ -80,7 +80,8 @@ impl Jwk {
                 }
             }
             Some(Algorithm::ES256) => {
-                let (x, y) = (bytes(self, self.x.as_ref())?, bytes(self, self.y.as_ref())?);
+                let x = bytes(self, self.x.as_ref())?;
+                let y = bytes(self, self.y.as_ref())?;
                 if x.len() != 32 || y.len() != 32 {
                     return Err(odd("does not have two coordinates of 32 bytes"));
                 }
@@ -88,8 +89,10 @@ impl Jwk {
                 Ok((Algorithm::ES256, [vec![4], x, y].concat()))
             }
             Some(Algorithm::RS256) => {
-                let (n, e) = (bytes(self, self.n.as_ref())?, bytes(self, self.e.as_ref())?);
-                let (n, e) = (without_leading_zeros(&n), without_leading_zeros(&e));
+                let n = bytes(self, self.n.as_ref())?;
+                let e = bytes(self, self.e.as_ref())?;
+                let n = without_leading_zeros(&n);
+                let e = without_leading_zeros(&e);
                 if !MODULUS_BYTES.contains(&n.len()) || !(1..=EXPONENT_BYTES_MAX).contains(&e.len())
                 {
                     return Err(odd("is no RSA key of 2048 to 8192 bits"));

@@ -39,7 +39,8 @@ pub struct TokenTerms {
 
 impl Default for TokenTerms {
     fn default() -> Self {
-        let (issuer, audience) = ("duramen".into(), "duramen".into());
+        let issuer = "duramen".into();
+        let audience = "duramen".into();
         Self { issuer, audience, leeway: Duration::from_secs(30) }
     }
 }
@@ -345,7 +346,8 @@ impl SigningKeys {
         let mut seed = [0; 32];
         let filled = SystemRandom::new().fill(&mut seed);
         filled.map_err(|_| keys_error("the machine gives no random numbers"))?;
-        let (kid, usage) = (Some(kid.to_owned()), None);
+        let kid = Some(kid.to_owned());
+        let usage = None;
         let text = URL_SAFE_NO_PAD.encode(seed);
         let jwk = match kind {
             KeyKind::Hs256 => Jwk {

@@ -32,7 +32,8 @@ fn a_token_proves_its_subject_until_it_expires() {
 fn keys_of_several_files_are_one_set_and_each_has_a_name_of_its_own() {
     let terms = TokenTerms::default();
     let secret = |kid: &str| SigningKeys::generate(KeyKind::EdDsa, kid).unwrap();
-    let (old, new) = (secret("old"), secret("new"));
+    let old = secret("old");
+    let new = secret("new");
     let tokens = [&old, &new].map(|secret| token_of(secret, &terms));
     let text = old.text();
     let both = SigningKeys::merge_sets(vec![old, new]).unwrap();
@@ -53,10 +54,8 @@ fn keys_of_several_files_are_one_set_and_each_has_a_name_of_its_own() {
 #[test]
 fn a_key_set_says_whether_it_can_sign_tokens() {
     let read = |text: &str| TokenKeys::read(text, TokenTerms::default()).unwrap();
-    let (pair, shared) = (
-        SigningKeys::generate(KeyKind::EdDsa, "k1").unwrap(),
-        SigningKeys::generate(KeyKind::Hs256, "k2").unwrap(),
-    );
+    let pair = SigningKeys::generate(KeyKind::EdDsa, "k1").unwrap();
+    let shared = SigningKeys::generate(KeyKind::Hs256, "k2").unwrap();
     let can = |keys: TokenKeys| (keys.come_with_private_halves(), keys.hold_a_secret());
     assert_eq!(can(read(&pair.for_nodes())), (false, false));
     assert_eq!(can(read(&pair.text())), (true, false));
@@ -123,10 +122,8 @@ fn the_algorithm_is_the_keys_and_never_the_tokens() {
 #[test]
 fn keys_are_changed_by_adding_the_new_one_first() {
     let terms = TokenTerms::default();
-    let (old, new) = (
-        SigningKeys::generate(KeyKind::EdDsa, "old").unwrap(),
-        SigningKeys::generate(KeyKind::Hs256, "new").unwrap(),
-    );
+    let old = SigningKeys::generate(KeyKind::EdDsa, "old").unwrap();
+    let new = SigningKeys::generate(KeyKind::Hs256, "new").unwrap();
     let key = |secret: &SigningKeys| {
         let set: serde_json::Value = serde_json::from_str(&secret.for_nodes()).unwrap();
         set["keys"][0].to_string()
@@ -180,7 +177,8 @@ fn claims_are_taken_in_every_form_that_the_standard_permits() {
         let (keys, token) = foreign(r#","kid":"k1""#, HEAD, &claims);
         proven(&keys, &token).map(|proven| proven.until.0 - NOW.0)
     };
-    let (exp, nbf) = ("1700000060", "1700000000");
+    let exp = "1700000060";
+    let nbf = "1700000000";
     assert_eq!(until(r#""duramen""#, exp, nbf), Ok(90_000));
     assert_eq!(until(r#"["other","duramen"]"#, exp, nbf), Ok(90_000), "several audiences");
     assert_eq!(until(r#"["duramen"]"#, "1700000060.25", "1.7e9"), Ok(90_250), "a fraction");
@@ -265,15 +263,14 @@ fn tokens_of_identity_providers_are_verified() {
     const ES256: &str = "eyJhbGciOiJFUzI1NiIsImtpZCI6ImUifQ.eyJzdWIiOiJhbGljZSIsImlzcyI6ImR1cmFtZW4iLCJhdWQiOiJkdXJ\
         hbWVuIiwiZXhwIjoxNzAwMDAwMDYwfQ._gZghRQNyxpDWMbvyU-AXMcNSO66HCwKGil7E2J5pDcgnqAZbMY_qDzKH-\
         17w2ZPo94u3X9GyxE4AOqIfCY_vw";
-    let (x, y) = (
-        "Ce1EEiQ5bmWFejIrRs9wH0C8-ysBxqAdxErL3GuZdIo",
-        "3J54ozKd4CY7HblmxOGciEY7rs5xGOHzWWHE66SCf4c",
-    );
+    let x = "Ce1EEiQ5bmWFejIrRs9wH0C8-ysBxqAdxErL3GuZdIo";
+    let y = "3J54ozKd4CY7HblmxOGciEY7rs5xGOHzWWHE66SCf4c";
     let text = format!(
         r#"{{"keys":[{{"kty":"RSA","kid":"r","use":"sig","n":"{MODULUS}","e":"AQAB"}},
             {{"kty":"EC","kid":"e","alg":"ES256","crv":"P-256","x":"{x}","y":"{y}"}}]}}"#
     );
-    let (terms, set) = (TokenTerms::default(), SigningKeys::read(&text).unwrap());
+    let terms = TokenTerms::default();
+    let set = SigningKeys::read(&text).unwrap();
     assert!(new_token(&set, "alice", &terms, NOW, Duration::ZERO).is_err());
     let keys = TokenKeys::read(&set.for_nodes(), terms).unwrap();
     for (token, kid) in [(RS256, "r"), (ES256, "e")] {

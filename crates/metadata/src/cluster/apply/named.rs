@@ -53,7 +53,8 @@ impl Catalogue {
         nodes: &[Vec<NodeId>],
         absent: &[NodeId],
     ) -> Result<(), Rejection> {
-        let (has, named) = (topic.partitions.len(), nodes.len());
+        let has = topic.partitions.len();
+        let named = nodes.len();
         if has + named != partitions as usize {
             return Err(Rejection::invalid(format!(
                 "the topic has {has} partitions and is to have {partitions}, but replicas are \

@@ -36,7 +36,8 @@ impl Catalogue {
         self.cluster_id = cluster_id.to_owned();
         self.protocol = node.protocol_max;
         self.nodes.insert(first, node_of(node, NodeState::Active));
-        (self.last_topic, self.last_incarnation) = (1, ReplicaId::FIRST.incarnation());
+        self.last_topic = 1;
+self.last_incarnation = ReplicaId::FIRST.incarnation();
         let replica = Replica { id: ReplicaId::FIRST, state: ReplicaState::Member };
         let topic = Topic {
             id: TopicId(1),
@@ -135,7 +136,8 @@ impl Catalogue {
                 members.peek().is_some() && members.all(|member| member.id.node() == node)
             });
         if let Some(group) = stranded.map(|(group, ..)| group) {
-            let (name, node) = (self.name_of(group), self.node_name(node));
+            let name = self.name_of(group);
+            let node = self.node_name(node);
             return Err(not_now(format!(
                 "all that is known to be in partition {name} is on {node}: bring the node \
                  back until `duramen cluster status` shows another member, or delete the topic"

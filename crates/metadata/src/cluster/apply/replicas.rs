@@ -90,7 +90,8 @@ impl Catalogue {
         }
         if group == GroupId::CONTROLLER.raw() {
             if term >= self.controller.term {
-                let (voters, learners) = (voters.to_vec(), learners.to_vec());
+                let voters = voters.to_vec();
+                let learners = learners.to_vec();
                 self.controller = GroupMembers { term, voters, learners };
             }
             return Ok(Outcome::Done);

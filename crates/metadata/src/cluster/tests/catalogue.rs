@@ -148,7 +148,8 @@ fn replicas_of_a_new_partition_begin_together_and_its_founders_never_change() {
     assert!(first.replicas.iter().all(|replica| replica.state == ReplicaState::Member));
     assert_eq!((first.founders.len(), &first.founders), (3, &first.wanted()));
     // One founder is removed before its node knows of it, and another replica joins.
-    let (gone, group) = (first.founders[2], group.raw());
+    let gone = first.founders[2];
+    let group = group.raw();
     let free = (1..=4).map(NodeId).find(|node| first.on(*node).is_none()).unwrap();
     let added = catalogue.apply(&Command::AddReplica { group, node: free });
     let Ok(Outcome::Replica(added)) = added else { panic!("{added:?}") };
@@ -178,7 +179,8 @@ fn before_protocol_2_one_replica_begins_and_the_others_join() {
 fn old_news_of_a_group_is_ignored() {
     let mut catalogue = founded();
     catalogue.apply(&Command::Register(node_self(2, None))).unwrap();
-    let (group, node) = (GroupId::LOG.raw(), NodeId(2));
+    let group = GroupId::LOG.raw();
+    let node = NodeId(2);
     let Ok(Outcome::Replica(second)) = catalogue.apply(&Command::AddReplica { group, node }) else {
         panic!("a replica is given out");
     };

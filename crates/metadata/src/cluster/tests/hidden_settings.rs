@@ -12,8 +12,10 @@ fn raise(catalogue: &mut Catalogue) {
 
 /// Changes a setting of the first topic. Returns whether its segments then roll early.
 fn alter(catalogue: &mut Catalogue, key: &str, value: &str) -> bool {
-    let (name, settings) = (topic("log"), TopicSettings([(key.into(), value.into())].into()));
-    let (partitions, replication_factor) = (None, None);
+    let name = topic("log");
+    let settings = TopicSettings([(key.into(), value.into())].into());
+    let partitions = None;
+    let replication_factor = None;
     let command = Command::AlterTopic { name, partitions, replication_factor, settings };
     catalogue.apply(&command).unwrap();
     catalogue.topics["log"].settings.rolls_early()

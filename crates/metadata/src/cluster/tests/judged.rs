@@ -97,10 +97,13 @@ fn it_counts_from_the_record_that_turns_access_control_on() {
 #[test]
 fn each_command_of_a_client_needs_its_right_and_what_nodes_do_needs_none() {
     let name = topic("log");
-    let (partitions, replication_factor, settings) = (None, None, TopicSettings::default());
+    let partitions = None;
+    let replication_factor = None;
+    let settings = TopicSettings::default();
     let alter =
         Command::AlterTopic { name: name.clone(), partitions, replication_factor, settings };
-    let (node, replica) = (NodeId(1), ReplicaId::FIRST);
+    let node = NodeId(1);
+    let replica = ReplicaId::FIRST;
     let clients = [
         (create("log", 1, 1), Action::Create, "log"),
         (alter, Action::Alter, "log"),

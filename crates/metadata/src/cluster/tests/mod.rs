@@ -96,10 +96,12 @@ impl CatalogueHarness {
             };
             let voters: Vec<_> = placement.replicas.iter().filter(stays).map(|r| r.id).collect();
             self.voters.insert(group, voters.clone());
-            let (group, learners) = (group.raw(), Vec::new());
+            let group = group.raw();
+            let learners = Vec::new();
             reports.push(Command::GroupIs { group, term: Term(1), voters, learners });
         }
-        let (voters, learners) = (controller_group(&self.catalogue), Vec::new());
+        let voters = controller_group(&self.catalogue);
+        let learners = Vec::new();
         reports.push(Command::GroupIs { group: 0, term: Term(1), voters, learners });
         for command in reports {
             self.catalogue.apply(&command).unwrap();

@@ -224,7 +224,8 @@ fn what_is_planned_ahead_is_taken_step_by_step() {
     let mut world = CatalogueHarness::of(3);
     world.catalogue.apply(&create("orders", 40, 1)).unwrap();
     let settings = TopicSettings::default();
-    let (name, partitions) = (topic("orders"), None);
+    let name = topic("orders");
+    let partitions = None;
     let replication_factor = Some(3);
     let alter = Command::AlterTopic { name, partitions, replication_factor, settings };
     world.catalogue.apply(&alter).unwrap();

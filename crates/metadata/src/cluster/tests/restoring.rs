@@ -81,7 +81,8 @@ fn a_majority_of_the_replicas_is_enough_only_while_the_other_node_is_down() {
     let mut world = CatalogueHarness::of(3);
     world.converge();
     world.catalogue.apply(&create("orders", 1, 3)).unwrap();
-    let (catalogue, topic) = (&world.catalogue, &world.catalogue.topics[&topic("orders")]);
+    let catalogue = &world.catalogue;
+    let topic = &world.catalogue.topics[&topic("orders")];
     let mut placement = topic.partitions[0].clone();
     let is_ready = |placement: &Placement, alive: &[u32]| {
         catalogue.has_all_replicas(topic, placement, &alive.iter().copied().map(NodeId).collect())

@@ -61,7 +61,8 @@ type TopicSubscribers = (TopicId, u32, Vec<usize>);
 fn range(readers: usize, topics: Vec<TopicSubscribers>) -> Vec<TopicIdPartitionSet> {
     let mut targets = vec![TopicIdPartitionSet::new(); readers];
     for (topic, count, subscribers) in topics {
-        let (each, extra) = (count / subscribers.len() as u32, count % subscribers.len() as u32);
+        let each = count / subscribers.len() as u32;
+        let extra = count % subscribers.len() as u32;
         for (rank, reader) in (0..count).zip(subscribers) {
             let first = rank * each + rank.min(extra);
             let end = first + each + u32::from(rank < extra);
@@ -85,7 +86,8 @@ fn uniform(readers: &[AssignorMember], topics: Vec<TopicSubscribers>) -> Vec<Top
         let kept = reader.assigned.iter().filter(|at| reader.topics.binary_search(&at.0).is_ok());
         owners.extend(kept.map(|at| (*at, number)));
     }
-    let (mut pools, mut loads) = (BTreeMap::<_, PartitionPool>::new(), vec![0; readers.len()]);
+    let mut pools = BTreeMap::<_, PartitionPool>::new();
+    let mut loads = vec![0; readers.len()];
     for (topic, count, subscribers) in topics {
         // Pools with few subscribers come first, because they have the least choice.
         let pool = pools.entry((subscribers.len(), subscribers)).or_default();
@@ -137,7 +139,8 @@ impl PartitionPool {
     /// Moves partitions to members that have at least two fewer than the current owner. Returns whether it moved any.
     fn balance(&mut self, subscribers: &[usize], loads: &mut [usize]) -> bool {
         let mut takers = by_load(subscribers, loads);
-        let (mut givers, mut has_moved) = (takers.clone(), false);
+        let mut givers = takers.clone();
+        let mut has_moved = false;
         while let (Some((most, giver)), Some(&(fewest, taker))) =
             (givers.pop_last(), takers.first())
             && most > fewest + 1

@@ -63,7 +63,8 @@ impl ConsumerGroupState {
         }
         if beat.epoch < JOINS {
             self.leave(beat, turn);
-            let (member, interval) = (beat.member.clone(), Duration::ZERO);
+            let member = beat.member.clone();
+            let interval = Duration::ZERO;
             return Ok(HeartbeatAssignment { member, epoch: beat.epoch, interval, partitions: None });
         }
         if beat.newest_topic < self.newest_topic {
@@ -153,9 +154,12 @@ impl ConsumerGroupState {
         }
         self.release(&mut member);
         member.assigned_in.clear();
-        (member.client, member.host) = (beat.client.clone(), beat.host.clone());
-        (member.is_paused, member.owner) = (false, None);
-        (member.heard_at, member.unconfirmed_until) = (now, now + CONFIRMATION_WAIT);
+        member.client = beat.client.clone();
+member.host = beat.host.clone();
+        member.is_paused = false;
+member.owner = None;
+        member.heard_at = now;
+member.unconfirmed_until = now + CONFIRMATION_WAIT;
         self.schedule_timeout_check(member.removed_at(turn.options.session_timeout));
         self.members.insert(id.to_owned(), member);
     }

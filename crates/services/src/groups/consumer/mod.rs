@@ -125,15 +125,17 @@ impl ConsumerGroupState {
 
     /// Removes members that have timed out, and recomputes the targets if that is due.
     fn tick(&mut self, turn: &mut GroupStep) {
-        let (now, session) = (turn.now.monotonic, turn.options.session_timeout);
+        let now = turn.now.monotonic;
+        let session = turn.options.session_timeout;
         if self.checks_at.is_some_and(|at| at <= now) {
             let gone = self.members.iter().filter(|(_, one)| one.removed_at(session) <= now);
             let gone: Vec<_> = gone.map(|(id, one)| (id.clone(), one.heard_at)).collect();
             for (id, heard_at) in gone {
-                let what = match heard_at + session <= now {
-                    true => "sent no heartbeat in time",
-                    false => "did not release its partitions in time",
-                };
+                let what = if heard_at + session <= now {
+"sent no heartbeat in time"
+} else {
+"did not release its partitions in time"
+};
                 // A paused member was closed, and no successor with its instance id has come.
                 let was_closed = self.members.get(&id).is_some_and(|member| member.is_paused);
                 self.remove(&id, what, turn);

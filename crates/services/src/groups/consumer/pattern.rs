@@ -53,12 +53,14 @@ struct Translator<'p> {
 impl<'p> Translator<'p> {
     fn translate(mut self) -> Option<String> {
         // Whether case is ignored, here and around each open group.
-        let (mut folds, mut outer) = (false, Vec::new());
+        let mut folds = false;
+        let mut outer = Vec::new();
         let mut out = String::new();
-        let push_atom = |out: &mut String, atom: &str, folds: bool| match folds {
-            true => out.extend(["(?i:", atom, ")"]),
-            false => out.push_str(atom),
-        };
+        let push_atom = |out: &mut String, atom: &str, folds: bool| if folds {
+out.extend(["(?i:", atom, ")"])
+} else {
+out.push_str(atom)
+};
         while !self.rest.is_empty() {
             if let Some(repetition) = self.repetition() {
                 self.eat("?");

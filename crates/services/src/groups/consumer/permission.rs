@@ -18,7 +18,8 @@ impl ConsumerGroupState {
         let list = &*self.list;
         let member = self.members.get(&beat.member);
         let is_changed = member.is_none_or(|member| {
-            let (known, names) = (&member.subscription, beat.names.as_deref().unwrap_or_default());
+            let known = &member.subscription;
+            let names = beat.names.as_deref().unwrap_or_default();
             names.iter().any(|name| known.names.binary_search(name).is_err())
                 || beat.pattern.as_ref().is_some_and(|pattern| *pattern != known.pattern)
         });

@@ -28,7 +28,8 @@ pub(super) enum HeartbeatEffect {
 impl ConsumerGroupState {
     /// Recomputes the targets if members or topics have changed, at most once per `ASSIGN_INTERVAL`.
     pub(super) fn assign_if_due(&mut self, turn: &mut GroupStep) {
-        let (list, now) = (Arc::clone(&self.list), turn.now.monotonic);
+        let list = Arc::clone(&self.list);
+        let now = turn.now.monotonic;
         if list.newest() < self.newest_topic {
             // An earlier coordinator knew topics that this node would mistake for deleted ones.
             self.assigns_at = now + ASSIGN_INTERVAL;
@@ -43,7 +44,8 @@ impl ConsumerGroupState {
         if !self.is_outdated || now < self.assigns_at {
             return;
         }
-        (self.is_outdated, self.assigns_at) = (false, now + ASSIGN_INTERVAL);
+        self.is_outdated = false;
+self.assigns_at = now + ASSIGN_INTERVAL;
         let mut subscribed: Vec<_> =
             self.members.values().map(|m| &m.subscription.topics).collect();
         subscribed.dedup();
@@ -92,7 +94,8 @@ impl ConsumerGroupState {
         owned: Option<&TopicIdPartitionSet>,
         turn: &mut GroupStep,
     ) -> HeartbeatEffect {
-        let (list, now) = (Arc::clone(&self.list), turn.now.monotonic);
+        let list = Arc::clone(&self.list);
+        let now = turn.now.monotonic;
         let is_deleted = |at: &(TopicId, u32)| list.get(at.0).is_none();
         let is_owned = |at: &(TopicId, u32)| owned.map(|owned| owned.contains(at));
         if member.assigned.iter().all(|at| is_owned(at) == Some(true) || is_deleted(at)) {

@@ -91,7 +91,8 @@ impl Group {
         let answer = match &mut self.consumers {
             Some(consumers) => consumers.heartbeat(beat, client, turn)?,
             None => {
-                let (group, generation) = (Arc::clone(&self.id), self.generation);
+                let group = Arc::clone(&self.id);
+                let generation = self.generation;
                 let list = Arc::clone(&turn.topic_list);
                 let mut new =
                     Box::new(ConsumerGroupState { group, list, generation, ..ConsumerGroupState::default() });
@@ -102,7 +103,9 @@ impl Group {
                 let answer = new.heartbeat(beat, client, turn)?;
                 new.is_record_due = true;
                 self.promised.clear();
-                (self.phase, self.sync_due, self.consumers) = (RebalancePhase::Empty, None, Some(new));
+                self.phase = RebalancePhase::Empty;
+self.sync_due = None;
+self.consumers = Some(new);
                 answer
             }
         };
@@ -149,7 +152,8 @@ impl Group {
             return;
         };
         consumers.is_record_due = false;
-        (self.generation, self.stored_at) = (consumers.generation, turn.now.wall);
+        self.generation = consumers.generation;
+self.stored_at = turn.now.wall;
         self.record = Some(stored::encode_group(consumers, self.stored_at));
         turn.change(group_key(&self.id), self.record.clone());
     }
@@ -179,7 +183,8 @@ impl Group {
         for (id, record) in &self.member_records {
             let mut member = stored::read_member(record.clone())?;
             member.target.clone_from(&member.assigned);
-            (member.heard_at, member.unconfirmed_until) = (now, now + CONFIRMATION_WAIT);
+            member.heard_at = now;
+member.unconfirmed_until = now + CONFIRMATION_WAIT;
             member.release_due = now + member.rebalance_timeout;
             all.held.extend(member.assigned.iter().chain(&member.revoking));
             let newest = member.subscription.topics.last().map_or(0, |topic| topic.0);
@@ -188,9 +193,11 @@ impl Group {
         }
         all.newest_topic = all.newest_topic.max(all.held.last().map_or(0, |(topic, _)| topic.0));
         all.members.values_mut().for_each(|member| member.newest_topic = all.newest_topic);
-        (all.group, all.cause.1) = (Arc::clone(&self.id), now);
+        all.group = Arc::clone(&self.id);
+all.cause.1 = now;
         (all.is_outdated, all.checks_at) = (all.has_members(), all.has_members().then_some(now));
-        (self.generation, self.stored_at) = (all.generation, stored_at);
+        self.generation = all.generation;
+self.stored_at = stored_at;
         self.consumers = Some(Box::new(all));
         self.member_records.clear();
         Ok(true)

@@ -28,7 +28,8 @@ pub(super) fn encode_group(consumers: &ConsumerGroupState, at: Timestamp) -> Byt
 /// Decodes a group without its members, and the time at which it was stored.
 pub(super) fn read_group(value: Bytes) -> Result<(ConsumerGroupState, Timestamp), UnreadableGroupRecord> {
     let mut reader = Reader::new(value, GROUP_VERSION)?;
-    let (generation, at) = (reader.0.try_get_i32()?, Timestamp(reader.0.try_get_i64()?));
+    let generation = reader.0.try_get_i32()?;
+    let at = Timestamp(reader.0.try_get_i64()?);
     let retired_epoch = reader.0.try_get_i32()?;
     reader.end((ConsumerGroupState { generation, retired_epoch, ..ConsumerGroupState::default() }, at))
 }
@@ -87,7 +88,9 @@ pub(super) fn read_member(value: Bytes) -> Result<ConsumerMemberState, Unreadabl
         host: reader.text()?,
         ..ConsumerMemberState::default()
     };
-    let (pattern, mut names, mut topics) = (reader.text()?, Vec::new(), Vec::new());
+    let pattern = reader.text()?;
+    let mut names = Vec::new();
+    let mut topics = Vec::new();
     for _ in 0..reader.0.try_get_u32()? {
         names.push(TopicName::new(&reader.text()?).map_err(|_| UnreadableGroupRecord)?);
     }

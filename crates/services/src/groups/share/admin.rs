@@ -28,7 +28,8 @@ impl ShareGroupState {
     }
 
     pub(super) fn to_listing(&self) -> ListedGroup {
-        let (group, protocol_type) = (self.id.to_string(), PROTOCOL_TYPE.into());
+        let group = self.id.to_string();
+        let protocol_type = PROTOCOL_TYPE.into();
         ListedGroup {
             group,
             protocol_type,
@@ -39,7 +40,8 @@ impl ShareGroupState {
     }
 
     pub(super) fn to_description(&self, turn: &GroupStep) -> Result<ShareGroup, GroupError> {
-        let (now, list) = (turn.now.monotonic, &turn.topic_list);
+        let now = turn.now.monotonic;
+        let list = &turn.topic_list;
         let members = self.members.iter().map(|(id, member)| DescribedMember {
             member: id.clone(),
             instance: None,
@@ -196,7 +198,8 @@ impl ShareGroupState {
                     stored::key(&self.id, ShareRecordKind::Settings),
                     Some(stored::encode_settings(&settings)),
                 );
-                (self.settings, self.terms) = (settings, terms);
+                self.settings = settings;
+self.terms = terms;
             }
             self.next_epoch(turn);
         }
@@ -266,7 +269,8 @@ impl ShareGroupState {
         if !is_trial {
             let value = (!settings.0.is_empty()).then(|| stored::encode_settings(&settings));
             turn.change(stored::key(&self.id, ShareRecordKind::Settings), value);
-            (self.settings, self.terms) = (settings, terms);
+            self.settings = settings;
+self.terms = terms;
         }
         Ok(())
     }

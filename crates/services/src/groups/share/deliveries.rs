@@ -161,7 +161,8 @@ impl PartitionDeliveryState {
         let is_spent = |run: &mut InFlightRange| run.lock.is_none() && run.count >= at.terms.deliveries_max;
         for run in self.runs.extract_if(.., is_spent) {
             self.dropped += run.len();
-            (self.dropped_at, self.is_changed) = (Some(at.now), true);
+            self.dropped_at = Some(at.now);
+self.is_changed = true;
             match self.last_dropped.last_mut() {
                 Some(last) if last.end == run.offsets.start => last.end = run.offsets.end,
                 _ => self.last_dropped.push(run.offsets),
@@ -228,7 +229,8 @@ impl PartitionDeliveryState {
         }
         let start = self.runs.first().map_or(self.next, |first| first.offsets.start);
         // A client may report a gap that the node has already detected and settled.
-        let (mut covered, may_be_settled) = (offsets.start.max(start), *kind == ShareAckKind::Gap);
+        let mut covered = offsets.start.max(start);
+        let may_be_settled = *kind == ShareAckKind::Gap;
         let first = self.runs.partition_point(|run| run.offsets.end <= offsets.start);
         for run in self.runs[first..].iter().take_while(|run| run.offsets.start < offsets.end) {
             let holder = run.lock.as_ref().map(|lock| &*lock.by);
@@ -245,7 +247,8 @@ impl PartitionDeliveryState {
     pub fn skip_gap(&mut self, hole: &ShareOffsetRange) {
         self.remove(hole);
         if hole.contains(&self.next) {
-            (self.next, self.is_changed) = (hole.end, true);
+            self.next = hole.end;
+self.is_changed = true;
         }
     }
 
@@ -253,7 +256,9 @@ impl PartitionDeliveryState {
     pub fn undo_deliveries(&mut self, from: u64, by: &ShareFetchId) {
         let first = self.split(from);
         for run in self.runs[first..].iter_mut().filter(|run| run.is_of_request(by)) {
-            (run.count, run.lock, self.is_changed) = (run.count.saturating_sub(1), None, true);
+            run.count = run.count.saturating_sub(1);
+run.lock = None;
+self.is_changed = true;
             if run.count > 0 {
                 self.redelivered = self.redelivered.saturating_sub(run.len());
             }
@@ -291,14 +296,18 @@ impl PartitionDeliveryState {
         while *left > 0
             && let Some(run) = self.runs.get(index).filter(|run| run.offsets.start < end)
         {
-            let (start, suspect_max) = (run.offsets.start, run.suspect_max(at.terms));
+            let start = run.offsets.start;
+            let suspect_max = run.suspect_max(at.terms);
             if run.lock.is_none() && (is_first || suspect_max.is_none()) {
                 let taken = run.len().min(end - start).min(*left).min(suspect_max.unwrap_or(*left));
                 self.split(start + taken);
                 let run = &mut self.runs[index];
                 self.redelivered += if run.count > 0 { taken } else { 0 };
-                (run.count, run.lock, self.is_changed) = (run.count + 1, at.lock(by), true);
-                (*left, is_first) = (suspect_max.map_or(*left - taken, |_| 0), false);
+                run.count = run.count + 1;
+run.lock = at.lock(by);
+self.is_changed = true;
+                *left = suspect_max.map_or(*left - taken, |_| 0);
+is_first = false;
             }
             index += 1;
         }
@@ -312,7 +321,8 @@ impl PartitionDeliveryState {
         let taken = end.saturating_sub(self.next).min(self.remaining_capacity(at.terms));
         if taken > 0 {
             let offsets = self.next..self.next + taken;
-            (self.next, self.is_changed) = (offsets.end, true);
+            self.next = offsets.end;
+self.is_changed = true;
             let own = self.runs.last().filter(|last| last.is_of_request(by));
             let lock = own.map_or_else(|| at.lock(by), |last| last.lock.clone());
             self.runs.push(InFlightRange::new(offsets, 1, lock));
@@ -324,7 +334,8 @@ impl PartitionDeliveryState {
     pub fn restore(&mut self, end: u64) {
         self.remove(&(end..u64::MAX));
         self.last_dropped.retain(|offsets| offsets.end <= end);
-        (self.next, self.term) = (self.next.min(end), 0);
+        self.next = self.next.min(end);
+self.term = 0;
         for run in &mut self.runs {
             // The delivery was interrupted by the end of the old cluster, so it must not count as the last attempt.
             run.count = run.count.saturating_sub(run.lock.take().is_some().into());

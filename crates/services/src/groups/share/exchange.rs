@@ -36,14 +36,16 @@ impl PendingShareFetch {
 
 impl ShareGroupState {
     pub(super) fn acknowledge_and_acquire(&mut self, asked: AckAndAcquireRequest, turn: &mut GroupStep) -> AckAndAcquireResponse {
-        let (terms, by) = (self.terms, Arc::new(asked.by));
+        let terms = self.terms;
+        let by = Arc::new(asked.by);
         let at = DeliveryContext { terms: &terms, now: turn.now.monotonic };
         // A retried request gets the records that it has already locked, and no more.
         let known =
             asked.partitions.iter().filter_map(|it| self.partitions.get(&(it.topic, it.partition)));
         let is_repeated = { known }.any(|known| !known.locked_by(&by).is_empty());
         let wanted = if is_repeated { 0 } else { u64::from(asked.records_max) };
-        let (mut left, mut partitions) = (wanted, Vec::with_capacity(asked.partitions.len()));
+        let mut left = wanted;
+        let mut partitions = Vec::with_capacity(asked.partitions.len());
         for one in asked.partitions {
             // Unsent records are taken back even if the step is full, because their locks did fit into one step.
             if turn.is_full() && one.unsent_from.is_none() {
@@ -82,7 +84,8 @@ impl ShareGroupState {
             let next_delivery = offer
                 .filter(|offer| offer.readable_from.is_some())
                 .and_then(|offer| known.next_delivery(offer.end_for(&terms), &terms));
-            let (acquired, is_full) = (known.locked_by(&by), known.remaining_capacity(&terms) == 0);
+            let acquired = known.locked_by(&by);
+            let is_full = known.remaining_capacity(&terms) == 0;
             partitions.push(PartitionAcquireOutcome {
                 acked,
                 acquired,
@@ -157,7 +160,8 @@ impl ShareGroupState {
 
     /// Releases expired locks and wakes expired waiters. Work that does not fit into this step stays due.
     pub(super) fn expire(&mut self, turn: &mut GroupStep) {
-        let (terms, now) = (self.terms, turn.now.monotonic);
+        let terms = self.terms;
+        let now = turn.now.monotonic;
         let due =
             self.partitions.iter().filter(|(_, it)| it.next_due().is_some_and(|at| at <= now));
         for key in due.map(|(key, _)| *key).collect::<Vec<_>>() {

@@ -83,7 +83,8 @@ impl ShareGroupState {
             return Ok(HeartbeatAssignment { member: beat.member, epoch: LEAVES, interval, partitions: None });
         }
         let is_subscribing = beat.names.is_some();
-        (member.client, member.host) = (beat.client, beat.host);
+        member.client = beat.client;
+member.host = beat.host;
         member.rack = beat.rack.unwrap_or(member.rack);
         member.names = beat.names.map_or(member.names, BTreeSet::from_iter);
         let list = &turn.topic_list;
@@ -108,7 +109,8 @@ impl ShareGroupState {
             self.partitions.values_mut().for_each(|one| one.active_at = turn.now.monotonic);
             self.read_since = turn.now.monotonic;
         }
-        let (epoch, interval) = (member.epoch, self.terms.heartbeat);
+        let epoch = member.epoch;
+        let interval = self.terms.heartbeat;
         self.members.insert(beat.member.clone(), ShareMemberState { heard_at: turn.now.monotonic, ..member });
         Ok(HeartbeatAssignment { member: beat.member, epoch, interval, partitions })
     }

@@ -191,7 +191,8 @@ impl ShareGroupTable {
             for known in share.partitions.values_mut() {
                 known.active_at = now;
                 for lock in known.runs.iter_mut().filter_map(|run| run.lock.as_mut()) {
-                    (lock.since, lock.until) = (now, now + share.terms.lock);
+                    lock.since = now;
+lock.until = now + share.terms.lock;
                 }
             }
         }

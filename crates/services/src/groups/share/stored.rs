@@ -165,15 +165,18 @@ pub(super) fn read_deliveries(value: &[u8]) -> Result<PartitionDeliveryState, Un
     let mut all = PartitionDeliveryState::new(name(&mut reader)?, reader.0.try_get_u64()?, Duration::ZERO);
     all.term = reader.0.try_get_u64()?;
     (all.redelivered, all.dropped) = (reader.0.try_get_u64()?, reader.0.try_get_u64()?);
-    (all.last_dropped, all.is_changed) = (list(&mut reader, offsets)?, false);
+    all.last_dropped = list(&mut reader, offsets)?;
+all.is_changed = false;
     let members: Vec<String> = list(&mut reader, Reader::text)?;
     all.runs = list(&mut reader, |reader| {
-        let (offsets, count) = (offsets(reader)?, reader.0.try_get_u16()?);
+        let offsets = offsets(reader)?;
+        let count = reader.0.try_get_u16()?;
         let Some(index) = reader.0.try_get_u32()?.checked_sub(1) else {
             return Ok(InFlightRange::new(offsets, count, None));
         };
         let member = members.get(index as usize).ok_or(UnreadableGroupRecord)?.clone();
-        let (session, stamp) = (reader.0.try_get_u64()?, reader.0.try_get_u64()?);
+        let session = reader.0.try_get_u64()?;
+        let stamp = reader.0.try_get_u64()?;
         let by = Arc::new(ShareFetchId { member, session, stamp });
         let lock = Some(AcquisitionLock { by, since: Duration::ZERO, until: Duration::ZERO });
         Ok(InFlightRange::new(offsets, count, lock))

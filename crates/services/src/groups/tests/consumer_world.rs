@@ -24,7 +24,8 @@ pub fn names(topics: &[&str]) -> Option<Vec<TopicName>> {
 impl Consumer {
     /// Creates a client that subscribes to `t`.
     pub fn new(id: &str) -> Self {
-        let (member, rebalance_timeout) = (id.into(), Some(seconds(60)));
+        let member = id.into();
+        let rebalance_timeout = Some(seconds(60));
         let join =
             ConsumerHeartbeat { member, rebalance_timeout, names: names(&["t"]), ..Default::default() };
         Self { join, epoch: JOINS, owned: TopicIdPartitionSet::new(), by: None }
@@ -43,7 +44,8 @@ impl Consumer {
 
     /// A heartbeat that reports no change.
     pub fn bare(&self) -> ConsumerHeartbeat {
-        let (member, instance) = (self.join.member.clone(), self.join.instance.clone());
+        let member = self.join.member.clone();
+        let instance = self.join.instance.clone();
         ConsumerHeartbeat { member, instance, epoch: self.epoch, ..Default::default() }
     }
 
@@ -68,7 +70,8 @@ impl Consumer {
     }
 
     pub fn stop(&mut self, epoch: i32, world: &mut GroupHarness) -> Result<(), ConsumerError> {
-        (self.epoch, self.owned) = (epoch, TopicIdPartitionSet::new());
+        self.epoch = epoch;
+self.owned = TopicIdPartitionSet::new();
         self.beat(world)
     }
 }

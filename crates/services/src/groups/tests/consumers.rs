@@ -13,7 +13,9 @@ use std::time::Duration;
 
 /// `a` reads all four partitions of `t`, and has been told to release two for `b`.
 fn revoking() -> (GroupHarness, Consumer, Consumer) {
-    let (mut world, mut a, mut b) = (GroupHarness::new(1), Consumer::new("a"), Consumer::new("b"));
+    let mut world = GroupHarness::new(1);
+    let mut a = Consumer::new("a");
+    let mut b = Consumer::new("b");
     assert_eq!(world.settle([&mut a]), [4]);
     b.beat(&mut world).unwrap();
     a.beat(&mut world).unwrap();
@@ -32,7 +34,8 @@ fn a_partition_moves_only_after_its_release_also_across_coordinators() {
     assert!(described.rebalances_for.is_some() && described.members[0].is_awaited);
     assert_eq!(world.ask(commit(a.membership(), "t", 1)), Ok(GroupResponse::Done));
     assert_eq!(world.settle([&mut a, &mut b]), [2, 2]);
-    let (generation, written) = (world.described().generation, world.log.len());
+    let generation = world.described().generation;
+    let written = world.log.len();
     world.change_coordinator();
     assert_eq!(world.settle([&mut a, &mut b]), [2, 2]);
     assert_eq!(world.details().unwrap().state, GroupState::Stable);
@@ -66,7 +69,9 @@ fn a_commit_is_judged_by_the_epoch_in_which_each_partition_was_assigned() {
         world.ask(GroupRequest::Commit(commit)).is_ok()
     };
     for stores_epochs in [true, false] {
-        let (mut world, mut a, mut b) = (GroupHarness::new(1), Consumer::new("a"), Consumer::new("b"));
+        let mut world = GroupHarness::new(1);
+        let mut a = Consumer::new("a");
+        let mut b = Consumer::new("b");
         world.catalogue.lock().stores_epochs = stores_epochs;
         world.settle([&mut a]);
         let first = a.membership();
@@ -92,7 +97,8 @@ fn a_commit_is_judged_by_the_epoch_in_which_each_partition_was_assigned() {
 fn a_new_topic_is_shared_from_the_start_among_the_members_that_may_consume_it() {
     let mut world = GroupHarness::new(1);
     let by_pattern = |id| Consumer::with(id, |join| join.pattern = Some(r"new[\w-.]*".into()));
-    let (mut a, mut b) = (by_pattern("a"), by_pattern("b"));
+    let mut a = by_pattern("a");
+    let mut b = by_pattern("b");
     let mut c = Consumer::with("c", |join| join.names = names(&["t", "news"]));
     let mut d = by_pattern("d");
     assert_eq!(world.settle([&mut a, &mut b, &mut c, &mut d]), [1; 4]);
@@ -115,7 +121,8 @@ fn a_new_topic_is_shared_from_the_start_among_the_members_that_may_consume_it() 
 #[test]
 fn a_commit_is_stale_once_its_member_has_released_its_partition() {
     let (mut world, mut a, mut b) = revoking();
-    let (before_release, before_gain) = (a.membership(), b.membership());
+    let before_release = a.membership();
+    let before_gain = b.membership();
     world.settle([&mut a, &mut b]);
     assert_eq!(world.ask(commit(before_gain, "t", 1)), Ok(GroupResponse::Done));
     let GroupRequest::Commit(mut late) = commit(before_release, "t", 0) else { panic!() };
@@ -134,9 +141,13 @@ fn a_commit_is_stale_once_its_member_has_released_its_partition() {
 #[test]
 fn a_static_member_comes_back_to_its_partitions() {
     let of = |id| Consumer::with(id, |join| join.instance = Some("i".into()));
-    let (mut world, mut old, mut other) = (GroupHarness::new(1), of("old"), Consumer::new("other"));
+    let mut world = GroupHarness::new(1);
+    let mut old = of("old");
+    let mut other = Consumer::new("other");
     assert_eq!(world.settle([&mut old, &mut other]), [2, 2]);
-    let (mut new, owned, generation) = (of("new"), old.owned.clone(), world.described().generation);
+    let mut new = of("new");
+    let owned = old.owned.clone();
+    let generation = world.described().generation;
     assert_eq!(new.beat(&mut world), Err(ConsumerError::UnreleasedInstance));
     let mut late = old.clone();
     old.stop(PAUSES, &mut world).unwrap();
@@ -195,7 +206,8 @@ fn an_invalid_heartbeat_leaves_nothing_behind() {
 
 #[test]
 fn a_group_changes_its_type_only_while_empty_and_keeps_its_positions() {
-    let (mut world, mut a) = (GroupHarness::new(1), Consumer::new("a"));
+    let mut world = GroupHarness::new(1);
+    let mut a = Consumer::new("a");
     let classic = world.stable(reader(&["t"]));
     world.ask(commit(Some(by(&classic)), "t", 5)).unwrap();
     assert_eq!(a.beat(&mut world), Err(ConsumerError::Classic));
@@ -212,7 +224,8 @@ fn a_group_changes_its_type_only_while_empty_and_keeps_its_positions() {
 
 #[test]
 fn positions_of_subscribed_topics_stay_and_the_others_expire() {
-    let (mut world, mut a) = (GroupHarness::new(1), Consumer::new("a"));
+    let mut world = GroupHarness::new(1);
+    let mut a = Consumer::new("a");
     world.settle([&mut a]);
     for topic in ["t", "u"] {
         world.ask(commit(a.membership(), topic, 5)).unwrap();
@@ -253,7 +266,8 @@ impl Permissions for SingleTopicPermissions {
 
 #[test]
 fn a_member_gets_only_topics_that_it_may_consume_and_strangers_cannot_disturb_it() {
-    let (mut world, denied) = (GroupHarness::new(1), GroupError::Denied(String::new()));
+    let mut world = GroupHarness::new(1);
+    let denied = GroupError::Denied(String::new());
     let by = |topic| Some(Arc::new(SingleTopicPermissions(topic)) as Arc<dyn Permissions>);
     let all = |join: &mut ConsumerHeartbeat| join.pattern = Some(".*".into());
     assert_eq!(
@@ -299,7 +313,8 @@ fn a_thousand_members_share_ten_thousand_partitions_with_few_records() {
 #[test]
 fn damaged_records_are_kept_and_their_group_is_left_alone() {
     let (mut world, ..) = revoking();
-    let (log, mut chance) = (world.log.clone(), Chance::new(7));
+    let log = world.log.clone();
+    let mut chance = Chance::new(7);
     for KeyChange { key, value } in &log {
         let value = value.clone().unwrap();
         for at in 0..value.len() {

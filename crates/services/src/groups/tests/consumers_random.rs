@@ -53,7 +53,8 @@ impl Client {
 
     fn follow(&mut self) {
         if let Some(told) = self.told.take() {
-            (self.consumer.owned, self.has_followed) = (told, true);
+            self.consumer.owned = told;
+self.has_followed = true;
         }
     }
 }

@@ -63,7 +63,8 @@ fn an_idle_consumer_costs_no_writes() {
 
 #[test]
 fn a_group_without_members_keeps_its_positions_for_the_retention_time() {
-    let (mut world, retention) = (GroupHarness::new(1), Options::default().retention);
+    let mut world = GroupHarness::new(1);
+    let retention = Options::default().retention;
     let patient = JoinGroup { session_timeout: SESSION_TIMEOUT_MAX, ..client("a") };
     let place = world.stable(patient);
     world.ask(commit(Some(by(&place)), "t", 1)).unwrap();
@@ -121,7 +122,8 @@ fn positions_that_no_member_reads_can_be_deleted_while_the_group_runs() {
 
 #[test]
 fn positions_that_no_member_reads_expire_once_they_are_no_longer_committed() {
-    let (mut world, retention) = (GroupHarness::new(1), Options::default().retention);
+    let mut world = GroupHarness::new(1);
+    let retention = Options::default().retention;
     let place = world.stable(reader(&["t"]));
     world.ask(commit(Some(by(&place)), "t", 1)).unwrap();
     let mut run = |time: Duration, request: GroupRequest| {

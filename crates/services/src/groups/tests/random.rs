@@ -65,7 +65,8 @@ impl Client {
             };
             let assignments = place.members.iter().filter(|_| !place.skips_assignment).map(plan);
             let assignments = assignments.collect();
-            let (protocol_type, protocol) = (None, None);
+            let protocol_type = None;
+            let protocol = None;
             let by = self.by(place);
             return GroupRequest::Sync(SyncGroup { by, protocol_type, protocol, assignments });
         }
@@ -75,7 +76,8 @@ impl Client {
                 checker.offset += 1;
                 let partition =
                     partition("t", u32::try_from(chance.below(PARTITIONS.into())).unwrap());
-                let (offset, leader_epoch) = (checker.offset, -1);
+                let offset = checker.offset;
+                let leader_epoch = -1;
                 let position = CommittedOffset { offset, leader_epoch, text: String::new() };
                 let positions = vec![(partition, position)];
                 GroupRequest::Commit(CommitOffsets { by: Some(self.by(place)), positions })
@@ -117,7 +119,8 @@ impl Client {
             (_, Ok(_)) => {}
             (_, Err(GroupError::MemberIdRequired { member })) => self.member = member,
             (_, Err(GroupError::IllegalGeneration | GroupError::RebalanceInProgress)) => {
-                (self.place, self.assigned) = (None, None);
+                self.place = None;
+self.assigned = None;
             }
             (_, Err(GroupError::UnknownMember | GroupError::FencedInstance)) => {
                 *self = Self { number: self.number, ..Self::default() };
@@ -153,8 +156,9 @@ fn check_positions(world: &mut GroupHarness, checker: &Checker) {
 }
 
 fn run(seed: u64) -> u32 {
-    let (mut world, mut checker, mut chance) =
-        (GroupHarness::new(seed), Checker::default(), Chance::new(seed));
+    let mut world = GroupHarness::new(seed);
+    let mut checker = Checker::default();
+    let mut chance = Chance::new(seed);
     let mut clients: Vec<Client> =
         (0..CLIENTS).map(|number| Client { number, ..Client::default() }).collect();
     for _ in 0..2_000 {

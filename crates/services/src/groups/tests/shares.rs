@@ -48,7 +48,8 @@ impl ShareGroupFixture {
     }
 
     fn beat(&mut self, member: &str, epoch: i32) -> Result<HeartbeatAssignment, ShareError> {
-        let (member, names) = (member.into(), (epoch == 0).then(|| vec![name("t")]));
+        let member = member.into();
+        let names = (epoch == 0).then(|| vec![name("t")]);
         let beat = ShareHeartbeat { member, epoch, names, ..ShareHeartbeat::default() };
         let ShareGroupResponse::Assigned(assigned) = self.ask(ShareRequest::Heartbeat(beat))? else {
             panic!()
@@ -104,7 +105,8 @@ impl ShareGroupFixture {
     }
 
     fn wait(&mut self, member: &str) -> RequestTicket {
-        let (by, partitions) = (self.by(member), vec![(TopicId(1), 0, self.end)]);
+        let by = self.by(member);
+        let partitions = vec![(TopicId(1), 0, self.end)];
         let wait = RelayedShareRequest::Wait(ShareWaitRequest { by, partitions, at_most: seconds(1) });
         self.world.send(GroupCoordinatorRequest::Relayed("g".into(), wait))
     }
@@ -182,8 +184,8 @@ fn a_request_that_comes_twice_or_late_changes_no_later_delivery() {
     for _ in 0..2 {
         assert_eq!(it.exchange(first.clone(), 2, nothing()).acquired, [AcquiredRecordRange(0..2, 1)]);
     }
-    let (by, release) =
-        (it.by("a"), PartitionAckAndAcquire { acks: vec![ShareAcknowledgement(0..2, Release)], ..nothing() });
+    let by = it.by("a");
+    let release = PartitionAckAndAcquire { acks: vec![ShareAcknowledgement(0..2, Release)], ..nothing() };
     assert_eq!(it.exchange(by.clone(), 0, release.clone()).acked, Some(Ok(())));
     assert_eq!(it.fetch("a", 2), [AcquiredRecordRange(0..2, 2)]);
     assert_eq!(it.exchange(by, 0, release).acked, Some(Err(AckError::NotLocked)));
@@ -214,14 +216,16 @@ fn locks_that_end_together_are_stored_in_several_appends() {
     let mut it = ShareGroupFixture::new(4_000, &[("share.partition.max.record.locks", "4000")]);
     let every_other: Vec<_> = (0..2_000).map(|at| ShareAcknowledgement(2 * at..2 * at + 1, Release)).collect();
     for partition in 0..60 {
-        let (by, one) = (it.by("a"), PartitionAckAndAcquire { partition, ..nothing() });
+        let by = it.by("a");
+        let one = PartitionAckAndAcquire { partition, ..nothing() };
         it.exchange(by, 4_000, one.clone());
         let by = it.by("a");
         it.exchange(by, 0, PartitionAckAndAcquire { acks: every_other.clone(), ..one.clone() });
         let by = it.by("b");
         it.exchange(by, 2_000, one);
     }
-    let (before, by) = (it.world.log.len(), it.by("a"));
+    let before = it.world.log.len();
+    let by = it.by("a");
     it.relay(RelayedShareRequest::Close(by)).unwrap();
     assert!((1..60).contains(&(it.world.log.len() - before)));
     it.pass(1);
@@ -418,7 +422,8 @@ fn a_fetch_waits_at_the_limit_of_locks_until_there_is_room() {
 fn one_record_that_is_never_settled_lets_nothing_grow() {
     for stays_locked in [true, false] {
         let mut it = ShareGroupFixture::new(1_000_001, &[("share.delivery.count.limit", "25")]);
-        let (mut sizes, mut stuck) = (Vec::new(), it.fetch("a", 1).remove(0).0);
+        let mut sizes = Vec::new();
+        let mut stuck = it.fetch("a", 1).remove(0).0;
         for round in 1..=2_000 {
             let kind = if stays_locked { Renew } else { Release };
             // Release the record only once per 100,000 records, so that it does not reach the delivery limit.
@@ -515,11 +520,13 @@ fn a_record_of_a_newer_program_is_kept_and_its_group_is_not_served() {
 #[test]
 fn random_requests_and_failovers_agree_with_a_plain_model() {
     for seed in 0..200 {
-        let (mut it, mut chance) = (ShareGroupFixture::new(60, &[]), Chance::new(seed));
+        let mut it = ShareGroupFixture::new(60, &[]);
+        let mut chance = Chance::new(seed);
         // For each record: its delivery count, its lock holder, and whether it is settled.
         let mut model: Vec<(u16, Option<&str>, bool)> = vec![(0, None, false); 60];
         for _ in 0..150 {
-            let (member, first) = (["a", "b"][chance.below(2) as usize], chance.below(58));
+            let member = ["a", "b"][chance.below(2) as usize];
+            let first = chance.below(58);
             match chance.below(8) {
                 0 => it.world.change_coordinator(),
                 1 | 2 => {
@@ -532,15 +539,16 @@ fn random_requests_and_failovers_agree_with_a_plain_model() {
                 }
                 kind => {
                     let kind = [Accept, Release, Release, Release, Reject][kind as usize - 3];
-                    let (end, start) =
-                        (first + 1 + chance.below(2), model.iter().position(|it| !it.2));
+                    let end = first + 1 + chance.below(2);
+                    let start = model.iter().position(|it| !it.2);
                     let live =
                         (first as usize).max(start.unwrap_or(60)).min(end as usize)..end as usize;
                     let holds = model[live.clone()].iter().all(|record| record.1 == Some(member));
                     let acked = it.ack(member, &[ShareAcknowledgement(first..end, kind)]);
                     assert_eq!(acked.is_ok(), holds, "seed {seed}: {acked:?}");
                     for record in model[live].iter_mut().filter(|_| holds) {
-                        (record.1, record.2) = (None, kind != Release || record.0 == 5);
+                        record.1 = None;
+record.2 = kind != Release || record.0 == 5;
                     }
                 }
             }

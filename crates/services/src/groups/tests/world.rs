@@ -60,7 +60,8 @@ impl TopicLookup for Mutex<Catalogue> {
 
     fn version(&self) -> TopicsVersion {
         let Catalogue { numbers, newest, stores_numbers, stores_epochs, .. } = &*self.lock();
-        let (deleted, stores_numbers) = (*newest as usize - numbers.len(), *stores_numbers);
+        let deleted = *newest as usize - numbers.len();
+        let stores_numbers = *stores_numbers;
         TopicsVersion {
             newest: TopicId(*newest),
             deleted,
@@ -112,8 +113,12 @@ impl GroupHarness {
         let mut groups =
             GroupCoordinatorState::new(Options::default(), Arc::clone(&catalogue) as _, seed, Arc::default());
         groups.lead(StepTime { monotonic: Duration::ZERO, wall: Timestamp(0) });
-        let (log, waiting, answers) = (Vec::new(), BTreeSet::new(), BTreeMap::new());
-        let (now, fate, asked) = (Duration::ZERO, NextStepOutcome::Done, 0);
+        let log = Vec::new();
+        let waiting = BTreeSet::new();
+        let answers = BTreeMap::new();
+        let now = Duration::ZERO;
+        let fate = NextStepOutcome::Done;
+        let asked = 0;
         Self { catalogue, groups, now, log, waiting, answers, fate, largest_step: 0, asked, seed }
     }
 

@@ -86,7 +86,8 @@ fn only_the_last_failure_counts_and_a_lease_that_ends_is_one() {
 #[test]
 fn a_new_leader_knows_the_same_failures() {
     for seed in 0..20 {
-        let (mut world, mut chance) = (QueueShardHarness::new(), Chance::new(seed));
+        let mut world = QueueShardHarness::new();
+        let mut chance = Chance::new(seed);
         let new = NewMessage { attempts_max: 3, ..message("q", "x") };
         let ids: Vec<_> = world.enqueue(vec![new; 6]).iter().map(|added| added.id).collect();
         for round in 0..200 {
@@ -177,7 +178,8 @@ fn a_list_continues_where_it_ended_and_skips_nothing_under_a_new_leader() {
 fn long_errors_fit_into_their_note_and_into_an_answer() {
     let mut world = QueueShardHarness::new();
     world.enqueue(vec![message("q", "x"); MESSAGES_MAX]);
-    let (leased, long) = (world.lease("q", MESSAGES_MAX), "e".repeat(2 * ERROR_BYTES_MAX));
+    let leased = world.lease("q", MESSAGES_MAX);
+    let long = "e".repeat(2 * ERROR_BYTES_MAX);
     let errors: Vec<_> = leased.iter().map(|leased| (leased.id, long.as_str())).collect();
     let (together, in_parts) = errors.split_at(MESSAGES_MAX / 2);
     fail(&mut world, together, Duration::ZERO);

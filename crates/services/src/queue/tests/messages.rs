@@ -95,10 +95,11 @@ fn a_message_that_fails_too_often_waits_in_the_dead_letter_queue() {
         let id = world.add(NewMessage { attempts_max: 2, ..message("q", "poison") });
         for _ in 0..2 {
             assert_eq!(world.lease("q", 1).len(), 1);
-            match fails_by_silence {
-                true => world.pass(seconds(31)),
-                false => assert!(world.settle(id, SettleAction::Return(Duration::ZERO))),
-            }
+            if fails_by_silence {
+world.pass(seconds(31))
+} else {
+assert!(world.settle(id, SettleAction::Return(Duration::ZERO)))
+}
             world.change_leader();
             world.pass(Duration::from_millis(1));
         }

@@ -42,7 +42,8 @@ impl QueueScenario {
     fn enqueue(&mut self) {
         let mut added = Vec::new();
         for _ in 0..=self.chance.below(5) {
-            let (queue, key) = (self.pick(&QUEUES), self.pick(&KEYS));
+            let queue = self.pick(&QUEUES);
+            let key = self.pick(&KEYS);
             // The priorities are so far apart that waiting time cannot outweigh them.
             let priority = self.pick(&[-1_000_000, 0, 1_000_000]);
             let delay = seconds(self.pick(&[0, 0, 0, 5, 100]));
@@ -103,14 +104,17 @@ impl QueueScenario {
         if leased.is_empty() {
             return;
         }
-        let (id, delay) = (self.pick(&leased), seconds(self.pick(&[0, 7])));
-        let (now, is_done) = (self.world.now, self.chance.below(3) > 0);
+        let id = self.pick(&leased);
+        let delay = seconds(self.pick(&[0, 7]));
+        let now = self.world.now;
+        let is_done = self.chance.below(3) > 0;
         let is_held = self.known[&id].from > now + SLACK;
         let verdict = if is_done { SettleAction::Done } else { SettleAction::Return(delay) };
         // Update the model first, because the message may be delivered to a waiting worker immediately.
         if !is_done && is_held {
             let known = self.known.get_mut(&id).unwrap();
-            (known.is_leased, known.from) = (false, now + delay);
+            known.is_leased = false;
+known.from = now + delay;
         }
         let had_effect = self.world.settle(id, verdict);
         assert!(had_effect || !is_held, "{id} {verdict:?}");
@@ -125,7 +129,8 @@ impl QueueScenario {
         match self.chance.below(20) {
             0..6 => self.enqueue(),
             6..9 => {
-                let (queue, limit) = (self.pick(&QUEUES), self.pick(&[1, 1, 3]));
+                let queue = self.pick(&QUEUES);
+                let limit = self.pick(&[1, 1, 3]);
                 let leased = self.world.lease(queue, limit);
                 self.look();
                 self.delivered(queue, &leased.iter().map(|leased| leased.id).collect::<Vec<_>>());

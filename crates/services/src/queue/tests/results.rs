@@ -8,7 +8,9 @@ use duramen_model::Payload;
 const TARGET: ResultPartition = (3, 1);
 
 fn result(id: MessageId, (topic, partition): ResultPartition, value: &Payload) -> SettleMessageRequest {
-    let (key, value, on_behalf_of) = (None, Some(value.clone()), "ada".into());
+    let key = None;
+    let value = Some(value.clone());
+    let on_behalf_of = "ada".into();
     let produce = Some(JobResultRecord { topic, partition, key, value, on_behalf_of });
     SettleMessageRequest { id, attempt: None, verdict: SettleAction::Done, produce, error: String::new() }
 }
@@ -19,7 +21,8 @@ fn payload(bytes: usize) -> Payload {
 
 /// Returns a shard with `count` pending results of `bytes` bytes each.
 fn with_results(count: usize, bytes: usize) -> (QueueShardHarness, Vec<MessageId>) {
-    let (mut world, value) = (QueueShardHarness::new(), payload(bytes));
+    let mut world = QueueShardHarness::new();
+    let value = payload(bytes);
     let ids: Vec<_> = (0..count).map(|_| world.add(message("q", "a"))).collect();
     for id in &ids {
         let twice = vec![result(*id, TARGET, &value); 2];

@@ -12,7 +12,8 @@ fn look(wait: u64) -> QueueShardRequest {
 fn an_offer_waits_for_a_message_and_changes_nothing() {
     let mut world = QueueShardHarness::new();
     let of = |key: &'static str| NewMessage { fairness_key: key.into(), ..message("q", key) };
-    let (short, long) = (world.begin(look(1)), world.begin(look(9)));
+    let short = world.begin(look(1));
+    let long = world.begin(look(9));
     world.pass(seconds(2));
     assert_eq!(world.answers[&short], QueueShardResponse::Offered(ShardDeliveryPreview::default()));
     world.enqueue(vec![of("a"), of("a")]);

@@ -143,7 +143,8 @@ impl QueueShardHarness {
     }
 
     pub fn sweep(&mut self, queue: &str, sweep: QueueSweepKind) -> usize {
-        let (mut swept, mut next) = (0, Some(SweepCursor::default()));
+        let mut swept = 0;
+        let mut next = Some(SweepCursor::default());
         while let Some(cursor) = next {
             match self.ask(QueueShardRequest::Sweep(queue.into(), sweep, cursor)) {
                 QueueShardResponse::Swept(count, rest) => (swept, next) = (swept + count, rest),

@@ -90,7 +90,8 @@ impl Disk {
         }
         // A rename from another directory becomes durable in both directories, together with the earlier changes in the
         // other one.
-        let (mut directories, mut covered) = (vec![inode], Vec::new());
+        let mut directories = vec![inode];
+        let mut covered = Vec::new();
         for at in (0..self.unsynced_names.len()).rev() {
             if self.unsynced_names[at].directories().any(|it| directories.contains(&it)) {
                 directories.extend(self.unsynced_names[at].directories());

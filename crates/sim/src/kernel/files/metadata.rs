@@ -33,7 +33,8 @@ pub(crate) fn working_directory(out: &mut [u8]) -> i64 {
 pub(crate) fn fix_status(status: &mut libc::statx) {
     let libc::statx { stx_atime, stx_btime, stx_ctime, stx_mtime, .. } = status;
     for time in [stx_atime, stx_btime, stx_ctime, stx_mtime] {
-        (time.tv_sec, time.tv_nsec) = (WALL_START.as_secs() as i64, 0);
+        time.tv_sec = WALL_START.as_secs() as i64;
+time.tv_nsec = 0;
     }
     if u32::from(status.stx_mode) & libc::S_IFMT == libc::S_IFDIR {
         status.stx_size = BLOCK_BYTES as u64;
@@ -44,17 +45,22 @@ pub(crate) fn fix_status(status: &mut libc::statx) {
 /// Normalises a `statfs` result: every disk is an ext4 file system that is either half empty or full.
 pub(crate) fn fix_space(space: &mut libc::statfs) {
     let free = if super::is_full() { 0 } else { BLOCKS / 2 };
-    (space.f_type, space.f_bsize, space.f_frsize) =
-        (libc::EXT4_SUPER_MAGIC, BLOCK_BYTES, BLOCK_BYTES);
-    (space.f_blocks, space.f_bfree, space.f_bavail) = (BLOCKS, free, free);
-    (space.f_files, space.f_ffree) = (BLOCKS, BLOCKS / 2);
+    space.f_type = libc::EXT4_SUPER_MAGIC;
+space.f_bsize = BLOCK_BYTES;
+space.f_frsize = BLOCK_BYTES;
+    space.f_blocks = BLOCKS;
+space.f_bfree = free;
+space.f_bavail = free;
+    space.f_files = BLOCKS;
+space.f_ffree = BLOCKS / 2;
 }
 
 /// Sorts the result of one `getdents64` by name. One call returns a whole directory of up to 500 short names.
 pub(crate) fn sort_entries(buffer: &mut [u8]) {
     const LENGTH_AT: usize = 16;
     const NAME_AT: usize = 19;
-    let (mut entries, mut rest) = (Vec::new(), &*buffer);
+    let mut entries = Vec::new();
+    let mut rest = &*buffer;
     while !rest.is_empty() {
         let length = u16::from_ne_bytes([rest[LENGTH_AT], rest[LENGTH_AT + 1]]);
         let (entry, later) = rest.split_at(length.into());

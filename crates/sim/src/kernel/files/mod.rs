@@ -145,7 +145,8 @@ impl SimulatedFileSystem {
     }
 
     fn change_name(&mut self, from: DirRelativePath<'_>, is_removed: bool, to: Option<DirRelativePath<'_>>) {
-        let (source, added) = (self.locate(from), to.and_then(|to| self.entry(to)));
+        let source = self.locate(from);
+        let added = to.and_then(|to| self.entry(to));
         if to.is_some() && source.map(|it| it.0) != added.as_ref().map(|it| it.0) {
             fatal(&format!("moving {} to another disk is not simulated", from.path.display()));
         }
@@ -172,7 +173,8 @@ impl SimulatedFileSystem {
 
 impl Kernel {
     pub(crate) fn record(&mut self, change: FileSystemChange<'_>) {
-        let (files, owner) = (&mut self.files, self.threads.machine());
+        let files = &mut self.files;
+        let owner = self.threads.machine();
         match change {
             FileSystemChange::Opened { descriptor, name, flags } => {
                 let location = match flags & libc::O_TMPFILE {

@@ -134,7 +134,9 @@ impl Network {
     }
 
     fn bind(&mut self, id: SocketId, mut address: SocketAddrV4) -> i64 {
-        let (machine, kind, host) = (self[id].machine, self[id].kind, *address.ip());
+        let machine = self[id].machine;
+        let kind = self[id].kind;
+        let host = *address.ip();
         if destination(machine, address) != Some(machine) {
             return error(libc::EADDRNOTAVAIL);
         }

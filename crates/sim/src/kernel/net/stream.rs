@@ -72,7 +72,8 @@ impl Stream {
 
 impl Network {
     pub(super) fn link(&mut self, one: SocketId, other: SocketId) {
-        (self[one].stream.peer, self[other].stream.peer) = (Some(other), Some(one));
+        self[one].stream.peer = Some(other);
+self[other].stream.peer = Some(one);
     }
 }
 
@@ -85,7 +86,8 @@ impl Kernel {
         if local.port() == 0 {
             local.set_port(self.net.ephemeral_port());
         }
-        (self.net[id].local, self.net[id].remote) = (local, to);
+        self.net[id].local = local;
+self.net[id].remote = to;
         self.queue_packet(id, Packet::Connect);
         error(libc::EINPROGRESS)
     }
@@ -175,7 +177,8 @@ impl Kernel {
     pub(super) fn break_stream(&mut self, id: SocketId, errno: i32) {
         let stream = &mut self.net[id].stream;
         if !stream.is_broken {
-            (stream.is_broken, stream.error) = (true, errno);
+            stream.is_broken = true;
+stream.error = errno;
             stream.outbox.clear();
             self.notify(id);
         }
@@ -191,7 +194,8 @@ impl Kernel {
 
     /// Delivers the packets that are due, in order.
     pub(super) fn deliver(&mut self, id: SocketId) {
-        let (near, peer) = (self.net[id].machine, self.net[id].stream.peer);
+        let near = self.net[id].machine;
+        let peer = self.net[id].stream.peer;
         let far = destination(near, self.net[id].remote).unwrap_or(near);
         let far = peer.map_or(far, |peer| self.net[peer].machine);
         // A handshake needs both directions.
@@ -221,7 +225,8 @@ impl Kernel {
     }
 
     fn handle_connect(&mut self, id: SocketId, far: Machine) {
-        let (local, remote) = (self.net[id].local, self.net[id].remote);
+        let local = self.net[id].local;
+        let remote = self.net[id].remote;
         let listener = self.net.bound_at(far, SocketKind::Stream, remote);
         let Some(listener) = listener.filter(|it| self.net[*it].stream.backlog.is_some()) else {
             return self.break_stream(id, libc::ECONNREFUSED);
@@ -229,8 +234,10 @@ impl Kernel {
         let accepted = self.net.add(SocketKind::Stream, far);
         let options = self.net[listener].options.clone();
         let socket = &mut self.net[accepted];
-        (socket.local, socket.remote, socket.references, socket.options) =
-            (remote, local, 1, options);
+        socket.local = remote;
+socket.remote = local;
+socket.references = 1;
+socket.options = options;
         self.net.link(id, accepted);
         self.net[listener].stream.backlog.get_or_insert_default().push_back(accepted);
         for changed in [listener, id, accepted] {
@@ -257,7 +264,8 @@ impl Kernel {
         let Some(peer) = socket.stream.peer.filter(|_| is_open) else { return };
         let option =
             |name, default| *socket.options.get(&(libc::IPPROTO_TCP, name)).unwrap_or(&default);
-        let (near, far) = (socket.machine, self.net[peer].machine);
+        let near = socket.machine;
+        let far = self.net[peer].machine;
         let (seconds, unanswered) = if self.reaches(near, far) && self.reaches(far, near) {
             let has_forgotten =
                 self.net[peer].references == 0 && self.net[peer].stream.outbox.is_empty();
