@@ -177,7 +177,8 @@ impl Drop for CompactorActor {
         if let Some(cancel) = &self.last_cancel {
             cancel.store(true, Ordering::SeqCst);
         }
-        let tasks: Vec<CompactionRunTask> = self.queue.drain(..).map(|request| request.task).collect();
+        let tasks: Vec<CompactionRunTask> =
+            self.queue.drain(..).map(|request| request.task).collect();
         if !tasks.is_empty() {
             drop_in_background(tasks);
         }

@@ -49,7 +49,9 @@ impl TaskFactory {
     }
 
     /// As [`TaskFactory::new`], but a failure is not retried: the actor is quarantined until an operator acts.
-    pub fn or_out_of_service(serve: impl Fn(DrainSignal) -> ServeFuture + Send + Sync + 'static) -> Self {
+    pub fn or_out_of_service(
+        serve: impl Fn(DrainSignal) -> ServeFuture + Send + Sync + 'static,
+    ) -> Self {
         Self { serve: Arc::new(serve), at_failure: Disposition::Quarantine }
     }
 }

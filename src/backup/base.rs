@@ -3,8 +3,10 @@
 
 use super::check::check_file_sizes;
 use super::layout::{manifest_key, open};
-use super::unfinished::{self, PartitionUploadDelta, ProgressNoteWriter, StoredPartitions, UnfinishedBackup, note_key};
-use super::{BackupError, Manifest, ProgressReporter, Partition, index};
+use super::unfinished::{
+    self, PartitionUploadDelta, ProgressNoteWriter, StoredPartitions, UnfinishedBackup, note_key,
+};
+use super::{BackupError, Manifest, Partition, ProgressReporter, index};
 use duramen_store::Store;
 use std::collections::BTreeSet;
 

@@ -81,10 +81,10 @@ pub(super) async fn check_file_sizes(
             largest.remove(file.backup.as_str());
         }
         if is_largest || age < OLDEST_ASKED_MAX || listing.bytes(&key) != Some(file.bytes) {
-asked.push((key, at, file))
-} else {
-others.push((key, at, file))
-}
+            asked.push((key, at, file))
+        } else {
+            others.push((key, at, file))
+        }
     }
     let mut faults = request_file_sizes(store, &listing, asked).await?;
     if faults.iter().any(|(_, fault)| matches!(fault, BackupError::Store(_))) {

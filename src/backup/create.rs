@@ -4,9 +4,9 @@ use super::copy::copy;
 use super::cut::{self, ConsistentCut};
 use super::error::failed;
 use super::nodes::{ClusterRetentionHold, hold_request};
-use super::run::{COPIES_MAX, BackupDestination, run_with_lease};
+use super::run::{BackupDestination, COPIES_MAX, run_with_lease};
 use super::unfinished::StoredPartitions;
-use super::{BackupError, Manifest, ProgressReporter, Partition, BackupSource};
+use super::{BackupError, BackupSource, Manifest, Partition, ProgressReporter};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::TopicId;
 use duramen_store::Store;
@@ -37,10 +37,10 @@ pub async fn create(
     let cluster_id = cluster.cluster_id.clone();
     let copy = async |to: BackupDestination<'_>, stored| {
         let cluster = if held_at.elapsed() < HOLD_IDLE_MAX {
-cluster
-} else {
-attempts.hold_again(&cluster_id).await?
-};
+            cluster
+        } else {
+            attempts.hold_again(&cluster_id).await?
+        };
         attempts.copy_all(to, cluster, stored).await
     };
     let published = async |manifest: &Manifest, mut cluster: ClusterRetentionHold| {
@@ -159,7 +159,12 @@ async fn attempt(
     Ok(cut)
 }
 
-fn manifest(to: BackupDestination<'_>, cluster_id: String, cut: ConsistentCut, mut stored: StoredPartitions) -> Manifest {
+fn manifest(
+    to: BackupDestination<'_>,
+    cluster_id: String,
+    cut: ConsistentCut,
+    mut stored: StoredPartitions,
+) -> Manifest {
     let of_cut = cut.partitions.iter().map(|at| (TopicId(at.cut.topic_id), at.cut.partition));
     let partitions = of_cut.filter_map(|at| stored.remove(&at)).collect();
     let manifest = to.manifest(cluster_id, cut.taken_ms, partitions, cut.catalogue);

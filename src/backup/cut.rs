@@ -83,9 +83,13 @@ pub(super) async fn take(cluster: &mut ClusterRetentionHold) -> Result<Consisten
 
 /// Makes all nodes record the cut's id. This is the last step, so any copy of a leader's disk that contains the id also
 /// contains the records.
-async fn record_cut_id(cluster: &mut ClusterRetentionHold, mut cut: ConsistentCut) -> Result<ConsistentCut, BackupError> {
+async fn record_cut_id(
+    cluster: &mut ClusterRetentionHold,
+    mut cut: ConsistentCut,
+) -> Result<ConsistentCut, BackupError> {
     let cut_id = uuid::Uuid::new_v4().as_u64_pair().1;
-    let answers = cluster.step(&pb::HoldRequest { cut_id, ..hold_request(pb::HoldStep::Check) }).await?;
+    let answers =
+        cluster.step(&pb::HoldRequest { cut_id, ..hold_request(pb::HoldStep::Check) }).await?;
     let any_has = |setting| answers.iter().any(|answer| answer.access_setting() == setting);
     cut.settings_access = match () {
         () if any_has(pb::AccessSetting::Enabled) => Some(SettingsAccess::Enabled),
@@ -96,13 +100,16 @@ async fn record_cut_id(cluster: &mut ClusterRetentionHold, mut cut: ConsistentCu
     let noted: Vec<_> = answers.into_iter().map(|it| it.noted_cuts.map(Arc::new)).collect();
     for at in &mut cut.partitions {
         at.cut_id = cut_id;
-at.noted = noted[at.node].clone();
+        at.noted = noted[at.node].clone();
     }
     Ok(cut)
 }
 
 /// Checks for conditions that would make a cut fail, without pausing any commits.
-async fn check_obstacles(cluster: &mut ClusterRetentionHold, catalogue: &Catalogue) -> Result<(), CutAttemptError> {
+async fn check_obstacles(
+    cluster: &mut ClusterRetentionHold,
+    catalogue: &Catalogue,
+) -> Result<(), CutAttemptError> {
     let topics = catalogue.topics.values().map(|topic| topic.id.0).collect();
     let step = pb::HoldRequest { topics, stuck_commits: true, ..hold_request(pb::HoldStep::Ends) };
     let began = Instant::now();
@@ -143,7 +150,9 @@ async fn try_once(cluster: &mut ClusterRetentionHold) -> Result<ConsistentCut, C
         let paused = run_on_all_nodes(cluster, &hold_request(pb::HoldStep::Pause)).await?;
         let paused: BTreeSet<u32> = paused.into_iter().flat_map(|it| it.coordinators).collect();
         if paused.len() < transactions.partitions.len() {
-            return Err(CutAttemptError::Again("a coordinator of transactions has no leader".into()));
+            return Err(CutAttemptError::Again(
+                "a coordinator of transactions has no leader".into(),
+            ));
         }
         while_paused(cluster, &before).await
     };
@@ -155,7 +164,10 @@ async fn try_once(cluster: &mut ClusterRetentionHold) -> Result<ConsistentCut, C
     cut.and_then(|cut| resumed.map(|_| cut))
 }
 
-async fn while_paused(cluster: &mut ClusterRetentionHold, before: &Catalogue) -> Result<ConsistentCut, CutAttemptError> {
+async fn while_paused(
+    cluster: &mut ClusterRetentionHold,
+    before: &Catalogue,
+) -> Result<ConsistentCut, CutAttemptError> {
     let taken_ms = now_ms();
     let mut ends = CutEndOffsets::new();
     let of_users: fn(&Topic) -> bool = |topic| topic.internal().is_none();
@@ -169,7 +181,9 @@ async fn while_paused(cluster: &mut ClusterRetentionHold, before: &Catalogue) ->
     // Read the catalogue again, so that it contains every topic that committed offsets and job results refer to.
     let (mut catalogue, users) = fetch_catalogue(cluster).await?;
     if !internal_topic_shapes(before).eq(internal_topic_shapes(&catalogue)) {
-        return Err(CutAttemptError::Again("an internal topic was created, resized or deleted".into()));
+        return Err(CutAttemptError::Again(
+            "an internal topic was created, resized or deleted".into(),
+        ));
     }
     add_ends(cluster, &catalogue, of_users, &mut ends).await?;
     add_schemas(cluster, &catalogue, &mut ends).await?;
@@ -177,8 +191,9 @@ async fn while_paused(cluster: &mut ClusterRetentionHold, before: &Catalogue) ->
     let mut partitions = Vec::new();
     for (name, topic) in &catalogue.topics {
         for (number, placement) in (0..).zip(&topic.partitions) {
-            let missing =
-                || CutAttemptError::Again(format!("no leader of {name}/{number} reports its offsets"));
+            let missing = || {
+                CutAttemptError::Again(format!("no leader of {name}/{number} reports its offsets"))
+            };
             let (node, mut cut) = ends.remove(&(topic.id.0, number)).ok_or_else(missing)?;
             // Transactional ids are not restored.
             let is_dropped = topic.internal() == Some(TRANSACTIONS);
@@ -207,10 +222,10 @@ async fn add_schemas(
         return add_ends(cluster, known, of_schemas, ends).await;
     }
     if fetch_catalogue(cluster).await?.0.topics.values().any(of_schemas) {
-Err(CutAttemptError::Again("the first schema was registered".into()))
-} else {
-Ok(())
-}
+        Err(CutAttemptError::Again("the first schema was registered".into()))
+    } else {
+        Ok(())
+    }
 }
 
 /// Undoes record deletions made since `before`, because they may extend beyond the committed offsets in the cut.
@@ -224,7 +239,9 @@ fn keep_starts(before: &Catalogue, catalogue: &mut Catalogue) {
 }
 
 /// Returns the id, partition count and resize state of each internal topic.
-fn internal_topic_shapes(catalogue: &Catalogue) -> impl Iterator<Item = (TopicId, usize, impl PartialEq)> {
+fn internal_topic_shapes(
+    catalogue: &Catalogue,
+) -> impl Iterator<Item = (TopicId, usize, impl PartialEq)> {
     let internal = catalogue.topics.values().filter(|topic| topic.internal().is_some());
     internal.map(|topic| (topic.id, topic.partitions.len(), topic.resized))
 }
@@ -259,7 +276,9 @@ async fn run_on_all_nodes(
     }
 }
 
-async fn fetch_catalogue(cluster: &mut ClusterRetentionHold) -> Result<(Catalogue, Users), CutAttemptError> {
+async fn fetch_catalogue(
+    cluster: &mut ClusterRetentionHold,
+) -> Result<(Catalogue, Users), CutAttemptError> {
     let answer = cluster.nodes[0].step(hold_request(pb::HoldStep::Catalogue)).await?;
     if !answer.again.is_empty() {
         // This node may be partitioned from the others. The next attempt starts with another node.

@@ -11,7 +11,7 @@ use super::layout::{
     unknown_backup_error, writer_of,
 };
 use super::unfinished::{self, note_key};
-use super::{BackupError, VerifyDepth, Manifest, check, index};
+use super::{BackupError, Manifest, VerifyDepth, check, index};
 use bytes::Bytes;
 use duramen_guards::RetryPolicy;
 use duramen_store::{Object, Store, StoreError};
@@ -95,7 +95,10 @@ pub async fn delete(store: &Store, backups: &[String]) -> Result<(), BackupError
 ///
 /// # Errors
 /// A manifest cannot be read, or the listings stay incomplete, and no file was removed. Or the store failed.
-pub async fn collect(store: &Store, lease: Duration) -> Result<GarbageCollectionStats, BackupError> {
+pub async fn collect(
+    store: &Store,
+    lease: Duration,
+) -> Result<GarbageCollectionStats, BackupError> {
     // List the files before the leases: any backup that wrote one of these files had already taken its lease.
     let listing = StoredObjects::of(store).await?;
     let mut searches = 0;
@@ -173,7 +176,8 @@ async fn search<'l>(
         // A new run may have started to build on the failed backups, so search again.
         return Err(UnusedScanError::Changed);
     }
-    let is_needed = mark_needed_files(store, &backups, listing).await?.ok_or(UnusedScanError::Changed)?;
+    let is_needed =
+        mark_needed_files(store, &backups, listing).await?.ok_or(UnusedScanError::Changed)?;
     let mut unused = Vec::new();
     let mut gone = index::read(store).await?;
     for (object, _) in listing.0.iter().zip(is_needed).filter(|(_, is_needed)| !is_needed) {
@@ -209,7 +213,11 @@ async fn search<'l>(
 
 /// Lists `prefix`, and verifies that the listing includes a newly written probe object that sorts after all backups.
 /// Returns the listing and the store's current time.
-async fn list_with_probe(store: &Store, prefix: &str, name: &str) -> Result<(Vec<Object>, i64), UnusedScanError> {
+async fn list_with_probe(
+    store: &Store,
+    prefix: &str,
+    name: &str,
+) -> Result<(Vec<Object>, i64), UnusedScanError> {
     let key = format!("{prefix}/{name}");
     store.put(&key, Bytes::new()).await?;
     let listed = store.list(prefix).await?;
@@ -248,7 +256,11 @@ struct Leases {
 }
 
 /// Reads the leases of running backups, and removes all other leases.
-async fn leases(store: &Store, complete: &[String], lease: Duration) -> Result<Leases, UnusedScanError> {
+async fn leases(
+    store: &Store,
+    complete: &[String],
+    lease: Duration,
+) -> Result<Leases, UnusedScanError> {
     let mut found = Leases::default();
     if store.list(LEASES).await?.is_empty() {
         return Ok(found);

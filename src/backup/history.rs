@@ -31,7 +31,8 @@ pub(super) async fn matching_files(
     let batches = Reader::new(admin.clone(), at, Offset(last.end.0 - 1), last.end).next().await?;
     let mut is_same = batches.and_then(|it| checksum_at(it, last.end)) == Some(last.last_crc);
     // Check the newest files first, because a diverged history differs at its end.
-    for number in (0..files.len()).rev().take(files_to_compare(earlier.cut_id, at.noted.as_deref())) {
+    for number in (0..files.len()).rev().take(files_to_compare(earlier.cut_id, at.noted.as_deref()))
+    {
         // Include the offset gap before the file, where the partition must not have any records either.
         let from = number.checked_sub(1).map_or(Offset(at.cut.start), |before| files[before].end);
         is_same =

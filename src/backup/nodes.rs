@@ -85,7 +85,8 @@ impl NodeRetentionHold {
         let mut admin = client.admin();
         let address = client.address();
         let hold = timeout(BEGIN_MAX, admin.hold()).await.map_err(|_| timeout_error(address))?;
-        let mut node = Self { admin, hold: hold.map_err(|error| classify_client_error(address, error))? };
+        let mut node =
+            Self { admin, hold: hold.map_err(|error| classify_client_error(address, error))? };
         let cluster_id = node.step(hold_request(pb::HoldStep::Check)).await?.cluster_id;
         Ok((node, cluster_id))
     }
@@ -94,7 +95,9 @@ impl NodeRetentionHold {
     pub async fn step(&mut self, step: pb::HoldRequest) -> Result<pb::HoldResponse, BackupError> {
         let answer = timeout(STEP_MAX, self.hold.step(step)).await;
         let address = self.admin.address();
-        answer.map_err(|_| timeout_error(address))?.map_err(|error| classify_client_error(address, error))
+        answer
+            .map_err(|_| timeout_error(address))?
+            .map_err(|error| classify_client_error(address, error))
     }
 
     /// Keeps the hold alive until it is lost, and returns the cause.
@@ -128,7 +131,10 @@ impl ClusterRetentionHold {
         Err(failure)
     }
 
-    async fn hold_starting_from(client: Client, source: &BackupSource) -> Result<Self, BackupError> {
+    async fn hold_starting_from(
+        client: Client,
+        source: &BackupSource,
+    ) -> Result<Self, BackupError> {
         let (mut first, cluster_id) = NodeRetentionHold::of(client).await?;
         let answer = first.step(hold_request(pb::HoldStep::Catalogue)).await?;
         if !answer.again.is_empty() {
@@ -140,7 +146,10 @@ impl ClusterRetentionHold {
             others.filter(|(id, it)| id.0 != answer.node && it.state != NodeState::Removed);
         let holding = others.map(|(_, node)| async {
             let client = Client::connect(&node.rpc_addr, source.options.clone()).await;
-            NodeRetentionHold::of(client.map_err(|error| classify_client_error(&node.rpc_addr, error))?).await
+            NodeRetentionHold::of(
+                client.map_err(|error| classify_client_error(&node.rpc_addr, error))?,
+            )
+            .await
         });
         let mut cluster = Self { cluster_id, nodes: vec![first], absent: Vec::new() };
         for held in join_all(holding).await {

@@ -6,7 +6,7 @@ use super::error::failed;
 use super::layout::{manifest_key, names, new_name};
 use super::lease::{BackupLease, TIDYING_MAX, now_ms};
 use super::unfinished::{self, ProgressNoteWriter, StoredPartitions};
-use super::{BackupError, Manifest, ProgressReporter, Partition, index};
+use super::{BackupError, Manifest, Partition, ProgressReporter, index};
 use bytes::Bytes;
 use duramen_store::{READ_BYTES_MAX, Store};
 use std::sync::Arc;
@@ -54,13 +54,17 @@ pub(super) async fn run_with_lease<T>(
     store: &Store,
     (cluster_id, is_full): (&str, bool),
     meter: &ProgressReporter,
-    copy: impl AsyncFnOnce(BackupDestination<'_>, StoredPartitions) -> Result<(Manifest, T), BackupError>,
+    copy: impl AsyncFnOnce(
+        BackupDestination<'_>,
+        StoredPartitions,
+    ) -> Result<(Manifest, T), BackupError>,
     published: impl AsyncFnOnce(&Manifest, T),
 ) -> Result<Manifest, BackupError> {
     store.create().await?;
     let mut known = names(store).await?;
     let name = new_name(now_ms(), known.last().map(String::as_str));
-    let mut base = Box::pin(IncrementalBase::find(store, &known, (cluster_id, is_full), meter)).await?;
+    let mut base =
+        Box::pin(IncrementalBase::find(store, &known, (cluster_id, is_full), meter)).await?;
     let lease = BackupLease::acquire(store, &name, base.writers()).await?;
     let notes = Arc::new(ProgressNoteWriter::new(store, &name, cluster_id, is_full));
     let to = BackupDestination { store, name: &name, meter, notes: &notes, is_full };

@@ -106,7 +106,7 @@ fn a_year_of_hourly_backups_leaves_few_small_files_and_writes_each_record_a_few_
             next += bytes;
         }
         stored.end = Offset(end);
-stored.stable = Offset(end);
+        stored.stable = Offset(end);
         assert!(stored.files.len() <= 24, "{} files", stored.files.len());
     }
     assert!(written <= 12 * stored.end.0, "{written}");

@@ -40,7 +40,7 @@ impl<'a> Writer<'a> {
     /// Sets the end offset of a partition that has no open transactions.
     pub fn extend_to(&mut self, end: Offset) {
         self.done.end = end;
-self.done.stable = end;
+        self.done.stable = end;
     }
 
     /// Waits until all files are stored, and returns the partition.

@@ -72,10 +72,10 @@ mod here {
             }
             let given = before.saturating_sub(resident_bytes().unwrap_or(before));
             interval = if given < GIVEN_BYTES_MIN {
-(interval * 2).min(LOOK_INTERVAL_MAX)
-} else {
-LOOK_INTERVAL
-};
+                (interval * 2).min(LOOK_INTERVAL_MAX)
+            } else {
+                LOOK_INTERVAL
+            };
         }
     }
 }

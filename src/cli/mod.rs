@@ -20,9 +20,9 @@ mod tests;
 use clap::{Args, CommandFactory, Parser, Subcommand};
 use duramen_commands::support::{path, stdout};
 use duramen_commands::{
-    FailureClass, Failure, acl, actor, alerts, audit, cluster, config, crash, describe, dns, explain,
-    fault, getservers, group, health, log, man, mcp, node, partition, plugin, ps, quota, schema,
-    service, tap, tls, token, top, topic, transaction, user, version,
+    Failure, FailureClass, acl, actor, alerts, audit, cluster, config, crash, describe, dns,
+    explain, fault, getservers, group, health, log, man, mcp, node, partition, plugin, ps, quota,
+    schema, service, tap, tls, token, top, topic, transaction, user, version,
 };
 use duramen_data_commands::{bench, consume, keys, produce, queue};
 use duramen_model::escape;
@@ -70,10 +70,12 @@ impl Cli {
             }
             None => Ok(Self { command: None, serve: serve::ServeArgs::default() }),
             // Without a command, the flags are those of `serve`.
-            Some(first) if first.as_encoded_bytes().starts_with(b"-") => match parse_standalone(args) {
-                Some(serve) => Ok(Self { command: None, serve }),
-                None => parse_args(args),
-            },
+            Some(first) if first.as_encoded_bytes().starts_with(b"-") => {
+                match parse_standalone(args) {
+                    Some(serve) => Ok(Self { command: None, serve }),
+                    None => parse_args(args),
+                }
+            }
             Some(_) => match data_command(&args[1..]) {
                 Some(command) => {
                     Ok(Self { command: Some(command), serve: serve::ServeArgs::default() })

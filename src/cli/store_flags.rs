@@ -1,6 +1,6 @@
 //! The flags that configure access to a bucket for `backup`, `restore` and `recover`.
 
-use duramen_commands::support::exit::{FailureClass, Failure};
+use duramen_commands::support::exit::{Failure, FailureClass};
 use duramen_commands::support::path;
 use duramen_model::escape;
 use duramen_store::{Location, Patience, Secret, Store, StoreError, StoreOptions};
@@ -40,13 +40,16 @@ impl StoreFlags {
     /// Opens the store at `url` without sending a request. Callers must take the URL from clap as a `String`, because
     /// clap's errors would echo a password in it.
     pub fn open(&self, url: &str) -> Result<Store, Failure> {
-        let url = path::expand_home(url.as_ref()).map_err(|why| Failure::new(FailureClass::BadInput, why))?;
+        let url = path::expand_home(url.as_ref())
+            .map_err(|why| Failure::new(FailureClass::BadInput, why))?;
         let location = Location::parse(&url.to_string_lossy())
             .map_err(|error| Failure::new(FailureClass::BadInput, error.to_string()))?;
         let given = self.to_options().map_err(misconfigured)?;
         if location.is_directory() && given != StoreOptions::default() {
             let error = format!("{location} is a directory, and the --store flags are for buckets");
-            return Err(Failure::new(FailureClass::BadInput, error).advice("write s3://BUCKET/PREFIX"));
+            return Err(
+                Failure::new(FailureClass::BadInput, error).advice("write s3://BUCKET/PREFIX")
+            );
         }
         let store = Store::open(&location, &given.or(StoreOptions::from_environment()));
         Ok(store.map_err(misconfigured)?.with_patience(Patience::long(note)))

@@ -54,7 +54,8 @@ pub(crate) fn with_advertised_addresses(
         let label = listener_label(&listener.name);
         let Some(&listens) = ports.get(label.as_str()) else { continue };
         let advertised = listener.advertised.as_ref().map(HostPort::to_string);
-        let address = advertised.unwrap_or_else(|| default_advertised_address(settings, listens, &machine));
+        let address =
+            advertised.unwrap_or_else(|| default_advertised_address(settings, listens, &machine));
         settled.node.labels.0.insert(label, address);
     }
     if let Some(&listens) = ports.get("kafka") {
@@ -77,7 +78,11 @@ fn kafka_address(settings: &Settings, listens: SocketAddr, routes: &dyn Routes) 
 }
 
 /// Returns the address to advertise for a listener that has none configured.
-fn default_advertised_address(settings: &Settings, listens: SocketAddr, routes: &dyn Routes) -> String {
+fn default_advertised_address(
+    settings: &Settings,
+    listens: SocketAddr,
+    routes: &dyn Routes,
+) -> String {
     let ip = match listens.ip() {
         any if any.is_unspecified() => most_reachable_ip(any, settings, routes),
         ip => ip,
@@ -242,8 +247,14 @@ mod tests {
 
     #[test]
     fn a_node_that_listens_on_all_addresses_advertises_a_reachable_one() {
-        let machine =
-            FakeRoutes(&["127.0.0.1", "169.254.1.1", "192.168.0.2", "fe80::1", "2001:db8::2", "10.1.0.2"]);
+        let machine = FakeRoutes(&[
+            "127.0.0.1",
+            "169.254.1.1",
+            "192.168.0.2",
+            "fe80::1",
+            "2001:db8::2",
+            "10.1.0.2",
+        ]);
         for (listens, joins, expected) in [
             ("0.0.0.0", "", "192.168.0.2"),
             ("0.0.0.0", "127.0.0.1:8401", "192.168.0.2"),
@@ -256,7 +267,11 @@ mod tests {
         let six = FakeRoutes(&["::1", "fe80::1", "2001:db8::2"]);
         assert_eq!(advertised("[::]", "", &six).0, "[2001:db8::2]:8400");
         assert_eq!(advertised("0.0.0.0", "", &six).0, "127.0.0.1:8400", "it does not hear IPv6");
-        assert_eq!(advertised("[::]", "", &FakeRoutes(&[])).1, "[::1]:8401", "nobody else can reach it");
+        assert_eq!(
+            advertised("[::]", "", &FakeRoutes(&[])).1,
+            "[::1]:8401",
+            "nobody else can reach it"
+        );
     }
 
     #[test]
@@ -328,7 +343,8 @@ mod tests {
             settings.kafka.listeners.iter().map(|it| listener_label(&it.name)).collect();
         let ports = keys.iter().map(String::as_str).chain(["kafka"]).map(|key| (key, addr));
         let logger = Logger::root(slog::Discard, slog::o!());
-        let labels = with_advertised_addresses(&settings, addr, &ports.collect(), &logger).node.labels.0;
+        let labels =
+            with_advertised_addresses(&settings, addr, &ports.collect(), &logger).node.labels.0;
         assert_eq!(labels.len() + 2, duramen_metadata::cluster::LABELS_MAX);
     }
 }

@@ -76,10 +76,10 @@ impl PeerCalls for ControllerPeerClient {
             let asked = pb::ChangeRequest { cluster_id, from: from.0, command };
             let answer = client.change(asked).await.map_err(denied)?;
             Ok(if answer.ask_addr.is_empty() {
-Answered::Here(answer.outcome)
-} else {
-Answered::AskAt(answer.ask_addr)
-})
+                Answered::Here(answer.outcome)
+            } else {
+                Answered::AskAt(answer.ask_addr)
+            })
         })
     }
 

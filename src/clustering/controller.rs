@@ -9,8 +9,8 @@
 //! ```
 
 use crate::actors::controller::{
-    ControllerHandle, ControllerActor, FormationActor, FormationHost, FormationOptions, MaintenanceOptions,
-    formation_spec, spec,
+    ControllerActor, ControllerHandle, FormationActor, FormationHost, FormationOptions,
+    MaintenanceOptions, formation_spec, spec,
 };
 use duramen_supervision::{ActorThread, Supervisor};
 use std::sync::Arc;

@@ -51,7 +51,8 @@ impl ShutdownHandOver {
                 self.leadership.until_elected(group).await;
             }
         };
-        if tokio::time::timeout(HAND_OVER_MAX, handed_over).await.is_err() && !self.transferable_groups().is_empty()
+        if tokio::time::timeout(HAND_OVER_MAX, handed_over).await.is_err()
+            && !self.transferable_groups().is_empty()
         {
             warn!(self.logger, "others do not lead yet what this node leads: they will miss it and \
                 hold an election"; "groups" => self.transferable_groups().len());

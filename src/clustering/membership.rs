@@ -1,6 +1,8 @@
 //! Adds gossip to the tree. It has its own supervisor below the root, so that its crashes can never stop the node.
 
-use crate::actors::membership::{self, LocalNodeInfo, MembershipActor, MembershipOptions, GossipIntervals};
+use crate::actors::membership::{
+    self, GossipIntervals, LocalNodeInfo, MembershipActor, MembershipOptions,
+};
 use duramen_api::presence::PresenceBoard;
 use duramen_metadata::cluster::{Catalogue, PROTOCOL};
 use duramen_observe::metrics::Metrics;
@@ -58,7 +60,11 @@ pub(crate) fn advertised_rpc(settings: &Settings, rpc_addr: SocketAddr) -> Strin
 }
 
 /// Returns the information that this node gossips about itself.
-pub(crate) fn local_node_info(settings: &Settings, data_dir: &DataDir, rpc_addr: SocketAddr) -> LocalNodeInfo {
+pub(crate) fn local_node_info(
+    settings: &Settings,
+    data_dir: &DataDir,
+    rpc_addr: SocketAddr,
+) -> LocalNodeInfo {
     LocalNodeInfo {
         uuid: data_dir.node_id().to_owned(),
         name: settings.node.shown_name(),

@@ -13,8 +13,8 @@ pub mod peers;
 pub(crate) mod usage;
 
 use crate::actors::controller::{
-    ControllerHandle, ControllerDependencies, ControllerStartMode, FormationHost, FormationOptions, MaintenanceOptions,
-    ReplicaControl,
+    ControllerDependencies, ControllerHandle, ControllerStartMode, FormationHost, FormationOptions,
+    MaintenanceOptions, ReplicaControl,
 };
 use crate::actors::membership::LocalNodeInfo;
 use crate::actors::raft::Transfer;
@@ -22,7 +22,7 @@ use crate::actors::replicator::{OutboxLimits, Peers, PeersParts, ReplicatorOptio
 use crate::partition::groups::LocalRaftGroups;
 use crate::partition::handle::PartitionHandle;
 use crate::replicas::files::CONTROLLER;
-use crate::replicas::partition::{RunningReplica, PartitionContext, PartitionPlan};
+use crate::replicas::partition::{PartitionContext, PartitionPlan, RunningReplica};
 use crate::tree::{supervisor, task};
 use calls::ControllerPeerClient;
 use duramen_api::addresses::{Addresses, LocalIdentity, NodeLocation};
@@ -30,7 +30,7 @@ use duramen_api::control::{Answering, ControlApi};
 use duramen_api::presence::PresenceBoard;
 use duramen_client::wire::peer::PeerProof;
 use duramen_metadata::cluster::{
-    AccessChange, Command, NodeReport, PROTOCOL_MIN, TopicSettings, PartitionUsage,
+    AccessChange, Command, NodeReport, PROTOCOL_MIN, PartitionUsage, TopicSettings,
 };
 use duramen_metadata::injected::{InjectedBug, is_injected};
 use duramen_model::{GroupId, NodeId, ReplicaId, with_causes};
@@ -74,7 +74,8 @@ impl ClusterComponents {
         let PartitionContext { settings, clock, logger, groups, leadership, .. } = context;
         let presence = PresenceBoard::default();
         let meter = Arc::<OnceLock<UsageMeter>>::default();
-        let acts: Arc<dyn ReplicaControl> = Arc::new(LocalReplicaControl(Arc::clone(groups), Arc::clone(&meter)));
+        let acts: Arc<dyn ReplicaControl> =
+            Arc::new(LocalReplicaControl(Arc::clone(groups), Arc::clone(&meter)));
         let control = ControllerHandle::new(ControllerDependencies {
             leadership: Arc::clone(leadership),
             presence: presence.clone(),

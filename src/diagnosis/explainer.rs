@@ -1,12 +1,12 @@
 //! Provides the observer with control of the node's log levels, and with explanations of why something is waiting.
 
-use crate::actors::log::{SizeLimitExcess, IoPool};
+use crate::actors::log::{IoPool, SizeLimitExcess};
 use crate::actors::tiering::StoreAccess;
 use crate::backup::node::LastBackup;
 use crate::clustering::advertise::is_loopback;
 use crate::diagnosis::explain::{
-    ClusterObservations, RemotePartitionInfo, Explanation, NodeObservations, EarlyWarningInputs, PartitionFacts, PortConnectionUsage,
-    ThrottledClientInfo, Subject, explain, symptoms,
+    ClusterObservations, EarlyWarningInputs, Explanation, NodeObservations, PartitionFacts,
+    PortConnectionUsage, RemotePartitionInfo, Subject, ThrottledClientInfo, explain, symptoms,
 };
 use crate::history::runner::HistoryContext;
 use crate::hosting::groups::metrics::GroupMetrics;
@@ -163,7 +163,9 @@ impl NodeExplainer {
     }
 }
 
-fn slowed_client_facts(SlowedClient { client, quota, per_second, lasts }: SlowedClient) -> ThrottledClientInfo {
+fn slowed_client_facts(
+    SlowedClient { client, quota, per_second, lasts }: SlowedClient,
+) -> ThrottledClientInfo {
     let client = match client {
         QuotaClient::Subject(name) => format!("the user {name}"),
         QuotaClient::Address(address) => format!("the client at {address}"),
@@ -217,7 +219,11 @@ impl NodeExplainer {
         let ports = self.ports.0.iter().filter_map(|PortState { port, counters, .. }| {
             let connections_max =
                 (port.connections_max)(&self.settings)? as usize + counters.extra();
-            Some(PortConnectionUsage { name: port.section, connections: counters.open(), connections_max })
+            Some(PortConnectionUsage {
+                name: port.section,
+                connections: counters.open(),
+                connections_max,
+            })
         });
         let clock = &self.groups.clock;
         NodeObservations {
@@ -247,7 +253,7 @@ impl Explainer for NodeExplainer {
     fn shards(&self) -> ShardsReport {
         let mut report = ShardsReport::default();
         report.each = self.shards.report(&self.partitions);
-report.actors = self.tree.shards();
+        report.actors = self.tree.shards();
         report
     }
 

@@ -50,7 +50,10 @@ impl ServiceFailures {
 
     /// Returns the series if it is long and recent enough to be reported.
     pub fn current(&self, now: Duration) -> Option<FailureSeries> {
-        self.lock().0.clone().filter(|series| series.count >= REPORTED_FROM && series.is_ongoing(now))
+        self.lock()
+            .0
+            .clone()
+            .filter(|series| series.count >= REPORTED_FROM && series.is_ongoing(now))
     }
 }
 

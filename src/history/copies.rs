@@ -1,7 +1,7 @@
 //! Decides when a follower copies the cold files that its leader's snapshot names. The raft actor drops the snapshot
 //! until all of them are here, and the leader keeps resending it.
 
-use super::{Command, HistoryInputs, HistoryStateMachine, CompactionFailure};
+use super::{Command, CompactionFailure, HistoryInputs, HistoryStateMachine};
 use crate::log::cold::ColdList;
 use duramen_api::compaction::CompactionState;
 use duramen_model::{GroupId, NodeId};
@@ -67,12 +67,13 @@ impl HistoryStateMachine {
     ) {
         let is_copied = self.has_copied(&source.list);
         let is_known = self.wanted.as_ref().is_some_and(|wanted| wanted.source == source);
-        let wanted = Some(PendingColdCopy { source: Arc::clone(&source), is_copied, offered_at: facts.now });
+        let wanted =
+            Some(PendingColdCopy { source: Arc::clone(&source), is_copied, offered_at: facts.now });
         if is_known {
-self.wanted = wanted;
-} else {
-self.set_pending_copy(wanted, out)
-}
+            self.wanted = wanted;
+        } else {
+            self.set_pending_copy(wanted, out)
+        }
         self.wants_reminder = true;
         // A cancelled compaction run or copy finishes soon. The next snapshot then starts this copy.
         if is_copied || self.is_copying || self.pass.is_some() || facts.now < self.retry_at {
@@ -86,7 +87,11 @@ self.set_pending_copy(wanted, out)
     }
 
     /// Cancels all work on the list of cold files, which is about to be replaced.
-    pub(super) fn set_pending_copy(&mut self, wanted: Option<PendingColdCopy>, out: &mut Vec<Command>) {
+    pub(super) fn set_pending_copy(
+        &mut self,
+        wanted: Option<PendingColdCopy>,
+        out: &mut Vec<Command>,
+    ) {
         self.wanted = wanted;
         self.cancel_compaction(out);
         out.extend(self.is_copying.then_some(Command::Cancel));
@@ -114,7 +119,8 @@ self.set_pending_copy(wanted, out)
     /// entries. Returns whether the copies should be removed.
     pub(super) fn forget_stale_copies(&mut self, now: Duration) -> bool {
         let is_quiet = !self.is_copying && self.pass.is_none();
-        let is_stale = |it: &mut PendingColdCopy| now.saturating_sub(it.offered_at) >= OFFER_PATIENCE;
+        let is_stale =
+            |it: &mut PendingColdCopy| now.saturating_sub(it.offered_at) >= OFFER_PATIENCE;
         self.wanted.take_if(|wanted| is_quiet && is_stale(wanted)).is_some()
     }
 }

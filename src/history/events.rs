@@ -1,9 +1,12 @@
 //! The inputs and outputs of the state machine: events, facts and commands.
 
-use super::{ColdCopySource, CopyOutcome, TombstoneExpiryLimit, HousekeepingOutcome, CompactionRunOutcome, HistoryPolicy};
+use super::{
+    ColdCopySource, CompactionRunOutcome, CopyOutcome, HistoryPolicy, HousekeepingOutcome,
+    TombstoneExpiryLimit,
+};
 use crate::log::cold::ColdList;
 use crate::log::{Local, LogError};
-use crate::tiering::{TieringLogEvent, ObjectStoreResponse, StoreRequest, TierSettings};
+use crate::tiering::{ObjectStoreResponse, StoreRequest, TierSettings, TieringLogEvent};
 use duramen_api::compaction::CompactionState;
 use duramen_api::names::Names;
 use duramen_model::{Offset, ReplicaId, Term, Timestamp, with_causes};

@@ -52,7 +52,7 @@ impl TombstoneExpiryState {
 
     pub(super) fn record_response(&mut self, limit: TombstoneExpiryLimit, now: Duration) {
         self.asked_at = None;
-self.answer = Some((limit, now));
+        self.answer = Some((limit, now));
     }
 
     /// Notes the replicas that the catalogue lists.
@@ -69,7 +69,11 @@ self.answer = Some((limit, now));
     }
 
     /// Takes the response, which is valid for one decision. Returns `None` while the request is pending.
-    pub(super) fn take(&mut self, retention: Duration, now: Duration) -> Option<TombstoneExpiryLimit> {
+    pub(super) fn take(
+        &mut self,
+        retention: Duration,
+        now: Duration,
+    ) -> Option<TombstoneExpiryLimit> {
         let age = |since: Duration| now.saturating_sub(since);
         if self.left_at.is_some_and(|at| age(at) < retention) {
             return Some(TombstoneExpiryLimit::not_yet(
@@ -93,7 +97,9 @@ mod tests {
     fn tombstones_stay_without_an_answer_and_after_a_replica_has_left() {
         let mut expiry = TombstoneExpiryState::default();
         let at = Duration::from_secs;
-        let kept_from = |expiry: &mut TombstoneExpiryState, now| Some(expiry.take(at(60), at(now))?.kept_from.0);
+        let kept_from = |expiry: &mut TombstoneExpiryState, now| {
+            Some(expiry.take(at(60), at(now))?.kept_from.0)
+        };
         let allowed = TombstoneExpiryLimit { kept_from: Offset(9), reason: String::new() };
         let on = |nodes: [u32; 2]| nodes.map(|node| ReplicaId::new(NodeId(node), node)).to_vec();
         expiry.set_replicas(on([1, 2]), at(0));

@@ -33,14 +33,19 @@ impl FollowerTracker {
             // `is_active` is reset at every election timeout, even for a follower that responds.
             let earlier = before.iter().find(|known| known.replica == replica);
             let answered_at = if is_active { Some(now) } else { earlier.map(|it| it.answered_at) };
-            let follower = |answered_at| TrackedFollower { replica, matched, answered_at, is_connected };
+            let follower =
+                |answered_at| TrackedFollower { replica, matched, answered_at, is_connected };
             self.0.extend(answered_at.map(follower));
         }
     }
 
     /// Returns the follower that is furthest behind, and its last entry. A compaction that a client has requested does
     /// not wait for disconnected followers.
-    pub(super) fn furthest_behind(&self, is_requested: bool, now: Duration) -> Option<(NodeId, RaftIndex)> {
+    pub(super) fn furthest_behind(
+        &self,
+        is_requested: bool,
+        now: Duration,
+    ) -> Option<(NodeId, RaftIndex)> {
         let counts = |follower: &&TrackedFollower| {
             now.saturating_sub(follower.answered_at) < PATIENCE
                 && (follower.is_connected || !is_requested)

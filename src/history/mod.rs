@@ -16,17 +16,20 @@ pub(crate) mod runner;
 mod tests;
 
 pub use copies::{ColdCopySource, CopyOutcome};
-pub use events::{Command, Event, HistoryInputs, LocalRecords, CompactionFailure};
-pub use expiry::{TombstoneExpiryState, TombstoneExpiryLimit};
+pub use events::{Command, CompactionFailure, Event, HistoryInputs, LocalRecords};
+pub use expiry::{TombstoneExpiryLimit, TombstoneExpiryState};
 pub use followers::FollowerTracker;
-pub use passes::{HousekeepingPlan, HousekeepingOutcome, BacklogMeasurementPlan, BacklogMeasurement, CompactionRunOutcome, RemovalConstraints};
+pub use passes::{
+    BacklogMeasurement, BacklogMeasurementPlan, CompactionRunOutcome, HousekeepingOutcome,
+    HousekeepingPlan, RemovalConstraints,
+};
 
 use crate::log::cold::ColdList;
 use crate::tiering::{TierSettings, TierState};
 use copies::PendingColdCopy;
 use duramen_api::compaction::{CompactionState, CompactionStatus};
 use duramen_metadata::injected;
-use passes::{PendingBacklogMeasurement, CompactionRunState, CompactionRequestState};
+use passes::{CompactionRequestState, CompactionRunState, PendingBacklogMeasurement};
 use std::time::Duration;
 
 /// The delay after a failure before a compaction run or copy starts automatically.
@@ -127,7 +130,9 @@ impl HistoryStateMachine {
                 }
                 self.with_tier(|tier| tier.check_for_work(facts, out));
             }
-            Event::TieringBegan { floor } => self.with_tier(|tier| tier.on_log_opened(floor, facts, out)),
+            Event::TieringBegan { floor } => {
+                self.with_tier(|tier| tier.on_log_opened(floor, facts, out))
+            }
             Event::Housekept(done) => {
                 self.with_tier(|tier| tier.on_housekeeping_done(done.wanted, facts, out));
                 self.on_housekeeping_done(done, facts, out);
@@ -154,10 +159,16 @@ impl HistoryStateMachine {
             Event::StoreTurn { may_upload } => {
                 self.with_tier(|tier| tier.begin_cycle(may_upload, facts, out));
             }
-            Event::Store(answer) => self.with_tier(|tier| tier.on_store_response(answer, facts, out)),
+            Event::Store(answer) => {
+                self.with_tier(|tier| tier.on_store_response(answer, facts, out))
+            }
             Event::ObjectUnlisted => self.with_tier(|tier| tier.mark_listing_suspect(facts, out)),
-            Event::ObjectLoaded(failure) => self.with_tier(|tier| tier.on_load_finished(failure, facts, out)),
-            Event::ObjectRead(at, damage) => self.with_tier(|tier| tier.on_object_checked(at, damage, out)),
+            Event::ObjectLoaded(failure) => {
+                self.with_tier(|tier| tier.on_load_finished(failure, facts, out))
+            }
+            Event::ObjectRead(at, damage) => {
+                self.with_tier(|tier| tier.on_object_checked(at, damage, out))
+            }
         }
         injected::check_invariants(|| self.invariants());
         commands
@@ -186,13 +197,17 @@ impl HistoryStateMachine {
 
     fn enter_state(&mut self, state: CompactionState, reason: impl Into<String>) {
         self.status.state = state;
-self.status.reason = reason.into();
+        self.status.reason = reason.into();
     }
 
     /// Reports a failure, which has changed nothing, and delays the next attempt.
-    fn record_failure(&mut self, CompactionFailure { state, reason }: CompactionFailure, now: Duration) {
+    fn record_failure(
+        &mut self,
+        CompactionFailure { state, reason }: CompactionFailure,
+        now: Duration,
+    ) {
         self.retry_at = now + RETRY_AFTER;
-self.wants_reminder = true;
+        self.wants_reminder = true;
         self.enter_state(state, reason);
     }
 
@@ -242,7 +257,7 @@ self.wants_reminder = true;
         let is_listed = |damage: &&String| list.files.iter().any(|it| damage.contains(&it.name()));
         if let Some(damage) = self.damage.as_ref().filter(is_listed) {
             status.state = CompactionState::Damaged;
-status.reason = events::with_repair_advice(damage);
+            status.reason = events::with_repair_advice(damage);
         }
         Some(CompactionStatus {
             cold_bytes: list.size_bytes(),

@@ -1,6 +1,9 @@
 //! Decides what housekeeping may remove and whether a replica needs compaction, and records why compaction is waiting.
 
-use super::{Command, TombstoneExpiryLimit, HistoryInputs, FollowerTracker, HistoryStateMachine, CompactionFailure};
+use super::{
+    Command, CompactionFailure, FollowerTracker, HistoryInputs, HistoryStateMachine,
+    TombstoneExpiryLimit,
+};
 use crate::log::compact::{Backlog, Verdict, Wait};
 use crate::tiering::TierState;
 use duramen_api::compaction::CompactionState as State;
@@ -180,7 +183,7 @@ impl HistoryStateMachine {
     fn take_request(&mut self, requests: u64) {
         if requests > self.requests_taken {
             self.request = CompactionRequestState::New;
-self.requests_taken = requests;
+            self.requests_taken = requests;
             self.expiry.discard_response();
         } else if self.request == CompactionRequestState::Passed && self.status.state.is_trouble() {
             // The requested run has failed. The status keeps showing the failure.
@@ -194,7 +197,9 @@ self.requests_taken = requests;
         facts: &HistoryInputs<'_>,
         out: &mut Vec<Command>,
     ) -> Option<BacklogMeasurementPlan> {
-        if !matches!(self.request, CompactionRequestState::New | CompactionRequestState::Upto(_)) && facts.now < self.retry_at {
+        if !matches!(self.request, CompactionRequestState::New | CompactionRequestState::Upto(_))
+            && facts.now < self.retry_at
+        {
             return None;
         }
         let Some(measuring) = self.resolve_tombstone_limit(facts, out) else {
@@ -213,12 +218,20 @@ self.requests_taken = requests;
             self.record_wait_reason((State::Queued, reason.into()), measuring.held);
             return None;
         }
-        let follower = followers.furthest_behind(self.request != CompactionRequestState::None, facts.now);
-        Some(BacklogMeasurementPlan { kept_from: self.measuring.insert(measuring).kept_from, follower })
+        let follower =
+            followers.furthest_behind(self.request != CompactionRequestState::None, facts.now);
+        Some(BacklogMeasurementPlan {
+            kept_from: self.measuring.insert(measuring).kept_from,
+            follower,
+        })
     }
 
     /// Determines which tombstones must be kept. Returns `None` while waiting for the other replicas.
-    fn resolve_tombstone_limit(&mut self, facts: &HistoryInputs<'_>, out: &mut Vec<Command>) -> Option<PendingBacklogMeasurement> {
+    fn resolve_tombstone_limit(
+        &mut self,
+        facts: &HistoryInputs<'_>,
+        out: &mut Vec<Command>,
+    ) -> Option<PendingBacklogMeasurement> {
         let due = |retention| Some((retention, facts.cold.oldest_due(retention, facts.wall)?));
         let Some((retention, due)) = self.policy.tombstone_retention.and_then(due) else {
             return Some(PendingBacklogMeasurement { kept_from: Offset(0), held: None });
@@ -229,7 +242,12 @@ self.requests_taken = requests;
         Some(PendingBacklogMeasurement { kept_from, held: (kept_from < due).then_some(reason) })
     }
 
-    pub(super) fn on_housekeeping_done(&mut self, done: HousekeepingOutcome, facts: &HistoryInputs<'_>, out: &mut Vec<Command>) {
+    pub(super) fn on_housekeeping_done(
+        &mut self,
+        done: HousekeepingOutcome,
+        facts: &HistoryInputs<'_>,
+        out: &mut Vec<Command>,
+    ) {
         let measuring = self.measuring.take();
         if let Some(end) = done.closed_at {
             self.request = CompactionRequestState::Upto(end);
@@ -349,7 +367,7 @@ self.requests_taken = requests;
             CompactionRunOutcome::Finished { took, has_changed } => {
                 self.status.passes += 1;
                 self.status.last_pass = Some(facts.wall);
-self.status.last_pass_took = took;
+                self.status.last_pass_took = took;
                 (true, !has_changed)
             }
             CompactionRunOutcome::Abandoned { has_changed } => (false, !has_changed),

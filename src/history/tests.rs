@@ -4,7 +4,9 @@
 use super::*;
 use crate::log::LogError;
 use crate::log::compact::{Backlog, Verdict, Wait};
-use crate::tiering::{PartitionObjectListing, TieredObject, TieredRetentionLimits, ObjectStoreResponse, StoreRequest};
+use crate::tiering::{
+    ObjectStoreResponse, PartitionObjectListing, StoreRequest, TieredObject, TieredRetentionLimits,
+};
 use duramen_model::{Chance, GroupId, NodeId, Offset, Term, Timestamp};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -63,7 +65,10 @@ impl HistorySimulation {
         let retention = TieredRetentionLimits { age_max: None, bytes_max: Some(5 * SEGMENT) };
         let policy = HistoryPolicy { has_passes: !is_tiered, ..HistoryPolicy::default() };
         let mut world = Self {
-            history: HistoryStateMachine::new(policy, is_tiered.then(|| TierState::new(retention, true))),
+            history: HistoryStateMachine::new(
+                policy,
+                is_tiered.then(|| TierState::new(retention, true)),
+            ),
             running: WorkInProgress::default(),
             disk: FakeLocalRecords { start: Offset(0), closed_end: Offset(0) },
             store: PartitionObjectListing::default(),
@@ -81,7 +86,10 @@ impl HistorySimulation {
         world
     }
 
-    fn decide<T>(&mut self, decide: impl FnOnce(&mut HistoryStateMachine, &HistoryInputs<'_>) -> T) -> T {
+    fn decide<T>(
+        &mut self,
+        decide: impl FnOnce(&mut HistoryStateMachine, &HistoryInputs<'_>) -> T,
+    ) -> T {
         let facts = HistoryInputs {
             now: self.now,
             wall: Timestamp(0),
@@ -162,7 +170,7 @@ impl HistorySimulation {
             4 if self.fault(2) => self.tell(Event::Resetting),
             5 if self.fault(10) => {
                 self.history = self.history.restarted();
-self.running = WorkInProgress::default();
+                self.running = WorkInProgress::default();
                 self.tell(Event::Opened { floor: None });
             }
             6..=8 => self.disk.closed_end.0 += SEGMENT,
@@ -181,11 +189,13 @@ self.running = WorkInProgress::default();
             0 => self.housekeep(),
             1 => std::mem::take(&mut self.running.pass)
                 .then(|| Event::PassEnded(self.pass_outcome())),
-            2 => self.running.copy.take().map(|source| if self.fault(3) {
-Event::CopyEnded(CopyOutcome::Failed(Self::trouble()))
-} else {
-Event::CopyEnded(CopyOutcome::Copied(source))
-}),
+            2 => self.running.copy.take().map(|source| {
+                if self.fault(3) {
+                    Event::CopyEnded(CopyOutcome::Failed(Self::trouble()))
+                } else {
+                    Event::CopyEnded(CopyOutcome::Copied(source))
+                }
+            }),
             3 => self.running.turns.pop().map(|may_upload| Event::StoreTurn { may_upload }),
             4 => self.running.request.take().map(|request| Event::Store(self.answer(request))),
             _ => Some(Event::Look),
@@ -208,7 +218,8 @@ Event::CopyEnded(CopyOutcome::Copied(source))
     fn housekeep(&mut self) -> Option<Event> {
         let Some(plan) = self.running.housekeeping.take() else {
             let followers = FollowerTracker::default();
-            let (plan, _) = self.decide(|history, facts| history.plan_housekeeping(&followers, facts));
+            let (plan, _) =
+                self.decide(|history, facts| history.plan_housekeeping(&followers, facts));
             assert_eq!(plan.removal.is_none(), self.is_held);
             assert!(plan.removal.is_none_or(|it| it.is_passing == self.running.pass));
             let is_copying = self.running.copy.is_some();
@@ -227,8 +238,14 @@ Event::CopyEnded(CopyOutcome::Copied(source))
         let verdict = if self.fault(2) { Verdict::Due } else { Verdict::Wait(Wait::NothingNew) };
         let backlog = Backlog::default();
         let follower = None;
-        let measured =
-            BacklogMeasurement { backlog, verdict, stable: end, committed: end, log_end: end, follower };
+        let measured = BacklogMeasurement {
+            backlog,
+            verdict,
+            stable: end,
+            committed: end,
+            log_end: end,
+            follower,
+        };
         Some(Event::Housekept(HousekeepingOutcome {
             is_held: plan.removal.is_none(),
             wanted: granted.map(|_| end),
@@ -244,11 +261,15 @@ Event::CopyEnded(CopyOutcome::Copied(source))
         }
         let (store, answer) = match request {
             StoreRequest::Check => (self.store.clone(), ObjectStoreResponse::Checked),
-            StoreRequest::Confirm => (self.store.clone(), ObjectStoreResponse::Confirmed(!self.fault(3))),
+            StoreRequest::Confirm => {
+                (self.store.clone(), ObjectStoreResponse::Confirmed(!self.fault(3)))
+            }
             StoreRequest::List { .. } => {
                 (self.store.clone(), ObjectStoreResponse::Listed(Box::new(self.store.clone())))
             }
-            StoreRequest::StartAt(at) => (self.store.starting_at(at), ObjectStoreResponse::Started(at)),
+            StoreRequest::StartAt(at) => {
+                (self.store.starting_at(at), ObjectStoreResponse::Started(at))
+            }
             StoreRequest::Delete(names) => {
                 (self.store.without(&names), ObjectStoreResponse::Deleted(names))
             }
@@ -274,8 +295,8 @@ Event::CopyEnded(CopyOutcome::Copied(source))
             self.step();
         }
         self.has_faults = false;
-self.is_held = false;
-self.leads = true;
+        self.is_held = false;
+        self.leads = true;
         (0..20_000).any(|_| {
             self.step();
             is_done(self)

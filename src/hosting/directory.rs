@@ -1,12 +1,12 @@
 //! Hosts the directory of user-registered services on this node. The registrations are stored in an internal topic, of
 //! which most nodes have a replica.
 
-use super::hosts::{ServiceHosts, ServiceTopicError, ServiceHostPlacement};
+use super::hosts::{ServiceHostPlacement, ServiceHosts, ServiceTopicError};
 use super::leader_wait::LeaderWait;
 use crate::replicas::topics::NodeTopics;
 use crate::tree::task;
 use duramen_api::directory::{
-    DIRECTORY_TOPIC, DirectoryResult, DirectoryApi, DirectoryError, DirectoryRequest, Registration,
+    DIRECTORY_TOPIC, DirectoryApi, DirectoryError, DirectoryRequest, DirectoryResult, Registration,
 };
 use duramen_api::topics::TopicsApi;
 use duramen_model::{Clock, GroupId, TopicId, TopicName};

@@ -228,7 +228,11 @@ impl<S: Service> ServiceHosts<S> {
 
     /// Starts and removes hosts to match the catalogue. Returns false if a host could not be started because another
     /// service's host still has its name.
-    async fn reconcile_hosts(self: &Arc<Self>, catalogue: &Catalogue, place: &ServiceHostPlacement) -> bool {
+    async fn reconcile_hosts(
+        self: &Arc<Self>,
+        catalogue: &Catalogue,
+        place: &ServiceHostPlacement,
+    ) -> bool {
         let parent = &place.parent;
         let me = self.topics.control().node();
         let mut wanted = BTreeMap::new();
@@ -251,8 +255,10 @@ impl<S: Service> ServiceHosts<S> {
             let hosted = *hosted;
             let this = Arc::clone(self);
             let path = parent.path().child(&name);
-            if task::try_spawn(parent, name, place.thread(), move || Arc::clone(&this).run_host(hosted))
-                .is_ok()
+            if task::try_spawn(parent, name, place.thread(), move || {
+                Arc::clone(&this).run_host(hosted)
+            })
+            .is_ok()
             {
                 self.actors.lock().insert(hosted, path);
             }

@@ -1,15 +1,17 @@
 //! The schema registry on this node. Its internal topic is created with the first change.
 
-use super::hosts::{ServiceHosts, ServiceTopicError, ServiceHostPlacement};
+use super::hosts::{ServiceHostPlacement, ServiceHosts, ServiceTopicError};
 use crate::replicas::topics::NodeTopics;
 use crate::tree::task;
 use duramen_api::control::ControlError;
-use duramen_api::schemas::{SchemasFuture, RegistryEdit, Registry, SERVICE, SchemasApi, SchemasError};
+use duramen_api::schemas::{
+    Registry, RegistryEdit, SERVICE, SchemasApi, SchemasError, SchemasFuture,
+};
 use duramen_api::topics::TopicsApi;
 use duramen_model::TERM_STEP;
 use duramen_model::{Clock, SCHEMAS_SINCE, TopicId, TopicName};
-use duramen_services::host::{ServiceUnavailable, ServiceHandle};
-use duramen_services::schemas::{SchemaStoreResponse, SchemaStoreRequest, SchemaStoreService};
+use duramen_services::host::{ServiceHandle, ServiceUnavailable};
+use duramen_services::schemas::{SchemaStoreRequest, SchemaStoreResponse, SchemaStoreService};
 use duramen_supervision::Supervisor;
 use std::fmt;
 use std::sync::Arc;
@@ -42,7 +44,8 @@ impl NodeSchemaRegistry {
         topics: NodeTopics,
         clock: Arc<dyn Clock>,
     ) -> Self {
-        let hosts = ServiceHosts::new(SERVICE, topics.clone(), clock, |_, _| SchemaStoreService::default());
+        let hosts =
+            ServiceHosts::new(SERVICE, topics.clone(), clock, |_, _| SchemaStoreService::default());
         let of_task = Arc::clone(&hosts);
         task::spawn(root, "schemas", move || Arc::clone(&of_task).run(place.clone()));
         Self { topics, hosts }
@@ -78,7 +81,11 @@ impl NodeSchemaRegistry {
         }
     }
 
-    async fn store(self, seen: Arc<Registry>, edits: Vec<RegistryEdit>) -> Result<bool, SchemasError> {
+    async fn store(
+        self,
+        seen: Arc<Registry>,
+        edits: Vec<RegistryEdit>,
+    ) -> Result<bool, SchemasError> {
         let Some(topic) = self.topic() else { return self.create().await.map(|()| false) };
         match self.host(&topic)?.request(SchemaStoreRequest::Write(seen, edits)).await {
             Ok(answer) => Ok(matches!(answer, SchemaStoreResponse::Written)),
@@ -89,8 +96,9 @@ impl NodeSchemaRegistry {
 
     async fn create(&self) -> Result<(), SchemasError> {
         let catalogue = self.topics.control().catalogue();
-        let not_now =
-            |why: &ServiceTopicError| SchemasError::NotNow(format!("schemas cannot be stored yet: {why}"));
+        let not_now = |why: &ServiceTopicError| {
+            SchemasError::NotNow(format!("schemas cannot be stored yet: {why}"))
+        };
         if catalogue.protocol < SCHEMAS_SINCE {
             return Err(not_now(&ServiceTopicError::TooEarly));
         }
@@ -106,7 +114,9 @@ impl NodeSchemaRegistry {
         };
         match self.hosts.create_topic(name.ok_or_else(taken)?, 1, REPLICATION_FACTOR, None).await {
             Ok(_) => Ok(()),
-            Err(error @ ServiceTopicError::Refused(ControlError::Rejected(_))) => Err(not_now(&error)),
+            Err(error @ ServiceTopicError::Refused(ControlError::Rejected(_))) => {
+                Err(not_now(&error))
+            }
             Err(_) => Err(SchemasError::NoLeader),
         }
     }

@@ -1,6 +1,6 @@
 //! Serves requests from clients and other nodes to start checks and to report their results.
 
-use super::{IntegrityChecker, CheckRequestState, IntegrityCheckTarget};
+use super::{CheckRequestState, IntegrityCheckTarget, IntegrityChecker};
 use crate::replicas::topics::NodeTopics;
 use duramen_api::partition::{PartitionApi, PartitionState};
 use duramen_api::topics::TopicsApi;
@@ -37,7 +37,9 @@ impl NodeIntegrityService {
         let (check, checked_bytes, check_error) = match request {
             None => ("", 0, String::new()),
             Some(CheckRequestState::Waiting) => ("running", 0, String::new()),
-            Some(CheckRequestState::Running { done_bytes }) => ("running", done_bytes, String::new()),
+            Some(CheckRequestState::Running { done_bytes }) => {
+                ("running", done_bytes, String::new())
+            }
             Some(CheckRequestState::Ended(Ok(()))) => ("done", size_bytes, String::new()),
             Some(CheckRequestState::Ended(Err(why))) => ("failed", 0, why),
         };

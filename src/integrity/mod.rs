@@ -167,8 +167,10 @@ impl IntegrityChecker {
 
     /// Returns all local replicas, sorted by group.
     fn targets(&self) -> Vec<IntegrityCheckTarget> {
-        let partitions = self.partitions.all().into_iter().map(|(_, _, local)| IntegrityCheckTarget::of(local));
-        let mut all: Vec<IntegrityCheckTarget> = self.controller_target().into_iter().chain(partitions).collect();
+        let partitions =
+            self.partitions.all().into_iter().map(|(_, _, local)| IntegrityCheckTarget::of(local));
+        let mut all: Vec<IntegrityCheckTarget> =
+            self.controller_target().into_iter().chain(partitions).collect();
         all.sort_unstable_by_key(|target| target.key);
         all
     }
@@ -208,24 +210,33 @@ impl IntegrityChecker {
 
     async fn serve_request(&self, target: &IntegrityCheckTarget) {
         match self.requests.lock().get_mut(&target.key) {
-            Some(request @ CheckRequestState::Waiting) => *request = CheckRequestState::Running { done_bytes: 0 },
+            Some(request @ CheckRequestState::Waiting) => {
+                *request = CheckRequestState::Running { done_bytes: 0 }
+            }
             _ => return,
         }
         let count = |bytes| {
-            if let Some(CheckRequestState::Running { done_bytes }) = self.requests.lock().get_mut(&target.key)
+            if let Some(CheckRequestState::Running { done_bytes }) =
+                self.requests.lock().get_mut(&target.key)
             {
                 *done_bytes += bytes;
             }
         };
         let outcome = self.check_replica(target, &count).await;
         // A request that arrived in the meantime gets its own check.
-        if let Some(request @ CheckRequestState::Running { .. }) = self.requests.lock().get_mut(&target.key) {
+        if let Some(request @ CheckRequestState::Running { .. }) =
+            self.requests.lock().get_mut(&target.key)
+        {
             *request = CheckRequestState::Ended(outcome);
         }
     }
 
     /// Checks all files of a replica. If any cannot be read, returns the first error.
-    async fn check_replica(&self, target: &IntegrityCheckTarget, count: &dyn Fn(u64)) -> Result<(), String> {
+    async fn check_replica(
+        &self,
+        target: &IntegrityCheckTarget,
+        count: &dyn Fn(u64),
+    ) -> Result<(), String> {
         let mut outcome = Ok(());
         let rate = self.settings.urgent_bytes_per_second;
         for file in self.files_of(target).await?.map(|files| files.list()).unwrap_or_default() {

@@ -1,7 +1,7 @@
 //! Checks one file at a limited read rate, and records the result.
 
 use super::record::FileDamageRecord;
-use super::{IntegrityChecker, IntegrityCheckTarget};
+use super::{IntegrityCheckTarget, IntegrityChecker};
 use crate::actors::log::Work;
 use crate::log::scrub::{FileCheck, Files, Listed, Step, Verdict};
 use crate::tree::task::{self, blocking};
@@ -22,7 +22,10 @@ const RECOVERY_LOOKS: (Duration, u32) = (Duration::from_millis(200), 3000);
 impl IntegrityChecker {
     /// Waits until a replica is not recovering, and returns its files. Returns `None` if there is nothing to read,
     /// because the replica has left the node or failed to start. A failed start is reported separately.
-    pub(super) async fn files_of(&self, target: &IntegrityCheckTarget) -> Result<Option<Files>, String> {
+    pub(super) async fn files_of(
+        &self,
+        target: &IntegrityCheckTarget,
+    ) -> Result<Option<Files>, String> {
         let (pause, looks) = RECOVERY_LOOKS;
         for _ in 0..looks {
             let Some(target) = self.current(target) else { return Ok(None) };
@@ -68,8 +71,9 @@ impl IntegrityChecker {
             let (verdict, check) = self.read(check, rate, count).await;
             // A recovery may have changed the files, which a view from before the recovery would not show.
             let now = self.current(target).filter(has_stable_files);
-            let is_same =
-                |now: &IntegrityCheckTarget| now.files().is_some_and(|it| Arc::ptr_eq(&it.log, &files.log));
+            let is_same = |now: &IntegrityCheckTarget| {
+                now.files().is_some_and(|it| Arc::ptr_eq(&it.log, &files.log))
+            };
             let Some(now) = now.filter(is_same) else { continue };
             let found = match verdict {
                 Verdict::Replaced => continue,
@@ -124,7 +128,12 @@ impl IntegrityChecker {
     }
 
     /// Records the result for a file, replacing any earlier result.
-    async fn record_file_result(&self, target: &IntegrityCheckTarget, file: &str, found: Option<FileDamageRecord>) {
+    async fn record_file_result(
+        &self,
+        target: &IntegrityCheckTarget,
+        file: &str,
+        found: Option<FileDamageRecord>,
+    ) {
         if !self.record.lock().set(target.key, file, found.clone()) {
             return;
         }

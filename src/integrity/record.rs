@@ -1,6 +1,6 @@
 //! The check state that survives restarts: the progress of the current round, and the damage found so far.
 
-use super::{IntegrityChecker, CheckedReplicaKey};
+use super::{CheckedReplicaKey, IntegrityChecker};
 use crate::log::disk::Disk;
 use crate::log::{LogError, stable};
 use crate::tree::task::blocking;
@@ -71,7 +71,12 @@ impl PersistedCheckState {
     }
 
     /// Sets or clears the finding of a file. Returns whether that has changed anything.
-    pub fn set(&mut self, replica: CheckedReplicaKey, file: &str, found: Option<FileDamageRecord>) -> bool {
+    pub fn set(
+        &mut self,
+        replica: CheckedReplicaKey,
+        file: &str,
+        found: Option<FileDamageRecord>,
+    ) -> bool {
         if self.has(replica, file) == found.is_some() {
             return false;
         }

@@ -1,6 +1,6 @@
 //! Reports the known damage for `explain`, alerts, metrics and leader selection, without reading any file.
 
-use super::{IntegrityChecker, IntegrityCheckTarget};
+use super::{IntegrityCheckTarget, IntegrityChecker};
 use crate::diagnosis::explain::DamagedReplicaInfo;
 use duramen_api::partition::PartitionState;
 use duramen_client::wire::pb::duramen::v1 as pb;
@@ -38,7 +38,8 @@ impl IntegrityChecker {
     }
 
     fn damaged(&self) -> Vec<(IntegrityCheckTarget, Vec<pb::DamagedFile>)> {
-        let partitions = self.partitions.all().into_iter().map(|(_, _, local)| IntegrityCheckTarget::of(local));
+        let partitions =
+            self.partitions.all().into_iter().map(|(_, _, local)| IntegrityCheckTarget::of(local));
         let all = self.controller_target().into_iter().chain(partitions);
         let all = all.map(|target| (self.damage_of(&target), target));
         all.filter(|(damage, _)| !damage.is_empty())
@@ -85,10 +86,11 @@ impl IntegrityChecker {
     /// Returns the value of the node label that lists its damaged replicas, or `None` if there are none.
     pub fn label(&self) -> Option<String> {
         let damaged = self.damaged();
-        let replicas =
-            damaged.iter().filter_map(|(IntegrityCheckTarget { key: (group, incarnation), .. }, _)| {
+        let replicas = damaged.iter().filter_map(
+            |(IntegrityCheckTarget { key: (group, incarnation), .. }, _)| {
                 Some((GroupId::from_raw(*group)?, *incarnation))
-            });
+            },
+        );
         damaged_label(&replicas.collect::<Vec<_>>())
     }
 

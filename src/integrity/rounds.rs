@@ -1,7 +1,7 @@
 //! The background check: one round over all files in each `check.interval`, resumed after a restart.
 
 use super::record::{CheckRoundCursor, PersistedCheckState};
-use super::{IntegrityChecker, IntegrityCheckTarget};
+use super::{IntegrityCheckTarget, IntegrityChecker};
 use crate::log::scrub::Listed;
 use duramen_model::{Offset, Timestamp};
 use slog::{info, warn};
@@ -46,7 +46,7 @@ impl IntegrityChecker {
                     self.skip(target, &why, &mut cursor);
                 }
                 cursor.group = target.key.0;
-cursor.offset = file.offsets.end;
+                cursor.offset = file.offsets.end;
                 self.record.lock().cursor = Some(cursor);
                 if self.clock.monotonic().saturating_sub(saved_at) >= SAVE_INTERVAL {
                     self.save().await;
@@ -84,7 +84,11 @@ cursor.offset = file.offsets.end;
 }
 
 /// Returns the time until the next round. The result never exceeds `interval`, even if the wall clock was set back.
-fn time_until_next_round(record: &PersistedCheckState, interval: Duration, now: Timestamp) -> Duration {
+fn time_until_next_round(
+    record: &PersistedCheckState,
+    interval: Duration,
+    now: Timestamp,
+) -> Duration {
     if record.cursor.is_some() || record.began_ms == 0 {
         return Duration::ZERO;
     }
@@ -106,7 +110,12 @@ mod tests {
         let second = Duration::from_secs(1);
         let now = Timestamp(100_000);
         let due = |began_ms, cursor| {
-            time_until_next_round(&PersistedCheckState { began_ms, cursor, ..PersistedCheckState::default() }, 10 * second, now).as_secs()
+            time_until_next_round(
+                &PersistedCheckState { began_ms, cursor, ..PersistedCheckState::default() },
+                10 * second,
+                now,
+            )
+            .as_secs()
         };
         let cursor = CheckRoundCursor { group: 7, offset: Offset(20), has_skipped: false };
         assert_eq!([due(0, None), due(97_000, None), due(50_000, None)], [0, 7, 0]);

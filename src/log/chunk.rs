@@ -34,7 +34,10 @@ pub(super) struct ExtractedBatches {
 }
 
 /// Checks the frames in `run` and moves their batches together, next to the first.
-pub(super) fn extract_batches(mut run: PooledReadBuffer, wanted: BatchExtractionRange) -> ExtractedBatches {
+pub(super) fn extract_batches(
+    mut run: PooledReadBuffer,
+    wanted: BatchExtractionRange,
+) -> ExtractedBatches {
     let mut source = 0;
     let mut shown = 0..0;
     let mut out = ExtractedBatches { chunk: None, frames: 0, fault: None, bounded: false };
@@ -91,8 +94,8 @@ pub(super) fn truncate_chunk(mut chunk: Chunk, max_bytes: usize) -> Chunk {
     while let Ok(header) = BatchHeader::parse(&chunk.batches[end..])
         && (end == 0 || end + header.length_bytes <= max_bytes)
     {
-        end = end + header.length_bytes;
-chunk.next = header.next_offset();
+        end += header.length_bytes;
+        chunk.next = header.next_offset();
     }
     chunk.batches.truncate(end);
     Chunk { records: chunk.next.0 - chunk.base.0, ..chunk }

@@ -14,7 +14,7 @@ use super::index::IndexEntry;
 use super::journal::JournalMembership;
 use super::options::LogOptions;
 use super::recovery;
-use super::segment::{SegmentExtent, Segment};
+use super::segment::{Segment, SegmentExtent};
 use super::space::{Priority, SpaceAccount};
 use super::spare::SpareSegmentFile;
 use super::view::LogView;
@@ -56,7 +56,13 @@ impl ActiveSegment {
     pub fn mark(&self) -> DurableLogPosition {
         let SegmentExtent { entries, bytes, next } = self.segment.extent();
         let base = self.segment.base;
-        DurableLogPosition { base, position_bytes: bytes, entries, index: self.segment.last_index(), next }
+        DurableLogPosition {
+            base,
+            position_bytes: bytes,
+            entries,
+            index: self.segment.last_index(),
+            next,
+        }
     }
 }
 
@@ -319,7 +325,7 @@ impl Log {
                 return Err(LogError::EntryTooLarge { frame_bytes, frame_bytes_max });
             }
             expected = index.next();
-last = found;
+            last = found;
             needed += frame_bytes;
         }
         Ok(needed)
@@ -453,7 +459,7 @@ last = found;
                     .set_len(position)
                     .map_err(|source| write_failed("cut", &segment.path, source))?;
                 self.active.zeroed_bytes = position;
-self.active.may_have_remains = true;
+                self.active.may_have_remains = true;
             }
             return Err(self.io_error("write", &segment.path, source));
         }
@@ -484,7 +490,7 @@ self.active.may_have_remains = true;
         let segment = &self.active.segment;
         segment.store.sync_data().map_err(|source| sync_failed(&segment.path, source))?;
         self.durable = mark;
-self.active.may_have_remains = false;
+        self.active.may_have_remains = false;
         self.member.iter_mut().for_each(JournalMembership::segment_synced);
         Ok(())
     }
@@ -520,7 +526,12 @@ self.active.may_have_remains = false;
     }
 
     /// Converts an I/O error, and reports a full disk as `DiskFull`.
-    pub(super) fn io_error(&self, action: &'static str, path: &Path, source: io::Error) -> LogError {
+    pub(super) fn io_error(
+        &self,
+        action: &'static str,
+        path: &Path,
+        source: io::Error,
+    ) -> LogError {
         if !is_full(&source) {
             return write_failed(action, path, source);
         }

@@ -39,7 +39,7 @@ impl LogView {
             let end = index.end_of(number + fits - 1, extent.bytes);
             left = left.saturating_sub(end.saturating_sub(index.get(number).position_bytes));
             next = next.plus(fits);
-count = count + fits;
+            count += fits;
             if number + fits < extent.entries {
                 break;
             }
@@ -73,7 +73,8 @@ count = count + fits;
     /// [`LogError::IndexOutOfRange`], [`LogError::Corrupt`], [`LogError::ReadFailed`].
     pub fn entry(&self, index: RaftIndex) -> Result<StoredEntry, LogError> {
         self.read_with_retry(|segments| {
-            let segment = segment_containing(segments, index).ok_or_else(|| out_of_range(segments, index))?;
+            let segment =
+                segment_containing(segments, index).ok_or_else(|| out_of_range(segments, index))?;
             read_one(segment, index)
         })
     }
@@ -108,7 +109,10 @@ count = count + fits;
 
     /// Runs `read` on the current list of segments. If it fails, and the list has
     /// changed meanwhile, runs it again on the new list.
-    fn read_with_retry<T>(&self, read: impl Fn(&Segments) -> Result<T, LogError>) -> Result<T, LogError> {
+    fn read_with_retry<T>(
+        &self,
+        read: impl Fn(&Segments) -> Result<T, LogError>,
+    ) -> Result<T, LogError> {
         loop {
             let segments = self.segments.load_full();
             let outcome = read(&segments);
@@ -139,7 +143,8 @@ fn read_run(
     most: u64,
     bytes_max: u64,
 ) -> Result<Vec<StoredEntry>, LogError> {
-    let segment = segment_containing(segments, first).ok_or_else(|| out_of_range(segments, first))?;
+    let segment =
+        segment_containing(segments, first).ok_or_else(|| out_of_range(segments, first))?;
     let extent = segment.extent();
     let number = first.0 - segment.first_index.0;
     let index = segment.index.entries(extent.entries);

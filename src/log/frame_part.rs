@@ -83,7 +83,8 @@ pub(super) fn read(
             && header.base == segment.base.plus(entry.relative.into())
             && header.next_offset() <= until
     };
-    let header = frame.header().and_then(|it| Some(it).filter(is_wanted).ok_or(PartialReadAbort::ReadWhole));
+    let header =
+        frame.header().and_then(|it| Some(it).filter(is_wanted).ok_or(PartialReadAbort::ReadWhole));
     match header.and_then(|header| frame.read(&header, from, max_bytes)) {
         Ok(chunk) => Some(ReadOutcome::Chunk(chunk)),
         Err(PartialReadAbort::NeedsBlocking) => Some(ReadOutcome::NeedsBlocking),
@@ -98,7 +99,12 @@ impl PartialFrameReader<'_> {
         FrameHeader::parse(&bytes).map_err(|_| PartialReadAbort::ReadWhole)
     }
 
-    fn read(&self, header: &FrameHeader, from: Offset, max_bytes: usize) -> Result<Chunk, PartialReadAbort> {
+    fn read(
+        &self,
+        header: &FrameHeader,
+        from: Offset,
+        max_bytes: usize,
+    ) -> Result<Chunk, PartialReadAbort> {
         let (start, first) = self.find(header, from)?;
         let left = self.bytes - start;
         let first_bytes = first.length_bytes;
@@ -110,7 +116,8 @@ impl PartialFrameReader<'_> {
         }
         // Batches tend to have similar sizes, so reading a multiple of the first one wastes little on a partial batch
         // at the end.
-        let mut bytes = PooledReadBuffer::take((first_bytes * (max_bytes / first_bytes).max(1)).min(left));
+        let mut bytes =
+            PooledReadBuffer::take((first_bytes * (max_bytes / first_bytes).max(1)).min(left));
         self.fill(&mut bytes, start)?;
         let base = first.base_offset;
         let epoch = (header.term.0 & i32::MAX as u64) as u32;
@@ -121,8 +128,8 @@ impl PartialFrameReader<'_> {
             && batch.length_bytes <= bytes.len() - end
             && batch.next_offset() <= header.next_offset()
         {
-            end = end + batch.length_bytes;
-next = batch.next_offset();
+            end += batch.length_bytes;
+            next = batch.next_offset();
         }
         if next <= from {
             return Err(PartialReadAbort::ReadWhole);
@@ -134,7 +141,11 @@ next = batch.next_offset();
     }
 
     /// The position and the unchecked header of the batch that holds `from`.
-    fn find(&self, header: &FrameHeader, from: Offset) -> Result<(usize, BatchHeader), PartialReadAbort> {
+    fn find(
+        &self,
+        header: &FrameHeader,
+        from: Offset,
+    ) -> Result<(usize, BatchHeader), PartialReadAbort> {
         let Segment { base, read_ends, .. } = self.segment;
         let known = read_ends.before(from.0 - base.0).map(|(offset, at)| (base.plus(offset), at));
         let known = known.filter(|(offset, _)| *offset > header.base);
@@ -147,12 +158,13 @@ next = batch.next_offset();
                 self.fill(&mut window[..held.len()], at)?;
             }
             let batch = BatchHeader::parse(&window[at - held.start..]).ok();
-            let batch = batch.filter(|it| it.base_offset == offset).ok_or(PartialReadAbort::ReadWhole)?;
+            let batch =
+                batch.filter(|it| it.base_offset == offset).ok_or(PartialReadAbort::ReadWhole)?;
             if batch.next_offset() > from {
                 return Ok((at, batch));
             }
             offset = batch.next_offset();
-at = at + batch.length_bytes;
+            at += batch.length_bytes;
         }
         Err(PartialReadAbort::ReadWhole)
     }

@@ -186,7 +186,8 @@ impl SegmentIndex {
 /// Maps the file's first bytes. Where that fails (some network and shared file systems,
 /// or too many maps), the result reads the file instead.
 fn map_or_fall_back(file: &Arc<dyn DiskFile>, len_bytes: u64) -> Box<dyn Map> {
-    let unmapped = || Box::new(UnmappedIndexFile { file: file.clone(), len_bytes: len_bytes as usize });
+    let unmapped =
+        || Box::new(UnmappedIndexFile { file: file.clone(), len_bytes: len_bytes as usize });
     file.map(len_bytes as usize).unwrap_or_else(|_| unmapped())
 }
 
@@ -231,7 +232,9 @@ impl SegmentIndexView<'_> {
     /// because a full disk prevented its repair.
     pub fn get(&self, number: u64) -> IndexEntry {
         assert!(number < self.count, "entry {number} of {}", self.count);
-        if let Some(entry) = (number >= self.written).then(|| self.index.buffered_entry(number)).flatten() {
+        if let Some(entry) =
+            (number >= self.written).then(|| self.index.buffered_entry(number)).flatten()
+        {
             return entry;
         }
         let at = number as usize * INDEX_ENTRY_BYTES;
@@ -309,7 +312,8 @@ mod tests {
     fn entries_are_read_alike_before_and_after_they_reach_the_file() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("index");
-        let mut index = SegmentIndex::open(path.clone(), RealDisk.create_new(&path).unwrap()).unwrap();
+        let mut index =
+            SegmentIndex::open(path.clone(), RealDisk.create_new(&path).unwrap()).unwrap();
         let mut chance = duramen_model::Chance::new(7);
         let mut expected = Vec::new();
         let mut writes = 0;

@@ -124,7 +124,8 @@ fn mark_rejected_store(
         surveyed => return surveyed.map(drop),
     };
     let path = PathBuf::from(&file);
-    let Some((_, base)) = path.file_name().and_then(|name| SegmentFileKind::parse(name.to_str()?)) else {
+    let Some((_, base)) = path.file_name().and_then(|name| SegmentFileKind::parse(name.to_str()?))
+    else {
         return Err(LogError::Corrupt { file, position_bytes, reason });
     };
     let tail = Tail::Corrupt { reason };
@@ -267,7 +268,8 @@ fn stores(disk: &dyn Disk, path: &Path) -> Result<Vec<(Offset, PathBuf)>, LogErr
     })?;
     let found = names.iter().filter_map(|name| SegmentFileKind::parse(name));
     let stores = found.filter(|(part, _)| *part == SegmentFileKind::Store);
-    let mut stores: Vec<_> = stores.map(|(_, base)| (base, SegmentFileKind::Store.path(path, base))).collect();
+    let mut stores: Vec<_> =
+        stores.map(|(_, base)| (base, SegmentFileKind::Store.path(path, base))).collect();
     stores.sort_unstable();
     if stores.is_empty() { Err(missing()) } else { Ok(stores) }
 }

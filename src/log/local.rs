@@ -75,10 +75,10 @@ impl LocalRecordReader<'_> {
     pub fn read(self, from: Offset, bytes_max: usize) -> Result<Option<LocalBatchRange>, LogError> {
         // The log is read without a bound, because a bound between a frame's batches would exclude the whole frame.
         let outcome = if from < self.cold.end() {
-self.cold.read(from, self.cold.end(), bytes_max, ReadMode::Blocking)
-} else {
-self.log.read(from, Offset(u64::MAX), bytes_max, ReadMode::Blocking)
-};
+            self.cold.read(from, self.cold.end(), bytes_max, ReadMode::Blocking)
+        } else {
+            self.log.read(from, Offset(u64::MAX), bytes_max, ReadMode::Blocking)
+        };
         let ReadOutcome::Chunk(chunk) = outcome? else { return Ok(None) };
         Ok(Some(LocalBatchRange { offsets: chunk.base..chunk.next, bytes: chunk.batches }))
     }

@@ -90,9 +90,9 @@ pub use error::LogError;
 pub use local::Local;
 pub(crate) use local::{LiveReadError, LiveRecordReader, LocalRecordReader};
 pub use options::LogOptions;
-pub(crate) use space::RESUME_BYTES;
 #[doc(hidden)]
 pub(crate) use space::FreeSpaceWaiter;
+pub(crate) use space::RESUME_BYTES;
 pub use space::{Priority, SpaceAccount, SpaceClaim};
 pub use view::LogView;
 

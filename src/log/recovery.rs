@@ -7,12 +7,12 @@ use super::control::{InjectedBug, is_injected};
 use super::disk::{Disk, DiskFile};
 use super::entry::Recovered;
 use super::error::{LogError, is_full};
-use super::index::{SegmentIndex, IndexEntry};
+use super::index::{IndexEntry, SegmentIndex};
 use super::options::LogOptions;
 use super::producers;
 use super::roll::{self, BLOCK_BYTES, SegmentStart};
-use super::segment::{SegmentFileKind, Segment};
-use super::survey::{SegmentInspection, LogRecoveryPlan, LogDirectoryInspector};
+use super::segment::{Segment, SegmentFileKind};
+use super::survey::{LogDirectoryInspector, LogRecoveryPlan, SegmentInspection};
 use duramen_model::{Clock, Offset, RaftIndex, Term};
 use std::io;
 use std::path::Path;
@@ -64,7 +64,11 @@ impl Recovery<'_> {
     }
 
     /// Creates the first segment of a new log, or of one whose reset was interrupted by a crash.
-    fn begin(&self, clock: &dyn Clock, survey: LogRecoveryPlan) -> Result<(RecoveredLogState, Recovered), LogError> {
+    fn begin(
+        &self,
+        clock: &dyn Clock,
+        survey: LogRecoveryPlan,
+    ) -> Result<(RecoveredLogState, Recovered), LogError> {
         let anew = survey.checkpoint.as_ref().filter(|found| found.begins_anew);
         let (base, first_index, previous_term) = match anew {
             Some(found) => (found.log_start, found.first_index, found.previous_term),
@@ -100,7 +104,11 @@ impl Recovery<'_> {
         Ok((RecoveredLogState { segments, active, persisted, previous_term, identity }, recovered))
     }
 
-    fn restore(&self, clock: &dyn Clock, survey: LogRecoveryPlan) -> Result<(RecoveredLogState, Recovered), LogError> {
+    fn restore(
+        &self,
+        clock: &dyn Clock,
+        survey: LogRecoveryPlan,
+    ) -> Result<(RecoveredLogState, Recovered), LogError> {
         let first_index = survey.segments[0].first_index;
         let last = survey.segments.last().expect("checked by the caller");
         let mut recovered = Recovered {
@@ -146,7 +154,8 @@ impl Recovery<'_> {
         let segment = segments.last().expect("at least the active one").clone();
         // The previous writer may have crashed in the middle of a truncation.
         let may_have_remains = !is_injected(InjectedBug::IgnoreRemains);
-        let active = ActiveSegment { may_have_remains, ..ActiveSegment::new(segment, zeroed_bytes, since) };
+        let active =
+            ActiveSegment { may_have_remains, ..ActiveSegment::new(segment, zeroed_bytes, since) };
         let persisted = survey.checkpoint.unwrap_or_else(|| Checkpoint {
             log_start: recovered.log_start,
             ..Checkpoint::default()
@@ -204,11 +213,7 @@ impl Recovery<'_> {
         let path = SegmentFileKind::Index.path(self.directory, facts.base);
         let failed = |source| self.io_error("repair", &path, source);
         let exists = self.disk.exists(&path).map_err(failed)?;
-        let file = if exists {
-self.disk.open(&path)
-} else {
-self.disk.create_new(&path)
-};
+        let file = if exists { self.disk.open(&path) } else { self.disk.create_new(&path) };
         let file = file.map_err(failed)?;
         let mut is_behind = false;
         if let Some(entries) = &facts.rebuilt {
@@ -285,7 +290,7 @@ fn is_on_disk(facts: &SegmentInspection, from: u64, to: u64) -> Result<bool, Log
         while position < to {
             let bytes = read(facts, position, to)?;
             sum = crc32c::crc32c_append(sum, &bytes);
-position = position + bytes.len() as u64;
+            position += bytes.len() as u64;
         }
         Ok(sum)
     };

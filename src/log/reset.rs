@@ -12,7 +12,7 @@ use super::entry::ResetTo;
 use super::error::LogError;
 use super::producers;
 use super::roll::{self, SegmentStart};
-use super::segment::{SegmentFileKind, Segment};
+use super::segment::{Segment, SegmentFileKind};
 use std::sync::Arc;
 
 impl Log {
@@ -30,7 +30,13 @@ impl Log {
         let ResetTo { index, term, offset } = start;
         let since = self.clock.wall();
         let checkpoint = Checkpoint {
-            mark: DurableLogPosition { base: offset, position_bytes: 0, entries: 0, index, next: offset },
+            mark: DurableLogPosition {
+                base: offset,
+                position_bytes: 0,
+                entries: 0,
+                index,
+                next: offset,
+            },
             log_start: offset,
             first_index: index.next(),
             previous_term: term,
@@ -81,7 +87,7 @@ impl Log {
         checkpoint.write(self.disk.as_ref(), &self.directory)?;
         self.persisted = checkpoint;
         self.last_term = start.term;
-self.previous_term = start.term;
+        self.previous_term = start.term;
         self.view.segments.store(Arc::new(vec![active.segment.clone()]));
         self.view.set_start(start.offset);
         self.durable = active.mark();

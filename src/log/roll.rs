@@ -9,7 +9,9 @@ use super::disk::Disk;
 use super::error::{LogError, is_full};
 use super::index::SegmentIndex;
 use super::options::{INDEX_ENTRY_BYTES, LogOptions};
-use super::segment::{SegmentExtent, SegmentFileKind, Segment, StoreFile, TIME_MAGIC, TIME_VERSION};
+use super::segment::{
+    Segment, SegmentExtent, SegmentFileKind, StoreFile, TIME_MAGIC, TIME_VERSION,
+};
 use super::spare::SpareSegmentFile;
 use super::stable;
 use super::time_index::TimeIndex;

@@ -103,7 +103,7 @@ pub(super) fn scan(
         expected = Some(header.index.next());
         identity = Some(header.identity);
         next = header.next_offset();
-term = header.term;
+        term = header.term;
         scan.durable = scan.durable.max(header.durable);
         scan.end_bytes += header.frame_bytes;
         scan.frames.push(found);
@@ -206,7 +206,8 @@ impl<'f> FileScanWindow<'f> {
         let bytes = self.get(position, header.frame_bytes as usize)?;
         Ok(frame::verify(bytes).map(|header| {
             let is_data = header.kind == FrameKind::Data;
-            let (newest, batches) = if is_data { newest_timestamp_and_batch_count(bytes) } else { (None, 0) };
+            let (newest, batches) =
+                if is_data { newest_timestamp_and_batch_count(bytes) } else { (None, 0) };
             ScannedFrame { position_bytes: position, header, newest, batches }
         }))
     }
@@ -261,7 +262,12 @@ impl<'f> FileScanWindow<'f> {
 }
 
 /// Returns the header at `begin` if the frame's own checksum matches.
-fn verified_header_at(file: &dyn DiskFile, len_bytes: u64, begin: u64, head: &[u8]) -> Option<FrameHeader> {
+fn verified_header_at(
+    file: &dyn DiskFile,
+    len_bytes: u64,
+    begin: u64,
+    head: &[u8],
+) -> Option<FrameHeader> {
     let header = FrameHeader::parse(head).ok()?;
     if header.frame_bytes > len_bytes - begin {
         return None;

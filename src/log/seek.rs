@@ -5,7 +5,7 @@ use super::disk::Disk;
 use super::entry::{ReadMode, ReadOutcome};
 use super::error::LogError;
 use super::frame::{self, HEADER_BYTES};
-use super::segment::{SegmentFileKind, Segment, TIME_MAGIC, TIME_VERSION};
+use super::segment::{Segment, SegmentFileKind, TIME_MAGIC, TIME_VERSION};
 use super::stable;
 use super::time_index::TimeIndex;
 use super::view::LogView;

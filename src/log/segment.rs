@@ -7,7 +7,7 @@ use super::disk::{Disk, DiskFile};
 use super::error::LogError;
 use super::frame::{FrameHeader, HEADER_BYTES};
 use super::frame_part::ReadPositionCache;
-use super::index::{SegmentIndexView, SegmentIndex, IndexEntry};
+use super::index::{IndexEntry, SegmentIndex, SegmentIndexView};
 use super::time_index::TimeIndex;
 use duramen_model::{Offset, RaftIndex};
 use std::io;

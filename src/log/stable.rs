@@ -155,8 +155,12 @@ pub fn read(
     let mut bytes = vec![0; length as usize];
     handle.read_at(&mut bytes, 0).map_err(failed)?;
     decode(magic, version_max, &bytes).map_err(|damage| match damage {
-        StableFileDecodeError::Reason(reason) => LogError::FileDamaged { file, reason: reason.into() },
-        StableFileDecodeError::Version(found) => LogError::UnknownVersion { file, found, supported: version_max },
+        StableFileDecodeError::Reason(reason) => {
+            LogError::FileDamaged { file, reason: reason.into() }
+        }
+        StableFileDecodeError::Version(found) => {
+            LogError::UnknownVersion { file, found, supported: version_max }
+        }
     })
 }
 

@@ -9,7 +9,7 @@ use super::frame::{self, FrameHeader, HEADER_BYTES};
 use super::index::IndexEntry;
 use super::options::INDEX_ENTRY_BYTES;
 use super::producers;
-use super::scan::{self, ScannedFrame, FrameScanResult, Tail};
+use super::scan::{self, FrameScanResult, ScannedFrame, Tail};
 use super::segment::{SegmentExtent, SegmentFileKind, StoreFile};
 use super::spare;
 use super::time_index::TimeIndex;
@@ -173,7 +173,11 @@ impl LogDirectoryInspector<'_> {
     }
 
     /// Surveys a segment with a successor. All of it was synced before the next one was created.
-    fn inspect_sealed_segment(&mut self, base: Offset, expected: Option<RaftIndex>) -> Result<SegmentInspection, LogError> {
+    fn inspect_sealed_segment(
+        &mut self,
+        base: Offset,
+        expected: Option<RaftIndex>,
+    ) -> Result<SegmentInspection, LogError> {
         let (store, store_bytes) = self.open_store(base)?;
         let looked = self.summarize_segment(base, &store, store_bytes, None);
         if let Some(SegmentSummary { first_index, entries, last: end, terms }) = looked
@@ -207,7 +211,9 @@ impl LogDirectoryInspector<'_> {
         if scan.tail != Tail::End {
             let reason = match scan.tail {
                 Tail::Torn { reason } | Tail::Corrupt { reason } => reason,
-                Tail::UnknownVersion { found } => return Err(unknown_version_error(&store.0, found)),
+                Tail::UnknownVersion { found } => {
+                    return Err(unknown_version_error(&store.0, found));
+                }
                 Tail::End => unreachable!("checked above"),
             };
             return Err(self.corrupt(base, scan.end_bytes, reason));
@@ -235,7 +241,8 @@ impl LogDirectoryInspector<'_> {
         }
         let before = survey.segments.last().map_or(RaftIndex(0), SegmentInspection::last_index);
         let floor = checkpoint.as_ref().map_or(before, |found| found.mark.index.max(before));
-        let shortcut = mark.and_then(|mark| self.checkpointed_prefix(base, &store, mark, &checkpoint));
+        let shortcut =
+            mark.and_then(|mark| self.checkpointed_prefix(base, &store, mark, &checkpoint));
         let known = shortcut.as_ref().map(|(mark, ..)| *mark);
         let from = match &shortcut {
             Some((mark, _, terms, _)) => scan::FrameScanStart {
@@ -456,7 +463,8 @@ struct SegmentSummary {
 }
 
 /// A confirmed mark, with the index entries, terms and times before it.
-type CheckpointedSegmentPrefix = (DurableLogPosition, Vec<IndexEntry>, Vec<(RaftIndex, Term)>, TimeIndex);
+type CheckpointedSegmentPrefix =
+    (DurableLogPosition, Vec<IndexEntry>, Vec<(RaftIndex, Term)>, TimeIndex);
 
 fn last_term(facts: &SegmentInspection) -> Term {
     facts.terms.last().map_or(Term(0), |(_, term)| *term)

@@ -61,7 +61,8 @@ impl TimeIndex {
     /// As [`TimeIndex::slot`], but allocates the slot; `None` after the last one.
     fn allocate_slot(&self, number: usize) -> Option<&TimeIndexSlot> {
         let chunk = self.chunks.get(number / CHUNK_SLOTS)?;
-        let chunk = chunk.get_or_init(|| (0..CHUNK_SLOTS).map(|_| TimeIndexSlot::default()).collect());
+        let chunk =
+            chunk.get_or_init(|| (0..CHUNK_SLOTS).map(|_| TimeIndexSlot::default()).collect());
         chunk.get(number % CHUNK_SLOTS)
     }
 

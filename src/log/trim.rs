@@ -14,7 +14,7 @@ use super::error::LogError;
 use super::frame::FrameHeader;
 use super::index::IndexEntry;
 use super::seek::{legacy_newest_timestamp, times_of};
-use super::segment::{SegmentExtent, SegmentFileKind, Segment};
+use super::segment::{Segment, SegmentExtent, SegmentFileKind};
 use super::space::Priority;
 use super::time_index::TimeIndex;
 use duramen_model::{Offset, RaftIndex, Timestamp};
@@ -42,12 +42,12 @@ impl Log {
         let outcome = self.cut_after(index);
         self.poison_unless_full(outcome)?;
         self.last_term = if index.next() == first {
-self.previous_term
-} else {
-let header = locate(&self.active.segment, index).map(|(_, header)| header);
-                let header = self.poison_unless_full(header)?;
-                header.term
-};
+            self.previous_term
+        } else {
+            let header = locate(&self.active.segment, index).map(|(_, header)| header);
+            let header = self.poison_unless_full(header)?;
+            header.term
+        };
         Ok(())
     }
 
@@ -254,7 +254,8 @@ let header = locate(&self.active.segment, index).map(|(_, header)| header);
             let base = rest[0].base;
             let first = rest[0].first_index;
             let index = RaftIndex(first.0 - 1);
-            checkpoint.mark = DurableLogPosition { base, position_bytes: 0, entries: 0, index, next: base };
+            checkpoint.mark =
+                DurableLogPosition { base, position_bytes: 0, entries: 0, index, next: base };
             checkpoint.segment_since = self.active.since;
             checkpoint.times.clear();
         }
@@ -333,17 +334,17 @@ let header = locate(&self.active.segment, index).map(|(_, header)| header);
         let times = times_of(self.disk.as_ref(), kept, &self.directory)?;
         let times = times.encode(extent.next.0 - kept.base.0);
         let since = if kept.base == self.active.segment.base {
-self.active.since
-} else {
-self.clock.wall()
-};
+            self.active.since
+        } else {
+            self.clock.wall()
+        };
         // The mark may also lie at the very start of a removed segment, and cover none of it.
         if self.persisted.mark.index > index || self.persisted.mark.base > kept.base {
             let mut checkpoint = self.persisted.clone();
             checkpoint.mark = mark;
-checkpoint.clean = false;
+            checkpoint.clean = false;
             checkpoint.segment_since = since;
-checkpoint.times = times.clone();
+            checkpoint.times = times.clone();
             self.persist_before_removal(checkpoint, &segments[place + 1..])?;
         }
         let segment = self.reopen_truncated(kept, extent, &times)?;
@@ -448,7 +449,7 @@ fn truncation_steps(segment: &Segment, extent: SegmentExtent) -> Vec<u64> {
             claimed = RaftIndex(0);
         }
         claimed = claimed.max(header.durable);
-end_bytes = position;
+        end_bytes = position;
     }
     steps.push(extent.bytes);
     steps

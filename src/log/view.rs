@@ -5,7 +5,7 @@
 
 use super::batch::BatchLimits;
 use super::buffer::PooledReadBuffer;
-use super::chunk::{ExtractedBatches, BatchExtractionRange, extract_batches, truncate_chunk};
+use super::chunk::{BatchExtractionRange, ExtractedBatches, extract_batches, truncate_chunk};
 use super::disk::Disk;
 use super::early_roll::EarlyRollLimit;
 use super::entry::{ReadMode, ReadOutcome};
@@ -268,11 +268,7 @@ fn plan_at(
     let position = entries.get(first).position_bytes;
     let until_relative = until.0.saturating_sub(segment.base.0);
     let last = entries.read_end(first, until_relative, max_bytes as u64, extent.bytes);
-    let end = if last < entries.count() {
-entries.get(last).position_bytes
-} else {
-extent.bytes
-};
+    let end = if last < entries.count() { entries.get(last).position_bytes } else { extent.bytes };
     if position >= end || end > extent.bytes {
         return None;
     }

@@ -64,7 +64,7 @@ pub(super) async fn run(mirror: Arc<Mirror>, client: ClusterClient, partition: u
         let now = copy.copied_offset();
         if now > reached {
             failures = 0;
-reached = now;
+            reached = now;
         }
         match trouble {
             MirrorError::Stop(reason) => {
@@ -119,8 +119,8 @@ impl ContiguousBatchPrefix {
                 break;
             }
             dense.has_transactions |= header.is_transactional();
-            dense.bytes = dense.bytes + header.length_bytes;
-dense.next = next;
+            dense.bytes += header.length_bytes;
+            dense.next = next;
         }
         dense
     }
@@ -234,7 +234,8 @@ impl PartitionCopier {
         }
         self.mirror.copies.update_offsets(self.target.partition, None, Some(chunk.high_watermark));
         here.published().source_ends(chunk.high_watermark);
-        let ContiguousBatchPrefix { bytes, next, has_transactions } = ContiguousBatchPrefix::of(&chunk);
+        let ContiguousBatchPrefix { bytes, next, has_transactions } =
+            ContiguousBatchPrefix::of(&chunk);
         if bytes > 0 {
             self.append(here, (chunk.batches.slice(..bytes), next), has_transactions, open).await?;
         }
@@ -296,7 +297,8 @@ impl PartitionCopier {
         let base = open.next;
         let bytes = batches.len();
         let records = next.0 - open.next.0;
-        let pending = here.copy_batches(batches).map_err(|error| self.handle_append_error(here, &error))?;
+        let pending =
+            here.copy_batches(batches).map_err(|error| self.handle_append_error(here, &error))?;
         open.bytes += bytes;
         open.next = next;
         open.storing.push_back(Box::pin(async move {
@@ -306,7 +308,11 @@ impl PartitionCopier {
     }
 
     /// Verifies that a chunk got the same offsets as at the source, and records it as copied.
-    fn note_stored(&mut self, here: &PartitionHandle, stored: ChunkAppendOutcome) -> Result<(), MirrorError> {
+    fn note_stored(
+        &mut self,
+        here: &PartitionHandle,
+        stored: ChunkAppendOutcome,
+    ) -> Result<(), MirrorError> {
         let ChunkAppendOutcome { base, records, acked, .. } = stored;
         let ack = acked.map_err(|error| self.handle_append_error(here, &error))?;
         if ack.base_offset != base {

@@ -11,7 +11,7 @@ mod holes;
 
 pub(crate) use control::MirrorControl;
 
-use crate::actors::task::{self as task_actor, TaskFactory, TaskActor};
+use crate::actors::task::{self as task_actor, TaskActor, TaskFactory};
 use crate::log::{Log, ResetTo};
 use crate::replicas::files::{self, ReplicaDirectoryMarker};
 use crate::replicas::partition::{PartitionContext, PartitionPlan, log_options};
@@ -153,10 +153,10 @@ impl MirrorProgressTracker {
             let place = [self.topic.as_str(), &partition];
             let lag = (known.end.0 - known.copied.0) as f64;
             let silence = if known.end == known.copied {
-Duration::ZERO
-} else {
-now.saturating_sub(known.current)
-};
+                Duration::ZERO
+            } else {
+                now.saturating_sub(known.current)
+            };
             snapshot.number(&of::MIRROR_LAG, &place, lag);
             snapshot.number(&of::MIRROR_SILENCE, &place, silence.as_secs_f64());
         }
@@ -220,7 +220,12 @@ impl Mirror {
             let here = self.registry.of_topic(self.plan.topic.as_str()).len() as u32;
             self.control.publish(self.control.build_catalogue(known, here));
         }
-        let mut source = MirrorSourcePoller { guarded: self.source_call_policy(), client: None, known, missed: 0 };
+        let mut source = MirrorSourcePoller {
+            guarded: self.source_call_policy(),
+            client: None,
+            known,
+            missed: 0,
+        };
         let mut copying = JoinSet::new();
         let mut last_logged = (self.context.clock.monotonic(), 0);
         let mut looks = tokio::time::interval(LOOK_EVERY);
@@ -254,9 +259,13 @@ impl Mirror {
 
     /// Polls the source for the topic. Returns `None` if there is no response, or if the responding node may just not
     /// know the topic yet. An error is the reason to stop mirroring.
-    async fn poll_source(&self, source: &mut MirrorSourcePoller) -> Result<Option<SourceTopicDescription>, String> {
+    async fn poll_source(
+        &self,
+        source: &mut MirrorSourcePoller,
+    ) -> Result<Option<SourceTopicDescription>, String> {
         let MirrorSourcePoller { guarded, client, known, missed } = source;
-        let looked = guarded.execute(async || self.describe_source_topic(client, known.as_ref()).await);
+        let looked =
+            guarded.execute(async || self.describe_source_topic(client, known.as_ref()).await);
         match looked.await.result {
             Ok(Some(found)) => {
                 *missed = 0;
@@ -463,7 +472,8 @@ fn begin_at(context: &PartitionContext, plan: &PartitionPlan, start: Offset) -> 
     let failed = |error: &dyn std::error::Error| {
         format!("{} cannot be made: {}", directory.display(), with_causes(error))
     };
-    files::reject_symlinks(&context.settings.data_dir, &directory).map_err(|error| failed(&error))?;
+    files::reject_symlinks(&context.settings.data_dir, &directory)
+        .map_err(|error| failed(&error))?;
     files::wipe(disk, &directory).map_err(|error| failed(&error))?;
     disk.create_dir_all(&directory).map_err(|error| failed(&error))?;
     let options = log_options(&context.settings.log);
@@ -475,7 +485,9 @@ fn begin_at(context: &PartitionContext, plan: &PartitionPlan, start: Offset) -> 
         log.close()
     };
     begun().map_err(|error| failed(&error))?;
-    ReplicaDirectoryMarker::new(plan.group, plan.me).write(disk, &directory).map_err(|error| failed(&error))
+    ReplicaDirectoryMarker::new(plan.group, plan.me)
+        .write(disk, &directory)
+        .map_err(|error| failed(&error))
 }
 
 /// Checks that a regular node does not open a mirror's data directory, and that a mirror does not open the directory of

@@ -110,14 +110,16 @@ mod tests {
     fn producers_that_left_are_forgotten() {
         let mut gather = gather();
         gather.decide(64, 6_400, 0, false);
-        let waits = (0..1_000).take_while(|_| gather.decide(2, 200, 0, false) == FlushDecision::Wait);
+        let waits =
+            (0..1_000).take_while(|_| gather.decide(2, 200, 0, false) == FlushDecision::Wait);
         let waits = waits.count();
         assert!((30..200).contains(&waits), "a peak of 64 decays to 2 in {waits} decisions");
     }
 
     #[test]
     fn a_fraction_of_zero_turns_waiting_off() {
-        let mut gather = FlushBatchingPolicy::new(GatherOptions { fraction: 0.0, ..GatherOptions::default() });
+        let mut gather =
+            FlushBatchingPolicy::new(GatherOptions { fraction: 0.0, ..GatherOptions::default() });
         gather.decide(64, 6_400, 0, false);
         assert_eq!(gather.decide(1, 100, 0, false), FlushDecision::Go);
     }

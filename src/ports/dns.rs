@@ -3,7 +3,7 @@
 use super::{FrontendContext, NodeBackend, NodeError, Port, Socket};
 use crate::tree::task;
 use arc_swap::ArcSwap;
-use duramen_frontends::dns::{DnsFrontend, DnsLimits, PROTOCOL, DnsRecordFile};
+use duramen_frontends::dns::{DnsFrontend, DnsLimits, DnsRecordFile, PROTOCOL};
 use duramen_frontends::net::listener;
 use duramen_guards::tls::FileStamp;
 use duramen_ops::settings::{DnsSettings, Settings};

@@ -16,7 +16,7 @@ mod reports;
 pub use context::FrontendContext;
 pub(crate) use context::RequestedFaults;
 
-use crate::actors::task::{self as task_actor, TaskFactory, TaskActor};
+use crate::actors::task::{self as task_actor, TaskActor, TaskFactory};
 use crate::replicas::shards::NodeShardThreads;
 use crate::tree::{CLOSE_GRACE, NodeError};
 use duramen_frontends::backend::Backend;

@@ -91,8 +91,8 @@ pub fn kafka(settings: &Settings) -> KafkaLimits {
 fn request_bytes_max(Settings { kafka, rpc, .. }: &Settings) -> ByteSize {
     let is_default = kafka.request_bytes_max == Settings::default().kafka.request_bytes_max;
     if is_default && rpc.message_bytes_max > kafka.request_bytes_max {
-rpc.message_bytes_max
-} else {
-kafka.request_bytes_max
-}
+        rpc.message_bytes_max
+    } else {
+        kafka.request_bytes_max
+    }
 }

@@ -25,7 +25,11 @@ pub(crate) struct NodeReadiness {
 
 impl NodeReadiness {
     /// Creates the readiness check of a node that is starting now.
-    pub fn new(partitions: LocalReplicaRegistry, groups: RaftGroupHealth, tree: TreeHandle) -> Self {
+    pub fn new(
+        partitions: LocalReplicaRegistry,
+        groups: RaftGroupHealth,
+        tree: TreeHandle,
+    ) -> Self {
         let started = groups.clock.monotonic();
         Self { partitions, groups, tree, started }
     }

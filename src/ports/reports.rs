@@ -50,8 +50,12 @@ impl NodeReportSource for NodeReports {
         let value = match report {
             NodeReportKind::Settings => json!({"settings": self.settings()}),
             NodeReportKind::Services => json!({"services": self.services()}),
-            NodeReportKind::Crashes => json!({"crashes": crash::list(&crashes).map_err(crash_file_io_error)?}),
-            NodeReportKind::Crash(name) => return crash::read(&crashes, &name).map_err(crash_file_io_error),
+            NodeReportKind::Crashes => {
+                json!({"crashes": crash::list(&crashes).map_err(crash_file_io_error)?})
+            }
+            NodeReportKind::Crash(name) => {
+                return crash::read(&crashes, &name).map_err(crash_file_io_error);
+            }
         };
         Ok(value.to_string())
     }

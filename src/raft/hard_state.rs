@@ -119,7 +119,7 @@ impl HardState {
             // A vote file is written before the first entry of its term; should it be lost, the
             // log still bounds the term from below.
             self.term = last_term;
-self.vote = None;
+            self.vote = None;
         }
     }
 

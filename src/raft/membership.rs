@@ -233,7 +233,9 @@ impl MembershipChange {
         let single = |step: &MembershipChangeStep| {
             let (kind, replica) = match step {
                 MembershipChangeStep::AddVoter(replica) => (ConfChangeType::AddNode, replica),
-                MembershipChangeStep::AddLearner(replica) => (ConfChangeType::AddLearnerNode, replica),
+                MembershipChangeStep::AddLearner(replica) => {
+                    (ConfChangeType::AddLearnerNode, replica)
+                }
                 MembershipChangeStep::Remove(replica) => (ConfChangeType::RemoveNode, replica),
             };
             let mut single = ConfChangeSingle::default();

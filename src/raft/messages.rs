@@ -1,7 +1,7 @@
 //! Converts messages between replicas to the engine's types and back. The engine trusts its input and panics on
 //! some invalid messages. Everything from a peer is therefore checked here first: no peer can crash a replica.
 
-use super::effects::{RaftEntryContent, PayloadPlaceholder};
+use super::effects::{PayloadPlaceholder, RaftEntryContent};
 use super::membership::RaftMembership;
 use super::membership::{Membership, MembershipChange, decode_with_index, encode_with_index};
 use bytes::Bytes;
@@ -80,7 +80,10 @@ fn has_no_term(kind: PeerKind) -> bool {
 }
 
 /// Converts a message for the engine, if it is valid.
-pub(super) fn to_engine_message(message: &PeerMessage, view: &MessageValidationContext<'_>) -> Result<Message, InvalidPeerMessage> {
+pub(super) fn to_engine_message(
+    message: &PeerMessage,
+    view: &MessageValidationContext<'_>,
+) -> Result<Message, InvalidPeerMessage> {
     if message.group != view.group || message.to != view.me || message.from == view.me {
         return Err(InvalidPeerMessage::Address);
     }
@@ -89,13 +92,13 @@ pub(super) fn to_engine_message(message: &PeerMessage, view: &MessageValidationC
     let kind = KINDS.iter().find(|(kind, _)| *kind == message.kind).expect("all kinds are listed");
     made.set_msg_type(kind.1);
     made.from = message.from.raw();
-made.to = message.to.raw();
+    made.to = message.to.raw();
     made.term = message.term.0;
-made.log_term = message.log_term.0;
+    made.log_term = message.log_term.0;
     made.index = message.index.0;
-made.commit = message.commit.0;
+    made.commit = message.commit.0;
     made.commit_term = message.commit_term.0;
-made.reject = message.reject;
+    made.reject = message.reject;
     made.reject_hint = message.reject_hint.0;
     if matches!(message.kind, PeerKind::ReadIndex | PeerKind::ReadIndexAnswer) {
         let named = Entry { data: message.context.to_vec().into(), ..Entry::default() };
@@ -161,7 +164,7 @@ fn entries(message: &PeerMessage) -> Result<Vec<Entry>, InvalidPeerMessage> {
             return Err(InvalidPeerMessage::Entries);
         }
         index = entry.index;
-term = entry.term;
+        term = entry.term;
         let mut one = Entry { index: index.0, term: term.0, ..Entry::default() };
         match &entry.payload {
             PeerPayload::Data(_) => {
@@ -170,7 +173,8 @@ term = entry.term;
             }
             PeerPayload::Internal(bytes) if bytes.is_empty() => {}
             PeerPayload::Internal(bytes) => {
-                let change = MembershipChange::decode(bytes).ok_or(InvalidPeerMessage::Unreadable)?;
+                let change =
+                    MembershipChange::decode(bytes).ok_or(InvalidPeerMessage::Unreadable)?;
                 one.set_entry_type(EntryType::EntryConfChangeV2);
                 let encoded = change.to_engine().write_to_bytes();
                 one.data = encoded.map_err(|_| InvalidPeerMessage::Unreadable)?.into();
@@ -183,7 +187,11 @@ term = entry.term;
 }
 
 /// Converts a snapshot for the engine, with the newer of its members and those known here.
-fn to_engine_snapshot(snapshot: &PeerSnapshot, term: Term, view: &MessageValidationContext<'_>) -> Result<Snapshot, InvalidPeerMessage> {
+fn to_engine_snapshot(
+    snapshot: &PeerSnapshot,
+    term: Term,
+    view: &MessageValidationContext<'_>,
+) -> Result<Snapshot, InvalidPeerMessage> {
     let bounded = snapshot.index.0 <= NUMBER_MAX && snapshot.term <= term;
     if !bounded || snapshot.index == RaftIndex(0) || snapshot.term == Term(0) {
         return Err(InvalidPeerMessage::Field);
@@ -197,7 +205,7 @@ fn to_engine_snapshot(snapshot: &PeerSnapshot, term: Term, view: &MessageValidat
     let mut made = Snapshot::default();
     let meta = made.mut_metadata();
     meta.index = snapshot.index.0;
-meta.term = snapshot.term.0;
+    meta.term = snapshot.term.0;
     meta.set_conf_state(members.to_engine());
     let mut data = encode_with_index(members, at).to_vec();
     // After the members comes the state of the sender's log.
@@ -219,7 +227,10 @@ pub(super) fn decode_snapshot_data(snapshot: &Snapshot) -> Option<(Membership, R
 }
 
 /// Rejects messages that would make the engine panic, or count entries that do not exist.
-fn check_against_log(message: &PeerMessage, view: &MessageValidationContext<'_>) -> Result<(), InvalidPeerMessage> {
+fn check_against_log(
+    message: &PeerMessage,
+    view: &MessageValidationContext<'_>,
+) -> Result<(), InvalidPeerMessage> {
     let fits = match message.kind {
         PeerKind::Heartbeat => message.commit.0 <= view.last,
         PeerKind::Snapshot => message.snapshot.as_ref().is_none_or(|snapshot| {
@@ -243,9 +254,9 @@ pub(super) fn to_peer(group: GroupId, me: ReplicaId, made: Message) -> Option<Pe
     let mut message = PeerMessage::new(group, kind, from, to, Term(made.term));
     message.log_term = Term(made.log_term);
     message.index = RaftIndex(made.index);
-message.commit = RaftIndex(made.commit);
+    message.commit = RaftIndex(made.commit);
     message.commit_term = Term(made.commit_term);
-message.reject = made.reject;
+    message.reject = made.reject;
     message.reject_hint = RaftIndex(made.reject_hint);
     message.context = made.context.to_vec().into();
     match kind {
@@ -286,9 +297,8 @@ fn change_of(entry: &Entry) -> Option<MembershipChange> {
 /// Converts the content of an engine's entry.
 pub(super) fn content_of(entry: &Entry) -> RaftEntryContent {
     match entry.get_entry_type() {
-        EntryType::EntryNormal => {
-            PayloadPlaceholder::decode(&entry.data).map_or(RaftEntryContent::Internal(Bytes::new()), RaftEntryContent::Data)
-        }
+        EntryType::EntryNormal => PayloadPlaceholder::decode(&entry.data)
+            .map_or(RaftEntryContent::Internal(Bytes::new()), RaftEntryContent::Data),
         EntryType::EntryConfChange | EntryType::EntryConfChangeV2 => {
             let change = change_of(entry).expect("made by the engine in this process");
             RaftEntryContent::Internal(change.encode())

@@ -23,13 +23,13 @@ mod term_runs;
 mod tests;
 
 pub use effects::{
-    RaftEntryContent, RaftStepEffects, EntrySizes, PayloadPlaceholder, LogStart, NewEntry, RaftConfig, RaftError, ReadIndexResult,
-    RecoveredRaftState, ReplicaProgress, Role,
+    EntrySizes, LogStart, NewEntry, PayloadPlaceholder, RaftConfig, RaftEntryContent, RaftError,
+    RaftStepEffects, ReadIndexResult, RecoveredRaftState, ReplicaProgress, Role,
 };
 pub use hard_state::{
     HARD_STATE_FILE, HARD_STATE_MAGIC, HARD_STATE_VERSION, HardState, HardStateError, PendingChange,
 };
-pub use membership::{ChangeError, MembershipChangeStep, Membership, MembershipChange};
+pub use membership::{ChangeError, Membership, MembershipChange, MembershipChangeStep};
 pub use messages::InvalidPeerMessage;
 pub use partition::PartitionRaft;
 pub use reconcile::{MembershipReconcileAction, reconcile};

@@ -11,11 +11,13 @@
 //! - A hard state that differs in its commit index alone is never written.
 //! - A change of the members is in the hard state before its entry is in the log.
 
-use super::effects::{EntrySizes, PayloadPlaceholder, RaftConfig, RaftError, RecoveredRaftState, Role};
+use super::effects::{
+    EntrySizes, PayloadPlaceholder, RaftConfig, RaftError, RecoveredRaftState, Role,
+};
 use super::followers::FollowerSendTracker;
 use super::hard_state::HardState;
 use super::membership::RaftMembership;
-use super::membership::{ChangeError, MembershipChangeStep, Membership, MembershipChange};
+use super::membership::{ChangeError, Membership, MembershipChange, MembershipChangeStep};
 use super::messages::{self, InvalidPeerMessage, MessageValidationContext};
 use super::outbox::RaftMessageOutbox;
 use super::storage::{RaftStorageState, Storage};
@@ -182,7 +184,9 @@ impl PartitionRaft {
             PeerKind::ReadIndex if !leads || !self.may_read() => return Ok(()),
             PeerKind::TimeoutNow if self.is_installing() || !self.may_win_now() => return Ok(()),
             PeerKind::VoteAnswer | PeerKind::PreVoteAnswer
-                if !message.reject && self.role() == Role::Candidate && !self.is_fully_persisted() =>
+                if !message.reject
+                    && self.role() == Role::Candidate
+                    && !self.is_fully_persisted() =>
             {
                 // Votes are requested only when all entries are durable, so this vote was not requested.
                 return Err(fault(InvalidPeerMessage::Unasked));
@@ -232,7 +236,7 @@ impl PartitionRaft {
         let matched = progress.matched;
         if answer.reject_hint < matched {
             answer.reject_hint = matched;
-answer.log_term = 0;
+            answer.log_term = 0;
         }
         answer.index <= matched && matched > 0
     }

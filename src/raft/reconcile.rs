@@ -3,7 +3,7 @@
 
 use super::effects::ReplicaProgress;
 use super::membership::RaftMembership;
-use super::membership::{MembershipChangeStep, Membership, MembershipChange};
+use super::membership::{Membership, MembershipChange, MembershipChangeStep};
 use duramen_metadata::injected::{InjectedBug, is_injected};
 use duramen_model::{RaftIndex, ReplicaId};
 use std::collections::BTreeSet;
@@ -72,7 +72,8 @@ pub fn reconcile(
         return Some(MembershipReconcileAction::Change(MembershipChange::one(step)));
     }
     let promoted = membership.learners.iter().filter(|replica| caught_up(**replica));
-    let promotions: Vec<MembershipChangeStep> = promoted.map(|r| MembershipChangeStep::AddVoter(*r)).collect();
+    let promotions: Vec<MembershipChangeStep> =
+        promoted.map(|r| MembershipChangeStep::AddVoter(*r)).collect();
     let mut surplus: Vec<ReplicaId> =
         membership.voters.difference(&goal).copied().filter(|replica| *replica != me).collect();
     // Inactive voters are removed first.

@@ -1,7 +1,9 @@
 //! Turns a step of the engine into effects: the writes, messages, read responses and commits that the caller must
 //! handle.
 
-use super::effects::{RaftEntryContent, RaftStepEffects, LogStart, NewEntry, ReadIndexResult, Role};
+use super::effects::{
+    LogStart, NewEntry, RaftEntryContent, RaftStepEffects, ReadIndexResult, Role,
+};
 use super::hard_state::PendingChange;
 use super::membership::RaftMembership;
 use super::membership::{Membership, MembershipChange};
@@ -70,7 +72,7 @@ impl PartitionRaft {
         let vote = ReplicaId::from_raw(engine.vote);
         let changed = (engine.term, vote) != (hard.term.0, hard.vote);
         hard.term = Term(engine.term);
-hard.vote = vote;
+        hard.vote = vote;
         hard.commit = RaftIndex(engine.commit);
         changed
     }
@@ -82,14 +84,15 @@ hard.vote = vote;
         if index == RaftIndex(0) {
             return None;
         }
-        let (membership, at, log) = messages::decode_snapshot_data(ready.snapshot()).expect("checked on arrival");
+        let (membership, at, log) =
+            messages::decode_snapshot_data(ready.snapshot()).expect("checked on arrival");
         let mut state = self.storage.0.borrow_mut();
         state.terms = RunLengthTerms::empty(index.next(), term);
         state.hard.membership.clone_from(&membership);
         state.hard.membership_index = at;
         state.hard.pending.clear();
         self.installing = Some((ready.number(), index));
-self.replaced = ready.number();
+        self.replaced = ready.number();
         Some(LogStart { index, term, membership, state: log })
     }
 
@@ -178,7 +181,7 @@ self.replaced = ready.number();
                 rest.entries = message.entries.split_off(fits);
                 let before = &message.entries[fits - 1];
                 rest.index = before.index;
-rest.log_term = before.term;
+                rest.log_term = before.term;
                 self.outbox.send(std::mem::replace(&mut message, rest));
             }
             self.outbox.send(message);

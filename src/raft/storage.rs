@@ -104,7 +104,7 @@ impl raft::Storage for Storage {
         let mut snapshot = Snapshot::default();
         let meta = snapshot.mut_metadata();
         meta.index = index;
-meta.term = term.0;
+        meta.term = term.0;
         meta.set_conf_state(state.hard.membership.to_engine());
         let membership = encode_with_index(&state.hard.membership, state.hard.membership_index);
         snapshot.data = membership.to_vec().into();

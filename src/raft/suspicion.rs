@@ -37,8 +37,12 @@ impl PartitionRaft {
         }
         raft.election_elapsed = raft.election_elapsed.max(election_ticks);
         let Some(ahead) = order.iter().position(|one| *one == self.config.me) else { return };
-        self.suspicion =
-            Some(LeaderFailureSuspicion { term: raft.term, order, ahead, left: 2 * election_ticks });
+        self.suspicion = Some(LeaderFailureSuspicion {
+            term: raft.term,
+            order,
+            ahead,
+            left: 2 * election_ticks,
+        });
         self.draw_timeout();
         if ahead == 0 && at_once {
             self.campaign_now();

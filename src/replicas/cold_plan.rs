@@ -6,7 +6,7 @@ use crate::actors::log::LogConfig;
 use crate::history::HistoryPolicy;
 use crate::log::compact::{Mode, Rules};
 use crate::log::{FILES_PER_RETENTION, LogOptions, segment_bytes_for};
-use crate::tiering::{TieredRetentionLimits, TierConfig};
+use crate::tiering::{TierConfig, TieredRetentionLimits};
 use duramen_metadata::cluster::{LOCAL_RETENTION, LOCAL_RETENTION_BYTES, TopicSettings};
 use duramen_ops::settings::LogSettings;
 use std::sync::Arc;

@@ -105,7 +105,8 @@ impl CompactionApi for NodeCompactionService {
             }
             let nodes: BTreeSet<NodeId> = places.iter().map(|(_, node)| *node).collect();
             let answers =
-                join_all(nodes.iter().map(|node| self.query_node(*node, (name, topic.id), start))).await;
+                join_all(nodes.iter().map(|node| self.query_node(*node, (name, topic.id), start)))
+                    .await;
             let answers: BTreeMap<_, _> = nodes.into_iter().zip(answers).collect();
             let replicas = places.into_iter().map(|(partition, node)| {
                 let error = match &answers[&node] {
@@ -169,7 +170,10 @@ impl ColdPeers for NodeCompactionService {
     ) -> BoxFuture<'_, Result<Bytes, String>> {
         Box::pin(async move {
             let _turn = self.asking.acquire().await;
-            self.topics.client_for_node(node, &self.links).read_cold(group, file, position_bytes).await
+            self.topics
+                .client_for_node(node, &self.links)
+                .read_cold(group, file, position_bytes)
+                .await
         })
     }
 }

@@ -4,7 +4,10 @@
 use super::topics::NodeTopics;
 use duramen_api::control::ControlApi;
 use duramen_api::current_topic::partition_by_id;
-use duramen_api::ends::{EndOffsetsApi, PartitionExtent, EndOffsetsFuture, PartitionExtentsFuture, ExtentQuery, TIMES_MAX};
+use duramen_api::ends::{
+    EndOffsetsApi, EndOffsetsFuture, ExtentQuery, PartitionExtent, PartitionExtentsFuture,
+    TIMES_MAX,
+};
 use duramen_api::groups::TopicPartition;
 use duramen_api::partition::{Partition, PartitionApi};
 use duramen_api::topics::{Found, Topics};
@@ -101,7 +104,11 @@ impl PartitionOffsetLookup {
     }
 
     /// Queries another node. Returns `None` if it does not respond.
-    async fn query_node(&self, node: NodeId, asked: &RemoteOffsetQueries) -> Option<Vec<Option<PartitionExtent>>> {
+    async fn query_node(
+        &self,
+        node: NodeId,
+        asked: &RemoteOffsetQueries,
+    ) -> Option<Vec<Option<PartitionExtent>>> {
         let address = self.topics.address_of(node);
         let mut extents = Vec::with_capacity(asked.len());
         for some in asked.chunks(ENDS_MAX) {
@@ -111,7 +118,11 @@ impl PartitionOffsetLookup {
         Some(extents)
     }
 
-    async fn call(&self, address: &str, asked: &[(usize, ExtentQuery)]) -> Option<pb::EndsResponse> {
+    async fn call(
+        &self,
+        address: &str,
+        asked: &[(usize, ExtentQuery)],
+    ) -> Option<pb::EndsResponse> {
         let cluster_id = self.control.catalogue().cluster_id.clone();
         let partitions = asked.iter().map(|(_, (at, offset))| pb::PartitionName {
             topic: at.topic.to_string(),

@@ -134,8 +134,13 @@ impl Partitions {
             let plan = plan_of(known);
             // If that fails, the catalogue leads to another attempt.
             if plan.is_dropped(&context)
-                && delete(std::slice::from_ref(&plan), &LocalReplicaRegistry::new(&[]), &context, &data_dir)
-                    .is_ok()
+                && delete(
+                    std::slice::from_ref(&plan),
+                    &LocalReplicaRegistry::new(&[]),
+                    &context,
+                    &data_dir,
+                )
+                .is_ok()
             {
                 continue;
             }
@@ -169,7 +174,10 @@ impl Partitions {
         let plan = plan_of(&first);
         let directory = plan.directory(&context.settings);
         files::reject_symlinks(&context.settings.data_dir, &directory)
-            .and_then(|()| ReplicaDirectoryMarker::new(first.group, first.replica).write(&*context.disk, &directory))
+            .and_then(|()| {
+                ReplicaDirectoryMarker::new(first.group, first.replica)
+                    .write(&*context.disk, &directory)
+            })
             .map_err(|source| DataDirError::at(directory.clone(), source))?;
         let seen_incarnation = first.replica.incarnation();
         let change =
@@ -319,12 +327,13 @@ impl Partitions {
                 "replica" => %plan.me);
             let Some((topic, partition)) = plan.place.clone() else { continue };
             let inner = Arc::clone(&self.0);
-            let local = if plan.starts_from_uploaded_files() || twins::has_case_collision(&plan, &names) {
-// Check the files first: the replica must not start empty, nor on the files of another replica.
-blocking(move || recover(&inner.parent, &inner.context, plan)).await
-} else {
-start(&inner.parent, &inner.context, plan)
-};
+            let local =
+                if plan.starts_from_uploaded_files() || twins::has_case_collision(&plan, &names) {
+                    // Check the files first: the replica must not start empty, nor on the files of another replica.
+                    blocking(move || recover(&inner.parent, &inner.context, plan)).await
+                } else {
+                    start(&inner.parent, &inner.context, plan)
+                };
             started.push((topic, partition, local));
         }
         self.0.registry.put(started);

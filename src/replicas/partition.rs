@@ -139,7 +139,9 @@ impl PartitionPlan {
         let settings = overridden(own, &self.settings, logger);
         match self.place {
             None => controller_log_settings(settings),
-            Some(_) if self.settings.0.contains_key(INTERNAL) => internal_topic_log_settings(settings),
+            Some(_) if self.settings.0.contains_key(INTERNAL) => {
+                internal_topic_log_settings(settings)
+            }
             Some(_) => settings,
         }
     }

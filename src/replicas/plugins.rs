@@ -1,8 +1,8 @@
 //! Adds plugins to the supervision tree: one actor for each configured plugin, and one in each partition that uses any.
 
 use super::partition::{PartitionContext, PartitionPlan, admission, batch_limits};
-use crate::actors::plugins::{Chain, PluginQueue, Plugins, PluginProgram};
-use crate::actors::task::{self as task_actor, TaskFactory, TaskActor};
+use crate::actors::plugins::{Chain, PluginProgram, PluginQueue, Plugins};
+use crate::actors::task::{self as task_actor, TaskActor, TaskFactory};
 use crate::partition::handle::PartitionHandle;
 use crate::tree::task::until_stopped;
 use crate::tree::{CLOSE_GRACE, supervisor};
@@ -25,7 +25,7 @@ pub(crate) fn spawn(root: &Supervisor, settings: &Settings, logger: &Logger) -> 
     }
     let mut spec = supervisor("plugins", Strategy::OneForOne, Exhausted::Quarantine, settings);
     spec.order = Order::Together;
-spec.intensity.restarts_max = wanted.restarts_max;
+    spec.intensity.restarts_max = wanted.restarts_max;
     let parent = root.supervisor(spec);
     let add = |name: &str, serve: TaskFactory| {
         let _ = parent.child(PluginProgram::spec(name), ActorThread::Control, move |_, env| {

@@ -1,6 +1,6 @@
 //! Gives running replicas the new settings of their topics. No setting restarts a replica, so clients notice nothing.
 
-use super::partition::{RunningReplica, PartitionPlan};
+use super::partition::{PartitionPlan, RunningReplica};
 use super::plans::record_of;
 use super::{LocalReplica, Partitions, ReconcileError, RegistryEntry, ReplicaSlot};
 use duramen_metadata::cluster::{LOCAL_RETENTION, LOCAL_RETENTION_BYTES, TopicSettings};

@@ -1,6 +1,6 @@
 //! A table of the replicas on this node, for code that only reads it.
 
-use super::partition::{RunningReplica, PartitionPlan};
+use super::partition::{PartitionPlan, RunningReplica};
 use crate::partition::handle::PartitionHandle;
 use arc_swap::ArcSwap;
 use duramen_api::partition::{Partition as PartitionObject, PartitionState};
@@ -203,7 +203,9 @@ impl LocalReplicaRegistry {
     /// restarting.
     pub fn has_recovered(&self) -> bool {
         let flag = &self.0.has_recovered;
-        if !flag.load(Ordering::Relaxed) && !self.all().iter().any(|here| here.2.is_about_to_serve()) {
+        if !flag.load(Ordering::Relaxed)
+            && !self.all().iter().any(|here| here.2.is_about_to_serve())
+        {
             flag.store(true, Ordering::Relaxed);
         }
         flag.load(Ordering::Relaxed)

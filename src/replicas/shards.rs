@@ -2,7 +2,7 @@
 
 use super::LocalReplicaRegistry;
 use super::partition::PartitionPlan;
-use crate::actors::task::{self as task_actor, TaskFactory, TaskActor};
+use crate::actors::task::{self as task_actor, TaskActor, TaskFactory};
 use crate::tree::task::until_stopped;
 use crate::tree::{CLOSE_GRACE, supervisor};
 use duramen_api::observe::ShardReport;
@@ -54,8 +54,10 @@ impl NodeShardThreads {
         Arc::new_cyclic(|this: &Weak<Self>| {
             let this = this.clone();
             let start = move |number| drop(this.upgrade().map(|shards| shards.thread(number)));
-            let view =
-                ShardThreadsView { pool: Arc::new(ShardPool::new(count, Box::new(start))), threads };
+            let view = ShardThreadsView {
+                pool: Arc::new(ShardPool::new(count, Box::new(start))),
+                threads,
+            };
             Self { all, parent, hang_after: settings.supervision.hang_after, view }
         })
     }
@@ -102,7 +104,7 @@ impl ShardThreadsView {
             let mut report = ShardReport::default();
             report.busy = thread.and_then(thread_cpu_seconds).map(Duration::from_secs_f64);
             report.connections = connections.open;
-report.silent_for = connections.silent_for;
+            report.silent_for = connections.silent_for;
             report
         };
         let mut reports: Vec<_> = threads.zip(self.pool.connections()).map(report).collect();

@@ -1,7 +1,7 @@
 //! Starts a replica, or puts an actor in its stead that reports why it was not started.
 
 use super::files::{self, ReplicaDirectoryMarker};
-use super::partition::{RunningReplica, PartitionContext, PartitionPlan};
+use super::partition::{PartitionContext, PartitionPlan, RunningReplica};
 use super::{LocalReplica, ReplicaSlot};
 use crate::actors::absent::{self, ReplicaPlaceholderActor};
 use crate::tree::supervisor;
@@ -20,7 +20,8 @@ pub(super) fn recover(
     let directory = plan.directory(&context.settings);
     let wanted = ReplicaDirectoryMarker::new(plan.group, plan.me);
     let links = files::reject_symlinks(&context.settings.data_dir, &directory);
-    let reason = match links.and_then(|()| ReplicaDirectoryMarker::read(&*context.disk, &directory)) {
+    let reason = match links.and_then(|()| ReplicaDirectoryMarker::read(&*context.disk, &directory))
+    {
         Ok(Some(mark)) if mark == wanted => return start(parent, context, plan),
         Ok(Some(_)) => format!(
             "{} holds the files of another replica (if the file system ignores case, and another \

@@ -83,7 +83,9 @@ async fn send_expiry_limits(
             if state.expiry().replicas() != replicas {
                 history.send_event(Event::ReplicasAre(replicas.clone()));
             }
-            asking.extend(state.expiry().is_awaiting_response().then(|| (number, started.clone(), replicas)));
+            asking.extend(
+                state.expiry().is_awaiting_response().then(|| (number, started.clone(), replicas)),
+            );
         }
     }
     if asking.is_empty() {
@@ -95,7 +97,8 @@ async fn send_expiry_limits(
     for (number, replica, replicas) in asking {
         let first = reports.partition_point(|one| one.partition < number);
         let same = reports[first..].iter().take_while(|one| one.partition == number);
-        let limit = strictest_limit(catalogue, same.filter(|one| one.node != replica.plan.me.node().0));
+        let limit =
+            strictest_limit(catalogue, same.filter(|one| one.node != replica.plan.me.node().0));
         // A log that is down repeats its request.
         replica.handle.published().history().send_event(Event::ExpiryAllowed(limit, replicas));
     }
@@ -122,7 +125,10 @@ fn strictest_limit<'r>(
             None if other.error.is_empty() => {
                 TombstoneExpiryLimit::not_yet(format!("the replica on {node} does not compact yet"))
             }
-            None => TombstoneExpiryLimit::not_yet(format!("{node} is absent or not ready: {}", other.error)),
+            None => TombstoneExpiryLimit::not_yet(format!(
+                "{node} is absent or not ready: {}",
+                other.error
+            )),
         }
     });
     let strictest = limits.min_by_key(|limit| limit.kept_from);
@@ -149,7 +155,10 @@ mod tests {
             (report(3, None, ""), 0, "node 3 does not compact yet"),
             (report(3, None, "no answer"), 0, "node 3 is absent or not ready: no answer"),
         ] {
-            let found = strictest_limit(&Catalogue::default(), [report(2, Some(Some(9)), ""), other].iter());
+            let found = strictest_limit(
+                &Catalogue::default(),
+                [report(2, Some(Some(9)), ""), other].iter(),
+            );
             assert_eq!(found.kept_from, Offset(kept_from));
             assert!(found.reason.contains(words), "{}", found.reason);
         }

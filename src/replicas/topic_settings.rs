@@ -96,7 +96,7 @@ pub(crate) fn overridden(own: &Settings, topic: &TopicSettings, logger: &Logger)
     }
     if !topic.has_retention() {
         settings.log.retention_age = None;
-settings.log.retention_bytes = None;
+        settings.log.retention_bytes = None;
     }
     settings.log
 }

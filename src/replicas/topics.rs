@@ -36,7 +36,11 @@ impl NodeTopics {
     }
 
     /// Returns a client for calls to another node.
-    pub(crate) fn client_for_node<'l>(&self, node: NodeId, links: &'l NodeLinks) -> RemoteNodeClient<'l> {
+    pub(crate) fn client_for_node<'l>(
+        &self,
+        node: NodeId,
+        links: &'l NodeLinks,
+    ) -> RemoteNodeClient<'l> {
         let cluster_id = self.control().catalogue().cluster_id.clone();
         RemoteNodeClient { links, address: self.address_of(node), cluster_id }
     }
@@ -64,7 +68,11 @@ impl NodeTopics {
         })
     }
 
-    fn locate_remote_partition(&self, topic: &str, partition: u32) -> Result<Elsewhere, TopicError> {
+    fn locate_remote_partition(
+        &self,
+        topic: &str,
+        partition: u32,
+    ) -> Result<Elsewhere, TopicError> {
         let name = TopicName::new(topic)?;
         // Read this before the catalogue, which may become current at any moment.
         let is_current = self.is_current();

@@ -9,7 +9,9 @@ use duramen_model::TopicName;
 
 /// Whether one of the names differs from that of the replica's topic only in case.
 pub(super) fn has_case_collision(plan: &PartitionPlan, names: &[TopicName]) -> bool {
-    plan.place.as_ref().is_some_and(|(own, _)| names.iter().any(|name| differ_only_in_case(own, name)))
+    plan.place
+        .as_ref()
+        .is_some_and(|(own, _)| names.iter().any(|name| differ_only_in_case(own, name)))
 }
 
 /// Leaves out the replicas whose directory has the mark of a twin on this node. Blocks.
@@ -23,9 +25,12 @@ pub(super) fn with_own_directory(
         let Some((own, partition)) = &plan.place else { return false };
         let twins = names.iter().filter(|name| differ_only_in_case(own, name));
         twins.filter_map(|name| registry.local(name.as_str(), *partition)).any(|twin| {
-            let mark = ReplicaDirectoryMarker::read(&*context.disk, &plan.directory(&context.settings));
+            let mark =
+                ReplicaDirectoryMarker::read(&*context.disk, &plan.directory(&context.settings));
             // A mark that cannot be read may be the twin's.
-            mark.map_or(true, |mark| mark == Some(ReplicaDirectoryMarker::new(twin.plan.group, twin.plan.me)))
+            mark.map_or(true, |mark| {
+                mark == Some(ReplicaDirectoryMarker::new(twin.plan.group, twin.plan.me))
+            })
         })
     };
     plans.iter().filter(|plan| !belongs_to_twin(plan)).cloned().collect()

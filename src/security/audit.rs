@@ -5,12 +5,12 @@
 use crate::tree::task;
 use duramen_api::control::ControlApi;
 use duramen_api::topics::TopicError;
-use duramen_frontends::route::{RouteAppendError, PartitionRouter, AppendPayload};
+use duramen_frontends::route::{AppendPayload, PartitionRouter, RouteAppendError};
 use duramen_guards::RetryPolicy;
 use duramen_metadata::access::{AUDIT_TOPIC, AuditNote, AuditSink, Gate};
 use duramen_metadata::cluster::{Command, TopicSettings};
 use duramen_model::{Clock, NodeId, Payload, Record, TopicName, with_causes};
-use duramen_ops::audit::{AuditLog, AuditTail, last_copied_line, end, set_copied};
+use duramen_ops::audit::{AuditLog, AuditTail, end, last_copied_line, set_copied};
 use duramen_supervision::Supervisor;
 use slog::{Logger, error, warn};
 use std::path::Path;

@@ -158,7 +158,9 @@ impl Certificates {
         for key in &faults.keys {
             warn!(logger, "a key can be read by others on this machine"; "error" => key);
         }
-        let Some(Described { not_after, .. }) = client_facing_certificate(&now) else { return faults };
+        let Some(Described { not_after, .. }) = client_facing_certificate(&now) else {
+            return faults;
+        };
         if (0..CERTIFICATE_NOTICE.as_millis() as i64).contains(&(not_after.0 - wall.0)) {
             warn!(logger, "this node's certificate expires soon: nobody will connect then";
                 "expires" => not_after.rfc3339(), "advice" => "replace it: duramen tls node NAME");

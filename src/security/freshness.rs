@@ -98,10 +98,10 @@ mod tests {
             self.clock.advance(STALE_AFTER / CONFIRMED_TIMES);
             let message = "nobody leads".into();
             let answer = if self.is_there.load(Ordering::Acquire) {
-Ok(())
-} else {
-Err(ControlError::Unavailable { message, retry_after: ASK_AGAIN })
-};
+                Ok(())
+            } else {
+                Err(ControlError::Unavailable { message, retry_after: ASK_AGAIN })
+            };
             Box::pin(std::future::ready(answer))
         }
 

@@ -158,7 +158,12 @@ impl NodeAccessControl {
         self.settings.enabled || catalogue.access.is_on
     }
 
-    fn policy_status(&self, is_current: bool, is_on: bool, is_doubtful: bool) -> AccessPolicyStatus {
+    fn policy_status(
+        &self,
+        is_current: bool,
+        is_on: bool,
+        is_doubtful: bool,
+    ) -> AccessPolicyStatus {
         let is_held = || self.held_until.is_some_and(|until| Instant::now() < until);
         match (is_current, is_on) {
             (true, true) if is_doubtful => AccessPolicyStatus::Doubtful,
@@ -176,7 +181,9 @@ impl NodeAccessControl {
         match self.settings.stale_after {
             Some(stale_after) => {
                 let matters = |catalogue: &Catalogue| self.is_on(catalogue);
-                CatalogueFreshnessMonitor { stale_after, matters, control, clock }.watch(sender).await;
+                CatalogueFreshnessMonitor { stale_after, matters, control, clock }
+                    .watch(sender)
+                    .await;
             }
             None => std::future::pending().await,
         }
@@ -227,7 +234,8 @@ impl NodeAccessControl {
                         on"; "file" => %self.directory.join(MARK).display(), "error" => %error);
                 }
                 self.apply(state, &catalogue, &*control);
-                let is_open_start = known.is_none_or(|(was, ..)| was == AccessPolicyStatus::Awaited)
+                let is_open_start = known
+                    .is_none_or(|(was, ..)| was == AccessPolicyStatus::Awaited)
                     && matches!(state, AccessPolicyStatus::Off | AccessPolicyStatus::Awaited);
                 if !is_open_start {
                     info!(self.logger, "the access policy was loaded"; "cluster" => ?state,

@@ -4,7 +4,7 @@ use super::address::free_port;
 use super::chance::seed;
 use super::control::ControlThread;
 use super::machine::SwitchableDisk;
-use super::node::{TestNodeIncarnation, TestNode};
+use super::node::{TestNode, TestNodeIncarnation};
 use super::story::NodeMessageLog;
 use super::wait::{PATIENCE, until_or};
 use crate::log::disk::{Disk, RealDisk, SimDisk};
@@ -168,7 +168,10 @@ impl TestNodeInstallation {
             }
         };
         self.story.attach_hub(&handles.hub);
-        let node = TestNode { live: Some(TestNodeIncarnation { thread, handles, machine }), kept: Some(self) };
+        let node = TestNode {
+            live: Some(TestNodeIncarnation { thread, handles, machine }),
+            kept: Some(self),
+        };
         // Use the default timeout, because a shorter configured one is meant only for the test's own conditions.
         let is_over = || {
             let state = node.log_if_here().map(|log| log.describe().state);

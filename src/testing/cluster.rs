@@ -3,7 +3,7 @@
 
 use super::address::Subnet;
 use super::builder::TestNodeBuilder;
-use super::load::{LoadTarget, Load, LoadPlan};
+use super::load::{Load, LoadPlan, LoadTarget};
 use super::node::TestNode;
 use super::settle;
 use super::stopped::Stopped;
@@ -122,7 +122,9 @@ impl Cluster {
     pub fn node(&self, number: usize) -> &TestNode {
         match &self.members[number - 1] {
             TestClusterMember::Up(node) => node,
-            TestClusterMember::Down(_) | TestClusterMember::Gone => panic!("node {number} does not run"),
+            TestClusterMember::Down(_) | TestClusterMember::Gone => {
+                panic!("node {number} does not run")
+            }
         }
     }
 
@@ -324,7 +326,9 @@ impl Cluster {
     pub fn stopped(&mut self, number: usize) -> Stopped {
         match std::mem::replace(&mut self.members[number - 1], TestClusterMember::Gone) {
             TestClusterMember::Down(stopped) => *stopped,
-            TestClusterMember::Up(_) | TestClusterMember::Gone => panic!("node {number} was not stopped"),
+            TestClusterMember::Up(_) | TestClusterMember::Gone => {
+                panic!("node {number} was not stopped")
+            }
         }
     }
 
@@ -333,7 +337,8 @@ impl Cluster {
     /// # Panics
     /// Panics if the node is not running.
     pub fn take(&mut self, number: usize) -> TestNode {
-        let TestClusterMember::Up(node) = std::mem::replace(&mut self.members[number - 1], TestClusterMember::Gone)
+        let TestClusterMember::Up(node) =
+            std::mem::replace(&mut self.members[number - 1], TestClusterMember::Gone)
         else {
             panic!("node {number} does not run");
         };

@@ -81,7 +81,9 @@ impl SupervisionEventBuffer {
 
 impl SupervisionEventHistory {
     pub(super) fn of(news: broadcast::Receiver<Event>) -> Self {
-        Self { recorded: Mutex::new(SupervisionEventBuffer { news, events: Vec::new(), missed: 0 }) }
+        Self {
+            recorded: Mutex::new(SupervisionEventBuffer { news, events: Vec::new(), missed: 0 }),
+        }
     }
 
     /// Records events until the tree is dropped. `bell` is a second subscription that serves only as a wake-up.

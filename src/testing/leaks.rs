@@ -90,7 +90,11 @@ pub(super) struct NodeLeakChecker {
 
 impl NodeLeakChecker {
     /// Collects the resources to check later. This must be called while the node is running.
-    pub(super) fn of(handles: &TestNodeHandles, data_dir: &Path, sim_disk: Option<SimDisk>) -> Self {
+    pub(super) fn of(
+        handles: &TestNodeHandles,
+        data_dir: &Path,
+        sim_disk: Option<SimDisk>,
+    ) -> Self {
         let open = [Some(handles.rpc_addr), Some(handles.http_addr), handles.kafka_addr];
         let ports: Vec<u16> = open.into_iter().flatten().map(|addr| addr.port()).collect();
         let mine = open_sockets();
@@ -168,7 +172,8 @@ impl NodeLeakChecker {
             }
             // The OS may have reassigned the port to another node, whose connections are not leaks.
             let is_taken = here.iter().any(|socket| listens(socket) && !is_own(socket));
-            let is_open = |socket: &TcpSocketEntry| [ESTABLISHED, CLOSE_WAIT].contains(&&*socket.state);
+            let is_open =
+                |socket: &TcpSocketEntry| [ESTABLISHED, CLOSE_WAIT].contains(&&*socket.state);
             if !is_taken && here.iter().any(|socket| is_open(socket)) {
                 leaks.push(Leak::Socket { port, listens: false });
             }

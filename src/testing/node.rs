@@ -1,10 +1,10 @@
 //! A node under test, which a test can start, inspect, inject faults into, stop and restart.
 
-use super::builder::{TestNodeInstallation, TestNodeBuilder};
+use super::builder::{TestNodeBuilder, TestNodeInstallation};
 use super::control::{ControlThread, TestNodeHandles};
 use super::history::{EventLine, Mark, What};
 use super::leaks::NodeLeakChecker;
-use super::load::{LoadTarget, Load, LoadPlan};
+use super::load::{Load, LoadPlan, LoadTarget};
 use super::machine::SwitchableDisk;
 use super::stopped::Stopped;
 use super::wait::{block_on, until_or};

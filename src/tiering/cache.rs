@@ -100,7 +100,10 @@ pub(crate) struct TieredObjectCache {
 
 impl TieredObjectCache {
     /// Returns the part and the offset at which to read in it, or `None` while it is being fetched.
-    pub fn get(&self, wanted: ObjectRangeLoad) -> Result<Option<(Arc<CachedObjectRange>, Offset)>, ReadError> {
+    pub fn get(
+        &self,
+        wanted: ObjectRangeLoad,
+    ) -> Result<Option<(Arc<CachedObjectRange>, Offset)>, ReadError> {
         let mut content = self.content.lock();
         let key = wanted.key();
         let now = Instant::now();
@@ -109,7 +112,7 @@ impl TieredObjectCache {
             let held = &entry.piece.part.offsets;
             if held.contains(&offset) || offset >= wanted.object.end {
                 entry.used_at = now;
-entry.is_spent = false;
+                entry.is_spent = false;
                 return Ok(Some((Arc::clone(&entry.piece), offset)));
             }
         }
@@ -147,8 +150,11 @@ entry.is_spent = false;
         let load = content.waiting.front()?.clone();
         let same = content.entries.iter().find(|entry| entry.key == load.key());
         let index = same.map(|entry| Arc::clone(&entry.piece.index));
-        let reserved = load.bytes() + content.running.iter().map(ObjectRangeLoad::bytes).sum::<u64>();
-        while reserved + content.entries.iter().map(ObjectCacheEntry::bytes).sum::<u64>() > CACHE_BYTES_MAX {
+        let reserved =
+            load.bytes() + content.running.iter().map(ObjectRangeLoad::bytes).sum::<u64>();
+        while reserved + content.entries.iter().map(ObjectCacheEntry::bytes).sum::<u64>()
+            > CACHE_BYTES_MAX
+        {
             let all = content.entries.iter().enumerate();
             let free = all.filter(|(_, entry)| entry.is_spent || now - entry.used_at >= GRACE);
             let (oldest, _) = free.min_by_key(|(_, entry)| entry.used_at)?;

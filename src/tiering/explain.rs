@@ -10,7 +10,10 @@ const MEANWHILE: &str = "appends and reads of local records go on, and no local 
 
 /// Explains a tiered partition while the node's tiering actor is quarantined. Readers of old records wait for that
 /// actor, even if the replica has no request of its own.
-pub(crate) fn explain_quarantined(known: &PartitionFacts, facts: &NodeObservations) -> Option<Explanation> {
+pub(crate) fn explain_quarantined(
+    known: &PartitionFacts,
+    facts: &NodeObservations,
+) -> Option<Explanation> {
     known.tiering.as_ref()?;
     let path = facts.tree.path.child("tiering");
     let actor = facts.tree.children.iter().find(|child| child.path == path)?;
@@ -39,5 +42,10 @@ pub(crate) fn explain_tiering(known: &PartitionFacts) -> Option<Explanation> {
     let reason = if is_trouble { Reason::ServiceFailing } else { Reason::Housekeeping };
     let sentence = format!("tiering: {}", status.reason);
     let next = next.into();
-    Some(Explanation { sentence, next, advice: advice.into(), ..blank_explanation(known.path(), reason) })
+    Some(Explanation {
+        sentence,
+        next,
+        advice: advice.into(),
+        ..blank_explanation(known.path(), reason)
+    })
 }

@@ -90,7 +90,8 @@ impl PartitionObjectListing {
         } else if self.start() < earlier.start() {
             return Some(start_name(earlier.start()));
         }
-        let is_lacking = |it: &&TieredObject| self.contiguous_end(it.base.max(self.start())) < it.end;
+        let is_lacking =
+            |it: &&TieredObject| self.contiguous_end(it.base.max(self.start())) < it.end;
         earlier.needed.iter().find(is_lacking).map(TieredObject::name)
     }
 
@@ -157,7 +158,12 @@ impl PartitionObjectListing {
 
     /// Returns the start offset that retention requires. `local_bytes` is the size of the records that are not in the
     /// store yet.
-    pub fn retention_start(&self, limits: TieredRetentionLimits, local_bytes: u64, now: Timestamp) -> Offset {
+    pub fn retention_start(
+        &self,
+        limits: TieredRetentionLimits,
+        local_bytes: u64,
+        now: Timestamp,
+    ) -> Offset {
         let mut size = self.bytes.saturating_add(local_bytes);
         let mut start = self.start();
         for object in &self.needed {
@@ -167,7 +173,7 @@ impl PartitionObjectListing {
                 break;
             }
             size = size.saturating_sub(object.bytes);
-start = object.end;
+            start = object.end;
         }
         start
     }

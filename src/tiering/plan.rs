@@ -63,14 +63,19 @@ impl TierState {
 
     /// Returns the offset at which the next listing begins, which is that of the oldest object whose records are also
     /// local. Returns `None` if all objects must be listed.
-    pub(super) fn begin_listing(&mut self, local: Offset, facts: &HistoryInputs<'_>) -> Option<Offset> {
+    pub(super) fn begin_listing(
+        &mut self,
+        local: Offset,
+        facts: &HistoryInputs<'_>,
+    ) -> Option<Offset> {
         let is_routine = self.listed_whole.is_some_and(|at| facts.instant - at < REFRESH)
             && self.listed.is_some_and(|(_, listed_as)| listed_as == facts.led)
             && !self.is_doubted
             && self.suspected.is_none()
             && self.failure.is_none();
         let long = Some(&self.listing).filter(|it| is_routine && it.objects().len() > PAGE_OBJECTS);
-        let first = long.and_then(|it| it.object_containing(local).or(it.objects().last().copied()));
+        let first =
+            long.and_then(|it| it.object_containing(local).or(it.objects().last().copied()));
         if first.is_none() {
             self.listed_whole = Some(facts.instant);
         }
@@ -87,7 +92,10 @@ impl TierState {
             return DueTieringWork { lists: true, ..DueTieringWork::default() };
         };
         if listing.conflict().is_some() {
-            return DueTieringWork { lists: now - listed_at >= REFRESH_WITH_GAP, ..DueTieringWork::default() };
+            return DueTieringWork {
+                lists: now - listed_at >= REFRESH_WITH_GAP,
+                ..DueTieringWork::default()
+            };
         }
         let first = start.max(deleted);
         let covered = listing.contiguous_end(first);
@@ -95,7 +103,8 @@ impl TierState {
         let pending = self.retention.bytes_max.map_or(0, |_| local.bytes_from(from));
         // An object that one listing lacks may exist, and be younger than those after it.
         let seen = if self.gap.is_some() { listing.end() } else { covered };
-        let retained = listing.retention_start(self.retention, pending, facts.wall).min(seen).max(deleted);
+        let retained =
+            listing.retention_start(self.retention, pending, facts.wall).min(seen).max(deleted);
         let awaits_leader = led.is_none() && (self.wanted > covered || retained > first);
         let pause = self.listing_interval(covered, local.start(), awaits_leader);
         let lists =
@@ -117,7 +126,12 @@ impl TierState {
     }
 
     /// Returns the time between the last listing and the next.
-    fn listing_interval(&self, covered: Offset, local_start: Offset, awaits_leader: bool) -> Duration {
+    fn listing_interval(
+        &self,
+        covered: Offset,
+        local_start: Offset,
+        awaits_leader: bool,
+    ) -> Duration {
         // Local records are removed only after a new listing, so none is removed while the store is unreachable.
         let may_release = self.wanted.min(covered) > self.granted.max(local_start);
         let is_behind = covered < local_start && self.gap.is_none();

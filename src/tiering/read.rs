@@ -4,7 +4,9 @@ use crate::history::Event;
 use crate::log::cold::first_since;
 use crate::log::{LogView, ReadMode, ReadOutcome};
 use crate::partition::handle::PartitionHandle;
-use crate::tiering::{TieredObjectCache, ObjectRangeLoad, TieredObject, CachedObjectRange, TieredReplica};
+use crate::tiering::{
+    CachedObjectRange, ObjectRangeLoad, TieredObject, TieredObjectCache, TieredReplica,
+};
 use bytes::Bytes;
 use duramen_api::partition::{Chunk, PartitionApi, ReadError};
 use duramen_model::{Offset, Timestamp, with_causes};
@@ -111,7 +113,8 @@ impl PartitionHandle {
                 continue;
             }
             let chunk = self.read_tiered(tier, from, Offset(u64::MAX), STEP_BYTES).await?;
-            let found = first_since(&chunk.batches, at, from).map_err(|no| self.to_read_error(no))?;
+            let found =
+                first_since(&chunk.batches, at, from).map_err(|no| self.to_read_error(no))?;
             if found.is_some() {
                 return Ok(found);
             }
@@ -120,7 +123,13 @@ impl PartitionHandle {
         Ok(None)
     }
 
-    fn load(&self, tier: &TieredReplica, object: TieredObject, from: Offset, at: Option<Timestamp>) -> ObjectRangeLoad {
+    fn load(
+        &self,
+        tier: &TieredReplica,
+        object: TieredObject,
+        from: Offset,
+        at: Option<Timestamp>,
+    ) -> ObjectRangeLoad {
         ObjectRangeLoad {
             group: tier.group,
             object,
@@ -132,12 +141,18 @@ impl PartitionHandle {
 }
 
 fn cache_of(tier: &TieredReplica) -> Result<&TieredObjectCache, ReadError> {
-    let access = tier.access.as_ref().ok_or_else(|| TieredReplica::retriable_error("this node has no store.url"))?;
+    let access = tier
+        .access
+        .as_ref()
+        .ok_or_else(|| TieredReplica::retriable_error("this node has no store.url"))?;
     Ok(&access.cache)
 }
 
 /// Waits until the cache has a part.
-async fn wait_for_cached_range(tier: &TieredReplica, wanted: ObjectRangeLoad) -> Result<(Arc<CachedObjectRange>, Offset), ReadError> {
+async fn wait_for_cached_range(
+    tier: &TieredReplica,
+    wanted: ObjectRangeLoad,
+) -> Result<(Arc<CachedObjectRange>, Offset), ReadError> {
     let cache = cache_of(tier)?;
     let until = Instant::now() + WAIT_MAX;
     loop {

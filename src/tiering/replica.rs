@@ -113,7 +113,9 @@ impl Published {
 
     /// Returns the error for a reader of old records whose object is not listed.
     pub(crate) fn not_listed(&self) -> ReadError {
-        TieredReplica::retriable_error(self.history().state().tier().map_or("", |tier| tier.why_unlisted()))
+        TieredReplica::retriable_error(
+            self.history().state().tier().map_or("", |tier| tier.why_unlisted()),
+        )
     }
 
     /// Reports a reader's observation to the log actor, unless it is already known.

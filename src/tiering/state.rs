@@ -121,7 +121,7 @@ impl TierState {
         out: &mut Vec<Command>,
     ) {
         self.is_open = true;
-self.floor = floor.unwrap_or(self.floor);
+        self.floor = floor.unwrap_or(self.floor);
         self.check_for_work(facts, out);
     }
 
@@ -149,7 +149,7 @@ self.floor = floor.unwrap_or(self.floor);
         let is_same = self.listed.is_some() && *self.listing == listing;
         self.poll = if is_same { (2 * self.poll).clamp(PAUSE_MIN, POLL_MAX) } else { PAUSE_MIN };
         self.listed = Some((facts.instant, led));
-self.is_doubted = false;
+        self.is_doubted = false;
         let start = self.set_listing(listing).max(facts.deleted);
         let gap = self.listing.gap(start..local_start);
         self.judged_end = local_start;
@@ -168,11 +168,15 @@ self.is_doubted = false;
         let is_below_floor = listing.contiguous_end(listing.start()) < self.floor;
         let start = if is_below_floor { self.floor } else { listing.start() };
         self.listing = Arc::new(listing);
-self.start = Some(start);
+        self.start = Some(start);
         start
     }
 
-    pub(crate) fn mark_listing_suspect(&mut self, facts: &HistoryInputs<'_>, out: &mut Vec<Command>) {
+    pub(crate) fn mark_listing_suspect(
+        &mut self,
+        facts: &HistoryInputs<'_>,
+        out: &mut Vec<Command>,
+    ) {
         self.is_doubted = true;
         self.check_for_work(facts, out);
     }
@@ -190,7 +194,12 @@ self.start = Some(start);
         self.check_for_work(facts, out);
     }
 
-    pub(crate) fn on_object_checked(&mut self, at: Offset, damage: Option<String>, out: &mut Vec<Command>) {
+    pub(crate) fn on_object_checked(
+        &mut self,
+        at: Offset,
+        damage: Option<String>,
+        out: &mut Vec<Command>,
+    ) {
         let Some(damage) = damage else {
             self.damage.take_if(|(known, _)| *known == at);
             return;

@@ -101,7 +101,7 @@ impl TierState {
         let mut status = TieringStatus::new(state, reason);
         status.is_start_known = self.start.is_some() || local.is_some() && local_start <= deleted;
         status.local_start = local_start;
-status.stored_end = stored_end;
+        status.stored_end = stored_end;
         status.stored_bytes = self.listing.bytes();
         let from = self.listing.contiguous_end(first.max(local_start));
         status.pending_bytes = local.map_or(0, |local| local.bytes_from(from));

@@ -62,7 +62,8 @@ fn retention_counts_local_bytes_too_and_an_object_within_another_not_at_all() {
 #[test]
 fn a_large_object_goes_only_if_the_whole_limit_remains_without_it() {
     let names = [name(0, 10), name(10, 20)];
-    let listed = PartitionObjectListing::new(&mut names.iter().map(|name| (name.as_str(), 1_000_000)));
+    let listed =
+        PartitionObjectListing::new(&mut names.iter().map(|name| (name.as_str(), 1_000_000)));
     let limits = TieredRetentionLimits { age_max: None, bytes_max: Some(600_000) };
     let start = |local_bytes| listed.retention_start(limits, local_bytes, Timestamp(100)).0;
     assert_eq!([0, 599_999, 600_000].map(start), [10, 10, 20]);

@@ -1,7 +1,7 @@
 //! One turn of a replica: it lists its objects, and if it leads, moves the start, deletes, and uploads one object.
 
 use super::TierState;
-use super::state::{TieringLogEvent, PAUSE_MIN};
+use super::state::{PAUSE_MIN, TieringLogEvent};
 use crate::history::{Command, HistoryInputs};
 use crate::tiering::{PartitionObjectListing, TieredObject};
 use duramen_guards::RetryPolicy;
@@ -129,8 +129,11 @@ impl TierState {
         if let Some(turn) = &mut self.turn {
             turn.may_upload |= may_upload;
         } else if due.has_upkeep() || may_upload && due.uploads.is_some() {
-            self.turn =
-                Some(TieringSyncCycle { may_upload, before: (Offset(0), None), has_new_settings: false });
+            self.turn = Some(TieringSyncCycle {
+                may_upload,
+                before: (Offset(0), None),
+                has_new_settings: false,
+            });
             out.push(Command::Store(StoreRequest::Check));
         } else {
             out.push(Command::EndTurn);
@@ -144,7 +147,8 @@ impl TierState {
         out: &mut Vec<Command>,
     ) {
         let Some(turn) = self.turn else { return };
-        let has_uploaded = matches!(answer, ObjectStoreResponse::Uploaded(_) | ObjectStoreResponse::Searched(_));
+        let has_uploaded =
+            matches!(answer, ObjectStoreResponse::Uploaded(_) | ObjectStoreResponse::Searched(_));
         let is_unanswered = matches!(answer, ObjectStoreResponse::Unanswered);
         let failure = match self.next_request(answer, turn, facts, out) {
             // If uploads fail, only an upload can show that they work again.
@@ -157,10 +161,10 @@ impl TierState {
         self.end_cycle(failure, facts, out);
         // Without a pause, upkeep that stays due would call the store in a tight loop.
         if has_uploaded {
-self.check_for_work(facts, out)
-} else {
-out.push(Command::LookIn(Self::LOOK_SOON))
-}
+            self.check_for_work(facts, out)
+        } else {
+            out.push(Command::LookIn(Self::LOOK_SOON))
+        }
     }
 
     /// Applies a response, and returns the next request, or `None` to end the turn.
@@ -218,7 +222,9 @@ out.push(Command::LookIn(Self::LOOK_SOON))
         out: &mut Vec<Command>,
     ) -> Result<(), String> {
         // SeaweedFS lists nothing while it shuts down. Treating that as damage would make consumers fail.
-        if listing == PartitionObjectListing::default() && self.expects_objects(turn.before.0, facts.deleted) {
+        if listing == PartitionObjectListing::default()
+            && self.expects_objects(turn.before.0, facts.deleted)
+        {
             let why = "the store lists no object of this partition: it is starting or stopping, \
                        has lost them, or store.url is wrong";
             return Err(why.into());
@@ -233,10 +239,10 @@ out.push(Command::LookIn(Self::LOOK_SOON))
 
     fn confirm(&self, facts: &HistoryInputs<'_>) -> Option<StoreRequest> {
         if self.due_work(facts).starts_at.is_some() && !facts.is_held {
-Some(StoreRequest::Confirm)
-} else {
-self.move_start(false, facts)
-}
+            Some(StoreRequest::Confirm)
+        } else {
+            self.move_start(false, facts)
+        }
     }
 
     fn move_start(&self, may_remove: bool, facts: &HistoryInputs<'_>) -> Option<StoreRequest> {
@@ -247,10 +253,10 @@ self.move_start(false, facts)
 
     fn delete(&self, facts: &HistoryInputs<'_>) -> Option<StoreRequest> {
         if self.due_work(facts).deletes && !facts.is_held {
-Some(StoreRequest::Delete(self.listing.obsolete_names(DELETIONS_MAX)))
-} else {
-self.upload(facts)
-}
+            Some(StoreRequest::Delete(self.listing.obsolete_names(DELETIONS_MAX)))
+        } else {
+            self.upload(facts)
+        }
     }
 
     fn upload(&self, facts: &HistoryInputs<'_>) -> Option<StoreRequest> {
@@ -263,14 +269,21 @@ self.upload(facts)
         out.extend([Command::EndTurn, Command::LookIn(Self::LOOK_SOON)]);
     }
 
-    fn end_cycle(&mut self, failure: Option<String>, facts: &HistoryInputs<'_>, out: &mut Vec<Command>) {
+    fn end_cycle(
+        &mut self,
+        failure: Option<String>,
+        facts: &HistoryInputs<'_>,
+        out: &mut Vec<Command>,
+    ) {
         if failure.is_some() != self.failure.is_some() {
-            out.push(Command::Note(failure.clone().map_or(TieringLogEvent::Working, TieringLogEvent::Failing)));
+            out.push(Command::Note(
+                failure.clone().map_or(TieringLogEvent::Working, TieringLogEvent::Failing),
+            ));
         }
         self.retry_at = failure.as_ref().map(|_| facts.instant + RETRIES.pause(self.failures, 0.0));
         self.failures = failure.as_ref().map_or(0, |_| self.failures.saturating_add(1));
         self.failure = failure;
-self.turn = None;
+        self.turn = None;
         out.push(Command::EndTurn);
     }
 }

@@ -10,14 +10,17 @@ use duramen_api::groups::GroupsApi;
 use duramen_api::leadership::ELECTION_WAIT_MAX;
 use duramen_api::topics::TopicsApi;
 use duramen_api::transactions::{
-    TransactionFuture, TransactionDescription, EnlistParticipants, TransactionFilter, TransactionGrant, WriteMarkersFuture, Participant, TransactionCaller, CoordinatorScope,
-    TransactionError, TransactionRequest, TransactionsApi,
+    CoordinatorScope, EnlistParticipants, Participant, TransactionCaller, TransactionDescription,
+    TransactionError, TransactionFilter, TransactionFuture, TransactionGrant, TransactionRequest,
+    TransactionsApi, WriteMarkersFuture,
 };
 use duramen_frontends::peers::RemoteNodeClient;
 use duramen_frontends::peers::links::NodeLinks;
 use duramen_model::{Chance, Clock, GroupId, NodeId, TRANSACTIONS_SINCE, TopicId, TopicName};
-use duramen_services::host::{ServiceUnavailable, ServiceHandle};
-use duramen_services::transactions::{TransactionCoordinatorResponse, TransactionCoordinatorRequest, TransactionCoordinatorState};
+use duramen_services::host::{ServiceHandle, ServiceUnavailable};
+use duramen_services::transactions::{
+    TransactionCoordinatorRequest, TransactionCoordinatorResponse, TransactionCoordinatorState,
+};
 use futures_util::future::try_join_all;
 use parking_lot::Mutex;
 use slog::Logger;
@@ -75,7 +78,9 @@ impl NodeTransactionCoordinators {
         // Do not use the node's seed, which may be configured: producer ids must differ across all nodes and restarts.
         let seeds = Mutex::new(Chance::new(uuid::Uuid::new_v4().as_u64_pair().0));
         let outcomes = Arc::clone(&metrics.outcomes);
-        let create = move |_, _| TransactionCoordinatorState::new(seeds.lock().next_u64(), Arc::clone(&outcomes));
+        let create = move |_, _| {
+            TransactionCoordinatorState::new(seeds.lock().next_u64(), Arc::clone(&outcomes))
+        };
         let hosts = ServiceHosts::new(SERVICE, topics.clone(), Arc::clone(&clock), create);
         let wanted = Notify::new();
         let commits = Arc::default();
@@ -105,8 +110,8 @@ impl NodeTransactionCoordinators {
         if topics.read_only.is_some() {
             return Err(TransactionError::Mirror);
         }
-        let is_early =
-            hosts.is_catalogue_current() && topics.control().catalogue().protocol < TRANSACTIONS_SINCE;
+        let is_early = hosts.is_catalogue_current()
+            && topics.control().catalogue().protocol < TRANSACTIONS_SINCE;
         let missing = if is_early { TransactionError::TooEarly } else { TransactionError::Loading };
         self.topic().map(|(_, topic)| topic).ok_or(missing)
     }
@@ -121,7 +126,10 @@ impl NodeTransactionCoordinators {
         Ok(self.topic().map(|(_, topic)| topic))
     }
 
-    fn coordinator_partition_of(&self, id: &str) -> Result<CoordinatorPartitionKey, TransactionError> {
+    fn coordinator_partition_of(
+        &self,
+        id: &str,
+    ) -> Result<CoordinatorPartitionKey, TransactionError> {
         Ok((self.usable_topic()?, partition_of(id)))
     }
 
@@ -144,7 +152,10 @@ impl NodeTransactionCoordinators {
     }
 
     /// Returns the leader of a partition of the internal topic, or `None` if this node leads it.
-    pub(super) fn remote_leader(&self, shard: CoordinatorPartitionKey) -> Result<Option<NodeId>, TransactionError> {
+    pub(super) fn remote_leader(
+        &self,
+        shard: CoordinatorPartitionKey,
+    ) -> Result<Option<NodeId>, TransactionError> {
         let leader = self.leader(shard).ok_or(TransactionError::Loading)?;
         Ok(Some(leader).filter(|leader| !self.is_me(*leader)))
     }
@@ -153,7 +164,10 @@ impl NodeTransactionCoordinators {
         &self,
         (topic, partition): CoordinatorPartitionKey,
         request: TransactionCoordinatorRequest,
-    ) -> Result<(ServiceHandle<TransactionCoordinatorState>, TransactionCoordinatorResponse), TransactionError> {
+    ) -> Result<
+        (ServiceHandle<TransactionCoordinatorState>, TransactionCoordinatorResponse),
+        TransactionError,
+    > {
         let host = self.0.hosts.get(topic, partition).ok_or(TransactionError::NotCoordinator)?;
         match host.request(request).await {
             Ok(TransactionCoordinatorResponse::Refused(error)) => Err(error),
@@ -172,14 +186,19 @@ impl NodeTransactionCoordinators {
         let shard = self.coordinator_partition_of(id)?;
         // The first iteration may only finish the previous transaction.
         for _ in 0..2 {
-            let asked = TransactionCoordinatorRequest::Id(id.to_owned(), request.clone(), by.clone());
+            let asked =
+                TransactionCoordinatorRequest::Id(id.to_owned(), request.clone(), by.clone());
             let is_commit = matches!(request, TransactionRequest::End(end) if end.is_commit);
             let deciding = if is_commit { Some(self.0.commits.read().await) } else { None };
             let answer = self.call_host(shard, asked).await?;
             drop(deciding);
             let (host, granted, delivery) = match answer {
-                (host, TransactionCoordinatorResponse::Granted(granted, delivery)) => (host, Some(granted), delivery),
-                (host, TransactionCoordinatorResponse::After(delivery)) => (host, None, Some(delivery)),
+                (host, TransactionCoordinatorResponse::Granted(granted, delivery)) => {
+                    (host, Some(granted), delivery)
+                }
+                (host, TransactionCoordinatorResponse::After(delivery)) => {
+                    (host, None, Some(delivery))
+                }
                 _ => break,
             };
             if let Some(delivery) = delivery {
@@ -201,7 +220,9 @@ impl NodeTransactionCoordinators {
     ) -> Result<u32, TransactionError> {
         match self.remote_leader(self.coordinator_partition_of(id)?)? {
             Some(node) => self.client_for_node(node).enlist(id.into(), enlist, by).await,
-            None => Ok(self.handle_locally(id, TransactionRequest::Enlist(enlist), by).await?.number),
+            None => {
+                Ok(self.handle_locally(id, TransactionRequest::Enlist(enlist), by).await?.number)
+            }
         }
     }
 
@@ -222,8 +243,13 @@ impl NodeTransactionCoordinators {
                     return Err(TransactionError::NotCoordinator);
                 }
                 (Ok(Some(_)), CoordinatorScope::Here) => Ok(Vec::new()),
-                (Ok(Some(node)), CoordinatorScope::Cluster) => self.client_for_node(node).list(shard.1, filter).await,
-                (Ok(None), _) => match self.call_host(shard, TransactionCoordinatorRequest::List(filter.clone())).await {
+                (Ok(Some(node)), CoordinatorScope::Cluster) => {
+                    self.client_for_node(node).list(shard.1, filter).await
+                }
+                (Ok(None), _) => match self
+                    .call_host(shard, TransactionCoordinatorRequest::List(filter.clone()))
+                    .await
+                {
                     Ok((_, TransactionCoordinatorResponse::Listed(listed))) => Ok(listed),
                     _ => Err(TransactionError::Loading),
                 },
@@ -278,7 +304,12 @@ impl TransactionsApi for NodeTransactionCoordinators {
         })
     }
 
-    fn ask(&self, id: &str, request: TransactionRequest, by: TransactionCaller) -> TransactionFuture<TransactionGrant> {
+    fn ask(
+        &self,
+        id: &str,
+        request: TransactionRequest,
+        by: TransactionCaller,
+    ) -> TransactionFuture<TransactionGrant> {
         let this = self.clone();
         let id = id.to_owned();
         Box::pin(async move {
@@ -292,7 +323,12 @@ impl TransactionsApi for NodeTransactionCoordinators {
         })
     }
 
-    fn enlist(&self, id: &str, enlist: EnlistParticipants, by: TransactionCaller) -> TransactionFuture<u32> {
+    fn enlist(
+        &self,
+        id: &str,
+        enlist: EnlistParticipants,
+        by: TransactionCaller,
+    ) -> TransactionFuture<u32> {
         let this = self.clone();
         let id = id.to_owned();
         Box::pin(async move {
@@ -318,18 +354,29 @@ impl TransactionsApi for NodeTransactionCoordinators {
         Box::pin(async move { this.write_local_markers(marker, &participants).await })
     }
 
-    fn list(&self, filter: TransactionFilter, scope: CoordinatorScope) -> TransactionFuture<Vec<TransactionDescription>> {
+    fn list(
+        &self,
+        filter: TransactionFilter,
+        scope: CoordinatorScope,
+    ) -> TransactionFuture<Vec<TransactionDescription>> {
         Box::pin(self.clone().collect_transactions(filter, scope))
     }
 
-    fn abort(&self, id: &str, number: Option<u32>, scope: CoordinatorScope) -> TransactionFuture<()> {
+    fn abort(
+        &self,
+        id: &str,
+        number: Option<u32>,
+        scope: CoordinatorScope,
+    ) -> TransactionFuture<()> {
         let this = self.clone();
         let id = id.to_owned();
         Box::pin(async move {
             let topic = this.confirmed_topic().await?.ok_or(TransactionError::UnknownId)?;
             let request = TransactionRequest::Abort(number);
             match this.remote_leader((topic, partition_of(&id)))? {
-                Some(node) if scope == CoordinatorScope::Cluster => this.client_for_node(node).abort(id, number).await,
+                Some(node) if scope == CoordinatorScope::Cluster => {
+                    this.client_for_node(node).abort(id, number).await
+                }
                 _ => this.ask(&id, request, TransactionCaller::default()).await.map(drop),
             }
         })

@@ -1,8 +1,10 @@
 //! Explains which transaction is blocking a partition's readers.
 
 use crate::diagnosis::explain::rules::ALSO_MAX;
-use crate::diagnosis::explain::wording::{blank_explanation, plural, format_duration};
-use crate::diagnosis::explain::{Explanation, NodeObservations, StuckTransactionMarker, PartitionFacts, Reason};
+use crate::diagnosis::explain::wording::{blank_explanation, format_duration, plural};
+use crate::diagnosis::explain::{
+    Explanation, NodeObservations, PartitionFacts, Reason, StuckTransactionMarker,
+};
 use std::time::Duration;
 
 /// The age at which an open transaction counts as a problem. This is the default transaction timeout of Kafka's
@@ -29,7 +31,10 @@ fn oldest(known: &PartitionFacts, facts: &NodeObservations) -> Option<(String, D
 }
 
 /// Returns the explanation for the oldest open transaction. A young transaction is not reported as a problem.
-pub(crate) fn explain_open_transaction(known: &PartitionFacts, facts: &NodeObservations) -> Option<Explanation> {
+pub(crate) fn explain_open_transaction(
+    known: &PartitionFacts,
+    facts: &NodeObservations,
+) -> Option<Explanation> {
     let (sentence, age) = oldest(known, facts)?;
     let reason = if age >= OPEN_LONG { Reason::BadClient } else { Reason::Serving };
     Some(Explanation {
@@ -42,7 +47,9 @@ pub(crate) fn explain_open_transaction(known: &PartitionFacts, facts: &NodeObser
 }
 
 /// Returns explanations for the first few transactions whose markers this node cannot deliver.
-pub(crate) fn explain_undelivered_markers(facts: &NodeObservations) -> impl Iterator<Item = Explanation> {
+pub(crate) fn explain_undelivered_markers(
+    facts: &NodeObservations,
+) -> impl Iterator<Item = Explanation> {
     facts.cluster.markers.iter().take(ALSO_MAX).map(|StuckTransactionMarker { id, participant, error, lasts }| {
         let advice = if participant.starts_with("partition ") {
 format!("duramen explain {participant}")

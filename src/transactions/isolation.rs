@@ -31,7 +31,13 @@ impl PartitionHandle {
         let is_held = (settled.stable..settled.high_watermark).contains(&from);
         let until = if is_held { from } else { settled.high_watermark };
         let chunk = self.read_stored(from, until, max_bytes).await?;
-        filter_visible_batches(chunk, from, &settled, isolation == Isolation::CommittedWithMarkers, &[])
+        filter_visible_batches(
+            chunk,
+            from,
+            &settled,
+            isolation == Isolation::CommittedWithMarkers,
+            &[],
+        )
     }
 }
 
@@ -65,10 +71,10 @@ pub(crate) fn filter_visible_batches(
                 && header.base_offset >= first
         };
         let is_seen = if header.is_control() {
-has_markers
-} else {
-!aborted.holds(&header) && !open.iter().any(is_in)
-};
+            has_markers
+        } else {
+            !aborted.holds(&header) && !open.iter().any(is_in)
+        };
         if is_seen {
             base.get_or_insert(header.base_offset);
             records += u64::from(header.record_count);

@@ -27,8 +27,8 @@ pub(crate) fn read(
         stable += partition.stable_offset().0;
         open += transactions.len();
         aborted += settled.aborted.len();
-        commits = commits + markers.0;
-aborts = aborts + markers.1;
+        commits += markers.0;
+        aborts += markers.1;
         if let Some(oldest) = transactions.first() {
             age_ms = age_ms.max(partition.age_ms(oldest));
         }

@@ -8,7 +8,9 @@ use duramen_frontends::peers::CALL_MAX;
 use duramen_guards::RetryPolicy;
 use duramen_model::{GroupId, NodeId, TRANSACTIONS_SINCE};
 use duramen_services::host::ServiceHandle;
-use duramen_services::transactions::{MarkerDelivery, TransactionCoordinatorRequest, TransactionCoordinatorState};
+use duramen_services::transactions::{
+    MarkerDelivery, TransactionCoordinatorRequest, TransactionCoordinatorState,
+};
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 use std::collections::BTreeMap;
@@ -27,7 +29,11 @@ pub(super) type UndeliveredMarkers = Vec<(Participant, String)>;
 
 impl NodeTransactionCoordinators {
     /// Delivers the markers, and returns once all are committed. The caller must apply a timeout.
-    pub(super) async fn finish(&self, host: &ServiceHandle<TransactionCoordinatorState>, delivery: MarkerDelivery) {
+    pub(super) async fn finish(
+        &self,
+        host: &ServiceHandle<TransactionCoordinatorState>,
+        delivery: MarkerDelivery,
+    ) {
         self.finish_reporting(host, delivery, &mut |_| true).await;
     }
 
@@ -56,7 +62,11 @@ impl NodeTransactionCoordinators {
     }
 
     /// Sends the marker once to the leader of each participant, and returns those that failed.
-    async fn send_markers(&self, marker: Marker, participants: Vec<Participant>) -> UndeliveredMarkers {
+    async fn send_markers(
+        &self,
+        marker: Marker,
+        participants: Vec<Participant>,
+    ) -> UndeliveredMarkers {
         let mut by_leader: BTreeMap<Option<NodeId>, Vec<Participant>> = BTreeMap::new();
         for participant in participants {
             let leader = match &participant {

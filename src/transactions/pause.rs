@@ -8,7 +8,9 @@ use duramen_api::partition::PartitionApi;
 use duramen_api::transactions::{TransactionDescription, TransactionFilter, TransactionPhase};
 use duramen_model::escape::one_line;
 use duramen_model::{Term, TopicId, TopicName};
-use duramen_services::transactions::{TransactionCoordinatorResponse, TransactionCoordinatorRequest};
+use duramen_services::transactions::{
+    TransactionCoordinatorRequest, TransactionCoordinatorResponse,
+};
 use futures_util::future::join_all;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -61,7 +63,8 @@ impl NodeTransactionCoordinators {
                 coordinators.extend(term.map(|term| (name.clone(), topic, partition, term)));
             }
         }
-        let finishing = coordinators.iter().map(|(_, topic, n, _)| self.wait_for_markers(*topic, *n));
+        let finishing =
+            coordinators.iter().map(|(_, topic, n, _)| self.wait_for_markers(*topic, *n));
         let finished = timeout_at(until, join_all(finishing)).await.map_err(|_| late)?;
         if finished.contains(&false) {
             return Err("a coordinator of transactions is changing");
@@ -82,18 +85,25 @@ impl NodeTransactionCoordinators {
     /// Returns a description of each stuck commit.
     async fn stuck_at(&self, shard: CoordinatorPartitionKey) -> Vec<String> {
         let until = Instant::now() + PAUSE_MAX;
-        let filter = TransactionFilter { phases: vec![TransactionPhase::Committing], ..TransactionFilter::default() };
+        let filter = TransactionFilter {
+            phases: vec![TransactionPhase::Committing],
+            ..TransactionFilter::default()
+        };
         let key = |one: &TransactionDescription| (one.id.clone(), one.producer.id, one.number);
         let mut watched: Option<BTreeSet<_>> = None;
         loop {
-            let listed =
-                timeout(PAUSE_MAX, self.call_host(shard, TransactionCoordinatorRequest::List(filter.clone()))).await;
+            let listed = timeout(
+                PAUSE_MAX,
+                self.call_host(shard, TransactionCoordinatorRequest::List(filter.clone())),
+            )
+            .await;
             let Ok(Ok((_, TransactionCoordinatorResponse::Listed(mut left)))) = listed else {
                 return vec![format!("coordinator {} of transactions does not answer", shard.1)];
             };
             let watched = watched.get_or_insert_with(|| left.iter().map(key).collect());
             left.retain(|one| watched.contains(&key(one)));
-            let failing: Vec<_> = left.iter().filter_map(|one| self.marker_failure_reason(one)).collect();
+            let failing: Vec<_> =
+                left.iter().filter_map(|one| self.marker_failure_reason(one)).collect();
             if left.is_empty() || !failing.is_empty() {
                 return failing;
             }
@@ -113,7 +123,8 @@ impl NodeTransactionCoordinators {
     /// Returns the reason why a commit cannot finish, if its markers keep failing.
     fn marker_failure_reason(&self, commit: &TransactionDescription) -> Option<String> {
         let failures = self.0.metrics.failures.lock();
-        let StuckTransactionMarker { id, participant, error, .. } = failures.get(commit.id.as_str())?;
+        let StuckTransactionMarker { id, participant, error, .. } =
+            failures.get(commit.id.as_str())?;
         Some(format!(
             "the commit of transaction {id} is stuck: its marker is not stored in {participant} ({error})"
         ))
@@ -122,11 +133,19 @@ impl NodeTransactionCoordinators {
     /// Waits until all of a coordinator's commits have their markers. Returns false if the coordinator does not
     /// respond.
     async fn wait_for_markers(&self, topic: TopicId, partition: u32) -> bool {
-        let filter =
-            TransactionFilter { phases: vec![TransactionPhase::Committing], limit: Some(1), ..TransactionFilter::default() };
+        let filter = TransactionFilter {
+            phases: vec![TransactionPhase::Committing],
+            limit: Some(1),
+            ..TransactionFilter::default()
+        };
         loop {
-            match self.call_host((topic, partition), TransactionCoordinatorRequest::List(filter.clone())).await {
-                Ok((_, TransactionCoordinatorResponse::Listed(listed))) if listed.is_empty() => return true,
+            match self
+                .call_host((topic, partition), TransactionCoordinatorRequest::List(filter.clone()))
+                .await
+            {
+                Ok((_, TransactionCoordinatorResponse::Listed(listed))) if listed.is_empty() => {
+                    return true;
+                }
                 Ok(_) => sleep(LOOK_INTERVAL).await,
                 Err(_) => return false,
             }

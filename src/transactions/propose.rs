@@ -1,6 +1,6 @@
 //! Proposes transactional batches and markers, and reports a partition's transactions and producers.
 
-use crate::actors::raft::{ProposalBody, BatchTransactionContext, ListProducers};
+use crate::actors::raft::{BatchTransactionContext, ListProducers, ProposalBody};
 use crate::log::batch::validate_transactional;
 use crate::partition::handle::check::{check_request, invalid};
 use crate::partition::handle::{PartitionHandle, RETRY_AFTER};

@@ -7,11 +7,16 @@ use crate::diagnosis::explain::StuckTransactionMarker;
 use crate::hosting::hosts::ServiceHostPlacement;
 use crate::tree::task::{self, TaskStep};
 use duramen_api::partition::PartitionApi;
-use duramen_api::transactions::{TransactionFilter, Participant, TransactionPhase, CoordinatorScope, TransactionsApi};
+use duramen_api::transactions::{
+    CoordinatorScope, Participant, TransactionFilter, TransactionPhase, TransactionsApi,
+};
 use duramen_model::LogThrottle;
 use duramen_model::escape::one_line;
 use duramen_services::host::ServiceHandle;
-use duramen_services::transactions::{TransactionCoordinatorResponse, MarkerDelivery, TransactionCoordinatorRequest, TransactionStats, TransactionCoordinatorState};
+use duramen_services::transactions::{
+    MarkerDelivery, TransactionCoordinatorRequest, TransactionCoordinatorResponse,
+    TransactionCoordinatorState, TransactionStats,
+};
 use duramen_supervision::Supervisor;
 use futures_util::future::join_all;
 use slog::warn;
@@ -93,12 +98,16 @@ impl NodeTransactionCoordinators {
             let polls = shards.filter(|shard| self.leads(*shard)).map(|shard| async move {
                 let host = self.0.hosts.get(shard.0, shard.1)?;
                 // One coordinator that hangs must not delay the others.
-                let polled = timeout(POLL_INTERVAL, host.request_hint(TransactionCoordinatorRequest::Poll)).await;
+                let polled =
+                    timeout(POLL_INTERVAL, host.request_hint(TransactionCoordinatorRequest::Poll))
+                        .await;
                 Some((shard, host, polled.ok()?.ok()?))
             });
             let mut all = TransactionStats::default();
             for (shard, host, answer) in join_all(polls).await.into_iter().flatten() {
-                let TransactionCoordinatorResponse::Polled(overdue, summary) = answer else { continue };
+                let TransactionCoordinatorResponse::Polled(overdue, summary) = answer else {
+                    continue;
+                };
                 all.ids += summary.ids;
                 all.unfinished += summary.unfinished;
                 all.oldest = all.oldest.max(summary.oldest);
@@ -140,7 +149,8 @@ impl NodeTransactionCoordinators {
                     warn!(self.0.logger, "a transaction cannot end: a marker is not stored";
                         "id" => &*id, "participant" => &participant, "error" => &error);
                 }
-                let facts = StuckTransactionMarker { id: one_line(&id).into(), participant, error, lasts };
+                let facts =
+                    StuckTransactionMarker { id: one_line(&id).into(), participant, error, lasts };
                 self.0.metrics.failures.lock().insert(Arc::clone(&id), facts);
             }
             self.leads(shard)
@@ -182,8 +192,11 @@ impl NodeTransactionCoordinators {
             names.retain(|producer, _| producers.contains(producer));
             producers.retain(|producer| !names.contains_key(producer));
             if !producers.is_empty() {
-                let filter =
-                    TransactionFilter { producers, phases: TransactionPhase::UNFINISHED.into(), ..TransactionFilter::default() };
+                let filter = TransactionFilter {
+                    producers,
+                    phases: TransactionPhase::UNFINISHED.into(),
+                    ..TransactionFilter::default()
+                };
                 for one in self.list(filter, CoordinatorScope::Cluster).await.unwrap_or_default() {
                     let id = one_line(&one.id).into();
                     let client = one_line(&one.client);

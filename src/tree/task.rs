@@ -2,7 +2,7 @@
 //! task that keeps crashing is taken out of service, unless it was added through [`Supervisor::vital`].
 
 use super::CLOSE_GRACE;
-use crate::actors::task::{self as task_actor, DrainSignal, TaskFactory, ServeFuture, TaskActor};
+use crate::actors::task::{self as task_actor, DrainSignal, ServeFuture, TaskActor, TaskFactory};
 use duramen_supervision::{ActorThread, Supervisor, TreeError};
 use futures_util::FutureExt;
 use std::future::Future;

@@ -193,10 +193,10 @@ impl Attacker<'_> {
         let around = 2 + OPEN.label.len();
         let is_stream = chance.below(2) == 0;
         let whole = if is_stream {
-OPEN.message(self.said(chance))
-} else {
-OPEN.packet(self.many(chance))
-};
+            OPEN.message(self.said(chance))
+        } else {
+            OPEN.packet(self.many(chance))
+        };
         whole[around..].to_vec()
     }
 

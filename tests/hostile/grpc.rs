@@ -216,10 +216,10 @@ fn rapid_reset(target: &Target, chance: &mut Chance) -> Result<()> {
             let stream = 2 * (200 * round + number) + 1;
             bytes.extend(frame(HEADERS, END_HEADERS, stream, &call(APPEND)));
             bytes.extend(if is_own {
-frame(RST_STREAM, 0, stream, &8u32.to_be_bytes())
-} else {
-frame(WINDOW_UPDATE, 0, stream, &0u32.to_be_bytes())
-});
+                frame(RST_STREAM, 0, stream, &8u32.to_be_bytes())
+            } else {
+                frame(WINDOW_UPDATE, 0, stream, &0u32.to_be_bytes())
+            });
         }
         if !wire.send(&bytes) {
             break;

@@ -282,10 +282,10 @@ fn giant_bodies(target: &Target, chance: &mut Chance) -> Result<()> {
         let mut wire = connect(target)?;
         let path = pick(chance, &["/", "/v1/topics/hostile/records"]);
         let head = if chance.coin() {
-"content-length: 16777216\r\n\r\n"
-} else {
-"transfer-encoding: chunked\r\n\r\nffffff\r\n"
-};
+            "content-length: 16777216\r\n\r\n"
+        } else {
+            "transfer-encoding: chunked\r\n\r\nffffff\r\n"
+        };
         wire.send(format!("POST {path} HTTP/1.1\r\nhost: x\r\n{head}").as_bytes());
         for _ in 0..250 {
             if !wire.send(&[b' '; 64 << 10]) {

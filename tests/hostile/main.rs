@@ -296,7 +296,7 @@ fn play(listener: &Listener, wishes: &Wishes) -> bool {
     let mut observed = Observed { hang_max: wishes.hang_max, ..Observed::default() };
     observed.calm = healthy.take_longest();
     observed.sockets_before = node.sockets();
-observed.memory_before = node.memory_from_now_on();
+    observed.memory_before = node.memory_from_now_on();
     let begun = Instant::now();
     let cpu_before = cpu_of(node.pid()) + cpu_of(std::process::id());
     let rounds = Mutex::new(BTreeMap::new());
@@ -313,7 +313,7 @@ observed.memory_before = node.memory_from_now_on();
     let lasted = begun.elapsed();
     let cpu = cpu();
     observed.longest = healthy.take_longest();
-observed.starved = healthy.longest_starved();
+    observed.starved = healthy.longest_starved();
     observed.machine = machine.longest_stall();
     eventually(SETTLES, || {
         observed.sockets_after = node.sockets();
@@ -326,7 +326,7 @@ observed.starved = healthy.longest_starved();
     observed.restarts = node.restarts();
     let ledger = healthy.finish();
     observed.found = healthy::read_all(&node);
-observed.ledger = ledger;
+    observed.ledger = ledger;
     observed.rounds = rounds.into_inner().expect("nobody panics with it");
     println!("  {lasted:.1?}, {cpu:.1?} of CPU; {observed}");
     let wrong = observed.judge();

@@ -79,13 +79,13 @@ impl Pki {
     fn issue(&self, name: &str, is_node: bool) -> PathBuf {
         let host = "127.0.0.1".parse().expect("an address");
         let (who, wanted) = if is_node {
-(
+            (
                 "node",
                 CertificateOwner::Node { name: name.into(), hosts: vec![host], also_client: false },
             )
-} else {
-("client", CertificateOwner::Client { name: name.into() })
-};
+        } else {
+            ("client", CertificateOwner::Client { name: name.into() })
+        };
         let issued = self.authority.issue(&wanted, SystemClock::new().wall(), 30).expect("signed");
         let at = self.directory.join(name);
         std::fs::create_dir_all(&at).expect("a directory for a certificate");

@@ -75,14 +75,14 @@ fn random_bytes(_: &Target, port: SocketAddr, chance: &mut Chance) -> Result<()>
 fn mutated_hello(target: &Target, port: SocketAddr, chance: &mut Chance) -> Result<()> {
     let hello = hello(target)?;
     let mut bytes = if chance.coin() {
-mutated(&hello, chance)
-} else {
-// The lengths of record and message stay right, so that the node parses the content.
-let inner = mutated(&hello[HEADER + 4..], chance);
-            let length = inner.len() as u32;
-            let message = [&[1], &length.to_be_bytes()[1..], &inner].concat();
-            [&hello[..3], &(message.len() as u16).to_be_bytes(), &message].concat()
-};
+        mutated(&hello, chance)
+    } else {
+        // The lengths of record and message stay right, so that the node parses the content.
+        let inner = mutated(&hello[HEADER + 4..], chance);
+        let length = inner.len() as u32;
+        let message = [&[1], &length.to_be_bytes()[1..], &inner].concat();
+        [&hello[..3], &(message.len() as u16).to_be_bytes(), &message].concat()
+    };
     if chance.below(4) == 0 {
         bytes.extend(hello);
     }

@@ -163,7 +163,7 @@ fn a_flood_names_its_client_and_slows_it_down_only_if_that_is_turned_on() {
     for throttles in [false, true] {
         let builder = TestNode::builder().sim_disk(&SimDisk::new()).settings(|settings| {
             settings.alerts.interval = 2 * ROUND;
-settings.alerts.throttle_floods = throttles;
+            settings.alerts.throttle_floods = throttles;
         });
         let node = builder.start();
         teach(&node);

@@ -2,8 +2,8 @@
 //! join clusters. Two nodes read one log, as if it were replicated, and call each other within the process.
 
 use duramen::actors::controller::{
-    ControllerHandle, ControllerDependencies, ControllerStartMode, FormationHost, FormationOptions, MaintenanceOptions,
-    PeerCalls, ReplicaControl,
+    ControllerDependencies, ControllerHandle, ControllerStartMode, FormationHost, FormationOptions,
+    MaintenanceOptions, PeerCalls, ReplicaControl,
 };
 use duramen::api::control::{
     Answered, Answering, ControlApi, ControlError, Joined, NodeJoinRequest,
@@ -254,7 +254,10 @@ fn a_lone_node_founds_a_cluster_and_finds_it_again_after_a_restart() {
         let member = Member::start(&node, &network, moved, false, known);
         let after = member.catalogue_when("read again", |c| c.topics.len() == 2).await;
         assert_eq!(after.topics, before.topics);
-        assert_eq!(*member.home.planted.lock().unwrap(), [(ReplicaId::FIRST, ControllerStartMode::Known)]);
+        assert_eq!(
+            *member.home.planted.lock().unwrap(),
+            [(ReplicaId::FIRST, ControllerStartMode::Known)]
+        );
         let members = Arc::new(Membership::lone(ReplicaId::FIRST));
         member.leadership.leads_here(GroupId::CONTROLLER, Term(2), ReplicaId::FIRST, members);
         let moved = |c: &Catalogue| c.nodes[&NodeId(1)].rpc_addr == "127.0.0.1:77";

@@ -196,7 +196,7 @@ fn a_quiet_node_erases_its_journal_and_loses_nothing_in_a_power_cut() {
     simulate(|| {
         let builder = TestNode::builder().sim_disk(&SimDisk::new()).settings(|it| {
             it.log.journal_bytes = ByteSize(1 << 20);
-it.log.journal_age_max = Duration::from_secs(1);
+            it.log.journal_age_max = Duration::from_secs(1);
         });
         let node = with_topic(builder.start());
         let mut rounds = 0;

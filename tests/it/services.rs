@@ -6,8 +6,8 @@ use bytes::Bytes;
 use duramen::api::partition::{Partition, PartitionApi, ProduceError};
 use duramen::model::{Record, SystemClock, Timestamp};
 use duramen::ops::settings::ByteSize;
-use duramen::services::fold::{KeyChange, StepTime, Service, ServiceStep, RequestTicket};
-use duramen::services::host::{self, ServiceUnavailable, ServiceHandle};
+use duramen::services::fold::{KeyChange, RequestTicket, Service, ServiceStep, StepTime};
+use duramen::services::host::{self, ServiceHandle, ServiceUnavailable};
 use duramen::testing::{Cluster, TestNode, block_on, until_async, until_ok};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -39,7 +39,12 @@ impl Service for Counters {
 
     fn lead(&mut self, _: StepTime) {}
 
-    fn handle(&mut self, ticket: RequestTicket, Add { counter, by }: Add, _: StepTime) -> ServiceStep<u64> {
+    fn handle(
+        &mut self,
+        ticket: RequestTicket,
+        Add { counter, by }: Add,
+        _: StepTime,
+    ) -> ServiceStep<u64> {
         let count = self.0.entry(counter.into()).or_default();
         *count += by;
         let answers = vec![(ticket, *count)];
@@ -77,7 +82,10 @@ async fn a_replica_that_begins_to_lead_continues_from_the_stored_state() {
     let second = serve(partition.clone());
     assert_eq!(second.request(Add { counter: "a", by: 1 }).await, Ok(6));
     partition.follows();
-    assert_eq!(second.request(Add { counter: "a", by: 1 }).await, Err(ServiceUnavailable::NotLeader));
+    assert_eq!(
+        second.request(Add { counter: "a", by: 1 }).await,
+        Err(ServiceUnavailable::NotLeader)
+    );
     partition.leads_again();
     assert_eq!(second.request(Add { counter: "a", by: 1 }).await, Ok(7));
 }
@@ -88,7 +96,10 @@ async fn a_change_that_could_not_be_stored_is_forgotten() {
     let counters = serve(partition.clone());
     assert_eq!(counters.request(Add { counter: "a", by: 2 }).await, Ok(2));
     partition.refuse_next(ProduceError::DiskFull { message: "full".into() });
-    assert_eq!(counters.request(Add { counter: "a", by: 5 }).await, Err(ServiceUnavailable::NotLeader));
+    assert_eq!(
+        counters.request(Add { counter: "a", by: 5 }).await,
+        Err(ServiceUnavailable::NotLeader)
+    );
     assert_eq!(counters.request(Add { counter: "a", by: 1 }).await, Ok(3));
 }
 

@@ -149,7 +149,7 @@ impl Cluster {
         Machine::new(node).kill();
         if let Some(member) = self.members.borrow_mut().get_mut(&node) {
             member.process = None;
-member.holds = member.holds + 1;
+            member.holds += 1;
         }
     }
 

@@ -8,7 +8,7 @@ use crate::{decay, story};
 use duramen::supervision;
 use duramen::testing::Chance;
 use duramen::wire::pb::duramen::v1 as pb;
-use duramen_sim::{SimulatedDiskFault, Machine, PowerCut};
+use duramen_sim::{Machine, PowerCut, SimulatedDiskFault};
 use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::{sleep, timeout};

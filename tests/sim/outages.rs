@@ -9,7 +9,7 @@ use crate::rights::client_options;
 use crate::{connection, story};
 use duramen::testing::Chance;
 use duramen::wire::client::Target;
-use duramen_sim::{SimulatedDiskFault, Machine, elapsed};
+use duramen_sim::{Machine, SimulatedDiskFault, elapsed};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};

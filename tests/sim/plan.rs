@@ -179,11 +179,13 @@ fn draw_faults(chance: &mut Chance, at_founding: bool, wanted: &[FaultKind]) -> 
                 FIRST_FAULT + up_to(chance, Duration::from_secs(seconds))
             },
             kind: pick(chance, if is_aimed { &crashes } else { &kinds }),
-            aim: is_aimed.then(|| if chance.coin() {
-Aim::AtSyncOrRename(1 + chance.below(steps_max) as u32)
-} else {
-Aim::AfterRename(1 + chance.below(RENAMES_MAX) as u32)
-}),
+            aim: is_aimed.then(|| {
+                if chance.coin() {
+                    Aim::AtSyncOrRename(1 + chance.below(steps_max) as u32)
+                } else {
+                    Aim::AfterRename(1 + chance.below(RENAMES_MAX) as u32)
+                }
+            }),
             lasts: up_to(chance, Duration::from_millis(lasts_max)),
             seed: chance.next_u64(),
         }

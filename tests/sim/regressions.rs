@@ -15,7 +15,7 @@ use duramen::wire::client::{
     Target,
 };
 use duramen::wire::pb::duramen::v1 as pb;
-use duramen_sim::{SimulatedDiskFault, Machine, PowerCut};
+use duramen_sim::{Machine, PowerCut, SimulatedDiskFault};
 use futures_util::future::join_all;
 use std::ops::RangeInclusive;
 use std::time::Duration;

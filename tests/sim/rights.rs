@@ -2,7 +2,7 @@
 
 use duramen::guards::tls::{Authority, CertificateOwner, ClientTls, Issued, TlsFiles};
 use duramen::model::{Clock, SystemClock, Timestamp};
-use duramen::ops::settings::{Settings, SettingValue};
+use duramen::ops::settings::{SettingValue, Settings};
 use duramen::wire::client::ClientOptions;
 use duramen_sim::Machine;
 use std::path::{Path, PathBuf};

@@ -27,7 +27,11 @@ pub async fn register(
         let message = format!("{ttl:?} is no time to live: give {least:?} to {most:?}");
         return Err(Refusal::invalid(message));
     }
-    send_directory_request(directory, DirectoryRequest::Register { service: name.clone(), address, ttl }).await?;
+    send_directory_request(
+        directory,
+        DirectoryRequest::Register { service: name.clone(), address, ttl },
+    )
+    .await?;
     Ok(pb::RegisterServiceResponse { dns_name: format!("{name}.service.duramen.") })
 }
 

@@ -7,7 +7,7 @@ use duramen_api::observe::{
 use duramen_api::plugins::PluginStatus;
 use duramen_api::readiness::NodeInfo;
 use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_frontends::dns::{DELAY_MAX, DnsFaults, DnsFaultRule, DnsFaultKind};
+use duramen_frontends::dns::{DELAY_MAX, DnsFaultKind, DnsFaultRule, DnsFaults};
 use duramen_model::Clock;
 use duramen_observe::TappedMessage;
 use duramen_observe::alerts::kinds::{Kind, Severity};
@@ -39,7 +39,7 @@ pub fn alerts(observer: &dyn ObserveApi) -> pb::AlertsResponse {
     for alert in &mut alerts {
         if let Some(kind) = Kind::named(&alert.kind) {
             alert.severity = kind.severity.name().into();
-alert.runbook = kind.runbook.into();
+            alert.runbook = kind.runbook.into();
         }
     }
     alerts.sort_by_key(|alert| {

@@ -22,7 +22,14 @@ pub(crate) async fn change(
     time: Duration,
 ) -> Result<(), ControlError> {
     let what = change.to_string();
-    audit_and_await_change(control, auth, what, control.change_users(auth.on_behalf(), change), time).await
+    audit_and_await_change(
+        control,
+        auth,
+        what,
+        control.change_users(auth.on_behalf(), change),
+        time,
+    )
+    .await
 }
 
 /// Changes a quota on a client's behalf within `time`.
@@ -35,7 +42,14 @@ pub(crate) async fn change_quota(
     // An invalid name or rate enters neither the controller's log nor the audit log.
     change.check()?;
     let what = change.to_string();
-    audit_and_await_change(control, auth, what, control.change_quota(auth.on_behalf(), change), time).await
+    audit_and_await_change(
+        control,
+        auth,
+        what,
+        control.change_quota(auth.on_behalf(), change),
+        time,
+    )
+    .await
 }
 
 /// Audits a change, and waits until it takes effect on this node.

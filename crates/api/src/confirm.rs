@@ -62,7 +62,11 @@ pub async fn catch_up_to<P: PartitionApi>(partition: &P, offset: Offset) -> Resu
 ///
 /// # Errors
 /// [`TopicError::NotKnownYet`].
-pub async fn catch_up_if_unknown(topics: &Topics, topic: &str, partition: u32) -> Result<(), TopicError> {
+pub async fn catch_up_if_unknown(
+    topics: &Topics,
+    topic: &str,
+    partition: u32,
+) -> Result<(), TopicError> {
     if topics.may_lack(topic, partition) && !is_confirmed(topics.confirm_catalogue()).await {
         return Err(TopicError::NotKnownYet { topic: topic.into() });
     }

@@ -4,7 +4,7 @@
 //! partition's leader does not reveal that, because the only replica of a deleted topic confirms itself. Such
 //! responses therefore need a [`CurrentTopic`], which only a confirmation of the catalogue creates.
 
-use super::confirm::{is_confirmed, catch_up_if_unknown};
+use super::confirm::{catch_up_if_unknown, is_confirmed};
 use super::keys::KeyedTopic;
 use super::topics::{Found, TopicError, Topics};
 use duramen_metadata::injected::{InjectedBug, is_injected};

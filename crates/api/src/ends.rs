@@ -17,7 +17,8 @@ pub use EndOffsetsFuture as Ending;
 pub type EndOffsetsFuture = Pin<Box<dyn Future<Output = Vec<Option<Offset>>> + Send>>;
 
 /// A future for the extents of partitions, in request order. An entry is `None` if its extent is unknown.
-pub type PartitionExtentsFuture = Pin<Box<dyn Future<Output = Vec<Option<PartitionExtent>>> + Send>>;
+pub type PartitionExtentsFuture =
+    Pin<Box<dyn Future<Output = Vec<Option<PartitionExtent>>> + Send>>;
 
 /// A partition, and the offset of a record whose timestamp is wanted.
 pub type ExtentQuery = (TopicPartition, Option<Offset>);

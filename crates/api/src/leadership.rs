@@ -196,7 +196,7 @@ impl Leadership {
             return;
         };
         entry.leader = None;
-entry.led_here = None;
+        entry.led_here = None;
         self.set_has_leader(group, false);
         drop(known);
         self.changes.send_modify(|count| *count += 1);
@@ -206,7 +206,9 @@ entry.led_here = None;
     /// that the replica failed to persist. No other replica has heard of that term, and keeping it would hide their
     /// leader.
     pub fn starts_at(&self, group: GroupId, term: Term) {
-        if let Some(known) = self.lock_leaders().get_mut(&group).filter(|known| known.leader.is_none()) {
+        if let Some(known) =
+            self.lock_leaders().get_mut(&group).filter(|known| known.leader.is_none())
+        {
             known.term = known.term.min(term);
         }
     }

@@ -150,7 +150,7 @@ impl Reader {
                 status.since = now;
             }
             status.wait = wait;
-status.next = next;
+            status.next = next;
         }
     }
 }

@@ -36,20 +36,39 @@ pub trait TransactionsApi: Send + Sync + fmt::Debug {
 
     /// Sends a request to the coordinator of an id, which must be this node. If the request ends a transaction, the
     /// response arrives once all its markers are committed.
-    fn ask(&self, id: &str, request: TransactionRequest, by: TransactionCaller) -> TransactionFuture<TransactionGrant>;
+    fn ask(
+        &self,
+        id: &str,
+        request: TransactionRequest,
+        by: TransactionCaller,
+    ) -> TransactionFuture<TransactionGrant>;
 
     /// Enlists participants at the coordinator, on whichever node it runs. Returns the transaction's number.
-    fn enlist(&self, id: &str, enlist: EnlistParticipants, by: TransactionCaller) -> TransactionFuture<u32>;
+    fn enlist(
+        &self,
+        id: &str,
+        enlist: EnlistParticipants,
+        by: TransactionCaller,
+    ) -> TransactionFuture<u32>;
 
     /// Stores a marker in participants that this node leads.
     fn mark_here(&self, marker: Marker, participants: Vec<Participant>) -> WriteMarkersFuture;
 
     /// Lists the transactional ids that match `filter`, in order.
-    fn list(&self, filter: TransactionFilter, scope: CoordinatorScope) -> TransactionFuture<Vec<TransactionDescription>>;
+    fn list(
+        &self,
+        filter: TransactionFilter,
+        scope: CoordinatorScope,
+    ) -> TransactionFuture<Vec<TransactionDescription>>;
 
     /// Aborts the open transaction of an id on behalf of an operator. If `number` is given, only that transaction is
     /// aborted.
-    fn abort(&self, id: &str, number: Option<u32>, scope: CoordinatorScope) -> TransactionFuture<()>;
+    fn abort(
+        &self,
+        id: &str,
+        number: Option<u32>,
+        scope: CoordinatorScope,
+    ) -> TransactionFuture<()>;
 }
 
 /// The set of coordinators that a request goes to.

@@ -39,7 +39,11 @@ impl Admin {
     pub async fn read_cut(&mut self, request: pb::ReadCutRequest) -> Result<Chunks, ClientError> {
         let from = Offset(request.from);
         let answered = self.grpc.read_cut(self.client.request(request)).await;
-        Ok(Chunks::starting(self.address().to_owned(), self.client.unwrap_response(answered)?, from))
+        Ok(Chunks::starting(
+            self.address().to_owned(),
+            self.client.unwrap_response(answered)?,
+            from,
+        ))
     }
 }
 

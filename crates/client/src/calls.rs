@@ -18,7 +18,10 @@ impl Client {
     }
 
     /// Returns the message of a response, or converts its status into an error that names this node.
-    pub(crate) fn unwrap_response<T>(&self, answered: Result<Response<T>, Status>) -> Result<T, ClientError> {
+    pub(crate) fn unwrap_response<T>(
+        &self,
+        answered: Result<Response<T>, Status>,
+    ) -> Result<T, ClientError> {
         answered.map(Response::into_inner).map_err(|status| ClientError::of(status, &self.address))
     }
 }
@@ -35,7 +38,7 @@ macro_rules! calls {
                 &mut self,
                 request: pb::$request,
             ) -> Result<pb::$response, ClientError> {
-                let answered = self.grpc.$name(self.client.begin_request(request)).await;
+                let answered = self.grpc.$name(self.client.request(request)).await;
                 self.client.unwrap_response(answered)
             }
         )*}

@@ -51,7 +51,10 @@ impl Observer {
     /// Nothing matches the pattern, the limit of taps is reached, or the node cannot be reached.
     pub async fn tap(&mut self, request: pb::TapRequest) -> Result<Tapped, ClientError> {
         let answered = self.grpc.tap(self.client.request(request)).await;
-        Ok(Tapped { address: self.client.address.clone(), responses: self.client.unwrap_response(answered)? })
+        Ok(Tapped {
+            address: self.client.address.clone(),
+            responses: self.client.unwrap_response(answered)?,
+        })
     }
 
     /// Requests an explanation of why the subject is waiting.

@@ -1,7 +1,7 @@
 //! `duramen acl`: shows and changes a cluster's access control policy through `duramen.v1.Admin`.
 
 use crate::support::admin::ClusterCommonArgs;
-use crate::{FailureClass, Failure, block_on};
+use crate::{Failure, FailureClass, block_on};
 use clap::{Args, Subcommand};
 use duramen_client::wire::pb::duramen::v1::change_access_request::Change;
 use duramen_client::wire::pb::duramen::v1::{
@@ -144,19 +144,23 @@ fn change(about: &ClusterCommonArgs, change: Change) -> Result<(), Failure> {
     about.shape.print(&state, as_text)?;
     if is_switched_on {
         // The change has already been applied, so a missing confirmation must not fail the command.
-        let notes = block_on(unconfirmed_node_notes(about, state.generation)).unwrap_or_else(|failure| {
-            vec![format!(
-                "the other nodes were not asked whether they enforce the policy: {}",
-                failure.error
-            )]
-        });
+        let notes =
+            block_on(unconfirmed_node_notes(about, state.generation)).unwrap_or_else(|failure| {
+                vec![format!(
+                    "the other nodes were not asked whether they enforce the policy: {}",
+                    failure.error
+                )]
+            });
         notes.iter().for_each(|note| eprintln!("note: {}", one_line(note)));
     }
     Ok(())
 }
 
 /// Returns a note for each node that does not confirm in time that it enforces this generation of the policy.
-async fn unconfirmed_node_notes(about: &ClusterCommonArgs, generation: u64) -> Result<Vec<String>, Failure> {
+async fn unconfirmed_node_notes(
+    about: &ClusterCommonArgs,
+    generation: u64,
+) -> Result<Vec<String>, Failure> {
     let known =
         about.request_cluster(async |cluster| cluster.any().await?.metadata(Vec::new()).await);
     let nodes = known.await?.nodes;
@@ -176,7 +180,11 @@ async fn unconfirmed_node_notes(about: &ClusterCommonArgs, generation: u64) -> R
     Ok(join_all(asked).await.into_iter().flatten().collect())
 }
 
-async fn until_enforced(about: &ClusterCommonArgs, address: &str, generation: u64) -> Result<(), Failure> {
+async fn until_enforced(
+    about: &ClusterCommonArgs,
+    address: &str,
+    generation: u64,
+) -> Result<(), Failure> {
     let mut admin = about.cluster.connect_to(address).await?.admin();
     let is_enforced = |it: AccessState| it.generation >= generation && it.here != OPEN_TO_ALL;
     while !admin.get_access(GetAccessRequest {}).await.is_ok_and(is_enforced) {
@@ -189,7 +197,8 @@ async fn until_enforced(about: &ClusterCommonArgs, address: &str, generation: u6
 pub fn run(args: AclArgs) -> Result<(), Failure> {
     match args.act {
         AclCommand::List(AclCommonArgs { about }) => {
-            let state = about.request_blocking(async |admin| admin.get_access(GetAccessRequest {}).await)?;
+            let state = about
+                .request_blocking(async |admin| admin.get_access(GetAccessRequest {}).await)?;
             about.shape.print(&state, as_text)
         }
         AclCommand::Add(line) => change(&line.about, Change::Add(new_policy(&line)?.to_string())),
@@ -201,13 +210,13 @@ pub fn run(args: AclArgs) -> Result<(), Failure> {
             let tested = test(&case)?;
             case.about.shape.print(&tested, format_access_decision)?;
             if tested.permitted {
-Ok(())
-} else {
-Err(Failure::new(
+                Ok(())
+            } else {
+                Err(Failure::new(
                     FailureClass::Permission,
                     format!("{} may not {} {}", case.subject, case.action, case.object),
                 ))
-}
+            }
         }
         AclCommand::Explain(case) => {
             let tested = test(&case)?;

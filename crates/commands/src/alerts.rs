@@ -57,7 +57,9 @@ struct UnreachableNode {
 }
 
 /// Collects the alerts of all members and prints them.
-pub fn run(AlertsArgs { all, common: NodeCommonArgs { shape, node } }: AlertsArgs) -> Result<(), Failure> {
+pub fn run(
+    AlertsArgs { all, common: NodeCommonArgs { shape, node } }: AlertsArgs,
+) -> Result<(), Failure> {
     let mut cluster = block_on(gather(&node))?;
     let of_others = cluster.other_nodes.iter_mut().map(|other| &mut other.alerts);
     for alerts in of_others.chain([&mut cluster.alerts]) {

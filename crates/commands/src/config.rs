@@ -6,7 +6,9 @@ use crate::support::stdout;
 use clap::{Args, Subcommand};
 use duramen_model::escape::one_line;
 use duramen_ops::settings::fields::{self, FIELDS};
-use duramen_ops::settings::{CLIENTS_VARIABLE, Loaded, SERVERS_VARIABLE, SettingSources, sample_file};
+use duramen_ops::settings::{
+    CLIENTS_VARIABLE, Loaded, SERVERS_VARIABLE, SettingSources, sample_file,
+};
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
 
@@ -103,11 +105,13 @@ mod tests {
     fn what_is_shown_reads_back_as_the_same_settings() {
         let text = "[log]\ndurability = \"os\"\n[logger]\nspec = \"info,a/*:trace\"\n";
         let file = Some(("node.toml".into(), text.to_owned()));
-        let loaded = SettingSources { file, ..SettingSources::default() }.merge_and_validate().unwrap();
+        let loaded =
+            SettingSources { file, ..SettingSources::default() }.merge_and_validate().unwrap();
         for origin in [false, true] {
             let shown = show(&loaded, origin);
             let file = Some(("shown.toml".into(), shown));
-            let again = SettingSources { file, ..SettingSources::default() }.merge_and_validate().unwrap();
+            let again =
+                SettingSources { file, ..SettingSources::default() }.merge_and_validate().unwrap();
             assert_eq!(again.settings, loaded.settings);
         }
         let shown = show(&loaded, true);

@@ -3,7 +3,7 @@
 use crate::support::duration::duration;
 use crate::support::observer::{NodeCommonArgs, await_response, connect};
 use crate::support::table::align;
-use crate::{FailureClass, Failure, block_on};
+use crate::{Failure, FailureClass, block_on};
 use clap::{Args, Subcommand};
 use duramen_client::wire::pb::duramen::v1::{DnsFault, DnsFaults};
 use std::time::Duration;

@@ -3,7 +3,7 @@
 use crate::support::duration::duration;
 use crate::support::observer::{NodeCommonArgs, await_response, connect};
 use crate::support::table::align;
-use crate::{FailureClass, Failure, block_on};
+use crate::{Failure, FailureClass, block_on};
 use clap::{Args, Subcommand};
 use duramen_client::wire::pb::duramen::v1::{KafkaFault, KafkaFaults};
 use std::time::Duration;
@@ -98,7 +98,9 @@ pub fn run(args: FaultArgs) -> Result<(), Failure> {
         }
     });
     let faults = faults.map_err(|failure| match failure.class {
-        FailureClass::BadInput | FailureClass::Runtime => failure.advice("`duramen fault --help` has examples"),
+        FailureClass::BadInput | FailureClass::Runtime => {
+            failure.advice("`duramen fault --help` has examples")
+        }
         _ => failure,
     })?;
     shape.print(&faults, as_text)

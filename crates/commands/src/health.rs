@@ -1,7 +1,7 @@
 //! `duramen health`: checks whether a node is ready, for container probes and scripts.
 
 use crate::support::stdout;
-use crate::{FailureClass, ClusterAddress, Failure, block_on};
+use crate::{ClusterAddress, Failure, FailureClass, block_on};
 use clap::Args;
 
 /// Arguments of `duramen health`.

@@ -46,7 +46,7 @@ pub mod user;
 pub mod version;
 
 pub use support::address::{ClusterAddress, NodeAddress, NodeDirectory, RPC_ADDR_DEFAULT};
-pub use support::exit::{FailureClass, Failure};
+pub use support::exit::{Failure, FailureClass};
 
 use std::pin::Pin;
 

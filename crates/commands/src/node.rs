@@ -3,7 +3,7 @@
 use crate::cluster::nodes_table;
 use crate::support::admin::ClusterCommonArgs;
 use crate::support::consent::Consent;
-use crate::{FailureClass, Failure};
+use crate::{Failure, FailureClass};
 use clap::{Args, Subcommand};
 use duramen_client::wire::pb::duramen::v1::{
     ClusterStatus, ClusterStatusRequest, LeaveNodeRequest, ListTopicsRequest, NodeActionResponse,
@@ -103,7 +103,8 @@ pub fn run(args: NodeArgs) -> Result<(), Failure> {
     let (about, consent, done) = match args.action {
         NodeCommand::List(NodeListArgs { about }) => {
             let request = ClusterStatusRequest {};
-            let status = about.request_blocking(async |admin| admin.cluster_status(request).await)?;
+            let status =
+                about.request_blocking(async |admin| admin.cluster_status(request).await)?;
             return about.shape.print(&status.nodes, |nodes| nodes_table(nodes));
         }
         NodeCommand::Keep(keep) => return keep.run(),
@@ -118,8 +119,12 @@ pub fn run(args: NodeArgs) -> Result<(), Failure> {
             (about, agreed.consent, done)
         }
         NodeCommand::Replace(NodeReplaceArgs { dead, replacement, yes, about }) => {
-            let agreed =
-                confirm_node_action(&about, dead, yes, "is treated as dead, and other nodes get its replicas")?;
+            let agreed = confirm_node_action(
+                &about,
+                dead,
+                yes,
+                "is treated as dead, and other nodes get its replicas",
+            )?;
             let replacement = replacement.unwrap_or_default();
             let request = ReplaceNodeRequest { dead: agreed.node, replacement };
             let done = about.request_blocking(async |admin| admin.replace_node(request).await)?;
@@ -163,8 +168,9 @@ impl NodeKeepArgs {
             eprintln!("waiting until {} has left", one_line(&NodeId(*id).named(name)));
             while !status.nodes.iter().any(|node| node.id == *id && node.state == "removed") {
                 std::thread::sleep(WATCH_INTERVAL);
-                status =
-                    about.request_blocking(async |admin| admin.cluster_status(ClusterStatusRequest {}).await)?;
+                status = about.request_blocking(async |admin| {
+                    admin.cluster_status(ClusterStatusRequest {}).await
+                })?;
             }
         }
         about.shape.print(&status.nodes, |nodes| nodes_table(nodes))
@@ -203,11 +209,17 @@ struct NodeActionConsent {
 }
 
 /// Asks for confirmation at a terminal. An empty `node` means the node that the command is connected to.
-fn confirm_node_action(about: &ClusterCommonArgs, node: String, is_sure: bool, what: &str) -> Result<NodeActionConsent, Failure> {
+fn confirm_node_action(
+    about: &ClusterCommonArgs,
+    node: String,
+    is_sure: bool,
+    what: &str,
+) -> Result<NodeActionConsent, Failure> {
     if let Some(consent) = Consent::without_asking(is_sure) {
         return Ok(NodeActionConsent { consent, node });
     }
-    let status = about.request_blocking(async |admin| admin.cluster_status(ClusterStatusRequest {}).await);
+    let status =
+        about.request_blocking(async |admin| admin.cluster_status(ClusterStatusRequest {}).await);
     let status = match status {
         // A user without permission to see the status confirms the name as typed.
         Err(Failure { class: FailureClass::Permission, .. }) if !node.is_empty() => {

@@ -3,7 +3,7 @@
 use crate::support::observer::{NodeCommonArgs, await_response, connect, diagnose_client_error};
 use crate::support::stdout;
 use crate::support::table::{align, dash};
-use crate::{FailureClass, Failure, NodeAddress, block_on};
+use crate::{Failure, FailureClass, NodeAddress, block_on};
 use clap::{Args, Subcommand};
 use duramen_client::wire::pb::duramen::v1::{ListPluginsResponse, PluginText};
 use duramen_client::{ClientError, Observer};
@@ -43,7 +43,8 @@ enum PluginCommand {
 pub fn run(args: PluginArgs) -> Result<(), Failure> {
     match args.verb {
         PluginCommand::List(NodeCommonArgs { shape, node }) => {
-            let all = block_on(async { await_response(&node, connect(&node).await?.plugins()).await })?;
+            let all =
+                block_on(async { await_response(&node, connect(&node).await?.plugins()).await })?;
             shape.print(&all, as_text)
         }
         PluginCommand::Call { name, arguments, node } => {

@@ -87,12 +87,15 @@ pub fn run(args: QuotaArgs) -> Result<(), Failure> {
             let text = format!("{} is deleted\n", title(&user, is_default));
             let json = serde_json::json!({ "deleted": user, "is_default": is_default });
             let request = pb::DeleteQuotaRequest { user, is_default };
-            about.request_blocking(async |admin| admin.delete_quota(request).await).map_err(with_advice)?;
+            about
+                .request_blocking(async |admin| admin.delete_quota(request).await)
+                .map_err(with_advice)?;
             about.shape.print(&json, |_| text)
         }
         QuotaCommand::List(about) => {
-            let listed =
-                about.request_blocking(async |admin| admin.list_quotas(pb::ListQuotasRequest {}).await)?;
+            let listed = about.request_blocking(async |admin| {
+                admin.list_quotas(pb::ListQuotasRequest {}).await
+            })?;
             about.shape.print(&listed, table)
         }
     }

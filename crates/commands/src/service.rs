@@ -3,7 +3,7 @@
 use crate::support::admin::ClusterCommonArgs;
 use crate::support::duration::duration;
 use crate::support::table::{align, time_ms};
-use crate::{FailureClass, Failure, block_on};
+use crate::{Failure, FailureClass, block_on};
 use clap::{Args, Subcommand, ValueEnum};
 use duramen_client::Client;
 use duramen_client::wire::pb::duramen::v1::{
@@ -112,7 +112,10 @@ async fn list(about: &ClusterCommonArgs, request: ListServicesRequest) -> Result
     })
 }
 
-async fn deregister(about: &ClusterCommonArgs, request: DeregisterServiceRequest) -> Result<(), Failure> {
+async fn deregister(
+    about: &ClusterCommonArgs,
+    request: DeregisterServiceRequest,
+) -> Result<(), Failure> {
     let end = async |client: &Client| client.admin().deregister_service(request.clone()).await;
     let ended = about.request_cluster(async |cluster| cluster.change_at_any(PATIENCE, end).await);
     about.shape.print(&ended.await?, |ServiceRegistrations { services }| {
@@ -154,9 +157,11 @@ async fn keep_registered(
         let outcome = match connected.unwrap_or_else(|late| Err(late.into())).map(drop) {
             Err(error) => Err(format!("{address} accepts no connection: {error}")),
             Ok(()) => match register(about, request).await {
-                Err(Failure { class: FailureClass::Temporary | FailureClass::Unavailable, error, .. }) => {
-                    Err(error)
-                }
+                Err(Failure {
+                    class: FailureClass::Temporary | FailureClass::Unavailable,
+                    error,
+                    ..
+                }) => Err(error),
                 registered => Ok(registered?),
             },
         };

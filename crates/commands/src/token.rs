@@ -2,7 +2,7 @@
 
 use crate::support::path::path;
 use crate::support::stdout;
-use crate::{FailureClass, Failure};
+use crate::{Failure, FailureClass};
 use clap::{Args, Subcommand, ValueEnum};
 use duramen_metadata::access::{KeyKind, SigningKeys, TokenTerms, new_token};
 use duramen_model::{Clock, SystemClock, text_of};
@@ -79,10 +79,13 @@ fn bad_input(error: impl Into<String>) -> Failure {
 pub fn run(commands: TokenCommands) -> Result<(), Failure> {
     match commands.act {
         TokenSubcommand::New(new) => token(&new),
-        TokenSubcommand::Keys(TokenKeysArgs { new: Some(file), kid, kind, .. }) => make(&file, kid, kind),
+        TokenSubcommand::Keys(TokenKeysArgs { new: Some(file), kid, kind, .. }) => {
+            make(&file, kid, kind)
+        }
         TokenSubcommand::Keys(TokenKeysArgs { public, .. }) if !public.is_empty() => {
             let sets = public.iter().map(|file| read(file)).collect::<Result<Vec<_>, _>>()?;
-            let all = SigningKeys::merge_sets(sets).map_err(|error| bad_input(error.to_string()))?;
+            let all =
+                SigningKeys::merge_sets(sets).map_err(|error| bad_input(error.to_string()))?;
             stdout::write(format!("{}\n", all.for_nodes()).as_bytes())
         }
         TokenSubcommand::Keys(_) => Err(bad_input("give --new or --public")
@@ -154,7 +157,10 @@ mod tests {
         make(&file, Some("k1".into()), KeyAlgorithmArg::Eddsa).unwrap();
         assert_eq!(fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o600);
         let before = fs::read(&file).unwrap();
-        assert_eq!(make(&file, None, KeyAlgorithmArg::Hs256).unwrap_err().class, FailureClass::CannotCreate);
+        assert_eq!(
+            make(&file, None, KeyAlgorithmArg::Hs256).unwrap_err().class,
+            FailureClass::CannotCreate
+        );
         assert_eq!(fs::read(&file).unwrap(), before);
         let other = directory.path().join("other.json");
         assert_eq!(

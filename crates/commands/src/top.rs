@@ -1,6 +1,6 @@
 //! `duramen top`: a periodically refreshed list of a node's actors, the busiest first.
 
-use crate::ps::{format_current_message, headline, append_details, shards, slowest};
+use crate::ps::{append_details, format_current_message, headline, shards, slowest};
 use crate::support::duration::duration;
 use crate::support::observer::{await_response, connect};
 use crate::support::shape::{OutputFormatArgs, json_line};

@@ -2,7 +2,7 @@
 
 use crate::support::admin::ClusterCommonArgs;
 use crate::support::table::{align, dash, time_ms};
-use crate::{FailureClass, Failure, block_on};
+use crate::{Failure, FailureClass, block_on};
 use clap::{Args, Subcommand};
 use duramen_api::transactions::TransactionPhase;
 use duramen_client::Client;
@@ -58,13 +58,18 @@ pub fn run(args: TransactionArgs) -> Result<(), Failure> {
                 let request = ListTransactionsRequest { states, ..Default::default() };
                 about.shape.print(&list(&about, request).await?, |listed| table(listed, all))
             }
-            TransactionCommand::Describe { id, about } => about.shape.print(&find(&about, id).await?, details),
+            TransactionCommand::Describe { id, about } => {
+                about.shape.print(&find(&about, id).await?, details)
+            }
             TransactionCommand::Abort { id, about } => abort(&about, id).await,
         }
     })
 }
 
-async fn list(about: &ClusterCommonArgs, request: ListTransactionsRequest) -> Result<TransactionList, Failure> {
+async fn list(
+    about: &ClusterCommonArgs,
+    request: ListTransactionsRequest,
+) -> Result<TransactionList, Failure> {
     let list =
         async |client: &Client| client.transactions().list_transactions(request.clone()).await;
     about.request_cluster(async |cluster| cluster.ask_any(PATIENCE, list).await).await
@@ -84,7 +89,10 @@ async fn find(about: &ClusterCommonArgs, id: String) -> Result<Transaction, Fail
 /// next transaction.
 async fn abort(about: &ClusterCommonArgs, id: String) -> Result<(), Failure> {
     let mut found = find(about, id.clone()).await?;
-    if ![TransactionPhase::Open, TransactionPhase::Aborting].iter().any(|phase| phase.name() == found.state) {
+    if ![TransactionPhase::Open, TransactionPhase::Aborting]
+        .iter()
+        .any(|phase| phase.name() == found.state)
+    {
         let error = format!("{id:?} has no open transaction: its state is {}", found.state);
         return Err(Failure::new(FailureClass::BadInput, error)
             .advice("`duramen transaction list` shows the unfinished ones"));

@@ -38,9 +38,13 @@ struct UserNameArgs {
 pub fn run(args: UserArgs) -> Result<(), Failure> {
     match args.act {
         UserCommand::Add(UserNameArgs { name, about }) => {
-            let request =
-                pb::SetUserRequest { password: password::read_new_password(&name)?, name: name.clone() };
-            about.request_blocking(async |admin| admin.set_user(request).await).map_err(with_advice)?;
+            let request = pb::SetUserRequest {
+                password: password::read_new_password(&name)?,
+                name: name.clone(),
+            };
+            about
+                .request_blocking(async |admin| admin.set_user(request).await)
+                .map_err(with_advice)?;
             let text = format!(
                 "user {} has its password; `duramen acl add` gives it permissions\n",
                 one_line(&name)
@@ -49,13 +53,15 @@ pub fn run(args: UserArgs) -> Result<(), Failure> {
         }
         UserCommand::Delete(UserNameArgs { name, about }) => {
             let request = pb::DeleteUserRequest { name: name.clone() };
-            about.request_blocking(async |admin| admin.delete_user(request).await).map_err(with_advice)?;
+            about
+                .request_blocking(async |admin| admin.delete_user(request).await)
+                .map_err(with_advice)?;
             let text = format!("user {} is deleted\n", one_line(&name));
             about.shape.print(&serde_json::json!({ "deleted": name }), |_| text)
         }
         UserCommand::List(about) => {
-            let listed =
-                about.request_blocking(async |admin| admin.list_users(pb::ListUsersRequest {}).await)?;
+            let listed = about
+                .request_blocking(async |admin| admin.list_users(pb::ListUsersRequest {}).await)?;
             about.shape.print(&listed, table)
         }
     }

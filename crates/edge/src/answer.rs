@@ -75,13 +75,19 @@ impl EdgeCache {
         let is_local = peer.ip().to_canonical().is_loopback() && !has(&OF_PROXIES, &head.headers);
         if head.uri.path() == LIST_PATH && is_local {
             if uses_foreign_name(&head.headers, |_| false) {
-                return plain_text_response(StatusCode::FORBIDDEN, "use localhost or an IP address");
+                return plain_text_response(
+                    StatusCode::FORBIDDEN,
+                    "use localhost or an IP address",
+                );
             }
             let listing = serde_json::to_vec(&self.listing()).expect("it has text and numbers");
             return local_response("application/json", listing.into());
         }
         if head.method == Method::CONNECT {
-            return plain_text_response(StatusCode::NOT_IMPLEMENTED, "this server opens no tunnels");
+            return plain_text_response(
+                StatusCode::NOT_IMPLEMENTED,
+                "this server opens no tunnels",
+            );
         }
         remove_hop_by_hop(&mut head.headers);
         normalise(&mut head.headers);
@@ -91,12 +97,14 @@ impl EdgeCache {
             && !has(&OF_THE_ORIGIN, &head.headers)
             && body.is_end_stream();
         if !is_for_the_cache {
-            return CacheStatus::Bypass.add_header(self.pass_through(&CacheRequest::new(head), body).await);
+            return CacheStatus::Bypass
+                .add_header(self.pass_through(&CacheRequest::new(head), body).await);
         }
         let conditions = HttpPreconditions::take(&mut head.headers);
         let is_head = std::mem::replace(&mut head.method, Method::GET) == Method::HEAD;
         let mut response = self.get(CacheRequest::new(head)).await;
-        let is_known = response.status() == StatusCode::OK && conditions.is_not_modified(response.headers());
+        let is_known =
+            response.status() == StatusCode::OK && conditions.is_not_modified(response.headers());
         if is_known {
             *response.status_mut() = StatusCode::NOT_MODIFIED;
             response.headers_mut().remove(CONTENT_LENGTH);
@@ -122,7 +130,9 @@ impl EdgeCache {
 
     #[allow(clippy::disallowed_methods, reason = "one request to the origin")]
     async fn get(self: &Arc<Self>, asked: CacheRequest) -> Response<Body> {
-        let Some(stored) = self.find(&asked).await else { return self.fetch_coalesced(&asked).await };
+        let Some(stored) = self.find(&asked).await else {
+            return self.fetch_coalesced(&asked).await;
+        };
         let now = self.now();
         if let Some(fresh) = stored.serve(&asked, CacheReuseReason::Fresh, now) {
             return fresh;

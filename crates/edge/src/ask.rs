@@ -81,7 +81,11 @@ impl EdgeCache {
         Ok((head, body))
     }
 
-    async fn serve_cached(&self, asked: &CacheRequest, reuse: CacheReuseReason) -> Option<Response<Body>> {
+    async fn serve_cached(
+        &self,
+        asked: &CacheRequest,
+        reuse: CacheReuseReason,
+    ) -> Option<Response<Body>> {
         self.find(asked).await?.serve(asked, reuse, self.now())
     }
 
@@ -89,7 +93,10 @@ impl EdgeCache {
     ///
     /// Unless the origin fails, its response supersedes the cached one, even if it is not cacheable itself. If it is
     /// uncacheable only because of the request, the cached response is kept; otherwise any client could evict it.
-    async fn fetch_from_origin(&self, asked: &CacheRequest) -> Result<(Response<Body>, bool), OriginError> {
+    async fn fetch_from_origin(
+        &self,
+        asked: &CacheRequest,
+    ) -> Result<(Response<Body>, bool), OriginError> {
         let purges = self.purge_counter(&asked.url).load(Ordering::SeqCst);
         let sent = self.now();
         let known = self.find(asked).await;
@@ -100,13 +107,20 @@ impl EdgeCache {
         let (mut head, body) = self.send_to_origin(asked, request, ANSWER_MAX).await?;
         let received = self.now();
         if is_failure(head.status) {
-            if known.is_some_and(|known| known.permits(asked, CacheReuseReason::IfError, received)) {
+            if known.is_some_and(|known| known.permits(asked, CacheReuseReason::IfError, received))
+            {
                 return Err(OriginError::Failed(head.status));
             }
-            return Ok((CacheStatus::Miss.add_header(origin_response(head, body.boxed_unsync())), false));
+            return Ok((
+                CacheStatus::Miss.add_header(origin_response(head, body.boxed_unsync())),
+                false,
+            ));
         }
         if is_request_specific_error(head.status) {
-            return Ok((CacheStatus::Miss.add_header(origin_response(head, body.boxed_unsync())), false));
+            return Ok((
+                CacheStatus::Miss.add_header(origin_response(head, body.boxed_unsync())),
+                false,
+            ));
         }
         let confirmed = known.filter(|_| head.status == StatusCode::NOT_MODIFIED);
         let confirmed = confirmed.map(|known| (known.expand_not_modified(&mut head), known.hits()));
@@ -207,7 +221,8 @@ impl EdgeCache {
             OriginError::Silent { .. } => StatusCode::GATEWAY_TIMEOUT,
             _ => StatusCode::BAD_GATEWAY,
         };
-        CacheStatus::Miss.add_header(plain_text_response(status, &format!("{error}; try again later")))
+        CacheStatus::Miss
+            .add_header(plain_text_response(status, &format!("{error}; try again later")))
     }
 }
 

@@ -163,7 +163,11 @@ mod tests {
             (vec![("if-modified-since", "now")], false),
             (vec![], false),
         ] {
-            assert_eq!(HttpPreconditions::take(&mut headers(&asked)).is_not_modified(&answer), has, "{asked:?}");
+            assert_eq!(
+                HttpPreconditions::take(&mut headers(&asked)).is_not_modified(&answer),
+                has,
+                "{asked:?}"
+            );
         }
     }
 }

@@ -103,7 +103,12 @@ pub struct CacheListing {
 
 impl EdgeCache {
     /// Creates an empty cache in front of `origin`.
-    pub fn new(origin: OriginClient, capacity_bytes: u64, clock: Arc<dyn Clock>, logger: Logger) -> Self {
+    pub fn new(
+        origin: OriginClient,
+        capacity_bytes: u64,
+        clock: Arc<dyn Clock>,
+        logger: Logger,
+    ) -> Self {
         Self {
             origin,
             stored: Cache::new(capacity_bytes, KEPT_MAX, |variants| variants.len_bytes()),

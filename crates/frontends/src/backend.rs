@@ -82,7 +82,16 @@ impl Backend {
         let drain = drain.clone();
         let tracer = Arc::clone(&self.instruments.tracer);
         let clock = Arc::clone(&self.clock);
-        QueueRouter { queue, links, quotas, wait_max, drain, tracer, clock, merging: Arc::default() }
+        QueueRouter {
+            queue,
+            links,
+            quotas,
+            wait_max,
+            drain,
+            tracer,
+            clock,
+            merging: Arc::default(),
+        }
     }
 
     /// Accepts the connections of the port on `socket`, with TLS if it is [`secured`](Self::secured).

@@ -5,7 +5,7 @@ use crate::net::authenticator::{Credentials, is_basic};
 use duramen_client::wire::peer::PeerProof;
 use duramen_observe::metrics::{Outcome, Protocol, ProtocolMetrics};
 use duramen_observe::{
-    Begun, Call, Instruments, PathId, WorkScope, ScopeGuard, TraceContext, enter as enter_scope,
+    Begun, Call, Instruments, PathId, ScopeGuard, TraceContext, WorkScope, enter as enter_scope,
 };
 use http::header::AUTHORIZATION;
 use http::{HeaderMap, HeaderValue};

@@ -69,7 +69,9 @@ impl KeyRequestHandler {
         let found = found.map_err(|_| Refusal::search_deadline())??;
         // Check again, because the permission may have been revoked during a long search.
         by.auth.check(Action::Consume, &asked.topic)?;
-        self.route.quotas.count_read(by.client_to_charge(), || found.iter().map(Message::encoded_len).sum());
+        self.route
+            .quotas
+            .count_read(by.client_to_charge(), || found.iter().map(Message::encoded_len).sum());
         Ok(found)
     }
 
@@ -277,7 +279,11 @@ impl KeyRequestHandler {
         })
     }
 
-    async fn current_topic(&self, by: &KeyRequestContext<'_>, name: &str) -> Result<CurrentTopic, Refusal> {
+    async fn current_topic(
+        &self,
+        by: &KeyRequestContext<'_>,
+        name: &str,
+    ) -> Result<CurrentTopic, Refusal> {
         let topics = &self.route.topics;
         Ok(match by.topic_id {
             Some(id) => CurrentTopic::forwarded(topics, name, id).await?,

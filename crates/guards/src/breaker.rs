@@ -198,7 +198,11 @@ impl Breaker {
         Self::with(options, clock, Some(Box::new(on_change)))
     }
 
-    fn with(options: BreakerOptions, clock: Arc<dyn Clock>, on_change: Option<StateChangeCallback>) -> Self {
+    fn with(
+        options: BreakerOptions,
+        clock: Arc<dyn Clock>,
+        on_change: Option<StateChangeCallback>,
+    ) -> Self {
         let breaker = Mutex::new(CircuitBreaker::new(options));
         Self(Arc::new(BreakerInner { breaker, clock, on_change }))
     }

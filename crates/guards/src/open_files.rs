@@ -160,7 +160,8 @@ mod tests {
                 files.admit(claim, now)
             })
         };
-        let kept = [FileClaim::Client, FileClaim::Node, FileClaim::Probe].map(|c| c.reserved_files(800, 0));
+        let kept = [FileClaim::Client, FileClaim::Node, FileClaim::Probe]
+            .map(|c| c.reserved_files(800, 0));
         assert_eq!(kept, [100, 75, 50]);
         assert_eq!(admitted(674), [true, true, true]);
         assert_eq!(admitted(675), [true, true, false], "connections may still come");

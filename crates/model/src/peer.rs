@@ -260,8 +260,8 @@ mod tests {
             payload: PeerPayload::Data(vec![Bytes::from_static(b"a secret")]),
         }];
         message.index = RaftIndex(7);
-message.log_term = Term(4);
-message.commit = RaftIndex(6);
+        message.log_term = Term(4);
+        message.commit = RaftIndex(6);
         let shown = "Append(1/0 n1#1->n2#4 term 5, after 7/4, 1 entries 8B, commit 6)";
         assert_eq!(format!("{message:?}"), shown);
         let vote = PeerMessage::new(GroupId::CONTROLLER, PeerKind::VoteAnswer, to, from, Term(6));

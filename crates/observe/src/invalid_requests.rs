@@ -101,7 +101,7 @@ impl InvalidRequestLog {
                 "untold_of_others" => unlogged.saturating_sub(entry.unlogged));
             entry.last_logged.record_report(now);
             entry.unlogged = 0;
-*unlogged = 0;
+            *unlogged = 0;
         }
         entry.invalid.reason = reason;
     }

@@ -36,7 +36,7 @@ pub use pattern::Pattern;
 pub use recorder::{
     Answer, Entry, Handled, KindStats, MessageFault, Outcome, Reading, Receipt, Recorder,
 };
-pub use scope::{WorkScope, ScopeGuard, current, enter};
+pub use scope::{ScopeGuard, WorkScope, current, enter};
 pub use span::{Attribute, Begun, Instruments, SpanKind, SpanRecord, SpanSink, Tracer};
 pub use tap::{
     Attention, Hub, HubLimits, MessageFilter, Tap, TapFilter, TappedMessage, TooManyTaps,

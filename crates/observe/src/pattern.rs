@@ -74,7 +74,9 @@ impl Pattern {
                 next |= match step {
                     PatternSegment::Any => here,
                     PatternSegment::Some => here | here << 1,
-                    PatternSegment::One(pattern) if step_matches(pattern.as_bytes(), name.as_bytes()) => {
+                    PatternSegment::One(pattern)
+                        if step_matches(pattern.as_bytes(), name.as_bytes()) =>
+                    {
                         here << 1
                     }
                     PatternSegment::One(_) => 0,
@@ -121,7 +123,7 @@ fn step_matches(pattern: &[u8], name: &[u8]) -> bool {
                 let Some((star_at, taken)) = star else { return false };
                 star = Some((star_at, taken + 1));
                 p = star_at + 1;
-n = taken + 1;
+                n = taken + 1;
             }
         }
     }

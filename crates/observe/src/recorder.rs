@@ -5,7 +5,7 @@
 use super::ring::{PackedEntry, RecorderState};
 use super::tap::{Hub, TapInterest, TappedMessage};
 use super::{
-    MailLoad, MessageId, PathId, WorkScope, ScopeGuard, Stamp, Wait, WaitCell, current, enter,
+    MailLoad, MessageId, PathId, ScopeGuard, Stamp, Wait, WaitCell, WorkScope, current, enter,
 };
 use duramen_model::Clock;
 use parking_lot::Mutex;
@@ -324,7 +324,7 @@ impl Recorder {
                 continue; // the entry was overwritten
             };
             packed.answer = Some(answer);
-packed.answered_ns = now_ns.saturating_sub(packed.sent_ns);
+            packed.answered_ns = now_ns.saturating_sub(packed.sent_ns);
             let packed = *packed;
             let entry = state.entry(&packed);
             let (_, interest) = state.kind(entry.message, &self.hub, &self.text);
@@ -438,7 +438,7 @@ packed.answered_ns = now_ns.saturating_sub(packed.sent_ns);
             return;
         };
         packed.handled_ns = handled_ns;
-packed.outcome = outcome;
+        packed.outcome = outcome;
         if interest.any() {
             // Publish only the handler's outcome, because the response is reported separately.
             let packed = *packed;
@@ -498,7 +498,8 @@ impl Drop for Handled<'_> {
     fn drop(&mut self) {
         if let Some(at) = self.at.take() {
             let panics = std::thread::panicking();
-            self.recorder.record_handler_end(at, if panics { Outcome::Panicked } else { Outcome::Done });
+            self.recorder
+                .record_handler_end(at, if panics { Outcome::Panicked } else { Outcome::Done });
         }
     }
 }

@@ -30,7 +30,7 @@ impl MessageRateWindow {
         if passed >= RATE_WINDOW_NS {
             self.per_second = self.rate(passed);
             self.since_ns = now_ns;
-self.handled = 0;
+            self.handled = 0;
         }
         self.handled += 1;
     }
@@ -148,13 +148,17 @@ impl RecorderState {
         let known = known.unwrap_or_else(|| {
             let stats = KindStats { message, handled: 0, busy_ns: 0, slowest_ns: 0 };
             self.kinds.reserve_exact(1); // there are few, and thousands of recorders
-            self.kinds.push(MessageKind { stats, interest: TapInterest::default(), epoch: u64::MAX });
+            self.kinds.push(MessageKind {
+                stats,
+                interest: TapInterest::default(),
+                epoch: u64::MAX,
+            });
             self.kinds.len() - 1
         });
         let kind = &mut self.kinds[known];
         if kind.epoch != epoch {
             kind.epoch = epoch;
-kind.interest = hub.interest(path, message);
+            kind.interest = hub.interest(path, message);
         }
         (known, kind.interest)
     }

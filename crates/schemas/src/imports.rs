@@ -1,7 +1,7 @@
 //! Collects the schemas that a schema refers to.
 
 use crate::limits::{IMPORTS_BYTES_MAX, IMPORTS_MAX};
-use crate::{SchemaDefinition, Error, SchemaReference};
+use crate::{Error, SchemaDefinition, SchemaReference};
 use std::collections::BTreeSet;
 
 /// A schema, under the name by which another one refers to it.

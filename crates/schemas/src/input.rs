@@ -39,7 +39,8 @@ impl Schema {
     /// # Errors
     /// The line matches the schema neither as JSON nor as a bare string.
     pub fn encode_line(&self, id: u32, line: &[u8]) -> Result<Vec<u8>, Error> {
-        let Some(line) = str::from_utf8(line).ok().filter(|line| self.top_level().accepts_bare_string(line))
+        let Some(line) =
+            str::from_utf8(line).ok().filter(|line| self.top_level().accepts_bare_string(line))
         else {
             return self.encode(id, line);
         };

@@ -19,7 +19,9 @@ mod tests;
 
 pub use avro::without_comments;
 pub use decoder::{DecodedPayload, Decoder, schema_id};
-pub use duramen_model::schema::{SchemaDefinition, SchemaFormat, CompatibilityLevel, SchemaReference};
+pub use duramen_model::schema::{
+    CompatibilityLevel, SchemaDefinition, SchemaFormat, SchemaReference,
+};
 pub use error::Error;
 pub use imports::{Import, imports};
 pub use input::TopLevelTypes;
@@ -106,7 +108,9 @@ impl Schema {
             (ParsedSchemaBody::Avro(reader), ParsedSchemaBody::Avro(writer)) => {
                 reader.compare(writer, budget, &mut found)
             }
-            (ParsedSchemaBody::Json(reader), ParsedSchemaBody::Json(writer)) => reader.compare(writer, budget),
+            (ParsedSchemaBody::Json(reader), ParsedSchemaBody::Json(writer)) => {
+                reader.compare(writer, budget)
+            }
             (ParsedSchemaBody::Protobuf(reader), ParsedSchemaBody::Protobuf(writer)) => {
                 reader.compare(writer, budget, &mut found)
             }

@@ -62,7 +62,9 @@ pub fn describe_value(value: &Value) -> String {
 /// Serializes a decoded record as one line of JSON, within the size and depth limits.
 pub fn line(record: &impl Serialize) -> Result<String, Error> {
     let mut output = SizeLimitedBuffer(Vec::new());
-    record.serialize(&mut Serializer::with_formatter(&mut output, DepthLimitedFormatter(0))).map_err(Error::new)?;
+    record
+        .serialize(&mut Serializer::with_formatter(&mut output, DepthLimitedFormatter(0)))
+        .map_err(Error::new)?;
     String::from_utf8(output.0).map_err(Error::new)
 }
 

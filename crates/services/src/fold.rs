@@ -66,8 +66,12 @@ pub trait Service: Send + Sync + 'static {
     fn lead(&mut self, now: StepTime);
 
     /// Handles a request. Its response may come in a later step.
-    fn handle(&mut self, ticket: RequestTicket, request: Self::Request, now: StepTime)
-    -> ServiceStep<Self::Answer>;
+    fn handle(
+        &mut self,
+        ticket: RequestTicket,
+        request: Self::Request,
+        now: StepTime,
+    ) -> ServiceStep<Self::Answer>;
 
     /// Returns the monotonic time at which [`Service::tick`] is next needed, or `None` if it is not needed before the
     /// next request.
@@ -197,7 +201,7 @@ impl<K: Eq + Hash + for<'a> From<&'a [u8]>> LiveRecords<K> {
         if places.len() as u64 > by_key.len() as u64 * LOG_PER_LIVE + 2 * LOG_SLACK {
             places.retain(|place| place.offset != OUTDATED);
             *first = 0;
-*by_key = HashTable::with_capacity(places.len());
+            *by_key = HashTable::with_capacity(places.len());
             let hash_of = |number: &u32| hasher.hash_one(&places[*number as usize].key);
             for number in 0..places.len() as u32 {
                 by_key.insert_unique(hash_of(&number), number, hash_of);

@@ -6,7 +6,7 @@
 //!
 //! Requests, and rounds that store something, appear as messages in the recorder of the actor that runs the service.
 
-use super::fold::{KeyChange, LiveRecords, StepTime, Service, ServiceStep, RequestTicket};
+use super::fold::{KeyChange, LiveRecords, RequestTicket, Service, ServiceStep, StepTime};
 use bytes::Bytes;
 use duramen_api::confirm::{ConfirmLeadershipError, confirm_leadership};
 use duramen_api::partition::{Partition, PartitionApi, ProduceError, ReadError};
@@ -99,7 +99,10 @@ impl<S: Service> ServiceHandle<S> {
     ///
     /// # Errors
     /// [`ServiceUnavailable`].
-    pub async fn locate(&self, keys: Vec<S::Key>) -> Result<Vec<Option<Offset>>, ServiceUnavailable> {
+    pub async fn locate(
+        &self,
+        keys: Vec<S::Key>,
+    ) -> Result<Vec<Option<Offset>>, ServiceUnavailable> {
         let (answer, answered) = oneshot::channel();
         self.send(Request::Locate(keys, answer))?;
         answered.await.map_err(|_| ServiceUnavailable::NotLeader)
@@ -118,7 +121,9 @@ pub struct ServiceRequestReceiver<S: Service>(mpsc::Receiver<Request<S>>, Servic
 
 /// Creates the channel that connects front ends with a service.
 #[must_use]
-pub fn channel<S: Service>(recorder: Option<Arc<Recorder>>) -> (ServiceHandle<S>, ServiceRequestReceiver<S>) {
+pub fn channel<S: Service>(
+    recorder: Option<Arc<Recorder>>,
+) -> (ServiceHandle<S>, ServiceRequestReceiver<S>) {
     let (sender, receiver) = mpsc::channel(WAITING_MAX);
     let recording = ServiceRecorder(recorder);
     (ServiceHandle(sender, recording.clone()), ServiceRequestReceiver(receiver, recording))
@@ -257,7 +262,9 @@ impl<S: Service> ServiceReplica<S> {
             match read {
                 Ok(page) if page.next <= next => return LogApplyOutcome::Failed(RETRY_AFTER),
                 Ok(page) => {
-                    page.records.into_iter().for_each(|(offset, record)| self.apply_record(offset, record));
+                    page.records
+                        .into_iter()
+                        .for_each(|(offset, record)| self.apply_record(offset, record));
                     self.live.skip_to(page.next);
                 }
                 Err(ReadError::OutOfRange { .. }) => return LogApplyOutcome::Overtaken,
@@ -285,10 +292,18 @@ impl<S: Service> ServiceReplica<S> {
 
     /// Serves requests in rounds until this replica loses leadership or a round cannot be stored. Requests without a
     /// response by then are dropped, and their clients are told to retry.
-    async fn lead(&mut self, term: Term, first: Request<S>, requests: &mut ServiceRequestReceiver<S>) {
+    async fn lead(
+        &mut self,
+        term: Term,
+        first: Request<S>,
+        requests: &mut ServiceRequestReceiver<S>,
+    ) {
         self.service.lead(self.now());
-        let mut waiting =
-            PendingServiceResponses { next: 0, answers: HashMap::new(), recording: self.recording.clone() };
+        let mut waiting = PendingServiceResponses {
+            next: 0,
+            answers: HashMap::new(),
+            recording: self.recording.clone(),
+        };
         let mut next = Some(first);
         let mut round = ServiceStep::default();
         loop {
@@ -416,7 +431,8 @@ impl<S: Service> ServiceReplica<S> {
             )
         };
         let stored = async { proposed?.await }.await;
-        self.recording.record_replies(round, if stored.is_ok() { Answer::Ok } else { Answer::Unknown });
+        self.recording
+            .record_replies(round, if stored.is_ok() { Answer::Ok } else { Answer::Unknown });
         self.round = round;
         let ack = match stored {
             Ok(ack) if ack.base_offset >= self.live.next() => ack,
@@ -430,7 +446,11 @@ impl<S: Service> ServiceReplica<S> {
         };
         self.partition.service_failed(None);
         for (number, change) in (0..).zip(&changes) {
-            self.live.track_record(ack.base_offset.plus(number), &change.key, change.value.is_none());
+            self.live.track_record(
+                ack.base_offset.plus(number),
+                &change.key,
+                change.value.is_none(),
+            );
         }
         self.partition.release_before(self.live.needed_from());
         true
@@ -450,7 +470,7 @@ impl<S: Service> ServiceReplica<S> {
             let Ok(records) = read else { return false };
             let Some((last, _)) = records.last() else { break };
             next = last.next();
-left = left.saturating_sub(records.len());
+            left = left.saturating_sub(records.len());
             for (offset, record) in records {
                 let key = record.key.unwrap_or_default().0;
                 let is_live = self.live.offset_of(&key[..].into()) == Some(offset);
@@ -526,7 +546,11 @@ impl<A> PendingServiceResponses<A> {
     }
 
     /// Sends the responses, and returns those whose clients have stopped waiting.
-    fn send_responses(&mut self, answers: Vec<(RequestTicket, A)>, round: Option<Receipt>) -> Vec<A> {
+    fn send_responses(
+        &mut self,
+        answers: Vec<(RequestTicket, A)>,
+        round: Option<Receipt>,
+    ) -> Vec<A> {
         let receipts = answers.iter().filter_map(|(ticket, _)| self.answers.get(ticket)?.1);
         if let Some((recorder, first)) = self.recording.0.as_ref().zip(receipts.clone().next()) {
             recorder.answer_after(round.unwrap_or(first), receipts.map(|it| (it, Answer::Ok)));

@@ -1,9 +1,9 @@
 //! The schema registry's storage as a replicated service. The front ends decide what to change, and `Schemas` stores it
 //! in the format of `docs/formats/schemas.md`.
 
-use super::fold::{KeyChange, StepTime, Service, ServiceStep, RequestTicket};
+use super::fold::{KeyChange, RequestTicket, Service, ServiceStep, StepTime};
 use bytes::Bytes;
-use duramen_api::schemas::{RegistryEdit, Registry};
+use duramen_api::schemas::{Registry, RegistryEdit};
 use duramen_metadata::injected::{InjectedBug, is_injected};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -35,7 +35,14 @@ impl Service for SchemaStoreService {
     type Key = Box<[u8]>;
 
     fn describe(request: &SchemaStoreRequest) -> Option<(&'static str, &str)> {
-        Some((if matches!(request, SchemaStoreRequest::Read) { "ReadSchemas" } else { "WriteSchemas" }, ""))
+        Some((
+            if matches!(request, SchemaStoreRequest::Read) {
+                "ReadSchemas"
+            } else {
+                "WriteSchemas"
+            },
+            "",
+        ))
     }
 
     fn apply(&mut self, key: &[u8], value: Option<&[u8]>) {
@@ -50,10 +57,17 @@ impl Service for SchemaStoreService {
 
     fn lead(&mut self, _: StepTime) {}
 
-    fn handle(&mut self, ticket: RequestTicket, request: SchemaStoreRequest, _: StepTime) -> ServiceStep<SchemaStoreResponse> {
+    fn handle(
+        &mut self,
+        ticket: RequestTicket,
+        request: SchemaStoreRequest,
+        _: StepTime,
+    ) -> ServiceStep<SchemaStoreResponse> {
         let is_ignored = is_injected(InjectedBug::IgnoreSchemaConflicts);
         let (changes, answer) = match request {
-            SchemaStoreRequest::Read => (Vec::new(), SchemaStoreResponse::Snapshot(Arc::clone(&self.0))),
+            SchemaStoreRequest::Read => {
+                (Vec::new(), SchemaStoreResponse::Snapshot(Arc::clone(&self.0)))
+            }
             SchemaStoreRequest::Write(seen, edits) if Arc::ptr_eq(&seen, &self.0) || is_ignored => {
                 drop(seen);
                 let changes = edits.iter().map(change_of).collect();
@@ -110,7 +124,7 @@ pub fn edit_of(key: &[u8], value: Option<&[u8]>) -> Option<RegistryEdit> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use duramen_api::schemas::{SchemaIdCounter, Mode, SubjectVersion};
+    use duramen_api::schemas::{Mode, SchemaIdCounter, SubjectVersion};
     use duramen_model::Timestamp;
     use duramen_model::schema::CompatibilityLevel;
 
@@ -155,7 +169,10 @@ mod tests {
         let seen = Arc::clone(&service.0);
         let mut write = |last_id| {
             let edits = vec![RegistryEdit::Counter(SchemaIdCounter { last_id, restores: 0 })];
-            service.handle(RequestTicket(1), SchemaStoreRequest::Write(Arc::clone(&seen), edits), NOW).changes.len()
+            service
+                .handle(RequestTicket(1), SchemaStoreRequest::Write(Arc::clone(&seen), edits), NOW)
+                .changes
+                .len()
         };
         assert_eq!((write(1), write(2)), (1, 0));
         assert_eq!((seen.counter().last_id, service.0.counter().last_id), (0, 1));

@@ -27,11 +27,12 @@ mod machine;
 #[cfg(all(target_os = "linux", target_arch = "x86_64", target_env = "gnu"))]
 pub use {
     boundary::unobserved,
-    kernel::files::{SimulatedDiskFault, PowerCut},
-    kernel::net::{MessageDelay, DelayedDirection},
+    kernel::files::{PowerCut, SimulatedDiskFault},
+    kernel::net::{DelayedDirection, MessageDelay},
     kernel::{SimulatedTiming, elapsed, set_timing},
     launch::{
-        SeedLauncher, SeedOutcome, SEEDS_VARIABLE, TRACE_FILE, enter, launched_seed, parse_seeds, simulate,
+        SEEDS_VARIABLE, SeedLauncher, SeedOutcome, TRACE_FILE, enter, launched_seed, parse_seeds,
+        simulate,
     },
     machine::Machine,
 };

@@ -1,7 +1,7 @@
 //! The simulated machines, and the faults that a test can inject into them.
 
 use crate::boundary::unobserved;
-use crate::kernel::files::{SimulatedDiskFault, PowerCut, ROOT};
+use crate::kernel::files::{PowerCut, ROOT, SimulatedDiskFault};
 use crate::kernel::{self, Kernel};
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};

@@ -48,12 +48,16 @@ impl DirectoryBackend {
     ) -> Result<T, BackendError> {
         let root = Arc::clone(&self.root);
         let (done, result) = tokio::sync::oneshot::channel();
-        let task = move || drop(done.send(step(&root).map_err(|error| classify_io_error(&root, &error))));
+        let task =
+            move || drop(done.send(step(&root).map_err(|error| classify_io_error(&root, &error))));
         // The task is boxed so that tokio's generic task code is instantiated only once.
         tokio::task::spawn_blocking(Box::new(task) as Box<dyn FnOnce() + Send>);
         match tokio::time::timeout(STEP_MAX, result).await {
             Ok(Ok(result)) => result,
-            _ => Err(BackendError::new(StoreErrorKind::Unavailable, "the file system does not answer")),
+            _ => Err(BackendError::new(
+                StoreErrorKind::Unavailable,
+                "the file system does not answer",
+            )),
         }
     }
 }
@@ -72,7 +76,9 @@ impl Backend for DirectoryBackend {
 
     async fn get(&self, key: &str, range: Option<Range<u64>>) -> Result<Bytes, BackendError> {
         let key = key.to_owned();
-        self.run(move |root| read(&root.join(key), range)).await?.ok_or_else(BackendError::too_large)
+        self.run(move |root| read(&root.join(key), range))
+            .await?
+            .ok_or_else(BackendError::too_large)
     }
 
     async fn size(&self, key: &str) -> Result<u64, BackendError> {
@@ -325,10 +331,13 @@ fn classify_io_error(root: &Path, error: &io::Error) -> BackendError {
         }
         ErrorKind::PermissionDenied => BackendError::new(StoreErrorKind::Denied, error.to_string())
             .with_advice("check the owner and the mode of the directory and its files"),
-        ErrorKind::ReadOnlyFilesystem => BackendError::new(StoreErrorKind::Denied, error.to_string())
-            .with_advice("mount it for writing; under systemd, add it to ReadWritePaths"),
+        ErrorKind::ReadOnlyFilesystem => {
+            BackendError::new(StoreErrorKind::Denied, error.to_string())
+                .with_advice("mount it for writing; under systemd, add it to ReadWritePaths")
+        }
         ErrorKind::StorageFull | ErrorKind::QuotaExceeded => {
-            BackendError::new(StoreErrorKind::Unavailable, error.to_string()).with_advice("make room on its disk")
+            BackendError::new(StoreErrorKind::Unavailable, error.to_string())
+                .with_advice("make room on its disk")
         }
         _ => BackendError::new(StoreErrorKind::Unavailable, error.to_string()),
     }
@@ -345,7 +354,11 @@ mod tests {
         assert!(pipe.sync_all().is_err() && sync_folder(&pipe).is_ok());
         let denied = classify_io_error(Path::new("."), &ErrorKind::PermissionDenied.into());
         assert!(
-            denied.into_store_error(String::new()).take_advice().unwrap().contains("the owner and the mode")
+            denied
+                .into_store_error(String::new())
+                .take_advice()
+                .unwrap()
+                .contains("the owner and the mode")
         );
     }
 }

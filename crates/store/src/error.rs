@@ -47,7 +47,10 @@ impl StoreError {
     pub fn is_unavailable(&self) -> bool {
         matches!(
             self.kind,
-            StoreErrorKind::Unavailable | StoreErrorKind::Rejected | StoreErrorKind::ChecksumHeader | StoreErrorKind::MissingStore
+            StoreErrorKind::Unavailable
+                | StoreErrorKind::Rejected
+                | StoreErrorKind::ChecksumHeader
+                | StoreErrorKind::MissingStore
         )
     }
 
@@ -149,7 +152,10 @@ impl BackendError {
 
     pub fn too_large() -> Self {
         let limit = crate::READ_BYTES_MAX;
-        Self::new(StoreErrorKind::Invalid, format!("more than {limit} bytes cannot be read at once"))
+        Self::new(
+            StoreErrorKind::Invalid,
+            format!("more than {limit} bytes cannot be read at once"),
+        )
     }
 
     pub fn into_store_error(self, subject: String) -> StoreError {
@@ -171,7 +177,8 @@ impl From<BackendError> for HttpError {
 impl From<object_store::Error> for BackendError {
     /// A failed request carries the transport's cause. Any other error means that the response was malformed.
     fn from(error: object_store::Error) -> Self {
-        Self::from_wrapped(&error).unwrap_or_else(|| Self::invalid(format!("unexpected answer: {error}")))
+        Self::from_wrapped(&error)
+            .unwrap_or_else(|| Self::invalid(format!("unexpected answer: {error}")))
     }
 }
 

@@ -49,12 +49,19 @@ impl BucketHttpService {
                 None => return Err(rejection(&answer)),
             }
         }
-        let cause = BackendError::new(StoreErrorKind::Misconfigured, "the server redirects again and again");
+        let cause = BackendError::new(
+            StoreErrorKind::Misconfigured,
+            "the server redirects again and again",
+        );
         Err(cause.with_advice("check the bucket's region and the endpoint"))
     }
 
     /// Points the request at `location` and signs it again, because the signature covers the host.
-    async fn redirect(&self, request: &mut HttpRequest, location: &str) -> Result<(), BackendError> {
+    async fn redirect(
+        &self,
+        request: &mut HttpRequest,
+        location: &str,
+    ) -> Result<(), BackendError> {
         *request.uri_mut() = redirect_target(request.uri(), location).ok_or_else(|| {
             let place = location.split('?').next().unwrap_or_default();
             let reason = format!("the server redirects to {place:.200}, which is not followed");
@@ -75,10 +82,10 @@ impl BucketHttpService {
 /// Returns the target of a redirect, or `None` if the redirect drops TLS or leaves the server's domain.
 fn redirect_target(from: &Uri, location: &str) -> Option<Uri> {
     let to: Uri = if location.starts_with('/') {
-format!("{}://{}{location}", from.scheme()?, from.authority()?).parse().ok()?
-} else {
-location.parse().ok()?
-};
+        format!("{}://{}{location}", from.scheme()?, from.authority()?).parse().ok()?
+    } else {
+        location.parse().ok()?
+    };
     let old = from.host()?;
     let new = to.host()?;
     // `s3.example.com` may redirect to `eu.example.com`, and any host to its subdomains.
@@ -94,7 +101,10 @@ location.parse().ok()?
 
 /// Checks that a successful response has the expected content. Proxies may respond to any request with a page and
 /// status 200, and S3 itself sends some errors with that status.
-fn validate_response(request: &HttpRequest, answer: Response<Bytes>) -> Result<Response<Bytes>, BackendError> {
+fn validate_response(
+    request: &HttpRequest,
+    answer: Response<Bytes>,
+) -> Result<Response<Bytes>, BackendError> {
     let text = || String::from_utf8_lossy(answer.body());
     let is_listing = request.uri().query().is_some_and(|query| query.contains("list-type="));
     let has = |name: &str| answer.headers().contains_key(name);
@@ -109,10 +119,10 @@ fn validate_response(request: &HttpRequest, answer: Response<Bytes>) -> Result<R
             let is_markup = answer.body().trim_ascii_start().starts_with(b"<")
                 || header(&answer, "content-type").is_some_and(|it| it.starts_with("text/html"));
             let is_object = if is_markup {
-has("x-amz-request-id") && has("last-modified")
-} else {
-has("x-amz-request-id") || has("last-modified") || has("etag")
-};
+                has("x-amz-request-id") && has("last-modified")
+            } else {
+                has("x-amz-request-id") || has("last-modified") || has("etag")
+            };
             (is_object || answer.status() == StatusCode::PARTIAL_CONTENT, "the object")
         }
         Method::PUT if request.headers().contains_key("x-amz-copy-source") => (
@@ -146,7 +156,11 @@ mod tests {
             ("http://127.0.0.1/b/k", "http://10.0.0.1/b/k", false),
             ("http://127.0.0.1/b/k", "http://u:p@127.0.0.1/b/k", false),
         ] {
-            assert_eq!(redirect_target(&from.parse().unwrap(), to).is_some(), is_followed, "{from} {to}");
+            assert_eq!(
+                redirect_target(&from.parse().unwrap(), to).is_some(),
+                is_followed,
+                "{from} {to}"
+            );
         }
     }
 }

@@ -40,13 +40,16 @@ pub(crate) fn credential_provider(
             let token = options.session_token.as_ref().map(|token| token.0.clone());
             let keys = AwsCredential { key_id: id.0.clone(), secret_key: secret.0.clone(), token };
             if !can_sign(&keys) {
-                return Err(BackendError::invalid("a key has spaces, several lines or non-ASCII letters"));
+                return Err(BackendError::invalid(
+                    "a key has spaces, several lines or non-ASCII letters",
+                ));
             }
             Ok(Arc::new(StaticCredentialProvider::new(keys)))
         }
         (None, None) if options.cloud_role => {
             let (builder, source, token) = choose_role_source(variables, builder)?;
-            let client = HttpClient::new(CredentialHttpService { transport: transport.clone(), token });
+            let client =
+                HttpClient::new(CredentialHttpService { transport: transport.clone(), token });
             let client = builder.with_http_connector(Connector(client)).build()?;
             Ok(Arc::new(RoleCredentialProvider { keys: Arc::clone(client.credentials()), source }))
         }
@@ -87,10 +90,14 @@ fn choose_role_source(
         }
         return Ok((builder, "STS", None));
     } else if variables(WEB_TOKEN_FILE).is_some() {
-        return Err(BackendError::invalid(format!("{WEB_TOKEN_FILE} is set; set AWS_ROLE_ARN too")));
+        return Err(BackendError::invalid(format!(
+            "{WEB_TOKEN_FILE} is set; set AWS_ROLE_ARN too"
+        )));
     }
-    let file = variables("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE").map(|it| ContainerAuthToken::File(it.into()));
-    let text = variables("AWS_CONTAINER_AUTHORIZATION_TOKEN").map(|it| ContainerAuthToken::Text(Secret(it)));
+    let file = variables("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE")
+        .map(|it| ContainerAuthToken::File(it.into()));
+    let text = variables("AWS_CONTAINER_AUTHORIZATION_TOKEN")
+        .map(|it| ContainerAuthToken::Text(Secret(it)));
     let container = "the container's credentials endpoint";
     let token = file.or(text);
     if let Some(path) = url(RELATIVE_URI, "http://169.254.170.2")? {
@@ -198,7 +205,8 @@ impl CredentialProvider for RoleCredentialProvider {
     type Credential = AwsCredential;
 
     async fn get_credential(&self) -> object_store::Result<Arc<AwsCredential>> {
-        let unusable = || BackendError::new(StoreErrorKind::Misconfigured, "its answer has no usable keys");
+        let unusable =
+            || BackendError::new(StoreErrorKind::Misconfigured, "its answer has no usable keys");
         let cause = match self.keys.get_credential().await {
             Ok(keys) if can_sign(&keys) => return Ok(keys),
             Ok(_) => unusable(),
@@ -206,11 +214,14 @@ impl CredentialProvider for RoleCredentialProvider {
                 // A parse error may quote the credentials, so only errors from reading a file are shown.
                 let deepest = sources(&error).last().map(ToString::to_string);
                 let of_file = deepest.filter(|text| text.starts_with("Failed to read"));
-                of_file.map_or_else(unusable, |text| BackendError::new(StoreErrorKind::Misconfigured, text))
+                of_file.map_or_else(unusable, |text| {
+                    BackendError::new(StoreErrorKind::Misconfigured, text)
+                })
             }),
         };
         let cause = cause.reworded(|why| format!("no keys from {}: {why}", self.source));
-        let cause = cause.with_advice("check the role of this machine or pod, and the token for it");
+        let cause =
+            cause.with_advice("check the role of this machine or pod, and the token for it");
         Err(object_store::Error::Generic { store: "S3", source: Box::new(cause) })
     }
 }

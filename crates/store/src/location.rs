@@ -26,7 +26,9 @@ impl Location {
     /// # Errors
     /// Fails if the text has none of these forms. The error does not quote the text, which may contain a password.
     pub fn parse(text: &str) -> Result<Self, StoreError> {
-        parse_location_kind(text).map(Self).map_err(|reason| StoreError::invalid("the store's URL", reason))
+        parse_location_kind(text)
+            .map(Self)
+            .map_err(|reason| StoreError::invalid("the store's URL", reason))
     }
 
     /// Returns whether the location is in this machine's file system.
@@ -71,7 +73,9 @@ fn parse_location_kind(text: &str) -> Result<LocationKind, &'static str> {
         }
         Some(("file", _)) => Err("file:// needs an absolute path, as in file:///var/backups"),
         Some(("s3", rest)) => parse_bucket(rest),
-        Some(("memory", name)) if memory::find(name).is_some() => Ok(LocationKind::Memory(name.into())),
+        Some(("memory", name)) if memory::find(name).is_some() => {
+            Ok(LocationKind::Memory(name.into()))
+        }
         Some(_) => Err(FORMS),
     }
 }

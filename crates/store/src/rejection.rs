@@ -63,10 +63,16 @@ pub(crate) fn rejection(answer: &Response<Bytes>) -> BackendError {
             }
             (StoreErrorKind::Denied, CLOCK)
         }
-        (_, "InvalidObjectState" | "ObjectNotInActiveTierError") => (StoreErrorKind::Archived, ARCHIVED),
+        (_, "InvalidObjectState" | "ObjectNotInActiveTierError") => {
+            (StoreErrorKind::Archived, ARCHIVED)
+        }
         (507, _) => (StoreErrorKind::Rejected, ROOM),
-        (408 | 429 | 500 | 502.., _) => return BackendError::new(StoreErrorKind::Unavailable, said),
-        _ if PASSING.contains(&code) => return BackendError::new(StoreErrorKind::Unavailable, said),
+        (408 | 429 | 500 | 502.., _) => {
+            return BackendError::new(StoreErrorKind::Unavailable, said);
+        }
+        _ if PASSING.contains(&code) => {
+            return BackendError::new(StoreErrorKind::Unavailable, said);
+        }
         (400 | 501, _) if says(&["checksum", "md5", "notimplemented"]) => {
             (StoreErrorKind::ChecksumHeader, ENDPOINT)
         }
@@ -116,12 +122,12 @@ pub(crate) fn is_region(text: &str) -> bool {
 fn wrong_region(said: String, answer: &Response<Bytes>, document: &str) -> BackendError {
     let region = header(answer, "x-amz-bucket-region").unwrap_or(element(document, "Region"));
     let advice = if is_region(region) {
-format!(
+        format!(
             "the bucket is in the region {region:.64}; set AWS_REGION={region:.64} or \
             --store-region (for a node: store.region), and an endpoint of that region if you give one"
         )
-} else {
-"the bucket is elsewhere; check its region and the endpoint".into()
-};
+    } else {
+        "the bucket is elsewhere; check its region and the endpoint".into()
+    };
     BackendError::new(StoreErrorKind::Misconfigured, said).with_advice(advice)
 }

@@ -115,7 +115,11 @@ impl BucketBackend {
         Err(BackendError::invalid(format!("a listing has at most {LISTED_OBJECTS_MAX} objects")))
     }
 
-    async fn read(&self, key: &str, range: Option<Range<u64>>) -> Result<(Bytes, u64), BackendError> {
+    async fn read(
+        &self,
+        key: &str,
+        range: Option<Range<u64>>,
+    ) -> Result<(Bytes, u64), BackendError> {
         let path = path(key)?;
         let read = || async {
             let options = GetOptions { range: range.clone().map(Into::into), ..Default::default() };
@@ -126,7 +130,12 @@ impl BucketBackend {
         self.retries.run(read).await
     }
 
-    async fn put(&self, path: &Path, content: &PutPayload, checksum: bool) -> Result<(), BackendError> {
+    async fn put(
+        &self,
+        path: &Path,
+        content: &PutPayload,
+        checksum: bool,
+    ) -> Result<(), BackendError> {
         let client = if checksum { &self.checksummed } else { &self.plain };
         self.retries.run(|| async { Ok(client.put(path, content.clone()).await.map(drop)?) }).await
     }
@@ -156,7 +165,9 @@ impl Backend for BucketBackend {
         match self.read(key, Some(0..1)).await {
             Ok((_, size)) => Ok(size),
             // An empty object has no first byte, and servers differ in how they say so.
-            Err(cause) if matches!(cause.kind, StoreErrorKind::TooShort | StoreErrorKind::Invalid) => {
+            Err(cause)
+                if matches!(cause.kind, StoreErrorKind::TooShort | StoreErrorKind::Invalid) =>
+            {
                 Ok(self.read(key, None).await?.1)
             }
             Err(cause) => Err(cause),
@@ -203,7 +214,9 @@ impl Writer for ObjectWriter {
     }
 
     async fn write(&mut self, _: Vec<Bytes>) -> Result<(), BackendError> {
-        Err(BackendError::invalid(format!("an object in a bucket has at most {OBJECT_BYTES_MAX} bytes")))
+        Err(BackendError::invalid(format!(
+            "an object in a bucket has at most {OBJECT_BYTES_MAX} bytes"
+        )))
     }
 
     async fn finish(&mut self, part: Vec<Bytes>) -> Result<(), BackendError> {

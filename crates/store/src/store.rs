@@ -43,11 +43,13 @@ impl Store {
         Ok(match &location.0 {
             LocationKind::Directory(path) => Self::new(Arc::new(DirectoryBackend::new(path)), path),
             LocationKind::S3 { bucket, prefix } => {
-                let backend = Arc::new(BucketBackend::new(bucket, options, &variable).map_err(failed)?);
+                let backend =
+                    Arc::new(BucketBackend::new(bucket, options, &variable).map_err(failed)?);
                 Self::new(backend, &format!("s3://{bucket}")).child(prefix)
             }
             LocationKind::Memory(name) => {
-                let gone = || failed(BackendError::new(StoreErrorKind::MissingStore, "it was dropped"));
+                let gone =
+                    || failed(BackendError::new(StoreErrorKind::MissingStore, "it was dropped"));
                 Self::new(memory::find(name).ok_or_else(gone)?, &location.to_string())
             }
         })
@@ -107,7 +109,10 @@ impl Store {
 
     /// Reads a whole object of at most [`READ_BYTES_MAX`] bytes.
     pub async fn get(&self, key: &str) -> Result<Bytes, StoreError> {
-        self.backend.get(&self.full_key(key)?, None).await.map_err(|cause| self.error_for_key(key, cause))
+        self.backend
+            .get(&self.full_key(key)?, None)
+            .await
+            .map_err(|cause| self.error_for_key(key, cause))
     }
 
     /// Reads exactly the given range of an object, at most [`READ_BYTES_MAX`] bytes. An empty range sends no request.
@@ -128,7 +133,10 @@ impl Store {
 
     /// Returns the size of an object in bytes.
     pub async fn size(&self, key: &str) -> Result<u64, StoreError> {
-        self.backend.size(&self.full_key(key)?).await.map_err(|cause| self.error_for_key(key, cause))
+        self.backend
+            .size(&self.full_key(key)?)
+            .await
+            .map_err(|cause| self.error_for_key(key, cause))
     }
 
     /// Returns whether an object exists, archived or not. Unlike a listing, this can prove that an object is absent.
@@ -149,7 +157,8 @@ impl Store {
 
     /// Like [`Store::list`], but returns only the keys that sort after `key`. A bucket filters them on the server.
     pub async fn list_after(&self, prefix: &str, key: &str) -> Result<Vec<Object>, StoreError> {
-        let listed = self.backend.list_after(&self.full_prefix(prefix)?, &self.full_key(key)?).await;
+        let listed =
+            self.backend.list_after(&self.full_prefix(prefix)?, &self.full_key(key)?).await;
         let mut objects = self.sorted(listed.map_err(|cause| self.error_for_key(prefix, cause))?);
         objects.retain(|object| object.key.as_str() > key);
         Ok(objects)
@@ -174,7 +183,9 @@ impl Store {
     /// Removes an object, if it exists.
     pub async fn delete(&self, key: &str) -> Result<(), StoreError> {
         match self.backend.delete(&self.full_key(key)?).await {
-            Err(cause) if cause.kind != StoreErrorKind::NotFound => Err(self.error_for_key(key, cause)),
+            Err(cause) if cause.kind != StoreErrorKind::NotFound => {
+                Err(self.error_for_key(key, cause))
+            }
             _ => Ok(()),
         }
     }
@@ -182,7 +193,8 @@ impl Store {
     /// Copies an object within the store. S3 copies at most 5 GB in this way.
     pub async fn copy(&self, from: &str, to: &str) -> Result<(), StoreError> {
         let copied = self.backend.copy(&self.full_key(from)?, &self.full_key(to)?).await;
-        copied.map_err(|cause| cause.into_store_error(format!("{} (copy to {to})", self.name(from))))
+        copied
+            .map_err(|cause| cause.into_store_error(format!("{} (copy to {to})", self.name(from))))
     }
 
     fn full_key(&self, key: &str) -> Result<String, StoreError> {

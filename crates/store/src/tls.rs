@@ -36,9 +36,9 @@ pub(crate) fn connector(
     let config = ClientConfig::builder_with_provider(provider.into());
     let config = config.with_safe_default_protocol_versions().map_err(io::Error::other)?;
     let config = match ca_file {
-        Some(file) => {
-            config.dangerous().with_custom_certificate_verifier(Arc::new(CaFileVerifier::read(file)?))
-        }
+        Some(file) => config
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(CaFileVerifier::read(file)?)),
         None => config.with_root_certificates(RootCertStore::empty()),
     };
     Ok(builder.with_tls_config(config.with_no_client_auth()))
@@ -158,7 +158,10 @@ pub fn outdated_certificate(error: &CertificateError) -> Option<&'static str> {
 }
 
 /// Returns the cause if `error` is a TLS failure that retrying cannot fix.
-pub(crate) fn permanent_tls_failure(server: &str, mut error: &(dyn Error + 'static)) -> Option<BackendError> {
+pub(crate) fn permanent_tls_failure(
+    server: &str,
+    mut error: &(dyn Error + 'static),
+) -> Option<BackendError> {
     use CertificateError as Wrong;
     // `source` skips the error that an `io::Error` wraps.
     while let Some(inner) = error.downcast_ref::<io::Error>().and_then(io::Error::get_ref) {
@@ -167,14 +170,19 @@ pub(crate) fn permanent_tls_failure(server: &str, mut error: &(dyn Error + 'stat
     let wrong = match error.downcast_ref::<rustls::Error>()? {
         rustls::Error::InvalidCertificate(wrong) => wrong,
         rustls::Error::InvalidMessage(rustls::InvalidMessage::InvalidContentType) => {
-            let cause = BackendError::new(StoreErrorKind::Misconfigured, format!("{server} does not speak TLS"));
+            let cause = BackendError::new(
+                StoreErrorKind::Misconfigured,
+                format!("{server} does not speak TLS"),
+            );
             return Some(cause.with_advice("check the endpoint's port, or begin it with http://"));
         }
         _ => return None,
     };
     if let Some(defect) = outdated_certificate(wrong) {
         let reason = format!("the certificate of {server} {defect}");
-        return Some(BackendError::new(StoreErrorKind::Misconfigured, reason).with_advice(REISSUE_ADVICE));
+        return Some(
+            BackendError::new(StoreErrorKind::Misconfigured, reason).with_advice(REISSUE_ADVICE),
+        );
     }
     let (what, advice) = match wrong {
         Wrong::UnknownIssuer | Wrong::BadSignature => {

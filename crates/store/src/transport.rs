@@ -57,14 +57,18 @@ impl Transport {
     pub async fn send(&self, request: HttpRequest) -> Result<Response<Bytes>, BackendError> {
         let server = request.uri().authority().map(ToString::to_string).unwrap_or_default();
         let buffered = request.body().content_length() as u64 / SENT_BYTES_PER_SECOND_MIN;
-        let limit = current_idle_timeout() + current_idle_timeout().min(Duration::from_secs(buffered));
+        let limit =
+            current_idle_timeout() + current_idle_timeout().min(Duration::from_secs(buffered));
         let sent_at = Arc::new(Mutex::new(Instant::now()));
-        let pieces = |body| ProgressTrackingBody { body, rest: Bytes::new(), sent_at: Arc::clone(&sent_at) };
+        let pieces =
+            |body| ProgressTrackingBody { body, rest: Bytes::new(), sent_at: Arc::clone(&sent_at) };
         let mut response = pin!(self.0.request(request.map(pieces)));
         let response = loop {
             let end = *sent_at.lock() + limit;
             match timeout_at(end, &mut response).await {
-                Ok(response) => break response.map_err(|error| connection_error(&server, &error))?,
+                Ok(response) => {
+                    break response.map_err(|error| connection_error(&server, &error))?;
+                }
                 Err(_) if *sent_at.lock() + limit > end => {}
                 Err(_) => return Err(timeout_error(&server)),
             }
@@ -146,8 +150,13 @@ fn timeout_error(server: &str) -> BackendError {
 }
 
 fn connection_error(server: &str, error: &(dyn Error + 'static)) -> BackendError {
-    sources(error).find_map(|error| tls::permanent_tls_failure(server, error)).unwrap_or_else(|| {
-        let deepest = sources(error).last().unwrap_or(error);
-        BackendError::new(StoreErrorKind::Unavailable, format!("no answer from {server}: {deepest}"))
-    })
+    sources(error).find_map(|error| tls::permanent_tls_failure(server, error)).unwrap_or_else(
+        || {
+            let deepest = sources(error).last().unwrap_or(error);
+            BackendError::new(
+                StoreErrorKind::Unavailable,
+                format!("no answer from {server}: {deepest}"),
+            )
+        },
+    )
 }

@@ -31,7 +31,7 @@ impl Upload {
                 let written = self.writer.write(mem::take(&mut self.part)).await;
                 written.map_err(|cause| cause.into_store_error(self.name.clone()))?;
                 self.is_broken = false;
-self.buffered_bytes = 0;
+                self.buffered_bytes = 0;
             }
             let piece = bytes.split_to(bytes.len().min(part_bytes - self.buffered_bytes));
             self.buffered_bytes += piece.len();
@@ -51,7 +51,10 @@ self.buffered_bytes = 0;
 
     fn check(&self) -> Result<(), StoreError> {
         if self.is_broken {
-            let cause = BackendError::new(StoreErrorKind::Unavailable, "an earlier write of this upload failed");
+            let cause = BackendError::new(
+                StoreErrorKind::Unavailable,
+                "an earlier write of this upload failed",
+            );
             return Err(cause.into_store_error(self.name.clone()));
         }
         Ok(())

@@ -40,10 +40,10 @@ pub(crate) fn root(document: &str) -> Option<&str> {
     let (tag, content) = rest.strip_prefix('<')?.split_once('>')?;
     let name = tag.split(|c: char| c.is_whitespace() || c == '/').next()?;
     let is_whole = if tag.ends_with('/') {
-content.is_empty()
-} else {
-content.contains(&format!("</{name}>"))
-};
+        content.is_empty()
+    } else {
+        content.contains(&format!("</{name}>"))
+    };
     is_whole.then_some(name)
 }
 

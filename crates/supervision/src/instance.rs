@@ -163,7 +163,8 @@ impl<A: Child> ChildRunner for TypedRunner<A> {
             reason: Mutex::new(None),
             last: Mutex::new(None),
         });
-        let progress = Arc::new(ProgressCounters { thread_polls: polls, ..ProgressCounters::default() });
+        let progress =
+            Arc::new(ProgressCounters { thread_polls: polls, ..ProgressCounters::default() });
         // tokio's channel preallocates room for 32 messages, which would be wasted on a thousand idle actors.
         let (control, received) = mpsc::unbounded();
         let (kill, killed) = oneshot::channel();
@@ -276,8 +277,9 @@ impl<A: Child> InstanceInit<A> {
         };
         let built = contain(|| {
             let _run = run_as(state.account.instance_id());
-            let _scope =
-                duramen_observe::enter(WorkScope::of_actor(exit_guard.slot.state.recorder().path()));
+            let _scope = duramen_observe::enter(WorkScope::of_actor(
+                exit_guard.slot.state.recorder().path(),
+            ));
             let _in = progress.enter();
             let mut ctx = Context::<A>::new();
             ctx.set_mailbox_capacity(mailbox_len_max);
@@ -335,13 +337,20 @@ impl InstanceLimits {
     }
 }
 
-fn apply<A: Child>(control: InstanceControl, ctx: &mut Context<A>, progress: &ProgressCounters, bounds: &InstanceLimits) {
+fn apply<A: Child>(
+    control: InstanceControl,
+    ctx: &mut Context<A>,
+    progress: &ProgressCounters,
+    bounds: &InstanceLimits,
+) {
     match control {
         InstanceControl::Stop | InstanceControl::Inject(Fault::Exit) => ctx.stop(),
         InstanceControl::Ping(number) => progress.answered.store(number, Ordering::Release),
         InstanceControl::Inject(Fault::Panic(text)) => panic!("{text}"),
         InstanceControl::Inject(Fault::Hang(time)) => std::thread::sleep(time),
-        InstanceControl::Inject(Fault::Fill { what, time }) => bounds.inject_overload(what, time, ctx),
+        InstanceControl::Inject(Fault::Fill { what, time }) => {
+            bounds.inject_overload(what, time, ctx)
+        }
     }
 }
 
@@ -399,8 +408,9 @@ impl<A: Child> Future for Instance<A> {
     fn poll(mut self: Pin<&mut Self>, cx: &mut std::task::Context<'_>) -> Poll<()> {
         let this = &mut *self;
         let _run = run_as(this.exit_guard.state.account.instance_id());
-        let _scope =
-            duramen_observe::enter(WorkScope::of_actor(this.exit_guard.slot.state.recorder().path()));
+        let _scope = duramen_observe::enter(WorkScope::of_actor(
+            this.exit_guard.slot.state.recorder().path(),
+        ));
         let progress = Arc::clone(&this.progress);
         let _in = progress.enter();
         if this.is_killed(cx) {

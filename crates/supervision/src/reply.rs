@@ -28,7 +28,8 @@ impl<R> Reply<R> {
     /// Creates a reply channel that no admission limit applies to, for tests and for calls within one actor.
     pub fn detached(path: ActorPath) -> (Self, Pending<R>) {
         let unlimited = Admission { messages_max: usize::MAX, bytes_max: usize::MAX };
-        let permit = InFlightAccount::open().admit(0, unlimited).expect("an unlimited account has room");
+        let permit =
+            InFlightAccount::open().admit(0, unlimited).expect("an unlimited account has room");
         Self::new(permit, path)
     }
 

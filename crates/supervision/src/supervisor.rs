@@ -2,7 +2,7 @@
 
 use super::exit::install_hook;
 use super::instance::TypedRunner;
-use super::run::{Command, TreeInput, Tree};
+use super::run::{Command, Tree, TreeInput};
 use super::slot::Slot;
 use super::tree::SharedTreeState;
 use super::{

@@ -103,7 +103,8 @@ impl SharedTreeState {
             SlotState::new(path.clone(), Arc::clone(clock), hub)
         };
         registry.by_path.insert(path.clone(), id);
-        let member = TreeMember { parent, kind, is_one_domain, slot_state: Arc::clone(&slot_state) };
+        let member =
+            TreeMember { parent, kind, is_one_domain, slot_state: Arc::clone(&slot_state) };
         registry.members.insert(id, member);
         Ok((id, slot_state))
     }

@@ -120,7 +120,8 @@ impl InstanceWatchdog {
             self.asked = reading.answered + 1;
             self.polls_when_asked = reading.polls;
             // The reply timeout starts now, even if the last ping was long ago.
-            self.answer = StalenessTracker { since: now, checks: 0, value: self.answer.value.take() };
+            self.answer =
+                StalenessTracker { since: now, checks: 0, value: self.answer.value.take() };
             return WatchdogDecision::Ping(self.asked);
         }
         let too_long =
@@ -232,9 +233,11 @@ mod tests {
             let mut watch = InstanceWatchdog::new(SILENT, id);
             let mut reading = WELL;
             for (check, asked) in (1..).zip(&mut asked) {
-                if let WatchdogDecision::Ping(number) = watch.check(reading, watch.interval() * check) {
+                if let WatchdogDecision::Ping(number) =
+                    watch.check(reading, watch.interval() * check)
+                {
                     reading.answered = number;
-reading.polls = reading.polls + 1;
+                    reading.polls += 1;
                     *asked += 1;
                 }
             }

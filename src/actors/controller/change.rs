@@ -12,8 +12,8 @@ use duramen_api::leadership::Leadership;
 use duramen_api::partition::{PartitionApi, PendingAck, ProduceError, ReadError};
 use duramen_api::presence::{PresenceBoard, Seen};
 use duramen_metadata::cluster::{
-    ForwardedCommandResponse, Catalogue, CatalogueRecord, Command, NodeState, OnBehalf, Outcome, QuotaChange,
-    Rejection, CatalogueReplay, UserChange, Users, controller_group,
+    Catalogue, CatalogueRecord, CatalogueReplay, Command, ForwardedCommandResponse, NodeState,
+    OnBehalf, Outcome, QuotaChange, Rejection, UserChange, Users, controller_group,
 };
 use duramen_model::{Clock, GroupId, NodeId, Offset, Record, with_causes};
 use parking_lot::Mutex;
@@ -174,7 +174,11 @@ impl ControllerHandle {
     }
 
     /// Publishes the applied state. The outcomes go first, because callers read them when `applied` changes.
-    pub(super) fn publish(&self, replay: &CatalogueReplay, outcomes: Vec<(Offset, CommandApplyResult)>) {
+    pub(super) fn publish(
+        &self,
+        replay: &CatalogueReplay,
+        outcomes: Vec<(Offset, CommandApplyResult)>,
+    ) {
         let mut kept = self.0.outcomes.lock();
         kept.extend(outcomes);
         while kept.len() > OUTCOMES_MAX {
@@ -201,7 +205,11 @@ impl ControllerHandle {
     }
 
     /// Applies `change` to the current catalogue, and publishes the result if there is one.
-    fn update_catalogue(&self, has_other_users: bool, change: impl FnOnce(&Catalogue) -> Option<Catalogue>) {
+    fn update_catalogue(
+        &self,
+        has_other_users: bool,
+        change: impl FnOnce(&Catalogue) -> Option<Catalogue>,
+    ) {
         let is_news = self
             .0
             .with_restoring
@@ -289,7 +297,10 @@ impl ControllerHandle {
     }
 
     /// Proposes encoded records, and waits until they are applied here.
-    pub(super) async fn commit(&self, records: Vec<Bytes>) -> Result<Vec<ForwardedCommandResponse>, ControlError> {
+    pub(super) async fn commit(
+        &self,
+        records: Vec<Bytes>,
+    ) -> Result<Vec<ForwardedCommandResponse>, ControlError> {
         let count = records.len() as u64;
         let ack = self.propose(records)?.await.map_err(not_proposed)?;
         self.wait_for_applied_offset(ack.base_offset.plus(count)).await?;

@@ -3,7 +3,7 @@
 use super::change::ControllerHandle;
 use crate::partition::handle::PartitionHandle;
 use duramen_api::partition::{PartitionApi, ReadError};
-use duramen_metadata::cluster::{ReplayOutcome, CatalogueReplay, ReplayError};
+use duramen_metadata::cluster::{CatalogueReplay, ReplayError, ReplayOutcome};
 use duramen_model::{Offset, Record};
 use std::time::Duration;
 

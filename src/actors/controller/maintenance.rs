@@ -6,8 +6,8 @@ use crate::raft::Membership;
 use duramen_api::control::{ControlApi, ControlError};
 use duramen_api::presence::Seen;
 use duramen_metadata::cluster::{
-    BalanceParameters, Balancer, Catalogue, Command, GroupReport, NodeLiveness, Placement, Replica, ReplicaState,
-    BalanceScope, controller_group, plan_with,
+    BalanceParameters, BalanceScope, Balancer, Catalogue, Command, GroupReport, NodeLiveness,
+    Placement, Replica, ReplicaState, controller_group, plan_with,
 };
 use duramen_model::{Clock, GroupId, NodeId, ReplicaId, Term};
 use slog::{Logger, debug, info, warn};
@@ -122,7 +122,7 @@ impl Maintenance {
             self.silent.clear();
             self.upgrade = UpgradeWait::default();
             self.desired = None;
-self.settled = None;
+            self.settled = None;
             self.balancer = Balancer::default();
             return;
         }
@@ -273,7 +273,12 @@ self.settled = None;
         let all = std::iter::once((GroupId::CONTROLLER, None)).chain(partitions);
         let news = all.filter_map(|(group, placement)| {
             let (_, known) = &led[led.binary_search_by_key(&group, |(group, _)| *group).ok()?];
-            changed_group_report(catalogue, (group, placement), known.term, known.led_here.as_deref()?)
+            changed_group_report(
+                catalogue,
+                (group, placement),
+                known.term,
+                known.led_here.as_deref()?,
+            )
         });
         let groups: Vec<GroupReport> = news.take(REPORTS_MAX).collect();
         if groups.is_empty() {
@@ -355,7 +360,8 @@ mod tests {
         };
         let catalogue = Catalogue::default();
         for group in [(GroupId::LOG, Some(&placement)), (GroupId::CONTROLLER, None)] {
-            let voters = |members| Some(changed_group_report(&catalogue, group, Term(1), members)?.voters);
+            let voters =
+                |members| Some(changed_group_report(&catalogue, group, Term(1), members)?.voters);
             assert_eq!(voters(&joint), None);
             assert_eq!(voters(&grown), Some(ids.clone()));
         }

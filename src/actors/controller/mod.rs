@@ -13,7 +13,7 @@ mod maintenance;
 mod route;
 
 pub use calls::{PeerCalls, ReplicaControl};
-pub use change::{ControllerHandle, ControllerDependencies};
+pub use change::{ControllerDependencies, ControllerHandle};
 pub use formation::{ControllerStartMode, FormationError, FormationHost, FormationOptions, form};
 pub use maintenance::MaintenanceOptions;
 
@@ -51,7 +51,11 @@ pub struct ControllerActor {
 }
 
 impl ControllerActor {
-    pub fn new(env: ActorEnv<Self>, control: ControllerHandle, options: MaintenanceOptions) -> Self {
+    pub fn new(
+        env: ActorEnv<Self>,
+        control: ControllerHandle,
+        options: MaintenanceOptions,
+    ) -> Self {
         Self { env, control, options }
     }
 }

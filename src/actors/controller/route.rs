@@ -5,7 +5,8 @@ use bytes::Bytes;
 use duramen_api::control::{Answered, ControlApi, ControlError, Joined, NodeJoinRequest};
 use duramen_client::wire::notes::two_replicas_warning;
 use duramen_metadata::cluster::{
-    ForwardedCommandResponse, CatalogueRecord, Command, NodeState, Outcome, Rejection, RejectionKind,
+    CatalogueRecord, Command, ForwardedCommandResponse, NodeState, Outcome, Rejection,
+    RejectionKind,
 };
 use duramen_model::{NodeId, Offset};
 use slog::{debug, warn};
@@ -92,7 +93,10 @@ impl ControllerHandle {
     }
 
     /// Makes one attempt at the change on the controller's leader, which may be this node.
-    async fn change_once(&self, record: CatalogueRecord) -> Result<ForwardedCommandResponse, ControlError> {
+    async fn change_once(
+        &self,
+        record: CatalogueRecord,
+    ) -> Result<ForwardedCommandResponse, ControlError> {
         let founds =
             matches!(record, CatalogueRecord::Command { command: Command::Found { .. }, .. });
         if !self.catalogue().is_founded() && !founds {
@@ -131,10 +135,13 @@ impl ControllerHandle {
             match calls.change(addr, cluster_id.clone(), me, record.clone()).await? {
                 Answered::AskAt(elsewhere) => addr = elsewhere,
                 Answered::Here(bytes) => {
-                    return ForwardedCommandResponse::decode(&bytes).ok_or_else(|| ControlError::Unknown {
-                        message: "the controller's answer cannot be read: the change may be made; \
+                    return ForwardedCommandResponse::decode(&bytes).ok_or_else(|| {
+                        ControlError::Unknown {
+                            message:
+                                "the controller's answer cannot be read: the change may be made; \
                                   look at `duramen cluster status`"
-                            .into(),
+                                    .into(),
+                        }
                     });
                 }
             }
@@ -143,7 +150,10 @@ impl ControllerHandle {
     }
 
     /// Makes the change at this node, which leads the controller.
-    async fn change_here_once(&self, record: CatalogueRecord) -> Result<ForwardedCommandResponse, ControlError> {
+    async fn change_here_once(
+        &self,
+        record: CatalogueRecord,
+    ) -> Result<ForwardedCommandResponse, ControlError> {
         let answers = match record {
             CatalogueRecord::Command { command, by, .. } => {
                 self.change_all(by, vec![command]).await?

@@ -167,7 +167,9 @@ impl OpenLog {
         let outcome = match outcome {
             Ok(kept) => Ok(kept),
             // None of the entries was stored. The raft actor decides how to respond to its clients.
-            Err(error) if error.disposition() == Disposition::TellCaller => Err(to_append_rejection(&error)),
+            Err(error) if error.disposition() == Disposition::TellCaller => {
+                Err(to_append_rejection(&error))
+            }
             Err(error) => return Err(error.into()),
         };
         self.worker.reports.to_raft(Persisted(FlushOutcome { number, outcome }));

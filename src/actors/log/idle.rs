@@ -64,7 +64,8 @@ impl OpenLog {
     pub fn mark_used(&mut self) {
         // Prepared blocks make a sync of the segment quick. A log that uses the journal seldom syncs.
         let step = if self.log.needs_journal() { IdleStep::Rest } else { IdleStep::Prepare };
-        let counted = self.in_use.take().map_or_else(|| self.plan.count_in_use(), |(_, counted)| counted);
+        let counted =
+            self.in_use.take().map_or_else(|| self.plan.count_in_use(), |(_, counted)| counted);
         self.in_use = Some((step, counted));
     }
 

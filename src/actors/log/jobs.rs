@@ -4,7 +4,7 @@ use super::plan::CounterGuard;
 use super::{Append, LogConfig, timers};
 use crate::actors::raft::LogReady;
 use crate::history::runner::{ColdCopyTask, HistorySession, WrittenFile};
-use crate::history::{HousekeepingPlan, HousekeepingOutcome};
+use crate::history::{HousekeepingOutcome, HousekeepingPlan};
 use crate::log::producers::ProducerTable;
 use crate::log::{Entry, EntryPayload};
 use actix::Message;
@@ -122,7 +122,8 @@ pub(super) struct QueuedJob {
 
 impl QueuedJob {
     pub fn new(job: LogJob, mailbox: &Arc<Mailbox>, counted: Option<CounterGuard>) -> Self {
-        let not_before = if let LogJob::Wait(wait) = job { Some(timers::now() + wait) } else { None };
+        let not_before =
+            if let LogJob::Wait(wait) = job { Some(timers::now() + wait) } else { None };
         let stamp = Stamp::now(&**mailbox.recorder().clock());
         Self { stamp, job, posted: mailbox.post(), not_before, counted }
     }

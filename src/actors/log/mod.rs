@@ -175,7 +175,8 @@ impl LogActor {
         let raft = AttachedRaftAddr::default();
         let log = env.addr(context);
         let is_over = Arc::<AtomicBool>::default();
-        let reports = ReportRecipients { log, raft: Arc::clone(&raft), is_over: Arc::clone(&is_over) };
+        let reports =
+            ReportRecipients { log, raft: Arc::clone(&raft), is_over: Arc::clone(&is_over) };
         let config = plan.config();
         let history = HistoryRunner::new(&plan, &config, &env);
         let jobs = opening::start(Arc::clone(&plan), Arc::clone(&config), &env, reports);

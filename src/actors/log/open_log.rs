@@ -11,13 +11,13 @@ use super::idle::IdleStep;
 use super::jobs::{LogJob, QueuedJob, Report};
 use super::plan::{CounterGuard, LogPlan};
 use super::pool::PoolSlot;
-use super::queue::{NextLogStep, LogJobQueue};
+use super::queue::{LogJobQueue, NextLogStep};
 use super::rounds::JournalRoundWaiter;
-use super::saved::{recover_producers, read_hard_state};
+use super::saved::{read_hard_state, recover_producers};
 use super::worker::{LogWorkerFailure, Worker};
 use crate::actors::raft::{LogReady, WaitOver};
 use crate::history::runner::HistorySession;
-use crate::log::{Log, Priority, RESUME_BYTES, Recovered, FreeSpaceWaiter};
+use crate::log::{FreeSpaceWaiter, Log, Priority, RESUME_BYTES, Recovered};
 use crate::partition::published::Phase;
 use crate::raft::RunLengthTerms;
 use duramen_model::LogThrottle;
@@ -87,7 +87,9 @@ impl OpenLog {
                 self.sync_periodically()?;
             }
             match queue.next() {
-                NextLogStep::Job(queued, is_overtaken) => self.execute_job(queued, is_overtaken, slot)?,
+                NextLogStep::Job(queued, is_overtaken) => {
+                    self.execute_job(queued, is_overtaken, slot)?
+                }
                 NextLogStep::Nothing => {
                     self.park(queue);
                     return Ok(());

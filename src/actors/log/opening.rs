@@ -3,7 +3,7 @@
 use super::open_log::OpenLog;
 use super::plan::{CounterGuard, LogPlan};
 use super::pool::{IoTask, PoolSlot};
-use super::queue::{self, LogJobSender, LogJobQueue};
+use super::queue::{self, LogJobQueue, LogJobSender};
 use super::worker::{ReportRecipients, ResourceShortage, Worker};
 use super::{LogActor, LogConfig};
 use crate::partition::published::Phase;
@@ -87,7 +87,7 @@ impl OpenLogTask {
                 }
                 Err(stop) if stop.shortage.is_some() => {
                     shortage = stop.shortage;
-reason = stop.reason;
+                    reason = stop.reason;
                     Ok(())
                 }
                 Err(stop) => Err(stop),

@@ -5,8 +5,10 @@
 use super::background::Background;
 use super::opening::OpenLogTask;
 use super::queue::LogJobQueue;
-use super::rounds::{JournalRoundWaiter, JournalHost, JournalRounds};
-use super::scheduler::{SchedulerAction, WakeupAction, RunningEpoch, LINGER, IoTaskPriority, Scheduler, PoolWorkItem};
+use super::rounds::{JournalHost, JournalRoundWaiter, JournalRounds};
+use super::scheduler::{
+    IoTaskPriority, LINGER, PoolWorkItem, RunningEpoch, Scheduler, SchedulerAction, WakeupAction,
+};
 use super::timers::{self, AlarmTarget, Timers};
 use crate::log::journal::Journal;
 use duramen_guards::OpenFiles;
@@ -204,7 +206,10 @@ impl IoPool {
     }
 
     /// Waits for the next unit of work. Returns `None` if the thread should exit.
-    fn next(self: &Arc<Self>, counted: &mut RunningEpoch) -> Option<PoolWorkItem<IoTask, JournalRoundWaiter>> {
+    fn next(
+        self: &Arc<Self>,
+        counted: &mut RunningEpoch,
+    ) -> Option<PoolWorkItem<IoTask, JournalRoundWaiter>> {
         let mut state = self.state.lock();
         loop {
             let mut now = timers::now();

@@ -97,7 +97,9 @@ impl LogJobQueue {
         let mut state = self.state.lock();
         let job = if state.has_job() { state.jobs.pop_front() } else { None };
         match job {
-            Some(job) => NextLogStep::Job(job, state.jobs.front().is_some_and(QueuedJob::is_append)),
+            Some(job) => {
+                NextLogStep::Job(job, state.jobs.front().is_some_and(QueuedJob::is_append))
+            }
             None if state.is_over => NextLogStep::Close,
             None => NextLogStep::Nothing,
         }
@@ -156,7 +158,10 @@ impl LogJobQueue {
         if is_due || state.is_over || !state.jobs.is_empty() && waits_until.is_none() {
             let is_awaited = log.staged.is_some() || state.jobs.iter().any(QueuedJob::is_awaited);
             let rank = if is_awaited { IoTaskPriority::Awaited } else { IoTaskPriority::Other };
-            if std::mem::replace(&mut state.is_called[usize::from(rank == IoTaskPriority::Other)], true) {
+            if std::mem::replace(
+                &mut state.is_called[usize::from(rank == IoTaskPriority::Other)],
+                true,
+            ) {
                 return Ok(());
             }
             drop(state);

@@ -4,7 +4,7 @@ use super::background::Work;
 use super::jobs::{Report, RetentionDone};
 use super::open_log::OpenLog;
 use super::worker::LogWorkerFailure;
-use crate::history::{HousekeepingPlan, HousekeepingOutcome, RemovalConstraints};
+use crate::history::{HousekeepingOutcome, HousekeepingPlan, RemovalConstraints};
 use crate::log::cold::ColdList;
 use crate::log::producers::ProducerTable;
 use crate::log::{LogError, Priority, Removed};

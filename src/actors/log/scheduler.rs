@@ -151,15 +151,15 @@ impl<T, L, W> Scheduler<T, L, W> {
         self.has_alarm = false;
         if self.waiting_since().is_some_and(|since| since + WAIT_MAX <= now) {
             self.running = 0;
-self.epoch = self.epoch + 1;
+            self.epoch += 1;
         }
         self.dispatch(now)
     }
 
     /// Records that the thread of an [`SchedulerAction::Start`] could not be spawned. No other method may be called in between.
     pub fn on_spawn_failed(&mut self, now: Instant) -> SchedulerAction<W> {
-        self.threads = self.threads - 1;
-self.running = 0;
+        self.threads -= 1;
+        self.running = 0;
         let action = self.set_alarm(now);
         self.check();
         action
@@ -238,10 +238,13 @@ self.running = 0;
             && (is_next || self.round.len() >= ROUND_LOGS_ENOUGH || is_late)
         {
             self.is_round_running = true;
-self.round_since = None;
+            self.round_since = None;
             return Some(PoolWorkItem::Round(std::mem::take(&mut self.round)));
         }
-        self.tasks.iter_mut().find_map(VecDeque::pop_front).map(|(_, task)| PoolWorkItem::Task(task))
+        self.tasks
+            .iter_mut()
+            .find_map(VecDeque::pop_front)
+            .map(|(_, task)| PoolWorkItem::Task(task))
     }
 
     fn dispatch(&mut self, now: Instant) -> SchedulerAction<W> {
@@ -253,8 +256,8 @@ self.round_since = None;
             self.running = 1;
             SchedulerAction::Wake(thread)
         } else if self.threads < THREADS_MAX {
-            self.threads = self.threads + 1;
-self.running = 1;
+            self.threads += 1;
+            self.running = 1;
             SchedulerAction::Start(RunningEpoch(Some(self.epoch)))
         } else {
             SchedulerAction::Nothing

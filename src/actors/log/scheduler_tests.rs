@@ -57,7 +57,9 @@ impl PoolModel {
                 self.started += 1;
                 self.threads.insert(self.started, (counted, ThreadActivity::Asking));
             }
-            SchedulerAction::Alarm(at) => assert_eq!(self.alarm.replace(at), None, "one alarm at a time"),
+            SchedulerAction::Alarm(at) => {
+                assert_eq!(self.alarm.replace(at), None, "one alarm at a time")
+            }
         }
     }
 
@@ -83,7 +85,12 @@ impl PoolModel {
         assert_eq!(self.pool.threads(), self.threads.len());
     }
 
-    fn advance(&mut self, id: usize, counted: &mut RunningEpoch, doing: ThreadActivity) -> Option<ThreadActivity> {
+    fn advance(
+        &mut self,
+        id: usize,
+        counted: &mut RunningEpoch,
+        doing: ThreadActivity,
+    ) -> Option<ThreadActivity> {
         Some(match doing {
             ThreadActivity::Asking => {
                 let Some((work, action)) = self.pool.next(counted, || id, self.now) else {
@@ -97,7 +104,9 @@ impl PoolModel {
             }
             ThreadActivity::Task(task) => self.work_on(task, counted),
             ThreadActivity::Round(logs) => {
-                assert!(!self.threads.values().any(|(_, it)| matches!(it, ThreadActivity::Round(_))));
+                assert!(
+                    !self.threads.values().any(|(_, it)| matches!(it, ThreadActivity::Round(_)))
+                );
                 assert!(logs.iter().all(|log| self.open.remove(log)), "no log is in two rounds");
                 self.pool.round_ended();
                 ThreadActivity::Asking
@@ -141,13 +150,14 @@ fn no_task_is_left_without_a_thread_and_no_idle_thread_stays() {
         let mut world = PoolModel::new(seed);
         let steps_between = 1 + world.chance.below(40);
         for task in 0..200 {
-            let rank =
-                [IoTaskPriority::Controller, IoTaskPriority::Awaited, IoTaskPriority::Other][world.chance.below(3) as usize];
+            let rank = [IoTaskPriority::Controller, IoTaskPriority::Awaited, IoTaskPriority::Other]
+                [world.chance.below(3) as usize];
             world.submit(rank, task);
             (0..world.chance.below(steps_between)).for_each(|_| world.step());
         }
         world.has_faults = false;
-        let is_at_rest = |world: &PoolModel| world.open.is_empty() && world.threads.len() == world.hung;
+        let is_at_rest =
+            |world: &PoolModel| world.open.is_empty() && world.threads.len() == world.hung;
         let has_settled = (0..50_000).any(|_| {
             world.step();
             is_at_rest(&world)
@@ -162,7 +172,9 @@ fn no_task_is_left_without_a_thread_and_no_idle_thread_stays() {
 fn votes_of_partitions_do_not_overtake_the_controllers_log() {
     let mut pool = Scheduler::<_, (), ()>::default();
     let now = super::timers::now();
-    let SchedulerAction::Start(mut thread) = pool.submit(IoTaskPriority::Other, "open", now) else { panic!() };
+    let SchedulerAction::Start(mut thread) = pool.submit(IoTaskPriority::Other, "open", now) else {
+        panic!()
+    };
     let _ = pool.submit(IoTaskPriority::Awaited, "first vote", now);
     let _ = pool.submit(IoTaskPriority::Controller, "controller", now);
     let _ = pool.submit(IoTaskPriority::Awaited, "second vote", now);

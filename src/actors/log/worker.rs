@@ -2,7 +2,7 @@
 
 use super::jobs::Report;
 use super::plan::LogPlan;
-use super::{LogActor, LogConfig, AttachedRaftAddr};
+use super::{AttachedRaftAddr, LogActor, LogConfig};
 use crate::actors::raft::RaftActor;
 use crate::log::LogError;
 use duramen_model::{Disposition, with_causes};

@@ -67,7 +67,8 @@ mod tests {
 
     #[test]
     fn an_announcement_is_read_back_and_cannot_name_another_host() {
-        let found = DiscoveredNode { uuid: "8d3c".into(), gossip_addr: "10.0.0.7:8401".parse().unwrap() };
+        let found =
+            DiscoveredNode { uuid: "8d3c".into(), gossip_addr: "10.0.0.7:8401".parse().unwrap() };
         let text = announcement(&found);
         assert_eq!(parse_announcement(text.as_bytes(), "10.0.0.7:9".parse().unwrap()), Some(found));
         assert_eq!(parse_announcement(text.as_bytes(), "10.0.0.8:9".parse().unwrap()), None);

@@ -59,7 +59,10 @@ pub async fn watch(gossip: Arc<Gossip>, board: PresenceBoard, pause: Duration, l
                 error!(logger, "{}", duplicate(conflict); "advice" => Duplicate::ADVICE);
                 notify_duplicate(&gossip, conflict).await;
             }
-            *rounds = ConflictProbeCounts { answered: rounds.answered.saturating_add(1), missed_in_a_row: 0 };
+            *rounds = ConflictProbeCounts {
+                answered: rounds.answered.saturating_add(1),
+                missed_in_a_row: 0,
+            };
         }
         conflicts.retain(|conflict, rounds| {
             let is_over = rounds.missed_in_a_row >= MISSES_MAX;
@@ -77,7 +80,8 @@ async fn both_respond(
     gossip: &Gossip,
     AddressConflict { uuid, gossip_addrs: [one, other] }: &AddressConflict,
 ) -> bool {
-    join(gossip.responds_to_probe(uuid, *one), gossip.responds_to_probe(uuid, *other)).await == (true, true)
+    join(gossip.responds_to_probe(uuid, *one), gossip.responds_to_probe(uuid, *other)).await
+        == (true, true)
 }
 
 /// If this node is one of the two copies, notifies the other copy, because other nodes do not pass on the second

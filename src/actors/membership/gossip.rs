@@ -6,7 +6,7 @@
 //! so [`super::panics`] counts them.
 
 use super::MembershipOptions;
-use super::duplicates::{CONFLICTS_MAX, AddressConflict};
+use super::duplicates::{AddressConflict, CONFLICTS_MAX};
 use super::gate::{GossipFilter, GossipNodeId, TooManyNodes, label};
 use super::meta::GossipMetadata;
 use super::transport::{FilteredTransport, FilteredTransportOptions};
@@ -59,8 +59,16 @@ impl GossipIntervals {
 
 type GossipNodeState = NodeState<GossipNodeId, SocketAddr>;
 type NoopDelegate = VoidDelegate<GossipNodeId, SocketAddr>;
-type Delegates =
-    CompositeDelegate<GossipNodeId, SocketAddr, Callbacks, Callbacks, Callbacks, Callbacks, Callbacks, NoopDelegate>;
+type Delegates = CompositeDelegate<
+    GossipNodeId,
+    SocketAddr,
+    Callbacks,
+    Callbacks,
+    Callbacks,
+    Callbacks,
+    Callbacks,
+    NoopDelegate,
+>;
 type GossipMemberlist = Memberlist<FilteredTransport, Delegates>;
 
 /// The callbacks for memberlist, which calls them on its own tasks.

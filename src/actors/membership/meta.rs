@@ -92,8 +92,11 @@ impl GossipMetadata {
     /// # Errors
     /// Returns the reason why the report must be ignored.
     pub fn decode_checked(bytes: &[u8]) -> Result<Self, GossipMetadataError> {
-        let Some((&FORMAT, rest)) = bytes.split_first() else { return Err(GossipMetadataError::Format) };
-        let meta: Self = prost::Message::decode(rest).map_err(|_| GossipMetadataError::Unreadable)?;
+        let Some((&FORMAT, rest)) = bytes.split_first() else {
+            return Err(GossipMetadataError::Format);
+        };
+        let meta: Self =
+            prost::Message::decode(rest).map_err(|_| GossipMetadataError::Unreadable)?;
         // These texts reach the terminals, logs and data directories of other nodes.
         let is_sound =
             |text: &str| text.len() <= TEXT_BYTES_MAX && text.bytes().all(|b| b.is_ascii_graphic());
@@ -157,7 +160,10 @@ mod tests {
         let of = |meta: GossipMetadata| GossipMetadata::decode_checked(&meta.encode_bounded());
         assert_eq!(GossipMetadata::decode_checked(&[]), Err(GossipMetadataError::Format));
         assert_eq!(GossipMetadata::decode_checked(b"\x02abc"), Err(GossipMetadataError::Format));
-        assert_eq!(GossipMetadata::decode_checked(b"\x01\xff\xff"), Err(GossipMetadataError::Unreadable));
+        assert_eq!(
+            GossipMetadata::decode_checked(b"\x01\xff\xff"),
+            Err(GossipMetadataError::Unreadable)
+        );
         let name = |name: &str| of(GossipMetadata { name: name.into(), ..meta() });
         assert_eq!(name("\u{1b}[2J"), Err(GossipMetadataError::Text("name")));
         assert_eq!(name(""), Err(GossipMetadataError::Text("name")));

@@ -177,7 +177,7 @@ impl MembershipActor {
             mine.or(known).map_or_else(Default::default, |(cluster, number)| (cluster, number.0));
         if heard > new.generation {
             new.generation = heard + 1;
-new.version = 0;
+            new.version = 0;
         }
         let is_news = new != self.own_meta || new.version == 0;
         if is_news {
@@ -264,7 +264,7 @@ new.version = 0;
                 debug!(actor.env.logger(), "could not announce leaving"; "error" => error);
             }
             actor.ending = LeavePhase::Gone;
-actor.gossip = None;
+            actor.gossip = None;
             context.stop();
         }));
     }

@@ -33,7 +33,9 @@ impl MembershipActor {
         let own = self.own_meta.cluster_id.clone();
         for sighting in sightings {
             match GossipMetadata::decode_checked(&sighting.meta) {
-                Ok(meta) if meta.is_foreign_to(&own) => self.ignore(&sighting, meta.foreign_cluster_message(&own)),
+                Ok(meta) if meta.is_foreign_to(&own) => {
+                    self.ignore(&sighting, meta.foreign_cluster_message(&own))
+                }
                 Ok(meta) => {
                     let old = known.get(&sighting.uuid);
                     let present = updated_presence(sighting, meta, old, now);
@@ -84,7 +86,12 @@ impl MembershipActor {
 }
 
 /// Returns the new state of a node, given its previous state.
-fn updated_presence(sighting: GossipMember, meta: GossipMetadata, old: Option<&Present>, now: Duration) -> Present {
+fn updated_presence(
+    sighting: GossipMember,
+    meta: GossipMetadata,
+    old: Option<&Present>,
+    now: Duration,
+) -> Present {
     let seen = match (sighting.is_alive, meta.leaves) {
         (true, _) => Seen::Alive,
         (false, true) => Seen::Left,

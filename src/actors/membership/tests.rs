@@ -74,7 +74,12 @@ fn plan(uuid: &'static str, join: &[String]) -> GossipNodeSpec {
         key: None,
         multicast: None,
         multicast_rounds: None,
-        pace: GossipIntervals { probe: ms(100), probe_timeout: ms(50), gossip: ms(20), look: ms(50) },
+        pace: GossipIntervals {
+            probe: ms(100),
+            probe_timeout: ms(50),
+            gossip: ms(20),
+            look: ms(50),
+        },
         connections_max: 32,
         message_bytes_max: 1 << 20,
         message_timeout: Duration::from_secs(5),
@@ -206,14 +211,19 @@ async fn six_nodes_learn_of_each_other_from_one_miss_two_and_see_them_come_back(
     for node in &nodes {
         node.sees_alive(&ALL).await;
     }
-    let views = || nodes.iter().map(|node| presence_checksum(&node.board.now())).collect::<BTreeSet<u32>>();
+    let views =
+        || nodes.iter().map(|node| presence_checksum(&node.board.now())).collect::<BTreeSet<u32>>();
     until("all have the same view", || views().len() == 1).await;
     let after = nodes[0].board.now();
     for uuid in &ALL[4..] {
         assert!(after[*uuid].told.generation > before[*uuid].told.generation, "{uuid}");
         assert_ne!(after[*uuid].gossip_addr, before[*uuid].gossip_addr, "{uuid}");
     }
-    assert_ne!(presence_checksum(&before), presence_checksum(&after), "a restart shows in the view");
+    assert_ne!(
+        presence_checksum(&before),
+        presence_checksum(&after),
+        "a restart shows in the view"
+    );
     nodes.into_iter().for_each(RunningGossipNode::kill);
 }
 
@@ -354,7 +364,10 @@ async fn a_start_is_newer_than_the_last_one_although_the_clock_was_set_back() {
     let before = one.board.now()["b"].told;
     two.kill();
     until("b is missed", || one.seen(Seen::Dead) == ["b"]).await;
-    let again = start(GossipNodeSpec { clock: || Arc::new(BackdatedClock(SystemClock::new())), ..plan("b", &join) });
+    let again = start(GossipNodeSpec {
+        clock: || Arc::new(BackdatedClock(SystemClock::new())),
+        ..plan("b", &join)
+    });
     let is_newer = || {
         let presence = one.board.now();
         presence["b"].seen == Seen::Alive && presence["b"].told.generation > before.generation
@@ -413,7 +426,7 @@ async fn news_travels_by_multicast_alone_and_only_to_nodes_with_the_key() {
     let in_group = |uuid, join: &[String], key| {
         let mut plan = plan(uuid, join);
         plan.options.multicast_rounds = Some(group);
-plan.options.key = Some([key; 32]);
+        plan.options.key = Some([key; 32]);
         start(plan)
     };
     // No node knows the addresses of these two, and they know no addresses themselves.

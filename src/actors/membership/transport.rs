@@ -82,7 +82,8 @@ async fn forward_packets(
             },
         };
         let from = *packet.from();
-        if gate.accepts_packet(from, packet.payload(), channel).await && go.try_send(packet).is_err()
+        if gate.accepts_packet(from, packet.payload(), channel).await
+            && go.try_send(packet).is_err()
         {
             gate.record_rejection(GossipRefused::Rate, from);
         }
@@ -134,7 +135,9 @@ async fn forward_streams(
                     drop(go.send(from, stream).await);
                 }
                 Err(GossipReadError::Refused(why)) => gate.record_rejection(why, from),
-                Err(GossipReadError::Lost(_)) => gate.record_rejection(GossipRefused::Unreadable, from),
+                Err(GossipReadError::Lost(_)) => {
+                    gate.record_rejection(GossipRefused::Unreadable, from)
+                }
             }
         });
         by_age.push_back((one, from));
@@ -152,14 +155,21 @@ impl Transport for FilteredTransport {
     type Options = FilteredTransportOptions;
 
     #[allow(clippy::disallowed_methods, reason = "ends with the transport of one gossip actor")]
-    async fn new(FilteredTransportOptions { net, rounds, gate }: FilteredTransportOptions) -> Result<Self, GossipTransportError> {
+    async fn new(
+        FilteredTransportOptions { net, rounds, gate }: FilteredTransportOptions,
+    ) -> Result<Self, GossipTransportError> {
         let inner = Inner::new(net).await?;
         let rounds = rounds.map(|group| MulticastSocket::open(group, *inner.advertise_address()));
         let rounds = rounds.transpose()?.map(Arc::new);
         let (packets_in, packets) = packet_stream::<Self>(PACKETS_WAITING_MAX);
         let (streams_in, streams) = promised_stream::<Self>();
         // Both tasks exit with the inner transport.
-        tokio::spawn(forward_packets(Arc::clone(&gate), inner.packet(), rounds.clone(), packets_in));
+        tokio::spawn(forward_packets(
+            Arc::clone(&gate),
+            inner.packet(),
+            rounds.clone(),
+            packets_in,
+        ));
         tokio::spawn(forward_streams(Arc::clone(&gate), inner.stream(), streams_in));
         Ok(Self { inner, rounds, gate, packets, streams })
     }
@@ -193,7 +203,11 @@ impl Transport for FilteredTransport {
     }
 
     /// An incoming connection was read before it was passed on. One that this node opened is read now.
-    async fn read(&self, _: &SocketAddr, reader: &mut Reader) -> Result<usize, GossipTransportError> {
+    async fn read(
+        &self,
+        _: &SocketAddr,
+        reader: &mut Reader,
+    ) -> Result<usize, GossipTransportError> {
         match reader.fill(&self.gate).await {
             Ok(()) => Ok(0),
             Err(GossipReadError::Lost(error)) => Err(error.into()),
@@ -221,7 +235,11 @@ impl Transport for FilteredTransport {
         self.inner.send_to(addr, packet).await
     }
 
-    async fn open(&self, addr: &SocketAddr, deadline: Instant) -> Result<FilteredStream, GossipTransportError> {
+    async fn open(
+        &self,
+        addr: &SocketAddr,
+        deadline: Instant,
+    ) -> Result<FilteredStream, GossipTransportError> {
         self.inner.open(addr, deadline).await.map(FilteredStream::new)
     }
 
@@ -303,7 +321,7 @@ impl Reader {
         bytes.truncate(len);
         gate.validate_bytes(&bytes, GossipChannel::Stream).await?;
         self.message = bytes.freeze();
-self.is_filled = true;
+        self.is_filled = true;
         Ok(())
     }
 

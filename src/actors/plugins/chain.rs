@@ -1,7 +1,7 @@
 //! Takes the records of one request through the plugins of its topic, in their order.
 
 use super::{Plugin, Plugins};
-use crate::actors::raft::{ProposalBody, BatchTransactionContext};
+use crate::actors::raft::{BatchTransactionContext, ProposalBody};
 use crate::log::batch::{self, BatchBuilder, BatchError, BatchLimits, ValidBatches};
 use crate::partition::handle::invalid;
 use duramen_api::partition::ProduceError;
@@ -54,24 +54,35 @@ pub struct Failure {
 
 impl Chain {
     /// Runs the plugins on a request, and returns the body to store. Batches that no plugin changes keep their bytes.
-    pub(super) async fn apply(&self, body: ProposalBody, arrived: Instant) -> Result<ProposalBody, ProduceError> {
+    pub(super) async fn apply(
+        &self,
+        body: ProposalBody,
+        arrived: Instant,
+    ) -> Result<ProposalBody, ProduceError> {
         if self.names.is_empty() {
             return Ok(body);
         }
         let mut claim = BatchTransactionContext::default();
-        let (batches, as_body): (_, fn(ValidBatches, BatchTransactionContext) -> ProposalBody) = match body {
-            ProposalBody::Records(mut records) => {
-                self.transform(&mut records, arrived).await?;
-                return Ok(ProposalBody::Records(records));
-            }
-            ProposalBody::Batches(batches) => (batches, |batches, _| ProposalBody::Batches(batches)),
-            ProposalBody::Resumed(batches) => (batches, |batches, _| ProposalBody::Resumed(batches)),
-            ProposalBody::Transactional(batch, claimed) => {
-                claim = claimed;
-                (batch, ProposalBody::Transactional)
-            }
-            unchanged @ (ProposalBody::Copied(_) | ProposalBody::Marker(_)) => return Ok(unchanged),
-        };
+        let (batches, as_body): (_, fn(ValidBatches, BatchTransactionContext) -> ProposalBody) =
+            match body {
+                ProposalBody::Records(mut records) => {
+                    self.transform(&mut records, arrived).await?;
+                    return Ok(ProposalBody::Records(records));
+                }
+                ProposalBody::Batches(batches) => {
+                    (batches, |batches, _| ProposalBody::Batches(batches))
+                }
+                ProposalBody::Resumed(batches) => {
+                    (batches, |batches, _| ProposalBody::Resumed(batches))
+                }
+                ProposalBody::Transactional(batch, claimed) => {
+                    claim = claimed;
+                    (batch, ProposalBody::Transactional)
+                }
+                unchanged @ (ProposalBody::Copied(_) | ProposalBody::Marker(_)) => {
+                    return Ok(unchanged);
+                }
+            };
         if batches.record_count() > RECORDS_MAX {
             let message = format!(
                 "a topic with plugins takes at most {RECORDS_MAX} records in a request; send smaller batches"

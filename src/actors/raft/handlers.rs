@@ -58,10 +58,10 @@ impl RaftActor {
         // Draining the rest of the mailbox first saves no sync when the journal already shares one sync among many
         // partitions.
         if self.plan.published.shares_syncs() && !self.pump_queued {
-self.pump_now(context)
-} else {
-self.queue_pump(context)
-}
+            self.pump_now(context)
+        } else {
+            self.queue_pump(context)
+        }
     }
 }
 
@@ -79,7 +79,8 @@ impl RaftActor {
         let conditions = self.proposals.conditional_count();
         let result = self.pump();
         // Some conditional writes were deferred for an entry that was never created.
-        if self.appending.is_none() && (1..conditions).contains(&self.proposals.conditional_count()) {
+        if self.appending.is_none() && (1..conditions).contains(&self.proposals.conditional_count())
+        {
             self.queue_pump(context);
         }
         self.reject_out_of_sequence(context);
@@ -119,7 +120,8 @@ impl actix::Handler<LogReady> for RaftActor {
         self.sequences = ProducerSequenceTracker::recovered(producers);
         self.last_persisted = terms.last();
         self.hard_state.clone_from(&hard_state);
-        *self.tail.borrow_mut() = TailCache::new(self.plan.options.tail_bytes_max, self.last_persisted);
+        *self.tail.borrow_mut() =
+            TailCache::new(self.plan.options.tail_bytes_max, self.last_persisted);
         self.view = Some(view);
         let result = self.start_raft(RecoveredRaftState { hard_state, terms });
         if let Some(raft) = &self.raft {

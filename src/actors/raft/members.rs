@@ -3,7 +3,7 @@
 
 use super::{PeerFound, PeerLost, RaftActor, TargetMembersChanged, Transfer};
 use crate::raft::MembershipChangeStep::{self, AddLearner, AddVoter, Remove};
-use crate::raft::{ReplicaProgress as RaftProgress, Role, MembershipReconcileAction, reconcile};
+use crate::raft::{MembershipReconcileAction, ReplicaProgress as RaftProgress, Role, reconcile};
 use duramen_model::{GroupId, NodeId, ReplicaId};
 use slog::{debug, info, warn};
 use std::cmp::Reverse;
@@ -73,7 +73,9 @@ impl RaftActor {
                 member.is_active && !self.condition_of(member.replica).is_disk_stalled;
         }
         match reconcile(self.plan.me, &members, &progress, raft.last(), &wanted)? {
-            MembershipReconcileAction::Transfer(to) if wanted.contains(&self.plan.me) && self.is_worse_leader(to) => {
+            MembershipReconcileAction::Transfer(to)
+                if wanted.contains(&self.plan.me) && self.is_worse_leader(to) =>
+            {
                 None
             }
             step => Some(step),

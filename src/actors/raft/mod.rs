@@ -30,24 +30,25 @@ mod writes;
 pub use crate::transactions::sequences::{BatchTransactionContext, RecoveredProducerState};
 use messages::Pump;
 pub use messages::{
-    AppendRejection, AppendResult, ProposalBody, FlushOutcome, FromPeer, ListProducers, LogReady, PeerFound,
-    PeerLost, Persisted, Propose, ReadIndex, RetentionDue, SpaceReturned, TargetMembersChanged,
-    Transfer, WaitOver,
+    AppendRejection, AppendResult, FlushOutcome, FromPeer, ListProducers, LogReady, PeerFound,
+    PeerLost, Persisted, ProposalBody, Propose, ReadIndex, RetentionDue, SpaceReturned,
+    TargetMembersChanged, Transfer, WaitOver,
 };
 pub(crate) use messages::{
-    Committed, UnmetPrecondition, ConditionsChanged, IndexChanged, Precondition, ProposeIf,
+    Committed, ConditionsChanged, IndexChanged, Precondition, ProposeIf, UnmetPrecondition,
 };
 pub(crate) use plan::EntryLimits;
 pub use plan::{RaftOptions, RaftPlan};
 
-use super::log::{Append, Attach, AwaitSpace, SnapshotInstall, LogActor, WaitAwhile};
+use super::log::{Append, Attach, AwaitSpace, LogActor, SnapshotInstall, WaitAwhile};
 use super::partition::ProduceError;
 use crate::history::FollowerTracker;
 use crate::log::{Entry, EntryPayload, LogView, Placed, ResetTo};
 use crate::partition::gather::FlushDecision;
 use crate::partition::published::Phase;
 use crate::raft::{
-    RaftEntryContent, RaftStepEffects, HardState, LogStart, NewEntry, PartitionRaft, RaftError, Role,
+    HardState, LogStart, NewEntry, PartitionRaft, RaftEntryContent, RaftError, RaftStepEffects,
+    Role,
 };
 use crate::transactions::sequences::ProducerSequenceTracker;
 use actix::prelude::*;
@@ -55,7 +56,7 @@ use duramen_api::leadership::ElectionPermit;
 use duramen_model::{Disposition, Durability, RaftIndex, ReplicaId, Term};
 use duramen_observe::{Mail, Wait};
 use duramen_supervision::{ActorEnv, ActorRef, ChildSpec, Receives};
-use proposals::{ProposalOutcomes, GatheredEntry, Proposals};
+use proposals::{GatheredEntry, ProposalOutcomes, Proposals};
 use reads::PendingReadQueue;
 use replica::PublishedRole;
 use slog::{debug, info, warn};
@@ -268,8 +269,16 @@ impl RaftActor {
     }
 
     fn carry_out(&mut self, effects: RaftStepEffects) {
-        let RaftStepEffects { number, hard_state, install, entries, committed, messages, reads, .. } =
-            effects;
+        let RaftStepEffects {
+            number,
+            hard_state,
+            install,
+            entries,
+            committed,
+            messages,
+            reads,
+            ..
+        } = effects;
         let install = install.map(|start| self.reset_log(start));
         if let Some(first) = entries.first() {
             self.forget_from(first.index);
@@ -304,7 +313,12 @@ impl RaftActor {
         self.sequences.reset_to_snapshot(index, producers.clone());
         info!(self.env.logger(), "the log is reset to where the leader's log begins";
             "index" => index.0, "term" => term.0, "offset" => offset.0);
-        SnapshotInstall { start: ResetTo { index, term, offset }, producers, cold, is_copying: false }
+        SnapshotInstall {
+            start: ResetTo { index, term, offset },
+            producers,
+            cold,
+            is_copying: false,
+        }
     }
 
     /// Joins an entry of the state machine with the payload that was staged for it.
@@ -336,7 +350,8 @@ impl RaftActor {
         if self.appending.is_some() || self.writes.is_empty() {
             return;
         }
-        let BufferedWrites { number, hard_state, install, entries, .. } = std::mem::take(&mut self.writes);
+        let BufferedWrites { number, hard_state, install, entries, .. } =
+            std::mem::take(&mut self.writes);
         if let Some(first) = entries.first() {
             // The log is truncated there first, so what it has from there on is lost even if the append fails.
             self.last_persisted = self.last_persisted.min(RaftIndex(first.index.0 - 1));
@@ -417,16 +432,16 @@ impl RaftActor {
             None => ProduceError::TooLarge { message: reason.clone() },
         };
         let in_flight = if self.is_alone() {
-refused.clone()
-} else {
-ProduceError::Unknown {
+            refused.clone()
+        } else {
+            ProduceError::Unknown {
                 message: format!(
                     "the leader could not write its own copy ({reason}); the records \
                     may be stored by the others: send them again with the same producer id, or \
                     read the log's end before"
                 ),
             }
-};
+        };
         let answers = self.proposals.fail_in_flight(&in_flight);
         self.record_outcomes(answers);
         self.persisted_entries.clear();

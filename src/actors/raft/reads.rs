@@ -42,7 +42,10 @@ impl PendingReadQueue {
             return None;
         }
         self.last += 1;
-        self.waiting.insert(self.last, PendingLinearizableRead { answer, patience: patience_ticks, at: None });
+        self.waiting.insert(
+            self.last,
+            PendingLinearizableRead { answer, patience: patience_ticks, at: None },
+        );
         Some(self.last)
     }
 
@@ -55,8 +58,9 @@ impl PendingReadQueue {
 
     /// Sends the high watermark to the reads whose entry is committed on this replica.
     pub fn respond_to_committed(&mut self, committed: RaftIndex, high_watermark: Offset) {
-        let is_ready =
-            |_: &u64, waiting: &mut PendingLinearizableRead| waiting.at.is_some_and(|at| at <= committed);
+        let is_ready = |_: &u64, waiting: &mut PendingLinearizableRead| {
+            waiting.at.is_some_and(|at| at <= committed)
+        };
         for (_, waiting) in self.waiting.extract_if(.., is_ready) {
             // The reader may be gone, which is not an error.
             let _ = waiting.answer.send(Ok(high_watermark));

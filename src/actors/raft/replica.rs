@@ -71,10 +71,10 @@ impl RaftActor {
             return;
         }
         let members = if *self.published_role.members == *raft.membership() {
-Arc::clone(&self.published_role.members)
-} else {
-Arc::new(raft.membership().clone())
-};
+            Arc::clone(&self.published_role.members)
+        } else {
+            Arc::new(raft.membership().clone())
+        };
         let was_leader = self.published_role.role == Some(Role::Leader);
         if role == Role::Leader && !was_leader {
             self.successor = None;

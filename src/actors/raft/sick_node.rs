@@ -64,7 +64,8 @@ impl UnhealthyLeaderGroup<'_> {
         if !self.members.has_majority(can_vote) {
             return None;
         }
-        let is_near = |peer: &PeerHealth| peer.progress.matched.0 + SUCCESSOR_LAG_MAX >= self.last.0;
+        let is_near =
+            |peer: &PeerHealth| peer.progress.matched.0 + SUCCESSOR_LAG_MAX >= self.last.0;
         let candidates = working().filter(|peer| {
             self.members.voters.contains(&peer.progress.replica)
                 && peer.condition.handicap() < self.condition.handicap()
@@ -145,8 +146,10 @@ impl RaftActor {
                 && self.plan.post.reaches(progress.replica.node())
         };
         let peers = raft.progress().into_iter().filter(responds);
-        let peers =
-            peers.map(|progress| PeerHealth { progress, condition: self.condition_of(progress.replica) });
+        let peers = peers.map(|progress| PeerHealth {
+            progress,
+            condition: self.condition_of(progress.replica),
+        });
         let condition = self.plan.leadership.conditions().own();
         let members = raft.membership();
         let wanted = self.plan.wanted.load();

@@ -103,7 +103,7 @@ mod tests {
     fn a_state_is_read_back_and_no_damaged_one_is_accepted() {
         let mut list = ColdList::default();
         list.end = Offset(9);
-list.compacted = Offset(9);
+        list.compacted = Offset(9);
         let state =
             |start| encode(&list, &snapshot_state(Offset(start), &ProducerTable::default()));
         assert_eq!(decode(state(9)), Ok((Offset(9), ProducerTable::default(), list.clone())));

@@ -18,7 +18,8 @@ impl RaftActor {
         self.needs_rebuild = false;
         self.writes = BufferedWrites::default();
         self.staged.clear();
-        *self.tail.borrow_mut() = TailCache::new(self.plan.options.tail_bytes_max, self.last_persisted);
+        *self.tail.borrow_mut() =
+            TailCache::new(self.plan.options.tail_bytes_max, self.last_persisted);
         // The vote file's commit index is only a lower bound. Retention keeps removing applied entries, and a state
         // machine that considered them uncommitted would neither find them nor send a snapshot instead.
         let mut hard_state = self.hard_state.clone();

@@ -12,7 +12,8 @@ impl RaftActor {
     /// the index behind for ever.
     pub(super) fn waits_for_index(&self) -> bool {
         let published = &self.plan.published;
-        let Some(table) = published.table().filter(|_| self.proposals.conditional_count() > 0) else {
+        let Some(table) = published.table().filter(|_| self.proposals.conditional_count() > 0)
+        else {
             return false;
         };
         table
@@ -28,7 +29,8 @@ impl RaftActor {
     }
 
     pub(super) fn evaluate_conditions(&mut self) {
-        let Some(raft) = self.raft.as_ref().filter(|_| self.proposals.conditional_count() > 0) else {
+        let Some(raft) = self.raft.as_ref().filter(|_| self.proposals.conditional_count() > 0)
+        else {
             return;
         };
         let published = &self.plan.published;

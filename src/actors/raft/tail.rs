@@ -86,7 +86,8 @@ impl TailCache {
 
     /// Adds the payload to a message's entry if it is in memory. Returns `false` if it must be read from the log.
     pub fn attach_payload(&self, entry: &mut PeerEntry) -> bool {
-        let Some(newest) = self.position_of(entry.index).and_then(|place| self.entries.get(place)) else {
+        let Some(newest) = self.position_of(entry.index).and_then(|place| self.entries.get(place))
+        else {
             return false;
         };
         if newest.term != entry.term {

@@ -34,7 +34,7 @@ impl RaftActor {
             (Some(handle), false) => {
                 context.cancel_future(handle);
                 self.ticking = None;
-self.ticked = None;
+                self.ticked = None;
             }
             _ => {}
         }
@@ -51,7 +51,8 @@ self.ticked = None;
         }
         self.ticks += 1;
         self.hand_over_if_full();
-        let goes_on = self.ticks_with_full_disk() && self.take_founding_turn() && self.may_campaign();
+        let goes_on =
+            self.ticks_with_full_disk() && self.take_founding_turn() && self.may_campaign();
         let Some(raft) = &mut self.raft else { return };
         match (goes_on, self.plan.leadership.is_starved()) {
             (true, false) => raft.tick(),

@@ -90,7 +90,8 @@ impl PayloadLoader {
                     return Ok(held);
                 }
                 let task = tokio::task::spawn_blocking(move || load_payloads(held));
-                self.reading = Some(PayloadReadTask { group, counted_bytes, is_stale: false, task });
+                self.reading =
+                    Some(PayloadReadTask { group, counted_bytes, is_stale: false, task });
                 continue;
             };
             let outcome = (&mut reading.task).await;
@@ -148,10 +149,10 @@ fn read(log: &LogView, meant: &PeerEntry) -> Result<PeerPayload, String> {
         return Err(format!("entry {index} is of term {found} now, not {}", meant.term));
     }
     Ok(if stored.is_data {
-PeerPayload::Data(vec![stored.payload])
-} else {
-PeerPayload::Internal(stored.payload)
-})
+        PeerPayload::Data(vec![stored.payload])
+    } else {
+        PeerPayload::Internal(stored.payload)
+    })
 }
 
 #[cfg(test)]

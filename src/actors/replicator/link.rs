@@ -2,7 +2,7 @@
 //!
 //! A frame holds all messages that are queued when it can be sent, so the heartbeats of a thousand groups share one.
 
-use super::fill::{PayloadLoader, DequeuedMessage, UnreadableMessage};
+use super::fill::{DequeuedMessage, PayloadLoader, UnreadableMessage};
 use super::outbox::Outbox;
 use super::{Connected, ConnectionLost, PeersParts, ReplicatorActor};
 use duramen_api::addresses::NodeLocation;
@@ -330,8 +330,8 @@ impl PeerLink {
             }
             let Some(held) = queue.ready.pop_front() else { break };
             queue.ready_bytes = queue.ready_bytes.saturating_sub(size);
-            gone = gone + 1;
-gone_bytes = gone_bytes + held.counted_bytes;
+            gone += 1;
+            gone_bytes += held.counted_bytes;
             let group = held.outgoing.message.group;
             match message_to_pb(held.outgoing.message) {
                 Ok(message) => {
@@ -347,10 +347,10 @@ gone_bytes = gone_bytes + held.counted_bytes;
         self.outbox.gone(gone, gone_bytes);
         let commits = std::mem::take(&mut queue.commits).into_values();
         if peer.takes_commits() {
-frame.commits.extend(commits.map(commit_to_pb))
-} else {
-frame.messages.extend(commits.flat_map(|it| message_to_pb(it.to_heartbeat())))
-}
+            frame.commits.extend(commits.map(commit_to_pb))
+        } else {
+            frame.messages.extend(commits.flat_map(|it| message_to_pb(it.to_heartbeat())))
+        }
         let has_news = !frame.leads.is_empty() || frame.condition.is_some();
         if frame.messages.is_empty() && frame.commits.is_empty() && !has_news {
             return None;
@@ -389,7 +389,7 @@ impl DropLog {
             warn!(link.logger, "messages to a peer are dropped"; "messages" => self.unlogged,
                 "group" => %group, "last" => reason);
             self.last_logged = Some(now);
-self.unlogged = 0;
+            self.unlogged = 0;
         }
     }
 }

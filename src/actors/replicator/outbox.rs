@@ -134,16 +134,17 @@ impl Outbox {
         }
         let is_admitted = waiting.open && fits(waiting.load);
         if is_admitted {
-waiting.load = waiting.load.plus(wanted);
-} else {
-self.counters.dropped.add(wanted.messages as u64)
-}
+            waiting.load = waiting.load.plus(wanted);
+        } else {
+            self.counters.dropped.add(wanted.messages as u64)
+        }
         is_admitted
     }
 
     /// Reserves room for all of these messages, or for none.
     pub fn room(self: &Arc<Self>, messages: &[Outgoing]) -> Option<OutboxReservation> {
-        let load = messages.iter().map(OutboxUsage::of).fold(OutboxUsage::default(), OutboxUsage::plus);
+        let load =
+            messages.iter().map(OutboxUsage::of).fold(OutboxUsage::default(), OutboxUsage::plus);
         let mut waiting = self.lock_state();
         let era = self.admit(&mut waiting, load).then_some(waiting.era)?;
         Some(OutboxReservation { outbox: Arc::clone(self), load, era })
@@ -193,7 +194,10 @@ self.counters.dropped.add(wanted.messages as u64)
     pub fn put(&self, messages: Vec<Outgoing>, room: OutboxReservation) {
         let mut waiting = self.lock_state();
         if room.era == waiting.era {
-            let load = messages.iter().map(OutboxUsage::of).fold(OutboxUsage::default(), OutboxUsage::plus);
+            let load = messages
+                .iter()
+                .map(OutboxUsage::of)
+                .fold(OutboxUsage::default(), OutboxUsage::plus);
             // These messages now take the room that is released below.
             waiting.load = waiting.load.plus(load);
             waiting.queue.extend(messages);
@@ -242,7 +246,8 @@ self.counters.dropped.add(wanted.messages as u64)
         let mut waiting = self.lock_state();
         let dropped = waiting.load.messages as u64;
         let era = waiting.era + 1;
-        let before = std::mem::replace(&mut *waiting, OutboxState { era, ..OutboxState::default() });
+        let before =
+            std::mem::replace(&mut *waiting, OutboxState { era, ..OutboxState::default() });
         drop(waiting);
         self.counters.dropped.add(dropped);
         drop(before);

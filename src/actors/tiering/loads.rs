@@ -6,7 +6,9 @@ use crate::history::Event;
 use crate::log::LogError;
 use crate::log::cold::ColdIndex;
 use crate::partition::published::Published;
-use crate::tiering::{ObjectRangeLoad, TieredObject, PART_BYTES, CachedObjectRange, TieredReplica, partition_prefix};
+use crate::tiering::{
+    CachedObjectRange, ObjectRangeLoad, PART_BYTES, TieredObject, TieredReplica, partition_prefix,
+};
 use bytes::Bytes;
 use duramen_api::partition::ReadError;
 use duramen_model::with_causes;
@@ -88,15 +90,21 @@ impl TieringContext {
         Ok(CachedObjectRange { index, part, reader })
     }
 
-    async fn fetch_index(&self, key: &str, object: TieredObject) -> Result<ColdIndex, ObjectLoadError> {
+    async fn fetch_index(
+        &self,
+        key: &str,
+        object: TieredObject,
+    ) -> Result<ColdIndex, ObjectLoadError> {
         let header = if object.bytes < ColdIndex::HEADER.end {
-Bytes::new()
-} else {
-self.fetch_range(key, ColdIndex::HEADER).await?
-};
+            Bytes::new()
+        } else {
+            self.fetch_range(key, ColdIndex::HEADER).await?
+        };
         let (file, table) = ColdIndex::header(key, &header, object.bytes)?;
         if TieredObject::of(&file) != Some(object) {
-            return Err(ObjectLoadError::Damage(format!("the object {key} has the content of another")));
+            return Err(ObjectLoadError::Damage(format!(
+                "the object {key} has the content of another"
+            )));
         }
         Ok(ColdIndex::new(key, file, &self.fetch_range(key, table).await?)?)
     }
@@ -108,8 +116,14 @@ self.fetch_range(key, ColdIndex::HEADER).await?
     }
 }
 
-fn report(published: &Published, load: &ObjectRangeLoad, outcome: &Result<CachedObjectRange, ObjectLoadError>) {
-    if let Some((tier, CachedObjectRange { part, .. })) = published.tier().zip(outcome.as_ref().ok()) {
+fn report(
+    published: &Published,
+    load: &ObjectRangeLoad,
+    outcome: &Result<CachedObjectRange, ObjectLoadError>,
+) {
+    if let Some((tier, CachedObjectRange { part, .. })) =
+        published.tier().zip(outcome.as_ref().ok())
+    {
         tier.downloaded_bytes.fetch_add(part.bytes.end - part.bytes.start, Ordering::Relaxed);
     }
     published.report_store_event(match outcome {

@@ -51,10 +51,10 @@ impl TieringContext {
         };
         let marker = StoreIdentityMarker::new(cluster, &id);
         if request(REQUEST_MAX, Box::pin(marker.is_in(&self.store))).await? {
-Ok(())
-} else {
-Err(marker.missing_marker_message(&self.store))
-}
+            Ok(())
+        } else {
+            Err(marker.missing_marker_message(&self.store))
+        }
     }
 
     /// Checks the store at startup and when an upgrade finishes, even if no topic needs it yet.
@@ -149,7 +149,9 @@ Err(marker.missing_marker_message(&self.store))
             let known = state.tier().zip(published.local());
             if known.is_some_and(|(state, local)| state.expects_objects(local.start(), deleted)) {
                 let listed = list_objects(&self.store, cluster, tier.group);
-                if request(LONG_REQUEST_MAX, Box::pin(listed)).await? != PartitionObjectListing::default() {
+                if request(LONG_REQUEST_MAX, Box::pin(listed)).await?
+                    != PartitionObjectListing::default()
+                {
                     return Ok(());
                 }
                 lacking = Some(tier.name.clone());

@@ -107,8 +107,14 @@ impl TieringActorState {
         }
     }
 
-    async fn execute(&self, request: StoreRequest, replica: &Arc<Published>) -> ObjectStoreResponse {
-        let Some(cluster_id) = self.cluster_id().await else { return ObjectStoreResponse::Unanswered };
+    async fn execute(
+        &self,
+        request: StoreRequest,
+        replica: &Arc<Published>,
+    ) -> ObjectStoreResponse {
+        let Some(cluster_id) = self.cluster_id().await else {
+            return ObjectStoreResponse::Unanswered;
+        };
         let _upload_permit = match &request {
             StoreRequest::Upload(_) => self.uploads.acquire().await.ok(),
             _ => None,

@@ -4,8 +4,8 @@ use super::context::{LONG_REQUEST_MAX, REQUEST_MAX, TieringContext, request};
 use crate::actors::task::blocking;
 use crate::partition::published::Published;
 use crate::tiering::{
-    PartitionObjectListing, TieredObject, ObjectStoreResponse, StoreRequest, TieredReplica, conflict_name, list_again, partition_prefix,
-    start_name,
+    ObjectStoreResponse, PartitionObjectListing, StoreRequest, TieredObject, TieredReplica,
+    conflict_name, list_again, partition_prefix, start_name,
 };
 use bytes::Bytes;
 use duramen_api::partition::PartitionApi;
@@ -49,9 +49,13 @@ impl StoreRequestExecutor<'_> {
             StoreRequest::List { known, from, leads } => {
                 ObjectStoreResponse::Listed(Box::new(self.list(&known, from, leads).await?))
             }
-            StoreRequest::Confirm => ObjectStoreResponse::Confirmed(self.has_current_settings().await),
+            StoreRequest::Confirm => {
+                ObjectStoreResponse::Confirmed(self.has_current_settings().await)
+            }
             // A backup may have begun since these were decided.
-            StoreRequest::StartAt(_) | StoreRequest::Delete(_) if self.conflicts_with_backup(&asked) => {
+            StoreRequest::StartAt(_) | StoreRequest::Delete(_)
+                if self.conflicts_with_backup(&asked) =>
+            {
                 ObjectStoreResponse::Unanswered
             }
             StoreRequest::StartAt(start) => {
@@ -137,7 +141,9 @@ impl StoreRequestExecutor<'_> {
     async fn upload(&self, offsets: Range<Offset>) -> Result<ObjectStoreResponse, String> {
         // Take this before reading the log, so that it has the outcome of all transactions below its stable offset.
         let aborted = self.published.settled().aborted;
-        let Some(local) = self.published.local() else { return Ok(ObjectStoreResponse::Unanswered) };
+        let Some(local) = self.published.local() else {
+            return Ok(ObjectStoreResponse::Unanswered);
+        };
         let end = offsets.end;
         let bytes_max = self.tier.config.load().object_bytes_max();
         let now = self.node.clock.wall();
@@ -146,7 +152,8 @@ impl StoreRequestExecutor<'_> {
             self.published.damage().note(&error);
             format!("local records cannot be read for the store: {}", with_causes(&error))
         })?;
-        let made = made.and_then(|(file, bytes)| Some((TieredObject::of(&file)?, Bytes::from(bytes))));
+        let made =
+            made.and_then(|(file, bytes)| Some((TieredObject::of(&file)?, Bytes::from(bytes))));
         let Some((object, bytes)) = made else { return Ok(ObjectStoreResponse::Searched(end)) };
         let key = self.key(&object.name());
         request(LONG_REQUEST_MAX, Box::pin(self.node.store.put(&key, bytes))).await?;

@@ -128,12 +128,15 @@ impl<'t> RestoreConnections<'t> {
                     let new = state.rpc_addrs.iter().filter(|it| !self.addresses.contains(it));
                     self.addresses.extend(new.cloned().collect::<Vec<_>>());
                     self.asked = Some(node);
-self.has_answered = true;
+                    self.has_answered = true;
                     return Ok(state);
                 }
                 Err(BackupError::Node(error @ ClientError::Unavailable { .. })) => {
-                    failure =
-                        if self.has_answered { classify_client_error(&address, error) } else { error.into() };
+                    failure = if self.has_answered {
+                        classify_client_error(&address, error)
+                    } else {
+                        error.into()
+                    };
                 }
                 Err(error @ BackupError::Interrupted { .. }) => {
                     (failure, self.has_answered) = (error, true)
@@ -147,8 +150,10 @@ self.has_answered = true;
     /// Returns the nodes that accept replicas and are in contact with a majority. If none of them is reachable from
     /// this machine at its advertised address, returns the node that responded last.
     pub async fn reachable(&self, state: &pb::RestoreState) -> Vec<RestoreConnection> {
-        let all =
-            state.rpc_addrs.iter().map(|address| RestoreConnection::connect(address, self.target, Vec::new()));
+        let all = state
+            .rpc_addrs
+            .iter()
+            .map(|address| RestoreConnection::connect(address, self.target, Vec::new()));
         let nodes: Vec<_> =
             join_all(all).await.into_iter().flatten().map(|(node, _)| node).collect();
         if nodes.is_empty() { self.asked.iter().cloned().collect() } else { nodes }

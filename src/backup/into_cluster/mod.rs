@@ -9,7 +9,9 @@ mod schemas;
 
 use super::error::{failed, interrupted};
 use super::run::COPIES_MAX;
-use super::{BackupError, VerifyDepth, LoweredPosition, Manifest, ProgressReporter, Partition, check};
+use super::{
+    BackupError, LoweredPosition, Manifest, Partition, ProgressReporter, VerifyDepth, check,
+};
 use calls::{RestoreConnections, make_retriable};
 use duramen_client::ClientOptions;
 use duramen_client::wire::pb::duramen::v1 as pb;
@@ -119,8 +121,10 @@ pub async fn restore_into_cluster(
     meter: &ProgressReporter,
 ) -> Result<RestoredTopics, BackupError> {
     let (catalogue, _) = manifest.snapshot().map_err(failed)?;
-    let wanted =
-        target.topics.iter().map(|(from, name)| TopicToRestore::of(manifest, &catalogue, from, name));
+    let wanted = target
+        .topics
+        .iter()
+        .map(|(from, name)| TopicToRestore::of(manifest, &catalogue, from, name));
     let wanted: Vec<_> = wanted.collect::<Result<_, _>>()?;
     let partitions = wanted.iter().flat_map(|it| it.partitions).cloned().collect();
     let needed = Manifest { partitions, ..manifest.clone() };
@@ -128,10 +132,10 @@ pub async fn restore_into_cluster(
         return Err(fault);
     }
     let positions = if target.has_positions {
-OffsetsToRestore::read(store, manifest, &catalogue, &wanted).await?
-} else {
-OffsetsToRestore::of(std::iter::empty(), &wanted)
-};
+        OffsetsToRestore::read(store, manifest, &catalogue, &wanted).await?
+    } else {
+        OffsetsToRestore::of(std::iter::empty(), &wanted)
+    };
     let schemas = if target.has_schemas {
         BackupSchemas::read(store, manifest, &catalogue).await?
     } else {
@@ -254,8 +258,9 @@ impl ClusterRestoreRun<'_> {
     async fn run_round(&mut self) -> Result<Option<String>, BackupError> {
         let names = self.wanted.iter().map(|it| it.name.to_string()).collect();
         let state = self.nodes.describe(names).await?;
-        let find =
-            |it: &TopicToRestore<'_>| state.topics.iter().find(|topic| topic.name == it.name.as_str());
+        let find = |it: &TopicToRestore<'_>| {
+            state.topics.iter().find(|topic| topic.name == it.name.as_str())
+        };
         let found: Vec<_> = self.wanted.iter().map(find).collect();
         if !self.has_begun {
             self.begin(&found).await?;
@@ -319,7 +324,10 @@ impl ClusterRestoreRun<'_> {
             Box::pin(self.restore_schemas()).await?;
         }
         for beginning in beginnings {
-            self.nodes.current_node()?.call(async |mut it| it.begin_restore(beginning).await).await?;
+            self.nodes
+                .current_node()?
+                .call(async |mut it| it.begin_restore(beginning).await)
+                .await?;
         }
         Ok(())
     }
@@ -347,7 +355,9 @@ impl ClusterRestoreRun<'_> {
             let node = nodes.get(choice % nodes.len().max(1));
             async move {
                 let node = node.ok_or_else(|| interrupted("no node answers"))?;
-                files::upload_partition(self, node, (wanted.old, id), partition).await.map_err(make_retriable)
+                files::upload_partition(self, node, (wanted.old, id), partition)
+                    .await
+                    .map_err(make_retriable)
             }
         });
         // A node that fails does not hold up the partitions of the others.

@@ -78,7 +78,10 @@ impl OffsetsToRestore {
         Ok(all)
     }
 
-    pub fn of(found: impl Iterator<Item = (usize, StoredGroupOffset)>, wanted: &[TopicToRestore<'_>]) -> Self {
+    pub fn of(
+        found: impl Iterator<Item = (usize, StoredGroupOffset)>,
+        wanted: &[TopicToRestore<'_>],
+    ) -> Self {
         let mut all = Self { groups: vec![0; wanted.len()], ..Self::default() };
         let mut by_group = BTreeMap::<_, Vec<_>>::new();
         for (place, StoredGroupOffset { group, is_share, at, position, .. }) in found {

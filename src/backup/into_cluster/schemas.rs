@@ -135,7 +135,8 @@ impl ClusterRestoreRun<'_> {
         check_conflicts(&response, &selection.required_ids)?;
         for (id, reason) in response.conflicts.iter().take(NAMED_MAX) {
             let reason = one_line(reason);
-            self.meter.add_warning(format!("schema {id}, which no record needs, is left out: {reason}"));
+            self.meter
+                .add_warning(format!("schema {id}, which no record needs, is left out: {reason}"));
         }
         self.restored_schemas += response.new_ids.len();
         Ok(())

@@ -85,11 +85,13 @@ fn cluster_id_in(answer: &MetadataResponse) -> String {
 }
 
 fn addresses_in(answer: &MetadataResponse) -> BTreeMap<i32, String> {
-    let all = answer.brokers.iter().map(|it| if it.host.contains(':') {
-(it.node_id.0, format!("[{}]:{}", &*it.host, it.port))
-} else {
-(it.node_id.0, format!("{}:{}", &*it.host, it.port))
-});
+    let all = answer.brokers.iter().map(|it| {
+        if it.host.contains(':') {
+            (it.node_id.0, format!("[{}]:{}", &*it.host, it.port))
+        } else {
+            (it.node_id.0, format!("{}:{}", &*it.host, it.port))
+        }
+    });
     all.collect()
 }
 
@@ -145,7 +147,10 @@ impl SourceTopic {
 
 impl<'s> SourceBrokers<'s> {
     /// Connects to the cluster and fetches its id. Each of the given brokers is tried at most once.
-    pub async fn connect(source: &'s KafkaSource, meter: &'s ProgressReporter) -> Result<Self, KafkaError> {
+    pub async fn connect(
+        source: &'s KafkaSource,
+        meter: &'s ProgressReporter,
+    ) -> Result<Self, KafkaError> {
         let mut brokers = Self {
             source,
             cluster_id: String::new(),

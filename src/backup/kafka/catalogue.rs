@@ -216,7 +216,8 @@ async fn settings(
     let of_topic = |(name, _): &(&TopicName, _)| {
         let found = answer.results.iter().find(|it| &*it.resource_name == name.as_str());
         let found = found.ok_or_else(|| {
-            KafkaFault::Unavailable.with_reason(format!("a broker leaves out the settings of {name}"))
+            KafkaFault::Unavailable
+                .with_reason(format!("a broker leaves out the settings of {name}"))
         })?;
         check(found.error_code, || format!("the settings of {name} (DescribeConfigs)"))?;
         let values = found

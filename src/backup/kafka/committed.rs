@@ -33,8 +33,13 @@ pub(crate) fn extract_committed(
     limits: &BatchLimits,
 ) -> Result<CommittedBatches, (Offset, BatchError)> {
     aborted.sort_unstable_by(|one, other| other.cmp(one));
-    let mut found =
-        CommittedBatches { batches: Vec::new(), records: 0, next: wanted.start, first: None, last: None };
+    let mut found = CommittedBatches {
+        batches: Vec::new(),
+        records: 0,
+        next: wanted.start,
+        first: None,
+        last: None,
+    };
     let mut aborting = BTreeSet::new();
     while let Some(&magic) = records.get(MAGIC_AT).filter(|_| found.next < wanted.end) {
         let header = match BatchHeader::parse(&records) {

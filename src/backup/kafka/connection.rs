@@ -60,8 +60,9 @@ impl Connection {
             let stream = dial(address, security).await?;
             let mut connection =
                 Self { address: address.into(), stream, versions: BTreeMap::new(), correlation: 0 };
-            let greeting =
-                connection.send_request(&ApiVersionsRequest::default(), 0, GREETING_BYTES_MAX).await;
+            let greeting = connection
+                .send_request(&ApiVersionsRequest::default(), 0, GREETING_BYTES_MAX)
+                .await;
             let greeting = greeting.map_err(|error| match error.fault {
                 KafkaFault::TooLarge | KafkaFault::Unsupported => KafkaFault::Misconfigured.with_reason(format!(
                     "{address} does not answer in Kafka's protocol; if it expects TLS, set security.protocol"
@@ -135,7 +136,9 @@ impl Connection {
             stream.flush().await?;
             stream.read_u32().await
         };
-        let length = with_timeout(sending).await.map_err(|error| connection_error(address, &error, hint))? as usize;
+        let length =
+            with_timeout(sending).await.map_err(|error| connection_error(address, &error, hint))?
+                as usize;
         if length > bytes_max {
             return Err(KafkaFault::TooLarge
                 .with_reason(format!("an answer of the broker at {address} has {length} bytes")));
@@ -143,14 +146,23 @@ impl Connection {
         let mut answer = BytesMut::with_capacity(length).limit(length);
         while answer.has_remaining_mut() {
             match with_timeout(stream.read_buf(&mut answer)).await {
-                Ok(0) => return Err(connection_error(address, &io::ErrorKind::UnexpectedEof.into(), "")),
+                Ok(0) => {
+                    return Err(connection_error(
+                        address,
+                        &io::ErrorKind::UnexpectedEof.into(),
+                        "",
+                    ));
+                }
                 read => read.map_err(|error| connection_error(address, &error, ""))?,
             };
         }
         Ok(answer.into_inner().freeze())
     }
 
-    async fn sign_in(&mut self, SaslCredentials { scram, name, password }: &SaslCredentials) -> Result<(), KafkaError> {
+    async fn sign_in(
+        &mut self,
+        SaslCredentials { scram, name, password }: &SaslCredentials,
+    ) -> Result<(), KafkaError> {
         let mechanism = scram.map_or("PLAIN", |scram| scram.name());
         let request =
             SaslHandshakeRequest::default().with_mechanism(StrBytes::from_static_str(mechanism));
@@ -159,10 +171,10 @@ impl Connection {
         if answer.error_code != 0 {
             let offered: Vec<&str> = answer.mechanisms.iter().map(|it| &**it).collect();
             let why = if offered.is_empty() {
-"has no SASL on this listener".into()
-} else {
-format!("offers {}, and not {mechanism}", offered.join(", "))
-};
+                "has no SASL on this listener".into()
+            } else {
+                format!("offers {}, and not {mechanism}", offered.join(", "))
+            };
             let reason = format!("the broker at {} {why}", self.address);
             return Err(KafkaFault::Misconfigured.with_reason(reason));
         }
@@ -175,8 +187,10 @@ format!("offers {}, and not {mechanism}", offered.join(", "))
         let (last, expected) =
             proof.map_err(|error| KafkaFault::Unsupported.with_reason(error.to_string()))?;
         if self.authenticate(last).await?.split(',').next() != Some(&expected) {
-            return Err(KafkaFault::Denied
-                .with_reason(format!("the broker at {} does not know the password", self.address)));
+            return Err(KafkaFault::Denied.with_reason(format!(
+                "the broker at {} does not know the password",
+                self.address
+            )));
         }
         Ok(())
     }

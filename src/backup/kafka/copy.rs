@@ -9,7 +9,7 @@ use crate::backup::history::checksum_at;
 use crate::backup::reuse::reusable;
 use crate::backup::run::BackupDestination;
 use crate::backup::writer::Writer;
-use crate::backup::{BackupError, ProgressReporter, Partition, StoredFile};
+use crate::backup::{BackupError, Partition, ProgressReporter, StoredFile};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::Offset;
 use std::cell::Cell;
@@ -155,13 +155,13 @@ impl<'c> Copier<'c> {
                 found.batches.iter().map(|it| it.len() as u64).sum(),
             );
             next = found.next;
-end = end.max(found.next);
-records = records + found.records;
+            end = end.max(found.next);
+            records += found.records;
             // The log cleaner may have removed a record in favour of a newer one beyond the end. Extend the copy, or
             // that key would be missing.
             if next == end && stable > end && extensions > 0 {
                 end = stable;
-extensions = extensions - 1;
+                extensions -= 1;
             }
             writer.extend_to(end);
             for batch in found.batches {

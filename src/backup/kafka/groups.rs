@@ -4,7 +4,9 @@ use super::brokers::{SourceBrokers, SourceTopicListing, kafka_name};
 use super::earlier::EarlierCopies;
 use super::error::check;
 use super::{KafkaError, KafkaFault};
-use duramen_api::groups::{GROUP_ID_BYTES_MAX, POSITION_TEXT_BYTES_MAX, CommittedOffset, TopicPartition};
+use duramen_api::groups::{
+    CommittedOffset, GROUP_ID_BYTES_MAX, POSITION_TEXT_BYTES_MAX, TopicPartition,
+};
 use duramen_model::escape::one_line;
 use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::list_groups_response::ListedGroup;
@@ -43,7 +45,8 @@ impl SourceGroupOffsets {
         let mut groups = Self::default();
         let mut unlisted: BTreeSet<&str> = earlier.groups.iter().map(String::as_str).collect();
         for address in &listing.brokers {
-            let response = brokers.send_request(address, 0..=5, &ListGroupsRequest::default()).await?;
+            let response =
+                brokers.send_request(address, 0..=5, &ListGroupsRequest::default()).await?;
             check(response.error_code, || format!("the list of groups at {address}"))?;
             for group in &response.groups {
                 let name: &str = &group.group_id.0;
@@ -68,7 +71,9 @@ impl SourceGroupOffsets {
         let after = brokers.listing().await?;
         // The coordinators also change when the first use of a group creates `__consumer_offsets`.
         if after.coordinators != listing.coordinators || after.brokers != listing.brokers {
-            return Err(KafkaFault::Unavailable.with_reason("the coordinators of groups are moving"));
+            return Err(
+                KafkaFault::Unavailable.with_reason("the coordinators of groups are moving")
+            );
         }
         // Kafka hides a group from a client that may not describe it, without an error.
         if groups.positions.is_empty() {
@@ -168,8 +173,11 @@ impl SourceGroupOffsets {
                     text = "";
                     self.not_copied.insert(format!("metadata of more than {POSITION_TEXT_BYTES_MAX} bytes in positions of the group {shown}"));
                 }
-                let position =
-                    CommittedOffset { offset: one.committed_offset, leader_epoch: -1, text: text.into() };
+                let position = CommittedOffset {
+                    offset: one.committed_offset,
+                    leader_epoch: -1,
+                    text: text.into(),
+                };
                 self.positions.insert(
                     (name.into(), TopicPartition { topic: own.clone(), partition }),
                     position,

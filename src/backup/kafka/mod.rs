@@ -28,7 +28,7 @@ pub use selection::TopicSelection;
 pub use survey::SCHEMAS_TOPIC;
 
 use super::lease::now_ms;
-use super::run::{COPIES_MAX, BackupDestination, run_with_lease};
+use super::run::{BackupDestination, COPIES_MAX, run_with_lease};
 use super::unfinished::StoredPartitions;
 use super::{BackupError, Manifest, ProgressReporter, SettingsAccess};
 use crate::log::batch::BatchLimits;
@@ -85,7 +85,8 @@ pub async fn create(
     let copy = async |to: BackupDestination<'_>, stored| {
         Ok((Box::pin(copy_all(to, &brokers, stored, &mut not_copied)).await?, ()))
     };
-    let run = run_with_lease(store, (&brokers.cluster_id, source.is_full), meter, copy, async |_, ()| {});
+    let run =
+        run_with_lease(store, (&brokers.cluster_id, source.is_full), meter, copy, async |_, ()| {});
     let manifest = Box::pin(run).await?;
     Ok((manifest, not_copied))
 }
@@ -133,7 +134,8 @@ async fn attempt(
     let taken_ms = now_ms();
     let survey = SourceSnapshot::take(brokers, earlier).await?;
     for pattern in &survey.unmatched_exclusions {
-        to.meter.add_warning(format!("--exclude-topic {pattern} matches no topic that Kafka shows"));
+        to.meter
+            .add_warning(format!("--exclude-topic {pattern} matches no topic that Kafka shows"));
     }
     let surveyed_at = Instant::now();
     if source.is_final {
@@ -161,8 +163,9 @@ async fn attempt(
         after.check_no_transaction()?;
         survey.check_same(&after)?;
         for group in &after.busy_groups {
-            to.meter
-                .add_warning(format!("the group {group} still has members, which will go on with Kafka"));
+            to.meter.add_warning(format!(
+                "the group {group} still has members, which will go on with Kafka"
+            ));
         }
     } else {
         survey.check_same_topics(&brokers.with_retries(async || brokers.listing().await).await?)?;

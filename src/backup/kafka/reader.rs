@@ -166,8 +166,9 @@ impl<'r> PartitionReader<'r> {
         let aborted = partition.aborted_transactions.iter().flatten();
         let aborted = aborted.map(|it| (it.first_offset, it.producer_id.0)).collect();
         let records = partition.records.unwrap_or_default();
-        let found = extract_committed(records, aborted, offsets.clone(), &self.brokers.source.limits)
-            .map_err(|(offset, error)| self.invalid_batch_error(offset, &error))?;
+        let found =
+            extract_committed(records, aborted, offsets.clone(), &self.brokers.source.limits)
+                .map_err(|(offset, error)| self.invalid_batch_error(offset, &error))?;
         if found.next > from {
             let stable = Offset(partition.last_stable_offset.try_into().unwrap_or(0));
             return Ok(Some(FetchOutcome::Batches(found, stable)));
@@ -201,7 +202,8 @@ impl<'r> PartitionReader<'r> {
             .with_max_wait_ms(FETCH_WAIT_MS);
         let batch_bytes_max = self.brokers.source.limits.batch_bytes_max;
         let bytes_max = batch_bytes_max.saturating_add(SLACK_BYTES);
-        let response = self.brokers.send_request_with_limit(leader, 4..=12, &request, bytes_max).await;
+        let response =
+            self.brokers.send_request_with_limit(leader, 4..=12, &request, bytes_max).await;
         let response = response.map_err(|error| match error.fault {
             KafkaFault::TooLarge => error.fault.with_reason(format!(
                 "{} has a batch of more than {batch_bytes_max} bytes at offset {from}",

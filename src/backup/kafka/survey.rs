@@ -1,7 +1,7 @@
 //! Reads the state of the source cluster: first its topics, then the groups' committed offsets, and then the
 //! partitions' offsets.
 
-use super::brokers::{SourceBrokers, SourceTopicListing, SourceTopic, kafka_name};
+use super::brokers::{SourceBrokers, SourceTopic, SourceTopicListing, kafka_name};
 use super::earlier::EarlierCopies;
 use super::error::check;
 use super::groups::SourceGroupOffsets;
@@ -44,7 +44,10 @@ fn fail_as_changed(what: String) -> Result<(), KafkaError> {
 impl SourceSnapshot {
     /// Reads the state of the source. Fails unless each topic and group of the `earlier` copies is either in the survey
     /// or known to be deleted.
-    pub async fn take(brokers: &SourceBrokers<'_>, earlier: &EarlierCopies) -> Result<Self, KafkaError> {
+    pub async fn take(
+        brokers: &SourceBrokers<'_>,
+        earlier: &EarlierCopies,
+    ) -> Result<Self, KafkaError> {
         let attempt = async || {
             let listing = brokers.listing().await?;
             check_complete(brokers, &listing, earlier).await?;
@@ -139,15 +142,16 @@ async fn check_complete(
     earlier: &EarlierCopies,
 ) -> Result<(), KafkaError> {
     if let Some(pattern) = listing.unmatched_inclusions.first() {
-        return Err(
-            KafkaFault::UnknownTopic.with_reason(format!("Kafka shows this client no topic {pattern}"))
-        );
+        return Err(KafkaFault::UnknownTopic
+            .with_reason(format!("Kafka shows this client no topic {pattern}")));
     }
     let missing = earlier.topics.iter().filter(|name| !listing.topics.contains_key(*name));
     let missing: Vec<&str> = missing.map(TopicName::as_str).collect();
     brokers.confirm_deleted(&listing.brokers, &missing).await?;
     if listing.topics.is_empty() {
-        return Err(KafkaFault::UnknownTopic.with_reason("Kafka shows this client no topic to copy"));
+        return Err(
+            KafkaFault::UnknownTopic.with_reason("Kafka shows this client no topic to copy")
+        );
     }
     Ok(())
 }
@@ -170,7 +174,11 @@ async fn fetch_offset_bounds(
         for (at, partition) in partitions.into_iter().enumerate() {
             found.insert(
                 partition,
-                SourceOffsetBounds { start: starts[at], stable: stables[at].max(starts[at]), end: ends[at] },
+                SourceOffsetBounds {
+                    start: starts[at],
+                    stable: stables[at].max(starts[at]),
+                    end: ends[at],
+                },
             );
         }
     }
@@ -219,7 +227,8 @@ async fn list_offsets(
     let request = ListOffsetsRequest::default()
         .with_replica_id(BrokerId(-1))
         .with_isolation_level(is_committed.into());
-    let answer = brokers.send_request(address, 2..=7, &request.with_topics(topics.collect())).await?;
+    let answer =
+        brokers.send_request(address, 2..=7, &request.with_topics(topics.collect())).await?;
     let mut found = BTreeMap::new();
     for topic in &answer.topics {
         for one in &topic.partitions {

@@ -100,7 +100,8 @@ fn exactly_the_committed_records_are_kept_wherever_fetches_begin_and_end() {
         while next.0 < log.end {
             let (bytes, aborted) = log.fetch(next.0, chance.below(600) as usize);
             let kept =
-                extract_committed(bytes, aborted, next..Offset(log.end), &BatchLimits::default()).unwrap();
+                extract_committed(bytes, aborted, next..Offset(log.end), &BatchLimits::default())
+                    .unwrap();
             assert!(kept.next > next, "seed {seed}");
             next = kept.next;
             for one in kept.batches {
@@ -139,7 +140,8 @@ fn old_formats_damage_and_large_batches_are_rejected_with_their_offset() {
         let bytes = [batch_at(5, (2, 2), -1, 0), second].concat();
         let limits = BatchLimits { batch_bytes_max, ..BatchLimits::default() };
         let (offset, error) =
-            extract_committed(bytes.into(), Vec::new(), Offset(5)..Offset(99), &limits).unwrap_err();
+            extract_committed(bytes.into(), Vec::new(), Offset(5)..Offset(99), &limits)
+                .unwrap_err();
         assert_eq!(offset, Offset(7));
         error
     };

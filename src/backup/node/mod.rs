@@ -233,7 +233,11 @@ async fn cut_of(
 
 impl BackupApi for NodeBackups {
     fn hold(&self) -> Box<dyn BackupHoldHandle> {
-        Box::new(BackupHoldSession { node: self.clone(), _records: self.0.holds.acquire(), pause: None })
+        Box::new(BackupHoldSession {
+            node: self.clone(),
+            _records: self.0.holds.acquire(),
+            pause: None,
+        })
     }
 
     fn age_ms(&self) -> Option<u64> {

@@ -6,7 +6,7 @@ use super::parallel::in_parallel;
 use super::replica::ReplicaBuilder;
 use super::{OnProgress, RestoreError, Restored, check_target};
 use crate::backup::kafka::CopyKind;
-use crate::backup::{self, BackupError, VerifyDepth, Manifest, StoredFile};
+use crate::backup::{self, BackupError, Manifest, StoredFile, VerifyDepth};
 use crate::log::cold::{ColdFile, ColdReader};
 use crate::log::disk::RealDisk;
 use duramen_metadata::access::AUDIT_TOPIC;
@@ -71,7 +71,8 @@ pub(super) fn build(
     let kept = catalogue.topics.iter().filter(|(name, topic)| keeps_records(name, topic, chosen));
     let kept: BTreeSet<_> = kept.map(|(_, topic)| topic.id).collect();
     manifest.partitions.retain(|partition| kept.contains(&partition.topic));
-    let faults = runtime.block_on(backup::check(store, &manifest, VerifyDepth::Sizes, &mut |_| {}))?;
+    let faults =
+        runtime.block_on(backup::check(store, &manifest, VerifyDepth::Sizes, &mut |_| {}))?;
     if let Some(fault) = faults.into_iter().next() {
         return Err(fault.into());
     }

@@ -15,7 +15,7 @@ use crate::log::LogError;
 use crate::log::batch::{self, BatchLimits};
 use crate::log::cold::ColdEncoder;
 use crate::log::journal::{JournalFiles, LogKey};
-use crate::replicas::files::{CONTROLLER, ReplicaDirectoryMarker, PARTITIONS};
+use crate::replicas::files::{CONTROLLER, PARTITIONS, ReplicaDirectoryMarker};
 use crate::security::MARK;
 use crate::tiering;
 use duramen_metadata::cluster::{Catalogue, CatalogueReplay, ReplicaState, Topic, Users};
@@ -124,7 +124,8 @@ impl<'s> Survivor<'s> {
                 continue;
             }
             let directory = path.join(PARTITIONS).join(name);
-            let mark = ReplicaDirectoryMarker::read(&OverlayDisk::default(), &directory).map_err(io_error_at(&directory))?;
+            let mark = ReplicaDirectoryMarker::read(&OverlayDisk::default(), &directory)
+                .map_err(io_error_at(&directory))?;
             if mark == Some(ReplicaDirectoryMarker::new(known.group, known.replica)) {
                 replicas.insert(known.group, known.replica);
             }
@@ -162,10 +163,10 @@ impl<'s> Survivor<'s> {
         let Some(((store, runtime), id)) = marked else { return Ok(()) };
         let marker = tiering::StoreIdentityMarker::new(&self.catalogue.cluster_id, id);
         if runtime.block_on(marker.is_in(store))? {
-Ok(())
-} else {
-Err(StoreError::invalid("--store", marker.missing_marker_message(store)).into())
-}
+            Ok(())
+        } else {
+            Err(StoreError::invalid("--store", marker.missing_marker_message(store)).into())
+        }
     }
 
     /// Checks that the new directory is not inside the old one.
@@ -194,7 +195,8 @@ Err(StoreError::invalid("--store", marker.missing_marker_message(store)).into())
         let term = *self.highest_term.lock();
         let bytes = found.iter().map(|it| it.bytes).sum();
         let settings_access = Some(self.settings_access()?);
-        let origin = OldClusterState { catalogue, users, chosen: &[], term, bytes, settings_access };
+        let origin =
+            OldClusterState { catalogue, users, chosen: &[], term, bytes, settings_access };
         let node = DataDirBuilder::begin((path, false), origin, progress)?;
         in_parallel(COPIED_AT_ONCE, found.len(), &|number| self.copy(&found[number], &node))?;
         node.finish()
@@ -352,7 +354,8 @@ fn read_catalogue(
     let key = LogKey::new(GroupId::CONTROLLER, ReplicaId::new(node, 1));
     let failed = |source| unreadable("the catalogue", source);
     let invalid = |reason: &dyn ToString| RestoreError::Catalogue { reason: reason.to_string() };
-    let log = SurvivorLog::open(&path.join(CONTROLLER), (journal, key), Offset(0)).map_err(failed)?;
+    let log =
+        SurvivorLog::open(&path.join(CONTROLLER), (journal, key), Offset(0)).map_err(failed)?;
     let (mut from, mut replay) = (log.offsets.start, CatalogueReplay::from(log.offsets.start));
     let most = usize::MAX;
     let limits =

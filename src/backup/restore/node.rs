@@ -1,7 +1,7 @@
 //! The steps that both sources share: creating the new node's catalogue and replicas, and writing its directory in the
 //! right order.
 
-use super::catalogue::{NODE, first_term, build_new_catalogue};
+use super::catalogue::{NODE, build_new_catalogue, first_term};
 use super::parallel::{WAITING_THREADS, in_parallel};
 use super::positions::{OffsetCorrections, TopicEndOffsets};
 use super::replica::{ReplicaBuilder, new_log, write_log};
@@ -60,7 +60,8 @@ impl<'n> DataDirBuilder<'n> {
         origin: OldClusterState<'n>,
         on_progress: OnProgress<'n>,
     ) -> Result<Self, RestoreError> {
-        let target = TargetDirectory::begin(path, if is_standby { 0 } else { origin.bytes }, is_standby)?;
+        let target =
+            TargetDirectory::begin(path, if is_standby { 0 } else { origin.bytes }, is_standby)?;
         let data_dir = DataDir::open(&target.staging())?;
         let cluster_id = uuid::Uuid::new_v4().to_string();
         let term = first_term(origin.catalogue, origin.term);
@@ -144,7 +145,7 @@ impl<'n> DataDirBuilder<'n> {
             known.1.push(self.replica(group).offsets().end);
         }
         let all: Vec<_> = self.replicas.values().collect();
-        let lowered: _ = Mutex::new(Vec::new());
+        let lowered = Mutex::new(Vec::new());
         in_parallel(WAITING_THREADS, all.len(), &|number| {
             let replica = all[number];
             let mut corrections = OffsetCorrections::default();

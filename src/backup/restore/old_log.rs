@@ -1,7 +1,7 @@
 //! Reads one log of a survivor as recovery would find it, treating all its entries as committed.
 
 use super::overlay::OverlayDisk;
-use super::replica::{STEP_BYTES, BatchCallback};
+use super::replica::{BatchCallback, STEP_BYTES};
 use crate::log::batch::{BatchHeader, producer_batches};
 use crate::log::cold::{ColdFile, ColdStore};
 use crate::log::journal::{JournalFiles, LogKey};

@@ -44,10 +44,14 @@ struct OverlayFile {
 
 impl OverlayDisk {
     /// Registers a real file, unless its path is already known to the overlay.
-    fn register_real_file(names: &mut BTreeMap<PathBuf, OverlayEntry>, path: &Path) -> io::Result<()> {
+    fn register_real_file(
+        names: &mut BTreeMap<PathBuf, OverlayEntry>,
+        path: &Path,
+    ) -> io::Result<()> {
         if let Entry::Vacant(vacant) = names.entry(path.to_owned()) {
             let len_bytes = path.metadata()?.len();
-            let changes = OverlayFileChanges { len_bytes, real_bytes: len_bytes, pages: BTreeMap::new() };
+            let changes =
+                OverlayFileChanges { len_bytes, real_bytes: len_bytes, pages: BTreeMap::new() };
             let real = Some((path.to_owned(), Weak::new()));
             vacant.insert(OverlayEntry::Present { changes: Arc::new(Mutex::new(changes)), real });
         }
@@ -58,7 +62,8 @@ impl OverlayDisk {
         let mut names = self.names.lock();
         Self::register_real_file(&mut names, path)?;
         let old = names.insert(path.to_owned(), OverlayEntry::Removed);
-        old.filter(|old| !matches!(old, OverlayEntry::Removed)).ok_or(io::ErrorKind::NotFound.into())
+        old.filter(|old| !matches!(old, OverlayEntry::Removed))
+            .ok_or(io::ErrorKind::NotFound.into())
     }
 }
 
@@ -108,7 +113,9 @@ impl Disk for OverlayDisk {
 
     fn exists(&self, path: &Path) -> io::Result<bool> {
         let names = self.names.lock();
-        names.get(path).map_or_else(|| path.try_exists(), |it| Ok(!matches!(it, OverlayEntry::Removed)))
+        names
+            .get(path)
+            .map_or_else(|| path.try_exists(), |it| Ok(!matches!(it, OverlayEntry::Removed)))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
@@ -132,7 +139,12 @@ impl Disk for OverlayDisk {
 
 impl OverlayFile {
     /// Fills `buffer` from `position`. Bytes beyond the end of the file read as zeros.
-    fn fill(&self, changes: &OverlayFileChanges, buffer: &mut [u8], position: u64) -> io::Result<()> {
+    fn fill(
+        &self,
+        changes: &OverlayFileChanges,
+        buffer: &mut [u8],
+        position: u64,
+    ) -> io::Result<()> {
         let end = position + buffer.len() as u64;
         let (real, rest) =
             buffer.split_at_mut((changes.real_bytes.clamp(position, end) - position) as usize);
@@ -182,7 +194,7 @@ impl DiskFile for OverlayFile {
                     changes.pages.insert(number, page);
                 }
                 rest = after;
-position_bytes = position_bytes + part.len() as u64;
+                position_bytes += part.len() as u64;
                 changes.len_bytes = changes.len_bytes.max(position_bytes);
             }
         }
@@ -200,7 +212,7 @@ position_bytes = position_bytes + part.len() as u64;
     fn set_len(&self, len_bytes: u64) -> io::Result<()> {
         let mut changes = self.changes.lock();
         changes.len_bytes = len_bytes;
-changes.real_bytes = changes.real_bytes.min(len_bytes);
+        changes.real_bytes = changes.real_bytes.min(len_bytes);
         changes.pages.retain(|number, _| number * PAGE_BYTES < len_bytes);
         if let Some(page) = changes.pages.get_mut(&(len_bytes / PAGE_BYTES)) {
             page[(len_bytes % PAGE_BYTES) as usize..].fill(0);

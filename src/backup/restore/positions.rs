@@ -19,7 +19,11 @@ pub(super) struct OffsetCorrections(BTreeMap<Bytes, RestoredRecordCorrection>);
 
 impl OffsetCorrections {
     /// Processes the next batches of the partition.
-    pub fn scan_batches(&mut self, batches: &Bytes, ends: &TopicEndOffsets) -> Result<(), LogError> {
+    pub fn scan_batches(
+        &mut self,
+        batches: &Bytes,
+        ends: &TopicEndOffsets,
+    ) -> Result<(), LogError> {
         let end_of = |topic: &TopicName, partition: u32| {
             let (id, ends) = ends.get(topic)?;
             Some((*id, *ends.get(partition as usize)?))

@@ -75,7 +75,10 @@ impl ReplicaBuilder {
     pub fn put(&self, file: &ColdFile, bytes: &[u8]) -> Result<(), RestoreError> {
         let path = self.path_of(file);
         let handle = self.disk.create_new(&path).map_err(io_error_at(&path))?;
-        handle.write_at(&[bytes], 0).and_then(|()| handle.sync_data()).map_err(io_error_at(&path))?;
+        handle
+            .write_at(&[bytes], 0)
+            .and_then(|()| handle.sync_data())
+            .map_err(io_error_at(&path))?;
         self.add_to_list(file);
         Ok(())
     }

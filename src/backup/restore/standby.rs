@@ -5,7 +5,7 @@
 #![allow(clippy::disallowed_methods, reason = "the edge that owns the new data directory")]
 
 use super::from_backup::build;
-use super::target::{LOCK, VERSION, io_error_at, check_entries, create_own, create_target};
+use super::target::{LOCK, VERSION, check_entries, create_own, create_target, io_error_at};
 use super::{OnProgress, RestoreError, Restored};
 use crate::backup::Manifest;
 use crate::log::disk::{Disk, RealDisk};
@@ -89,7 +89,12 @@ impl Standby {
         let own = path.join(STANDBY);
         let open = |name| {
             let mut options = OpenOptions::new();
-            options.write(true).create(true).truncate(false).open(own.join(name)).map_err(io_error_at(&own))
+            options
+                .write(true)
+                .create(true)
+                .truncate(false)
+                .open(own.join(name))
+                .map_err(io_error_at(&own))
         };
         let finish = open(FINISH)?;
         let lock = open(LOCK)?;

@@ -166,11 +166,7 @@ impl PartitionUploads<'_> {
             LogError::DiskFull { free_bytes, .. } => UploadError::NoRoom(free_bytes),
             other => UploadError::Io(io::Error::other(other)),
         })?;
-        let file = if disk.exists(&path)? {
-disk.open(&path)?
-} else {
-disk.create_new(&path)?
-};
+        let file = if disk.exists(&path)? { disk.open(&path)? } else { disk.create_new(&path)? };
         if position_bytes == 0 {
             file.set_len(0)?;
         } else if file.len()? != position_bytes {

@@ -5,11 +5,11 @@ use super::{BackupLocationArgs, delete, failure, parse_interval, with_progress};
 use crate::cli::store_flags::note;
 use clap::{Args, value_parser};
 use duramen::backup::kafka::{self, KafkaSource, Security, TopicSelection};
-use duramen::backup::{self, BackupError, Manifest, ProgressReporter, BackupSource};
+use duramen::backup::{self, BackupError, BackupSource, Manifest, ProgressReporter};
 use duramen::log::batch::BatchLimits;
 use duramen_client::wire::notes::two_replicas_warning;
 use duramen_commands::support::path;
-use duramen_commands::{FailureClass, ClusterAddress, Failure};
+use duramen_commands::{ClusterAddress, Failure, FailureClass};
 use duramen_ops::settings::ByteSize;
 use duramen_ops::signals::wait_for_stop_signal;
 use duramen_store::Store;
@@ -86,7 +86,11 @@ impl CreateArgs {
         let defaults = BatchLimits::default();
         if kafka.from_kafka.is_empty() {
             let (addresses, options) = self.cluster.nodes().await?;
-            return Ok(BackupSourceKind::Cluster(BackupSource { addresses, options, is_full: *is_full }));
+            return Ok(BackupSourceKind::Cluster(BackupSource {
+                addresses,
+                options,
+                is_full: *is_full,
+            }));
         }
         let read = kafka.command_config.as_deref().map(Security::read).transpose();
         let (security, unused) =
@@ -118,7 +122,8 @@ impl CreateArgs {
 pub(super) async fn run(args: CreateArgs) -> Result<(), Failure> {
     let origin = args.origin().await?;
     let store = args.place.open()?;
-    let mut runs = BackupRunner { args: &args, origin, store, taken_ms: None, not_copied: Vec::new() };
+    let mut runs =
+        BackupRunner { args: &args, origin, store, taken_ms: None, not_copied: Vec::new() };
     let Some(interval) = args.every else { return runs.run_once().await };
     match args.keep.map(|keep| indicatif::HumanDuration(interval.saturating_mul(keep))) {
         Some(time) => note(&format!(
@@ -149,10 +154,16 @@ impl BackupRunner<'_> {
             match (self.run_once().await, self.taken_ms) {
                 (Ok(()), _) => {}
                 (Err(failure), Some(taken_ms)) => {
-                    eprintln!("{failure}\nnote: the newest backup is {}", format_lag(age_ms(taken_ms)))
+                    eprintln!(
+                        "{failure}\nnote: the newest backup is {}",
+                        format_lag(age_ms(taken_ms))
+                    )
                 }
                 (Err(failure), None)
-                    if matches!(failure.class, FailureClass::Unavailable | FailureClass::Temporary) =>
+                    if matches!(
+                        failure.class,
+                        FailureClass::Unavailable | FailureClass::Temporary
+                    ) =>
                 {
                     eprintln!("{failure}\nnote: no backup was made yet; trying again");
                 }
@@ -168,8 +179,10 @@ impl BackupRunner<'_> {
         if self.taken_ms.is_some()
             && backup::names(store).await.map_err(failure::not_created)?.is_empty()
         {
-            let failure =
-                Failure::new(FailureClass::Io, format!("the backups in {} are gone", store.name("")));
+            let failure = Failure::new(
+                FailureClass::Io,
+                format!("the backups in {} are gone", store.name("")),
+            );
             return Err(failure.advice(
                 "check that its disk is mounted; to begin anew there, start the command again",
             ));
@@ -187,9 +200,12 @@ impl BackupRunner<'_> {
                     .map(|it| (it, None))
             }
             BackupSourceKind::Kafka(source) => {
-                let created =
-                    with_progress(&meter, "reading positions", kafka::create(store, source, &meter))
-                        .await;
+                let created = with_progress(
+                    &meter,
+                    "reading positions",
+                    kafka::create(store, source, &meter),
+                )
+                .await;
                 created.map(|(manifest, not_copied)| (manifest, Some(not_copied)))
             }
         };
@@ -227,6 +243,10 @@ fn note_first_copy(manifest: &Manifest, source: &KafkaSource) {
     }
 }
 
-async fn prune(store: &Store, new: &Manifest, keep: u32) -> Result<BackupDeleteReport, BackupError> {
+async fn prune(
+    store: &Store,
+    new: &Manifest,
+    keep: u32,
+) -> Result<BackupDeleteReport, BackupError> {
     delete(store, backup::surplus_backups(store, keep, Some(&new.cluster_id)).await?).await
 }

@@ -3,7 +3,7 @@
 use super::report::BackupCheckResult;
 use duramen::backup::BackupError;
 use duramen::backup::kafka::KafkaFault;
-use duramen_commands::{FailureClass, Failure};
+use duramen_commands::{Failure, FailureClass};
 use duramen_store::{REISSUE_ADVICE, StoreError};
 
 const DAMAGE_ADVICE: &str = "`duramen backup verify URL --all` shows which backups are whole; make a \
@@ -34,11 +34,14 @@ pub fn backup_failure(error: BackupError) -> Failure {
         BackupError::NoBackup { .. } | BackupError::Unknown { .. } => {
             (FailureClass::BadInput, "`duramen backup list URL` shows the complete backups")
         }
-        BackupError::Missing { .. } | BackupError::Damaged { .. } => (FailureClass::Io, DAMAGE_ADVICE),
-        BackupError::Newer { .. } => (FailureClass::Config, "use the version that made the backup"),
-        BackupError::OldNode { .. } => {
-            (FailureClass::Unavailable, "upgrade all nodes, then type `duramen cluster finish-upgrade`")
+        BackupError::Missing { .. } | BackupError::Damaged { .. } => {
+            (FailureClass::Io, DAMAGE_ADVICE)
         }
+        BackupError::Newer { .. } => (FailureClass::Config, "use the version that made the backup"),
+        BackupError::OldNode { .. } => (
+            FailureClass::Unavailable,
+            "upgrade all nodes, then type `duramen cluster finish-upgrade`",
+        ),
         BackupError::Interrupted { .. } => {
             (FailureClass::Temporary, "try again; `duramen cluster health` lists the problems")
         }
@@ -95,13 +98,17 @@ fn classify_kafka_error(fault: KafkaFault) -> (FailureClass, &'static str) {
 fn store_failure(mut error: StoreError) -> Failure {
     let (class, otherwise) = match &error {
         error if error.is_denied() => (FailureClass::Permission, "check what the store permits"),
-        error if error.is_missing_store() => {
-            (FailureClass::BadInput, "check the URL, and that its bucket exists or its disk is mounted")
+        error if error.is_missing_store() => (
+            FailureClass::BadInput,
+            "check the URL, and that its bucket exists or its disk is mounted",
+        ),
+        error if error.is_misconfigured() => {
+            (FailureClass::Config, "check how the store is reached")
         }
-        error if error.is_misconfigured() => (FailureClass::Config, "check how the store is reached"),
-        error if error.is_unavailable() => {
-            (FailureClass::Temporary, "check that the store can be reached and is healthy, and try again")
-        }
+        error if error.is_unavailable() => (
+            FailureClass::Temporary,
+            "check that the store can be reached and is healthy, and try again",
+        ),
         _ => (FailureClass::Io, "check the store, and try again"),
     };
     let advice = error.take_advice().unwrap_or_else(|| otherwise.into());
@@ -119,14 +126,18 @@ pub(super) fn not_created(error: BackupError) -> Failure {
 }
 
 pub(super) fn not_pruned(name: &str, error: BackupError) -> Failure {
-    failure_with_context(format!("the backup {name} is stored, but older ones were not all deleted"), error)
+    failure_with_context(
+        format!("the backup {name} is stored, but older ones were not all deleted"),
+        error,
+    )
 }
 
 /// Fails with the first problem that was found in any of the backups.
 pub(super) fn check_all_intact(verdicts: &[BackupCheckResult]) -> Result<(), Failure> {
     let first = verdicts.iter().find_map(|verdict| Some((&verdict.name, verdict.faults.first()?)));
     first.map_or(Ok(()), |(name, fault)| {
-        let failure = Failure::new(FailureClass::Io, format!("the backup {name} cannot be restored"));
+        let failure =
+            Failure::new(FailureClass::Io, format!("the backup {name} cannot be restored"));
         Err(failure.cause(fault).advice(DAMAGE_ADVICE))
     })
 }

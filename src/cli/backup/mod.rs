@@ -6,13 +6,15 @@ pub(super) mod report;
 
 use super::store_flags::{StoreFlags, note};
 use clap::{ArgGroup, Args, Subcommand, value_parser};
-use duramen::backup::{self, BackupError, VerifyDepth, LEASE, ProgressReporter};
+use duramen::backup::{self, BackupError, LEASE, ProgressReporter, VerifyDepth};
 use duramen_commands::support::progress::Progress;
 use duramen_commands::support::shape::OutputFormatArgs;
 use duramen_commands::{Failure, block_on};
 use duramen_model::TopicName;
 use duramen_store::{Patience, Store};
-use report::{BackupDeleteReport, BackupListReport, BackupSummary, BackupCheckResult, BackupVerifyReport};
+use report::{
+    BackupCheckResult, BackupDeleteReport, BackupListReport, BackupSummary, BackupVerifyReport,
+};
 use std::io::IsTerminal;
 use std::time::Duration;
 
@@ -95,26 +97,36 @@ pub fn run(args: BackupArgs) -> Result<(), Failure> {
     match args.act {
         BackupSubcommand::Create(args) => block_on(create::run(*args)),
         BackupSubcommand::List { place, topic } => block_on(list(&place, topic.as_ref())),
-        BackupSubcommand::Verify { place, name, all, quick } => {
-            block_on(verify(&place, name, all, if quick { VerifyDepth::Sizes } else { VerifyDepth::Contents }))
-        }
+        BackupSubcommand::Verify { place, name, all, quick } => block_on(verify(
+            &place,
+            name,
+            all,
+            if quick { VerifyDepth::Sizes } else { VerifyDepth::Contents },
+        )),
         BackupSubcommand::Delete { place, names, keep, leftovers: _ } => block_on(async {
             let store = place.open()?;
             let names = match keep {
-                Some(keep) => backup::surplus_backups(&store, keep, None)
-                    .await
-                    .map_err(|error| failure::failure_with_context("no backup was deleted".into(), error))?,
+                Some(keep) => {
+                    backup::surplus_backups(&store, keep, None).await.map_err(|error| {
+                        failure::failure_with_context("no backup was deleted".into(), error)
+                    })?
+                }
                 None => names,
             };
-            place
-                .shape
-                .print(&delete(&store, names).await.map_err(failure::backup_failure)?, BackupDeleteReport::text)
+            place.shape.print(
+                &delete(&store, names).await.map_err(failure::backup_failure)?,
+                BackupDeleteReport::text,
+            )
         }),
     }
 }
 
 /// Runs `work`, and shows its progress and warnings. `first` is the label shown until the total size is known.
-pub(super) async fn with_progress<T>(meter: &ProgressReporter, first: &str, work: impl Future<Output = T>) -> T {
+pub(super) async fn with_progress<T>(
+    meter: &ProgressReporter,
+    first: &str,
+    work: impl Future<Output = T>,
+) -> T {
     let progress = Progress::begin(Some(0));
     let mut work = Box::pin(work);
     let mut tick = 0_u64;
@@ -129,7 +141,11 @@ pub(super) async fn with_progress<T>(meter: &ProgressReporter, first: &str, work
         progress.show(done, total, if total == 0 { first } else { "copying" }.into());
         tick += 1;
         if tick.is_multiple_of(TICKS_PER_LINE) && !std::io::stderr().is_terminal() {
-            progress.note(&format!("{} of {} done", report::format_size(done), report::format_size(total)));
+            progress.note(&format!(
+                "{} of {} done",
+                report::format_size(done),
+                report::format_size(total)
+            ));
         }
     }
 }
@@ -151,7 +167,12 @@ async fn delete(store: &Store, names: Vec<String>) -> Result<BackupDeleteReport,
     }
     let removed_files = collected.files;
     let removed_bytes = collected.bytes;
-    Ok(BackupDeleteReport { deleted: names, removed_files, removed_bytes, running: collected.running })
+    Ok(BackupDeleteReport {
+        deleted: names,
+        removed_files,
+        removed_bytes,
+        running: collected.running,
+    })
 }
 
 async fn list(place: &BackupLocationArgs, topic: Option<&TopicName>) -> Result<(), Failure> {
@@ -168,7 +189,9 @@ async fn list(place: &BackupLocationArgs, topic: Option<&TopicName>) -> Result<(
             // The backup was deleted after it was listed.
             Err(BackupError::Unknown { .. }) => {}
             Err(error) if error.is_of_store() => return Err(failure::backup_failure(error)),
-            Err(error) => listed.unreadable.push(BackupCheckResult { name, faults: vec![error.to_string()] }),
+            Err(error) => {
+                listed.unreadable.push(BackupCheckResult { name, faults: vec![error.to_string()] })
+            }
         }
     }
     place.shape.print(&listed, |listed| listed.text(topic))?;

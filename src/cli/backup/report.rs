@@ -115,7 +115,14 @@ impl BackupListReport {
             let records = it.records.to_string();
             let name = it.name.clone();
             let cluster = it.cluster_id.clone();
-            vec![name, cluster, partitions, records, format_size(it.bytes), format_size(it.added_bytes)]
+            vec![
+                name,
+                cluster,
+                partitions,
+                records,
+                format_size(it.bytes),
+                format_size(it.added_bytes),
+            ]
         }));
         self.unreadable.iter().fold(align(&rows), |text, verdict| text + verdict.text().as_str())
     }
@@ -139,8 +146,11 @@ impl BackupDeleteReport {
     pub fn text(&self) -> String {
         let mut text = String::new();
         self.deleted.iter().for_each(|name| text += &format!("backup {name} is deleted\n"));
-        text +=
-            &format!("removed {} unused files, {}\n", self.removed_files, format_size(self.removed_bytes));
+        text += &format!(
+            "removed {} unused files, {}\n",
+            self.removed_files,
+            format_size(self.removed_bytes)
+        );
         if self.running > 0 {
             text += "a backup is running, or was killed in the last 15 minutes: its files stay\n";
         }

@@ -8,7 +8,7 @@ use clap::{Args, Subcommand};
 use duramen_commands::support::path::path;
 use duramen_commands::support::shape::OutputFormatArgs;
 use duramen_commands::support::table::{align, time_ms};
-use duramen_commands::{FailureClass, Failure, block_on};
+use duramen_commands::{Failure, FailureClass, block_on};
 use duramen_edge::{CacheListing, EdgeCache, LIST_PATH};
 use duramen_frontends::net::drain::Drain;
 use duramen_frontends::net::listener::listen;
@@ -19,7 +19,7 @@ use duramen_ops::settings::{ByteSize, LoggerSettings};
 use duramen_ops::signals::{SignalAction as Asked, Signals};
 use http::{Request, Uri};
 use http_body_util::{BodyExt, Empty};
-use purges::{PurgeFollower, PurgeArgs, PurgeTopic};
+use purges::{PurgeArgs, PurgeFollower, PurgeTopic};
 use slog::{Logger, info};
 use std::error::Error;
 use std::io::ErrorKind;
@@ -89,7 +89,9 @@ fn parse_origin(text: &str) -> Result<Uri, &'static str> {
 pub fn run(args: EdgeArgs) -> Result<(), Failure> {
     match args.action {
         Some(EdgeSubcommand::Purge(purge)) => block_on(purges::purge(*purge)),
-        Some(EdgeSubcommand::Ls(EdgeListArgs { listen, shape })) => shape.print(&block_on(fetch_listing(listen))?, as_table),
+        Some(EdgeSubcommand::Ls(EdgeListArgs { listen, shape })) => {
+            shape.print(&block_on(fetch_listing(listen))?, as_table)
+        }
         None => {
             let clock = Arc::new(SystemClock::new());
             let (logger, handle) = logger::start(&LoggerSettings::default(), clock);
@@ -108,13 +110,14 @@ async fn serve_clients(args: EdgeArgs, logger: &Logger) -> Result<(), Failure> {
     let mut signals =
         Signals::listen().map_err(|error| Failure::io("cannot listen for signals", &error))?;
     let address_of_origin = origin.expect("clap demands it");
-    let origin = OriginClient::new(address_of_origin.clone(), origin_ca.as_deref()).map_err(|error| {
-        let file = origin_ca.as_ref().map(|file| format!(" from {}", file.display()));
-        let what = format!("cannot read the certificates of CAs{}", file.unwrap_or_default());
-        Failure::io(what, &error).advice(
-            "give the PEM file of the CA that signed the origin's certificate as --origin-ca",
-        )
-    })?;
+    let origin =
+        OriginClient::new(address_of_origin.clone(), origin_ca.as_deref()).map_err(|error| {
+            let file = origin_ca.as_ref().map(|file| format!(" from {}", file.display()));
+            let what = format!("cannot read the certificates of CAs{}", file.unwrap_or_default());
+            Failure::io(what, &error).advice(
+                "give the PEM file of the CA that signed the origin's certificate as --origin-ca",
+            )
+        })?;
     let socket = listen(address).map_err(|error| cannot_listen(address, &error))?;
     let address = socket.local_addr().unwrap_or(address);
     let clock = Arc::new(SystemClock::new());

@@ -9,7 +9,7 @@ use duramen_client::{
     ProducerOptions, Target,
 };
 use duramen_commands::support::stdout;
-use duramen_commands::{FailureClass, ClusterAddress, Failure};
+use duramen_commands::{ClusterAddress, Failure, FailureClass};
 use duramen_edge::EdgeCache;
 use duramen_model::{Clock, Offset, Record, SystemClock, TopicName};
 use http::Uri;
@@ -106,7 +106,8 @@ pub async fn purge(PurgeArgs { url, topic }: PurgeArgs) -> Result<(), Failure> {
     let mut batch = BatchBuilder::new();
     let record = Record::of_value(url.clone().into_bytes(), SystemClock::new().wall());
     let pushed = batch.push(&record).ok().and_then(|()| batch.finish());
-    let batch = pushed.ok_or_else(|| Failure::new(FailureClass::BadInput, "the URL is too long"))?;
+    let batch =
+        pushed.ok_or_else(|| Failure::new(FailureClass::BadInput, "the URL is too long"))?;
     let name = topic.purge_topic.as_str();
     let mut producer = cluster.producer(name, ProducerOptions::default());
     let stored = producer.send(Partitioning::Partition(0), batch.into_bytes()).await?.await?;
@@ -130,7 +131,9 @@ impl PurgeFollower {
     pub async fn begin(topic: PurgeTopic, logger: Logger) -> Self {
         let mut new = Self { topic, logger, open: None, next: None, is_away: false };
         let opened = tokio::time::timeout(FIRST_MAX, new.topic.open(None)).await;
-        match opened.unwrap_or_else(|_| Err(Failure::new(FailureClass::Unavailable, "no node answers"))) {
+        match opened
+            .unwrap_or_else(|_| Err(Failure::new(FailureClass::Unavailable, "no node answers")))
+        {
             Ok(open) => new.on_connected(open),
             Err(failure) => new.on_disconnected(&failure),
         }
@@ -147,7 +150,9 @@ impl PurgeFollower {
                         self.apply(chunk.batches, &edge).await;
                         continue;
                     }
-                    Ok(None) => Failure::new(FailureClass::Unavailable, "the node has ended the read"),
+                    Ok(None) => {
+                        Failure::new(FailureClass::Unavailable, "the node has ended the read")
+                    }
                     Err(error) => error.into(),
                 },
                 None => match self.topic.open(self.next).await {

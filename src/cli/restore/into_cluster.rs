@@ -2,13 +2,15 @@
 
 use super::{RestoreArgs, lowered_text, notes, print_json};
 use crate::cli::backup::failure::backup_failure;
-use crate::cli::backup::with_progress;
 use crate::cli::backup::report::format_size;
+use crate::cli::backup::with_progress;
 use crate::cli::store_flags::note;
-use duramen::backup::{ClusterTarget, Manifest, ProgressReporter, RestoredTopic, restore_into_cluster};
+use duramen::backup::{
+    ClusterTarget, Manifest, ProgressReporter, RestoredTopic, restore_into_cluster,
+};
 use duramen_api::schemas;
 use duramen_commands::support::stdout;
-use duramen_commands::{FailureClass, Failure};
+use duramen_commands::{Failure, FailureClass};
 use duramen_metadata::access::AUDIT_TOPIC;
 use duramen_metadata::cluster::UNLIMITED;
 use duramen_model::escape::one_line;

@@ -19,7 +19,7 @@ use duramen::backup::restore::{
 use duramen::backup::{self, Manifest, other_clusters};
 use duramen_commands::support::progress::Progress;
 use duramen_commands::support::{path, stdout};
-use duramen_commands::{FailureClass, ClusterAddress, Failure, block_on};
+use duramen_commands::{ClusterAddress, Failure, FailureClass, block_on};
 use duramen_model::escape::one_line;
 use duramen_model::{Timestamp, TopicName, with_causes};
 use duramen_ops::data_dir::STANDBY;
@@ -104,7 +104,9 @@ pub fn run_restore(args: RestoreArgs) -> Result<(), Failure> {
         (store, Some(directory)) if args.finish => return standby::finish(args, store, directory),
         (Some(store), None) => return block_on(into_cluster::run(&args, &store)),
         (Some(store), Some(directory)) => (store, directory),
-        (None, _) => return Err(Failure::new(FailureClass::BadInput, "give the URL of the backups")),
+        (None, _) => {
+            return Err(Failure::new(FailureClass::BadInput, "give the URL of the backups"));
+        }
     };
     if args.follow {
         return block_on(standby::follow(&args, &store, &directory));
@@ -182,12 +184,12 @@ async fn missing_topic_failure(store: &Store, chosen: &Manifest, topic: &TopicNa
     }
     let list = format!("`duramen backup list URL --topic {topic}`");
     let advice = if found.is_empty() {
-format!(
+        format!(
             "check the name: no other backup with it was found, and {list} searches all; nothing was changed"
         )
-} else {
-format!("choose one that has it: {}; {list} shows all", found.join(", "))
-};
+    } else {
+        format!("choose one that has it: {}; {list} shows all", found.join(", "))
+    };
     Failure::new(
         FailureClass::BadInput,
         format!("there is no topic {topic} in the backup {}", chosen.name),
@@ -326,10 +328,13 @@ fn restore_failure(error: RestoreError) -> Failure {
             let advice = "name the --data-dir of a survivor; a single node needs no recovery";
             (FailureClass::BadInput, advice.into())
         }
-        RestoreError::Unreadable { partition, .. } if partition.contains('/') => {
-            (FailureClass::Io, format!("use another survivor, or give it up: --without {partition}"))
+        RestoreError::Unreadable { partition, .. } if partition.contains('/') => (
+            FailureClass::Io,
+            format!("use another survivor, or give it up: --without {partition}"),
+        ),
+        RestoreError::Unreadable { .. } => {
+            (FailureClass::Io, "use another survivor or a backup".into())
         }
-        RestoreError::Unreadable { .. } => (FailureClass::Io, "use another survivor or a backup".into()),
         RestoreError::NoStore { .. } => {
             (FailureClass::BadInput, "give the old cluster's store.url with --store".into())
         }

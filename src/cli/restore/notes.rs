@@ -5,7 +5,7 @@ use crate::cli::store_flags::note;
 use duramen::backup::kafka::{CopyKind, SCHEMAS_TOPIC};
 use duramen::backup::{self, Manifest};
 use duramen_client::wire::notes::two_replicas_warning;
-use duramen_commands::{FailureClass, Failure};
+use duramen_commands::{Failure, FailureClass};
 use duramen_metadata::access::AUDIT_TOPIC;
 use duramen_model::{Timestamp, TopicName};
 use duramen_store::Store;
@@ -56,7 +56,9 @@ pub(super) fn before_restore(
         && let Some((from, _)) = names.iter().find(|(_, name)| name.as_str() == AUDIT_TOPIC)
     {
         let error = format!("Kafka's topic {from} would become the audit log, {AUDIT_TOPIC}");
-        return Err(Failure::new(FailureClass::BadInput, error).advice(renaming_advice(from.as_str())));
+        return Err(
+            Failure::new(FailureClass::BadInput, error).advice(renaming_advice(from.as_str()))
+        );
     }
     if copy_kind == Some(CopyKind::Preliminary) {
         eprintln!(

@@ -1,12 +1,12 @@
 //! `duramen recover`: builds the data directory of a new cluster's first node from a survivor.
 
-use super::{run_blocking, lowered_text, note_access, restore_failure, outcome_text, print_json};
+use super::{lowered_text, note_access, outcome_text, print_json, restore_failure, run_blocking};
 use crate::cli::store_flags::StoreFlags;
 use duramen::backup::restore::{Findings, FoundPartition, Survivor, check_target};
 use duramen_commands::support::consent::Consent;
 use duramen_commands::support::progress::Progress;
 use duramen_commands::support::{path, stdout, table};
-use duramen_commands::{FailureClass, Failure};
+use duramen_commands::{Failure, FailureClass};
 use duramen_model::escape::one_line;
 use serde_json::json;
 use std::io::IsTerminal;
@@ -44,7 +44,8 @@ pub fn run_recover(args: RecoverArgs) -> Result<(), Failure> {
     let store = args.store.as_deref().map(|url| args.flags.open(url)).transpose()?;
     run_blocking(Box::new(move |runtime| {
         let tier = store.as_ref().map(|store| (store, runtime));
-        let survivor = Survivor::open(&args.survivor, &args.without, tier).map_err(restore_failure)?;
+        let survivor =
+            Survivor::open(&args.survivor, &args.without, tier).map_err(restore_failure)?;
         let found = &survivor.findings;
         let can_ask = std::io::stdin().is_terminal();
         match args.json {
@@ -67,10 +68,10 @@ pub fn run_recover(args: RecoverArgs) -> Result<(), Failure> {
         let restored = restored.map_err(restore_failure)?;
         note_access(survivor.access().map_err(restore_failure)?);
         if args.json {
-print_json(&json!({"found": found, "restored": restored}))
-} else {
-stdout::write_text(&outcome_text(&restored, &args.data_dir))
-}
+            print_json(&json!({"found": found, "restored": restored}))
+        } else {
+            stdout::write_text(&outcome_text(&restored, &args.data_dir))
+        }
     }))
 }
 

@@ -1,14 +1,16 @@
 //! `duramen restore --follow` and `--finish`.
 
-use super::{RestoreArgs, run_blocking, note_other_clusters, restore_failure, print_json};
-use crate::cli::backup::failure::{failure_with_context, backup_failure};
-use crate::cli::backup::with_progress;
+use super::{RestoreArgs, note_other_clusters, print_json, restore_failure, run_blocking};
+use crate::cli::backup::failure::{backup_failure, failure_with_context};
 use crate::cli::backup::report::{age_ms, format_lag, format_size};
+use crate::cli::backup::with_progress;
 use crate::cli::store_flags::note;
 use duramen::backup::restore::Standby;
-use duramen::backup::{self, BackupError, BackupFollower, Manifest, ProgressReporter, serve_metrics};
+use duramen::backup::{
+    self, BackupError, BackupFollower, Manifest, ProgressReporter, serve_metrics,
+};
 use duramen_commands::support::stdout;
-use duramen_commands::{FailureClass, Failure};
+use duramen_commands::{Failure, FailureClass};
 use duramen_guards::Backoff;
 use duramen_model::Timestamp;
 use duramen_ops::signals::wait_for_stop_signal;
@@ -113,7 +115,10 @@ async fn keep_current(
     (standby, follower): (&Standby, &mut BackupFollower),
     figures: &StandbyMetrics,
 ) -> Result<(), Failure> {
-    match (follower.local_manifest().cloned(), backup_named(args, store, follower.local_manifest().is_some()).await?) {
+    match (
+        follower.local_manifest().cloned(),
+        backup_named(args, store, follower.local_manifest().is_some()).await?,
+    ) {
         (_, Some(named)) => follower.choose(&named).map_err(backup_failure)?,
         (None, None) => {
             if let Ok(newest) = backup::open(store, None).await {
@@ -165,7 +170,10 @@ async fn keep_current(
                 let state = held.map_or("has no whole backup yet".into(), |it| {
                     format!("stays {}", format_lag(age_ms(it.taken_ms)))
                 });
-                eprintln!("{}", failure_with_context(format!("the standby {state}, and tries again"), error));
+                eprintln!(
+                    "{}",
+                    failure_with_context(format!("the standby {state}, and tries again"), error)
+                );
             }
         }
         sleep(pause).await;
@@ -192,7 +200,8 @@ async fn catch_up(
     follower: &mut BackupFollower,
 ) -> Result<bool, BackupError> {
     let meter = ProgressReporter::default();
-    with_progress(&meter, "looking", follower.catch_up(store, &|| standby.free_bytes(), &meter)).await
+    with_progress(&meter, "looking", follower.catch_up(store, &|| standby.free_bytes(), &meter))
+        .await
 }
 
 fn print(args: &RestoreArgs, held: &Manifest) -> Result<(), Failure> {
@@ -217,8 +226,9 @@ pub(super) fn finish(
 ) -> Result<(), Failure> {
     let standby = Standby::stop_following(&directory).map_err(restore_failure)?;
     run_blocking(Box::new(move |runtime| {
-        let mut follower =
-            runtime.block_on(BackupFollower::open(standby.store.clone())).map_err(backup_failure)?;
+        let mut follower = runtime
+            .block_on(BackupFollower::open(standby.store.clone()))
+            .map_err(backup_failure)?;
         if let Some(store) = &store {
             runtime.block_on(catch_up(store, &standby, &mut follower)).map_err(|error| {
                 failure_with_context("the newest backup was not fetched".into(), error)

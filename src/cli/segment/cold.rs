@@ -36,7 +36,8 @@ pub fn files(path: &Path) -> Result<Vec<ListedColdFile>, LogError> {
 /// Verifies the cold files at `path`, and checks that they leave no gap before `log_start`, the log's start offset as
 /// read before this call. This function blocks.
 pub fn verify(path: &Path, log_start: Option<Offset>) -> Result<Vec<ColdFileReport>, LogError> {
-    let mut reports: Vec<ColdFileReport> = files(path)?.into_iter().map(ColdFileReport::of).collect();
+    let mut reports: Vec<ColdFileReport> =
+        files(path)?.into_iter().map(ColdFileReport::of).collect();
     if !path.is_dir() {
         return Ok(reports);
     }

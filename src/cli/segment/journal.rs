@@ -3,7 +3,7 @@
 use duramen::log::disk::RealDisk;
 use duramen::log::journal::JournalFiles;
 use duramen_commands::support::stdout;
-use duramen_commands::{FailureClass, Failure};
+use duramen_commands::{Failure, FailureClass};
 use duramen_model::with_causes;
 use serde_json::json;
 use std::path::Path;
@@ -33,13 +33,10 @@ pub fn verify(data_dir: &Path, as_json: bool) -> Result<(), Failure> {
             stdout::write_as(
                 as_json,
                 &if as_json {
-format!(
-                            "{}\n",
-                            json!({"file": file, "verdict": "corrupt", "reason": reason})
-                        )
-} else {
-format!("journal corrupt: {reason}\n")
-},
+                    format!("{}\n", json!({"file": file, "verdict": "corrupt", "reason": reason}))
+                } else {
+                    format!("journal corrupt: {reason}\n")
+                },
             )?;
             Err(Failure::new(
                 FailureClass::Io,

@@ -13,7 +13,7 @@ use duramen::log::frame::FrameKind;
 use duramen::log::inspect::{self, DumpedFrame};
 use duramen_commands::support::path::path;
 use duramen_commands::support::stdout::{self, check_write};
-use duramen_commands::{FailureClass, Failure};
+use duramen_commands::{Failure, FailureClass};
 use duramen_data_commands::consume::format::Format;
 use duramen_model::{Offset, Record};
 use serde_json::json;
@@ -103,7 +103,11 @@ fn dump(path: &Path, as_json: bool, with_records: bool) -> Result<(), Failure> {
         check_write(output.write_all(text))
     };
     for file in &cold_files {
-        if !cold::dump(file, cold::BatchPrintOptions { as_json, with_records, for_terminal }, &mut print)? {
+        if !cold::dump(
+            file,
+            cold::BatchPrintOptions { as_json, with_records, for_terminal },
+            &mut print,
+        )? {
             return Ok(());
         }
     }
@@ -231,7 +235,8 @@ fn each_record(
     let limits = BatchLimits::STORED;
     for record in records(batches.clone(), limits) {
         let (offset, record) = record.map_err(|error| {
-            Failure::new(FailureClass::Io, format!("{place} cannot be decoded")).cause(error.to_string())
+            Failure::new(FailureClass::Io, format!("{place} cannot be decoded"))
+                .cause(error.to_string())
         })?;
         take(offset, &record);
     }

@@ -7,7 +7,7 @@ use duramen::log::inspect::{self, StoreReport, Tail};
 use duramen::log::{LogError, producers};
 use duramen::node::offline::{CONTROLLER, PARTITIONS, check_vote, expected_logs};
 use duramen_commands::support::stdout;
-use duramen_commands::{FailureClass, Failure};
+use duramen_commands::{Failure, FailureClass};
 use duramen_model::{RaftIndex, with_causes};
 use serde_json::json;
 use std::io::ErrorKind;
@@ -27,10 +27,10 @@ pub fn run(path: &Path, as_json: bool) -> Result<(), Failure> {
         return verify_all_logs(path, as_json).and(super::journal::verify(path, as_json));
     }
     let reports = if cold::is_file(path) {
-cold::files(path).map(|_| Vec::new())
-} else {
-inspect::verify(&RealDisk, path)
-};
+        cold::files(path).map(|_| Vec::new())
+    } else {
+        inspect::verify(&RealDisk, path)
+    };
     let reports = reports.map_err(|error| unreadable(&error))?;
     let refused = |error| {
         let (class, reason) = classify_log_error(&error);
@@ -70,10 +70,10 @@ fn verify_all_logs(data_dir: &Path, as_json: bool) -> Result<(), Failure> {
             Err((class, reason)) => {
                 let file = log.display().to_string();
                 let line = if as_json {
-json!({"file": file, "verdict": "corrupt", "reason": reason}).to_string()
-} else {
-format!("{} corrupt: {reason}", name(log))
-};
+                    json!({"file": file, "verdict": "corrupt", "reason": reason}).to_string()
+                } else {
+                    format!("{} corrupt: {reason}", name(log))
+                };
                 stdout::write_as(as_json, &format!("{line}\n"))?;
                 Err(Failure::new(class, file).cause(reason))
             }
@@ -87,11 +87,12 @@ format!("{} corrupt: {reason}", name(log))
         format!("{log}: {}", failure.cause.as_deref().unwrap_or(&failure.error))
     });
     let causes = causes.collect::<Vec<_>>().join("\n");
-    let (class, state, advice) = if failed.iter().any(|(_, failure)| failure.class == FailureClass::Io) {
-(FailureClass::Io, "damaged", ADVICE_DAMAGED)
-} else {
-(FailureClass::Config, "unreadable", ADVICE_NEWER)
-};
+    let (class, state, advice) =
+        if failed.iter().any(|(_, failure)| failure.class == FailureClass::Io) {
+            (FailureClass::Io, "damaged", ADVICE_DAMAGED)
+        } else {
+            (FailureClass::Config, "unreadable", ADVICE_NEWER)
+        };
     let error =
         format!("{state} logs in {}: {} of {}", data_dir.display(), failed.len(), logs.len());
     Err(Failure::new(class, error).cause(causes).advice(advice))
@@ -150,10 +151,10 @@ fn print(
     }
     for report in reports {
         if as_json {
-text.push_str(&report_json(report))
-} else {
-text.push_str(&report_text(report, &name(&report.path)))
-}
+            text.push_str(&report_json(report))
+        } else {
+            text.push_str(&report_text(report, &name(&report.path)))
+        }
         text.push('\n');
     }
     stdout::write_as(as_json, &text)

@@ -2,7 +2,7 @@
 
 use duramen::log::LogError;
 use duramen::node::NodeError;
-use duramen_commands::support::exit::{FailureClass, Failure, causes};
+use duramen_commands::support::exit::{Failure, FailureClass, causes};
 use std::io;
 
 pub fn not_started(error: NodeError) -> Failure {
@@ -31,7 +31,9 @@ pub fn not_started(error: NodeError) -> Failure {
         NodeError::DnsRecords { ref cause, .. } => {
             let advice = "give --dns-records a file whose lines are names with addresses, as in \
                               \"db.example.net. 10.0.0.7\", or with a type and its value";
-            Failure::new(FailureClass::Config, error.to_string()).cause(cause.clone()).advice(advice)
+            Failure::new(FailureClass::Config, error.to_string())
+                .cause(cause.clone())
+                .advice(advice)
         }
         NodeError::Options(LogError::InvalidOption { field: "store.url", reason }) => {
             Failure::new(FailureClass::Config, format!("the object store cannot be used: {reason}"))

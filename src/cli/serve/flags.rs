@@ -76,7 +76,7 @@ fn read_key(file: &Path) -> Result<String, Failure> {
 mod tests {
     use super::*;
     use clap::Parser;
-    use duramen_ops::settings::{GossipKey, HostPort, Settings, SettingSources};
+    use duramen_ops::settings::{GossipKey, HostPort, SettingSources, Settings};
     use std::path::PathBuf;
 
     #[derive(Debug, Parser)]
@@ -107,7 +107,9 @@ mod tests {
             "--gossip-key-file",
             &key_file,
         ]);
-        let loaded = SettingSources { flags: flags.unwrap(), ..SettingSources::default() }.merge_and_validate().unwrap();
+        let loaded = SettingSources { flags: flags.unwrap(), ..SettingSources::default() }
+            .merge_and_validate()
+            .unwrap();
         let Settings { gossip, node, cluster, .. } = &loaded.settings;
         assert_eq!(gossip.addr, "127.0.0.1:1".parse().unwrap());
         assert_eq!(gossip.join.len(), 3);
@@ -140,8 +142,11 @@ mod tests {
     fn flags_with_the_books_names_set_what_its_file_sets() {
         let line = BOOKS.map(|name| format!("--{name}=/etc/{name}"));
         let flags = flags(&line.each_ref().map(String::as_str)).unwrap();
-        let of_flags = SettingSources { flags, ..SettingSources::default() }.merge_and_validate().unwrap();
-        let of_file = SettingSources { file: books_file("/etc"), ..SettingSources::default() }.merge_and_validate().unwrap();
+        let of_flags =
+            SettingSources { flags, ..SettingSources::default() }.merge_and_validate().unwrap();
+        let of_file = SettingSources { file: books_file("/etc"), ..SettingSources::default() }
+            .merge_and_validate()
+            .unwrap();
         assert_eq!(of_flags.settings, of_file.settings);
         assert!(of_flags.settings.tls.is_on());
     }

@@ -11,18 +11,18 @@ mod temporary;
 use clap::Args;
 use duramen::node::{MirrorPlan, Node};
 use duramen_commands::support::path::path;
-use duramen_commands::{FailureClass, Failure};
+use duramen_commands::{Failure, FailureClass};
 use duramen_model::SystemClock;
 use duramen_ops::logger;
 use duramen_ops::settings::fields::addresses;
-use duramen_ops::settings::{Loaded, Settings, SettingSources};
+use duramen_ops::settings::{Loaded, SettingSources, Settings};
 use reload::Reloader;
 use running::serve;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use slog::{Logger, error, info, warn};
 use std::path::PathBuf;
 use std::sync::Arc;
-use temporary::{StdinWatcher, Startup, TemporaryArgs};
+use temporary::{Startup, StdinWatcher, TemporaryArgs};
 
 /// Arguments of `duramen serve`. Most are also a setting: see `duramen config sample`.
 #[derive(Debug, Default, Args)]
@@ -155,10 +155,10 @@ pub(super) fn run_as(args: ServeArgs, mirror: Option<MirrorPlan>) -> Result<(), 
     let startup = args.temporary.is_on.then(|| Startup::of(&args.temporary));
     // The temporary directory is removed at the end of this function, after the node's threads have exited.
     let ((_directory, ignored), input) = if args.temporary.is_on {
-(temporary::isolate(&args, &mut sources)?, StdinWatcher::watch()?)
-} else {
-((None, Vec::new()), StdinWatcher::IGNORED)
-};
+        (temporary::isolate(&args, &mut sources)?, StdinWatcher::watch()?)
+    } else {
+        ((None, Vec::new()), StdinWatcher::IGNORED)
+    };
     let mut loaded = sources.merge_and_validate()?;
     loaded.warnings.extend(ignored);
     if args.dry_run {
@@ -193,7 +193,9 @@ fn dry_run(loaded: &Loaded) -> Result<(), Failure> {
         let error = "a node would start, but reject clients or requests";
         let advice = "check certificates with `duramen tls verify DIR`; correct the access \
                       control files, or remove their settings from section [access]";
-        return Err(Failure::new(FailureClass::Config, error).cause(denied.join("\n")).advice(advice));
+        return Err(Failure::new(FailureClass::Config, error)
+            .cause(denied.join("\n"))
+            .advice(advice));
     }
     let directory = settings.data_dir.display();
     eprintln!("the configuration is valid, and a node can start on {directory}");

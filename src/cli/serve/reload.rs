@@ -3,7 +3,7 @@
 
 use duramen_ops::logger::LoggerHandle;
 use duramen_ops::settings::fields::{self, Applies};
-use duramen_ops::settings::{SettingFlag, Loaded, Settings, SettingsError, SettingSources};
+use duramen_ops::settings::{Loaded, SettingFlag, SettingSources, Settings, SettingsError};
 use slog::{Logger, error, info, warn};
 use std::path::PathBuf;
 

@@ -1,12 +1,12 @@
 //! Runs a node: starts it, announces that it is ready, handles signals, and stops it.
 
 use super::reload::Reloader;
-use super::temporary::{StdinWatcher, Startup};
+use super::temporary::{Startup, StdinWatcher};
 use super::{greeting, joining};
 use crate::cli::allocator;
 use duramen::node::{MirrorPlan, Node, Surroundings};
 use duramen_api::partition::PartitionState;
-use duramen_commands::{FailureClass, Failure};
+use duramen_commands::{Failure, FailureClass};
 use duramen_ops::logger::LoggerHandle;
 use duramen_ops::notify::Notifier;
 use duramen_ops::settings::{Settings, show_duration};

@@ -16,7 +16,8 @@ use duramen_model::{Clock, RaftIndex, ReplicaId};
 use duramen_observe::Wait;
 use duramen_observe::alerts::kinds::Kind;
 use duramen_observe::alerts::{
-    Alerts, Cause, Condition, Finding, PartitionBaselines, PlannedStops, ReplicaCounterSample, ServiceAlert, SymptomTracker,
+    Alerts, Cause, Condition, Finding, PartitionBaselines, PlannedStops, ReplicaCounterSample,
+    ServiceAlert, SymptomTracker,
 };
 use duramen_ops::settings::AlertSettings;
 use duramen_supervision::Supervisor;
@@ -109,7 +110,8 @@ impl Alerter {
             let step = task::TaskStep::named("JudgeAlerts");
             stops.observe(self.explainer.groups.view.stopped(), self.clock.monotonic());
             let mut alerts = Alerts::clone(&self.metrics.alerts.load());
-            let mut changed = alerts.update(self.diagnose_partitions(&mut watches, &stops), self.clock.wall());
+            let mut changed =
+                alerts.update(self.diagnose_partitions(&mut watches, &stops), self.clock.wall());
             for alert in alerts.active.values_mut().chain(&mut changed) {
                 if let Cause::LaggingFollower(node) = alert.worst.cause {
                     alert.client = Some(self.control.catalogue().node_name(node));
@@ -177,7 +179,11 @@ impl Alerter {
     }
 }
 
-fn sample(RunningReplica { handle, metrics, .. }: &RunningReplica, me: ReplicaId, now: Duration) -> ReplicaCounterSample {
+fn sample(
+    RunningReplica { handle, metrics, .. }: &RunningReplica,
+    me: ReplicaId,
+    now: Duration,
+) -> ReplicaCounterSample {
     let replica = handle.published().replica();
     let (wait, since) = handle.published().flush_wait().get();
     let (flushes, flush_time) = metrics.flush_totals();

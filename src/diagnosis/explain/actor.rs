@@ -108,7 +108,10 @@ pub(super) fn explain_state(place: &TreeStatus, facts: &NodeObservations) -> Opt
                 } else {
                     "it was stopped, and waits for its next life".to_owned()
                 },
-                next: format!("it starts again in {}", format_duration(until.saturating_sub(facts.now))),
+                next: format!(
+                    "it starts again in {}",
+                    format_duration(until.saturating_sub(facts.now))
+                ),
                 advice: if crashed { "duramen crash show latest" } else { "" }.into(),
                 ..blank_explanation(path, Reason::Restarting)
             }
@@ -144,7 +147,10 @@ pub(super) fn long_handler(path: &str, facts: &NodeObservations) -> Option<Expla
     (since >= LONG_HANDLER).then(|| Explanation {
         sentence: format!("it is inside one {message} (message {}) and answers nobody", id.0),
         since: Some(since),
-        next: format!("it is replaced after {} without progress", format_duration(facts.hang_after)),
+        next: format!(
+            "it is replaced after {} without progress",
+            format_duration(facts.hang_after)
+        ),
         advice: "wait, or: duramen actor restart ".to_owned() + path,
         ..blank_explanation(path, Reason::Hung)
     })

@@ -1,7 +1,10 @@
 //! Problems between a node and its cluster: it has not joined, lacks the catalogue or policy, or its ports are full.
 
 use super::wording::blank_explanation;
-use super::{RemotePartitionInfo, Explanation, NodeObservations, PortConnectionUsage, Reason, ResultAppendFailure};
+use super::{
+    Explanation, NodeObservations, PortConnectionUsage, Reason, RemotePartitionInfo,
+    ResultAppendFailure,
+};
 use duramen_api::control::Joining;
 use duramen_api::presence::Duplicate;
 
@@ -64,7 +67,13 @@ pub(super) fn cluster_problems(facts: &NodeObservations) -> Vec<Explanation> {
         ..blank_explanation(&path("/membership/gossip"), Reason::DuplicateNode)
     }));
     found.extend(facts.ports.iter().filter_map(|port| explain_full_port(port, facts)));
-    found.extend(cluster.results.iter().take(RESULTS_NAMED_MAX).map(|one| explain_result_failure(one, facts)));
+    found.extend(
+        cluster
+            .results
+            .iter()
+            .take(RESULTS_NAMED_MAX)
+            .map(|one| explain_result_failure(one, facts)),
+    );
     found.extend(crate::transactions::explain::explain_undelivered_markers(facts));
     let leaderless = cluster.elsewhere.iter().filter(|there| there.leader.is_none());
     found.extend(leaderless.map(|there| explain_remote_partition(there, facts)));
@@ -81,7 +90,10 @@ pub(super) fn removed(facts: &NodeObservations) -> Explanation {
     }
 }
 
-fn explain_result_failure(ResultAppendFailure { partition, error, lasts }: &ResultAppendFailure, facts: &NodeObservations) -> Explanation {
+fn explain_result_failure(
+    ResultAppendFailure { partition, error, lasts }: &ResultAppendFailure,
+    facts: &NodeObservations,
+) -> Explanation {
     Explanation {
         sentence: format!("results of the work queue cannot be appended to {partition}: {error}"),
         since: Some(*lasts),
@@ -112,7 +124,10 @@ fn explain_full_port(port: &PortConnectionUsage, facts: &NodeObservations) -> Op
 }
 
 /// Explains a partition that this node has no replica of.
-pub(super) fn explain_remote_partition(there: &RemotePartitionInfo, facts: &NodeObservations) -> Explanation {
+pub(super) fn explain_remote_partition(
+    there: &RemotePartitionInfo,
+    facts: &NodeObservations,
+) -> Explanation {
     let cluster = &facts.cluster;
     let path = format!("{}/partitions/{}", facts.tree.path, there.name);
     match there.leader {

@@ -32,5 +32,10 @@ pub(super) fn compaction(known: &PartitionFacts) -> Option<Explanation> {
         _ => (Reason::Housekeeping, "compaction continues by itself", String::new()),
     };
     let sentence = format!("compaction: {}", status.reason);
-    Some(Explanation { sentence, next: next.into(), advice, ..blank_explanation(known.path(), reason) })
+    Some(Explanation {
+        sentence,
+        next: next.into(),
+        advice,
+        ..blank_explanation(known.path(), reason)
+    })
 }

@@ -4,19 +4,22 @@ use super::wording::blank_explanation;
 use super::{DamagedReplicaInfo, Explanation, NodeObservations, Reason};
 
 /// Returns the known damage of the named partition, if any.
-pub(super) fn find_damage<'f>(name: &str, facts: &'f NodeObservations) -> Option<&'f DamagedReplicaInfo> {
+pub(super) fn find_damage<'f>(
+    name: &str,
+    facts: &'f NodeObservations,
+) -> Option<&'f DamagedReplicaInfo> {
     facts.cluster.damage.iter().find(|damage| damage.partition == name)
 }
 
 pub(super) fn explain_damage(damage: &DamagedReplicaInfo, path: &str) -> Explanation {
     let (reason, next) = if damage.is_out_of_service {
-(Reason::Quarantined, "nothing, until it is repaired; other replicas go on without it")
-} else {
-(
+        (Reason::Quarantined, "nothing, until it is repaired; other replicas go on without it")
+    } else {
+        (
             Reason::ServiceFailing,
             "damaged records are not served; an intact replica leads, if there is one",
         )
-};
+    };
     let sentence = damage.sentence.clone();
     let advice = damage.advice.clone();
     Explanation { sentence, next: next.into(), advice, ..blank_explanation(path, reason) }
@@ -33,6 +36,8 @@ pub(super) fn with_damage(
             let advice = format!("{}; or mend the files, then: {}", damage.advice, down.advice);
             vec![Explanation { advice, ..down }]
         }
-        (down, damage) => down.into_iter().chain(damage.map(|it| explain_damage(it, path))).collect(),
+        (down, damage) => {
+            down.into_iter().chain(damage.map(|it| explain_damage(it, path))).collect()
+        }
     }
 }

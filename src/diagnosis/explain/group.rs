@@ -1,8 +1,8 @@
 //! Problems of a partition's group: no majority, no leader, or a replica that does not keep up.
 
 use super::partition::SLOW_FLUSH;
-use super::wording::{blank_explanation, plural, format_waiting_count};
-use super::{Explanation, NodeObservations, GroupFacts, PartitionFacts, Reason};
+use super::wording::{blank_explanation, format_waiting_count, plural};
+use super::{Explanation, GroupFacts, NodeObservations, PartitionFacts, Reason};
 use duramen_api::partition::{ReplicaProgress, ReplicaRole};
 use duramen_model::NodeId;
 use duramen_observe::Wait;
@@ -101,7 +101,10 @@ fn has_majority(voters: &BTreeMap<NodeId, bool>) -> bool {
 }
 
 /// Explains requests that the leader has stored and that wait for another replica.
-pub(super) fn slow_replica(known: &PartitionFacts, facts: &NodeObservations) -> Option<Explanation> {
+pub(super) fn slow_replica(
+    known: &PartitionFacts,
+    facts: &NodeObservations,
+) -> Option<Explanation> {
     let (wait, since) = known.flush;
     let waited = facts.now.saturating_sub(since);
     let is_held_up = known.status.role == ReplicaRole::Leader
@@ -141,7 +144,10 @@ pub(super) fn spare_replicas(known: &PartitionFacts, facts: &NodeObservations) -
     }
     for new in known.status.replicas.iter().filter(|one| one.is_learner) {
         found.push(Explanation {
-            sentence: format!("a new replica is catching up: {}", describe_replica_lag(new, known, facts)),
+            sentence: format!(
+                "a new replica is catching up: {}",
+                describe_replica_lag(new, known, facts)
+            ),
             next: "it votes when it has everything; no other replica is moved before".into(),
             ..blank_explanation(known.path(), Reason::CatchingUp)
         });
@@ -167,7 +173,11 @@ pub(super) fn spare_replicas(known: &PartitionFacts, facts: &NodeObservations) -
     found
 }
 
-fn describe_replica_lag(one: &ReplicaProgress, known: &PartitionFacts, facts: &NodeObservations) -> String {
+fn describe_replica_lag(
+    one: &ReplicaProgress,
+    known: &PartitionFacts,
+    facts: &NodeObservations,
+) -> String {
     let node = one.replica.node();
     let name = facts.cluster.name_of(node);
     if one.is_active && known.group.voters.get(&node).is_none_or(|there| *there) {

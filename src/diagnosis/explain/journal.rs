@@ -59,7 +59,10 @@ pub(super) fn with_journal(mut actor: Explanation, facts: &NodeObservations) -> 
 }
 
 /// Returns a finding if an old journal file is being kept for this partition.
-pub(super) fn explain_retained_file(partition: &str, facts: &NodeObservations) -> Option<Explanation> {
+pub(super) fn explain_retained_file(
+    partition: &str,
+    facts: &NodeObservations,
+) -> Option<Explanation> {
     facts.cluster.journal_holders.iter().any(|holder| holder == partition).then(|| Explanation {
         sentence: format!(
             "a file of the journal stays beyond log.journal_age_max, because {partition} is out of \
@@ -74,7 +77,9 @@ pub(super) fn explain_retained_file(partition: &str, facts: &NodeObservations) -
 }
 
 /// Returns the `explain_retained_file` findings of the first few partitions that hold on to a journal file.
-pub(super) fn explain_retained_files(facts: &NodeObservations) -> impl Iterator<Item = Explanation> {
+pub(super) fn explain_retained_files(
+    facts: &NodeObservations,
+) -> impl Iterator<Item = Explanation> {
     let holders = facts.cluster.journal_holders.iter().take(ALSO_MAX);
     holders.filter_map(|holder| explain_retained_file(holder, facts))
 }

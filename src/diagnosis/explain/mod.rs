@@ -25,8 +25,9 @@ pub(crate) mod wording;
 
 pub use duramen_api::observe::{Explanation, Reason, Subject};
 pub use facts::{
-    ClusterObservations, DamagedReplicaInfo, RemotePartitionInfo, NodeObservations, GroupFacts, StuckTransactionMarker, OverloadFacts,
-    PartitionFacts, PortConnectionUsage, ResultAppendFailure, TransactionNames,
+    ClusterObservations, DamagedReplicaInfo, GroupFacts, NodeObservations, OverloadFacts,
+    PartitionFacts, PortConnectionUsage, RemotePartitionInfo, ResultAppendFailure,
+    StuckTransactionMarker, TransactionNames,
 };
 pub use group::{RaftGroupProblem, group_problem};
 pub use outlook::{CERTIFICATE_NOTICE, EarlyWarningInputs};

@@ -2,7 +2,7 @@
 //! backups.
 
 use super::partition::FULL_DISK_ADVICE;
-use super::wording::{blank_explanation, format_size, format_duration};
+use super::wording::{blank_explanation, format_duration, format_size};
 use super::{Explanation, NodeObservations, Reason};
 use duramen_model::Timestamp;
 use duramen_observe::alerts::kinds::{
@@ -87,7 +87,11 @@ fn certificate(facts: &NodeObservations) -> Option<(&'static Kind, Explanation)>
     let Range { start, end } = facts.outlook.certificate.clone()?;
     let left = between(facts.wall, end);
     let is_urgent = left <= DAY.min(between(start, end) / LAST_SHARE_OF_VALIDITY);
-    let when = if left.is_zero() { "has ended".into() } else { format!("ends in {}", format_duration(left)) };
+    let when = if left.is_zero() {
+        "has ended".into()
+    } else {
+        format!("ends in {}", format_duration(left))
+    };
     let finding = Explanation {
         sentence: format!("the certificate of this node {when}, at {}", end.rfc3339()),
         next: "from then on, clients and other nodes do not connect".into(),
@@ -112,7 +116,10 @@ fn tls_files(facts: &NodeObservations) -> Option<(&'static Kind, Explanation)> {
 fn backup(facts: &NodeObservations) -> Option<(&'static Kind, Explanation)> {
     let age = facts.outlook.backup_age?;
     let finding = Explanation {
-        sentence: format!("the last backup that this node took part in is {} old", format_duration(age)),
+        sentence: format!(
+            "the last backup that this node took part in is {} old",
+            format_duration(age)
+        ),
         since: Some(age),
         next: "newer records are in no backup".into(),
         advice: "look at the job that runs `duramen backup create`; for rarer backups, raise \

@@ -1,9 +1,9 @@
 //! The rules that explain a partition. The first rule that applies determines the reason.
 
-use super::actor::{long_handler, explain_state};
+use super::actor::{explain_state, long_handler};
 use super::group::{RaftGroupProblem, group_problem, slow_replica, spare_replicas};
 use super::rules::ALSO_MAX;
-use super::wording::{blank_explanation, plural, format_duration, format_waiting_count};
+use super::wording::{blank_explanation, format_duration, format_waiting_count, plural};
 use super::{Explanation, NodeObservations, PartitionFacts, Reason};
 use duramen_api::partition::PartitionState;
 use duramen_api::readers::ReaderWait;
@@ -37,7 +37,8 @@ pub(super) fn partition_at(
 ) -> Explanation {
     let path = known.path();
     // Causes come before effects: a crash explains a flush that does not finish, which in turn explains an overload.
-    let down = place.and_then(|place| explain_state(place, facts).or_else(|| explain_children(place, facts)));
+    let down = place
+        .and_then(|place| explain_state(place, facts).or_else(|| explain_children(place, facts)));
     let group = group_problem(
         known.status.role,
         known.status.leader.map(|leader| leader.node()),
@@ -56,7 +57,8 @@ pub(super) fn partition_at(
         service(known),
         overload(known, facts),
     ];
-    let mut found = super::damage::with_damage(down, super::damage::find_damage(known.name(), facts), path);
+    let mut found =
+        super::damage::with_damage(down, super::damage::find_damage(known.name(), facts), path);
     found.extend(trouble.into_iter().flatten());
     if found.iter().all(|other| other.reason != Reason::SlowFlush) {
         found.extend(explain_recent_slowness(known, facts));
@@ -100,7 +102,11 @@ pub(super) fn partition_at(
     Explanation { also: found, ..first }
 }
 
-fn explain_group_problem(known: &PartitionFacts, trouble: RaftGroupProblem, facts: &NodeObservations) -> Explanation {
+fn explain_group_problem(
+    known: &PartitionFacts,
+    trouble: RaftGroupProblem,
+    facts: &NodeObservations,
+) -> Explanation {
     let RaftGroupProblem { reason, sentence, since, next, advice } = trouble;
     let next = if known.is_controller() {
         format!("{next}; until then topics, nodes and access cannot be changed")
@@ -272,12 +278,18 @@ pub(super) fn longest_job(
     Some((job, Duration::from_nanos(took_ns)))
 }
 
-fn explain_recent_slowness(known: &PartitionFacts, facts: &NodeObservations) -> Option<Explanation> {
+fn explain_recent_slowness(
+    known: &PartitionFacts,
+    facts: &NodeObservations,
+) -> Option<Explanation> {
     let (job, took) = longest_job(known, facts)?;
     let is_repeated = facts.slowest_flush.is_some_and(|flush| flush.is_repeated);
     let slow_from = if is_repeated { SLOW_FLUSH } else { SLOW_EVEN_ONCE };
     (took >= slow_from).then(|| Explanation {
-        sentence: format!("the disk is slow: {job} in the last minute took {}", format_duration(took)),
+        sentence: format!(
+            "the disk is slow: {job} in the last minute took {}",
+            format_duration(took)
+        ),
         next: "each flush that takes long holds up the requests behind it".into(),
         advice: format!(
             "look at the disk: iostat -x 1; duramen tap '{}/log/flush' --slower-than 100ms",

@@ -18,7 +18,10 @@ pub struct ThrottledClientInfo {
 }
 
 /// Adds the throttled clients to the node's explanation.
-pub(super) fn with_throttled_clients(mut node: Explanation, facts: &NodeObservations) -> Explanation {
+pub(super) fn with_throttled_clients(
+    mut node: Explanation,
+    facts: &NodeObservations,
+) -> Explanation {
     let slowed = &facts.cluster.slowed;
     node.also.extend(slowed.iter().take(ALSO_MAX).map(|one| explain_throttling(one, facts)));
     if slowed.len() > ALSO_MAX
@@ -30,7 +33,10 @@ pub(super) fn with_throttled_clients(mut node: Explanation, facts: &NodeObservat
     node
 }
 
-fn explain_throttling(ThrottledClientInfo { client, quota, lasts }: &ThrottledClientInfo, facts: &NodeObservations) -> Explanation {
+fn explain_throttling(
+    ThrottledClientInfo { client, quota, lasts }: &ThrottledClientInfo,
+    facts: &NodeObservations,
+) -> Explanation {
     Explanation {
         sentence: format!("{client} is slowed down by its quota of {quota}"),
         since: Some(*lasts),

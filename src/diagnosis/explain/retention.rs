@@ -50,13 +50,13 @@ pub(super) fn too_large(known: &PartitionFacts, facts: &NodeObservations) -> Opt
             advice += "; for smaller segments from then on, set retention_bytes for the topic anew";
         }
         if excess.open_bytes < excess.open_bytes_max {
-format!(
+            format!(
                 "the open segment has {open}, and its space comes free when it is closed, at \
                  {closes_at} or by its age"
             )
-} else {
-format!("the open segment has {open}, and goes after the next append")
-}
+        } else {
+            format!("the open segment has {open}, and goes after the next append")
+        }
     } else if known.tiering.is_some() {
         "space comes free as soon as the oldest segments are in the store".into()
     } else {
@@ -67,5 +67,10 @@ format!("the open segment has {open}, and goes after the next append")
     let has = format_size(excess.size_bytes);
     let limit = format_size(excess.limit_bytes);
     let sentence = format!("it has {has}, more than {setting} ({limit}): {next}");
-    Some(Explanation { sentence, next, advice, ..blank_explanation(known.path(), Reason::Housekeeping) })
+    Some(Explanation {
+        sentence,
+        next,
+        advice,
+        ..blank_explanation(known.path(), Reason::Housekeeping)
+    })
 }

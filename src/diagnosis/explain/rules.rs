@@ -1,10 +1,10 @@
 //! Selects the rules for a subject. The node as a whole is explained by the worst finding among its components.
 
 use super::actor::{actor, explain_state, visit_tree};
-use super::cluster::{explain_remote_partition, cluster_problems, removed};
+use super::cluster::{cluster_problems, explain_remote_partition, removed};
 use super::partition::{longest_job, partition, partition_at};
 use super::shards::{unresponsive_shards, with_shard};
-use super::wording::{blank_explanation, plural, format_duration};
+use super::wording::{blank_explanation, format_duration, plural};
 use super::{Explanation, NodeObservations, Reason, Subject, damage, journal, outlook};
 use crate::actors::log::{SlowFlush, Work};
 use duramen_observe::InvalidRequests;
@@ -87,17 +87,24 @@ pub(super) fn diagnose_components(facts: &NodeObservations) -> Vec<Explanation> 
     }
     visit_tree(&facts.tree, &mut |place| {
         let path = place.path.as_str();
-        if !above.contains(path) && !path_and_ancestors(path).any(|path| partitions.contains(path)) {
+        if !above.contains(path) && !path_and_ancestors(path).any(|path| partitions.contains(path))
+        {
             found.extend(explain_state(place, facts));
         }
     });
     found.extend(cluster_problems(facts));
     // Replace the per-partition journal findings with one list, which also covers partitions that have not started.
     found.retain(|one| one.subject != journal::path(facts) || one.reason != Reason::ServiceFailing);
-    found.extend(journal::journal_problem(facts).into_iter().chain(journal::explain_retained_files(facts)));
+    found.extend(
+        journal::journal_problem(facts).into_iter().chain(journal::explain_retained_files(facts)),
+    );
     found.extend(unresponsive_shards(facts));
     found.extend(
-        facts.invalid_requests.iter().filter_map(|known| explain_invalid_requests(known, facts)).take(ALSO_MAX),
+        facts
+            .invalid_requests
+            .iter()
+            .filter_map(|known| explain_invalid_requests(known, facts))
+            .take(ALSO_MAX),
     );
     found
 }
@@ -183,7 +190,10 @@ fn limit_replication_problems(found: &mut Vec<Explanation>) {
     }
 }
 
-fn explain_invalid_requests(known: &InvalidRequests, facts: &NodeObservations) -> Option<Explanation> {
+fn explain_invalid_requests(
+    known: &InvalidRequests,
+    facts: &NodeObservations,
+) -> Option<Explanation> {
     let InvalidRequests { peer, requests, since, last, reason } = known;
     (facts.now.saturating_sub(*last) < COMPLAINT_RECENT).then(|| Explanation {
         sentence: format!(

@@ -1,6 +1,6 @@
 //! The rules for shard threads.
 
-use super::wording::{blank_explanation, plural, format_duration};
+use super::wording::{blank_explanation, format_duration, plural};
 use super::{Explanation, NodeObservations, Reason};
 use std::time::Duration;
 
@@ -20,7 +20,10 @@ pub(super) fn unresponsive_shards(facts: &NodeObservations) -> Vec<Explanation> 
                 plural(shard.connections, "connection")
             ),
             since: Some(since),
-            next: format!("it is replaced after {} without progress", format_duration(facts.hang_after)),
+            next: format!(
+                "it is replaced after {} without progress",
+                format_duration(facts.hang_after)
+            ),
             advice: "duramen ps shows what runs on it, and which message is being handled".into(),
             ..blank_explanation(&path, Reason::Hung)
         })

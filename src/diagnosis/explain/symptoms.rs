@@ -99,7 +99,9 @@ fn alert_kind_of(
         | Reason::Joining
         | Reason::CatalogueBehind
         | Reason::Leaving => &kinds::NOT_READY,
-        Reason::BadClient if is_from(&|known| transactions::explain::explain_open_transaction(known, facts)) => {
+        Reason::BadClient
+            if is_from(&|known| transactions::explain::explain_open_transaction(known, facts)) =>
+        {
             &kinds::OPEN_TRANSACTION
         }
         Reason::BadClient | Reason::ConsumerStuck => &kinds::BAD_CLIENT,

@@ -24,5 +24,10 @@ pub(super) fn explain_missing_index(known: &PartitionFacts) -> Option<Explanatio
             )
         }
     };
-    Some(Explanation { sentence, next: MEANWHILE.into(), advice, ..blank_explanation(known.path(), reason) })
+    Some(Explanation {
+        sentence,
+        next: MEANWHILE.into(),
+        advice,
+        ..blank_explanation(known.path(), reason)
+    })
 }

@@ -188,8 +188,11 @@ impl HealthApi for HealthCheck {
             if entry.state == NodeState::Removed || !view.is_there(node) {
                 continue;
             }
-            let mut sickness =
-                if Some(node) == me { self.local_problems() } else { self.reported_problems_of(node) };
+            let mut sickness = if Some(node) == me {
+                self.local_problems()
+            } else {
+                self.reported_problems_of(node)
+            };
             sickness.behind = behind.remove(&node).unwrap_or_default();
             problems.extend(sickness.problems(node, &catalogue.node_name(node)));
         }

@@ -86,12 +86,22 @@ mod tests {
     #[test]
     fn a_cause_is_listed_once_and_without_its_effects() {
         let replicas = || (0..1000).map(|number| format!("orders/{number}")).collect();
-        let full = NodeHealthProblems { is_disk_full: true, not_running: replicas(), ..NodeHealthProblems::default() };
+        let full = NodeHealthProblems {
+            is_disk_full: true,
+            not_running: replicas(),
+            ..NodeHealthProblems::default()
+        };
         assert_eq!(causes(full), ["disk_full"]);
-        let damaged =
-            NodeHealthProblems { damaged: replicas(), quarantined: replicas(), ..NodeHealthProblems::default() };
+        let damaged = NodeHealthProblems {
+            damaged: replicas(),
+            quarantined: replicas(),
+            ..NodeHealthProblems::default()
+        };
         assert_eq!(causes(damaged), ["damaged"]);
-        assert_eq!(causes(NodeHealthProblems { behind: replicas(), ..NodeHealthProblems::default() }), ["behind"]);
+        assert_eq!(
+            causes(NodeHealthProblems { behind: replicas(), ..NodeHealthProblems::default() }),
+            ["behind"]
+        );
         assert!(causes(NodeHealthProblems::default()).is_empty());
     }
 }

@@ -243,7 +243,11 @@ fn check_len(text: &str) -> Result<(), ObserveError> {
 }
 
 /// Converts the error of an action on an actor or supervisor that is now in `current_state`.
-fn to_observe_error(error: TreeError, action: Action, current_state: Option<State>) -> ObserveError {
+fn to_observe_error(
+    error: TreeError,
+    action: Action,
+    current_state: Option<State>,
+) -> ObserveError {
     match error {
         TreeError::Unknown { path } => {
             ObserveError::UnknownPlace { path: path.to_string(), nearest: None }
@@ -337,7 +341,9 @@ mod tests {
             found,
             [("node/p/log".to_owned(), "stopping"), ("node/p/raft".to_owned(), "stopping")]
         );
-        assert!(next_step_advice(Action::Restart, "node/p/raft", &found).contains("one other place"));
+        assert!(
+            next_step_advice(Action::Restart, "node/p/raft", &found).contains("one other place")
+        );
         let found = affected_members(&root, &"node/p".into(), &"node/p".into());
         assert_eq!(found.len(), 3, "{found:?}");
         let alone = affected_members(&root, &"node/other".into(), &"node/other".into());

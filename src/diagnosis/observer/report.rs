@@ -33,7 +33,12 @@ pub fn report(root: &TreeStatus, recorders: &[Arc<Recorder>], now: Duration) -> 
     for (path, reading) in &readings {
         let mut above = path.rmatch_indices('/').map(|(end, _)| &path[..end]);
         if let Some(owner) = above.find_map(|above| at.get(above).copied()) {
-            workers.entry(owner).or_default().push(worker_report(path, &places[owner], reading, now));
+            workers.entry(owner).or_default().push(worker_report(
+                path,
+                &places[owner],
+                reading,
+                now,
+            ));
         }
     }
     let with_workers = |(number, place)| {

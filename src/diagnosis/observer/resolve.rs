@@ -82,7 +82,8 @@ mod tests {
         ] {
             assert_eq!(resolve_path(&paths(), text).as_deref(), Ok(found));
         }
-        let Err(ObserveError::AmbiguousPlace { candidates, .. }) = resolve_path(&paths(), "raft") else {
+        let Err(ObserveError::AmbiguousPlace { candidates, .. }) = resolve_path(&paths(), "raft")
+        else {
             panic!("two places end in raft");
         };
         assert_eq!(candidates.len(), 2);

@@ -4,7 +4,7 @@
 use super::pass::CompactionRunTask;
 use crate::actors::compactor::{CompactorActor, QueuePass};
 use crate::actors::tiering::{CallStore, TieringActor};
-use crate::history::{CompactionRunOutcome, CompactionFailure};
+use crate::history::{CompactionFailure, CompactionRunOutcome};
 use crate::partition::published::Published;
 use crate::tiering::{ObjectStoreResponse, StoreRequest};
 use duramen_observe::Mail;
@@ -12,12 +12,17 @@ use duramen_supervision::{ActorRef, AskError, Receives, Refused, Reply};
 use std::sync::Arc;
 
 /// Asks the compactor to execute a compaction run.
-pub(super) async fn run_compaction(compactor: ActorRef<CompactorActor>, task: CompactionRunTask) -> CompactionRunOutcome {
+pub(super) async fn run_compaction(
+    compactor: ActorRef<CompactorActor>,
+    task: CompactionRunTask,
+) -> CompactionRunOutcome {
     match call(compactor, |reply| QueuePass { task, reply }).await {
         Ok(outcome) => outcome,
         // The run fails instead of waiting, because retention is blocked while a run is queued.
         Err(AskError::Refused(refused)) if refused.retry_after().is_none() => {
-            CompactionRunOutcome::Rejected(CompactionFailure::failed(format!("no pass can run: {refused}")))
+            CompactionRunOutcome::Rejected(CompactionFailure::failed(format!(
+                "no pass can run: {refused}"
+            )))
         }
         // The pass has not begun: one that has always gets a reply from its thread.
         Err(_) => CompactionRunOutcome::Dropped,

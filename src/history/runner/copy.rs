@@ -92,7 +92,11 @@ impl ColdCopyTask {
         Ok(())
     }
 
-    async fn copy_file(&self, file: ColdFile, before: Progress) -> Result<(), ColdCopyInterruption> {
+    async fn copy_file(
+        &self,
+        file: ColdFile,
+        before: Progress,
+    ) -> Result<(), ColdCopyInterruption> {
         let read =
             |position| self.peers.read(self.source.node, self.source.group, file.name(), position);
         let mut incoming = self.blocking(move |session| session.store.receive(&file)).await?;
@@ -102,7 +106,10 @@ impl ColdCopyTask {
             self.session.published().set_progress(Progress { done_bytes, ..before });
             let part = read(position_bytes).await.map_err(ColdCopyInterruption::Unsent)?;
             if part.is_empty() {
-                return Err(ColdCopyInterruption::Unsent(format!("its file {} ends early", file.name())));
+                return Err(ColdCopyInterruption::Unsent(format!(
+                    "its file {} ends early",
+                    file.name()
+                )));
             }
             let written = self.blocking(move |session| {
                 incoming.write(&part, session.worker.plan.options.reserve_free_bytes)?;

@@ -7,13 +7,13 @@ use crate::actors::log::jobs::LogJob;
 use crate::actors::log::{LogActor, LogConfig, LogPlan};
 use crate::actors::tiering::StoreAccess;
 use crate::history::{
-    ColdCopySource, Command, CopyOutcome, Event, HistoryInputs, FollowerTracker, HistoryStateMachine, HousekeepingPlan, LocalRecords,
-    CompactionRunOutcome,
+    ColdCopySource, Command, CompactionRunOutcome, CopyOutcome, Event, FollowerTracker,
+    HistoryInputs, HistoryStateMachine, HousekeepingPlan, LocalRecords,
 };
 use crate::log::cold::ColdList;
 use crate::log::compact::Progress;
 use crate::partition::published::Phase;
-use crate::tiering::{TieringLogEvent, StoreRequest, TierState};
+use crate::tiering::{StoreRequest, TierState, TieringLogEvent};
 use actix::prelude::*;
 use duramen_model::Offset;
 use duramen_observe::Mail;
@@ -97,7 +97,11 @@ impl LogActor {
         self.execute_commands(commands, context);
     }
 
-    pub(crate) fn history_opened(&mut self, session: Arc<HistorySession>, context: &mut Context<Self>) {
+    pub(crate) fn history_opened(
+        &mut self,
+        session: Arc<HistorySession>,
+        context: &mut Context<Self>,
+    ) {
         let floor = self.history.session.insert(session).floor;
         self.step(Event::Opened { floor }, context);
     }
@@ -107,7 +111,8 @@ impl LogActor {
         followers: &FollowerTracker,
         context: &mut Context<Self>,
     ) -> HousekeepingPlan {
-        let (plan, commands) = self.decide(|history, facts| history.plan_housekeeping(followers, facts));
+        let (plan, commands) =
+            self.decide(|history, facts| history.plan_housekeeping(followers, facts));
         self.execute_commands(commands, context);
         plan
     }
@@ -138,7 +143,10 @@ impl LogActor {
         }
     }
 
-    fn decide<T>(&mut self, decide: impl FnOnce(&mut HistoryStateMachine, &HistoryInputs<'_>) -> T) -> T {
+    fn decide<T>(
+        &mut self,
+        decide: impl FnOnce(&mut HistoryStateMachine, &HistoryInputs<'_>) -> T,
+    ) -> T {
         let plan = &self.plan;
         let published = &self.plan.published;
         let node = &plan.shared.history;
@@ -179,7 +187,9 @@ impl LogActor {
             match command {
                 Command::Housekeep => self.run_retention(),
                 Command::AskReplicas => self.plan.shared.history.expiry_asked.notify_one(),
-                Command::Pass { until, kept_from } => self.queue_compaction(until, kept_from, context),
+                Command::Pass { until, kept_from } => {
+                    self.queue_compaction(until, kept_from, context)
+                }
                 Command::Copy(source) => self.queue_copy(source, context),
                 Command::Cancel => self.cancel(),
                 Command::LookIn(time) => self.schedule_check(time, context),
@@ -200,7 +210,9 @@ impl LogActor {
     }
 
     fn queue_compaction(&mut self, until: Offset, kept_from: Offset, context: &mut Context<Self>) {
-        let Some(compactor) = self.compactor().cloned() else { return self.end_compaction(context) };
+        let Some(compactor) = self.compactor().cloned() else {
+            return self.end_compaction(context);
+        };
         let Some(((session, cancel), log)) = self.begin_work().zip(self.plan.published.view())
         else {
             return self.end_compaction(context);
@@ -211,7 +223,8 @@ impl LogActor {
         let kept_from = kept_from.min(self.plan.published.compactable());
         let rules = self.config.rules.clone();
         let partition = self.partition_name().to_owned();
-        let task = CompactionRunTask { partition, session, cancel, log, rules, until, kept_from, aborted };
+        let task =
+            CompactionRunTask { partition, session, cancel, log, rules, until, kept_from, aborted };
         self.report_when_done(calls::run_compaction(compactor, task), Event::PassEnded, context);
     }
 
@@ -288,7 +301,9 @@ impl LogActor {
     }
 
     fn await_store_permit(&mut self, may_upload: bool, context: &mut Context<Self>) {
-        let Some(room) = self.store_access().map(|access| access.acquire_permit(may_upload)) else { return };
+        let Some(room) = self.store_access().map(|access| access.acquire_permit(may_upload)) else {
+            return;
+        };
         context.spawn(room.into_actor(self).map(move |room, actor, context| {
             actor.history.room.extend(room);
             actor.step(Event::StoreTurn { may_upload }, context);
@@ -309,10 +324,16 @@ impl LogActor {
                 warn!(logger, "tiering fails; no local record is removed meanwhile";
                 "partition" => partition, "error" => why)
             }
-            TieringLogEvent::Working => info!(logger, "tiering works again"; "partition" => partition),
-            TieringLogEvent::Damaged(why) => error!(logger, "the store lacks records, or has wrong ones";
-                "partition" => partition, "error" => why),
-            TieringLogEvent::LoadFailed(why) => warn!(logger, "old records cannot be fetched"; "error" => why),
+            TieringLogEvent::Working => {
+                info!(logger, "tiering works again"; "partition" => partition)
+            }
+            TieringLogEvent::Damaged(why) => {
+                error!(logger, "the store lacks records, or has wrong ones";
+                "partition" => partition, "error" => why)
+            }
+            TieringLogEvent::LoadFailed(why) => {
+                warn!(logger, "old records cannot be fetched"; "error" => why)
+            }
             TieringLogEvent::ObjectDamaged(why) => {
                 error!(logger, "an object in the store is damaged"; "error" => why);
             }

@@ -1,7 +1,9 @@
 //! The housekeeping step that prepares compaction: it closes the open segment if needed, and measures the backlog.
 
 use crate::actors::log::open_log::OpenLog;
-use crate::history::{HousekeepingPlan, HousekeepingOutcome, BacklogMeasurementPlan, BacklogMeasurement};
+use crate::history::{
+    BacklogMeasurement, BacklogMeasurementPlan, HousekeepingOutcome, HousekeepingPlan,
+};
 use crate::log::LogError;
 use crate::log::compact::{Backlog, Verdict, Wait};
 use duramen_model::Offset;
@@ -39,7 +41,10 @@ impl OpenLog {
         Ok(())
     }
 
-    fn measure(&mut self, BacklogMeasurementPlan { kept_from, follower }: BacklogMeasurementPlan) -> Result<BacklogMeasurement, LogError> {
+    fn measure(
+        &mut self,
+        BacklogMeasurementPlan { kept_from, follower }: BacklogMeasurementPlan,
+    ) -> Result<BacklogMeasurement, LogError> {
         let config = &self.config;
         let settled = self.plan.published.settled();
         let stable = settled.stable;

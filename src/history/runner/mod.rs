@@ -17,7 +17,7 @@ pub(crate) mod pass;
 mod published;
 mod session;
 
-pub(crate) use context::{ColdPeers, HistoryContext, BackupHoldCounter, RecordsHold};
+pub(crate) use context::{BackupHoldCounter, ColdPeers, HistoryContext, RecordsHold};
 pub(crate) use copy::ColdCopyTask;
 pub(crate) use log_actor::HistoryEvent;
 pub(crate) use log_actor::HistoryRunner;

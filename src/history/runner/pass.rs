@@ -3,7 +3,7 @@
 use super::HistorySession;
 use crate::actors::log::Work;
 use crate::actors::log::jobs::Report;
-use crate::history::{Event, CompactionRunOutcome, CompactionFailure};
+use crate::history::{CompactionFailure, CompactionRunOutcome, Event};
 use crate::log::cold::Change;
 use crate::log::compact::{Pass, Rules, Step};
 use crate::log::producers::Aborted;
@@ -95,7 +95,9 @@ impl CompactionRunTask {
                 CompactionRunOutcome::Finished { took, has_changed }
             }
             Ok(false) => CompactionRunOutcome::Abandoned { has_changed },
-            Err(error) => CompactionRunOutcome::Failed(self.session.report_failure("the pass", &error)),
+            Err(error) => {
+                CompactionRunOutcome::Failed(self.session.report_failure("the pass", &error))
+            }
         }
     }
 
@@ -106,7 +108,9 @@ impl CompactionRunTask {
     }
 
     fn is_wanted(&self) -> bool {
-        !(self.session.has_stopped() || self.session.is_held() || self.cancel.load(Ordering::SeqCst))
+        !(self.session.has_stopped()
+            || self.session.is_held()
+            || self.cancel.load(Ordering::SeqCst))
     }
 
     /// Executes the steps of the run. Returns whether it ran to completion.

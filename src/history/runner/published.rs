@@ -119,7 +119,11 @@ impl PublishedHistory {
     }
 
     /// Publishes a new state, unless it comes from an actor whose thread has hung and was replaced.
-    pub(super) fn publish(&self, actor: &Arc<ActorRef<LogActor>>, state: &Arc<HistoryStateMachine>) {
+    pub(super) fn publish(
+        &self,
+        actor: &Arc<ActorRef<LogActor>>,
+        state: &Arc<HistoryStateMachine>,
+    ) {
         let mut current = self.current.write();
         if current.1.as_ptr() == Arc::as_ptr(actor) {
             current.0 = Arc::clone(state);

@@ -3,7 +3,7 @@
 use super::{HistoryContext, HistoryEvent, PublishedHistory};
 use crate::actors::log::plan::{CounterGuard, LogPlan};
 use crate::actors::log::worker::Worker;
-use crate::history::{Event, CompactionFailure};
+use crate::history::{CompactionFailure, Event};
 use crate::log::cold::ColdStore;
 use crate::log::{Log, LogError};
 use crate::tiering::{read_floor, save_floor};

@@ -4,9 +4,12 @@
 use crate::hosting::groups::stuck_group::{LastGroupActivity, StuckGroupAlert};
 use arc_swap::ArcSwap;
 use duramen_api::ends::EndOffsetsApi;
-use duramen_api::groups::share::{PROTOCOL_TYPE, ShareGroupResponse, ShareGroup, ShareRequest};
+use duramen_api::groups::share::{PROTOCOL_TYPE, ShareGroup, ShareGroupResponse, ShareRequest};
 use duramen_api::groups::{DescribedGroup, GroupResponse, GroupState, GroupsApi, ListedGroup};
-use duramen_api::lag::{self, GroupDiagnosis, GroupLagHistory, LagHistoryApi, GroupDiagnosisKind, LOOK_INTERVAL, GroupPartitionProgress, OffsetTimestampCache};
+use duramen_api::lag::{
+    self, GroupDiagnosis, GroupDiagnosisKind, GroupLagHistory, GroupPartitionProgress,
+    LOOK_INTERVAL, LagHistoryApi, OffsetTimestampCache,
+};
 use duramen_model::{Clock, Timestamp, TopicName};
 use duramen_observe::alerts::Condition;
 use duramen_observe::metrics::catalogue as of;
@@ -85,7 +88,12 @@ impl GroupMetrics {
         }
     }
 
-    async fn gather(&self, groups: &dyn GroupsApi, ends: &dyn EndOffsetsApi, times: &mut OffsetTimestampCache) {
+    async fn gather(
+        &self,
+        groups: &dyn GroupsApi,
+        ends: &dyn EndOffsetsApi,
+        times: &mut OffsetTimestampCache,
+    ) {
         let listed = groups.list_loaded().await.unwrap_or_default();
         let before = self.latest.load_full();
         let mut gathered = GroupMetricsSnapshot::default();
@@ -209,7 +217,10 @@ impl GroupMetricsSnapshot {
             Some(GroupTopicSeries {
                 group: group.into(),
                 topic: same[0].at.topic.clone(),
-                lag: same.iter().filter_map(GroupPartitionProgress::lag).reduce(u64::saturating_add),
+                lag: same
+                    .iter()
+                    .filter_map(GroupPartitionProgress::lag)
+                    .reduce(u64::saturating_add),
                 unread,
                 oldest: lag::oldest(same, wall).or(is_read.then_some(Duration::ZERO)),
                 deliveries: None,
@@ -278,8 +289,10 @@ impl GroupMetricsSnapshot {
         findings: Vec<GroupDiagnosis>,
         now: Duration,
     ) {
-        let activity =
-            LastGroupActivity { exit: group.last_exit, commit_age: self.commit_ages.get(name).copied() };
+        let activity = LastGroupActivity {
+            exit: group.last_exit,
+            commit_age: self.commit_ages.get(name).copied(),
+        };
         let alert = StuckGroupAlert::next(before.alerts.get(name), name, activity, findings, now);
         self.alerts.extend(alert.map(|alert| (name.to_owned(), alert)));
     }
@@ -297,7 +310,10 @@ impl GroupMetricsSnapshot {
 /// Returns the groups to check, most important first: stuck groups, then groups with members, and then the others by
 /// most recent commit. The commit time matters because consumers with manually assigned partitions commit without being
 /// members, while abandoned groups linger for days.
-fn prioritize_groups(mut listed: Vec<ListedGroup>, before: &GroupMetricsSnapshot) -> Vec<ListedGroup> {
+fn prioritize_groups(
+    mut listed: Vec<ListedGroup>,
+    before: &GroupMetricsSnapshot,
+) -> Vec<ListedGroup> {
     let is_stuck = |group: &ListedGroup| before.alerts.contains_key(&group.group);
     let rank = |group: &ListedGroup| match group.members {
         _ if is_stuck(group) => (0, Reverse(None)),
@@ -337,10 +353,10 @@ async fn describe(
 mod tests {
     use super::*;
     use crate::hosting::groups::stuck_group::ALERT_AFTER;
-    use duramen_api::ends::{PartitionExtent, EndOffsetsFuture};
+    use duramen_api::ends::{EndOffsetsFuture, PartitionExtent};
     use duramen_api::groups::{
-        GroupFuture, CallerPermissions, DescribedMember, GroupRequest, CommittedOffset, TopicPartition,
-        consumer,
+        CallerPermissions, CommittedOffset, DescribedMember, GroupFuture, GroupRequest,
+        TopicPartition, consumer,
     };
     use duramen_model::{ManualClock, NodeId, Offset};
     use std::future::ready;
@@ -454,7 +470,13 @@ mod tests {
         let metrics = GroupMetrics::new(clock.clone());
         let mut alerts = Vec::new();
         for groups in [1, 1, 1, 0, 1] {
-            metrics.gather(&FakeGroupsApi(groups), &FakeEndOffsets::default(), &mut OffsetTimestampCache::default()).await;
+            metrics
+                .gather(
+                    &FakeGroupsApi(groups),
+                    &FakeEndOffsets::default(),
+                    &mut OffsetTimestampCache::default(),
+                )
+                .await;
             alerts.push(metrics.conditions().len());
             clock.advance(ALERT_AFTER / 2);
         }
@@ -467,10 +489,17 @@ mod tests {
         let mut before = GroupMetricsSnapshot::default();
         let mut raised = Vec::new();
         for (minute, end) in (0..).zip([5, 5, 5, 6, 6]) {
-            let extent = Some(PartitionExtent { start: Some(Offset(0)), ..PartitionExtent::from_end_offset(Offset(end)) });
-            let mut partitions = lag::progress_of(&described(), Vec::new(), &FakeEndOffsets::default());
+            let extent = Some(PartitionExtent {
+                start: Some(Offset(0)),
+                ..PartitionExtent::from_end_offset(Offset(end))
+            });
+            let mut partitions =
+                lag::progress_of(&described(), Vec::new(), &FakeEndOffsets::default());
             partitions[0].extent = extent;
-            partitions.push(GroupPartitionProgress { position: offset_elsewhere, ..GroupPartitionProgress::new(at("a", 1)) });
+            partitions.push(GroupPartitionProgress {
+                position: offset_elsewhere,
+                ..GroupPartitionProgress::new(at("a", 1))
+            });
             let mut gathered = GroupMetricsSnapshot::default();
             let now = (ALERT_AFTER * minute, Timestamp(0));
             gathered.update_group(&before, "g".into(), &described(), &partitions, now);

@@ -5,16 +5,20 @@ pub(crate) mod metrics;
 mod share;
 mod stuck_group;
 
-use super::hosts::{ServiceHosts, ServiceHostPlacement};
+use super::hosts::{ServiceHostPlacement, ServiceHosts};
 use crate::hosting::groups::metrics::GroupMetrics;
 use crate::replicas::topics::NodeTopics;
 use crate::tree::task;
 use duramen_api::ends::EndOffsetsApi;
-use duramen_api::groups::assigned::{ConsumerResponseFuture, ConsumerError, ConsumerRequest, GroupType};
-use duramen_api::groups::share::{RelayedShareRequest, ShareRelayFuture, ShareResponseFuture, ShareRequest};
+use duramen_api::groups::assigned::{
+    ConsumerError, ConsumerRequest, ConsumerResponseFuture, GroupType,
+};
+use duramen_api::groups::share::{
+    RelayedShareRequest, ShareRelayFuture, ShareRequest, ShareResponseFuture,
+};
 use duramen_api::groups::{
-    GroupFuture, CallerPermissions, GroupResponse, GroupError, GroupRequest, GroupsApi, ListedGroup,
-    RestoredGroupOffsets, TopicPartition,
+    CallerPermissions, GroupError, GroupFuture, GroupRequest, GroupResponse, GroupsApi,
+    ListedGroup, RestoredGroupOffsets, TopicPartition,
 };
 use duramen_api::partition::{LeaderHint, PartitionApi};
 use duramen_api::topics::TopicsApi;
@@ -27,10 +31,10 @@ use duramen_model::{
 };
 use duramen_services::groups::SERVICE;
 use duramen_services::groups::{
-    GroupCoordinatorResponse, GroupCoordinatorState, NAMES, Options, PARTITIONS, GroupCoordinatorRequest, TopicList, TopicLookup, TopicsVersion,
-    partition_of_group,
+    GroupCoordinatorRequest, GroupCoordinatorResponse, GroupCoordinatorState, NAMES, Options,
+    PARTITIONS, TopicList, TopicLookup, TopicsVersion, partition_of_group,
 };
-use duramen_services::host::{ServiceUnavailable, ServiceHandle};
+use duramen_services::host::{ServiceHandle, ServiceUnavailable};
 use duramen_supervision::Supervisor;
 use futures_util::future::join_all;
 use slog::Logger;
@@ -116,7 +120,12 @@ impl NodeGroupCoordinators {
     }
 
     /// Runs the coordinators below `root`. `ends` provides the end offsets for their lag metrics.
-    pub fn spawn(&self, root: &Supervisor, place: ServiceHostPlacement, ends: Arc<dyn EndOffsetsApi>) {
+    pub fn spawn(
+        &self,
+        root: &Supervisor,
+        place: ServiceHostPlacement,
+        ends: Arc<dyn EndOffsetsApi>,
+    ) {
         let groups = self.clone();
         task::spawn(root, "coordinator", move || {
             let groups = groups.clone();
@@ -185,7 +194,10 @@ impl NodeGroupCoordinators {
 
     /// Returns the groups that this node coordinates, and whether the list is complete. It is complete if every
     /// partition with a local replica has responded or is led by another node.
-    async fn list_local_groups(&self, confirmation: LeadershipCheckMode) -> (Vec<(ListedGroup, GroupType)>, bool) {
+    async fn list_local_groups(
+        &self,
+        confirmation: LeadershipCheckMode,
+    ) -> (Vec<(ListedGroup, GroupType)>, bool) {
         let Inner { topics, hosts, .. } = &*self.0;
         if topics.read_only.is_some() || !hosts.is_catalogue_current() {
             return (Vec::new(), topics.read_only.is_some());
@@ -214,7 +226,8 @@ impl NodeGroupCoordinators {
     ) -> Option<Vec<(ListedGroup, GroupType)>> {
         let Inner { topics, hosts, .. } = &*self.0;
         if let Some(coordinator) = hosts.get(topic, partition)
-            && let Ok(GroupCoordinatorResponse::Groups(groups)) = confirmation.send_request(&coordinator, GroupCoordinatorRequest::List).await
+            && let Ok(GroupCoordinatorResponse::Groups(groups)) =
+                confirmation.send_request(&coordinator, GroupCoordinatorRequest::List).await
         {
             return Some(groups);
         }
@@ -282,7 +295,10 @@ impl NodeGroupCoordinators {
 
     /// Like [`NodeGroupCoordinators::host_of`], but first waits for a starting coordinator, because librdkafka's admin client does
     /// not retry.
-    async fn started_host_of(&self, group: &str) -> Result<ServiceHandle<GroupCoordinatorState>, GroupError> {
+    async fn started_host_of(
+        &self,
+        group: &str,
+    ) -> Result<ServiceHandle<GroupCoordinatorState>, GroupError> {
         let until = Instant::now() + LOADING_MAX;
         while self.is_starting(group) && Instant::now() < until {
             sleep(START_POLL_INTERVAL).await;
@@ -319,7 +335,9 @@ impl NodeGroupCoordinators {
             let request = GroupCoordinatorRequest::Group { group: group.clone(), request, by };
             match confirmation.send_request(&coordinator, request).await {
                 Ok(GroupCoordinatorResponse::Group(answer)) => answer,
-                Ok(_) | Err(ServiceUnavailable::NotLeader) => Err(this.not_coordinator(&group).await),
+                Ok(_) | Err(ServiceUnavailable::NotLeader) => {
+                    Err(this.not_coordinator(&group).await)
+                }
                 Err(ServiceUnavailable::Busy) => Err(GroupError::Loading),
             }
         })
@@ -408,7 +426,9 @@ impl GroupsApi for NodeGroupCoordinators {
             }
             match coordinator.request(request).await {
                 Ok(GroupCoordinatorResponse::Consumer(answer)) => answer,
-                Ok(_) | Err(ServiceUnavailable::NotLeader) => Err(this.not_coordinator(&group).await.into()),
+                Ok(_) | Err(ServiceUnavailable::NotLeader) => {
+                    Err(this.not_coordinator(&group).await.into())
+                }
                 Err(ServiceUnavailable::Busy) => Err(GroupError::Loading.into()),
             }
         })
@@ -452,7 +472,9 @@ impl GroupsApi for NodeGroupCoordinators {
 
     fn list_loaded(&self) -> GroupFuture<Vec<ListedGroup>> {
         let groups = self.clone();
-        Box::pin(async move { Ok(without_types(groups.list_local_groups(LeadershipCheckMode::Skipped).await.0)) })
+        Box::pin(async move {
+            Ok(without_types(groups.list_local_groups(LeadershipCheckMode::Skipped).await.0))
+        })
     }
 
     fn coordinator(&self, group: &str) -> Option<NodeId> {

@@ -1,15 +1,16 @@
 //! Routes requests to the coordinators of share groups, on this node or on another.
 
-use super::{LeadershipCheckMode, Inner, NodeGroupCoordinators};
+use super::{Inner, LeadershipCheckMode, NodeGroupCoordinators};
 use duramen_api::groups::share::{
-    RelayError, RelayedShareRequest, RelayedShareResponse, ShareGroupResponse, ShareError, ShareRequest,
+    RelayError, RelayedShareRequest, RelayedShareResponse, ShareError, ShareGroupResponse,
+    ShareRequest,
 };
 use duramen_api::groups::{CallerPermissions, GroupError, GroupsApi};
 use duramen_api::topics::TopicsApi;
 use duramen_metadata::access::{Action, Named};
 use duramen_model::NodeId;
 use duramen_model::SHARE_GROUPS_SINCE;
-use duramen_services::groups::{GroupCoordinatorResponse, GroupCoordinatorRequest};
+use duramen_services::groups::{GroupCoordinatorRequest, GroupCoordinatorResponse};
 use duramen_services::host::ServiceUnavailable;
 use futures_util::future::try_join_all;
 
@@ -37,7 +38,10 @@ impl NodeGroupCoordinators {
         if action == Action::Consume && self.may_lack_share_support() {
             return Err(ShareError::NotUpgraded);
         }
-        match confirmation.send_request(&coordinator, GroupCoordinatorRequest::Share(group, request, by)).await {
+        match confirmation
+            .send_request(&coordinator, GroupCoordinatorRequest::Share(group, request, by))
+            .await
+        {
             Ok(GroupCoordinatorResponse::Share(answer)) => answer,
             Ok(_) | Err(ServiceUnavailable::NotLeader) => Err(GroupError::NotCoordinator.into()),
             Err(ServiceUnavailable::Busy) => Err(GroupError::Loading.into()),
@@ -83,12 +87,18 @@ impl NodeGroupCoordinators {
             .map(|(name, partition)| {
                 let leader =
                     self.0.topics.leader(name.as_str(), partition).map(|leader| leader.node);
-                self.relay_to_node(leader, String::new(), RelayedShareRequest::Configured(Some(partition)))
+                self.relay_to_node(
+                    leader,
+                    String::new(),
+                    RelayedShareRequest::Configured(Some(partition)),
+                )
             })
             .collect();
         let mut all = Vec::new();
         for answer in try_join_all(asked).await? {
-            let RelayedShareResponse::Names(names) = answer else { return Err(RelayError::Unavailable) };
+            let RelayedShareResponse::Names(names) = answer else {
+                return Err(RelayError::Unavailable);
+            };
             all.extend(names);
         }
         all.sort_unstable();

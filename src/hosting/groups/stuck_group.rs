@@ -40,7 +40,9 @@ impl StuckGroupAlert {
     ) -> Option<Self> {
         findings.into_iter().find_map(|finding| {
             let stuck_since = match (finding.kind, before) {
-                (GroupDiagnosisKind::Stuck, _) if before.is_some() || finding.since >= Some(ALERT_AFTER) => {
+                (GroupDiagnosisKind::Stuck, _)
+                    if before.is_some() || finding.since >= Some(ALERT_AFTER) =>
+                {
                     now.saturating_sub(finding.since.unwrap_or_default())
                 }
                 // A hung client eventually drops out of its group while its records still wait, so keep the alert.
@@ -58,7 +60,11 @@ impl StuckGroupAlert {
                 advice: format!("duramen explain group {}", lag::quoted(name)),
                 culprits: vec![Culprit::Group(name.into())],
             };
-            Some(Self { condition, stuck_since, has_dropped_out: finding.kind == GroupDiagnosisKind::NoMembers })
+            Some(Self {
+                condition,
+                stuck_since,
+                has_dropped_out: finding.kind == GroupDiagnosisKind::NoMembers,
+            })
         })
     }
 
@@ -99,7 +105,8 @@ mod tests {
     fn is_active_after(exit: MemberExit, stuck_seconds: u64, commit_seconds: u64) -> [bool; 2] {
         let stuck_for = Duration::from_secs(stuck_seconds);
         let stuck = finding(GroupDiagnosisKind::Stuck, Some(stuck_for));
-        let mut alert = StuckGroupAlert::next(None, "g", LastGroupActivity::default(), stuck, stuck_for);
+        let mut alert =
+            StuckGroupAlert::next(None, "g", LastGroupActivity::default(), stuck, stuck_for);
         assert!(alert.is_some());
         [5, 3_600].map(|seconds| {
             let now = stuck_for + Duration::from_secs(seconds);

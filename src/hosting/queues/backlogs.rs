@@ -59,9 +59,11 @@ impl TopQueueBacklogs {
             });
             let by_dead_letters = self.named[..BY_DEAD_LETTERS_MAX]
                 .partition_point(|(.., backlog)| backlog.messages[3] > 0);
-            self.named[by_dead_letters..].sort_by_key(|(.., QueueBacklogMetrics { messages, .. })| {
-                Reverse(messages[..3].iter().sum::<usize>())
-            });
+            self.named[by_dead_letters..].sort_by_key(
+                |(.., QueueBacklogMetrics { messages, .. })| {
+                    Reverse(messages[..3].iter().sum::<usize>())
+                },
+            );
             self.omitted += self.named.len() - QUEUES_MAX;
             self.named.truncate(QUEUES_MAX);
         }

@@ -1,7 +1,7 @@
 //! Per-namespace metrics of the shards that this node leads. They are collected periodically, and a scrape returns the
 //! latest values.
 
-use super::backlogs::{TopQueueBacklogs, STATES};
+use super::backlogs::{STATES, TopQueueBacklogs};
 use crate::hosting::queues::NodeQueues;
 use crate::hosting::queues::dead_letters::DeadLetterTracker;
 use crate::hosting::queues::failures::ResultAppendFailures;

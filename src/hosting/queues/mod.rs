@@ -9,7 +9,7 @@ mod reads;
 mod results;
 mod slow_shards;
 
-use super::hosts::{ServiceHosts, ServiceTopicError, ServiceHostPlacement};
+use super::hosts::{ServiceHostPlacement, ServiceHosts, ServiceTopicError};
 use super::leader_wait::LeaderWait;
 use crate::hosting::queues::metrics::QueueMetrics;
 use crate::replicas::topics::NodeTopics;
@@ -18,9 +18,9 @@ use duramen_api::confirm::is_confirmed;
 use duramen_api::control::{ControlError, until_complete};
 use duramen_api::partition::{LeaderHint, PartitionApi};
 use duramen_api::queue::{
-    QueueFuture, Delivery, LeaseMessagesRequest, EnqueueOutcome, ListCursor, ListRequest, MessageId, MessageRef,
-    Namespace, NewMessage, ShardDeliveryPreview, DeliveryPreviewRequest, QueueApi, QueueError, QueueStatus, SERVICE, SettleMessageRequest,
-    QueueSweepKind,
+    Delivery, DeliveryPreviewRequest, EnqueueOutcome, LeaseMessagesRequest, ListCursor,
+    ListRequest, MessageId, MessageRef, Namespace, NewMessage, QueueApi, QueueError, QueueFuture,
+    QueueStatus, QueueSweepKind, SERVICE, SettleMessageRequest, ShardDeliveryPreview,
 };
 use duramen_api::topics::TopicsApi;
 use duramen_frontends::route::PartitionRouter;
@@ -29,7 +29,9 @@ use duramen_metadata::cluster::{
 };
 use duramen_model::{Clock, GroupId, TopicId, TopicName};
 use duramen_services::host::ServiceUnavailable;
-use duramen_services::queue::{QueueShardResponse, QueueShard, RecentMessageCache, QueueShardRequest, SweepCursor};
+use duramen_services::queue::{
+    QueueShard, QueueShardRequest, QueueShardResponse, RecentMessageCache, SweepCursor,
+};
 use duramen_supervision::Supervisor;
 use headroom::QueueDiskReserve;
 use parking_lot::Mutex;
@@ -140,7 +142,11 @@ impl NodeQueues {
         });
     }
 
-    async fn call_shard(&self, at: QueueShardKey, request: QueueShardRequest) -> Result<QueueShardResponse, QueueError> {
+    async fn call_shard(
+        &self,
+        at: QueueShardKey,
+        request: QueueShardRequest,
+    ) -> Result<QueueShardResponse, QueueError> {
         let host = self.hosts.get(at.0, at.1).ok_or(QueueError::Busy)?;
         let is_enqueue = matches!(request, QueueShardRequest::Enqueue(..));
         host.request(request).await.map_err(|error| match error {
@@ -169,7 +175,8 @@ impl NodeQueues {
                 is_draining = true;
                 let topic = TopicId(id);
                 let generation = shards.generation;
-                let sealed = self.call_shard((topic, shard), QueueShardRequest::Seal(generation)).await;
+                let sealed =
+                    self.call_shard((topic, shard), QueueShardRequest::Seal(generation)).await;
                 if matches!(sealed, Ok(QueueShardResponse::Sealed(true))) {
                     // If this fails, the next iteration retries.
                     let _ = control.change(Command::RetireShard { topic, shard, generation }).await;
@@ -280,8 +287,14 @@ impl QueueApi for NodeQueues {
         let queues = self.clone();
         Box::pin(async move {
             let command = Command::ResizeNamespace { name: name.clone(), shards };
-            queues.topics.control().change_for(by, command).await.map_err(namespace_change_error)?;
-            let started = tokio::time::timeout(CREATION_MAX, queues.wait_until_started(&name)).await;
+            queues
+                .topics
+                .control()
+                .change_for(by, command)
+                .await
+                .map_err(namespace_change_error)?;
+            let started =
+                tokio::time::timeout(CREATION_MAX, queues.wait_until_started(&name)).await;
             started.unwrap_or_else(|_| queues.namespace(name.as_str()))
         })
     }
@@ -299,7 +312,9 @@ impl QueueApi for NodeQueues {
         let queues = self.clone();
         Box::pin(async move {
             let is_confirmed = is_confirmed(queues.topics.control().confirm()).await;
-            (is_confirmed && queues.hosts.is_catalogue_current()).then_some(()).ok_or(QueueError::NotKnownYet)
+            (is_confirmed && queues.hosts.is_catalogue_current())
+                .then_some(())
+                .ok_or(QueueError::NotKnownYet)
         })
     }
 
@@ -367,7 +382,10 @@ impl QueueApi for NodeQueues {
                 return Err(QueueError::NotNow(format!("shard {shard} accepts no messages now")));
             }
             queues.headroom.admit(&messages).await?;
-            match queues.call_shard(at, QueueShardRequest::Enqueue(messages, shards.generation)).await? {
+            match queues
+                .call_shard(at, QueueShardRequest::Enqueue(messages, shards.generation))
+                .await?
+            {
                 QueueShardResponse::Enqueued(enqueued) => enqueued,
                 _ => Err(QueueError::Busy),
             }
@@ -392,13 +410,20 @@ impl QueueApi for NodeQueues {
                 () = queues.wait_until_resized(&name, generation), if waits => return Ok(Vec::new()),
             };
             match answer {
-                QueueShardResponse::Leased(leased) => queues.load_deliveries(at, leased, true).await,
+                QueueShardResponse::Leased(leased) => {
+                    queues.load_deliveries(at, leased, true).await
+                }
                 _ => Err(QueueError::Busy),
             }
         })
     }
 
-    fn offer(&self, namespace: &Namespace, shard: u32, look: DeliveryPreviewRequest) -> QueueFuture<ShardDeliveryPreview> {
+    fn offer(
+        &self,
+        namespace: &Namespace,
+        shard: u32,
+        look: DeliveryPreviewRequest,
+    ) -> QueueFuture<ShardDeliveryPreview> {
         let queues = self.clone();
         let at = (TopicId(namespace.id), shard);
         Box::pin(async move {
@@ -420,7 +445,9 @@ impl QueueApi for NodeQueues {
         let at = (TopicId(namespace.id), shard);
         Box::pin(async move {
             match queues.call_shard(at, QueueShardRequest::Peek(queue, limit)).await? {
-                QueueShardResponse::Peeked(peeked) => queues.load_deliveries(at, peeked, false).await,
+                QueueShardResponse::Peeked(peeked) => {
+                    queues.load_deliveries(at, peeked, false).await
+                }
                 _ => Err(QueueError::Busy),
             }
         })
@@ -472,10 +499,14 @@ impl QueueApi for NodeQueues {
             let mut swept = 0;
             let mut next = Some(SweepCursor::default());
             while let Some(cursor) = next {
-                let step = queues.call_shard(at, QueueShardRequest::Sweep(queue.clone(), sweep, cursor)).await?;
-                let QueueShardResponse::Swept(count, rest) = step else { return Err(QueueError::Busy) };
-                swept = swept + count;
-next = rest;
+                let step = queues
+                    .call_shard(at, QueueShardRequest::Sweep(queue.clone(), sweep, cursor))
+                    .await?;
+                let QueueShardResponse::Swept(count, rest) = step else {
+                    return Err(QueueError::Busy);
+                };
+                swept += count;
+                next = rest;
             }
             Ok(swept)
         })
@@ -485,7 +516,9 @@ next = rest;
         let queues = self.clone();
         let at = shard_of(message.id);
         Box::pin(async move {
-            let QueueShardResponse::Shown(shown) = queues.call_shard(at, QueueShardRequest::Show(message)).await? else {
+            let QueueShardResponse::Shown(shown) =
+                queues.call_shard(at, QueueShardRequest::Show(message)).await?
+            else {
                 return Err(QueueError::Busy);
             };
             let (shown, queue) = shown?;

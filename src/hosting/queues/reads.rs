@@ -4,7 +4,7 @@ use super::{NodeQueues, QueueShardKey, namespace_by_number};
 use bytes::Bytes;
 use duramen_api::partition::PartitionApi;
 use duramen_api::queue::{Delivery, QueueError, Xid};
-use duramen_services::queue::{ShardLeasedMessage, QueueShardRequest};
+use duramen_services::queue::{QueueShardRequest, ShardLeasedMessage};
 
 /// The maximum number of messages, and the approximate number of bytes, in one read from the log.
 const READ_AT_ONCE: (usize, usize) = (100, 1 << 20);

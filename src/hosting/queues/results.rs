@@ -12,12 +12,13 @@ use duramen_api::append::AppendError;
 use duramen_api::control::ControlApi;
 use duramen_api::partition::{PendingAck, ProduceError, SequenceFault};
 use duramen_api::queue::Xid;
-use duramen_frontends::route::{RouteAppendError, PartitionRouter, AppendPayload};
+use duramen_frontends::route::{AppendPayload, PartitionRouter, RouteAppendError};
 use duramen_metadata::cluster::Catalogue;
 use duramen_model::{Chance, Clock, Record, TopicName, with_causes};
 use duramen_services::host::ServiceHandle;
 use duramen_services::queue::{
-    QueueShardResponse, ResultRejectionCause, OutgoingResult, OutboxProgress, QueueShard, RejectedResult, QueueShardRequest, ResultPartition,
+    OutboxProgress, OutgoingResult, QueueShard, QueueShardRequest, QueueShardResponse,
+    RejectedResult, ResultPartition, ResultRejectionCause,
 };
 use futures_util::future::join_all;
 use slog::{Logger, warn};
@@ -80,7 +81,10 @@ enum ResultAppendError {
 
 impl ResultAppendError {
     fn is_invalid_timestamp(&self) -> bool {
-        matches!(self, Self::NotTaken(RouteAppendError::Produce(AppendError::InvalidTimestamp { .. })))
+        matches!(
+            self,
+            Self::NotTaken(RouteAppendError::Produce(AppendError::InvalidTimestamp { .. }))
+        )
     }
 
     /// Returns the cause to report to the shard, or `None` if the same result may be accepted later.
@@ -93,7 +97,9 @@ impl ResultAppendError {
                 Some(ResultRejectionCause::Rejected)
             }
             Self::NotTaken(RouteAppendError::Produce(AppendError::Other(error))) => match error {
-                Denied { .. } | Invalid { .. } | TooLarge { .. } => Some(ResultRejectionCause::Rejected),
+                Denied { .. } | Invalid { .. } | TooLarge { .. } => {
+                    Some(ResultRejectionCause::Rejected)
+                }
                 Sequence { fault: SequenceFault::Fenced, .. } => Some(ResultRejectionCause::Fenced),
                 Sequence { .. } => Some(ResultRejectionCause::OutOfSequence),
                 _ => None,
@@ -111,7 +117,8 @@ impl QueueResultsTask {
         let asking = Arc::new(Semaphore::new(ASKING_MAX));
         loop {
             let hosts = self.hosts.all();
-            let answers = join_all(hosts.iter().map(|host| host.request(QueueShardRequest::Targets))).await;
+            let answers =
+                join_all(hosts.iter().map(|host| host.request(QueueShardRequest::Targets))).await;
             for (host, answer) in hosts.into_iter().zip(answers) {
                 // An error means that another node leads the shard.
                 let Ok(QueueShardResponse::Targets(shard, targets)) = answer else { continue };
@@ -160,14 +167,17 @@ impl QueueResultAppender {
                 Ok(count) => {
                     appended = next[..count].iter().map(|outgoing| outgoing.id.xid).collect();
                     series = None;
-is_renumbered = false;
+                    is_renumbered = false;
                     continue;
                 }
                 Err(error) => error,
             };
             let cause = error.cause();
             let mut error = with_causes(&error);
-            let renumbers = matches!(cause, Some(ResultRejectionCause::OutOfSequence | ResultRejectionCause::Fenced));
+            let renumbers = matches!(
+                cause,
+                Some(ResultRejectionCause::OutOfSequence | ResultRejectionCause::Fenced)
+            );
             if cause == Some(ResultRejectionCause::Rejected) {
                 warn!(logger, "the result of a message is dropped";
                     "partition" => self.partition(), "message" => %first.id, "error" => error);
@@ -190,13 +200,18 @@ is_renumbered = false;
                 sleep(LOOK_INTERVAL).await;
             }
             is_renumbered = renumbers;
-            refused = cause.map(|cause| RejectedResult { id: first.id.xid, epoch: first.epoch, cause });
+            refused =
+                cause.map(|cause| RejectedResult { id: first.id.xid, epoch: first.epoch, cause });
         }
     }
 
     /// Reports the outcome of the previous results to the shard. Returns the next results, or `None` if the shard does
     /// not respond.
-    async fn advance(&self, appended: Vec<Xid>, refused: Option<RejectedResult>) -> Option<Vec<OutgoingResult>> {
+    async fn advance(
+        &self,
+        appended: Vec<Xid>,
+        refused: Option<RejectedResult>,
+    ) -> Option<Vec<OutgoingResult>> {
         let _permit = self.asking.acquire().await.ok()?;
         let is_upgraded = self.is_upgraded();
         let progress = OutboxProgress { target: self.target, appended, refused, is_upgraded };
@@ -226,7 +241,9 @@ is_renumbered = false;
         }
         match outcome {
             // The rejection may apply to another result in the same write, so retry the first one alone.
-            Err(error) if next.len() > 1 && error.cause() == Some(ResultRejectionCause::Rejected) => {
+            Err(error)
+                if next.len() > 1 && error.cause() == Some(ResultRejectionCause::Rejected) =>
+            {
                 self.append_together(&next[..1]).await
             }
             outcome => outcome,
@@ -254,7 +271,11 @@ is_renumbered = false;
         Ok(stored)
     }
 
-    fn begin(&self, topic: &TopicName, outgoing: &OutgoingResult) -> Result<PendingAck, ResultAppendError> {
+    fn begin(
+        &self,
+        topic: &TopicName,
+        outgoing: &OutgoingResult,
+    ) -> Result<PendingAck, ResultAppendError> {
         let OutgoingResult { id, produce, at, sequence, .. } = outgoing;
         let (number, epoch) = outgoing.producer();
         let seed = PRODUCERS ^ u64::from(id.shard) ^ (u64::from(number) << 32);

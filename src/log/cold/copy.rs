@@ -2,7 +2,7 @@
 
 use super::list::names;
 use super::{ColdFile, ColdList, ColdReader, ColdStore};
-use super::{SYNC_BYTES, corrupt, write_error, read_failed, remove};
+use super::{SYNC_BYTES, corrupt, read_failed, remove, write_error};
 use crate::log::disk::DiskFile;
 use crate::log::{LogError, ReadMode};
 use bytes::Bytes;
@@ -42,8 +42,9 @@ impl ColdStore {
         let listed = listed.ok_or_else(|| LogError::FileMissing { file: name.to_owned() })?;
         let start = position_bytes.min(listed.file.bytes);
         let bytes = (listed.file.bytes - start).min(max_bytes.min(RAW_BYTES_MAX) as u64);
-        let read =
-            listed.open(self.disk.as_ref())?.read_unverified(start..start + bytes, ReadMode::Blocking)?;
+        let read = listed
+            .open(self.disk.as_ref())?
+            .read_unverified(start..start + bytes, ReadMode::Blocking)?;
         Ok(read.map(|read| read.share(0..bytes as usize)).unwrap_or_default())
     }
 

@@ -1,6 +1,6 @@
 //! Builds a cold file of batches in memory, for destinations other than the node's disk.
 
-use super::file::{ColdFile, HEADER_BYTES, ColdFileLayout, NUMBER_MAX};
+use super::file::{ColdFile, ColdFileLayout, HEADER_BYTES, NUMBER_MAX};
 use super::table::{self, ColdBlockEntry};
 use super::writer::BLOCK_BYTES;
 use crate::log::LogError;
@@ -66,7 +66,7 @@ impl ColdEncoder {
             };
             self.bytes.extend_from_slice(batch);
             self.next = header.next_offset();
-batches = rest;
+            batches = rest;
             self.records += u64::from(header.record_count);
             self.block_newest = self.block_newest.max(header.newest());
             if (self.bytes.len() - self.block_at) as u64 >= BLOCK_BYTES {
@@ -110,6 +110,6 @@ batches = rest;
             crc: crc32c::crc32c(block),
         });
         self.block_at = self.bytes.len();
-self.block_newest = Timestamp(i64::MIN);
+        self.block_newest = Timestamp(i64::MIN);
     }
 }

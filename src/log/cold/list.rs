@@ -209,7 +209,10 @@ pub(crate) fn is_older(at: Timestamp, age: Duration, now: Timestamp) -> bool {
 
 /// Renames a snapshot's list into place during a reset. Does nothing if there is no such list or it was already
 /// renamed. The caller makes the rename durable.
-pub(in crate::log) fn install_snapshot_list(disk: &dyn Disk, directory: &Path) -> Result<(), LogError> {
+pub(in crate::log) fn install_snapshot_list(
+    disk: &dyn Disk,
+    directory: &Path,
+) -> Result<(), LogError> {
     let ahead = directory.join(AHEAD);
     match disk.exists(&ahead) {
         Ok(true) => disk.rename(&ahead, &directory.join(NAME)),

@@ -29,7 +29,7 @@ pub use view::{ColdView, first_since};
 
 pub(crate) use list::is_older;
 pub(super) use list::{AHEAD, install_snapshot_list};
-pub(super) use writer::{UnlistedColdFile, ColdWriterLimits, ColdFileWriter};
+pub(super) use writer::{ColdFileWriter, ColdWriterLimits, UnlistedColdFile};
 
 use super::LogError;
 use super::commit_log::write_failed;

@@ -1,7 +1,7 @@
 //! Reads a cold file of batches that is not on a local disk. This module computes byte ranges, and the caller fetches
 //! them.
 
-use super::file::{ColdFile, HEADER_BYTES, ColdFileLayout};
+use super::file::{ColdFile, ColdFileLayout, HEADER_BYTES};
 use super::table::{self, ColdBlockEntry, ENTRY_BYTES};
 use super::{ColdReader, corrupt};
 use crate::log::LogError;

@@ -1,6 +1,6 @@
 //! Reads one cold file. No byte is returned before the checksum of its block has been verified.
 
-use super::file::{ColdFile, HEADER_BYTES, ColdFileLayout, VERSION};
+use super::file::{ColdFile, ColdFileLayout, HEADER_BYTES, VERSION};
 use super::rows::{self, FixedRowLayout};
 use super::table::{self, ColdBlockEntry, ENTRY_BYTES};
 use super::{corrupt, read_failed};
@@ -155,10 +155,10 @@ impl ColdReader {
         while low < high {
             let middle = low.midpoint(high);
             if self.trailer(rows, middle)?.0 < at {
-low = middle + 1;
-} else {
-high = middle;
-}
+                low = middle + 1;
+            } else {
+                high = middle;
+            }
         }
         Ok(self.first_row(rows, low).min(self.file.end).max(from))
     }
@@ -172,8 +172,12 @@ high = middle;
     ) -> Result<Option<PooledReadBuffer>, LogError> {
         let mut bytes = PooledReadBuffer::take((range.end - range.start) as usize);
         let is_read = match (&self.source, mode) {
-            (ColdReaderSource::Disk(file), ReadMode::Cached) => file.read_cached_at(&mut bytes, range.start),
-            (ColdReaderSource::Disk(file), _) => file.read_at(&mut bytes, range.start).map(|()| true),
+            (ColdReaderSource::Disk(file), ReadMode::Cached) => {
+                file.read_cached_at(&mut bytes, range.start)
+            }
+            (ColdReaderSource::Disk(file), _) => {
+                file.read_at(&mut bytes, range.start).map(|()| true)
+            }
             (ColdReaderSource::Memory(at, held), _) => {
                 let mut rest = held.get((range.start - at) as usize..).unwrap_or_default();
                 rest.read_exact(&mut bytes).map(|()| true)
@@ -196,7 +200,9 @@ high = middle;
             pair[0].next < until && pair[1].end_bytes() - start <= max_bytes as u64
         });
         let blocks = &blocks[..=more.count()];
-        let Some(bytes) = self.read_unverified(start..blocks[blocks.len() - 1].end_bytes(), mode)? else {
+        let Some(bytes) =
+            self.read_unverified(start..blocks[blocks.len() - 1].end_bytes(), mode)?
+        else {
             return Ok(Some(ReadOutcome::NeedsBlocking));
         };
         let within = |block: &ColdBlockEntry| {
@@ -227,7 +233,7 @@ high = middle;
                 return Err(corrupt(&self.path, start + shown.end as u64, "batches overlap"));
             }
             shown.end = after;
-next = header.next_offset();
+            next = header.next_offset();
             base = base.or(Some(header.base_offset));
             records += u64::from(header.record_count);
         }
@@ -250,7 +256,8 @@ next = header.next_offset();
             let damaged = |reason: &dyn ToString| {
                 corrupt(&self.path, block.position_bytes, reason.to_string())
             };
-            let bytes = self.read_unverified(block.position_bytes..block.end_bytes(), ReadMode::Blocking)?;
+            let bytes =
+                self.read_unverified(block.position_bytes..block.end_bytes(), ReadMode::Blocking)?;
             let mut rest = bytes.as_deref().unwrap_or_default();
             if crc32c::crc32c(rest) != block.crc {
                 return Err(damaged(&DAMAGED));
@@ -261,7 +268,7 @@ next = header.next_offset();
                     return Err(damaged(&"batches overlap"));
                 }
                 rest = &rest[header.length_bytes..];
-next = header.next_offset();
+                next = header.next_offset();
                 records += u64::from(header.record_count);
             }
             if next != block.next {
@@ -329,8 +336,8 @@ next = header.next_offset();
 /// Returns the outcome of a read that finds no record in `[from, next)`.
 pub(super) fn hole(from: Offset, next: Offset) -> ReadOutcome {
     if next > from {
-ReadOutcome::Chunk(Chunk { batches: Bytes::new(), base: next, next, records: 0 })
-} else {
-ReadOutcome::AtEnd
-}
+        ReadOutcome::Chunk(Chunk { batches: Bytes::new(), base: next, next, records: 0 })
+    } else {
+        ReadOutcome::AtEnd
+    }
 }

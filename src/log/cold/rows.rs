@@ -95,10 +95,10 @@ impl FixedRowLayout {
             let timestamp = Timestamp(row.get_i64());
             // A batch has a single append time. Other timestamps are stored as 64-bit deltas.
             let fits = if self.has_append_time {
-timestamp == first
-} else {
-timestamp.0.checked_sub(first.0).is_some()
-};
+                timestamp == first
+            } else {
+                timestamp.0.checked_sub(first.0).is_some()
+            };
             if !builder.is_empty() {
                 let open_bytes = builder.estimated_bytes();
                 if closed_bytes + open_bytes + row.len() + OVERHEAD_BYTES_MAX > max_bytes {

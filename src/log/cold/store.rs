@@ -5,7 +5,9 @@ use super::file::EXTENSION;
 use super::list::{AHEAD, NAME, names};
 use super::open_files::ColdFileHandle;
 use super::writer::TEMPORARY;
-use super::{ColdFile, ColdList, ColdView, UnlistedColdFile, ColdWriterLimits, ColdFileWriter, remove};
+use super::{
+    ColdFile, ColdFileWriter, ColdList, ColdView, ColdWriterLimits, UnlistedColdFile, remove,
+};
 use crate::log::commit_log::{sync_failed, write_failed};
 use crate::log::disk::Disk;
 use crate::log::{LogError, Priority, ReadMode, ReadOutcome, SpaceAccount};
@@ -40,7 +42,11 @@ pub struct Change {
 }
 
 impl Change {
-    pub(in crate::log) fn new(from: &ColdView, list: ColdList, added: Option<UnlistedColdFile>) -> Self {
+    pub(in crate::log) fn new(
+        from: &ColdView,
+        list: ColdList,
+        added: Option<UnlistedColdFile>,
+    ) -> Self {
         Self { generation: from.generation, list, added: added.map(Box::new) }
     }
 
@@ -211,7 +217,9 @@ impl ColdStore {
     /// Publishes `list` to readers. Those of its files that are in `known` stay open.
     fn publish(&self, list: ColdList, known: &[Arc<ColdFileHandle>]) -> Arc<ColdView> {
         let listed = |file: &ColdFile| {
-            find(known, file).cloned().unwrap_or_else(|| ColdFileHandle::new(&self.directory, *file))
+            find(known, file)
+                .cloned()
+                .unwrap_or_else(|| ColdFileHandle::new(&self.directory, *file))
         };
         let files = list.files.iter().map(listed).collect();
         let generation = self.view().generation + 1;

@@ -46,13 +46,18 @@ pub(super) fn decode(file: &ColdFile, table: &[u8]) -> Result<Vec<ColdBlockEntry
     for mut entry in table.chunks_exact(ENTRY_BYTES) {
         let next = Offset(entry.get_u64());
         let newest = Timestamp(entry.get_i64());
-        let block =
-            ColdBlockEntry { next, newest, position_bytes, bytes: entry.get_u32(), crc: entry.get_u32() };
+        let block = ColdBlockEntry {
+            next,
+            newest,
+            position_bytes,
+            bytes: entry.get_u32(),
+            crc: entry.get_u32(),
+        };
         if next <= before || next > file.end || block.bytes == 0 || block.end_bytes() > file.bytes {
             return Err("the table has an impossible block");
         }
         position_bytes = block.end_bytes();
-before = next;
+        before = next;
         blocks.push(block);
     }
     if position_bytes + table.len() as u64 != file.bytes {

@@ -177,7 +177,11 @@ impl ColdView {
         })
     }
 
-    fn files_within(&self, from: Offset, until: Offset) -> impl Iterator<Item = &Arc<ColdFileHandle>> {
+    fn files_within(
+        &self,
+        from: Offset,
+        until: Offset,
+    ) -> impl Iterator<Item = &Arc<ColdFileHandle>> {
         let first = self.files.partition_point(|listed| listed.file.end <= from);
         self.files[first..].iter().take_while(move |listed| from.max(listed.file.base) < until)
     }

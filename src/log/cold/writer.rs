@@ -1,6 +1,6 @@
 //! Writes one cold file under a temporary name. The file is removed on drop unless it has been added to the list.
 
-use super::file::{ColdFile, EXTENSION, HEADER_BYTES, ColdFileLayout};
+use super::file::{ColdFile, ColdFileLayout, EXTENSION, HEADER_BYTES};
 use super::rows::{self, FixedRowLayout};
 use super::table::{self, ColdBlockEntry};
 use super::{ColdStore, SYNC_BYTES, write_error};
@@ -135,7 +135,8 @@ impl ColdFileWriter {
     /// Adds a row, in memory: see [`ColdFileWriter::takes_row`] and [`ColdFileWriter::write_if_due`].
     pub fn push_row(&mut self, timestamp: Timestamp, value: &[u8], has_append_time: bool) {
         let rows = self.rows.unwrap_or_else(|| {
-            let one = FixedRowLayout { record_bytes: value.len() as u32, per_block: 1, has_append_time };
+            let one =
+                FixedRowLayout { record_bytes: value.len() as u32, per_block: 1, has_append_time };
             let per_block = self.block_bytes(ROW_BLOCK_BYTES) / one.row_bytes();
             FixedRowLayout { per_block: per_block.max(1) as u32, ..one }
         });
@@ -157,7 +158,11 @@ impl ColdFileWriter {
     }
 
     /// Completes and syncs the file, which covers the offsets up to `end`. `None` when it holds no record.
-    pub fn finish(mut self, end: Offset, now: Timestamp) -> Result<Option<UnlistedColdFile>, LogError> {
+    pub fn finish(
+        mut self,
+        end: Offset,
+        now: Timestamp,
+    ) -> Result<Option<UnlistedColdFile>, LogError> {
         if self.records == 0 {
             return Ok(None);
         }
@@ -167,7 +172,10 @@ impl ColdFileWriter {
             None => {
                 let table = table::encode(&self.blocks);
                 self.pending.extend_from_slice(&table);
-                (ColdFileLayout::Batches { blocks: self.blocks.len() as u32 }, crc32c::crc32c(&table))
+                (
+                    ColdFileLayout::Batches { blocks: self.blocks.len() as u32 },
+                    crc32c::crc32c(&table),
+                )
             }
         };
         // Kafka's clients write -1 for "no timestamp". Retention then counts from now.
@@ -214,7 +222,7 @@ impl ColdFileWriter {
             }),
         }
         self.block_at = self.pending.len();
-self.block_newest = Timestamp(i64::MIN);
+        self.block_newest = Timestamp(i64::MIN);
     }
 
     fn write_closed(&mut self) -> Result<(), LogError> {

@@ -86,7 +86,8 @@ impl KeyCompactionRound {
                 && (only.base..only.end) == range
             {
                 unchanged = source.scan(range.clone(), &mut |header, batch| {
-                    Ok(self.compact_batch(header, batch, &mut rebuilt)? == BatchCompactionOutcome::Copied)
+                    Ok(self.compact_batch(header, batch, &mut rebuilt)?
+                        == BatchCompactionOutcome::Copied)
                 })?;
                 if unchanged == range.end {
                     self.done = range.end;
@@ -105,10 +106,10 @@ impl KeyCompactionRound {
                 }
                 read_records += u64::from(header.record_count);
                 let fate = if header.next_offset() <= unchanged {
-BatchCompactionOutcome::Copied
-} else {
-self.compact_batch(header, batch, &mut rebuilt)?
-};
+                    BatchCompactionOutcome::Copied
+                } else {
+                    self.compact_batch(header, batch, &mut rebuilt)?
+                };
                 match fate {
                     BatchCompactionOutcome::Copied => writer.push_batch(header, batch)?,
                     BatchCompactionOutcome::Dropped => {}
@@ -156,8 +157,8 @@ self.compact_batch(header, batch, &mut rebuilt)?
             if count > 0 && bytes + file.bytes > rules.file_bytes_max {
                 break;
             }
-            count = count + 1;
-bytes = bytes + file.bytes;
+            count += 1;
+            bytes += file.bytes;
         }
         let files = &rest[..count];
         let new = list.end..self.dirty.end;
@@ -186,7 +187,11 @@ bytes = bytes + file.bytes;
             return Ok(BatchCompactionOutcome::Copied);
         }
         if header.is_control() {
-            return Ok(if next == self.end { BatchCompactionOutcome::Copied } else { BatchCompactionOutcome::Dropped });
+            return Ok(if next == self.end {
+                BatchCompactionOutcome::Copied
+            } else {
+                BatchCompactionOutcome::Dropped
+            });
         }
         // Aborted records were not inserted into the map, so none of them is kept.
         let is_dirty = next > self.dirty.start;
@@ -201,7 +206,8 @@ bytes = bytes + file.bytes;
             record.offset >= self.done
                 && if is_dirty { self.map.stays(record.offset) } else { self.keeps_clean(record) }
         };
-        let staying = UnpackedBatch::new(header, batch).and_then(|all| all.rebuild(&mut keeps, rebuilt));
+        let staying =
+            UnpackedBatch::new(header, batch).and_then(|all| all.rebuild(&mut keeps, rebuilt));
         staying.map(fate_of).map_err(undecodable(header.base_offset))
     }
 

@@ -35,10 +35,10 @@ pub(super) fn convert(
             return Ok(false);
         }
         let stays = if header.is_control() {
-header.next_offset() == range.end
-} else {
-!is_aborted(header)
-};
+            header.next_offset() == range.end
+        } else {
+            !is_aborted(header)
+        };
         if !is_row && stays {
             writer.push_batch(header, batch)?;
         }

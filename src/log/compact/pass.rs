@@ -140,7 +140,9 @@ impl Pass {
             }
             Ok(None) => Ok(Step::Finished),
             Err(CompactionStopReason::Cancelled) => Ok(Step::Cancelled),
-            Err(CompactionStopReason::Failed(LogError::OffsetOutOfRange { .. })) => Ok(Step::Superseded),
+            Err(CompactionStopReason::Failed(LogError::OffsetOutOfRange { .. })) => {
+                Ok(Step::Superseded)
+            }
             Err(_) if self.cold.view().generation != view.generation => Ok(Step::Superseded),
             Err(CompactionStopReason::Failed(error)) => Err(error),
         }

@@ -57,6 +57,9 @@ impl Rules {
     }
 
     pub(super) fn writer_limits(&self) -> ColdWriterLimits {
-        ColdWriterLimits { file_bytes_max: self.file_bytes_max, reserve_free_bytes: self.reserve_free_bytes }
+        ColdWriterLimits {
+            file_bytes_max: self.file_bytes_max,
+            reserve_free_bytes: self.reserve_free_bytes,
+        }
     }
 }

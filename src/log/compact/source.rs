@@ -23,7 +23,8 @@ impl From<LogError> for CompactionStopReason {
 }
 
 /// A callback that consumes a batch, or returns false to stop the scan before that batch.
-pub(super) type BatchConsumerFn<'t> = &'t mut dyn FnMut(&BatchHeader, &Bytes) -> Result<bool, LogError>;
+pub(super) type BatchConsumerFn<'t> =
+    &'t mut dyn FnMut(&BatchHeader, &Bytes) -> Result<bool, LogError>;
 
 pub(super) struct CompactionBatchScanner<'s> {
     pub records: LocalRecordReader<'s>,
@@ -35,7 +36,11 @@ pub(super) struct CompactionBatchScanner<'s> {
 impl CompactionBatchScanner<'_> {
     /// Gives `take` the batches that end within `range`, in order. Returns the offset that was reached:
     /// the end of `range`, or the start of the first batch that was not taken.
-    pub fn scan(&mut self, range: Range<Offset>, take: BatchConsumerFn<'_>) -> Result<Offset, CompactionStopReason> {
+    pub fn scan(
+        &mut self,
+        range: Range<Offset>,
+        take: BatchConsumerFn<'_>,
+    ) -> Result<Offset, CompactionStopReason> {
         let mut from = range.start;
         while from < range.end {
             self.progress.total_bytes = self.progress.total_bytes.max(self.progress.done_bytes);

@@ -44,7 +44,7 @@ fn read_blocks(file: &File, mut rest: &mut [u8], mut position_bytes: u64) -> Res
         let (filled, later) = rest.split_at_mut(count);
         filled.copy_from_slice(&blocks[skipped..skipped + count]);
         rest = later;
-position_bytes = position_bytes + count as u64;
+        position_bytes += count as u64;
     }
     Ok(true)
 }

@@ -88,7 +88,8 @@ mod tests {
     #[test]
     fn a_call_that_finds_too_many_open_files_is_made_again_and_others_are_not() {
         let mut answers = vec![Err(Errno::NOSPC), Ok(7), Err(Errno::NFILE), Err(Errno::MFILE)];
-        let mut call = || retry_while_out_of_files(|| Ok(answers.pop().expect("no further call")?));
+        let mut call =
+            || retry_while_out_of_files(|| Ok(answers.pop().expect("no further call")?));
         assert_eq!(call().unwrap(), 7);
         assert_eq!(call().unwrap_err().kind(), io::ErrorKind::StorageFull);
         assert!(answers.is_empty());

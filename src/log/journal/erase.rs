@@ -53,7 +53,11 @@ impl Journal {
 
     /// Stops writing rounds to these files, and erases those that no log needs. A log only begins to need a file during
     /// a round, and holding `writing` excludes rounds.
-    pub(super) fn erase(&self, writing: &mut JournalWriterState, slots: u8) -> Result<(), LogError> {
+    pub(super) fn erase(
+        &self,
+        writing: &mut JournalWriterState,
+        slots: u8,
+    ) -> Result<(), LogError> {
         writing.current.take_if(|current| slots & 1 << current.open.listed.slot != 0);
         let state = self.state.lock();
         let going = slots & !state.pins.slots();

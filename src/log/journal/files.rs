@@ -4,7 +4,7 @@
 //! A round is written only after the one before it was synced. So a bad round with a round after it is damage.
 
 use super::list::{JournalFileList, JournalListEntry};
-use super::round::{self, ALIGN_BYTES, JournalEntryCopy, HEADER_BYTES, Header};
+use super::round::{self, ALIGN_BYTES, HEADER_BYTES, Header, JournalEntryCopy};
 use super::{FILES_MAX, LogKey, file_path};
 use crate::log::disk::{Disk, DiskFile};
 use crate::log::{Entry, LogError};
@@ -71,7 +71,10 @@ impl JournalFiles {
     }
 
     /// Finds the copies of all logs, or of `only` one.
-    pub(super) fn scan(files: Vec<OpenJournalFile>, only: Option<LogKey>) -> Result<Self, LogError> {
+    pub(super) fn scan(
+        files: Vec<OpenJournalFile>,
+        only: Option<LogKey>,
+    ) -> Result<Self, LogError> {
         let mut places = HashMap::<LogKey, Vec<JournalEntryLocation>>::new();
         for file in &files {
             let mut found = |position_bytes: u64, copy: JournalEntryCopy<'_>| {

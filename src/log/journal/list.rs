@@ -55,7 +55,11 @@ impl JournalFileList {
             }
             let salt = bytes.try_get_u64().ok()?;
             let end = bytes.try_get_u64().ok()?;
-            list.files.push(JournalListEntry { slot, salt, end_bytes: (end != OPEN).then_some(end) });
+            list.files.push(JournalListEntry {
+                slot,
+                salt,
+                end_bytes: (end != OPEN).then_some(end),
+            });
         }
         Some(list)
     }

@@ -67,10 +67,11 @@ impl Log {
         }
         // Recovery has synced all that it found.
         journal.release(key);
-        self.member = Some(JournalMembership { journal: Arc::clone(journal), key, cuts, staged: None });
+        self.member =
+            Some(JournalMembership { journal: Arc::clone(journal), key, cuts, staged: None });
         let replayed = self.last_index().0 - before.0;
         recovered.last_index = self.last_index();
-recovered.next_offset = self.next_offset();
+        recovered.next_offset = self.next_offset();
         recovered.clean &= replayed == 0;
         journal.count_replayed(replayed);
         Ok(replayed)
@@ -104,7 +105,8 @@ recovered.next_offset = self.next_offset();
     /// Whether the journal has synced all entries that the segment has not.
     #[doc(hidden)]
     pub fn is_covered(&self) -> bool {
-        self.member.as_ref().and_then(JournalMembership::last_durable_index) == Some(self.last_index())
+        self.member.as_ref().and_then(JournalMembership::last_durable_index)
+            == Some(self.last_index())
     }
 
     /// Whether the log has staged entries since it last synced its segment.
@@ -121,10 +123,10 @@ recovered.next_offset = self.next_offset();
     pub fn sync_staged(&mut self) -> Result<Synced, LogError> {
         self.check_alive()?;
         if self.is_covered() {
-Ok(Synced::new(self.last_index(), self.next_offset()))
-} else {
-self.sync()
-}
+            Ok(Synced::new(self.last_index(), self.next_offset()))
+        } else {
+            self.sync()
+        }
     }
 
     /// Syncs the segment, so that the journal can reuse the files with this log's copies. Blocks.

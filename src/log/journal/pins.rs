@@ -49,7 +49,7 @@ impl JournalFilePins {
             JournalFilePin { slots: 0, due_at_bytes, last }
         });
         pin.slots = pin.slots | slots;
-pin.last = pin.last.max(last);
+        pin.last = pin.last.max(last);
         self.check();
     }
 

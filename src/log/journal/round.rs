@@ -119,10 +119,10 @@ impl<'a> JournalEntryCopy<'a> {
         };
         let bytes = Bytes::copy_from_slice(self.payload);
         let payload = if self.is_data {
-EntryPayload::Data(vec![batch::receive(bytes, &unlimited).ok()?])
-} else {
-EntryPayload::Internal(bytes)
-};
+            EntryPayload::Data(vec![batch::receive(bytes, &unlimited).ok()?])
+        } else {
+            EntryPayload::Internal(bytes)
+        };
         Some(Entry { term: self.term, index: self.index, payload })
     }
 }

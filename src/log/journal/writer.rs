@@ -131,7 +131,10 @@ impl Journal {
         options: JournalOptions,
         exists: impl Fn(LogKey) -> bool,
     ) -> Result<Self, LogError> {
-        let mut state = JournalSharedState { held: JournalFiles::read(&*disk, data_dir)?, ..JournalSharedState::default() };
+        let mut state = JournalSharedState {
+            held: JournalFiles::read(&*disk, data_dir)?,
+            ..JournalSharedState::default()
+        };
         let is_there = |slot: &usize| disk.exists(&file_path(data_dir, *slot)).unwrap_or(true);
         let found = (0..FILES_MAX).filter(|slot| state.held.salt.is_some() && is_there(slot));
         state.ages = JournalFileAges::found(found.fold(0, |slots, slot| slots | 1 << slot));
@@ -191,7 +194,12 @@ impl Journal {
     }
 
     /// Copies entries into the next round; `None` if the log must sync its segment instead.
-    pub(super) fn stage(&self, key: LogKey, cuts: u64, entries: &[Entry]) -> Option<JournalSyncedFlag> {
+    pub(super) fn stage(
+        &self,
+        key: LogKey,
+        cuts: u64,
+        entries: &[Entry],
+    ) -> Option<JournalSyncedFlag> {
         if !self.is_allowed.load(Ordering::SeqCst) {
             return None;
         }
@@ -216,7 +224,10 @@ impl Journal {
     /// the logs of the round sync their own segments. Returns the logs that should sync theirs soon, to free a file.
     pub fn sync(&self) -> Vec<LogKey> {
         let mut writing = self.writing.lock();
-        let next = StagedJournalRound { body: std::mem::take(&mut writing.spare), ..StagedJournalRound::default() };
+        let next = StagedJournalRound {
+            body: std::mem::take(&mut writing.spare),
+            ..StagedJournalRound::default()
+        };
         let (staged, has_failed) = {
             let mut state = self.state.lock();
             (std::mem::replace(&mut state.staged, next), state.has_failed())
@@ -271,7 +282,7 @@ impl Journal {
             file.sync_data().map_err(|source| to_journal_failure(sync_failed(path, source)))?;
         }
         *end_bytes = end;
-*len_bytes = upto.max(*len_bytes);
+        *len_bytes = upto.max(*len_bytes);
         let mut state = self.state.lock();
         for key in logs {
             state.pins.add(*key, RaftIndex(0), 1 << listed.slot, self.options.bytes_max);
@@ -287,7 +298,10 @@ impl Journal {
     }
 
     /// Lists the files that logs still need, and one more for the next rounds.
-    fn next_file(&self, writing: &mut JournalWriterState) -> Result<ActiveJournalFile, JournalTrouble> {
+    fn next_file(
+        &self,
+        writing: &mut JournalWriterState,
+    ) -> Result<ActiveJournalFile, JournalTrouble> {
         self.files_begun.fetch_add(1, Ordering::Relaxed);
         let (mut files, last_salt) = self.needed_files();
         let is_free = |slot: &usize| files.iter().all(|file| file.listed.slot != *slot);
@@ -317,10 +331,15 @@ impl Journal {
         let file = if is_reused { disk.open(&path) } else { disk.create_new(&path) };
         let file = file.map_err(failed)?;
         // Sync even if the file already existed: a process may have exited before its name was durable.
-        disk.sync_dir(&folder).map_err(|source| to_journal_failure(sync_failed(&folder, source)))?;
+        disk.sync_dir(&folder)
+            .map_err(|source| to_journal_failure(sync_failed(&folder, source)))?;
         let len_bytes = file.len().map_err(failed)?;
         let salt = next_salt(last_salt.unwrap_or(0), self.options.seed);
-        let open = OpenJournalFile { listed: JournalListEntry { slot, salt, end_bytes: None }, path, file };
+        let open = OpenJournalFile {
+            listed: JournalListEntry { slot, salt, end_bytes: None },
+            path,
+            file,
+        };
         files.push(open.clone());
         self.state.lock().ages.write(slot);
         self.write_list(&files, salt).map_err(to_journal_failure)?;
@@ -329,7 +348,7 @@ impl Journal {
         }
         let mut state = self.state.lock();
         state.held.files = files;
-state.held.salt = Some(salt);
+        state.held.salt = Some(salt);
         state.status.reused_files += u64::from(is_reused);
         drop(state);
         // The configured size may have been lowered. The file can only be trimmed now, because the previous list may
@@ -345,11 +364,7 @@ state.held.salt = Some(salt);
     /// The files that logs need, and the last salt.
     fn needed_files(&self) -> (Vec<OpenJournalFile>, Option<u64>) {
         let state = self.state.lock();
-        let slots = if is_injected(InjectedBug::ReuseNeededFiles) {
-0
-} else {
-state.pins.slots()
-};
+        let slots = if is_injected(InjectedBug::ReuseNeededFiles) { 0 } else { state.pins.slots() };
         let files = state.held.files.iter().filter(|file| slots & 1 << file.listed.slot != 0);
         (files.cloned().collect(), state.held.salt)
     }

@@ -81,7 +81,9 @@ impl Aborted {
                 last.first = last.first.min(range.first);
                 Arc::make_mut(&mut last.ranges).push(range);
             }
-            None => blocks.push(AbortedRangeBlock { first: range.first, ranges: Arc::new(vec![range]) }),
+            None => {
+                blocks.push(AbortedRangeBlock { first: range.first, ranges: Arc::new(vec![range]) })
+            }
         }
         self.len += 1;
     }
@@ -103,7 +105,8 @@ impl Aborted {
     /// The blocks with a marker at or after `offset`.
     fn blocks_from(&self, offset: Offset) -> &[AbortedRangeBlock] {
         let blocks = self.blocks.as_deref().map_or(&[][..], Vec::as_slice);
-        let is_before = |block: &AbortedRangeBlock| block.ranges.last().is_none_or(|last| last.marker < offset);
+        let is_before =
+            |block: &AbortedRangeBlock| block.ranges.last().is_none_or(|last| last.marker < offset);
         &blocks[blocks.partition_point(is_before)..]
     }
 }

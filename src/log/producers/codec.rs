@@ -118,15 +118,18 @@ impl ProducerTable {
             return Err(damaged("its limit makes no sense"));
         }
         if bytes.is_empty() {
-Ok(table)
-} else {
-Err(damaged("more follows than it has producers"))
-}
+            Ok(table)
+        } else {
+            Err(damaged("more follows than it has producers"))
+        }
     }
 }
 
 /// Decodes one producer, and the offset of its last batch.
-fn decode_producer(bytes: &mut &[u8], applied: Offset) -> Result<(ProducerSequenceState, Offset), ProducersError> {
+fn decode_producer(
+    bytes: &mut &[u8],
+    applied: Offset,
+) -> Result<(ProducerSequenceState, Offset), ProducersError> {
     let epoch = bytes.try_get_i16()?;
     let count = bytes.try_get_u8()?;
     if epoch < 0 || !(1..=BATCHES_KEPT).contains(&usize::from(count)) {

@@ -100,13 +100,13 @@ fn or_empty(
 
 /// Puts the table of [`save_ahead`] in place during a reset, unless that is done
 /// already. The caller makes the name durable.
-pub(in crate::log) fn install_snapshot_table(disk: &dyn Disk, directory: &Path) -> Result<(), LogError> {
+pub(in crate::log) fn install_snapshot_table(
+    disk: &dyn Disk,
+    directory: &Path,
+) -> Result<(), LogError> {
     let ahead = directory.join(AHEAD);
-    let rename = || if disk.exists(&ahead)? {
-disk.rename(&ahead, &directory.join(NAME))
-} else {
-Ok(())
-};
+    let rename =
+        || if disk.exists(&ahead)? { disk.rename(&ahead, &directory.join(NAME)) } else { Ok(()) };
     rename().map_err(|source| LogError::WriteFailed {
         action: "rename",
         file: ahead.display().to_string(),

@@ -119,10 +119,10 @@ impl ProducerTable {
             return Verdict::Fenced { epoch: producer.epoch };
         }
         let expected = if batch.epoch == producer.epoch {
-sequence_after(producer.newest().last_sequence, 1)
-} else {
-0
-};
+            sequence_after(producer.newest().last_sequence, 1)
+        } else {
+            0
+        };
         if batch.first_sequence == expected {
             return Verdict::New;
         }

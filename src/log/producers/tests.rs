@@ -153,10 +153,10 @@ fn take(step: &ProducerTestAction, partition: &mut ModelPartition, clients: &mut
             let Some(place @ 1..) = client.sent.len().checked_sub(back + 1) else { return };
             let (batch, base_offset) = client.sent[place];
             let wanted = if back < BATCHES_KEPT {
-Verdict::Duplicate { base_offset }
-} else {
-Verdict::OutOfOrder { expected: client.next }
-};
+                Verdict::Duplicate { base_offset }
+            } else {
+                Verdict::OutOfOrder { expected: client.next }
+            };
             assert_eq!(partition.send(batch), wanted);
         }
         ProducerTestAction::Skip(id, gap) => {
@@ -374,10 +374,10 @@ fn no_crash_while_beginning_anew_leaves_a_table_of_another_log() {
             disk.stop_after(disk.mutations() + stop);
             let install = |log: &mut Log| {
                 if ahead {
-save_ahead(&disk, directory(), start.index, &sent)?
-} else {
-save(&disk, directory(), start.index, &sent)?
-}
+                    save_ahead(&disk, directory(), start.index, &sent)?
+                } else {
+                    save(&disk, directory(), start.index, &sent)?
+                }
                 log.reset(start)
             };
             let done = install(&mut log).is_ok();

@@ -83,7 +83,11 @@ impl PartitionTransactionTable {
 
     /// Records the epoch of a batch or marker, and removes the producer from the idle set.
     fn touch(&mut self, facts: &BatchFacts) -> &mut TransactionalProducerEntry {
-        let new = TransactionalProducerEntry { epoch: facts.epoch, last_marker: 0, marked_at: Timestamp(0) };
+        let new = TransactionalProducerEntry {
+            epoch: facts.epoch,
+            last_marker: 0,
+            marked_at: Timestamp(0),
+        };
         let known = self.producers.entry(facts.producer_id).or_insert(new);
         self.idle.remove(&(known.marked_at, facts.producer_id));
         known.epoch = known.epoch.max(facts.epoch);
@@ -103,7 +107,7 @@ impl PartitionTransactionTable {
         let BatchFacts { producer_id, max_timestamp: now, .. } = *facts;
         let known = self.touch(facts);
         known.last_marker = known.last_marker.max(number);
-known.marked_at = now;
+        known.marked_at = now;
         self.idle.insert((now, producer_id));
         let Ok(at) = self.find_open(producer_id) else { return };
         let first = Arc::make_mut(&mut self.open).remove(at).first_offset;

@@ -90,7 +90,7 @@ fn copies_of_the_aborted_ranges_keep_what_they_had() {
         let within = aborted.within(at..at.next());
         for range in all {
             header.producer_id = range.producer_id;
-header.base_offset = at;
+            header.base_offset = at;
             assert_eq!(within.holds(&header), (range.first..range.marker).contains(&at));
         }
     }

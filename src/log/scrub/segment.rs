@@ -7,7 +7,7 @@ use crate::log::disk::DiskFile;
 use crate::log::frame::{self, FrameFault, FrameHeader};
 use crate::log::index::IndexEntry;
 use crate::log::options::INDEX_ENTRY_BYTES;
-use crate::log::segment::{SegmentExtent, SegmentFileKind, Segment, TIME_MAGIC, TIME_VERSION};
+use crate::log::segment::{Segment, SegmentExtent, SegmentFileKind, TIME_MAGIC, TIME_VERSION};
 use crate::log::{LogError, LogView, seek, stable};
 use duramen_model::Offset;
 use std::sync::Arc;
@@ -64,7 +64,9 @@ impl SegmentCheck {
         let mut at = 0;
         let mut index = Vec::new();
         while at < bytes.len() {
-            let header = match frame::verify(&bytes[at..]).and_then(|header| self.check_continuity(header)) {
+            let header = match frame::verify(&bytes[at..])
+                .and_then(|header| self.check_continuity(header))
+            {
                 Ok(header) => header,
                 Err(fault) if at == 0 => return Err(self.segment.corrupt(start, fault)),
                 // The next step begins with this frame.
@@ -75,8 +77,8 @@ impl SegmentCheck {
             index.extend(IndexEntry { relative, position_bytes: self.position_bytes }.encode());
             at += header.frame_bytes as usize;
             self.position_bytes += header.frame_bytes;
-            self.frames = self.frames + 1;
-self.next = header.next_offset();
+            self.frames += 1;
+            self.next = header.next_offset();
         }
         self.has_wrong_index = self.has_wrong_index || self.index_differs(first, &index);
         Ok(Step::Read(at as u64))

@@ -122,7 +122,8 @@ impl DiskSpaceLedger {
     }
 
     fn is_fresh(&self) -> bool {
-        let is_recent = |last: FreeSpaceMeasurement| self.claimed_bytes - last.settled_bytes < REFRESH_BYTES;
+        let is_recent =
+            |last: FreeSpaceMeasurement| self.claimed_bytes - last.settled_bytes < REFRESH_BYTES;
         !self.is_stale && self.measurement.is_some_and(is_recent)
     }
 }

@@ -339,7 +339,7 @@ pub fn outcome_of_open(
     }
     let mut model = model.clone();
     model.durable = 0;
-model.start = (0, 0);
+    model.start = (0, 0);
     let lost = model.last() - last;
     match model.check_recovered(&log, &recovered) {
         Ok(()) if lost == 0 => Ok(OpenOutcome::Whole),

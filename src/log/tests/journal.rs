@@ -82,7 +82,10 @@ fn directory(number: u64) -> PathBuf {
 }
 
 impl JournalTestMachine {
-    fn start(disk: &SimDisk, expected: BTreeMap<u64, ExpectedLogContent>) -> Result<Self, LogError> {
+    fn start(
+        disk: &SimDisk,
+        expected: BTreeMap<u64, ExpectedLogContent>,
+    ) -> Result<Self, LogError> {
         let exists = |found| expected.keys().any(|number| key(*number) == found);
         let journal = Journal::open(Arc::new(disk.clone()), Path::new(DATA_DIR), OPTIONS, exists)?;
         journal.allow();
@@ -146,10 +149,10 @@ impl JournalTestMachine {
         let index = RaftIndex(kept);
         let term = Term(expected.term);
         if is_reset {
-self.log(number)?.reset(ResetTo { index, term, offset: Offset(1000) })?
-} else {
-self.log(number)?.truncate_after(index)?
-}
+            self.log(number)?.reset(ResetTo { index, term, offset: Offset(1000) })?
+        } else {
+            self.log(number)?.truncate_after(index)?
+        }
         self.expected.get_mut(&number).unwrap().before = None;
         Ok(())
     }
@@ -157,7 +160,9 @@ self.log(number)?.truncate_after(index)?
     fn take(&mut self, step: JournalTestAction) -> Result<(), LogError> {
         match step {
             JournalTestAction::Round(numbers) => self.round(numbers)?,
-            JournalTestAction::Alone(number) => self.append(number).and_then(|_| self.acknowledge(number))?,
+            JournalTestAction::Alone(number) => {
+                self.append(number).and_then(|_| self.acknowledge(number))?
+            }
             JournalTestAction::Weak(number) => drop(self.append(number)?),
             JournalTestAction::Truncate(number) | JournalTestAction::Reset(number) => {
                 let kept = self.log(number)?.last_index().0 - 2;
@@ -170,7 +175,9 @@ self.log(number)?.truncate_after(index)?
                 self.journal.release(key(number));
             }
             JournalTestAction::Restart(number) => drop(self.logs.remove(&number)),
-            JournalTestAction::Look(second) if self.journal.expire(Duration::from_secs(second), AGE_MAX) => {
+            JournalTestAction::Look(second)
+                if self.journal.expire(Duration::from_secs(second), AGE_MAX) =>
+            {
                 let _tried_again = self.journal.erase_expired();
                 let holders = self.journal.holders_of_expired();
                 let mut told = self.logs.iter_mut().filter(|it| holders.contains(&key(*it.0)));
@@ -198,8 +205,10 @@ self.log(number)?.truncate_after(index)?
             }
             let entries = found;
             let term = expected.term + 1;
-            self.expected
-                .insert(number, ExpectedLogContent { entries, acknowledged: last, term, before: None });
+            self.expected.insert(
+                number,
+                ExpectedLogContent { entries, acknowledged: last, term, before: None },
+            );
         }
         Ok(())
     }
@@ -410,7 +419,12 @@ fn has_copy(machine: &JournalTestMachine, number: u64) -> bool {
 #[test]
 fn a_file_is_erased_at_its_age_unless_a_log_that_is_not_open_needs_it() {
     let mut machine = new_machine();
-    for step in [JournalTestAction::Round(&[0, 1]), JournalTestAction::Restart(1), JournalTestAction::Look(0), JournalTestAction::Look(4)] {
+    for step in [
+        JournalTestAction::Round(&[0, 1]),
+        JournalTestAction::Restart(1),
+        JournalTestAction::Look(0),
+        JournalTestAction::Look(4),
+    ] {
         machine.take(step).unwrap();
     }
     assert_eq!(machine.journal.holders_of_expired(), []);
@@ -475,7 +489,7 @@ fn replay_ignores_the_reserve_and_lowered_limits_and_keeps_raft_s_own_entries() 
     disk.set_capacity(1 << 20);
     let mut options = small();
     options.frame_bytes_max = 100;
-options.reserve_free_bytes = 1 << 30;
+    options.reserve_free_bytes = 1 << 30;
     let opened = Log::open(Arc::new(disk.clone()), clock(), &directory(0), options, &mut |_, _| {});
     let (mut log, _) = opened.unwrap();
     let files = JournalFiles::read(&disk, Path::new(DATA_DIR)).unwrap();

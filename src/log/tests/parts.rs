@@ -58,7 +58,7 @@ fn a_reader_goes_on_inside_a_frame_without_a_search_and_never_beyond_its_bound()
     let mut reads = 0;
     while from < 200 {
         from = read(&log, from, 25_000).unwrap().next.0;
-reads = reads + 1;
+        reads += 1;
     }
     assert_eq!((reads, disk.calls(DiskCall::Read) - before), (50, 3 * 50));
     let bounded = log.view().read_within(Offset(0), Offset(199), 25_000, ReadMode::Blocking);

@@ -160,7 +160,9 @@ fn effect_of_stutter(seed: u64, rest: ShortWriteRemainder) -> Result<(), String>
     let rough = SimDisk::new();
     run(Arc::new(smooth.clone()), seed)?;
     let mut model = run(Arc::new(ShortWriteDisk::new(&rough, seed, rest)), seed)?;
-    if rest == ShortWriteRemainder::Written && rough.calls(DiskCall::Write) < 2 * smooth.calls(DiskCall::Write) {
+    if rest == ShortWriteRemainder::Written
+        && rough.calls(DiskCall::Write) < 2 * smooth.calls(DiskCall::Write)
+    {
         return Err("hardly a write was split".into());
     }
     let wanted = files_of(&smooth);
@@ -194,7 +196,8 @@ fn a_writer_that_leaves_half_a_frame_is_caught() {
 fn a_crash_between_two_pieces_of_a_write_loses_nothing_acknowledged() {
     for seed in 1..=2 {
         let disk = SimDisk::new();
-        run(Arc::new(ShortWriteDisk::new(&disk, seed, ShortWriteRemainder::Written)), seed).unwrap();
+        run(Arc::new(ShortWriteDisk::new(&disk, seed, ShortWriteRemainder::Written)), seed)
+            .unwrap();
         for stop in 1..=disk.mutations() {
             let mode = CrashMode::ALL[((stop + seed) % 3) as usize];
             let disk = SimDisk::new();

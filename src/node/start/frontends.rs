@@ -18,7 +18,7 @@ use duramen_admin::grpc::AdminService;
 use duramen_api::ends::EndOffsetsApi;
 use duramen_api::readiness::NodeInfo;
 use duramen_api::topics::Topics;
-use duramen_frontends::grpc::{PeerServiceDeps, PeerService};
+use duramen_frontends::grpc::{PeerService, PeerServiceDeps};
 use duramen_frontends::net::quota::Quotas;
 use duramen_frontends::peers::forward::Forwarder;
 use duramen_frontends::route::PartitionRouter;
@@ -33,13 +33,22 @@ impl NodeStartContext {
         let request_max = self.settings.rpc.message_bytes_max.len();
         let forwarder = Forwarder::new(request_max, self.links.clone());
         let forwarder = self.settings.rpc.forward.then_some(forwarder);
-        PartitionRouter { topics: Topics::new(topics.clone()), forwarder, quotas: Quotas::default() }
+        PartitionRouter {
+            topics: Topics::new(topics.clone()),
+            forwarder,
+            quotas: Quotas::default(),
+        }
     }
 
     /// Creates the API for partitions' end offsets. The controller uses it too, to find the partitions that are cheap
     /// to move.
-    pub(super) fn end_offsets_api(&self, cluster: &ClusterComponents, topics: &NodeTopics) -> Arc<dyn EndOffsetsApi> {
-        let ends: Arc<dyn EndOffsetsApi> = Arc::new(PartitionOffsetLookup::new(topics.clone(), self.links.clone()));
+    pub(super) fn end_offsets_api(
+        &self,
+        cluster: &ClusterComponents,
+        topics: &NodeTopics,
+    ) -> Arc<dyn EndOffsetsApi> {
+        let ends: Arc<dyn EndOffsetsApi> =
+            Arc::new(PartitionOffsetLookup::new(topics.clone(), self.links.clone()));
         cluster.meter.get_or_init(|| UsageMeter {
             control: Arc::downgrade(&cluster.control),
             ends: Arc::downgrade(&ends),
@@ -61,7 +70,10 @@ impl NodeStartContext {
         history.connect(Arc::downgrade(&compaction) as _);
         tombstones::spawn(&self.root, topics.clone(), Arc::clone(&compaction) as _, history);
         let checker = Arc::clone(&metrics.checker);
-        (compaction, Arc::new(NodeIntegrityService::new(checker, topics.clone(), self.links.clone())))
+        (
+            compaction,
+            Arc::new(NodeIntegrityService::new(checker, topics.clone(), self.links.clone())),
+        )
     }
 
     pub(super) fn peer_service(

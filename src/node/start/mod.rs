@@ -29,7 +29,7 @@ use crate::log::disk::{Disk, PendingWrites, StallTrackingDisk};
 use crate::metrics::space::DiskSpaceMonitor;
 use crate::metrics::{NodeMetrics, instruments, open_files};
 use crate::mirror;
-use crate::mirror::{MirrorProgressTracker, Mirror, MirrorControl};
+use crate::mirror::{Mirror, MirrorControl, MirrorProgressTracker};
 use crate::partition::groups::LocalRaftGroups;
 use crate::partition::peers::PeerPost;
 use crate::partition::table::IndexMemory;
@@ -39,7 +39,7 @@ use crate::replicas::group_health::RaftGroupHealth;
 use crate::replicas::partition::{PartitionContext, log_options};
 use crate::replicas::shards::NodeShardThreads;
 use crate::replicas::topics::NodeTopics;
-use crate::replicas::{Partitions, LocalReplicaRegistry, journal, plugins, reconcile};
+use crate::replicas::{LocalReplicaRegistry, Partitions, journal, plugins, reconcile};
 use crate::security::NodeAccessControl;
 use crate::security::audit::{AuditLogCopier, report_truncated_log};
 use crate::security::certificates::Certificates;
@@ -113,7 +113,8 @@ impl Node {
     ) -> Result<Self, NodeError> {
         let mirrored = surroundings.mirror.take();
         let store = services::open_store(settings)?;
-        let (base, sockets) = NodeStartContext::open(settings, surroundings, mirrored.as_ref(), more)?;
+        let (base, sockets) =
+            NodeStartContext::open(settings, surroundings, mirrored.as_ref(), more)?;
         let partitions = base.partitions(mirrored.is_some())?;
         let registry = partitions.registry();
         let (audit, access) = base.audit_and_access();
@@ -133,7 +134,8 @@ impl Node {
         base.copy_audit(&audit, &topics, &access);
         let observer = base.observer(explainer, &metrics);
         let files = base.compaction_and_integrity_apis(&topics, &metrics);
-        let groups = base.start_consumer_groups(&topics, base.end_offsets_api(&cluster, &topics), &metrics);
+        let groups =
+            base.start_consumer_groups(&topics, base.end_offsets_api(&cluster, &topics), &metrics);
         let transactions = base.start_transactions(&topics, &groups, &metrics);
         let context = FrontendContext {
             root: base.root.clone(),
@@ -217,7 +219,12 @@ impl NodeStartContext {
         let disk: Arc<dyn Disk> = Arc::new(StallTrackingDisk::new(disk, &pending_writes));
         let own = logger.new(o!("actor" => "node"));
         let rpc_addr = ports.addr("rpc").unwrap_or(settings.rpc.addr);
-        let settings = Arc::new(advertise::with_advertised_addresses(settings, rpc_addr, &ports.addresses(), &own));
+        let settings = Arc::new(advertise::with_advertised_addresses(
+            settings,
+            rpc_addr,
+            &ports.addresses(),
+            &own,
+        ));
         let (instruments, telemetry) = instruments::make(&settings, &data_dir, &clock, &logger)?;
         let hub = new_hub(&settings, &logger, log_control.clone());
         let crashes = CrashStore::new(&settings, logger.clone());
@@ -287,10 +294,10 @@ impl NodeStartContext {
 
     fn requested_faults(&self) -> RequestedFaults {
         let kafka = if self.settings.kafka.allow_faults {
-KafkaFaults::allowed(self.named_logger("node/frontends/kafka"))
-} else {
-KafkaFaults::default()
-};
+            KafkaFaults::allowed(self.named_logger("node/frontends/kafka"))
+        } else {
+            KafkaFaults::default()
+        };
         RequestedFaults { dns: DnsFaults::new(chance_of_machine().next_u64()), kafka }
     }
 
@@ -354,7 +361,8 @@ KafkaFaults::default()
         let context = &self.partition_context;
         let Some(plan) = mirrored else {
             let peers = Arc::clone(&self.peers);
-            let cluster = ClusterComponents::spawn(&self.root, context, &self.data_dir, peers, self.rpc_addr);
+            let cluster =
+                ClusterComponents::spawn(&self.root, context, &self.data_dir, peers, self.rpc_addr);
             return (cluster, None);
         };
         let name = self.settings.node.shown_name();
@@ -393,7 +401,8 @@ KafkaFaults::default()
         let audit = AuditLog::new(directory, Arc::clone(&self.clock), self.named_logger("node"));
         report_truncated_log(&audit, directory, &self.named_logger("node/audit"));
         let logger = self.named_logger("node/access");
-        let access = NodeAccessControl::new(&self.settings, &self.data_dir, &self.clock, &audit, logger);
+        let access =
+            NodeAccessControl::new(&self.settings, &self.data_dir, &self.clock, &audit, logger);
         (audit, access)
     }
 

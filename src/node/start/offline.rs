@@ -22,7 +22,9 @@ pub fn expected_logs(
     let (cluster, record) = read_cluster_and_replicas(data_dir)?;
     let controller = data_dir.join(CONTROLLER);
     let is_log = |log: &PathBuf| {
-        cluster.is_none() || *log == controller || !matches!(ReplicaDirectoryMarker::read(&RealDisk, log), Ok(None))
+        cluster.is_none()
+            || *log == controller
+            || !matches!(ReplicaDirectoryMarker::read(&RealDisk, log), Ok(None))
     };
     let mut logs: BTreeMap<_, _> =
         found.into_iter().filter(is_log).map(|log| (log, None)).collect();

@@ -1,7 +1,7 @@
 //! Starts the replicated services. Each service has one function here.
 
 use super::NodeStartContext;
-use crate::actors::tiering::{self, TieringContext, TieringActor};
+use crate::actors::tiering::{self, TieringActor, TieringContext};
 use crate::backup::node::{NodeBackups, NodeRestores};
 use crate::hosting::directory::NodeServiceDirectory;
 use crate::hosting::groups::NodeGroupCoordinators;
@@ -102,7 +102,8 @@ impl NodeStartContext {
         );
         let route = self.route(topics);
         let actor_logger = self.named_logger("node/queues");
-        let results = queues.results_task(route, &metrics.queue, Arc::clone(&self.clock), actor_logger);
+        let results =
+            queues.results_task(route, &metrics.queue, Arc::clone(&self.clock), actor_logger);
         queues.spawn(&self.root, self.host_placement(shard), results, &metrics.queue);
         Some(Arc::new(queues))
     }
@@ -171,7 +172,11 @@ impl NodeStartContext {
         let node = NodeBackups::new(context, topics.clone(), transactions.clone(), last, logger);
         let control = Arc::clone(&topics.groups.view.control);
         let restores = Arc::new(NodeRestores { uploads: Arc::clone(&context.uploads), control });
-        topics.read_only.is_none().then(|| BackupBackends { api: Arc::new(node), restores, drain: None })
+        topics.read_only.is_none().then(|| BackupBackends {
+            api: Arc::new(node),
+            restores,
+            drain: None,
+        })
     }
 
     /// Starts the schema registry. Returns `None` on a mirror.

@@ -14,8 +14,8 @@ fn seed_of_start(data_dir: &Path, seed: Option<u64>) -> u64 {
     let mut settings = Settings { data_dir: data_dir.into(), ..Settings::default() };
     let any_port = (Ipv4Addr::LOCALHOST, 0).into();
     settings.rpc.addr = any_port;
-settings.http.addr = any_port;
-settings.gossip.addr = any_port;
+    settings.http.addr = any_port;
+    settings.gossip.addr = any_port;
     settings.kafka.addr = KafkaAddr::Off;
     let clock = Arc::new(ManualClock::at(Timestamp(1_700_000_000_000)));
     let usual = Surroundings::of(Logger::root(slog::Discard, o!()));

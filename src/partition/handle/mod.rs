@@ -15,7 +15,7 @@ pub(crate) use check::invalid;
 
 use super::published::{Phase, Published};
 use crate::actors::plugins::PluginQueue;
-use crate::actors::raft::{ProposalBody, BatchTransactionContext, Propose, RaftActor, ReadIndex};
+use crate::actors::raft::{BatchTransactionContext, ProposalBody, Propose, RaftActor, ReadIndex};
 use crate::diagnosis::explain::{GroupFacts, OverloadFacts, PartitionFacts};
 use crate::diagnosis::service_failures::ServiceFailures;
 use crate::log::batch::{self, BatchBuilder, BatchLimits, Compression, ValidBatches};
@@ -200,10 +200,16 @@ impl PartitionHandle {
         self.propose(as_body(check_batches(&self.inner.limits, raw)?), bytes)
     }
 
-    pub(crate) fn propose(&self, body: ProposalBody, bytes: usize) -> Result<PendingAck, AppendError> {
+    pub(crate) fn propose(
+        &self,
+        body: ProposalBody,
+        bytes: usize,
+    ) -> Result<PendingAck, AppendError> {
         let inner = &*self.inner;
         self.check_writable()?;
-        if let Some(plugins) = inner.plugins.get().filter(|_| !matches!(body, ProposalBody::Marker(_))) {
+        if let Some(plugins) =
+            inner.plugins.get().filter(|_| !matches!(body, ProposalBody::Marker(_)))
+        {
             let pushed = plugins.push(body, bytes).unwrap_or_else(|| {
                 // The actors of a partition stop together, and the raft actor's refusal says why.
                 drop(self.admit(bytes)?);
@@ -227,7 +233,9 @@ impl PartitionHandle {
         answer: AckSender,
     ) -> Result<(), ProduceError> {
         let (bytes, raw) = match &body {
-            ProposalBody::Records(records) => (check_records(&self.inner.limits, records), Bytes::new()),
+            ProposalBody::Records(records) => {
+                (check_records(&self.inner.limits, records), Bytes::new())
+            }
             ProposalBody::Batches(all)
             | ProposalBody::Resumed(all)
             | ProposalBody::Copied(all)
@@ -238,12 +246,17 @@ impl PartitionHandle {
             }
         };
         let bytes = bytes.map_err(AppendError::from);
-        match bytes.and_then(|bytes| Ok((self.apply_record_rules(body)?, bytes, self.admit(bytes)?))) {
-            Ok((body, bytes, permit)) => self.send_proposal(Propose { body, bytes, answer, permit }),
+        match bytes
+            .and_then(|bytes| Ok((self.apply_record_rules(body)?, bytes, self.admit(bytes)?)))
+        {
+            Ok((body, bytes, permit)) => {
+                self.send_proposal(Propose { body, bytes, answer, permit })
+            }
             Err(error) => {
                 let released = ProduceError::from(error.clone());
                 let is_invalid = matches!(released, ProduceError::Invalid { .. });
-                let faults = if is_invalid { self.find_invalid_records(&raw, true) } else { Vec::new() };
+                let faults =
+                    if is_invalid { self.find_invalid_records(&raw, true) } else { Vec::new() };
                 answer.fail(error, faults);
                 Err(released)
             }

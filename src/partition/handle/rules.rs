@@ -33,7 +33,10 @@ impl PartitionHandle {
         self.inner.rules.load().as_deref().copied()
     }
 
-    pub(super) fn apply_record_rules(&self, body: ProposalBody) -> Result<ProposalBody, AppendError> {
+    pub(super) fn apply_record_rules(
+        &self,
+        body: ProposalBody,
+    ) -> Result<ProposalBody, AppendError> {
         let Some(rules) = self.rules() else { return Ok(body) };
         if let Some(placement) = self.placement() {
             check_placement(placement, &body)?;
@@ -57,10 +60,10 @@ impl PartitionHandle {
         let mut index = 0;
         let mut judge = |shape, time, bytes: usize| {
             let kind = if bytes > limits.record_bytes_max {
-Some(FaultKind::TooLarge)
-} else {
-broken_rule(&rules, shape, time, now)
-};
+                Some(FaultKind::TooLarge)
+            } else {
+                broken_rule(&rules, shape, time, now)
+            };
             if let Some(kind) = kind.filter(|_| faults.len() < RECORD_FAULTS_MAX) {
                 faults.push(RecordFault::new(index, kind));
             }
@@ -114,15 +117,18 @@ fn apply(
             records.iter().try_for_each(|record| check_time(rules, record.timestamp, now))?;
             Ok(ProposalBody::Records(records))
         }
-        ProposalBody::Batches(batches) => to_batches(rules, batches, limits, now).map(ProposalBody::Batches),
-        ProposalBody::Resumed(batches) => to_batches(rules, batches, limits, now).map(ProposalBody::Resumed),
+        ProposalBody::Batches(batches) => {
+            to_batches(rules, batches, limits, now).map(ProposalBody::Batches)
+        }
+        ProposalBody::Resumed(batches) => {
+            to_batches(rules, batches, limits, now).map(ProposalBody::Resumed)
+        }
         ProposalBody::Transactional(..) if rules.value_bytes.is_some() => {
             let message = "a topic with record_bytes has no transactions: produce without one";
             Err(ProduceError::Invalid { message: message.into() }.into())
         }
-        ProposalBody::Transactional(batch, claim) => {
-            to_batches(rules, batch, limits, now).map(|batch| ProposalBody::Transactional(batch, claim))
-        }
+        ProposalBody::Transactional(batch, claim) => to_batches(rules, batch, limits, now)
+            .map(|batch| ProposalBody::Transactional(batch, claim)),
         exempt @ (ProposalBody::Copied(_) | ProposalBody::Marker(_)) => Ok(exempt),
     }
 }
@@ -158,8 +164,13 @@ fn check_placement(placement: Placement, body: &ProposalBody) -> Result<(), Prod
         ProposalBody::Records(records) => {
             records.iter().find_map(|it| placement.elsewhere(it.key.as_deref()?))
         }
-        ProposalBody::Batches(batches) | ProposalBody::Resumed(batches) | ProposalBody::Transactional(batches, _) => {
-            find_misplaced_keys(placement, batches.bytes()).map_err(invalid)?.first().map(|(_, other)| *other)
+        ProposalBody::Batches(batches)
+        | ProposalBody::Resumed(batches)
+        | ProposalBody::Transactional(batches, _) => {
+            find_misplaced_keys(placement, batches.bytes())
+                .map_err(invalid)?
+                .first()
+                .map(|(_, other)| *other)
         }
         ProposalBody::Copied(_) | ProposalBody::Marker(_) => None,
     };
@@ -174,7 +185,10 @@ fn check_placement(placement: Placement, body: &ProposalBody) -> Result<(), Prod
 }
 
 /// Returns the first records whose keys belong to another partition, each as its index and that partition.
-fn find_misplaced_keys(placement: Placement, batches: &Bytes) -> Result<Vec<(u32, u32)>, BatchError> {
+fn find_misplaced_keys(
+    placement: Placement,
+    batches: &Bytes,
+) -> Result<Vec<(u32, u32)>, BatchError> {
     let mut found = Vec::new();
     let mut index = 0;
     for one in batch::batches(batches) {

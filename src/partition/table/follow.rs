@@ -45,7 +45,8 @@ pub(crate) async fn follow(table: Arc<Table>, partition: PartitionHandle) {
             }
             IndexState::NoRoom { bytes, .. } => {
                 wake_index_waiters(&table, &partition);
-                let _ = timeout(without_room.next_pause(), wait_for_index_memory(&table, bytes)).await;
+                let _ =
+                    timeout(without_room.next_pause(), wait_for_index_memory(&table, bytes)).await;
                 table.replace(|_| IndexState::Building);
                 continue;
             }
@@ -111,10 +112,10 @@ async fn step(
     let start = partition.start_offset();
     let end_of = |part| table.indexed.read().index.end_of(part).max(start);
     let (part, isolation) = if end_of(KeyIndexSection::Stable) < settled.stable {
-(KeyIndexSection::Stable, Isolation::Committed)
-} else {
-(KeyIndexSection::Unstable, Isolation::Everything)
-};
+        (KeyIndexSection::Stable, Isolation::Committed)
+    } else {
+        (KeyIndexSection::Unstable, Isolation::Everything)
+    };
     let from = end_of(part);
     let mut end = from;
     if from < settled.high_watermark {

@@ -137,7 +137,9 @@ impl KeyIndex {
                 KeyLookupResult::Known((!record.is_tombstone).then_some(record.offset))
             }
             Some(_) if self.stable_end < wanted => KeyLookupResult::InTransaction,
-            _ => KeyLookupResult::Known(self.stable.get(map_of(key)).and_then(|map| map.get(&key)).copied()),
+            _ => KeyLookupResult::Known(
+                self.stable.get(map_of(key)).and_then(|map| map.get(&key)).copied(),
+            ),
         }
     }
 
@@ -202,7 +204,8 @@ mod tests {
             };
             let mut index = KeyIndex::default();
             while index.end_of(KeyIndexSection::Stable) < Offset(60) {
-                let part = if chance.coin() { KeyIndexSection::Stable } else { KeyIndexSection::Unstable };
+                let part =
+                    if chance.coin() { KeyIndexSection::Stable } else { KeyIndexSection::Unstable };
                 let from = index.end_of(part).0 as usize;
                 let end = (from + chance.below(6) as usize).min(60);
                 let read = log[from..end]

@@ -45,7 +45,8 @@ impl IndexMemory {
         let tables = self.tables.lock();
         while is_over() {
             let in_memory = tables.iter().filter_map(Weak::upgrade).filter(|it| it.bytes() > 0);
-            let victim = in_memory.max_by_key(|table| (table.is_rebuilding_after_eviction(), table.bytes()));
+            let victim =
+                in_memory.max_by_key(|table| (table.is_rebuilding_after_eviction(), table.bytes()));
             let Some(victim) = victim else { return };
             victim.evict();
         }

@@ -10,7 +10,7 @@ pub(crate) use index::{KeyHash, KeyLookupResult};
 pub use memory::IndexMemory;
 
 use duramen_model::{Offset, partition_of_key};
-use index::{KeyIndex, KeyedRecord, KeyIndexSection};
+use index::{KeyIndex, KeyIndexSection, KeyedRecord};
 use parking_lot::RwLock;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -113,10 +113,17 @@ impl Table {
 
     /// Returns a key's state as of offset `wanted` or later, treating records below `start` as deleted. Returns `None`
     /// unless the index is ready.
-    pub(crate) fn look_up(&self, key: KeyHash, wanted: Offset, start: Offset) -> Option<KeyLookupResult> {
+    pub(crate) fn look_up(
+        &self,
+        key: KeyHash,
+        wanted: Offset,
+        start: Offset,
+    ) -> Option<KeyLookupResult> {
         let indexed = self.indexed.read();
         (indexed.state == IndexState::Ready).then(|| match indexed.index.look_up(key, wanted) {
-            KeyLookupResult::Known(offset) => KeyLookupResult::Known(offset.filter(|offset| *offset >= start)),
+            KeyLookupResult::Known(offset) => {
+                KeyLookupResult::Known(offset.filter(|offset| *offset >= start))
+            }
             other => other,
         })
     }
@@ -126,7 +133,8 @@ impl Table {
     pub(crate) fn await_end(&self) -> Option<Offset> {
         self.is_awaited.store(true, Ordering::SeqCst);
         let indexed = self.indexed.read();
-        (indexed.state == IndexState::Ready).then(|| indexed.index.end_of(KeyIndexSection::Unstable))
+        (indexed.state == IndexState::Ready)
+            .then(|| indexed.index.end_of(KeyIndexSection::Unstable))
     }
 
     /// Compaction must stay below this offset. If it removed a record that the index has, and then the key's
@@ -134,7 +142,9 @@ impl Table {
     pub(crate) fn compactable(&self) -> Offset {
         let indexed = self.indexed.read();
         match indexed.state {
-            IndexState::Building | IndexState::Ready => indexed.index.end_of(KeyIndexSection::Stable),
+            IndexState::Building | IndexState::Ready => {
+                indexed.index.end_of(KeyIndexSection::Stable)
+            }
             IndexState::NoRoom { .. } | IndexState::Failed(_) => Offset(u64::MAX),
         }
     }
@@ -152,7 +162,12 @@ impl Table {
             }
             _ => state.clone(),
         };
-        IndexStatus { state, keys: index.keys(), bytes: *bytes, end: index.end_of(KeyIndexSection::Stable) }
+        IndexStatus {
+            state,
+            keys: index.keys(),
+            bytes: *bytes,
+            end: index.end_of(KeyIndexSection::Stable),
+        }
     }
 
     /// Discards the index, for example because the replica's records are being replaced by those of its leader.
@@ -185,7 +200,8 @@ impl Table {
             _ => indexed.evicted_at_bytes,
         };
         let generation = indexed.generation + 1;
-        let empty = TableIndexData { state, generation, evicted_at_bytes, ..TableIndexData::default() };
+        let empty =
+            TableIndexData { state, generation, evicted_at_bytes, ..TableIndexData::default() };
         let old = std::mem::replace(&mut *indexed, empty);
         self.memory.record_resize(old.bytes, 0);
         drop(indexed);

@@ -38,7 +38,8 @@ impl SimulatedRaftDisk {
                 runs.push((RaftIndex(index), Term(*term)));
             }
         }
-        RunLengthTerms::recovered(runs, RaftIndex(self.last())).with_previous_term(Term(self.before.1))
+        RunLengthTerms::recovered(runs, RaftIndex(self.last()))
+            .with_previous_term(Term(self.before.1))
     }
 
     pub fn write(&mut self, write: SimulatedRaftWrite, bug: InjectedRaftBug) -> Option<u64> {

@@ -80,15 +80,15 @@ fn any_message() -> impl Strategy<Value = PeerMessage> {
                 let timeless = matches!(kind, PeerKind::TransferLeader | PeerKind::ReadIndex);
                 let mut made = message(kind, from, 1, if timeless { 0 } else { numbers[0] });
                 made.log_term = Term(numbers[1]);
-made.index = RaftIndex(numbers[2]);
+                made.index = RaftIndex(numbers[2]);
                 made.commit = RaftIndex(numbers[3]);
-made.commit_term = Term(numbers[4]);
+                made.commit_term = Term(numbers[4]);
                 let answers = matches!(
                     kind,
                     PeerKind::AppendAnswer | PeerKind::PreVoteAnswer | PeerKind::VoteAnswer
                 );
                 made.reject = reject && answers;
-made.reject_hint = RaftIndex(numbers[5]);
+                made.reject_hint = RaftIndex(numbers[5]);
                 made.request_snapshot = RaftIndex(request);
                 made.context = context.clone();
                 if kind == PeerKind::Append {

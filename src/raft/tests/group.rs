@@ -16,8 +16,8 @@ fn follower() -> PartitionRaft {
 fn append(term: u64, after: (u64, u64), terms: &[u64], commit: u64) -> PeerMessage {
     let mut made = message(PeerKind::Append, 2, 1, term);
     made.index = RaftIndex(after.0);
-made.log_term = Term(after.1);
-made.commit = RaftIndex(commit);
+    made.log_term = Term(after.1);
+    made.commit = RaftIndex(commit);
     let entry = |(index, term): (u64, &u64)| PeerEntry {
         term: Term(*term),
         index: RaftIndex(index),
@@ -92,7 +92,7 @@ fn a_vote_leaves_when_it_is_durable() {
     let mut raft = follower();
     let mut asks = message(PeerKind::Vote, 3, 1, 5);
     asks.index = RaftIndex(1);
-asks.log_term = Term(1);
+    asks.log_term = Term(1);
     raft.receive(&asks).expect("fine");
     let effects = steps(&mut raft);
     let state = effects[0].hard_state.clone().expect("a vote");
@@ -173,7 +173,10 @@ fn a_change_is_in_the_hard_state_before_it_is_in_the_log_and_survives_a_restart(
     let effects = steps(&mut raft);
     let hard = effects[0].hard_state.clone().expect("written before the entry");
     assert_eq!(hard.pending.len(), 1);
-    assert_eq!(effects[0].entries[0].content, RaftEntryContent::Internal(hard.pending[0].change.clone()));
+    assert_eq!(
+        effects[0].entries[0].content,
+        RaftEntryContent::Internal(hard.pending[0].change.clone())
+    );
     assert!(!raft.membership().contains(replica(4)), "not before it is committed");
 
     // The log has the entry, and another leader reports it as committed.
@@ -232,7 +235,8 @@ fn a_follower_behind_the_log_begins_anew_where_the_log_begins() {
 
 #[test]
 fn a_snapshot_that_got_lost_is_sent_again() {
-    let terms = RunLengthTerms::recovered(vec![(RaftIndex(50), Term(1))], RaftIndex(60)).with_previous_term(Term(1));
+    let terms = RunLengthTerms::recovered(vec![(RaftIndex(50), Term(1))], RaftIndex(60))
+        .with_previous_term(Term(1));
     let mut raft = start(1, &[], member_of(1..=3, 1), terms);
     raft.campaign().expect("campaigns");
     settle(&mut raft);
@@ -242,7 +246,7 @@ fn a_snapshot_that_got_lost_is_sent_again() {
     settle(&mut raft);
     let mut no = message(PeerKind::AppendAnswer, 3, 1, 2);
     no.reject = true;
-no.index = RaftIndex(60);
+    no.index = RaftIndex(60);
     raft.receive(&no).expect("fine");
     let first = settle(&mut raft);
     assert_eq!(kinds(&first), [PeerKind::Snapshot]);
@@ -279,8 +283,8 @@ fn what_is_sent_next_stays_above_what_is_known_to_be_there() {
     raft.report_unreachable(replica(2));
     let mut late = message(PeerKind::AppendAnswer, 2, 1, 2);
     late.reject = true;
-late.index = RaftIndex(8);
-late.reject_hint = RaftIndex(2);
+    late.index = RaftIndex(8);
+    late.reject_hint = RaftIndex(2);
     raft.receive(&late).expect("fine");
     raft.propose(PayloadPlaceholder { records: 1, bytes: 1 }).expect("leads");
     let to_two = settle(&mut raft).into_iter().filter(|m| m.to == replica(2));
@@ -348,12 +352,15 @@ fn a_follower_passes_the_wish_for_another_leader_on() {
     settle(&mut raft);
     let mut wish = wish;
     wish.from = replica(2);
-wish.to = replica(1);
+    wish.to = replica(1);
     raft.receive(&wish).expect("fine");
     let messages = settle(&mut raft);
     assert!(
         messages.iter().any(|m| m.kind == PeerKind::TimeoutNow && m.to == replica(3)),
         "{messages:?}"
     );
-    assert!(matches!(raft.propose(PayloadPlaceholder { records: 1, bytes: 1 }), Err(RaftError::HandingOver)));
+    assert!(matches!(
+        raft.propose(PayloadPlaceholder { records: 1, bytes: 1 }),
+        Err(RaftError::HandingOver)
+    ));
 }

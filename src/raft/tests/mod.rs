@@ -50,8 +50,14 @@ pub fn start(
     terms: RunLengthTerms,
 ) -> PartitionRaft {
     let recovered = RecoveredRaftState { hard_state, terms };
-    PartitionRaft::start(config(node), founders, recovered, Rc::new(ThreeEntriesPerMessage), &silent())
-        .expect("starts")
+    PartitionRaft::start(
+        config(node),
+        founders,
+        recovered,
+        Rc::new(ThreeEntriesPerMessage),
+        &silent(),
+    )
+    .expect("starts")
 }
 
 pub fn steps(raft: &mut PartitionRaft) -> Vec<RaftStepEffects> {

@@ -86,7 +86,8 @@ fn a_replica_is_replaced_in_one_change_once_the_new_one_has_caught_up() {
         reconcile(replica(1), &membership, &progress, RaftIndex(1000), &wanted)
     };
     assert_eq!(next(10), None, "the dead one stays until another can take its place");
-    let steps = vec![MembershipChangeStep::AddVoter(replica(4)), MembershipChangeStep::Remove(replica(3))];
+    let steps =
+        vec![MembershipChangeStep::AddVoter(replica(4)), MembershipChangeStep::Remove(replica(3))];
     assert_eq!(next(990), Some(MembershipReconcileAction::Change(MembershipChange { steps })));
 }
 
@@ -130,5 +131,9 @@ fn leadership_goes_back_only_to_one_that_has_everything_and_away_from_one_that_l
     };
     assert_eq!(step(2, &[2, 1, 3]), Some(MembershipReconcileAction::Transfer(other)));
     assert_eq!(step(3, &[2, 1, 3]), None, "it would be waited for");
-    assert_eq!(step(50, &[2, 3]), Some(MembershipReconcileAction::Transfer(other)), "it is not to stay");
+    assert_eq!(
+        step(50, &[2, 3]),
+        Some(MembershipReconcileAction::Transfer(other)),
+        "it is not to stay"
+    );
 }

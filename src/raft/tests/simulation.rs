@@ -1,7 +1,7 @@
 //! Seeded simulations in which everything that can fail does. `DURAMEN_RAFT_SEEDS` sets the number of seeds (default:
 //! 100). A failure names its seed.
 
-use super::world::{RaftEventCounts, InjectedRaftBug, SimulatedRaftGroup};
+use super::world::{InjectedRaftBug, RaftEventCounts, SimulatedRaftGroup};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 fn live(seed: u64, bug: InjectedRaftBug) -> RaftEventCounts {

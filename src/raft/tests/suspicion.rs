@@ -11,7 +11,7 @@ fn in_turn(nodes: &[u32]) -> Vec<ReplicaId> {
 fn asks_for_a_vote(index: u64) -> PeerMessage {
     let mut asks = message(PeerKind::PreVote, 3, 1, 2);
     asks.index = RaftIndex(index);
-asks.log_term = Term(index.min(1));
+    asks.log_term = Term(index.min(1));
     asks
 }
 

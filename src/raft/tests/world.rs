@@ -139,7 +139,13 @@ impl SimulatedRaftGroup {
         let terms = node.disk.terms();
         let recovered = RecoveredRaftState { hard_state: node.disk.hard.clone(), terms };
         let config = RaftConfig { seed: id.raw() ^ node.starts << 17, me: id, ..config(1) };
-        let raft = PartitionRaft::start(config, &founders, recovered, Rc::new(ThreeEntriesPerMessage), &silent());
+        let raft = PartitionRaft::start(
+            config,
+            &founders,
+            recovered,
+            Rc::new(ThreeEntriesPerMessage),
+            &silent(),
+        );
         let raft = raft.expect("what was written can be started from");
         assert!(raft.term().0 >= node.spoke, "{id} forgot term {}: {raft:?}", node.spoke);
         node.payloads.clear();
@@ -161,7 +167,7 @@ impl SimulatedRaftGroup {
             node.disk.write(write, bug);
         });
         node.raft = None;
-node.proposed = BTreeMap::new();
+        node.proposed = BTreeMap::new();
         node.reads.clear();
         self.counts.crashes += 1;
     }
@@ -310,7 +316,10 @@ node.proposed = BTreeMap::new();
         }
         match raft.receive(&message) {
             Ok(())
-            | Err(RaftError::Peer { fault: InvalidPeerMessage::Stranger | InvalidPeerMessage::Unasked, .. }) => {}
+            | Err(RaftError::Peer {
+                fault: InvalidPeerMessage::Stranger | InvalidPeerMessage::Unasked,
+                ..
+            }) => {}
             Err(error) => panic!("{to} refuses {message:?}: {error}"),
         }
         self.carry_out(to);
@@ -485,7 +494,7 @@ node.proposed = BTreeMap::new();
     /// Clears all faults. The group must converge on the wanted members and keep everything that was committed.
     pub fn heal(&mut self) {
         self.loss_percent = 0;
-self.cut = BTreeSet::new();
+        self.cut = BTreeSet::new();
         let ids: Vec<ReplicaId> = self.nodes.keys().copied().collect();
         self.wanted.clone_from(&ids);
         for round in 0..3000 {
@@ -520,7 +529,8 @@ self.cut = BTreeSet::new();
     }
 
     fn is_at_rest(&self) -> bool {
-        let leads = |node: &&SimulatedRaftReplica| node.raft.as_ref().is_some_and(PartitionRaft::is_idle);
+        let leads =
+            |node: &&SimulatedRaftReplica| node.raft.as_ref().is_some_and(PartitionRaft::is_idle);
         let Some(leader) = self.nodes.values().find(leads).and_then(|node| node.raft.as_ref())
         else {
             return false;

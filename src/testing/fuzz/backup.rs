@@ -49,7 +49,9 @@ fn kafka_records(bytes: &[u8]) {
     }
     let wanted = Offset(1)..Offset(1 << 40);
     let limits = BatchLimits::default();
-    let Ok(found) = extract_committed(bytes.into(), vec![(0, 7)], wanted.clone(), &limits) else { return };
+    let Ok(found) = extract_committed(bytes.into(), vec![(0, 7)], wanted.clone(), &limits) else {
+        return;
+    };
     let mut next = wanted.start;
     for one in found.batches {
         batch::verify_crc(&one).expect("a kept batch has its checksum");
@@ -90,8 +92,12 @@ fn has_plain_keys(of: &Partition) {
 pub(super) fn seeds() -> Vec<Vec<u8>> {
     let whole = sample().encode();
     let body = whole.splitn(2, |byte| *byte == b'\n').last().unwrap_or_default();
-    let changes = sample().partitions.into_iter().map(|partition| PartitionUploadDelta { kept: 0, partition });
-    let note = ProgressNote { cluster_id: "c".into(), is_full: false, changes: changes.collect() }.encode();
+    let changes = sample()
+        .partitions
+        .into_iter()
+        .map(|partition| PartitionUploadDelta { kept: 0, partition });
+    let note = ProgressNote { cluster_id: "c".into(), is_full: false, changes: changes.collect() }
+        .encode();
     let note = note.splitn(2, |byte| *byte == b'\n').last().unwrap_or_default();
     let page = "<?xml?><ListBucketResult><Contents><Key>a/&#x1;&amp;</Key></Contents>\
         <CommonPrefixes><Prefix>b/</Prefix></CommonPrefixes></ListBucketResult>";

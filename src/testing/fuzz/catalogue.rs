@@ -1,8 +1,8 @@
 //! The records of the controller's group, which every node applies to its catalogue.
 
 use duramen_metadata::cluster::{
-    ForwardedCommandResponse, Catalogue, CatalogueRecord, Command, ReplayOutcome, NodeLiveness, NodeReport, PROTOCOL,
-    PROTOCOL_MIN, CatalogueReplay, TopicSettings, plan,
+    Catalogue, CatalogueRecord, CatalogueReplay, Command, ForwardedCommandResponse, NodeLiveness,
+    NodeReport, PROTOCOL, PROTOCOL_MIN, ReplayOutcome, TopicSettings, plan,
 };
 use duramen_model::{NodeId, Offset, ReplicaId, Term, TopicName};
 use duramen_ops::settings::{ByteSize, SettingValue};
@@ -15,7 +15,11 @@ pub(super) fn run(bytes: &[u8]) {
     let mut other = CatalogueReplay::from(Offset(0));
     for line in bytes.split(|byte| *byte == b'\n') {
         if let Some(answer) = ForwardedCommandResponse::decode(line) {
-            assert_eq!(ForwardedCommandResponse::decode(&answer.encode()), Some(answer), "written and read again");
+            assert_eq!(
+                ForwardedCommandResponse::decode(&answer.encode()),
+                Some(answer),
+                "written and read again"
+            );
         }
         if let Ok(record) = CatalogueRecord::decode(line) {
             let again = CatalogueRecord::decode(&record.encode());

@@ -71,7 +71,7 @@ fn file(bytes: &[u8]) {
             Ok(Some(ReadOutcome::Chunk(chunk))) => {
                 assert!(from < chunk.next && chunk.next <= file.end, "{chunk:?} from {from}");
                 from = chunk.next;
-records = records + chunk.records;
+                records += chunk.records;
             }
             Ok(None) => break,
             Err(LogError::Corrupt { .. }) if !is_whole => return,

@@ -78,7 +78,9 @@ fn disk_with(name: &str, bytes: &[u8]) -> SimDisk {
 }
 
 /// JSON that the node writes must read the same when it is written again.
-fn check_json_round_trip<T: Serialize + DeserializeOwned + PartialEq + std::fmt::Debug>(bytes: &[u8]) {
+fn check_json_round_trip<T: Serialize + DeserializeOwned + PartialEq + std::fmt::Debug>(
+    bytes: &[u8],
+) {
     let Ok(read) = serde_json::from_slice::<T>(bytes) else { return };
     let written = serde_json::to_vec(&read).expect("texts and numbers");
     let again = serde_json::from_slice::<T>(&written).expect("written by us");

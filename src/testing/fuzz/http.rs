@@ -1,7 +1,7 @@
 //! Bodies and queries of the HTTP port.
 
 use ::http::Uri;
-use duramen_frontends::http::fuzz::{log_v1, queries, queue, records, record_json};
+use duramen_frontends::http::fuzz::{log_v1, queries, queue, record_json, records};
 use duramen_model::{Offset, Timestamp};
 use serde_json::{Value, json};
 

@@ -1,7 +1,7 @@
 //! The files of `duramen produce --input`: CSV, JSON Lines and exported records.
 
 use duramen_data_commands::input::{
-    InputRecord, Escapes, Format, InputError, Options, Quote, Reader, Sink,
+    Escapes, Format, InputError, InputRecord, Options, Quote, Reader, Sink,
 };
 use serde::de::IgnoredAny;
 use std::collections::BTreeMap;
@@ -68,7 +68,8 @@ pub(super) fn run(bytes: &[u8]) {
 fn read(format: Format, options: &Options, bytes: &[u8], piece_bytes: usize) -> ParsedInputFile {
     let mut reader = Reader::new(format, options);
     let mut found = ParsedInputFile::default();
-    let outcome = bytes.chunks(piece_bytes).try_for_each(|piece| reader.push_bytes(piece, &mut found));
+    let outcome =
+        bytes.chunks(piece_bytes).try_for_each(|piece| reader.push_bytes(piece, &mut found));
     found.error = outcome.and_then(|()| reader.finish(&mut found)).err();
     found
 }

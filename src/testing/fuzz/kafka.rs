@@ -7,7 +7,7 @@ use duramen_api::conditions::NodeCondition;
 use duramen_api::control::{
     Answered, Answering, ControlApi, ControlError, Joined, NodeJoinRequest,
 };
-use duramen_api::groups::{self, GroupResponse, GroupError, GroupRequest, GroupsApi, ListedGroup};
+use duramen_api::groups::{self, GroupError, GroupRequest, GroupResponse, GroupsApi, ListedGroup};
 use duramen_api::keys::KeyedTopic;
 use duramen_api::partition::{
     Ack, Chunk, LeaderHint, Partition, PartitionApi, PartitionStatus, PendingAck, ProduceError,

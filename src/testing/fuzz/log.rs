@@ -1,8 +1,8 @@
 //! Opens logs with arbitrary changes: to all files, to index files only, or with arbitrary bytes as the one store.
 
 use super::disk::{
-    CHECKPOINTED, EditedLogFiles, FilesByName, directory, disk_of, apply_edits, entry, files_of, first_at, open,
-    reference_log,
+    CHECKPOINTED, EditedLogFiles, FilesByName, apply_edits, directory, disk_of, entry, files_of,
+    first_at, open, reference_log,
 };
 use crate::log::batch::{BatchLimits, records};
 use crate::log::disk::SimDisk;
@@ -22,7 +22,8 @@ pub(super) fn index(bytes: &[u8]) {
     assert_eq!(recovered.last_index, wanted.last, "all entries");
     assert_eq!(recovered.cut_bytes, 0, "an index says nothing of what must be cut");
     let view = log.view();
-    let shown: Vec<_> = read_all_records(&view).expect("every place can be read").into_iter().collect();
+    let shown: Vec<_> =
+        read_all_records(&view).expect("every place can be read").into_iter().collect();
     assert_eq!(shown.len(), wanted.values.len(), "all records");
     for ((offset, record), (at, value)) in shown.iter().zip(&wanted.values) {
         assert!(record.timestamp == *at && value_of(record) == value, "the record at {offset}");

@@ -137,7 +137,7 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
     seeds.push(super::of_kind(6, with_transactions()));
     let mut list = ColdList::default();
     list.end = Offset(40);
-list.compacted = Offset(40);
+    list.compacted = Offset(40);
     seeds.push(super::of_kind(6, snapshots::encode(&list, &snapshot_state(Offset(40), &table))));
     seeds
 }

@@ -4,7 +4,7 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use duramen_schemas::limits::STACK_BYTES;
-use duramen_schemas::{SchemaWorkBudget, SchemaFormat, Schema};
+use duramen_schemas::{Schema, SchemaFormat, SchemaWorkBudget};
 
 const AVRO: &str = r#"{"type":"record","name":"n.R","aliases":["Q"],"fields":[
 {"name":"a","type":["null","R","string"],"default":null},{"name":"b","type":{"type":"map","values":"double"}},
@@ -44,7 +44,8 @@ fn check(bytes: &[u8]) {
     let again = parse(schema.text.as_bytes()).expect("what is stored can be parsed");
     assert_eq!(again.canonical, schema.canonical);
     let other = parse(record).unwrap_or(again);
-    let [first, second] = [(); 2].map(|()| schema.incompatibilities(&other, &mut SchemaWorkBudget::default()));
+    let [first, second] =
+        [(); 2].map(|()| schema.incompatibilities(&other, &mut SchemaWorkBudget::default()));
     assert_eq!(first, second);
     if let Ok(json) = schema.decode(record) {
         assert!(

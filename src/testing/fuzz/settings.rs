@@ -1,7 +1,9 @@
 //! The configuration of a node: files, environment variables, flags, single values.
 
 use duramen_ops::settings::fields::FIELDS;
-use duramen_ops::settings::{SettingFlag, Loaded, Settings, SettingSources, parse_duration, show_duration};
+use duramen_ops::settings::{
+    Loaded, SettingFlag, SettingSources, Settings, parse_duration, show_duration,
+};
 use std::path::PathBuf;
 
 const KINDS: u8 = 4;
@@ -59,7 +61,8 @@ fn value(text: &str) {
     let flags = vec![SettingFlag { name: "--it", key: field.key, value: value.to_owned() }];
     let environment = vec![(field.variable(), value.to_owned())];
     let by_flag = SettingSources { flags, ..SettingSources::default() }.merge_and_validate();
-    let by_variable = SettingSources { environment, ..SettingSources::default() }.merge_and_validate();
+    let by_variable =
+        SettingSources { environment, ..SettingSources::default() }.merge_and_validate();
     match (by_flag, by_variable) {
         (Ok(flag), Ok(variable)) => {
             assert!(flag.settings == variable.settings, "flag and variable, one meaning");

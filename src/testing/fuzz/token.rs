@@ -119,8 +119,9 @@ fn keys_file(bytes: &[u8]) {
 
 pub(super) fn seeds() -> Vec<Vec<u8>> {
     let terms = TokenTerms::default();
-    let token =
-        |keys: &SigningKeys| new_token(keys, SIGNED_FOR, &terms, NOW, LIFE).expect("a key and a name");
+    let token = |keys: &SigningKeys| {
+        new_token(keys, SIGNED_FOR, &terms, NOW, LIFE).expect("a key and a name")
+    };
     let set: Value = serde_json::from_str(&keys_text()).expect("JSON");
     let edwards = serde_json::json!({ "keys": [set["keys"][0]] }).to_string();
     let edwards = token(&SigningKeys::read(&edwards).expect("a key"));

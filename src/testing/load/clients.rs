@@ -1,7 +1,7 @@
 //! The clients of a load: producers that give every record a unique name, and consumers that tail the log.
 
 use super::ledger::{Ledger, LoadRecordId};
-use super::{LoadTarget, LoadPlan};
+use super::{LoadPlan, LoadTarget};
 use crate::log::batch::{self, BatchBuilder, BatchLimits};
 use bytes::Bytes;
 use duramen_client::{
@@ -136,7 +136,7 @@ pub(super) async fn run(shared: Arc<SharedLoadState>, patience: Duration) -> Led
     ledger.others = all.next - begin - found.len() as u64;
     ledger.gap = all.gap;
     ledger.found = found;
-ledger.misread = misread;
+    ledger.misread = misread;
     ledger
 }
 
@@ -264,7 +264,11 @@ async fn follow(
 }
 
 /// Reads everything from `begin` on, and collects this load's records. Retries until it succeeds.
-async fn read_back(shared: &SharedLoadState, begin: u64, found: &mut Vec<(u64, LoadRecordId)>) -> DigestingLogReader {
+async fn read_back(
+    shared: &SharedLoadState,
+    begin: u64,
+    found: &mut Vec<(u64, LoadRecordId)>,
+) -> DigestingLogReader {
     let mut reader = DigestingLogReader::at(begin);
     loop {
         match read_on(shared, &mut reader, found).await {

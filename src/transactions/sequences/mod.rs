@@ -239,7 +239,11 @@ impl ProducerSequenceTracker {
 
     /// Decides whether to store a batch or a marker. Only the leader decides. Tables apply whatever is committed, so
     /// replicas of any version agree.
-    pub fn decide_admission(&mut self, batch: &ProducerBatch, claim: BatchTransactionContext) -> BatchAdmissionDecision {
+    pub fn decide_admission(
+        &mut self,
+        batch: &ProducerBatch,
+        claim: BatchTransactionContext,
+    ) -> BatchAdmissionDecision {
         let id = batch.facts.producer_id;
         let under_way = self.under_way.get(&id).into_iter().flatten();
         if under_way.clone().any(|other| is_duplicate_of(other, batch)) {
@@ -254,7 +258,9 @@ impl ProducerSequenceTracker {
             }
             // A marker is never fenced, because its transaction would stay open.
             BatchKind::Marker { .. } => BatchAdmissionDecision::New,
-            BatchKind::Plain | BatchKind::Transactional => self.decide_records_admission(batch, claim, state),
+            BatchKind::Plain | BatchKind::Transactional => {
+                self.decide_records_admission(batch, claim, state)
+            }
         };
         if judged == BatchAdmissionDecision::New {
             self.under_way.entry(id).or_default().push_back(*batch);
@@ -288,7 +294,9 @@ impl ProducerSequenceTracker {
             verdict => verdict,
         };
         match verdict {
-            Verdict::Duplicate { base_offset } => return BatchAdmissionDecision::Stored(base_offset),
+            Verdict::Duplicate { base_offset } => {
+                return BatchAdmissionDecision::Stored(base_offset);
+            }
             Verdict::Fenced { .. } => return rejection_for(facts, verdict),
             _ => {}
         }
@@ -309,11 +317,8 @@ impl ProducerSequenceTracker {
         if batch.epoch < newest.epoch {
             return Verdict::Fenced { epoch: newest.epoch };
         }
-        let expected = if batch.epoch == newest.epoch {
-sequence_after(newest.last_sequence(), 1)
-} else {
-0
-};
+        let expected =
+            if batch.epoch == newest.epoch { sequence_after(newest.last_sequence(), 1) } else { 0 };
         if batch.first_sequence == expected {
             return Verdict::New;
         }

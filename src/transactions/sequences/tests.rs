@@ -17,7 +17,12 @@ fn facts(id: i64, epoch: i16, sequence: i32, records: usize) -> ProducerBatch {
 }
 
 /// Appends entry `index` with these batches at offset `base`.
-pub(super) fn store(sequences: &mut ProducerSequenceTracker, index: u64, base: u64, batches: Vec<ValidBatches>) {
+pub(super) fn store(
+    sequences: &mut ProducerSequenceTracker,
+    index: u64,
+    base: u64,
+    batches: Vec<ValidBatches>,
+) {
     let payload = EntryPayload::Data(batches);
     let index = RaftIndex(index);
     let records = payload.records() as u32;
@@ -45,10 +50,18 @@ fn a_batch_is_new_then_under_way_then_stored() {
     let first = facts(7, 0, 0, 3);
     assert_eq!(sequences.plain(&first), BatchAdmissionDecision::New);
     assert_eq!(sequences.plain(&first), BatchAdmissionDecision::UnderWay);
-    assert_eq!(sequences.plain(&facts(7, 0, 3, 2)), BatchAdmissionDecision::New, "the next one behind it");
+    assert_eq!(
+        sequences.plain(&facts(7, 0, 3, 2)),
+        BatchAdmissionDecision::New,
+        "the next one behind it"
+    );
     assert!(refused(&sequences.plain(&facts(7, 0, 9, 1)), "where 5 comes next"));
     store(&mut sequences, 1, 100, vec![batch(9, 0, 0, 4), batch(7, 0, 0, 3)]);
-    assert_eq!(sequences.plain(&first), BatchAdmissionDecision::UnderWay, "in the log is not committed");
+    assert_eq!(
+        sequences.plain(&first),
+        BatchAdmissionDecision::UnderWay,
+        "in the log is not committed"
+    );
     sequences.commit(RaftIndex(1));
     assert_eq!(sequences.plain(&first), BatchAdmissionDecision::Stored(Offset(104)));
     assert_eq!(sequences.plain(&facts(7, 0, 3, 2)), BatchAdmissionDecision::UnderWay);
@@ -64,7 +77,11 @@ fn what_cannot_be_next_is_refused_with_what_to_do() {
     let fenced = sequences.plain(&facts(7, 2, 0, 1));
     assert!(refused(&fenced, "its epoch 2 is over"), "{fenced:?}");
     assert!(refused(&sequences.plain(&facts(7, 4, 5, 1)), "where 0 comes next"));
-    assert_eq!(sequences.plain(&facts(7, 4, 0, 1)), BatchAdmissionDecision::New, "a later life begins anew");
+    assert_eq!(
+        sequences.plain(&facts(7, 4, 0, 1)),
+        BatchAdmissionDecision::New,
+        "a later life begins anew"
+    );
     assert!(refused(&sequences.plain(&facts(7, 3, 1, 1)), "its epoch 3 is over"));
 }
 
@@ -120,7 +137,8 @@ fn a_start_applies_what_lies_behind_the_saved_table_once_it_is_committed() {
         (RaftIndex(2), Offset(2), vec![facts(1, 0, 2, 2)]),
         (RaftIndex(3), Offset(4), vec![facts(1, 0, 4, 2)]),
     ];
-    let mut after = ProducerSequenceTracker::recovered(RecoveredProducerState { upto, table, behind });
+    let mut after =
+        ProducerSequenceTracker::recovered(RecoveredProducerState { upto, table, behind });
     after.commit(RaftIndex(2));
     assert_eq!(after.plain(&facts(1, 0, 2, 2)), BatchAdmissionDecision::Stored(Offset(2)));
     after.forget_from(RaftIndex(3));

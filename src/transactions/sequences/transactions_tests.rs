@@ -32,7 +32,9 @@ struct ModelPartitionLeader {
 
 impl ModelPartitionLeader {
     fn propose(&mut self, batch: ValidBatches, number: Option<u32>) -> BatchAdmissionDecision {
-        let judged = self.sequences.decide_admission(&facts(&batch), BatchTransactionContext { number, may_resume: true });
+        let judged = self
+            .sequences
+            .decide_admission(&facts(&batch), BatchTransactionContext { number, may_resume: true });
         if judged == BatchAdmissionDecision::New {
             let offset = self.log.len() as u64;
             store(&mut self.sequences, offset + 1, offset, vec![batch.clone()]);
@@ -72,7 +74,11 @@ fn a_late_batch_neither_opens_a_transaction_nor_joins_the_next() {
         assert_eq!(leader.propose(marker(7, 0, 2, true), None), BatchAdmissionDecision::New);
         leader.commit_if(commits);
         assert_eq!(leader.fault(records(7, 0, 2), None), Some(NotEnlisted));
-        let again = if commits { BatchAdmissionDecision::Stored(Offset(2)) } else { BatchAdmissionDecision::UnderWay };
+        let again = if commits {
+            BatchAdmissionDecision::Stored(Offset(2))
+        } else {
+            BatchAdmissionDecision::UnderWay
+        };
         assert_eq!(leader.propose(records(7, 0, 1), None), again, "a retry is no late batch");
     }
 }
@@ -85,7 +91,11 @@ fn a_late_marker_does_not_end_the_next_transaction() {
         leader.propose(records(7, 0, 0), Some(3));
         leader.commit_if(commits);
         for number in [1, 2] {
-            let expected = if commits { BatchAdmissionDecision::Superseded } else { BatchAdmissionDecision::UnderWay };
+            let expected = if commits {
+                BatchAdmissionDecision::Superseded
+            } else {
+                BatchAdmissionDecision::UnderWay
+            };
             assert_eq!(leader.propose(marker(7, 0, number, true), None), expected);
         }
         leader.commit_if(true);
@@ -101,12 +111,19 @@ fn a_marker_fences_earlier_epochs_and_is_never_fenced() {
         leader.propose(marker(7, 4, 1, false), None);
         leader.commit_if(commits);
         let fenced = leader.propose(records(7, 3, 1), Some(2));
-        let BatchAdmissionDecision::Refused(AppendError::Other(ProduceError::Sequence { fault, .. })) = fenced
+        let BatchAdmissionDecision::Refused(AppendError::Other(ProduceError::Sequence {
+            fault,
+            ..
+        })) = fenced
         else {
             panic!("{fenced:?}")
         };
         assert_eq!(fault, SequenceFault::Fenced);
-        assert_ne!(leader.propose(records(7, 4, 1), Some(2)), BatchAdmissionDecision::New, "an epoch begins at 0");
+        assert_ne!(
+            leader.propose(records(7, 4, 1), Some(2)),
+            BatchAdmissionDecision::New,
+            "an epoch begins at 0"
+        );
         assert_eq!(leader.propose(records(7, 4, 0), Some(2)), BatchAdmissionDecision::New);
         assert_eq!(leader.propose(marker(7, 3, 2, false), None), BatchAdmissionDecision::New);
     }
@@ -130,7 +147,11 @@ fn a_plain_batch_does_not_fence_a_producer_before_its_first_transaction_here() {
         let mut leader = ModelPartitionLeader::default();
         leader.propose(build(BatchBuilder::new().with_producer(7, 9, 0)), None);
         leader.commit_if(commits);
-        assert_ne!(leader.propose(records(7, 0, 1), Some(1)), BatchAdmissionDecision::New, "an epoch begins at 0");
+        assert_ne!(
+            leader.propose(records(7, 0, 1), Some(1)),
+            BatchAdmissionDecision::New,
+            "an epoch begins at 0"
+        );
         assert_eq!(leader.propose(records(7, 0, 0), Some(1)), BatchAdmissionDecision::New);
         leader.commit_if(commits);
         assert_eq!(leader.propose(records(7, 0, 1), None), BatchAdmissionDecision::New);
@@ -184,10 +205,10 @@ impl TransactionRulesSimulation {
     fn send(&mut self, id: usize, is_marker: bool) {
         let number = self.producers[id].0 + 1;
         let batch = if is_marker {
-marker(id as i64, 0, number, commits(number))
-} else {
-records(id as i64, 0, self.producers[id].1)
-};
+            marker(id as i64, 0, number, commits(number))
+        } else {
+            records(id as i64, 0, self.producers[id].1)
+        };
         self.network.push((batch, number));
     }
 
@@ -218,7 +239,8 @@ records(id as i64, 0, self.producers[id].1)
         let entries = (0..).zip(&self.leader.log).skip(upto.0 as usize);
         let behind = entries.map(|(at, batch)| (RaftIndex(at + 1), Offset(at), vec![facts(batch)]));
         let behind = behind.collect();
-        self.leader.sequences = ProducerSequenceTracker::recovered(RecoveredProducerState { upto, table, behind });
+        self.leader.sequences =
+            ProducerSequenceTracker::recovered(RecoveredProducerState { upto, table, behind });
     }
 
     /// Installs a snapshot at `index` whose table is ahead of that index.

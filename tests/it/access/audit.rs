@@ -4,7 +4,7 @@ use super::{Issuer, batch, code};
 use crate::harness::binary;
 use duramen::access::{AUDIT_TOPIC, AuditHashChain, verify_line};
 use duramen::ops::audit;
-use duramen::ops::settings::{Settings, SettingValue};
+use duramen::ops::settings::{SettingValue, Settings};
 use duramen::testing::{Cluster, TestNode, block_on, until};
 use duramen::wire::client::Target;
 use duramen::wire::pb::duramen::v1 as pb;

@@ -3,7 +3,7 @@
 use super::{Issuer, batch, code, raw};
 use duramen::access::Action;
 use duramen::model::FIRST_TOPIC;
-use duramen::ops::settings::{Settings, SettingValue};
+use duramen::ops::settings::{SettingValue, Settings};
 use duramen::testing::{Cluster, block_on, until, until_ok};
 use duramen::wire::client::{Consistency, FetchOptions, Position, Target};
 use duramen::wire::pb::duramen::v1 as pb;

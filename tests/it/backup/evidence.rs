@@ -4,7 +4,9 @@ use super::{all_whole, append, create, source, values};
 use crate::harness::binary::run;
 use crate::harness::bucket::{Bucket, Fault};
 use bytes::Bytes;
-use duramen::backup::{self, BackupError, BackupFollower, LEASE, Manifest, ProgressReporter, BackupSource};
+use duramen::backup::{
+    self, BackupError, BackupFollower, BackupSource, LEASE, Manifest, ProgressReporter,
+};
 use duramen::testing::{Cluster, block_on};
 use duramen_store::{Location, Store, StoreOptions};
 use std::time::Duration;
@@ -92,7 +94,8 @@ fn a_standby_keeps_its_backup_until_a_newer_one_is_whole() {
     let (local, _) = Store::in_memory();
     let cluster = Cluster::start(1);
     let mut follower = block_on(BackupFollower::open(local.clone())).unwrap();
-    let mut catch_up = || block_on(follower.catch_up(&remote, &|| u64::MAX, &ProgressReporter::default()));
+    let mut catch_up =
+        || block_on(follower.catch_up(&remote, &|| u64::MAX, &ProgressReporter::default()));
     append(&cluster, "log", &["a"]);
     let first = create(&remote, &cluster);
     assert!(catch_up().unwrap());

@@ -3,7 +3,7 @@
 use super::{all_whole, append, create, create_around, source, values};
 use crate::harness::bucket::{Bucket, Fault};
 use bytes::Bytes;
-use duramen::backup::{self, VerifyDepth, LEASE};
+use duramen::backup::{self, LEASE, VerifyDepth};
 use duramen::model::{GroupId, Offset, TopicId};
 use duramen::testing::{Cluster, block_on};
 use duramen::tiering::partition_prefix;
@@ -41,7 +41,9 @@ fn an_unlisted_backup_keeps_its_files(has_files: bool, has_index: bool, hidden: 
     }
     hide(&bucket, "p/");
     assert!(
-        block_on(backup::check(&store, &second, VerifyDepth::Sizes, &mut |_| {})).unwrap().is_empty()
+        block_on(backup::check(&store, &second, VerifyDepth::Sizes, &mut |_| {}))
+            .unwrap()
+            .is_empty()
     );
     bucket.calm();
     assert_eq!(all_whole(&store), [second.name]);

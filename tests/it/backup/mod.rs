@@ -15,7 +15,7 @@ mod store;
 
 use crate::harness::PATIENCE;
 use duramen::api::partition::PartitionApi;
-use duramen::backup::{self, BackupError, VerifyDepth, Manifest, ProgressReporter, BackupSource};
+use duramen::backup::{self, BackupError, BackupSource, Manifest, ProgressReporter, VerifyDepth};
 use duramen::log::batch::{self, BatchLimits};
 use duramen::model::{Offset, Record, Timestamp, TopicName};
 use duramen::testing::{Cluster, block_on, until_ok};
@@ -40,7 +40,11 @@ fn create(store: &Store, cluster: &Cluster) -> Manifest {
 }
 
 /// A backup that stands still after its cut while `meanwhile` runs, and its notes.
-fn create_around(store: &Store, source: &BackupSource, meanwhile: impl FnOnce()) -> (Manifest, String) {
+fn create_around(
+    store: &Store,
+    source: &BackupSource,
+    meanwhile: impl FnOnce(),
+) -> (Manifest, String) {
     let meter = ProgressReporter::default();
     let mut creating = pin!(backup::create(store, source, &meter));
     block_on(poll_fn(|context| {

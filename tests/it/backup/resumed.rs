@@ -2,7 +2,7 @@
 
 use super::{all_whole, append, create, source, values};
 use crate::harness::bucket::{Bucket, Fault};
-use duramen::backup::{self, LEASE, Manifest, ProgressReporter, BackupSource};
+use duramen::backup::{self, BackupSource, LEASE, Manifest, ProgressReporter};
 use duramen::testing::{Cluster, block_on};
 use std::time::Duration;
 
@@ -65,7 +65,8 @@ fn the_files_of_failed_backups_are_judged_like_any_that_are_shared() {
     let store = bucket.store("p");
     let plain = source(&cluster);
     let full = BackupSource { is_full: true, ..plain.clone() };
-    let create_full = || block_on(backup::create(&store, &full, &ProgressReporter::default())).unwrap();
+    let create_full =
+        || block_on(backup::create(&store, &full, &ProgressReporter::default())).unwrap();
     let fail_after = |value, source| {
         append(&cluster, "log", &[value]);
         fail_at_the_end(&bucket, source).remove(0)

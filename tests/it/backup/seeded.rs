@@ -7,7 +7,7 @@ use crate::harness::binary::run;
 use crate::harness::bucket::{Bucket, Fault, Request};
 use duramen::api::partition::PartitionApi;
 use duramen::backup::restore::restore;
-use duramen::backup::{self, BackupError, VerifyDepth, LEASE, ProgressReporter, BackupSource};
+use duramen::backup::{self, BackupError, BackupSource, LEASE, ProgressReporter, VerifyDepth};
 use duramen::model::Chance;
 use duramen::ops::settings::SettingValue;
 use duramen::testing::{Cluster, block_on, runtime};
@@ -31,8 +31,8 @@ fn misbehaving(seed: u64) -> impl FnMut(&Request) -> Option<Fault> + Send {
                 spell = (1 + chance.below(6), chance.next_u64());
             }
             if spell.0 > 0 {
-                spell.0 = spell.0 - 1;
-spared = spared || is_of_node;
+                spell.0 -= 1;
+                spared = spared || is_of_node;
                 let salt = spell.1;
                 return Some(Fault::Hide(Box::new(move |key| {
                     let mut hasher = DefaultHasher::new();

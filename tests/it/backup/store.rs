@@ -83,10 +83,10 @@ fn whichever_change_fails_earlier_backups_stay_whole_and_a_second_run_succeeds()
             let before = all_whole(&store);
             faults.fail_change(step);
             let has_failed = if is_creating {
-try_create(&store, &cluster).is_err()
-} else {
-prune(&store, LEASE).is_err()
-};
+                try_create(&store, &cluster).is_err()
+            } else {
+                prune(&store, LEASE).is_err()
+            };
             faults.fail_change(0);
             let after = all_whole(&store);
             assert!(after.contains(before.last().unwrap()), "step {step}");

@@ -15,7 +15,11 @@ fn a_controllers_log_of_765f2046_gives_the_same_replicas() {
         replay.apply_record(replay.next(), record.as_bytes()).unwrap();
     }
     let catalogue = replay.catalogue().unwrap();
-    assert_eq!((catalogue.protocol, replay.snapshot_offset()), (11, None), "no snapshot hides a change");
+    assert_eq!(
+        (catalogue.protocol, replay.snapshot_offset()),
+        (11, None),
+        "no snapshot hides a change"
+    );
     let mut expected = include_str!("../../fixtures/controller-log/replicas.jsonl").lines();
     for (group, .., placement) in catalogue.partitions() {
         let ids = placement.replicas.iter().map(|one| [one.id.node().0, one.id.incarnation()]);

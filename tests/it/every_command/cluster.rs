@@ -9,7 +9,7 @@ use crate::tls::{Pki, issued, now, options};
 use duramen::guards::tls::CertificateOwner;
 use duramen::model::SystemClock;
 use duramen::ops::logger;
-use duramen::ops::settings::{ClientCertificates, LogFormat, Settings, SettingValue};
+use duramen::ops::settings::{ClientCertificates, LogFormat, SettingValue, Settings};
 use duramen::testing::{Cluster, TestNode, block_on, until_ok};
 use duramen::wire::client::Client;
 use duramen::wire::pb::duramen::v1::change_access_request::Change;
@@ -41,7 +41,8 @@ fn secure(pki: &Pki, settings: &mut Settings) {
     settings.access.admins = vec!["root".into()];
     settings.kafka.allow_faults = true;
     settings.dns.addr = Some("127.0.0.1:0".parse().unwrap());
-    settings.plugins.servers = SettingValue::read(&format!("marker={}", marker(DOCUMENTED))).unwrap();
+    settings.plugins.servers =
+        SettingValue::read(&format!("marker={}", marker(DOCUMENTED))).unwrap();
 }
 
 /// The lines that give each user its permissions, such as `produce,consume:orders-* describe:*`.

@@ -7,7 +7,7 @@ use super::peer_nodes::{Controller, N1};
 use super::topics::MemoryTopics;
 use bytes::{Bytes, BytesMut};
 use duramen::api::groups::{
-    GroupFuture, CallerPermissions, GroupResponse, GroupError, GroupRequest, GroupsApi, ListedGroup,
+    CallerPermissions, GroupError, GroupFuture, GroupRequest, GroupResponse, GroupsApi, ListedGroup,
 };
 use duramen::api::partition::{PartitionApi, ProduceError, SequenceFault};
 use duramen::frontends::backend::Backend;

@@ -212,10 +212,10 @@ fn a_fetch_reads_only_the_partition_that_changed_with_and_without_a_session() {
         consumer.session = (0, 0);
         let mut ask = |offsets: &[(i32, i64)], is_first: bool| {
             let request = if has_session {
-consumer.request(if is_first { offsets } else { &offsets[..1] })
-} else {
-consumer.request(offsets).with_session_epoch(-1)
-};
+                consumer.request(if is_first { offsets } else { &offsets[..1] })
+            } else {
+                consumer.request(offsets).with_session_epoch(-1)
+            };
             consumer.ask(&request)
         };
         ask(&offsets, true);

@@ -36,7 +36,8 @@ fn each_listener_names_its_own_addresses_and_leaves_out_a_node_without_it() {
             "n2" => "outside=127.0.0.1:0@localhost:2".into(),
             _ => String::new(),
         };
-        settings.kafka.listeners = SettingValue::read(&format!("inside=127.0.0.1:0,{more}")).unwrap();
+        settings.kafka.listeners =
+            SettingValue::read(&format!("inside=127.0.0.1:0,{more}")).unwrap();
     });
     let all = |addr_of: fn(&TestNode) -> SocketAddr| -> Vec<String> {
         cluster.nodes().map(|(_, node)| addr_of(node).to_string()).collect()

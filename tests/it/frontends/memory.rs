@@ -117,7 +117,7 @@ impl MemoryPartition {
     pub fn leads_again(&self) {
         let mut state = self.state.lock().unwrap();
         state.follows = false;
-state.term = state.term + 1;
+        state.term += 1;
     }
 
     /// Sets the offset up to which the leader says that records are acknowledged.

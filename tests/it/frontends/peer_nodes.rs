@@ -4,7 +4,9 @@
 use super::limits::rpc_limits;
 use super::server::Server;
 use bytes::Bytes;
-use duramen::actors::replicator::{PeerMessageInbox, PeerEvents, Peers, PeersParts, ReplicatorOptions};
+use duramen::actors::replicator::{
+    PeerEvents, PeerMessageInbox, Peers, PeersParts, ReplicatorOptions,
+};
 use duramen::api::addresses::{Addresses, LocalIdentity};
 use duramen::api::control::{
     Answered, Answering, ControlApi, ControlError, Joined, NodeJoinRequest,
@@ -16,7 +18,7 @@ use duramen::api::presence::PresenceBoard;
 use duramen::cluster::{
     Catalogue, Command, Node, NodeState, OnBehalf, Outcome, Rejection, RejectionKind,
 };
-use duramen::frontends::grpc::{PeerServiceDeps, PeerService, RpcLimits};
+use duramen::frontends::grpc::{PeerService, PeerServiceDeps, RpcLimits};
 use duramen::model::{
     CommitNotice, GroupId, NodeId, Offset, PeerEntry, PeerKind, PeerMessage, PeerPayload,
     RaftIndex, ReplicaId, SystemClock, Term, TopicId,

@@ -51,7 +51,8 @@ pub fn settles_alone(command: &Command) -> bool {
         return false;
     }
     let Some(pair) = arguments.windows(2).find(|pair| pair[0] == "--config") else { return true };
-    let loaded = SettingSources::gather(Vec::new(), Some(Path::new(pair[1]))).and_then(|all| all.merge_and_validate());
+    let loaded = SettingSources::gather(Vec::new(), Some(Path::new(pair[1])))
+        .and_then(|all| all.merge_and_validate());
     let settings = loaded.expect("the node has started with this file").settings;
     !settings.gossip.joins() && !settings.tls.is_on() && !settings.access.enabled
 }

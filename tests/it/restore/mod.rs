@@ -133,7 +133,7 @@ fn is_safe_to_kill(build: &dyn Fn(&Path, OnProgress<'_>) -> Result<Restored, Res
     });
     let partitions = |restored: Restored| serde_json::to_value(restored.partitions).unwrap();
     let whole: Value = partitions(whole.unwrap());
-    let copies: _ = copies.into_inner().unwrap();
+    let copies = copies.into_inner().unwrap();
     assert!(copies.len() >= 9, "{copies:?}");
     for copy in copies {
         let refused = DataDir::open(&copy).unwrap_err();
@@ -152,10 +152,10 @@ fn files(directory: &Path) -> Vec<(PathBuf, Vec<u8>)> {
     for entry in std::fs::read_dir(directory).unwrap() {
         let path = entry.unwrap().path();
         if path.is_dir() {
-found.extend(files(&path))
-} else {
-found.push((path.clone(), std::fs::read(path).unwrap()))
-}
+            found.extend(files(&path))
+        } else {
+            found.push((path.clone(), std::fs::read(path).unwrap()))
+        }
     }
     found.sort();
     found

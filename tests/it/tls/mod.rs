@@ -118,7 +118,7 @@ impl Pki {
         };
         let (from, to) = odd.valid.unwrap_or((-1, 1));
         params.not_before = at(from);
-params.not_after = at(to);
+        params.not_after = at(to);
         let certificate = if odd.self_signed {
             params.self_signed(&key).unwrap()
         } else {

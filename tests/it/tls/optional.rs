@@ -6,7 +6,7 @@ use crate::access::{change, raw};
 use crate::harness::binary::EXE;
 use crate::harness::process::run_command;
 use duramen::guards::tls::{ClientTls, TlsFiles};
-use duramen::ops::settings::{ClientCertificates, Settings, SettingValue};
+use duramen::ops::settings::{ClientCertificates, SettingValue, Settings};
 use duramen::testing::{Cluster, TestNode, block_on, until};
 use duramen::wire::client::{Admin, Client};
 use duramen::wire::pb::duramen::v1::change_access_request::Change;

@@ -6,7 +6,7 @@ mod names;
 mod peers;
 
 use duramen::model::{FIRST_TOPIC, GroupId, Term};
-use duramen::ops::settings::{Settings, SettingValue};
+use duramen::ops::settings::{SettingValue, Settings};
 use duramen::testing::Cluster;
 use std::collections::BTreeSet;
 

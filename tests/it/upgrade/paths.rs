@@ -15,15 +15,17 @@ use duramen::actors::control::{
     Joining as _,
 };
 use duramen::actors::controller::{
-    ControllerHandle as _, ControllerDependencies as _, DutyOptions as _, ControllerStartMode as _, FormationOptions as _,
-    GroupActs as _, Home as _, PeerCalls as _,
+    ControllerDependencies as _, ControllerHandle as _, ControllerStartMode as _, DutyOptions as _,
+    FormationOptions as _, GroupActs as _, Home as _, PeerCalls as _,
 };
 use duramen::actors::explain::{
     Explanation as _, GroupFacts as _, OverloadFacts as _, PartitionFacts as _, Reason as _,
     Subject as _,
 };
 use duramen::actors::gather::GatherOptions as _;
-use duramen::actors::groups::{LocalRaftGroups as _, Here as _, PeerDeliveryError as _, Wanted as _};
+use duramen::actors::groups::{
+    Here as _, LocalRaftGroups as _, PeerDeliveryError as _, Wanted as _,
+};
 use duramen::actors::handle::PartitionHandle as _;
 use duramen::actors::leadership::{Known as _, Leadership as _, Standing as _};
 use duramen::actors::log::{Crew as _, Lives as _, LogActor as _, LogPlan as _};
@@ -109,8 +111,8 @@ use duramen::guards::{
 };
 use duramen::log::batch::{
     BatchBuilder as _, BatchError as _, BatchFacts as _, BatchHeader as _, BatchLimits as _,
-    Batches as _, Compression as _, HEADER_BYTES as _, HEADERS_MAX as _, PREFIX_BYTES as _,
-    BatchProducerIter as _, Records as _, UnknownCompressionName as _, ValidBatches as _, batches as _,
+    BatchProducerIter as _, Batches as _, Compression as _, HEADER_BYTES as _, HEADERS_MAX as _,
+    PREFIX_BYTES as _, Records as _, UnknownCompressionName as _, ValidBatches as _, batches as _,
     producers_of as _, receive as _, records as _, sequence_after as _, stamp as _, validate as _,
     verify_crc as _,
 };
@@ -187,10 +189,13 @@ use duramen::ops::settings::list::{
 };
 use duramen::ops::settings::{
     ByteSize as _, CommandLine as _, GossipKey as _, HostPort as _, KafkaAddr as _, Labels as _,
-    Loaded as _, LogFormat as _, PluginsByName as _, Origin as _, Url as _, UnavailablePluginPolicy as _,
+    Loaded as _, LogFormat as _, Origin as _, PluginsByName as _, UnavailablePluginPolicy as _,
+    Url as _,
 };
 use duramen::ops::telemetry::TelemetryError as _;
-use duramen::raft::{ChangeError as _, MembershipChangeStep as _, Membership as _, MembershipChange as _};
+use duramen::raft::{
+    ChangeError as _, Membership as _, MembershipChange as _, MembershipChangeStep as _,
+};
 use duramen::supervision::{
     ActorPath as _, ActorRef as _, Admission as _, AskError as _, Backoff as _, Child as _,
     ChildSpec as _, Envelope as _, Environment as _, Escalation as _, Event as _, EventKind as _,

@@ -106,7 +106,7 @@ impl Client {
                 && let Some(connection) = self.take_connection(node).await
             {
                 self.hold = None;
-self.held = Some(Held { connection, frame: frame.clone() });
+                self.held = Some(Held { connection, frame: frame.clone() });
                 if reaction == Reaction::GiveUp {
                     return Err(Code::RequestTimedOut);
                 }

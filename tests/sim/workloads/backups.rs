@@ -7,7 +7,7 @@ use crate::plan::up_to;
 use crate::rights::client_options;
 use crate::story::{self, Waiting};
 use duramen::backup::restore::restore;
-use duramen::backup::{self, VerifyDepth, ProgressReporter, BackupSource};
+use duramen::backup::{self, BackupSource, ProgressReporter, VerifyDepth};
 use duramen::testing::Chance;
 use duramen_sim::{Machine, PowerCut, elapsed};
 use std::cell::RefCell;
@@ -80,7 +80,8 @@ impl Workload for Backups {
             let mut taken = self.taken.borrow().clone();
             for (name, _) in &taken {
                 let manifest = backup::open(store, Some(name)).await.unwrap();
-                let faults = backup::check(store, &manifest, VerifyDepth::Contents, &mut |_| {}).await;
+                let faults =
+                    backup::check(store, &manifest, VerifyDepth::Contents, &mut |_| {}).await;
                 if let Some(fault) = faults.unwrap().first() {
                     return story::broken("a backup is whole", format!("{name}: {fault}"));
                 }

@@ -4,7 +4,7 @@ use super::schemas::send;
 use crate::cluster::{Cluster, connect, rpc_address, unless_it_exists};
 use crate::rights::client_options;
 use crate::story;
-use duramen::backup::{self, Manifest, ProgressReporter, BackupSource};
+use duramen::backup::{self, BackupSource, Manifest, ProgressReporter};
 use duramen::log::batch::BatchBuilder;
 use duramen::model::{Clock, Record, SystemClock};
 use duramen::wire::client::Target;
@@ -34,8 +34,11 @@ pub async fn back_up(cluster: &Cluster) -> (Store, Manifest) {
     }
     cluster.retry("the other cluster stores a record", async || append().await).await;
     let store = Store::in_memory().0;
-    let source =
-        BackupSource { addresses: vec![rpc_address(MACHINE)], options: client_options(), is_full: false };
+    let source = BackupSource {
+        addresses: vec![rpc_address(MACHINE)],
+        options: client_options(),
+        is_full: false,
+    };
     let attempt = async || {
         let meter = ProgressReporter::default();
         Box::pin(backup::create(&store, &source, &meter)).await.map_err(|error| error.to_string())

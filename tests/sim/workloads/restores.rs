@@ -7,7 +7,7 @@ use crate::plan::up_to;
 use crate::rights::client_options;
 use crate::{kafka, read, story};
 use bytes::Bytes;
-use duramen::backup::{self, BackupError, ClusterTarget, Manifest, ProgressReporter, BackupSource};
+use duramen::backup::{self, BackupError, BackupSource, ClusterTarget, Manifest, ProgressReporter};
 use duramen::log::batch::{self, BatchBuilder, BatchLimits};
 use duramen::model::{Clock, Record, SystemClock, TopicName};
 use duramen::testing::Chance;
@@ -84,7 +84,12 @@ impl Workload for Restores {
                     options: client_options(),
                     is_full: false,
                 };
-                match Box::pin(backup::create(&cluster.backups.0, &source, &ProgressReporter::default())).await
+                match Box::pin(backup::create(
+                    &cluster.backups.0,
+                    &source,
+                    &ProgressReporter::default(),
+                ))
+                .await
                 {
                     Ok(manifest) => drop(self.backup.set(manifest)),
                     Err(_) => sleep(Duration::from_secs(1)).await,

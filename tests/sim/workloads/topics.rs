@@ -119,7 +119,8 @@ impl Topics {
 
     async fn create(&self, name: &str) {
         let began = elapsed();
-        let request = pb::CreateTopicRequest { name: name.into(), partitions: 1, ..Default::default() };
+        let request =
+            pb::CreateTopicRequest { name: name.into(), partitions: 1, ..Default::default() };
         let create =
             async |mut admin: Admin| unless_it_exists(admin.create_topic(request.clone()).await);
         self.cluster.beginnings.send_replace(self.cluster.any_node());

@@ -9,7 +9,7 @@ use duramen_api::plugins::{PluginError, PluginRequest};
 use duramen_api::readiness::NodeInfo;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_frontends::dns::DnsFaults;
-use duramen_frontends::grpc::{GrpcResult, GrpcResponseStream, ConnectedClient, deadline};
+use duramen_frontends::grpc::{ConnectedClient, GrpcResponseStream, GrpcResult, deadline};
 use duramen_frontends::kafka::KafkaFaults;
 use duramen_frontends::net::authenticator::{AuthContext, StreamPass};
 use duramen_frontends::net::drain::Drain;
@@ -49,7 +49,11 @@ pub struct ObserveService {
 }
 
 impl ObserveService {
-    async fn request_plugin(&self, name: String, request: PluginRequest) -> GrpcResult<pb::PluginText> {
+    async fn request_plugin(
+        &self,
+        name: String,
+        request: PluginRequest,
+    ) -> GrpcResult<pb::PluginText> {
         let answer = self.observer.plugins().ask(name, request).await;
         let text = answer.map_err(|error| match error {
             PluginError::Unknown(_) => Refusal::not_found(error.to_string()),
@@ -150,7 +154,10 @@ impl pb::observe_server::Observe for ObserveService {
         Ok(Response::new(words::explanation(explained)))
     }
 
-    async fn command(&self, request: Request<pb::CommandRequest>) -> GrpcResult<pb::CommandResponse> {
+    async fn command(
+        &self,
+        request: Request<pb::CommandRequest>,
+    ) -> GrpcResult<pb::CommandResponse> {
         check_local_caller(request.extensions())?;
         let time = deadline::at_most(self.wait_max, request.metadata());
         let auth = AuthContext::of(request.extensions());
@@ -173,7 +180,10 @@ impl pb::observe_server::Observe for ObserveService {
         Ok(Response::new(words::action_result_to_pb(acted?)))
     }
 
-    async fn get_log_levels(&self, _: Request<pb::GetLogLevelsRequest>) -> GrpcResult<pb::LogLevels> {
+    async fn get_log_levels(
+        &self,
+        _: Request<pb::GetLogLevelsRequest>,
+    ) -> GrpcResult<pb::LogLevels> {
         let levels = self.observer.log_levels().map_err(Refusal::from)?;
         Ok(Response::new(words::log_levels(levels)))
     }
@@ -212,7 +222,10 @@ impl pb::observe_server::Observe for ObserveService {
         Ok(Response::new(pb::ListPluginsResponse { plugins }))
     }
 
-    async fn call_plugin(&self, request: Request<pb::CallPluginRequest>) -> GrpcResult<pb::PluginText> {
+    async fn call_plugin(
+        &self,
+        request: Request<pb::CallPluginRequest>,
+    ) -> GrpcResult<pb::PluginText> {
         check_local_caller(request.extensions())?;
         let auth = AuthContext::of(request.extensions());
         let pb::CallPluginRequest { name, arguments } = request.into_inner();
@@ -221,11 +234,21 @@ impl pb::observe_server::Observe for ObserveService {
         self.request_plugin(name, PluginRequest::Do(arguments)).await
     }
 
-    async fn plugin_docs(&self, request: Request<pb::PluginDocsRequest>) -> GrpcResult<pb::PluginText> {
-        self.request_plugin(check_text_length(request.into_inner().name, "name")?, PluginRequest::Docs).await
+    async fn plugin_docs(
+        &self,
+        request: Request<pb::PluginDocsRequest>,
+    ) -> GrpcResult<pb::PluginText> {
+        self.request_plugin(
+            check_text_length(request.into_inner().name, "name")?,
+            PluginRequest::Docs,
+        )
+        .await
     }
 
-    async fn list_dns_faults(&self, _: Request<pb::ListDnsFaultsRequest>) -> GrpcResult<pb::DnsFaults> {
+    async fn list_dns_faults(
+        &self,
+        _: Request<pb::ListDnsFaultsRequest>,
+    ) -> GrpcResult<pb::DnsFaults> {
         Ok(Response::new(words::dns_faults(self.dns_faults()?)))
     }
 
@@ -257,7 +280,10 @@ impl pb::observe_server::Observe for ObserveService {
         Ok(Response::new(self.kafka_faults.list()?))
     }
 
-    async fn add_kafka_fault(&self, request: Request<pb::KafkaFault>) -> GrpcResult<pb::KafkaFaults> {
+    async fn add_kafka_fault(
+        &self,
+        request: Request<pb::KafkaFault>,
+    ) -> GrpcResult<pb::KafkaFaults> {
         let auth = AuthContext::of(request.extensions());
         Ok(Response::new(self.kafka_faults.add(request.into_inner(), &auth)?))
     }
@@ -345,7 +371,12 @@ mod tests {
         let invalid_requests = InvalidRequestLog::new(clock, Logger::root(slog::Discard, o!()));
         let peer: SocketAddr = peer.parse().unwrap();
         let mut extensions = Extensions::new();
-        extensions.insert(ConnectedClient { peer, caller, invalid_requests, slot: Default::default() });
+        extensions.insert(ConnectedClient {
+            peer,
+            caller,
+            invalid_requests,
+            slot: Default::default(),
+        });
         extensions
     }
 

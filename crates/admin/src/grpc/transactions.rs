@@ -3,7 +3,9 @@
 use super::AdminService;
 use super::observe::check_local_caller;
 use duramen_api::control::ControlApi;
-use duramen_api::transactions::{TransactionFilter, CoordinatorScope, TransactionError, TransactionsApi};
+use duramen_api::transactions::{
+    CoordinatorScope, TransactionError, TransactionFilter, TransactionsApi,
+};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_frontends::grpc::{GrpcResult, deadline};
 use duramen_frontends::net::authenticator::{AuthContext, Needed};
@@ -38,7 +40,11 @@ impl TransactionsService {
 
 /// Authorizes the caller and returns the request's scope. The caller is either a node, which has already authorized its
 /// client, or a client, which needs permission for `action`.
-fn scope(auth: &AuthContext, is_from_node: bool, action: Action) -> Result<CoordinatorScope, Refusal> {
+fn scope(
+    auth: &AuthContext,
+    is_from_node: bool,
+    action: Action,
+) -> Result<CoordinatorScope, Refusal> {
     if is_from_node {
         auth.has(Needed::Node)?;
         return Ok(CoordinatorScope::Here);
@@ -78,7 +84,8 @@ impl pb::transactions_server::Transactions for TransactionsService {
         // A calling node gets one extra entry, so that it can tell that the list is truncated.
         found.truncate(LISTED_MAX + usize::from(scope == CoordinatorScope::Here));
         let catalogue = self.control.catalogue();
-        let transactions = found.into_iter().map(|one| description_to_pb(one, &catalogue)).collect();
+        let transactions =
+            found.into_iter().map(|one| description_to_pb(one, &catalogue)).collect();
         Ok(Response::new(pb::TransactionList { transactions, more }))
     }
 

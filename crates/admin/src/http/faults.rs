@@ -27,7 +27,9 @@ pub struct AddFaultBody {
 }
 
 /// Serves `GET /v1/faults`.
-pub(super) async fn list(State(app): State<Arc<AdminHttpState>>) -> Result<Json<pb::KafkaFaults>, HttpError> {
+pub(super) async fn list(
+    State(app): State<Arc<AdminHttpState>>,
+) -> Result<Json<pb::KafkaFaults>, HttpError> {
     Ok(Json(app.backend.kafka_faults.list()?))
 }
 

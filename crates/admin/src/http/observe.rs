@@ -8,7 +8,7 @@ use axum::extract::rejection::QueryRejection;
 use axum::extract::{Query, State};
 use duramen_api::observe::{ObserveApi, Subject};
 use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_frontends::http::error::{HttpError, ErrorLogText};
+use duramen_frontends::http::error::{ErrorLogText, HttpError};
 use duramen_observe::Pattern;
 use http::StatusCode;
 use serde::Deserialize;

@@ -3,7 +3,7 @@
 use super::AdminHttpState;
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
-use duramen_frontends::http::error::{HttpError, ErrorLogText, no_such_path};
+use duramen_frontends::http::error::{ErrorLogText, HttpError, no_such_path};
 use http::{StatusCode, Uri, header};
 use std::io;
 use std::sync::Arc;
@@ -36,7 +36,9 @@ pub(super) async fn serve(State(app): State<Arc<AdminHttpState>>, uri: Uri) -> R
         "/observe/settings" => Some(NodeReportKind::Settings),
         "/observe/crashes" => Some(NodeReportKind::Crashes),
         "/observe/services" => Some(NodeReportKind::Services),
-        path => path.strip_prefix("/observe/crashes/").map(|name| NodeReportKind::Crash(name.into())),
+        path => {
+            path.strip_prefix("/observe/crashes/").map(|name| NodeReportKind::Crash(name.into()))
+        }
     };
     let Some((report, reports)) = report.zip(app.reports.clone()) else {
         return no_such_path(&uri);

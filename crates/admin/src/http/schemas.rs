@@ -13,7 +13,10 @@ use http::StatusCode;
 use std::sync::Arc;
 
 /// The fallback handler: serves the schema registry's paths, and rejects all other paths that have no route.
-pub(super) async fn serve_or_reject(State(app): State<Arc<AdminHttpState>>, request: Request) -> Response {
+pub(super) async fn serve_or_reject(
+    State(app): State<Arc<AdminHttpState>>,
+    request: Request,
+) -> Response {
     let (head, stream) = request.into_parts();
     let Some(target) = head.uri.path_and_query().filter(|it| serves(it.path())) else {
         return no_such_path(&head.uri);
@@ -23,7 +26,8 @@ pub(super) async fn serve_or_reject(State(app): State<Arc<AdminHttpState>>, requ
         let request =
             pb::SchemaRequest { method: head.method.to_string(), target: target.to_string(), body };
         let auth = AuthContext::of(&head.extensions);
-        let client = RegistryCaller { auth, time: app.limits.request_deadline, is_forwarded: false };
+        let client =
+            RegistryCaller { auth, time: app.limits.request_deadline, is_forwarded: false };
         Ok(schemas::serve(app.schemas.as_deref(), &client, request).await?)
     };
     match answered.await {

@@ -3,8 +3,10 @@
 
 use super::operators::{cluster_error_to_kafka, until_confirmed};
 use duramen_api::control::ControlError;
-use duramen_frontends::kafka::admin::{Code, KafkaError, OK, KafkaSession, code_and_text};
-use duramen_metadata::access::{ANYONE, KafkaAcl, Effect, Named, Operation, Policy, Resource, Rule};
+use duramen_frontends::kafka::admin::{Code, KafkaError, KafkaSession, OK, code_and_text};
+use duramen_metadata::access::{
+    ANYONE, Effect, KafkaAcl, Named, Operation, Policy, Resource, Rule,
+};
 use duramen_metadata::cluster::{AccessChange, Command, RejectionKind};
 use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::create_acls_response::AclCreationResult;
@@ -176,7 +178,9 @@ async fn delete_matching_acls(
         }
         match change_policy(session, AccessChange::Remove(rules)).await {
             Err(ControlError::Rejected(no)) if no.kind == RejectionKind::NotFound => {}
-            changed => return changed.map(|()| found).map_err(|error| cluster_error_to_kafka(&error)),
+            changed => {
+                return changed.map(|()| found).map_err(|error| cluster_error_to_kafka(&error));
+            }
         }
     }
     Err((Code::RequestTimedOut, "other clients keep changing these rules: ask again".into()))
@@ -185,12 +189,15 @@ async fn delete_matching_acls(
 /// Atomically adds all valid ACLs of a request.
 pub async fn create(session: &mut KafkaSession, asked: CreateAclsRequest) -> CreateAclsResponse {
     let allowed = session.may_administer();
-    let rules = asked.creations.iter().map(|one| allowed.clone().and_then(|()| acl_from_creation(one)));
+    let rules =
+        asked.creations.iter().map(|one| allowed.clone().and_then(|()| acl_from_creation(one)));
     let rules: Vec<_> = rules.collect();
     let more = Policy { rules: rules.iter().flatten().cloned().collect(), ..Policy::default() };
     let added = match more.check() {
         Ok(()) if more.is_empty() => Ok(()),
-        Ok(()) => change_policy(session, AccessChange::Add(more)).await.map_err(|no| cluster_error_to_kafka(&no)),
+        Ok(()) => change_policy(session, AccessChange::Add(more))
+            .await
+            .map_err(|no| cluster_error_to_kafka(&no)),
         Err(error) => Err((Code::InvalidRequest, error.to_string())),
     };
     let results = rules.into_iter().map(|rule| {
@@ -201,7 +208,10 @@ pub async fn create(session: &mut KafkaSession, asked: CreateAclsRequest) -> Cre
 }
 
 /// Lists the ACLs that a filter matches, even while access control is off.
-pub async fn describe(session: &mut KafkaSession, asked: DescribeAclsRequest) -> DescribeAclsResponse {
+pub async fn describe(
+    session: &mut KafkaSession,
+    asked: DescribeAclsRequest,
+) -> DescribeAclsResponse {
     let filter = Filter::default()
         .with_resource_type_filter(asked.resource_type_filter)
         .with_resource_name_filter(asked.resource_name_filter)

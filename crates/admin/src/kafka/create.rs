@@ -2,7 +2,8 @@
 
 use super::configs::{ConfigEdit, TopicConfigs};
 use super::topics::{
-    Deadline, NAMED_TWICE, deadline_of, check_may_change, topic_error_to_kafka, run_concurrently, until_current,
+    Deadline, NAMED_TWICE, check_may_change, deadline_of, run_concurrently, topic_error_to_kafka,
+    until_current,
 };
 use duramen_api::control::ControlError;
 use duramen_frontends::kafka::admin::{Code, KafkaError, KafkaSession, code_and_text};
@@ -103,11 +104,17 @@ impl RequestedTopicLayout {
 
 /// Returns the explicit replica assignment, or `None` if the cluster has only one node. A single node thus avoids a
 /// command that requires a finished upgrade.
-fn assignment_if_multi_node(nodes: Option<Vec<Vec<NodeId>>>, catalogue: &Catalogue) -> Option<Vec<Vec<NodeId>>> {
+fn assignment_if_multi_node(
+    nodes: Option<Vec<Vec<NodeId>>>,
+    catalogue: &Catalogue,
+) -> Option<Vec<Vec<NodeId>>> {
     nodes.filter(|_| catalogue.active_nodes().nth(1).is_some())
 }
 
-async fn until_current_within(session: &KafkaSession, deadline: Deadline) -> Result<(), KafkaError> {
+async fn until_current_within(
+    session: &KafkaSession,
+    deadline: Deadline,
+) -> Result<(), KafkaError> {
     let late = |_| (Code::RequestTimedOut, "this node does not know all topics yet".to_owned());
     tokio::time::timeout(deadline.time_remaining(), until_current(session)).await.map_err(late)?
 }
@@ -128,10 +135,10 @@ async fn create_one(
         return Err((Code::TopicAlreadyExists, format!("the topic {name} exists already")));
     }
     let RequestedTopicLayout { partitions, replicas, nodes } = if asked.assignments.is_empty() {
-RequestedTopicLayout::from_counts(asked, (limits.partitions, limits.replication_factor))?
-} else {
-RequestedTopicLayout::from_assignments(asked, &catalogue)?
-};
+        RequestedTopicLayout::from_counts(asked, (limits.partitions, limits.replication_factor))?
+    } else {
+        RequestedTopicLayout::from_assignments(asked, &catalogue)?
+    };
     let edits = asked.configs.iter().map(|c| (&*c.name, ConfigEdit::Set(c.value.as_deref())));
     let none = TopicSettings::default();
     let settings =
@@ -280,10 +287,10 @@ pub async fn create_topics(
     for (topic, is_only) in topics.iter().copied() {
         creations.push(async move {
             if is_only {
-create_one(session, topic, is_trial, deadline).await
-} else {
-Err((Code::InvalidRequest, NAMED_TWICE.into()))
-}
+                create_one(session, topic, is_trial, deadline).await
+            } else {
+                Err((Code::InvalidRequest, NAMED_TWICE.into()))
+            }
         });
     }
     let outcomes = run_concurrently(creations).await;
@@ -316,10 +323,10 @@ pub async fn create_partitions(
     for (topic, is_only) in topics.iter().copied() {
         changes.push(async move {
             if is_only {
-add_topic_partitions(session, topic, is_trial, deadline).await
-} else {
-Err((Code::InvalidRequest, NAMED_TWICE.into()))
-}
+                add_topic_partitions(session, topic, is_trial, deadline).await
+            } else {
+                Err((Code::InvalidRequest, NAMED_TWICE.into()))
+            }
         });
     }
     let outcomes = run_concurrently(changes).await;

@@ -5,7 +5,7 @@ use duramen_api::partition::{Partition, PartitionApi};
 use duramen_api::topics::Found;
 use duramen_frontends::cluster::wait_until;
 use duramen_frontends::kafka::admin::{
-    Code, KafkaError, OK, KafkaSession, control_error_code, read_error_code, topic_error_code,
+    Code, KafkaError, KafkaSession, OK, control_error_code, read_error_code, topic_error_code,
 };
 use duramen_metadata::access::Action;
 use duramen_metadata::cluster::Command;
@@ -23,7 +23,10 @@ use std::collections::BTreeMap;
 const HIGH_WATERMARK: i64 = -1;
 
 /// Deletes records, one topic after the other.
-pub async fn handle_delete_records(session: &mut KafkaSession, asked: DeleteRecordsRequest) -> DeleteRecordsResponse {
+pub async fn handle_delete_records(
+    session: &mut KafkaSession,
+    asked: DeleteRecordsRequest,
+) -> DeleteRecordsResponse {
     let mut topics = Vec::with_capacity(asked.topics.len());
     for topic in asked.topics {
         let partitions = delete_in(session, &topic).await;
@@ -45,7 +48,10 @@ pub async fn handle_delete_records(session: &mut KafkaSession, asked: DeleteReco
 }
 
 /// Deletes records from one topic, and returns the new start offset of each requested partition.
-async fn delete_in(session: &KafkaSession, asked: &DeleteRecordsTopic) -> Vec<Result<Offset, Code>> {
+async fn delete_in(
+    session: &KafkaSession,
+    asked: &DeleteRecordsTopic,
+) -> Vec<Result<Offset, Code>> {
     let topic = match check_may_change(session, Action::Delete, &asked.name) {
         Ok(topic) => topic,
         Err((code, _)) => return vec![Err(code); asked.partitions.len()],
@@ -56,11 +62,8 @@ async fn delete_in(session: &KafkaSession, asked: &DeleteRecordsTopic) -> Vec<Re
     }
     let before: BTreeMap<u32, Offset> =
         found.iter().flatten().map(|(n, at, _)| (*n, *at)).collect();
-    let deleted = if before.is_empty() {
-Ok(())
-} else {
-delete_before(session, topic, before).await
-};
+    let deleted =
+        if before.is_empty() { Ok(()) } else { delete_before(session, topic, before).await };
     let left = found.into_iter().map(|found| {
         let (_, _, here) = found?;
         deleted.as_ref().map(|()| here.start_offset()).map_err(|(code, _)| *code)

@@ -1,6 +1,6 @@
 //! The requests that describe and alter configs, and `DescribeCluster`.
 
-use super::configs::{KafkaConfigEntry, ConfigEdit, ConfigEdits, TopicConfigs};
+use super::configs::{ConfigEdit, ConfigEdits, KafkaConfigEntry, TopicConfigs};
 use super::group_settings::{alter_group, configs_of_group, configured_groups};
 use super::operators::configs_of_node;
 use super::topics::{check_may_change, until_current};
@@ -58,7 +58,10 @@ fn with_configs<R>(
 }
 
 /// All settings of a topic.
-pub fn configs_of(session: &KafkaSession, topic: &str) -> Result<Vec<KafkaConfigEntry>, KafkaError> {
+pub fn configs_of(
+    session: &KafkaSession,
+    topic: &str,
+) -> Result<Vec<KafkaConfigEntry>, KafkaError> {
     with_configs(session, topic, |configs| configs.describe())
 }
 
@@ -158,8 +161,8 @@ pub async fn describe_configs(
             wanted.as_ref().is_none_or(|keys| keys.iter().any(|key| **key == *config.name))
         };
         let configs = found.unwrap_or_default().into_iter().filter(is_wanted);
-        let configs =
-            configs.map(|config| config_to_result(config, resource.resource_type, asked.include_synonyms));
+        let configs = configs
+            .map(|config| config_to_result(config, resource.resource_type, asked.include_synonyms));
         DescribeConfigsResult::default()
             .with_error_code(code)
             .with_error_message(message)
@@ -170,7 +173,11 @@ pub async fn describe_configs(
     DescribeConfigsResponse::default().with_results(results.collect())
 }
 
-fn config_to_result(config: KafkaConfigEntry, kind: i8, with_synonyms: bool) -> DescribeConfigsResourceResult {
+fn config_to_result(
+    config: KafkaConfigEntry,
+    kind: i8,
+    with_synonyms: bool,
+) -> DescribeConfigsResourceResult {
     let of_group = (kind == GROUP && config.is_own).then_some(SOURCE_GROUP);
     let synonyms = config.synonyms().filter(|_| with_synonyms).map(|(name, value, source)| {
         DescribeConfigsSynonym::default()
@@ -262,7 +269,8 @@ pub async fn alter_configs(
     for resource in asked.resources {
         let kind = resource.resource_type;
         let name = &resource.resource_name;
-        let edits = resource.configs.iter().map(|c| (&*c.name, ConfigEdit::Set(c.value.as_deref())));
+        let edits =
+            resource.configs.iter().map(|c| (&*c.name, ConfigEdit::Set(c.value.as_deref())));
         let edits: Vec<_> = edits.collect();
         let altered = alter(session, kind, name, &edits, (true, asked.validate_only)).await;
         let (code, message) = code_and_text(&altered);

@@ -1,7 +1,7 @@
 //! Group settings as a resource of Kafka's config requests. Any node accepts the requests; the coordinator stores the
 //! settings.
 
-use crate::kafka::configs::{KafkaConfigEntry, ConfigType, ConfigEdit, ConfigEdits};
+use crate::kafka::configs::{ConfigEdit, ConfigEdits, ConfigType, KafkaConfigEntry};
 use duramen_api::groups::share::{
     RelayError, RelayedShareRequest, RelayedShareResponse, SHARE_SETTINGS, ShareSettings,
 };
@@ -35,7 +35,10 @@ async fn group_settings(
 }
 
 /// All settings of a group, which need not exist.
-pub async fn configs_of_group(session: &KafkaSession, group: &str) -> Result<Vec<KafkaConfigEntry>, KafkaError> {
+pub async fn configs_of_group(
+    session: &KafkaSession,
+    group: &str,
+) -> Result<Vec<KafkaConfigEntry>, KafkaError> {
     session.check_group(Action::Describe, group)?;
     let (ShareSettings(own), _) = group_settings(session, group).await?;
     let configs = SHARE_SETTINGS.iter().map(|setting| KafkaConfigEntry {
@@ -74,7 +77,9 @@ pub async fn alter_group(
         topics.iter().try_for_each(|topic| by.check_consume(Some(topic))).map_err(denied)?;
     }
     let edits = edits.iter().enumerate().map(|(index, (name, edit))| match edit {
-        ConfigEdit::Set(value) if index.max(name.len()).max(value.map_or(0, str::len)) < EDITS_MAX => {
+        ConfigEdit::Set(value)
+            if index.max(name.len()).max(value.map_or(0, str::len)) < EDITS_MAX =>
+        {
             Ok(((*name).to_owned(), value.map(str::to_owned)))
         }
         ConfigEdit::Set(_) => Err((Code::InvalidConfig, "no setting of a group is so long".into())),
@@ -82,7 +87,8 @@ pub async fn alter_group(
     });
     let edits: Vec<_> = edits.collect::<Result<_, KafkaError>>()?;
     let what = format!("change settings of the group {group:?}: {edits:?}");
-    let (done, _) = session.relay(group, RelayedShareRequest::Configure { edits, is_whole, is_trial }).await;
+    let (done, _) =
+        session.relay(group, RelayedShareRequest::Configure { edits, is_whole, is_trial }).await;
     if !is_trial {
         session
             .auth

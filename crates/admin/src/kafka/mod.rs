@@ -13,12 +13,18 @@ mod users;
 
 pub use configs::imported_settings;
 
-use duramen_frontends::kafka::admin::{KafkaResponseFuture, KafkaApiSpec, Request, KafkaSession, FatalRequestError};
+use duramen_frontends::kafka::admin::{
+    FatalRequestError, KafkaApiSpec, KafkaResponseFuture, KafkaSession, Request,
+};
 use kafka_protocol::messages::ApiKey;
 
 /// Serves an administrative request. Its handler is called only once the node knows all topics and the policy, because
 /// these responses have no error code for "not known yet" after which clients retry.
-pub fn serve<'s>(session: &'s mut KafkaSession, request: Request, api: &'static KafkaApiSpec) -> KafkaResponseFuture<'s> {
+pub fn serve<'s>(
+    session: &'s mut KafkaSession,
+    request: Request,
+    api: &'static KafkaApiSpec,
+) -> KafkaResponseFuture<'s> {
     macro_rules! typed {
         ($handler:path) => {
             Box::pin(async move {
@@ -56,7 +62,8 @@ pub fn serve<'s>(session: &'s mut KafkaSession, request: Request, api: &'static 
         ApiKey::AlterClientQuotas => typed!(operators::alter_quotas),
         ApiKey::ListConfigResources => typed!(describe::list_config_resources),
         key => {
-            let error = FatalRequestError::Invalid(format!("{key:?} is not an administrative request"));
+            let error =
+                FatalRequestError::Invalid(format!("{key:?} is not an administrative request"));
             Box::pin(std::future::ready(Err(error)))
         }
     }

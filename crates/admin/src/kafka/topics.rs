@@ -48,7 +48,11 @@ pub fn topic_error_to_kafka(error: &ControlError) -> KafkaError {
 
 /// Checks that the client may change a topic. Without access control only this machine's clients may, unless the
 /// node's settings say otherwise.
-pub fn check_may_change(session: &KafkaSession, action: Action, topic: &str) -> Result<TopicName, KafkaError> {
+pub fn check_may_change(
+    session: &KafkaSession,
+    action: Action,
+    topic: &str,
+) -> Result<TopicName, KafkaError> {
     if session.is_untrusted_remote() {
         let message = "topics can be changed from the node's own machine, or with a certificate";
         return Err((Code::ClusterAuthorizationFailed, message.into()));
@@ -106,8 +110,9 @@ async fn delete_one(
         let message = "the id is not that of the named topic: give only one of them";
         return Err((Code::InvalidRequest, message.into()));
     }
-    let deleted =
-        session.change_within(Command::DeleteTopic { name: topic }, deadline.time_remaining()).await;
+    let deleted = session
+        .change_within(Command::DeleteTopic { name: topic }, deadline.time_remaining())
+        .await;
     deleted.map(|()| (name, id)).map_err(|error| topic_error_to_kafka(&error))
 }
 

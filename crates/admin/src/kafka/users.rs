@@ -2,7 +2,9 @@
 
 use crate::users;
 use duramen_api::control::ControlError;
-use duramen_frontends::kafka::admin::{Code, KafkaError, KafkaSession, code_and_text, control_error_code};
+use duramen_frontends::kafka::admin::{
+    Code, KafkaError, KafkaSession, code_and_text, control_error_code,
+};
 use duramen_frontends::net::authenticator::alter_user;
 use duramen_metadata::access::scram::{SaltedKeys, Scram};
 use duramen_metadata::access::{ANYONE, Action, Denied};
@@ -64,8 +66,10 @@ pub async fn describe(
 ) -> DescribeUserScramCredentialsResponse {
     let all = match check_may_manage_users(session) {
         Ok(()) => {
-            let confirmed =
-                users::read_confirmed_users(&*session.app.control, session.app.limits.request_deadline);
+            let confirmed = users::read_confirmed_users(
+                &*session.app.control,
+                session.app.limits.request_deadline,
+            );
             confirmed.await.map_err(user_error_to_kafka)
         }
         Err(refusal) => Err(refusal),

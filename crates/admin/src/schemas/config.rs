@@ -3,8 +3,8 @@
 use super::error::RegistryApiError;
 use super::register::is_blank;
 use super::request::{RegistrySettingKind, SubjectName};
-use super::work::{RegistryResult, RegistryOutcome, RegistryRequestContext};
-use duramen_api::schemas::{Config, SchemaIdCounter, RegistryEdit, GLOBAL, Mode};
+use super::work::{RegistryOutcome, RegistryRequestContext, RegistryResult};
+use duramen_api::schemas::{Config, GLOBAL, Mode, RegistryEdit, SchemaIdCounter};
 use duramen_metadata::access::Action;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
@@ -23,7 +23,12 @@ impl RegistryRequestContext<'_> {
         self.value_of(setting, subject, self.request.query.default_to_global)
     }
 
-    fn value_of(&self, setting: RegistrySettingKind, subject: &str, inherits: bool) -> RegistryResult<Value> {
+    fn value_of(
+        &self,
+        setting: RegistrySettingKind,
+        subject: &str,
+        inherits: bool,
+    ) -> RegistryResult<Value> {
         let own = self.registry.config(subject);
         let inherits = inherits || subject == GLOBAL;
         let (code, what) = match setting {
@@ -63,13 +68,15 @@ impl RegistryRequestContext<'_> {
     pub fn set(&self, setting: RegistrySettingKind, subject: &SubjectName) -> RegistryResult {
         self.check_change(setting, subject)?;
         let mut body: Map<String, Value> = self.request.body()?;
-        let mut config: _ = self.registry.config(subject);
+        let mut config = self.registry.config(subject);
         if config == Config::default() {
             self.check_capacity(0)?;
         }
         let normalize = body.remove("normalize");
         let given = match setting {
-            RegistrySettingKind::Level => body.remove("compatibility").or(body.remove("compatibilityLevel")),
+            RegistrySettingKind::Level => {
+                body.remove("compatibility").or(body.remove("compatibilityLevel"))
+            }
             RegistrySettingKind::Mode => body.remove("mode"),
         };
         if let Some((name, _)) = body.iter().find(|(_, value)| !is_blank(value)) {
@@ -81,9 +88,13 @@ impl RegistryRequestContext<'_> {
                 let levels = "the levels are NONE, BACKWARD, FORWARD and FULL, the last three also with _TRANSITIVE";
                 json!({"compatibility": config.level.insert(parse_variant_name(given).ok_or_else(|| RegistryApiError::new(42203, levels))?)})
             }
-            RegistrySettingKind::Mode => json!({"mode": config.mode.insert(self.mode(parse_variant_name(given), subject)?)}),
+            RegistrySettingKind::Mode => {
+                json!({"mode": config.mode.insert(self.mode(parse_variant_name(given), subject)?)})
+            }
         };
-        if let (RegistrySettingKind::Level, Some(normalize)) = (setting, normalize.filter(|it| !it.is_null())) {
+        if let (RegistrySettingKind::Level, Some(normalize)) =
+            (setting, normalize.filter(|it| !it.is_null()))
+        {
             // Confluent's registry also accepts the string "true".
             let flag = normalize.as_bool().or_else(|| normalize.as_str()?.parse().ok());
             config.normalize =
@@ -95,9 +106,10 @@ impl RegistryRequestContext<'_> {
             (setting, &**subject, self.request.query.reserved_ids)
         {
             let counter = self.registry.counter();
-            outcome
-                .edits
-                .push(RegistryEdit::Counter(SchemaIdCounter { last_id: counter.last_id.max(id), ..counter }));
+            outcome.edits.push(RegistryEdit::Counter(SchemaIdCounter {
+                last_id: counter.last_id.max(id),
+                ..counter
+            }));
         }
         Ok(outcome)
     }
@@ -119,8 +131,9 @@ impl RegistryRequestContext<'_> {
 
     pub fn unset(&self, setting: RegistrySettingKind, subject: &SubjectName) -> RegistryResult {
         self.check_change(setting, subject)?;
-        let old =
-            self.value_of(setting, subject, false).map_err(|_| RegistryApiError::no_subject(subject))?;
+        let old = self
+            .value_of(setting, subject, false)
+            .map_err(|_| RegistryApiError::no_subject(subject))?;
         let config = match setting {
             RegistrySettingKind::Level => {
                 Config { level: None, normalize: None, ..self.registry.config(subject) }
@@ -131,9 +144,16 @@ impl RegistryRequestContext<'_> {
     }
 }
 
-fn config_change_outcome(subject: &SubjectName, config: Config, what: String, answer: Value) -> RegistryOutcome {
-    let edits =
-        vec![RegistryEdit::Config(Arc::clone(subject), Some(config).filter(|it| *it != Config::default()))];
+fn config_change_outcome(
+    subject: &SubjectName,
+    config: Config,
+    what: String,
+    answer: Value,
+) -> RegistryOutcome {
+    let edits = vec![RegistryEdit::Config(
+        Arc::clone(subject),
+        Some(config).filter(|it| *it != Config::default()),
+    )];
     let change = match &**subject {
         GLOBAL => format!("{what} for all subjects"),
         subject => format!("{what} for the subject {subject}"),

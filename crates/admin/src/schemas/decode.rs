@@ -2,10 +2,10 @@
 
 use super::ANSWER_BYTES_MAX;
 use super::error::RegistryApiError;
-use super::work::{RegistryResult, RegistryRequestContext, response_too_large};
+use super::work::{RegistryRequestContext, RegistryResult, response_too_large};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use duramen_schemas::{SchemaWorkBudget, DecodedPayload, Decoder, Error};
+use duramen_schemas::{DecodedPayload, Decoder, Error, SchemaWorkBudget};
 use serde_json::{Value, json};
 
 const VALUES_MAX: usize = 5_000;

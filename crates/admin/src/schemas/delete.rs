@@ -3,7 +3,7 @@
 
 use super::error::RegistryApiError;
 use super::request::{SubjectName, VersionSelector};
-use super::work::{RegistryResult, RegistryOutcome, RegistryRequestContext};
+use super::work::{RegistryOutcome, RegistryRequestContext, RegistryResult};
 use duramen_api::schemas::{RegistryEdit, SubjectVersion};
 use duramen_metadata::access::Action;
 use serde_json::json;
@@ -63,7 +63,11 @@ impl RegistryRequestContext<'_> {
         if self.request.query.permanent { "permanently delete" } else { "delete" }
     }
 
-    fn remove(&self, subject: &SubjectName, versions: &BTreeMap<i32, SubjectVersion>) -> RegistryResult<Vec<RegistryEdit>> {
+    fn remove(
+        &self,
+        subject: &SubjectName,
+        versions: &BTreeMap<i32, SubjectVersion>,
+    ) -> RegistryResult<Vec<RegistryEdit>> {
         self.check_writable(subject)?;
         let is_permanent = self.request.query.permanent;
         // Whether a version that is not removed here still has the schema.
@@ -88,7 +92,9 @@ impl RegistryRequestContext<'_> {
         let ids = BTreeSet::from_iter(
             versions.values().map(|version| version.id).filter(|_| is_permanent),
         );
-        edits.extend(ids.into_iter().filter(|id| !stays(*id)).map(|id| RegistryEdit::Schema(id, None)));
+        edits.extend(
+            ids.into_iter().filter(|id| !stays(*id)).map(|id| RegistryEdit::Schema(id, None)),
+        );
         Ok(edits)
     }
 }

@@ -5,11 +5,11 @@ use super::error::RegistryApiError;
 use super::indexes::{AMBIGUITY_CONFLICT, would_lose_ambiguity};
 use super::register::CandidateSchema;
 use super::request::SubjectName;
-use super::work::{RegistryResult, RegistryRequestContext};
+use super::work::{RegistryRequestContext, RegistryResult};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use duramen_api::schemas::{SchemaIdCounter, StoredSchema, SubjectVersion};
-use duramen_schemas::{SchemaWorkBudget, SchemaDefinition, SchemaFormat};
+use duramen_schemas::{SchemaDefinition, SchemaFormat, SchemaWorkBudget};
 use ring::digest::{SHA256, digest};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -27,7 +27,13 @@ pub fn stored_verbatim(definition: SchemaDefinition) -> StoredSchema {
 }
 
 impl RegistryRequestContext<'_> {
-    pub fn import(&self, subject: &SubjectName, id: u32, number: i32, candidate: CandidateSchema) -> RegistryResult {
+    pub fn import(
+        &self,
+        subject: &SubjectName,
+        id: u32,
+        number: i32,
+        candidate: CandidateSchema,
+    ) -> RegistryResult {
         let budget = &mut SchemaWorkBudget::default();
         let known = self.registry.schema(id);
         if known.is_some_and(|known| !self.is_same_schema(known, &candidate, budget)) {
@@ -45,9 +51,11 @@ impl RegistryRequestContext<'_> {
             response["parseError"] = error.message().into();
         }
         match self.registry.version(subject, number) {
-            Some(SubjectVersion { id: other, .. }) if other != id => Err(RegistryApiError::not_permitted(
-                format!("version {number} of {subject} has the id {other} here"),
-            )),
+            Some(SubjectVersion { id: other, .. }) if other != id => {
+                Err(RegistryApiError::not_permitted(format!(
+                    "version {number} of {subject} has the id {other} here"
+                )))
+            }
             Some(version) if !version.deleted || candidate.is_deleted => Ok(response.into()),
             // The version is new, or it was soft-deleted only here.
             _ => {

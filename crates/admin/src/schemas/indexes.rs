@@ -5,9 +5,9 @@
 //! gets a new id, its digest gets a suffix. The suffix distinguishes the id from an old one, and prevents a leader of
 //! an earlier release from assigning it to the other spelling.
 
-use super::work::{RegistryResult, RegistryRequestContext};
+use super::work::{RegistryRequestContext, RegistryResult};
 use duramen_api::schemas::StoredSchema;
-use duramen_schemas::{SchemaWorkBudget, Schema};
+use duramen_schemas::{Schema, SchemaWorkBudget};
 use std::sync::Arc;
 
 /// The digest suffix of an unambiguous id. Base64 has no colon, so no digest of an earlier release ends with it.
@@ -60,7 +60,11 @@ pub fn avoids_ambiguous_id(requested: &Schema, stored: &StoredSchema, known: &Sc
 
 impl RegistryRequestContext<'_> {
     /// Parses the schema of an id for use with that id's records.
-    pub fn parse_for_records(&self, stored: &StoredSchema, budget: &mut SchemaWorkBudget) -> RegistryResult<Schema> {
+    pub fn parse_for_records(
+        &self,
+        stored: &StoredSchema,
+        budget: &mut SchemaWorkBudget,
+    ) -> RegistryResult<Schema> {
         let mut schema = self.parse(&stored.definition, budget)?;
         if is_ambiguous(stored, &schema) {
             schema.mark_indexes_ambiguous();

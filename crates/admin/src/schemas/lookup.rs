@@ -7,9 +7,9 @@ use super::error::RegistryApiError;
 use super::indexes;
 use super::register::CandidateSchema;
 use super::request::RegistryOperation;
-use super::work::{RegistryResult, RegistryRequestContext};
+use super::work::{RegistryRequestContext, RegistryResult};
 use duramen_api::schemas::{StoredSchema, SubjectVersion};
-use duramen_schemas::{SchemaWorkBudget, SchemaDefinition, SchemaFormat, Schema};
+use duramen_schemas::{Schema, SchemaDefinition, SchemaFormat, SchemaWorkBudget};
 use std::collections::BTreeSet;
 
 /// The result of searching a subject for a schema.
@@ -101,7 +101,12 @@ impl RegistryRequestContext<'_> {
 
     /// Finds the latest version with the candidate's digest, or else the latest with another spelling of it. This
     /// order keeps the ids of spellings that an earlier release registered as separate versions.
-    pub fn search(&self, subject: &str, candidate: &CandidateSchema, with_deleted: bool) -> SearchResult {
+    pub fn search(
+        &self,
+        subject: &str,
+        candidate: &CandidateSchema,
+        with_deleted: bool,
+    ) -> SearchResult {
         let newest_first = || {
             let versions = self.registry.versions(subject).rev();
             versions.filter(|(_, version)| with_deleted || !version.deleted)
@@ -170,7 +175,9 @@ fn may_be_respelled(stored: &SchemaDefinition, requested: &SchemaDefinition) -> 
         BTreeSet::from_iter(&stored.references) == BTreeSet::from_iter(&requested.references);
     match (stored.format, requested.format) {
         // Java's serializer sends no references: it inlines the referenced types.
-        (SchemaFormat::Avro, SchemaFormat::Avro) => has_same_references || requested.references.is_empty(),
+        (SchemaFormat::Avro, SchemaFormat::Avro) => {
+            has_same_references || requested.references.is_empty()
+        }
         (SchemaFormat::Protobuf, SchemaFormat::Protobuf) => has_same_references,
         // The digest of a JSON Schema covers all of its spellings.
         _ => false,

@@ -87,7 +87,8 @@ pub(crate) async fn serve(
     let (registry, request) = match (registry, request) {
         (Some(registry), Ok(request)) => (registry, Arc::new(request)),
         (None, _) => {
-            return RegistryApiError::not_permitted("a mirror has no schemas: ask its source").into();
+            return RegistryApiError::not_permitted("a mirror has no schemas: ask its source")
+                .into();
         }
         (_, Err(error)) => return error.into(),
     };
@@ -121,7 +122,9 @@ impl SchemaRegistry {
         let is_repeatable = asked.method != "DELETE";
         loop {
             let attempt = match self.serve_locally(client, request).await {
-                Err(RegistryAttemptError::Store(SchemasError::Elsewhere(leader))) if !client.is_forwarded => {
+                Err(RegistryAttemptError::Store(SchemasError::Elsewhere(leader)))
+                    if !client.is_forwarded =>
+                {
                     self.forward(&leader.rpc_addr, client, asked.clone(), deadline).await
                 }
                 attempt => attempt,
@@ -154,7 +157,9 @@ impl SchemaRegistry {
         loop {
             let read = tokio::time::timeout(LEADER_WAIT_MAX, self.api.read()).await;
             let snapshot = read.unwrap_or(Err(SchemasError::NoLeader))?;
-            let RegistryOutcome { body, edits, change } = match self.execute_on_snapshot(&snapshot, client, request).await
+            let RegistryOutcome { body, edits, change } = match self
+                .execute_on_snapshot(&snapshot, client, request)
+                .await
             {
                 Ok(outcome) => outcome,
                 Err(error) => return Result::from(error).map_err(RegistryAttemptError::Refused),
@@ -206,14 +211,17 @@ impl SchemaRegistry {
         // The runtime's threads have too small a stack for the parsers.
         if parses {
             let thread = std::thread::Builder::new().name("schemas".into()).stack_size(STACK_BYTES);
-            thread
-                .spawn(work)
-                .map_err(|error| RegistryApiError::new(50001, format!("cannot start a thread: {error}")))?;
+            thread.spawn(work).map_err(|error| {
+                RegistryApiError::new(50001, format!("cannot start a thread: {error}"))
+            })?;
         } else {
             tokio::task::spawn_blocking(work);
         }
         outcome.await.unwrap_or_else(|_| {
-            Err(RegistryApiError::new(50001, "the request has failed: the node's log has the reason"))
+            Err(RegistryApiError::new(
+                50001,
+                "the request has failed: the node's log has the reason",
+            ))
         })
     }
 

@@ -25,11 +25,9 @@ fn is_admin(auth: &AuthContext) -> Result<bool, Denied> {
 pub fn admit(auth: &AuthContext, operation: Option<&RegistryOperation>) -> Result<(), Denied> {
     use RegistryOperation::{DeleteSubject, DeleteVersion, Register, Restore, Set, Unset};
     let actions: &[Action] = match operation {
-        Some(Set(RegistrySettingKind::Level, subject) | Unset(RegistrySettingKind::Level, subject))
-            if &**subject != GLOBAL =>
-        {
-            &[Action::Alter]
-        }
+        Some(
+            Set(RegistrySettingKind::Level, subject) | Unset(RegistrySettingKind::Level, subject),
+        ) if &**subject != GLOBAL => &[Action::Alter],
         Some(Set(..) | Unset(..) | Restore) => &[Action::Admin],
         Some(DeleteSubject(_) | DeleteVersion(..)) => &[Action::Delete],
         Some(Register(_)) => &[Action::Produce],
@@ -71,7 +69,11 @@ impl RegistryRequestContext<'_> {
 
     /// Checks that the client may read a version. A client that may read a schema may also read the schemas that it
     /// references.
-    pub fn check_may_read_version(&self, subject: &str, number: i32) -> Result<(), RegistryApiError> {
+    pub fn check_may_read_version(
+        &self,
+        subject: &str,
+        number: i32,
+    ) -> Result<(), RegistryApiError> {
         if self.may_read_subject(subject)?
             || self.may_read_any_id(self.registry.referrers(subject, number).collect())?
         {

@@ -3,9 +3,9 @@
 use super::ANSWER_BYTES_MAX;
 use super::indexes::is_ambiguous;
 use super::request::{SubjectName, VersionSelector};
-use super::work::{RegistryResult, RegistryRequestContext, response_too_large};
+use super::work::{RegistryRequestContext, RegistryResult, response_too_large};
 use duramen_api::schemas::SubjectVersion;
-use duramen_schemas::{SchemaWorkBudget, SchemaFormat};
+use duramen_schemas::{SchemaFormat, SchemaWorkBudget};
 use serde_json::{Value, json};
 
 /// The maximum number of schemas in one response, as in Confluent's registry.
@@ -37,8 +37,8 @@ impl RegistryRequestContext<'_> {
     ) -> RegistryResult<Value> {
         let mut shown = self.definition(version.id, budget)?;
         shown["subject"] = subject.into();
-shown["version"] = number.into();
-shown["id"] = version.id.into();
+        shown["version"] = number.into();
+        shown["id"] = version.id.into();
         if version.deleted {
             shown["deleted"] = true.into();
         }
@@ -63,7 +63,9 @@ shown["id"] = version.id.into();
         self.check_may_read_id(id)?;
         let mut shown = Vec::new();
         for (subject, number) in self.registry.uses(id) {
-            if self.request.query.shows(self.is_deleted(subject, number)) && self.may_read_subject(subject)? {
+            if self.request.query.shows(self.is_deleted(subject, number))
+                && self.may_read_subject(subject)?
+            {
                 shown.push((&**subject, number));
             }
         }
@@ -96,7 +98,10 @@ shown["id"] = version.id.into();
         Ok(query.page(shown).map(|subject| &**subject).collect())
     }
 
-    fn listed_versions(&self, subject: &str) -> impl DoubleEndedIterator<Item = (i32, SubjectVersion)> {
+    fn listed_versions(
+        &self,
+        subject: &str,
+    ) -> impl DoubleEndedIterator<Item = (i32, SubjectVersion)> {
         self.registry
             .versions(subject)
             .filter(|(_, version)| self.request.query.shows(version.deleted))
@@ -126,7 +131,9 @@ shown["id"] = version.id.into();
     pub fn overview(&self) -> RegistryResult<Value> {
         let mut rows = Vec::new();
         for subject in self.visible()? {
-            let Some((number, latest)) = self.listed_versions(subject).next_back() else { continue };
+            let Some((number, latest)) = self.listed_versions(subject).next_back() else {
+                continue;
+            };
             rows.push(json!({
                 "subject": &**subject,
                 "version": number,

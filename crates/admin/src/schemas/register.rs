@@ -5,14 +5,14 @@ use super::import::stored_verbatim;
 use super::indexes::{marked_digest, would_lose_ambiguity};
 use super::lookup::SearchResult;
 use super::request::{SubjectName, VersionSelector, named_subject};
-use super::work::{RegistryResult, RegistryOutcome, VERSIONS_MAX, RegistryRequestContext};
+use super::work::{RegistryOutcome, RegistryRequestContext, RegistryResult, VERSIONS_MAX};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use duramen_api::schemas::{SchemaIdCounter, RegistryEdit, Mode, StoredSchema, SubjectVersion};
+use duramen_api::schemas::{Mode, RegistryEdit, SchemaIdCounter, StoredSchema, SubjectVersion};
 use duramen_metadata::access::Action;
 use duramen_metadata::injected::{InjectedBug, is_injected};
 use duramen_schemas::limits::{IMPORTS_MAX, OBSTACLES_MAX, SCHEMA_BYTES_MAX};
-use duramen_schemas::{SchemaWorkBudget, SchemaDefinition, SchemaFormat, SchemaReference, Schema};
+use duramen_schemas::{Schema, SchemaDefinition, SchemaFormat, SchemaReference, SchemaWorkBudget};
 use ring::digest::{SHA256, digest};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -91,10 +91,11 @@ impl RegistryRequestContext<'_> {
             Some(name) => SchemaFormat::ALL.into_iter().find(|format| format.to_string() == name),
             None => Some(SchemaFormat::Avro),
         };
-        let format =
-            format.ok_or_else(|| RegistryApiError::new(42201, "schemaType is AVRO, JSON or PROTOBUF"))?;
+        let format = format
+            .ok_or_else(|| RegistryApiError::new(42201, "schemaType is AVRO, JSON or PROTOBUF"))?;
         let text = body.schema.filter(|text| !text.trim().is_empty());
-        let text = text.ok_or_else(|| RegistryApiError::new(42201, "Invalid schema: it is empty"))?;
+        let text =
+            text.ok_or_else(|| RegistryApiError::new(42201, "Invalid schema: it is empty"))?;
         let references = body.references.unwrap_or_default();
         let is_long = |it: &SchemaReference| it.name.len() > REFERENCE_NAME_BYTES_MAX;
         if text.len() > SCHEMA_BYTES_MAX
@@ -111,8 +112,11 @@ impl RegistryRequestContext<'_> {
         }
         let id = body.id.filter(|id| *id > 0).map(i32::unsigned_abs);
         let references = references.into_iter().map(|it| self.resolve(it, id.is_some()));
-        let mut definition =
-            SchemaDefinition { format, text, references: references.collect::<RegistryResult<_>>()? };
+        let mut definition = SchemaDefinition {
+            format,
+            text,
+            references: references.collect::<RegistryResult<_>>()?,
+        };
         let mut schema = self.parse(&definition, budget);
         // With `normalize.schemas`, Java's serializer writes out map entry messages, but skips them in message indexes.
         // The subject's setting is ignored here, because it says nothing about how the client numbers messages.
@@ -151,10 +155,15 @@ impl RegistryRequestContext<'_> {
     }
 
     /// Checks a reference, and replaces the version -1 by the latest.
-    fn resolve(&self, reference: SchemaReference, is_imported: bool) -> RegistryResult<SchemaReference> {
+    fn resolve(
+        &self,
+        reference: SchemaReference,
+        is_imported: bool,
+    ) -> RegistryResult<SchemaReference> {
         let SchemaReference { name, subject, version } = reference;
         let subject = named_subject(&subject)?;
-        let which = if version == -1 { VersionSelector::Latest } else { VersionSelector::Number(version) };
+        let which =
+            if version == -1 { VersionSelector::Latest } else { VersionSelector::Number(version) };
         let found = self.find(&subject, which, is_imported || self.request.query.deleted);
         self.check_may_read_version(&subject, found.as_ref().map_or(0, |(number, _)| *number))?;
         // Other registries hold schemas whose references were deleted.
@@ -186,7 +195,11 @@ impl RegistryRequestContext<'_> {
         self.version_to_json(subject, search.into_result()?, budget)
     }
 
-    pub fn check_compatibility(&self, subject: &str, which: Option<VersionSelector>) -> RegistryResult<Value> {
+    pub fn check_compatibility(
+        &self,
+        subject: &str,
+        which: Option<VersionSelector>,
+    ) -> RegistryResult<Value> {
         self.check_may_read_subject(subject)?;
         let budget = &mut SchemaWorkBudget::default();
         let candidate = self.candidate(budget)?;
@@ -204,10 +217,10 @@ impl RegistryRequestContext<'_> {
         };
         let obstacles = self.find_incompatibilities(subject, &candidate, &earlier, budget)?;
         Ok(if self.request.query.verbose {
-json!({"is_compatible": obstacles.is_empty(), "messages": obstacles})
-} else {
-json!({"is_compatible": obstacles.is_empty()})
-})
+            json!({"is_compatible": obstacles.is_empty(), "messages": obstacles})
+        } else {
+            json!({"is_compatible": obstacles.is_empty()})
+        })
     }
 
     /// Returns the versions that a new version must be compatible with, latest first.
@@ -284,8 +297,11 @@ json!({"is_compatible": obstacles.is_empty()})
         let last = self.registry.versions(subject).next_back().map_or(0, |(number, _)| number);
         let next =
             last.checked_add(1).filter(|_| self.registry.versions(subject).count() < VERSIONS_MAX);
-        let full =
-            || RegistryApiError::not_permitted(format!("a subject has at most {VERSIONS_MAX} versions"));
+        let full = || {
+            RegistryApiError::not_permitted(format!(
+                "a subject has at most {VERSIONS_MAX} versions"
+            ))
+        };
         let next = next.ok_or_else(full)?;
         match (self.registry.mode(subject), candidate.id) {
             (Mode::Import, Some(id)) => {
@@ -294,13 +310,15 @@ json!({"is_compatible": obstacles.is_empty()})
             (Mode::Import, None) => Err(RegistryApiError::not_permitted(format!(
                 "Subject {subject} is in import mode, which takes only schemas with an id"
             ))),
-            (_, Some(_)) => {
-                Err(RegistryApiError::not_permitted(format!("Subject {subject} is not in import mode")))
+            (_, Some(_)) => Err(RegistryApiError::not_permitted(format!(
+                "Subject {subject} is not in import mode"
+            ))),
+            _ if candidate.version.is_some_and(|version| version != next) => {
+                Err(RegistryApiError::new(
+                    42201,
+                    format!("Invalid schema: the subject's next version is {next}"),
+                ))
             }
-            _ if candidate.version.is_some_and(|version| version != next) => Err(RegistryApiError::new(
-                42201,
-                format!("Invalid schema: the subject's next version is {next}"),
-            )),
             _ => self.add(subject, next, candidate, budget),
         }
     }
@@ -312,7 +330,12 @@ json!({"is_compatible": obstacles.is_empty()})
         candidate: CandidateSchema,
         budget: &mut SchemaWorkBudget,
     ) -> RegistryResult {
-        let obstacles = self.find_incompatibilities(subject, &candidate, &self.versions_to_check(subject), budget)?;
+        let obstacles = self.find_incompatibilities(
+            subject,
+            &candidate,
+            &self.versions_to_check(subject),
+            budget,
+        )?;
         if !obstacles.is_empty() {
             return Err(RegistryApiError::new(
                 409,
@@ -334,7 +357,9 @@ json!({"is_compatible": obstacles.is_empty()})
             if is_injected(InjectedBug::ReuseSchemaIds) { 0 } else { restores - counter.restores };
         let id = gaps.saturating_mul(RESTORE_GAP).saturating_add(u64::from(counter.last_id) + 1);
         if id > ID_MAX {
-            return Err(RegistryApiError::not_permitted(format!("all ids up to {ID_MAX} have been given")));
+            return Err(RegistryApiError::not_permitted(format!(
+                "all ids up to {ID_MAX} have been given"
+            )));
         }
         self.store(
             subject,
@@ -358,7 +383,10 @@ json!({"is_compatible": obstacles.is_empty()})
         self.check_capacity(if is_new { stored.bytes() } else { 0 })?;
         let mut edits = vec![RegistryEdit::Version(Arc::clone(subject), number, Some(version))];
         if is_new {
-            edits.extend([RegistryEdit::Schema(id, Some(Arc::new(stored))), RegistryEdit::Counter(counter)]);
+            edits.extend([
+                RegistryEdit::Schema(id, Some(Arc::new(stored))),
+                RegistryEdit::Counter(counter),
+            ]);
         }
         let change =
             format!("register version {number} of the subject {subject}, with the id {id}");

@@ -104,17 +104,18 @@ impl Request {
         let Some(operation) = operation(method, &parts)? else {
             let is_other = |other: &&str| matches!(self::operation(other, &parts), Ok(Some(_)));
             return Err(if ["GET", "POST"].iter().any(is_other) {
-RegistryApiError::unsupported(405, "this method for this path")
-} else {
-RegistryApiError::unsupported(404, "this path")
-});
+                RegistryApiError::unsupported(405, "this method for this path")
+            } else {
+                RegistryApiError::unsupported(404, "this path")
+            });
         };
         Ok(Self { operation, query: Query::parse(query)?, body: body.clone() })
     }
 
     pub fn body<T: DeserializeOwned>(&self) -> Result<T, RegistryApiError> {
-        let invalid =
-            |error| RegistryApiError::new(400, format!("the request's body is invalid: {error:.400}"));
+        let invalid = |error| {
+            RegistryApiError::new(400, format!("the request's body is invalid: {error:.400}"))
+        };
         serde_json::from_slice(&self.body).map_err(|error| invalid(error.to_string()))
     }
 }
@@ -134,9 +135,15 @@ fn operation(method: &str, parts: &[&str]) -> Result<Option<RegistryOperation>, 
         ("DELETE", ["subjects", name]) => DeleteSubject(subject(name)?),
         ("GET", ["subjects", name, "versions"]) => Versions(subject(name)?),
         ("POST", ["subjects", name, "versions"]) => Register(subject(name)?),
-        ("GET", ["subjects", name, "versions", at]) => Version(subject(name)?, parse_version_selector(at)?),
-        ("DELETE", ["subjects", name, "versions", at]) => DeleteVersion(subject(name)?, parse_version_selector(at)?),
-        ("GET", ["subjects", name, "versions", at, "schema"]) => Text(subject(name)?, parse_version_selector(at)?),
+        ("GET", ["subjects", name, "versions", at]) => {
+            Version(subject(name)?, parse_version_selector(at)?)
+        }
+        ("DELETE", ["subjects", name, "versions", at]) => {
+            DeleteVersion(subject(name)?, parse_version_selector(at)?)
+        }
+        ("GET", ["subjects", name, "versions", at, "schema"]) => {
+            Text(subject(name)?, parse_version_selector(at)?)
+        }
         ("GET", ["subjects", name, "versions", at, "referencedby"]) => {
             Referrers(subject(name)?, parse_version_selector(at)?)
         }
@@ -145,7 +152,11 @@ fn operation(method: &str, parts: &[&str]) -> Result<Option<RegistryOperation>, 
             Check(subject(name)?, Some(parse_version_selector(at)?))
         }
         ("GET" | "PUT" | "DELETE", [root @ ("config" | "mode"), rest @ ..]) if rest.len() <= 1 => {
-            let setting = if *root == "mode" { RegistrySettingKind::Mode } else { RegistrySettingKind::Level };
+            let setting = if *root == "mode" {
+                RegistrySettingKind::Mode
+            } else {
+                RegistrySettingKind::Level
+            };
             let of = rest.first().map_or(Ok(GLOBAL.into()), |name| subject_or_global(name))?;
             match method {
                 "GET" => Get(setting, of),
@@ -161,14 +172,18 @@ fn operation(method: &str, parts: &[&str]) -> Result<Option<RegistryOperation>, 
 }
 
 fn id(text: &str) -> Result<u32, RegistryApiError> {
-    text.parse().map_err(|_| RegistryApiError::new(40403, "Schema not found: an id is a whole number"))
+    text.parse()
+        .map_err(|_| RegistryApiError::new(40403, "Schema not found: an id is a whole number"))
 }
 
 fn parse_version_selector(text: &str) -> Result<VersionSelector, RegistryApiError> {
     match (text, text.parse()) {
         ("latest" | "-1", _) => Ok(VersionSelector::Latest),
         (_, Ok(number @ 1..)) => Ok(VersionSelector::Number(number)),
-        _ => Err(RegistryApiError::new(42202, "a version is a number from 1 to 2147483647, or \"latest\"")),
+        _ => Err(RegistryApiError::new(
+            42202,
+            "a version is a number from 1 to 2147483647, or \"latest\"",
+        )),
     }
 }
 
@@ -212,7 +227,8 @@ impl Query {
         {
             let value =
                 percent_decode_str(&value.replace('+', " ")).decode_utf8_lossy().into_owned();
-            let wrong = || RegistryApiError::unsupported(422, &format!("the parameter {name}={value}"));
+            let wrong =
+                || RegistryApiError::unsupported(422, &format!("the parameter {name}={value}"));
             // Python's client writes `True`.
             let flag = || value.to_ascii_lowercase().parse::<bool>().map_err(|_| wrong());
             let count =

@@ -7,13 +7,13 @@ use super::error::RegistryApiError;
 use super::import::stored_verbatim;
 use super::indexes::{AMBIGUITY_CONFLICT, with_mark_of, would_lose_ambiguity};
 use super::request::{SubjectName, named_subject};
-use super::work::{RegistryResult, RegistryOutcome, VERSIONS_MAX, RegistryRequestContext};
+use super::work::{RegistryOutcome, RegistryRequestContext, RegistryResult, VERSIONS_MAX};
 use duramen_api::schemas::{
-    BackupVersion, Config, SchemaIdCounter, RegistryEdit, GLOBAL, Registry, RestoreRequest, RestoreResponse,
-    StoredSchema, SubjectVersion,
+    BackupVersion, Config, GLOBAL, Registry, RegistryEdit, RestoreRequest, RestoreResponse,
+    SchemaIdCounter, StoredSchema, SubjectVersion,
 };
 use duramen_metadata::access::Action;
-use duramen_schemas::{SchemaDefinition, Error, Import, SchemaReference, Schema};
+use duramen_schemas::{Error, Import, Schema, SchemaDefinition, SchemaReference};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -192,7 +192,9 @@ impl<'r> RestorePlan<'r> {
     /// Returns whether `id` refers to the backup's schema here. Comparing digests is not enough, because they cover
     /// only the names of references.
     fn is_same_schema(&self, id: u32, version: &BackupVersion) -> bool {
-        let Some(StoredSchema { definition: here, .. }) = self.after.schema(id) else { return false };
+        let Some(StoredSchema { definition: here, .. }) = self.after.schema(id) else {
+            return false;
+        };
         let backup = &version.schema.definition;
         if here.format != backup.format {
             return false;
@@ -215,7 +217,11 @@ impl<'r> RestorePlan<'r> {
     }
 
     /// Ensures that the subject has a version with the schema, and returns its number.
-    fn add_version(&mut self, subject: &SubjectName, version: &BackupVersion) -> RegistryResult<i32> {
+    fn add_version(
+        &mut self,
+        subject: &SubjectName,
+        version: &BackupVersion,
+    ) -> RegistryResult<i32> {
         let id = version.id;
         let is_new_subject = self.before.versions(subject).next().is_none();
         let occupant = self.after.version(subject, version.number);
@@ -232,13 +238,18 @@ impl<'r> RestorePlan<'r> {
             version.number
         } else {
             let last = self.after.versions(subject).next_back().map_or(0, |(number, _)| number);
-            let full = || RegistryApiError::not_permitted(format!("{subject} has no free version number"));
+            let full =
+                || RegistryApiError::not_permitted(format!("{subject} has no free version number"));
             last.checked_add(1).ok_or_else(full)?
         };
         // A soft-deleted version keeps its id resolvable, but is never the latest and is ignored by compatibility
         // checks.
         let deleted = version.is_deleted || !is_copied;
-        self.apply(RegistryEdit::Version(Arc::clone(subject), number, Some(SubjectVersion { id, deleted })));
+        self.apply(RegistryEdit::Version(
+            Arc::clone(subject),
+            number,
+            Some(SubjectVersion { id, deleted }),
+        ));
         let config = self.after.config(subject);
         if is_new_subject && config.level.is_none() && version.level.is_some() {
             let config = Config { level: version.level, ..config };

@@ -3,9 +3,9 @@
 use super::ANSWER_BYTES_MAX;
 use super::error::RegistryApiError;
 use super::request::{RegistryOperation, Request, VersionSelector};
-use duramen_api::schemas::{RegistryEdit, Mode, Registry, StoredSchema, SubjectVersion};
+use duramen_api::schemas::{Mode, Registry, RegistryEdit, StoredSchema, SubjectVersion};
 use duramen_frontends::net::authenticator::AuthContext;
-use duramen_schemas::{SchemaWorkBudget, SchemaDefinition, SchemaFormat, SchemaReference, Schema};
+use duramen_schemas::{Schema, SchemaDefinition, SchemaFormat, SchemaReference, SchemaWorkBudget};
 use serde_json::{Value, json};
 
 /// The maximum total number of versions and configurations. This limit and the next two exist because every node keeps
@@ -92,7 +92,12 @@ impl RegistryRequestContext<'_> {
         self.registry.version(subject, number).is_none_or(|version| version.deleted)
     }
 
-    pub fn find(&self, subject: &str, which: VersionSelector, with_deleted: bool) -> RegistryResult<(i32, SubjectVersion)> {
+    pub fn find(
+        &self,
+        subject: &str,
+        which: VersionSelector,
+        with_deleted: bool,
+    ) -> RegistryResult<(i32, SubjectVersion)> {
         let counts = |version: &SubjectVersion| with_deleted || !version.deleted;
         let latest = self.registry.versions(subject).rfind(|(_, version)| counts(version));
         let latest = latest.ok_or_else(|| RegistryApiError::no_subject(subject))?;
@@ -102,12 +107,18 @@ impl RegistryRequestContext<'_> {
     }
 
     /// Parses a schema whose references are known to exist.
-    pub fn parse(&self, definition: &SchemaDefinition, budget: &mut SchemaWorkBudget) -> RegistryResult<Schema> {
-        let imports =
-            duramen_schemas::imports(definition, &mut |SchemaReference { subject, version, .. }| {
+    pub fn parse(
+        &self,
+        definition: &SchemaDefinition,
+        budget: &mut SchemaWorkBudget,
+    ) -> RegistryResult<Schema> {
+        let imports = duramen_schemas::imports(
+            definition,
+            &mut |SchemaReference { subject, version, .. }| {
                 let (_, version) = self.find(subject, VersionSelector::Number(*version), true)?;
                 Ok::<_, RegistryApiError>(self.stored(version.id)?.definition.clone())
-            })?;
+            },
+        )?;
         let bytes = definition.text.len() + imports.iter().map(|it| it.text.len()).sum::<usize>();
         budget.spend(bytes / BYTES_PER_STEP + 100)?;
         Ok(Schema::parse(definition.format, &definition.text, &imports)?)
@@ -141,5 +152,8 @@ pub fn response_too_large() -> RegistryApiError {
 }
 
 fn text_of(shown: &Value) -> RegistryOutcome {
-    RegistryOutcome { body: shown["schema"].as_str().unwrap_or_default().into(), ..RegistryOutcome::default() }
+    RegistryOutcome {
+        body: shown["schema"].as_str().unwrap_or_default().into(),
+        ..RegistryOutcome::default()
+    }
 }

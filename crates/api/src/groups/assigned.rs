@@ -2,8 +2,8 @@
 //! heartbeats. Committed offsets work as in classic groups, with the member epoch in place of the generation.
 
 use super::{
-    GroupFuture, DescribedGroup, GroupResponse, GroupError, GroupState, ListedGroup, MEMBERS_MAX,
-    GroupMemberIdentity,
+    DescribedGroup, GroupError, GroupFuture, GroupMemberIdentity, GroupResponse, GroupState,
+    ListedGroup, MEMBERS_MAX,
 };
 use duramen_model::{TopicId, TopicName};
 use std::collections::BTreeSet;
@@ -220,7 +220,9 @@ pub(super) fn handle_as_classic(
     };
     Box::pin(async move {
         match described.await? {
-            GroupResponse::Described(group) => Ok(ConsumerResponse::Described(Box::new((group, None)))),
+            GroupResponse::Described(group) => {
+                Ok(ConsumerResponse::Described(Box::new((group, None))))
+            }
             _ => Err(GroupError::Loading.into()),
         }
     })

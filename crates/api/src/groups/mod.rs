@@ -10,11 +10,11 @@ mod denial;
 pub mod share;
 
 use super::transactions::TxnOffsetsRequest;
-use assigned::{ConsumerResponseFuture, ConsumerRequest, GroupType};
+use assigned::{ConsumerRequest, ConsumerResponseFuture, GroupType};
 use duramen_metadata::access::{Action, Named};
 use duramen_model::released_texts::{GROUP_HAS_MEMBERS, NO_GROUP};
 use duramen_model::{NodeId, Payload, Timestamp, TopicId, TopicName};
-use share::{RelayError, RelayedShareRequest, ShareRelayFuture, ShareResponseFuture, ShareRequest};
+use share::{RelayError, RelayedShareRequest, ShareRelayFuture, ShareRequest, ShareResponseFuture};
 use std::collections::BTreeSet;
 use std::fmt;
 use std::pin::Pin;
@@ -112,7 +112,12 @@ pub trait GroupsApi: Send + Sync + fmt::Debug {
     }
 
     /// Sends a request to a share group that this node coordinates. The default implementation has no share groups.
-    fn ask_share(&self, _group: &str, _: ShareRequest, _by: CallerPermissions) -> ShareResponseFuture {
+    fn ask_share(
+        &self,
+        _group: &str,
+        _: ShareRequest,
+        _by: CallerPermissions,
+    ) -> ShareResponseFuture {
         Box::pin(std::future::ready(Err(GroupError::UnknownGroup.into())))
     }
 

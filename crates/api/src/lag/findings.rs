@@ -1,8 +1,10 @@
 //! Diagnoses a consumer group from its current state and its history.
 
-use super::history::{GroupLagHistory, REBALANCE_USUAL, REBALANCES_KEPT, OffsetSampleSeries};
+use super::history::{GroupLagHistory, OffsetSampleSeries, REBALANCE_USUAL, REBALANCES_KEPT};
 use super::pace::{ReadAndArrivalRates, trend};
-use super::wording::{join_names, format_partition, format_partitions, rate, start_consumers_advice, time};
+use super::wording::{
+    format_partition, format_partitions, join_names, rate, start_consumers_advice, time,
+};
 use super::{GroupPartitionProgress, oldest, unread};
 use crate::groups::{DescribedGroup, GroupState};
 use duramen_model::Timestamp;
@@ -138,18 +140,26 @@ impl GroupDiagnosis {
     }
 
     /// Reports the partitions that the group cannot read because the object store fails, if there are any.
-    pub(super) fn store_failing<'p>(all: impl IntoIterator<Item = &'p GroupPartitionProgress>) -> Option<Self> {
+    pub(super) fn store_failing<'p>(
+        all: impl IntoIterator<Item = &'p GroupPartitionProgress>,
+    ) -> Option<Self> {
         let waiting: Vec<_> = all.into_iter().filter(|one| one.waits_for_store()).collect();
         let advice = format!("duramen explain partition {}", format_partition(waiting.first()?));
         let sentence = format!(
             "its next records in {} are in the object store, which fails",
             format_partitions(&waiting)
         );
-        Some(Self::new(GroupDiagnosisKind::StoreFailing, Severity::Warning, sentence, &waiting).advice(advice))
+        Some(
+            Self::new(GroupDiagnosisKind::StoreFailing, Severity::Warning, sentence, &waiting)
+                .advice(advice),
+        )
     }
 
     /// Returns the diagnosis for a group without a backlog. `verb` says what its members do with records.
-    pub(super) fn caught_up<'p>(verb: &str, all: impl IntoIterator<Item = &'p GroupPartitionProgress>) -> Self {
+    pub(super) fn caught_up<'p>(
+        verb: &str,
+        all: impl IntoIterator<Item = &'p GroupPartitionProgress>,
+    ) -> Self {
         let sentence = format!("its members have {verb} everything");
         let waiting: Vec<_> = all.into_iter().filter(|one| one.waits_for_transaction()).collect();
         if waiting.is_empty() {
@@ -160,7 +170,8 @@ impl GroupDiagnosis {
              for it to end",
             format_partitions(&waiting)
         );
-        Self::new(GroupDiagnosisKind::Fine, Severity::Ok, sentence, &waiting).advice("duramen transaction list")
+        Self::new(GroupDiagnosisKind::Fine, Severity::Ok, sentence, &waiting)
+            .advice("duramen transaction list")
     }
 }
 
@@ -180,7 +191,8 @@ pub fn diagnose_group(
     if found.is_empty() && unread(partitions) == Some(0) {
         found.push(GroupDiagnosis::caught_up("read", partitions));
     } else if found.is_empty() {
-        let sentence = format!("it keeps up; {}", case.describe_unread(&case.partitions_where(|_| true)));
+        let sentence =
+            format!("it keeps up; {}", case.describe_unread(&case.partitions_where(|_| true)));
         found.push(GroupDiagnosis::new(GroupDiagnosisKind::Fine, Severity::Ok, sentence, &[]));
     }
     found.sort_by_key(|one| (one.severity, one.kind));
@@ -206,7 +218,10 @@ struct MemberLagTrend<'a> {
 }
 
 impl<'a> GroupDiagnosisInput<'a> {
-    fn partitions_where(&self, is: impl Fn(&GroupPartitionProgress) -> bool) -> Vec<&'a GroupPartitionProgress> {
+    fn partitions_where(
+        &self,
+        is: impl Fn(&GroupPartitionProgress) -> bool,
+    ) -> Vec<&'a GroupPartitionProgress> {
         self.partitions.iter().filter(|one| is(one)).collect()
     }
 
@@ -248,7 +263,13 @@ impl<'a> GroupDiagnosisInput<'a> {
                 sentence += &format!("; the last reason: {}", group.rebalanced_because);
             }
             found.push(
-                GroupDiagnosis::new(GroupDiagnosisKind::KeepsRebalancing, Severity::Warning, sentence, &[]).advice(
+                GroupDiagnosis::new(
+                    GroupDiagnosisKind::KeepsRebalancing,
+                    Severity::Warning,
+                    sentence,
+                    &[],
+                )
+                .advice(
                     "look for members that restart, or that need longer than max.poll.interval.ms",
                 ),
             );
@@ -260,15 +281,21 @@ impl<'a> GroupDiagnosisInput<'a> {
                 awaited => format!("it rebalances, and waits for {awaited}"),
             };
             let severity = if since < REBALANCE_USUAL { Severity::Info } else { Severity::Warning };
-            let finding = GroupDiagnosis::new(GroupDiagnosisKind::Rebalancing, severity, sentence, &[])
-                .advice("wait: members that do not answer are removed");
+            let finding =
+                GroupDiagnosis::new(GroupDiagnosisKind::Rebalancing, severity, sentence, &[])
+                    .advice("wait: members that do not answer are removed");
             found.push(GroupDiagnosis { since: Some(since), ..finding });
         }
         let silent = group.members.iter().filter(|one| one.silent_for >= SILENCE_MIN);
         for one in silent.take(SAME_KIND_MAX) {
             let sentence = format!("member {} at {} sends no heartbeats", one.member, one.host);
-            let finding = GroupDiagnosis::new(GroupDiagnosisKind::SilentMember, Severity::Warning, sentence, &[])
-                .advice("look at this client; if it stays silent, others get its partitions");
+            let finding = GroupDiagnosis::new(
+                GroupDiagnosisKind::SilentMember,
+                Severity::Warning,
+                sentence,
+                &[],
+            )
+            .advice("look at this client; if it stays silent, others get its partitions");
             found.push(GroupDiagnosis {
                 since: Some(one.silent_for),
                 member: one.member.clone(),
@@ -283,15 +310,24 @@ impl<'a> GroupDiagnosisInput<'a> {
         if self.is_read_without_members() {
             let left = self.describe_unread(&self.partitions_where(|_| true));
             let sentence = format!("it has no members, but its positions advance; {left}");
-            return GroupDiagnosis::new(GroupDiagnosisKind::NoMembers, Severity::Info, sentence, &[]);
+            return GroupDiagnosis::new(
+                GroupDiagnosisKind::NoMembers,
+                Severity::Info,
+                sentence,
+                &[],
+            );
         }
         let (severity, sentence) = match waiting[..] {
             [] => (Severity::Info, "it has no members".into()),
-            _ => (Severity::Warning, format!("it has no members; {}", self.describe_unread(&waiting))),
+            _ => (
+                Severity::Warning,
+                format!("it has no members; {}", self.describe_unread(&waiting)),
+            ),
         };
         let example = waiting.first().copied().or(self.partitions.first());
         let topic = example.map_or("TOPIC", |one| one.at.topic.as_str());
-        GroupDiagnosis::new(GroupDiagnosisKind::NoMembers, severity, sentence, &waiting).advice(start_consumers_advice(topic))
+        GroupDiagnosis::new(GroupDiagnosisKind::NoMembers, severity, sentence, &waiting)
+            .advice(start_consumers_advice(topic))
     }
 
     fn diagnose_partitions(&self) -> Vec<GroupDiagnosis> {
@@ -299,30 +335,54 @@ impl<'a> GroupDiagnosisInput<'a> {
         let leaderless = self.partitions_where(|one| !one.has_leader());
         if let Some(first) = leaderless.first() {
             let sentence = format!("no leader answers for {}", format_partitions(&leaderless));
-            let finding = GroupDiagnosis::new(GroupDiagnosisKind::NoLeader, Severity::Warning, sentence, &leaderless);
-            found.push(finding.advice(format!("duramen explain partition {}", format_partition(first))));
+            let finding = GroupDiagnosis::new(
+                GroupDiagnosisKind::NoLeader,
+                Severity::Warning,
+                sentence,
+                &leaderless,
+            );
+            found.push(
+                finding.advice(format!("duramen explain partition {}", format_partition(first))),
+            );
         }
         let is_stable = self.group.state == GroupState::Stable;
-        let unassigned = self.partitions_where(|one| is_stable && one.member.is_none() && one.has_unread());
+        let unassigned =
+            self.partitions_where(|one| is_stable && one.member.is_none() && one.has_unread());
         if !unassigned.is_empty() {
             let at = format_partitions(&unassigned);
             let left = self.describe_unread(&unassigned);
             let sentence = format!("no member reads {at}; {left}");
-            let finding = GroupDiagnosis::new(GroupDiagnosisKind::Unassigned, Severity::Warning, sentence, &unassigned);
+            let finding = GroupDiagnosis::new(
+                GroupDiagnosisKind::Unassigned,
+                Severity::Warning,
+                sentence,
+                &unassigned,
+            );
             found.push(finding.advice("let a member subscribe to this topic"));
         }
-        let new =
-            self.partitions_where(|one| one.has_leader() && one.committed().is_none() && one.unread() != Some(0));
+        let new = self.partitions_where(|one| {
+            one.has_leader() && one.committed().is_none() && one.unread() != Some(0)
+        });
         if !new.is_empty() {
             let at = format_partitions(&new);
             let left = self.describe_unread(&new);
             let sentence =
                 format!("it has no position in {at}, so all records there count: {left}");
-            found.push(GroupDiagnosis::new(GroupDiagnosisKind::NoPosition, Severity::Info, sentence, &new));
+            found.push(GroupDiagnosis::new(
+                GroupDiagnosisKind::NoPosition,
+                Severity::Info,
+                sentence,
+                &new,
+            ));
         }
         if self.partitions.is_empty() && is_stable {
             let sentence = "it reads no partitions, or none that you may consume".into();
-            found.push(GroupDiagnosis::new(GroupDiagnosisKind::NoPosition, Severity::Info, sentence, &[]));
+            found.push(GroupDiagnosis::new(
+                GroupDiagnosisKind::NoPosition,
+                Severity::Info,
+                sentence,
+                &[],
+            ));
         }
         found
     }
@@ -346,8 +406,9 @@ impl<'a> GroupDiagnosisInput<'a> {
         for (id, mut own) in members {
             let commits = own.iter().any(|(one, _)| one.committed().is_some());
             let is_busy = own.iter().any(|(_, trail)| trail.is_busy(self.now));
-            let stands =
-                |(_, trail): &mut (&GroupPartitionProgress, &OffsetSampleSeries)| !is_busy && trail.is_overdue(self.now);
+            let stands = |(_, trail): &mut (&GroupPartitionProgress, &OffsetSampleSeries)| {
+                !is_busy && trail.is_overdue(self.now)
+            };
             let mut standing: Vec<_> = own.extract_if(.., stands).collect();
             // A member that began at the end has nothing to commit in a partition until a record arrives there.
             standing.retain(|(one, trail)| {
@@ -357,10 +418,12 @@ impl<'a> GroupDiagnosisInput<'a> {
                 found.push(self.stuck(id, &standing, commits));
             }
             if own.iter().any(|(one, trail)| one.has_unread() && !trail.keeps_up(self.now)) {
-                let (partitions, trails): (Vec<&GroupPartitionProgress>, Vec<&OffsetSampleSeries>) = own.into_iter().unzip();
+                let (partitions, trails): (Vec<&GroupPartitionProgress>, Vec<&OffsetSampleSeries>) =
+                    own.into_iter().unzip();
                 // Rates from a time without a backlog say nothing about records that wait now.
                 let trend = trend(&trails).filter(|_| is_busy);
-                let (kind, pace) = trend.unwrap_or((GroupDiagnosisKind::Observing, ReadAndArrivalRates::default()));
+                let (kind, pace) = trend
+                    .unwrap_or((GroupDiagnosisKind::Observing, ReadAndArrivalRates::default()));
                 let left = unread(partitions.iter().copied()).unwrap_or(0) as f64;
                 let same = trends.entry(kind).or_default();
                 same.partitions.extend(partitions);
@@ -373,8 +436,14 @@ impl<'a> GroupDiagnosisInput<'a> {
         found
     }
 
-    fn stuck(&self, id: &str, standing: &[(&GroupPartitionProgress, &OffsetSampleSeries)], commits: bool) -> GroupDiagnosis {
-        let partitions: Vec<&GroupPartitionProgress> = standing.iter().map(|(one, _)| *one).collect();
+    fn stuck(
+        &self,
+        id: &str,
+        standing: &[(&GroupPartitionProgress, &OffsetSampleSeries)],
+        commits: bool,
+    ) -> GroupDiagnosis {
+        let partitions: Vec<&GroupPartitionProgress> =
+            standing.iter().map(|(one, _)| *one).collect();
         let since = standing.iter().map(|(_, trail)| trail.waited(self.now)).max();
         let member = self.group.members.iter().find(|one| one.member == id);
         let host = member.map_or("", |one| &one.host);
@@ -388,11 +457,16 @@ impl<'a> GroupDiagnosisInput<'a> {
             ("has never committed", advice)
         };
         let sentence = format!("member {id} at {host} {what} in {at}; {left}");
-        let finding = GroupDiagnosis::new(GroupDiagnosisKind::Stuck, Severity::Error, sentence, &partitions);
+        let finding =
+            GroupDiagnosis::new(GroupDiagnosisKind::Stuck, Severity::Error, sentence, &partitions);
         GroupDiagnosis { since, member: id.into(), ..finding.advice(advice) }
     }
 
-    fn trend(&self, kind: GroupDiagnosisKind, MemberLagTrend { partitions, pace, needs }: &MemberLagTrend<'_>) -> GroupDiagnosis {
+    fn trend(
+        &self,
+        kind: GroupDiagnosisKind,
+        MemberLagTrend { partitions, pace, needs }: &MemberLagTrend<'_>,
+    ) -> GroupDiagnosis {
         const MORE: &str = "make the members faster, or add members and partitions for them";
         let at = format_partitions(partitions);
         let left = self.describe_unread(partitions);
@@ -404,7 +478,9 @@ impl<'a> GroupDiagnosisInput<'a> {
                 format!("it is slower than its producers in {at}: {rates}"),
                 MORE,
             ),
-            GroupDiagnosisKind::Behind => (Severity::Warning, format!("it stays behind in {at}: {rates}"), MORE),
+            GroupDiagnosisKind::Behind => {
+                (Severity::Warning, format!("it stays behind in {at}: {rates}"), MORE)
+            }
             GroupDiagnosisKind::CatchingUp => {
                 let needs =
                     time(Duration::try_from_secs_f64(needs.ceil()).unwrap_or(Duration::MAX));
@@ -420,6 +496,7 @@ impl<'a> GroupDiagnosisInput<'a> {
                 (Severity::Info, sentence, "ask again in half a minute")
             }
         };
-        GroupDiagnosis::new(kind, severity, format!("{sentence}; {left}"), partitions).advice(advice)
+        GroupDiagnosis::new(kind, severity, format!("{sentence}; {left}"), partitions)
+            .advice(advice)
     }
 }

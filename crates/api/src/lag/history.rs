@@ -79,7 +79,12 @@ impl GroupLagHistory {
 
     /// Adds a sample. Discards the history of partitions that are not in `partitions` or have no leader, since no
     /// member can read them.
-    pub fn observe(&mut self, group: &DescribedGroup, partitions: &[GroupPartitionProgress], now: Duration) {
+    pub fn observe(
+        &mut self,
+        group: &DescribedGroup,
+        partitions: &[GroupPartitionProgress],
+        now: Duration,
+    ) {
         let generation = group.generation;
         if let Some(before) = self.generation.replace(generation).filter(|old| *old < generation) {
             self.rebalances.push_back((now, generation.abs_diff(before)));
@@ -164,7 +169,8 @@ impl OffsetSampleSeries {
     /// Returns whether the member has recently worked on a backlog in this partition, which may delay its other
     /// partitions.
     pub fn is_busy(&self, now: Duration) -> bool {
-        let mut recent = self.commits().filter(|(_, after)| after.at + self.overdue_threshold() > now);
+        let mut recent =
+            self.commits().filter(|(_, after)| after.at + self.overdue_threshold() > now);
         recent.any(|(before, _)| self.has_backlog(before))
     }
 

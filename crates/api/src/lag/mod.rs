@@ -18,7 +18,9 @@ mod wording;
 
 pub use findings::{GroupDiagnosis, GroupDiagnosisKind, Severity, diagnose_group};
 pub use history::{GroupLagHistory, LOOK_INTERVAL};
-pub use progress::{GroupPartitionProgress, OffsetTimestampCache, measure, oldest, progress_of, unread};
+pub use progress::{
+    GroupPartitionProgress, OffsetTimestampCache, measure, oldest, progress_of, unread,
+};
 pub use wording::{quoted, start_consumers_advice};
 
 use duramen_model::Timestamp;

@@ -17,7 +17,9 @@ pub(super) struct ReadAndArrivalRates {
 }
 
 /// The trend in the partitions of one member; `None` if too few of its commits were seen.
-pub(super) fn trend(trails: &[&OffsetSampleSeries]) -> Option<(GroupDiagnosisKind, ReadAndArrivalRates)> {
+pub(super) fn trend(
+    trails: &[&OffsetSampleSeries],
+) -> Option<(GroupDiagnosisKind, ReadAndArrivalRates)> {
     // Measure from commit to commit, because between commits the committed offset says nothing about how much was read.
     let sums = sums(trails);
     let commits = sums.windows(2).filter(|pair| pair[0].read > pair[1].read);
@@ -33,7 +35,10 @@ pub(super) fn trend(trails: &[&OffsetSampleSeries]) -> Option<(GroupDiagnosisKin
     for from in commits.iter().filter(|from| from.at + whole.min(SPAN_USUAL) <= last.at) {
         let span = last.at.saturating_sub(from.at).as_secs_f64();
         let rate = |to: u64, from: u64| to.saturating_sub(from) as f64 / span;
-        pace = ReadAndArrivalRates { read: rate(last.read, from.read), arriving: rate(last.end, from.end) };
+        pace = ReadAndArrivalRates {
+            read: rate(last.read, from.read),
+            arriving: rate(last.end, from.end),
+        };
         // A commit is observed up to one sampling interval late.
         let error = pace.read * LOOK_INTERVAL.as_secs_f64() / span;
         if pace.arriving > pace.read + error {

@@ -1,7 +1,7 @@
 //! A snapshot of a group's progress in each partition.
 
 use crate::ends::{EndOffsetsApi, PartitionExtent, TIMES_MAX};
-use crate::groups::{DescribedGroup, CommittedOffset, TopicPartition, consumer};
+use crate::groups::{CommittedOffset, DescribedGroup, TopicPartition, consumer};
 use duramen_model::{Offset, Timestamp, TopicId, TopicName};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -103,7 +103,10 @@ pub fn unread<'p>(all: impl IntoIterator<Item = &'p GroupPartitionProgress>) -> 
 }
 
 /// The greatest known age of an unread record.
-pub fn oldest<'p>(all: impl IntoIterator<Item = &'p GroupPartitionProgress>, now: Timestamp) -> Option<Duration> {
+pub fn oldest<'p>(
+    all: impl IntoIterator<Item = &'p GroupPartitionProgress>,
+    now: Timestamp,
+) -> Option<Duration> {
     all.into_iter().filter_map(|one| one.age(now)).max()
 }
 
@@ -114,7 +117,10 @@ pub fn progress_of(
     positions: Vec<(TopicPartition, Option<CommittedOffset>)>,
     ends: &dyn EndOffsetsApi,
 ) -> Vec<GroupPartitionProgress> {
-    fn entry(all: &mut BTreeMap<TopicPartition, GroupPartitionProgress>, at: TopicPartition) -> &mut GroupPartitionProgress {
+    fn entry(
+        all: &mut BTreeMap<TopicPartition, GroupPartitionProgress>,
+        at: TopicPartition,
+    ) -> &mut GroupPartitionProgress {
         all.entry(at).or_insert_with_key(|at| GroupPartitionProgress::new(at.clone()))
     }
     let mut all = BTreeMap::new();
@@ -143,7 +149,9 @@ pub fn progress_of(
 /// A cache of what the last [`measure`] found at each committed offset. An offset that has not moved is not read again,
 /// unless its topic was recreated.
 #[derive(Debug, Default)]
-pub struct OffsetTimestampCache(HashMap<(TopicPartition, Offset), (ContentAtOffset, Option<TopicId>)>);
+pub struct OffsetTimestampCache(
+    HashMap<(TopicPartition, Offset), (ContentAtOffset, Option<TopicId>)>,
+);
 
 /// The content of a partition at a committed offset.
 #[derive(Debug, Clone, Copy)]
@@ -160,7 +168,11 @@ enum ContentAtOffset {
 /// Reads the timestamps of [`TIMES_MAX`] records in the partitions with the most unread records, and more in partitions
 /// where only markers may remain. If no record follows the committed offset, that offset is reported as the partition's
 /// end.
-pub async fn measure(api: &dyn EndOffsetsApi, groups: &mut [Vec<GroupPartitionProgress>], times: &mut OffsetTimestampCache) {
+pub async fn measure(
+    api: &dyn EndOffsetsApi,
+    groups: &mut [Vec<GroupPartitionProgress>],
+    times: &mut OffsetTimestampCache,
+) {
     let asked: BTreeSet<_> = groups.iter().flatten().map(|one| one.at.clone()).collect();
     let sought: Vec<_> = asked.iter().map(|at| (at.clone(), None)).collect();
     let extents = if sought.is_empty() { Vec::new() } else { api.extents(sought).await };
@@ -170,7 +182,8 @@ pub async fn measure(api: &dyn EndOffsetsApi, groups: &mut [Vec<GroupPartitionPr
     let mut missing = BTreeSet::new();
     for one in groups.iter_mut().flatten() {
         one.extent = extents.get(&one.at).copied().flatten();
-        let (Some(first), Some(PartitionExtent { end, .. })) = (one.first_unread(), one.extent) else {
+        let (Some(first), Some(PartitionExtent { end, .. })) = (one.first_unread(), one.extent)
+        else {
             continue;
         };
         let still_holds = |(ahead, id): &&(ContentAtOffset, _)| {

@@ -3,8 +3,10 @@
 
 use super::GroupPartitionProgress;
 use super::findings::{GroupDiagnosis, GroupDiagnosisKind, Severity};
-use super::wording::{join_names, format_partition, format_partitions, quoted, start_consumers_advice, time};
-use crate::groups::share::{ShareGroup, SharePartition, ShareGroupConfig, UnsettledRecordRange};
+use super::wording::{
+    format_partition, format_partitions, join_names, quoted, start_consumers_advice, time,
+};
+use crate::groups::share::{ShareGroup, ShareGroupConfig, SharePartition, UnsettledRecordRange};
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
@@ -32,7 +34,11 @@ pub fn progress_of(group: &ShareGroup) -> Vec<GroupPartitionProgress> {
 
 /// Returns the number of unsettled records in a measured partition, or `None` before the first fetch or if the end
 /// offset is unknown.
-pub fn unsettled(one: &SharePartition, measured: &GroupPartitionProgress, terms: &ShareGroupConfig) -> Option<u64> {
+pub fn unsettled(
+    one: &SharePartition,
+    measured: &GroupPartitionProgress,
+    terms: &ShareGroupConfig,
+) -> Option<u64> {
     one.lag_in(measured.extent?, terms)
 }
 
@@ -50,14 +56,20 @@ fn records(count: u64) -> String {
 
 /// Returns the diagnoses of a group, most serious first. The list is never empty. `measured` must be in the order of
 /// the group's partitions.
-pub fn diagnose_share_group(group: &ShareGroup, measured: &[GroupPartitionProgress]) -> Vec<GroupDiagnosis> {
+pub fn diagnose_share_group(
+    group: &ShareGroup,
+    measured: &[GroupPartitionProgress],
+) -> Vec<GroupDiagnosis> {
     let case = ShareDiagnosisInput { group, all: group.partitions.iter().zip(measured).collect() };
     let mut found = case.diagnose_backlog();
     found.extend(GroupDiagnosis::store_failing(measured));
     found.extend(case.diagnose_redeliveries().take(SAME_KIND_MAX));
     found.extend(case.diagnose_members());
     found.extend(case.dropped().take(SAME_KIND_MAX));
-    if found.iter().all(|one| one.severity == Severity::Info && one.kind == GroupDiagnosisKind::Dropped) {
+    if found
+        .iter()
+        .all(|one| one.severity == Severity::Info && one.kind == GroupDiagnosisKind::Dropped)
+    {
         let fine = match case.waiting(|_| true).1 {
             0 => GroupDiagnosis::caught_up("settled", measured),
             count => {
@@ -79,7 +91,10 @@ struct ShareDiagnosisInput<'a> {
 
 impl<'a> ShareDiagnosisInput<'a> {
     /// Returns the partitions that match `is` and have unsettled records, and the total number of those records.
-    fn waiting(&self, is: impl Fn(&SharePartition) -> bool) -> (Vec<&'a GroupPartitionProgress>, u64) {
+    fn waiting(
+        &self,
+        is: impl Fn(&SharePartition) -> bool,
+    ) -> (Vec<&'a GroupPartitionProgress>, u64) {
         let counted = self.all.iter().filter(|(one, _)| is(one)).filter_map(|(one, measured)| {
             Some((
                 *measured,
@@ -107,16 +122,32 @@ impl<'a> ShareDiagnosisInput<'a> {
                     .advice(start_consumers_advice(topic)),
             );
         } else if count > 0 {
-            let sentence =
-                format!("no member reads {}; {} to settle", format_partitions(&unread), records(count));
-            let finding = GroupDiagnosis::new(GroupDiagnosisKind::Unassigned, Severity::Warning, sentence, &unread);
+            let sentence = format!(
+                "no member reads {}; {} to settle",
+                format_partitions(&unread),
+                records(count)
+            );
+            let finding = GroupDiagnosis::new(
+                GroupDiagnosisKind::Unassigned,
+                Severity::Warning,
+                sentence,
+                &unread,
+            );
             found.push(finding.advice("let a member subscribe to this topic"));
         }
-        let leaderless: Vec<_> = self.all.iter().map(|it| it.1).filter(|it| !it.has_leader()).collect();
+        let leaderless: Vec<_> =
+            self.all.iter().map(|it| it.1).filter(|it| !it.has_leader()).collect();
         if let Some(first) = leaderless.first() {
             let sentence = format!("no leader answers for {}", format_partitions(&leaderless));
-            let finding = GroupDiagnosis::new(GroupDiagnosisKind::NoLeader, Severity::Warning, sentence, &leaderless);
-            found.push(finding.advice(format!("duramen explain partition {}", format_partition(first))));
+            let finding = GroupDiagnosis::new(
+                GroupDiagnosisKind::NoLeader,
+                Severity::Warning,
+                sentence,
+                &leaderless,
+            );
+            found.push(
+                finding.advice(format!("duramen explain partition {}", format_partition(first))),
+            );
         }
         found.extend(self.unfetched());
         let (mut standing, count) = self.waiting(|one| one.is_subscribed);
@@ -128,7 +159,12 @@ impl<'a> ShareDiagnosisInput<'a> {
             let at = format_partitions(&standing);
             let left = records(count);
             let sentence = format!("its members settle nothing in {at}; {left} to settle");
-            let finding = GroupDiagnosis::new(GroupDiagnosisKind::Stuck, Severity::Error, sentence, &standing);
+            let finding = GroupDiagnosis::new(
+                GroupDiagnosisKind::Stuck,
+                Severity::Error,
+                sentence,
+                &standing,
+            );
             let advice = "look at these clients: they hang, or do not acknowledge";
             found.push(GroupDiagnosis { since, ..finding.advice(advice) });
         }
@@ -161,23 +197,32 @@ impl<'a> ShareDiagnosisInput<'a> {
                 offsets(at),
                 format_partition(measured)
             );
-            let finding = GroupDiagnosis::new(GroupDiagnosisKind::ComesBack, Severity::Warning, sentence, &[measured]);
+            let finding = GroupDiagnosis::new(
+                GroupDiagnosisKind::ComesBack,
+                Severity::Warning,
+                sentence,
+                &[measured],
+            );
             let member = lock.as_ref().map(|(member, _)| member.clone()).unwrap_or_default();
-            let advice = format!("a member fails at it, or is too slow: {}", print_record_command(one, at.start));
+            let advice = format!(
+                "a member fails at it, or is too slow: {}",
+                print_record_command(one, at.start)
+            );
             (*deliveries >= COMES_BACK_FROM.min(limit))
                 .then(|| GroupDiagnosis { member, ..finding.advice(advice) })
         })
     }
 
     fn diagnose_members(&self) -> Vec<GroupDiagnosis> {
-        let mut holders: BTreeMap<&str, (u64, Duration, Vec<&GroupPartitionProgress>)> = BTreeMap::new();
+        let mut holders: BTreeMap<&str, (u64, Duration, Vec<&GroupPartitionProgress>)> =
+            BTreeMap::new();
         for (one, measured) in &self.all {
             for run in &one.unsettled {
                 let Some((member, held)) = &run.lock else { continue };
                 if *held >= self.group.terms.lock / 2 {
                     let (count, longest, partitions) = holders.entry(member).or_default();
-                    *count = *count + run.count();
-*longest = (*longest).max(*held);
+                    *count += run.count();
+                    *longest = (*longest).max(*held);
                     partitions.push(measured);
                     partitions.dedup_by_key(|it| &it.at);
                 }
@@ -191,18 +236,31 @@ impl<'a> ShareDiagnosisInput<'a> {
         let holding = holders.into_iter().take(SAME_KIND_MAX).map(|(id, (count, held, at))| {
             let count = records(count);
             let lock = time(self.group.terms.lock);
-            let sentence =
-                format!("{} holds {count} of {}; a lock lasts {lock}", who(id), format_partitions(&at));
-            let finding = GroupDiagnosis::new(GroupDiagnosisKind::HoldsLocks, Severity::Warning, sentence, &at)
-                .advice("look at this client; if it is only slow, lower its max.poll.records");
+            let sentence = format!(
+                "{} holds {count} of {}; a lock lasts {lock}",
+                who(id),
+                format_partitions(&at)
+            );
+            let finding = GroupDiagnosis::new(
+                GroupDiagnosisKind::HoldsLocks,
+                Severity::Warning,
+                sentence,
+                &at,
+            )
+            .advice("look at this client; if it is only slow, lower its max.poll.records");
             GroupDiagnosis { since: Some(held), member: id.into(), ..finding }
         });
         let silent =
             members.iter().filter(|it| it.silent_for >= MISSED_MIN * self.group.terms.heartbeat);
         let silent = silent.take(SAME_KIND_MAX).map(|one| {
             let sentence = format!("{} sends no heartbeats", who(&one.member));
-            let finding = GroupDiagnosis::new(GroupDiagnosisKind::SilentMember, Severity::Warning, sentence, &[])
-                .advice("look at this client; others get its records when their locks end");
+            let finding = GroupDiagnosis::new(
+                GroupDiagnosisKind::SilentMember,
+                Severity::Warning,
+                sentence,
+                &[],
+            )
+            .advice("look at this client; others get its records when their locks end");
             GroupDiagnosis { since: Some(one.silent_for), member: one.member.clone(), ..finding }
         });
         holding.chain(silent).collect()
@@ -219,7 +277,8 @@ impl<'a> ShareDiagnosisInput<'a> {
             );
             let is_recent = one.dropped_ago.is_some_and(|ago| ago < DROPPED_RECENT);
             let severity = if is_recent { Severity::Warning } else { Severity::Info };
-            let finding = GroupDiagnosis::new(GroupDiagnosisKind::Dropped, severity, sentence, &[measured]);
+            let finding =
+                GroupDiagnosis::new(GroupDiagnosisKind::Dropped, severity, sentence, &[measured]);
             Some(finding.advice(print_record_command(one, last.start)))
         })
     }

@@ -35,13 +35,25 @@ impl SimulatedGroup {
             last_exit: None,
             members: vec![member],
         };
-        let partitions = (0..).zip(partitions).map(|(partition, &(position, end))| GroupPartitionProgress {
-            position,
-            member: Some("m".into()),
-            extent: Some(PartitionExtent { start: Some(Offset(0)), ..PartitionExtent::from_end_offset(Offset(end)) }),
-            ..GroupPartitionProgress::new(TopicPartition { topic: TopicName::new("t").unwrap(), partition })
-        });
-        Self { group, partitions: partitions.collect(), history: GroupLagHistory::default(), second: 0 }
+        let partitions =
+            (0..).zip(partitions).map(|(partition, &(position, end))| GroupPartitionProgress {
+                position,
+                member: Some("m".into()),
+                extent: Some(PartitionExtent {
+                    start: Some(Offset(0)),
+                    ..PartitionExtent::from_end_offset(Offset(end))
+                }),
+                ..GroupPartitionProgress::new(TopicPartition {
+                    topic: TopicName::new("t").unwrap(),
+                    partition,
+                })
+            });
+        Self {
+            group,
+            partitions: partitions.collect(),
+            history: GroupLagHistory::default(),
+            second: 0,
+        }
     }
 
     fn extent(&mut self, partition: usize) -> &mut PartitionExtent {
@@ -96,7 +108,10 @@ fn a_member_that_never_commits_is_first_observed_and_then_stuck() {
         "member m at 10.0.0.1 has never committed in t/0; 28000 records are unread, the oldest 10 min old"
     );
     assert_eq!((stuck.since, &*stuck.member), (Some(Duration::from_secs(40)), "m"));
-    assert_eq!((named.kind, &named.partitions[..]), (GroupDiagnosisKind::NoPosition, &["t/0".to_owned()][..]));
+    assert_eq!(
+        (named.kind, &named.partitions[..]),
+        (GroupDiagnosisKind::NoPosition, &["t/0".to_owned()][..])
+    );
 }
 
 #[test]
@@ -114,7 +129,11 @@ fn a_member_that_stops_is_stuck_also_while_retention_shortens_the_log() {
 #[test]
 fn rare_commits_and_a_record_after_a_long_pause_are_no_alarm() {
     for every in [1, 3, 5, 7, 15] {
-        assert_eq!(SimulatedGroup::of(&[(Some(0), 0)]).run(600, 100, 200, every), ["fine"], "{every}");
+        assert_eq!(
+            SimulatedGroup::of(&[(Some(0), 0)]).run(600, 100, 200, every),
+            ["fine"],
+            "{every}"
+        );
     }
     let mut world = SimulatedGroup::of(&[(Some(0), 0)]);
     world.run(70, 100, 200, 60);
@@ -176,7 +195,8 @@ fn the_advice_for_a_group_without_members_names_a_topic_with_a_backlog() {
     let mut world = SimulatedGroup::of(&[(Some(3), 3), (Some(0), 3)]);
     world.group.state = GroupState::Empty;
     world.partitions[1].at.topic = TopicName::new("u").unwrap();
-    let found = world.findings().into_iter().find(|one| one.kind == GroupDiagnosisKind::NoMembers).unwrap();
+    let found =
+        world.findings().into_iter().find(|one| one.kind == GroupDiagnosisKind::NoMembers).unwrap();
     assert!(found.advice.contains("duramen consume u`"), "{}", found.advice);
 }
 
@@ -210,7 +230,7 @@ fn a_group_keeps_rebalancing_until_it_has_been_calm_for_a_while() {
 fn a_group_without_members_needs_a_look_unless_its_positions_advance() {
     let mut world = SimulatedGroup::of(&[(Some(0), 9)]);
     world.group.state = GroupState::Empty;
-world.partitions[0].member = None;
+    world.partitions[0].member = None;
     assert_eq!(world.idle(60), ["no_members"]);
     assert_eq!(world.findings()[0].severity, Severity::Warning);
     world.run(60, 10, 100, 5);
@@ -236,7 +256,10 @@ impl crate::ends::EndOffsetsApi for EndsWithMarker {
         Box::pin(std::future::ready(Vec::new()))
     }
 
-    fn extents(&self, sought: Vec<crate::ends::ExtentQuery>) -> crate::ends::PartitionExtentsFuture {
+    fn extents(
+        &self,
+        sought: Vec<crate::ends::ExtentQuery>,
+    ) -> crate::ends::PartitionExtentsFuture {
         let extent = |(_, offset): (_, Option<Offset>)| match offset {
             Some(offset) if offset.0 > self.0 => Some(PartitionExtent::from_end_offset(offset)),
             _ => Some(PartitionExtent {

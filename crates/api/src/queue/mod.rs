@@ -109,7 +109,12 @@ pub trait QueueApi: Send + Sync + fmt::Debug {
     }
 
     /// Returns an offer of the messages that a shard would deliver next. Waits while there are none.
-    fn offer(&self, namespace: &Namespace, shard: u32, look: DeliveryPreviewRequest) -> QueueFuture<ShardDeliveryPreview>;
+    fn offer(
+        &self,
+        namespace: &Namespace,
+        shard: u32,
+        look: DeliveryPreviewRequest,
+    ) -> QueueFuture<ShardDeliveryPreview>;
 
     /// Stores messages, and returns one entry per message in the same order. After [`QueueError::NotNow`] or
     /// [`QueueError::Full`], nothing was stored, so the caller may try another shard.

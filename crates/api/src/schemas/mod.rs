@@ -5,7 +5,9 @@
 mod registry;
 mod restore;
 
-pub use registry::{Config, SchemaIdCounter, RegistryEdit, GLOBAL, Mode, Registry, StoredSchema, SubjectVersion};
+pub use registry::{
+    Config, GLOBAL, Mode, Registry, RegistryEdit, SchemaIdCounter, StoredSchema, SubjectVersion,
+};
 pub use restore::{BackupVersion, RESTORE_PATH, RestoreRequest, RestoreResponse};
 
 use super::partition::LeaderHint;

@@ -1,6 +1,6 @@
 //! The content of the schema registry, with its indexes. `docs/formats/schemas.md` describes its records.
 
-use duramen_model::schema::{SchemaDefinition, CompatibilityLevel};
+use duramen_model::schema::{CompatibilityLevel, SchemaDefinition};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,6 +1,6 @@
 //! The request that brings the schemas of restored topics into a running cluster, and the ids that it reserves.
 
-use super::{Config, RegistryEdit, Registry, StoredSchema};
+use super::{Config, Registry, RegistryEdit, StoredSchema};
 use duramen_model::schema::CompatibilityLevel;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};

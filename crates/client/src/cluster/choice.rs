@@ -81,7 +81,10 @@ impl ClusterClient {
             }
         }
         probes.shutdown().await;
-        let best = ranks.first().filter(|(rank, _)| *rank != NodeHealthRank::Silent).map(|(_, place)| *place);
+        let best = ranks
+            .first()
+            .filter(|(rank, _)| *rank != NodeHealthRank::Silent)
+            .map(|(_, place)| *place);
         // Drop the other connections: later requests prefer connected nodes, and a hung node may have accepted its
         // connection.
         for (place, address) in addresses.iter().enumerate().take(started) {
@@ -96,7 +99,9 @@ impl ClusterClient {
 
     async fn probe(self, address: String) -> NodeHealthRank {
         let probed = async { self.node(&address).await?.probe().await };
-        timeout(PROBE_MAX, probed).await.map_or(NodeHealthRank::Silent, |response| NodeHealthRank::of(&response))
+        timeout(PROBE_MAX, probed)
+            .await
+            .map_or(NodeHealthRank::Silent, |response| NodeHealthRank::of(&response))
     }
 }
 

@@ -375,7 +375,11 @@ impl ClusterChunks {
     }
 
     /// Records whether a node accepted this client or was lost, and passes its response through.
-    fn record_node_outcome<T>(&self, address: &str, answer: Result<T, ClientError>) -> Result<T, ClientError> {
+    fn record_node_outcome<T>(
+        &self,
+        address: &str,
+        answer: Result<T, ClientError>,
+    ) -> Result<T, ClientError> {
         match &answer {
             Ok(_) | Err(ClientError::Refused(_)) => self.cluster.record_accepted(address),
             Err(ClientError::Lost { .. }) => self.cluster.drop_connection(address),
@@ -388,7 +392,7 @@ impl ClusterChunks {
     async fn on_failure(&mut self, error: ClientError) -> Result<(), ClientError> {
         if self.fruitless == 0 {
             self.since = self.cluster.now();
-self.of_store = None;
+            self.of_store = None;
         }
         if let ClientError::Refused(refusal) = &error
             && error.waits_for_store()

@@ -53,8 +53,11 @@ impl ClusterClient {
         for address in &addresses {
             let listed = async { self.node(address).await?.groups().list().await };
             let is_only_node = addresses.len() == 1;
-            let listed =
-                if is_only_node { listed.await } else { self.with_node_timeout(address, listed).await };
+            let listed = if is_only_node {
+                listed.await
+            } else {
+                self.with_node_timeout(address, listed).await
+            };
             match listed {
                 Ok(groups) => list.groups.extend(groups),
                 Err(error) => {

@@ -3,7 +3,7 @@
 
 use super::fetch::unresponsive_node_error;
 use super::stamp::sequence_after;
-use super::{ClusterClient, AppendDestination};
+use super::{AppendDestination, ClusterClient};
 use crate::wire::pb::duramen::v1 as pb;
 use crate::{ClientError, Refusal, Target};
 use bytes::Bytes;
@@ -214,14 +214,10 @@ impl TopicKeys {
         }
         let version = Some(answer.version).filter(|version| !version.is_empty());
         Ok(if answer.stored {
-Written::Stored {
-                version,
-                partition: answer.partition,
-                offset: Offset(answer.offset),
-            }
-} else {
-Written::Conflict { current: version }
-})
+            Written::Stored { version, partition: answer.partition, offset: Offset(answer.offset) }
+        } else {
+            Written::Conflict { current: version }
+        })
     }
 
     fn unknown(&self, last: ClientError) -> ClientError {

@@ -3,7 +3,7 @@
 
 use super::producer::{Delivered, ProducerOptions, QuotaListener};
 use super::window::Window;
-use super::{ClusterClient, AppendDestination};
+use super::{AppendDestination, ClusterClient};
 use crate::{Acks, Answer, ClientError, ProducerSink, Refusal, Target};
 use bytes::Bytes;
 use duramen_guards::{Classify, ErrorClass, chance_of_machine};
@@ -99,10 +99,11 @@ impl Lane {
             self.window.begin();
             self.is_overtaken = false;
             let destination = if self.options.follow_leader {
-self.before_deadline(self.cluster.clone().destination_of(&self.target.clone())).await
-} else {
-self.before_deadline(self.cluster.clone().only_destination()).await
-};
+                self.before_deadline(self.cluster.clone().destination_of(&self.target.clone()))
+                    .await
+            } else {
+                self.before_deadline(self.cluster.clone().only_destination()).await
+            };
             let (asked, end) = match destination {
                 Some(Ok(destination)) => {
                     let asked = destination.client.address().to_owned();
@@ -147,19 +148,28 @@ self.before_deadline(self.cluster.clone().only_destination()).await
     async fn stream(&mut self, destination: AppendDestination) -> ProduceStreamEnd {
         let AppendDestination { mut client, no_forward } = destination;
         let opening = client.produce_stream(self.target.clone(), self.options.outstanding_max);
-        let opened =
-            match self.before_deadline(tokio::time::timeout(self.options.answer_max, opening)).await {
-                None => return ProduceStreamEnd::Expired,
-                Some(Err(_)) => return ProduceStreamEnd::Broken(unresponsive_node_error(client.address())),
-                Some(Ok(Err(error))) => return ProduceStreamEnd::Broken(error),
-                Some(Ok(Ok(opened))) => opened,
-            };
+        let opened = match self
+            .before_deadline(tokio::time::timeout(self.options.answer_max, opening))
+            .await
+        {
+            None => return ProduceStreamEnd::Expired,
+            Some(Err(_)) => {
+                return ProduceStreamEnd::Broken(unresponsive_node_error(client.address()));
+            }
+            Some(Ok(Err(error))) => return ProduceStreamEnd::Broken(error),
+            Some(Ok(Ok(opened))) => opened,
+        };
         let (sink, acks) = opened;
         self.drive_stream(sink.no_forward(no_forward), acks, client.address()).await
     }
 
     /// Sends batches and reads responses until the stream ends or no batch is left. After a refusal, it only reads.
-    async fn drive_stream(&mut self, sink: ProducerSink, mut acks: Acks, address: &str) -> ProduceStreamEnd {
+    async fn drive_stream(
+        &mut self,
+        sink: ProducerSink,
+        mut acks: Acks,
+        address: &str,
+    ) -> ProduceStreamEnd {
         let mut sink = Some(sink);
         let mut heard = self.cluster.now();
         loop {

@@ -134,7 +134,8 @@ impl ClusterClient {
     ) -> Result<Self, ClientError> {
         let clock = Arc::new(SystemClock::new());
         let shared = ClusterClientState::new(addresses, options, traceparent, clock);
-        let cluster = Self(Arc::new(ClusterClientState { chooses_node: addresses.len() > 1, ..shared }));
+        let cluster =
+            Self(Arc::new(ClusterClientState { chooses_node: addresses.len() > 1, ..shared }));
         cluster.choose_node(0).await;
         cluster.load_initial_metadata().await
     }
@@ -145,7 +146,9 @@ impl ClusterClient {
         traceparent: Option<String>,
         clock: Arc<dyn Clock>,
     ) -> Result<Self, ClientError> {
-        Self(Arc::new(ClusterClientState::new(addresses, options, traceparent, clock))).load_initial_metadata().await
+        Self(Arc::new(ClusterClientState::new(addresses, options, traceparent, clock)))
+            .load_initial_metadata()
+            .await
     }
 
     async fn load_initial_metadata(self) -> Result<Self, ClientError> {
@@ -420,10 +423,10 @@ impl ClusterClient {
         let address = addresses.first()?.clone();
         let source = Box::new(reasons?.swap_remove(0));
         Some(if is_unknown {
-ClientError::Lost { address, source }
-} else {
-ClientError::Unavailable { address, source }
-})
+            ClientError::Lost { address, source }
+        } else {
+            ClientError::Unavailable { address, source }
+        })
     }
 
     /// Returns the destination for appends: the leader if it is known, or else any node, which may redirect or forward

@@ -65,7 +65,7 @@ impl Routes {
         }
         let is_news = moved || route.leader != leader.node || route.term != leader.term;
         route.leader = leader.node;
-route.term = leader.term.max(route.term);
+        route.term = leader.term.max(route.term);
         is_news
     }
 

@@ -103,7 +103,7 @@ impl<R> Window<R> {
             pending.refusal = None;
         }
         self.sent = 0;
-self.refused = 0;
+        self.refused = 0;
     }
 
     /// Returns the next batch to send on the current stream, and marks it as sent.
@@ -173,8 +173,8 @@ self.refused = 0;
         }
         self.producer = self.producer.map(|_| producer);
         self.next_sequence = 0;
-self.sent = 0;
-self.refused = 0;
+        self.sent = 0;
+        self.refused = 0;
         for pending in kept {
             self.push(pending.batch, pending.records, pending.deadline, pending.reply);
         }

@@ -89,7 +89,10 @@ async fn open_channel(
     Ok(endpoint.origin(origin).connect_with_connector(connector).await?)
 }
 
-async fn connect_tls(address: &str, tls: &ClientTls) -> io::Result<Revocable<TlsStream<ReadAhead>>> {
+async fn connect_tls(
+    address: &str,
+    tls: &ClientTls,
+) -> io::Result<Revocable<TlsStream<ReadAhead>>> {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     let host = host.trim_start_matches('[').trim_end_matches(']');
     let name = ServerName::try_from(host.to_owned())

@@ -3,7 +3,7 @@
 
 use super::CUT_OFF;
 use crate::support::names::NodeNameMap;
-use crate::{FailureClass, ClusterAddress, Failure};
+use crate::{ClusterAddress, Failure, FailureClass};
 use duramen_client::{Chunk, Consistency, FetchOptions, Position, Target};
 use duramen_metadata::access::{AUDIT_TOPIC, AuditEntry, verify_line};
 use duramen_model::TERM_STEP;
@@ -109,7 +109,8 @@ impl AuditLogCopies {
         chunk: &Chunk,
         each: &mut impl FnMut(AuditLineAuthor, AuditEntry),
     ) -> Result<(), Failure> {
-        let damaged = |what: String| Failure::new(FailureClass::Io, format!("{AUDIT_TOPIC}/0: {what}"));
+        let damaged =
+            |what: String| Failure::new(FailureClass::Io, format!("{AUDIT_TOPIC}/0: {what}"));
         for batch in batches(&chunk.batches) {
             let (header, batch) = batch.map_err(|error| damaged(error.to_string()))?;
             verify_crc(&batch).map_err(|error| damaged(error.to_string()))?;
@@ -197,7 +198,8 @@ impl AuditLogCopies {
 
     fn record_problem(&mut self, node: &str, what: String) {
         if self.faults.len() < FAULTS_MAX {
-            self.faults.push((AuditLineAuthor { label: node.into(), restores: self.restores }, what));
+            self.faults
+                .push((AuditLineAuthor { label: node.into(), restores: self.restores }, what));
         } else {
             self.more_faults += 1;
         }
@@ -231,7 +233,9 @@ impl AuditLogCopies {
         let earlier = self.earlier.iter().map(|(node, lines)| (node, false, lines));
         let current = self.nodes.iter().map(|(node, lines)| (node, true, lines));
         let all = earlier.chain(current);
-        all.map(|(node, is_current, lines)| (self.display_label(node, is_current), is_current, lines))
+        all.map(|(node, is_current, lines)| {
+            (self.display_label(node, is_current), is_current, lines)
+        })
     }
 
     /// Returns a summary of each node's lines.
@@ -244,7 +248,8 @@ impl AuditLogCopies {
                 0 => String::new(),
                 more => format!("; and {more} more"),
             };
-            let each = self.faults.iter().map(|(by, what)| format!("{}: {what}", self.display_name(by)));
+            let each =
+                self.faults.iter().map(|(by, what)| format!("{}: {what}", self.display_name(by)));
             let faults = format!("{}{more}", each.collect::<Vec<_>>().join("; "));
             return Err(Failure::new(
                 FailureClass::Io,
@@ -278,7 +283,8 @@ impl AuditLogCopies {
     /// last line.
     pub fn compare(&self, own: &[(u64, u64)]) -> Result<(String, u64), Failure> {
         let of = |lines: &NodeAuditChain| {
-            own.iter().filter(|(number, mark)| lines.fingerprint_at(*number) == Some(*mark)).count() as u64
+            own.iter().filter(|(number, mark)| lines.fingerprint_at(*number) == Some(*mark)).count()
+                as u64
         };
         let nodes = self.chains().filter_map(|(node, is_current, lines)| {
             Some((of(lines), node, lines)).filter(|(same, ..)| is_current || *same > 0)
@@ -286,9 +292,9 @@ impl AuditLogCopies {
         let Some((same, node, lines)) = nodes.max_by_key(|(same, ..)| *same) else {
             return Err(Failure::new(FailureClass::Io, "nothing was copied yet"));
         };
-        let changed = own
-            .iter()
-            .find(|(number, mark)| lines.fingerprint_at(*number).is_some_and(|copied| copied != *mark));
+        let changed = own.iter().find(|(number, mark)| {
+            lines.fingerprint_at(*number).is_some_and(|copied| copied != *mark)
+        });
         let end = own.last().map_or(0, |(number, _)| *number);
         match changed {
             Some((number, _)) => Err(Failure::new(

@@ -7,7 +7,7 @@ mod copies;
 
 use crate::support::shape::json_line;
 use crate::support::stdout;
-use crate::{FailureClass, ClusterAddress, Failure, NodeDirectory, block_on};
+use crate::{ClusterAddress, Failure, FailureClass, NodeDirectory, block_on};
 use clap::{Args, Subcommand};
 use copies::{AuditLogCopies, hash_fingerprint};
 use duramen_metadata::access::{AuditEntry, AuditHashChain};
@@ -111,8 +111,9 @@ pub fn run(args: AuditArgs) -> Result<(), Failure> {
             // retained.
             if place.of.data_dir.is_some() {
                 let mut own = Vec::new();
-                let end =
-                    place.read(|entry| own.push((entry.number - 1, hash_fingerprint(&entry.previous))))?;
+                let end = place.read(|entry| {
+                    own.push((entry.number - 1, hash_fingerprint(&entry.previous)))
+                })?;
                 own.push((end.number, hash_fingerprint(&end.hash)));
                 let (node, lines) = copies.compare(&own)?;
                 same = format!("{lines} lines of this directory match the copies of {node}\n");
@@ -175,9 +176,11 @@ fn tail(
     }
     let shown = last.iter().map(|(node, entry)| match (json, node) {
         (true, None) => json_line(entry),
-        (true, Some(node)) => {
-            json_line(&AuditEntryWithNode { node: &node.label, node_name: copies.name(node), entry })
-        }
+        (true, Some(node)) => json_line(&AuditEntryWithNode {
+            node: &node.label,
+            node_name: copies.name(node),
+            entry,
+        }),
         (false, None) => line(entry),
         (false, Some(node)) => format!("{} {}", copies.display_name(node), line(entry)),
     });

@@ -65,7 +65,9 @@ struct ClusterStatusArgs {
 pub fn run(args: ClusterArgs) -> Result<(), Failure> {
     match args.action {
         ClusterCommand::Init(init) => init::run(&init),
-        ClusterCommand::Status(ClusterStatusArgs { about }) => about.shape.print(&block_on(status_of(&about))?, as_text),
+        ClusterCommand::Status(ClusterStatusArgs { about }) => {
+            about.shape.print(&block_on(status_of(&about))?, as_text)
+        }
         ClusterCommand::Health(health) => block_on(health.run()),
         ClusterCommand::FinishUpgrade(ClusterStatusArgs { about }) => {
             let request = FinishUpgradeRequest {};
@@ -79,7 +81,8 @@ pub fn run(args: ClusterArgs) -> Result<(), Failure> {
             if about.shape.is_json() {
                 return Ok(());
             }
-            let listed = about.request_blocking(async |admin| admin.list_topics(ListTopicsRequest {}).await)?;
+            let listed = about
+                .request_blocking(async |admin| admin.list_topics(ListTopicsRequest {}).await)?;
             stdout::write_text(&listed.topics.iter().filter_map(compact_note).collect::<String>())
         }
     }
@@ -111,7 +114,10 @@ async fn check_none_is_newer(about: &ClusterCommonArgs) -> Result<(), Failure> {
     };
     let members = status.nodes.iter().filter(|node| node.state != "removed");
     let answers = join_all(members.map(|node| timeout(MEMBER_ANSWER_MAX, objection(node)))).await;
-    answers.into_iter().find_map(|answer| answer.ok()?).map_or(Ok(()), |error| Err(admin_failure(error)))
+    answers
+        .into_iter()
+        .find_map(|answer| answer.ok()?)
+        .map_or(Ok(()), |error| Err(admin_failure(error)))
 }
 
 pub(crate) fn as_text(status: &ClusterStatus) -> String {
@@ -138,8 +144,11 @@ pub(crate) fn as_text(status: &ClusterStatus) -> String {
         )
         .expect("a string accepts any text");
     }
-    let verdict =
-        ClusterHealthSummary { troubles: status.troubles.clone(), notes: status.notes.clone(), tolerance: None };
+    let verdict = ClusterHealthSummary {
+        troubles: status.troubles.clone(),
+        notes: status.notes.clone(),
+        tolerance: None,
+    };
     write!(text, "\n{}", verdict.as_text()).expect("a string accepts any text");
     text
 }

@@ -5,10 +5,10 @@ mod show;
 use crate::support::shape::OutputFormatArgs;
 use crate::support::stdout;
 use crate::support::table::align;
-use crate::{FailureClass, Failure, NodeDirectory};
+use crate::{Failure, FailureClass, NodeDirectory};
 use clap::{Args, Subcommand};
 use duramen_model::escape;
-use duramen_ops::crash::{self, CrashFileError, LATEST, CrashReportSummary};
+use duramen_ops::crash::{self, CrashFileError, CrashReportSummary, LATEST};
 use duramen_ops::settings::ByteSize;
 use serde_json::json;
 use std::path::{Path, PathBuf};
@@ -71,7 +71,9 @@ impl From<CrashFileError> for Failure {
             CrashFileError::NotAName { .. }
             | CrashFileError::Missing { .. }
             | CrashFileError::NoReports { .. }
-            | CrashFileError::TooLarge { .. } => Self::new(FailureClass::BadInput, error.to_string()),
+            | CrashFileError::TooLarge { .. } => {
+                Self::new(FailureClass::BadInput, error.to_string())
+            }
         }
     }
 }
@@ -154,7 +156,10 @@ mod tests {
                 reason: format!("two\nlines{}", "x".repeat(100)),
                 ..CrashReportSummary::default()
             },
-            CrashReportSummary { name: "20261121T100000.002Z-x.json".into(), ..CrashReportSummary::default() },
+            CrashReportSummary {
+                name: "20261121T100000.002Z-x.json".into(),
+                ..CrashReportSummary::default()
+            },
         ]
     }
 

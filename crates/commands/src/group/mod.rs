@@ -9,7 +9,7 @@ use crate::support::position::{NotAPosition, parse as parse_position};
 use crate::support::stdout;
 use crate::support::table::{align, dash, time_ms};
 use crate::support::time::now;
-use crate::{FailureClass, Failure, block_on};
+use crate::{Failure, FailureClass, block_on};
 use clap::{Args, Subcommand};
 use duramen_client::wire::pb::duramen::v1::{
     Explanation, GroupDescription, GroupMember, GroupPartition, ListGroupsResponse,
@@ -161,7 +161,8 @@ pub fn run(args: GroupArgs) -> Result<(), Failure> {
             let asked = about.request_cluster(async |cluster| {
                 Ok((fetch_description(cluster, &name).await?, NodeNameMap::of(cluster)))
             });
-            let (group, names) = block_on(asked).map_err(|failure| with_group_advice(failure, &name))?;
+            let (group, names) =
+                block_on(asked).map_err(|failure| with_group_advice(failure, &name))?;
             names.print(about.shape, &group, as_text)
         }
         GroupCommand::Reset(reset) => self::reset(reset),
@@ -185,7 +186,8 @@ pub fn run(args: GroupArgs) -> Result<(), Failure> {
 
 /// Explains why a group is not making progress, the most serious reason first.
 pub fn explain_group(name: &str, about: &ClusterCommonArgs) -> Result<Explanation, Failure> {
-    let group = block_on(about.request_cluster(async |cluster| fetch_description(cluster, name).await));
+    let group =
+        block_on(about.request_cluster(async |cluster| fetch_description(cluster, name).await));
     Ok(explanation(group.map_err(|failure| with_group_advice(failure, name))?))
 }
 
@@ -225,7 +227,10 @@ fn explanation(group: GroupDescription) -> Explanation {
 }
 
 /// Fetches a group's description from whichever node coordinates it.
-async fn fetch_description(cluster: &ClusterClient, name: &str) -> Result<GroupDescription, ClientError> {
+async fn fetch_description(
+    cluster: &ClusterClient,
+    name: &str,
+) -> Result<GroupDescription, ClientError> {
     cluster.ask_group(PATIENCE, async |groups| groups.describe(name).await).await
 }
 
@@ -255,7 +260,12 @@ fn reset(reset: GroupResetArgs) -> Result<(), Failure> {
         for at in partitions_to_reset(cluster, &places, &before).await? {
             let before = before.get(&at).copied();
             let after = resolve_reset_offset(cluster, &at, before, to).await?.0;
-            moved.push(CommittedOffsetChange { topic: at.topic, partition: at.partition, before, after });
+            moved.push(CommittedOffsetChange {
+                topic: at.topic,
+                partition: at.partition,
+                before,
+                after,
+            });
         }
         if !dry_run && !moved.is_empty() {
             cluster

@@ -73,7 +73,8 @@ impl ToolResponse {
             if size(&data) <= DATA_BYTES_MAX || limits.entries == 0 {
                 break (data, cuts);
             }
-            limits = TruncationLimits { text_bytes: limits.text_bytes / 2, entries: limits.entries / 2 };
+            limits =
+                TruncationLimits { text_bytes: limits.text_bytes / 2, entries: limits.entries / 2 };
         };
         if cuts.len() > CUTS_NAMED_MAX {
             let more = cuts.split_off(CUTS_NAMED_MAX).len();
@@ -123,7 +124,10 @@ impl TruncationLimits {
             Value::Object(fields) => {
                 let mut kept = Map::new();
                 for (name, field) in fields {
-                    kept.insert(name.clone(), self.truncate_value(field, &format!("{path}.{name}"), cuts));
+                    kept.insert(
+                        name.clone(),
+                        self.truncate_value(field, &format!("{path}.{name}"), cuts),
+                    );
                 }
                 kept.into()
             }

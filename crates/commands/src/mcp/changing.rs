@@ -5,7 +5,7 @@ use super::parameters::{Arguments, INDEX, NAMES, optional, required};
 use super::program::ChildCommandLine;
 use super::tool::ToolImplementation::Command;
 use super::tool::ToolSideEffect::{Adds, Disrupts};
-use super::tool::{ToolOutputKind, Tool};
+use super::tool::{Tool, ToolOutputKind};
 use serde_json::json;
 
 const VALUE_CHARS_MAX: usize = 64 << 10;

@@ -27,11 +27,19 @@ pub struct Parameter {
     description: &'static str,
 }
 
-pub const fn required(name: &'static str, kind: ToolParameterKind, description: &'static str) -> Parameter {
+pub const fn required(
+    name: &'static str,
+    kind: ToolParameterKind,
+    description: &'static str,
+) -> Parameter {
     Parameter { name, kind, is_required: true, description }
 }
 
-pub const fn optional(name: &'static str, kind: ToolParameterKind, description: &'static str) -> Parameter {
+pub const fn optional(
+    name: &'static str,
+    kind: ToolParameterKind,
+    description: &'static str,
+) -> Parameter {
     Parameter { name, kind, is_required: false, description }
 }
 

@@ -75,7 +75,11 @@ pub enum SubcommandTarget<'a> {
 
 impl SubcommandLauncher {
     #[allow(clippy::disallowed_methods, reason = "ends with the program that it reads")]
-    pub fn start(&self, line: ChildCommandLine, source: SubcommandTarget<'_>) -> Result<RunningSubcommand, String> {
+    pub fn start(
+        &self,
+        line: ChildCommandLine,
+        source: SubcommandTarget<'_>,
+    ) -> Result<RunningSubcommand, String> {
         let mut command = Command::new(&self.path);
         command.args(line.command.split(' ')).args(line.flags);
         let address = match source {

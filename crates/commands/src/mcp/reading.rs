@@ -6,7 +6,7 @@ use super::parameters::{Arguments, INDEX, Parameter, optional, required};
 use super::program::ChildCommandLine;
 use super::tool::ToolImplementation::{Command, ReadRecords};
 use super::tool::ToolSideEffect::Reads;
-use super::tool::{ToolOutputKind, Tool};
+use super::tool::{Tool, ToolOutputKind};
 
 const SKIP: Parameter =
     optional("skip", INDEX, "Entries of each list to leave out; `next` sets it.");
@@ -35,7 +35,9 @@ pub const TOOLS: &[Tool] = &[
             dead) and their numbers of replicas and leaders.",
         effect: Reads,
         parameters: &[SKIP],
-        action: Command(|_| Ok((ChildCommandLine::new("node list"), ToolOutputKind::List("nodes")))),
+        action: Command(|_| {
+            Ok((ChildCommandLine::new("node list"), ToolOutputKind::List("nodes")))
+        }),
     },
     Tool {
         name: "list_topics",
@@ -140,7 +142,10 @@ pub const TOOLS: &[Tool] = &[
         effect: Reads,
         parameters: &[required("group", Text, "The group."), SKIP],
         action: Command(|given| {
-            Ok((ChildCommandLine::new("group describe").operand(given, "group"), ToolOutputKind::Object))
+            Ok((
+                ChildCommandLine::new("group describe").operand(given, "group"),
+                ToolOutputKind::Object,
+            ))
         }),
     },
     Tool {
@@ -210,7 +215,10 @@ pub const TOOLS: &[Tool] = &[
         effect: Reads,
         parameters: &[NODE, optional("ended", Flag, "Also the latest that have ended."), SKIP],
         action: Command(|given| {
-            Ok((ChildCommandLine::new("alerts").switch("all", given.is_set("ended")), ToolOutputKind::Object))
+            Ok((
+                ChildCommandLine::new("alerts").switch("all", given.is_set("ended")),
+                ToolOutputKind::Object,
+            ))
         }),
     },
     Tool {
@@ -227,7 +235,9 @@ pub const TOOLS: &[Tool] = &[
             ),
             SKIP,
         ],
-        action: Command(|given| Ok((ChildCommandLine::new("ps").operand(given, "path"), ToolOutputKind::Object))),
+        action: Command(|given| {
+            Ok((ChildCommandLine::new("ps").operand(given, "path"), ToolOutputKind::Object))
+        }),
     },
     Tool {
         name: "crash_reports",
@@ -238,7 +248,10 @@ pub const TOOLS: &[Tool] = &[
         parameters: &[optional("name", Text, "The name of a report, or latest."), SKIP],
         action: Command(|given| {
             let command = given.text("name").map_or("crash list", |_| "crash show");
-            Ok((ChildCommandLine::new(command).operand(given, "name"), ToolOutputKind::CrashReports))
+            Ok((
+                ChildCommandLine::new(command).operand(given, "name"),
+                ToolOutputKind::CrashReports,
+            ))
         }),
     },
 ];

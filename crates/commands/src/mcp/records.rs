@@ -1,6 +1,6 @@
 //! The tool `read_records`. It filters the output of `duramen consume` itself, so that it knows how far a search got.
 
-use super::answer::{ToolResponse, DATA_BYTES_MAX, size};
+use super::answer::{DATA_BYTES_MAX, ToolResponse, size};
 use super::parameters::Arguments;
 use super::program::{ChildCommandLine, SubcommandLauncher, SubcommandTarget};
 use super::tool::{ToolOutputKind, parse, run};
@@ -49,7 +49,10 @@ struct RecordSearch<'a> {
     searched: u64,
 }
 
-pub async fn read(program: &SubcommandLauncher, arguments: &Arguments) -> Result<ToolResponse, String> {
+pub async fn read(
+    program: &SubcommandLauncher,
+    arguments: &Arguments,
+) -> Result<ToolResponse, String> {
     let pattern = arguments.text("pattern").map(Regex::new).transpose();
     let pattern =
         pattern.map_err(|error| format!("error: pattern is not valid\ncause: {error}"))?;
@@ -63,8 +66,14 @@ pub async fn read(program: &SubcommandLauncher, arguments: &Arguments) -> Result
         }
     };
     let deadline = Instant::now() + SEARCH_TIME_MAX;
-    let mut search =
-        RecordSearch { arguments, pattern, deadline, found: Vec::new(), found_bytes: 0, searched: 0 };
+    let mut search = RecordSearch {
+        arguments,
+        pattern,
+        deadline,
+        found: Vec::new(),
+        found_bytes: 0,
+        searched: 0,
+    };
     let next = loop {
         if let Some(offset) = search.search_partition(program, at).await? {
             break Some(Cursor { offset: Some(offset), ..at });
@@ -118,7 +127,11 @@ fn with_texts(printed: &[u8]) -> Result<Value, String> {
 
 impl RecordSearch<'_> {
     /// Searches one partition. Returns the offset at which the search stopped, or `None` if it reached the end.
-    async fn search_partition(&mut self, program: &SubcommandLauncher, at: Cursor) -> Result<Option<u64>, String> {
+    async fn search_partition(
+        &mut self,
+        program: &SubcommandLauncher,
+        at: Cursor,
+    ) -> Result<Option<u64>, String> {
         let line = ChildCommandLine::new("consume --format=json")
             .switch("decode", !self.arguments.is_set("raw"))
             .flag("partition", &at.partition.to_string())

@@ -68,7 +68,9 @@ impl Server {
                 "instructions": INSTRUCTIONS,
             }),
             "ping" => json!({}),
-            "tools/list" => json!({"tools": self.tools().map(Tool::list_entry).collect::<Vec<_>>()}),
+            "tools/list" => {
+                json!({"tools": self.tools().map(Tool::list_entry).collect::<Vec<_>>()})
+            }
             "tools/call" => self.call(&params).await?,
             "resources/list" => json!({"resources": manual::list(self.manual)}),
             "resources/templates/list" => json!({"resourceTemplates": []}),

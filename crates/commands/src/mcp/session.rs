@@ -67,10 +67,9 @@ impl Session {
                 }
                 let server = Arc::clone(&self.server);
                 let answered = Some(id.clone());
-                let task =
-                    tokio::spawn(
-                        async move { reply(answered, server.handle_request(&method, params).await) },
-                    );
+                let task = tokio::spawn(async move {
+                    reply(answered, server.handle_request(&method, params).await)
+                });
                 self.running.push((id, task.abort_handle()));
                 Some(task)
             }

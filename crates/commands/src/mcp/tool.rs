@@ -137,7 +137,9 @@ fn count_partitions(topic: &mut Value) {
 /// Looks up a node's address by id or name. Addresses only come from the cluster, so a client cannot have the
 /// credentials sent elsewhere.
 async fn address_of(program: &SubcommandLauncher, wanted: &str) -> Result<String, String> {
-    let listed = run(program, ChildCommandLine::new("node list"), ToolOutputKind::List("nodes"), None).await?;
+    let listed =
+        run(program, ChildCommandLine::new("node list"), ToolOutputKind::List("nodes"), None)
+            .await?;
     let nodes = listed.data["nodes"].as_array().into_iter().flatten();
     let nodes = nodes.filter(|node| node["state"] != "removed");
     let number = wanted.parse::<u64>().ok();

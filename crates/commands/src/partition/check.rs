@@ -1,10 +1,10 @@
 //! `duramen partition check`: makes the nodes verify the files of their replicas, and waits for the result.
 
-use super::{ReplicaCheckClient, as_text, replica_label, place};
+use super::{ReplicaCheckClient, as_text, place, replica_label};
 use crate::support::admin::ClusterCommonArgs;
 use crate::support::names::NodeNameMap;
 use crate::support::progress::Progress;
-use crate::{FailureClass, Failure, block_on};
+use crate::{Failure, FailureClass, block_on};
 use clap::Args;
 use duramen_client::wire::pb::duramen::v1::{ReplicaCheck, ReplicaChecks};
 use std::collections::BTreeMap;
@@ -36,22 +36,26 @@ pub(super) fn run(args: &PartitionCheckArgs) -> Result<(), Failure> {
             1 => (format!("{} is damaged", replica_label(first, &names)), &*first.name),
             count => (format!("{count} replicas are damaged"), "--all"),
         };
-        return Err(
-            Failure::new(FailureClass::Io, error).advice(format!("duramen partition repair {place}"))
-        );
+        return Err(Failure::new(FailureClass::Io, error)
+            .advice(format!("duramen partition repair {place}")));
     }
     match all.replicas.iter().find(|one| !one.error.is_empty() || !one.check_error.is_empty()) {
         None => Ok(()),
-        Some(one) => {
-            Err(Failure::new(FailureClass::Temporary, format!("{} was not checked", replica_label(one, &names)))
-                .cause(format!("{}{}", one.error, one.check_error))
-                .advice("`duramen cluster health` lists the problems; then check again"))
-        }
+        Some(one) => Err(Failure::new(
+            FailureClass::Temporary,
+            format!("{} was not checked", replica_label(one, &names)),
+        )
+        .cause(format!("{}{}", one.error, one.check_error))
+        .advice("`duramen cluster health` lists the problems; then check again")),
     }
 }
 
-async fn check(args: &PartitionCheckArgs, progress: &Progress) -> Result<(ReplicaChecks, NodeNameMap), Failure> {
-    let replicas = ReplicaCheckClient::connect(&args.about, args.place.as_ref(), args.node.as_ref()).await?;
+async fn check(
+    args: &PartitionCheckArgs,
+    progress: &Progress,
+) -> Result<(ReplicaChecks, NodeNameMap), Failure> {
+    let replicas =
+        ReplicaCheckClient::connect(&args.about, args.place.as_ref(), args.node.as_ref()).await?;
     let names = NodeNameMap::of(&replicas.cluster);
     let look = async |start| {
         let mut all = replicas.fetch_checks(start).await?;

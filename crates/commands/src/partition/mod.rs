@@ -6,7 +6,7 @@ mod repair;
 use crate::support::admin::{ClusterCommonArgs, admin_failure, with_admin_timeout};
 use crate::support::names::NodeNameMap;
 use crate::support::table::{align, dash};
-use crate::{FailureClass, Failure};
+use crate::{Failure, FailureClass};
 use clap::{Args, Subcommand};
 use duramen_client::wire::pb::duramen::v1::{CheckReplicasRequest, ReplicaCheck, ReplicaChecks};
 use duramen_client::{Admin, ClientError, ClusterClient};
@@ -73,7 +73,10 @@ impl ReplicaCheckClient {
     /// Fetches the replicas' check status from their nodes. With `start`, a new check is started first.
     async fn fetch_checks(&self, start: bool) -> Result<ReplicaChecks, Failure> {
         let request = CheckReplicasRequest { start, ..self.request.clone() };
-        with_admin_timeout(async { self.admin().await?.check_replicas(request).await.map_err(to_failure) }).await
+        with_admin_timeout(async {
+            self.admin().await?.check_replicas(request).await.map_err(to_failure)
+        })
+        .await
     }
 }
 

@@ -4,12 +4,12 @@
 //! The cluster does the work, so the command can be interrupted at any time, and a second run waits for the same
 //! repairs.
 
-use super::{ReplicaCheckClient, is_retriable, replica_label, place, to_failure};
+use super::{ReplicaCheckClient, is_retriable, place, replica_label, to_failure};
 use crate::support::admin::{ClusterCommonArgs, with_admin_timeout};
 use crate::support::duration::duration;
 use crate::support::names::NodeNameMap;
 use crate::support::progress::Progress;
-use crate::{FailureClass, Failure, block_on};
+use crate::{Failure, FailureClass, block_on};
 use clap::Args;
 use duramen_client::wire::pb::duramen::v1::{RepairReplicaRequest, ReplicaCheck, ReplicaChecks};
 use duramen_model::{Clock, SystemClock};
@@ -76,7 +76,8 @@ struct RepairTracker {
 
 pub(super) fn run(args: &PartitionRepairArgs) -> Result<(), Failure> {
     let is_one = args.place.as_ref().is_some_and(|(_, partition)| partition.is_some());
-    let mut run = RepairTracker { is_forced: is_one && args.node.is_some(), ..RepairTracker::default() };
+    let mut run =
+        RepairTracker { is_forced: is_one && args.node.is_some(), ..RepairTracker::default() };
     let progress = Progress::begin(Some(0));
     let outcome = block_on(run.until_done(args, &progress));
     progress.end();
@@ -92,18 +93,24 @@ pub(super) fn run(args: &PartitionRepairArgs) -> Result<(), Failure> {
 }
 
 fn as_text(report: &Report, names: &NodeNameMap) -> String {
-    let line = |one: &RepairedReplica| format!("{} on {} was replaced\n", one.name, names.full(one.node));
+    let line =
+        |one: &RepairedReplica| format!("{} on {} was replaced\n", one.name, names.full(one.node));
     if report.repaired.is_empty() {
-"no damage is known; `duramen partition check` reads the files now\n".into()
-} else {
-report.repaired.iter().map(line).collect()
-}
+        "no damage is known; `duramen partition check` reads the files now\n".into()
+    } else {
+        report.repaired.iter().map(line).collect()
+    }
 }
 
 impl RepairTracker {
-    async fn until_done(&mut self, args: &PartitionRepairArgs, progress: &Progress) -> Result<(), Failure> {
+    async fn until_done(
+        &mut self,
+        args: &PartitionRepairArgs,
+        progress: &Progress,
+    ) -> Result<(), Failure> {
         let replicas =
-            ReplicaCheckClient::connect(&args.about, args.place.as_ref(), args.node.as_ref()).await?;
+            ReplicaCheckClient::connect(&args.about, args.place.as_ref(), args.node.as_ref())
+                .await?;
         self.names = NodeNameMap::of(&replicas.cluster);
         let mut all = replicas.fetch_checks(false).await?;
         let clock = SystemClock::new();
@@ -123,7 +130,7 @@ impl RepairTracker {
             let now = self.show(&all, progress);
             if now != before {
                 before = now;
-since = clock.monotonic();
+                since = clock.monotonic();
             }
             loop {
                 if clock.monotonic().saturating_sub(since) > args.patience {
@@ -157,7 +164,8 @@ since = clock.monotonic();
             if !pending.is_done(partition) {
                 return Ok(());
             }
-            let repaired = pending.replaced.map(|(node, _)| RepairedReplica { name: name.clone(), node });
+            let repaired =
+                pending.replaced.map(|(node, _)| RepairedReplica { name: name.clone(), node });
             self.report.repaired.extend(repaired);
             self.pending.remove(&group);
         }

@@ -6,7 +6,7 @@ mod status;
 
 pub(crate) use status::explain_queue;
 
-use crate::support::admin::{ClusterCommonArgs, change_failed, admin_failure, with_admin_timeout};
+use crate::support::admin::{ClusterCommonArgs, admin_failure, change_failed, with_admin_timeout};
 use crate::support::consent::Consent;
 use crate::{Failure, block_on};
 use clap::Args;
@@ -64,7 +64,8 @@ struct AffectedMessageCount {
 /// Prints the queues of a namespace that are not empty.
 pub fn stats(QueueStatsArgs { namespace, about }: QueueStatsArgs) -> Result<(), Failure> {
     let request = pb::DescribeQueuesRequest { namespace };
-    let stats = send_idempotent(&about, async |queue| queue.describe_queues(request.clone()).await)?;
+    let stats =
+        send_idempotent(&about, async |queue| queue.describe_queues(request.clone()).await)?;
     about.shape.print(&stats, status::as_tables)
 }
 
@@ -84,7 +85,9 @@ pub fn send_idempotent<T>(
     about: &ClusterCommonArgs,
     question: impl AsyncFn(&mut Queue) -> Result<T, ClientError>,
 ) -> Result<T, Failure> {
-    block_on(with_admin_timeout(async { send_idempotent_with(&about.cluster.connect(None).await?, question).await }))
+    block_on(with_admin_timeout(async {
+        send_idempotent_with(&about.cluster.connect(None).await?, question).await
+    }))
 }
 
 /// Like [`send_idempotent`], but uses an existing connection to the cluster.
@@ -101,7 +104,9 @@ pub fn change<T>(
     about: &ClusterCommonArgs,
     request: impl AsyncFn(&mut Queue) -> Result<T, ClientError>,
 ) -> Result<T, Failure> {
-    block_on(with_admin_timeout(async { change_in(&about.cluster.connect(None).await?, request).await }))
+    block_on(with_admin_timeout(async {
+        change_in(&about.cluster.connect(None).await?, request).await
+    }))
 }
 
 /// Like [`change`], but uses an existing connection to the cluster.
@@ -129,7 +134,11 @@ async fn with_queue_advice<T>(
 }
 
 /// Prints how many messages a command has affected.
-pub fn print_message_count(about: &ClusterCommonArgs, messages: u64, done: &str) -> Result<(), Failure> {
+pub fn print_message_count(
+    about: &ClusterCommonArgs,
+    messages: u64,
+    done: &str,
+) -> Result<(), Failure> {
     let noun = if messages == 1 { "message" } else { "messages" };
     about.shape.print(&AffectedMessageCount { messages }, |_| format!("{messages} {noun} {done}\n"))
 }

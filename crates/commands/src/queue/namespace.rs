@@ -1,6 +1,6 @@
 //! `duramen queue namespace`: creates, resizes, lists and deletes the namespaces of the work queue.
 
-use super::{send_idempotent, change};
+use super::{change, send_idempotent};
 use crate::Failure;
 use crate::support::admin::ClusterCommonArgs;
 use crate::support::consent::Consent;
@@ -80,9 +80,9 @@ pub fn run(NamespaceArgs { action }: NamespaceArgs) -> Result<(), Failure> {
             let request = pb::DeleteNamespaceRequest { name: name.clone() };
             change(&about, async |queue| queue.delete_namespace(request.clone()).await)?;
             consent.print_note(&format!("namespace {name} was deleted with all its messages"));
-            about
-                .shape
-                .print(&NamespaceDeleteOutput { deleted: &name }, |_| format!("namespace {name} is deleted\n"))
+            about.shape.print(&NamespaceDeleteOutput { deleted: &name }, |_| {
+                format!("namespace {name} is deleted\n")
+            })
         }
         NamespaceCommand::List { about } => {
             let list = send_idempotent(&about, async |queue| {

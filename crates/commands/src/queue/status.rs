@@ -3,7 +3,7 @@
 use super::{QueuePath, send_idempotent};
 use crate::support::admin::ClusterCommonArgs;
 use crate::support::table::{align, dash};
-use crate::{FailureClass, Failure};
+use crate::{Failure, FailureClass};
 use duramen_api::queue::DEAD_SUFFIX;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use std::time::Duration;

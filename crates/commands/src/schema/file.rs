@@ -1,7 +1,7 @@
 //! Reads a schema from a file, together with its references.
 
 use crate::support::path::path_text;
-use crate::{FailureClass, Failure};
+use crate::{Failure, FailureClass};
 use clap::{Args, ValueEnum};
 use duramen_model::text_of;
 use duramen_schemas::limits::SCHEMA_BYTES_MAX;
@@ -68,8 +68,11 @@ impl SchemaFile {
             Some(SchemaFormatArg::Protobuf) => SchemaFormat::Protobuf,
             Some(SchemaFormatArg::Json) => SchemaFormat::Json,
             None => format_of(&self.file, &text).ok_or_else(|| {
-                Failure::new(FailureClass::BadInput, format!("{} could be Avro or JSON Schema", self.file))
-                    .advice("add --type avro or --type json")
+                Failure::new(
+                    FailureClass::BadInput,
+                    format!("{} could be Avro or JSON Schema", self.file),
+                )
+                .advice("add --type avro or --type json")
             })?,
         };
         Ok(SchemaDefinition {
@@ -88,11 +91,15 @@ fn format_of(file: &str, text: &str) -> Option<SchemaFormat> {
     match file.rsplit('.').next().map(str::to_ascii_lowercase).as_deref() {
         Some("avsc") => return Some(SchemaFormat::Avro),
         Some("proto") => return Some(SchemaFormat::Protobuf),
-        _ if !text.trim_start().starts_with(['{', '[', '"']) => return Some(SchemaFormat::Protobuf),
+        _ if !text.trim_start().starts_with(['{', '[', '"']) => {
+            return Some(SchemaFormat::Protobuf);
+        }
         _ => {}
     }
     // Leave invalid JSON to the registry, which reports where the error is.
-    let Ok(Value::Object(schema)) = serde_json::from_str(text) else { return Some(SchemaFormat::Avro) };
+    let Ok(Value::Object(schema)) = serde_json::from_str(text) else {
+        return Some(SchemaFormat::Avro);
+    };
     match schema.get("type").and_then(Value::as_str) {
         _ if schema.contains_key("$schema") => Some(SchemaFormat::Json),
         None | Some("object" | "integer" | "number") => Some(SchemaFormat::Json),

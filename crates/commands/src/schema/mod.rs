@@ -5,14 +5,14 @@ mod import;
 mod registry;
 mod retry;
 
-pub use registry::{RegistryClient, RegistryArgs};
+pub use registry::{RegistryArgs, RegistryClient};
 
 use crate::support::consent::Consent;
 use crate::support::path::path;
 use crate::support::shape::OutputFormatArgs;
 use crate::support::stdout;
 use crate::support::table::align;
-use crate::{FailureClass, ClusterAddress, Failure};
+use crate::{ClusterAddress, Failure, FailureClass};
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
 use duramen_model::escape::one_line;
@@ -150,7 +150,8 @@ pub fn run(args: SchemaArgs) -> Result<(), Failure> {
         SchemaCommand::Add { subject, file, about } => {
             let target = format!("/subjects/{}/versions", escaped(&subject));
             let schema = json!(file.read()?);
-            let mut added: Value = about.registry()?.send_or_fail(Method::POST, &target, &schema)?;
+            let mut added: Value =
+                about.registry()?.send_or_fail(Method::POST, &target, &schema)?;
             added["subject"] = subject.as_str().into();
             about.shape.print(&added, |it| {
                 format!("version {} of {subject} has the id {}\n", it["version"], it["id"])
@@ -177,7 +178,8 @@ pub fn run(args: SchemaArgs) -> Result<(), Failure> {
         }
         SchemaCommand::Delete(args) => delete(&args),
         SchemaCommand::Import { from, from_ca, about } => {
-            let source = RegistryClient::at(&from, from_ca.as_deref())?.with_retry_limits(RetryLimits::IMPORT);
+            let source = RegistryClient::at(&from, from_ca.as_deref())?
+                .with_retry_limits(RetryLimits::IMPORT);
             let imported = import::run(&source, &about.registry()?)?;
             about.shape.print(&imported, |it| {
                 format!("imported {} subjects with {} versions\n", it.subjects, it.versions)
@@ -207,7 +209,9 @@ fn list(with_deleted: bool, about: &SchemaCommonArgs) -> Result<(), Failure> {
     })
 }
 
-fn show(SchemaShowArgs { subject, version, id, raw, about }: &SchemaShowArgs) -> Result<(), Failure> {
+fn show(
+    SchemaShowArgs { subject, version, id, raw, about }: &SchemaShowArgs,
+) -> Result<(), Failure> {
     let registry = about.registry()?;
     let (shown, head, definition) = if let Some(id) = id {
         let definition: SchemaDefinition = registry.get(&format!("/schemas/ids/{id}"))?;
@@ -226,7 +230,8 @@ fn show(SchemaShowArgs { subject, version, id, raw, about }: &SchemaShowArgs) ->
     };
     let SchemaDefinition { format, text, references } = definition;
     // An imported schema can be any text, so it may not be valid JSON.
-    let is_json = format != SchemaFormat::Protobuf && serde_json::from_str::<IgnoredAny>(&text).is_ok();
+    let is_json =
+        format != SchemaFormat::Protobuf && serde_json::from_str::<IgnoredAny>(&text).is_ok();
     let text = if is_json { indented(&text) } else { text };
     let text = format!("{}\n", text.trim_end());
     if *raw {
@@ -277,7 +282,11 @@ fn indented(json: &str) -> String {
     text
 }
 
-fn check(subject: &str, definition: &SchemaDefinition, about: &SchemaCommonArgs) -> Result<(), Failure> {
+fn check(
+    subject: &str,
+    definition: &SchemaDefinition,
+    about: &SchemaCommonArgs,
+) -> Result<(), Failure> {
     let target = format!("/compatibility/subjects/{}/versions?verbose=true", escaped(subject));
     let registry = about.registry()?;
     let verdict: Value = registry.send_or_fail(Method::POST, &target, &json!(definition))?;
@@ -302,7 +311,9 @@ fn check(subject: &str, definition: &SchemaDefinition, about: &SchemaCommonArgs)
     Err(failure.cause(reasons.join("\n")))
 }
 
-fn delete(SchemaDeleteArgs { subject, version, permanent, yes, about }: &SchemaDeleteArgs) -> Result<(), Failure> {
+fn delete(
+    SchemaDeleteArgs { subject, version, permanent, yes, about }: &SchemaDeleteArgs,
+) -> Result<(), Failure> {
     let (what, path) = match version {
         Some(number) => (
             format!("version {number} of {subject}"),
@@ -314,9 +325,11 @@ fn delete(SchemaDeleteArgs { subject, version, permanent, yes, about }: &SchemaD
     let consent = Consent::obtain(&consequence, subject, *yes || !permanent)?;
     let registry = about.registry()?;
     let deleted: Value = match registry.send(Method::DELETE, &path, &Value::Null)? {
-        Ok(_) | Err(Rejection { code: 40404 | 40406, .. }) if *permanent => {
-            registry.send_or_fail(Method::DELETE, &format!("{path}?permanent=true"), &Value::Null)?
-        }
+        Ok(_) | Err(Rejection { code: 40404 | 40406, .. }) if *permanent => registry.send_or_fail(
+            Method::DELETE,
+            &format!("{path}?permanent=true"),
+            &Value::Null,
+        )?,
         Err(Rejection { code: 40404 | 40406, .. }) => {
             return Err(Failure::new(FailureClass::BadInput, format!("{what} is deleted already"))
                 .advice("--permanent also forgets its schemas"));

@@ -2,7 +2,7 @@
 
 use super::retry::{RetryLimits, is_retriable, retry_after};
 use crate::support::path::path;
-use crate::{FailureClass, ClusterAddress, Failure};
+use crate::{ClusterAddress, Failure, FailureClass};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -11,7 +11,7 @@ use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::{Client, ClusterClient};
 use duramen_http_client::OriginClient;
 use duramen_model::{Clock, SystemClock, with_causes};
-use duramen_schemas::{SchemaDefinition, SchemaReference, Schema};
+use duramen_schemas::{Schema, SchemaDefinition, SchemaReference};
 use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, RETRY_AFTER};
 use http::{Method, Uri};
 use http_body_util::{BodyExt, Full, Limited};
@@ -59,10 +59,11 @@ impl RegistryArgs {
             (None, false) => Ok(None),
             (None, true) => RegistryClient::of_cluster(cluster).map(Some),
             (Some(url), true) => RegistryClient::at(url, self.registry_ca.as_deref()).map(Some),
-            (Some(_), false) => {
-                Err(Failure::new(FailureClass::BadInput, format!("--registry applies only to {flag}"))
-                    .advice(format!("add {flag}")))
-            }
+            (Some(_), false) => Err(Failure::new(
+                FailureClass::BadInput,
+                format!("--registry applies only to {flag}"),
+            )
+            .advice(format!("add {flag}"))),
         }
     }
 }
@@ -121,7 +122,9 @@ impl From<Rejection> for Failure {
         match if code < 1_000 { code } else { code / 100 } {
             401 | 403 => failure(FailureClass::Permission)
                 .advice(format!("give the registry's USER:PASSWORD in {AUTH_VARIABLE}")),
-            404 => failure(FailureClass::BadInput).advice("`duramen schema list` shows the subjects"),
+            404 => {
+                failure(FailureClass::BadInput).advice("`duramen schema list` shows the subjects")
+            }
             409 => failure(FailureClass::Runtime).advice(
                 "change the schema, or the level with `duramen schema level SUBJECT --set LEVEL`",
             ),
@@ -223,7 +226,12 @@ impl RegistryClient {
 
     /// Sends a request. Reads from another registry are retried after temporary failures. The cluster's client has its
     /// own retries.
-    fn send_with_retries(&self, method: Method, target: &str, body: &Value) -> Result<Response, Failure> {
+    fn send_with_retries(
+        &self,
+        method: Method,
+        target: &str,
+        body: &Value,
+    ) -> Result<Response, Failure> {
         let body = if body.is_null() { Bytes::new() } else { body.to_string().into() };
         let may_repeat = method == Method::GET && matches!(self.transport, Transport::Http { .. });
         let attempts = async {
@@ -301,15 +309,21 @@ impl RegistryClient {
 
     /// Fetches the schemas that `definition` refers to, and parses it.
     pub fn parse(&self, definition: &SchemaDefinition) -> Result<Schema, Failure> {
-        let imports =
-            duramen_schemas::imports(definition, &mut |SchemaReference { subject, version, .. }| {
+        let imports = duramen_schemas::imports(
+            definition,
+            &mut |SchemaReference { subject, version, .. }| {
                 self.version(subject, &version.to_string(), true).map(|found| found.definition)
-            })?;
+            },
+        )?;
         Ok(Schema::parse(definition.format, &definition.text, &imports)?)
     }
 
     /// Parses the schema with this id for use with the records that carry the id.
-    pub fn parse_for_records(&self, id: u32, definition: &SchemaDefinition) -> Result<Schema, Failure> {
+    pub fn parse_for_records(
+        &self,
+        id: u32,
+        definition: &SchemaDefinition,
+    ) -> Result<Schema, Failure> {
         let mut schema = self.parse(definition)?;
         if schema.has_message_after_map() && self.has_ambiguous_indexes(id)? {
             schema.mark_indexes_ambiguous();
@@ -374,7 +388,10 @@ impl Transport {
                         .await
                         .map_err(crate::support::admin::change_failed)?
                 } else {
-                    cluster.ask_any(PATIENCE, send).await.map_err(crate::support::admin::admin_failure)?
+                    cluster
+                        .ask_any(PATIENCE, send)
+                        .await
+                        .map_err(crate::support::admin::admin_failure)?
                 };
                 Ok(Response { status: answer.status, retry_after: None, body: answer.body })
             }
@@ -396,7 +413,10 @@ impl Transport {
                 let request =
                     request.body(Full::new(body).map_err(|never| match never {}).boxed_unsync());
                 let answer = origin
-                    .send_request(request.map_err(|error| unreachable(error.to_string()))?, PATIENCE)
+                    .send_request(
+                        request.map_err(|error| unreachable(error.to_string()))?,
+                        PATIENCE,
+                    )
                     .await;
                 let answer = answer.map_err(|error| {
                     unreachable(

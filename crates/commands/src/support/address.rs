@@ -1,7 +1,7 @@
 //! Locates the node, the cluster or the data directory that a command operates on.
 
 use super::{misdirected, path, secure};
-use crate::{FailureClass, Failure};
+use crate::{Failure, FailureClass};
 use clap::Args;
 use duramen_client::{
     BreakerListener, Client, ClientOptions, ClusterClient, ClusterOptions, Observer,
@@ -131,10 +131,12 @@ impl NodeAddress {
         }
         let error =
             format!("{} nodes are given, but this command changes only one", addresses.len());
-        Err(Failure::new(FailureClass::BadInput, error).cause(addresses.join(", ")).advice(format!(
-            "name one of them, for example --addr {}; `duramen cluster status` lists all nodes",
-            addresses[0]
-        )))
+        Err(Failure::new(FailureClass::BadInput, error).cause(addresses.join(", ")).advice(
+            format!(
+                "name one of them, for example --addr {}; `duramen cluster status` lists all nodes",
+                addresses[0]
+            ),
+        ))
     }
 }
 

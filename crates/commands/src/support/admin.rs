@@ -5,7 +5,7 @@
 
 use super::names::NodeNameMap;
 use super::shape::OutputFormatArgs;
-use crate::{FailureClass, ClusterAddress, Failure, block_on};
+use crate::{ClusterAddress, Failure, FailureClass, block_on};
 use clap::Args;
 use duramen_client::{Admin, ClientError, ClusterClient};
 use duramen_guards::RetryPolicy;

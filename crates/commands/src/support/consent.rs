@@ -1,6 +1,6 @@
 //! Asks for confirmation before an action that cannot be undone.
 
-use crate::{FailureClass, Failure};
+use crate::{Failure, FailureClass};
 use duramen_model::escape::one_line;
 use std::io::{IsTerminal, Write};
 

@@ -150,7 +150,8 @@ pub fn causes(error: &dyn Error) -> Option<String> {
 
 impl From<SettingsError> for Failure {
     fn from(error: SettingsError) -> Self {
-        let unreadable = |fault: &SettingProblem| matches!(fault, SettingProblem::Unreadable { .. });
+        let unreadable =
+            |fault: &SettingProblem| matches!(fault, SettingProblem::Unreadable { .. });
         let advice = if error.faults.iter().any(unreadable) {
             "give the configuration file with --config or DURAMEN_CONFIG; `duramen config sample` \
              prints an example"
@@ -204,9 +205,8 @@ impl From<ClientError> for Failure {
         let failure = |class| Self { cause: causes(&error), ..Self::new(class, error.to_string()) };
         match &error {
             _ if let Some(failure) = misdirected::http_port_within_tls(&error) => failure,
-            ClientError::Address { .. } => {
-                failure(FailureClass::BadInput).advice("give the node's address as --addr HOST:PORT")
-            }
+            ClientError::Address { .. } => failure(FailureClass::BadInput)
+                .advice("give the node's address as --addr HOST:PORT"),
             _ if let Some(turned_away) = error.turned_away() => failure(FailureClass::Unavailable)
                 .cause(turned_away.to_string())
                 .advice(tls_advice(&turned_away)),
@@ -217,12 +217,10 @@ impl From<ClientError> for Failure {
                 .advice("check whether the node still runs; its log shows rejected clients"),
             ClientError::Deadline { definite: true, .. } => failure(FailureClass::Temporary)
                 .advice("`duramen cluster health` lists the problems; retry when they are solved"),
-            ClientError::Deadline { .. } => {
-                failure(FailureClass::Unavailable).advice("`duramen cluster health` lists the problems")
-            }
-            ClientError::Protocol { .. } => {
-                failure(FailureClass::Runtime).advice("compare `duramen version` here and on the node")
-            }
+            ClientError::Deadline { .. } => failure(FailureClass::Unavailable)
+                .advice("`duramen cluster health` lists the problems"),
+            ClientError::Protocol { .. } => failure(FailureClass::Runtime)
+                .advice("compare `duramen version` here and on the node"),
             ClientError::Refused(refusal) => rejection_to_failure(refusal),
         }
     }
@@ -323,8 +321,9 @@ mod tests {
 
     #[test]
     fn a_failure_is_three_lines() {
-        let failure =
-            Failure::new(FailureClass::Io, "it \x1b[2Jbroke").cause("it\nwas old").advice("a new one");
+        let failure = Failure::new(FailureClass::Io, "it \x1b[2Jbroke")
+            .cause("it\nwas old")
+            .advice("a new one");
         assert_eq!(
             failure.to_string(),
             "error: it \\u{1b}[2Jbroke\ncause: it\n       was old\ntry:   a new one"

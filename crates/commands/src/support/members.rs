@@ -137,7 +137,8 @@ impl Members {
         &self,
         request: impl AsyncFn(Client) -> Result<T, ClientError>,
     ) -> Vec<(Member, MemberReply<T>)> {
-        let replies = join_all(self.members.iter().map(|member| self.request_member(member, &request)));
+        let replies =
+            join_all(self.members.iter().map(|member| self.request_member(member, &request)));
         self.members.iter().cloned().zip(replies.await).collect()
     }
 
@@ -149,7 +150,9 @@ impl Members {
         let failed = |error: MemberRequestError| MemberReply::Failed(error.into_reason());
         if Some(member.id) == self.entry_node {
             let asked = async {
-                request(self.entry.clone()).await.map_err(|error| MemberRequestError::new(&error, false))
+                request(self.entry.clone())
+                    .await
+                    .map_err(|error| MemberRequestError::new(&error, false))
             };
             return within(RELAYED_MAX, asked).await.map_or_else(failed, MemberReply::Response);
         }
@@ -165,7 +168,8 @@ impl Members {
         // An error at the member's address may come from a node of another cluster, so try the entry node as a relay
         // too.
         if self.entry_relays {
-            let relayed = self.verify_and_request(self.entry.clone().through(member.id), member, request);
+            let relayed =
+                self.verify_and_request(self.entry.clone().through(member.id), member, request);
             match within(RELAYED_MAX, relayed).await {
                 Ok(response) => return MemberReply::Response(response),
                 Err(MemberRequestError::DeniedByOldNode(_)) => {}
@@ -187,8 +191,10 @@ impl Members {
         member: &Member,
         request: &impl AsyncFn(Client) -> Result<T, ClientError>,
     ) -> Result<T, MemberRequestError> {
-        let there =
-            client.metadata(Vec::new()).await.map_err(|error| MemberRequestError::new(&error, true))?;
+        let there = client
+            .metadata(Vec::new())
+            .await
+            .map_err(|error| MemberRequestError::new(&error, true))?;
         let is_old = there.node == 0;
         if there.cluster_id != self.cluster_id || !(is_old || there.node == member.id) {
             let reason = format!("another node responds at {}", member.rpc_addr);

@@ -3,7 +3,7 @@
 //! Users confuse the ports of a node: 8400 for commands (gRPC), 8401 for gossip and 8080 for HTTP. If an address does
 //! not work, this module detects which protocol is served there.
 
-use crate::{FailureClass, Failure};
+use crate::{Failure, FailureClass};
 use duramen_client::{ClientError, TlsRejection};
 use duramen_ops::settings::HostPort;
 use std::time::Duration;
@@ -128,8 +128,15 @@ mod tests {
     #[test]
     fn a_port_is_known_by_how_its_answer_begins() {
         assert_eq!(DetectedProtocol::from_response_prefix(*b"HTTP/"), Some(DetectedProtocol::Http));
-        assert_eq!(DetectedProtocol::from_response_prefix([0, 0, 30, 4, 0]), Some(DetectedProtocol::Grpc));
-        assert_eq!(DetectedProtocol::from_response_prefix([0x15, 3, 3, 0, 2]), None, "an alert of TLS");
+        assert_eq!(
+            DetectedProtocol::from_response_prefix([0, 0, 30, 4, 0]),
+            Some(DetectedProtocol::Grpc)
+        );
+        assert_eq!(
+            DetectedProtocol::from_response_prefix([0x15, 3, 3, 0, 2]),
+            None,
+            "an alert of TLS"
+        );
         assert_eq!(with_port("[::1]:8080", 8400), "[::1]:8400");
     }
 }

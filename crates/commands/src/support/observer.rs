@@ -5,7 +5,7 @@
 
 use super::misdirected;
 use super::shape::OutputFormatArgs;
-use crate::{FailureClass, Failure, NodeAddress};
+use crate::{Failure, FailureClass, NodeAddress};
 use clap::Args;
 use duramen_client::{ClientError, Observer};
 use duramen_model::DetailedReason;
@@ -33,10 +33,10 @@ pub async fn connect(node: &NodeAddress) -> Result<Observer, Failure> {
 pub async fn diagnose_client_error(node: &NodeAddress, error: ClientError) -> Failure {
     let is_lost = matches!(error, ClientError::Lost { .. }) && error.turned_away().is_none();
     if is_lost {
-misdirected::http_port(&[node.address()]).await.unwrap_or_else(|| observe_failure(error))
-} else {
-observe_failure(error)
-}
+        misdirected::http_port(&[node.address()]).await.unwrap_or_else(|| observe_failure(error))
+    } else {
+        observe_failure(error)
+    }
 }
 
 /// Returns whether the request was denied by the access policy, rather than because of the address it came from.

@@ -1,7 +1,7 @@
 //! Reads passwords from a terminal, a file or standard input. They are never taken from an argument, which other users
 //! can see.
 
-use crate::{FailureClass, Failure};
+use crate::{Failure, FailureClass};
 use duramen_model::escape::one_line;
 use duramen_model::text_of;
 use std::io::{IsTerminal, Read};
@@ -24,7 +24,10 @@ pub fn read_new_password(name: &str) -> Result<String, Failure> {
     }
     let password = prompt(&format!("new password of {}: ", one_line(name)))?;
     if prompt("the same again: ")? != password {
-        return Err(Failure::new(FailureClass::BadInput, "the passwords differ; nothing was changed"));
+        return Err(Failure::new(
+            FailureClass::BadInput,
+            "the passwords differ; nothing was changed",
+        ));
     }
     Ok(password)
 }

@@ -13,11 +13,9 @@ pub fn path() -> impl TypedValueParser<Value = PathBuf> {
 
 /// Like [`path`], but an empty value, such as from an empty environment variable, means `default`.
 pub fn path_or(default: &'static str) -> impl TypedValueParser<Value = PathBuf> {
-    OsStringValueParser::new().try_map(move |name: OsString| if name.is_empty() {
-Ok(default.into())
-} else {
-expand_home(name.as_ref())
-})
+    OsStringValueParser::new().try_map(move |name: OsString| {
+        if name.is_empty() { Ok(default.into()) } else { expand_home(name.as_ref()) }
+    })
 }
 
 /// Like [`path`], but yields a string, because the argument may also be `-`.

@@ -2,7 +2,7 @@
 
 use super::password;
 use super::path::{expand_home, path};
-use crate::{FailureClass, Failure};
+use crate::{Failure, FailureClass};
 use clap::Args;
 use duramen_client::{Bearer, ClientOptions};
 use duramen_guards::tls::{ClientTls, TlsFiles};
@@ -70,9 +70,12 @@ impl ClientArgs {
         let mut passed = ChildProcessCredentials { flags: flags.collect(), variables: Vec::new() };
         if self.token.is_user() {
             let (name, password) = self.token.name_and_password(|name| {
-                Err(Failure::new(FailureClass::BadInput, format!("there is no password for {name:?}"))
-                    .cause("this command cannot ask for one: another program uses its terminal")
-                    .advice("name a file with --password-file, or set DURAMEN_PASSWORD"))
+                Err(Failure::new(
+                    FailureClass::BadInput,
+                    format!("there is no password for {name:?}"),
+                )
+                .cause("this command cannot ask for one: another program uses its terminal")
+                .advice("name a file with --password-file, or set DURAMEN_PASSWORD"))
             })?;
             sign_in(&name, &password)?;
             passed.flags.push(flag("user", name.as_ref()));

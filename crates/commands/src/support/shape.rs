@@ -68,7 +68,11 @@ mod tests {
     fn json_moves_no_cursor_and_is_read_back_the_same() {
         let text = "\x1b[2J\u{9b}2J\x7f\né\u{202e}\u{2066}\u{2028}";
         let line = json_line(&text);
-        assert_eq!(line.chars().filter(|c| escape::needs_escaping(*c)).count(), 1, "the newline: {line:?}");
+        assert_eq!(
+            line.chars().filter(|c| escape::needs_escaping(*c)).count(),
+            1,
+            "the newline: {line:?}"
+        );
         assert_eq!(serde_json::from_str::<String>(&line).unwrap(), text);
     }
 }

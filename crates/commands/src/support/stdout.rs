@@ -1,6 +1,6 @@
 //! Fast standard output, without a lock or a flush per line. A reader that goes away is not an error.
 
-use crate::{FailureClass, Failure};
+use crate::{Failure, FailureClass};
 use duramen_model::escape;
 use std::fs::File;
 use std::io::{self, BufWriter, ErrorKind, Write};
@@ -51,8 +51,7 @@ pub fn check_write(outcome: io::Result<()>) -> Result<bool, Failure> {
     match outcome {
         Ok(()) => Ok(true),
         Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(false),
-        Err(error) => {
-            Err(Failure::new(FailureClass::Io, "cannot write to standard output").cause(error.to_string()))
-        }
+        Err(error) => Err(Failure::new(FailureClass::Io, "cannot write to standard output")
+            .cause(error.to_string())),
     }
 }

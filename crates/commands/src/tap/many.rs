@@ -1,12 +1,12 @@
 //! Merges the messages of several nodes into one stream, from taps or from the nodes' log files.
 
-use super::merge::{HOLD_BACK, TapMerger, RECEIVED};
+use super::merge::{HOLD_BACK, RECEIVED, TapMerger};
 use super::{TapArgs, as_text};
 use crate::support::names::NodeNameMap;
 use crate::support::observer::observe_failure;
 use crate::support::shape::json_line;
 use crate::support::stdout;
-use crate::{FailureClass, Failure, block_on};
+use crate::{Failure, FailureClass, block_on};
 use duramen_client::wire::pb::duramen::v1::{
     ClusterStatusRequest, Envelope, TapRequest, TapResponse,
 };
@@ -45,7 +45,11 @@ impl MergedTapWriter {
             for node in members.numbers() {
                 let label = NodeId(node).label();
                 let name = members.full(node);
-                stdout::check_write(writeln!(output, "    participant {label} as {}", one_line(&name)))?;
+                stdout::check_write(writeln!(
+                    output,
+                    "    participant {label} as {}",
+                    one_line(&name)
+                ))?;
             }
         }
         Ok(Self {

@@ -13,7 +13,7 @@ use crate::support::secure::ClientArgs;
 use crate::support::shape::{OutputFormatArgs, json_line};
 use crate::support::stdout;
 use crate::support::table::time;
-use crate::{FailureClass, Failure, NodeAddress, block_on};
+use crate::{Failure, FailureClass, NodeAddress, block_on};
 use clap::Args;
 use duramen_client::Tapped;
 use duramen_client::wire::pb::duramen::v1::{Envelope, TapRequest};
@@ -100,7 +100,7 @@ pub fn run(args: &TapArgs) -> Result<(), Failure> {
     if args.sequence {
         // A diagram needs the fast messages of a slow request too.
         request.slower_than_us = 0;
-request.queue_len = SEQUENCE_QUEUE;
+        request.queue_len = SEQUENCE_QUEUE;
     }
     let addresses = addresses(&args.addr);
     let [address] = &addresses[..] else { return many::tap(args, &addresses, &request) };

@@ -1,6 +1,6 @@
 //! Shows certificates and revocation lists, and checks whether they can be used.
 
-use super::{FailureClass, Failure, ShowArgs, VerifyArgs};
+use super::{Failure, FailureClass, ShowArgs, VerifyArgs};
 use crate::support::stdout;
 use crate::support::table::align;
 use duramen_guards::tls::{

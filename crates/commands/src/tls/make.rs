@@ -1,7 +1,7 @@
 //! Creates and revokes certificates. No file is ever overwritten
 //! except revocation lists; keys are readable by their owner only.
 
-use super::{FailureClass, ClientArgs, Failure, InitArgs, NodeArgs, RevokeArgs};
+use super::{ClientArgs, Failure, FailureClass, InitArgs, NodeArgs, RevokeArgs};
 use crate::support::stdout;
 use duramen_guards::tls::{
     Authority, CertificateOwner, Host, Identity, IssueError, Issued, TlsError, certificates_in,

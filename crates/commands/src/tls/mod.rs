@@ -5,7 +5,7 @@ pub(crate) mod make;
 
 use crate::support::path::{path, path_or};
 use crate::support::shape::OutputFormatArgs;
-use crate::{FailureClass, Failure};
+use crate::{Failure, FailureClass};
 use clap::builder::TypedValueParser;
 use clap::{Args, Subcommand};
 use std::path::PathBuf;

@@ -4,7 +4,7 @@ use crate::support::admin::{ClusterCommonArgs, admin_failure, with_admin_timeout
 use crate::support::names::NodeNameMap;
 use crate::support::progress::Progress;
 use crate::support::table::{align, dash};
-use crate::{FailureClass, Failure, block_on};
+use crate::{Failure, FailureClass, block_on};
 use clap::Args;
 use duramen_client::ClientError;
 use duramen_client::wire::pb::duramen::v1::{
@@ -57,17 +57,22 @@ pub(super) fn run(args: TopicCompactArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn compact(args: &TopicCompactArgs, progress: &Progress) -> Result<(TopicCompaction, NodeNameMap), Failure> {
+async fn compact(
+    args: &TopicCompactArgs,
+    progress: &Progress,
+) -> Result<(TopicCompaction, NodeNameMap), Failure> {
     let name = &args.name;
     let cluster = with_admin_timeout(args.about.cluster.connect(None)).await?;
-    let mut admin = with_admin_timeout(async { cluster.admin().await.map_err(admin_failure) }).await?;
+    let mut admin =
+        with_admin_timeout(async { cluster.admin().await.map_err(admin_failure) }).await?;
     let request = CompactTopicRequest { name: name.clone() };
     let refused = |error: ClientError| match error.code() {
         // The node's error message already names the command to run.
         Some(Code::FailedPrecondition) => Failure { advice: None, ..admin_failure(error) },
         _ => admin_failure(error),
     };
-    let first = with_admin_timeout(async { admin.compact_topic(request).await.map_err(refused) }).await?;
+    let first =
+        with_admin_timeout(async { admin.compact_topic(request).await.map_err(refused) }).await?;
     let mut state = first.clone();
     let mut looks = 0;
     let mut noted = BTreeSet::new();
@@ -89,7 +94,10 @@ async fn compact(args: &TopicCompactArgs, progress: &Progress) -> Result<(TopicC
         }
         crate::support::admin::pause_after(&mut looks).await;
         let request = DescribeCompactionRequest { name: name.clone() };
-        state = with_admin_timeout(async { admin.describe_compaction(request).await.map_err(admin_failure) }).await?;
+        state = with_admin_timeout(async {
+            admin.describe_compaction(request).await.map_err(admin_failure)
+        })
+        .await?;
     }
     // A replica that missed the request has not been compacted, even if it is reachable by now.
     for missed in first.replicas.into_iter().filter(|replica| replica.compaction.is_none()) {

@@ -7,7 +7,7 @@ use crate::support::consent::Consent;
 use crate::support::names::NodeNameMap;
 use crate::support::stdout;
 use crate::support::table::{align, dash};
-use crate::{FailureClass, Failure};
+use crate::{Failure, FailureClass};
 use clap::{Args, Subcommand};
 use compact::TopicCompactArgs;
 use duramen_client::wire::notes::two_replicas_warning;
@@ -141,24 +141,39 @@ fn setting(text: &str) -> Result<(String, String), String> {
 /// Runs the subcommand.
 pub fn run(args: TopicArgs) -> Result<(), Failure> {
     match args.action {
-        TopicCommand::Create(TopicCreateArgs { name, partitions, replication_factor, settings, no_wait, about }) => {
+        TopicCommand::Create(TopicCreateArgs {
+            name,
+            partitions,
+            replication_factor,
+            settings,
+            no_wait,
+            about,
+        }) => {
             let settings = Some(TopicSettings { values: settings.into_iter().collect() });
             let replication_factor = replication_factor.unwrap_or(0);
             let request = CreateTopicRequest { name, partitions, replication_factor, settings };
             let patience = if no_wait { Duration::ZERO } else { LEADERS_MAX };
-            let (made, names) =
-                about.request_blocking_with_names(async |admin| admin.create_led_topic(request, patience).await)?;
+            let (made, names) = about.request_blocking_with_names(async |admin| {
+                admin.create_led_topic(request, patience).await
+            })?;
             warn_of_two_replicas(&made);
             names.print(about.shape, &made, as_text)?;
             if no_wait { Ok(()) } else { check_has_leaders(&made) }
         }
         TopicCommand::List(TopicListArgs { about }) => {
-            let (listed, names) =
-                about.request_blocking_with_names(async |admin| admin.list_topics(ListTopicsRequest {}).await)?;
+            let (listed, names) = about.request_blocking_with_names(async |admin| {
+                admin.list_topics(ListTopicsRequest {}).await
+            })?;
             names.print(about.shape, &listed, |listed, _| as_table(listed))
         }
         TopicCommand::Describe(one) => describe(one),
-        TopicCommand::Alter(TopicAlterArgs { name, partitions, replication_factor, settings, about }) => {
+        TopicCommand::Alter(TopicAlterArgs {
+            name,
+            partitions,
+            replication_factor,
+            settings,
+            about,
+        }) => {
             let ends_compact = would_end_compact(&about, &name, &settings);
             let keys: Vec<_> = settings.iter().map(|(key, _)| key.clone()).collect();
             let request = AlterTopicRequest {
@@ -167,7 +182,8 @@ pub fn run(args: TopicArgs) -> Result<(), Failure> {
                 replication_factor: replication_factor.unwrap_or(0),
                 settings: Some(TopicSettings { values: settings.into_iter().collect() }),
             };
-            let (topic, names) = about.request_blocking_with_names(async |admin| admin.alter_topic(request).await)?;
+            let (topic, names) = about
+                .request_blocking_with_names(async |admin| admin.alter_topic(request).await)?;
             if ends_compact && !settings_of(&topic).only_reports_compact() {
                 eprintln!(
                     "warning: Kafka's clients saw {0} as compact, and now retention removes its \
@@ -189,7 +205,9 @@ pub fn run(args: TopicArgs) -> Result<(), Failure> {
             let consent = Consent::obtain(&what, &name, yes)?;
             let request = DeleteTopicRequest { name: name.clone() };
             about.request_blocking(async |admin| admin.delete_topic(request).await)?;
-            consent.print_note(&format!("topic {name} was deleted with all its records, on every node"));
+            consent.print_note(&format!(
+                "topic {name} was deleted with all its records, on every node"
+            ));
             if about.shape.is_json() {
                 return stdout::write_json(&format!("{}\n", serde_json::json!({"deleted": name})));
             }
@@ -197,8 +215,8 @@ pub fn run(args: TopicArgs) -> Result<(), Failure> {
         }
         TopicCommand::Transfer(TopicTransferArgs { place: (topic, partition), to, about }) => {
             let request = TransferLeaderRequest { topic: topic.clone(), partition, to };
-            let (done, names) =
-                about.request_blocking_with_names(async |admin| admin.transfer_leader(request).await)?;
+            let (done, names) = about
+                .request_blocking_with_names(async |admin| admin.transfer_leader(request).await)?;
             let leader = done.leader;
             let answer =
                 serde_json::json!({"topic": topic, "partition": partition, "leader": leader});
@@ -240,16 +258,14 @@ fn describe(TopicDescribeArgs { name, about }: TopicDescribeArgs) -> Result<(), 
         }
         Ok(TopicDescribeOutput { topic, compaction })
     })?;
-    names.print(
-        about.shape,
-        &described,
-        |TopicDescribeOutput { topic, compaction }, names| match compaction {
+    names.print(about.shape, &described, |TopicDescribeOutput { topic, compaction }, names| {
+        match compaction {
             Some(compaction) => {
                 format!("{}\n{}", as_text(topic, names), compact::as_text(compaction, names))
             }
             None => as_text(topic, names),
-        },
-    )
+        }
+    })
 }
 
 /// Fails if any partition of the new topic has no leader.

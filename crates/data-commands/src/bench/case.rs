@@ -161,7 +161,10 @@ impl BenchCase {
                 let every = connects::CROWD_EVERY;
                 let beside = format!("p1-sync beside {crowd} greetings each {every:?}");
                 let visits = BenchLoadKind::Visits { at_once: 8 };
-                vec![case("connect, 8 at a time".into(), visits), case(beside, BenchLoadKind::Beside)]
+                vec![
+                    case("connect, 8 at a time".into(), visits),
+                    case(beside, BenchLoadKind::Beside),
+                ]
             }
             Mode::Tail => vec![case(format!("tail {record_bytes} B"), BenchLoadKind::Tail)],
             Mode::Steady => {

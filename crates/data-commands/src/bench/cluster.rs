@@ -2,7 +2,7 @@
 //! node, in the same run.
 
 use super::BenchError;
-use super::process::{BenchGossipConfig, READY_MAX, BenchServer};
+use super::process::{BenchGossipConfig, BenchServer, READY_MAX};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::{Clock, SystemClock};
 use std::net::TcpListener;
@@ -24,7 +24,9 @@ impl Cluster {
             let name = format!("n{}", number + 1);
             let gossip = match number {
                 0 => BenchGossipConfig { name, addr: seed.clone(), join: None },
-                _ => BenchGossipConfig { name, addr: "127.0.0.1:0".into(), join: Some(seed.clone()) },
+                _ => {
+                    BenchGossipConfig { name, addr: "127.0.0.1:0".into(), join: Some(seed.clone()) }
+                }
             };
             nodes.push(BenchServer::start_member(parent, durability, &gossip).await?);
         }

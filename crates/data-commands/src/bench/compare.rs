@@ -6,8 +6,8 @@ use super::case::{BenchCase, BenchLoadKind};
 use super::connects;
 use super::disk_floor::{self, DiskBaseline, FileState};
 use super::guarded::{BenchSecurityMode, SecuredBenchNodes};
-use super::load::{self, LoadSample, ProducerStopCondition, MeasurementWindow};
-use super::process::{LogGrpc, BenchServer};
+use super::load::{self, LoadSample, MeasurementWindow, ProducerStopCondition};
+use super::process::{BenchServer, LogGrpc};
 use super::route::BenchTopicRoute;
 use super::spread::{self, ProduceRequestTemplate};
 use super::steady;
@@ -71,8 +71,14 @@ pub async fn run(
 ) -> Result<BenchRunResult, BenchError> {
     let LoadMeasurement { sample: node, mut spent } = measure(case, plan, &[target]).await?;
     let spent = spent.pop().expect("one node was loaded");
-    let mut run =
-        BenchRunResult { node, spent, cluster: None, guarded: Vec::new(), echo: None, disk: Vec::new() };
+    let mut run = BenchRunResult {
+        node,
+        spent,
+        cluster: None,
+        guarded: Vec::new(),
+        echo: None,
+        disk: Vec::new(),
+    };
     if let Some(echo) = echo {
         run.echo = measure_echo_baseline(case, plan, echo, &run.node).await?;
         if let Some(bytes_per_flush) = run.spent.bytes_per_flush {
@@ -113,7 +119,11 @@ pub async fn run_with_secured_nodes(
 }
 
 /// Puts the load on the first node, or on the leaders of several partitions, and measures all nodes.
-pub async fn measure(case: &BenchCase, plan: &BenchSettings, nodes: &[&BenchServer]) -> Result<LoadMeasurement, BenchError> {
+pub async fn measure(
+    case: &BenchCase,
+    plan: &BenchSettings,
+    nodes: &[&BenchServer],
+) -> Result<LoadMeasurement, BenchError> {
     let loaded = nodes[0];
     let stored = match case.load {
         BenchLoadKind::CatchUp { .. } => Some(fill(case, plan, loaded).await?),
@@ -144,7 +154,10 @@ pub async fn measure(case: &BenchCase, plan: &BenchSettings, nodes: &[&BenchServ
     let mut spent = Vec::new();
     for ((node, before), threads) in nodes.iter().zip(before).zip(threads) {
         let after = Counters::of(node, &route.topic).await?;
-        spent.push(ProcessResourceUsage { threads, ..ProcessResourceUsage::between(&before, &after, &sample, node) });
+        spent.push(ProcessResourceUsage {
+            threads,
+            ..ProcessResourceUsage::between(&before, &after, &sample, node)
+        });
     }
     if let Some(stored) = &stored {
         stored.check(&sample)?;
@@ -178,7 +191,12 @@ impl Counters {
 }
 
 impl ProcessResourceUsage {
-    fn between(before: &Counters, after: &Counters, sample: &LoadSample, node: &BenchServer) -> Self {
+    fn between(
+        before: &Counters,
+        after: &Counters,
+        sample: &LoadSample,
+        node: &BenchServer,
+    ) -> Self {
         let cpu = after.cpu_seconds.zip(before.cpu_seconds).map(|(after, before)| after - before);
         let syncs = after.disk_syncs.zip(before.disk_syncs);
         let syncs = syncs.map_or(0, |(after, before)| after.saturating_sub(before));
@@ -199,7 +217,10 @@ impl ProcessResourceUsage {
 }
 
 /// Opens the connections for lock-step producers on a single partition. Other loads connect by themselves.
-async fn connect_lock_step_producers(case: &BenchCase, route: &BenchTopicRoute) -> Result<Vec<LogGrpc>, BenchError> {
+async fn connect_lock_step_producers(
+    case: &BenchCase,
+    route: &BenchTopicRoute,
+) -> Result<Vec<LogGrpc>, BenchError> {
     match case.load {
         BenchLoadKind::LockStep { connections, .. } if case.partitions == 1 => {
             load::connect_producers(&route.nodes[0], connections).await
@@ -227,14 +248,20 @@ async fn produce(
             let requests = ProduceRequestTemplate::pipe(batch_records, bytes, outstanding);
             spread::produce(route, 1, requests, plan.window).await
         }
-        BenchLoadKind::LockStep { unary, .. } => load::lock_step(producers, unary, bytes, plan.window).await,
+        BenchLoadKind::LockStep { unary, .. } => {
+            load::lock_step(producers, unary, bytes, plan.window).await
+        }
         BenchLoadKind::Pipe { batch_records, outstanding } => {
             let until = ProducerStopCondition::Time(plan.window);
             load::pipe(reach, batch_records, bytes, outstanding, until).await
         }
         BenchLoadKind::Tail => load::tail(reach, bytes, plan.window).await,
-        BenchLoadKind::Visits { at_once } => connects::measure_reconnects(reach, at_once, plan.window).await,
-        BenchLoadKind::Beside => connects::measure_during_connect_bursts(reach, bytes, plan.window).await,
+        BenchLoadKind::Visits { at_once } => {
+            connects::measure_reconnects(reach, at_once, plan.window).await
+        }
+        BenchLoadKind::Beside => {
+            connects::measure_during_connect_bursts(reach, bytes, plan.window).await
+        }
         BenchLoadKind::CatchUp { .. } => unreachable!("a catch-up reads what was filled in"),
     }
 }
@@ -299,7 +326,11 @@ impl CatchUpRange {
 }
 
 /// Writes the records for a catch-up, in batches small enough to fit whole into a message of the row's size.
-async fn fill(case: &BenchCase, plan: &BenchSettings, target: &BenchServer) -> Result<CatchUpRange, BenchError> {
+async fn fill(
+    case: &BenchCase,
+    plan: &BenchSettings,
+    target: &BenchServer,
+) -> Result<CatchUpRange, BenchError> {
     const BATCH_BYTES: usize = 60 << 10;
     // A record of 100 B takes some 8 bytes of framing within its batch.
     let batch_records = (BATCH_BYTES / (case.record_bytes + 8)).max(1);

@@ -2,7 +2,7 @@
 
 use super::BenchError;
 use super::load;
-use super::process::{LogGrpc, BenchServer};
+use super::process::{BenchServer, LogGrpc};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::{Admin, Client, ClientError, ClientOptions};
 use duramen_guards::chance_of_machine;

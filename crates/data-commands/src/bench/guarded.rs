@@ -2,7 +2,7 @@
 //! permits the benchmark is found late.
 
 use super::BenchError;
-use super::process::{ExtraNodeOptions, READY_MAX, ServerAccess, BenchServer, connect, empty_home};
+use super::process::{BenchServer, ExtraNodeOptions, READY_MAX, ServerAccess, connect, empty_home};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::{Bearer, Client, ClientError, ClientOptions};
 use duramen_guards::tls::{Authority, CertificateOwner, ClientTls, Host, TlsFiles};

@@ -173,8 +173,8 @@ async fn append_until_indexed(client: &Client) -> Result<[f64; 3], BenchError> {
         loop {
             let sent = clock.monotonic();
             if stored(put("beside".into(), None)).await? {
-                appends = appends + 1.0;
-slowest = slowest.max(clock.monotonic() - sent);
+                appends += 1.0;
+                slowest = slowest.max(clock.monotonic() - sent);
             }
         }
     };
@@ -222,7 +222,7 @@ async fn write_conditionally(target: &BenchServer) -> Result<f64, BenchError> {
                 });
             }
             condition = IfVersion(answer.version);
-writes = writes + 1.0;
+            writes += 1.0;
         }
         Ok(writes)
     };

@@ -141,10 +141,10 @@ pub async fn lock_step(
         let clock = clock.clone();
         tokio::spawn(async move {
             if unary {
-lock_step_unary(client, record_bytes, window, clock).await
-} else {
-lock_step_stream(client, record_bytes, window, clock).await
-}
+                lock_step_unary(client, record_bytes, window, clock).await
+            } else {
+                lock_step_stream(client, record_bytes, window, clock).await
+            }
         })
     });
     let producers: Vec<_> = producers.collect();
@@ -222,7 +222,9 @@ pub async fn pipe(
     let mut acks = client.produce(ReceiverStream::new(receiver)).await?.into_inner();
     let clock = SystemClock::new();
     let (warm, stop, batches_max) = match until {
-        ProducerStopCondition::Time(window) => (window.warmup, window.warmup + window.measured, u64::MAX),
+        ProducerStopCondition::Time(window) => {
+            (window.warmup, window.warmup + window.measured, u64::MAX)
+        }
         ProducerStopCondition::Batches(count) => (Duration::ZERO, Duration::MAX, count),
     };
     let mut sample = LoadSample::empty();
@@ -256,7 +258,10 @@ pub async fn pipe(
 }
 
 /// Reads a fetch to its end.
-pub async fn read(reach: &ServerAccess, request: pb::FetchRequest) -> Result<LoadSample, BenchError> {
+pub async fn read(
+    reach: &ServerAccess,
+    request: pb::FetchRequest,
+) -> Result<LoadSample, BenchError> {
     let mut client = connect(reach).await?;
     let clock = SystemClock::new();
     let began = clock.monotonic();

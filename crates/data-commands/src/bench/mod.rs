@@ -33,9 +33,9 @@ use duramen_client::ClientOptions;
 use duramen_commands::support::exit::causes;
 use duramen_commands::support::path::path;
 use duramen_commands::support::secure::ClientArgs;
-use duramen_commands::{FailureClass, Failure};
+use duramen_commands::{Failure, FailureClass};
 use guarded::SecuredBenchNodes;
-use process::{ServerAccess, BenchServer};
+use process::{BenchServer, ServerAccess};
 use std::error::Error;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -147,7 +147,10 @@ impl BenchLoadArgs {
         let usual = [Mode::P1Sync, Mode::P64Sync, Mode::P1Pipe];
         let modes = if is_spread && self.modes.is_empty() { &usual[..] } else { &self.modes };
         let cases = BenchCase::of(modes, self.size, self.unary, self.connections, self.rate);
-        Ok(cases.iter().flat_map(|case| self.partitions.iter().map(|n| case.with_partitions(*n))).collect())
+        Ok(cases
+            .iter()
+            .flat_map(|case| self.partitions.iter().map(|n| case.with_partitions(*n)))
+            .collect())
     }
 }
 
@@ -259,20 +262,16 @@ async fn run_loads(loads: BenchLoadArgs, reached: ClientOptions) -> Result<(), B
         }
         None => BenchServer::start(&loads.dir, &loads.durability).await?,
     };
-    let echo = if loads.baseline {
-Some(BenchServer::start_echo().await?)
-} else {
-None
-};
+    let echo = if loads.baseline { Some(BenchServer::start_echo().await?) } else { None };
     let cluster = match loads.cluster {
         Some(count) => Some(Cluster::start(&loads.dir, count, &loads.durability).await?),
         None => None,
     };
     let guarded = if loads.guarded {
-Some(SecuredBenchNodes::start(&loads.dir, &loads.durability).await?)
-} else {
-None
-};
+        Some(SecuredBenchNodes::start(&loads.dir, &loads.durability).await?)
+    } else {
+        None
+    };
     let plan = compare::BenchSettings {
         window: load::MeasurementWindow {
             warmup: Duration::from_secs_f64(loads.warmup),

@@ -2,7 +2,7 @@
 //! and disk usage.
 
 use super::BenchError;
-use super::process::{LogGrpc, BenchServer};
+use super::process::{BenchServer, LogGrpc};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::{Client, ClientError, ClientOptions};
 use duramen_commands::support::path::path;
@@ -87,7 +87,10 @@ pub async fn run(args: PartitionsArgs) -> Result<(), BenchError> {
     Ok(())
 }
 
-async fn measure(args: &PartitionsArgs, partitions: u32) -> Result<PartitionBenchResult, BenchError> {
+async fn measure(
+    args: &PartitionsArgs,
+    partitions: u32,
+) -> Result<PartitionBenchResult, BenchError> {
     let clock = SystemClock::new();
     let rest = || tokio::time::sleep(Duration::from_secs_f64(args.idle));
     let kib = |target: &BenchServer| target.resident_bytes().map(|bytes| bytes as f64 / 1024.0);
@@ -148,7 +151,10 @@ async fn create(target: &BenchServer, partitions: u32) -> Result<Vec<(String, u3
 }
 
 /// Waits until each partition accepts records.
-async fn wait_for_leaders(target: &BenchServer, topics: &[(String, u32)]) -> Result<(), BenchError> {
+async fn wait_for_leaders(
+    target: &BenchServer,
+    topics: &[(String, u32)],
+) -> Result<(), BenchError> {
     let mut client = target.connect().await?;
     for (topic, partitions) in topics {
         while count_led_partitions(&mut client, topic).await? < *partitions {

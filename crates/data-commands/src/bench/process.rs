@@ -103,7 +103,8 @@ impl BenchServer {
 
     /// Starts a node on a directory that may already hold data.
     pub async fn start_on(home: TempDir, durability: &str) -> Result<Self, BenchError> {
-        Self::start_with(home, durability, &BenchGossipConfig::alone(), ExtraNodeOptions::default()).await
+        Self::start_with(home, durability, &BenchGossipConfig::alone(), ExtraNodeOptions::default())
+            .await
     }
 
     async fn start_with(

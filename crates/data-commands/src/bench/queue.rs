@@ -138,7 +138,10 @@ fn dequeue_request(queue: &str, limit: u32, wait_ms: u64) -> pb::DequeueRequest 
 }
 
 /// Acknowledges messages, and checks that each was still leased.
-async fn ack_messages(queue: &mut Queue, messages: Vec<pb::DeliveredMessage>) -> Result<(), BenchError> {
+async fn ack_messages(
+    queue: &mut Queue,
+    messages: Vec<pb::DeliveredMessage>,
+) -> Result<(), BenchError> {
     let messages = messages.into_iter().map(|message| pb::SettledMessage {
         id: message.id,
         attempt: message.attempt,
@@ -210,7 +213,10 @@ async fn one_by_one(target: &BenchServer, args: &QueueArgs) -> Result<f64, Bench
         async move {
             while clock.monotonic() < until {
                 queue.enqueue(messages(name, 1, args.size)).await.map_err(to_bench_error)?;
-                let messages = queue.dequeue(dequeue_request(name, 1, WAIT_MS)).await.map_err(to_bench_error)?;
+                let messages = queue
+                    .dequeue(dequeue_request(name, 1, WAIT_MS))
+                    .await
+                    .map_err(to_bench_error)?;
                 ack_messages(queue, messages.messages).await?;
                 cycles.fetch_add(1, Ordering::Relaxed);
             }
@@ -231,7 +237,10 @@ struct BacklogBenchResult {
 }
 
 /// Measures memory, dequeue latency and restart time with a large backlog.
-async fn measure_backlog(target: BenchServer, args: &QueueArgs) -> Result<BacklogBenchResult, BenchError> {
+async fn measure_backlog(
+    target: BenchServer,
+    args: &QueueArgs,
+) -> Result<BacklogBenchResult, BenchError> {
     let clock = SystemClock::new();
     let mut queue = connect(&target).await?;
     let mut tomorrow = messages("many", 1, args.size);
@@ -278,7 +287,11 @@ async fn measure_backlog(target: BenchServer, args: &QueueArgs) -> Result<Backlo
 async fn finish_all(target: &BenchServer, disk_bytes: u64) -> Result<u64, BenchError> {
     let mut queue = connect(target).await?;
     loop {
-        let messages = queue.dequeue(dequeue_request("many", 1_000, WAIT_MS)).await.map_err(to_bench_error)?.messages;
+        let messages = queue
+            .dequeue(dequeue_request("many", 1_000, WAIT_MS))
+            .await
+            .map_err(to_bench_error)?
+            .messages;
         if messages.is_empty() {
             break;
         }
@@ -303,7 +316,8 @@ async fn median_dequeue(
     let mut times = Vec::new();
     for _ in 0..500 {
         let began = clock.monotonic();
-        let messages = queue.dequeue(dequeue_request(name, 1, 0)).await.map_err(to_bench_error)?.messages;
+        let messages =
+            queue.dequeue(dequeue_request(name, 1, 0)).await.map_err(to_bench_error)?.messages;
         times.push((clock.monotonic() - began).as_micros() as u64);
         if messages.is_empty() {
             return Err(BenchError::Broken { what: "a waiting message was not delivered".into() });

@@ -54,7 +54,8 @@ pub async fn run(args: RecoveryArgs) -> Result<(), BenchError> {
             return Err(BenchError::Broken { what });
         }
     }
-    let spread = super::report::MedianAndRange::of(times.into_iter()).expect("there is at least one run");
+    let spread =
+        super::report::MedianAndRange::of(times.into_iter()).expect("there is at least one run");
     let super::report::MedianAndRange { median, min, max } = spread;
     if args.json {
         let first_read_ms = json!({"median": median, "min": min, "max": max});

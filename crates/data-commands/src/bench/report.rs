@@ -1,7 +1,7 @@
 //! Prints results as tables or JSON: medians with their spread, ratios within each run.
 
 use super::case::{BenchCase, BenchLoadKind};
-use super::compare::{LoadMeasurement, BenchRunResult, ProcessResourceUsage};
+use super::compare::{BenchRunResult, LoadMeasurement, ProcessResourceUsage};
 use super::disk_floor::FileState;
 use super::guarded::BenchSecurityMode;
 use super::load::LoadSample;
@@ -65,8 +65,9 @@ impl Row {
         let of = |figure: fn(&BenchRunResult, &LoadMeasurement) -> Option<f64>| {
             self.figure(|run| figure(run, run.cluster.as_ref()?))
         };
-        let cost =
-            |figure: fn(&LoadMeasurement) -> Option<f64>| self.figure(|run| figure(run.cluster.as_ref()?));
+        let cost = |figure: fn(&LoadMeasurement) -> Option<f64>| {
+            self.figure(|run| figure(run.cluster.as_ref()?))
+        };
         vec![
             ("cluster_records_per_second", of(|_, cluster| Some(cluster.sample.rate()))),
             ("cluster_p50_us", of(|_, cluster| latency_us(&cluster.sample, 0.5))),
@@ -124,7 +125,9 @@ impl Row {
             let figures = self.secured_figures(guard).into_iter();
             let figures = figures.filter_map(|(name, spread)| Some((name.into(), spread?.json())));
             let mut figures: serde_json::Map<String, Value> = figures.collect();
-            if let (Some(floor), Some(ratio)) = (self.case.min_secured_throughput_ratio(), self.ratio_to_plain(guard)) {
+            if let (Some(floor), Some(ratio)) =
+                (self.case.min_secured_throughput_ratio(), self.ratio_to_plain(guard))
+            {
                 figures.insert("floor".into(), json!(floor));
                 figures.insert("is_reached".into(), json!(ratio.median >= floor));
             }
@@ -190,7 +193,10 @@ impl Row {
         row.insert("record_bytes".into(), json!(self.case.record_bytes));
         row.insert("partitions".into(), json!(self.case.partitions));
         row.insert("runs".into(), json!(self.runs.len()));
-        row.insert("echo_records_per_second".into(), json!(self.echo_rate().map(MedianAndRange::json)));
+        row.insert(
+            "echo_records_per_second".into(),
+            json!(self.echo_rate().map(MedianAndRange::json)),
+        );
         row.insert("disk".into(), self.disk_json());
         row.extend(self.secured_json().map(|guarded| ("guarded".into(), guarded)));
         Value::Object(row)
@@ -202,7 +208,9 @@ impl Row {
 
     fn disk_json(&self) -> Value {
         let places = FileState::ALL.into_iter().filter_map(|place| {
-            let of = |run: &BenchRunResult| run.disk.iter().find(|(at, _)| *at == place).map(|found| found.1);
+            let of = |run: &BenchRunResult| {
+                run.disk.iter().find(|(at, _)| *at == place).map(|found| found.1)
+            };
             let rate = self.figure(|run| Some(of(run)?.flushes_per_second))?;
             let p50 = self.figure(|run| Some(of(run)?.p50_us))?;
             let value = json!({"flushes_per_second": rate.json(), "p50_us": p50.json()});
@@ -223,7 +231,10 @@ fn connection_count(sample: &LoadSample) -> Option<f64> {
 }
 
 /// Returns the mean of a metric over the followers.
-fn of_followers(cluster: &LoadMeasurement, figure: fn(&ProcessResourceUsage) -> Option<f64>) -> Option<f64> {
+fn of_followers(
+    cluster: &LoadMeasurement,
+    figure: fn(&ProcessResourceUsage) -> Option<f64>,
+) -> Option<f64> {
     let followers: Option<Vec<f64>> = cluster.spent.iter().skip(1).map(figure).collect();
     followers.map(|all| all.iter().sum::<f64>() / all.len() as f64)
 }
@@ -298,7 +309,8 @@ fn print_secured(rows: &[Row]) {
         print_columns(&headings, rows, |row| row.secured_figures(guard));
     }
     println!();
-    for (row, guard) in rows.iter().flat_map(|row| BenchSecurityMode::ALL.map(|guard| (row, guard))) {
+    for (row, guard) in rows.iter().flat_map(|row| BenchSecurityMode::ALL.map(|guard| (row, guard)))
+    {
         if let (Some(floor), Some(MedianAndRange { median, min, max })) =
             (row.case.min_secured_throughput_ratio(), row.ratio_to_plain(guard))
         {

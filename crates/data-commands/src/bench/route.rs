@@ -2,7 +2,7 @@
 
 use super::BenchError;
 use super::case::BenchCase;
-use super::process::{READY_MAX, ServerAccess, BenchServer};
+use super::process::{BenchServer, READY_MAX, ServerAccess};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::{Client, ClientError, ClientOptions};
 use duramen_model::{Clock, SystemClock};

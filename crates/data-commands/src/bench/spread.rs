@@ -34,7 +34,11 @@ pub struct BenchProduceStream {
 }
 
 impl BenchProduceStream {
-    pub async fn open(route: &BenchTopicRoute, node: usize, outstanding: usize) -> Result<Self, BenchError> {
+    pub async fn open(
+        route: &BenchTopicRoute,
+        node: usize,
+        outstanding: usize,
+    ) -> Result<Self, BenchError> {
         let mut client = connect(&route.nodes[node]).await?;
         let (requests, receiver) = mpsc::channel(outstanding);
         let acks = client.produce(ReceiverStream::new(receiver)).await?.into_inner();

@@ -95,7 +95,8 @@ async fn producers(
             senders.push(senders[first].clone());
             continue;
         }
-        let BenchProduceStream { requests, mut acks, .. } = BenchProduceStream::open(route, *node, 1).await?;
+        let BenchProduceStream { requests, mut acks, .. } =
+            BenchProduceStream::open(route, *node, 1).await?;
         senders.push(requests);
         readers.spawn(async move {
             loop {

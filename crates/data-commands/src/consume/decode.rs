@@ -2,9 +2,9 @@
 
 use duramen_commands::schema::RegistryClient;
 use duramen_commands::support::progress::Progress;
-use duramen_commands::{FailureClass, Failure};
+use duramen_commands::{Failure, FailureClass};
 use duramen_model::{Clock, Offset, Payload, Record, SystemClock};
-use duramen_schemas::{DecodedPayload, Decoder, SchemaDefinition, Error};
+use duramen_schemas::{DecodedPayload, Decoder, Error, SchemaDefinition};
 use std::collections::BTreeSet;
 use std::time::Duration;
 

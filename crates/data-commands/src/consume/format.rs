@@ -248,7 +248,8 @@ pub fn write_json(
 ) {
     let mut line = JsonRecord::of(place, record);
     let start = output.len();
-    let is_json = |decoded: &Option<DecodedPayload>| decoded.as_ref().is_some_and(|it| it.json.is_ok());
+    let is_json =
+        |decoded: &Option<DecodedPayload>| decoded.as_ref().is_some_and(|it| it.json.is_ok());
     line.key.take_if(|_| is_json(&decoded[0]));
     line.value.take_if(|_| is_json(&decoded[1]));
     serde_json::to_writer(&mut *output, &line).expect("a vector accepts any JSON");
@@ -464,7 +465,10 @@ mod tests {
             String::from_utf8(output).unwrap()
         };
         for format in ["text", "json", "csv", "%k %v %h%n"] {
-            assert_eq!(on_terminal(format).matches(escape::needs_escaping).collect::<String>(), "\n");
+            assert_eq!(
+                on_terminal(format).matches(escape::needs_escaping).collect::<String>(),
+                "\n"
+            );
         }
         assert_eq!(on_terminal("raw"), format!("{odd}\n"));
         assert_eq!(on_terminal("\x1b[1m%o"), "\x1b[1m7", "a template's own codes stay");

@@ -4,7 +4,7 @@
 //! and few are read twice.
 
 use super::print::{ChunkToPrint, PrintedOffsets};
-use super::read::{FOLLOWED_BY_CONNECTION, PartitionReadRange, ConsumeSession};
+use super::read::{ConsumeSession, FOLLOWED_BY_CONNECTION, PartitionReadRange};
 use duramen_client::{ClientError, ClusterClient, GroupEvent, GroupMember, Position, Target};
 use duramen_commands::Failure;
 use duramen_model::Offset;
@@ -29,7 +29,8 @@ const PLACING_MAX: Duration = Duration::from_secs(5);
 const LAST_COMMIT_MAX: Duration = Duration::from_secs(5);
 
 /// The reads of all assigned partitions.
-type PartitionReadFutures<'r> = FuturesUnordered<Pin<Box<dyn Future<Output = Result<(), Failure>> + 'r>>>;
+type PartitionReadFutures<'r> =
+    FuturesUnordered<Pin<Box<dyn Future<Output = Result<(), Failure>> + 'r>>>;
 
 pub struct GroupReader<'r> {
     reading: &'r ConsumeSession<'r>,
@@ -113,7 +114,7 @@ impl<'r> GroupReader<'r> {
     ) -> Result<PartitionReadFutures<'r>, Failure> {
         let stored = partitions.iter().filter_map(|(at, next)| Some((at.partition, (*next)?)));
         self.stored = stored.collect();
-self.sent = None;
+        self.sent = None;
         let is_assigned = |partition| partitions.iter().any(|(at, _)| at.partition == partition);
         self.printed.send_modify(|printed| printed.retain(|partition, _| is_assigned(*partition)));
         let reads = PartitionReadFutures::new();
@@ -143,7 +144,8 @@ self.sent = None;
                 let mut others = unplaced.subscribe();
                 let _ =
                     tokio::time::timeout(PLACING_MAX, others.wait_for(|count| *count == 0)).await;
-                let part = PartitionReadRange { partition, position: Position::Offset(first), end: None };
+                let part =
+                    PartitionReadRange { partition, position: Position::Offset(first), end: None };
                 reading.read(&client, part, &to_print).await
             };
             reads.push(Box::pin(read) as Pin<Box<_>>);

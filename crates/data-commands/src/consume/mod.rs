@@ -21,7 +21,7 @@ use duramen_commands::support::position;
 use duramen_commands::support::progress::Progress;
 use duramen_commands::support::stdout;
 use duramen_commands::support::time::{self, now};
-use duramen_commands::{FailureClass, ClusterAddress, Failure, block_on};
+use duramen_commands::{ClusterAddress, Failure, FailureClass, block_on};
 use duramen_model::{SystemClock, Timestamp};
 use duramen_schemas::limits::STACK_BYTES;
 use fields::JsonColumnWriter;
@@ -121,9 +121,10 @@ enum PartitionSelector {
 fn partition(text: &str) -> Result<PartitionSelector, String> {
     match text {
         "all" => Ok(PartitionSelector::All),
-        text => {
-            text.parse().map(PartitionSelector::Number).map_err(|_| "expected a number, or `all`".into())
-        }
+        text => text
+            .parse()
+            .map(PartitionSelector::Number)
+            .map_err(|_| "expected a number, or `all`".into()),
     }
 }
 
@@ -148,7 +149,8 @@ pub fn run(args: ConsumeArgs) -> Result<(), Failure> {
     let now = now(&SystemClock::new());
     let position = position::parse(&args.offset, &now)
         .map_err(|error| Failure::new(FailureClass::BadInput, error.to_string()))?;
-    let until = args.until.as_deref().map(|text| parse_end_time(text, position, &now)).transpose()?;
+    let until =
+        args.until.as_deref().map(|text| parse_end_time(text, position, &now)).transpose()?;
     if args.partition == Some(PartitionSelector::All) && matches!(position, Position::Offset(_)) {
         return Err(Failure::new(
             FailureClass::BadInput,
@@ -237,7 +239,8 @@ fn start_printer(
     let format = args.format.clone();
     let wanted = args.count;
     let fields = args.columns.clone().map(|columns| JsonColumnWriter::new(columns.0));
-    let decoding = args.registry.open(&args.cluster, args.decode, "--decode")?.map(RegistryRecordDecoder::new);
+    let decoding =
+        args.registry.open(&args.cluster, args.decode, "--decode")?.map(RegistryRecordDecoder::new);
     let print = move || {
         let progress = if is_file { Progress::begin(None) } else { Progress::none() };
         Printer {
@@ -271,7 +274,9 @@ mod tests {
         let from = Position::Time(Timestamp(1_795_255_200_000));
         let refused = parse_end_time("2h", from, &now).unwrap_err();
         assert!(refused.error.contains("2026-11-21T08:00"), "{refused}");
-        assert!(parse_end_time("soon", from, &now).unwrap_err().advice.unwrap().contains("yesterday"));
+        assert!(
+            parse_end_time("soon", from, &now).unwrap_err().advice.unwrap().contains("yesterday")
+        );
         assert!(parse_end_time("2h", Position::Offset(Offset(3)), &now).is_ok());
     }
 

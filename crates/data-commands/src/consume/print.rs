@@ -1,14 +1,14 @@
 //! Prints chunks of records. The printer verifies checksums, and skips records outside the requested range, filter and
 //! count. It runs on its own thread, separate from the one that receives chunks.
 
-use super::decode::{RegistryRecordDecoder, DecodedKeyAndValue};
+use super::decode::{DecodedKeyAndValue, RegistryRecordDecoder};
 use super::fields::JsonColumnWriter;
 use super::filter::Filter;
 use super::format::{Format, RecordPosition, write_json};
 use duramen_client::Chunk;
 use duramen_commands::support::progress::Progress;
 use duramen_commands::support::stdout::check_write;
-use duramen_commands::{FailureClass, Failure};
+use duramen_commands::{Failure, FailureClass};
 use duramen_model::batch::{BatchLimits, batches, records, verify_crc};
 use duramen_model::{Offset, Record};
 use std::collections::BTreeMap;
@@ -167,7 +167,11 @@ impl<W: Write> Printer<W> {
                 report.send_modify(|printed| printed.extend([(partition, next)]));
             }
         }
-        Ok(if is_read && self.wanted != Some(0) { PrinterDemand::More } else { PrinterDemand::Enough })
+        Ok(if is_read && self.wanted != Some(0) {
+            PrinterDemand::More
+        } else {
+            PrinterDemand::Enough
+        })
     }
 
     fn decode(&mut self, record: &mut Record, place: (u32, Offset)) -> DecodedKeyAndValue {
@@ -250,7 +254,11 @@ mod tests {
         }
     }
 
-    fn printed(range: Range<u64>, wanted: Option<u64>, chunks: Vec<Chunk>) -> (String, PrinterDemand) {
+    fn printed(
+        range: Range<u64>,
+        wanted: Option<u64>,
+        chunks: Vec<Chunk>,
+    ) -> (String, PrinterDemand) {
         let mut output = Vec::new();
         let mut printer = printer(&mut output, wanted);
         let mut demand = PrinterDemand::More;
@@ -299,7 +307,11 @@ mod tests {
             let mut output = Vec::new();
             let mut printer = printer(&mut output, None);
             let outcome = printer.print(everything(chunk(7, 9, &[bytes.freeze()])));
-            assert_eq!(outcome.map_err(|failure| failure.class), Err(FailureClass::Io), "byte {at}");
+            assert_eq!(
+                outcome.map_err(|failure| failure.class),
+                Err(FailureClass::Io),
+                "byte {at}"
+            );
             drop(printer);
             assert!(output.is_empty(), "byte {at}");
         }
@@ -330,6 +342,9 @@ mod tests {
     #[test]
     fn a_reader_that_goes_away_ends_it_without_a_failure() {
         let mut printer = printer(ClosedOutput, None);
-        assert_eq!(printer.print(everything(chunk(0, 1, &[batch(0, 1)]))), Ok(PrinterDemand::Enough));
+        assert_eq!(
+            printer.print(everything(chunk(0, 1, &[batch(0, 1)]))),
+            Ok(PrinterDemand::Enough)
+        );
     }
 }

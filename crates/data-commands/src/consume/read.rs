@@ -5,7 +5,7 @@ use super::{ConsumeArgs, PartitionSelector};
 use duramen_client::{
     ClientError, ClusterClient, Consistency, FetchOptions, Position, Selection, Target,
 };
-use duramen_commands::{FailureClass, ClusterAddress, Failure};
+use duramen_commands::{ClusterAddress, Failure, FailureClass};
 use duramen_model::{DetailedReason, Offset, Timestamp};
 use futures_util::stream::{self, FuturesUnordered};
 use futures_util::{StreamExt, TryStreamExt};
@@ -86,7 +86,9 @@ impl<'a> ConsumeSession<'a> {
                 "{topic} has {} partitions; one command can follow at most {FOLLOWED_MAX}",
                 partitions.len()
             );
-            return Err(Failure::new(FailureClass::BadInput, error).advice("--partition N chooses one"));
+            return Err(
+                Failure::new(FailureClass::BadInput, error).advice("--partition N chooses one")
+            );
         }
         Ok(Self {
             address: &args.cluster,
@@ -310,7 +312,10 @@ async fn count(cluster: &ClusterClient, topic: &str) -> Result<u32, Failure> {
         }
     };
     tokio::time::timeout(PATIENCE, described).await.map_err(|_| {
-        Failure::new(FailureClass::Temporary, format!("no node knows how many partitions {topic} has"))
-            .advice("retry a little later, or read --partition 0")
+        Failure::new(
+            FailureClass::Temporary,
+            format!("no node knows how many partitions {topic} has"),
+        )
+        .advice("retry a little later, or read --partition 0")
     })
 }

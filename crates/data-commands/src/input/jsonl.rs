@@ -1,7 +1,7 @@
 //! The JSON Lines reader. It validates each line and extracts its key. Values are stored verbatim.
 
 use super::text::Line;
-use super::{InputRecord, InputError, Options, Sink, listed, quoted};
+use super::{InputError, InputRecord, Options, Sink, listed, quoted};
 use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
@@ -71,7 +71,12 @@ impl Jsonl {
         ))
     }
 
-    fn emit_record<S: Sink>(&mut self, line: u64, text: &str, sink: &mut S) -> Result<(), S::Error> {
+    fn emit_record<S: Sink>(
+        &mut self,
+        line: u64,
+        text: &str,
+        sink: &mut S,
+    ) -> Result<(), S::Error> {
         let key = self.key(line, text, sink)?;
         let key = key.as_deref().map(str::as_bytes);
         let value = Some(text.as_bytes());

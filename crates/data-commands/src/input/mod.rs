@@ -18,7 +18,7 @@ pub use jsonl::values_at;
 pub use text::unicode_of;
 
 use duramen_model::{Header, Timestamp};
-use text::{Line, InputLineSplitter};
+use text::{InputLineSplitter, Line};
 
 /// The maximum size of a line or a row, which exceeds that of any record.
 const ROW_BYTES_MAX: usize = 16 << 20;

@@ -2,7 +2,7 @@
 
 use super::jsonl::{not_json, reason};
 use super::text::Line;
-use super::{InputRecord, InputError, Sink};
+use super::{InputError, InputRecord, Sink};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use duramen_model::{Header, Timestamp};
@@ -52,11 +52,13 @@ pub fn parse_line<S: Sink>(line: Line<'_>, sink: &mut S) -> Result<(), S::Error>
     if !text.starts_with('{') {
         return Err(wrong("it is not a JSON object".into()).into());
     }
-    let record: ExportedRecord = serde_json::from_str(text).map_err(|error| if error.is_data() {
-wrong(reason(&error).chars().take(CAUSE_CHARS_MAX).collect())
-} else {
-not_json(line, text, &error)
-})?;
+    let record: ExportedRecord = serde_json::from_str(text).map_err(|error| {
+        if error.is_data() {
+            wrong(reason(&error).chars().take(CAUSE_CHARS_MAX).collect())
+        } else {
+            not_json(line, text, &error)
+        }
+    })?;
     // A null value deletes its key in a compacted topic, so a missing value is never treated as null.
     if record.value.is_none() && record.value_base64.is_none() {
         return Err(wrong("it has neither value nor value_base64".into()).into());

@@ -211,10 +211,10 @@ impl InputLineSplitter {
 
     fn too_long(&self) -> InputError {
         let advice = if self.line.starts_with('[') {
-super::jsonl::SPLIT_THE_ARRAY
-} else {
-"split or leave out that line"
-};
+            super::jsonl::SPLIT_THE_ARRAY
+        } else {
+            "split or leave out that line"
+        };
         let cause = format!("it has more than {} bytes", self.line_bytes_max);
         InputError::new(self.number, "is too large for a record", cause, advice)
     }

@@ -10,7 +10,7 @@ use duramen_client::{Entry, KEYS_MAX};
 use duramen_commands::schema::RegistryArgs;
 use duramen_commands::support::progress::Progress;
 use duramen_commands::support::stdout;
-use duramen_commands::{FailureClass, ClusterAddress, Failure, block_on};
+use duramen_commands::{ClusterAddress, Failure, FailureClass, block_on};
 use duramen_schemas::limits::STACK_BYTES;
 use serde_json::json;
 use std::ffi::{OsStr, OsString};
@@ -58,10 +58,14 @@ pub fn run(mut args: GetArgs) -> Result<(), Failure> {
         args.format = Format::Json;
     }
     if args.with_version && matches!(args.format, Format::Json | Format::Csv) {
-        return Err(Failure::new(FailureClass::BadInput, "--with-version does not apply to json and csv")
-            .advice("use --json, which has the version"));
+        return Err(Failure::new(
+            FailureClass::BadInput,
+            "--with-version does not apply to json and csv",
+        )
+        .advice("use --json, which has the version"));
     }
-    let decoding = args.registry.open(&args.cluster, args.decode, "--decode")?.map(RegistryRecordDecoder::new);
+    let decoding =
+        args.registry.open(&args.cluster, args.decode, "--decode")?.map(RegistryRecordDecoder::new);
     let (found, has_key_schema) = block_on(async {
         let cluster = args.cluster.connect(None).await?;
         let topic = cluster.keys(&args.topic, PATIENCE);
@@ -102,7 +106,11 @@ pub fn run(mut args: GetArgs) -> Result<(), Failure> {
     Err(if args.decode { failure.advice(how_to_read) } else { failure })
 }
 
-fn format_entries(args: &GetArgs, found: Vec<Option<Entry>>, mut decoding: Option<RegistryRecordDecoder>) -> Vec<u8> {
+fn format_entries(
+    args: &GetArgs,
+    found: Vec<Option<Entry>>,
+    mut decoding: Option<RegistryRecordDecoder>,
+) -> Vec<u8> {
     let mut text = Vec::from(args.format.header());
     let for_terminal = io::stdout().is_terminal();
     let notes = Progress::none();

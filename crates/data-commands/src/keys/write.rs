@@ -6,7 +6,7 @@ use clap::Args;
 use duramen_client::{Condition, Written};
 use duramen_commands::support::progress::Progress;
 use duramen_commands::support::stdout;
-use duramen_commands::{FailureClass, ClusterAddress, Failure, block_on};
+use duramen_commands::{ClusterAddress, Failure, FailureClass, block_on};
 use serde_json::json;
 use std::ffi::OsString;
 use std::io::{self, IsTerminal, Read};

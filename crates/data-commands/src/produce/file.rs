@@ -3,7 +3,7 @@
 use crate::input::{Encoding, Escapes, Format, Options, Quote};
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, ValueEnum, value_parser};
-use duramen_commands::{FailureClass, Failure};
+use duramen_commands::{Failure, FailureClass};
 
 /// What the input holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]

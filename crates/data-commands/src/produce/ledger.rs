@@ -170,7 +170,10 @@ mod tests {
         let mut ledger = ProduceTracker::default();
         let first = ledger.record_sent(&batch(5));
         let second = ledger.record_sent(&batch(3));
-        assert_eq!(ledger.record_outcome(first, vec![stored(100, Durability::Fsync)]), Some((5, 50)));
+        assert_eq!(
+            ledger.record_outcome(first, vec![stored(100, Durability::Fsync)]),
+            Some((5, 50))
+        );
         assert_eq!((ledger.totals().records, ledger.unconfirmed_records()), (5, 3));
         ledger.record_outcome(second, vec![stored(105, Durability::Os)]);
         let totals = ledger.totals();
@@ -183,7 +186,8 @@ mod tests {
     #[test]
     fn offsets_of_several_partitions_are_not_reported_as_those_of_one() {
         let mut ledger = ProduceTracker::default();
-        let sent: Vec<InFlightRun> = [1, 1, 1].map(|records| ledger.record_sent(&batch(records))).into();
+        let sent: Vec<InFlightRun> =
+            [1, 1, 1].map(|records| ledger.record_sent(&batch(records))).into();
         ledger.record_outcome(sent[0], vec![stored_in(1, 0, Durability::Fsync)]);
         ledger.record_outcome(sent[1], vec![stored_in(1, 1, Durability::Fsync)]);
         assert!(!ledger.totals().is_spread);
@@ -194,7 +198,8 @@ mod tests {
     #[test]
     fn nothing_counts_after_a_failed_batch_and_what_may_be_stored_is_reported() {
         let mut ledger = ProduceTracker::default();
-        let sent: Vec<InFlightRun> = [1, 2, 4].map(|records| ledger.record_sent(&batch(records))).into();
+        let sent: Vec<InFlightRun> =
+            [1, 2, 4].map(|records| ledger.record_sent(&batch(records))).into();
         ledger.record_outcome(sent[0], vec![failed(true)]);
         ledger.record_outcome(sent[1], vec![failed(false)]);
         assert!(ledger.has_failed());

@@ -23,16 +23,16 @@ use duramen_commands::support::path::path_text;
 use duramen_commands::support::progress::Progress;
 use duramen_commands::support::stdout;
 use duramen_commands::support::traced::CommandSpan;
-use duramen_commands::{FailureClass, ClusterAddress, Failure, block_on};
+use duramen_commands::{ClusterAddress, Failure, FailureClass, block_on};
 use duramen_guards::chance_of_machine;
 use duramen_model::batch::Compression;
 use duramen_model::{Clock, SystemClock};
 use duramen_ops::settings::ByteSize;
-use encode::{PartitionStrategy, EncodeOptions, RecordSource, PartitionSpread};
+use encode::{EncodeOptions, PartitionSpread, PartitionStrategy, RecordSource};
 use file::FileArgs;
 use ledger::ProduceTracker;
 use report::{as_json, as_sentence, with_resume_advice};
-use schemas::{SchemaArgs, KeyValueSchemas};
+use schemas::{KeyValueSchemas, SchemaArgs};
 use send::ProduceCommandState;
 use std::ffi::OsString;
 use std::fs::File;
@@ -283,7 +283,10 @@ async fn send(
 
 /// Determines how records are spread over partitions. The number of partitions is fixed when the command starts. Prints
 /// a note if the topic has several partitions and the user chose none.
-async fn resolve_spread(cluster: &ClusterClient, args: &ProduceArgs) -> Result<Option<PartitionSpread>, Failure> {
+async fn resolve_spread(
+    cluster: &ClusterClient,
+    args: &ProduceArgs,
+) -> Result<Option<PartitionSpread>, Failure> {
     let topic = &args.topic;
     if let Some(PartitionArg::Number(_)) = args.partition {
         return Ok(None);
@@ -294,8 +297,12 @@ async fn resolve_spread(cluster: &ClusterClient, args: &ProduceArgs) -> Result<O
         Some(PartitionSpread { partitions, by, turn })
     };
     match (args.partition_choice(), known) {
-        (Some(PartitionArg::Key), Some(partitions)) => Ok(spread(partitions, PartitionStrategy::Key)),
-        (Some(PartitionArg::Own), Some(partitions)) => Ok(spread(partitions, PartitionStrategy::Record)),
+        (Some(PartitionArg::Key), Some(partitions)) => {
+            Ok(spread(partitions, PartitionStrategy::Key))
+        }
+        (Some(PartitionArg::Own), Some(partitions)) => {
+            Ok(spread(partitions, PartitionStrategy::Record))
+        }
         (Some(PartitionArg::Key | PartitionArg::Own), None) => {
             let error = format!("no node knows how many partitions {topic} has");
             Err(Failure::new(FailureClass::Temporary, error).advice(format!(
@@ -304,7 +311,9 @@ async fn resolve_spread(cluster: &ClusterClient, args: &ProduceArgs) -> Result<O
             )))
         }
         // If no node knows the topic, the error for the first batch explains it best.
-        (Some(_), known) => Ok(known.and_then(|partitions| spread(partitions, PartitionStrategy::Turn))),
+        (Some(_), known) => {
+            Ok(known.and_then(|partitions| spread(partitions, PartitionStrategy::Turn)))
+        }
         (None, known) => {
             if let Some(count) = known.filter(|count| count.get() > 1) {
                 eprintln!(
@@ -319,7 +328,10 @@ async fn resolve_spread(cluster: &ClusterClient, args: &ProduceArgs) -> Result<O
 }
 
 #[allow(clippy::disallowed_methods, reason = "the edge where the user's file is read")]
-fn open(args: &ProduceArgs, schemas: &KeyValueSchemas) -> Result<(RecordSource, Progress), Failure> {
+fn open(
+    args: &ProduceArgs,
+    schemas: &KeyValueSchemas,
+) -> Result<(RecordSource, Progress), Failure> {
     if !args.values.is_empty() {
         let values = args.values.iter().cloned().map(OsStringExt::into_vec);
         return Ok((RecordSource::Values(values.collect()), Progress::none()));
@@ -379,7 +391,10 @@ mod tests {
     #[test]
     fn a_partition_is_a_number_or_a_way_to_choose() {
         assert_eq!(partition("7"), Ok(PartitionArg::Number(7)));
-        assert_eq!((partition("key"), partition("any")), (Ok(PartitionArg::Key), Ok(PartitionArg::Any)));
+        assert_eq!(
+            (partition("key"), partition("any")),
+            (Ok(PartitionArg::Key), Ok(PartitionArg::Any))
+        );
         assert!(partition("-1").is_err() && partition("").is_err());
         let refused = parse(&["--partition", "key"]).unwrap_err().to_string();
         assert!(refused.contains("--key-separator <TEXT>"), "{refused}");

@@ -143,7 +143,8 @@ mod tests {
 
     #[test]
     fn a_failure_tells_how_many_are_acknowledged_and_where_to_go_on() {
-        let failure = Failure::new(FailureClass::Unavailable, "the connection was lost").cause("reset");
+        let failure =
+            Failure::new(FailureClass::Unavailable, "the connection was lost").cause("reset");
         let failure = with_resume_advice(failure, totals(), 40, false, &args());
         let text = failure.to_string();
         assert!(text.contains("acknowledged 1000 records at offsets 5..=1004"), "{text}");
@@ -158,11 +159,13 @@ mod tests {
 
     #[test]
     fn the_error_for_a_bad_line_says_what_is_stored_and_where_to_continue() {
-        let failure = || Failure::new(FailureClass::BadInput, "line 1001 is too large").advice("split it");
+        let failure =
+            || Failure::new(FailureClass::BadInput, "line 1001 is too large").advice("split it");
         let text = with_resume_advice(failure(), totals(), 0, true, &args()).to_string();
         assert!(text.contains("acknowledged 1000 records"), "{text}");
         assert!(text.contains("split it\n       then continue with line 1001 of words"), "{text}");
-        let text = with_resume_advice(failure(), ProduceTotals::default(), 0, true, &args()).to_string();
+        let text =
+            with_resume_advice(failure(), ProduceTotals::default(), 0, true, &args()).to_string();
         assert!(text.contains("no record is stored") && text.contains("line 1 of words"), "{text}");
     }
 

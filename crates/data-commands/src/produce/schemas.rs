@@ -2,8 +2,8 @@
 
 use crate::input::{Format, Options};
 use clap::Args;
-use duramen_commands::schema::{RegistryClient, RegistryArgs};
-use duramen_commands::{FailureClass, ClusterAddress, Failure};
+use duramen_commands::schema::{RegistryArgs, RegistryClient};
+use duramen_commands::{ClusterAddress, Failure, FailureClass};
 use duramen_schemas::Schema;
 
 /// Arguments of `duramen produce` about schemas.
@@ -56,9 +56,11 @@ impl SchemaArgs {
         else {
             return Ok(KeyValueSchemas::default());
         };
-        let key = self.encode_key.then(|| LatestSchema::fetch_latest(&registry, format!("{topic}-key")));
+        let key =
+            self.encode_key.then(|| LatestSchema::fetch_latest(&registry, format!("{topic}-key")));
         let subject = self.subject.clone().unwrap_or_else(|| format!("{topic}-value"));
-        let mut value = self.encode.then(|| LatestSchema::fetch_latest(&registry, subject)).transpose()?;
+        let mut value =
+            self.encode.then(|| LatestSchema::fetch_latest(&registry, subject)).transpose()?;
         if let Some((latest, name)) = value.as_mut().zip(self.message.as_ref()) {
             latest.schema.choose_message(name)?;
         }
@@ -79,9 +81,12 @@ impl LatestSchema {
     }
 
     fn mismatch_failure(&self, what: String, error: &duramen_schemas::Error) -> Failure {
-        Failure::new(FailureClass::BadInput, format!("{what} does not fit the schema of {}", self.subject))
-            .cause(error.to_string())
-            .advice(format!("`duramen schema show {}` prints the schema", self.subject))
+        Failure::new(
+            FailureClass::BadInput,
+            format!("{what} does not fit the schema of {}", self.subject),
+        )
+        .cause(error.to_string())
+        .advice(format!("`duramen schema show {}` prints the schema", self.subject))
     }
 }
 
@@ -102,11 +107,17 @@ impl KeyValueSchemas {
                 serde_json::json!(str::from_utf8(key).map_err(|_| error.clone())?).to_string();
             latest.schema.encode(latest.id, quoted.as_bytes()).map_err(|_| error)
         });
-        encoded.map(Some).map_err(|error| latest.mismatch_failure(format!("the key of line {line}"), &error))
+        encoded
+            .map(Some)
+            .map_err(|error| latest.mismatch_failure(format!("the key of line {line}"), &error))
     }
 
     /// Encodes a value with the value schema. Returns `None` if the value is to be left unchanged.
-    pub fn encode_value(&self, line: u64, value: Option<&[u8]>) -> Result<Option<Vec<u8>>, Failure> {
+    pub fn encode_value(
+        &self,
+        line: u64,
+        value: Option<&[u8]>,
+    ) -> Result<Option<Vec<u8>>, Failure> {
         let Some((latest, value)) = self.value.as_ref().zip(value) else { return Ok(None) };
         let encoded = match self.input {
             None => latest.schema.encode_line(latest.id, value),

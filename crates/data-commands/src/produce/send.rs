@@ -1,10 +1,10 @@
 //! Sends runs of batches to the cluster, and records their outcome in the ledger.
 
 use super::encode::EncodedRun;
-use super::ledger::{FailedRun, ProduceTracker, InFlightRun};
+use super::ledger::{FailedRun, InFlightRun, ProduceTracker};
 use duramen_client::{ClientError, ClusterProducer, Delivered, Partitioning};
 use duramen_commands::support::progress::Progress;
-use duramen_commands::{FailureClass, Failure};
+use duramen_commands::{Failure, FailureClass};
 use duramen_model::DetailedReason;
 use duramen_ops::signals::StopSignal;
 use futures_util::StreamExt;

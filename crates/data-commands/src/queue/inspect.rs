@@ -4,10 +4,12 @@ use super::printed::{self, print_with_details};
 use clap::Args;
 use duramen_api::queue::{DEAD_SUFFIX, MessageId};
 use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_commands::queue::{QueuePath, send_idempotent, change, print_message_count, queue_path};
+use duramen_commands::queue::{
+    QueuePath, change, print_message_count, queue_path, send_idempotent,
+};
 use duramen_commands::support::admin::ClusterCommonArgs;
 use duramen_commands::support::consent::Consent;
-use duramen_commands::{FailureClass, Failure};
+use duramen_commands::{Failure, FailureClass};
 use duramen_model::DetailedReason;
 use duramen_model::escape::one_line;
 use std::collections::HashSet;
@@ -65,7 +67,8 @@ pub(super) struct QueueDeleteArgs {
 }
 
 pub(super) fn peek(args: QueuePeekArgs) -> Result<(), Failure> {
-    let QueuePeekArgs { queue: QueuePath { namespace, queue }, limit, delayed, leased, about } = args;
+    let QueuePeekArgs { queue: QueuePath { namespace, queue }, limit, delayed, leased, about } =
+        args;
     if delayed || leased {
         let request = pb::ListMessagesRequest { namespace, queue, leased, limit: 0, from: None };
         return list(&about, request, limit.max(1));
@@ -76,12 +79,17 @@ pub(super) fn peek(args: QueuePeekArgs) -> Result<(), Failure> {
 }
 
 /// Prints messages page by page. Requests one message more than `limit`, to detect whether there are more.
-fn list(about: &ClusterCommonArgs, mut request: pb::ListMessagesRequest, limit: u32) -> Result<(), Failure> {
+fn list(
+    about: &ClusterCommonArgs,
+    mut request: pb::ListMessagesRequest,
+    limit: u32,
+) -> Result<(), Failure> {
     let mut seen = HashSet::new();
     let mut left = limit as usize;
     loop {
         request.limit = u32::try_from(left + 1).map_or(PAGE_MAX, |wanted| wanted.min(PAGE_MAX));
-        let mut page = send_idempotent(about, async |queue| queue.list_messages(request.clone()).await)?;
+        let mut page =
+            send_idempotent(about, async |queue| queue.list_messages(request.clone()).await)?;
         // A message is listed again if its lease was extended in the meantime.
         page.messages.retain(|message| seen.insert(message.id.clone()));
         let (wanted, more) = page.messages.split_at(left.min(page.messages.len()));
@@ -94,8 +102,8 @@ fn list(about: &ClusterCommonArgs, mut request: pb::ListMessagesRequest, limit: 
         if !more.is_empty() || page.next.is_none() {
             return Ok(());
         }
-        left = left - wanted.len();
-request.from = page.next;
+        left -= wanted.len();
+        request.from = page.next;
     }
 }
 
@@ -103,7 +111,9 @@ pub(super) fn show(QueueShowArgs { id, about }: QueueShowArgs) -> Result<(), Fai
     printed::show(&about, &get(&about, id)?)
 }
 
-pub(super) fn redrive(QueueRedriveArgs { queue, id, about }: QueueRedriveArgs) -> Result<(), Failure> {
+pub(super) fn redrive(
+    QueueRedriveArgs { queue, id, about }: QueueRedriveArgs,
+) -> Result<(), Failure> {
     let (namespace, queue) = queue.map(|path| (path.namespace, path.queue)).unwrap_or_default();
     if !queue.is_empty() && !queue.ends_with(DEAD_SUFFIX) {
         return Err(Failure::new(FailureClass::BadInput, "this is no dead-letter queue")
@@ -134,7 +144,8 @@ pub(super) fn delete(QueueDeleteArgs { id, yes, about }: QueueDeleteArgs) -> Res
 
 fn get(about: &ClusterCommonArgs, id: MessageId) -> Result<pb::DeliveredMessage, Failure> {
     let request = pb::MessageRequest { id: id.to_string(), ..pb::MessageRequest::default() };
-    send_idempotent(about, async |queue| queue.get_message(request.clone()).await).map_err(with_message_advice)
+    send_idempotent(about, async |queue| queue.get_message(request.clone()).await)
+        .map_err(with_message_advice)
 }
 
 /// Replaces the default advice, which is about topics and nodes, if the refusal concerns a message.

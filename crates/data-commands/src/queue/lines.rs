@@ -9,7 +9,7 @@ use duramen_client::ClusterClient;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_commands::queue::{change_in, print_message_count};
 use duramen_commands::support::admin::ClusterCommonArgs;
-use duramen_commands::{FailureClass, Failure, block_on};
+use duramen_commands::{Failure, FailureClass, block_on};
 use duramen_ops::signals::StopSignal;
 use std::fs::File;
 use std::io::{self, Read, Seek};
@@ -73,7 +73,8 @@ impl LineEnqueuer {
         let stop = Notify::new();
         let mut stopped = None;
         let mut sending = pin!(self.send_all(spawn_stdin_reader()?, &stop));
-        let ended = |signal| Failure::new(FailureClass::Signal(signal), format!("ended by {signal}"));
+        let ended =
+            |signal| Failure::new(FailureClass::Signal(signal), format!("ended by {signal}"));
         loop {
             let signal = tokio::select! {
                 biased;
@@ -88,7 +89,11 @@ impl LineEnqueuer {
         }
     }
 
-    async fn send_all(&mut self, mut pieces: StdinChunkReceiver, stop: &Notify) -> Result<(), Failure> {
+    async fn send_all(
+        &mut self,
+        mut pieces: StdinChunkReceiver,
+        stop: &Notify,
+    ) -> Result<(), Failure> {
         let mut splitter = LineSplitter::default();
         let mut is_stopped = false;
         loop {
@@ -164,8 +169,8 @@ impl LineEnqueuer {
 
     /// Extends a failure with the number of enqueued lines and with advice on how to resume.
     fn with_resume_advice(&self, failure: Failure) -> Failure {
-        let is_unknown =
-            self.is_sending && !matches!(failure.class, FailureClass::BadInput | FailureClass::Permission);
+        let is_unknown = self.is_sending
+            && !matches!(failure.class, FailureClass::BadInput | FailureClass::Permission);
         if self.lines == 0 && self.is_sending && !is_unknown {
             return failure;
         }

@@ -11,11 +11,12 @@ mod work;
 use clap::{Args, Subcommand};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_commands::queue::{
-    QueuePurgeArgs, QueuePath, QueueStatsArgs, send_idempotent, change, print_message_count, namespace, purge, queue_path, stats,
+    QueuePath, QueuePurgeArgs, QueueStatsArgs, change, namespace, print_message_count, purge,
+    queue_path, send_idempotent, stats,
 };
 use duramen_commands::support::admin::ClusterCommonArgs;
 use duramen_commands::support::duration::duration;
-use duramen_commands::{FailureClass, Failure};
+use duramen_commands::{Failure, FailureClass};
 use duramen_model::escape;
 use pb::settled_message::Verdict;
 use printed::print;
@@ -192,11 +193,13 @@ fn enqueue(args: EnqueueArgs) -> Result<(), Failure> {
     let done = change(&args.about, async |queue| queue.enqueue(request.clone()).await)?;
     warn(&done.warnings);
     args.about.shape.print(&done, |done| {
-        let ids = done.messages.iter().map(|message| if message.existed {
-format!("{} (it was there already)\n", message.id)
-} else {
-format!("{}\n", message.id)
-});
+        let ids = done.messages.iter().map(|message| {
+            if message.existed {
+                format!("{} (it was there already)\n", message.id)
+            } else {
+                format!("{}\n", message.id)
+            }
+        });
         ids.collect()
     })
 }
@@ -240,7 +243,11 @@ fn build_settlement(id: String, attempt: u32, verdict: Verdict) -> pb::SettledMe
 }
 
 /// Settles each of the messages with the verdict in `template`.
-fn settle(about: &ClusterCommonArgs, ids: Vec<String>, template: &pb::SettledMessage) -> Result<(), Failure> {
+fn settle(
+    about: &ClusterCommonArgs,
+    ids: Vec<String>,
+    template: &pb::SettledMessage,
+) -> Result<(), Failure> {
     let messages = ids.iter().map(|id| pb::SettledMessage { id: id.clone(), ..template.clone() });
     let request = pb::SettleRequest { messages: messages.collect() };
     let pb::SettleResponse { settled, stores_errors } =

@@ -48,7 +48,10 @@ struct MessageDetailsOutput {
 }
 
 /// Prints each message on a line. Returns how many were written before the reader of the output went away.
-pub(super) fn print(about: &ClusterCommonArgs, messages: &[pb::DeliveredMessage]) -> Result<usize, Failure> {
+pub(super) fn print(
+    about: &ClusterCommonArgs,
+    messages: &[pb::DeliveredMessage],
+) -> Result<usize, Failure> {
     print_lines(about, messages, false)
 }
 
@@ -62,7 +65,10 @@ pub(super) fn print_with_details(
 }
 
 /// Prints all details of one message.
-pub(super) fn show(about: &ClusterCommonArgs, delivered: &pb::DeliveredMessage) -> Result<(), Failure> {
+pub(super) fn show(
+    about: &ClusterCommonArgs,
+    delivered: &pb::DeliveredMessage,
+) -> Result<(), Failure> {
     let message = delivered.message.clone().unwrap_or_default();
     let (metadata, metadata_base64) = text_and_base64(&message.metadata);
     let shown = MessageDetailsOutput {
@@ -91,14 +97,14 @@ fn print_lines(
     let mut output = stdout::buffered()?;
     for (number, printed) in messages.iter().map(MessageSummaryOutput::of).enumerate() {
         let line = if about.shape.is_json() {
-json_line(&printed)
-} else {
-format!(
+            json_line(&printed)
+        } else {
+            format!(
                 "{} {}\n",
                 printed.id,
                 as_text(&printed.payload, printed.payload_base64.as_deref())
             )
-};
+        };
         if !stdout::check_write(output.write_all(line.as_bytes()).and_then(|()| output.flush()))? {
             return Ok(number);
         }

@@ -179,7 +179,11 @@ impl CachedResponse {
 
     /// Returns whether this response could still be served to any client without contacting the origin.
     pub fn is_reusable(&self, now: SystemTime) -> bool {
-        let reuses = [CacheReuseReason::Fresh, CacheReuseReason::WhileRevalidating, CacheReuseReason::IfError];
+        let reuses = [
+            CacheReuseReason::Fresh,
+            CacheReuseReason::WhileRevalidating,
+            CacheReuseReason::IfError,
+        ];
         reuses.into_iter().any(|reuse| self.origin_permits(reuse, now))
     }
 
@@ -199,7 +203,8 @@ impl CachedResponse {
         *response.headers_mut() = self.headers.clone();
         response.headers_mut().insert(CONTENT_LENGTH, self.body.len().into());
         response.headers_mut().insert(AGE, self.age(now).as_secs().into());
-        let source = if reuse == CacheReuseReason::Fresh { CacheStatus::Hit } else { CacheStatus::Stale };
+        let source =
+            if reuse == CacheReuseReason::Fresh { CacheStatus::Hit } else { CacheStatus::Stale };
         Some(source.add_header(response))
     }
 

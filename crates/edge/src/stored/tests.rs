@@ -1,7 +1,7 @@
 //! Tests of when a response may be cached and reused.
 
 use super::*;
-use crate::variants::{ANSWERS_MAX, VARIANTS_MAX, ResponseVariants};
+use crate::variants::{ANSWERS_MAX, ResponseVariants, VARIANTS_MAX};
 use http::Request;
 use std::time::UNIX_EPOCH;
 
@@ -46,7 +46,10 @@ fn an_answer_is_fresh_for_its_time_and_then_given_only_with_permission() {
     assert!(!permits(CacheReuseReason::WhileRevalidating, 50));
     for forbids in ["no-cache", "must-revalidate", "proxy-revalidate"] {
         let strict = admit(&[], &[policy, "etag: 1", &format!("cache-control: {forbids}")]);
-        assert!(!strict.unwrap().permits(&asked(&[]), CacheReuseReason::IfError, at(0)), "{forbids}");
+        assert!(
+            !strict.unwrap().permits(&asked(&[]), CacheReuseReason::IfError, at(0)),
+            "{forbids}"
+        );
     }
     let lasting = admit(&[], &["cache-control: max-age=18446744073709551615, stale-if-error=1"]);
     assert!(!lasting.unwrap().permits(&asked(&[]), CacheReuseReason::IfError, at(0) + KEPT_MAX));
@@ -78,7 +81,11 @@ fn a_request_can_only_restrict_what_the_origin_permits() {
         ("cache-control: min-fresh=10", 50, true),
         ("cache-control: min-fresh=10", 51, false),
     ] {
-        assert_eq!(stored.permits(&asked(&[line]), CacheReuseReason::Fresh, at(now)), is_given, "{line}");
+        assert_eq!(
+            stored.permits(&asked(&[line]), CacheReuseReason::Fresh, at(now)),
+            is_given,
+            "{line}"
+        );
     }
 }
 
@@ -165,7 +172,8 @@ fn each_variant_has_one_answer_and_their_number_is_limited() {
 fn the_bytes_of_a_url_are_limited_and_answers_with_hits_stay() {
     let add = |variants: ResponseVariants, host: &str, hits, bytes_max, now| {
         let request = asked(&[&format!("x-forwarded-host: {host}")]);
-        let new = CachedResponse::admit(&request, &answer(&["cache-control: max-age=60"]), now, now);
+        let new =
+            CachedResponse::admit(&request, &answer(&["cache-control: max-age=60"]), now, now);
         let new = new.map(|new| new.with_body(vec![0; 100_000].into(), hits));
         variants.with_replacement(&request, new).evict_to_fit(bytes_max, now)
     };

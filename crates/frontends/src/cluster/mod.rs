@@ -16,7 +16,7 @@ use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_metadata::access::Gate;
 use duramen_metadata::cluster::{
     Catalogue, Command, Node, NodeState, Outcome, RejectionKind, Replica, ReplicaState, Topic,
-    restoring_message, controller_group, is_hidden_setting, native_setting_name,
+    controller_group, is_hidden_setting, native_setting_name, restoring_message,
 };
 use duramen_model::released_texts::health::HAS_QUARANTINED_REPLICAS;
 use duramen_model::{GroupId, NodeId, TopicName};
@@ -142,7 +142,8 @@ impl ClusterView {
         if self.control.node() == Some(node) {
             return true;
         }
-        let is_seen = self.gossip_state(node).map_or(!self.has_gossip_peers(), |seen| seen == Seen::Alive);
+        let is_seen =
+            self.gossip_state(node).map_or(!self.has_gossip_peers(), |seen| seen == Seen::Alive);
         is_seen && !self.peers.misses(node)
     }
 
@@ -207,7 +208,9 @@ impl ClusterView {
             settings: Some(pb::TopicSettings {
                 // Kafka's aliases for settings are only stored so that Kafka clients read back the values they set.
                 values: (topic.settings.0.clone().into_iter())
-                    .filter(|(key, _)| native_setting_name(key).is_none() && !is_hidden_setting(key))
+                    .filter(|(key, _)| {
+                        native_setting_name(key).is_none() && !is_hidden_setting(key)
+                    })
                     .collect(),
             }),
             partitions: partitions.collect(),
@@ -248,7 +251,9 @@ impl ClusterView {
         };
         add_notes(&mut status);
         let all = self.control.catalogue_with_restoring();
-        status.notes.extend(all.restoring().map(|(name, _, origin)| restoring_message(name, origin)));
+        status
+            .notes
+            .extend(all.restoring().map(|(name, _, origin)| restoring_message(name, origin)));
         status
     }
 

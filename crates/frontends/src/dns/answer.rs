@@ -1,7 +1,7 @@
 //! Resolves one query from the first source that knows the name: the record file, the cluster or the upstream server.
 
 use super::PROTOCOL;
-use super::faults::{DnsFaults, DnsFaultKind};
+use super::faults::{DnsFaultKind, DnsFaults};
 use super::machine::SystemResolver;
 use super::members::{self, ClusterZone, ZoneName, soa};
 use super::records::{self, DnsRecordFile};
@@ -91,7 +91,9 @@ impl Resolver {
         match self.faults.draw(&name) {
             Some(DnsFaultKind::Delay(time)) => tokio::time::sleep(time).await,
             Some(DnsFaultKind::Drop) => return None,
-            Some(DnsFaultKind::Truncate) if transport == Transport::Udp => answer = answer.truncate(),
+            Some(DnsFaultKind::Truncate) if transport == Transport::Udp => {
+                answer = answer.truncate()
+            }
             Some(DnsFaultKind::Fail) => {
                 answer.take_all_sections().for_each(drop);
                 answer.metadata.response_code = ResponseCode::ServFail;
@@ -179,7 +181,9 @@ impl Resolver {
                 }
                 LocalNameLookup::Refused => return ResponseCode::Refused,
                 LocalNameLookup::Unsure => return ResponseCode::ServFail,
-                LocalNameLookup::Elsewhere => return self.forward(&name, kind, client, answer).await,
+                LocalNameLookup::Elsewhere => {
+                    return self.forward(&name, kind, client, answer).await;
+                }
             };
             answer.metadata.authoritative = true;
             let alias = records.iter().find_map(|record| match &record.data {
@@ -211,7 +215,11 @@ impl Resolver {
             return LocalNameLookup::Records(records.iter().map(named).collect());
         }
         let Some(asked) = ZoneName::of(name) else {
-            return if file.zone_above(name).is_some() { LocalNameLookup::Absent } else { LocalNameLookup::Elsewhere };
+            return if file.zone_above(name).is_some() {
+                LocalNameLookup::Absent
+            } else {
+                LocalNameLookup::Elsewhere
+            };
         };
         if !self.may_look_up(client, &asked) {
             return LocalNameLookup::Refused;
@@ -451,6 +459,9 @@ mod tests {
         let error = Message::from_vec(&format_error_response(&packet).unwrap()).unwrap();
         assert_eq!(error.metadata.response_code, ResponseCode::FormErr);
         packet[2] |= 0x80; // An answer.
-        assert_eq!((format_error_response(&packet), format_error_response(&packet[..11])), (None, None));
+        assert_eq!(
+            (format_error_response(&packet), format_error_response(&packet[..11])),
+            (None, None)
+        );
     }
 }

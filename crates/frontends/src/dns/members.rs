@@ -93,7 +93,9 @@ impl ClusterZone {
             }
             ZoneName::Brokers => {
                 let nodes = self.nodes();
-                nodes.filter_map(|node| node_srv_record(&node, "kafka", &self.kafka_addr(&node)?)).collect()
+                nodes
+                    .filter_map(|node| node_srv_record(&node, "kafka", &self.kafka_addr(&node)?))
+                    .collect()
             }
         };
         let is_list = matches!(asked, ZoneName::Topic(_) | ZoneName::Brokers);
@@ -232,7 +234,9 @@ mod tests {
     fn the_port_of_a_service_is_at_a_name_for_its_address() {
         for address in ["10.0.0.7:80", "[2001:db8::7]:80"] {
             let address: SocketAddr = address.parse().unwrap();
-            let Some(RData::SRV(service)) = registered_srv_record(address) else { panic!("{address}") };
+            let Some(RData::SRV(service)) = registered_srv_record(address) else {
+                panic!("{address}")
+            };
             assert_eq!(ZoneName::of(&service.target), Some(ZoneName::Host(address.ip())));
             assert_eq!(service.port, 80);
         }

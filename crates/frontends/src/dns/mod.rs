@@ -19,8 +19,8 @@ mod records;
 mod serve;
 mod upstream;
 
-pub use faults::{DELAY_MAX, DnsFaults, FAULTS_MAX, DnsFaultRule, DnsFaultKind, TooManyFaults};
-pub use records::{RecordFileError, DnsRecordFile};
+pub use faults::{DELAY_MAX, DnsFaultKind, DnsFaultRule, DnsFaults, FAULTS_MAX, TooManyFaults};
+pub use records::{DnsRecordFile, RecordFileError};
 pub use serve::{DnsFrontend, DnsLimits};
 
 use duramen_observe::metrics::Protocol;

@@ -105,13 +105,18 @@ impl DnsFrontend {
             let logger = logger.clone();
             async move {
                 let peer = admitted.peer;
-                if let Err(error) = serve_tcp_connection(&resolver, admitted, metrics, IDLE_MAX).await {
+                if let Err(error) =
+                    serve_tcp_connection(&resolver, admitted, metrics, IDLE_MAX).await
+                {
                     debug!(logger, "connection ended"; "peer" => %peer, "error" => %error);
                 }
             }
         });
-        let packets =
-            UdpQueryServer { resolver: Arc::clone(&resolver), socket: udp, metrics: Arc::clone(&metrics) };
+        let packets = UdpQueryServer {
+            resolver: Arc::clone(&resolver),
+            socket: udp,
+            metrics: Arc::clone(&metrics),
+        };
         let packets = async {
             tokio::select! {
                 () = packets.serve_queries(WAITING_MAX, &logger) => {}
@@ -192,7 +197,8 @@ impl UdpQueryServer {
             self.metrics.received.add(len as u64);
             let resolver = Arc::clone(&self.resolver);
             let packet = buffer[..len].to_vec();
-            let answer = async move { resolver.handle_packet(&packet, client, Transport::Udp).await };
+            let answer =
+                async move { resolver.handle_packet(&packet, client, Transport::Udp).await };
             let mut answer = Box::pin(answer);
             let socket = Arc::clone(&self.socket);
             let metrics = Arc::clone(&self.metrics);

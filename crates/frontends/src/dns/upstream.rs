@@ -92,7 +92,11 @@ impl UpstreamResolver {
     }
 
     /// Returns the cached response, or queries the server. Concurrent identical queries share one request.
-    pub async fn resolve(&self, name: &Name, kind: RecordType) -> Result<Message, Arc<UpstreamQueryError>> {
+    pub async fn resolve(
+        &self,
+        name: &Name,
+        kind: RecordType,
+    ) -> Result<Message, Arc<UpstreamQueryError>> {
         // Use the numeric type, because the library gives all unknown types the same name.
         let key = format!("{} {}", u16::from(kind), name.to_ascii().to_ascii_lowercase());
         let kept = self.cache.get(&key).await;
@@ -102,7 +106,9 @@ impl UpstreamResolver {
         let fetch = async { self.fetch(Query::query(name.clone(), kind)).await.map(Some) };
         let found = self.cache.get_or_fetch(&key, fetch).await?;
         let found = found.ok_or(UpstreamQueryError::Late)?;
-        Ok(found.decode_with_remaining_ttl(self.clock.monotonic()).map_err(UpstreamQueryError::from)?)
+        Ok(found
+            .decode_with_remaining_ttl(self.clock.monotonic())
+            .map_err(UpstreamQueryError::from)?)
     }
 
     async fn fetch(&self, question: Query) -> Result<Arc<CachedDnsResponse>, UpstreamQueryError> {
@@ -212,8 +218,13 @@ mod tests {
         let at = Duration::from_secs;
         let both = found(&[300, 60], None);
         assert!(!both.is_expired(at(1059)) && both.is_expired(at(1060)));
-        let ttls: Vec<u32> =
-            both.decode_with_remaining_ttl(at(1045)).unwrap().answers.iter().map(|one| one.ttl).collect();
+        let ttls: Vec<u32> = both
+            .decode_with_remaining_ttl(at(1045))
+            .unwrap()
+            .answers
+            .iter()
+            .map(|one| one.ttl)
+            .collect();
         assert_eq!(ttls, [255, 15]);
         assert!(found(&[], Some((900, 30))).is_expired(at(1030)), "the SOA record's minimum");
         assert!(!found(&[], Some((30, 900))).is_expired(at(1029)));

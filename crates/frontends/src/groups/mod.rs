@@ -5,7 +5,7 @@ pub(crate) mod shares;
 
 use crate::net::authenticator::AuthContext;
 use duramen_api::groups::assigned::{
-    ConsumerResponse, ConsumerError, ConsumerGroup, ConsumerRequest, GroupType,
+    ConsumerError, ConsumerGroup, ConsumerRequest, ConsumerResponse, GroupType,
 };
 use duramen_api::groups::{
     CallerPermissions, DescribedGroup, GroupError, GroupsApi, ListedGroup, Permissions,

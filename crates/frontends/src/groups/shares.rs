@@ -11,7 +11,11 @@ use tonic::Status;
 
 impl RemoteNodeClient<'_> {
     /// Sends the request without retries, because the caller must know whether a request was repeated.
-    pub async fn send_share_request(&self, group: String, asked: &RelayedShareRequest) -> Result<RelayedShareResponse, RelayError> {
+    pub async fn send_share_request(
+        &self,
+        group: String,
+        asked: &RelayedShareRequest,
+    ) -> Result<RelayedShareResponse, RelayError> {
         let time = match asked {
             RelayedShareRequest::Wait(wait) => CALL_MAX + wait.at_most,
             _ => CALL_MAX,

@@ -111,7 +111,9 @@ impl<D: ProduceStreamProtocol> AckStream<D> {
 
     /// Reads requests until none is ready or the queue is full.
     fn read(&mut self, cx: &mut Context<'_>) {
-        while matches!(self.input, RequestStreamState::Open) && self.outstanding.len() < self.outstanding_max {
+        while matches!(self.input, RequestStreamState::Open)
+            && self.outstanding.len() < self.outstanding_max
+        {
             if let Some((request, mut preparing)) = self.preparing.take() {
                 let Poll::Ready(prepared) = preparing.as_mut().poll(cx) else {
                     return self.preparing = Some((request, preparing));
@@ -126,7 +128,9 @@ impl<D: ProduceStreamProtocol> AckStream<D> {
             match Pin::new(&mut self.requests).poll_next(cx) {
                 Poll::Pending => return,
                 Poll::Ready(None) => self.input = RequestStreamState::Ended(None),
-                Poll::Ready(Some(Err(status))) => self.input = RequestStreamState::Ended(Some(status)),
+                Poll::Ready(Some(Err(status))) => {
+                    self.input = RequestStreamState::Ended(Some(status))
+                }
                 Poll::Ready(Some(Ok(request))) => match self.prepare(&request) {
                     Some(preparing) => self.preparing = Some((request, preparing)),
                     None => self.propose_and_queue(request, Ok(()), cx),
@@ -146,7 +150,12 @@ impl<D: ProduceStreamProtocol> AckStream<D> {
     }
 
     /// Proposes a request, and queues it among the outstanding requests.
-    fn propose_and_queue(&mut self, request: D::Request, prepared: Result<(), Refusal>, cx: &mut Context<'_>) {
+    fn propose_and_queue(
+        &mut self,
+        request: D::Request,
+        prepared: Result<(), Refusal>,
+        cx: &mut Context<'_>,
+    ) {
         let tag = self.dialect.tag(&request);
         let lane = self.dialect.lane(&request);
         let begun = self.calls.begin(self.head);

@@ -24,7 +24,7 @@ pub fn without_deleted(chunk: Chunk, start: Offset) -> Result<Chunk, ReadError> 
             let rest = UnpackedBatch::new(&header, &bytes).and_then(|it| it.starting_at(start));
             let Some(rest) = rest.map_err(damaged)? else { continue };
             header = batch::BatchHeader::parse(&rest).map_err(damaged)?;
-bytes = rest;
+            bytes = rest;
         }
         base.get_or_insert(header.base_offset);
         records += u64::from(header.record_count);

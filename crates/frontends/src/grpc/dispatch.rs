@@ -63,7 +63,8 @@ const PROBE: &str = "/grpc.health.v1.Health/Check";
 type GrpcRequestBody = ReauthorizeAtEnd<MapErr<RequestBody<DrainOnDrop>, fn(BodyError) -> Status>>;
 type GrpcHttpRequest = http::Request<GrpcRequestBody>;
 type GrpcHttpResponse = http::Response<tonic::body::Body>;
-type NamedServices = Vec<(&'static str, BoxCloneSyncService<GrpcHttpRequest, GrpcHttpResponse, Infallible>)>;
+type NamedServices =
+    Vec<(&'static str, BoxCloneSyncService<GrpcHttpRequest, GrpcHttpResponse, Infallible>)>;
 
 /// The limits on requests and calls of the port.
 #[derive(Debug, Clone)]
@@ -170,7 +171,11 @@ impl GrpcDispatcher {
 
     /// Returns a dispatcher for one client's connection, which may be reserved for other nodes.
     #[must_use]
-    pub fn for_connection(&self, client: ConnectedClient, reserved: Option<ReservedForPeers>) -> Self {
+    pub fn for_connection(
+        &self,
+        client: ConnectedClient,
+        reserved: Option<ReservedForPeers>,
+    ) -> Self {
         Self {
             client: Some(client),
             reserved,
@@ -181,7 +186,10 @@ impl GrpcDispatcher {
 
     /// Returns the names of all services.
     pub fn services(&self) -> Vec<&'static str> {
-        let logs = [log_v1::LogServer::<LogV1Service>::NAME, duramen::LogServer::<DuramenLogService>::NAME];
+        let logs = [
+            log_v1::LogServer::<LogV1Service>::NAME,
+            duramen::LogServer::<DuramenLogService>::NAME,
+        ];
         self.others.iter().map(|(name, _)| *name).chain(logs).collect()
     }
 
@@ -202,7 +210,8 @@ impl GrpcDispatcher {
     #[must_use]
     pub fn with_boxed(mut self, services: Vec<BoxedService>) -> Self {
         for BoxedService { name, service } in services {
-            let service = service.map_request(|call: GrpcHttpRequest| call.map(tonic::body::Body::new));
+            let service =
+                service.map_request(|call: GrpcHttpRequest| call.map(tonic::body::Body::new));
             Arc::make_mut(&mut self.others).push((name, BoxCloneSyncService::new(service)));
         }
         self
@@ -291,7 +300,8 @@ impl GrpcDispatcher {
         if let Some(relay) = &self.relay
             && let Some(target) = relay.target(&call)
         {
-            replying.reply = target.map_or_else(rejection_response, |at| relay_call(Arc::clone(relay), at, call));
+            replying.reply = target
+                .map_or_else(rejection_response, |at| relay_call(Arc::clone(relay), at, call));
             return replying;
         }
         match name {
@@ -373,11 +383,9 @@ impl GrpcDispatcher {
             auth.is_client()?;
         }
         let is_log_v1 = path.starts_with("/log.v1.");
-        let admitted = auth.has(needed).map_err(|denied| if is_log_v1 {
-denied.of_the_book()
-} else {
-denied
-});
+        let admitted = auth
+            .has(needed)
+            .map_err(|denied| if is_log_v1 { denied.of_the_book() } else { denied });
         if !methods::is_stream(path) && !matches!(needed, Needed::Topic(_)) {
             let again = auth.clone();
             call.body_mut().require(again, needed);
@@ -414,7 +422,11 @@ fn rejection_response(why: impl Into<Refusal>) -> BoxFuture<GrpcHttpResponse, In
     Box::pin(std::future::ready(Ok(Status::from(why.into()).into_http())))
 }
 
-fn relay_call(relay: Arc<CallRelay>, address: String, call: GrpcHttpRequest) -> BoxFuture<GrpcHttpResponse, Infallible> {
+fn relay_call(
+    relay: Arc<CallRelay>,
+    address: String,
+    call: GrpcHttpRequest,
+) -> BoxFuture<GrpcHttpResponse, Infallible> {
     Box::pin(async move {
         let reply = relay.forward_call(&address, call.map(tonic::body::Body::new)).await;
         Ok(reply.unwrap_or_else(Status::into_http))

@@ -5,7 +5,7 @@ use super::deleted::without_deleted;
 use super::holes::{before_end, before_hole};
 use super::key_filter::KeyFilter;
 use super::message_limit::MessageLimit;
-use super::{GrpcResponseStream, ConnectedClient};
+use super::{ConnectedClient, GrpcResponseStream};
 use crate::net::authenticator::StreamPass;
 use crate::net::drain::Drain;
 use crate::net::quota::Quotas;
@@ -111,7 +111,8 @@ impl GrpcFetchState {
         let end = (!request.follow).then_some(end);
         let peer = client.map(|client| client.peer);
         let has_holes = request.holes;
-        let mut cursor = PartitionReadCursor::new(partition, request.topic, next, peer, pass, quotas, drain);
+        let mut cursor =
+            PartitionReadCursor::new(partition, request.topic, next, peer, pass, quotas, drain);
         cursor.isolation = isolation;
         Ok(Self { cursor, format, filter, has_holes, end, wanted, bytes_max, topic_id, message })
     }

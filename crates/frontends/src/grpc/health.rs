@@ -1,6 +1,6 @@
 //! The `grpc.health.v1.Health` service, which reports the serving status of the node and of each named service.
 
-use super::{GrpcResult, GrpcResponseStream};
+use super::{GrpcResponseStream, GrpcResult};
 use crate::net::drain::Drain;
 use duramen_api::readiness::Readiness;
 use std::pin::pin;

@@ -37,8 +37,8 @@ pub fn before_hole(chunk: Chunk, from: Offset) -> Result<Chunk, Refusal> {
             break;
         }
         base = base.min(header.base_offset);
-next = header.next_offset();
-bytes.end = end;
+        next = header.next_offset();
+        bytes.end = end;
     }
     if next == from {
         return Err(Refusal::hole(from));
@@ -61,8 +61,8 @@ pub async fn before_end(partition: &Partition, log: Range<Offset>, count: u64) -
             return found[first];
         }
         end = from;
-missing = missing - found.len() as u64;
-step = step.saturating_mul(2);
+        missing -= found.len() as u64;
+        step = step.saturating_mul(2);
     }
     back(end, missing)
 }

@@ -15,7 +15,11 @@ pub struct KeysService {
 }
 
 impl KeysService {
-    fn request_context<'a>(&self, auth: &'a AuthContext, metadata: &MetadataMap) -> KeyRequestContext<'a> {
+    fn request_context<'a>(
+        &self,
+        auth: &'a AuthContext,
+        metadata: &MetadataMap,
+    ) -> KeyRequestContext<'a> {
         let time = deadline::at_most(self.wait_max, metadata);
         let is_forwarded = metadata.contains_key(FORWARDED);
         KeyRequestContext { auth, time, is_forwarded, topic_id: forwarded_topic_id(metadata) }
@@ -24,7 +28,10 @@ impl KeysService {
 
 #[tonic::async_trait]
 impl pb::keys_server::Keys for KeysService {
-    async fn get_keys(&self, request: Request<pb::GetKeysRequest>) -> GrpcResult<pb::GetKeysResponse> {
+    async fn get_keys(
+        &self,
+        request: Request<pb::GetKeysRequest>,
+    ) -> GrpcResult<pb::GetKeysResponse> {
         let auth = AuthContext::of(request.extensions());
         let by = self.request_context(&auth, request.metadata());
         Ok(Response::new(pb::GetKeysResponse {

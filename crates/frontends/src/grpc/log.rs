@@ -1,16 +1,16 @@
 //! The `duramen.v1.Log` service, with batches, keys, headers and flow-controlled streams.
 
-use super::acks::{AckStream, ProduceStreamProtocol, PrepareFuture};
-use super::fetch::{GrpcFetchState, FetchContext, FetchLimits};
+use super::acks::{AckStream, PrepareFuture, ProduceStreamProtocol};
+use super::fetch::{FetchContext, FetchLimits, GrpcFetchState};
 use super::message_limit::MessageLimit;
-use super::{GrpcResult, GrpcResponseStream, ConnectedClient, GrpcClusterDeps, deadline};
+use super::{ConnectedClient, GrpcClusterDeps, GrpcResponseStream, GrpcResult, deadline};
 use crate::calls::CallRecorder;
 use crate::cluster::{CATALOGUE_BEHIND, health, wait_until};
 use crate::net::authenticator::{AuthContext, StreamPass};
 use crate::net::drain::Drain;
 use crate::peers::links::is_forwarded;
 use crate::refusal::{self, Refusal};
-use crate::route::{PartitionRouter, AppendPayload};
+use crate::route::{AppendPayload, PartitionRouter};
 use duramen_api::confirm::catch_up_if_unknown;
 use duramen_api::current_topic::partition_by_id;
 use duramen_api::partition::{
@@ -43,7 +43,10 @@ pub struct DuramenLogService {
 }
 
 impl DuramenLogService {
-    async fn fetch_from(&self, request: Request<pb::FetchRequest>) -> Result<GrpcFetchState, Refusal> {
+    async fn fetch_from(
+        &self,
+        request: Request<pb::FetchRequest>,
+    ) -> Result<GrpcFetchState, Refusal> {
         let client = request.extensions().get::<ConnectedClient>().cloned();
         let mut pass = AuthContext::of(request.extensions()).pass(false);
         let message = MessageLimit::of(request.metadata())?;
@@ -92,7 +95,8 @@ impl pb::log_server::Log for DuramenLogService {
         let is_forwarded = is_forwarded(request.metadata().as_ref());
         let pass = Some(AuthContext::of(request.extensions()).pass(is_forwarded));
         let is_audited = request.metadata().contains_key(AUDIT_KEY);
-        let dialect = ProduceProposer { client, is_forwarded, is_audited, pass, ..self.proposer.clone() };
+        let dialect =
+            ProduceProposer { client, is_forwarded, is_audited, pass, ..self.proposer.clone() };
         let acks = AckStream::new(dialect, request, self.outstanding_max, &self.drain, &self.calls);
         Ok(Response::new(acks))
     }
@@ -126,7 +130,10 @@ impl pb::log_server::Log for DuramenLogService {
         Ok(Response::new(self.fetch_from(request).await?.into_stream()))
     }
 
-    async fn fetch_once(&self, request: Request<pb::FetchRequest>) -> GrpcResult<pb::FetchResponse> {
+    async fn fetch_once(
+        &self,
+        request: Request<pb::FetchRequest>,
+    ) -> GrpcResult<pb::FetchResponse> {
         let time = deadline::at_most(self.wait_max, request.metadata());
         let mut fetch = self.fetch_from(request).await?;
         let found = deadline::within(time, fetch.next(), Refusal::read_deadline).await?;
@@ -305,7 +312,11 @@ pub struct ProduceProposer {
 impl ProduceProposer {
     /// Returns a future that catches up with the catalogue if the partition may be missing from it. This is skipped for
     /// unauthorized clients, so that it reveals nothing to them.
-    fn catalogue_catch_up(&self, request: &pb::ProduceRequest, pass: &StreamPass) -> Option<PrepareFuture> {
+    fn catalogue_catch_up(
+        &self,
+        request: &pb::ProduceRequest,
+        pass: &StreamPass,
+    ) -> Option<PrepareFuture> {
         let topics = &self.route.topics;
         let topic = &request.topic;
         let partition = request.partition;

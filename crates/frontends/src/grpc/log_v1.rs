@@ -4,14 +4,14 @@
 use super::acks::{AckStream, ProduceStreamProtocol};
 use super::cursor::PartitionReadCursor;
 use super::message_limit::MessageLimit;
-use super::{GrpcResult, GrpcResponseStream, ConnectedClient, deadline, reply};
+use super::{ConnectedClient, GrpcResponseStream, GrpcResult, deadline, reply};
 use crate::calls::CallRecorder;
 use crate::cluster::{CATALOGUE_BEHIND, wait_until};
 use crate::net::authenticator::{AuthContext, StreamPass};
 use crate::net::drain::Drain;
 use crate::peers::links::is_forwarded;
 use crate::refusal::Refusal;
-use crate::route::{RouteAppendError, PartitionRouter, AppendPayload};
+use crate::route::{AppendPayload, PartitionRouter, RouteAppendError};
 use duramen_api::partition::{Ack, Partition, PartitionApi, PendingAck, ProduceError, ReadError};
 use duramen_api::readers::ReaderWait;
 use duramen_client::wire::convert::{record_from_book, record_to_book};
@@ -78,7 +78,10 @@ fn produce_rejection(error: ProduceError) -> Refusal {
 
 #[tonic::async_trait]
 impl pb::log_server::Log for LogV1Service {
-    async fn produce(&self, request: Request<pb::ProduceRequest>) -> GrpcResult<pb::ProduceResponse> {
+    async fn produce(
+        &self,
+        request: Request<pb::ProduceRequest>,
+    ) -> GrpcResult<pb::ProduceResponse> {
         let time = deadline::at_most(self.wait_max, request.metadata());
         let call = request.extensions().get().copied().unwrap_or_default();
         let is_forwarded = is_forwarded(request.metadata().as_ref());
@@ -93,7 +96,10 @@ impl pb::log_server::Log for LogV1Service {
         Ok(Response::new(pb::ProduceResponse { offset: ack.base_offset.0 }))
     }
 
-    async fn consume(&self, request: Request<pb::ConsumeRequest>) -> GrpcResult<pb::ConsumeResponse> {
+    async fn consume(
+        &self,
+        request: Request<pb::ConsumeRequest>,
+    ) -> GrpcResult<pb::ConsumeResponse> {
         let auth = AuthContext::of(request.extensions());
         auth.check(Action::Consume, FIRST_TOPIC).map_err(denial_to_rejection)?;
         let partition = self.readable(&auth)?;
@@ -238,7 +244,7 @@ impl LogV1TailReader {
             let read = cursor.partition.read_page(next, records_max, READ_AHEAD_BYTES);
             let page = read.await.map_err(status)?;
             self.ahead = page.records.into();
-cursor.next = page.next;
+            cursor.next = page.next;
             cursor.charge_quota(|| self.ahead.iter().map(|(_, record)| record.len_bytes()).sum());
             if !self.ahead.is_empty() {
                 cursor.set_wait_reason(ReaderWait::Client);

@@ -39,7 +39,7 @@ pub use admin::{AdminServices, BoxedService};
 pub use dispatch::ConnectedClient;
 pub use groups::GroupsServiceDeps;
 pub use methods::PROTOCOL;
-pub use peer::{PeerServiceDeps, PeerService};
+pub use peer::{PeerService, PeerServiceDeps};
 pub use serve::{GrpcClusterDeps, GrpcFrontend, RpcLimits};
 pub(super) use web::GrpcWeb;
 

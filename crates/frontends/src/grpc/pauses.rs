@@ -55,7 +55,12 @@ impl LanePauses {
     ///
     /// # Errors
     /// Returns [`TooManyPausedLanes`] if the limit on paused lanes has been reached.
-    pub fn begin(&mut self, lane: u64, refusal: &Refusal, now: Instant) -> Result<(), TooManyPausedLanes> {
+    pub fn begin(
+        &mut self,
+        lane: u64,
+        refusal: &Refusal,
+        now: Instant,
+    ) -> Result<(), TooManyPausedLanes> {
         if refusal.retry_after().is_none() || self.0.contains_key(&lane) {
             return Ok(());
         }
@@ -67,7 +72,12 @@ impl LanePauses {
     ///
     /// # Errors
     /// Returns [`TooManyPausedLanes`] if the limit on paused lanes has been reached.
-    pub fn record_rejection_sent(&mut self, lane: u64, refusal: &Refusal, now: Instant) -> Result<(), TooManyPausedLanes> {
+    pub fn record_rejection_sent(
+        &mut self,
+        lane: u64,
+        refusal: &Refusal,
+        now: Instant,
+    ) -> Result<(), TooManyPausedLanes> {
         let Some(after) = refusal.retry_after() else { return Ok(()) };
         let until = Some(now + after);
         match self.0.get_mut(&lane) {
@@ -77,7 +87,12 @@ impl LanePauses {
         Ok(())
     }
 
-    fn insert(&mut self, lane: u64, pause: LanePause, now: Instant) -> Result<(), TooManyPausedLanes> {
+    fn insert(
+        &mut self,
+        lane: u64,
+        pause: LanePause,
+        now: Instant,
+    ) -> Result<(), TooManyPausedLanes> {
         if self.0.len() >= PAUSES_MAX {
             self.0.retain(|_, pause| !pause.is_expired(now));
         }
@@ -111,7 +126,11 @@ mod tests {
         let start = Instant::now();
         let at = |milliseconds: u64| start + Duration::from_millis(milliseconds);
         pauses.begin(7, &no, start).unwrap();
-        assert_eq!(pauses.rejection_for(7, at(60_000)), Some(no.clone()), "the client has no answer yet");
+        assert_eq!(
+            pauses.rejection_for(7, at(60_000)),
+            Some(no.clone()),
+            "the client has no answer yet"
+        );
         assert_eq!(pauses.rejection_for(8, at(60_000)), None, "another lane goes on");
         pauses.record_rejection_sent(7, &no, at(60_000)).unwrap();
         pauses.record_rejection_sent(7, &no, at(60_050)).unwrap();

@@ -3,7 +3,7 @@
 //!
 //! A peer's frames are handled one at a time: until one is delivered, no more of its stream is read.
 
-use super::{GrpcResult, GrpcResponseStream, ConnectedClient};
+use super::{ConnectedClient, GrpcResponseStream, GrpcResult};
 use crate::net::authenticator::{AuthContext, Needed, StreamPass};
 use crate::net::drain::Drain;
 use crate::refusal::Refusal;
@@ -453,7 +453,10 @@ impl Peer for DrainablePeerService {
         super::peer_cold::read(&self.service.parts, request.into_inner()).await
     }
 
-    async fn compact(&self, request: Request<pb::CompactRequest>) -> GrpcResult<pb::CompactResponse> {
+    async fn compact(
+        &self,
+        request: Request<pb::CompactRequest>,
+    ) -> GrpcResult<pb::CompactResponse> {
         super::peer_cold::compact(&self.service.parts, &request.into_inner())
     }
 

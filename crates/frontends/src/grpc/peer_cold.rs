@@ -28,7 +28,10 @@ pub(super) fn compact(
     Ok(Response::new(pb::CompactResponse { replicas }))
 }
 
-pub(super) fn check(parts: &PeerServiceDeps, asked: &pb::CheckRequest) -> GrpcResult<pb::CheckResponse> {
+pub(super) fn check(
+    parts: &PeerServiceDeps,
+    asked: &pb::CheckRequest,
+) -> GrpcResult<pb::CheckResponse> {
     let integrity = for_member(parts, &asked.cluster_id, parts.integrity.as_deref())?;
     let replicas = integrity.here(asked.first_group..=asked.last_group, asked.start);
     let replicas = pb::ReplicaChecks { replicas, node: 0 }.encode_to_vec().into();

@@ -48,24 +48,30 @@ impl pb::queue_server::Queue for QueueService {
         &self,
         request: Request<pb::CreateNamespaceRequest>,
     ) -> GrpcResult<pb::Namespace> {
-        self.handle_request(request, async |asked, client| self.0.create_namespace(asked, client).await)
-            .await
+        self.handle_request(request, async |asked, client| {
+            self.0.create_namespace(asked, client).await
+        })
+        .await
     }
 
     async fn resize_namespace(
         &self,
         request: Request<pb::ResizeNamespaceRequest>,
     ) -> GrpcResult<pb::Namespace> {
-        self.handle_request(request, async |asked, client| self.0.resize_namespace(asked, client).await)
-            .await
+        self.handle_request(request, async |asked, client| {
+            self.0.resize_namespace(asked, client).await
+        })
+        .await
     }
 
     async fn delete_namespace(
         &self,
         request: Request<pb::DeleteNamespaceRequest>,
     ) -> GrpcResult<pb::DeleteNamespaceResponse> {
-        self.handle_request(request, async |asked, client| self.0.delete_namespace(asked, client).await)
-            .await
+        self.handle_request(request, async |asked, client| {
+            self.0.delete_namespace(asked, client).await
+        })
+        .await
     }
 
     async fn list_namespaces(
@@ -78,12 +84,20 @@ impl pb::queue_server::Queue for QueueService {
         self.handle_request(request, list).await
     }
 
-    async fn enqueue(&self, request: Request<pb::EnqueueRequest>) -> GrpcResult<pb::EnqueueResponse> {
-        self.handle_request(request, async |asked, client| self.0.enqueue(asked, client).await).await
+    async fn enqueue(
+        &self,
+        request: Request<pb::EnqueueRequest>,
+    ) -> GrpcResult<pb::EnqueueResponse> {
+        self.handle_request(request, async |asked, client| self.0.enqueue(asked, client).await)
+            .await
     }
 
-    async fn dequeue(&self, request: Request<pb::DequeueRequest>) -> GrpcResult<pb::DequeueResponse> {
-        self.handle_request(request, async |asked, client| self.0.dequeue(asked, client).await).await
+    async fn dequeue(
+        &self,
+        request: Request<pb::DequeueRequest>,
+    ) -> GrpcResult<pb::DequeueResponse> {
+        self.handle_request(request, async |asked, client| self.0.dequeue(asked, client).await)
+            .await
     }
 
     type DequeueStreamStream = ReceiverStream<Result<pb::DequeueResponse, Status>>;
@@ -111,7 +125,8 @@ impl pb::queue_server::Queue for QueueService {
         &self,
         request: Request<pb::DescribeQueuesRequest>,
     ) -> GrpcResult<pb::DescribeQueuesResponse> {
-        self.handle_request(request, async |asked, client| self.0.describe(asked, client).await).await
+        self.handle_request(request, async |asked, client| self.0.describe(asked, client).await)
+            .await
     }
 
     async fn peek_queue(
@@ -125,8 +140,9 @@ impl pb::queue_server::Queue for QueueService {
         &self,
         request: Request<pb::SweepQueueRequest>,
     ) -> GrpcResult<pb::SweepQueueResponse> {
-        let purge =
-            async |asked, client: &mut QueueCaller| self.0.sweep(asked, QueueSweepKind::Purge, client).await;
+        let purge = async |asked, client: &mut QueueCaller| {
+            self.0.sweep(asked, QueueSweepKind::Purge, client).await
+        };
         self.handle_request(request, purge).await
     }
 
@@ -144,7 +160,8 @@ impl pb::queue_server::Queue for QueueService {
         &self,
         request: Request<pb::MessageRequest>,
     ) -> GrpcResult<pb::DeliveredMessage> {
-        self.handle_request(request, async |asked, client| self.0.message(asked, client).await).await
+        self.handle_request(request, async |asked, client| self.0.message(asked, client).await)
+            .await
     }
 
     async fn redrive_message(

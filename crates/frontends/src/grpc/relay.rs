@@ -129,7 +129,10 @@ async fn send(
 }
 
 /// Returns the group for which a request commits offsets, if any, and the topics that it commits or reads.
-fn accessed_resources(path: &str, body: &[u8]) -> Result<(Option<String>, BTreeSet<String>), Refusal> {
+fn accessed_resources(
+    path: &str,
+    body: &[u8],
+) -> Result<(Option<String>, BTreeSet<String>), Refusal> {
     match path {
         FETCH => match only_message(body)? {
             pb::FetchRequest { follow: true, .. } => Err(Refusal::invalid(

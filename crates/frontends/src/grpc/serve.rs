@@ -4,9 +4,9 @@ use super::ConnectedClient;
 use super::admin::AdminServices;
 use super::dispatch::{GrpcDispatcher, MESSAGE_BYTES_MAX, PortLimits, ReservedForPeers};
 use super::fetch::FetchLimits;
-use super::groups::{GroupsServiceDeps, GroupsService};
+use super::groups::{GroupsService, GroupsServiceDeps};
 use super::health::HealthSwitch;
-use super::idle::{IdleConnectionTimer, IdleAction};
+use super::idle::{IdleAction, IdleConnectionTimer};
 use super::keys::KeysService;
 use super::log::{DuramenLogService, ProduceProposer};
 use super::log_v1::LogV1Service;
@@ -327,10 +327,10 @@ where
         return Ok(());
     }
     let [of_stream, of_connection] = if client.is_node() {
-WINDOWS_OF_NODES
-} else {
-windows_of_clients(limits.connections_max)
-};
+        WINDOWS_OF_NODES
+    } else {
+        windows_of_clients(limits.connections_max)
+    };
     let mut builder = http2::Builder::new(TokioExecutor::new());
     builder
         .timer(TokioTimer::new())

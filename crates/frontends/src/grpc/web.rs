@@ -79,7 +79,11 @@ impl GrpcWeb {
     }
 
     /// Handles a gRPC-Web call.
-    pub async fn call(&self, client: ConnectedClient, request: Request<Incoming>) -> Response<Body> {
+    pub async fn call(
+        &self,
+        client: ConnectedClient,
+        request: Request<Incoming>,
+    ) -> Response<Body> {
         let method = request.uri().path().strip_prefix("/duramen.v1.");
         let mut reply = if method.is_some_and(|method| OFFERED.contains(&method)) {
             let replying = self.0.for_connection(client, None).call(request);

@@ -54,7 +54,8 @@ pub async fn admit(
     let key = super::keys::split_key_path(path).map_or("", |(_, key)| key);
     let call = format!("{} {}", request.method(), &path[..path.len() - key.len()]);
     let client = request.extensions_mut().remove();
-    let ConnectedClient { peer, caller, slot, .. } = client.expect("each connection adds its client");
+    let ConnectedClient { peer, caller, slot, .. } =
+        client.expect("each connection adds its client");
     let asked = (&PROTOCOL, &*call);
     let verdict = match basic_auth_header(request.headers()) {
         Some(header) => Some(authenticator.check_basic(header.as_bytes(), peer).await),

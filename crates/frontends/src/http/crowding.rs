@@ -40,7 +40,11 @@ impl HttpOverloadLimiter {
 
     /// Admits a request. A worker holds the returned permit while it waits. `is_kept` means that the connection is
     /// beyond the limit.
-    pub fn admit(&self, path: &str, is_kept: bool) -> Result<Option<SemaphorePermit<'_>>, HttpOverloadReason> {
+    pub fn admit(
+        &self,
+        path: &str,
+        is_kept: bool,
+    ) -> Result<Option<SemaphorePermit<'_>>, HttpOverloadReason> {
         if is_kept && !PROBES.contains(&path) {
             self.counters.refuse();
             return Err(HttpOverloadReason::Connections);
@@ -64,10 +68,10 @@ impl HttpOverloadReason {
         let error = HttpError::new(StatusCode::TOO_MANY_REQUESTS, "overloaded", message);
         let error = HttpError { retry_after: Some(RETRY_AFTER), ..error };
         with_connection_close(if queue::serves(path) {
-QueueFailure::from(error).into_response()
-} else {
-error.into_response()
-})
+            QueueFailure::from(error).into_response()
+        } else {
+            error.into_response()
+        })
     }
 }
 

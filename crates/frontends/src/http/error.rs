@@ -2,7 +2,7 @@
 
 use crate::net::quota::OverQuota;
 use crate::refusal::Refusal;
-use crate::route::{RouteReadError, RouteAppendError};
+use crate::route::{RouteAppendError, RouteReadError};
 use axum::Json;
 use axum::extract::rejection::QueryRejection;
 use axum::response::{IntoResponse, Response};

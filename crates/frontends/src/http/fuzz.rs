@@ -3,7 +3,7 @@
 use super::json::JsonOutputRecord;
 use super::log_v1;
 use super::queue::{enqueue, inspect, work};
-use super::records::{AppendRequestBody, AppendQuery, ReadRecordsQuery};
+use super::records::{AppendQuery, AppendRequestBody, ReadRecordsQuery};
 use axum::extract::Query;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::{Offset, Record, Timestamp};
@@ -12,7 +12,8 @@ use serde_json::Value;
 
 /// Parses the records in the body of a POST to `/v1/topics/{topic}/records`.
 pub fn records(body: &[u8], arrival: Timestamp) -> Result<Vec<Record>, String> {
-    let request: AppendRequestBody = serde_json::from_slice(body).map_err(|error| error.to_string())?;
+    let request: AppendRequestBody =
+        serde_json::from_slice(body).map_err(|error| error.to_string())?;
     Ok(request.records.into_iter().map(|record| record.into_record(arrival)).collect())
 }
 
@@ -23,7 +24,10 @@ pub fn record_json(offset: Offset, record: Record) -> Value {
 
 /// Returns whether the query is valid for POST, and whether it is valid for GET.
 pub fn queries(uri: &Uri) -> [bool; 2] {
-    [Query::<AppendQuery>::try_from_uri(uri).is_ok(), Query::<ReadRecordsQuery>::try_from_uri(uri).is_ok()]
+    [
+        Query::<AppendQuery>::try_from_uri(uri).is_ok(),
+        Query::<ReadRecordsQuery>::try_from_uri(uri).is_ok(),
+    ]
 }
 
 /// Parses a body as a request to each of `/message/enqueue`, `/message/ack` and `/queue/list`.

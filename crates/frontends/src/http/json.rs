@@ -150,7 +150,8 @@ pub struct JsonOutputRecord {
 impl JsonOutputRecord {
     /// Converts a stored record.
     pub fn new(offset: Offset, record: Record) -> Self {
-        let header = |header: Header| JsonHeader { key: header.key, value: header.value.map(JsonBytes) };
+        let header =
+            |header: Header| JsonHeader { key: header.key, value: header.value.map(JsonBytes) };
         Self {
             offset: offset.0,
             timestamp_ms: record.timestamp.0,

@@ -1,7 +1,7 @@
 //! Serves `/v1/topics/{topic}/keys/{key}`. The body is the raw value, and the `ETag` is its version.
 
 use super::body;
-use super::error::{HttpError, ErrorLogText};
+use super::error::{ErrorLogText, HttpError};
 use super::serve::HttpAppState;
 use crate::keys::KeyRequestContext;
 use crate::net::authenticator::AuthContext;
@@ -53,7 +53,12 @@ fn decode_key_path(uri: &Uri) -> (String, Bytes) {
 }
 
 fn request_context<'a>(app: &HttpAppState, auth: &'a AuthContext) -> KeyRequestContext<'a> {
-    KeyRequestContext { auth, time: app.limits.request_deadline, is_forwarded: false, topic_id: None }
+    KeyRequestContext {
+        auth,
+        time: app.limits.request_deadline,
+        is_forwarded: false,
+        topic_id: None,
+    }
 }
 
 pub async fn get(
@@ -65,7 +70,8 @@ pub async fn get(
 ) -> Result<Response, HttpError> {
     let (topic, key) = decode_key_path(&uri);
     auth.check(Action::Consume, &topic)?;
-    let Query(GetKeyQuery { partition, stale }) = query.map_err(|error| HttpError::query(&error))?;
+    let Query(GetKeyQuery { partition, stale }) =
+        query.map_err(|error| HttpError::query(&error))?;
     let by = request_context(&app, &auth);
     let found =
         app.keys.get(&by, pb::GetKeysRequest { topic, keys: vec![key], partition, stale }).await?;

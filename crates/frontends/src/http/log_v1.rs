@@ -7,7 +7,7 @@ use super::error::{HttpError, InvalidRequestReason, without_quotes};
 use super::measured;
 use super::serve::HttpAppState;
 use crate::net::authenticator::AuthContext;
-use crate::route::{RouteReadError, RouteAppendError, AppendPayload};
+use crate::route::{AppendPayload, RouteAppendError, RouteReadError};
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
 use base64::Engine;
@@ -127,7 +127,11 @@ async fn produce(
     Ok(json(&LogV1ProduceResponse { offset: ack.base_offset.0 }))
 }
 
-async fn consume(app: &HttpAppState, auth: &AuthContext, body: Bytes) -> Result<Response, Response> {
+async fn consume(
+    app: &HttpAppState,
+    auth: &AuthContext,
+    body: Bytes,
+) -> Result<Response, Response> {
     let offset = offset_in(&body).map_err(bad_request)?;
     let not_found = || text(StatusCode::NOT_FOUND, "offset not found");
     let failed = |error: ReadError| match error {

@@ -38,7 +38,11 @@ pub async fn metrics(State(app): State<Arc<HttpAppState>>) -> impl IntoResponse 
 }
 
 /// Assigns a request its id and trace context, and records its outcome.
-pub async fn instrument_request(State(calls): State<Arc<CallRecorder>>, mut request: Request, next: Next) -> Response {
+pub async fn instrument_request(
+    State(calls): State<Arc<CallRecorder>>,
+    mut request: Request,
+    next: Next,
+) -> Response {
     let method = PROTOCOL.method(method_of(request.method(), request.uri().path()));
     let open = calls.open(CallLabels::new(method, request.headers()));
     request.extensions_mut().insert(open.call());

@@ -142,7 +142,8 @@ pub async fn append(
         auth.map_or_else(|| AuthContext::of(&http::Extensions::new()), |Extension(auth)| auth);
     auth.check(Action::Produce, &topic)?;
     // Check the query before reading the body, so that a request to an unknown partition fails early.
-    let Query(AppendQuery { partition, forward }) = query.map_err(|error| HttpError::query(&error))?;
+    let Query(AppendQuery { partition, forward }) =
+        query.map_err(|error| HttpError::query(&error))?;
     let number = if let PartitionParam::Number(number) = partition { Some(number) } else { None };
     catch_up_if_unknown(&app.route.topics, &topic, number.unwrap_or_default()).await?;
     app.route.topics.partition(&topic, number.unwrap_or_default())?;
@@ -167,7 +168,13 @@ pub async fn append(
     };
     let pending = {
         let _for_it = app.calls.enter(call);
-        app.route.append(&topic, partition, AppendPayload::Records(records), forward_for, Some(&auth))?
+        app.route.append(
+            &topic,
+            partition,
+            AppendPayload::Records(records),
+            forward_for,
+            Some(&auth),
+        )?
     };
     let acknowledged = tokio::time::timeout(limits.request_deadline, pending).await;
     let ack = acknowledged.unwrap_or(Err(ProduceError::Deadline));

@@ -150,9 +150,17 @@ impl HttpFrontend {
         });
         listener
             .run(|Admitted { stream, peer, caller, drain, slot, is_kept }| {
-                let stream = AcceptedHttpConnection { stream, metrics: Arc::clone(&metrics), slot: slot.clone() };
-                let client =
-                    ConnectedClient { peer, caller, slot, invalid_requests: Arc::clone(&invalid_requests) };
+                let stream = AcceptedHttpConnection {
+                    stream,
+                    metrics: Arc::clone(&metrics),
+                    slot: slot.clone(),
+                };
+                let client = ConnectedClient {
+                    peer,
+                    caller,
+                    slot,
+                    invalid_requests: Arc::clone(&invalid_requests),
+                };
                 let port = Arc::clone(&port);
                 let router = service_fn(move |asked| {
                     Arc::clone(&port).admit(client.clone(), is_kept, asked)
@@ -186,7 +194,8 @@ fn router(app: HttpAppState, admin: Arc<dyn AdminRoutes>) -> Router {
     let authenticator = Arc::clone(&app.backend.authenticator);
     let admission = admit::AuthMiddlewareState { authenticator, admin };
     let admit = axum::middleware::from_fn_with_state(admission, admit::admit);
-    let note = axum::middleware::from_fn_with_state(Arc::clone(&app.calls), measured::instrument_request);
+    let note =
+        axum::middleware::from_fn_with_state(Arc::clone(&app.calls), measured::instrument_request);
     Router::new()
         .route("/", any(log_v1::handle))
         .route("/metrics", get(measured::metrics))
@@ -242,7 +251,9 @@ impl HttpPortHandler {
     ) -> Result<Response, Infallible> {
         let _waiting = match self.crowding.admit(request.uri().path(), is_kept) {
             Ok(permit) => permit,
-            Err(crowded) => return Ok(crowded.error_response(request.map(DrainOnDrop::new).uri().path())),
+            Err(crowded) => {
+                return Ok(crowded.error_response(request.map(DrainOnDrop::new).uri().path()));
+            }
         };
         let mut reply = self.handle_request(client, request).await?;
         // A page that embeds a URL as an image or script sends no Origin, so the browser must withhold the response.

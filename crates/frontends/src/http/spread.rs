@@ -5,7 +5,7 @@ use super::records::AppendResponseBody;
 use super::serve::HttpAppState;
 use crate::net::authenticator::AuthContext;
 use crate::refusal::Refusal;
-use crate::route::{RouteAppendError, AppendPayload};
+use crate::route::{AppendPayload, RouteAppendError};
 use axum::Json;
 use axum::response::{IntoResponse, Response};
 use duramen_api::partition::ProduceError;
@@ -109,7 +109,8 @@ fn partitions(topics: &Topics, topic: &str) -> Result<u32, Refusal> {
 }
 
 fn build_response(parts: &[PartitionAppendResult]) -> Response {
-    let partitions: Vec<PartitionResultJson<'_>> = parts.iter().map(PartitionAppendResult::to_json).collect();
+    let partitions: Vec<PartitionResultJson<'_>> =
+        parts.iter().map(PartitionAppendResult::to_json).collect();
     let failed = parts.iter().filter_map(|part| Some((part, part.result.as_ref().err()?)));
     // Prefer an unknown outcome, because every other error tells clients that nothing was stored.
     let Some((part, error)) = failed.min_by_key(|(_, error)| is_definite(error)) else {

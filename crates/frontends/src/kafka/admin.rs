@@ -5,7 +5,8 @@
 
 pub use super::brokers::{broker_id, split};
 pub use super::errors::{
-    Code, KafkaError, OK, code_and_text, control_error_code, denial_error_code, read_error_code, topic_error_code,
+    Code, KafkaError, OK, code_and_text, control_error_code, denial_error_code, read_error_code,
+    topic_error_code,
 };
 pub use super::fields::FatalRequestError;
 pub use super::frame::Request;
@@ -14,11 +15,12 @@ pub use super::metadata::epoch;
 pub use super::sasl::mechanisms;
 pub use super::session::KafkaSession;
 pub use super::share::{share_rejection as share_refusal, unexpected};
-pub use super::table::{KafkaResponseFuture, KafkaApiSpec};
+pub use super::table::{KafkaApiSpec, KafkaResponseFuture};
 pub use super::topic_partitions::PARTITIONS_MAX;
 
 /// Serves an administrative request, once all earlier requests of the connection have their responses.
-pub type AdminHandler = for<'s> fn(&'s mut KafkaSession, Request, &'static KafkaApiSpec) -> KafkaResponseFuture<'s>;
+pub type AdminHandler =
+    for<'s> fn(&'s mut KafkaSession, Request, &'static KafkaApiSpec) -> KafkaResponseFuture<'s>;
 
 /// Passes a request to the port's [`AdminHandler`].
 pub(super) fn dispatch_admin<'s>(

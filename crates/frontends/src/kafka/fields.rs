@@ -207,10 +207,10 @@ impl Writer {
         // Responses are bounded far below 2 GiB.
         let count = count.map(|count| i32::try_from(count).unwrap_or(i32::MAX));
         if self.is_flexible {
-self.varint(count.map_or(0, |count| count as u32 + 1))
-} else {
-self.last.put_i32(count.unwrap_or(-1))
-}
+            self.varint(count.map_or(0, |count| count as u32 + 1))
+        } else {
+            self.last.put_i32(count.unwrap_or(-1))
+        }
     }
 
     /// Writes a nullable string of less than 32 KiB.
@@ -221,10 +221,10 @@ self.last.put_i32(count.unwrap_or(-1))
             Some(text) => {
                 let bytes = &text.as_bytes()[..text.len().min(i16::MAX as usize)];
                 if self.is_flexible {
-self.varint(bytes.len() as u32 + 1)
-} else {
-self.last.put_i16(bytes.len() as i16)
-}
+                    self.varint(bytes.len() as u32 + 1)
+                } else {
+                    self.last.put_i16(bytes.len() as i16)
+                }
                 self.last.put_slice(bytes);
             }
         }
@@ -302,11 +302,13 @@ mod tests {
 
     #[test]
     fn a_length_beyond_the_end_is_an_error_before_anything_is_allocated() {
-        let huge = |is_flexible| if is_flexible {
-vec![0xff, 0xff, 0xff, 0xff, 0x0f]
-} else {
-vec![0x7f, 0xff, 0xff, 0xff]
-};
+        let huge = |is_flexible| {
+            if is_flexible {
+                vec![0xff, 0xff, 0xff, 0xff, 0x0f]
+            } else {
+                vec![0x7f, 0xff, 0xff, 0xff]
+            }
+        };
         for is_flexible in [false, true] {
             let reader = Reader::new(huge(is_flexible).into(), is_flexible);
             assert!(reader.clone().array_len().is_err());

@@ -1,8 +1,8 @@
 //! The framing of requests and responses, each of which consists of a length, a header and a message.
 
-use super::fields::{Reader, FatalRequestError, Writer};
-use super::memory::{RequestMemory, MemoryReservation, ReservationFuture, UNRESERVED_BYTES_MAX};
-use crate::net::request_body::{IncomingRequestLimiter, BodyError};
+use super::fields::{FatalRequestError, Reader, Writer};
+use super::memory::{MemoryReservation, RequestMemory, ReservationFuture, UNRESERVED_BYTES_MAX};
+use crate::net::request_body::{BodyError, IncomingRequestLimiter};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use duramen_observe::metrics::Outcome;
 use futures_util::FutureExt;
@@ -78,7 +78,12 @@ pub struct RequestFrameReader<S> {
 
 impl<S: AsyncRead + Unpin> RequestFrameReader<S> {
     /// Reads requests of at most `bytes_max` bytes.
-    pub fn new(stream: S, arriving: IncomingRequestLimiter, memory: RequestMemory, bytes_max: usize) -> Self {
+    pub fn new(
+        stream: S,
+        arriving: IncomingRequestLimiter,
+        memory: RequestMemory,
+        bytes_max: usize,
+    ) -> Self {
         let buffer = BytesMut::new();
         let reserving = None;
         let reservation = None;
@@ -140,11 +145,8 @@ impl<S: AsyncRead + Unpin> RequestFrameReader<S> {
                 return Poll::Ready(Err(error.into()));
             }
             let missing = wanted - self.buffer.len();
-            let (least, most) = if is_large {
-(0, missing)
-} else {
-(READ_BYTES / 2, UNRESERVED_BYTES_MAX)
-};
+            let (least, most) =
+                if is_large { (0, missing) } else { (READ_BYTES / 2, UNRESERVED_BYTES_MAX) };
             // Growing in steps would copy a large request several times.
             let is_trusted = self.reservation.is_some() && self.buffer.len() >= RESERVED_BYTES_MAX;
             let step = if is_trusted { missing } else { RESERVED_BYTES_MAX.max(self.buffer.len()) };
@@ -152,7 +154,9 @@ impl<S: AsyncRead + Unpin> RequestFrameReader<S> {
             match poll_read_buf(Pin::new(&mut self.stream), cx, &mut (&mut self.buffer).limit(most))
             {
                 Poll::Ready(Ok(0)) if self.buffer.is_empty() => return Poll::Ready(Ok(None)),
-                Poll::Ready(Ok(0)) => return Poll::Ready(Err(truncated_frame_error(wanted, self.buffer.len()))),
+                Poll::Ready(Ok(0)) => {
+                    return Poll::Ready(Err(truncated_frame_error(wanted, self.buffer.len())));
+                }
                 Poll::Ready(read) => {
                     read?;
                     self.silence = None;
@@ -181,7 +185,11 @@ impl<S: AsyncRead + Unpin> RequestFrameReader<S> {
     }
 
     /// Fails a request of `bytes` that has stalled while others wait for its memory.
-    fn check_stalled(&mut self, bytes: usize, cx: &mut Context<'_>) -> Result<(), FatalRequestError> {
+    fn check_stalled(
+        &mut self,
+        bytes: usize,
+        cx: &mut Context<'_>,
+    ) -> Result<(), FatalRequestError> {
         if self.reservation.is_none() {
             return Ok(());
         }
@@ -383,7 +391,8 @@ mod tests {
         for piece in [1, 3, 4_099, 1 << 20] {
             let (mut client, server) = duplex(1 << 16);
             let arriving = RequestBudget::new(usize::MAX).frame_limiter(&PROTOCOL, LONG);
-            let mut frames = RequestFrameReader::new(server, arriving, RequestMemory::new(1 << 20), 1 << 20);
+            let mut frames =
+                RequestFrameReader::new(server, arriving, RequestMemory::new(1 << 20), 1 << 20);
             let sent = all.clone();
             tokio::spawn(async move {
                 for part in sent.chunks(piece) {
@@ -406,7 +415,8 @@ mod tests {
             (frame(20)[..20].to_vec(), "ended 4 bytes before a request did"),
         ] {
             let arriving = RequestBudget::new(usize::MAX).frame_limiter(&PROTOCOL, LONG);
-            let mut frames = RequestFrameReader::new(&sent[..], arriving, RequestMemory::new(1000), 1000);
+            let mut frames =
+                RequestFrameReader::new(&sent[..], arriving, RequestMemory::new(1000), 1000);
             let error = frames.next().await.unwrap_err().to_string();
             assert!(error.contains(expected), "{error}");
         }
@@ -418,7 +428,8 @@ mod tests {
         for (length, is_read) in [(0, false), (1, true), (too_long - 1, true), (too_long, false)] {
             let sent = frame(length);
             let arriving = RequestBudget::new(usize::MAX).frame_limiter(&PROTOCOL, LONG);
-            let mut frames = RequestFrameReader::new(&sent[..], arriving, RequestMemory::new(1 << 20), 1 << 20);
+            let mut frames =
+                RequestFrameReader::new(&sent[..], arriving, RequestMemory::new(1 << 20), 1 << 20);
             frames.expects_raw_token = true;
             match frames.next().await {
                 Ok(token) => assert!(is_read && token.unwrap().bytes.len() == length, "{length}"),

@@ -5,7 +5,7 @@ use super::fetch::FetchCache;
 use super::frame::{FrameError, RequestFrameReader};
 use super::memory::RequestMemory;
 use super::serve::KafkaConnection;
-use super::session::{KafkaPortState, KafkaLimits, KafkaSession};
+use super::session::{KafkaLimits, KafkaPortState, KafkaSession};
 use super::table::PROTOCOL;
 use super::topics::TopicIds;
 use crate::calls::CallRecorder;

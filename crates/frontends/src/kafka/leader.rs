@@ -30,7 +30,12 @@ impl KafkaSession {
     pub(super) fn local_replica(&mut self, topic: &str, partition: i32) -> Result<Partition, Code> {
         self.pass.check(Action::Consume, topic).map_err(|denied| denial_error_code(&denied))?;
         let partition = u32::try_from(partition).map_err(|_| Code::UnknownTopicOrPartition)?;
-        match self.app.topics.partition(topic, partition).map_err(|error| topic_error_code(&error))? {
+        match self
+            .app
+            .topics
+            .partition(topic, partition)
+            .map_err(|error| topic_error_code(&error))?
+        {
             Found::Here(here) => Ok(here),
             Found::Elsewhere(_) => Err(Code::NotLeaderOrFollower),
         }
@@ -55,7 +60,10 @@ pub fn check_leads(here: &Partition, known_epoch: i32) -> Result<(), Code> {
 }
 
 /// Returns a partition's end offset once a majority has confirmed that this replica leads. Waits at most `time`.
-pub async fn confirmed_end(here: &Partition, time: Duration) -> Result<Offset, ConfirmLeadershipError> {
+pub async fn confirmed_end(
+    here: &Partition,
+    time: Duration,
+) -> Result<Offset, ConfirmLeadershipError> {
     let Some(term) = here.leads() else {
         // Succeeds for a partition that is out of service and has no other replica.
         let end = tokio::time::timeout(time, here.read_index()).await.ok().and_then(Result::ok);

@@ -48,7 +48,10 @@ impl RequestMemory {
     /// stored.
     pub fn new(request_bytes_max: usize) -> Self {
         let share = |bytes| {
-            Arc::new(RequestMemoryPool { free: Arc::new(Semaphore::new(bytes)), waiters: AtomicUsize::new(0) })
+            Arc::new(RequestMemoryPool {
+                free: Arc::new(Semaphore::new(bytes)),
+                waiters: AtomicUsize::new(0),
+            })
         };
         Self {
             ordinary: share(SHARE_BYTES_MIN),

@@ -34,7 +34,10 @@ const NONE: (i64, i64) = (-1, -1);
 /// The first version of `ListOffsets` whose clients know `OFFSET_NOT_AVAILABLE`.
 const NOT_AVAILABLE_SINCE: i16 = 5;
 
-pub async fn handle_list_offsets(session: &mut KafkaSession, asked: ListOffsetsRequest) -> ListOffsetsResponse {
+pub async fn handle_list_offsets(
+    session: &mut KafkaSession,
+    asked: ListOffsetsRequest,
+) -> ListOffsetsResponse {
     let isolation = isolation_of(asked.isolation_level);
     let mut topics = Vec::with_capacity(asked.topics.len());
     for topic in asked.topics {
@@ -144,7 +147,9 @@ impl KafkaSession {
                 found => found.map_err(|error| read_error_code(&error)),
             };
             match at {
-                EARLIEST => Ok((-1, here.known_start().map_err(|no| read_error_code(&no))?.0 as i64)),
+                EARLIEST => {
+                    Ok((-1, here.known_start().map_err(|no| read_error_code(&no))?.0 as i64))
+                }
                 EARLIEST_LOCAL => {
                     let local = here.tiering().map_or(Offset(0), |tiering| tiering.local_start);
                     Ok((-1, here.start_offset().max(local).0 as i64))

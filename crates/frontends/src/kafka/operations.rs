@@ -84,7 +84,10 @@ impl KafkaSession {
         let describes = self.auth.may(Action::Describe, ANYONE);
         let administers = is_admin && !self.is_untrusted_remote();
         let operations = bits([
-            (Operation::Create, self.auth.may(Action::Create, ANY_TOPIC) && !self.is_untrusted_remote()),
+            (
+                Operation::Create,
+                self.auth.may(Action::Create, ANY_TOPIC) && !self.is_untrusted_remote(),
+            ),
             (Operation::Alter, administers),
             (Operation::AlterConfigs, administers),
             (Operation::Describe, describes || is_admin),

@@ -72,7 +72,8 @@ impl ProducerPipelines {
         let mut table = self.lock();
         let PipelineTable { pipelines, has_overflowed } = &mut *table;
         if pipelines.len() >= PIPELINES_MAX && !*has_overflowed {
-            pipelines.retain(|_, known| known.unanswered > 0 || known.batch_to_retry(now).is_some());
+            pipelines
+                .retain(|_, known| known.unanswered > 0 || known.batch_to_retry(now).is_some());
             *has_overflowed = pipelines.len() >= PIPELINES_MAX * 3 / 4;
         }
         if *has_overflowed {

@@ -9,13 +9,13 @@ use super::brokers::ClientRoute;
 use super::errors::{Code, OK, denial_error_code, topic_error_code};
 use super::faults::{InjectedFaultEffects, RequestKind};
 use super::fields::{FatalRequestError, Writer};
-use super::frame::{ResponseFrame, Request};
+use super::frame::{Request, ResponseFrame};
 use super::memory::UNRESERVED_BYTES_MAX;
 use super::pipelines::InFlightIdempotentBatch;
 use super::redirect::{CurrentLeader, LeaderRedirects};
 use super::refusal::BatchRejection;
 use super::session::KafkaSession;
-use super::table::{KafkaResponseFuture, KafkaApiSpec, RequestStartFuture};
+use super::table::{KafkaApiSpec, KafkaResponseFuture, RequestStartFuture};
 use super::topics::RequestTopicRef;
 use super::transactions::transactional_producer;
 use bytes::Bytes;
@@ -74,7 +74,7 @@ struct PartitionProduceState {
 impl PartitionProduceState {
     fn reject(&mut self, refusal: BatchRejection) {
         self.unsent = None;
-self.proposed = Err(refusal);
+        self.proposed = Err(refusal);
     }
 }
 
@@ -88,7 +88,11 @@ enum BatchProposalKind {
 }
 
 /// Proposes all batches of a request, and returns the future of its response.
-pub fn propose<'s>(session: &'s mut KafkaSession, request: Request, api: &'static KafkaApiSpec) -> RequestStartFuture<'s> {
+pub fn propose<'s>(
+    session: &'s mut KafkaSession,
+    request: Request,
+    api: &'static KafkaApiSpec,
+) -> RequestStartFuture<'s> {
     session.has_produced = true;
     Box::pin(propose_all(session, api.is_flexible(request.version), request))
 }
@@ -104,10 +108,10 @@ async fn propose_all(
             Err(error) => return Box::pin(ready(Err(error))),
         };
     let injected = if session.app.faults.is_armed() {
-Box::pin(inject(session, &request, &asked)).await
-} else {
-Ok(InjectedFaultEffects::default())
-};
+        Box::pin(inject(session, &request, &asked)).await
+    } else {
+        Ok(InjectedFaultEffects::default())
+    };
     let injected = match injected {
         Ok(injected) => injected,
         Err(error) => return Box::pin(ready(Err(error))),
@@ -118,8 +122,9 @@ Ok(InjectedFaultEffects::default())
     let mut throttle_ms = session.throttle(Flow::Write, || bytes);
     let mut topics = Vec::with_capacity(asked.len());
     for (topic, partitions) in asked {
-        let parts =
-            partitions.into_iter().map(|(index, batches)| session.new_partition_state(&topic, index, batches));
+        let parts = partitions
+            .into_iter()
+            .map(|(index, batches)| session.new_partition_state(&topic, index, batches));
         let mut parts: Vec<PartitionProduceState> = parts.collect();
         if let Some(code) = injected.error_for(topic.name().ok()) {
             let refusal =
@@ -129,7 +134,8 @@ Ok(InjectedFaultEffects::default())
         topics.push((topic, parts));
     }
     if !(ACKS_ALL..=ACKS_LEADER).contains(&acks) {
-        let refusal = BatchRejection::new(Code::InvalidRequiredAcks, "acks is 0, 1 or all (-1)".into());
+        let refusal =
+            BatchRejection::new(Code::InvalidRequiredAcks, "acks is 0, 1 or all (-1)".into());
         topics
             .iter_mut()
             .flat_map(|(_, parts)| parts)
@@ -147,17 +153,19 @@ Ok(InjectedFaultEffects::default())
         tokio::time::sleep(pause).await;
     }
     let answering: KafkaResponseFuture<'static> = match acks {
-        ACKS_NONE => Box::pin(complete_without_response(topics, bytes > UNRESERVED_BYTES_MAX, until)),
+        ACKS_NONE => {
+            Box::pin(complete_without_response(topics, bytes > UNRESERVED_BYTES_MAX, until))
+        }
         _ => {
             let route = Arc::clone(&session.route);
             Box::pin(build_response(route, request, is_flexible, topics, until, throttle_ms))
         }
     };
     if injected.loses_answer {
-Box::pin(async move { injected.deliver(answering.await?) })
-} else {
-answering
-}
+        Box::pin(async move { injected.deliver(answering.await?) })
+    } else {
+        answering
+    }
 }
 
 /// Applies an injected fault. If the fault closes the connection, no later request is read, because its response would
@@ -217,8 +225,14 @@ fn topic_identifier(topic: &RequestTopicRef) -> &[u8] {
 
 impl KafkaSession {
     /// Creates the state for one partition's batches, which have not been proposed yet.
-    fn new_partition_state(&self, topic: &RequestTopicRef, index: i32, batches: Bytes) -> PartitionProduceState {
-        let numbered = self.pipelines.begin(topic_identifier(topic), index, &batches, Instant::now());
+    fn new_partition_state(
+        &self,
+        topic: &RequestTopicRef,
+        index: i32,
+        batches: Bytes,
+    ) -> PartitionProduceState {
+        let numbered =
+            self.pipelines.begin(topic_identifier(topic), index, &batches, Instant::now());
         let unsent = Some(batches);
         let proposed = Err(BatchRejection::UNTRIED);
         PartitionProduceState {
@@ -248,10 +262,10 @@ impl KafkaSession {
                 let producer = part.unsent.as_deref().and_then(transactional_producer);
                 let (Some(producer), Ok(name)) = (producer, topic.name()) else { continue };
                 let participant = if *first.get_or_insert(producer) == producer {
-self.to_enlist(name, part.index, producer)
-} else {
-Err(Code::InvalidRecord)
-};
+                    self.to_enlist(name, part.index, producer)
+                } else {
+                    Err(Code::InvalidRecord)
+                };
                 match participant {
                     Ok(participant) => {
                         waiting.push((part, participant.is_some()));
@@ -267,7 +281,9 @@ Err(Code::InvalidRecord)
         let enlisted = tokio::time::timeout_at(until, enlisting).await.unwrap_or_else(late);
         for (part, is_new) in waiting {
             match &enlisted {
-                Ok(number) => part.kind = BatchProposalKind::Transactional(number.filter(|_| is_new)),
+                Ok(number) => {
+                    part.kind = BatchProposalKind::Transactional(number.filter(|_| is_new))
+                }
                 Err((code, message)) => part.reject(BatchRejection::new(*code, message.clone())),
             }
         }
@@ -325,7 +341,9 @@ Err(Code::InvalidRecord)
         self.pass.check(Action::Produce, name).map_err(|denied| match topic {
             RequestTopicRef::Named(_) => refusal(denial_error_code(&denied), denied.to_string()),
             // Use a generic message, because topic ids can be computed and the denial would reveal the topic's name.
-            RequestTopicRef::Identified(..) => refusal(denial_error_code(&denied), denial_error_code(&denied).to_string()),
+            RequestTopicRef::Identified(..) => {
+                refusal(denial_error_code(&denied), denial_error_code(&denied).to_string())
+            }
         })?;
         let unknown = |_| refusal(Code::UnknownTopicOrPartition, "no such partition".into());
         let partition = u32::try_from(index).map_err(unknown)?;
@@ -397,10 +415,10 @@ async fn complete_without_response(
     for (_, parts) in topics {
         for PartitionProduceState { proposed, numbered, .. } in parts {
             let refused = if is_large || numbered.is_some() {
-wait_for_ack(proposed, numbered, deadline.as_mut()).await.err()
-} else {
-proposed.err()
-};
+                wait_for_ack(proposed, numbered, deadline.as_mut()).await.err()
+            } else {
+                proposed.err()
+            };
             if let Some(BatchRejection { code, message, .. }) = refused {
                 let message = format!("records that are sent without acks were refused: {message}");
                 let is_transient = matches!(
@@ -411,10 +429,10 @@ proposed.err()
                         | Code::RequestTimedOut
                 );
                 return Err(if is_transient {
-FatalRequestError::NotNow(message)
-} else {
-FatalRequestError::Invalid(message)
-});
+                    FatalRequestError::NotNow(message)
+                } else {
+                    FatalRequestError::Invalid(message)
+                });
             }
         }
     }
@@ -437,7 +455,8 @@ async fn build_response(
     for (topic, parts) in topics {
         topic.write(&mut answer);
         answer.array_len(Some(parts.len()));
-        for PartitionProduceState { index, start, sets_timestamps, proposed, numbered, .. } in parts {
+        for PartitionProduceState { index, start, sets_timestamps, proposed, numbered, .. } in parts
+        {
             let stored = wait_for_ack(proposed, numbered, deadline.as_mut()).await;
             let (code, message, offset) = match &stored {
                 Ok(ack) => (OK, None, ack.base_offset.0 as i64),

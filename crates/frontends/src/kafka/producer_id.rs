@@ -6,7 +6,10 @@ use kafka_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse};
 
 /// Generates a producer id from the top 63 bits of a version 4 UUID, 59 of which are random. That makes ids unique in
 /// practice, so nothing has to be stored.
-pub async fn handle_init_producer_id(session: &mut KafkaSession, asked: InitProducerIdRequest) -> InitProducerIdResponse {
+pub async fn handle_init_producer_id(
+    session: &mut KafkaSession,
+    asked: InitProducerIdRequest,
+) -> InitProducerIdResponse {
     if let Some(id) = &asked.transactional_id {
         return transactions::init(session, id, &asked).await;
     }

@@ -24,11 +24,11 @@ pub async fn describe(
         let mut partitions = Vec::with_capacity(topic.partition_indexes.len());
         for index in topic.partition_indexes {
             let found = if listed < PRODUCERS_MAX {
-session.producers_of(&topic.name, index).await
-} else {
-// This error makes clients retry the remaining partitions.
-Err(Code::NotLeaderOrFollower)
-};
+                session.producers_of(&topic.name, index).await
+            } else {
+                // This error makes clients retry the remaining partitions.
+                Err(Code::NotLeaderOrFollower)
+            };
             let answer = PartitionResponse::default().with_partition_index(index);
             partitions.push(match found {
                 Ok(all) => {

@@ -86,9 +86,9 @@ impl LeaderRedirects {
     /// Ends a response, with the leaders' addresses as its first tagged field if there are any.
     pub fn end(&self, answer: &mut Writer) {
         if self.nodes.is_empty() {
-answer.end_struct()
-} else {
-answer.end_struct_with_tag(0, |field| self.write(field))
-}
+            answer.end_struct()
+        } else {
+            answer.end_struct_with_tag(0, |field| self.write(field))
+        }
     }
 }

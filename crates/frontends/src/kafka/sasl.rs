@@ -180,7 +180,10 @@ pub async fn authenticate(
 ///
 /// # Errors
 /// Any failure. Raw tokens have no error code, so it closes the connection.
-pub async fn authenticate_raw(session: &mut KafkaSession, token: &[u8]) -> Result<ResponseFrame, FatalRequestError> {
+pub async fn authenticate_raw(
+    session: &mut KafkaSession,
+    token: &[u8],
+) -> Result<ResponseFrame, FatalRequestError> {
     let reply = session.sign_in(token).await.map_err(|error| match error {
         SignInError::Rejected(_, reason) => {
             FatalRequestError::Invalid(format!("its SASL authentication failed: {reason}"))
@@ -223,10 +226,11 @@ impl KafkaSession {
             return Err(SignInError::Rejected(Code::IllegalSaslState, reason));
         };
         let shown = mechanism.read(str::from_utf8(message).unwrap_or_default()).map_err(failed)?;
-        let (auth, message) = self.verify_credentials(&shown).await.map_err(|denied| match denied {
-            Denied::NotKnownYet { .. } => SignInError::NotKnownYet(denied),
-            _ => failed(denied.to_string()),
-        })?;
+        let (auth, message) =
+            self.verify_credentials(&shown).await.map_err(|denied| match denied {
+                Denied::NotKnownYet { .. } => SignInError::NotKnownYet(denied),
+                _ => failed(denied.to_string()),
+            })?;
         // Without access control, invalid credentials are ignored.
         let Some(auth) = auth.filter(|auth| auth.caller().proof == Proof::Token) else {
             return Ok(SaslServerMessage { message, lifetime: None });
@@ -271,11 +275,15 @@ impl KafkaSession {
         let silently = |auth| (auth, String::new());
         loop {
             let verified = match (shown, &pending) {
-                (PresentedCredentials::Token(token), _) => connection.with_token(token).map(silently),
+                (PresentedCredentials::Token(token), _) => {
+                    connection.with_token(token).map(silently)
+                }
                 (PresentedCredentials::Password { name, password }, _) => {
                     connection.with_password(name, password).await.map(silently)
                 }
-                (PresentedCredentials::Scram(_, last), Some(pending)) => connection.finish_scram(pending, last),
+                (PresentedCredentials::Scram(_, last), Some(pending)) => {
+                    connection.finish_scram(pending, last)
+                }
                 (PresentedCredentials::Scram(mechanism, first), None) => {
                     let (pending, answer) = connection.begin_scram(*mechanism, first)?;
                     self.sasl.scram = Some(pending);
@@ -303,7 +311,10 @@ mod tests {
         let with_token = format!("root\0anyone\0{token}");
         assert_eq!(plain(&with_token), Some(PresentedCredentials::Token(token)));
         for message in ["\0alice\0a.b.c", "alice\0alice\0a.b.c"] {
-            assert_eq!(plain(message), Some(PresentedCredentials::Password { name: "alice", password: "a.b.c" }));
+            assert_eq!(
+                plain(message),
+                Some(PresentedCredentials::Password { name: "alice", password: "a.b.c" })
+            );
         }
         for odd in ["", "abc", "\0alice\0", "alice\0abc", "root\0alice\0abc"] {
             assert_eq!(plain(odd), None, "{odd:?}");

@@ -4,11 +4,11 @@ use super::admin::AdminHandler;
 use super::brokers::NamedListener;
 use super::fetch::FetchCache;
 use super::fields::FatalRequestError;
-use super::frame::{ResponseFrame, Frame, FrameError, RequestFrameReader, Request};
-use super::memory::{RequestMemory, MemoryReservation};
+use super::frame::{Frame, FrameError, Request, RequestFrameReader, ResponseFrame};
+use super::memory::{MemoryReservation, RequestMemory};
 use super::sasl;
-use super::session::{KafkaPortState, KafkaLimits, KafkaSession};
-use super::table::{KafkaResponseFuture, KafkaApiSpec, RequestStartFuture, PROTOCOL, ServeMode};
+use super::session::{KafkaLimits, KafkaPortState, KafkaSession};
+use super::table::{KafkaApiSpec, KafkaResponseFuture, PROTOCOL, RequestStartFuture, ServeMode};
 use super::topics::TopicIds;
 use super::transactions::LateEndTxnCheck;
 use crate::backend::Backend;
@@ -136,7 +136,8 @@ impl KafkaFrontend {
                 let authenticator = Arc::clone(&authenticator);
                 let metrics = Arc::clone(&metrics);
                 async move {
-                    let ended = serve_connection(app, admitted, &authenticator, metrics, memory).await;
+                    let ended =
+                        serve_connection(app, admitted, &authenticator, metrics, memory).await;
                     let Err(error) = ended else { return };
                     if let FrameError::Unanswerable(FatalRequestError::Invalid(reason)) = &error {
                         invalid_requests.note(peer, reason);
@@ -294,7 +295,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> KafkaConnection<S> {
     /// Begins a request. While that has to wait, the responses to earlier requests are written.
     async fn begin(
         &mut self,
-        begin: for<'s> fn(&'s mut KafkaSession, Request, &'static KafkaApiSpec) -> RequestStartFuture<'s>,
+        begin: for<'s> fn(
+            &'s mut KafkaSession,
+            Request,
+            &'static KafkaApiSpec,
+        ) -> RequestStartFuture<'s>,
         request: Request,
         api: &'static KafkaApiSpec,
         call: &OpenCall,
@@ -417,7 +422,9 @@ async fn wait_for_auth_expiry(user: oneshot::Receiver<AuthContext>) -> FatalRequ
 }
 
 /// Waits for the oldest pending response. This function is cancel safe.
-async fn wait_for_oldest_response(waiting: &mut VecDeque<PendingKafkaResponse>) -> Result<ResponseFrame, FatalRequestError> {
+async fn wait_for_oldest_response(
+    waiting: &mut VecDeque<PendingKafkaResponse>,
+) -> Result<ResponseFrame, FatalRequestError> {
     let Some(next) = waiting.front_mut() else { return std::future::pending().await };
     let answer = next.answer.as_mut().await;
     let Some(answered) = waiting.pop_front() else { return Ok(ResponseFrame::default()) };

@@ -4,7 +4,7 @@ use super::admin::AdminHandler;
 use super::brokers::{ClientRoute, NamedListener, broker_id};
 use super::errors::Code;
 use super::faults::KafkaFaults;
-use super::fetch::{FetchCache, ConnectionFetchCache};
+use super::fetch::{ConnectionFetchCache, FetchCache};
 use super::fields::FatalRequestError;
 use super::first_elections::FirstLeaderWait;
 use super::groups::GroupRequestContext;
@@ -155,7 +155,12 @@ pub struct KafkaSession {
 }
 
 impl KafkaSession {
-    pub fn new(app: Arc<KafkaPortState>, peer: SocketAddr, local: SocketAddr, auth: AuthContext) -> Self {
+    pub fn new(
+        app: Arc<KafkaPortState>,
+        peer: SocketAddr,
+        local: SocketAddr,
+        auth: AuthContext,
+    ) -> Self {
         Self {
             route: Arc::new(ClientRoute::new(Arc::clone(&app), peer, local)),
             shares: ConnectionShareSessions::new(app.shares.clone()),
@@ -220,10 +225,10 @@ impl KafkaSession {
     /// up the coordinator again.
     pub(super) fn not_ready_code(&self) -> Code {
         if self.app.topics.is_cut_off() {
-Code::NotCoordinator
-} else {
-Code::CoordinatorLoadInProgress
-}
+            Code::NotCoordinator
+        } else {
+            Code::CoordinatorLoadInProgress
+        }
     }
 
     fn consume_denial_code(&self, denied: &Denied) -> Code {

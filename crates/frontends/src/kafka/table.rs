@@ -2,7 +2,7 @@
 //! `ApiVersions` lists the rows. The handlers of the rows with `admin::dispatch_admin` are in `duramen-admin`.
 
 use super::fields::FatalRequestError;
-use super::frame::{ResponseFrame, Request};
+use super::frame::{Request, ResponseFrame};
 use super::session::KafkaSession;
 use super::shape::{self, RequestLayout};
 use super::{
@@ -26,7 +26,8 @@ pub type KafkaResponseFuture<'s> =
     Pin<Box<dyn Future<Output = Result<Option<ResponseFrame>, FatalRequestError>> + Send + 's>>;
 
 /// The part of a request's work that must be done before the next request is read.
-pub type RequestStartFuture<'s> = Pin<Box<dyn Future<Output = KafkaResponseFuture<'static>> + Send + 's>>;
+pub type RequestStartFuture<'s> =
+    Pin<Box<dyn Future<Output = KafkaResponseFuture<'static>> + Send + 's>>;
 
 /// A supported request type.
 pub struct KafkaApiSpec {
@@ -43,9 +44,13 @@ pub struct KafkaApiSpec {
 /// The way in which a request is served.
 pub enum ServeMode {
     /// The request starts immediately, without waiting for the responses to earlier requests.
-    AtOnce(for<'s> fn(&'s mut KafkaSession, Request, &'static KafkaApiSpec) -> RequestStartFuture<'s>),
+    AtOnce(
+        for<'s> fn(&'s mut KafkaSession, Request, &'static KafkaApiSpec) -> RequestStartFuture<'s>,
+    ),
     /// The request starts once all earlier requests have their responses.
-    InTurn(for<'s> fn(&'s mut KafkaSession, Request, &'static KafkaApiSpec) -> KafkaResponseFuture<'s>),
+    InTurn(
+        for<'s> fn(&'s mut KafkaSession, Request, &'static KafkaApiSpec) -> KafkaResponseFuture<'s>,
+    ),
 }
 
 /// Serves a request that `kafka-protocol` decodes, with a handler from request to response. The request's type must
@@ -231,11 +236,16 @@ impl KafkaApiSpec {
     }
 
     /// Checks the lengths in a request, and decodes it.
-    pub fn decode<Q: Decodable + RequestLayout>(&self, request: &Request) -> Result<Q, FatalRequestError> {
+    pub fn decode<Q: Decodable + RequestLayout>(
+        &self,
+        request: &Request,
+    ) -> Result<Q, FatalRequestError> {
         let message = request.message(self.is_flexible(request.version))?;
         shape::check(Q::FIELDS, request.version, &mut message.clone())?;
         let decoded = Q::decode(&mut message.rest().clone(), request.version);
-        decoded.map_err(|error| FatalRequestError::Invalid(format!("a {:?} request: {error}", self.key)))
+        decoded.map_err(|error| {
+            FatalRequestError::Invalid(format!("a {:?} request: {error}", self.key))
+        })
     }
 
     /// Encodes the response to a request.

@@ -33,7 +33,8 @@ pub async fn describe_topic_partitions(
     let request = MetadataRequest::default()
         .with_topics(named)
         .with_include_topic_authorized_operations(true);
-    let found = metadata::handle_metadata(session, request.with_allow_auto_topic_creation(false)).await?;
+    let found =
+        metadata::handle_metadata(session, request.with_allow_auto_topic_creation(false)).await?;
     let from = asked.cursor.unwrap_or_default();
     let mut room = (asked.response_partition_limit.max(1) as usize).min(PARTITIONS_MAX);
     let mut response = DescribeTopicPartitionsResponse::default().with_next_cursor(None);

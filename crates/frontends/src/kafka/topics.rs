@@ -1,8 +1,8 @@
 //! Resolves topics by name or id, and auto-creates topics on first use.
 
 use super::errors::{Code, control_error_code, denial_error_code};
-use super::fields::{Reader, FatalRequestError, Writer};
-use super::session::{KafkaPortState, KafkaLimits, KafkaSession};
+use super::fields::{FatalRequestError, Reader, Writer};
+use super::session::{KafkaLimits, KafkaPortState, KafkaSession};
 use crate::cluster::{self, wait_until};
 use crate::kafka::topic_uuid::topic_uuid;
 use arc_swap::ArcSwap;
@@ -106,7 +106,8 @@ impl KafkaPortState {
         }
         let topics = self.topics.cluster().topics.into_iter();
         let topics = topics.map(|topic| (self.id_of(topic.id), (topic.name.into(), topic.id)));
-        let table = TopicIdTable { topics: topics.collect(), listed_from: Arc::downgrade(&catalogue) };
+        let table =
+            TopicIdTable { topics: topics.collect(), listed_from: Arc::downgrade(&catalogue) };
         let found = table.topics.get(&id).cloned();
         self.ids.store(Arc::new(table));
         found

@@ -2,7 +2,7 @@
 
 use super::errors::{Code, OK};
 use super::fields::FatalRequestError;
-use super::frame::{ResponseFrame, Request};
+use super::frame::{Request, ResponseFrame};
 use super::session::KafkaSession;
 use super::table::KafkaApiSpec;
 use super::{features, librdkafka, share};
@@ -17,11 +17,15 @@ const FEATURES_SINCE: i16 = 3;
 
 /// Responds even if the request's message is malformed. For an unsupported version, the response uses version 0 and has
 /// an error, and the client retries.
-pub fn handle_api_versions(session: &mut KafkaSession, request: &Request) -> Result<Option<ResponseFrame>, FatalRequestError> {
+pub fn handle_api_versions(
+    session: &mut KafkaSession,
+    request: &Request,
+) -> Result<Option<ResponseFrame>, FatalRequestError> {
     let catalogue = Some(session.app.control.catalogue()).filter(|it| it.is_founded());
     let protocol = catalogue.map(|catalogue| catalogue.protocol);
     let has_shares = protocol.is_none_or(|protocol| protocol >= SHARE_GROUPS_SINCE);
-    let listed = KafkaApiSpec::ALL.iter().filter(|api| has_shares || !share::REQUESTS.contains(&api.key));
+    let listed =
+        KafkaApiSpec::ALL.iter().filter(|api| has_shares || !share::REQUESTS.contains(&api.key));
     let versions = listed.map(|api| {
         let (min, max) = api.versions;
         ApiVersion::default()
@@ -29,12 +33,10 @@ pub fn handle_api_versions(session: &mut KafkaSession, request: &Request) -> Res
             .with_min_version(min)
             .with_max_version(max)
     });
-    let is_known = KafkaApiSpec::find(request.key).is_some_and(|(_, api)| api.supports_version(request.version));
-    let (version, code) = if is_known {
-(request.version, OK)
-} else {
-(0, Code::UnsupportedVersion.code())
-};
+    let is_known = KafkaApiSpec::find(request.key)
+        .is_some_and(|(_, api)| api.supports_version(request.version));
+    let (version, code) =
+        if is_known { (request.version, OK) } else { (0, Code::UnsupportedVersion.code()) };
     let mut response =
         ApiVersionsResponse::default().with_error_code(code).with_api_keys(versions.collect());
     if version >= FEATURES_SINCE {

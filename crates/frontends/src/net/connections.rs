@@ -236,7 +236,9 @@ impl ConnectionTable {
 
     /// Closes the connections on shards whose lease has ended. They stop counting as open even if their thread hangs.
     pub fn close_stranded(&mut self) {
-        let is_stranded = |entry: &mut ConnectionTableEntry| entry.lease.as_ref().is_some_and(|it| it.has_ended());
+        let is_stranded = |entry: &mut ConnectionTableEntry| {
+            entry.lease.as_ref().is_some_and(|it| it.has_ended())
+        };
         for ConnectionTableEntry { slot, connection, .. } in self.open.extract_if(.., is_stranded) {
             connection.abort();
             drop(OpenConnection { slot, counters: Arc::clone(&self.counters) });

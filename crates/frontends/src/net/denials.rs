@@ -2,7 +2,7 @@
 
 use duramen_metadata::access::{Action, Denied};
 use duramen_observe::metrics::catalogue as of;
-use duramen_observe::metrics::{Counter, Protocol, Snapshot, LabeledCounters};
+use duramen_observe::metrics::{Counter, LabeledCounters, Protocol, Snapshot};
 
 const REASONS: [&str; 6] =
     ["unauthenticated", "forbidden", "only_node", "not_node", "too_often", "not_known_yet"];

@@ -347,8 +347,9 @@ async fn perform_handshake(
         .accept_with(stream, |connection| connection.set_buffer_limit(Some(WRITE_BUFFER)));
     // Boxed: a handshake needs much more memory than a connection, and would enlarge all futures around it.
     let accepted = Box::pin(accepting.into_fallible()).await;
-    let stream = accepted
-        .map_err(|(error, stream)| HandshakeFailure::Reported(failed_handshake(&error), Some(stream)))?;
+    let stream = accepted.map_err(|(error, stream)| {
+        HandshakeFailure::Reported(failed_handshake(&error), Some(stream))
+    })?;
     let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
     let (caller, shown) =
         identify(chain, generation).map_err(|why| HandshakeFailure::Reported(why, None))?;
@@ -362,7 +363,10 @@ fn identify(
     let Some(own) = chain.first() else {
         let not_after = Timestamp(i64::MAX);
         generation.lets_in(&[], not_after)?;
-        return Ok((Caller::nobody(), ClientCertificateChain { chain: Vec::new(), not_after, generation }));
+        return Ok((
+            Caller::nobody(),
+            ClientCertificateChain { chain: Vec::new(), not_after, generation },
+        ));
     };
     let caller = Identity::of(own).map_err(|error| error.to_string())?.caller();
     let not_after = describe(own)?.not_after;

@@ -234,7 +234,12 @@ impl Listener {
             Some(secured) => {
                 let counters = Arc::clone(&self.counters);
                 let logger = self.logger.clone();
-                ConnectionSource::Tls(TlsListener::open(sockets, Arc::clone(secured), counters, logger)?)
+                ConnectionSource::Tls(TlsListener::open(
+                    sockets,
+                    Arc::clone(secured),
+                    counters,
+                    logger,
+                )?)
             }
         };
         let mut open = ActiveConnections {
@@ -306,7 +311,13 @@ impl Listener {
         Some(class)
     }
 
-    fn admit(&self, open: &mut ActiveConnections, serve: ServeConnectionFn<'_>, client: UnassignedConnection, placed: ShardAssignment) {
+    fn admit(
+        &self,
+        open: &mut ActiveConnections,
+        serve: ServeConnectionFn<'_>,
+        client: UnassignedConnection,
+        placed: ShardAssignment,
+    ) {
         // Sockets, timers and tasks belong to the runtime that is current when they are made.
         let runtime = placed.runtime();
         let _entered = runtime.as_ref().map(Handle::enter);
@@ -322,7 +333,9 @@ impl Listener {
                 let peer = client.peer;
                 (
                     peer,
-                    client.attach_to_runtime().map(|client| self.admit_secured(open, serve, client, placed)),
+                    client
+                        .attach_to_runtime()
+                        .map(|client| self.admit_secured(open, serve, client, placed)),
                 )
             }
         };
@@ -350,7 +363,13 @@ impl Listener {
     }
 
     #[allow(clippy::disallowed_methods, reason = "ends with its connection")]
-    fn admit_secured(&self, open: &mut ActiveConnections, serve: ServeConnectionFn<'_>, client: TlsClient, placed: ShardAssignment) {
+    fn admit_secured(
+        &self,
+        open: &mut ActiveConnections,
+        serve: ServeConnectionFn<'_>,
+        client: TlsClient,
+        placed: ShardAssignment,
+    ) {
         let TlsClient { stream, peer, caller, shown } = client;
         let Some(secured) = self.secured.clone() else { return };
         let Some(class) = self.make_room(open, stream.tcp(), peer) else { return };
@@ -438,7 +457,10 @@ enum UnassignedConnection {
     Tls(Box<DetachedTlsClient>),
 }
 
-async fn assign_shard(client: UnassignedConnection, shards: &ShardPool) -> (UnassignedConnection, ShardAssignment) {
+async fn assign_shard(
+    client: UnassignedConnection,
+    shards: &ShardPool,
+) -> (UnassignedConnection, ShardAssignment) {
     (client, shards.assign().await)
 }
 

@@ -78,7 +78,10 @@ impl ShardPool {
     /// # Panics
     /// Panics if `number` is 0 or out of range.
     pub fn lend(self: &Arc<Self>, number: usize) -> Lent {
-        let lease = Arc::new(ShardRuntimeLease { runtime: Some(Handle::current()), ..ShardRuntimeLease::default() });
+        let lease = Arc::new(ShardRuntimeLease {
+            runtime: Some(Handle::current()),
+            ..ShardRuntimeLease::default()
+        });
         let shard = &self.others[number - 1];
         // A thread that hangs cannot end its lease itself.
         if let Some(earlier) = shard.lease.send_replace(Some(Arc::clone(&lease))) {

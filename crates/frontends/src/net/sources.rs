@@ -83,7 +83,8 @@ impl AuthFailureLimiter {
         if self.failures.len() >= SOURCES_MAX && !self.failures.contains_key(&source) {
             self.make_room(now);
         }
-        let none = || SourceFailureBuckets { names: Vec::new(), others: TokenBucket::new(FAILURES, now) };
+        let none =
+            || SourceFailureBuckets { names: Vec::new(), others: TokenBucket::new(FAILURES, now) };
         self.failures.entry(source).or_insert_with(none).count(name, now);
     }
 
@@ -143,12 +144,17 @@ mod tests {
         );
         assert!(is_heard(&mut sources, "192.0.2.2") && is_heard(&mut sources, "::ffff:192.0.2.2"));
         assert_eq!(sources.tracked_count(), 2);
-        let later = sources.retry_delay("192.0.2.1".parse().unwrap(), None, NOW + Duration::from_secs(1));
+        let later =
+            sources.retry_delay("192.0.2.1".parse().unwrap(), None, NOW + Duration::from_secs(1));
         assert!(later.is_zero(), "one comes back each second");
     }
 
     /// Returns how many of these attempts are admitted, if all of them fail.
-    fn heard(sources: &mut AuthFailureLimiter, names: impl Iterator<Item = usize>, now: Duration) -> usize {
+    fn heard(
+        sources: &mut AuthFailureLimiter,
+        names: impl Iterator<Item = usize>,
+        now: Duration,
+    ) -> usize {
         let address = IpAddr::from([192, 0, 2, 1]);
         let is_heard = |name: &String| {
             let is_heard = sources.retry_delay(address, Some(name), now).is_zero();
@@ -175,7 +181,10 @@ mod tests {
         }
         let later = NOW + Duration::from_secs(100);
         assert_eq!(heard(sources, std::iter::repeat_n(777, 100), later), allowance);
-        assert!(sources.retry_delay([192, 0, 2, 1].into(), None, later).is_zero(), "places come free");
+        assert!(
+            sources.retry_delay([192, 0, 2, 1].into(), None, later).is_zero(),
+            "places come free"
+        );
     }
 
     #[test]

@@ -99,7 +99,8 @@ impl Forwarder {
             return Err(ProduceError::Overloaded { message, retry_after: RETRY_AFTER });
         };
         let (answer, pending) = PendingAck::channel();
-        let mut job = QueuedForwardRequest { request, answer, partition: partition.to_owned(), permit };
+        let mut job =
+            QueuedForwardRequest { request, answer, partition: partition.to_owned(), permit };
         let streams = self.0.streams.get();
         let mut streams = streams.lock();
         if let Some(stream) =

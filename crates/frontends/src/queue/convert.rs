@@ -3,7 +3,8 @@
 use crate::refusal::Refusal;
 use duramen_api::queue::{
     Delivery, DeliveryFailure, MESSAGES_MAX, MessageId, MessageStatus, NAME_BYTES_MAX, Namespace,
-    NewMessage, QueueStatus, REQUEST_BYTES_MAX, SHARDS_MAX, SettleMessageRequest, TIME_MAX, SettleAction,
+    NewMessage, QueueStatus, REQUEST_BYTES_MAX, SHARDS_MAX, SettleAction, SettleMessageRequest,
+    TIME_MAX,
 };
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::Payload;
@@ -118,7 +119,9 @@ pub fn wire_delivery(delivery: Delivery) -> pb::DeliveredMessage {
     }
 }
 
-fn wire_failure(DeliveryFailure { attempts, error, time, .. }: DeliveryFailure) -> pb::MessageFailure {
+fn wire_failure(
+    DeliveryFailure { attempts, error, time, .. }: DeliveryFailure,
+) -> pb::MessageFailure {
     pb::MessageFailure { attempts, error, time_ms: time.0 }
 }
 
@@ -146,7 +149,13 @@ pub fn parse_settlement(message: &pb::SettledMessage) -> Result<SettleMessageReq
         return Err(Refusal::invalid("only a message that is returned can have an error"));
     }
     let attempt = u16::try_from(message.attempt).unwrap_or(u16::MAX);
-    Ok(SettleMessageRequest { id, attempt: (attempt > 0).then_some(attempt), verdict, produce: None, error })
+    Ok(SettleMessageRequest {
+        id,
+        attempt: (attempt > 0).then_some(attempt),
+        verdict,
+        produce: None,
+        error,
+    })
 }
 
 pub fn shard_count(shards: u32) -> Result<u32, Refusal> {

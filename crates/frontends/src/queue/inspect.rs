@@ -1,6 +1,6 @@
 //! Requests about single messages, and lists of those that are delayed or leased.
 
-use super::convert::{wire_delivery, limit, message_id};
+use super::convert::{limit, message_id, wire_delivery};
 use super::shard::QueueRequestScope;
 use super::{QueueCaller, QueueRouter};
 use crate::refusal::Refusal;

@@ -146,7 +146,8 @@ mod tests {
 
     /// Describes how a dequeue treats the shard.
     fn part(lateness: &mut SlowShardTracker, queue: &str, millis: u64) -> String {
-        let ShardQueryPlan { prompt, due, last } = lateness.plan(OfferQueryPurpose::Dequeue, 7, 2, queue, ms(millis));
+        let ShardQueryPlan { prompt, due, last } =
+            lateness.plan(OfferQueryPurpose::Dequeue, 7, 2, queue, ms(millis));
         match (&prompt[..], &due[..], &last[..]) {
             ([0, 1], [], []) => "prompt".into(),
             ([0], [], []) => "left out".into(),
@@ -206,7 +207,10 @@ mod tests {
     fn a_peek_waits_for_a_slow_shard_and_leaves_the_turn_to_a_dequeue() {
         let mut lateness = slow_by(300);
         for (millis, dequeue) in [(300, "due, 600ms"), (301, "last, 600ms"), (1800, "due, 600ms")] {
-            assert_eq!(lateness.plan(OfferQueryPurpose::Peek, 7, 2, "q", ms(millis)).due, [(1, ms(600))]);
+            assert_eq!(
+                lateness.plan(OfferQueryPurpose::Peek, 7, 2, "q", ms(millis)).due,
+                [(1, ms(600))]
+            );
             assert_eq!(part(&mut lateness, "q", millis), dequeue);
         }
     }
@@ -224,7 +228,9 @@ mod tests {
         for queue in 0..=TURNS_MAX {
             assert_eq!(part(&mut lateness, &queue.to_string(), 300), "due, 600ms");
         }
-        assert!(matches!(&lateness.0[&SHARD], ShardDelayState::Slow { turns, .. } if turns.len() == 1));
+        assert!(
+            matches!(&lateness.0[&SHARD], ShardDelayState::Slow { turns, .. } if turns.len() == 1)
+        );
         lateness.record_skipped((8, 0), FORGET_AFTER);
         assert_eq!(lateness.0.len(), 2);
         lateness.record_skipped((8, 0), 2 * FORGET_AFTER);

@@ -7,7 +7,7 @@
 
 use super::QueueRouter;
 use super::convert::{millis, parse_settlement};
-use super::lateness::{SlowShardTracker, OfferQueryPurpose};
+use super::lateness::{OfferQueryPurpose, SlowShardTracker};
 use super::offers::with_shard_timeout;
 use super::order::ShardDeliveryOrder;
 use super::shard::QueueRequestScope;
@@ -81,8 +81,9 @@ impl QueueRouter {
     ) -> DequeueResult {
         let mut overtaken = 0;
         while overtaken < OVERTAKEN_MAX {
-            let (mut order, away) =
-                self.poll_shards(OfferQueryPurpose::Dequeue, &scope, &request.queue, request.limit).await?;
+            let (mut order, away) = self
+                .poll_shards(OfferQueryPurpose::Dequeue, &scope, &request.queue, request.limit)
+                .await?;
             // Report an unreachable shard only to callers that do not wait, which would otherwise conclude that the
             // queue is empty. A waiting worker only learns that nothing arrived in time.
             away.filter(|_| order.is_empty() && request.wait_ms == 0).map_or(Ok(()), Err)?;
@@ -114,7 +115,8 @@ impl QueueRouter {
         scope: &QueueRequestScope,
         request: &pb::PeekQueueRequest,
     ) -> DequeueResult {
-        let (order, away) = self.poll_shards(OfferQueryPurpose::Peek, scope, &request.queue, request.limit).await?;
+        let (order, away) =
+            self.poll_shards(OfferQueryPurpose::Peek, scope, &request.queue, request.limit).await?;
         away.filter(|_| order.is_empty()).map_or(Ok(()), Err)?;
         let peek = |shard, limit| -> BoxFuture<'_, DequeueResult> {
             Box::pin(self.peek_at(scope, shard, pb::PeekQueueRequest { limit, ..request.clone() }))
@@ -137,8 +139,9 @@ impl QueueRouter {
             self.watch(scope, &request.queue, &wait_list);
             // Check again even without a notification, because an unresponsive shard may have a new leader by now.
             let _ = timeout(WATCH, wait_list.woken.notified()).await;
-            let (order, _) =
-                self.poll_shards(OfferQueryPurpose::Dequeue, scope, &request.queue, request.limit).await?;
+            let (order, _) = self
+                .poll_shards(OfferQueryPurpose::Dequeue, scope, &request.queue, request.limit)
+                .await?;
             if !order.is_empty() {
                 return Ok(order);
             }
@@ -186,7 +189,9 @@ impl QueueRouter {
         }
         for (shard, (messages, asked)) in (0..).zip(by_shard) {
             if !messages.is_empty() {
-                let _ = with_shard_timeout(self.settle_at(scope, shard, messages, &|| asked.clone())).await;
+                let _ =
+                    with_shard_timeout(self.settle_at(scope, shard, messages, &|| asked.clone()))
+                        .await;
             }
         }
     }

@@ -23,10 +23,14 @@ use crate::net::per_thread::PerThread;
 use crate::net::quota::Quotas;
 use crate::peers::links::NodeLinks;
 use bytes::Bytes;
-use convert::{validate_messages, shard_count, size, time, too_many, parse_settlement, warnings, wire_namespace};
+use convert::{
+    parse_settlement, shard_count, size, time, too_many, validate_messages, warnings,
+    wire_namespace,
+};
 use duramen_api::current_topic::ResolveError;
 use duramen_api::queue::{
-    MESSAGES_MAX, Namespace, QueueApi, QueueError, REQUEST_BYTES_MAX, SettleMessageRequest, QueueSweepKind, JobResultRecord,
+    JobResultRecord, MESSAGES_MAX, Namespace, QueueApi, QueueError, QueueSweepKind,
+    REQUEST_BYTES_MAX, SettleMessageRequest,
 };
 use duramen_client::partition_of_key;
 use duramen_client::wire::pb::duramen::v1 as pb;
@@ -57,7 +61,11 @@ pub struct QueueCaller {
 }
 
 impl QueueCaller {
-    fn scope(&mut self, action: Action, namespace: Namespace) -> Result<QueueRequestScope, Refusal> {
+    fn scope(
+        &mut self,
+        action: Action,
+        namespace: Namespace,
+    ) -> Result<QueueRequestScope, Refusal> {
         let client = self.pass.check_for(&self.on_behalf_of, action, namespace.name.as_str())?;
         if self.namespace_id.is_some_and(|id| id != namespace.id) {
             return Err(ResolveError::Recreated { topic: namespace.name.to_string() }.into());
@@ -118,7 +126,10 @@ impl QueueRouter {
     }
 
     /// Looks something up in the catalogue. `None` only if it is still missing after this node has caught up.
-    async fn find_after_catch_up<T>(&self, find: impl Fn() -> Option<T>) -> Result<Option<T>, QueueError> {
+    async fn find_after_catch_up<T>(
+        &self,
+        find: impl Fn() -> Option<T>,
+    ) -> Result<Option<T>, QueueError> {
         if let Some(found) = find() {
             return Ok(Some(found));
         }
@@ -175,7 +186,8 @@ impl QueueRouter {
     ) -> Result<pb::DeleteNamespaceResponse, Refusal> {
         let auth = client.auth();
         auth.check(Action::Delete, &request.name)?;
-        let namespace = self.find_after_catch_up(|| self.queue.namespace(&request.name).ok()).await?;
+        let namespace =
+            self.find_after_catch_up(|| self.queue.namespace(&request.name).ok()).await?;
         let namespace = namespace.ok_or(QueueError::UnknownNamespace)?;
         auth.check(Action::Delete, namespace.name.as_str())?;
         let what = format!("delete the namespace {}", namespace.name);

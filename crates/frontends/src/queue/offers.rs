@@ -2,7 +2,7 @@
 
 use super::QueueRouter;
 use super::convert::limit;
-use super::lateness::{ANSWER_MAX, LATE_AFTER, ShardQueryPlan, OfferQueryPurpose};
+use super::lateness::{ANSWER_MAX, LATE_AFTER, OfferQueryPurpose, ShardQueryPlan};
 use super::order::ShardDeliveryOrder;
 use super::shard::QueueRequestScope;
 use crate::refusal::Refusal;
@@ -39,7 +39,9 @@ impl QueueRouter {
             pb::GetOfferRequest { namespace: scope.namespace.name.to_string(), ..request };
         let route = self.clone();
         let scope = scope.clone();
-        Box::pin(async move { (shard, with_shard_timeout(route.offer_at(&scope, shard, request)).await) })
+        Box::pin(async move {
+            (shard, with_shard_timeout(route.offer_at(&scope, shard, request)).await)
+        })
     }
 
     /// Determines which shards have the next messages. Also returns an error value if some shards did not respond, and
@@ -79,7 +81,7 @@ impl QueueRouter {
                 Ok(offer) => {
                     silent.retain(|other| *other != shard);
                     offers[shard as usize] = offer;
-answered = Ok(());
+                    answered = Ok(());
                 }
                 Err(refusal) => answered = answered.or(Err(refusal)),
             }
@@ -90,7 +92,12 @@ answered = Ok(());
             );
             Refusal::unavailable(message).because(DetailedReason::ShardUnavailable)
         });
-        answered.map(|()| (ShardDeliveryOrder::of(&offers, merging.random_shard(offers.len()), limit(asked)), away))
+        answered.map(|()| {
+            (
+                ShardDeliveryOrder::of(&offers, merging.random_shard(offers.len()), limit(asked)),
+                away,
+            )
+        })
     }
 
     /// Collects the offers of these shards, skipping those that are late.
@@ -125,7 +132,9 @@ answered = Ok(());
                 while let Some((shard, offer)) = asking.next().await {
                     let mut lateness = merging.lateness.lock();
                     match offer {
-                        Ok(_) => lateness.record_response((namespace, shard), asked, clock.monotonic()),
+                        Ok(_) => {
+                            lateness.record_response((namespace, shard), asked, clock.monotonic())
+                        }
                         Err(_) => lateness.record_failure((namespace, shard)),
                     }
                 }

@@ -1,11 +1,12 @@
 //! Sends requests to a single shard, either locally or on the node that leads it. Requests have already been validated.
 
 use super::QueueRouter;
-use super::convert::{wire_delivery, limit, new_message, wire_status};
+use super::convert::{limit, new_message, wire_delivery, wire_status};
 use super::links::ShardLink;
 use crate::refusal::Refusal;
 use duramen_api::queue::{
-    Delivery, LeaseMessagesRequest, LEASE_DEFAULT, Namespace, ShardDeliveryPreview, DeliveryPreviewRequest, SettleMessageRequest, QueueSweepKind,
+    Delivery, DeliveryPreviewRequest, LEASE_DEFAULT, LeaseMessagesRequest, Namespace,
+    QueueSweepKind, SettleMessageRequest, ShardDeliveryPreview,
 };
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_observe::{Attribute, TraceContext};
@@ -86,7 +87,10 @@ impl QueueRouter {
         if let Some(link) = self.link(scope, shard)? {
             let request =
                 pb::EnqueueRequest { namespace: scope.namespace.name.to_string(), messages };
-            return Ok(link.send_request(request, async |to, ask| to.enqueue(ask).await).await?.messages);
+            return Ok(link
+                .send_request(request, async |to, ask| to.enqueue(ask).await)
+                .await?
+                .messages);
         }
         let messages = messages.into_iter().map(new_message).collect();
         let enqueued = self.queue.enqueue(&scope.namespace, shard, messages).await?;
@@ -104,7 +108,10 @@ impl QueueRouter {
         request: pb::DequeueRequest,
     ) -> Result<Vec<pb::DeliveredMessage>, Refusal> {
         if let Some(link) = self.link(scope, shard)? {
-            return Ok(link.send_request(request, async |to, ask| to.dequeue(ask).await).await?.messages);
+            return Ok(link
+                .send_request(request, async |to, ask| to.dequeue(ask).await)
+                .await?
+                .messages);
         }
         let lease = match request.lease_ms {
             0 => LEASE_DEFAULT,
@@ -117,7 +124,10 @@ impl QueueRouter {
             deliveries = self.queue.dequeue(&scope.namespace, shard, dequeue) => deliveries?,
             () = self.drain.clone().begun(), if !wait.is_zero() => Vec::new(),
         };
-        Ok(deliveries.into_iter().map(|delivery| wire_delivery(self.record_queue_span(delivery))).collect())
+        Ok(deliveries
+            .into_iter()
+            .map(|delivery| wire_delivery(self.record_queue_span(delivery)))
+            .collect())
     }
 
     /// Records a message's time in the queue as a span in its producer's trace. The worker's spans become children of
@@ -150,8 +160,12 @@ impl QueueRouter {
         }
         let limit = limit(request.limit);
         let wait = self.capped_wait(request.wait_ms);
-        let look =
-            DeliveryPreviewRequest { queue: request.queue, limit, wait, workers: request.workers as usize };
+        let look = DeliveryPreviewRequest {
+            queue: request.queue,
+            limit,
+            wait,
+            workers: request.workers as usize,
+        };
         let ShardDeliveryPreview { ranks, fairness_key } = tokio::select! {
             offer = self.queue.offer(&scope.namespace, shard, look) => offer?,
             () = self.drain.clone().begun() => return Err(Refusal::draining()),
@@ -195,7 +209,10 @@ impl QueueRouter {
         request: pb::PeekQueueRequest,
     ) -> Result<Vec<pb::DeliveredMessage>, Refusal> {
         if let Some(link) = self.link(scope, shard)? {
-            return Ok(link.send_request(request, async |to, ask| to.peek_queue(ask).await).await?.messages);
+            return Ok(link
+                .send_request(request, async |to, ask| to.peek_queue(ask).await)
+                .await?
+                .messages);
         }
         let peeked = self.queue.peek(&scope.namespace, shard, request.queue, limit(request.limit));
         Ok(peeked.await?.into_iter().map(wire_delivery).collect())

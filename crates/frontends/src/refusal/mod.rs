@@ -11,7 +11,7 @@ pub(super) use forwarded::produce_error;
 use crate::net::call_limit::{self, TooManyCalls};
 use crate::net::quota::{OverQuota, Quota};
 use crate::net::request_body::{self, BodyError};
-use crate::route::{RouteReadError, RouteAppendError};
+use crate::route::{RouteAppendError, RouteReadError};
 use duramen_api::control::ControlError;
 use duramen_api::current_topic::ResolveError;
 use duramen_api::groups::GroupError;

@@ -7,7 +7,8 @@ pub(crate) mod peer_service;
 use crate::net::authenticator::AuthContext;
 use crate::refusal::Refusal;
 use duramen_api::transactions::{
-    TransactionDescription, ID_BYTES_MAX, Participant, TransactionPhase, ProducerIdAndEpoch, TransactionError as Error,
+    ID_BYTES_MAX, Participant, ProducerIdAndEpoch, TransactionDescription,
+    TransactionError as Error, TransactionPhase,
 };
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_metadata::cluster::Catalogue;
@@ -67,7 +68,10 @@ pub fn phase_named(name: &str) -> Option<TransactionPhase> {
     TransactionPhase::ALL.into_iter().find(|phase| phase.name() == name)
 }
 
-pub fn description_to_pb(described: TransactionDescription, catalogue: &Catalogue) -> pb::Transaction {
+pub fn description_to_pb(
+    described: TransactionDescription,
+    catalogue: &Catalogue,
+) -> pb::Transaction {
     let mut partitions = Vec::<pb::TransactionPartition>::new();
     let mut groups = Vec::new();
     for participant in described.participants {

@@ -4,7 +4,8 @@ use crate::peers::links::{CallError, OWN};
 use crate::peers::{CALL_MAX, RemoteNodeClient};
 use crate::transactions::{description_from_pb, enlisted_from_pb, participant_to_pb};
 use duramen_api::transactions::{
-    TransactionDescription, EnlistParticipants, TransactionFilter, Participant, TransactionCaller, TransactionError,
+    EnlistParticipants, Participant, TransactionCaller, TransactionDescription, TransactionError,
+    TransactionFilter,
 };
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::wire::peer::FRAME_BYTES_MAX;
@@ -39,7 +40,11 @@ impl RemoteNodeClient<'_> {
 
     /// Sends a marker to the participants on the other node. Returns an error for each participant that may not have
     /// stored it.
-    pub async fn send_marker(&self, marker: Marker, participants: &[Participant]) -> Vec<Option<String>> {
+    pub async fn send_marker(
+        &self,
+        marker: Marker,
+        participants: &[Participant],
+    ) -> Vec<Option<String>> {
         let request = pb::MarkRequest {
             cluster_id: self.cluster_id.clone(),
             participants: participants.iter().map(participant_to_pb).collect(),

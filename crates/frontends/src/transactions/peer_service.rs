@@ -2,12 +2,17 @@
 
 use crate::grpc::{GrpcResult, PeerServiceDeps};
 use crate::transactions::{enlisted_to_pb, participant_from_pb};
-use duramen_api::transactions::{EnlistParticipants, ProducerIdAndEpoch, TransactionCaller, TransactionRequest, TransactionsApi};
+use duramen_api::transactions::{
+    EnlistParticipants, ProducerIdAndEpoch, TransactionCaller, TransactionRequest, TransactionsApi,
+};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::batch::Marker;
 use tonic::{Response, Status};
 
-fn transactions_for_cluster<'p>(parts: &'p PeerServiceDeps, cluster: &str) -> Result<&'p dyn TransactionsApi, Status> {
+fn transactions_for_cluster<'p>(
+    parts: &'p PeerServiceDeps,
+    cluster: &str,
+) -> Result<&'p dyn TransactionsApi, Status> {
     if parts.me.get().is_none_or(|me| me.cluster_id != cluster) {
         return Err(Status::permission_denied("this node is no member of that cluster"));
     }
@@ -19,15 +24,21 @@ fn epoch(sent: i32) -> Result<i16, Status> {
 }
 
 /// Handles `Peer.Enlist`.
-pub async fn enlist(parts: &PeerServiceDeps, asked: pb::EnlistRequest) -> GrpcResult<pb::EnlistResponse> {
+pub async fn enlist(
+    parts: &PeerServiceDeps,
+    asked: pb::EnlistRequest,
+) -> GrpcResult<pb::EnlistResponse> {
     let transactions = transactions_for_cluster(parts, &asked.cluster_id)?;
     let enlist = EnlistParticipants {
         producer: ProducerIdAndEpoch { id: asked.producer_id, epoch: epoch(asked.epoch)? },
         participants: asked.participants.into_iter().map(participant_from_pb).collect(),
         adds: asked.adds,
     };
-    let by =
-        TransactionCaller { subject: asked.subject, is_granted: asked.granted, ..TransactionCaller::default() };
+    let by = TransactionCaller {
+        subject: asked.subject,
+        is_granted: asked.granted,
+        ..TransactionCaller::default()
+    };
     let granted = transactions.ask(&asked.id, TransactionRequest::Enlist(enlist), by).await;
     Ok(Response::new(enlisted_to_pb(granted.map(|granted| granted.number))))
 }

@@ -49,7 +49,10 @@ pub(super) fn unix_time(time: Timestamp) -> UnixTime {
 }
 
 /// Parses all sections of one kind in a PEM file. Fails if there is none.
-pub(super) fn parse_pem_sections<T: PemObject>((file, pem): PemFileContents<'_>, what: &str) -> Result<Vec<T>, TlsError> {
+pub(super) fn parse_pem_sections<T: PemObject>(
+    (file, pem): PemFileContents<'_>,
+    what: &str,
+) -> Result<Vec<T>, TlsError> {
     let parts: Result<Vec<T>, _> = T::pem_slice_iter(&normalize_pem(file, pem)?).collect();
     let parts = parts.map_err(|error| {
         TlsError::content(file, format!("it is not sound PEM text: {error}; expected {what}"))
@@ -139,14 +142,16 @@ impl Credentials {
         key: PemFileContents<'_>,
         crl: Option<PemFileContents<'_>>,
     ) -> Result<Self, TlsError> {
-        let authorities: Vec<CertificateDer<'static>> = parse_pem_sections(ca, "certificates of a CA")?;
+        let authorities: Vec<CertificateDer<'static>> =
+            parse_pem_sections(ca, "certificates of a CA")?;
         let roots = roots_of(ca.0, &authorities)?;
         let chain: Vec<CertificateDer<'static>> = parse_pem_sections(cert, "a certificate")?;
         let identity = Identity::of(&chain[0]).map_err(|error| TlsError::content(cert.0, error))?;
-        let private = PrivateKeyDer::from_pem_slice(&normalize_pem(key.0, key.1)?).map_err(|_| {
-            // The error must not quote the text, because it may still be a key.
-            TlsError::content(key.0, "it does not hold a private key in PEM without a password")
-        })?;
+        let private =
+            PrivateKeyDer::from_pem_slice(&normalize_pem(key.0, key.1)?).map_err(|_| {
+                // The error must not quote the text, because it may still be a key.
+                TlsError::content(key.0, "it does not hold a private key in PEM without a password")
+            })?;
         if let Some(reason) = unfit(&chain[0]) {
             return Err(TlsError::content(cert.0, reason));
         }
@@ -291,7 +296,9 @@ impl Credentials {
                 self.client_verifier(false)
                     .and_then(|verifier| {
                         let verified = verifier.verify_client_cert(own, others, now);
-                        verified.map(|_| ()).map_err(|error| describe_own_certificate_error(&error, "client"))
+                        verified
+                            .map(|_| ())
+                            .map_err(|error| describe_own_certificate_error(&error, "client"))
                     })
                     .err(),
             ),
@@ -310,7 +317,9 @@ impl Credentials {
                 for host in &hosts {
                     let verified = verifier.as_ref().map_err(Clone::clone).and_then(|verifier| {
                         let verified = verifier.verify_server_cert(own, others, host, &[], now);
-                        verified.map(|_| ()).map_err(|error| describe_own_certificate_error(&error, "server"))
+                        verified
+                            .map(|_| ())
+                            .map_err(|error| describe_own_certificate_error(&error, "server"))
                     });
                     faults.extend(verified.err());
                 }
@@ -475,7 +484,8 @@ impl ClientTls {
             let left = u64::try_from(expires / 1000).unwrap_or(0).saturating_sub(now);
             let mut expired = pin!(tokio::time::sleep(Duration::from_secs(left)));
             loop {
-                let judged = renewed.borrow_and_update().verify_server(&chain, &name, UnixTime::now());
+                let judged =
+                    renewed.borrow_and_update().verify_server(&chain, &name, UnixTime::now());
                 if let Err(why) = judged {
                     return why;
                 }

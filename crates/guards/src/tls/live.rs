@@ -5,7 +5,7 @@ use super::authority::list_as_pem;
 use super::credentials::{ClientTls, Credentials, Side, unix_time};
 use super::describe::ExpiredAuthority;
 use super::files::{TlsError, TlsFiles};
-use super::node_files::{NodeFiles, PeerIdentity, WatchedFileStamps, TlsReloadOutcome, lost_list};
+use super::node_files::{NodeFiles, PeerIdentity, TlsReloadOutcome, WatchedFileStamps, lost_list};
 use super::reason::in_words;
 use arc_swap::ArcSwap;
 use duramen_model::Timestamp;

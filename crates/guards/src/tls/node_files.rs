@@ -113,10 +113,12 @@ impl NodeFiles {
         let lists_only = lists_only.map(|(generation, _)| generation);
         // A check that already fails with the old files is no reason to keep them. That includes the revocation of the
         // old certificate.
-        let failing = self.peer_rejection_reasons(lists_only.as_ref().unwrap_or(in_force), now, peers);
+        let failing =
+            self.peer_rejection_reasons(lists_only.as_ref().unwrap_or(in_force), now, peers);
         let attempt = |scope| -> Result<(Generation, Option<TlsError>), TlsError> {
             let (generation, problem) = self.reread(in_force, scope)?;
-            let objections = self.peer_rejection_reasons(&generation, now, peers).into_iter().zip(&failing);
+            let objections =
+                self.peer_rejection_reasons(&generation, now, peers).into_iter().zip(&failing);
             let mut new_objections = objections.filter(|(_, before)| before.is_none());
             match new_objections.find_map(|(objection, _)| objection) {
                 Some(objection) => Err(objection),
@@ -182,9 +184,11 @@ impl NodeFiles {
         };
         let of_served = |reason| objection(&self.served, reason);
         let of_dialed = |reason| objection(self.dialed.as_ref().unwrap_or(&self.served), reason);
-        let as_server = dialed.rejection_reasons(served.chain(), now, Side::Server).pop().map(of_served);
+        let as_server =
+            dialed.rejection_reasons(served.chain(), now, Side::Server).pop().map(of_served);
         let Some(PeerIdentity { name, host }) = peers else { return [as_server, None, None, None] };
-        let as_client = served.rejection_reasons(dialed.chain(), now, Side::Client).pop().map(of_dialed);
+        let as_client =
+            served.rejection_reasons(dialed.chain(), now, Side::Client).pop().map(of_dialed);
         let is_this_node =
             |own: &Credentials| own.identity().peer.as_deref() == Some(name.as_str());
         let not_this_node = format!("it is not the certificate of the node {name}");

@@ -15,7 +15,8 @@ impl ClientTls {
     /// A file cannot be used. The error names the file and the reason.
     pub fn without_certificate(files: &TlsFiles) -> Result<Self, TlsError> {
         let ca = files.ca.as_path();
-        let authorities: Vec<CertificateDer<'_>> = parse_pem_sections((ca, &read(ca)?), "certificates of a CA")?;
+        let authorities: Vec<CertificateDer<'_>> =
+            parse_pem_sections((ca, &read(ca)?), "certificates of a CA")?;
         let roots = Arc::new(roots_of(ca, &authorities)?);
         let verifier = server_verifier(roots, &authorities, &files.crls()?)
             .map_err(|error| TlsError::content(files.crl_or_ca(), error))?;

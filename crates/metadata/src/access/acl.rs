@@ -6,7 +6,9 @@
 
 use super::action::{Action, Actions};
 use super::audit::AUDIT_TOPIC;
-use super::policy::{ANYONE, Effect, Policy, PolicyError, Rule, is_field, is_object, sanitize_name};
+use super::policy::{
+    ANYONE, Effect, Policy, PolicyError, Rule, is_field, is_object, sanitize_name,
+};
 
 /// The object of an ACL for every topic. Unlike `*`, it does not cover the cluster.
 pub(super) const ALL_TOPICS: &str = "topic:*";
@@ -200,7 +202,10 @@ impl<'r> KafkaAcl<'r> {
         let is_name = !pattern.is_empty() && name.len() <= NAME_BYTES_MAX && is_field(pattern);
         let fault = match self.resource {
             Resource::Topic if !is_object(pattern) => {
-                format!("{:?} is neither a topic's name nor the beginning of one", sanitize_name(pattern))
+                format!(
+                    "{:?} is neither a topic's name nor the beginning of one",
+                    sanitize_name(pattern)
+                )
             }
             Resource::Topic if pattern == AUDIT_TOPIC => {
                 format!("rules do not apply to {AUDIT_TOPIC}: reading it needs observe on '*'")
@@ -266,8 +271,9 @@ impl Policy {
 
     /// Returns the ACLs that match a group or a transactional id, for any subject.
     pub fn naming(&self, named: Named, name: &str) -> Vec<&Rule> {
-        let names =
-            |acl: KafkaAcl<'_>| acl.resource == Resource::Named(named) && matches(acl.pattern, name);
+        let names = |acl: KafkaAcl<'_>| {
+            acl.resource == Resource::Named(named) && matches(acl.pattern, name)
+        };
         self.rules.iter().filter(|rule| KafkaAcl::of(rule).is_some_and(names)).collect()
     }
 }

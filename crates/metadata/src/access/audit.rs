@@ -133,7 +133,10 @@ impl AuditHashChain {
 ///
 /// # Errors
 /// [`AuditChainError`].
-pub fn verify_line(chain: &mut Option<AuditHashChain>, line: &str) -> Result<AuditEntry, AuditChainError> {
+pub fn verify_line(
+    chain: &mut Option<AuditHashChain>,
+    line: &str,
+) -> Result<AuditEntry, AuditChainError> {
     let HashedEntry { entry, hash } =
         serde_json::from_str(line).map_err(|_| AuditChainError::Unreadable)?;
     if hash_of(&entry) != hash {

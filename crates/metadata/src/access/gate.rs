@@ -463,7 +463,7 @@ impl DecisionCache {
         let generation = self.gate.generation();
         if self.generation != generation {
             self.generation = generation;
-self.granted = Vec::new();
+            self.granted = Vec::new();
         }
         let is_it = |granted: &(Option<Arc<str>>, Action, Box<str>)| {
             granted.1 == action && *granted.2 == *object && granted.0 == caller.subject

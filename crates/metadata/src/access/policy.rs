@@ -1,7 +1,7 @@
 //! A policy consists of ACL rules for topics and of the roles of subjects. Its content is validated here, because every
 //! node stores it permanently, and because commas and line breaks are significant in its text form.
 
-use super::acl::{ALL_TOPICS, KafkaAcl, CLUSTER};
+use super::acl::{ALL_TOPICS, CLUSTER, KafkaAcl};
 use super::action::{Action, Actions};
 use super::audit::AUDIT_TOPIC;
 use duramen_model::Disposition;
@@ -265,7 +265,8 @@ impl Policy {
 
     /// Returns the rules that apply to a request. If there are none, the request is denied.
     pub fn speaking(&self, subject: &str, action: Action, object: &str) -> Vec<&Rule> {
-        let speaks = |rule: &&Rule| rule.applies_to(action, object) && self.matches_subject(rule, subject);
+        let speaks =
+            |rule: &&Rule| rule.applies_to(action, object) && self.matches_subject(rule, subject);
         if !is_subject(subject) {
             return Vec::new();
         }

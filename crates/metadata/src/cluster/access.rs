@@ -69,7 +69,11 @@ impl From<PolicyError> for Rejection {
 impl Access {
     /// Checks that the client may issue this command. Every node reaches the same decision, because it depends only on
     /// the replicated policy.
-    pub(super) fn authorize_command(&self, by: &OnBehalf, command: &Command) -> Result<(), Rejection> {
+    pub(super) fn authorize_command(
+        &self,
+        by: &OnBehalf,
+        command: &Command,
+    ) -> Result<(), Rejection> {
         command.needs().map_or(Ok(()), |(action, object)| self.check(by, action, object))
     }
 

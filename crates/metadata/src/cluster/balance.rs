@@ -83,7 +83,12 @@ impl Balancer {
 
     /// Returns the scope to balance now. Call this after each change of the arguments, and whenever it [is
     /// due](Self::is_due).
-    pub fn update(&mut self, catalogue: &Catalogue, liveness: &NodeLiveness, now: Duration) -> BalanceScope {
+    pub fn update(
+        &mut self,
+        catalogue: &Catalogue,
+        liveness: &NodeLiveness,
+        now: Duration,
+    ) -> BalanceScope {
         let plan = PlacementPlanner::new(catalogue, liveness);
         let blind = BalanceParameters::default();
         for (scope, step) in [
@@ -99,7 +104,8 @@ impl Balancer {
         let for_nodes = self.note_nodes(&plan, liveness);
         self.scope = self.scope.max(for_nodes).max(self.due(now));
         let is_over = |scope: BalanceScope| {
-            (scope < BalanceScope::All || plan.has_no_replica_moves()) && plan.next_step(&scope.into()).is_none()
+            (scope < BalanceScope::All || plan.has_no_replica_moves())
+                && plan.next_step(&scope.into()).is_none()
         };
         if self.scope > BalanceScope::Nothing && is_over(self.scope) {
             self.scope = BalanceScope::Nothing;
@@ -121,7 +127,7 @@ impl Balancer {
                 && !node.labels.contains_key(DAMAGED_LABEL)
         });
         let fit: BTreeSet<_> = fit.map(|(id, _)| id).collect();
-        let takers: _ = plan.eligible_nodes();
+        let takers = plan.eligible_nodes();
         let before = self.nodes.take().unwrap_or_else(|| {
             // The last leader of the controller may have stopped in the middle of its work.
             let all = plan.catalogue.nodes.keys().copied();
@@ -195,7 +201,11 @@ impl PlacementPlanner<'_> {
 
     /// Moves one leadership if a node leads too many more partitions than
     /// another one that can take over from it, directly or through other nodes.
-    fn balance_leaders(&self, balance: &BalanceParameters, tolerance: ImbalanceTolerance) -> Option<Command> {
+    fn balance_leaders(
+        &self,
+        balance: &BalanceParameters,
+        tolerance: ImbalanceTolerance,
+    ) -> Option<Command> {
         let ways = self.cheapest_transfers(balance);
         let load = |node: &NodeId| self.loads.leaders(*node);
         let direct = ways.iter().flat_map(|(from, ways)| {
@@ -226,7 +236,9 @@ impl PlacementPlanner<'_> {
         let mut ways = LeaderTransfers::new();
         for (group, placement, from, (class, bytes)) in led {
             let others = placement.staying().skip(1);
-            for other in others.filter(|r| self.can_lead(r) && self.leader_penalty(group, r.id) == 0) {
+            for other in
+                others.filter(|r| self.can_lead(r) && self.leader_penalty(group, r.id) == 0)
+            {
                 let to = other.id.node();
                 let crowds = class == MoveCostClass::Busy && busy(to) >= busy(from);
                 let cost = (if crowds { MoveCostClass::Crowding } else { class }, bytes);
@@ -242,7 +254,12 @@ impl PlacementPlanner<'_> {
 
     /// Returns the last step of the shortest chain of transfers from `start` to a node that leads too few partitions.
     /// Taking that step does not lengthen the rest of the chain.
-    fn find_leader_transfer(&self, start: NodeId, ways: &LeaderTransfers, tolerance: ImbalanceTolerance) -> Option<Command> {
+    fn find_leader_transfer(
+        &self,
+        start: NodeId,
+        ways: &LeaderTransfers,
+        tolerance: ImbalanceTolerance,
+    ) -> Option<Command> {
         let most = self.loads.leaders(start);
         let mut seen = BTreeSet::from([start]);
         let mut queue = VecDeque::from([start]);
@@ -261,7 +278,11 @@ impl PlacementPlanner<'_> {
 
     /// Starts moving one replica to a node that has too few. A later repair step removes the surplus replica. Only one
     /// replica moves at a time, because a move copies data without making it safer.
-    fn balance_replicas(&self, balance: &BalanceParameters, tolerance: ImbalanceTolerance) -> Option<Command> {
+    fn balance_replicas(
+        &self,
+        balance: &BalanceParameters,
+        tolerance: ImbalanceTolerance,
+    ) -> Option<Command> {
         if !self.has_no_replica_moves() {
             return None;
         }

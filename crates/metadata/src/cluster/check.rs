@@ -175,7 +175,8 @@ pub fn topic_setting_names() -> Vec<&'static str> {
 
 /// Whether a cluster with the newest protocol stores this value for a topic's setting.
 pub fn is_storable(name: &str, value: &str) -> bool {
-    check_topic_settings(&TopicSettings([(name.into(), value.into())].into()), false, PROTOCOL).is_ok()
+    check_topic_settings(&TopicSettings([(name.into(), value.into())].into()), false, PROTOCOL)
+        .is_ok()
 }
 
 impl TopicSettings {
@@ -234,8 +235,12 @@ pub fn check_topic_settings(
 fn expected_instead(kind: TopicSettingKind, value: &str) -> Option<String> {
     let integer = value.parse::<i64>().ok().filter(|_| is_text(value));
     let (is_sound, expected) = match kind {
-        TopicSettingKind::Size => (parse_quantity(value, &SIZE_UNITS).is_some(), "a size, as 64MiB"),
-        TopicSettingKind::Age => (parse_quantity(value, &AGE_UNITS).is_some(), "a time, as 7d or 12h"),
+        TopicSettingKind::Size => {
+            (parse_quantity(value, &SIZE_UNITS).is_some(), "a size, as 64MiB")
+        }
+        TopicSettingKind::Age => {
+            (parse_quantity(value, &AGE_UNITS).is_some(), "a time, as 7d or 12h")
+        }
         TopicSettingKind::Durability => {
             let levels = [Durability::Fsync, Durability::Interval, Durability::Os];
             (levels.iter().any(|level| level.name() == value), "fsync, interval or os")
@@ -245,9 +250,13 @@ fn expected_instead(kind: TopicSettingKind, value: &str) -> Option<String> {
             let are_names = value.split(',').all(|name| is_name(name.trim()));
             (is_text(value) && are_names, "names of plugins, as schema,redact")
         }
-        TopicSettingKind::OneOf(choices) => return (!choices.contains(&value)).then(|| choices.join(" or ")),
+        TopicSettingKind::OneOf(choices) => {
+            return (!choices.contains(&value)).then(|| choices.join(" or "));
+        }
         TopicSettingKind::Integer => (integer.is_some(), "a whole number"),
-        TopicSettingKind::Count => (integer.is_some() && !value.starts_with('-'), "a whole number from 0"),
+        TopicSettingKind::Count => {
+            (integer.is_some() && !value.starts_with('-'), "a whole number from 0")
+        }
         TopicSettingKind::Length => {
             let fits = integer.is_some_and(|n| (1..=i64::from(RECORD_BYTES_MAX)).contains(&n));
             (fits, "a number of bytes from 1 to 1048576, without a unit")

@@ -17,7 +17,8 @@ pub fn damaged_label(replicas: &[(GroupId, u32)]) -> Option<String> {
     match replicas.len() {
         0 => None,
         1..=LISTED_MAX => {
-            let words = replicas.iter().map(|(group, incarnation)| replica_token(*group, *incarnation));
+            let words =
+                replicas.iter().map(|(group, incarnation)| replica_token(*group, *incarnation));
             Some(words.collect::<Vec<_>>().join(","))
         }
         _ => Some(ALL.into()),

@@ -24,14 +24,15 @@ mod topic_settings;
 mod users;
 
 pub use access::{Access, AccessChange, OnBehalf};
-pub use balance::{BALANCE_AFTER, BalanceParameters, Balancer, BalanceScope, PartitionUsage};
+pub use balance::{BALANCE_AFTER, BalanceParameters, BalanceScope, Balancer, PartitionUsage};
 pub use catalogue::{
     Catalogue, GroupMembers, Hosted, INTERNAL, INTERNAL_SINCE, Node, NodeState, Placement, Replica,
     ReplicaState, SLOW_DISK_LABEL, Topic, TopicSettings,
 };
 pub use check::{
-    LABELS_MAX, PARTITIONS_MAX, REPLICATION_MAX, UNLIMITED, is_storable,
-    check_replication_factor as check_replication, check_topic_settings as check_settings, topic_setting_names,
+    LABELS_MAX, PARTITIONS_MAX, REPLICATION_MAX, UNLIMITED,
+    check_replication_factor as check_replication, check_topic_settings as check_settings,
+    is_storable, topic_setting_names,
 };
 pub use command::{Command, GroupReport, NodeReport, Outcome, Rejection, RejectionKind};
 pub use compaction::{CompactionSettings, MAY_COMPACT, RECORD_BYTES};
@@ -43,8 +44,8 @@ pub use placement::{NodeLiveness, controller_group, lost_without, next_step, pla
 pub use quotas::{
     ANONYMOUS_USER, ByteRates, Flow, QUOTAS_MAX, QuotaChange, RateChange, UserQuotas,
 };
-pub use record::{ForwardedCommandResponse, CatalogueRecord, PROTOCOL, PROTOCOL_MIN, RecordError};
-pub use replay::{ReplayOutcome, CatalogueReplay, ReplayError};
+pub use record::{CatalogueRecord, ForwardedCommandResponse, PROTOCOL, PROTOCOL_MIN, RecordError};
+pub use replay::{CatalogueReplay, ReplayError, ReplayOutcome};
 pub use restoring::{RESTORING, RestoreStep, restoring_message};
 pub use shards::{SHARDS_SINCE, Shards};
 pub use tables::KEY_INDEX;

@@ -31,7 +31,8 @@ pub struct NodeLiveness {
 /// Returns the next step towards a balanced placement, or `None` if the placement is balanced or no step is possible
 /// now.
 pub fn next_step(catalogue: &Catalogue, liveness: &NodeLiveness) -> Option<Command> {
-    PlacementPlanner::new(catalogue, liveness).next_step(&BalanceParameters::from(BalanceScope::All))
+    PlacementPlanner::new(catalogue, liveness)
+        .next_step(&BalanceParameters::from(BalanceScope::All))
 }
 
 /// Returns up to `steps_max` consecutive steps towards a balanced placement that can be taken now.

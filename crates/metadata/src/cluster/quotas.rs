@@ -211,7 +211,7 @@ impl UserQuotas {
 mod tests {
     use super::RateChange::{Keep, Remove, Set};
     use super::*;
-    use crate::cluster::{CatalogueRecord, ReplayOutcome, OnBehalf, CatalogueReplay, Users};
+    use crate::cluster::{CatalogueRecord, CatalogueReplay, OnBehalf, ReplayOutcome, Users};
     use duramen_model::Offset;
 
     fn alter(user: Option<&str>, write: RateChange, read: RateChange) -> QuotaChange {

@@ -170,21 +170,21 @@ impl CatalogueRecord {
         match self {
             Self::Command { command, absent, by } => {
                 written.command = Some(command);
-written.absent = absent.clone();
+                written.absent = absent.clone();
                 written.by.clone_from(by);
             }
             Self::Users { change, by } => {
                 written.user_change = Some(change.clone());
-written.by = by.clone();
+                written.by = by.clone();
             }
             Self::Quota { change, by } => {
                 written.quota_change = Some(change.clone());
-written.by = by.clone();
+                written.by = by.clone();
             }
             Self::Snapshot { catalogue, users, at } => {
                 written.users = (*users != Users::default()).then(|| users.clone());
                 written.snapshot = Some(catalogue);
-written.at = Some(*at);
+                written.at = Some(*at);
             }
         }
         json(&written)
@@ -197,8 +197,17 @@ written.at = Some(*at);
     pub fn decode(bytes: &[u8]) -> Result<Self, RecordError> {
         let unknown =
             |reason: &str| RecordError::Unknown { bytes: bytes.len(), reason: reason.to_owned() };
-        let SerializedCatalogueRecord { v: _, command, absent, by, snapshot, at, user_change, quota_change, users } =
-            read(bytes)?;
+        let SerializedCatalogueRecord {
+            v: _,
+            command,
+            absent,
+            by,
+            snapshot,
+            at,
+            user_change,
+            quota_change,
+            users,
+        } = read(bytes)?;
         match (command, user_change, snapshot, at) {
             (None, None, None, None) if users.is_none() => quota_change
                 .map(|change| Self::Quota { change, by })
@@ -213,7 +222,7 @@ written.at = Some(*at);
             (None, Some(change), None, None) if users.is_none() => Ok(Self::Users { change, by }),
             (None, None, Some(snapshot), Some(at)) if by.is_none() => {
                 let catalogue: Catalogue = snapshot;
-                let users: _ = users.unwrap_or_default();
+                let users = users.unwrap_or_default();
                 match catalogue.fault() {
                     Some(fault) => Err(unknown(&fault)),
                     None if !users.are_valid() => Err(unknown("the users are not possible")),

@@ -109,7 +109,11 @@ impl CatalogueReplay {
     ///
     /// # Errors
     /// [`ReplayError`]: neither this record nor a later one can be applied.
-    pub fn apply_record(&mut self, offset: Offset, record: &[u8]) -> Result<ReplayOutcome, ReplayError> {
+    pub fn apply_record(
+        &mut self,
+        offset: Offset,
+        record: &[u8],
+    ) -> Result<ReplayOutcome, ReplayError> {
         if offset != self.next {
             return Err(ReplayError::Gap { expected: self.next, found: offset });
         }
@@ -117,14 +121,17 @@ impl CatalogueReplay {
             .map_err(|source| ReplayError::Record { offset, source })?;
         let folded = match (decoded, &mut self.catalogue) {
             (CatalogueRecord::Command { command, absent, by }, Some(catalogue)) => {
-                self.commands = self.commands + 1;
-self.bytes = self.bytes + record.len() as u64;
-                let judged = by.map_or(Ok(()), |by| catalogue.access.authorize_command(&by, &command));
-                ReplayOutcome::Applied(judged.and_then(|()| catalogue.apply_avoiding(&command, &absent)))
+                self.commands += 1;
+                self.bytes += record.len() as u64;
+                let judged =
+                    by.map_or(Ok(()), |by| catalogue.access.authorize_command(&by, &command));
+                ReplayOutcome::Applied(
+                    judged.and_then(|()| catalogue.apply_avoiding(&command, &absent)),
+                )
             }
             (CatalogueRecord::Users { change, by }, Some(catalogue)) => {
-                self.commands = self.commands + 1;
-self.bytes = self.bytes + record.len() as u64;
+                self.commands += 1;
+                self.bytes += record.len() as u64;
                 let judged =
                     by.map_or(Ok(()), |by| catalogue.access.check(&by, Action::Admin, ANYONE));
                 let allowed = judged.and_then(|()| catalogue.check_stores_users());
@@ -133,8 +140,8 @@ self.bytes = self.bytes + record.len() as u64;
                 )
             }
             (CatalogueRecord::Quota { change, by }, Some(catalogue)) => {
-                self.commands = self.commands + 1;
-self.bytes = self.bytes + record.len() as u64;
+                self.commands += 1;
+                self.bytes += record.len() as u64;
                 let judged =
                     by.map_or(Ok(()), |by| catalogue.access.check(&by, Action::Admin, ANYONE));
                 let allowed = judged.and_then(|()| catalogue.check_stores_quotas());
@@ -157,9 +164,9 @@ self.bytes = self.bytes + record.len() as u64;
             (CatalogueRecord::Snapshot { catalogue, users, .. }, _) => {
                 self.users = users;
                 self.catalogue = Some(catalogue);
-self.written_at = Some(offset);
+                self.written_at = Some(offset);
                 self.commands = 0;
-self.bytes = 0;
+                self.bytes = 0;
                 ReplayOutcome::Passed
             }
         };

@@ -180,9 +180,11 @@ impl Catalogue {
         if self.nodes.get(&node).is_none_or(|known| known.state != NodeState::Active) {
             return Err(not_now(format!("{} accepts no replicas", self.node_name(node))));
         }
-        let topic = self.topics.values_mut().find(|it| it.id == topic).ok_or_else(restore_abandoned)?;
+        let topic =
+            self.topics.values_mut().find(|it| it.id == topic).ok_or_else(restore_abandoned)?;
         let is_hidden = topic.settings.restoring().is_some();
-        let placement = topic.partitions.get_mut(partition as usize).ok_or_else(restore_abandoned)?;
+        let placement =
+            topic.partitions.get_mut(partition as usize).ok_or_else(restore_abandoned)?;
         if !is_hidden || placement.is_filled() {
             return Ok(());
         }

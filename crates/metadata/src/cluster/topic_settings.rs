@@ -58,7 +58,8 @@ pub(super) const WITH_EFFECT: [&str; 5] =
 const LONG_MAX: Option<&str> = Some("9223372036854775807");
 const FALSE: Option<&str> = Some("false");
 const FLAG: TopicSettingKind = TopicSettingKind::OneOf(&["true", "false"]);
-const CODECS: TopicSettingKind = TopicSettingKind::OneOf(&["producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"]);
+const CODECS: TopicSettingKind =
+    TopicSettingKind::OneOf(&["producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"]);
 
 /// The other settings of a topic in Kafka 4.3, and three of earlier versions, with their defaults. Those without a
 /// default depend on the node, or are shown only where they are set.
@@ -142,7 +143,9 @@ pub(super) fn kind_of(name: &str, protocol: u32) -> Option<(TopicSettingKind, u3
         KEY_INDEX => return Some((FLAG, TABLES_SINCE)),
         LOCAL_RETENTION => return Some((TopicSettingKind::Age, TIERING_SINCE)),
         LOCAL_RETENTION_BYTES => return Some((TopicSettingKind::Size, TIERING_SINCE)),
-        CLEANUP if protocol < COLD_FILES_SINCE => TopicSettingKind::OneOf(&CLEANUPS[..FIRST_CLEANUPS]),
+        CLEANUP if protocol < COLD_FILES_SINCE => {
+            TopicSettingKind::OneOf(&CLEANUPS[..FIRST_CLEANUPS])
+        }
         CLEANUP => TopicSettingKind::OneOf(CLEANUPS),
         _ if hidden_settings::is_hidden_setting(name) => return hidden_settings::kind_of(name),
         _ if native_setting_name(name).is_some() => TopicSettingKind::Integer,

@@ -216,7 +216,7 @@ fn altered(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::{CatalogueRecord, ReplayOutcome, OnBehalf, CatalogueReplay};
+    use crate::cluster::{CatalogueRecord, CatalogueReplay, OnBehalf, ReplayOutcome};
     use duramen_model::Offset;
 
     fn set(name: &str, mechanism: Scram, version: u8) -> UserChange {
@@ -254,7 +254,9 @@ mod tests {
         let users = users.clone();
         let at = Offset(5);
         let mut replay = CatalogueReplay::from(at);
-        replay.apply_record(at, &CatalogueRecord::Snapshot { catalogue, users, at }.encode()).unwrap();
+        replay
+            .apply_record(at, &CatalogueRecord::Snapshot { catalogue, users, at }.encode())
+            .unwrap();
         replay
     }
 

@@ -113,7 +113,7 @@ impl UnpackedBatch {
             }
             if header.record_count == 0 {
                 header.base_offset = record.offset;
-header.base_timestamp = record.timestamp;
+                header.base_timestamp = record.timestamp;
             }
             header.record_count += 1;
             header.last_offset_delta = record.offset.0.saturating_sub(header.base_offset.0) as u32;
@@ -160,10 +160,10 @@ header.base_timestamp = record.timestamp;
         (delta <= self.header.last_offset_delta).then_some(RawRecord {
             offset: self.header.base_offset.plus(u64::from(delta)),
             timestamp: if self.has_append_time() {
-self.header.max_timestamp
-} else {
-Timestamp(created)
-},
+                self.header.max_timestamp
+            } else {
+                Timestamp(created)
+            },
             key,
             value,
             has_headers: varint::read_i32(bytes, &mut at)? != 0,

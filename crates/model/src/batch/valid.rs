@@ -101,7 +101,9 @@ fn validate_as(
 /// # Cost
 /// One CRC; no allocation.
 pub fn receive(bytes: Bytes, limits: &BatchLimits) -> Result<ValidBatches, BatchError> {
-    check_each_batch(bytes, |header, batch| check_whole(header, batch, limits).map(|()| header.newest()))
+    check_each_batch(bytes, |header, batch| {
+        check_whole(header, batch, limits).map(|()| header.newest())
+    })
 }
 
 /// Splits the bytes, checks each batch, and adds up their counts. `check` returns a batch's latest timestamp.
@@ -288,10 +290,10 @@ fn check_whole(
     }
     verify_crc(batch)?;
     let fits_its_bits = if header.is_control() {
-Marker::of(header, batch).is_some()
-} else {
-header.has_producer() || !header.is_transactional()
-};
+        Marker::of(header, batch).is_some()
+    } else {
+        header.has_producer() || !header.is_transactional()
+    };
     if header.has_special_attributes() || !fits_its_bits {
         // Unknown compressions (5 to 7) use allowed bits: they are rejected below.
         return Err(BatchError::UnsupportedAttributes { attributes: header.attributes });

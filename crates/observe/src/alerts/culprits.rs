@@ -32,7 +32,7 @@ impl Culprit {
     }
 
     /// Returns the aggregate that replaces this culprit when there are too many to name.
-    fn to_aggregate(self) -> Self {
+    fn into_aggregate(self) -> Self {
         match self {
             Self::Node(_) => self,
             Self::Topic(_) => Self::Topic(OTHERS.into()),
@@ -54,7 +54,8 @@ impl Alerts {
         let mut series = BTreeSet::new();
         for (kind, culprits) in self.culprits() {
             for (rank, culprit) in culprits.into_iter().enumerate() {
-                let culprit = if rank < NAMED_MAX { culprit } else { culprit.map(Culprit::to_aggregate) };
+                let culprit =
+                    if rank < NAMED_MAX { culprit } else { culprit.map(Culprit::into_aggregate) };
                 series.insert((kind, labels(culprit, own, names)));
             }
         }

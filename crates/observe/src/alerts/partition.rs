@@ -72,7 +72,9 @@ impl PartitionBaselines {
         self.track_log_end(&sample, now);
         let (then, last) = &self.last;
         let round = now.saturating_sub(*then).max(Duration::from_millis(1));
-        let grown = |count: fn(&ReplicaCounterSample) -> u64| count(&sample).saturating_sub(count(last)) as f32;
+        let grown = |count: fn(&ReplicaCounterSample) -> u64| {
+            count(&sample).saturating_sub(count(last)) as f32
+        };
         let rate = |count| Some(grown(count) / round.as_secs_f32());
         let flush_time = if sample.flushes > last.flushes {
             let time = sample.flush_time.saturating_sub(last.flush_time).as_secs_f32();
@@ -89,7 +91,7 @@ impl PartitionBaselines {
         // Followers learn the rates for when they lead. A follower that receives much may only be catching up.
         if flood.is_some() && sample.leads_up_to.is_none() {
             self.records = RollingBaseline::new(Quantity::Records);
-self.bytes = RollingBaseline::new(Quantity::Bytes);
+            self.bytes = RollingBaseline::new(Quantity::Bytes);
         }
         found.extend(sample.leads_up_to.and(flood).map(|d| (Cause::Flood(name()), d)));
         let restarts = self.restarts.observe(Some(grown(|s| s.restarts)));
@@ -97,7 +99,8 @@ self.bytes = RollingBaseline::new(Quantity::Bytes);
         for (node, has) in &sample.followers {
             let lacked = self.ends.iter().find(|(end, _)| end > has);
             let lag = lacked.map_or(0.0, |(_, at)| now.saturating_sub(*at).as_secs_f32());
-            let signal = self.lags.entry(*node).or_insert_with(|| RollingBaseline::new(Quantity::Lag));
+            let signal =
+                self.lags.entry(*node).or_insert_with(|| RollingBaseline::new(Quantity::Lag));
             found.extend(signal.observe(Some(lag)).map(|d| (Cause::LaggingFollower(*node), d)));
         }
         let errors = self.errors.observe(rate(|s| s.errors)).filter(|_| found.is_empty());

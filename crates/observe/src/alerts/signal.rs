@@ -116,7 +116,7 @@ impl RollingBaseline {
             self.unusual = self.unusual << 1 | u8::from(unusual.is_some());
             if self.unusual.count_ones() >= quantity.rule().rounds {
                 self.rounds = Some((0, 0));
-self.unusual = 0;
+                self.unusual = 0;
             } else if unusual.is_none() {
                 self.learn(value);
             }

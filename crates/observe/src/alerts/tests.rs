@@ -39,7 +39,8 @@ struct AlertHarness {
 impl AlertHarness {
     /// Creates partitions that have had the usual load for a minute.
     fn of(partitions: u32) -> Self {
-        let watch = |n| PartitionBaselines::new((TopicName::new("orders").unwrap(), n), Duration::ZERO);
+        let watch =
+            |n| PartitionBaselines::new((TopicName::new("orders").unwrap(), n), Duration::ZERO);
         let mut world = Self { watches: (0..partitions).map(watch).collect(), ..Self::default() };
         world.run(MINUTE, USUAL);
         world
@@ -102,7 +103,10 @@ fn a_slow_disk_is_one_alert_for_all_partitions_and_the_errors_that_it_causes() {
 #[test]
 fn large_batches_are_a_flood_and_no_slow_disk() {
     let large = Load { record_bytes: 1 << 20, flush_ms: 150, ..USUAL };
-    assert_eq!(AlertHarness::of(1).run(MINUTE, large), ["orders/0 receives 100.0 MiB/s, usually 0.0"]);
+    assert_eq!(
+        AlertHarness::of(1).run(MINUTE, large),
+        ["orders/0 receives 100.0 MiB/s, usually 0.0"]
+    );
 }
 
 #[test]

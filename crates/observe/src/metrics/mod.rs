@@ -9,7 +9,7 @@ mod snapshot;
 
 pub use fetches::FetchMetrics;
 pub use primitives::{Counter, Distribution, Histogram};
-pub use protocol::{Outcome, Protocol, ProtocolMetrics, LabeledCounters};
+pub use protocol::{LabeledCounters, Outcome, Protocol, ProtocolMetrics};
 pub use snapshot::{Sample, Snapshot, TEXT_CONTENT_TYPE, Value};
 
 use catalogue as of;

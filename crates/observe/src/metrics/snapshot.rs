@@ -112,7 +112,9 @@ fn series(family: &Family, sample: &Sample) -> proto::Metric {
             gauge.set_value(*number);
             series.set_gauge(gauge);
         }
-        Value::Distribution(distribution) => series.set_histogram(to_cumulative_histogram(distribution)),
+        Value::Distribution(distribution) => {
+            series.set_histogram(to_cumulative_histogram(distribution))
+        }
     }
     series
 }

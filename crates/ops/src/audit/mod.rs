@@ -17,7 +17,9 @@ pub use copied::{last_copied_line, set_copied};
 pub use read::{AuditTail, end, files, read};
 
 use crate::data_dir::sync_directory;
-use duramen_metadata::access::{AuditCounts, AuditEntry, AuditNote, AuditSink, AuditHashChain, verify_line};
+use duramen_metadata::access::{
+    AuditCounts, AuditEntry, AuditHashChain, AuditNote, AuditSink, verify_line,
+};
 use duramen_model::Clock;
 use duramen_observe::metrics::Counter;
 use parking_lot::{Condvar, Mutex, MutexGuard};
@@ -90,7 +92,7 @@ impl PendingAuditEvents {
         let (since, given) = &mut self.shares;
         if !(0..SHARE_WINDOW_MS).contains(&(now - *since)) {
             *since = now;
-*given = HashMap::new();
+            *given = HashMap::new();
         }
         // Limits the size of the table: further sources get no line of their own.
         let source = (note.subject.clone(), note.peer.clone());
@@ -160,7 +162,8 @@ impl AuditLog {
     /// Blocks for up to `time` until all events so far are stored. Returns whether they are.
     pub fn flush(&self, time: Duration) -> bool {
         let mut waiting = self.0.lock_pending();
-        let is_pending = |waiting: &mut PendingAuditEvents| waiting.is_writing && !waiting.is_empty();
+        let is_pending =
+            |waiting: &mut PendingAuditEvents| waiting.is_writing && !waiting.is_empty();
         self.0.changed.wait_while_for(&mut waiting, is_pending, time);
         waiting.is_empty()
     }

@@ -191,7 +191,17 @@ fn summary(directory: &Path, name: String, bytes: u64) -> CrashReportSummary {
             generation: Some(generation),
             reason: Some(CrashHeaderReason { kind, text: reason }),
             suppressed: Some(suppressed),
-        }) => CrashReportSummary { name, bytes, at, path, event, generation, kind, reason, suppressed },
+        }) => CrashReportSummary {
+            name,
+            bytes,
+            at,
+            path,
+            event,
+            generation,
+            kind,
+            reason,
+            suppressed,
+        },
         Ok(_) => {
             let reason = "cannot be read as a report: a part of it is missing".into();
             CrashReportSummary { name, bytes, reason, ..CrashReportSummary::default() }

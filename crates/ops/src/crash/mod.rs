@@ -9,7 +9,7 @@ mod files;
 #[cfg(test)]
 mod tests;
 
-pub use files::{CrashFileError, LATEST, CrashReportSummary, directory, list, read};
+pub use files::{CrashFileError, CrashReportSummary, LATEST, directory, list, read};
 
 use crate::settings::Settings;
 use crate::settings::fields::FIELDS;
@@ -185,13 +185,23 @@ impl CrashStore {
         if bytes.len() as u64 > self.bytes_max {
             return Err(CrashFileError::TooLarge { bytes: bytes.len() as u64 });
         }
-        files::evict_oldest_reports(&self.directory, self.reports_max, self.bytes_max, bytes.len() as u64)?;
+        files::evict_oldest_reports(
+            &self.directory,
+            self.reports_max,
+            self.bytes_max,
+            bytes.len() as u64,
+        )?;
         files::write(&self.directory, &report.at.rfc3339(), &report.path, &bytes)
     }
 
     fn document(&self, report: &CrashReport, shard: Option<u32>) -> Vec<u8> {
-        let document =
-            CrashReportFile { layout: LAYOUT_VERSION, report, shard, build: BUILD, config: &self.config };
+        let document = CrashReportFile {
+            layout: LAYOUT_VERSION,
+            report,
+            shard,
+            build: BUILD,
+            config: &self.config,
+        };
         let mut bytes = serde_json::to_vec(&document).expect("plain values with text keys");
         bytes.push(b'\n');
         bytes
@@ -223,7 +233,8 @@ impl CrashSink for CrashStore {
             }
             return None;
         }
-        let throttle = state.throttles.entry(key).or_insert(CrashThrottle { at: None, suppressed: 0 });
+        let throttle =
+            state.throttles.entry(key).or_insert(CrashThrottle { at: None, suppressed: 0 });
         if throttle.is_over(now) {
             throttle.at = Some(now);
             return Some(std::mem::take(&mut throttle.suppressed));

@@ -117,7 +117,8 @@ impl DataDir {
         } else {
             write_version(path, MEMBER_VERSION)?;
         }
-        let cluster = cluster::read_cluster_identity(path)?.map_or_else(OnceLock::new, OnceLock::from);
+        let cluster =
+            cluster::read_cluster_identity(path)?.map_or_else(OnceLock::new, OnceLock::from);
         let data_dir = Self {
             path: path.to_owned(),
             node_id,

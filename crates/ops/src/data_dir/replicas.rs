@@ -144,7 +144,10 @@ fn group_from_number<'de, D: Deserializer<'de>>(from: D) -> Result<GroupId, D::E
 }
 
 /// The replicas assigned to the node of a directory.
-pub(super) fn read_assigned_replicas(path: &Path, cluster: Option<&Cluster>) -> Result<Replicas, DataDirError> {
+pub(super) fn read_assigned_replicas(
+    path: &Path,
+    cluster: Option<&Cluster>,
+) -> Result<Replicas, DataDirError> {
     let file = path.join(REPLICAS);
     let opened = open_existing(&file).map_err(|source| DataDirError::at(file.clone(), source))?;
     let Some(opened) = opened else {
@@ -217,7 +220,10 @@ impl DataDir {
             .map_err(|source| DataDirError::at(self.path().join(REPLICAS), source))?;
         let bytes = text.len() as u64;
         let bytes_max = (bytes + bytes.max(CHANGES_BYTES_MIN)).min(REPLICAS_BYTES_MAX);
-        *file = ReplicaFile { end: Some(ReplicaFileSize { bytes, bytes_max }), known: Some(ReplicasById::of(list)) };
+        *file = ReplicaFile {
+            end: Some(ReplicaFileSize { bytes, bytes_max }),
+            known: Some(ReplicasById::of(list)),
+        };
         Ok(())
     }
 }

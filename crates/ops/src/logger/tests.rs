@@ -96,7 +96,7 @@ fn handling(message: &'static str, request: u64) -> duramen_observe::ScopeGuard 
     let call = duramen_observe::Call { request, trace: None };
     let mut scope = WorkScope::of_call(actor, call);
     scope.message = duramen_observe::MessageId(77);
-scope.name = message;
+    scope.name = message;
     duramen_observe::enter(scope)
 }
 

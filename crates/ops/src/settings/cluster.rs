@@ -1,6 +1,6 @@
 //! Types of settings that only clusters need: hosts by name, lists of them, labels, and the key that protects gossip.
 
-use super::value::{TomlKind, SettingValue};
+use super::value::{SettingValue, TomlKind};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use std::collections::BTreeMap;

@@ -1,6 +1,6 @@
 //! The settings of the port for Kafka's clients.
 
-use super::value::{TomlKind, SettingValue};
+use super::value::{SettingValue, TomlKind};
 use super::{HostPort, KafkaSettings, cluster};
 use std::net::{Ipv4Addr, SocketAddr};
 
@@ -116,7 +116,10 @@ impl SettingValue for Vec<KafkaListener> {
 }
 
 /// Validates `kafka.listeners`, and adds any violations to `broken`. The rules for all addresses are in `rules.rs`.
-pub(super) fn check_listeners(settings: &super::Settings, broken: &mut Vec<(&'static str, String)>) {
+pub(super) fn check_listeners(
+    settings: &super::Settings,
+    broken: &mut Vec<(&'static str, String)>,
+) {
     let KafkaSettings { addr, listeners, .. } = &settings.kafka;
     let mut needs = |needed: String| broken.push(("kafka.listeners", needed));
     if *addr == KafkaAddr::Off && !listeners.is_empty() {
@@ -154,10 +157,14 @@ impl SettingValue for Option<bool> {
 
 #[cfg(test)]
 mod tests {
-    use crate::settings::{Loaded, SettingsError, SettingSources};
+    use crate::settings::{Loaded, SettingSources, SettingsError};
 
     fn read(text: &str) -> Result<Loaded, SettingsError> {
-        SettingSources { file: Some(("node.toml".into(), text.into())), ..SettingSources::default() }.merge_and_validate()
+        SettingSources {
+            file: Some(("node.toml".into(), text.into())),
+            ..SettingSources::default()
+        }
+        .merge_and_validate()
     }
 
     #[test]

@@ -6,7 +6,7 @@ use super::error::{SettingProblem, SettingsError};
 use super::fields::{self, FIELDS, Field};
 use super::file::{self, FileEntry, FileValue};
 use super::value::TomlKind;
-use super::{HostPort, Settings, SettingValue, home, proglog, rules};
+use super::{HostPort, SettingValue, Settings, home, proglog, rules};
 use crate::suggest::nearest;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -167,9 +167,13 @@ impl SettingSources {
         let SettingsMerger { settings, origins, mut faults, .. } = self.apply_layers();
         let of_file = matches!(origins.get("data_dir"), None | Some(Origin::File { .. }));
         faults.retain(|fault| match fault {
-            SettingProblem::WrongKind { key, .. } | SettingProblem::Forbidden { key, .. } => *key == "data_dir",
+            SettingProblem::WrongKind { key, .. } | SettingProblem::Forbidden { key, .. } => {
+                *key == "data_dir"
+            }
             SettingProblem::ForClients { .. } | SettingProblem::UnknownVariable { .. } => false,
-            SettingProblem::Unreadable { .. } | SettingProblem::Syntax { .. } | SettingProblem::UnknownKey { .. } => of_file,
+            SettingProblem::Unreadable { .. }
+            | SettingProblem::Syntax { .. }
+            | SettingProblem::UnknownKey { .. } => of_file,
         });
         if faults.is_empty() { Ok(settings.data_dir) } else { Err(SettingsError { faults }) }
     }
@@ -185,7 +189,8 @@ impl SettingSources {
     fn apply_layers(&self) -> SettingsMerger {
         let is_strict =
             self.environment.iter().any(|(name, value)| name == STRICT_VARIABLE && value == "true");
-        let mut layers = SettingsMerger { home: self.home.clone(), is_strict, ..SettingsMerger::default() };
+        let mut layers =
+            SettingsMerger { home: self.home.clone(), is_strict, ..SettingsMerger::default() };
         if let Some((file, text)) = &self.file {
             layers.apply_file(file, text);
         }
@@ -216,9 +221,9 @@ fn is_for_clients(value: &str) -> bool {
 fn read_file(path: &Path) -> Result<(PathBuf, String), SettingsError> {
     match std::fs::read(path).and_then(duramen_model::text_of) {
         Ok(text) => Ok((path.to_owned(), text)),
-        Err(source) => {
-            Err(SettingsError { faults: vec![SettingProblem::Unreadable { file: path.to_owned(), source }] })
-        }
+        Err(source) => Err(SettingsError {
+            faults: vec![SettingProblem::Unreadable { file: path.to_owned(), source }],
+        }),
     }
 }
 
@@ -242,7 +247,12 @@ impl SettingsMerger {
                     let rule = format!("{CONFIG_DIR} has a meaning only in the configuration file");
                     let key = field.key;
                     let value = text;
-                    return self.faults.push(SettingProblem::Forbidden { origin, key, value, rule });
+                    return self.faults.push(SettingProblem::Forbidden {
+                        origin,
+                        key,
+                        value,
+                        rule,
+                    });
                 };
                 text = resolve_relative_to(file, rest).to_string_lossy().into_owned();
             }
@@ -252,7 +262,12 @@ impl SettingsMerger {
                     let key = field.key;
                     let value = text;
                     let rule = home::HOMELESS.into();
-                    return self.faults.push(SettingProblem::Forbidden { origin, key, value, rule });
+                    return self.faults.push(SettingProblem::Forbidden {
+                        origin,
+                        key,
+                        value,
+                        rule,
+                    });
                 }
             }
         }
@@ -261,10 +276,10 @@ impl SettingsMerger {
         } else {
             // Do not show a rejected store URL, because it may contain a key anywhere.
             let found = if fields::is_secret(field.key) || field.key.starts_with("store.") {
-"not one".to_owned()
-} else {
-format!("\"{}\"", without_user(&text))
-};
+                "not one".to_owned()
+            } else {
+                format!("\"{}\"", without_user(&text))
+            };
             self.wrong_kind(field, found, origin);
         }
     }
@@ -294,7 +309,11 @@ format!("\"{}\"", without_user(&text))
             ));
         }
         if let Some(field) = FIELDS.iter().find(|field| field.variable() == variable) {
-            return self.apply_value(field, value, Origin::Environment { variable: variable.into() });
+            return self.apply_value(
+                field,
+                value,
+                Origin::Environment { variable: variable.into() },
+            );
         }
         let known: Vec<String> = FIELDS.iter().map(Field::variable).collect();
         let names = known.iter().map(String::as_str).chain([CONFIG_VARIABLE]);
@@ -302,7 +321,9 @@ format!("\"{}\"", without_user(&text))
         let hint = nearest(variable, names, SIMILAR_ENOUGH)
             .map_or_else(String::new, |name| format!("; did you mean {name}?"));
         if self.is_strict {
-            return self.faults.push(SettingProblem::UnknownVariable { variable: variable.into(), hint });
+            return self
+                .faults
+                .push(SettingProblem::UnknownVariable { variable: variable.into(), hint });
         }
         self.warnings.push(format!("unknown environment variable {variable} is ignored{hint}"));
     }

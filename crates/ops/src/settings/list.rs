@@ -3,7 +3,7 @@
 
 use super::{
     ByteSize, ClientCertificates, CommandLine, GossipKey, HostPort, KafkaAddr, KafkaListener,
-    Labels, LogFormat, PluginsByName, StoreEndpoint, Url, SettingValue, UnavailablePluginPolicy,
+    Labels, LogFormat, PluginsByName, SettingValue, StoreEndpoint, UnavailablePluginPolicy, Url,
 };
 use crate::logger::LevelSpec;
 use duramen_model::Durability;

@@ -29,13 +29,13 @@ mod tests;
 pub use cluster::{GossipKey, HostPort, Labels};
 pub use error::{SettingProblem, SettingsError};
 pub use kafka::{KafkaAddr, KafkaListener};
-pub use layers::{CLIENTS_VARIABLE, SettingFlag, Loaded, Origin, SERVERS_VARIABLE, SettingSources};
+pub use layers::{CLIENTS_VARIABLE, Loaded, Origin, SERVERS_VARIABLE, SettingFlag, SettingSources};
 pub use list::*;
 pub use plugins::{CommandLine, PluginsByName, UnavailablePluginPolicy};
 pub use sample::sample_file;
 pub use store::StoreEndpoint;
 pub use tls::ClientCertificates;
-pub use value::{ByteSize, LogFormat, Url, SettingValue, parse_duration, show_duration};
+pub use value::{ByteSize, LogFormat, SettingValue, Url, parse_duration, show_duration};
 
 impl NodeSettings {
     /// Returns the node's display name: `name`, or else the host name.

@@ -1,6 +1,6 @@
 //! Types of the settings of plugins.
 
-use super::value::{TomlKind, SettingValue};
+use super::value::{SettingValue, TomlKind};
 use std::collections::BTreeMap;
 
 /// Plugins by name, each written as `NAME=VALUE`.

@@ -1,6 +1,6 @@
 //! The settings of the object store: their types, their rules, and the store that they describe.
 
-use super::{Settings, StoreSettings, SettingValue};
+use super::{SettingValue, Settings, StoreSettings};
 use duramen_store::{Location, Secret, Store, StoreError, StoreOptions, is_endpoint};
 use std::path::Path;
 
@@ -101,7 +101,7 @@ impl SettingValue for Option<Secret> {
 #[cfg(test)]
 mod tests {
     use crate::settings::fields::FIELDS;
-    use crate::settings::{Loaded, SettingsError, SettingSources};
+    use crate::settings::{Loaded, SettingSources, SettingsError};
 
     fn layered(section: &str) -> Result<Loaded, SettingsError> {
         let file = Some(("node.toml".into(), format!("[store]\n{section}")));

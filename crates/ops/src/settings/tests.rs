@@ -34,7 +34,8 @@ fn flag_wins_over_variable_over_file_over_default_for_each_key() {
         ("DURAMEN_DATA_DIR".into(), "/from/env".into()),
         ("HOME".into(), "/root".into()),
     ];
-    sources.flags = vec![SettingFlag { name: "--data-dir", key: "data_dir", value: "/from/flag".into() }];
+    sources.flags =
+        vec![SettingFlag { name: "--data-dir", key: "data_dir", value: "/from/flag".into() }];
     let loaded = sources.merge_and_validate().unwrap();
     assert_eq!(loaded.settings.data_dir, PathBuf::from("/from/flag"));
     assert_eq!(loaded.origin("data_dir"), Origin::Flag { name: "--data-dir" });
@@ -62,7 +63,8 @@ fn an_unknown_key_in_the_file_is_an_error_with_its_line_and_the_nearest_key() {
 #[test]
 fn an_unknown_variable_is_a_warning_with_the_nearest_name() {
     let environment = vec![("DURAMEN_RPC_ADR".into(), "x".into())];
-    let loaded = SettingSources { environment, ..SettingSources::default() }.merge_and_validate().unwrap();
+    let loaded =
+        SettingSources { environment, ..SettingSources::default() }.merge_and_validate().unwrap();
     assert_eq!(
         loaded.warnings,
         ["unknown environment variable DURAMEN_RPC_ADR is ignored; did you mean DURAMEN_RPC_ADDR?"]
@@ -185,7 +187,11 @@ fn an_address_that_others_reach_needs_consent() {
     let allowed = file("insecure_listen = true\n[rpc]\naddr = \"0.0.0.0:8400\"\n");
     assert!(allowed.merge_and_validate().unwrap().settings.insecure_listen);
     assert!(file("[rpc]\naddr = \"[::1]:0\"\n").merge_and_validate().is_ok());
-    assert!(file("[rpc]\naddr = \"localhost:0\"\n[http]\naddr = \"localhost:0\"").merge_and_validate().is_ok());
+    assert!(
+        file("[rpc]\naddr = \"localhost:0\"\n[http]\naddr = \"localhost:0\"")
+            .merge_and_validate()
+            .is_ok()
+    );
 }
 
 #[test]
@@ -227,9 +233,19 @@ fn addresses_to_join_are_a_list_of_hosts_from_any_layer() {
     assert_eq!(joins(list.merge_and_validate().unwrap()), wanted);
     let value = "10.0.0.7:8401, node-2.example.net:8401";
     let environment = vec![("DURAMEN_GOSSIP_JOIN".into(), value.into())];
-    assert_eq!(joins(SettingSources { environment, ..SettingSources::default() }.merge_and_validate().unwrap()), wanted);
+    assert_eq!(
+        joins(
+            SettingSources { environment, ..SettingSources::default() }
+                .merge_and_validate()
+                .unwrap()
+        ),
+        wanted
+    );
     let flags = vec![SettingFlag { name: "--join", key: "gossip.join", value: value.into() }];
-    assert_eq!(joins(SettingSources { flags, ..SettingSources::default() }.merge_and_validate().unwrap()), wanted);
+    assert_eq!(
+        joins(SettingSources { flags, ..SettingSources::default() }.merge_and_validate().unwrap()),
+        wanted
+    );
     for wrong in ["[\"nowhere\"]", "[\"1.2.3:1\"]", "[\"a:0\"]", "[\"a b:1\"]", "[1]", "7"] {
         let text = faults(&file(&format!("[gossip]\njoin = {wrong}\n")));
         assert!(text.contains("expected a list of at most 64 hosts"), "{wrong}: {text}");
@@ -239,7 +255,8 @@ fn addresses_to_join_are_a_list_of_hosts_from_any_layer() {
 #[test]
 fn labels_are_pairs_of_short_words() {
     let of = |labels: &str| file(&format!("[node]\nlabels = {labels}\n"));
-    let labels = of("[\"rack=a\", \"zone=eu-1\"]").merge_and_validate().unwrap().settings.node.labels;
+    let labels =
+        of("[\"rack=a\", \"zone=eu-1\"]").merge_and_validate().unwrap().settings.node.labels;
     assert_eq!(labels.0["rack"], "a");
     assert_eq!(labels.show(), "rack=a,zone=eu-1");
     for wrong in ["[\"rack\"]", "[\"rack=\"]", "[\"a=1\", \"a=2\"]", "[\"a=b c\"]"] {
@@ -360,7 +377,9 @@ fn the_books_certificates_are_those_of_the_node_and_of_its_way_to_others() {
     assert!(tls.is_on());
     assert_eq!(tls.cert_file, Some(PathBuf::from("/c/server-cert.pem")));
     assert_eq!(tls.peer_key_file, Some(PathBuf::from("/c/peer-key.pem")));
-    assert!(!yaml("server-tls-cert-file: \"\"\n").merge_and_validate().unwrap().settings.tls.is_on());
+    assert!(
+        !yaml("server-tls-cert-file: \"\"\n").merge_and_validate().unwrap().settings.tls.is_on()
+    );
     let half = faults(&yaml("server-tls-cert-file: /c/server.pem\n"));
     assert!(half.contains("tls.ca_file") && half.contains("tls.key_file"), "{half}");
     let alone = faults(&yaml("peer-tls-ca-file: /c/ca.pem\n"));
@@ -395,7 +414,8 @@ fn a_path_in_the_file_can_begin_at_the_directory_of_that_file() {
     for (file, directory) in
         [("/etc/d/n.toml", "/etc/d"), ("none/n.toml", "./none"), ("n.toml", ".")]
     {
-        let sources = SettingSources { file: Some((file.into(), text.into())), ..SettingSources::default() };
+        let sources =
+            SettingSources { file: Some((file.into(), text.into())), ..SettingSources::default() };
         let settings = sources.merge_and_validate().unwrap().settings;
         assert_eq!(settings.data_dir, PathBuf::from(directory).join("data"));
         assert_eq!(settings.tls.dir, Some(directory.into()));

@@ -14,7 +14,7 @@ pub mod process;
 mod tests;
 
 use duramen_model::Clock;
-use duramen_observe::metrics::{MetricsSource, Metrics};
+use duramen_observe::metrics::{Metrics, MetricsSource};
 use duramen_observe::{SpanRecord, SpanSink};
 use files::TelemetryFiles;
 use otlp::Collector;
@@ -266,7 +266,8 @@ impl Exporter {
             self.record_outcome("debug file", written);
         }
         if let Some(collector) = &mut self.collector {
-            let exported = collector.export_metrics(&snapshot, wall_ms * 1_000_000, EXPORT_MAX).await;
+            let exported =
+                collector.export_metrics(&snapshot, wall_ms * 1_000_000, EXPORT_MAX).await;
             self.record_outcome("collector", exported);
         }
     }

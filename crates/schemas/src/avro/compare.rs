@@ -1,9 +1,9 @@
 //! Avro's schema resolution rules, which determine whether a reader's schema can read all data of a writer's schema.
 
 use super::logical::AvroLogicalType;
-use super::{AvroSchema, Field, AvroTypeKind, Type, TypeId, unqualified};
+use super::{AvroSchema, AvroTypeKind, Field, Type, TypeId, unqualified};
 use crate::Error;
-use crate::limits::{SchemaWorkBudget, OBSTACLES_MAX};
+use crate::limits::{OBSTACLES_MAX, SchemaWorkBudget};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A reader type and a writer type to compare, with the names of the record and field in which they occur.
@@ -72,16 +72,24 @@ impl<'s> Comparison<'s> {
             _ if !matches(reader, writer) => {
                 self.report(
                     place,
-                    format!("{} cannot be read as {}", describe_type(writer), describe_type(reader)),
+                    format!(
+                        "{} cannot be read as {}",
+                        describe_type(writer),
+                        describe_type(reader)
+                    ),
                 );
             }
-            (AvroTypeKind::Array(reads), AvroTypeKind::Array(wrote)) | (AvroTypeKind::Map(reads), AvroTypeKind::Map(wrote)) => {
+            (AvroTypeKind::Array(reads), AvroTypeKind::Array(wrote))
+            | (AvroTypeKind::Map(reads), AvroTypeKind::Map(wrote)) => {
                 self.open.push((*reads, *wrote, place));
             }
             (AvroTypeKind::Record(reads), AvroTypeKind::Record(wrote)) => {
                 self.fields(&reader.name, reads, wrote)?
             }
-            (AvroTypeKind::Enum { symbols, has_default: false }, AvroTypeKind::Enum { symbols: written, .. }) => {
+            (
+                AvroTypeKind::Enum { symbols, has_default: false },
+                AvroTypeKind::Enum { symbols: written, .. },
+            ) => {
                 self.budget.spend(symbols.len() + written.len())?;
                 let known = BTreeSet::from_iter(symbols);
                 if let Some(symbol) = written.iter().find(|symbol| !known.contains(symbol)) {
@@ -146,7 +154,8 @@ fn matches(reader: &Type, writer: &Type) -> bool {
             || reader.aliases.contains(&writer.name)
     };
     match (&reader.kind, &writer.kind) {
-        (AvroTypeKind::Record(_), AvroTypeKind::Record(_)) | (AvroTypeKind::Enum { .. }, AvroTypeKind::Enum { .. }) => is_named(),
+        (AvroTypeKind::Record(_), AvroTypeKind::Record(_))
+        | (AvroTypeKind::Enum { .. }, AvroTypeKind::Enum { .. }) => is_named(),
         (AvroTypeKind::Fixed(reads), AvroTypeKind::Fixed(wrote)) => reads == wrote && is_named(),
         (AvroTypeKind::Array(_), AvroTypeKind::Array(_))
         | (AvroTypeKind::Map(_), AvroTypeKind::Map(_))

@@ -3,7 +3,7 @@
 use super::union::{JsonKind, Union};
 use super::{AvroSchema, AvroTypeKind, Type, TypeId};
 use crate::Error;
-use crate::limits::{SchemaWorkBudget, DECODED_BYTES_MAX, DEPTH_MAX, deeper, too_deep};
+use crate::limits::{DECODED_BYTES_MAX, DEPTH_MAX, SchemaWorkBudget, deeper, too_deep};
 use apache_avro::error::Details;
 use apache_avro::reader::datum::GenericDatumReader;
 use apache_avro::types::Value;
@@ -32,7 +32,8 @@ impl AvroSchema {
         if !body.is_empty() {
             return Err(Error::new(format!("{} bytes follow the datum", body.len())));
         }
-        let mut printer = Printer { schema: self, output: Vec::new(), budget: SchemaWorkBudget::default() };
+        let mut printer =
+            Printer { schema: self, output: Vec::new(), budget: SchemaWorkBudget::default() };
         printer.print_value(self.root, &value, 0)?;
         printer.check_size()?;
         String::from_utf8(printer.output).map_err(Error::new)

@@ -3,7 +3,7 @@
 
 use super::logical::AvroLogicalType;
 use super::union::{SymbolIndex, Union};
-use super::{AvroSchema, Field, AvroTypeKind, Type, TypeId};
+use super::{AvroSchema, AvroTypeKind, Field, Type, TypeId};
 use crate::limits::{SchemaWorkBudget, deeper};
 use crate::{Error, text};
 use base64::Engine;
@@ -41,7 +41,11 @@ struct BranchChoice {
 }
 
 impl AvroSchema {
-    fn writer<'w>(&'w self, output: &'w mut Vec<u8>, budget: &'w mut SchemaWorkBudget) -> Writer<'w> {
+    fn writer<'w>(
+        &'w self,
+        output: &'w mut Vec<u8>,
+        budget: &'w mut SchemaWorkBudget,
+    ) -> Writer<'w> {
         Writer {
             types: &self.types,
             symbols: &self.symbols,
@@ -63,7 +67,8 @@ impl AvroSchema {
         value: &Value,
         budget: &mut SchemaWorkBudget,
     ) -> Result<(), Error> {
-        Writer { is_default: true, ..self.writer(&mut Vec::new(), budget) }.write_value(of, value, 0)
+        Writer { is_default: true, ..self.writer(&mut Vec::new(), budget) }
+            .write_value(of, value, 0)
     }
 
     /// Returns whether `json`, the bare value of the branch at `position`, would be encoded as something else. Returns
@@ -91,14 +96,17 @@ impl AvroSchema {
             _ => std::slice::from_ref(&self.root),
         };
         let field_types = roots.iter().filter_map(|root| match &self.types[*root].kind {
-            AvroTypeKind::Record(fields) => fields.iter().find(|it| it.name == name).map(|it| it.of),
+            AvroTypeKind::Record(fields) => {
+                fields.iter().find(|it| it.name == name).map(|it| it.of)
+            }
             AvroTypeKind::Map(values) => Some(*values),
             _ => None,
         });
         let mut field_types = field_types.peekable();
         let budget = &mut SchemaWorkBudget::default();
         field_types.peek().is_none()
-            || field_types.any(|of| self.writer(&mut Vec::new(), budget).write_value(of, value, 0).is_ok())
+            || field_types
+                .any(|of| self.writer(&mut Vec::new(), budget).write_value(of, value, 0).is_ok())
     }
 }
 
@@ -169,10 +177,13 @@ impl Writer<'_> {
                 self.output
                     .extend(float(value).and_then(narrow_to_f32).ok_or_else(wrong)?.to_le_bytes());
             }
-            (AvroTypeKind::Double, _) => self.output.extend(float(value).ok_or_else(wrong)?.to_le_bytes()),
+            (AvroTypeKind::Double, _) => {
+                self.output.extend(float(value).ok_or_else(wrong)?.to_le_bytes())
+            }
             (AvroTypeKind::Enum { symbols, .. }, Value::String(symbol)) => {
                 self.budget.spend(symbols.len() / 64)?;
-                let unknown = || Error::new(format!("{symbol:?} is none of {}", join_names(symbols)));
+                let unknown =
+                    || Error::new(format!("{symbol:?} is none of {}", join_names(symbols)));
                 self.long(
                     symbols.iter().position(|known| known == symbol).ok_or_else(unknown)? as i64
                 );
@@ -220,11 +231,12 @@ impl Writer<'_> {
                 let text =
                     if number.is_f64() { number.as_f64()?.to_string() } else { number.to_string() };
                 if number.is_f64()
-                    && text.trim_start_matches(['-', '0', '.']).len() > EXACT_DIGITS_MAX {
-Err(Error::new("a decimal with so many digits must be in quotes"))
-} else {
-decimal.bytes(&text, size)
-}
+                    && text.trim_start_matches(['-', '0', '.']).len() > EXACT_DIGITS_MAX
+                {
+                    Err(Error::new("a decimal with so many digits must be in quotes"))
+                } else {
+                    decimal.bytes(&text, size)
+                }
             }
             (Value::String(text), None) if self.is_default => {
                 Ok(text.chars().map(|c| u8::try_from(c).ok()).collect::<Option<_>>()?)
@@ -258,7 +270,9 @@ decimal.bytes(&text, size)
                     self.is_default = was_default;
                     written
                 }
-                (None, None) if !self.is_default && self.write_value(*of, &Value::Null, depth).is_ok() => {
+                (None, None)
+                    if !self.is_default && self.write_value(*of, &Value::Null, depth).is_ok() =>
+                {
                     Ok(())
                 }
                 (None, None) => Err(Error::new("it is missing, and has no default")),

@@ -2,7 +2,7 @@
 //! serializer sends what that library prints. It does not show where a type was defined, so a schema with references
 //! equals the one that has them written out.
 
-use super::{AvroSchema, Field, AvroTypeKind, Type, TypeId};
+use super::{AvroSchema, AvroTypeKind, Field, Type, TypeId};
 use crate::text;
 use serde_json::{Map, Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -46,7 +46,9 @@ impl FormWriter<'_> {
                 return of.name.as_str().into();
             }
             AvroTypeKind::Array(part) | AvroTypeKind::Map(part) => self.usage(*part),
-            AvroTypeKind::Union(union) => union.branches.iter().map(|branch| self.usage(*branch)).collect(),
+            AvroTypeKind::Union(union) => {
+                union.branches.iter().map(|branch| self.usage(*branch)).collect()
+            }
             _ => Value::Null,
         };
         let mut attributes = of.attributes.clone();
@@ -91,7 +93,9 @@ impl FormWriter<'_> {
     fn default_value(&self, of: TypeId, default: &Value) -> Value {
         // Java reads the default "1.5" of a float or double as a number.
         let number = match (&self.types[of].kind, default) {
-            (AvroTypeKind::Float | AvroTypeKind::Double, Value::String(text)) => text.parse::<f64>().ok(),
+            (AvroTypeKind::Float | AvroTypeKind::Double, Value::String(text)) => {
+                text.parse::<f64>().ok()
+            }
             _ => None,
         };
         let default =

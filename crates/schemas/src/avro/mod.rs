@@ -89,11 +89,15 @@ pub fn parse(source: &str, imports: &[Import]) -> Result<Schema, Error> {
     let source = without_comments(source);
     let (root, canonical) = parser.schema(&source)?;
     let types = parser.types;
-    let mut reduction =
-        SchemaReducer { types: &types, defined: BTreeSet::new(), budget: SchemaWorkBudget::of(COPIES_MAX) };
+    let mut reduction = SchemaReducer {
+        types: &types,
+        defined: BTreeSet::new(),
+        budget: SchemaWorkBudget::of(COPIES_MAX),
+    };
     let structure = apache_avro::Schema::parse(reduction.of(root, 0)?).map_err(Error::new)?;
     let symbols = SymbolIndex::new(&types);
-    let parsed = ParsedSchemaBody::Avro(Box::new(AvroSchema { types, first_own, root, symbols, structure }));
+    let parsed =
+        ParsedSchemaBody::Avro(Box::new(AvroSchema { types, first_own, root, symbols, structure }));
     Ok(Schema { bytes: 0, text: text::compact(&source), canonical: canonical.to_string(), parsed })
 }
 
@@ -156,13 +160,17 @@ impl SchemaReducer<'_> {
         self.budget.spend(depth)?;
         let own = || format!("type{id}");
         Ok(match kind {
-            AvroTypeKind::Record(_) | AvroTypeKind::Enum { .. } | AvroTypeKind::Fixed(_) if !self.defined.insert(id) => {
+            AvroTypeKind::Record(_) | AvroTypeKind::Enum { .. } | AvroTypeKind::Fixed(_)
+                if !self.defined.insert(id) =>
+            {
                 own().into()
             }
             AvroTypeKind::Array(items) => {
                 object(json!({"type": "array"}), "items", self.of(*items, depth)?)
             }
-            AvroTypeKind::Map(values) => object(json!({"type": "map"}), "values", self.of(*values, depth)?),
+            AvroTypeKind::Map(values) => {
+                object(json!({"type": "map"}), "values", self.of(*values, depth)?)
+            }
             AvroTypeKind::Union(union) => {
                 let branches = &union.branches;
                 if let Some(twice) = first_duplicate(branches.iter()) {

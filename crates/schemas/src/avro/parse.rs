@@ -3,7 +3,7 @@
 
 use super::logical::AvroLogicalType;
 use super::union::Union;
-use super::{Field, AvroTypeKind, Type, TypeId};
+use super::{AvroTypeKind, Field, Type, TypeId};
 use crate::limits::deeper;
 use crate::{Error, text};
 use serde_json::{Map, Value};
@@ -47,7 +47,11 @@ impl Parser {
         self.types.len() - 1
     }
 
-    fn parse_type(&mut self, value: &mut Value, scope: NamespaceScope<'_>) -> Result<TypeId, Error> {
+    fn parse_type(
+        &mut self,
+        value: &mut Value,
+        scope: NamespaceScope<'_>,
+    ) -> Result<TypeId, Error> {
         let scope = NamespaceScope { depth: deeper(scope.depth)?, ..scope };
         match value {
             Value::String(name) => self.by_name(name, scope),
@@ -165,10 +169,10 @@ const NAME_BYTES_MAX: usize = 512;
 
 fn qualified(name: &str, namespace: &str) -> Result<String, Error> {
     let full = if name.contains('.') || namespace.is_empty() {
-name.trim_start_matches('.').to_owned()
-} else {
-format!("{namespace}.{name}")
-};
+        name.trim_start_matches('.').to_owned()
+    } else {
+        format!("{namespace}.{name}")
+    };
     if full.len() > NAME_BYTES_MAX {
         return Err(Error::limit(format!("a full name has at most {NAME_BYTES_MAX} bytes")));
     }

@@ -71,7 +71,9 @@ impl JsonKind {
             AvroTypeKind::Int | AvroTypeKind::Long => {
                 self == Self::Number || self == Self::String && of.logical.is_some()
             }
-            AvroTypeKind::Float | AvroTypeKind::Double => matches!(self, Self::Number | Self::String),
+            AvroTypeKind::Float | AvroTypeKind::Double => {
+                matches!(self, Self::Number | Self::String)
+            }
             AvroTypeKind::Bytes | AvroTypeKind::Fixed(_) => {
                 let is_decimal = matches!(of.logical, Some(AvroLogicalType::Decimal { .. }));
                 self == Self::String || self == Self::Number && is_decimal
@@ -99,7 +101,8 @@ impl Union {
             positions.filter(|position| kind.can_be(type_at(*position))).collect()
         });
         let mut for_any_string = by_json_kind[JsonKind::String as usize].clone();
-        for_any_string.retain(|position| !matches!(type_at(*position).kind, AvroTypeKind::Enum { .. }));
+        for_any_string
+            .retain(|position| !matches!(type_at(*position).kind, AvroTypeKind::Enum { .. }));
         Self { branches, by_name, by_unqualified_name, by_json_kind, for_any_string }
     }
 

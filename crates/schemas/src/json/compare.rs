@@ -3,11 +3,11 @@
 
 use super::validate::{is_multiple, type_of};
 use super::{
-    ALL_TYPES, ANYTHING, ARRAY, FRACTION, NOTHING, NUMBER, OBJECT, LazyRegex, CompiledSubschema, SubschemaId, CompiledJsonSchema,
-    STRING, JsonTypeSet, type_names,
+    ALL_TYPES, ANYTHING, ARRAY, CompiledJsonSchema, CompiledSubschema, FRACTION, JsonTypeSet,
+    LazyRegex, NOTHING, NUMBER, OBJECT, STRING, SubschemaId, type_names,
 };
 use crate::Error;
-use crate::limits::{SchemaWorkBudget, DEPTH_MAX, deeper};
+use crate::limits::{DEPTH_MAX, SchemaWorkBudget, deeper};
 use std::collections::BTreeSet;
 
 /// The claim that a reader rule accepts all values of a writer rule that have one of `types`.
@@ -48,8 +48,12 @@ type ProofResult = Result<(), Error>;
 impl CompiledJsonSchema {
     /// Checks that this schema accepts all values of `writer`. Returns the first incompatibility as the error.
     pub fn compare(&self, writer: &Self, budget: &mut SchemaWorkBudget) -> ProofResult {
-        let claim =
-            CompatibilityClaim { reads: self.root, wrote: writer.root, types: ALL_TYPES, is_reversed: false };
+        let claim = CompatibilityClaim {
+            reads: self.root,
+            wrote: writer.root,
+            types: ALL_TYPES,
+            is_reversed: false,
+        };
         let (assumed, trail) = Default::default();
         Comparison { schemas: [self, writer], assumed, trail, budget, depth: 0 }.prove(claim)
     }
@@ -58,7 +62,13 @@ impl CompiledJsonSchema {
     fn target(&self, mut id: SubschemaId) -> SubschemaId {
         for _ in 0..DEPTH_MAX {
             match self.all[id].all_of[..] {
-                [only] if self.all[id] == CompiledSubschema { all_of: vec![only], ..CompiledSubschema::default() } => {
+                [only]
+                    if self.all[id]
+                        == CompiledSubschema {
+                            all_of: vec![only],
+                            ..CompiledSubschema::default()
+                        } =>
+                {
                     id = only
                 }
                 _ => break,
@@ -95,8 +105,16 @@ impl<'s> Comparison<'s> {
         let (reader, writer) = self.sides(claim);
         let reads = reader.target(claim.reads);
         let wrote = writer.target(claim.wrote);
-        let claim = CompatibilityClaim { reads, wrote, types: claim.types & writer.all[wrote].types(), ..claim };
-        if claim.types == 0 || reader.all[reads] == CompiledSubschema::default() || !self.assumed.insert(claim) {
+        let claim = CompatibilityClaim {
+            reads,
+            wrote,
+            types: claim.types & writer.all[wrote].types(),
+            ..claim
+        };
+        if claim.types == 0
+            || reader.all[reads] == CompiledSubschema::default()
+            || !self.assumed.insert(claim)
+        {
             return Ok(());
         }
         let before = self.trail.len();
@@ -136,8 +154,9 @@ impl<'s> Comparison<'s> {
         let mut of_branches = None;
         if !may_overlap {
             for branches in wrote.alternatives() {
-                let shown =
-                    branches.iter().try_for_each(|id| self.prove(CompatibilityClaim { wrote: *id, ..claim }));
+                let shown = branches
+                    .iter()
+                    .try_for_each(|id| self.prove(CompatibilityClaim { wrote: *id, ..claim }));
                 let Err(obstacle) = attempt(shown)? else { return Ok(()) };
                 of_branches.get_or_insert(obstacle);
             }
@@ -161,22 +180,27 @@ impl<'s> Comparison<'s> {
     fn prove_by_reader(&mut self, claim: CompatibilityClaim) -> ProofResult {
         let (reads, wrote) = self.rules(claim);
         self.keywords(claim)?;
-        reads.all_of.iter().try_for_each(|part| self.prove(CompatibilityClaim { reads: *part, ..claim }))?;
+        reads
+            .all_of
+            .iter()
+            .try_for_each(|part| self.prove(CompatibilityClaim { reads: *part, ..claim }))?;
         for wanted in reads.alternatives() {
             let mut shown = attempt(self.some_branch(wanted, claim))?;
             for own in wrote.alternatives() {
                 if shown.is_ok() {
                     break;
                 }
-                let show_branch =
-                    |id: &SubschemaId| self.some_branch(wanted, CompatibilityClaim { wrote: *id, ..claim });
+                let show_branch = |id: &SubschemaId| {
+                    self.some_branch(wanted, CompatibilityClaim { wrote: *id, ..claim })
+                };
                 shown = attempt(own.iter().try_for_each(show_branch))?;
             }
             shown?;
         }
         if let Some(not) = reads.not {
-            let shown =
-                attempt(self.prove(claim.nested_claim(not, wrote.not.unwrap_or(NOTHING)).reversed()))?;
+            let shown = attempt(
+                self.prove(claim.nested_claim(not, wrote.not.unwrap_or(NOTHING)).reversed()),
+            )?;
             shown.map_err(|_| Error::new("the reader's \"not\" rejects more than the writer's"))?;
         }
         self.compare_other_keywords(claim)
@@ -217,7 +241,8 @@ impl<'s> Comparison<'s> {
             ))
         };
         for (key @ (keyword, _), id) in &reads.others {
-            let both = claim.nested_claim(*id, *wrote.others.get(key).ok_or_else(|| changed(keyword))?);
+            let both =
+                claim.nested_claim(*id, *wrote.others.get(key).ok_or_else(|| changed(keyword))?);
             // The `unevaluated` keywords depend on all other keywords, so the whole rules must be equivalent.
             let whole = keyword.starts_with("unevaluated").then(|| claim.reversed());
             let shown =
@@ -259,7 +284,8 @@ impl<'s> Comparison<'s> {
                 return narrower("uniqueItems");
             }
             for index in 0..=reads.prefix_items.len().max(wrote.prefix_items.len()) {
-                let shown = self.prove(claim.nested_claim(reads.of_item(index), wrote.of_item(index)));
+                let shown =
+                    self.prove(claim.nested_claim(reads.of_item(index), wrote.of_item(index)));
                 shown.map_err(|error| error.within(&format!("[{index}]")))?;
             }
         }
@@ -289,7 +315,9 @@ impl<'s> Comparison<'s> {
                 // The writer's values fit all of its rules for the property, so any of them is enough.
                 let mut shown = attempt(self.prove(claim.nested_claim(read, written[0])))?;
                 for other in &written[1..] {
-                    if shown.is_err() && attempt(self.prove(claim.nested_claim(read, *other)))?.is_ok() {
+                    if shown.is_err()
+                        && attempt(self.prove(claim.nested_claim(read, *other)))?.is_ok()
+                    {
                         shown = Ok(());
                     }
                 }
@@ -305,7 +333,8 @@ impl<'s> Comparison<'s> {
             let any =
                 wrote.pattern_properties.iter().map(|it| it.1).chain([wrote.additional_properties]);
             let written = same(wrote, pattern).map_or_else(|| any.collect(), |id| vec![id]);
-            let shown = written.into_iter().try_for_each(|id| self.prove(claim.nested_claim(*read, id)));
+            let shown =
+                written.into_iter().try_for_each(|id| self.prove(claim.nested_claim(*read, id)));
             shown.map_err(|error| error.within(&pattern.text))?;
         }
         for (pattern, written) in
@@ -314,9 +343,10 @@ impl<'s> Comparison<'s> {
             let shown = self.prove(claim.nested_claim(reads.additional_properties, *written));
             shown.map_err(|error| error.within(&pattern.text))?;
         }
-        let shown = attempt(
-            self.prove(claim.nested_claim(reads.additional_properties, wrote.additional_properties)),
-        )?;
+        let shown =
+            attempt(self.prove(
+                claim.nested_claim(reads.additional_properties, wrote.additional_properties),
+            ))?;
         shown.map_err(|error| {
             Error::new(format!("the reader's additionalProperties is narrower: {error}"))
         })

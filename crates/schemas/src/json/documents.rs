@@ -172,14 +172,19 @@ impl<'d> SchemaDocuments<'d> {
 
     fn named(&self, from: SubschemaRef<'d>, name: &str) -> Option<&'d Value> {
         let location = self.locations.get(&(from.base as *const Value));
-        let beside = location.and_then(|location| self.by_name.get(&*resolve_location(location, name)));
+        let beside =
+            location.and_then(|location| self.by_name.get(&*resolve_location(location, name)));
         beside
             .or_else(|| self.by_name.get(name))
             .copied()
             .or_else(|| *self.by_file.get(file_of(name))?)
     }
 
-    pub fn resolve(&self, from: SubschemaRef<'d>, reference: &'d str) -> Result<SubschemaRef<'d>, Error> {
+    pub fn resolve(
+        &self,
+        from: SubschemaRef<'d>,
+        reference: &'d str,
+    ) -> Result<SubschemaRef<'d>, Error> {
         let (name, fragment) = reference.split_once('#').unwrap_or((reference, ""));
         let find = || {
             let base = match name {

@@ -142,7 +142,11 @@ impl CompiledSubschema {
     }
 
     /// Returns the rules that apply to a property's value. The result is never empty.
-    fn of_property(&self, name: &str, budget: &mut SchemaWorkBudget) -> Result<Vec<SubschemaId>, Error> {
+    fn of_property(
+        &self,
+        name: &str,
+        budget: &mut SchemaWorkBudget,
+    ) -> Result<Vec<SubschemaId>, Error> {
         let mut rules = Vec::from_iter(self.properties.get(name).copied());
         for (pattern, rule) in &self.pattern_properties {
             rules.extend(pattern.matches(name, budget)?.then_some(*rule));

@@ -2,7 +2,10 @@
 
 use super::documents::{SchemaDocuments, SubschemaRef};
 use super::validate::is_equal;
-use super::{ALL_TYPES, ANYTHING, NOTHING, LazyRegex, CompiledSubschema, SubschemaId, CompiledJsonSchema, TYPE_NAMES};
+use super::{
+    ALL_TYPES, ANYTHING, CompiledJsonSchema, CompiledSubschema, LazyRegex, NOTHING, SubschemaId,
+    TYPE_NAMES,
+};
 use crate::{Error, text};
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
@@ -46,7 +49,10 @@ struct Parser<'d> {
 }
 
 pub fn rules<'d>(documents: &'d SchemaDocuments<'d>) -> Result<CompiledJsonSchema, Error> {
-    let all = vec![CompiledSubschema::default(), CompiledSubschema { excluded: ALL_TYPES, ..CompiledSubschema::default() }];
+    let all = vec![
+        CompiledSubschema::default(),
+        CompiledSubschema { excluded: ALL_TYPES, ..CompiledSubschema::default() },
+    ];
     let mut parser =
         Parser { documents, all, ids: BTreeMap::new(), open: Vec::new(), property: "" };
     let root = parser.id_of(documents.root)?;
@@ -89,7 +95,9 @@ impl<'d> Parser<'d> {
             Value::Object(_) => {
                 return Err(Error::limit(format!("it has more than {RULES_MAX} subschemas")));
             }
-            other => return Err(Error::new(format!("{} is no schema", text::describe_value(other)))),
+            other => {
+                return Err(Error::new(format!("{} is no schema", text::describe_value(other))));
+            }
         }
         Ok(*self.ids.entry(place.value).or_insert_with(|| {
             self.open.push((self.all.len(), place, self.property));
@@ -98,7 +106,11 @@ impl<'d> Parser<'d> {
         }))
     }
 
-    fn one(&mut self, place: SubschemaRef<'d>, keyword: &str) -> Result<Option<SubschemaId>, Error> {
+    fn one(
+        &mut self,
+        place: SubschemaRef<'d>,
+        keyword: &str,
+    ) -> Result<Option<SubschemaId>, Error> {
         place.value.get(keyword).map(|value| self.id_of(place.inner(value))).transpose()
     }
 
@@ -143,7 +155,11 @@ impl<'d> Parser<'d> {
         Ok(rule)
     }
 
-    fn arrays(&mut self, place: SubschemaRef<'d>, rule: &mut CompiledSubschema) -> Result<(), Error> {
+    fn arrays(
+        &mut self,
+        place: SubschemaRef<'d>,
+        rule: &mut CompiledSubschema,
+    ) -> Result<(), Error> {
         let (first, rest) = item_keywords(place.value);
         rule.prefix_items = self.list(place, first)?;
         rule.items = self.one(place, rest)?.unwrap_or(ANYTHING);
@@ -152,7 +168,11 @@ impl<'d> Parser<'d> {
         Ok(())
     }
 
-    fn objects(&mut self, place: SubschemaRef<'d>, rule: &mut CompiledSubschema) -> Result<(), Error> {
+    fn objects(
+        &mut self,
+        place: SubschemaRef<'d>,
+        rule: &mut CompiledSubschema,
+    ) -> Result<(), Error> {
         let value = place.value;
         let outer = self.property;
         for (name, schema) in entries((value, "properties"))? {
@@ -163,7 +183,8 @@ impl<'d> Parser<'d> {
         }
         self.property = outer;
         for (pattern, schema) in entries((value, "patternProperties"))? {
-            rule.pattern_properties.push((LazyRegex::new(pattern), self.id_of(place.inner(schema))?));
+            rule.pattern_properties
+                .push((LazyRegex::new(pattern), self.id_of(place.inner(schema))?));
         }
         rule.additional_properties = self.one(place, "additionalProperties")?.unwrap_or(ANYTHING);
         rule.required.extend(

@@ -1,14 +1,17 @@
 //! Determines which JSON types a schema accepts, for interpreting bare strings and CSV cells.
 
 use super::validate::type_of;
-use super::{ALL_TYPES, ANYTHING, ARRAY, OBJECT, SubschemaId, CompiledJsonSchema, STRING, JsonTypeSet};
+use super::{
+    ALL_TYPES, ANYTHING, ARRAY, CompiledJsonSchema, JsonTypeSet, OBJECT, STRING, SubschemaId,
+};
 use crate::limits::{SchemaWorkBudget, deeper};
 use crate::{Error, TopLevelTypes};
 use serde_json::Value;
 
 impl CompiledJsonSchema {
     pub fn top_level(&self) -> TopLevelTypes {
-        let find = || self.intended_types(self.root, &mut SchemaWorkBudget::default(), 0).unwrap_or(0);
+        let find =
+            || self.intended_types(self.root, &mut SchemaWorkBudget::default(), 0).unwrap_or(0);
         let types = *self.root_types.get_or_init(find);
         TopLevelTypes {
             strings: types & STRING != 0,
@@ -52,7 +55,8 @@ impl CompiledJsonSchema {
 
     pub fn field_accepts(&self, name: &str, value: &Value) -> bool {
         // If a limit is exceeded, the cell is left unchanged, and validating the record reports the limit.
-        self.property_accepts(self.root, name, value, &mut SchemaWorkBudget::default(), 0).unwrap_or(true)
+        self.property_accepts(self.root, name, value, &mut SchemaWorkBudget::default(), 0)
+            .unwrap_or(true)
     }
 
     fn property_accepts(

@@ -1,8 +1,8 @@
 //! Validates values against a JSON Schema.
 
 use super::{
-    ARRAY, BOOLEAN, FRACTION, INTEGER, NOTHING, NULL, OBJECT, CompiledSubschema, SubschemaId, CompiledJsonSchema, STRING, JsonTypeSet,
-    type_names,
+    ARRAY, BOOLEAN, CompiledJsonSchema, CompiledSubschema, FRACTION, INTEGER, JsonTypeSet, NOTHING,
+    NULL, OBJECT, STRING, SubschemaId, type_names,
 };
 use crate::limits::{SchemaWorkBudget, deeper};
 use crate::{Error, text};
@@ -198,7 +198,11 @@ impl CompiledJsonSchema {
     }
 }
 
-fn check_bounds(rule: &CompiledSubschema, value: &Value, budget: &mut SchemaWorkBudget) -> Result<(), Error> {
+fn check_bounds(
+    rule: &CompiledSubschema,
+    value: &Value,
+    budget: &mut SchemaWorkBudget,
+) -> Result<(), Error> {
     for (keyword, bound) in &rule.bounds {
         let measure = match (*keyword, value) {
             ("minLength" | "maxLength", Value::String(text)) => {

@@ -4,7 +4,7 @@
 use super::ProtobufSchema;
 use super::print::{real_oneof, type_name};
 use crate::Error;
-use crate::limits::{SchemaWorkBudget, OBSTACLES_MAX};
+use crate::limits::{OBSTACLES_MAX, SchemaWorkBudget};
 use prost_reflect::{Cardinality, FieldDescriptor, Kind, MessageDescriptor};
 use std::collections::BTreeSet;
 

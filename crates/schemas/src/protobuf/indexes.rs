@@ -66,7 +66,9 @@ impl MessageIndexes {
         let mut indexes = Vec::new();
         let mut current = message.clone();
         while let Some(parent) = current.parent_message() {
-            indexes.extend(self.children(&parent, MapEntryIndexing::Text).position(|it| it == current));
+            indexes.extend(
+                self.children(&parent, MapEntryIndexing::Text).position(|it| it == current),
+            );
             current = parent;
         }
         indexes.extend(self.file.messages().position(|it| it == current));

@@ -61,7 +61,12 @@ pub fn parse(source: &str, imports: &[Import]) -> Result<Schema, Error> {
     let indexes = MessageIndexes::new(file.clone(), implicit_entries);
     let chosen = file.messages().next();
     let protobuf = ProtobufSchema { file, indexes, is_ambiguous: false, chosen };
-    Ok(Schema { bytes, text: source.into(), canonical, parsed: ParsedSchemaBody::Protobuf(protobuf) })
+    Ok(Schema {
+        bytes,
+        text: source.into(),
+        canonical,
+        parsed: ParsedSchemaBody::Protobuf(protobuf),
+    })
 }
 
 fn reflected(descriptor: &[u8]) -> Result<DynamicMessage, Error> {

@@ -38,7 +38,7 @@ pub fn check(source: &str) -> Result<(), Error> {
         }
         if b";=,:{}[]".contains(first) {
             parts = 0;
-name_bytes = 0;
+            name_bytes = 0;
         }
         // White space may appear between the components of a name.
         name_bytes += usize::from(first.is_ascii_alphanumeric() || b"_.".contains(first));

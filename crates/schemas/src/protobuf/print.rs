@@ -56,7 +56,11 @@ pub fn for_comparison(file: &FileDescriptor, order: DeclarationOrder) -> String 
     print(file, order, BTreeSet::new())
 }
 
-fn print(file: &FileDescriptor, order: DeclarationOrder, spelled_entries: BTreeSet<String>) -> String {
+fn print(
+    file: &FileDescriptor,
+    order: DeclarationOrder,
+    spelled_entries: BTreeSet<String>,
+) -> String {
     let proto = file.file_descriptor_proto();
     let syntax = file.syntax();
     let mut printer = Printer { text: String::new(), depth: 0, syntax, order, spelled_entries };

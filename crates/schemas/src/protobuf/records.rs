@@ -36,7 +36,8 @@ impl ProtobufSchema {
             return decode_ambiguous(readings);
         }
         // Indexes that name no message by Confluent's rule come from a client that counts differently.
-        let countings = [MapEntryIndexing::Text, MapEntryIndexing::AllEntries, MapEntryIndexing::NoEntries];
+        let countings =
+            [MapEntryIndexing::Text, MapEntryIndexing::AllEntries, MapEntryIndexing::NoEntries];
         let named = countings.into_iter().find_map(|counting| self.indexes.read(body, counting));
         let (message, bytes) = match named {
             Some(reading) => reading,

@@ -1,7 +1,7 @@
 //! Random Avro schemas and data. The data is written here, without the encoder, and its values are chosen to look like
 //! those of other types. Encoding what was decoded must give the same bytes, and so the same values and branches.
 
-use crate::{SchemaFormat, Schema, without_comments};
+use crate::{Schema, SchemaFormat, without_comments};
 use duramen_model::Chance;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;

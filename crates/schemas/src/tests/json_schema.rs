@@ -1,7 +1,7 @@
 //! Validation and comparison of JSON Schemas.
 
 use super::{obstacles, schema};
-use crate::{SchemaFormat, Schema};
+use crate::{Schema, SchemaFormat};
 use duramen_model::Chance;
 use serde_json::{Value, json};
 

@@ -3,7 +3,7 @@
 use super::{obstacles, schema, with_imports};
 use crate::SchemaFormat::{Avro, Json, Protobuf};
 use crate::limits::{DEPTH_MAX, IMPORTS_MAX, RECORD_BYTES_MAX, SCHEMA_BYTES_MAX, STACK_BYTES};
-use crate::{SchemaDefinition, Error, Import, SchemaReference, Schema, imports};
+use crate::{Error, Import, Schema, SchemaDefinition, SchemaReference, imports};
 use prost::encoding::encode_varint;
 
 fn nested(open: &str, inner: &str, close: &str, levels: usize) -> String {
@@ -46,11 +46,13 @@ fn chains_of_references_end() {
         SchemaDefinition { format: Protobuf, text, references: vec![reference] }
     };
     let chain = |length: usize| {
-        imports::<Error>(&referring(1), &mut |it| if it.version == length as i32 {
-Ok(SchemaDefinition { format: Protobuf, ..SchemaDefinition::default() })
-} else {
-Ok(referring(it.version + 1))
-})
+        imports::<Error>(&referring(1), &mut |it| {
+            if it.version == length as i32 {
+                Ok(SchemaDefinition { format: Protobuf, ..SchemaDefinition::default() })
+            } else {
+                Ok(referring(it.version + 1))
+            }
+        })
     };
     Schema::parse(Protobuf, &referring(1).text, &chain(IMPORTS_MAX).unwrap()).unwrap();
     assert!(chain(IMPORTS_MAX + 1).unwrap_err().to_string().contains("at most"));

@@ -10,7 +10,7 @@ mod random_protobuf;
 mod records;
 mod released;
 
-use crate::{SchemaWorkBudget, SchemaFormat, Import, Schema};
+use crate::{Import, Schema, SchemaFormat, SchemaWorkBudget};
 use regex::{Captures, Regex};
 
 /// Expands the short forms of `pairs.txt`.
@@ -47,7 +47,11 @@ fn expanded(format: SchemaFormat, short: &str) -> String {
     text.replace('\'', "\"")
 }
 
-fn with_imports(format: SchemaFormat, short: &str, imports: &[(&str, &str)]) -> Result<Schema, String> {
+fn with_imports(
+    format: SchemaFormat,
+    short: &str,
+    imports: &[(&str, &str)],
+) -> Result<Schema, String> {
     let import =
         |(name, text): &(&str, &str)| Import { name: (*name).into(), text: expanded(format, text) };
     let imports: Vec<_> = imports.iter().map(import).collect();
@@ -59,8 +63,13 @@ fn schema(format: SchemaFormat, short: &str) -> Schema {
 }
 
 fn obstacles(reader: &Schema, writer: &Schema) -> String {
-    Vec::from_iter(reader.incompatibilities(writer, &mut SchemaWorkBudget::default()).iter().map(ToString::to_string))
-        .join("; ")
+    Vec::from_iter(
+        reader
+            .incompatibilities(writer, &mut SchemaWorkBudget::default())
+            .iter()
+            .map(ToString::to_string),
+    )
+    .join("; ")
 }
 
 #[test]
@@ -72,7 +81,8 @@ fn each_pair_of_the_table_has_its_verdict_and_each_schema_reads_itself() {
         include_str!("pairs.txt").lines().filter(|line| !line.is_empty() && !line.starts_with('#'))
     {
         let [reader, writer, verdict] = line.split(" | ").collect::<Vec<_>>()[..] else {
-            format = SchemaFormat::ALL.into_iter().find(|format| line == format!("[{format}]")).unwrap();
+            format =
+                SchemaFormat::ALL.into_iter().find(|format| line == format!("[{format}]")).unwrap();
             continue;
         };
         let reader = schema(format, reader);

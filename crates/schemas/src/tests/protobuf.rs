@@ -1,8 +1,8 @@
 //! Protobuf's message indexes, map entries and spellings.
 
 use super::{schema, with_imports};
-use crate::SchemaFormat::Protobuf;
 use crate::Schema;
+use crate::SchemaFormat::Protobuf;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use prost::Message;

@@ -1,6 +1,6 @@
 //! Generated Protobuf schemas with maps, oneofs and nested messages, and generated values for them.
 
-use crate::{SchemaFormat, Schema};
+use crate::{Schema, SchemaFormat};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use duramen_model::Chance;

@@ -2,10 +2,10 @@
 //! key of a record is `NAME IP:PORT`, and its value is the registration's expiry time (milliseconds since 1970, 8
 //! bytes, big-endian).
 
-use super::fold::{KeyChange, StepTime, Service, ServiceStep, RequestTicket};
+use super::fold::{KeyChange, RequestTicket, Service, ServiceStep, StepTime};
 use bytes::Bytes;
 use duramen_api::directory::{
-    ADDRESSES_MAX, DirectoryResult, DirectoryError, DirectoryRequest, Registration,
+    ADDRESSES_MAX, DirectoryError, DirectoryRequest, DirectoryResult, Registration,
 };
 use duramen_model::Timestamp;
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};

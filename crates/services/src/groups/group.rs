@@ -9,8 +9,8 @@ use super::turn::GroupStep;
 use bytes::Bytes;
 use duramen_api::groups::assigned::GroupType;
 use duramen_api::groups::{
-    DescribedGroup, DescribedMember, GroupResponse, GroupError, GroupState, LeavingMember,
-    ListedGroup, MemberExit, GroupMemberIdentity, TopicPartition,
+    DescribedGroup, DescribedMember, GroupError, GroupMemberIdentity, GroupResponse, GroupState,
+    LeavingMember, ListedGroup, MemberExit, TopicPartition,
 };
 use duramen_model::Timestamp;
 use std::collections::BTreeMap;
@@ -98,7 +98,11 @@ impl Group {
             id: Arc::clone(&self.id),
             record: self.record.take(),
             positions: std::mem::take(&mut self.positions),
-            phase: if stored.members.is_empty() { RebalancePhase::Empty } else { RebalancePhase::Stable },
+            phase: if stored.members.is_empty() {
+                RebalancePhase::Empty
+            } else {
+                RebalancePhase::Stable
+            },
             ..stored
         };
         self.members.values_mut().for_each(|member| member.renew(now));
@@ -130,7 +134,9 @@ impl Group {
 
     /// Checks that `member` belongs to the group, and that it holds `instance` if one is given.
     pub fn check(&self, member: &str, instance: Option<&str>) -> Result<(), GroupError> {
-        let is_same = |known: &ClassicMemberState| instance.is_none() || known.instance.as_deref() == instance;
+        let is_same = |known: &ClassicMemberState| {
+            instance.is_none() || known.instance.as_deref() == instance
+        };
         if self.members.get(member).is_some_and(is_same) {
             return Ok(());
         }
@@ -161,7 +167,9 @@ impl Group {
         self.renew(&by.member, turn);
         match self.phase {
             RebalancePhase::Preparing { .. } => Err(GroupError::RebalanceInProgress),
-            RebalancePhase::Empty | RebalancePhase::Completing | RebalancePhase::Stable => Ok(GroupResponse::Done),
+            RebalancePhase::Empty | RebalancePhase::Completing | RebalancePhase::Stable => {
+                Ok(GroupResponse::Done)
+            }
         }
     }
 
@@ -187,7 +195,10 @@ impl Group {
                         _ => Some(MemberExit::TimedOut),
                     };
                     self.remove(&id, turn);
-                    cause = Some(format_rebalance_cause(format!("member {id} left"), reason.as_deref()));
+                    cause = Some(format_rebalance_cause(
+                        format!("member {id} left"),
+                        reason.as_deref(),
+                    ));
                     Ok(())
                 }
                 Ok(None) => Ok(()),

@@ -5,7 +5,7 @@ use super::group::{Group, RebalancePhase, format_rebalance_cause};
 use super::member::{ClassicMemberState, PendingMemberRequest, bytes_of};
 use super::turn::GroupStep;
 use crate::fold::RequestTicket;
-use duramen_api::groups::{GROUP_BYTES_MAX, GroupResponse, GroupError, JoinGroup, MEMBERS_MAX};
+use duramen_api::groups::{GROUP_BYTES_MAX, GroupError, GroupResponse, JoinGroup, MEMBERS_MAX};
 
 /// The maximum number of characters of the client's name at the start of a member id.
 const ID_CLIENT_CHARS_MAX: usize = 100;

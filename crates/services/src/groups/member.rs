@@ -3,8 +3,8 @@
 use super::super::fold::RequestTicket;
 use super::permission::MemberPrincipal;
 use duramen_api::groups::{
-    GROUP_BYTES_MAX, GroupError, JoinGroup, MEMBER_TEXT_BYTES_MAX, PROTOCOLS_MAX, AssignmentProtocol,
-    SESSION_TIMEOUT_MAX, SESSION_TIMEOUT_MIN, consumer,
+    AssignmentProtocol, GROUP_BYTES_MAX, GroupError, JoinGroup, MEMBER_TEXT_BYTES_MAX,
+    PROTOCOLS_MAX, SESSION_TIMEOUT_MAX, SESSION_TIMEOUT_MIN, consumer,
 };
 use duramen_model::{Payload, TopicName};
 use std::time::Duration;

@@ -40,15 +40,16 @@ pub use share::{reencode_share, stored_share_settings};
 pub use topics::{TopicLookup, TopicsVersion};
 pub use turn::Options;
 
-use super::fold::{StepTime, Service, ServiceStep, RequestTicket};
+use super::fold::{RequestTicket, Service, ServiceStep, StepTime};
 use bytes::Bytes;
 use cleanup::OffsetCleanup;
-use duramen_api::groups::assigned::{ConsumerResponse, ConsumerError, ConsumerRequest, GroupType};
+use duramen_api::groups::assigned::{ConsumerError, ConsumerRequest, ConsumerResponse, GroupType};
 use duramen_api::groups::share::{
-    RelayError, RelayedShareRequest, RelayedShareResponse, ShareGroupResponse, ShareError, ShareRequest,
+    RelayError, RelayedShareRequest, RelayedShareResponse, ShareError, ShareGroupResponse,
+    ShareRequest,
 };
 use duramen_api::groups::{
-    CallerPermissions, GROUP_ID_BYTES_MAX, GROUPS_MAX, GroupResponse, GroupError, GroupRequest,
+    CallerPermissions, GROUP_ID_BYTES_MAX, GROUPS_MAX, GroupError, GroupRequest, GroupResponse,
     ListedGroup, RestoredGroupOffsets, TopicPartition,
 };
 use duramen_api::transactions::TxnOffsetsRequest;
@@ -208,13 +209,22 @@ impl GroupCoordinatorState {
             return turn.respond(ticket, answer);
         }
         let answer = match self.groups.get_mut(id) {
-            Some(group) => dispatch_group_request(group, &mut self.pending, ticket, request, by, turn),
+            Some(group) => {
+                dispatch_group_request(group, &mut self.pending, ticket, request, by, turn)
+            }
             None if id.is_empty() || id.len() > GROUP_ID_BYTES_MAX => {
                 Err(GroupError::InvalidGroupId)
             }
             None => {
                 let mut group = Group::new(id);
-                let answer = dispatch_group_request(&mut group, &mut self.pending, ticket, request, by, turn);
+                let answer = dispatch_group_request(
+                    &mut group,
+                    &mut self.pending,
+                    ticket,
+                    request,
+                    by,
+                    turn,
+                );
                 if self.groups.len() >= GROUPS_MAX && !group.has_no_state() {
                     // Discard the new group's changes and responses.
                     turn.step = ServiceStep::default();
@@ -276,7 +286,9 @@ fn dispatch_group_request(
         GroupRequest::Commit(commit) => group.commit(commit, turn),
         GroupRequest::Fetch(partitions) => Ok(group.fetch(partitions)),
         GroupRequest::Describe if group.has_no_state() => Err(GroupError::UnknownGroup),
-        GroupRequest::Describe => Ok(GroupResponse::Described(group.to_description(turn.now.monotonic))),
+        GroupRequest::Describe => {
+            Ok(GroupResponse::Described(group.to_description(turn.now.monotonic)))
+        }
         GroupRequest::Delete => pending.delete_group(group, by, turn),
         GroupRequest::DeletePositions(partitions) => {
             pending.delete_offsets(group, partitions, turn)
@@ -301,7 +313,11 @@ impl Service for GroupCoordinatorState {
         }
         let read = stored::read_key(key);
         let id = match &read {
-            Ok(GroupRecordKey::Group(id) | GroupRecordKey::Position(id, _) | GroupRecordKey::Member(id, _)) => id.as_str(),
+            Ok(
+                GroupRecordKey::Group(id)
+                | GroupRecordKey::Position(id, _)
+                | GroupRecordKey::Member(id, _),
+            ) => id.as_str(),
             Err(_) => "",
         };
         let group = || Group::new(id);
@@ -311,14 +327,16 @@ impl Service for GroupCoordinatorState {
                 group.record = value.map(Bytes::copy_from_slice);
                 true
             }
-            (Ok(GroupRecordKey::Position(_, partition)), Some(value)) => match stored::read_offset(value) {
-                Ok(committed) => {
-                    let group = self.groups.entry(id.into()).or_insert_with(group);
-                    group.positions.insert(partition.clone(), committed);
-                    true
+            (Ok(GroupRecordKey::Position(_, partition)), Some(value)) => {
+                match stored::read_offset(value) {
+                    Ok(committed) => {
+                        let group = self.groups.entry(id.into()).or_insert_with(group);
+                        group.positions.insert(partition.clone(), committed);
+                        true
+                    }
+                    Err(_) => false,
                 }
-                Err(_) => false,
-            },
+            }
             (Ok(GroupRecordKey::Position(_, partition)), None) => {
                 self.groups.get_mut(id).and_then(|group| group.positions.remove(partition));
                 true
@@ -346,7 +364,9 @@ impl Service for GroupCoordinatorState {
         }
         match stored::read_key(key).ok()? {
             GroupRecordKey::Group(id) => self.groups.get(id.as_str())?.record.clone(),
-            GroupRecordKey::Member(id, member) => self.groups.get(id.as_str())?.member_record(&member),
+            GroupRecordKey::Member(id, member) => {
+                self.groups.get(id.as_str())?.member_record(&member)
+            }
             GroupRecordKey::Position(id, partition) => {
                 let group = self.groups.get(id.as_str())?;
                 group.positions.get(&partition).map(stored::encode_offset)
@@ -366,7 +386,9 @@ impl Service for GroupCoordinatorState {
             }
         }
         for key in self.unreadable.keys() {
-            if let Ok(GroupRecordKey::Group(id) | GroupRecordKey::Position(id, _)) = stored::read_key(key) {
+            if let Ok(GroupRecordKey::Group(id) | GroupRecordKey::Position(id, _)) =
+                stored::read_key(key)
+            {
                 let group =
                     self.groups.entry(id.as_str().into()).or_insert_with(|| Group::new(&id));
                 group.is_unreadable = true;
@@ -379,8 +401,15 @@ impl Service for GroupCoordinatorState {
         ids.iter().for_each(|id| self.reschedule_group(id));
     }
 
-    fn handle(&mut self, ticket: RequestTicket, request: GroupCoordinatorRequest, now: StepTime) -> ServiceStep<GroupCoordinatorResponse> {
-        if let GroupCoordinatorRequest::Consumer { request: ConsumerRequest::Heartbeat(_), .. }
+    fn handle(
+        &mut self,
+        ticket: RequestTicket,
+        request: GroupCoordinatorRequest,
+        now: StepTime,
+    ) -> ServiceStep<GroupCoordinatorResponse> {
+        if let GroupCoordinatorRequest::Consumer {
+            request: ConsumerRequest::Heartbeat(_), ..
+        }
         | GroupCoordinatorRequest::Share(_, ShareRequest::Heartbeat(_), _) = request
         {
             self.topic_list.get_or_insert_default();
@@ -388,7 +417,8 @@ impl Service for GroupCoordinatorState {
         let mut turn = self.begin_step(now);
         match request {
             GroupCoordinatorRequest::Consumer { group, request, by } => {
-                let answer = self.handle_consumer_request(&group, request, by.as_deref(), &mut turn);
+                let answer =
+                    self.handle_consumer_request(&group, request, by.as_deref(), &mut turn);
                 turn.step.answers.push((ticket, GroupCoordinatorResponse::Consumer(answer)));
             }
             GroupCoordinatorRequest::Group { group, request, by } => {
@@ -399,8 +429,11 @@ impl Service for GroupCoordinatorState {
                 turn.step.answers.push((ticket, GroupCoordinatorResponse::Share(answer)));
             }
             GroupCoordinatorRequest::Relayed(group, request) => {
-                let answer = self.handle_relayed_request(ticket, &group, request, &mut turn).transpose();
-                turn.step.answers.extend(answer.map(|answer| (ticket, GroupCoordinatorResponse::Relayed(answer))));
+                let answer =
+                    self.handle_relayed_request(ticket, &group, request, &mut turn).transpose();
+                turn.step.answers.extend(
+                    answer.map(|answer| (ticket, GroupCoordinatorResponse::Relayed(answer))),
+                );
             }
             GroupCoordinatorRequest::Transactional(group, request, by) => {
                 let answer = self.handle_transactional_request(&group, request, &by, &mut turn);
@@ -456,10 +489,12 @@ impl Service for GroupCoordinatorState {
     fn is_hint(answer: &GroupCoordinatorResponse) -> bool {
         match answer {
             GroupCoordinatorResponse::Relayed(Ok(RelayedShareResponse::Woken)) => true,
-            GroupCoordinatorResponse::Relayed(Ok(RelayedShareResponse::Exchanged(exchanged))) => exchanged
-                .partitions
-                .iter()
-                .all(|one| one.acked.is_none() && one.acquired.is_empty()),
+            GroupCoordinatorResponse::Relayed(Ok(RelayedShareResponse::Exchanged(exchanged))) => {
+                exchanged
+                    .partitions
+                    .iter()
+                    .all(|one| one.acked.is_none() && one.acquired.is_empty())
+            }
             _ => false,
         }
     }

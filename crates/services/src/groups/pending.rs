@@ -9,8 +9,8 @@ use super::turn::GroupStep;
 use super::{GroupCoordinatorState, stored};
 use bytes::{Buf, BufMut, Bytes};
 use duramen_api::groups::{
-    CallerPermissions, CommitOffsets, GROUP_ID_BYTES_MAX, GROUPS_MAX, GroupResponse, GroupError,
-    GroupRequest, TopicPartition,
+    CallerPermissions, CommitOffsets, GROUP_ID_BYTES_MAX, GROUPS_MAX, GroupError, GroupRequest,
+    GroupResponse, TopicPartition,
 };
 use duramen_api::transactions::TxnOffsetsRequest;
 use duramen_model::batch::Marker;
@@ -186,7 +186,8 @@ impl PendingTransactionOffsets {
         }
         let oldest = Timestamp(turn.now.wall.0.saturating_sub(ENDED_KEPT_MS));
         let old = self.ended.iter().filter(|(_, (_, at))| *at <= oldest);
-        let old: Vec<GroupProducerKey> = old.take(EXPIRED_MAX).map(|(key, _)| key.clone()).collect();
+        let old: Vec<GroupProducerKey> =
+            old.take(EXPIRED_MAX).map(|(key, _)| key.clone()).collect();
         if old.len() < EXPIRED_MAX {
             self.expiry_due = turn.now.monotonic + EXPIRY_INTERVAL;
         }
@@ -230,7 +231,9 @@ impl GroupCoordinatorState {
             TxnOffsetsRequest::Pending => {
                 return Ok(self.pending.partitions(id));
             }
-            TxnOffsetsRequest::Commit { .. } if self.shares.has(id) => Err(GroupError::UnknownGroup),
+            TxnOffsetsRequest::Commit { .. } if self.shares.has(id) => {
+                Err(GroupError::UnknownGroup)
+            }
             TxnOffsetsRequest::Commit { producer_id, number, commit } => {
                 self.add_pending_offsets((id.into(), producer_id), number, commit, by, turn)
             }
@@ -281,7 +284,8 @@ impl GroupCoordinatorState {
         for (at, position) in commit.positions {
             // The topic was deleted after the front end looked it up, so its offsets are dropped.
             let topic @ Some(_) = turn.topics.number(&at.topic) else { continue };
-            let committed = CommittedOffsetEntry { position, at: turn.now.wall, topic, stores_topic: true };
+            let committed =
+                CommittedOffsetEntry { position, at: turn.now.wall, topic, stores_topic: true };
             positions.insert(at, committed);
         }
         let all = positions.iter().map(|(at, known)| (at.clone(), known.position.clone()));

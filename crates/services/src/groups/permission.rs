@@ -83,7 +83,10 @@ impl Group {
 }
 
 /// Checks that the client may join with this subscription.
-fn authorize_join(join: &JoinGroup, client: &dyn Permissions) -> Result<MemberPrincipal, GroupError> {
+fn authorize_join(
+    join: &JoinGroup,
+    client: &dyn Permissions,
+) -> Result<MemberPrincipal, GroupError> {
     let is_consumer = join.protocol_type == PROTOCOL_TYPE;
     let subscribed =
         if is_consumer { Subscription::of(&join.protocols).topics } else { Vec::new() };

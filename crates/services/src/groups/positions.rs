@@ -6,8 +6,8 @@ use super::stored;
 use super::turn::GroupStep;
 use duramen_api::groups::assigned::ConsumerError;
 use duramen_api::groups::{
-    COMMIT_BYTES_MAX, CommitOffsets, GroupResponse, GroupError, POSITION_TEXT_BYTES_MAX,
-    POSITIONS_MAX, CommittedOffset, TopicPartition, consumer,
+    COMMIT_BYTES_MAX, CommitOffsets, CommittedOffset, GroupError, GroupResponse,
+    POSITION_TEXT_BYTES_MAX, POSITIONS_MAX, TopicPartition, consumer,
 };
 use duramen_model::{Timestamp, TopicId, TopicName};
 use std::collections::BTreeSet;
@@ -45,7 +45,8 @@ impl Group {
             }
             // The topic was deleted after the front end looked it up, so its offsets are dropped.
             let topic @ Some(_) = turn.topics.number(&partition.topic) else { continue };
-            let committed = CommittedOffsetEntry { position, at: turn.now.wall, topic, stores_topic };
+            let committed =
+                CommittedOffsetEntry { position, at: turn.now.wall, topic, stores_topic };
             let key = stored::offset_key(&self.id, &partition);
             turn.change(key, Some(stored::encode_offset(&committed)));
             self.positions.insert(partition, committed);
@@ -53,7 +54,10 @@ impl Group {
         Ok(GroupResponse::Done)
     }
 
-    pub fn check_offset_limit(&self, positions: &[(TopicPartition, CommittedOffset)]) -> Result<(), GroupError> {
+    pub fn check_offset_limit(
+        &self,
+        positions: &[(TopicPartition, CommittedOffset)],
+    ) -> Result<(), GroupError> {
         if positions.iter().any(|(_, position)| position.text.len() > POSITION_TEXT_BYTES_MAX) {
             return Err(GroupError::PositionTextTooLong);
         }
@@ -142,7 +146,8 @@ impl Group {
             let is_stable = self.phase == RebalancePhase::Stable || self.consumers.is_some();
             if let Some(read) = self.topics_read().filter(|_| is_stable) {
                 // In a record without a topic id, the time may be that of the last change rather than the last commit.
-                let is_old = |known: &CommittedOffsetEntry| known.stores_topic && known.at <= oldest;
+                let is_old =
+                    |known: &CommittedOffsetEntry| known.stores_topic && known.at <= oldest;
                 self.remove_offsets(|at, known| is_old(known) && !read.contains(&at.topic), turn);
             }
             return;

@@ -5,7 +5,7 @@ use super::member::{ClassicMemberState, PendingMemberRequest};
 use super::turn::GroupStep;
 use crate::fold::RequestTicket;
 use duramen_api::groups::{
-    GROUP_BYTES_MAX, GroupResponse, GroupError, JoinGroupOutcome, JoinedMember, MemberExit,
+    GROUP_BYTES_MAX, GroupError, GroupResponse, JoinGroupOutcome, JoinedMember, MemberExit,
     SESSION_TIMEOUT_MIN, SyncGroup, SyncGroupOutcome,
 };
 use duramen_model::Payload;
@@ -17,7 +17,8 @@ impl Group {
     pub fn rebalance(&mut self, cause: String, turn: &mut GroupStep) {
         let since = turn.now.monotonic;
         if !matches!(self.phase, RebalancePhase::Preparing { .. }) {
-            let gathers_until = (self.phase == RebalancePhase::Empty).then(|| since + turn.options.gather);
+            let gathers_until =
+                (self.phase == RebalancePhase::Empty).then(|| since + turn.options.gather);
             self.phase = RebalancePhase::Preparing { since, gathers_until };
             self.unsettled_since.get_or_insert(since);
             self.cause = cause;
@@ -37,7 +38,8 @@ impl Group {
     pub fn join_deadline(&self) -> Option<Duration> {
         let RebalancePhase::Preparing { since, gathers_until } = self.phase else { return None };
         // A group with only absent static members restarts its wait repeatedly, so the wait needs a lower bound.
-        let is_absent = |member: &ClassicMemberState| member.instance.is_some() && !member.has_joined();
+        let is_absent =
+            |member: &ClassicMemberState| member.instance.is_some() && !member.has_joined();
         let least = if self.members.values().all(is_absent) && !self.members.is_empty() {
             SESSION_TIMEOUT_MIN
         } else {
@@ -55,7 +57,8 @@ impl Group {
     /// Begins the next generation if all members have joined, or if the join deadline has passed.
     pub fn try_complete(&mut self, turn: &mut GroupStep) {
         let RebalancePhase::Preparing { gathers_until, .. } = self.phase else { return };
-        let has_all = self.promised.is_empty() && self.members.values().all(ClassicMemberState::has_joined);
+        let has_all =
+            self.promised.is_empty() && self.members.values().all(ClassicMemberState::has_joined);
         let is_over = self.join_deadline().is_some_and(|end| end <= turn.now.monotonic);
         if is_over || (has_all && gathers_until.is_none()) {
             self.next_generation(turn);
@@ -100,7 +103,8 @@ impl Group {
     /// or until all their sessions have expired.
     fn handle_empty_rebalance(&mut self, turn: &mut GroupStep) {
         if !self.members.is_empty() {
-            self.phase = RebalancePhase::Preparing { since: turn.now.monotonic, gathers_until: None };
+            self.phase =
+                RebalancePhase::Preparing { since: turn.now.monotonic, gathers_until: None };
             return;
         }
         self.generation = self.generation.checked_add(1).unwrap_or(1);

@@ -48,7 +48,7 @@ pub fn correction(
     let to = i64::try_from(end.0).ok()?;
     if from > to {
         committed.position.offset = to;
-committed.position.leader_epoch = -1;
+        committed.position.leader_epoch = -1;
     } else if now.0.saturating_sub(committed.at.0) < RENEWED_AFTER_MS {
         return None;
     }

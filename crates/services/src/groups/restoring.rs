@@ -7,7 +7,8 @@ use super::turn::GroupStep;
 use super::{GroupCoordinatorState, share};
 use crate::fold::KeyChange;
 use duramen_api::groups::{
-    GROUP_ID_BYTES_MAX, GROUPS_MAX, GroupError, CommittedOffset, RestoredGroupOffsets, TopicPartition,
+    CommittedOffset, GROUP_ID_BYTES_MAX, GROUPS_MAX, GroupError, RestoredGroupOffsets,
+    TopicPartition,
 };
 use duramen_model::{Timestamp, TopicId};
 
@@ -104,8 +105,12 @@ impl Group {
         let new: Vec<_> = placed.filter(is_new).collect();
         self.check_offset_limit(&new)?;
         for (at, position) in new {
-            let committed =
-                CommittedOffsetEntry { position, at: turn.now.wall, topic: Some(number), stores_topic: true };
+            let committed = CommittedOffsetEntry {
+                position,
+                at: turn.now.wall,
+                topic: Some(number),
+                stores_topic: true,
+            };
             turn.change(stored::offset_key(&self.id, &at), Some(stored::encode_offset(&committed)));
             self.positions.insert(at, committed);
         }

@@ -5,7 +5,9 @@ use super::group::Group;
 use super::member::{ClassicMemberState, Subscription};
 use super::positions::CommittedOffsetEntry;
 use bytes::{Buf, BufMut, Bytes, TryGetError};
-use duramen_api::groups::{MEMBERS_MAX, PROTOCOLS_MAX, CommittedOffset, AssignmentProtocol, TopicPartition};
+use duramen_api::groups::{
+    AssignmentProtocol, CommittedOffset, MEMBERS_MAX, PROTOCOLS_MAX, TopicPartition,
+};
 use duramen_model::{Payload, Timestamp, TopicId, TopicName};
 use std::string::FromUtf8Error;
 use std::time::Duration;
@@ -66,14 +68,16 @@ pub(super) fn read_key(key: &[u8]) -> Result<GroupRecordKey, UnreadableGroupReco
     match key {
         [GROUP, group @ ..] => Ok(GroupRecordKey::Group(text(group)?)),
         [POSITION, length, rest @ ..] => {
-            let (group, rest) = rest.split_at_checked(usize::from(*length)).ok_or(UnreadableGroupRecord)?;
+            let (group, rest) =
+                rest.split_at_checked(usize::from(*length)).ok_or(UnreadableGroupRecord)?;
             let (partition, topic) = rest.split_first_chunk().ok_or(UnreadableGroupRecord)?;
             let topic = TopicName::new(&text(topic)?).map_err(|_| UnreadableGroupRecord)?;
             let partition = u32::from_be_bytes(*partition);
             Ok(GroupRecordKey::Position(text(group)?, TopicPartition { topic, partition }))
         }
         [MEMBER, length, rest @ ..] => {
-            let (group, member) = rest.split_at_checked(usize::from(*length)).ok_or(UnreadableGroupRecord)?;
+            let (group, member) =
+                rest.split_at_checked(usize::from(*length)).ok_or(UnreadableGroupRecord)?;
             Ok(GroupRecordKey::Member(text(group)?, text(member)?))
         }
         _ => Err(UnreadableGroupRecord),
@@ -180,7 +184,11 @@ impl Reader {
 
     fn bytes(&mut self) -> Result<Bytes, UnreadableGroupRecord> {
         let length = self.count(self.0.len())?;
-        if length <= self.0.len() { Ok(self.0.split_to(length)) } else { Err(UnreadableGroupRecord) }
+        if length <= self.0.len() {
+            Ok(self.0.split_to(length))
+        } else {
+            Err(UnreadableGroupRecord)
+        }
     }
 
     pub fn text(&mut self) -> Result<String, UnreadableGroupRecord> {
@@ -195,7 +203,8 @@ impl Reader {
         let rebalance_timeout = Duration::from_millis(self.0.try_get_u64()?);
         let mut protocols = Vec::new();
         for _ in 0..self.count(PROTOCOLS_MAX)? {
-            protocols.push(AssignmentProtocol { name: self.text()?, metadata: Payload(self.bytes()?) });
+            protocols
+                .push(AssignmentProtocol { name: self.text()?, metadata: Payload(self.bytes()?) });
         }
         let assignment = Payload(self.bytes()?);
         let expires = Duration::ZERO;

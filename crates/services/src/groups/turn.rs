@@ -2,10 +2,10 @@
 
 use super::permission::MemberPrincipal;
 use super::{GroupCoordinatorResponse, TopicList, TopicLookup};
-use crate::fold::{KeyChange, StepTime, ServiceStep, RequestTicket};
+use crate::fold::{KeyChange, RequestTicket, ServiceStep, StepTime};
 use bytes::Bytes;
 use duramen_api::groups::POSITIONS_RETENTION;
-use duramen_api::groups::{GroupResponse, GroupError};
+use duramen_api::groups::{GroupError, GroupResponse};
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -1,6 +1,8 @@
 //! Builds the records that store a shard's state changes.
 
-use super::stored::{MessageEventKind, DeliveryHeader, MessageEventRecord, StoredMessage, StoredState as State};
+use super::stored::{
+    DeliveryHeader, MessageEventKind, MessageEventRecord, StoredMessage, StoredState as State,
+};
 use super::{QueueShardResponse, after};
 use crate::fold::{KeyChange, ServiceStep};
 use bytes::Bytes;
@@ -61,11 +63,24 @@ pub(super) fn store_event(
     queue: &str,
     step: &mut ServiceStep<QueueShardResponse>,
 ) {
-    store_note(MessageEventRecord { event: event.into(), at, queue: queue.to_owned(), ..MessageEventRecord::default() }, ids, step);
+    store_note(
+        MessageEventRecord {
+            event: event.into(),
+            at,
+            queue: queue.to_owned(),
+            ..MessageEventRecord::default()
+        },
+        ids,
+        step,
+    );
 }
 
 /// Stores a note about these messages, if there are any.
-pub(super) fn store_note(note: MessageEventRecord, ids: impl IntoIterator<Item = Xid>, step: &mut ServiceStep<QueueShardResponse>) {
+pub(super) fn store_note(
+    note: MessageEventRecord,
+    ids: impl IntoIterator<Item = Xid>,
+    step: &mut ServiceStep<QueueShardResponse>,
+) {
     let ids: Vec<u8> = ids.into_iter().flat_map(|id| id.0).collect();
     if !ids.is_empty() {
         let value = Some(MessageEventRecord { ids: ids.into(), ..note }.encode_to_vec().into());

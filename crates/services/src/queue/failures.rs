@@ -1,7 +1,7 @@
 //! The last delivery failure of each message. A message without a failure has no entry.
 
 use super::stored::StoredFailure;
-use duramen_api::queue::{ERROR_BYTES_MAX, DeliveryFailure, LEASE_ENDED};
+use duramen_api::queue::{DeliveryFailure, ERROR_BYTES_MAX, LEASE_ENDED};
 use duramen_model::Timestamp;
 use std::collections::HashMap;
 

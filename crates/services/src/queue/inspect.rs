@@ -1,7 +1,7 @@
 //! Shows messages without leasing them: one by its id, or the delayed or leased ones of a queue.
 
 use super::stored::StoredState as State;
-use super::{QueueShardResponse, ShardLeasedMessage, QueueShard};
+use super::{QueueShard, QueueShardResponse, ShardLeasedMessage};
 use duramen_api::queue::{ANSWER_BYTES_MAX, ListCursor, ListRequest, MessageRef, QueueError};
 
 /// The maximum number of timers that one listing step scans. The timers of all queues are interleaved.
@@ -14,7 +14,12 @@ impl QueueShard {
     pub(super) fn describe_message(&self, at: u32) -> ShardLeasedMessage {
         let message = self.messages.get(at);
         let status = self.messages.status(at);
-        ShardLeasedMessage { id: self.id(message.id), attempt: message.attempts, stored: None, status }
+        ShardLeasedMessage {
+            id: self.id(message.id),
+            attempt: message.attempts,
+            stored: None,
+            status,
+        }
     }
 
     pub(super) fn slab_index_of(
@@ -35,7 +40,10 @@ impl QueueShard {
     }
 
     /// Returns one page of a listing, in the order of the messages' timers.
-    pub(super) fn list(&self, ListRequest { queue, leased, limit, from }: &ListRequest) -> QueueShardResponse {
+    pub(super) fn list(
+        &self,
+        ListRequest { queue, leased, limit, from }: &ListRequest,
+    ) -> QueueShardResponse {
         let state = if *leased { State::Leased } else { State::Delayed };
         let leader = self.own.iter().fold(0, |number, byte| number << 8 | u64::from(*byte));
         // After a leader change, messages with the same time are listed again rather than skipped.

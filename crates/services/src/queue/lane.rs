@@ -32,7 +32,12 @@ impl FairnessLane {
     }
 
     /// Pops the next valid entry from the heap, discarding stale ones. `number` is the lane's own index.
-    pub fn pop(&mut self, number: u32, messages: &Slab<Message>, now: i64) -> Option<LaneHeapEntry> {
+    pub fn pop(
+        &mut self,
+        number: u32,
+        messages: &Slab<Message>,
+        now: i64,
+    ) -> Option<LaneHeapEntry> {
         let next = from_fn(|| self.ready.pop()).map(|Reverse(next)| next).find(|next| {
             let message = messages.get(next.at as usize);
             message.is_some_and(|message| {

@@ -28,17 +28,19 @@ mod sweep;
 mod tests;
 mod unique;
 
-pub use outbox::{ResultRejectionCause, OutgoingResult, OutboxProgress, RejectedResult, ResultPartition};
+pub use outbox::{
+    OutboxProgress, OutgoingResult, RejectedResult, ResultPartition, ResultRejectionCause,
+};
 pub use recent::RecentMessageCache;
-pub use request::{QueueShardResponse, ShardLeasedMessage, QueueShardRequest};
+pub use request::{QueueShardRequest, QueueShardResponse, ShardLeasedMessage};
 pub use sweep::SweepCursor;
 
-use super::fold::{KeyChange, StepTime, Service, ServiceStep, RequestTicket};
+use super::fold::{KeyChange, RequestTicket, Service, ServiceStep, StepTime};
 use bytes::{BufMut, Bytes, BytesMut};
-use changes::{SEAL, store_event, removal, estimated_record_bytes, to_stored_message};
+use changes::{SEAL, estimated_record_bytes, removal, store_event, to_stored_message};
 use duramen_api::queue::{
-    LeaseMessagesRequest, EnqueueOutcome, HELD_MAX, MessageId, NewMessage, ShardDeliveryPreview, DeliveryPreviewRequest, QueueError,
-    QueueStatus, Xid,
+    DeliveryPreviewRequest, EnqueueOutcome, HELD_MAX, LeaseMessagesRequest, MessageId, NewMessage,
+    QueueError, QueueStatus, ShardDeliveryPreview, Xid,
 };
 use duramen_model::{Chance, Timestamp};
 use outbox::Outbox;
@@ -46,7 +48,9 @@ use polls::{LongPoll, PendingLongPolls};
 use prost::Message as _;
 use state::ShardMessages;
 use std::time::Duration;
-use stored::{MessageEventKind, MessageEventRecord, StoredMessageSummary, StoredMessage, StoredState as State};
+use stored::{
+    MessageEventKind, MessageEventRecord, StoredMessage, StoredMessageSummary, StoredState as State,
+};
 
 /// The maximum backlog at which a new message's payload is still cached in memory. A message behind more than this will
 /// not be delivered soon.
@@ -182,12 +186,23 @@ impl QueueShard {
                 ShardLeasedMessage { stored, ..self.describe_message(at) }
             })
             .collect();
-        store_event(MessageEventKind::Leased, until, leased.iter().map(|leased| leased.id.xid), "", step);
+        store_event(
+            MessageEventKind::Leased,
+            until,
+            leased.iter().map(|leased| leased.id.xid),
+            "",
+            step,
+        );
         leased
     }
 
     /// Delivers messages to the requests that are waiting on a queue.
-    fn deliver_to_waiters(&mut self, queue: &str, now: i64, step: &mut ServiceStep<QueueShardResponse>) {
+    fn deliver_to_waiters(
+        &mut self,
+        queue: &str,
+        now: i64,
+        step: &mut ServiceStep<QueueShardResponse>,
+    ) {
         while let Some(poll) = self.polls.first(queue) {
             let leased = self.lease(queue, poll.asked, now, step);
             if leased.is_empty() {
@@ -241,7 +256,11 @@ impl QueueShard {
                 delayed,
                 leased,
                 waiting_workers: self.polls.waiting_parameters(name).count()
-                    + self.looks.waiting_parameters(name).map(|(_, workers)| workers).sum::<usize>(),
+                    + self
+                        .looks
+                        .waiting_parameters(name)
+                        .map(|(_, workers)| workers)
+                        .sum::<usize>(),
                 ready_for: self.messages.ready_since(name).map(|at| micros(now - at)),
                 next_in: next_in.get(name).map(|at| micros(at - now)),
             })
@@ -311,7 +330,9 @@ impl Service for QueueShard {
             return;
         }
         // A record written by a newer release is skipped, and stays in the log for that release.
-        let Ok(StoredMessageSummary { head, result }) = StoredMessageSummary::decode(value) else { return };
+        let Ok(StoredMessageSummary { head, result }) = StoredMessageSummary::decode(value) else {
+            return;
+        };
         let id = Xid::from(key);
         if let Some(at) = self.messages.find(id) {
             self.messages.remove(at);
@@ -342,7 +363,12 @@ impl Service for QueueShard {
         self.seen = now;
     }
 
-    fn handle(&mut self, ticket: RequestTicket, request: QueueShardRequest, moment: StepTime) -> ServiceStep<QueueShardResponse> {
+    fn handle(
+        &mut self,
+        ticket: RequestTicket,
+        request: QueueShardRequest,
+        moment: StepTime,
+    ) -> ServiceStep<QueueShardResponse> {
         self.seen = moment;
         let now = micros(moment.wall);
         let mut step = ServiceStep::default();
@@ -354,7 +380,9 @@ impl Service for QueueShard {
             QueueShardRequest::Enqueue(messages, _) => {
                 QueueShardResponse::Enqueued(self.enqueue(messages, now, &mut step))
             }
-            QueueShardRequest::Seal(generation) => QueueShardResponse::Sealed(self.seal(generation, &mut step)),
+            QueueShardRequest::Seal(generation) => {
+                QueueShardResponse::Sealed(self.seal(generation, &mut step))
+            }
             QueueShardRequest::Look(DeliveryPreviewRequest { queue, limit, wait, workers }) => {
                 let offer = self.messages.offer(&queue, limit, now);
                 if offer.ranks.is_empty() && !wait.is_zero() {
@@ -373,26 +401,32 @@ impl Service for QueueShard {
                 }
                 QueueShardResponse::Leased(leased)
             }
-            QueueShardRequest::Settle(settled) => QueueShardResponse::Settled(self.settle(&settled, now, &mut step)),
+            QueueShardRequest::Settle(settled) => {
+                QueueShardResponse::Settled(self.settle(&settled, now, &mut step))
+            }
             QueueShardRequest::Undelivered(ids) => {
                 self.release(ids, now, &mut step);
                 QueueShardResponse::Noted
             }
             QueueShardRequest::Queues => QueueShardResponse::Queues(self.queues(now)),
-            QueueShardRequest::Targets => QueueShardResponse::Targets(self.number, self.outbox.targets()),
+            QueueShardRequest::Targets => {
+                QueueShardResponse::Targets(self.number, self.outbox.targets())
+            }
             QueueShardRequest::Appended(progress) => {
                 self.outbox.advance(&progress, &mut step.changes);
                 QueueShardResponse::Outgoing(self.outbox.next(progress.target, self.number))
             }
             QueueShardRequest::Peek(queue, limit) => {
                 let places = self.messages.peek(&queue, limit, now);
-                QueueShardResponse::Peeked(places.into_iter().map(|at| self.describe_message(at)).collect())
+                QueueShardResponse::Peeked(
+                    places.into_iter().map(|at| self.describe_message(at)).collect(),
+                )
             }
             QueueShardRequest::Show(message) => self.show(&message),
             QueueShardRequest::List(list) => self.list(&list),
-            QueueShardRequest::SweepMessage(message, sweep) => {
-                QueueShardResponse::MessageSwept(self.sweep_message((&message, sweep), now, &mut step))
-            }
+            QueueShardRequest::SweepMessage(message, sweep) => QueueShardResponse::MessageSwept(
+                self.sweep_message((&message, sweep), now, &mut step),
+            ),
             QueueShardRequest::Sweep(queue, sweep, cursor) => {
                 self.sweep(&queue, (sweep, cursor), now, &mut step)
             }
@@ -417,7 +451,11 @@ impl Service for QueueShard {
         let ended = self.polls.take_timed_out(moment.monotonic).into_iter();
         step.answers.extend(ended.map(|ticket| (ticket, QueueShardResponse::Leased(Vec::new()))));
         let ended = self.looks.take_timed_out(moment.monotonic).into_iter();
-        step.answers.extend(ended.map(|ticket| (ticket, QueueShardResponse::Offered(ShardDeliveryPreview::default()))));
+        step.answers.extend(
+            ended.map(|ticket| {
+                (ticket, QueueShardResponse::Offered(ShardDeliveryPreview::default()))
+            }),
+        );
         step
     }
 
@@ -425,7 +463,11 @@ impl Service for QueueShard {
         matches!(answer, QueueShardResponse::Targets(..))
     }
 
-    fn take_back(&mut self, answer: QueueShardResponse, moment: StepTime) -> ServiceStep<QueueShardResponse> {
+    fn take_back(
+        &mut self,
+        answer: QueueShardResponse,
+        moment: StepTime,
+    ) -> ServiceStep<QueueShardResponse> {
         let now = micros(moment.wall);
         let mut step = ServiceStep::default();
         if let QueueShardResponse::Leased(leased) = answer {

@@ -9,10 +9,10 @@
 //! forgotten the producer. A new epoch then begins with the first pending result.
 
 use super::changes::removal;
-use super::stored::{StoredMessage, StoredSequenceNumbers, StoredResult};
+use super::stored::{StoredMessage, StoredResult, StoredSequenceNumbers};
 use crate::fold::KeyChange;
 use bytes::{BufMut, Bytes, BytesMut};
-use duramen_api::queue::{MessageId, RESULT_BYTES_MAX, JobResultRecord, Xid};
+use duramen_api::queue::{JobResultRecord, MessageId, RESULT_BYTES_MAX, Xid};
 use duramen_model::Timestamp;
 use prost::Message;
 use std::collections::{BTreeMap, HashMap};
@@ -113,7 +113,13 @@ impl Outbox {
     }
 
     /// Adds a result, and the changes that store it.
-    pub fn add(&mut self, id: Xid, produce: &JobResultRecord, at: Timestamp, changes: &mut Vec<KeyChange>) {
+    pub fn add(
+        &mut self,
+        id: Xid,
+        produce: &JobResultRecord,
+        at: Timestamp,
+        changes: &mut Vec<KeyChange>,
+    ) {
         let target = (produce.topic, produce.partition);
         let numbers = self.numbers(target);
         let result = StoredResult {
@@ -128,14 +134,23 @@ impl Outbox {
         };
         changes.push(change(id, &result));
         self.insert(id, result);
-        self.set_numbers(target, StoredSequenceNumbers { next: numbers.next + 1, ..numbers }, changes);
+        self.set_numbers(
+            target,
+            StoredSequenceNumbers { next: numbers.next + 1, ..numbers },
+            changes,
+        );
     }
 
     fn numbers(&self, target: ResultPartition) -> StoredSequenceNumbers {
         self.numbers.get(&target).copied().unwrap_or_default()
     }
 
-    fn set_numbers(&mut self, target: ResultPartition, numbers: StoredSequenceNumbers, changes: &mut Vec<KeyChange>) {
+    fn set_numbers(
+        &mut self,
+        target: ResultPartition,
+        numbers: StoredSequenceNumbers,
+        changes: &mut Vec<KeyChange>,
+    ) {
         self.numbers.insert(target, numbers);
         let mut key = BytesMut::from(&NUMBERS[..]);
         key.put_u32(target.0);

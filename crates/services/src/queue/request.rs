@@ -1,11 +1,12 @@
 //! The requests and responses of a shard.
 
 use super::stored::{DeliveryHeader, StoredMessage};
-use super::{OutgoingResult, OutboxProgress, SweepCursor, ResultPartition};
+use super::{OutboxProgress, OutgoingResult, ResultPartition, SweepCursor};
 use bytes::Bytes;
 use duramen_api::queue::{
-    Delivery, LeaseMessagesRequest, EnqueueOutcome, ListCursor, ListRequest, MessageId, MessageRef, MessageStatus,
-    NewMessage, ShardDeliveryPreview, DeliveryPreviewRequest, QueueError, QueueStatus, SettleMessageRequest, QueueSweepKind, Xid,
+    Delivery, DeliveryPreviewRequest, EnqueueOutcome, LeaseMessagesRequest, ListCursor,
+    ListRequest, MessageId, MessageRef, MessageStatus, NewMessage, QueueError, QueueStatus,
+    QueueSweepKind, SettleMessageRequest, ShardDeliveryPreview, Xid,
 };
 use duramen_model::{Payload, Timestamp};
 use prost::Message;

@@ -1,11 +1,11 @@
 //! Applies workers' verdicts on leased messages: finishing, returning or releasing them, or extending their lease.
 
-use super::changes::{store_note, store_event, removal};
+use super::changes::{removal, store_event, store_note};
 use super::failures::truncate_middle;
 use super::stored::{MessageEventKind, MessageEventRecord, StoredFailure, StoredState as State};
-use super::{QueueShardResponse, QueueShard, after};
+use super::{QueueShard, QueueShardResponse, after};
 use crate::fold::ServiceStep;
-use duramen_api::queue::{QueueError, SettleMessageRequest, SettleAction, Xid};
+use duramen_api::queue::{QueueError, SettleAction, SettleMessageRequest, Xid};
 use duramen_model::Timestamp;
 use std::collections::HashSet;
 
@@ -24,42 +24,46 @@ impl QueueShard {
         let mut returned = Vec::new();
         let mut errors = Vec::new();
         let mut released = Vec::new();
-        let done = settled.iter().map(|SettleMessageRequest { id, attempt, verdict, produce, error }| {
-            let Some(at) = self.messages.find(id.xid) else { return false };
-            let message = self.messages.get(at);
-            let is_held = message.state == State::Leased
-                && attempt.is_none_or(|attempt| attempt == message.attempts);
-            match verdict {
-                SettleAction::Done => {
-                    self.messages.remove(at);
-                    match produce {
-                        None => step.changes.push(removal(id.xid)),
-                        Some(produce) => {
-                            let at = Timestamp(now / 1_000);
-                            self.outbox.add(id.xid, produce, at, &mut step.changes);
+        let done =
+            settled.iter().map(|SettleMessageRequest { id, attempt, verdict, produce, error }| {
+                let Some(at) = self.messages.find(id.xid) else { return false };
+                let message = self.messages.get(at);
+                let is_held = message.state == State::Leased
+                    && attempt.is_none_or(|attempt| attempt == message.attempts);
+                match verdict {
+                    SettleAction::Done => {
+                        self.messages.remove(at);
+                        match produce {
+                            None => step.changes.push(removal(id.xid)),
+                            Some(produce) => {
+                                let at = Timestamp(now / 1_000);
+                                self.outbox.add(id.xid, produce, at, &mut step.changes);
+                            }
                         }
                     }
+                    _ if !is_held => return false,
+                    SettleAction::Release => released.push(id.xid),
+                    SettleAction::Return(delay) if delay.is_zero() => {
+                        returned.push(id.xid);
+                        errors.push(truncate_middle(error, room));
+                    }
+                    SettleAction::Return(delay) => {
+                        let errors = vec![truncate_middle(error, room)];
+                        let note = MessageEventRecord {
+                            at: after(now, *delay),
+                            ..return_note(now, errors)
+                        };
+                        self.return_message(at, &note, 0);
+                        store_note(note, [id.xid], step);
+                    }
+                    SettleAction::Extend(lease) => {
+                        let until = after(now, *lease);
+                        self.messages.set(at, State::Leased, until);
+                        store_event(MessageEventKind::Extended, until, [id.xid], "", step);
+                    }
                 }
-                _ if !is_held => return false,
-                SettleAction::Release => released.push(id.xid),
-                SettleAction::Return(delay) if delay.is_zero() => {
-                    returned.push(id.xid);
-                    errors.push(truncate_middle(error, room));
-                }
-                SettleAction::Return(delay) => {
-                    let errors = vec![truncate_middle(error, room)];
-                    let note = MessageEventRecord { at: after(now, *delay), ..return_note(now, errors) };
-                    self.return_message(at, &note, 0);
-                    store_note(note, [id.xid], step);
-                }
-                SettleAction::Extend(lease) => {
-                    let until = after(now, *lease);
-                    self.messages.set(at, State::Leased, until);
-                    store_event(MessageEventKind::Extended, until, [id.xid], "", step);
-                }
-            }
-            true
-        });
+                true
+            });
         let done = done.collect();
         if !released.is_empty() {
             // A message that is named twice must not be handed to two waiting workers.
@@ -72,10 +76,18 @@ impl QueueShard {
     }
 
     /// Makes messages ready again without counting their delivery as an attempt.
-    pub(super) fn release(&mut self, ids: Vec<Xid>, now: i64, step: &mut ServiceStep<QueueShardResponse>) {
+    pub(super) fn release(
+        &mut self,
+        ids: Vec<Xid>,
+        now: i64,
+        step: &mut ServiceStep<QueueShardResponse>,
+    ) {
         self.requeue_now(
             ids,
-            MessageEventRecord { event: MessageEventKind::Undelivered.into(), ..MessageEventRecord::default() },
+            MessageEventRecord {
+                event: MessageEventKind::Undelivered.into(),
+                ..MessageEventRecord::default()
+            },
             now,
             step,
         );
@@ -91,8 +103,18 @@ impl QueueShard {
     }
 
     /// Makes messages ready again immediately, and delivers them to waiting requests.
-    fn requeue_now(&mut self, ids: Vec<Xid>, note: MessageEventRecord, now: i64, step: &mut ServiceStep<QueueShardResponse>) {
-        let note = MessageEventRecord { at: self.allocate_ready_times(now, ids.len()), is_ready: true, ..note };
+    fn requeue_now(
+        &mut self,
+        ids: Vec<Xid>,
+        note: MessageEventRecord,
+        now: i64,
+        step: &mut ServiceStep<QueueShardResponse>,
+    ) {
+        let note = MessageEventRecord {
+            at: self.allocate_ready_times(now, ids.len()),
+            is_ready: true,
+            ..note
+        };
         let mut queues = Vec::new();
         for (index, id) in ids.iter().enumerate() {
             let Some(at) = self.messages.find(*id) else { continue };
@@ -115,5 +137,10 @@ fn return_note(now: i64, mut errors: Vec<String>) -> MessageEventRecord {
     if errors.iter().all(String::is_empty) {
         errors.clear();
     }
-    MessageEventRecord { event: MessageEventKind::Returned.into(), returned: now, errors, ..MessageEventRecord::default() }
+    MessageEventRecord {
+        event: MessageEventKind::Returned.into(),
+        returned: now,
+        errors,
+        ..MessageEventRecord::default()
+    }
 }

@@ -173,7 +173,7 @@ impl ShardMessages {
         self.remove_from_indexes(at);
         let message = &mut self.messages[at as usize];
         message.state = state;
-message.at = time;
+        message.at = time;
         self.add_to_indexes(at);
     }
 
@@ -232,9 +232,9 @@ message.at = time;
         let lane = self.lane(queue, &key);
         let message = &mut self.messages[at as usize];
         message.lane = lane;
-message.attempts = 0;
+        message.attempts = 0;
         message.state = State::Ready;
-message.at = time;
+        message.at = time;
         self.add_to_indexes(at);
         self.prune(before);
     }
@@ -311,7 +311,10 @@ message.at = time;
                 offer.fairness_key = Some(lane.key.to_string());
             } else {
                 let ready = queue.counts[State::Ready as usize];
-                return ShardDeliveryPreview { ranks: vec![0; ready.min(limit)], fairness_key: None };
+                return ShardDeliveryPreview {
+                    ranks: vec![0; ready.min(limit)],
+                    fairness_key: None,
+                };
             }
         }
         offer
@@ -344,7 +347,8 @@ message.at = time;
     pub fn status(&self, at: u32) -> MessageStatus {
         let message = self.get(at);
         let ends = |state| (message.state == state).then_some(Timestamp(message.at / 1_000));
-        let failure = self.failures.get(at).map(|last| Box::new(last.to_client_failure(self.is_dead(at))));
+        let failure =
+            self.failures.get(at).map(|last| Box::new(last.to_client_failure(self.is_dead(at))));
         MessageStatus { lease_ends: ends(State::Leased), delay_ends: ends(State::Delayed), failure }
     }
 

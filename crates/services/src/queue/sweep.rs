@@ -1,8 +1,8 @@
 //! Purges and redrives a queue in steps, so that other requests do not wait for long. Also seals an empty shard.
 
-use super::changes::{store_event, removal, seal};
+use super::changes::{removal, seal, store_event};
 use super::stored::{MessageEventKind, StoredState as State};
-use super::{QueueShardResponse, QueueShard, STEP_MESSAGES_MAX};
+use super::{QueueShard, QueueShardResponse, STEP_MESSAGES_MAX};
 use crate::fold::ServiceStep;
 use duramen_api::queue::{DEAD_SUFFIX, MessageRef, QueueError, QueueSweepKind};
 use duramen_model::released_texts::{HAS_LEASED_MESSAGE, MESSAGE};
@@ -19,7 +19,11 @@ pub struct SweepCursor {
 }
 
 impl QueueShard {
-    pub(super) fn seal(&mut self, generation: u64, step: &mut ServiceStep<QueueShardResponse>) -> bool {
+    pub(super) fn seal(
+        &mut self,
+        generation: u64,
+        step: &mut ServiceStep<QueueShardResponse>,
+    ) -> bool {
         let is_empty = self.messages.len() == 0;
         if is_empty {
             // The seal is stored every time, because only a commit proves that this replica still leads and knows all
@@ -55,7 +59,10 @@ impl QueueShard {
             (QueueSweepKind::Redrive, Some(source)) => self.redrive(&waiting, source, now, step),
         }
         let has_more = place < end && self.messages.has_queue(queue);
-        QueueShardResponse::Swept(waiting.len(), has_more.then_some(SweepCursor { leader: self.own, place }))
+        QueueShardResponse::Swept(
+            waiting.len(),
+            has_more.then_some(SweepCursor { leader: self.own, place }),
+        )
     }
 
     /// Removes one message, or redrives one dead letter.
@@ -86,7 +93,13 @@ impl QueueShard {
         Ok(())
     }
 
-    fn redrive(&mut self, places: &[u32], source: &str, now: i64, step: &mut ServiceStep<QueueShardResponse>) {
+    fn redrive(
+        &mut self,
+        places: &[u32],
+        source: &str,
+        now: i64,
+        step: &mut ServiceStep<QueueShardResponse>,
+    ) {
         let first = self.allocate_ready_times(now, places.len());
         let ids = places.iter().map(|at| self.messages.get(*at).id);
         store_event(MessageEventKind::Redriven, first, ids, source, step);

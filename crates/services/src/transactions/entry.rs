@@ -5,8 +5,9 @@ use super::{MarkerDelivery, stored};
 use crate::fold::KeyChange;
 use duramen_api::groups::GROUP_ID_BYTES_MAX;
 use duramen_api::transactions::{
-    TransactionDescription, EndTransaction, EndTransactionGuard, EnlistParticipants, GROUPS_MAX, PARTITIONS_MAX, Participant, TransactionPhase, ProducerIdAndEpoch,
-    TransactionCaller, TIMEOUT_MAX, TransactionError,
+    EndTransaction, EndTransactionGuard, EnlistParticipants, GROUPS_MAX, PARTITIONS_MAX,
+    Participant, ProducerIdAndEpoch, TIMEOUT_MAX, TransactionCaller, TransactionDescription,
+    TransactionError, TransactionPhase,
 };
 use duramen_metadata::injected::{InjectedBug, is_injected};
 use duramen_model::Timestamp;
@@ -112,15 +113,20 @@ impl TransactionalIdState {
             _ => self.bump_epoch(fresh),
         }
         self.is_replaced = self.phase == TransactionPhase::Open;
-        self.phase = if self.is_replaced { TransactionPhase::Aborting } else { TransactionPhase::Empty };
+        self.phase =
+            if self.is_replaced { TransactionPhase::Aborting } else { TransactionPhase::Empty };
         self.previous = current;
-self.timeout = timeout;
+        self.timeout = timeout;
         self.client = by.client.chars().take(CLIENT_CHARS_MAX).collect();
         self.host.clone_from(&by.host);
         Ok(TransactionEffect::Changed)
     }
 
-    pub fn enlist(&mut self, enlist: EnlistParticipants, now: Timestamp) -> TransactionEffectResult {
+    pub fn enlist(
+        &mut self,
+        enlist: EnlistParticipants,
+        now: Timestamp,
+    ) -> TransactionEffectResult {
         let EnlistParticipants { producer, participants, adds } = enlist;
         self.check_producer(producer)?;
         let is_open = self.phase == TransactionPhase::Open;
@@ -143,10 +149,10 @@ self.timeout = timeout;
                 return Err(TransactionError::UnknownProducer);
             }
             self.number = last + 1;
-self.marked_as = producer;
-self.previous = None;
+            self.marked_as = producer;
+            self.previous = None;
             self.phase = TransactionPhase::Open;
-self.began = now;
+            self.began = now;
         }
         self.participants = all;
         Ok(TransactionEffect::Changed)
@@ -164,20 +170,28 @@ self.began = now;
             let may_repeat = is_commit || guard == EndTransactionGuard::NewEpoch;
             return match outcome {
                 Some(true) if !is_commit => Err(TransactionError::NotOpen),
-                Some(outcome) if outcome == is_commit && may_repeat => Ok(TransactionEffect::Repeated),
+                Some(outcome) if outcome == is_commit && may_repeat => {
+                    Ok(TransactionEffect::Repeated)
+                }
                 _ => Err(TransactionError::Fenced),
             };
         }
         self.check_producer(producer)?;
         let keeps_epoch = guard != EndTransactionGuard::NewEpoch;
         match self.phase {
-            TransactionPhase::Open if self.may_be_late(guard) && !is_injected(InjectedBug::AcceptLateEnds) => {
+            TransactionPhase::Open
+                if self.may_be_late(guard) && !is_injected(InjectedBug::AcceptLateEnds) =>
+            {
                 return Err(TransactionError::Unconfirmed(self.number));
             }
             TransactionPhase::Open => {}
-            _ if keeps_epoch && outcome == Some(is_commit) => return Ok(TransactionEffect::Repeated),
+            _ if keeps_epoch && outcome == Some(is_commit) => {
+                return Ok(TransactionEffect::Repeated);
+            }
             _ if keeps_epoch => return Err(TransactionError::NotOpen),
-            TransactionPhase::Committing | TransactionPhase::Aborting => return Ok(TransactionEffect::Blocked),
+            TransactionPhase::Committing | TransactionPhase::Aborting => {
+                return Ok(TransactionEffect::Blocked);
+            }
             // This epoch's transaction was aborted, so the commit must not be treated as that of an empty transaction.
             TransactionPhase::Aborted if is_commit && self.previous.is_none() => {
                 return Err(TransactionError::NotOpen);
@@ -201,7 +215,9 @@ self.began = now;
         match guard {
             EndTransactionGuard::NewEpoch | EndTransactionGuard::Off => false,
             EndTransactionGuard::Number(number) => number != self.number,
-            EndTransactionGuard::NumberOrTime(number, at) => number != self.number && at <= self.open_since,
+            EndTransactionGuard::NumberOrTime(number, at) => {
+                number != self.number && at <= self.open_since
+            }
         }
     }
 
@@ -247,14 +263,16 @@ self.began = now;
 
     /// Raises the epoch, also in the markers of an open transaction. The highest epoch is reserved for such markers.
     fn bump_epoch(&mut self, fresh: i64) {
-        let raised = ProducerIdAndEpoch { epoch: self.producer.epoch.saturating_add(1), ..self.producer };
+        let raised =
+            ProducerIdAndEpoch { epoch: self.producer.epoch.saturating_add(1), ..self.producer };
         if self.phase == TransactionPhase::Open {
             self.marked_as = raised;
         }
         let has_high_number = self.marked_as.id == raised.id && self.number >= NUMBER_RENEWED_FROM;
         let is_used_up = raised.epoch == i16::MAX || has_high_number;
         self.previous = Some(self.producer);
-        self.producer = if is_used_up { ProducerIdAndEpoch { id: fresh, epoch: 0 } } else { raised };
+        self.producer =
+            if is_used_up { ProducerIdAndEpoch { id: fresh, epoch: 0 } } else { raised };
     }
 
     fn marker(&self) -> Option<Marker> {
@@ -290,7 +308,9 @@ self.began = now;
             producer: if self.phase.is_ending() { self.marked_as } else { self.producer },
             number: self.number,
             timeout: self.timeout,
-            began: TransactionPhase::UNFINISHED.contains(&self.phase).then(|| (self.began, self.age(now))),
+            began: TransactionPhase::UNFINISHED
+                .contains(&self.phase)
+                .then(|| (self.began, self.age(now))),
             participants: self.participants.iter().cloned().collect(),
             owner: self.owner.clone(),
             client: self.client.clone(),

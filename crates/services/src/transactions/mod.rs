@@ -18,11 +18,11 @@ mod tests;
 
 pub use stored::reencode;
 
-use super::fold::{KeyChange, StepTime, Service, ServiceStep, RequestTicket};
+use super::fold::{KeyChange, RequestTicket, Service, ServiceStep, StepTime};
 use bytes::Bytes;
 use duramen_api::transactions::{
-    TransactionDescription, TransactionFilter, TransactionGrant, ID_BYTES_MAX, IDLE_MAX, IDS_MAX, Participant, TransactionPhase, TransactionCaller,
-    TransactionError, TransactionRequest,
+    ID_BYTES_MAX, IDLE_MAX, IDS_MAX, Participant, TransactionCaller, TransactionDescription,
+    TransactionError, TransactionFilter, TransactionGrant, TransactionPhase, TransactionRequest,
 };
 use duramen_metadata::injected::{InjectedBug, is_injected};
 use duramen_model::batch::Marker;
@@ -154,7 +154,9 @@ impl TransactionCoordinatorState {
         }?;
         let granted = TransactionGrant { producer: entry.producer, number: entry.number };
         let answer = match (effect, entry.delivery(&id)) {
-            (TransactionEffect::Blocked, Some(delivery)) => TransactionCoordinatorResponse::After(delivery),
+            (TransactionEffect::Blocked, Some(delivery)) => {
+                TransactionCoordinatorResponse::After(delivery)
+            }
             (_, delivery) => TransactionCoordinatorResponse::Granted(granted, delivery),
         };
         if effect == TransactionEffect::Changed {
@@ -298,9 +300,15 @@ impl Service for TransactionCoordinatorState {
     /// transactions.
     fn describe(request: &TransactionCoordinatorRequest) -> Option<(&'static str, &str)> {
         let name = match request {
-            TransactionCoordinatorRequest::Id(_, TransactionRequest::Init { .. }, _) => "InitProducer",
+            TransactionCoordinatorRequest::Id(_, TransactionRequest::Init { .. }, _) => {
+                "InitProducer"
+            }
             TransactionCoordinatorRequest::Id(_, TransactionRequest::Enlist(_), _) => "Enlist",
-            TransactionCoordinatorRequest::Id(_, TransactionRequest::End(end), _) if end.is_commit => "CommitTransaction",
+            TransactionCoordinatorRequest::Id(_, TransactionRequest::End(end), _)
+                if end.is_commit =>
+            {
+                "CommitTransaction"
+            }
             TransactionCoordinatorRequest::Id(..) => "AbortTransaction",
             TransactionCoordinatorRequest::Marked(..) => "MarkersStored",
             TransactionCoordinatorRequest::List(_) => "ListTransactions",
@@ -332,22 +340,32 @@ impl Service for TransactionCoordinatorState {
         if is_injected(InjectedBug::ForgetTransactions) {
             return;
         }
-        let all = self.entries.iter().filter(|(_, entry)| TransactionPhase::UNFINISHED.contains(&entry.phase));
+        let all = self
+            .entries
+            .iter()
+            .filter(|(_, entry)| TransactionPhase::UNFINISHED.contains(&entry.phase));
         let ids: Vec<_> = all.map(|(id, _)| Arc::clone(id)).collect();
         ids.iter().for_each(|id| self.schedule_timers(id, now, Duration::ZERO));
     }
 
-    fn handle(&mut self, ticket: RequestTicket, request: TransactionCoordinatorRequest, now: StepTime) -> ServiceStep<TransactionCoordinatorResponse> {
+    fn handle(
+        &mut self,
+        ticket: RequestTicket,
+        request: TransactionCoordinatorRequest,
+        now: StepTime,
+    ) -> ServiceStep<TransactionCoordinatorResponse> {
         let mut changes = Vec::new();
         let answer = match request {
-            TransactionCoordinatorRequest::Id(id, request, by) => {
-                self.handle_id_request(&id, request, &by, now, &mut changes).unwrap_or_else(TransactionCoordinatorResponse::Refused)
-            }
+            TransactionCoordinatorRequest::Id(id, request, by) => self
+                .handle_id_request(&id, request, &by, now, &mut changes)
+                .unwrap_or_else(TransactionCoordinatorResponse::Refused),
             TransactionCoordinatorRequest::Marked(id, marker) => {
                 self.on_markers_stored(&id, marker, now);
                 TransactionCoordinatorResponse::Noted
             }
-            TransactionCoordinatorRequest::List(filter) => TransactionCoordinatorResponse::Listed(self.list(&filter, now.wall)),
+            TransactionCoordinatorRequest::List(filter) => {
+                TransactionCoordinatorResponse::Listed(self.list(&filter, now.wall))
+            }
             TransactionCoordinatorRequest::Poll => self.poll(now),
         };
         ServiceStep { changes, answers: vec![(ticket, answer)] }
@@ -384,6 +402,11 @@ impl Service for TransactionCoordinatorState {
 
     /// Markers are delivered only for committed decisions, which remain valid regardless of who leads.
     fn is_hint(answer: &TransactionCoordinatorResponse) -> bool {
-        matches!(answer, TransactionCoordinatorResponse::Polled(..) | TransactionCoordinatorResponse::Noted | TransactionCoordinatorResponse::After(_))
+        matches!(
+            answer,
+            TransactionCoordinatorResponse::Polled(..)
+                | TransactionCoordinatorResponse::Noted
+                | TransactionCoordinatorResponse::After(_)
+        )
     }
 }

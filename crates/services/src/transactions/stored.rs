@@ -3,7 +3,7 @@
 
 use super::entry::TransactionalIdState;
 use bytes::{Buf, BufMut, Bytes};
-use duramen_api::transactions::{Participant, TransactionPhase, ProducerIdAndEpoch};
+use duramen_api::transactions::{Participant, ProducerIdAndEpoch, TransactionPhase};
 use duramen_model::{Timestamp, TopicId};
 use std::time::Duration;
 

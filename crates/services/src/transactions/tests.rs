@@ -2,7 +2,10 @@
 
 use super::*;
 use TransactionError::{Fenced, NotOpen, Unconfirmed, UnknownProducer};
-use duramen_api::transactions::{EndTransaction, EndTransactionGuard, EnlistParticipants, PARTITIONS_MAX, ProducerIdAndEpoch, TIMEOUT_MAX};
+use duramen_api::transactions::{
+    EndTransaction, EndTransactionGuard, EnlistParticipants, PARTITIONS_MAX, ProducerIdAndEpoch,
+    TIMEOUT_MAX,
+};
 use duramen_model::TopicId;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -55,9 +58,18 @@ impl TransactionHarness {
     }
 
     /// Sends a request and delivers its markers, as the node does.
-    fn ask_as(&mut self, id: &str, request: TransactionRequest, by: &TransactionCaller) -> TransactionTestResult {
+    fn ask_as(
+        &mut self,
+        id: &str,
+        request: TransactionRequest,
+        by: &TransactionCaller,
+    ) -> TransactionTestResult {
         loop {
-            match self.send(TransactionCoordinatorRequest::Id(id.into(), request.clone(), by.clone())) {
+            match self.send(TransactionCoordinatorRequest::Id(
+                id.into(),
+                request.clone(),
+                by.clone(),
+            )) {
                 TransactionCoordinatorResponse::Granted(granted, delivery) => {
                     delivery.into_iter().for_each(|delivery| self.deliver(delivery));
                     return Ok(granted);
@@ -90,7 +102,9 @@ impl TransactionHarness {
             }
             match self.send(TransactionCoordinatorRequest::Poll) {
                 TransactionCoordinatorResponse::Polled(due, _) if due.is_empty() => return,
-                TransactionCoordinatorResponse::Polled(due, _) => due.into_iter().for_each(|one| self.deliver(one)),
+                TransactionCoordinatorResponse::Polled(due, _) => {
+                    due.into_iter().for_each(|one| self.deliver(one))
+                }
                 other => panic!("{other:?}"),
             }
         }
@@ -122,10 +136,18 @@ fn partition(number: u32) -> Participant {
 }
 
 fn enlist(producer: ProducerIdAndEpoch, number: u32, adds: bool) -> TransactionRequest {
-    TransactionRequest::Enlist(EnlistParticipants { producer, participants: vec![partition(number)], adds })
+    TransactionRequest::Enlist(EnlistParticipants {
+        producer,
+        participants: vec![partition(number)],
+        adds,
+    })
 }
 
-fn end(producer: ProducerIdAndEpoch, is_commit: bool, guard: EndTransactionGuard) -> TransactionRequest {
+fn end(
+    producer: ProducerIdAndEpoch,
+    is_commit: bool,
+    guard: EndTransactionGuard,
+) -> TransactionRequest {
     TransactionRequest::End(EndTransaction { producer, is_commit, guard })
 }
 
@@ -137,11 +159,19 @@ fn a_transaction_costs_the_coordinator_two_appends_and_its_end_can_be_repeated()
     assert_eq!((next.producer.epoch, world.appends), (1, 3), "one is for the producer");
     world.fail_over();
     assert_eq!(world.ask(end(first, true, EndTransactionGuard::NewEpoch)), Ok(next));
-    assert_eq!(world.ask(end(first, true, EndTransactionGuard::Number(0))), Ok(next), "as Flink resumes");
+    assert_eq!(
+        world.ask(end(first, true, EndTransactionGuard::Number(0))),
+        Ok(next),
+        "as Flink resumes"
+    );
     assert_eq!(world.ask(end(first, false, EndTransactionGuard::NewEpoch)), Err(NotOpen));
     assert_eq!(world.markers(), [(1, 1, true); 2], "the new coordinator delivers them again");
     assert_eq!(world.ask(enlist(next.producer, 0, true)).unwrap().number, 2);
-    assert_eq!(world.ask(end(first, true, EndTransactionGuard::NewEpoch)), Err(Fenced), "it is late");
+    assert_eq!(
+        world.ask(end(first, true, EndTransactionGuard::NewEpoch)),
+        Err(Fenced),
+        "it is late"
+    );
 }
 
 #[test]
@@ -167,13 +197,19 @@ fn an_older_client_ends_only_the_transaction_that_its_connection_was_used_in() {
     let mut world = TransactionHarness::new(1);
     let producer = world.begin();
     assert_eq!(world.ask(enlist(producer, 1, false)), Err(NotOpen), "it was not added");
-    assert_eq!(world.ask(end(producer, false, EndTransactionGuard::Number(1))).unwrap().producer, producer);
+    assert_eq!(
+        world.ask(end(producer, false, EndTransactionGuard::Number(1))).unwrap().producer,
+        producer
+    );
     assert_eq!(world.ask(enlist(producer, 0, false)), Err(NotOpen), "a late batch");
     for guard in [EndTransactionGuard::Number(1), EndTransactionGuard::NewEpoch] {
         assert_eq!(world.ask(end(producer, true, guard)), Err(NotOpen), "it is aborted");
     }
     world.ask(enlist(producer, 0, true)).unwrap();
-    assert_eq!(world.ask(end(producer, false, EndTransactionGuard::Number(1))), Err(Unconfirmed(2)));
+    assert_eq!(
+        world.ask(end(producer, false, EndTransactionGuard::Number(1))),
+        Err(Unconfirmed(2))
+    );
     world.ask(end(producer, true, EndTransactionGuard::Number(2))).unwrap();
     assert_eq!(world.markers(), [(0, 1, false), (0, 2, true)]);
 }
@@ -183,13 +219,21 @@ fn a_new_producer_aborts_and_fences_and_a_retry_is_recognised() {
     let mut world = TransactionHarness::new(1);
     let old = world.begin();
     let new = world.ask(init(None)).unwrap().producer;
-    assert_eq!((world.markers(), world.entry().phase), (vec![(1, 1, false)], TransactionPhase::Empty));
-    for request in [enlist(old, 0, true), end(old, true, EndTransactionGuard::Number(1)), init(Some(old))] {
+    assert_eq!(
+        (world.markers(), world.entry().phase),
+        (vec![(1, 1, false)], TransactionPhase::Empty)
+    );
+    for request in
+        [enlist(old, 0, true), end(old, true, EndTransactionGuard::Number(1)), init(Some(old))]
+    {
         assert_eq!(world.ask(request), Err(Fenced));
     }
     let raised = world.ask(init(Some(new))).unwrap();
     assert_eq!((raised.producer.epoch, world.ask(init(Some(new)))), (2, Ok(raised)));
-    assert_eq!(world.ask(enlist(ProducerIdAndEpoch { id: 7, epoch: 2 }, 0, true)), Err(UnknownProducer));
+    assert_eq!(
+        world.ask(enlist(ProducerIdAndEpoch { id: 7, epoch: 2 }, 0, true)),
+        Err(UnknownProducer)
+    );
 }
 
 #[test]
@@ -215,8 +259,8 @@ fn used_up_epochs_and_numbers_give_a_new_producer_id() {
         let old = ProducerIdAndEpoch { epoch, ..world.begin() };
         let entry = world.entry();
         entry.producer = old;
-entry.marked_as = old;
-entry.number = number;
+        entry.marked_as = old;
+        entry.number = number;
         let new = world.ask(end(old, true, EndTransactionGuard::NewEpoch)).unwrap().producer;
         assert_eq!(world.markers(), [(epoch + 1, number, true)]);
         assert!(world.delivered[0].0.producer_id == old.id && new.id != old.id && new.epoch == 0);
@@ -228,9 +272,11 @@ entry.number = number;
 #[test]
 fn an_id_belongs_to_its_first_subject_unless_a_rule_gives_it_to_another() {
     let mut world = TransactionHarness::new(1);
-    let by = |name: &str| TransactionCaller { subject: name.into(), ..TransactionCaller::default() };
+    let by =
+        |name: &str| TransactionCaller { subject: name.into(), ..TransactionCaller::default() };
     let producer = world.ask_as("a", init(None), &by("alice")).unwrap().producer;
-    for request in [init(None), enlist(producer, 0, true), end(producer, false, EndTransactionGuard::NewEpoch)]
+    for request in
+        [init(None), enlist(producer, 0, true), end(producer, false, EndTransactionGuard::NewEpoch)]
     {
         assert_eq!(world.ask_as("a", request, &by("bob")), Err(TransactionError::NotOwner));
     }
@@ -248,7 +294,8 @@ fn what_is_beyond_a_limit_is_refused_and_stores_nothing() {
     let producer = world.begin();
     let many = (0..=PARTITIONS_MAX as u32).map(partition).collect();
     for participants in [many, vec![Participant::Group(String::new())]] {
-        let request = TransactionRequest::Enlist(EnlistParticipants { producer, participants, adds: true });
+        let request =
+            TransactionRequest::Enlist(EnlistParticipants { producer, participants, adds: true });
         assert!(world.ask(request).is_err());
     }
     assert_eq!((world.appends, world.entry().participants.len()), (2, 1));
@@ -279,7 +326,11 @@ fn a_damaged_record_is_read_consistently_and_a_newer_one_is_kept() {
     let value = stored::encode_entry(world.entry());
     assert_eq!(
         stored::read(&value),
-        Some(TransactionalIdState { wakes: None, open_since: Duration::MAX, ..world.entry().clone() })
+        Some(TransactionalIdState {
+            wakes: None,
+            open_since: Duration::MAX,
+            ..world.entry().clone()
+        })
     );
     let mut chance = Chance::new(5);
     for _ in 0..5_000 {
@@ -322,7 +373,8 @@ fn ask_unreliably(
     chance: &mut Chance,
     asked: TransactionRequest,
 ) -> Option<TransactionTestResult> {
-    let request = TransactionCoordinatorRequest::Id("a".into(), asked.clone(), TransactionCaller::default());
+    let request =
+        TransactionCoordinatorRequest::Id("a".into(), asked.clone(), TransactionCaller::default());
     match chance.below(12) {
         0 => drop(world.service.handle(RequestTicket(1), request, world.moment())),
         1 => drop(world.send(request)),
@@ -338,7 +390,13 @@ fn ask_unreliably(
 }
 
 impl Client {
-    fn step(&mut self, raises: bool, world: &mut TransactionHarness, chance: &mut Chance, seen: &mut History) {
+    fn step(
+        &mut self,
+        raises: bool,
+        world: &mut TransactionHarness,
+        chance: &mut Chance,
+        seen: &mut History,
+    ) {
         let Some(producer) = self.producer else {
             // Each new producer fences the other client, which should get some work done.
             let answer = (chance.below(8) == 0).then(|| ask_unreliably(world, chance, init(None)));
@@ -361,7 +419,11 @@ impl Client {
             }
             return;
         };
-        let guard = if raises { EndTransactionGuard::NewEpoch } else { EndTransactionGuard::Number(number) };
+        let guard = if raises {
+            EndTransactionGuard::NewEpoch
+        } else {
+            EndTransactionGuard::Number(number)
+        };
         let request = end(producer, is_commit, guard);
         seen.sent.push(request.clone());
         let answer = ask_unreliably(world, chance, request);

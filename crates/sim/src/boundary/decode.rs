@@ -1,7 +1,7 @@
 //! Turns the registers of a system call into references, so that the simulated kernel is safe code.
 
 use super::syscall::Arguments;
-use crate::kernel::call::{AddressOut, SystemCall, Deadline, SocketCall};
+use crate::kernel::call::{AddressOut, Deadline, SocketCall, SystemCall};
 use crate::kernel::net::is_simulated;
 use libc::c_int;
 use std::net::SocketAddrV4;
@@ -37,9 +37,13 @@ pub(super) unsafe fn decode_call<'a>(number: i64, arguments: Arguments) -> Optio
                 SystemCall::SocketPair { flags: b as c_int, out: &mut *(d as *mut _) }
             }
             libc::SYS_epoll_create1 => SystemCall::Epoll,
-            libc::SYS_eventfd2 => SystemCall::Counter { value: u64::from(a as u32), flags: b as c_int },
+            libc::SYS_eventfd2 => {
+                SystemCall::Counter { value: u64::from(a as u32), flags: b as c_int }
+            }
             libc::SYS_poll => SystemCall::Poll(slice_mut(a, b), milliseconds(c)),
-            _ if is_simulated(a as c_int) => SystemCall::On(a as c_int, socket_call(number, arguments)?),
+            _ if is_simulated(a as c_int) => {
+                SystemCall::On(a as c_int, socket_call(number, arguments)?)
+            }
             _ => return None,
         })
     }
@@ -50,12 +54,18 @@ unsafe fn futex<'a>([word, operation, value, timeout, ..]: Arguments) -> Option<
     // address.
     let wait = |deadline: fn(Duration) -> Deadline| unsafe {
         let deadline = duration(timeout).map_or(Deadline::Never, deadline);
-        SystemCall::FutexWait { word: AtomicU32::from_ptr(word as _), expected: value as u32, deadline }
+        SystemCall::FutexWait {
+            word: AtomicU32::from_ptr(word as _),
+            expected: value as u32,
+            deadline,
+        }
     };
     match operation as c_int & !libc::FUTEX_PRIVATE_FLAG {
         libc::FUTEX_WAIT => Some(wait(Deadline::After)),
         libc::FUTEX_WAIT_BITSET => Some(wait(Deadline::Monotonic)),
-        libc::FUTEX_WAKE => Some(SystemCall::FutexWake { address: word as usize, count: value as u32 }),
+        libc::FUTEX_WAKE => {
+            Some(SystemCall::FutexWake { address: word as usize, count: value as u32 })
+        }
         _ => None,
     }
 }

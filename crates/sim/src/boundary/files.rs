@@ -3,7 +3,7 @@
 
 use super::decode::{gather, slice, slice_mut};
 use super::syscall::{Arguments, real_syscall};
-use crate::kernel::files::{self, FileSystemChange, DirRelativePath, metadata};
+use crate::kernel::files::{self, DirRelativePath, FileSystemChange, metadata};
 use crate::kernel::{self, error};
 use libc::{AT_FDCWD, c_int};
 use std::ffi::{CStr, OsStr};
@@ -161,22 +161,32 @@ unsafe fn real_path(pointer: i64) -> Option<i64> {
 unsafe fn name<'a>(directory: i64, path: i64) -> DirRelativePath<'a> {
     // SAFETY: the caller passes a path.
     let path = unsafe { CStr::from_ptr(path as _) };
-    DirRelativePath { directory: directory as c_int, path: Path::new(OsStr::from_bytes(path.to_bytes())) }
+    DirRelativePath {
+        directory: directory as c_int,
+        path: Path::new(OsStr::from_bytes(path.to_bytes())),
+    }
 }
 
-unsafe fn change<'a>(number: i64, [a, b, c, d, ..]: Arguments, result: i64) -> Option<FileSystemChange<'a>> {
+unsafe fn change<'a>(
+    number: i64,
+    [a, b, c, d, ..]: Arguments,
+    result: i64,
+) -> Option<FileSystemChange<'a>> {
     let descriptor = a as c_int;
     // SAFETY: each pointer is used with the type and length that the call's manual page gives it.
     unsafe {
-        let position = || real_syscall(libc::SYS_lseek, [a, 0, libc::SEEK_CUR.into(), 0, 0, 0]) - result;
+        let position =
+            || real_syscall(libc::SYS_lseek, [a, 0, libc::SEEK_CUR.into(), 0, 0, 0]) - result;
         let wrote = |mut bytes: Vec<u8>, at: i64| {
             bytes.truncate(result as usize);
             FileSystemChange::Wrote { descriptor, at: at as usize, bytes }
         };
         Some(match number {
-            libc::SYS_openat => {
-                FileSystemChange::Opened { descriptor: result as c_int, name: name(a, b), flags: c as c_int }
-            }
+            libc::SYS_openat => FileSystemChange::Opened {
+                descriptor: result as c_int,
+                name: name(a, b),
+                flags: c as c_int,
+            },
             libc::SYS_fcntl if matches!(b as c_int, libc::F_DUPFD | libc::F_DUPFD_CLOEXEC) => {
                 FileSystemChange::Duplicated { descriptor, copy: result as c_int }
             }

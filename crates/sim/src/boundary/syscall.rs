@@ -71,6 +71,8 @@ impl SchedulerGate {
     fn futex(&self, operation: i32, value: i64) {
         let operation = (operation | libc::FUTEX_PRIVATE_FLAG).into();
         // SAFETY: the word lives as long as `self`, and there is no timeout to read.
-        unsafe { real_syscall(libc::SYS_futex, [self.0.as_ptr() as i64, operation, value, 0, 0, 0]) };
+        unsafe {
+            real_syscall(libc::SYS_futex, [self.0.as_ptr() as i64, operation, value, 0, 0, 0])
+        };
     }
 }

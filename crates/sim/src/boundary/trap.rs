@@ -3,7 +3,7 @@
 //! The signal is synchronous: it interrupts a thread only at its own system call. So the handler may allocate and lock,
 //! unless the call was made under that same lock. The allocator's calls therefore pass the filter.
 
-use super::syscall::{Arguments, real_syscall, real_call_address};
+use super::syscall::{Arguments, real_call_address, real_syscall};
 use super::{IS_SIMULATED, decode, files, unobserved};
 use crate::kernel;
 use libc::{c_int, c_void, sock_filter};

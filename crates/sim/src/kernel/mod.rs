@@ -59,8 +59,8 @@ pub(crate) struct MachineState {
 impl MachineState {
     pub(crate) fn resume(&mut self) {
         self.is_paused = false;
-self.disk_steps_until_pause = 0;
-self.renames_until_pause = 0;
+        self.disk_steps_until_pause = 0;
+        self.renames_until_pause = 0;
     }
 }
 
@@ -126,7 +126,9 @@ pub(crate) fn system_call(number: i64, answer: impl FnOnce() -> Option<i64>) -> 
     // The numbers of real descriptors depend on those that the process has inherited.
     let is_descriptor = matches!(number, libc::SYS_open | libc::SYS_openat | libc::SYS_fcntl);
     let traced = if is_descriptor { result.min(0) } else { result };
-    with(|kernel| kernel.trace.record_call(kernel.timeline.now, kernel.threads.running(), number, traced));
+    with(|kernel| {
+        kernel.trace.record_call(kernel.timeline.now, kernel.threads.running(), number, traced)
+    });
     result
 }
 
@@ -134,7 +136,9 @@ pub(crate) fn system_call(number: i64, answer: impl FnOnce() -> Option<i64>) -> 
 pub(crate) fn serve(call: SystemCall<'_>) -> i64 {
     match call {
         SystemCall::FutexWait { word, expected, deadline } => futex::wait(word, expected, deadline),
-        SystemCall::FutexWake { address, count } => with(|kernel| kernel.wake_futex(address, count)),
+        SystemCall::FutexWake { address, count } => {
+            with(|kernel| kernel.wake_futex(address, count))
+        }
         SystemCall::Yield => {
             threads::yield_thread();
             0

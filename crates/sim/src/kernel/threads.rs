@@ -1,10 +1,10 @@
 //! The scheduler. Only one thread runs at a time; each of the others is blocked at its own gate in the real kernel.
 
 use super::call::Deadline;
-use super::time::{TimelineEvent, EventKey};
+use super::time::{EventKey, TimelineEvent};
 use super::{Kernel, with};
 use crate::Machine;
-use crate::boundary::{self, SchedulerGate, RealThread};
+use crate::boundary::{self, RealThread, SchedulerGate};
 use std::time::Duration;
 
 /// The simulated duration of a system call, so that time passes in a loop that only makes calls.
@@ -118,7 +118,9 @@ impl Kernel {
         loop {
             while let Some(event) = self.timeline.take_due() {
                 match event {
-                    TimelineEvent::Timeout(id) => self.threads.all[id.0].has_timed_out = self.wake(id),
+                    TimelineEvent::Timeout(id) => {
+                        self.threads.all[id.0].has_timed_out = self.wake(id)
+                    }
                     TimelineEvent::Network(event) => self.on_network_event(event),
                 }
             }
@@ -139,12 +141,13 @@ impl Kernel {
 pub(super) fn block(until: Option<Duration>) -> bool {
     switch_thread(|kernel, id| {
         let late = kernel.chance.up_to(TIMER_SLACK);
-        let timeout =
-            until.map(|at| kernel.timeline.schedule(at.saturating_add(late), TimelineEvent::Timeout(id)));
+        let timeout = until.map(|at| {
+            kernel.timeline.schedule(at.saturating_add(late), TimelineEvent::Timeout(id))
+        });
         let thread = &mut kernel.threads.all[id.0];
         thread.state = ThreadRunState::Blocked;
-thread.timeout = timeout;
-thread.has_timed_out = false;
+        thread.timeout = timeout;
+        thread.has_timed_out = false;
     });
     with(|kernel| !kernel.threads.all[kernel.threads.running.0].has_timed_out)
 }

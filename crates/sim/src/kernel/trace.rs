@@ -21,7 +21,13 @@ impl SyscallTrace {
         Self { hash: 0, calls: 0, file, is_written }
     }
 
-    pub(super) fn record_call(&mut self, now: Duration, thread: ThreadId, number: i64, result: i64) {
+    pub(super) fn record_call(
+        &mut self,
+        now: Duration,
+        thread: ThreadId,
+        number: i64,
+        result: i64,
+    ) {
         self.calls += 1;
         for value in [now.as_nanos() as u64, thread.0 as u64, number as u64, result as u64] {
             self.mix(value);
@@ -30,7 +36,10 @@ impl SyscallTrace {
             let file = &mut self.file;
             let thread = thread.0;
             let hash = self.hash;
-            expect_written(writeln!(file, "{now:?} thread {thread} call {number} = {result} {hash:016x}"));
+            expect_written(writeln!(
+                file,
+                "{now:?} thread {thread} call {number} = {result} {hash:016x}"
+            ));
         }
     }
 

@@ -1,7 +1,7 @@
 // Tests the contents of a machine's files after a kill or a power cut.
 
 use crate::millis;
-use duramen_sim::{SimulatedDiskFault, Machine, PowerCut, simulate};
+use duramen_sim::{Machine, PowerCut, SimulatedDiskFault, simulate};
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;

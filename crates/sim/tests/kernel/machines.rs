@@ -1,7 +1,7 @@
 // Tests how peers see a machine that is killed, paused, partitioned or powered off.
 
 use crate::millis;
-use duramen_sim::{MessageDelay, Machine, DelayedDirection, PowerCut, elapsed, simulate};
+use duramen_sim::{DelayedDirection, Machine, MessageDelay, PowerCut, elapsed, simulate};
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{TcpListener, TcpStream, UdpSocket};
 use std::sync::mpsc;

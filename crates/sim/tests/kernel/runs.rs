@@ -36,8 +36,9 @@ fn a_seed_decides_the_order_of_threads_and_all_chance() {
         println!("chance {:?} {host:?}", (0..20).collect::<HashSet<u32>>());
     });
     for begin in ["order", "chance"] {
-        let line =
-            |run: &SeedOutcome| run.output.lines().find(|it| it.starts_with(begin)).unwrap().to_owned();
+        let line = |run: &SeedOutcome| {
+            run.output.lines().find(|it| it.starts_with(begin)).unwrap().to_owned()
+        };
         assert_eq!(line(&first), line(&again));
         assert_ne!(line(&first), line(&other));
     }

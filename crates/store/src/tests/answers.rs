@@ -97,7 +97,10 @@ async fn each_rejection_names_its_own_cause_and_only_passing_ones_are_repeated()
         ("404", "NoSuchKey", "", "no such object"),
         ("404", "NoSuchBucket", "", "the bucket does not exist"),
     ] {
-        let server = CannedResponseServer::new(&[&error("503", "SlowDown", ""), &error(status, code, message)]);
+        let server = CannedResponseServer::new(&[
+            &error("503", "SlowDown", ""),
+            &error(status, code, message),
+        ]);
         let failure = server.store(60).get("k").await.unwrap_err();
         let said = format!("{failure} {failure:?}");
         assert!(said.contains(cause) && !said.contains("hunter"), "{said}");
@@ -165,7 +168,11 @@ async fn uploads_have_a_checksum_unless_the_server_rejects_it() {
 
 #[tokio::test]
 async fn a_redirect_is_followed_with_a_new_signature_and_a_delete_marker_is_noticed() {
-    let server = CannedResponseServer::new(&["307\nlocation: URL/c/k", STORED, "204\nx-amz-delete-marker: true"]);
+    let server = CannedResponseServer::new(&[
+        "307\nlocation: URL/c/k",
+        STORED,
+        "204\nx-amz-delete-marker: true",
+    ]);
     let store = server.store(0);
     store.put("k", "text".into()).await.unwrap();
     assert_eq!(server.seen("put /c/k"), [false, true]);
@@ -181,7 +188,10 @@ async fn a_redirect_is_followed_with_a_new_signature_and_a_delete_marker_is_noti
 }
 
 /// Stores an object with a role's credentials. `machine` always serves as the metadata address.
-async fn put_as_role(machine: &CannedResponseServer, variables: &[(&str, &str)]) -> Result<(), String> {
+async fn put_as_role(
+    machine: &CannedResponseServer,
+    variables: &[(&str, &str)],
+) -> Result<(), String> {
     let server = CannedResponseServer::new(&[STORED]);
     let endpoint = Some(server.url.as_str().into());
     let options = StoreOptions { endpoint, cloud_role: true, ..StoreOptions::default() };

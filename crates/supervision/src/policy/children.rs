@@ -2,7 +2,7 @@
 //! checking every child at every event would take quadratic time.
 
 use super::ChildViewInputs;
-use super::child::{ChildRecord, ChildPhase};
+use super::child::{ChildPhase, ChildRecord};
 use super::decision::{ChangedChildren, ChildId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -49,7 +49,10 @@ impl ChildContribution {
         let is_idle = record.state == ChildPhase::Idle && record.quarantine.is_none();
         Self {
             is_active: record.state.is_active(),
-            is_up: matches!(record.state, ChildPhase::Starting | ChildPhase::Live | ChildPhase::Waiting { .. }),
+            is_up: matches!(
+                record.state,
+                ChildPhase::Starting | ChildPhase::Live | ChildPhase::Waiting { .. }
+            ),
             is_unsettled: is_idle || record.state == ChildPhase::Starting && record.fresh,
             due: match record.state {
                 ChildPhase::Waiting { until } if record.quarantine.is_none() => Some(until),

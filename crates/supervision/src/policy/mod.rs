@@ -21,10 +21,10 @@ mod tests;
 
 use super::spec::{Backoff, Exhausted, Order, Restart, Strategy, SupervisorSpec};
 use super::{ExitReason, Intensity};
-use child::{ChildRecord, ChildPhase};
+use child::{ChildPhase, ChildRecord};
 use children::Children;
 pub use decision::{ChangedChildren, ChildId, SupervisorDecision, VisibleChildState};
-use goal::{AfterStopAction, SupervisorGoal, GroupRestart};
+use goal::{AfterStopAction, GroupRestart, SupervisorGoal};
 use std::collections::VecDeque;
 use std::time::Duration;
 
@@ -114,7 +114,12 @@ impl Policy {
     }
 
     /// Reports that a child's factory has returned and the child is running.
-    pub fn started(&mut self, child: ChildId, generation: u64, now: Duration) -> Vec<SupervisorDecision> {
+    pub fn started(
+        &mut self,
+        child: ChildId,
+        generation: u64,
+        now: Duration,
+    ) -> Vec<SupervisorDecision> {
         if let Some(record) = self.children.get_mut(child)
             && record.generation == generation
             && record.state == ChildPhase::Starting
@@ -197,14 +202,20 @@ impl Policy {
     /// Releases a child, or all children, from quarantine and clears the crash history. Returns `None` if the child (or
     /// this supervisor) is not quarantined. Independent children that were quarantined together can only be released
     /// together.
-    pub fn release(&mut self, child: Option<ChildId>, now: Duration) -> Option<Vec<SupervisorDecision>> {
+    pub fn release(
+        &mut self,
+        child: Option<ChildId>,
+        now: Duration,
+    ) -> Option<Vec<SupervisorDecision>> {
         if child.is_some() && self.quarantine.is_some() && !self.is_one_domain() {
             return None;
         }
         if self.quarantine.take().is_some() {
             match self.goal {
                 SupervisorGoal::Up => self.begin(),
-                SupervisorGoal::Stop(AfterStopAction::Quarantine) => self.goal = SupervisorGoal::Stop(AfterStopAction::StartAgain),
+                SupervisorGoal::Stop(AfterStopAction::Quarantine) => {
+                    self.goal = SupervisorGoal::Stop(AfterStopAction::StartAgain)
+                }
                 SupervisorGoal::Stop(_) | SupervisorGoal::Down => {}
             }
         } else {
@@ -266,12 +277,20 @@ impl Policy {
             return VisibleChildState::Quarantined { reason: reason.clone() };
         }
         let until = match (&self.goal, record.state) {
-            (SupervisorGoal::Down, _) | (SupervisorGoal::Up, ChildPhase::Finished) => return VisibleChildState::Stopped,
-            (SupervisorGoal::Stop(AfterStopAction::Done), state) if state.is_active() => return VisibleChildState::Stopping,
+            (SupervisorGoal::Down, _) | (SupervisorGoal::Up, ChildPhase::Finished) => {
+                return VisibleChildState::Stopped;
+            }
+            (SupervisorGoal::Stop(AfterStopAction::Done), state) if state.is_active() => {
+                return VisibleChildState::Stopping;
+            }
             (SupervisorGoal::Stop(AfterStopAction::Done), _) => return VisibleChildState::Stopped,
             (SupervisorGoal::Stop(_), _) => Duration::ZERO,
-            (SupervisorGoal::Up, ChildPhase::Stopping) if record.removing => return VisibleChildState::Stopping,
-            (SupervisorGoal::Up, ChildPhase::Live) if !self.is_going_down(child) => return VisibleChildState::Running,
+            (SupervisorGoal::Up, ChildPhase::Stopping) if record.removing => {
+                return VisibleChildState::Stopping;
+            }
+            (SupervisorGoal::Up, ChildPhase::Live) if !self.is_going_down(child) => {
+                return VisibleChildState::Running;
+            }
             (SupervisorGoal::Up, ChildPhase::Waiting { until }) => until,
             (SupervisorGoal::Up, _) => self.group.map_or(Duration::ZERO, |group| group.until),
         };
@@ -310,7 +329,9 @@ impl Policy {
 
     /// Quarantines or escalates, because the restart limit is exceeded or a restart would not help.
     fn give_up(&mut self, child: ChildId, reason: &ExitReason) {
-        if self.goal == SupervisorGoal::Stop(AfterStopAction::Done) || self.goal == SupervisorGoal::Stop(AfterStopAction::Quarantine) {
+        if self.goal == SupervisorGoal::Stop(AfterStopAction::Done)
+            || self.goal == SupervisorGoal::Stop(AfterStopAction::Quarantine)
+        {
             return;
         }
         let is_vital = self.children.get(child).is_some_and(|record| record.is_vital);
@@ -324,7 +345,10 @@ impl Policy {
             }
             (Exhausted::Quarantine, _) => self.quarantine_all(reason.to_string()),
             (Exhausted::Escalate, _) => {
-                self.goal = SupervisorGoal::Stop(AfterStopAction::Escalate { child, reason: reason.clone() });
+                self.goal = SupervisorGoal::Stop(AfterStopAction::Escalate {
+                    child,
+                    reason: reason.clone(),
+                });
             }
         }
     }
@@ -363,7 +387,8 @@ impl Policy {
     }
 
     fn is_going_down(&self, child: ChildId) -> bool {
-        matches!(self.goal, SupervisorGoal::Stop(_)) || self.group.is_some_and(|group| child >= group.first)
+        matches!(self.goal, SupervisorGoal::Stop(_))
+            || self.group.is_some_and(|group| child >= group.first)
     }
 
     /// Advances as far as currently possible towards the goal, and returns the decisions.
@@ -458,7 +483,10 @@ impl Policy {
             let ripe = match record.state {
                 ChildPhase::Idle => true,
                 ChildPhase::Waiting { until } => until <= now,
-                ChildPhase::Starting | ChildPhase::Live | ChildPhase::Stopping | ChildPhase::Finished => false,
+                ChildPhase::Starting
+                | ChildPhase::Live
+                | ChildPhase::Stopping
+                | ChildPhase::Finished => false,
             };
             if ripe && record.quarantine.is_none() {
                 self.out.push(record.begin(child));
@@ -481,7 +509,10 @@ impl Policy {
         let is_settled = self.children.all().all(|record| match record.state {
             ChildPhase::Idle => record.quarantine.is_some(),
             ChildPhase::Starting => !dependent && !record.fresh,
-            ChildPhase::Live | ChildPhase::Stopping | ChildPhase::Waiting { .. } | ChildPhase::Finished => true,
+            ChildPhase::Live
+            | ChildPhase::Stopping
+            | ChildPhase::Waiting { .. }
+            | ChildPhase::Finished => true,
         });
         assert!(counted.is_none_or(|counted| counted == is_settled), "the sums are wrong");
         is_settled

@@ -107,7 +107,9 @@ impl SupervisorModel {
                     assert!(self.instances.is_empty(), "down, and a child runs");
                     self.granted.clear();
                 }
-                SupervisorDecision::Quarantine { .. } | SupervisorDecision::Up | SupervisorDecision::Removed { .. } => {}
+                SupervisorDecision::Quarantine { .. }
+                | SupervisorDecision::Up
+                | SupervisorDecision::Removed { .. } => {}
             }
         }
         let recent = |at: &&Duration| self.now.saturating_sub(**at) <= WINDOW;

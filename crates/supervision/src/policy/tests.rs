@@ -101,7 +101,11 @@ fn rest_for_one_takes_those_after_it_down_in_reverse_and_up_in_order() {
     let mut policy = running(&spec(Strategy::RestForOne, Exhausted::Escalate, 3), 4);
     assert_eq!(policy.exited(2, 1, &crash(), 0.0, at(10)), [timer(2, 11), stop(4)]);
     assert_eq!(policy.wake(at(11)), [], "nothing starts before all of the group is down");
-    assert_eq!(policy.view(3), VisibleChildState::Restarting { until: at(11) }, "alive, but going down");
+    assert_eq!(
+        policy.view(3),
+        VisibleChildState::Restarting { until: at(11) },
+        "alive, but going down"
+    );
     assert_eq!(policy.exited(4, 1, &ExitReason::Normal, 0.0, at(11)), [stop(3)]);
     assert_eq!(policy.exited(3, 1, &ExitReason::Normal, 0.0, at(12)), [start(2, 2)]);
     assert_eq!(policy.started(2, 2, at(12)), [start(3, 2)]);
@@ -147,7 +151,9 @@ fn the_wait_doubles_up_to_its_bound_and_is_short_again_after_a_calm_window() {
     for calm in [0, 0, 0, 0, 0, 60, 0] {
         now += Duration::from_secs(calm);
         let decisions = policy.exited(1, generation, &crash(), 0.0, now);
-        let [SupervisorDecision::ArmTimer { until, .. }] = decisions[..] else { panic!("{decisions:?}") };
+        let [SupervisorDecision::ArmTimer { until, .. }] = decisions[..] else {
+            panic!("{decisions:?}")
+        };
         waits.push((until - now).as_secs());
         now = until;
         generation += 1;
@@ -178,7 +184,10 @@ fn a_transient_child_comes_back_from_crashes_only_and_a_temporary_one_never() {
     assert_eq!(policy.wake(at(1)), [start(1, 2)]);
     policy.started(1, 2, at(1));
     assert_eq!(policy.exited(1, 2, &ExitReason::Normal, 0.0, at(1)), []);
-    assert_eq!((policy.view(1), policy.view(2)), (VisibleChildState::Stopped, VisibleChildState::Stopped));
+    assert_eq!(
+        (policy.view(1), policy.view(2)),
+        (VisibleChildState::Stopped, VisibleChildState::Stopped)
+    );
 }
 
 #[test]
@@ -265,7 +274,10 @@ fn an_exit_that_forbids_a_restart_counts_also_while_its_group_goes_down() {
     let mut policy = running(&spec(Strategy::RestForOne, Exhausted::Quarantine, 3), 2);
     assert_eq!(policy.exited(1, 1, &crash(), 0.0, at(0)), [timer(1, 1), stop(2)]);
     let decisions = policy.exited(2, 1, &fatal(), 0.0, at(0));
-    assert!(matches!(decisions[..], [SupervisorDecision::Quarantine { child: None, .. }]), "{decisions:?}");
+    assert!(
+        matches!(decisions[..], [SupervisorDecision::Quarantine { child: None, .. }]),
+        "{decisions:?}"
+    );
     assert_eq!(policy.wake(at(1)), []);
 }
 
@@ -299,8 +311,14 @@ fn a_child_can_be_added_and_removed_while_the_others_run() {
     assert_eq!(policy.add(5, Restart::Permanent, BACKOFF, 7, at(0)), [start(5, 8)]);
     policy.started(5, 8, at(0));
     assert_eq!(policy.remove(5, at(1)), [stop(5)]);
-    assert_eq!(policy.exited(5, 8, &crash(), 0.0, at(1)), [SupervisorDecision::Removed { child: 5 }]);
-    assert_eq!((policy.view(5), policy.view(1)), (VisibleChildState::Stopped, VisibleChildState::Running));
+    assert_eq!(
+        policy.exited(5, 8, &crash(), 0.0, at(1)),
+        [SupervisorDecision::Removed { child: 5 }]
+    );
+    assert_eq!(
+        (policy.view(5), policy.view(1)),
+        (VisibleChildState::Stopped, VisibleChildState::Running)
+    );
     assert_eq!(policy.remove(5, at(1)), []);
 }
 

@@ -14,8 +14,13 @@ impl Tree {
             }
             Command::AddActor { id, parent, spec, slot_state, runner, is_vital } => {
                 let ChildSpec { restart, backoff, hang_after, shutdown_grace, .. } = *spec;
-                let body =
-                    TreeNodeKind::Actor { runner, hang_after, shutdown_grace, instance: None, ended: 0 };
+                let body = TreeNodeKind::Actor {
+                    runner,
+                    hang_after,
+                    shutdown_grace,
+                    instance: None,
+                    ended: 0,
+                };
                 self.add(id, parent, slot_state, body, restart, backoff);
                 if is_vital {
                     self.decide(parent, |policy, now| policy.make_vital(id, now));
@@ -123,8 +128,9 @@ impl Tree {
 
     fn inject(&mut self, id: u64, fault: Fault) -> Result<(), TreeError> {
         let refusal = self.not_now_error(id, "inject a fault into");
-        let Some(TreeNode { body: TreeNodeKind::Actor { instance: Some((handle, _)), .. }, .. }) =
-            self.nodes.get(id)
+        let Some(TreeNode {
+            body: TreeNodeKind::Actor { instance: Some((handle, _)), .. }, ..
+        }) = self.nodes.get(id)
         else {
             return Err(refusal);
         };

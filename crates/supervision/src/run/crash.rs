@@ -157,7 +157,11 @@ fn instance_since_ns(node: &TreeNode) -> u64 {
 
 /// Returns the message whose handler is running or has just panicked. Recorders outlive instances, so messages of
 /// earlier instances are ignored.
-fn message_in_progress(last: &FinalInstanceStats, own: Option<&RecorderDump>, since_ns: u64) -> Option<InHand> {
+fn message_in_progress(
+    last: &FinalInstanceStats,
+    own: Option<&RecorderDump>,
+    since_ns: u64,
+) -> Option<InHand> {
     if let Some((message, id, since_ns)) = last.reading.handling {
         return Some(InHand { message, id: id.0, since_ns });
     }

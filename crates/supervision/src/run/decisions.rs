@@ -17,7 +17,9 @@ impl Tree {
             }
             SupervisorDecision::Up => self.supervisor_up(supervisor),
             SupervisorDecision::Done => self.supervisor_down(supervisor, ExitReason::Normal),
-            SupervisorDecision::Escalate { child, reason } => self.on_escalated(supervisor, child, &reason),
+            SupervisorDecision::Escalate { child, reason } => {
+                self.on_escalated(supervisor, child, &reason)
+            }
             SupervisorDecision::Removed { child } => self.forget(child),
         }
     }
@@ -84,8 +86,11 @@ impl Tree {
     /// Handles an instance that has not stopped in time. The first timeout aborts it, and the second abandons its
     /// thread.
     pub(super) fn handle_stop_timeout(&mut self, id: u64, generation: u64, aborted: bool) {
-        let Some(TreeNode { body: TreeNodeKind::Actor { shutdown_grace, instance, .. }, slot_state, .. }) =
-            self.nodes.get_mut(id)
+        let Some(TreeNode {
+            body: TreeNodeKind::Actor { shutdown_grace, instance, .. },
+            slot_state,
+            ..
+        }) = self.nodes.get_mut(id)
         else {
             return;
         };
@@ -117,7 +122,9 @@ impl Tree {
     /// Checks whether an instance makes progress.
     pub(super) fn check(&mut self, id: u64, generation: u64) {
         let now = self.now();
-        let Some(TreeNode { body: TreeNodeKind::Actor { instance, .. }, .. }) = self.nodes.get_mut(id) else {
+        let Some(TreeNode { body: TreeNodeKind::Actor { instance, .. }, .. }) =
+            self.nodes.get_mut(id)
+        else {
             return;
         };
         let Some((handle, watch)) =
@@ -129,7 +136,9 @@ impl Tree {
         let interval = watch.interval();
         match watch.check(reading, now) {
             WatchdogDecision::Wait => {}
-            WatchdogDecision::Ping(number) => drop(handle.control.unbounded_send(InstanceControl::Ping(number))),
+            WatchdogDecision::Ping(number) => {
+                drop(handle.control.unbounded_send(InstanceControl::Ping(number)))
+            }
             WatchdogDecision::Hung(silent_for) if handle.thread.is_some() => {
                 let thread = handle.thread.clone().expect("just seen");
                 return self.abandon(thread, id, ExitReason::Hung { silent_for });
@@ -143,14 +152,17 @@ impl Tree {
                 }
             }
         }
-        self.timers.push(Reverse((next_aligned_check(now, interval), Timer::Check { id, generation })));
+        self.timers
+            .push(Reverse((next_aligned_check(now, interval), Timer::Check { id, generation })));
     }
 
     /// Returns the actor that the given thread is currently polling. If the thread hangs, that actor is the cause, even
     /// if the hang was first detected on another actor.
     fn blocking_actor(&self, (shard, thread): &(Arc<Shard>, u64)) -> Option<u64> {
         let is_blocking = |node: &TreeNode| {
-            let TreeNodeKind::Actor { instance: Some((handle, _)), .. } = &node.body else { return false };
+            let TreeNodeKind::Actor { instance: Some((handle, _)), .. } = &node.body else {
+                return false;
+            };
             let on_it = handle.thread.as_ref();
             on_it.is_some_and(|(other, at)| Arc::ptr_eq(other, shard) && at == thread)
                 && handle.progress.in_poll.load(Ordering::Acquire)
@@ -166,7 +178,8 @@ impl Tree {
         let (shard, thread) = hung;
         let mut there: Vec<(u64, u64)> = Vec::new();
         for (id, node) in self.nodes.iter_mut() {
-            let TreeNodeKind::Actor { runner, instance: Some((handle, _)), .. } = &mut node.body else {
+            let TreeNodeKind::Actor { runner, instance: Some((handle, _)), .. } = &mut node.body
+            else {
                 continue;
             };
             let on_it = handle.thread.as_ref();
@@ -198,7 +211,10 @@ impl Tree {
     pub(super) fn actor_started(&mut self, id: u64, generation: u64) {
         let now = self.now();
         let Some(TreeNode {
-            parent: Some(parent), slot_state, body: TreeNodeKind::Actor { instance, .. }, ..
+            parent: Some(parent),
+            slot_state,
+            body: TreeNodeKind::Actor { instance, .. },
+            ..
         }) = self.nodes.get(id)
         else {
             return;
@@ -307,7 +323,9 @@ impl Tree {
     fn on_escalated(&mut self, id: u64, child: u64, reason: &ExitReason) {
         let culprit = self.nodes.get(child).map(|node| match &node.body {
             TreeNodeKind::Supervisor { blame: Some(blame), .. } => blame.clone(),
-            TreeNodeKind::Supervisor { .. } | TreeNodeKind::Actor { .. } => node.slot_state.path.clone(),
+            TreeNodeKind::Supervisor { .. } | TreeNodeKind::Actor { .. } => {
+                node.slot_state.path.clone()
+            }
         });
         let Some(node) = self.nodes.get_mut(id) else { return };
         let path = culprit.unwrap_or_else(|| node.slot_state.path.clone());

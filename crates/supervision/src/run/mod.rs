@@ -7,12 +7,14 @@ mod decisions;
 mod nodes;
 
 use super::exit::contain;
-use super::instance::{InstanceControl, InstanceHandle, ChildRunner};
-use super::policy::{ChangedChildren, ChildId, SupervisorDecision, Policy, VisibleChildState};
+use super::instance::{ChildRunner, InstanceControl, InstanceHandle};
+use super::policy::{ChangedChildren, ChildId, Policy, SupervisorDecision, VisibleChildState};
 use super::shard::Shard;
 use super::slot::SlotState;
 use super::tree::{SharedTreeState, TreePhase};
-use super::watchdog::{CONTROL_BEAT, ControlThreadWatchdog, ProgressSnapshot, WatchdogDecision, InstanceWatchdog};
+use super::watchdog::{
+    CONTROL_BEAT, ControlThreadWatchdog, InstanceWatchdog, ProgressSnapshot, WatchdogDecision,
+};
 use super::{
     ActorPath, ChildSpec, Escalation, EventKind, ExitReason, Fault, State, SupervisorSpec,
     TreeError,
@@ -179,7 +181,10 @@ impl Drop for OutcomeGuard {
 }
 
 impl Tree {
-    pub(super) fn new(shared: Arc<SharedTreeState>, inbox: mpsc::UnboundedReceiver<TreeInput>) -> Self {
+    pub(super) fn new(
+        shared: Arc<SharedTreeState>,
+        inbox: mpsc::UnboundedReceiver<TreeInput>,
+    ) -> Self {
         let watch = ControlThreadWatchdog::start(shared.environment.logger.clone());
         *shared.watchdog.lock() = watch.trace();
         Self {
@@ -246,7 +251,9 @@ impl Tree {
         match input {
             TreeInput::Command(command) => self.execute(command),
             TreeInput::Started { id, generation } => self.actor_started(id, generation),
-            TreeInput::Exited { id, generation, reason } => self.actor_exited(id, generation, reason),
+            TreeInput::Exited { id, generation, reason } => {
+                self.actor_exited(id, generation, reason)
+            }
         }
         self.apply_decisions();
     }
@@ -309,7 +316,8 @@ impl Tree {
 
     /// Publishes the states of all children, as the policy sees them.
     fn publish(&self, supervisor: u64) {
-        let Some(TreeNode { body: TreeNodeKind::Supervisor { policy, .. }, .. }) = self.nodes.get(supervisor)
+        let Some(TreeNode { body: TreeNodeKind::Supervisor { policy, .. }, .. }) =
+            self.nodes.get(supervisor)
         else {
             return;
         };

@@ -149,7 +149,12 @@ impl GossipFilter {
     }
 
     /// Whether a packet is passed on. Refused packets are counted.
-    pub async fn accepts_packet(&self, from: SocketAddr, payload: &Bytes, channel: GossipChannel) -> bool {
+    pub async fn accepts_packet(
+        &self,
+        from: SocketAddr,
+        payload: &Bytes,
+        channel: GossipChannel,
+    ) -> bool {
         let checked = if payload.len() > PACKET_BYTES_MAX {
             Err(GossipRefused::Size)
         } else if !self.is_within_packet_rate(from) {
@@ -242,7 +247,11 @@ impl GossipFilter {
     ///
     /// # Errors
     /// Returns the reason why the message is refused.
-    pub async fn validate_bytes(&self, bytes: &[u8], channel: GossipChannel) -> Result<(), GossipRefused> {
+    pub async fn validate_bytes(
+        &self,
+        bytes: &[u8],
+        channel: GossipChannel,
+    ) -> Result<(), GossipRefused> {
         let plain = self.decoder.decode::<TokioRuntime>(BytesMut::from(bytes)).await;
         let plain = plain.map_err(|_| GossipRefused::Unreadable)?;
         let messages = MessagesDecoder::<GossipNodeId, SocketAddr, Bytes>::new(plain);
@@ -264,9 +273,15 @@ type GossipMessageRef<'a> = MessageRef<
 >;
 
 /// Checks that a duramen node would send such a message over this channel.
-fn validate_message(message: &GossipMessageRef<'_>, channel: GossipChannel) -> Result<(), GossipRefused> {
+fn validate_message(
+    message: &GossipMessageRef<'_>,
+    channel: GossipChannel,
+) -> Result<(), GossipRefused> {
     let is_sound = match (message, channel) {
-        (MessageRef::Ping(_) | MessageRef::Ack(_), GossipChannel::Packet | GossipChannel::Stream)
+        (
+            MessageRef::Ping(_) | MessageRef::Ack(_),
+            GossipChannel::Packet | GossipChannel::Stream,
+        )
         | (MessageRef::IndirectPing(_) | MessageRef::Nack(_), GossipChannel::Packet)
         | (MessageRef::ErrorResponse(_), GossipChannel::Stream) => true,
         (MessageRef::Suspect(said), GossipChannel::Packet | GossipChannel::Round) => {

@@ -77,7 +77,11 @@ fn encoded(said: Vec<GossipMessage>, key: Option<[u8; 32]>, label: &str) -> Byte
     encoder.encode().next().unwrap().unwrap().into_bytes()
 }
 
-async fn judged(gate: &GossipFilter, said: GossipMessage, channel: GossipChannel) -> Result<(), GossipRefused> {
+async fn judged(
+    gate: &GossipFilter,
+    said: GossipMessage,
+    channel: GossipChannel,
+) -> Result<(), GossipRefused> {
     gate.validate_bytes(&encoded(vec![said], None, LABEL), channel).await
 }
 
@@ -102,8 +106,16 @@ async fn only_what_is_encrypted_with_the_key_and_bears_our_label_goes_on() {
     }
     let mut flipped = clear.to_vec();
     *flipped.last_mut().unwrap() ^= 1;
-    assert_eq!(open.validate_bytes(&flipped, GossipChannel::Packet).await, unreadable, "the checksum");
-    assert_eq!(open.validate_bytes(&good, GossipChannel::Packet).await, unreadable, "there is no key");
+    assert_eq!(
+        open.validate_bytes(&flipped, GossipChannel::Packet).await,
+        unreadable,
+        "the checksum"
+    );
+    assert_eq!(
+        open.validate_bytes(&good, GossipChannel::Packet).await,
+        unreadable,
+        "there is no key"
+    );
 }
 
 #[tokio::test]
@@ -116,7 +128,11 @@ async fn what_no_node_says_stays_outside() {
     for of in [suspect, dead, alive] as [fn(u32) -> GossipMessage; 3] {
         assert_eq!(judged(&gate, of(7), GossipChannel::Packet).await, Ok(()));
         assert_eq!(judged(&gate, of(u32::MAX), GossipChannel::Packet).await, refused);
-        assert_eq!(judged(&gate, of(7), GossipChannel::Stream).await, refused, "it comes in packets");
+        assert_eq!(
+            judged(&gate, of(7), GossipChannel::Stream).await,
+            refused,
+            "it comes in packets"
+        );
     }
     let everything = |age| -> GossipMessage {
         let state = memberlist::proto::PushNodeState::new(age, id("b"), at(2), Condition::Alive);
@@ -139,7 +155,10 @@ async fn nothing_is_decompressed() {
     let mut bomb = vec![12, 7];
     bomb.extend_from_slice(LABEL.as_bytes());
     bomb.extend_from_slice(&[14, 0, 0x1a, 255, 255, 255, 255, 0, 0, 0, 8, 0, 0, 0, 0, 0, 0, 0, 0]);
-    assert_eq!(gate.validate_bytes(&bomb, GossipChannel::Packet).await, Err(GossipRefused::Unreadable));
+    assert_eq!(
+        gate.validate_bytes(&bomb, GossipChannel::Packet).await,
+        Err(GossipRefused::Unreadable)
+    );
     assert_eq!(gate.frame_len(&bomb), Err(GossipRefused::Unreadable));
 }
 
@@ -152,7 +171,10 @@ async fn strangers_cannot_use_up_what_a_node_that_is_known_may_send() {
     for _ in 0..PACKETS.capacity {
         gate.accepts_packet(at(9), &Bytes::from_static(b"x"), GossipChannel::Packet).await;
     }
-    assert!(!gate.accepts_packet(at(9), &good, GossipChannel::Packet).await, "too many in a moment");
+    assert!(
+        !gate.accepts_packet(at(9), &good, GossipChannel::Packet).await,
+        "too many in a moment"
+    );
     assert!(gate.accepts_packet(at(2), &good, GossipChannel::Packet).await);
     assert_eq!(gate.metrics.gossip_refused(GossipRefused::Rate).get(), 1);
     clock.0.store(1000, Ordering::Relaxed);

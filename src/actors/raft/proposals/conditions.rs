@@ -1,8 +1,8 @@
 //! Conditional writes to a table. Conditions are evaluated only while every entry is committed and indexed. The writes
 //! that pass go first in the next entry, at most one per key, so no record can come between a condition and its write.
 
-use super::{ProposalOutcomes, PendingProposal, Proposals};
-use crate::actors::raft::messages::{UnmetPrecondition, Precondition, ProposeIf};
+use super::{PendingProposal, ProposalOutcomes, Proposals};
+use crate::actors::raft::messages::{Precondition, ProposeIf, UnmetPrecondition};
 use crate::log::producers::Verdict;
 use crate::partition::table::{KeyHash, KeyLookupResult};
 use crate::transactions::sequences::ProducerSequenceTracker;
@@ -46,7 +46,8 @@ impl Proposals {
             // A retried write would conflict with its own first attempt.
             if !is_stored(&pending, sequences) {
                 let found = look_up(key);
-                if !matches!(found, Some(KeyLookupResult::Known(current)) if condition.holds(current)) {
+                if !matches!(found, Some(KeyLookupResult::Known(current)) if condition.holds(current))
+                {
                     self.pending_bytes -= pending.bytes;
                     answers.push((pending.asked.receipt, Answer::Refused));
                     // The client may be gone, which is not an error.

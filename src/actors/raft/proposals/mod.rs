@@ -3,14 +3,16 @@
 
 mod conditions;
 
-use super::messages::{ProposalBody, Precondition, Propose};
-use super::traces::{AppendSpan, QueueSpan, ProposalTracer};
+use super::messages::{Precondition, ProposalBody, Propose};
+use super::traces::{AppendSpan, ProposalTracer, QueueSpan};
 use super::{EntryLimits, RaftPlan};
 use crate::log::batch::{BatchBuilder, BatchFacts, ProducerBatch, ValidBatches};
 use crate::log::{EntryPayload, Placed};
 use crate::partition::gather::{FlushBatchingPolicy, FlushDecision};
 use crate::raft::PayloadPlaceholder;
-use crate::transactions::sequences::{BatchTransactionContext, BatchAdmissionDecision, ProducerSequenceTracker, is_duplicate_of};
+use crate::transactions::sequences::{
+    BatchAdmissionDecision, BatchTransactionContext, ProducerSequenceTracker, is_duplicate_of,
+};
 use duramen_api::append::AppendError;
 use duramen_api::partition::{Ack, AckSender, ProduceError};
 use duramen_model::{Durability, Offset, RaftIndex, Record, Timestamp};
@@ -49,7 +51,16 @@ impl PendingRequester {
     ) -> InFlightProposal {
         let Self { answer, receipt, traced, permit: _permit } = self;
         let traced = traced.map(|queued| tracing.gathered(queued));
-        InFlightProposal { answer, receipt, traced, relative: 0, records, timestamp, numbered, _permit }
+        InFlightProposal {
+            answer,
+            receipt,
+            traced,
+            relative: 0,
+            records,
+            timestamp,
+            numbered,
+            _permit,
+        }
     }
 }
 
@@ -183,7 +194,10 @@ impl Proposals {
     /// Makes an entry of queued proposals, up to its maximum size. Records of several
     /// producers share a batch; whole batches stay as they are. Idempotent batches
     /// that are repeated or out of sequence are left out. `None` if nothing is left.
-    pub(super) fn gather(&mut self, sequences: &mut ProducerSequenceTracker) -> (Option<GatheredEntry>, ProposalOutcomes) {
+    pub(super) fn gather(
+        &mut self,
+        sequences: &mut ProducerSequenceTracker,
+    ) -> (Option<GatheredEntry>, ProposalOutcomes) {
         let mut answers = ProposalOutcomes::new();
         let mut batches = Vec::new();
         let mut requesters = Vec::with_capacity(self.pending.len());
@@ -204,13 +218,15 @@ impl Proposals {
                 continue;
             }
             let pending = match numbered {
-                Some(facts) => match self.check_sequence(pending, facts, sequences, &mut requesters) {
-                    Ok(pending) => pending,
-                    Err(answered) => {
-                        answers.extend(answered);
-                        continue;
+                Some(facts) => {
+                    match self.check_sequence(pending, facts, sequences, &mut requesters) {
+                        Ok(pending) => pending,
+                        Err(answered) => {
+                            answers.extend(answered);
+                            continue;
+                        }
                     }
-                },
+                }
                 None => pending,
             };
             let PendingProposal { body, bytes: size, asked } = pending;
@@ -267,7 +283,8 @@ impl Proposals {
             return Ok(pending);
         }
         let BatchFacts { record_count: records, max_timestamp: timestamp, .. } = batch.facts;
-        let requester = pending.asked.into_in_flight(&self.tracing, records, timestamp, Some(batch));
+        let requester =
+            pending.asked.into_in_flight(&self.tracing, records, timestamp, Some(batch));
         match judged {
             BatchAdmissionDecision::Refused(error) => {
                 self.metrics.producer_refused.one();
@@ -315,7 +332,11 @@ impl Proposals {
     }
 
     /// Returns an error if a proposal does not fit into a segment, even in an entry of its own.
-    fn exceeds_segment(&self, pending: &PendingProposal, limits: EntryLimits) -> Option<ProduceError> {
+    fn exceeds_segment(
+        &self,
+        pending: &PendingProposal,
+        limits: EntryLimits,
+    ) -> Option<ProduceError> {
         let options = &self.plan.options;
         if pending.bytes <= limits.entry_bytes_max {
             return None;
@@ -354,7 +375,11 @@ impl Proposals {
     }
 
     /// Acknowledges the proposals of a committed entry.
-    pub fn acknowledge_committed(&mut self, placed: Placed, durability: Durability) -> ProposalOutcomes {
+    pub fn acknowledge_committed(
+        &mut self,
+        placed: Placed,
+        durability: Durability,
+    ) -> ProposalOutcomes {
         let Some(entry) = self.in_flight.pop_front_if(|entry| entry.index == placed.index) else {
             return ProposalOutcomes::new();
         };

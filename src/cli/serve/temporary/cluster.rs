@@ -7,7 +7,7 @@ use super::{ReadinessCondition, directory};
 use crate::cli::serve::ServeArgs;
 use clap::ValueEnum;
 use duramen_commands::support::stdout;
-use duramen_commands::{FailureClass, Failure, block_on};
+use duramen_commands::{Failure, FailureClass, block_on};
 use duramen_ops::settings::SettingSources;
 use duramen_ops::signals::{SignalAction, Signals};
 use rustix::process::{Pid, Signal, kill_process};
@@ -104,7 +104,8 @@ fn check(args: &ServeArgs, count: u8) -> Result<(), Failure> {
 /// subdirectories.
 fn tls_dirs(args: &ServeArgs, count: u8) -> Result<Vec<Option<PathBuf>>, Failure> {
     // A node reports invalid settings itself.
-    let tls = SettingSources::gather(args.flags()?, args.config.as_deref())?.merge_and_validate().ok();
+    let tls =
+        SettingSources::gather(args.flags()?, args.config.as_deref())?.merge_and_validate().ok();
     let Some(tls) = tls.map(|loaded| loaded.settings.tls).filter(|tls| tls.is_on() && count > 1)
     else {
         return Ok(vec![None; count.into()]);
@@ -145,7 +146,11 @@ impl TemporaryCluster {
         let count = self.nodes.len();
         // Start the nodes one at a time, because they get their ids in the order in which they join.
         for at in 0..count {
-            self.start(at, if at + 1 == count { ReadinessCondition::Last } else { ReadinessCondition::Joined }).await?;
+            self.start(
+                at,
+                if at + 1 == count { ReadinessCondition::Last } else { ReadinessCondition::Joined },
+            )
+            .await?;
         }
         let mut answer = self.describe();
         loop {
@@ -164,14 +169,22 @@ impl TemporaryCluster {
             Command::Kill(number) => self.nodes[number - 1].stop_with_signal(Signal::KILL).await,
             Command::Stop(number) => self.nodes[number - 1].stop_with_signal(Signal::TERM).await,
             Command::Start(number) if self.nodes[number - 1].pid().is_some() => {
-                let running = Failure::new(FailureClass::BadInput, format!("node {number} is running"));
+                let running =
+                    Failure::new(FailureClass::BadInput, format!("node {number} is running"));
                 return Err(running.advice("kill or stop it first"));
             }
             Command::Start(number) => {
                 let others = self.nodes.iter_mut().filter_map(ChildNode::pid).count();
                 let is_whole = others + 1 == self.nodes.len();
-                self.start(number - 1, if is_whole { ReadinessCondition::Joined } else { ReadinessCondition::Recovered })
-                    .await?;
+                self.start(
+                    number - 1,
+                    if is_whole {
+                        ReadinessCondition::Joined
+                    } else {
+                        ReadinessCondition::Recovered
+                    },
+                )
+                .await?;
             }
         }
         Ok(())
@@ -186,8 +199,11 @@ impl TemporaryCluster {
         let Err(error) = node.start(member, seeds).await else { return Ok(()) };
         node.stop_with_signal(Signal::KILL).await;
         let log = node.log_from(logged).unwrap_or_else(|error| error.to_string());
-        Err(Failure::new(FailureClass::Runtime, format!("node {} did not start: {error}", node.name))
-            .cause(format!("its log ends with:\n{}", log.trim_end())))
+        Err(Failure::new(
+            FailureClass::Runtime,
+            format!("node {} did not start: {error}", node.name),
+        )
+        .cause(format!("its log ends with:\n{}", log.trim_end())))
     }
 
     fn describe(&mut self) -> Value {

@@ -30,10 +30,10 @@ impl StdinWatcher {
     /// Watches standard input and discards its content. A terminal or a file is not read.
     pub fn watch() -> Result<Self, Failure> {
         if is_pipe() {
-Self::read(|| drop(io::copy(&mut io::stdin(), &mut io::sink())))
-} else {
-Ok(Self::IGNORED)
-}
+            Self::read(|| drop(io::copy(&mut io::stdin(), &mut io::sink())))
+        } else {
+            Ok(Self::IGNORED)
+        }
     }
 
     /// Watches standard input, and forwards its lines to the returned channel.

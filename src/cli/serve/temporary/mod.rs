@@ -16,9 +16,9 @@ pub(super) use startup::Startup;
 
 use super::ServeArgs;
 use clap::{Args, ValueEnum};
-use duramen_commands::{FailureClass, Failure};
+use duramen_commands::{Failure, FailureClass};
 use duramen_model::TopicName;
-use duramen_ops::settings::{SettingFlag, Origin, SettingSources};
+use duramen_ops::settings::{Origin, SettingFlag, SettingSources};
 use tempfile::TempDir;
 
 /// A loopback address with a port that the system chooses.
@@ -157,7 +157,11 @@ mod tests {
         let mut sources = SettingSources {
             file: Some(("node.toml".into(), file.into())),
             environment: vec![("DURAMEN_RPC_ADDR".into(), "127.0.0.1:8400".into())],
-            flags: vec![SettingFlag { name: "--http-addr", key: "http.addr", value: "[::1]:81".into() }],
+            flags: vec![SettingFlag {
+                name: "--http-addr",
+                key: "http.addr",
+                value: "[::1]:81".into(),
+            }],
             home: None,
         };
         let (directory, warnings) = isolate(&ServeArgs::default(), &mut sources).unwrap();

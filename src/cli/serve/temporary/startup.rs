@@ -1,13 +1,13 @@
 //! Waits until a temporary node is ready, creates its topics, and prints its addresses as one JSON line. After that
 //! line, a test can produce immediately, and can kill any one of three nodes.
 
-use super::{ReadinessCondition, NewTopic, TemporaryArgs};
+use super::{NewTopic, ReadinessCondition, TemporaryArgs};
 use duramen::log::disk::{Disk, RealDisk};
 use duramen::node::Node;
 use duramen_api::control::ControlError;
 use duramen_api::partition::PartitionApi;
 use duramen_commands::support::stdout;
-use duramen_commands::{FailureClass, Failure};
+use duramen_commands::{Failure, FailureClass};
 use duramen_metadata::cluster::{Command, RejectionKind, ReplicaState, TopicSettings};
 use duramen_ops::settings::Settings;
 use serde_json::json;
@@ -33,7 +33,9 @@ pub struct Startup {
 impl Startup {
     pub fn of(args: &TemporaryArgs) -> Self {
         let (topics, nodes) = match args.member {
-            None | Some(ReadinessCondition::Last) => (args.topics.clone(), args.nodes.map_or(1, usize::from)),
+            None | Some(ReadinessCondition::Last) => {
+                (args.topics.clone(), args.nodes.map_or(1, usize::from))
+            }
             Some(ReadinessCondition::Joined | ReadinessCondition::Recovered) => (Vec::new(), 1),
         };
         Self { topics, member: args.member, nodes }
@@ -54,10 +56,10 @@ impl Startup {
         // node's line.
         let lacks_others = is_restart && !node.cluster().control.is_current();
         let member = self.member.unwrap_or(if lacks_others && self.topics.is_empty() {
-ReadinessCondition::Recovered
-} else {
-ReadinessCondition::Last
-});
+            ReadinessCondition::Recovered
+        } else {
+            ReadinessCondition::Last
+        });
         if member != ReadinessCondition::Recovered {
             poll_until(|| check_membership(node, self.nodes)).await?;
             let topics = self.topics.iter().map(|topic| create(node, settings, topic));
@@ -105,7 +107,9 @@ async fn poll_until<T>(check: impl Fn() -> Result<T, String>) -> Result<T, Failu
             Err(missing) if since.elapsed() > STANDSTILL_MAX => {
                 let error = format!("the node was not ready within {STANDSTILL_MAX:?}");
                 let advice = "the lines of its log may show why";
-                return Err(Failure::new(FailureClass::Temporary, error).cause(missing).advice(advice));
+                return Err(Failure::new(FailureClass::Temporary, error)
+                    .cause(missing)
+                    .advice(advice));
             }
             Err(_) => {}
         }
@@ -172,12 +176,12 @@ async fn create(node: &Node, settings: &Settings, wanted: &NewTopic) -> Result<(
         if let Some(topic) = control.catalogue().topics.get(name) {
             let has = topic.partitions.len();
             return if partitions.is_none_or(|partitions| partitions as usize == has) {
-Ok(())
-} else {
-Err(failure(FailureClass::BadInput)
+                Ok(())
+            } else {
+                Err(failure(FailureClass::BadInput)
                     .cause(format!("it exists, and its number of partitions is {has}"))
                     .advice(format!("give --topic {name}:{has}, or another name")))
-};
+            };
         }
         match control.change(command()).await {
             Err(ControlError::Rejected(no)) if no.kind != RejectionKind::Exists => {

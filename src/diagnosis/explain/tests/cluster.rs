@@ -180,7 +180,8 @@ fn a_node_that_leaves_says_what_holds_it_up_and_one_that_was_removed_that_it_was
     let explanation = of_node(&facts);
     assert_eq!(explanation.reason, Reason::Leaving);
     assert!(explanation.sentence.ends_with("3 replicas to hand over: log/0"), "{explanation:?}");
-    facts.cluster = ClusterObservations { is_removed: true, is_behind: true, ..ClusterObservations::default() };
+    facts.cluster =
+        ClusterObservations { is_removed: true, is_behind: true, ..ClusterObservations::default() };
     let explanation = of_node(&facts);
     assert_eq!(
         (explanation.reason, explanation.also.len()),
@@ -193,7 +194,8 @@ fn a_node_that_leaves_says_what_holds_it_up_and_one_that_was_removed_that_it_was
 #[test]
 fn a_port_without_room_names_the_setting() {
     let mut facts = calm();
-    facts.ports = vec![PortConnectionUsage { name: "rpc", connections: 1023, connections_max: 1024 }];
+    facts.ports =
+        vec![PortConnectionUsage { name: "rpc", connections: 1023, connections_max: 1024 }];
     assert_eq!(of_node(&facts).reason, Reason::Serving);
     facts.ports[0].connections = 1024;
     let explanation = of_node(&facts);
@@ -241,7 +243,8 @@ fn a_slowed_client_is_no_fault_and_is_named_beside_one() {
     let client = "the user ada".into();
     let quota = "5 bytes per second for reading".into();
     let lasts = std::time::Duration::from_secs(3);
-    facts.cluster.slowed = vec![crate::diagnosis::explain::ThrottledClientInfo { client, quota, lasts }];
+    facts.cluster.slowed =
+        vec![crate::diagnosis::explain::ThrottledClientInfo { client, quota, lasts }];
     for (is_removed, reason) in [(false, Reason::Serving), (true, Reason::Removed)] {
         facts.cluster.is_removed = is_removed;
         let mut explanation = of_node(&facts);

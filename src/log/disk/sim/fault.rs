@@ -135,7 +135,12 @@ pub(super) struct DamagedFileRange {
 
 impl DamagedFileRange {
     /// Applies the damage to what was read from `at`.
-    pub(super) fn apply_damage(&self, path: &Path, at: u64, buffer: &mut [u8]) -> Result<(), Errno> {
+    pub(super) fn apply_damage(
+        &self,
+        path: &Path,
+        at: u64,
+        buffer: &mut [u8],
+    ) -> Result<(), Errno> {
         let end = at + buffer.len() as u64;
         let from = self.range.start.max(at);
         let to = self.range.end.min(end);

@@ -4,7 +4,7 @@
 //! (dirty sectors, new lengths, name changes). Only syncs make pending changes durable.
 
 use super::fault::{DamagedFileRange, DiskCall, Errno, Fault};
-use super::image::{SparseFileImage, PAGE_BYTES};
+use super::image::{PAGE_BYTES, SparseFileImage};
 use super::{CrashMode, Operation, SECTOR_BYTES};
 use duramen_model::Chance;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -203,7 +203,8 @@ impl SimFileSystem {
             operations.push(Operation { call, file: path.to_owned(), range });
         }
         // Every fault counts the call, even if an earlier fault makes it fail.
-        let struck = self.faults.iter_mut().filter_map(|fault| fault.error_for_call(call, path)).last();
+        let struck =
+            self.faults.iter_mut().filter_map(|fault| fault.error_for_call(call, path)).last();
         struck.map_or(Ok(()), |errno| Err(SimDiskCallError::Fault(errno)))
     }
 
@@ -289,7 +290,8 @@ impl SimFileSystem {
         let named = |names: &BTreeMap<PathBuf, FileId>| names.values().any(|named| *named == id);
         let unused = self.nodes.get(&id).is_some_and(|node| node.handles == 0);
         let pending = self.pending_names.iter().any(|change| match change {
-            UnsyncedDirectoryChange::Create { id: of, .. } | UnsyncedDirectoryChange::Rename { id: of, .. } => *of == id,
+            UnsyncedDirectoryChange::Create { id: of, .. }
+            | UnsyncedDirectoryChange::Rename { id: of, .. } => *of == id,
             UnsyncedDirectoryChange::Remove { .. } => false,
         });
         if unused && !pending && !named(&self.names) && !named(&self.durable_names) {
@@ -297,7 +299,12 @@ impl SimFileSystem {
         }
     }
 
-    pub(super) fn write(&mut self, id: FileId, parts: &[&[u8]], at: u64) -> Result<(), SimDiskCallError> {
+    pub(super) fn write(
+        &mut self,
+        id: FileId,
+        parts: &[&[u8]],
+        at: u64,
+    ) -> Result<(), SimDiskCallError> {
         let bytes = parts.concat();
         let end = at + bytes.len() as u64;
         let path = self.node(id).path.clone();
@@ -403,7 +410,10 @@ impl SimFileSystem {
             let path = path.clone();
             let seen = image.clone();
             let durable = image;
-            nodes.insert(*id, SimInode { path, seen, durable, allocated_pages, ..SimInode::default() });
+            nodes.insert(
+                *id,
+                SimInode { path, seen, durable, allocated_pages, ..SimInode::default() },
+            );
         }
         Self {
             nodes,

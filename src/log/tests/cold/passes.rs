@@ -185,10 +185,10 @@ fn a_change_is_refused_after_a_snapshot_or_retention_of_the_log() {
         let mut pass = replica.pass(&by_key(), NOW).unwrap();
         let Ok(Step::Switch(change)) = pass.step(NOW, &is_aborted, &mut |_| true) else { panic!() };
         if is_snapshot {
-replica.cold.reload().unwrap()
-} else {
-drop(replica.log.release(Offset(2)).unwrap())
-}
+            replica.cold.reload().unwrap();
+        } else {
+            replica.log.release(Offset(2)).unwrap();
+        }
         assert!(!replica.cold.switch(change, replica.log.log_start()).unwrap());
         assert!(matches!(pass.step(NOW, &is_aborted, &mut |_| true), Ok(Step::Superseded)));
         assert!(replica.files().is_empty());

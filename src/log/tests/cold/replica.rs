@@ -210,10 +210,10 @@ impl Replica {
         let mut found = Vec::new();
         while from < self.log.next_offset() {
             let outcome = if from < self.log.log_start() {
-self.cold.read(from, ALL, max_bytes, ReadMode::Blocking)
-} else {
-self.log.view().read(from, ALL, max_bytes, ReadMode::Blocking)
-};
+                self.cold.read(from, ALL, max_bytes, ReadMode::Blocking)
+            } else {
+                self.log.view().read(from, ALL, max_bytes, ReadMode::Blocking)
+            };
             let Ok(ReadOutcome::Chunk(chunk)) = outcome else { panic!("{outcome:?} at {from}") };
             assert!(chunk.next > from, "{chunk:?} at {from}");
             let batches: Vec<_> = batch::batches(&chunk.batches).map(Result::unwrap).collect();

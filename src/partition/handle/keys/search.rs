@@ -81,7 +81,7 @@ impl BackwardKeySearch<'_> {
             let from = Offset(end.0.saturating_sub(offsets)).max(start);
             self.read(from..end, Isolation::Committed).await?;
             end = from;
-offsets = offsets.saturating_mul(2);
+            offsets = offsets.saturating_mul(2);
         }
         Ok(())
     }
@@ -116,8 +116,9 @@ offsets = offsets.saturating_mul(2);
             let places = Arc::clone(&self.places);
             let offsets = from..range.end;
             from = chunk.next;
-            let hits =
-                self.partition.run_decoder(chunk, move |batches| find_newest_hits(batches, &places, offsets));
+            let hits = self
+                .partition
+                .run_decoder(chunk, move |batches| find_newest_hits(batches, &places, offsets));
             for (newest, hit) in self.newest.iter_mut().zip(hits.await?) {
                 *newest = hit.max(*newest);
             }

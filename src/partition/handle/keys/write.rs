@@ -1,7 +1,9 @@
 //! Writes by key. The raft actor evaluates a write's condition, and the write waits here while that is not possible.
 
 use super::{IN_TRANSACTION, PartitionHandle, RETRY_AFTER, WAIT_MAX};
-use crate::actors::raft::{ProposalBody, UnmetPrecondition, IndexChanged, Precondition, Propose, ProposeIf};
+use crate::actors::raft::{
+    IndexChanged, Precondition, ProposalBody, Propose, ProposeIf, UnmetPrecondition,
+};
 use crate::log::batch::BatchBuilder;
 use crate::partition::handle::check::{check_request, invalid};
 use crate::partition::table::{KeyHash, KeyLookupResult, Table};
@@ -37,12 +39,16 @@ impl PartitionHandle {
             let (answer, pending) = PendingAck::channel();
             let (unmet, judged) = oneshot::channel();
             let propose = Propose { body, bytes, answer, permit: self.admit(bytes)? };
-            self.send_proposal(ProposeIf { propose, precondition: Precondition { key, condition, unmet } })?;
+            self.send_proposal(ProposeIf {
+                propose,
+                precondition: Precondition { key, condition, unmet },
+            })?;
             match judged.await {
                 Err(_) => return Ok(Written::Stored(pending.await?)),
                 Ok(UnmetPrecondition { found: Some(KeyLookupResult::Known(current)), term }) => {
                     let confirmed = confirm_leadership(self, term).await;
-                    confirmed.map_err(|_| retriable_error("no majority has confirmed this leader"))?;
+                    confirmed
+                        .map_err(|_| retriable_error("no majority has confirmed this leader"))?;
                     return Ok(Written::Conflict(current));
                 }
                 Ok(_) => self.until_known(table, key, until).await?,
@@ -63,8 +69,9 @@ impl PartitionHandle {
             return Err(KeyError::NoConditions(why.into()));
         }
         let table = self.inner.published.table();
-        Ok(table
-            .ok_or_else(|| retriable_error("the replica has not learnt yet that its topic is a table"))?)
+        Ok(table.ok_or_else(|| {
+            retriable_error("the replica has not learnt yet that its topic is a table")
+        })?)
     }
 
     async fn until_known(

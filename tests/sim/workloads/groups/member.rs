@@ -81,7 +81,7 @@ impl Member {
                 story::broken("no client is denied", format!("{}: {code}", self.id));
             }
             self.epoch = 0;
-self.owned = Vec::new();
+            self.owned = Vec::new();
             if code == Code::UnknownMemberId {
                 self.id.clear();
             }
@@ -108,8 +108,8 @@ self.owned = Vec::new();
             }
         };
         self.id = String::new();
-self.epoch = 0;
-self.owned = Vec::new();
+        self.epoch = 0;
+        self.owned = Vec::new();
     }
 
     async fn beat(&mut self, epoch: i32) -> Answered {

@@ -95,7 +95,7 @@ impl Workload for Clients {
         let groups = self.groups.borrow();
         let chance = &mut Chance::new(self.seed);
         let mut clients: Vec<Step<'_>> = Vec::new();
-        let shared: _ = || self.shared.clone();
+        let shared = || self.shared.clone();
         for writer in roles::writers(&PARTITIONS, &groups, nodes) {
             clients.push(Box::pin(shared().write(format!("{writer:?}"), writer, self.router())));
         }

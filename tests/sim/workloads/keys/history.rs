@@ -60,7 +60,7 @@ impl History {
                 return Err((NEVER_WRITTEN, format!("{read:?} has the value of {write:?}")));
             }
             write.fate = Fate::Stored;
-write.offset = read.offset;
+            write.offset = read.offset;
         }
         self.reads.iter().try_for_each(|read| self.check_read(read))?;
         self.writes.iter().try_for_each(|write| self.check_condition(write))

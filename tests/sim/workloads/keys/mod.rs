@@ -192,8 +192,8 @@ impl Table {
         match outcome {
             Ok(Written::Stored { offset, .. }) => {
                 write.fate = Fate::Stored;
-write.offset = Some(offset.0);
-write.ended = elapsed();
+                write.offset = Some(offset.0);
+                write.ended = elapsed();
                 self.written.send_replace(write.key);
                 if write.expected.is_some() {
                     story::count(STORED, 1);
@@ -312,15 +312,17 @@ write.ended = elapsed();
             .map(|version| if version.is_empty() { IfAbsent(true) } else { IfVersion(version) });
         let request =
             pb::PutKeyRequest { topic: TOPIC.into(), record, condition, ..Default::default() };
-        let outcome = client.keys().put_key(request).await.map(|it| if it.stored {
-Written::Stored {
-                version: None,
-                partition: it.partition,
-                offset: duramen::model::Offset(it.offset),
+        let outcome = client.keys().put_key(request).await.map(|it| {
+            if it.stored {
+                Written::Stored {
+                    version: None,
+                    partition: it.partition,
+                    offset: duramen::model::Offset(it.offset),
+                }
+            } else {
+                Written::Conflict { current: Some(it.version) }
             }
-} else {
-Written::Conflict { current: Some(it.version) }
-});
+        });
         self.end_write(number, &outcome, false);
         outcome.is_ok()
     }

@@ -70,10 +70,10 @@ impl Record {
             self.deliveries.iter().any(|later| later.count > *count && later.answered_at < *until)
         };
         if self.held.iter().any(is_broken) {
-Err(("a record is locked by one member", format!("{at:?}: {self:?}")))
-} else {
-Ok(())
-}
+            Err(("a record is locked by one member", format!("{at:?}: {self:?}")))
+        } else {
+            Ok(())
+        }
     }
 }
 

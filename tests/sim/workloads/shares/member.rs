@@ -79,7 +79,7 @@ impl Member {
             {
                 Ok(answer) => {
                     self.epoch = answer.member_epoch;
-self.beat_at = Some(elapsed());
+                    self.beat_at = Some(elapsed());
                     match answer.assignment.iter().flat_map(|it| &it.topic_partitions).next() {
                         Some(assigned) => self.topic = assigned.topic_id,
                         None => sleep(RETRY_PAUSE).await,

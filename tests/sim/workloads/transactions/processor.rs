@@ -91,8 +91,8 @@ impl Processor {
 
     fn set_producer(&mut self, id: ProducerId, epoch: i16) {
         self.producer_id = id.0;
-self.epoch = epoch;
-self.sequences = [0; OUTPUTS];
+        self.epoch = epoch;
+        self.sequences = [0; OUTPUTS];
     }
 
     /// Gets a new epoch: at first that fences the predecessor, later its own lost requests.

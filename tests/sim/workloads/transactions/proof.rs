@@ -31,7 +31,7 @@ fn add(run: &mut Run, inputs: Range<i64>, commit: Commit, seen: usize) {
         }
         // With the marker.
         log.stable = log.end + 2;
-log.end = log.end + 2;
+        log.end += 2;
     }
     let one = Transaction { worker: 0, origin: String::new(), inputs, commit, is_fenced: false };
     run.history.transactions.push(one);

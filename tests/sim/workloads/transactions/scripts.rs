@@ -5,7 +5,7 @@ use super::processor::Processor;
 use super::reader::OUTPUT;
 use super::worker::Worker;
 use crate::kafka::{Answered, Reaction, Target};
-use duramen_sim::{MessageDelay, DelayedDirection};
+use duramen_sim::{DelayedDirection, MessageDelay};
 use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::ApiKey;
 use std::time::Duration;

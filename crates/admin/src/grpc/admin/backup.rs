@@ -5,7 +5,7 @@ use super::arguments::{AdminCaller, topic_name};
 use crate::backup::{BackupApi, BackupHoldHandle, RestoreApi};
 use crate::grpc::observe::check_text_length;
 use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_frontends::grpc::{GrpcResult, GrpcResponseStream};
+use duramen_frontends::grpc::{GrpcResponseStream, GrpcResult};
 use duramen_frontends::net::authenticator::AuthContext;
 use duramen_frontends::net::drain::Drain;
 use duramen_frontends::refusal::Refusal;
@@ -113,7 +113,8 @@ impl HoldCall {
             let step = step.ok().flatten().ok_or_else(gone)?;
             self.auth.check(Action::Admin, ANYONE)?;
             let is_last = step.step() == pb::HoldStep::Finish;
-            let backup = is_last.then(|| check_text_length(step.backup.clone(), "backup")).transpose()?;
+            let backup =
+                is_last.then(|| check_text_length(step.backup.clone(), "backup")).transpose()?;
             let answer = self.node.step(step).await?;
             if !answer.catalogue.is_empty() {
                 check_may_back_up(&self.auth, &self.admin.view.control.catalogue())?;

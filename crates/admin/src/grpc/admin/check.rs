@@ -97,7 +97,10 @@ fn groups_of(
 }
 
 /// Returns one row for each replica of `groups`, filled in from the catalogue only.
-fn replica_check_rows(catalogue: &Catalogue, groups: &RangeInclusive<u64>) -> Vec<pb::ReplicaCheck> {
+fn replica_check_rows(
+    catalogue: &Catalogue,
+    groups: &RangeInclusive<u64>,
+) -> Vec<pb::ReplicaCheck> {
     let row = |group: GroupId, name: &str, id: ReplicaId, state: &str| pb::ReplicaCheck {
         name: name.into(),
         group: group.raw(),

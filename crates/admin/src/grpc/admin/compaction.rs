@@ -27,7 +27,11 @@ impl AdminService {
     }
 }
 
-fn check_supports_compaction(name: &TopicName, topic: &Topic, protocol: u32) -> Result<(), Refusal> {
+fn check_supports_compaction(
+    name: &TopicName,
+    topic: &Topic,
+    protocol: u32,
+) -> Result<(), Refusal> {
     if protocol < COLD_FILES_SINCE {
         return Err(Refusal::not_now(
             "no topic is compacted before the upgrade is finished: upgrade all nodes, then type \
@@ -38,10 +42,10 @@ fn check_supports_compaction(name: &TopicName, topic: &Topic, protocol: u32) -> 
         return Ok(());
     }
     let cleanup = if topic.settings.only_reports_compact() {
-topic.settings.compacting_cleanup()
-} else {
-"compact"
-};
+        topic.settings.compacting_cleanup()
+    } else {
+        "compact"
+    };
     Err(Refusal::not_now(format!(
         "the topic {name} is not compacted; to keep only the newest record of each key: duramen \
          topic alter {name} --set cleanup={cleanup}"

@@ -16,11 +16,11 @@ pub use backup::BackupBackends;
 pub(super) use restores::RestoresService;
 
 use super::directory;
-use super::observe::{check_text_length, check_local_caller};
+use super::observe::{check_local_caller, check_text_length};
 use crate::directory as services;
 use arguments::{
-    AdminCaller, check_internal_change, check_not_locked_out, new_policy, check_not_internal, split_request,
-    policy, settings, test_resource_access, topic_name,
+    AdminCaller, check_internal_change, check_not_internal, check_not_locked_out, new_policy,
+    policy, settings, split_request, test_resource_access, topic_name,
 };
 use duramen_api::control::ControlError;
 use duramen_api::directory::DirectoryApi;
@@ -29,7 +29,7 @@ use duramen_api::transactions::TransactionsApi;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_frontends::cluster::health::{self, HealthApi};
 use duramen_frontends::cluster::{self, ClusterView, join_names};
-use duramen_frontends::grpc::{GrpcResult, GrpcResponseStream, deadline};
+use duramen_frontends::grpc::{GrpcResponseStream, GrpcResult, deadline};
 use duramen_frontends::net::authenticator::AuthContext;
 use duramen_frontends::refusal::Refusal;
 use duramen_frontends::storage::compaction::CompactionApi;
@@ -123,11 +123,17 @@ impl pb::admin_server::Admin for AdminService {
     type HoldStream = GrpcResponseStream<pb::HoldResponse>;
     type ReadCutStream = GrpcResponseStream<pb::FetchResponse>;
 
-    async fn hold(&self, request: Request<Streaming<pb::HoldRequest>>) -> GrpcResult<Self::HoldStream> {
+    async fn hold(
+        &self,
+        request: Request<Streaming<pb::HoldRequest>>,
+    ) -> GrpcResult<Self::HoldStream> {
         backup::hold(self, request).await
     }
 
-    async fn read_cut(&self, request: Request<pb::ReadCutRequest>) -> GrpcResult<Self::ReadCutStream> {
+    async fn read_cut(
+        &self,
+        request: Request<pb::ReadCutRequest>,
+    ) -> GrpcResult<Self::ReadCutStream> {
         backup::read_cut(self, request)
     }
 
@@ -379,7 +385,10 @@ impl pb::admin_server::Admin for AdminService {
         Ok(Response::new(pb::FinishUpgradeResponse { protocol: catalogue.protocol }))
     }
 
-    async fn get_access(&self, request: Request<pb::GetAccessRequest>) -> GrpcResult<pb::AccessState> {
+    async fn get_access(
+        &self,
+        request: Request<pb::GetAccessRequest>,
+    ) -> GrpcResult<pb::AccessState> {
         let auth = AuthContext::of(request.extensions());
         self.view.whole_catalogue().await.map_err(Refusal::from)?;
         Ok(Response::new(self.access(&auth)))
@@ -420,11 +429,17 @@ impl pb::admin_server::Admin for AdminService {
             let known = Action::ALL.map(Action::name).join(", ");
             Refusal::invalid(format!("there is no such action; there are {known}"))
         })?;
-        let object = if object.is_empty() { ANYONE.to_owned() } else { check_text_length(object, "object")? };
+        let object = if object.is_empty() {
+            ANYONE.to_owned()
+        } else {
+            check_text_length(object, "object")?
+        };
         let catalogue = self.view.whole_catalogue().await.map_err(Refusal::from)?;
         if let Some(named) = Named::split(&object) {
             let policy = &catalogue.access.policy;
-            return Ok(Response::new(test_resource_access(&by.auth, policy, &subject, action, named)?));
+            return Ok(Response::new(test_resource_access(
+                &by.auth, policy, &subject, action, named,
+            )?));
         }
         let speaking = catalogue.access.policy.speaking(&subject, action, &object);
         let is_taken = speaking.iter().any(|rule| rule.effect == Effect::Deny);
@@ -443,7 +458,10 @@ impl pb::admin_server::Admin for AdminService {
         }))
     }
 
-    async fn set_user(&self, request: Request<pb::SetUserRequest>) -> GrpcResult<pb::SetUserResponse> {
+    async fn set_user(
+        &self,
+        request: Request<pb::SetUserRequest>,
+    ) -> GrpcResult<pb::SetUserResponse> {
         users::set(self, request).await
     }
 
@@ -485,7 +503,8 @@ impl pb::admin_server::Admin for AdminService {
     ) -> GrpcResult<pb::RegisterServiceResponse> {
         let (AdminCaller { auth, metadata }, asked) = self.split_mutating_request(request)?;
         let answer = services::register(self.directory.as_deref(), asked);
-        directory::run_if_authorized((&auth, &metadata), Action::Produce, self.wait_max, answer).await
+        directory::run_if_authorized((&auth, &metadata), Action::Produce, self.wait_max, answer)
+            .await
     }
 
     async fn deregister_service(
@@ -494,7 +513,8 @@ impl pb::admin_server::Admin for AdminService {
     ) -> GrpcResult<pb::ServiceRegistrations> {
         let (AdminCaller { auth, metadata }, asked) = self.split_mutating_request(request)?;
         let answer = services::deregister(self.directory.as_deref(), asked);
-        directory::run_if_authorized((&auth, &metadata), Action::Produce, self.wait_max, answer).await
+        directory::run_if_authorized((&auth, &metadata), Action::Produce, self.wait_max, answer)
+            .await
     }
 
     async fn list_services(
@@ -503,7 +523,8 @@ impl pb::admin_server::Admin for AdminService {
     ) -> GrpcResult<pb::ServiceRegistrations> {
         let (AdminCaller { auth, metadata }, asked) = self.split_mutating_request(request)?;
         let answer = services::list(self.directory.as_deref(), asked);
-        directory::run_if_authorized((&auth, &metadata), Action::Describe, self.wait_max, answer).await
+        directory::run_if_authorized((&auth, &metadata), Action::Describe, self.wait_max, answer)
+            .await
     }
 }
 

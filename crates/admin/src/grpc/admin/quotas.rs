@@ -44,14 +44,19 @@ pub(super) async fn list(
     request: Request<pb::ListQuotasRequest>,
 ) -> GrpcResult<pb::ListQuotasResponse> {
     let time = deadline::at_most(admin.wait_max, request.metadata());
-    let users = users::read_confirmed_users(&*admin.view.control, time).await.map_err(Refusal::from)?;
+    let users =
+        users::read_confirmed_users(&*admin.view.control, time).await.map_err(Refusal::from)?;
     let all = users.quotas();
     let default = (!all.default.is_empty()).then(|| quota_to_pb(None, all.default));
     let named = all.by_name.iter().map(|(user, rates)| quota_to_pb(Some(user.clone()), *rates));
     Ok(Response::new(pb::ListQuotasResponse { quotas: default.into_iter().chain(named).collect() }))
 }
 
-async fn change(admin: &AdminService, by: &AdminCaller, change: QuotaChange) -> Result<(), Refusal> {
+async fn change(
+    admin: &AdminService,
+    by: &AdminCaller,
+    change: QuotaChange,
+) -> Result<(), Refusal> {
     let time = deadline::at_most(admin.wait_max, &by.metadata);
     Ok(users::change_quota(&*admin.view.control, &by.auth, change, time).await?)
 }

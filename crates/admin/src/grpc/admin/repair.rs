@@ -145,7 +145,11 @@ fn decision(
             "all other replicas that are in service are damaged too; {WITHOUT_SOURCE}"
         ));
     }
-    if intact.any(|one| one.high_watermark >= committed) { RepairDecision::Drop } else { RepairDecision::Wait }
+    if intact.any(|one| one.high_watermark >= committed) {
+        RepairDecision::Drop
+    } else {
+        RepairDecision::Wait
+    }
 }
 
 #[cfg(test)]

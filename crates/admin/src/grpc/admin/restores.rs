@@ -4,7 +4,7 @@ use super::AdminService;
 use super::arguments::topic_name;
 use duramen_api::confirm::is_confirmed;
 use duramen_api::groups::share::ShareSettings;
-use duramen_api::groups::{GroupError, GroupsApi, CommittedOffset, RestoredGroupOffsets};
+use duramen_api::groups::{CommittedOffset, GroupError, GroupsApi, RestoredGroupOffsets};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_frontends::cluster::CATALOGUE_BEHIND;
 use duramen_frontends::grpc::{GrpcResult, deadline};
@@ -71,7 +71,9 @@ impl pb::restores_server::Restores for RestoresService {
         let found = asked.topics.iter().filter_map(|name| catalogue.topics.get_key_value(&**name));
         Ok(Response::new(pb::RestoreState {
             rpc_addrs: catalogue.active_nodes().map(|(_, node)| node.rpc_addr.clone()).collect(),
-            topics: found.map(|(name, topic)| describe_restoring_topic(&catalogue, &alive, name, topic)).collect(),
+            topics: found
+                .map(|(name, topic)| describe_restoring_topic(&catalogue, &alive, name, topic))
+                .collect(),
         }))
     }
 

@@ -43,7 +43,8 @@ pub(super) async fn list(
     request: Request<pb::ListUsersRequest>,
 ) -> GrpcResult<pb::ListUsersResponse> {
     let time = deadline::at_most(admin.wait_max, request.metadata());
-    let all = users::read_confirmed_users(&*admin.view.control, time).await.map_err(Refusal::from)?;
+    let all =
+        users::read_confirmed_users(&*admin.view.control, time).await.map_err(Refusal::from)?;
     let users = all.by_name.iter().map(|(name, user)| pb::UserDescription {
         name: name.clone(),
         mechanisms: user.keys.iter().map(|keys| keys.mechanism.name().into()).collect(),

@@ -1,7 +1,8 @@
 //! The settings of a topic that is copied from Apache Kafka.
 
 use super::{
-    CLEANUP_POLICY, DURABILITY, ConfigEdit, SOURCE_TOPIC, TopicConfigs, TopicDefaults, names, tiering,
+    CLEANUP_POLICY, ConfigEdit, DURABILITY, SOURCE_TOPIC, TopicConfigs, TopicDefaults, names,
+    tiering,
 };
 use duramen_metadata::cluster::{PROTOCOL, TopicSettings, has_no_effect, kafka_settings};
 

@@ -114,8 +114,15 @@ impl TopicConfigs<'_> {
 
     /// Returns the changes to apply to the catalogue. With `is_whole`, settings that `edits` does not name are reset to
     /// their defaults, except those that Kafka clients cannot see, such as plugins.
-    pub fn alter(&self, edits: &ConfigEdits<'_>, is_whole: bool) -> Result<TopicSettings, KafkaError> {
-        let wanted = self.edit(if is_whole { KafkaConfigValues::new() } else { self.topic_overrides() }, edits)?;
+    pub fn alter(
+        &self,
+        edits: &ConfigEdits<'_>,
+        is_whole: bool,
+    ) -> Result<TopicSettings, KafkaError> {
+        let wanted = self.edit(
+            if is_whole { KafkaConfigValues::new() } else { self.topic_overrides() },
+            edits,
+        )?;
         let after = self.settings_to_store(&wanted)?;
         let is_named = |name: &str| edits.iter().any(|(named, _)| *named == name);
         let shown = TopicConfigs { stored: &after, ..*self }.describe();
@@ -147,7 +154,9 @@ impl TopicConfigs<'_> {
                 let cleanup = self.stored.0.get(CLEANUP)?;
                 Some(cleanup.replace(CLEANUP_NONE, "").replace(CLEANUP_KEEP, COMPACT))
             }
-            _ if native_setting_name(name).is_some() => numbers::read(self.stored, name, self.defaults),
+            _ if native_setting_name(name).is_some() => {
+                numbers::read(self.stored, name, self.defaults)
+            }
             _ if tiering::is_setting(name) => tiering::read(self.stored, name, self.defaults),
             _ => self.stored.0.get(name).cloned(),
         };
@@ -162,12 +171,18 @@ impl TopicConfigs<'_> {
             // A record is committed once a majority has it. Kafka's tools compare this value with the number of
             // available replicas.
             "min.insync.replicas" => Some((self.replicas / 2 + 1).to_string()),
-            _ if native_setting_name(name).is_some() => Some(numbers::inherited(name, self.defaults)),
+            _ if native_setting_name(name).is_some() => {
+                Some(numbers::inherited(name, self.defaults))
+            }
             _ => kafka_settings().find(|(known, _)| *known == name)?.1.map(String::from),
         }
     }
 
-    fn edit(&self, mut values: KafkaConfigValues, edits: &ConfigEdits<'_>) -> Result<KafkaConfigValues, KafkaError> {
+    fn edit(
+        &self,
+        mut values: KafkaConfigValues,
+        edits: &ConfigEdits<'_>,
+    ) -> Result<KafkaConfigValues, KafkaError> {
         for (name, edit) in edits {
             let Some(name) = names().find(|known| known == name) else {
                 let name: String = name.chars().take(80).collect();

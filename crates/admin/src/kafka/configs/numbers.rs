@@ -7,7 +7,8 @@ use std::time::Duration;
 
 /// Units, the largest first, and how many milliseconds or bytes each has.
 type UnitTable = [(&'static str, u64); 5];
-const AGES: UnitTable = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1000), ("ms", 1)];
+const AGES: UnitTable =
+    [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1000), ("ms", 1)];
 const SIZES: UnitTable =
     [("TiB", 1 << 40), ("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10), ("B", 1)];
 /// The longest time that a node accepts: 100 years.
@@ -31,7 +32,8 @@ pub fn write(settings: &mut TopicSettings, name: &str, given: &str, defaults: &T
 pub fn read(settings: &TopicSettings, name: &str, defaults: &TopicDefaults) -> Option<String> {
     let now = settings.0.get(key_of(name)).and_then(|effect| to_kafka_value(name, effect));
     let given = settings.0.get(name).filter(|given| {
-        to_native_value(name, given, defaults).and_then(|effect| to_kafka_value(name, &effect)) == now
+        to_native_value(name, given, defaults).and_then(|effect| to_kafka_value(name, &effect))
+            == now
     });
     given.cloned().or(now)
 }

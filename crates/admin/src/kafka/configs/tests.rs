@@ -141,7 +141,8 @@ fn numbers_read_back_as_given_and_have_the_nearest_effect() {
 
 #[test]
 fn a_change_under_our_name_replaces_the_clients_number() {
-    let mut topic = TopicConfigFixture::new(&format!("retention.ms={LONG_MAX} retention.bytes=5000000001"));
+    let mut topic =
+        TopicConfigFixture::new(&format!("retention.ms={LONG_MAX} retention.bytes=5000000001"));
     topic.set_natively(&[("retention_age", "1.5h"), ("retention_bytes", "")]);
     assert_eq!(topic.own(), "retention.ms=5400000");
     topic.set_natively(&UNLIMITED);
@@ -159,7 +160,8 @@ fn after_any_changes_clients_read_what_they_set_and_only_delete_expires() {
     ];
     for seed in 0..100 {
         let mut chance = Chance::new(seed);
-        let mut topic = TopicConfigFixture::upgraded(["", "cleanup.policy=compact"][seed as usize % 2]);
+        let mut topic =
+            TopicConfigFixture::upgraded(["", "cleanup.policy=compact"][seed as usize % 2]);
         let mut model = topic.configs().topic_overrides();
         for _ in 0..20 {
             let (name, values) = choices[chance.below(5) as usize];
@@ -239,7 +241,11 @@ fn what_kafka_rejects_is_rejected() {
         "min.cleanable.dirty.ratio=2",
         "durability=maybe",
     ] {
-        assert_eq!(TopicConfigFixture::new("").alter(wrong, false), Err(Code::InvalidConfig), "{wrong}");
+        assert_eq!(
+            TopicConfigFixture::new("").alter(wrong, false),
+            Err(Code::InvalidConfig),
+            "{wrong}"
+        );
     }
 }
 
@@ -303,7 +309,11 @@ fn before_the_upgrade_is_finished_a_new_topic_behaves_as_asked_or_is_rejected() 
         "message.timestamp.type=LogAppendTime",
         "message.timestamp.after.max.ms=1",
     ] {
-        assert_eq!(TopicConfigFixture::create(OLD, text).err(), Some(Code::PolicyViolation), "{text}");
+        assert_eq!(
+            TopicConfigFixture::create(OLD, text).err(),
+            Some(Code::PolicyViolation),
+            "{text}"
+        );
     }
 }
 

@@ -1,7 +1,7 @@
 //! Maps Kafka's three tiered storage settings to the two native settings that take effect.
 
-use super::numbers::{to_native_value, to_kafka_value};
-use super::{KafkaError, TopicConfigs, TopicDefaults, KafkaConfigValues, invalid};
+use super::numbers::{to_kafka_value, to_native_value};
+use super::{KafkaConfigValues, KafkaError, TopicConfigs, TopicDefaults, invalid};
 use duramen_metadata::cluster::{
     LOCAL_RENAMED, LOCAL_RETENTION, NO_STORE, REMOTE_STORAGE, TopicSettings, UNLIMITED,
 };
@@ -25,10 +25,12 @@ pub fn read(settings: &TopicSettings, name: &str, defaults: &TopicDefaults) -> O
     if !settings.is_tiered() {
         return given.cloned();
     }
-    let limit = |effect: &String| to_kafka_value(total_of(name), effect).filter(|number| number != "-1");
+    let limit =
+        |effect: &String| to_kafka_value(total_of(name), effect).filter(|number| number != "-1");
     let now = settings.0.get(*ours).and_then(limit);
-    let given = given
-        .filter(|given| to_native_value(total_of(name), given, defaults).as_ref().and_then(limit) == now);
+    let given = given.filter(|given| {
+        to_native_value(total_of(name), given, defaults).as_ref().and_then(limit) == now
+    });
     given.cloned().or(now)
 }
 

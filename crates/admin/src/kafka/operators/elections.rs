@@ -4,7 +4,7 @@
 //! after the preferred replica has caught up, and the response waits for that.
 
 use super::until_confirmed;
-use duramen_frontends::kafka::admin::{Code, OK, KafkaSession};
+use duramen_frontends::kafka::admin::{Code, KafkaSession, OK};
 use duramen_metadata::cluster::Catalogue;
 use duramen_model::{GroupId, ReplicaId};
 use kafka_protocol::messages::elect_leaders_request::TopicPartitions;
@@ -26,7 +26,8 @@ const ERROR_SINCE: i16 = 1;
 type ElectionFailure = (Code, &'static str);
 
 const UNKNOWN: ElectionFailure = (Code::UnknownTopicOrPartition, "there is no such partition");
-const NOT_NEEDED: ElectionFailure = (Code::ElectionNotNeeded, "the partition has the leader that it needs");
+const NOT_NEEDED: ElectionFailure =
+    (Code::ElectionNotNeeded, "the partition has the leader that it needs");
 const UNCLEAN: ElectionFailure = (
     Code::EligibleLeadersNotAvailable,
     "only a majority of the replicas elects a leader: see `duramen cluster status`",

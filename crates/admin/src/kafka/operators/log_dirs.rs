@@ -1,6 +1,6 @@
 //! `DescribeLogDirs`: the sizes of the replicas on this node.
 
-use duramen_frontends::kafka::admin::{OK, KafkaSession};
+use duramen_frontends::kafka::admin::{KafkaSession, OK};
 use kafka_protocol::messages::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic,
 };

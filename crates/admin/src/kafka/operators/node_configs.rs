@@ -7,7 +7,7 @@ use duramen_api::groups::{
     SESSION_TIMEOUT_MIN,
 };
 use duramen_api::transactions::{IDLE_MAX, TIMEOUT_MAX};
-use duramen_frontends::kafka::admin::{Code, KafkaError, PARTITIONS_MAX, KafkaSession, mechanisms};
+use duramen_frontends::kafka::admin::{Code, KafkaError, KafkaSession, PARTITIONS_MAX, mechanisms};
 use duramen_metadata::cluster::TopicSettings;
 use std::time::Duration;
 
@@ -15,7 +15,10 @@ use std::time::Duration;
 type BrokerConfigEntry = (&'static str, ConfigType, String);
 
 /// Returns this node's settings. `name` must be empty or this node's id, because a node knows only its own settings.
-pub fn configs_of_node(session: &KafkaSession, name: &str) -> Result<Vec<KafkaConfigEntry>, KafkaError> {
+pub fn configs_of_node(
+    session: &KafkaSession,
+    name: &str,
+) -> Result<Vec<KafkaConfigEntry>, KafkaError> {
     let id = session.own_id();
     let limits = &session.app.limits;
     if !name.is_empty() && name.parse::<i32>() != Ok(id) {

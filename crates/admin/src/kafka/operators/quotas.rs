@@ -126,7 +126,9 @@ pub async fn alter_quotas(
             (Ok(change), Some(trial)) => {
                 let stores = control.catalogue().check_stores_quotas();
                 let tried = stores.and_then(|()| trial.apply(&change));
-                tried.map(drop).map_err(|rejection| cluster_error_to_kafka(&ControlError::Rejected(rejection)))
+                tried
+                    .map(drop)
+                    .map_err(|rejection| cluster_error_to_kafka(&ControlError::Rejected(rejection)))
             }
             (Ok(change), None) => {
                 let left = until.saturating_duration_since(Instant::now());

@@ -4,7 +4,8 @@ use super::RegistryFixture;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use duramen_api::schemas::{
-    BackupVersion, SchemaIdCounter, RegistryEdit, RESTORE_PATH, RestoreRequest, RestoreResponse, SubjectVersion,
+    BackupVersion, RESTORE_PATH, RegistryEdit, RestoreRequest, RestoreResponse, SchemaIdCounter,
+    SubjectVersion,
 };
 use serde_json::{Value, json};
 use std::sync::Arc;
@@ -28,9 +29,15 @@ impl RegistryFixture {
         let mut stored = event(&[MAP, NESTED]);
         stored["digest"] = RELEASED_DIGEST.into();
         let mut api = Self::default();
-        api.registry
-            .apply(RegistryEdit::Schema(1, Some(Arc::new(serde_json::from_value(stored).unwrap()))));
-        api.registry.apply(RegistryEdit::Version("s".into(), 1, Some(SubjectVersion { id: 1, deleted: false })));
+        api.registry.apply(RegistryEdit::Schema(
+            1,
+            Some(Arc::new(serde_json::from_value(stored).unwrap())),
+        ));
+        api.registry.apply(RegistryEdit::Version(
+            "s".into(),
+            1,
+            Some(SubjectVersion { id: 1, deleted: false }),
+        ));
         api.registry.apply(RegistryEdit::Counter(SchemaIdCounter { last_id: 1, restores: 0 }));
         api
     }

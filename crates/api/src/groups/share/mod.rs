@@ -6,10 +6,14 @@ mod relayed;
 mod settings;
 
 pub use relayed::{
-    ShareAcknowledgement, AckError, ShareAckKind, AcquiredRecordRange, AckAndAcquireRequest, AckAndAcquireResponse, ShareFetchId, AvailableOffsets, ShareOffsetRange,
-    PartitionAckAndAcquire, PartitionAcquireOutcome, RelayError, RelayedShareRequest, RelayedShareResponse, ShareRelayFuture, ShareWaitRequest,
+    AckAndAcquireRequest, AckAndAcquireResponse, AckError, AcquiredRecordRange, AvailableOffsets,
+    PartitionAckAndAcquire, PartitionAcquireOutcome, RelayError, RelayedShareRequest,
+    RelayedShareResponse, ShareAckKind, ShareAcknowledgement, ShareFetchId, ShareOffsetRange,
+    ShareRelayFuture, ShareWaitRequest,
 };
-pub use settings::{ShareOffsetReset, SHARE_SETTINGS, ShareSetting, ShareSettings, ShareGroupConfig};
+pub use settings::{
+    SHARE_SETTINGS, ShareGroupConfig, ShareOffsetReset, ShareSetting, ShareSettings,
+};
 
 use super::assigned::{HeartbeatAssignment, TopicPartitions};
 use super::{DescribedGroup, GroupError, TopicPartition};
@@ -27,7 +31,8 @@ pub const PARTITIONS_MAX: usize = 10_000;
 pub const TOPICS_MAX: usize = 1_000;
 
 /// A pending response to a `ShareRequest`.
-pub type ShareResponseFuture = Pin<Box<dyn Future<Output = Result<ShareGroupResponse, ShareError>> + Send>>;
+pub type ShareResponseFuture =
+    Pin<Box<dyn Future<Output = Result<ShareGroupResponse, ShareError>> + Send>>;
 
 /// A request that clients send directly to a share group's coordinator.
 #[derive(Debug, Clone)]
@@ -120,7 +125,11 @@ impl SharePartition {
 
     /// Returns the number of locked records.
     pub fn in_flight(&self) -> u64 {
-        self.unsettled.iter().filter(|one| one.lock.is_some()).map(UnsettledRecordRange::count).sum()
+        self.unsettled
+            .iter()
+            .filter(|one| one.lock.is_some())
+            .map(UnsettledRecordRange::count)
+            .sum()
     }
 
     /// Returns the lag in a partition with this extent, up to the end that the group's isolation level sees.
@@ -131,8 +140,9 @@ impl SharePartition {
     /// Returns the number of unsettled records, given that the partition holds the offsets `held`. Offset gaps after
     /// `next` are included in the count.
     pub fn lag(&self, held: Range<u64>) -> Option<u64> {
-        let kept =
-            |one: &UnsettledRecordRange| one.offsets.end.saturating_sub(one.offsets.start.max(held.start));
+        let kept = |one: &UnsettledRecordRange| {
+            one.offsets.end.saturating_sub(one.offsets.start.max(held.start))
+        };
         let unsettled: u64 = self.unsettled.iter().map(kept).sum();
         Some(held.end.saturating_sub(self.next?.max(held.start)) + unsettled)
     }

@@ -2,7 +2,7 @@
 //! permissions. Between nodes these types travel as JSON in `Peer.Share`, so their field names are part of the cluster
 //! protocol.
 
-use super::{ShareSettings, ShareGroupConfig};
+use super::{ShareGroupConfig, ShareSettings};
 use crate::groups::GroupError;
 use duramen_model::{TopicId, TopicName};
 use serde::{Deserialize, Serialize};
@@ -11,7 +11,8 @@ use std::pin::Pin;
 use std::time::Duration;
 
 /// A pending response to a `Relayed` request.
-pub type ShareRelayFuture = Pin<Box<dyn Future<Output = Result<RelayedShareResponse, RelayError>> + Send>>;
+pub type ShareRelayFuture =
+    Pin<Box<dyn Future<Output = Result<RelayedShareResponse, RelayError>> + Send>>;
 pub type ShareOffsetRange = Range<u64>;
 
 /// A request that is relayed to the coordinator. All of these requests are safe to retry.

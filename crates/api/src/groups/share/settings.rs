@@ -96,7 +96,10 @@ impl ShareSettings {
         let millis = |of| self.number(of).map(|number| Duration::from_millis(number.into()));
         let terms = ShareGroupConfig {
             begin: parse_offset_reset(self.text(&BEGIN)).ok_or_else(|| {
-                invalid_value_message(&BEGIN, "latest, earliest, or by_duration: with a duration such as PT1H")
+                invalid_value_message(
+                    &BEGIN,
+                    "latest, earliest, or by_duration: with a duration such as PT1H",
+                )
             })?,
             deliveries_max: self.number(&DELIVERIES)? as u16,
             heartbeat: millis(&HEARTBEAT)?,
@@ -107,7 +110,10 @@ impl ShareSettings {
             session_timeout: millis(&SESSION)?,
         };
         if terms.session_timeout <= terms.heartbeat {
-            return Err(invalid_value_message(&SESSION, &format!("greater than {}", HEARTBEAT.name)));
+            return Err(invalid_value_message(
+                &SESSION,
+                &format!("greater than {}", HEARTBEAT.name),
+            ));
         }
         Ok(terms)
     }
@@ -121,12 +127,18 @@ impl ShareSettings {
     fn number(&self, of: &ShareSetting) -> Result<u32, String> {
         let bounds = of.bounds.clone().unwrap_or(0..=0);
         let number = self.text(of).parse().ok().filter(|number| bounds.contains(number));
-        number.ok_or_else(|| invalid_value_message(of, &format!("from {} to {}", bounds.start(), bounds.end())))
+        number.ok_or_else(|| {
+            invalid_value_message(of, &format!("from {} to {}", bounds.start(), bounds.end()))
+        })
     }
 
     fn choice(&self, of: &ShareSetting, yes: &str, no: &str) -> Result<bool, String> {
         let is = |word: &str| self.text(of).eq_ignore_ascii_case(word);
-        if is(yes) || is(no) { Ok(is(yes)) } else { Err(invalid_value_message(of, &format!("{yes} or {no}"))) }
+        if is(yes) || is(no) {
+            Ok(is(yes))
+        } else {
+            Err(invalid_value_message(of, &format!("{yes} or {no}")))
+        }
     }
 }
 

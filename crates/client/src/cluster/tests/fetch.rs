@@ -104,7 +104,7 @@ async fn a_follower_that_lags_behind_what_was_read_is_passed_over() {
     {
         let mut state = world.lock();
         state.cut_reads_after = Some(4);
-state.lag = 0;
+        state.lag = 0;
     }
     let mut chunks = cluster.fetch(&log(), OPTIONS, PATIENCE).await.unwrap();
     for _ in 0..4 {
@@ -187,7 +187,7 @@ async fn a_topic_that_is_deleted_ends_its_readers_also_when_another_has_its_name
         {
             let mut state = world.lock();
             state.is_deleted = !is_made_anew;
-state.topic_id = 8;
+            state.topic_id = 8;
             state.stopping.notify_one();
         }
         let error = chunks.next().await.unwrap_err();
@@ -195,6 +195,6 @@ state.topic_id = 8;
         assert_eq!(error.code(), Some(tonic::Code::NotFound));
         let mut state = world.lock();
         state.is_deleted = false;
-state.topic_id = 7;
+        state.topic_id = 7;
     }
 }

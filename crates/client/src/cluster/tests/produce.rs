@@ -74,7 +74,7 @@ async fn a_dead_leader_and_a_time_without_one_hold_appends_up_and_lose_none() {
     {
         let mut state = world.lock();
         state.leader = 0;
-state.election = Some((3, 2));
+        state.election = Some((3, 2));
     }
     for name in &names(5)[1..] {
         let receipt =

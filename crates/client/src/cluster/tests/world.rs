@@ -226,7 +226,11 @@ impl ScriptedClusterNode {
                 ..Default::default()
             });
             let correlation_id = request.correlation_id;
-            ScriptedProduceAction::Answer(pb::ProduceResponse { correlation_id, error, ..Default::default() })
+            ScriptedProduceAction::Answer(pb::ProduceResponse {
+                correlation_id,
+                error,
+                ..Default::default()
+            })
         };
         if let Some((left, elected)) = state.election {
             if left > 0 {
@@ -234,7 +238,7 @@ impl ScriptedClusterNode {
                 return refused(Code::Unavailable, "nobody leads", 5, None);
             }
             state.election = None;
-state.leader = elected;
+            state.leader = elected;
             state.term += 1;
         }
         let leads = state.leader == self.node;
@@ -289,7 +293,9 @@ impl Log for ScriptedClusterNode {
         tokio::spawn(async move {
             while let Some(Ok(request)) = requests.next().await {
                 match node.append(&request) {
-                    ScriptedProduceAction::Answer(answer) => answers.send(Ok(answer)).await.unwrap_or(()),
+                    ScriptedProduceAction::Answer(answer) => {
+                        answers.send(Ok(answer)).await.unwrap_or(())
+                    }
                     ScriptedProduceAction::End => return,
                     ScriptedProduceAction::Hang => std::future::pending().await,
                 }

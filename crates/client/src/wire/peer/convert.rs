@@ -315,11 +315,11 @@ mod tests {
                 let group = GroupId::from_raw(u64::from(group) << 32).unwrap();
                 let mut message = PeerMessage::new(group, kind, from, to, Term(n[0].into()));
                 message.log_term = Term(n[1].into());
-message.index = RaftIndex(n[2].into());
+                message.index = RaftIndex(n[2].into());
                 message.commit = RaftIndex(n[3].into());
-message.commit_term = Term(n[4].into());
+                message.commit_term = Term(n[4].into());
                 message.reject = reject;
-message.priority = priority;
+                message.priority = priority;
                 message.reject_hint = RaftIndex(n[5].into());
                 message.request_snapshot = RaftIndex(n[6].into());
                 message.context = context;

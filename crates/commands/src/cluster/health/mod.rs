@@ -11,7 +11,7 @@ use crate::support::admin::ClusterCommonArgs;
 use crate::support::members::Members;
 use crate::support::shape::json_line;
 use crate::support::stdout;
-use crate::{FailureClass, Failure};
+use crate::{Failure, FailureClass};
 use clap::Args;
 use duramen_client::wire::notes::add_notes;
 use duramen_client::wire::pb::duramen::v1::{ClusterStatus, ClusterStatusRequest};
@@ -47,7 +47,8 @@ impl ClusterHealthArgs {
         }
         let mut last_shown = None;
         loop {
-            let verdict = self.fetch_summary().await.unwrap_or_else(ClusterHealthSummary::of_failure);
+            let verdict =
+                self.fetch_summary().await.unwrap_or_else(ClusterHealthSummary::of_failure);
             if last_shown.as_ref() != Some(&verdict) {
                 self.print(&verdict)?;
             }
@@ -69,7 +70,8 @@ impl ClusterHealthArgs {
         let (status, entry) = first.await?;
         let others = verdict::members_to_query(&status);
         let others = Members::of_status(entry, self.about.cluster.options()?, &status, others);
-        let mut verdict = ClusterHealthSummary::of_cluster(&status, &others.request_all(status_at).await);
+        let mut verdict =
+            ClusterHealthSummary::of_cluster(&status, &others.request_all(status_at).await);
         verdict.troubles.extend(self.nodes.and_then(|nodes| lack_of_nodes(&status, nodes.into())));
         Ok(verdict)
     }

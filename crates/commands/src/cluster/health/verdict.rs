@@ -1,6 +1,6 @@
 //! Merges what the members of a cluster report into one verdict, with one line for each cause.
 
-use super::tolerance::{UnavailableReplicas, FailureTolerance};
+use super::tolerance::{FailureTolerance, UnavailableReplicas};
 use crate::Failure;
 use crate::support::members::{Member, MemberReply};
 use duramen_client::wire::pb::duramen::v1 as pb;
@@ -134,7 +134,8 @@ impl ClusterHealthSummary {
                 earlier.join(", ")
             ));
         }
-        let tolerance = is_from_member(first).then(|| FailureTolerance::of(first, &reports.outages));
+        let tolerance =
+            is_from_member(first).then(|| FailureTolerance::of(first, &reports.outages));
         let troubles = [reports.cluster_troubles, reports.node_troubles].concat();
         Self { troubles, notes, tolerance }
     }

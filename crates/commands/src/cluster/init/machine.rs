@@ -1,7 +1,7 @@
 //! Parses the `NAME=HOST` arguments that describe the nodes of a new cluster, and derives their addresses.
 
 use super::ADMIN_DIR;
-use crate::{FailureClass, Failure};
+use crate::{Failure, FailureClass};
 use duramen_guards::tls::Host;
 use duramen_ops::lookup::HostAddresses;
 use duramen_ops::settings::{HostPort, SettingValue};

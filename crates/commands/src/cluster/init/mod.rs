@@ -6,7 +6,7 @@ mod texts;
 
 use crate::support::{path, stdout};
 use crate::tls::make::{self, CA_DAYS};
-use crate::{FailureClass, Failure};
+use crate::{Failure, FailureClass};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use clap::Args;
@@ -50,9 +50,12 @@ pub(super) fn run(ClusterInitArgs { nodes, dir, days }: &ClusterInitArgs) -> Res
     let machines = machine::read_all(nodes, |names| lookup::resolve(names))?;
     let failed = |error| Failure::io(format!("cannot create {}", dir.display()), &error);
     if dir.symlink_metadata().is_ok() {
-        return Err(Failure::new(FailureClass::CannotCreate, format!("{} already exists", dir.display()))
-            .cause("certificates and keys are never overwritten; nothing was changed")
-            .advice("choose another directory with --dir; `duramen tls node` adds a node"));
+        return Err(Failure::new(
+            FailureClass::CannotCreate,
+            format!("{} already exists", dir.display()),
+        )
+        .cause("certificates and keys are never overwritten; nothing was changed")
+        .advice("choose another directory with --dir; `duramen tls node` adds a node"));
     }
     let target = std::path::absolute(dir).map_err(failed)?;
     // Build the directory under a temporary name until it is complete. It is removed on failure.
@@ -115,7 +118,8 @@ fn expiry_gap_ms(days: u32, nodes: usize) -> i64 {
 fn gossip_key() -> Result<String, Failure> {
     let mut key = [0; 32];
     let filled = SystemRandom::new().fill(&mut key);
-    filled.map_err(|_| Failure::new(FailureClass::Runtime, "the machine gives no random numbers"))?;
+    filled
+        .map_err(|_| Failure::new(FailureClass::Runtime, "the machine gives no random numbers"))?;
     Ok(BASE64.encode(key))
 }
 

@@ -49,10 +49,10 @@ fn addresses(all: &[PlannedNode], port: u16) -> Vec<String> {
 pub fn steps(all: &[PlannedNode], dir: &Path, admin: &Path, days: u32) -> String {
     let count = all.len();
     let too_few = if count < NODES_ENOUGH {
-"With fewer than three nodes, the cluster stops when one of them is lost.\n"
-} else {
-""
-};
+        "With fewer than three nodes, the cluster stops when one of them is lost.\n"
+    } else {
+        ""
+    };
     format!(
         "created {}: a directory for each node, and {ADMIN_DIR} for you\n\n\
          {}\n\
@@ -107,7 +107,7 @@ fn for_shell(word: &str) -> String {
 mod tests {
     use super::super::machine::{known_hosts, read_all};
     use super::*;
-    use duramen_ops::settings::{Settings, SettingSources};
+    use duramen_ops::settings::{SettingSources, Settings};
 
     fn machines(line: &str) -> Vec<PlannedNode> {
         read_all(&line.split(' ').map(Into::into).collect::<Vec<String>>(), known_hosts).unwrap()

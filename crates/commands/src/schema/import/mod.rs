@@ -4,7 +4,7 @@
 mod source;
 
 use super::registry::{RegistryClient, Rejection, escaped};
-use crate::{FailureClass, Failure};
+use crate::{Failure, FailureClass};
 use duramen_model::escape::one_line;
 use http::Method;
 use serde::Serialize;
@@ -31,7 +31,8 @@ pub fn run(source: &RegistryClient, own: &RegistryClient) -> Result<SchemaImport
     // Reserve all of the source's ids. Old records may carry an id that is not imported, and it must never refer to
     // another schema.
     let target = format!("/mode?force=true&reserveIds={}", snapshot.last_id);
-    let set_mode = |mode: &Value| own.send_or_fail::<Value>(Method::PUT, &target, &json!({"mode": mode}));
+    let set_mode =
+        |mode: &Value| own.send_or_fail::<Value>(Method::PUT, &target, &json!({"mode": mode}));
     // Import mode prevents clients from being assigned an id that the import needs.
     set_mode(&"IMPORT".into())?;
     let mut writer = Writer { own, rejections: Vec::new(), rejected_versions: BTreeSet::new() };
@@ -45,7 +46,10 @@ pub fn run(source: &RegistryClient, own: &RegistryClient) -> Result<SchemaImport
     writer.check_complete(&snapshot)?;
     let subjects = snapshot.versions.keys().map(|(subject, _)| subject);
     let subjects: Vec<_> = subjects.filter(|subject| *subject != UNLISTED_SUBJECT).collect();
-    Ok(SchemaImportSummary { versions: subjects.len(), subjects: BTreeSet::from_iter(subjects).len() })
+    Ok(SchemaImportSummary {
+        versions: subjects.len(),
+        subjects: BTreeSet::from_iter(subjects).len(),
+    })
 }
 
 fn note(text: &str) {

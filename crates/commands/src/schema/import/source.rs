@@ -6,7 +6,7 @@
 
 use super::note;
 use crate::schema::registry::{RegistryClient, escaped};
-use crate::{FailureClass, Failure};
+use crate::{Failure, FailureClass};
 use duramen_schemas::{SchemaFormat, SchemaReference};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -319,7 +319,9 @@ impl Reader<'_> {
     /// Reads the versions that use `id`. Returns whether the source can list them.
     fn follow_uses(&mut self, id: u32) -> Result<bool, Failure> {
         let target = format!("/schemas/ids/{id}/versions?deleted=true");
-        let Some(uses) = self.get_permitted::<Vec<SchemaIdUsage>>(&target)? else { return Ok(false) };
+        let Some(uses) = self.get_permitted::<Vec<SchemaIdUsage>>(&target)? else {
+            return Ok(false);
+        };
         for SchemaIdUsage { subject, version } in uses {
             self.follow(&(subject, version))?;
         }

@@ -16,7 +16,11 @@ pub fn is_prose(line: &str) -> bool {
 }
 
 /// Returns the lines after the leading comments.
-pub fn below_comments<'h>(head: &'h LeadingLines, options: &Options, sink: &mut impl Sink) -> &'h LeadingLines {
+pub fn below_comments<'h>(
+    head: &'h LeadingLines,
+    options: &Options,
+    sink: &mut impl Sink,
+) -> &'h LeadingLines {
     let is_marked =
         |(_, text): &&(u64, String)| after_mark(text).is_some() || text.trim().is_empty();
     let (marked, body) = head.split_at(head.iter().take_while(is_marked).count());
@@ -43,7 +47,12 @@ pub fn below_comments<'h>(head: &'h LeadingLines, options: &Options, sink: &mut 
 }
 
 /// Returns how many of the `marked` lines are comments. The remaining ones have the same shape as the rows in `body`.
-fn count(marked: &LeadingLines, body: &LeadingLines, options: &Options, sink: &mut impl Sink) -> usize {
+fn count(
+    marked: &LeadingLines,
+    body: &LeadingLines,
+    options: &Options,
+    sink: &mut impl Sink,
+) -> usize {
     // If two separators fit, the file is rejected in any case.
     let found = options.separator.or_else(|| separator(body, options).ok());
     let Some(separator) = found else { return marked.len() };

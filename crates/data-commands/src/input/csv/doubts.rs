@@ -2,7 +2,7 @@
 //! have specified those.
 
 use super::layout::Layout;
-use super::rows::{BACKSLASHES_ESCAPE, NULL, QUOTES_ARE_TEXT, CsvRowParser};
+use super::rows::{BACKSLASHES_ESCAPE, CsvRowParser, NULL, QUOTES_ARE_TEXT};
 use crate::input::{InputError, Options, Sink};
 
 const APOSTROPHES_QUOTE: &str = "if apostrophes enclose the cells of this file, give --quote \"'\"";

@@ -1,7 +1,7 @@
 //! Finds the separator, the header and the columns from the first lines of a CSV file.
 
 use super::comments::below_comments;
-use super::rows::{Dialect, CsvRowParser};
+use super::rows::{CsvRowParser, Dialect};
 use crate::input::text::Line;
 use crate::input::{InputError, Options, Sink, listed, quoted};
 use std::collections::BTreeSet;

@@ -96,10 +96,11 @@ impl Csv {
     fn release<S: Sink>(&mut self, sink: &mut S) -> Result<(), S::Error> {
         let head = std::mem::take(&mut self.head);
         self.head_bytes = 0;
-self.comments = 0;
+        self.comments = 0;
         let Some(layout) = Layout::of(&head, &self.options, sink)? else { return Ok(()) };
         let table = self.table.insert(CsvToJsonConverter::new(layout, &self.options));
-        head.iter().try_for_each(|(number, text)| table.push_line(Line { number: *number, text }, sink))
+        head.iter()
+            .try_for_each(|(number, text)| table.push_line(Line { number: *number, text }, sink))
     }
 }
 

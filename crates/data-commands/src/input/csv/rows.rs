@@ -81,8 +81,8 @@ impl CsvRowParser {
             self.text.clear();
             self.cells.clear();
             self.line = line.number;
-self.line_cells = None;
-self.has_backslash = false;
+            self.line_cells = None;
+            self.has_backslash = false;
             text = line.without_bom();
             if text == "\n" {
                 return Ok(true);
@@ -169,7 +169,7 @@ self.has_backslash = false;
             // Keep the marker as the cell's text, so that a row of nulls is not mistaken for an empty row.
             self.text.extend_from_slice(NULL.as_bytes());
             cell.is_null = true;
-*rest = after;
+            *rest = after;
         }
         cell
     }
@@ -218,7 +218,12 @@ self.has_backslash = false;
             _ => {
                 let cause =
                     format!("text follows the closing quote of cell {}", self.cells.len() + 1);
-                Err(InputError::new(self.line, "has a misplaced quote", cause, self.quoting_advice()))
+                Err(InputError::new(
+                    self.line,
+                    "has a misplaced quote",
+                    cause,
+                    self.quoting_advice(),
+                ))
             }
         }
     }

@@ -4,7 +4,7 @@ use super::doubts::CsvAmbiguityDetector;
 use super::layout::{FIRST_NAME, Layout, flag_value};
 use super::rows::CsvRowParser;
 use crate::input::text::Line;
-use crate::input::{InputRecord, InputError, Options, Sink, listed, quoted};
+use crate::input::{InputError, InputRecord, Options, Sink, listed, quoted};
 use std::collections::BTreeSet;
 
 /// The values of a first cell that mark a row of totals.
@@ -69,18 +69,29 @@ impl CsvToJsonConverter {
         })?;
         cells.resize(labels.len(), "");
         if is_header_again(&layout.names, &cells, line)? {
-            note(CsvRowNoteKind::RepeatedHeader, "repeats the names of the columns; such rows are left out");
+            note(
+                CsvRowNoteKind::RepeatedHeader,
+                "repeats the names of the columns; such rows are left out",
+            );
             return Ok(());
         }
         if TOTALS.iter().any(|total| cells[0].eq_ignore_ascii_case(total)) {
-            note(CsvRowNoteKind::Total, "looks like a row of totals; it is a record like all others");
+            note(
+                CsvRowNoteKind::Total,
+                "looks like a row of totals; it is a record like all others",
+            );
         }
         let key =
             layout.key_column.map(|column| if rows.is_null(column) { "" } else { cells[column] });
         match key {
-            Some("") => note(CsvRowNoteKind::EmptyKey, "has an empty key cell; such records get no key"),
+            Some("") => {
+                note(CsvRowNoteKind::EmptyKey, "has an empty key cell; such records get no key")
+            }
             Some(key) if key.trim() != key => {
-                note(CsvRowNoteKind::SpacedKey, "has spaces around its key; they are part of the key");
+                note(
+                    CsvRowNoteKind::SpacedKey,
+                    "has spaces around its key; they are part of the key",
+                );
             }
             _ => {}
         }
@@ -89,10 +100,10 @@ impl CsvToJsonConverter {
             object.push(if object.is_empty() { b'{' } else { b',' });
             object.extend_from_slice(label);
             if rows.is_null(column) {
-object.extend_from_slice(b"null")
-} else {
-push_string(object, cells[column])
-}
+                object.extend_from_slice(b"null")
+            } else {
+                push_string(object, cells[column])
+            }
         }
         object.push(b'}');
         let key = key.filter(|key| !key.is_empty()).map(str::as_bytes);

@@ -12,10 +12,10 @@ mod tests;
 use super::lines::LineSplitter;
 use super::notes::LineNotes;
 use super::schemas::KeyValueSchemas;
-use crate::input::{InputRecord, InputError, Reader, Sink};
+use crate::input::{InputError, InputRecord, Reader, Sink};
 use bytes::Bytes;
 use duramen_commands::support::progress::Progress;
-use duramen_commands::{FailureClass, Failure};
+use duramen_commands::{Failure, FailureClass};
 use duramen_model::batch::Compression;
 use duramen_model::{Clock, SystemClock, Timestamp};
 use duramen_schemas::limits::STACK_BYTES;
@@ -135,7 +135,8 @@ pub fn start(
     }
     thread::Builder::new().name("encoder".into()).stack_size(STACK_BYTES).spawn(move || {
         let mut encoder = Encoder::new(options, reader);
-        let mut send = |encoded| batches.blocking_send(Ok(encoded)).map_err(|_| EncodeAbort::Unwanted);
+        let mut send =
+            |encoded| batches.blocking_send(Ok(encoded)).map_err(|_| EncodeAbort::Unwanted);
         let mut outcome = encoder.encode_values(&values, SystemClock::new().wall(), &mut send);
         if outcome.is_ok() {
             outcome = encode(&mut encoder, &cut, &mut send);
@@ -259,11 +260,20 @@ impl Sink for FileSink<'_> {
 
 impl Encoder {
     fn new(options: EncodeOptions, reader: Option<Box<Reader>>) -> Self {
-        let output = RecordOutput { writer: BatchRunWriter::new(&options), notes: LineNotes::default(), options };
+        let output = RecordOutput {
+            writer: BatchRunWriter::new(&options),
+            notes: LineNotes::default(),
+            options,
+        };
         Self { splitter: LineSplitter::default(), reader, output }
     }
 
-    fn encode_piece(&mut self, piece: &[u8], now: Timestamp, send: EmitRunFn<'_>) -> Result<(), EncodeAbort> {
+    fn encode_piece(
+        &mut self,
+        piece: &[u8],
+        now: Timestamp,
+        send: EmitRunFn<'_>,
+    ) -> Result<(), EncodeAbort> {
         let Self { splitter, reader, output } = self;
         if let Some(reader) = reader {
             // Count bytes per piece, because a decoded row no longer has the size that it had in the file.

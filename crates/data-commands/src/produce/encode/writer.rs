@@ -1,9 +1,12 @@
 //! Collects records into one batch per partition, and emits the batches in runs.
 
-use super::{PartitionStrategy, EmitRunFn, EncodeOptions, EncodedRun, LargestLine, PartitionSpread, EncodeAbort, too_large};
+use super::{
+    EmitRunFn, EncodeAbort, EncodeOptions, EncodedRun, LargestLine, PartitionSpread,
+    PartitionStrategy, too_large,
+};
 use crate::input::InputRecord;
 use duramen_client::partition_of_key;
-use duramen_commands::{FailureClass, Failure};
+use duramen_commands::{Failure, FailureClass};
 use duramen_model::Timestamp;
 use duramen_model::batch::{BatchBuilder, BatchError, HEADER_BYTES};
 use std::collections::BTreeMap;
@@ -50,7 +53,8 @@ impl BatchRunWriter {
     ) -> Result<(), EncodeAbort> {
         let line = entry.line;
         let EncodeOptions { schemas, key, .. } = &self.options;
-        let key = schemas.encode_key(line, entry.key.or(key.as_deref())).map_err(EncodeAbort::Failed)?;
+        let key =
+            schemas.encode_key(line, entry.key.or(key.as_deref())).map_err(EncodeAbort::Failed)?;
         let value = schemas.encode_value(line, entry.value).map_err(EncodeAbort::Failed)?;
         let entry = InputRecord {
             key: key.as_deref().or(entry.key),
@@ -108,7 +112,9 @@ impl BatchRunWriter {
 
     /// Returns the partition for a record, or 0 if records are not spread.
     fn choose_partition(&mut self, entry: &InputRecord<'_>) -> Result<u32, EncodeAbort> {
-        let Some(PartitionSpread { partitions, by, .. }) = self.options.spread else { return Ok(0) };
+        let Some(PartitionSpread { partitions, by, .. }) = self.options.spread else {
+            return Ok(0);
+        };
         match (by, entry.key.or(self.options.key.as_deref())) {
             (PartitionStrategy::Record, _) => {
                 let partition = entry.partition.unwrap_or(0);

@@ -7,9 +7,9 @@ mod process;
 use clap::Args;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::{ClusterClient, Job, NotBegun};
-use duramen_commands::queue::{QueuePath, send_idempotent_with, queue_path};
+use duramen_commands::queue::{QueuePath, queue_path, send_idempotent_with};
 use duramen_commands::support::duration::duration;
-use duramen_commands::{FailureClass, ClusterAddress, Failure, block_on};
+use duramen_commands::{ClusterAddress, Failure, FailureClass, block_on};
 use duramen_model::{DetailedReason, escape};
 use duramen_ops::signals::StopSignal;
 use guard::GuardProcess;
@@ -81,7 +81,10 @@ enum WorkerShutdownStage {
 }
 
 /// Returns a future that resolves once the stage is `wanted` or later.
-fn wait_for_stage(stage: &watch::Sender<WorkerShutdownStage>, wanted: WorkerShutdownStage) -> impl Future<Output = ()> + use<> {
+fn wait_for_stage(
+    stage: &watch::Sender<WorkerShutdownStage>,
+    wanted: WorkerShutdownStage,
+) -> impl Future<Output = ()> + use<> {
     let mut stage = stage.subscribe();
     async move { drop(stage.wait_for(|stage| *stage >= wanted).await) }
 }
@@ -110,7 +113,8 @@ async fn work(
     let QueuePath { namespace, queue } = path;
     let cluster = args.cluster.connect(None).await?;
     check_access(&cluster, path).await?;
-    let guard = GuardProcess::start().map_err(|error| Failure::io("cannot start a process", &error))?;
+    let guard =
+        GuardProcess::start().map_err(|error| Failure::io("cannot start a process", &error))?;
     let name = name.to_owned();
     let arguments = arguments.to_vec();
     let program = JobProgram { name, arguments, time_limit: args.timeout, guard };
@@ -119,20 +123,21 @@ async fn work(
     let signals = stop_at_signals(&stage)?;
     note(format!("working on {namespace}/{queue}; Ctrl-C stops it")).await;
     let worker = cluster.worker(namespace, queue).concurrency(args.concurrency).lease(args.lease);
-    let working = worker.until(wait_for_stage(&stage, WorkerShutdownStage::Finishing)).run(|job: Job| {
-        // Start the command outside the future, so that a failure stops the worker before it leases more messages.
-        let started = program.start(&job).map_err(|error| {
-            start_failure.get_or_init(|| cannot_start(&program.name, &error));
-            advance(&stage, WorkerShutdownStage::Finishing);
+    let working =
+        worker.until(wait_for_stage(&stage, WorkerShutdownStage::Finishing)).run(|job: Job| {
+            // Start the command outside the future, so that a failure stops the worker before it leases more messages.
+            let started = program.start(&job).map_err(|error| {
+                start_failure.get_or_init(|| cannot_start(&program.name, &error));
+                advance(&stage, WorkerShutdownStage::Finishing);
+            });
+            let kill = wait_for_stage(&stage, WorkerShutdownStage::Killing);
+            let stage = stage.clone();
+            async move {
+                let Ok(running) = started else { return Err(NotBegun.into()) };
+                let Err(failed) = running.finish(kill).await else { return Ok(None) };
+                Err(error_of(&job, failed, &stage).await)
+            }
         });
-        let kill = wait_for_stage(&stage, WorkerShutdownStage::Killing);
-        let stage = stage.clone();
-        async move {
-            let Ok(running) = started else { return Err(NotBegun.into()) };
-            let Err(failed) = running.finish(kill).await else { return Ok(None) };
-            Err(error_of(&job, failed, &stage).await)
-        }
-    });
     let last_settle = async {
         wait_for_stage(&stage, WorkerShutdownStage::Killing).await;
         tokio::time::sleep(LAST_SETTLE_MAX).await;

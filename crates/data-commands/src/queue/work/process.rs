@@ -145,8 +145,14 @@ impl RunningJobCommand {
         };
         let (outcome, tail) = tokio::join!(wait, forward_stderr(stderr, has_ended.subscribe()));
         match outcome {
-            Ok(exit) => check_exit_status(exit).map_err(|status| JobCommandFailure { status, is_own_end: true, tail }),
-            Err(JobStopReason(status)) => Err(JobCommandFailure { status, is_own_end: false, tail }),
+            Ok(exit) => check_exit_status(exit).map_err(|status| JobCommandFailure {
+                status,
+                is_own_end: true,
+                tail,
+            }),
+            Err(JobStopReason(status)) => {
+                Err(JobCommandFailure { status, is_own_end: false, tail })
+            }
         }
     }
 }
@@ -187,7 +193,10 @@ fn check_exit_status(status: Option<ExitStatus>) -> Result<(), String> {
 }
 
 /// Copies the command's standard error to the worker's, and returns its last bytes.
-async fn forward_stderr(stderr: Option<ChildStderr>, mut has_ended: watch::Receiver<bool>) -> Vec<u8> {
+async fn forward_stderr(
+    stderr: Option<ChildStderr>,
+    mut has_ended: watch::Receiver<bool>,
+) -> Vec<u8> {
     let mut tail = Vec::new();
     let mut late_pieces = 0;
     let Some(mut stderr) = stderr else { return tail };

@@ -93,12 +93,11 @@ impl Reader {
         }
         let is_indented = entry.starts_with(char::is_whitespace);
         let (name, mut rest) = match &self.last_name {
-            Some(last) if is_indented && omits_name(first, rest) => {
-                (last.clone(), entry.trim())
-            }
+            Some(last) if is_indented && omits_name(first, rest) => (last.clone(), entry.trim()),
             Some(_) if is_indented && type_named(first).is_some() => {
                 let right = "write a type in capitals, and do not indent a name";
-                self.warnings.push(format!("{} is read as a name: {right}", quote_for_error(first)));
+                self.warnings
+                    .push(format!("{} is read as a name: {right}", quote_for_error(first)));
                 (self.name(first)?, rest)
             }
             _ => (self.name(first)?, rest),
@@ -129,7 +128,10 @@ impl Reader {
             "$TTL" => self.ttl = Some(time(value)?),
             _ => {
                 let known = "the file can have \"$ORIGIN NAME\" and \"$TTL TIME\"";
-                return Err(format!("{} is not supported here: {known}", quote_for_error(directive)));
+                return Err(format!(
+                    "{} is not supported here: {known}",
+                    quote_for_error(directive)
+                ));
             }
         }
         Ok(())
@@ -142,7 +144,11 @@ impl Reader {
             return self.origin.clone().ok_or_else(missing);
         }
         let odd = |error: ProtoError| {
-            format!("{} is no name: {}", quote_for_error(text), escape::one_line(&error.to_string()))
+            format!(
+                "{} is no name: {}",
+                quote_for_error(text),
+                escape::one_line(&error.to_string())
+            )
         };
         let mut name = Name::from_str_relaxed(text).map_err(odd)?;
         if let Some(origin) = self.origin.as_ref().filter(|_| !name.is_fqdn()) {
@@ -173,7 +179,8 @@ impl Reader {
             let known = TYPES.map(|(kind, _)| kind.to_string()).join(", ");
             return Err(format!("{} is none of the types {known}", quote_for_error(first)));
         };
-        let odd = |why: String| format!("{} is no value of type {kind}: {why}", quote_for_error(rest));
+        let odd =
+            |why: String| format!("{} is no value of type {kind}: {why}", quote_for_error(rest));
         let value = match words {
             Some(words) => self.words(rest, words).map_err(odd)?,
             None => rest.to_owned(),
@@ -227,7 +234,10 @@ fn is_time(word: &str) -> bool {
 
 fn time(text: &str) -> Result<u32, String> {
     parse_ttl(text).ok().filter(|ttl| *ttl <= TTL_MAX).ok_or_else(|| {
-        format!("{} is no time to live: give up to {TTL_MAX} seconds, or 5m or 1h", quote_for_error(text))
+        format!(
+            "{} is no time to live: give up to {TTL_MAX} seconds, or 5m or 1h",
+            quote_for_error(text)
+        )
     })
 }
 

@@ -109,7 +109,8 @@ fn any_text_reads_the_same_with_each_line_end() {
         let mut word = || WORDS[chance.next_u64() as usize % WORDS.len()];
         let words: Vec<_> = (0..seed % 12).map(|_| word()).collect();
         let text = format!("c. 10.0.0.1 # first\n{}", words.join(" "));
-        let read = |end| DnsRecordFile::parse(&text.replace('\n', end)).map(|records| records.by_name);
+        let read =
+            |end| DnsRecordFile::parse(&text.replace('\n', end)).map(|records| records.by_name);
         assert_eq!((read("\r"), read("\r\n")), (read("\n"), read("\n")), "seed {seed}");
     }
 }

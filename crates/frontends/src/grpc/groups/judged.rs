@@ -1,7 +1,7 @@
 //! Converts a group's lag and its diagnoses to protobuf messages.
 
 use duramen_api::groups::DescribedGroup;
-use duramen_api::lag::{self, GroupDiagnosis, LagHistoryApi, GroupPartitionProgress};
+use duramen_api::lag::{self, GroupDiagnosis, GroupPartitionProgress, LagHistoryApi};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::Timestamp;
 use std::time::Duration;
@@ -28,7 +28,10 @@ impl GroupLagReport {
         history.observe(group, partitions, now);
         let findings = lag::diagnose_group(group, partitions, &history, (now, wall));
         Self {
-            lag: partitions.iter().filter_map(GroupPartitionProgress::lag).reduce(u64::saturating_add),
+            lag: partitions
+                .iter()
+                .filter_map(GroupPartitionProgress::lag)
+                .reduce(u64::saturating_add),
             unread: lag::unread(partitions),
             oldest_unread_ms: lag::oldest(partitions, wall).map(millis),
             findings: findings.into_iter().map(diagnosis_to_pb).collect(),

@@ -8,8 +8,8 @@ use crate::net::authenticator::StreamPass;
 use crate::refusal::Refusal;
 use duramen_api::confirm::catch_up_if_unknown;
 use duramen_api::groups::{
-    CommitOffsets, GroupResponse, GroupError, GroupRequest, JoinGroup, JoinGroupOutcome, LeavingMember,
-    GroupMemberIdentity, AssignmentProtocol, SyncGroup, TopicPartition, consumer,
+    AssignmentProtocol, CommitOffsets, GroupError, GroupMemberIdentity, GroupRequest,
+    GroupResponse, JoinGroup, JoinGroupOutcome, LeavingMember, SyncGroup, TopicPartition, consumer,
 };
 use duramen_api::topics::TopicError;
 use duramen_client::wire::pb::duramen::v1 as pb;
@@ -129,7 +129,9 @@ impl GrpcGroupMember {
         loop {
             let joined = match self.join().await {
                 // The group's coordinator is starting here, or is being elected.
-                Err(MemberExitReason::Moved(no)) if no.retry_after().is_some() && tries < TRIES_MAX => {
+                Err(MemberExitReason::Moved(no))
+                    if no.retry_after().is_some() && tries < TRIES_MAX =>
+                {
                     tries += 1;
                     sleep(no.retry_after().unwrap_or_default()).await;
                     continue;
@@ -141,7 +143,8 @@ impl GrpcGroupMember {
                 let partitions = self.with_committed_offsets(partitions).await?;
                 let member_id = self.id.clone();
                 let generation = self.generation;
-                self.send_event(Event::Assigned(Assigned { member_id, generation, partitions })).await?;
+                self.send_event(Event::Assigned(Assigned { member_id, generation, partitions }))
+                    .await?;
                 self.heartbeat_until_rebalance().await?;
             }
         }
@@ -183,9 +186,14 @@ impl GrpcGroupMember {
     }
 
     /// Sends a request to which the group responds immediately.
-    async fn send_request(&self, request: GroupRequest) -> Result<Result<GroupResponse, GroupError>, MemberExitReason> {
+    async fn send_request(
+        &self,
+        request: GroupRequest,
+    ) -> Result<Result<GroupResponse, GroupError>, MemberExitReason> {
         let by = caller_permissions(self.pass.auth());
-        self.check_coordinator_moved(self.service.parts.groups.ask(&self.asked.group, request, by).await)
+        self.check_coordinator_moved(
+            self.service.parts.groups.ask(&self.asked.group, request, by).await,
+        )
     }
 
     /// Sends a request whose response depends on other members. The client may leave in the meantime.
@@ -276,7 +284,10 @@ impl GrpcGroupMember {
 
     /// Returns the member's partitions, or `None` if it must rejoin. The group leader first computes the assignment for
     /// all members.
-    async fn sync(&mut self, joined: JoinGroupOutcome) -> Result<Option<Vec<TopicPartition>>, MemberExitReason> {
+    async fn sync(
+        &mut self,
+        joined: JoinGroupOutcome,
+    ) -> Result<Option<Vec<TopicPartition>>, MemberExitReason> {
         let is_leader = joined.leader == joined.member;
         let topics = if is_leader { range::all_topics(&joined.members) } else { Vec::new() };
         self.counted = self.partition_counts(topics.into_iter());

@@ -7,7 +7,7 @@ mod range;
 mod share;
 mod troubles;
 
-use super::{GrpcResult, GrpcResponseStream, ConnectedClient, deadline};
+use super::{ConnectedClient, GrpcResponseStream, GrpcResult, deadline};
 use crate::groups::{caller_permissions, describe, visible};
 use crate::net::authenticator::AuthContext;
 use crate::net::drain::Drain;
@@ -16,10 +16,10 @@ use duramen_api::confirm::catch_up_if_unknown;
 use duramen_api::ends::EndOffsetsApi;
 use duramen_api::groups::assigned::GroupType;
 use duramen_api::groups::{
-    CommitOffsets, DescribedGroup, DescribedMember, GroupResponse, GroupError, GroupRequest,
-    GroupsApi, ListedGroup, CommittedOffset, TopicPartition,
+    CommitOffsets, CommittedOffset, DescribedGroup, DescribedMember, GroupError, GroupRequest,
+    GroupResponse, GroupsApi, ListedGroup, TopicPartition,
 };
-use duramen_api::lag::{self, LagHistoryApi, GroupPartitionProgress, OffsetTimestampCache};
+use duramen_api::lag::{self, GroupPartitionProgress, LagHistoryApi, OffsetTimestampCache};
 use duramen_api::partition::LeaderHint;
 use duramen_api::topics::Topics;
 use duramen_client::wire::pb::duramen::v1 as pb;
@@ -201,11 +201,13 @@ impl GroupsService {
             partitions.push(own.unwrap_or_default());
         }
         auth.check_policy_known()?;
-        lag::measure(&*self.parts.ends, &mut partitions, &mut OffsetTimestampCache::default()).await;
+        lag::measure(&*self.parts.ends, &mut partitions, &mut OffsetTimestampCache::default())
+            .await;
         let all = groups.into_iter().zip(described).zip(partitions);
         let summaries = all.map(|(((listed, kind), described), partitions)| {
             let ListedGroup { group, protocol_type, state, members, .. } = listed;
-            let judge = |known| GroupLagReport::of(&group, &known, &partitions, &*self.parts.histories);
+            let judge =
+                |known| GroupLagReport::of(&group, &known, &partitions, &*self.parts.histories);
             let GroupLagReport { lag, unread, oldest_unread_ms, findings } =
                 described.map(judge).unwrap_or_default();
             pb::GroupSummary {
@@ -299,17 +301,20 @@ impl pb::groups_server::Groups for GroupsService {
         let mut positions = Vec::new();
         for one in wanted {
             auth.check(Action::Consume, &one.topic).map_err(Refusal::from)?;
-            catch_up_if_unknown(&self.topics, &one.topic, one.partition).await.map_err(Refusal::from)?;
+            catch_up_if_unknown(&self.topics, &one.topic, one.partition)
+                .await
+                .map_err(Refusal::from)?;
             positions.push(self.validate_offset(one)?);
         }
-        let commit =
-            GroupRequest::Commit(CommitOffsets { by: None, positions: positions.clone() });
+        let commit = GroupRequest::Commit(CommitOffsets { by: None, positions: positions.clone() });
         let committing = async {
             match self.parts.groups.ask(&group, commit, caller_permissions(&auth)).await {
                 // The caller is an operator and cannot rejoin like a member, so report that the group is not empty.
                 Err(GroupError::UnknownMember) => Err(GroupError::NonEmptyGroup.into()),
                 // A commit creates a missing group, so this error means that the name belongs to a share group.
-                Err(GroupError::UnknownGroup) => self.set_start_offsets(&group, positions, &auth).await,
+                Err(GroupError::UnknownGroup) => {
+                    self.set_start_offsets(&group, positions, &auth).await
+                }
                 done => done.map(drop).map_err(|error| self.to_rejection(&group, error)),
             }
         };

@@ -7,9 +7,9 @@ use crate::net::authenticator::AuthContext;
 use crate::refusal::Refusal;
 use duramen_api::groups::assigned::GroupType;
 use duramen_api::groups::share::{
-    ShareGroupResponse, ShareError, ShareGroup, SharePartition, ShareRequest, ShareGroupConfig,
+    ShareError, ShareGroup, ShareGroupConfig, ShareGroupResponse, SharePartition, ShareRequest,
 };
-use duramen_api::groups::{GroupError, CommittedOffset, TopicPartition};
+use duramen_api::groups::{CommittedOffset, GroupError, TopicPartition};
 use duramen_api::lag::{self, GroupPartitionProgress, OffsetTimestampCache, share};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_metadata::access::Action;
@@ -74,12 +74,21 @@ impl GroupsService {
         auth: &AuthContext,
     ) -> Result<(), Refusal> {
         let starts = positions.into_iter().map(|(at, it)| (at, it.offset.cast_unsigned()));
-        self.send_share_request(group, ShareRequest::SetStarts(starts.collect()), auth).await.map(drop)
+        self.send_share_request(group, ShareRequest::SetStarts(starts.collect()), auth)
+            .await
+            .map(drop)
     }
 }
 
-fn description(share: ShareGroup, measured: &[GroupPartitionProgress], wall: Timestamp) -> pb::GroupDescription {
-    let findings = share::diagnose_share_group(&share, measured).into_iter().map(judged::diagnosis_to_pb).collect();
+fn description(
+    share: ShareGroup,
+    measured: &[GroupPartitionProgress],
+    wall: Timestamp,
+) -> pb::GroupDescription {
+    let findings = share::diagnose_share_group(&share, measured)
+        .into_iter()
+        .map(judged::diagnosis_to_pb)
+        .collect();
     let ShareGroup { group, partitions, terms, .. } = share;
     let partitions =
         partitions.iter().zip(measured).map(|(one, it)| partition(one, it, &terms, wall));

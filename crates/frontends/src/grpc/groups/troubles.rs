@@ -11,7 +11,10 @@ use std::time::Duration;
 const SILENCE_MIN: Duration = Duration::from_secs(10);
 
 /// Returns the group's problems, most serious first.
-pub fn group_problems(group: &DescribedGroup, partitions: &[pb::GroupPartition]) -> Vec<pb::GroupTrouble> {
+pub fn group_problems(
+    group: &DescribedGroup,
+    partitions: &[pb::GroupPartition],
+) -> Vec<pb::GroupTrouble> {
     let mut troubles = Vec::new();
     let mut add = |reason: &str, sentence: String, since: Option<Duration>, advice: String| {
         let since_ms = since.map(|since| u64::try_from(since.as_millis()).unwrap_or(u64::MAX));
@@ -46,7 +49,8 @@ pub fn group_problems(group: &DescribedGroup, partitions: &[pb::GroupPartition])
     let has_lag = |at: &&pb::GroupPartition| at.lag.is_some_and(|lag| lag > 0);
     let is_unread =
         |at: &&pb::GroupPartition| group.state == GroupState::Stable && at.member.is_empty();
-    let unread: Vec<_> = partitions.iter().filter(has_lag).filter(is_unread).map(partition_label).collect();
+    let unread: Vec<_> =
+        partitions.iter().filter(has_lag).filter(is_unread).map(partition_label).collect();
     if !unread.is_empty() {
         let sentence = format!("no member reads {}", join_names(&unread));
         add("unassigned", sentence, None, "let a member subscribe to this topic".into());

@@ -1,6 +1,6 @@
 //! `POST /message/enqueue`: one message, or a list of them.
 
-use super::call::{self, QueueHttpResult, IgnoredFields, NamespaceKey, QueueCall, millis};
+use super::call::{self, IgnoredFields, NamespaceKey, QueueCall, QueueHttpResult, millis};
 use crate::http::error::HttpError;
 use crate::http::json::JsonBytes;
 use duramen_client::wire::pb::duramen::v1 as pb;
@@ -64,10 +64,10 @@ pub async fn enqueue(QueueCall { route, mut client, body }: QueueCall) -> QueueH
     // Free the body's memory before waiting for the disk.
     drop(body);
     let pb::EnqueueResponse { mut messages, warnings } = if request.messages.is_empty() {
-pb::EnqueueResponse::default()
-} else {
-route.enqueue(request, &mut client).await?
-};
+        pb::EnqueueResponse::default()
+    } else {
+        route.enqueue(request, &mut client).await?
+    };
     let ids = if is_list {
         let (msg_ids, existed) = messages.into_iter().map(|one| (one.id, one.existed)).unzip();
         EnqueuedMessageIds::List { msg_ids, existed }
@@ -75,7 +75,10 @@ route.enqueue(request, &mut client).await?
         let message = messages.pop().unwrap_or_default();
         EnqueuedMessageIds::One { msg_id: message.id, existed: message.existed }
     };
-    Ok(ignored.respond_with(StatusCode::CREATED, EnqueueResponseBody { status: "created", ids, warnings }))
+    Ok(ignored.respond_with(
+        StatusCode::CREATED,
+        EnqueueResponseBody { status: "created", ids, warnings },
+    ))
 }
 
 /// Whether a body is a list of messages. An array of the values of one message begins with its namespace.
@@ -87,10 +90,10 @@ fn is_list(body: &[u8]) -> bool {
 /// Parses the messages in a body.
 pub fn read(body: &[u8]) -> Result<(pb::EnqueueRequest, IgnoredFields), HttpError> {
     let (all, ignored): (Vec<NewMessage>, _) = if is_list(body) {
-call::list(body)?
-} else {
-call::parse_one(body).map(|(one, ignored)| (vec![one], ignored))?
-};
+        call::list(body)?
+    } else {
+        call::parse_one(body).map(|(one, ignored)| (vec![one], ignored))?
+    };
     let mut request = pb::EnqueueRequest::default();
     let bytes = |text: Option<JsonBytes>| text.map(|text| text.0.0).unwrap_or_default();
     for asked in all {

@@ -3,7 +3,7 @@
 //!
 //! These requests reject unknown fields. Otherwise a purge that was given an `id` would delete all messages.
 
-use super::call::{self, QueueHttpResult, LIMIT_DEFAULT, NamespaceKey, QueueCall, with_timeout};
+use super::call::{self, LIMIT_DEFAULT, NamespaceKey, QueueCall, QueueHttpResult, with_timeout};
 use super::delivery::{DeliveriesResponseBody, DeliveryJson};
 use super::namespaces::NamespaceSelector;
 use crate::http::error::HttpError;
@@ -45,7 +45,8 @@ pub async fn stats(QueueCall { route, mut client, body }: QueueCall) -> QueueHtt
         ready_for_ms: status.ready_for_ms,
         next_in_ms: status.next_in_ms,
     });
-    Ok(Json(StatsResponseBody { queues: queues.collect(), shards: described.shards }).into_response())
+    Ok(Json(StatsResponseBody { queues: queues.collect(), shards: described.shards })
+        .into_response())
 }
 
 #[derive(Deserialize)]
@@ -97,7 +98,8 @@ pub fn read_list(body: &[u8]) -> Result<pb::ListMessagesRequest, HttpError> {
 pub async fn list(QueueCall { route, mut client, body }: QueueCall) -> QueueHttpResult {
     let request = read_list(&body)?;
     let found = with_timeout(&route, route.list(request, &mut client)).await?;
-    Ok(Json(DeliveriesResponseBody::new(found.messages, found.next.map(position_text))).into_response())
+    Ok(Json(DeliveriesResponseBody::new(found.messages, found.next.map(position_text)))
+        .into_response())
 }
 
 /// Encodes a listing cursor as a string, because JavaScript would round the numbers.
@@ -130,7 +132,10 @@ pub async fn redrive(call: QueueCall) -> QueueHttpResult {
     sweep_queue(call, QueueSweepKind::Redrive).await
 }
 
-async fn sweep_queue(QueueCall { route, mut client, body }: QueueCall, sweep: QueueSweepKind) -> QueueHttpResult {
+async fn sweep_queue(
+    QueueCall { route, mut client, body }: QueueCall,
+    sweep: QueueSweepKind,
+) -> QueueHttpResult {
     let QueueSelector { namespace, topic } = call::object(&body)?;
     let request = pb::SweepQueueRequest { namespace: namespace.into(), queue: topic };
     Ok(sweep_response(with_timeout(&route, route.sweep(request, sweep, &mut client)).await?))
@@ -176,9 +181,14 @@ pub async fn redrive_message(call: QueueCall) -> QueueHttpResult {
     sweep_message(call, QueueSweepKind::Redrive).await
 }
 
-async fn sweep_message(QueueCall { route, mut client, body }: QueueCall, sweep: QueueSweepKind) -> QueueHttpResult {
+async fn sweep_message(
+    QueueCall { route, mut client, body }: QueueCall,
+    sweep: QueueSweepKind,
+) -> QueueHttpResult {
     let request = message_request(&body)?;
-    Ok(sweep_response(with_timeout(&route, route.sweep_message(request, sweep, &mut client)).await?))
+    Ok(sweep_response(
+        with_timeout(&route, route.sweep_message(request, sweep, &mut client)).await?,
+    ))
 }
 
 #[cfg(test)]

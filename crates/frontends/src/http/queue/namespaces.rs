@@ -1,6 +1,6 @@
 //! `/ns`, `/ns/resize` and `/ns/delete`.
 
-use super::call::{self, QueueHttpResult, NamespaceKey, QueueCall, with_timeout};
+use super::call::{self, NamespaceKey, QueueCall, QueueHttpResult, with_timeout};
 use axum::Json;
 use axum::response::IntoResponse;
 use duramen_client::wire::pb::duramen::v1 as pb;
@@ -40,7 +40,9 @@ pub async fn create(QueueCall { route, client, body }: QueueCall) -> QueueHttpRe
     Ok(match shards {
         // An existing namespace may have a different shard count than the request asked for.
         Some(_) => ignored.respond_with(StatusCode::OK, Namespace::from(created)),
-        None => ignored.respond_with(StatusCode::OK, json!({ "id": created.id, "name": created.name })),
+        None => {
+            ignored.respond_with(StatusCode::OK, json!({ "id": created.id, "name": created.name }))
+        }
     })
 }
 

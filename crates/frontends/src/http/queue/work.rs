@@ -1,6 +1,8 @@
 //! The calls of a worker: `POST /message/dequeue`, `/message/ack` and `/message/extend`.
 
-use super::call::{self, QueueHttpResult, IgnoredFields, LIMIT_DEFAULT, NamespaceKey, QueueCall, millis};
+use super::call::{
+    self, IgnoredFields, LIMIT_DEFAULT, NamespaceKey, QueueCall, QueueHttpResult, millis,
+};
 use super::delivery::{self, DeliveriesResponseBody};
 use crate::http::error::HttpError;
 use crate::http::json::JsonBytes;
@@ -66,7 +68,10 @@ pub struct ResultRecord {
 }
 
 impl AckRequestBody {
-    fn into_settled_message(self, ignored: &mut IgnoredFields) -> Result<pb::SettledMessage, HttpError> {
+    fn into_settled_message(
+        self,
+        ignored: &mut IgnoredFields,
+    ) -> Result<pb::SettledMessage, HttpError> {
         let Self { id, ack, attempt, delay_seconds, error, release, produce } = self;
         let of_return = [delay_seconds.map(|_| "delaySeconds"), error.as_ref().map(|_| "error")];
         let mut of_return = of_return.into_iter().flatten();

@@ -34,10 +34,10 @@ impl InjectedFaultEffects {
     /// Returns the response, or an error if the fault drops it.
     pub fn deliver<A>(&self, answer: A) -> Result<A, FatalRequestError> {
         if self.loses_answer {
-Err(FatalRequestError::NotNow("a requested fault loses the answer".into()))
-} else {
-Ok(answer)
-}
+            Err(FatalRequestError::NotNow("a requested fault loses the answer".into()))
+        } else {
+            Ok(answer)
+        }
     }
 }
 
@@ -55,11 +55,16 @@ impl KafkaSession {
         let Some(fault) = self.app.faults.fire(kind, &self.client, names) else {
             return Ok(InjectedFaultEffects::default());
         };
-        let disconnect = || FatalRequestError::NotNow("a requested fault closes the connection".into());
+        let disconnect =
+            || FatalRequestError::NotNow("a requested fault closes the connection".into());
         let fired = InjectedFaultEffects { has_fired: true, ..InjectedFaultEffects::default() };
         match fault.effect {
-            KafkaFaultEffect::Error(code) => Ok(InjectedFaultEffects { error: Some(code), topic: fault.topic, ..fired }),
-            KafkaFaultEffect::LoseAnswer => Ok(InjectedFaultEffects { loses_answer: true, ..fired }),
+            KafkaFaultEffect::Error(code) => {
+                Ok(InjectedFaultEffects { error: Some(code), topic: fault.topic, ..fired })
+            }
+            KafkaFaultEffect::LoseAnswer => {
+                Ok(InjectedFaultEffects { loses_answer: true, ..fired })
+            }
             KafkaFaultEffect::Disconnect => Err(disconnect()),
             KafkaFaultEffect::Delay(delay) => tokio::select! {
                 () = tokio::time::sleep(delay) => Ok(fired),

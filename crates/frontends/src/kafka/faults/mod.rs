@@ -102,7 +102,12 @@ impl KafkaFaults {
 
     /// Returns the first fault that applies to a request, and counts it as fired. `names` returns whether the request
     /// includes a given topic.
-    fn fire(&self, kind: RequestKind, client: &str, names: impl Fn(&str) -> bool) -> Option<KafkaFaultRule> {
+    fn fire(
+        &self,
+        kind: RequestKind,
+        client: &str,
+        names: impl Fn(&str) -> bool,
+    ) -> Option<KafkaFaultRule> {
         let table = self.0.as_ref().filter(|_| self.is_armed())?;
         let mut faults = table.faults.lock();
         let fault = faults.iter_mut().find(|fault| fault.applies_to(kind, client, &names))?;

@@ -72,7 +72,11 @@ impl FaultTarget<HeartbeatResponse> for HeartbeatRequest {
 impl FaultTarget<ConsumerGroupHeartbeatResponse> for ConsumerGroupHeartbeatRequest {
     const KIND: RequestKind = RequestKind::Heartbeat;
 
-    fn fail(self, code: Code, _: &InjectedFaultEffects) -> (ConsumerGroupHeartbeatResponse, Option<Self>) {
+    fn fail(
+        self,
+        code: Code,
+        _: &InjectedFaultEffects,
+    ) -> (ConsumerGroupHeartbeatResponse, Option<Self>) {
         (ConsumerGroupHeartbeatResponse::default().with_error_code(code.code()), None)
     }
 }
@@ -95,7 +99,11 @@ macro_rules! offset_commit_target {
                 self.topics.iter().any(|topic| topic.name.as_str() == name)
             }
 
-            fn fail(mut self, code: Code, injected: &InjectedFaultEffects) -> ($response, Option<Self>) {
+            fn fail(
+                mut self,
+                code: Code,
+                injected: &InjectedFaultEffects,
+            ) -> ($response, Option<Self>) {
                 let mut errors = <$response>::default();
                 let failed_topics = self.topics.extract_if(.., |topic| {
                     injected.error_for(Some(topic.name.as_str())).is_some()

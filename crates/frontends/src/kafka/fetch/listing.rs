@@ -3,7 +3,7 @@
 //! If a partition is not due, it has nothing to send, its [`FetchPartitionOffsets`] are current, and its next change will mark it as
 //! due.
 
-use super::request::{TopicKey, PartitionFetchParams};
+use super::request::{PartitionFetchParams, TopicKey};
 use crate::kafka::errors::OK;
 use crate::kafka::redirect::CurrentLeader;
 use bytes::Bytes;
@@ -132,7 +132,8 @@ impl FetchedPartitions {
         let mut listing = Self::default();
         for (topic, partitions) in topics {
             for wanted in partitions {
-                let part = FetchPartitionState::new(topic.clone(), *wanted, listing.parts.len() as u64);
+                let part =
+                    FetchPartitionState::new(topic.clone(), *wanted, listing.parts.len() as u64);
                 listing.due.push(listing.parts.len() as u32);
                 listing.parts.push(Some(part));
             }
@@ -193,7 +194,7 @@ impl FetchedPartitions {
                 });
                 if part.wanted != *wanted {
                     part.wanted = *wanted;
-part.found.next = wanted.offset;
+                    part.found.next = wanted.offset;
                     self.due.push(slot);
                 }
                 if sets_order {
@@ -218,7 +219,7 @@ part.found.next = wanted.offset;
         let read_all_at = *self.read_all_at.get_or_insert(now + READ_ALL_INTERVAL);
         if self.terms != terms || now >= read_all_at {
             self.terms = terms;
-self.read_all_at = Some(now + READ_ALL_INTERVAL);
+            self.read_all_at = Some(now + READ_ALL_INTERVAL);
             self.mark_all_due();
         }
     }
@@ -276,21 +277,22 @@ self.read_all_at = Some(now + READ_ALL_INTERVAL);
     }
 
     /// Returns the partition in a slot, along with the shared state needed to read it.
-    pub fn partition_mut(&mut self, slot: u32) -> Option<(&mut FetchPartitionState, &FetchParams, &Arc<ChangeSet>)> {
+    pub fn partition_mut(
+        &mut self,
+        slot: u32,
+    ) -> Option<(&mut FetchPartitionState, &FetchParams, &Arc<ChangeSet>)> {
         Some((self.parts[slot as usize].as_mut()?, &self.terms, &self.changes))
     }
 
     /// Returns the partitions to include in the response, sorted by rank. Unless `is_full`, only those with something
     /// new are included.
     pub fn to_report(&self, is_full: bool) -> Vec<&FetchPartitionState> {
-        let mut slots = if is_full {
-(0..self.parts.len() as u32).collect()
-} else {
-self.answered.clone()
-};
+        let mut slots =
+            if is_full { (0..self.parts.len() as u32).collect() } else { self.answered.clone() };
         self.sort(&mut slots);
         let parts = slots.iter().filter_map(|slot| self.parts[*slot as usize].as_ref());
-        let has_news = |part: &&FetchPartitionState| part.found.must_be_sent() || part.ends != part.reported;
+        let has_news =
+            |part: &&FetchPartitionState| part.found.must_be_sent() || part.ends != part.reported;
         parts.filter(|part| is_full || has_news(part)).collect()
     }
 
@@ -302,7 +304,8 @@ self.answered.clone()
         for slot in answered.drain(..) {
             let Some(part) = &mut self.parts[slot as usize] else { continue };
             // Only the client advances its fetch offset. If it does not, it receives the same records again.
-            let found = std::mem::replace(&mut part.found, FetchReadResult::empty(part.wanted.offset));
+            let found =
+                std::mem::replace(&mut part.found, FetchReadResult::empty(part.wanted.offset));
             if found.must_be_sent() || found.has_more || part.attached.is_none() {
                 self.due.push(slot);
             }
@@ -311,7 +314,8 @@ self.answered.clone()
                 self.next_rank += 1;
             }
             // After an error the partition is reported once more, which tells the client that the error is over.
-            part.reported = if found.code == OK { part.ends } else { FetchPartitionOffsets::UNKNOWN };
+            part.reported =
+                if found.code == OK { part.ends } else { FetchPartitionOffsets::UNKNOWN };
             part.is_answered = false;
         }
         self.answered = answered;

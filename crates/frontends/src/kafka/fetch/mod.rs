@@ -21,16 +21,16 @@ mod sessions;
 #[cfg(test)]
 mod tests;
 
-pub use sessions::{FetchCache, ConnectionFetchCache};
+pub use sessions::{ConnectionFetchCache, FetchCache};
 
 use super::faults::{InjectedFaultEffects, RequestKind};
 use super::fields::FatalRequestError;
-use super::frame::{ResponseFrame, Request};
+use super::frame::{Request, ResponseFrame};
 use super::session::KafkaSession;
 use super::table::KafkaApiSpec;
 use duramen_api::partition::Isolation;
 use duramen_metadata::cluster::Flow;
-use listing::{FetchedPartitions, FetchParams};
+use listing::{FetchParams, FetchedPartitions};
 use read::FetchResponseProgress;
 use request::{FetchRequest, TopicKey};
 use std::future::poll_fn;
@@ -64,10 +64,10 @@ pub async fn handle_fetch(
         }
     };
     let (mut injected, now) = if session.app.faults.is_armed() {
-(Box::pin(session.inject_fetch(&request, &fetch.listing)).await?, Instant::now())
-} else {
-(InjectedFaultEffects::default(), now)
-};
+        (Box::pin(session.inject_fetch(&request, &fetch.listing)).await?, Instant::now())
+    } else {
+        (InjectedFaultEffects::default(), now)
+    };
     let is_near = asked.rack.is_some() && session.own_rack().as_deref() == asked.rack.as_deref();
     let terms = FetchParams { isolation: asked.isolation, rack: asked.rack, is_near };
     fetch.listing.begin(terms, now);

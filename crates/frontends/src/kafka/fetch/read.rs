@@ -1,6 +1,8 @@
 //! Reads the partitions of a fetch that are due.
 
-use super::listing::{FetchPartitionOffsets, FetchedPartitions, FetchReadResult, FetchPartitionState, FetchParams};
+use super::listing::{
+    FetchParams, FetchPartitionOffsets, FetchPartitionState, FetchReadResult, FetchedPartitions,
+};
 use super::request::TopicKey;
 use crate::kafka::errors::{Code, OK, read_error_code};
 use crate::kafka::leader::{NO_EPOCH, check_leads, confirmed_end};
@@ -71,9 +73,10 @@ impl KafkaSession {
             }
             // Discard the records read earlier, because the client may have lost its permission for them.
             progress.bytes -= part.found.bytes;
-            part.found = FetchReadResult { code: code.code(), ..FetchReadResult::empty(part.wanted.offset) };
+            part.found =
+                FetchReadResult { code: code.code(), ..FetchReadResult::empty(part.wanted.offset) };
             part.attached = None;
-progress.is_urgent = true;
+            progress.is_urgent = true;
             if matches!(code, Code::NotLeaderOrFollower | Code::FencedLeaderEpoch)
                 && let Some(name) = self.name_of(&part.topic)
                 && self.auth.may(Action::Consume, &name)
@@ -99,16 +102,18 @@ progress.is_urgent = true;
         let epoch = part.wanted.epoch;
         let (name, number) = match (&part.attached, &part.topic) {
             (Some((name, _)), _) | (None, TopicKey::Name(name)) => (Arc::clone(name), None),
-            (None, TopicKey::Id(id)) => {
-                self.app.name_and_number(*id).map(|(name, n)| (name, Some(n))).ok_or(Code::UnknownTopicId)?
-            }
+            (None, TopicKey::Id(id)) => self
+                .app
+                .name_and_number(*id)
+                .map(|(name, n)| (name, Some(n)))
+                .ok_or(Code::UnknownTopicId)?,
         };
         if let (Some(rack), false, 0) = (&terms.rack, terms.is_near, part.found.bytes) {
             part.found.nearer = self.preferred_read_replica(&name, (index, epoch), rack);
             if part.found.nearer.is_some() {
                 part.ends = FetchPartitionOffsets::UNKNOWN;
-part.attached = None;
-progress.is_urgent = true;
+                part.attached = None;
+                progress.is_urgent = true;
                 return Ok(());
             }
         }
@@ -128,10 +133,10 @@ progress.is_urgent = true;
             reader.gone().map_or(Ok(()), |gone| Err(gone_error_code(gone, &part.topic)))?;
         }
         if terms.is_near && here.is_follower() {
-self.check_follower(&here, &name, index).await?
-} else {
-check_leads(&here, epoch)?
-}
+            self.check_follower(&here, &name, index).await?
+        } else {
+            check_leads(&here, epoch)?
+        }
         let from = part.found.next;
         let mut is_confirmed = false;
         while let Err(code) = read_batches(&here, part, terms.isolation, progress).await {
@@ -183,7 +188,11 @@ async fn read_batches(
         let stable = here.stable_offset();
         let written = here.high_watermark();
         let start = here.start_offset().0 as i64;
-        *ends = FetchPartitionOffsets { high_watermark: written.0 as i64, stable: stable.0 as i64, start };
+        *ends = FetchPartitionOffsets {
+            high_watermark: written.0 as i64,
+            stable: stable.0 as i64,
+            start,
+        };
         if found.next > here.written_end() {
             return Err(Code::OffsetOutOfRange);
         }
@@ -211,7 +220,7 @@ async fn read_batches(
         };
         if chunk.batches.is_empty() && chunk.next > found.next {
             found.next = chunk.next;
-empty_reads = empty_reads + 1;
+            empty_reads += 1;
             continue;
         }
         if chunk.records == 0 {
@@ -228,21 +237,24 @@ empty_reads = empty_reads + 1;
         found.batches.push(chunk.batches);
     }
     found.has_more = true;
-progress.is_urgent = true;
+    progress.is_urgent = true;
     Ok(())
 }
 
 /// Moves the client on to `next` by sending a transaction marker, when there is no batch before `next` to send. A
 /// response without batches would not advance the client's position, and KafkaJS does not skip an empty batch. Every
 /// client skips a marker.
-fn skip_hole(FetchPartitionState { wanted, found, .. }: &mut FetchPartitionState, progress: &mut FetchResponseProgress) {
+fn skip_hole(
+    FetchPartitionState { wanted, found, .. }: &mut FetchPartitionState,
+    progress: &mut FetchResponseProgress,
+) {
     let marker = Marker { producer_id: 0, epoch: 0, number: 1, is_commit: true };
     let Some(batch) = marker.to_batch(Timestamp(0)) else { return };
     // Omit the leader epoch, because clients would adopt it as the epoch of their position.
     let batch = batch.stamped(Offset(found.next.0 - 1), NO_EPOCH.cast_unsigned()).into_bytes();
     if progress.bytes > 0 && batch.len() > progress.remaining_bytes().min(wanted.bytes_max) {
         found.has_more = true;
-progress.is_urgent = true;
+        progress.is_urgent = true;
         return;
     }
     progress.bytes += batch.len();

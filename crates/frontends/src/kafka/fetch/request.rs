@@ -1,7 +1,7 @@
 //! The fields of a `Fetch` request.
 
 use super::isolation_of;
-use crate::kafka::fields::{Reader, FatalRequestError};
+use crate::kafka::fields::{FatalRequestError, Reader};
 use crate::kafka::leader::NO_EPOCH;
 use crate::kafka::topics::TopicUuid;
 use duramen_api::partition::Isolation;
@@ -70,16 +70,18 @@ impl FetchRequest {
         let has_sessions = version >= SESSIONS_SINCE;
         let has_ids = version >= IDS_SINCE;
         let (session_id, session_epoch) = if has_sessions {
-(message.i32()?, message.i32()?)
-} else {
-(NO_SESSION, CLOSING_EPOCH)
-};
-        let topics = read_topics(&mut message, has_ids, |message| PartitionFetchParams::read(message, version))?;
+            (message.i32()?, message.i32()?)
+        } else {
+            (NO_SESSION, CLOSING_EPOCH)
+        };
+        let topics = read_topics(&mut message, has_ids, |message| {
+            PartitionFetchParams::read(message, version)
+        })?;
         let forgotten = if has_sessions {
-read_topics(&mut message, has_ids, Reader::i32)?
-} else {
-Vec::new()
-};
+            read_topics(&mut message, has_ids, Reader::i32)?
+        } else {
+            Vec::new()
+        };
         let rack = if version >= RACK_SINCE { message.text()? } else { None };
         Ok(Self {
             wait: Duration::from_millis(positive(wait_ms) as u64),
@@ -132,10 +134,10 @@ fn read_topics<P>(
     let mut topics = Vec::new();
     for _ in 0..message.array_len()? {
         let topic = if has_ids {
-TopicKey::Id(message.array()?)
-} else {
-TopicKey::Name(message.text()?.unwrap_or_default().as_str().into())
-};
+            TopicKey::Id(message.array()?)
+        } else {
+            TopicKey::Name(message.text()?.unwrap_or_default().as_str().into())
+        };
         let count = message.array_len()?;
         let mut partitions = Vec::with_capacity(count);
         for _ in 0..count {

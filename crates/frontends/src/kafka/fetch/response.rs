@@ -5,7 +5,7 @@ use super::request::{NO_SESSION, RACK_SINCE, SESSIONS_SINCE, TopicKey};
 use super::sessions::KafkaFetchState;
 use crate::kafka::errors::{Code, OK, outcome_of};
 use crate::kafka::fields::Writer;
-use crate::kafka::frame::{ResponseFrame, Request};
+use crate::kafka::frame::{Request, ResponseFrame};
 use crate::kafka::redirect::{CurrentLeader, LeaderRedirects};
 use duramen_api::partition::Isolation;
 use duramen_observe::metrics::Outcome;
@@ -48,11 +48,17 @@ pub fn write(
         answer.end_struct()
     }
     let failed = parts.iter().map(|part| part.found.code).rfind(|code| *code != OK);
-    ResponseFrame::new(request, is_flexible, answer.finish()).with_outcome(failed.map_or(Outcome::Ok, outcome_of))
+    ResponseFrame::new(request, is_flexible, answer.finish())
+        .with_outcome(failed.map_or(Outcome::Ok, outcome_of))
 }
 
 /// Encodes the error response for a request that does not validly continue a session.
-pub fn write_error(request: &Request, is_flexible: bool, code: Code, throttle_ms: i32) -> ResponseFrame {
+pub fn write_error(
+    request: &Request,
+    is_flexible: bool,
+    code: Code,
+    throttle_ms: i32,
+) -> ResponseFrame {
     let mut answer = Writer::new(is_flexible);
     answer.i32(throttle_ms);
     answer.i16(code.code());
@@ -62,7 +68,12 @@ pub fn write_error(request: &Request, is_flexible: bool, code: Code, throttle_ms
     ResponseFrame::new(request, is_flexible, answer.finish()).with_outcome(Outcome::Refused)
 }
 
-fn write_partition(answer: &mut Writer, version: i16, part: &FetchPartitionState, is_committed: bool) {
+fn write_partition(
+    answer: &mut Writer,
+    version: i16,
+    part: &FetchPartitionState,
+    is_committed: bool,
+) {
     answer.i32(part.wanted.index);
     answer.i16(part.found.code);
     answer.i64(part.ends.high_watermark);

@@ -112,7 +112,8 @@ impl FetchCache {
             connections.next_eviction = Some(now + EVICTION_INTERVAL);
             connections.idle.iter().filter_map(Weak::upgrade).collect()
         };
-        let evict = |idle: &Arc<IdleFetchSlot>| idle.lock().take_if(|(_, used)| *used + IDLE_MAX <= now);
+        let evict =
+            |idle: &Arc<IdleFetchSlot>| idle.lock().take_if(|(_, used)| *used + IDLE_MAX <= now);
         let evicted = idle.iter().filter_map(evict).count();
         self.metrics().evictions.add(evicted as u64);
         evicted > 0
@@ -238,8 +239,10 @@ impl ConnectionFetchCache {
         let old = old.filter(|(old, _)| old.listing.capacity() <= 2 * count);
         let (mut listing, charge) =
             old.map(|(old, _)| (old.listing, old.charge)).unwrap_or_default();
-        let mut charge =
-            charge.unwrap_or_else(|| FetchCacheCharge { budget: Arc::clone(&cache.budget), partitions: 0 });
+        let mut charge = charge.unwrap_or_else(|| FetchCacheCharge {
+            budget: Arc::clone(&cache.budget),
+            partitions: 0,
+        });
         if cache.raise(&mut charge, count, now) {
             listing.replace(&asked.topics);
             if cache.raise(&mut charge, listing.capacity(), now) {

@@ -1,7 +1,7 @@
 //! Tests of request decoding and of the cache limits. The other fetch tests are in `tests/it/frontends/kafka_fetch.rs`.
 
 use super::request::{CLOSING_EPOCH, FetchRequest, NO_SESSION, OPENING_EPOCH, TopicKey};
-use super::sessions::{FetchCache, IDLE_MAX, ConnectionFetchCache};
+use super::sessions::{ConnectionFetchCache, FetchCache, IDLE_MAX};
 use crate::kafka::errors::Code;
 use crate::kafka::fields::Reader;
 use bytes::{Bytes, BytesMut};
@@ -18,7 +18,7 @@ fn encoded(version: i16, (id, epoch): (i32, i32), listed: Range<i32>, gone: Rang
     let mut forgotten = ForgottenTopic::default();
     if version < 13 {
         topic.topic = TopicName("t".into());
-forgotten.topic = TopicName("t".into());
+        forgotten.topic = TopicName("t".into());
     }
     topic.partitions = listed.map(|n| FetchPartition::default().with_partition(n)).collect();
     let request = messages::FetchRequest::default()

@@ -81,7 +81,7 @@ fn hide_topics<C: GroupRequestContext>(from: &C, group: &mut DescribedGroup) -> 
     if !from.may_consume(None)? {
         for member in &mut group.members {
             member.metadata = Payload::default();
-member.assignment = Payload::default();
+            member.assignment = Payload::default();
         }
     } else if group.protocol_type == consumer::PROTOCOL_TYPE {
         group.members.iter_mut().try_for_each(|member| hide_topics_of(from, member))?;
@@ -89,7 +89,10 @@ member.assignment = Payload::default();
     Ok(())
 }
 
-fn hide_topics_of<C: GroupRequestContext>(from: &C, member: &mut DescribedMember) -> Result<(), Code> {
+fn hide_topics_of<C: GroupRequestContext>(
+    from: &C,
+    member: &mut DescribedMember,
+) -> Result<(), Code> {
     let mut subscribed = consumer::topics(&member.metadata);
     let mut assigned: BTreeMap<TopicName, Vec<u32>> = BTreeMap::new();
     for at in consumer::partitions(&member.assignment) {

@@ -3,8 +3,8 @@
 use super::{GroupRequestContext, OK, client_host, code, text};
 use crate::kafka::session::{KafkaPortState, KafkaSession};
 use duramen_api::groups::assigned::{
-    HeartbeatAssignment, ConsumerResponse, ConsumerError, ConsumerGroup, ConsumerMember, ConsumerRequest,
-    GroupType, ConsumerHeartbeat, TopicIdPartitionSet, TopicPartitions,
+    ConsumerError, ConsumerGroup, ConsumerHeartbeat, ConsumerMember, ConsumerRequest,
+    ConsumerResponse, GroupType, HeartbeatAssignment, TopicIdPartitionSet, TopicPartitions,
 };
 use duramen_api::groups::{DescribedGroup, DescribedMember, GroupError, GroupMemberIdentity};
 use duramen_model::{TopicId, TopicName};
@@ -49,7 +49,12 @@ pub async fn consumer_heartbeat(
     let request = ConsumerRequest::Heartbeat(Box::new(beat));
     let response = ConsumerGroupHeartbeatResponse::default();
     match from.groups().ask_consumer(&asked.group_id, request, from.asker()).await {
-        Ok(ConsumerResponse::Assigned(HeartbeatAssignment { member, epoch, interval, partitions })) => response
+        Ok(ConsumerResponse::Assigned(HeartbeatAssignment {
+            member,
+            epoch,
+            interval,
+            partitions,
+        })) => response
             .with_member_id(Some(member.into()))
             .with_member_epoch(epoch)
             .with_heartbeat_interval_ms(i32::try_from(interval.as_millis()).unwrap_or(i32::MAX))
@@ -62,7 +67,10 @@ pub async fn consumer_heartbeat(
 }
 
 /// Returns the partitions that a member reports owning, without topics that this node does not know.
-fn owned_partitions(app: &KafkaPortState, topics: &[asked::TopicPartitions]) -> TopicIdPartitionSet {
+fn owned_partitions(
+    app: &KafkaPortState,
+    topics: &[asked::TopicPartitions],
+) -> TopicIdPartitionSet {
     let mut owned = TopicIdPartitionSet::new();
     for topic in topics {
         let Some((_, number)) = app.name_and_number(topic.topic_id.into_bytes()) else { continue };

@@ -12,8 +12,8 @@ pub use positions::{commit, delete_committed_offsets, fetch, validate_offset};
 
 use bytes::Bytes;
 use duramen_api::groups::{
-    GroupFuture, CallerPermissions, GroupResponse, GroupError, GroupRequest, GroupsApi, JoinGroup,
-    JoinGroupOutcome, LeavingMember, GroupMemberIdentity, AssignmentProtocol, SyncGroup,
+    AssignmentProtocol, CallerPermissions, GroupError, GroupFuture, GroupMemberIdentity,
+    GroupRequest, GroupResponse, GroupsApi, JoinGroup, JoinGroupOutcome, LeavingMember, SyncGroup,
 };
 use duramen_model::{NodeId, Payload};
 use kafka_protocol::error::ResponseError as Code;
@@ -131,7 +131,10 @@ pub fn coordinators_response(
 }
 
 /// Joins a group, and responds when its next generation begins.
-pub async fn join<C: GroupRequestContext>(from: &mut C, asked: JoinGroupRequest) -> JoinGroupResponse {
+pub async fn join<C: GroupRequestContext>(
+    from: &mut C,
+    asked: JoinGroupRequest,
+) -> JoinGroupResponse {
     let version = from.version();
     let session_timeout = millis(asked.session_timeout_ms);
     let protocols = asked.protocols.into_iter().map(|protocol| AssignmentProtocol {
@@ -188,7 +191,10 @@ fn joined_response(joined: JoinGroupOutcome) -> JoinGroupResponse {
 }
 
 /// Responds with the member's assignment once the leader has provided it.
-pub async fn sync<C: GroupRequestContext>(from: &mut C, asked: SyncGroupRequest) -> SyncGroupResponse {
+pub async fn sync<C: GroupRequestContext>(
+    from: &mut C,
+    asked: SyncGroupRequest,
+) -> SyncGroupResponse {
     let assignments = asked.assignments.into_iter();
     let assignments =
         assignments.map(|one| (one.member_id.to_string(), copy_payload(&one.assignment))).collect();
@@ -209,14 +215,20 @@ pub async fn sync<C: GroupRequestContext>(from: &mut C, asked: SyncGroupRequest)
 }
 
 /// Keeps a member's session alive, and reports whether it must rejoin.
-pub async fn heartbeat<C: GroupRequestContext>(from: &mut C, asked: HeartbeatRequest) -> HeartbeatResponse {
+pub async fn heartbeat<C: GroupRequestContext>(
+    from: &mut C,
+    asked: HeartbeatRequest,
+) -> HeartbeatResponse {
     let by = membership(asked.generation_id, &asked.member_id, asked.group_instance_id);
     let answer = from.ask(&asked.group_id, GroupRequest::Heartbeat(by)).await;
     HeartbeatResponse::default().with_error_code(result_code(&answer))
 }
 
 /// Removes members from their group.
-pub async fn leave<C: GroupRequestContext>(from: &mut C, asked: LeaveGroupRequest) -> LeaveGroupResponse {
+pub async fn leave<C: GroupRequestContext>(
+    from: &mut C,
+    asked: LeaveGroupRequest,
+) -> LeaveGroupResponse {
     let has_members = from.version() >= LEAVE_HAS_MEMBERS;
     let members = if has_members {
         let members = asked.members.iter().map(|member| LeavingMember {
@@ -247,7 +259,11 @@ pub async fn leave<C: GroupRequestContext>(from: &mut C, asked: LeaveGroupReques
     }
 }
 
-fn membership(generation: i32, member: &StrBytes, instance: Option<StrBytes>) -> GroupMemberIdentity {
+fn membership(
+    generation: i32,
+    member: &StrBytes,
+    instance: Option<StrBytes>,
+) -> GroupMemberIdentity {
     GroupMemberIdentity { generation, member: member.to_string(), instance: text(instance) }
 }
 

@@ -1,10 +1,10 @@
 //! Commits, fetches and deletes the committed offsets of groups.
 
 use super::assigned::check_epoch;
-use super::{GroupRequestContext, OK, result_code, membership, rejection_code};
+use super::{GroupRequestContext, OK, membership, rejection_code, result_code};
 use duramen_api::groups::{
-    CommitOffsets, GroupResponse, GroupError, GroupRequest, POSITION_TEXT_BYTES_MAX, CommittedOffset,
-    TopicPartition,
+    CommitOffsets, CommittedOffset, GroupError, GroupRequest, GroupResponse,
+    POSITION_TEXT_BYTES_MAX, TopicPartition,
 };
 use duramen_api::transactions::TxnOffsetsRequest;
 use duramen_metadata::injected::{InjectedBug, is_injected};
@@ -35,7 +35,8 @@ const FETCH_HAS_GROUPS: i16 = 8;
 /// From this version on, a commit may come from a member that has an epoch.
 const COMMIT_HAS_EPOCH: i16 = 9;
 /// The value that tells clients that there is no committed offset.
-const NO_POSITION: CommittedOffset = CommittedOffset { offset: -1, leader_epoch: -1, text: String::new() };
+const NO_POSITION: CommittedOffset =
+    CommittedOffset { offset: -1, leader_epoch: -1, text: String::new() };
 
 /// Commits offsets. Each offset that the client may not commit gets its own error, and the others are stored.
 pub async fn commit<C: GroupRequestContext>(
@@ -96,7 +97,11 @@ pub fn validate_offset<C: GroupRequestContext>(
 }
 
 /// Checks that the client may read a topic, and that the name and partition index are well-formed.
-fn readable<C: GroupRequestContext>(from: &C, topic: &str, index: i32) -> Result<TopicPartition, Code> {
+fn readable<C: GroupRequestContext>(
+    from: &C,
+    topic: &str,
+    index: i32,
+) -> Result<TopicPartition, Code> {
     from.check_consume(topic)?;
     let unknown = Code::UnknownTopicOrPartition;
     let topic = TopicName::new(topic).map_err(|_| unknown)?;
@@ -132,7 +137,10 @@ macro_rules! answered {
 }
 
 /// Fetches committed offsets.
-pub async fn fetch<C: GroupRequestContext>(from: &mut C, asked: OffsetFetchRequest) -> OffsetFetchResponse {
+pub async fn fetch<C: GroupRequestContext>(
+    from: &mut C,
+    asked: OffsetFetchRequest,
+) -> OffsetFetchResponse {
     let response = OffsetFetchResponse::default();
     if from.version() < FETCH_HAS_GROUPS {
         let topics = asked.topics.map(|topics| {
@@ -188,7 +196,7 @@ async fn fetch_stable<C: GroupRequestContext>(
         for (index, code, position) in partitions {
             if *code == OK && pending.contains(&(name.as_str(), *index)) {
                 *code = Code::UnstableOffsetCommit.code();
-*position = NO_POSITION;
+                *position = NO_POSITION;
             }
         }
     }

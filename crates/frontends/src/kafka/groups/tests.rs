@@ -2,8 +2,8 @@
 
 use super::*;
 use duramen_api::groups::{
-    CommitOffsets, DescribedGroup, DescribedMember, GroupState, JoinedMember, ListedGroup,
-    CommittedOffset, SyncGroupOutcome, TopicPartition,
+    CommitOffsets, CommittedOffset, DescribedGroup, DescribedMember, GroupState, JoinedMember,
+    ListedGroup, SyncGroupOutcome, TopicPartition,
 };
 use duramen_model::TopicName;
 use kafka_protocol::messages::{
@@ -146,10 +146,10 @@ fn the_coordinator_is_found_in_all_versions() {
     let request = |version: i16| {
         let request = FindCoordinatorRequest::default();
         if version >= FIND_HAS_KEYS {
-request.with_coordinator_keys(vec![str("g"), str("none")])
-} else {
-request.with_key(str("g"))
-}
+            request.with_coordinator_keys(vec![str("g"), str("none")])
+        } else {
+            request.with_key(str("g"))
+        }
     };
     talk!(0..=4, Ok(GroupResponse::Done), find_coordinator, request, |version, _fake, read| {
         if version < FIND_HAS_KEYS {
@@ -251,10 +251,10 @@ fn heartbeats_and_leaving_work_in_all_versions() {
         let request = LeaveGroupRequest::default().with_group_id(str("g").into());
         let member = leave_group_request::MemberIdentity::default().with_member_id(str("m"));
         if version >= LEAVE_HAS_MEMBERS {
-request.with_members(vec![member])
-} else {
-request.with_member_id(str("m"))
-}
+            request.with_members(vec![member])
+        } else {
+            request.with_member_id(str("m"))
+        }
     };
     let left = Ok(GroupResponse::Left(vec![Err(GroupError::FencedInstance)]));
     talk!(0..=5, left.clone(), leave, request, |_version, fake, read| {

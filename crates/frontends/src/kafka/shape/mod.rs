@@ -10,7 +10,7 @@ mod requests;
 #[cfg(test)]
 mod tests;
 
-use super::fields::{Reader, FatalRequestError};
+use super::fields::{FatalRequestError, Reader};
 
 /// A request whose fields are known, so that it can be checked before it is decoded.
 pub trait RequestLayout {
@@ -53,14 +53,22 @@ enum WireFieldType {
 ///
 /// # Errors
 /// A field is missing or invalid, or the arrays have too many items.
-pub fn check(fields: &[Field], version: i16, request: &mut Reader) -> Result<(), FatalRequestError> {
+pub fn check(
+    fields: &[Field],
+    version: i16,
+    request: &mut Reader,
+) -> Result<(), FatalRequestError> {
     for field in fields.iter().filter(|field| field.exists_in(version)) {
         skip(field.value_type, version, request).map_err(|error| field.add_to_error(&error))?;
     }
     request.skip_tagged_fields()
 }
 
-fn skip(value_type: WireFieldType, version: i16, request: &mut Reader) -> Result<(), FatalRequestError> {
+fn skip(
+    value_type: WireFieldType,
+    version: i16,
+    request: &mut Reader,
+) -> Result<(), FatalRequestError> {
     match value_type {
         WireFieldType::Bool | WireFieldType::Int8 => request.array::<1>().map(drop),
         WireFieldType::Int16 => request.array::<2>().map(drop),
@@ -69,7 +77,9 @@ fn skip(value_type: WireFieldType, version: i16, request: &mut Reader) -> Result
         WireFieldType::Uuid => request.array::<16>().map(drop),
         WireFieldType::Text => request.text().map(drop),
         WireFieldType::Blob => request.blob().map(drop),
-        WireFieldType::Array(item) => (0..request.array_len()?).try_for_each(|_| skip(*item, version, request)),
+        WireFieldType::Array(item) => {
+            (0..request.array_len()?).try_for_each(|_| skip(*item, version, request))
+        }
         WireFieldType::Structs(fields) => {
             (0..request.array_len()?).try_for_each(|_| check(fields, version, request))
         }

@@ -1,7 +1,7 @@
 //! Compares the declared fields with what `kafka-protocol` decodes and encodes.
 
 use super::{Field, RequestLayout, WireFieldType, check, field};
-use crate::kafka::fields::{Reader, FatalRequestError, Writer};
+use crate::kafka::fields::{FatalRequestError, Reader, Writer};
 use crate::kafka::table::KafkaApiSpec;
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages::{self, ApiKey};
@@ -62,7 +62,11 @@ fn reencode<Q: Decodable + Encodable>(mut request: Bytes, version: i16) -> Resul
     Ok(encoded.freeze())
 }
 
-fn compare(api: &KafkaApiSpec, fields: &[Field], reencode: fn(Bytes, i16) -> Result<Bytes, String>) {
+fn compare(
+    api: &KafkaApiSpec,
+    fields: &[Field],
+    reencode: fn(Bytes, i16) -> Result<Bytes, String>,
+) {
     for version in api.versions.0..=api.versions.1 {
         let case = format!("{:?}, version {version}", api.key);
         let is_flexible = api.is_flexible(version);

@@ -12,21 +12,22 @@
 //! Any node accepts acknowledgements, because the locks are not kept by the partition's leader.
 
 use super::part::{SentExchangeSummary, ShareFetchPartition, read_rejection};
-use super::read::{ShareReadResult, ResponseSizeBudget};
-use super::request::{ShareFetchLimits, TopicIdPartition, ShareRequest};
+use super::read::{ResponseSizeBudget, ShareReadResult};
+use super::request::{ShareFetchLimits, ShareRequest, TopicIdPartition};
 use super::response::{self, ShareResponseHeader};
 use super::sessions::{CLOSES, OPENS, ShareSessionRequest};
 use super::stored;
 use crate::kafka::errors::{Code, KafkaError, denial_error_code, read_error_code};
 use crate::kafka::fields::FatalRequestError;
-use crate::kafka::frame::{ResponseFrame, Request};
+use crate::kafka::frame::{Request, ResponseFrame};
 use crate::kafka::leader::{NO_EPOCH, check_leads};
 use crate::kafka::redirect::LeaderRedirects;
 use crate::kafka::session::KafkaSession;
 use bytes::Bytes;
 use duramen_api::groups::share::{
-    AckError, ShareOffsetReset, AckAndAcquireRequest, AvailableOffsets, PartitionAckAndAcquire, PartitionAcquireOutcome, RelayError, RelayedShareRequest,
-    RelayedShareResponse, ShareGroupConfig, ShareWaitRequest,
+    AckAndAcquireRequest, AckError, AvailableOffsets, PartitionAckAndAcquire,
+    PartitionAcquireOutcome, RelayError, RelayedShareRequest, RelayedShareResponse,
+    ShareGroupConfig, ShareOffsetReset, ShareWaitRequest,
 };
 use duramen_api::partition::{Isolation, Partition, PartitionApi, ReadError};
 use duramen_metadata::access::Action;
@@ -95,7 +96,8 @@ pub async fn handle_share_request(
         Err(refusal) => (Err(refusal), Default::default(), Vec::new()),
     };
     let has_records = parts.iter().any(|part| !part.batches.is_empty());
-    let mut redirects = if has_records { LeaderRedirects::without_wait() } else { LeaderRedirects::default() };
+    let mut redirects =
+        if has_records { LeaderRedirects::without_wait() } else { LeaderRedirects::default() };
     for part in &mut parts {
         if matches!(part.fetched, Err((Code::NotLeaderOrFollower, _)))
             && let Some(name) = session.app.name(part.place.0)
@@ -123,7 +125,8 @@ impl KafkaSession {
         let node = self.app.control.node();
         let now = self.app.late_ends.clock.wall();
         let principal = self.auth.caller().subject.clone();
-        let visit = self.shares.begin_request(principal, &asked, (node.unwrap_or(NodeId(0)), now))?;
+        let visit =
+            self.shares.begin_request(principal, &asked, (node.unwrap_or(NodeId(0)), now))?;
         let parts = self.share_partition_states(&mut asked, &visit);
         let mut fetch = ShareFetchState {
             group: &asked.group,
@@ -140,15 +143,17 @@ impl KafkaSession {
         let ShareFetchState { visit, mut parts, terms, .. } = fetch;
         let unsent: Vec<_> = parts.iter().filter_map(ShareFetchPartition::unsent).collect();
         if !unsent.is_empty() {
-            let exchange = AckAndAcquireRequest { by: visit.by.clone(), records_max: 0, partitions: unsent };
+            let exchange =
+                AckAndAcquireRequest { by: visit.by.clone(), records_max: 0, partitions: unsent };
             self.shares.keep_unsent(asked.group.clone(), exchange);
         }
         if asked.epoch == CLOSES {
             // If this fails, the locks simply expire.
             let _ = self.relay(&asked.group, RelayedShareRequest::Close(visit.by)).await;
         }
-        let has_news =
-            |it: &ShareFetchPartition| it.fetched.is_err() || it.acked.is_some() || !it.batches.is_empty();
+        let has_news = |it: &ShareFetchPartition| {
+            it.fetched.is_err() || it.acked.is_some() || !it.batches.is_empty()
+        };
         parts.retain(|part| asked.epoch == OPENS || has_news(part));
         Ok((terms, parts))
     }
@@ -157,14 +162,16 @@ impl KafkaSession {
     pub(in crate::kafka) async fn end_share_sessions(&mut self) {
         self.release_unsent().await;
         let ended = self.shares.end().into_iter();
-        let closed = ended.map(async |(group, by)| self.relay(&group, RelayedShareRequest::Close(by)).await);
+        let closed =
+            ended.map(async |(group, by)| self.relay(&group, RelayedShareRequest::Close(by)).await);
         closed.collect::<FuturesUnordered<_>>().count().await;
     }
 
     /// Releases the unsent records of earlier requests that had lost contact with the coordinator.
     async fn release_unsent(&mut self) {
         while let Some((group, exchange)) = self.shares.unsent().front() {
-            let relayed = self.app.groups.relay(group, RelayedShareRequest::Exchange(exchange.clone()));
+            let relayed =
+                self.app.groups.relay(group, RelayedShareRequest::Exchange(exchange.clone()));
             if relayed.await == Err(RelayError::Unavailable) {
                 return;
             }
@@ -174,7 +181,11 @@ impl KafkaSession {
 
     /// Fetches, unless the client is over its quota. The pause for a quota delays only the connection's next locks.
     /// Pausing the connection itself, as after other requests, would hold acknowledgements back until locks expire.
-    async fn fetch_within_quota(&mut self, fetch: &mut ShareFetchState<'_>, limits: ShareFetchLimits) {
+    async fn fetch_within_quota(
+        &mut self,
+        fetch: &mut ShareFetchState<'_>,
+        limits: ShareFetchLimits,
+    ) {
         let pause = self.shares.quota_pause();
         if !pause.is_zero() {
             let resumes_at = Instant::now() + pause.min(QUOTA_WAIT_MAX);
@@ -195,7 +206,11 @@ impl KafkaSession {
     }
 
     /// Returns the partitions of the session, plus those that the request acknowledges.
-    fn share_partition_states(&mut self, asked: &mut ShareRequest, visit: &ShareSessionRequest) -> Vec<ShareFetchPartition> {
+    fn share_partition_states(
+        &mut self,
+        asked: &mut ShareRequest,
+        visit: &ShareSessionRequest,
+    ) -> Vec<ShareFetchPartition> {
         let mut acks = BTreeMap::new();
         for (place, own) in asked.partitions.drain(..) {
             let twice = Err("a partition's acknowledgements stand in two places");
@@ -234,12 +249,19 @@ impl KafkaSession {
         parts.collect()
     }
 
-    fn new_partition_exchange(&mut self, (id, index): TopicIdPartition) -> Result<PartitionAckAndAcquire, Code> {
+    fn new_partition_exchange(
+        &mut self,
+        (id, index): TopicIdPartition,
+    ) -> Result<PartitionAckAndAcquire, Code> {
         let (name, number) = self.app.name_and_number(id).ok_or(Code::UnknownTopicId)?;
         self.pass.check(Action::Consume, &name).map_err(|denied| denial_error_code(&denied))?;
         let unknown = Code::UnknownTopicOrPartition;
         let name = TopicName::new(&name).map_err(|_| unknown)?;
-        Ok(PartitionAckAndAcquire::new(name, TopicId(number), index.try_into().map_err(|_| unknown)?))
+        Ok(PartitionAckAndAcquire::new(
+            name,
+            TopicId(number),
+            index.try_into().map_err(|_| unknown)?,
+        ))
     }
 
     /// Sends the pending state to the coordinator. Returns the outcome for each partition that had any.
@@ -264,7 +286,8 @@ impl KafkaSession {
         }
         let contents: Vec<_> = partitions.iter().map(SentExchangeSummary::of).collect();
         let request = AckAndAcquireRequest { by: fetch.visit.by.clone(), records_max, partitions };
-        let (answer, is_repeated) = self.relay(fetch.group, RelayedShareRequest::Exchange(request)).await;
+        let (answer, is_repeated) =
+            self.relay(fetch.group, RelayedShareRequest::Exchange(request)).await;
         let Ok(RelayedShareResponse::Exchanged(exchanged)) = answer else {
             let error = answer.err().unwrap_or(RelayError::Unavailable);
             for (index, contents) in asked.into_iter().zip(contents) {
@@ -276,14 +299,19 @@ impl KafkaSession {
         let outcomes = asked.into_iter().zip(exchanged.partitions);
         let noted = outcomes.inspect(|(index, outcome)| {
             if let Some(acked) = outcome.acked {
-                fetch.parts[*index].acked = Some(acked.map_err(|it| ack_rejection(it, is_repeated)));
+                fetch.parts[*index].acked =
+                    Some(acked.map_err(|it| ack_rejection(it, is_repeated)));
             }
         });
         noted.collect()
     }
 
     /// Acquires records, reads them and waits, until the response can be sent.
-    async fn acquire_and_read(&mut self, fetch: &mut ShareFetchState<'_>, limits: ShareFetchLimits) {
+    async fn acquire_and_read(
+        &mut self,
+        fetch: &mut ShareFetchState<'_>,
+        limits: ShareFetchLimits,
+    ) {
         let until = Instant::now() + limits.wait.min(self.app.limits.request_deadline);
         let mut late = 0;
         loop {
@@ -304,7 +332,8 @@ impl KafkaSession {
             if fetch.is_client_gone {
                 return;
             }
-            let is_ready = |part: &ShareFetchPartition| part.fetched.is_err() || !part.batches.is_empty();
+            let is_ready =
+                |part: &ShareFetchPartition| part.fetched.is_err() || !part.batches.is_empty();
             late += u32::from(Instant::now() >= until);
             if fetch.parts.iter().any(is_ready) || late > LATE_EXCHANGES_MAX || led.is_empty() {
                 return;
@@ -312,7 +341,9 @@ impl KafkaSession {
             // A request does not lock again the records that it has released, but it still waits so that its client
             // does not spin.
             if !(has_begun || has_passed)
-                && (late > 0 || !self.wait_for_share_records(fetch, led, &outcomes, until).await || has_locked)
+                && (late > 0
+                    || !self.wait_for_share_records(fetch, led, &outcomes, until).await
+                    || has_locked)
             {
                 return;
             }
@@ -421,7 +452,8 @@ impl KafkaSession {
         let Some((first, _)) = all_locked.first() else { return false };
         fetch.visit.cursor.last_turn = Some(fetch.parts[first.part].place);
         let mut reading = pin!(async {
-            let mut room = ResponseSizeBudget { used: 0, max: limits.bytes_max.min(ANSWER_BYTES_MAX) };
+            let mut room =
+                ResponseSizeBudget { used: 0, max: limits.bytes_max.min(ANSWER_BYTES_MAX) };
             let mut all = Vec::with_capacity(all_locked.len());
             for (one, locked) in &all_locked {
                 all.push(ShareReadResult::read(&one.here, locked, isolation, &mut room).await);
@@ -478,7 +510,11 @@ impl KafkaSession {
         });
         let by = fetch.visit.by.clone();
         let at_most = until.saturating_duration_since(Instant::now());
-        let wait = RelayedShareRequest::Wait(ShareWaitRequest { by, partitions: partitions.collect(), at_most });
+        let wait = RelayedShareRequest::Wait(ShareWaitRequest {
+            by,
+            partitions: partitions.collect(),
+            at_most,
+        });
         let asked = self.app.groups.relay(fetch.group, wait);
         let released = async {
             if asked.await.is_err() {

@@ -7,7 +7,7 @@ use crate::kafka::session::KafkaSession;
 use duramen_api::groups::DescribedMember;
 use duramen_api::groups::assigned::{HeartbeatAssignment, TopicIdPartitionSet};
 use duramen_api::groups::share::{
-    ShareGroupResponse, ShareGroup, ShareHeartbeat, ShareMember, ShareRequest,
+    ShareGroup, ShareGroupResponse, ShareHeartbeat, ShareMember, ShareRequest,
 };
 use duramen_model::{TopicId, TopicName};
 use kafka_protocol::messages::{
@@ -36,7 +36,12 @@ pub async fn heartbeat(
     });
     let response = ShareGroupHeartbeatResponse::default();
     let (code, why) = match from.groups().ask_share(&asked.group_id, request, from.asker()).await {
-        Ok(ShareGroupResponse::Assigned(HeartbeatAssignment { member, epoch, interval, partitions })) => {
+        Ok(ShareGroupResponse::Assigned(HeartbeatAssignment {
+            member,
+            epoch,
+            interval,
+            partitions,
+        })) => {
             return response
                 .with_member_id(Some(member.into()))
                 .with_member_epoch(epoch)

@@ -32,7 +32,9 @@ use super::errors::{Code, KafkaError};
 use super::groups::{GroupRequestContext, code};
 use super::session::KafkaSession;
 use duramen_api::groups::GroupError;
-use duramen_api::groups::share::{RelayError, RelayedShareRequest, RelayedShareResponse, ShareError};
+use duramen_api::groups::share::{
+    RelayError, RelayedShareRequest, RelayedShareResponse, ShareError,
+};
 use duramen_metadata::access::{Action, Named};
 use kafka_protocol::messages::ApiKey;
 use std::time::Duration;

@@ -2,12 +2,12 @@
 
 use super::{share_rejection, unexpected};
 use crate::kafka::errors::{Code, KafkaError, code_and_text};
-use crate::kafka::fields::{Reader, FatalRequestError, Writer};
-use crate::kafka::frame::{ResponseFrame, Request};
+use crate::kafka::fields::{FatalRequestError, Reader, Writer};
+use crate::kafka::frame::{Request, ResponseFrame};
 use crate::kafka::groups::GroupRequestContext;
 use crate::kafka::session::KafkaSession;
 use duramen_api::groups::TopicPartition;
-use duramen_api::groups::share::{ShareGroupResponse, ShareGroup, SharePartition, ShareRequest};
+use duramen_api::groups::share::{ShareGroup, ShareGroupResponse, SharePartition, ShareRequest};
 use duramen_model::TopicName;
 use kafka_protocol::messages::{
     AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, DeleteShareGroupOffsetsRequest,
@@ -29,12 +29,17 @@ type RequestedTopics = Vec<(StrBytes, Vec<i32>)>;
 type ShareStartOffsets = BTreeMap<(StrBytes, i32), (u64, Option<u64>)>;
 
 /// Reads the topics requested for one group. `None` means all topics.
-fn read_requested_topics(message: &mut Reader) -> Result<Option<RequestedTopics>, FatalRequestError> {
+fn read_requested_topics(
+    message: &mut Reader,
+) -> Result<Option<RequestedTopics>, FatalRequestError> {
     let is_null = message.rest().first() == Some(&0);
     let mut topics = Vec::new();
     for _ in 0..message.array_len()? {
         let name = message.text()?.unwrap_or_default();
-        topics.push((name, (0..message.array_len()?).map(|_| message.i32()).collect::<Result<_, _>>()?));
+        topics.push((
+            name,
+            (0..message.array_len()?).map(|_| message.i32()).collect::<Result<_, _>>()?,
+        ));
         message.skip_tagged_fields()?;
     }
     message.skip_tagged_fields()?;
@@ -69,7 +74,12 @@ pub async fn describe_offsets(
             return Err(FatalRequestError::Invalid(why));
         }
         answer.text(Some(&group));
-        session.write_start_offsets(&mut answer, &topics, &starts.unwrap_or_default(), request.version);
+        session.write_start_offsets(
+            &mut answer,
+            &topics,
+            &starts.unwrap_or_default(),
+            request.version,
+        );
         answer.i16(code);
         answer.text(why.as_deref());
         answer.end_struct();
@@ -87,7 +97,11 @@ fn all_of(starts: &ShareStartOffsets) -> RequestedTopics {
 impl KafkaSession {
     /// Returns a group's start offsets in the topics that the client may consume. As in Kafka, a nonexistent group has
     /// none.
-    async fn share_start_offsets(&self, group: &str, with_lag: bool) -> Result<ShareStartOffsets, KafkaError> {
+    async fn share_start_offsets(
+        &self,
+        group: &str,
+        with_lag: bool,
+    ) -> Result<ShareStartOffsets, KafkaError> {
         let ShareGroup { partitions, terms, .. } = match self.share_group(group).await {
             Err((Code::GroupIdNotFound, _)) => return Ok(ShareStartOffsets::new()),
             found => found?,
@@ -113,7 +127,13 @@ impl KafkaSession {
         Ok(starts.collect())
     }
 
-    fn write_start_offsets(&self, answer: &mut Writer, topics: &RequestedTopics, starts: &ShareStartOffsets, version: i16) {
+    fn write_start_offsets(
+        &self,
+        answer: &mut Writer,
+        topics: &RequestedTopics,
+        starts: &ShareStartOffsets,
+        version: i16,
+    ) {
         answer.array_len(Some(topics.len()));
         for (topic, partitions) in topics {
             let denied = self.check_consume(topic).err();
@@ -219,11 +239,13 @@ pub async fn delete_offsets(
         }
     };
     let topics = asked.topics.into_iter().zip(found).map(|(topic, found)| {
-        let (code, why) = code_and_text(&found.and_then(|name| if forgotten.contains(&name) {
-Ok(())
-} else {
-Err((Code::UnknownTopicOrPartition, "the group has no offsets in it".into()))
-}));
+        let (code, why) = code_and_text(&found.and_then(|name| {
+            if forgotten.contains(&name) {
+                Ok(())
+            } else {
+                Err((Code::UnknownTopicOrPartition, "the group has no offsets in it".into()))
+            }
+        }));
         deleted::DeleteShareGroupOffsetsResponseTopic::default()
             .with_topic_id(session.uuid_of(&topic.topic_name, code == 0))
             .with_topic_name(topic.topic_name)

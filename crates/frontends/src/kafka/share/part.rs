@@ -6,7 +6,9 @@ use super::request::TopicIdPartition;
 use crate::kafka::errors::{Code, KafkaError, read_error_code};
 use crate::kafka::redirect::CurrentLeader;
 use bytes::Bytes;
-use duramen_api::groups::share::{AcquiredRecordRange, PartitionAckAndAcquire, PartitionAcquireOutcome, RelayError};
+use duramen_api::groups::share::{
+    AcquiredRecordRange, PartitionAckAndAcquire, PartitionAcquireOutcome, RelayError,
+};
 use duramen_api::partition::ReadError;
 
 /// One partition of a request.
@@ -48,7 +50,12 @@ impl SentExchangeSummary {
 
 impl ShareFetchPartition {
     /// Prepares the exchange that follows a read.
-    pub fn note_read(&mut self, found: &mut ShareReadResult, locked: &[AcquiredRecordRange], may_take_rest: bool) {
+    pub fn note_read(
+        &mut self,
+        found: &mut ShareReadResult,
+        locked: &[AcquiredRecordRange],
+        may_take_rest: bool,
+    ) {
         let Some(pending) = &mut self.pending else { return };
         pending.holes = std::mem::take(&mut found.holes);
         pending.unsent_from = found.unsent_from;
@@ -68,12 +75,19 @@ impl ShareFetchPartition {
 
     /// Puts the records that were read into the response, with the rest of the last batch if `later` has locked it.
     /// They are sent even if their locks have expired meanwhile, because the delivery has been counted.
-    pub fn deliver(&mut self, found: ShareReadResult, locked: &[AcquiredRecordRange], later: Option<&PartitionAcquireOutcome>) {
+    pub fn deliver(
+        &mut self,
+        found: ShareReadResult,
+        locked: &[AcquiredRecordRange],
+        later: Option<&PartitionAcquireOutcome>,
+    ) {
         let end = locked.last().map_or(0, |AcquiredRecordRange(offsets, _)| offsets.end);
         let rest = later
             .and_then(|outcome| outcome.acquired.last())
             .filter(|AcquiredRecordRange(offsets, _)| offsets.end > end)
-            .map(|AcquiredRecordRange(offsets, count)| AcquiredRecordRange(offsets.start.max(end)..offsets.end, *count));
+            .map(|AcquiredRecordRange(offsets, count)| {
+                AcquiredRecordRange(offsets.start.max(end)..offsets.end, *count)
+            });
         let all: Vec<_> = locked.iter().cloned().chain(rest).collect();
         self.acquired = found.within(&all);
         if !self.acquired.is_empty() {
@@ -87,7 +101,8 @@ impl ShareFetchPartition {
             return None;
         }
         let of = self.pending.as_ref()?;
-        let sent_end = self.acquired.last().map_or(0, |AcquiredRecordRange(offsets, _)| offsets.end);
+        let sent_end =
+            self.acquired.last().map_or(0, |AcquiredRecordRange(offsets, _)| offsets.end);
         let nothing = PartitionAckAndAcquire::new(of.name.clone(), of.topic, of.partition);
         Some(PartitionAckAndAcquire { unsent_from: Some(sent_end), ..nothing })
     }

@@ -77,7 +77,8 @@ impl ShareReadResult {
                 }
             }
         }
-        found.unsent_from = found.unsent_from.filter(|_| found.first_unread_range(locked).is_some());
+        found.unsent_from =
+            found.unsent_from.filter(|_| found.first_unread_range(locked).is_some());
         found
     }
 
@@ -104,7 +105,13 @@ impl ShareReadResult {
     }
 
     /// Adds the batches of one read, which ends at `end`. Returns `None` if it stopped at a batch with records.
-    fn add_batches(&mut self, read: &Bytes, end: u64, locked: &[AcquiredRecordRange], room: &mut ResponseSizeBudget) -> Option<()> {
+    fn add_batches(
+        &mut self,
+        read: &Bytes,
+        end: u64,
+        locked: &[AcquiredRecordRange],
+        room: &mut ResponseSizeBudget,
+    ) -> Option<()> {
         for batch in batch::batches(read) {
             let (header, bytes): (BatchHeader, _) = batch.ok()?;
             let offsets = header.base_offset.0..header.next_offset().0;

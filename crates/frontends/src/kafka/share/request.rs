@@ -1,16 +1,21 @@
 //! Decodes `ShareFetch` and `ShareAcknowledge` by hand, because `kafka-protocol` lacks their version 2.
 
-use crate::kafka::fields::{Reader, FatalRequestError};
+use crate::kafka::fields::{FatalRequestError, Reader};
 use crate::kafka::topics::TopicUuid;
-use duramen_api::groups::share::{ShareAcknowledgement, ShareAckKind};
+use duramen_api::groups::share::{ShareAckKind, ShareAcknowledgement};
 use std::time::Duration;
 
 /// The first version with renewals, and with a choice of how records are counted.
 pub const RENEWS_SINCE: i16 = 2;
 const RECORD_LIMIT: i8 = 1;
 /// The acknowledgement types, indexed by their wire value.
-const KINDS: [ShareAckKind; 5] =
-    [ShareAckKind::Gap, ShareAckKind::Accept, ShareAckKind::Release, ShareAckKind::Reject, ShareAckKind::Renew];
+const KINDS: [ShareAckKind; 5] = [
+    ShareAckKind::Gap,
+    ShareAckKind::Accept,
+    ShareAckKind::Release,
+    ShareAckKind::Reject,
+    ShareAckKind::Renew,
+];
 /// The maximum number of acknowledgements in one request, after equal neighbours are merged.
 const ACKS_MAX: usize = 50_000;
 /// The maximum number of records per fetch. A single request must be able to acknowledge each of them individually.
@@ -44,8 +49,13 @@ pub struct ShareFetchLimits {
 }
 
 impl ShareRequest {
-    pub fn read(mut message: Reader, version: i16, is_fetch: bool) -> Result<Self, FatalRequestError> {
-        let mut text = || Ok::<_, FatalRequestError>(message.text()?.unwrap_or_default().to_string());
+    pub fn read(
+        mut message: Reader,
+        version: i16,
+        is_fetch: bool,
+    ) -> Result<Self, FatalRequestError> {
+        let mut text =
+            || Ok::<_, FatalRequestError>(message.text()?.unwrap_or_default().to_string());
         let group = text()?;
         let member = text()?;
         let mut asked = Self { group, member, epoch: message.i32()?, ..Self::default() };
@@ -86,7 +96,11 @@ impl ShareRequest {
     }
 }
 
-fn read_acks(message: &mut Reader, renews: bool, room: &mut usize) -> Result<PartitionAcks, FatalRequestError> {
+fn read_acks(
+    message: &mut Reader,
+    renews: bool,
+    room: &mut usize,
+) -> Result<PartitionAcks, FatalRequestError> {
     let mut acks = Ok(Vec::new());
     for _ in 0..message.array_len()? {
         // An array of `int8` has the same encoding as a bytes field.
@@ -143,7 +157,10 @@ mod tests {
 
     #[test]
     fn a_batch_that_breaks_a_rule_is_rejected() {
-        assert_eq!(read((2, i64::MAX), &[4], true), Ok(vec![ShareAcknowledgement(2..1 << 63, ShareAckKind::Renew)]));
+        assert_eq!(
+            read((2, i64::MAX), &[4], true),
+            Ok(vec![ShareAcknowledgement(2..1 << 63, ShareAckKind::Renew)])
+        );
         let broken: [((i64, i64), &[u8]); 7] = [
             ((1, 3), &[1]),
             ((-1, 3), &[1]),

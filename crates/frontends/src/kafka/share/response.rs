@@ -4,7 +4,7 @@ use super::part::ShareFetchPartition;
 use super::request::RENEWS_SINCE;
 use crate::kafka::errors::{Code, KafkaError, code_and_text, outcome_of};
 use crate::kafka::fields::Writer;
-use crate::kafka::frame::{ResponseFrame, Request};
+use crate::kafka::frame::{Request, ResponseFrame};
 use crate::kafka::redirect::{CurrentLeader, LeaderRedirects};
 use duramen_api::groups::share::AcquiredRecordRange;
 use std::time::Duration;
@@ -26,7 +26,11 @@ fn write_outcome(answer: &mut Writer, outcome: &Result<(), KafkaError>) -> i16 {
     code
 }
 
-pub fn write(request: &Request, head: &ShareResponseHeader, mut parts: Vec<ShareFetchPartition>) -> ResponseFrame {
+pub fn write(
+    request: &Request,
+    head: &ShareResponseHeader,
+    mut parts: Vec<ShareFetchPartition>,
+) -> ResponseFrame {
     parts.sort_by_key(|part| part.place);
     let mut answer = Writer::new(true);
     answer.i32(head.throttle_ms);

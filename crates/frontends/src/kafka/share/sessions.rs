@@ -1,9 +1,9 @@
 //! Share sessions: the partitions that a member reads at this node, and the epoch of its next request. A session ends with
 //! the connection that opened it, though others may use it.
 
-use super::request::{TopicIdPartition, ShareRequest};
+use super::request::{ShareRequest, TopicIdPartition};
 use crate::kafka::errors::{Code, KafkaError};
-use duramen_api::groups::share::{AckAndAcquireRequest, ShareFetchId, PARTITIONS_MAX};
+use duramen_api::groups::share::{AckAndAcquireRequest, PARTITIONS_MAX, ShareFetchId};
 use duramen_model::{Chance, NodeId, Timestamp};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -93,7 +93,12 @@ impl ShareSessionTable {
     }
 
     /// Removes and returns the session that a request continues, or creates the one that it opens.
-    fn take(&mut self, key: &ShareSessionKey, asked: &ShareRequest, stamp: u64) -> Result<ShareSessionState, KafkaError> {
+    fn take(
+        &mut self,
+        key: &ShareSessionKey,
+        asked: &ShareRequest,
+        stamp: u64,
+    ) -> Result<ShareSessionState, KafkaError> {
         let unknown = || (Code::ShareSessionNotFound, "there is no such share session".into());
         let wrong = |why: &str| Err((Code::InvalidShareSessionEpoch, why.into()));
         match asked.epoch {
@@ -158,7 +163,12 @@ impl ConnectionShareSessions {
         let by = ShareFetchId { member: asked.member.clone(), session: kept.id, stamp };
         if asked.epoch == CLOSES {
             self.own.remove(&key);
-            return Ok(ShareSessionRequest { by, places: Vec::new(), cursor: ShareSessionCursor::default(), key });
+            return Ok(ShareSessionRequest {
+                by,
+                places: Vec::new(),
+                cursor: ShareSessionCursor::default(),
+                key,
+            });
         }
         let mut places: Vec<TopicIdPartition> = Vec::new();
         if asked.limits.is_some() {
@@ -236,7 +246,8 @@ impl ConnectionShareSessions {
             let mut table = self.all.0.lock();
             table.is_open(key, *id) && table.remove(key).is_some()
         });
-        let holder = |((_, group, member), id)| (group, ShareFetchId { member, session: id, stamp: id });
+        let holder =
+            |((_, group, member), id)| (group, ShareFetchId { member, session: id, stamp: id });
         ended.map(holder).collect()
     }
 }
@@ -252,7 +263,11 @@ mod tests {
     use super::super::request::ShareFetchLimits;
     use super::*;
 
-    fn visit(on: &mut ConnectionShareSessions, principal: &str, epoch: i32) -> Result<ShareSessionRequest, Code> {
+    fn visit(
+        on: &mut ConnectionShareSessions,
+        principal: &str,
+        epoch: i32,
+    ) -> Result<ShareSessionRequest, Code> {
         let asked = ShareRequest {
             group: "g".into(),
             member: "m".into(),
@@ -261,7 +276,8 @@ mod tests {
             partitions: vec![(([0; 16], epoch), Ok(Vec::new()))],
             ..ShareRequest::default()
         };
-        on.begin_request(Some(principal.into()), &asked, (NodeId(1), Timestamp(7))).map_err(|no| no.0)
+        on.begin_request(Some(principal.into()), &asked, (NodeId(1), Timestamp(7)))
+            .map_err(|no| no.0)
     }
 
     #[test]

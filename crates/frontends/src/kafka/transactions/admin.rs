@@ -7,7 +7,10 @@ use crate::refusal::Refusal;
 use crate::transactions::audit_abort;
 use duramen_api::partition::PartitionApi;
 use duramen_api::topics::Found;
-use duramen_api::transactions::{TransactionDescription, TransactionFilter, Participant, TransactionPhase, CoordinatorScope, TransactionError};
+use duramen_api::transactions::{
+    CoordinatorScope, Participant, TransactionDescription, TransactionError, TransactionFilter,
+    TransactionPhase,
+};
 use duramen_metadata::access::{ANYONE, Action, Denied, Named};
 use kafka_protocol::messages::describe_transactions_response::{self, TopicData};
 use kafka_protocol::messages::write_txn_markers_request::WritableTxnMarker;
@@ -25,7 +28,11 @@ use kafka_protocol::protocol::StrBytes;
 const UNUSED_STATES: [&str; 2] = ["Dead", "PrepareEpochFence"];
 
 impl KafkaSession {
-    async fn list_transactional_ids(&self, filter: TransactionFilter, scope: CoordinatorScope) -> Result<Vec<TransactionDescription>, Code> {
+    async fn list_transactional_ids(
+        &self,
+        filter: TransactionFilter,
+        scope: CoordinatorScope,
+    ) -> Result<Vec<TransactionDescription>, Code> {
         let Ok(transactions) = self.transactions() else { return Ok(Vec::new()) };
         transactions.list(filter, scope).await.map_err(|error| code(error, true))
     }
@@ -63,7 +70,11 @@ impl KafkaSession {
         }
         let producer_id = marker.producer_id.0;
         let phases = TransactionPhase::UNFINISHED.into();
-        let filter = TransactionFilter { producers: vec![producer_id], phases, ..TransactionFilter::default() };
+        let filter = TransactionFilter {
+            producers: vec![producer_id],
+            phases,
+            ..TransactionFilter::default()
+        };
         let found = self.list_transactional_ids(filter, CoordinatorScope::Cluster).await?.pop();
         let partition = u32::try_from(index).map_err(|_| Code::UnknownTopicOrPartition)?;
         let here = match self.app.topics.partition(topic, partition) {
@@ -74,8 +85,10 @@ impl KafkaSession {
         let is_open = here.has_open_transaction(producer_id, marker.producer_epoch);
         let TransactionDescription { id, number, .. } =
             found.filter(|_| is_open).ok_or(Code::InvalidTxnState)?;
-        let aborted: Result<(), TransactionError> =
-            async { self.transactions()?.abort(&id, Some(number), CoordinatorScope::Cluster).await }.await;
+        let aborted: Result<(), TransactionError> = async {
+            self.transactions()?.abort(&id, Some(number), CoordinatorScope::Cluster).await
+        }
+        .await;
         audit_abort(&self.auth, &id, aborted.err().map(Refusal::from).as_ref());
         aborted.map_err(|error| code(error, false))
     }
@@ -86,7 +99,8 @@ pub async fn list_transactions(
     session: &mut KafkaSession,
     asked: ListTransactionsRequest,
 ) -> ListTransactionsResponse {
-    let phase = |name: &StrBytes| TransactionPhase::ALL.into_iter().find(|one| one.kafka_name() == &**name);
+    let phase =
+        |name: &StrBytes| TransactionPhase::ALL.into_iter().find(|one| one.kafka_name() == &**name);
     let phases: Vec<TransactionPhase> = asked.state_filters.iter().filter_map(phase).collect();
     let is_unknown =
         |name: &&StrBytes| phase(name).is_none() && !UNUSED_STATES.contains(&name.as_str());
@@ -96,7 +110,10 @@ pub async fn list_transactions(
         return response;
     }
     let producers = asked.producer_id_filters.iter().map(|id| id.0).collect();
-    let listed = session.list_transactional_ids(TransactionFilter { phases, producers, ..TransactionFilter::default() }, CoordinatorScope::Here);
+    let listed = session.list_transactional_ids(
+        TransactionFilter { phases, producers, ..TransactionFilter::default() },
+        CoordinatorScope::Here,
+    );
     let shown = listed.await.and_then(|all| {
         let mut shown = Vec::new();
         for one in all {
@@ -150,7 +167,7 @@ fn topics(session: &KafkaSession, participants: &[Participant]) -> Vec<TopicData
         Participant::Group(_) => None,
     });
     let partitions: Vec<_> = partitions.collect();
-    let catalogue: _ = session.app.control.catalogue();
+    let catalogue = session.app.control.catalogue();
     let topics = partitions.chunk_by(|a, b| a.0 == b.0).filter_map(|some| {
         let name = catalogue.topic_name(some.first()?.0)?.as_str();
         let topic = TopicData::default().with_topic(StrBytes::from(name.to_owned()).into());
@@ -173,10 +190,10 @@ pub async fn write_markers(
             let mut partitions = Vec::new();
             for index in &topic.partition_indexes {
                 let aborted = if std::mem::take(&mut is_first) {
-session.abort(marker, &topic.name, *index).await
-} else {
-Err(Code::OperationNotAttempted)
-};
+                    session.abort(marker, &topic.name, *index).await
+                } else {
+                    Err(Code::OperationNotAttempted)
+                };
                 let code = aborted.map_or_else(|code| code.code(), |()| OK);
                 let result = WritableTxnMarkerPartitionResult::default();
                 partitions.push(result.with_partition_index(*index).with_error_code(code));

@@ -7,7 +7,9 @@ use crate::kafka::errors::Code;
 use crate::kafka::session::KafkaSession;
 use duramen_api::partition::PartitionApi;
 use duramen_api::topics::Found;
-use duramen_api::transactions::{EnlistParticipants, Participant, ProducerIdAndEpoch, TransactionError};
+use duramen_api::transactions::{
+    EnlistParticipants, Participant, ProducerIdAndEpoch, TransactionError,
+};
 use duramen_metadata::access::Action;
 use duramen_model::batch::BatchHeader;
 

@@ -17,8 +17,8 @@ use super::errors::{Code, OK, topic_error_code};
 use super::groups::{self, GroupRequestContext};
 use super::session::{KafkaPortState, KafkaSession};
 use duramen_api::transactions::{
-    EndTransaction, EndTransactionGuard, EnlistParticipants, TransactionGrant, Participant, ProducerIdAndEpoch, TransactionCaller, TransactionError,
-    TransactionRequest, TransactionsApi,
+    EndTransaction, EndTransactionGuard, EnlistParticipants, Participant, ProducerIdAndEpoch,
+    TransactionCaller, TransactionError, TransactionGrant, TransactionRequest, TransactionsApi,
 };
 use duramen_metadata::access::{Action, Denied, Named};
 use kafka_protocol::messages::add_partitions_to_txn_response::{
@@ -112,7 +112,11 @@ impl KafkaSession {
         checked
             .map_err(|denied| self.denied_as(&denied, Code::TransactionalIdAuthorizationFailed))?;
         let is_granted = auth.is_granted(Action::Produce, Named::Transaction, id);
-        Ok(TransactionCaller { subject: auth.name().into(), is_granted, ..TransactionCaller::default() })
+        Ok(TransactionCaller {
+            subject: auth.name().into(),
+            is_granted,
+            ..TransactionCaller::default()
+        })
     }
 
     /// Checks that the client may add a partition to a transaction, and returns it as a participant.
@@ -120,9 +124,11 @@ impl KafkaSession {
         let checked = self.auth.check(Action::Produce, topic);
         checked.map_err(|denied| self.denied_as(&denied, Code::TopicAuthorizationFailed))?;
         let partition = u32::try_from(index).map_err(|_| Code::UnknownTopicOrPartition)?;
-        self.app.topics.partition(topic, partition).map_err(|error| match topic_error_code(&error) {
-            Code::NotLeaderOrFollower => self.not_ready_code(),
-            _ => Code::UnknownTopicOrPartition,
+        self.app.topics.partition(topic, partition).map_err(|error| {
+            match topic_error_code(&error) {
+                Code::NotLeaderOrFollower => self.not_ready_code(),
+                _ => Code::UnknownTopicOrPartition,
+            }
         })?;
         let catalogue = self.app.control.catalogue();
         match catalogue.topics.get(topic) {
@@ -166,7 +172,7 @@ impl KafkaSession {
             | TransactionRequest::End(EndTransaction { producer, .. }) => *producer,
             _ => {
                 by.client = self.client.clone();
-by.host = self.host();
+                by.host = self.host();
                 NO_PRODUCER
             }
         };
@@ -188,8 +194,14 @@ by.host = self.host();
         answer.map_err(|error| code(error, knows_fenced))
     }
 
-    async fn add(&mut self, id: &str, producer: ProducerIdAndEpoch, participants: Vec<Participant>) -> i16 {
-        let request = TransactionRequest::Enlist(EnlistParticipants { producer, participants, adds: true });
+    async fn add(
+        &mut self,
+        id: &str,
+        producer: ProducerIdAndEpoch,
+        participants: Vec<Participant>,
+    ) -> i16 {
+        let request =
+            TransactionRequest::Enlist(EnlistParticipants { producer, participants, adds: true });
         let added = self.call_coordinator(id, request, self.version >= KNOWS_FENCED).await;
         added.map_or_else(|code| code.code(), |_| OK)
     }
@@ -229,10 +241,10 @@ pub async fn find_coordinator(
     for id in ids {
         // Wait for a missing coordinator only once per request.
         let broker = if has_waited {
-Err((unavailable, unavailable.to_string()))
-} else {
-session.coordinator_of(&id).await
-};
+            Err((unavailable, unavailable.to_string()))
+        } else {
+            session.coordinator_of(&id).await
+        };
         has_waited = broker.as_ref().is_err_and(|(code, _)| *code == unavailable);
         let one = Coordinator::default().with_key(id);
         found.push(match broker {
@@ -300,8 +312,10 @@ pub async fn add_partitions(
 ) -> AddPartitionsToTxnResponse {
     let id = &asked.v3_and_below_transactional_id;
     let topics = asked.v3_and_below_topics;
-    let producer =
-        ProducerIdAndEpoch { id: asked.v3_and_below_producer_id.0, epoch: asked.v3_and_below_producer_epoch };
+    let producer = ProducerIdAndEpoch {
+        id: asked.v3_and_below_producer_id.0,
+        epoch: asked.v3_and_below_producer_epoch,
+    };
     let may_use = session.requester(id).map(drop);
     let mut checked = Vec::new();
     for topic in &topics {
@@ -349,7 +363,8 @@ pub async fn end(session: &mut KafkaSession, asked: EndTxnRequest) -> EndTxnResp
         Some(at) => EndTransactionGuard::NumberOrTime(number, at),
         None => EndTransactionGuard::Number(number),
     };
-    let request = TransactionRequest::End(EndTransaction { producer, is_commit: asked.committed, guard });
+    let request =
+        TransactionRequest::End(EndTransaction { producer, is_commit: asked.committed, guard });
     let knows_fenced = session.version >= KNOWS_FENCED;
     let (code, next) =
         outcome(session.call_coordinator(&asked.transactional_id, request, knows_fenced).await);

@@ -3,8 +3,8 @@
 use crate::kafka::errors::{Code, OK};
 use crate::kafka::groups::{self, GroupRequestContext};
 use crate::kafka::session::KafkaSession;
-use duramen_api::groups::{CommitOffsets, GroupMemberIdentity, CommittedOffset, TopicPartition};
-use duramen_api::transactions::{EnlistParticipants, TxnOffsetsRequest, ProducerIdAndEpoch};
+use duramen_api::groups::{CommitOffsets, CommittedOffset, GroupMemberIdentity, TopicPartition};
+use duramen_api::transactions::{EnlistParticipants, ProducerIdAndEpoch, TxnOffsetsRequest};
 use kafka_protocol::messages::offset_commit_request::OffsetCommitRequestPartition;
 use kafka_protocol::messages::txn_offset_commit_response::{
     TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
@@ -30,7 +30,8 @@ pub async fn commit_offsets(
                 .with_committed_offset(sent.committed_offset)
                 .with_committed_leader_epoch(sent.committed_leader_epoch)
                 .with_committed_metadata(sent.committed_metadata.clone());
-            let position = may_use.and_then(|()| groups::validate_offset(session, &topic.name, plain));
+            let position =
+                may_use.and_then(|()| groups::validate_offset(session, &topic.name, plain));
             let code = position.map(|one| positions.push(one)).map_or_else(|no| no.code(), |()| OK);
             let answer = TxnOffsetCommitResponsePartition::default();
             answer.with_partition_index(sent.partition_index).with_error_code(code)

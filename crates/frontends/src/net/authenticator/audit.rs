@@ -23,7 +23,10 @@ impl AuthContext {
 
     /// Like [`AuthContext::record_denial`], for a failed authentication. The entry has no subject, because the name was not
     /// verified.
-    pub(super) fn record_failed_sign_in(&self, FailedSignIn { denied, user }: FailedSignIn) -> Denied {
+    pub(super) fn record_failed_sign_in(
+        &self,
+        FailedSignIn { denied, user }: FailedSignIn,
+    ) -> Denied {
         match user {
             Some(user) => self.record_denial(denied, &format!("authenticate as {user}")),
             None => self.record_denial(denied, "authenticate"),

@@ -379,7 +379,11 @@ impl AuthContext {
     /// # Errors
     /// [`Denied::OnlyNode`].
     pub fn is_client(&self) -> Result<(), Denied> {
-        if self.is_client { Ok(()) } else { Err(self.record_denial(Denied::OnlyNode, "be a client")) }
+        if self.is_client {
+            Ok(())
+        } else {
+            Err(self.record_denial(Denied::OnlyNode, "be a client"))
+        }
     }
 
     /// Checks the permission that a method requires. Topic permissions are left to the method's handler.
@@ -422,7 +426,9 @@ impl AuthContext {
                 if has_secret && !self.is_judged() {
                     let reason = "only nodes may call this, and the caller does not show that it \
                                 has the gossip.key of this cluster: give it the same --gossip-key-file";
-                    return Err(self.record_denial(Denied::Unauthenticated(reason.into()), "be a node"));
+                    return Err(
+                        self.record_denial(Denied::Unauthenticated(reason.into()), "be a node")
+                    );
                 }
                 self.check(Action::Peer, duramen_metadata::access::ANYONE)
             }
@@ -435,7 +441,9 @@ impl AuthContext {
 
     fn check_authenticated(&self) -> Result<(), Denied> {
         let Some(authenticator) = &self.authenticator else { return Ok(()) };
-        let known = self.check_credentials_valid().and_then(|()| authenticator.gate.check_known(&self.caller));
+        let known = self
+            .check_credentials_valid()
+            .and_then(|()| authenticator.gate.check_known(&self.caller));
         known.map_err(|denied| self.record_denial(denied, "authenticate"))
     }
 
@@ -467,9 +475,12 @@ impl AuthContext {
     /// [`Denied`].
     pub fn check(&self, action: Action, object: &str) -> Result<(), Denied> {
         let Some(authenticator) = &self.authenticator else { return Ok(()) };
-        let judged =
-            self.check_credentials_valid().and_then(|()| authenticator.gate.check(&self.caller, action, object));
-        judged.map_err(|denied| self.record_denial(denied, &format!("{action} {}", truncate_object(object))))
+        let judged = self
+            .check_credentials_valid()
+            .and_then(|()| authenticator.gate.check(&self.caller, action, object));
+        judged.map_err(|denied| {
+            self.record_denial(denied, &format!("{action} {}", truncate_object(object)))
+        })
     }
 
     /// Whether the caller has a permission. A missing one is neither counted nor audited.

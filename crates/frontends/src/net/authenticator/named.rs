@@ -11,7 +11,9 @@ impl AuthContext {
     /// [`Denied`].
     pub fn check_named(&self, action: Action, named: Named, name: &str) -> Result<(), Denied> {
         let judged = self.evaluate_named(action, named, name);
-        judged.map_err(|denied| self.record_denial(denied, &format!("{action} {}", named.object(name))))
+        judged.map_err(|denied| {
+            self.record_denial(denied, &format!("{action} {}", named.object(name)))
+        })
     }
 
     /// Returns whether the caller has a permission on a group or transactional id. A denial is neither counted nor

@@ -190,7 +190,13 @@ impl VerifiedPasswordCache {
         None
     }
 
-    fn insert(&mut self, peer: SocketAddr, digest: PasswordDigest, user: &VerifiedUser, users: &Users) {
+    fn insert(
+        &mut self,
+        peer: SocketAddr,
+        digest: PasswordDigest,
+        user: &VerifiedUser,
+        users: &Users,
+    ) {
         if self.users.len() >= 2 * USERS_MAX {
             self.users.retain(|_, user| users.is_unchanged(&user.name, user.generation));
         }
@@ -251,7 +257,9 @@ impl Authenticator {
         let own = Arc::clone(self);
         let name = Arc::from(name);
         let password = password.to_owned();
-        self.passwords.run_serialized(Box::new(move || own.verify(name, &password, digest, peer))).await?
+        self.passwords
+            .run_serialized(Box::new(move || own.verify(name, &password, digest, peer)))
+            .await?
     }
 
     /// Verifies a password, and blocks while hashing it. Calls are serialized, so that each failure is counted before
@@ -279,7 +287,12 @@ impl Authenticator {
     }
 
     /// Counts a failed attempt. Existing and unknown names are counted alike.
-    pub(super) fn record_failure(&self, peer: SocketAddr, name: Option<&str>, error: ScramError) -> Denied {
+    pub(super) fn record_failure(
+        &self,
+        peer: SocketAddr,
+        name: Option<&str>,
+        error: ScramError,
+    ) -> Denied {
         let now = self.clock.monotonic();
         self.failures().record_failure(peer.ip(), name, now);
         if let Some(user) = self.passwords.existing(name)

@@ -6,7 +6,7 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use duramen_metadata::access::Denied;
 use duramen_metadata::access::scram::{
-    ClientFirstMessage, ScramServerExchange, SALT_BYTES, SaltedKeys, Scram, ScramError, SecretBytes,
+    ClientFirstMessage, SALT_BYTES, SaltedKeys, Scram, ScramError, ScramServerExchange, SecretBytes,
 };
 use duramen_metadata::cluster::{SEED_BYTES, UserChange};
 use duramen_model::released_texts::THE_PASSWORD;
@@ -35,7 +35,8 @@ impl AuthContext {
     /// # Errors
     /// As [`Authenticator::ask`].
     pub async fn with_password(&self, name: &str, password: &str) -> Result<Self, Denied> {
-        let verdict = self.require_authenticator()?.check_password(name, password, self.from.0).await;
+        let verdict =
+            self.require_authenticator()?.check_password(name, password, self.from.0).await;
         self.with_credentials(Credentials { password: Some(&verdict), ..Credentials::default() })
     }
 
@@ -49,7 +50,8 @@ impl AuthContext {
         message: &str,
     ) -> Result<(PendingScram, String), Denied> {
         let users = self.require_authenticator()?.passwords.current_users()?;
-        let first = ClientFirstMessage::read(message).map_err(|error| self.failed_scram(None, error))?;
+        let first =
+            ClientFirstMessage::read(message).map_err(|error| self.failed_scram(None, error))?;
         let (keys, generation) = users.keys_of(&first.name, Some(mechanism));
         let (exchange, answer) =
             first.challenge(keys, &URL_SAFE_NO_PAD.encode(random::<NONCE_BYTES>()));
@@ -81,7 +83,10 @@ impl AuthContext {
             generation.ok_or_else(|| self.failed_scram(Some(name), ScramError::Wrong))?;
         let user = VerifiedUser { name: name.as_str().into(), generation };
         Ok((
-            self.with_credentials(Credentials { password: Some(&Ok(user)), ..Credentials::default() })?,
+            self.with_credentials(Credentials {
+                password: Some(&Ok(user)),
+                ..Credentials::default()
+            })?,
             answer,
         ))
     }
@@ -126,7 +131,9 @@ impl AuthContext {
 
     /// Resolves, with the reason, when the caller's user is deleted or gets another password.
     pub async fn until_signed_out(&self) -> Denied {
-        let Ok(authenticator) = self.require_authenticator() else { return std::future::pending().await };
+        let Ok(authenticator) = self.require_authenticator() else {
+            return std::future::pending().await;
+        };
         let mut changes = authenticator.gate.watch();
         loop {
             if let Err(denied @ Denied::Unauthenticated(_)) = self.check_user() {

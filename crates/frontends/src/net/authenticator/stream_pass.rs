@@ -41,8 +41,11 @@ impl StreamPass {
     pub fn check(&mut self, action: Action, object: &str) -> Result<(), Denied> {
         let Some((pass, _)) = &mut self.given else { return Ok(()) };
         let auth = &self.auth;
-        let judged = auth.check_credentials_valid().and_then(|()| pass.check(&auth.caller, action, object));
-        judged.map_err(|denied| auth.record_denial(denied, &format!("{action} {}", truncate_object(object))))
+        let judged =
+            auth.check_credentials_valid().and_then(|()| pass.check(&auth.caller, action, object));
+        judged.map_err(|denied| {
+            auth.record_denial(denied, &format!("{action} {}", truncate_object(object)))
+        })
     }
 
     /// Returns a value that changes whenever the policy does.

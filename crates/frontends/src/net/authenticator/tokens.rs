@@ -18,7 +18,11 @@ pub(super) struct TokenCache {
 }
 
 impl Authenticator {
-    pub(super) fn verify_token(&self, shown: &[u8], source: IpAddr) -> Result<VerifiedToken, Denied> {
+    pub(super) fn verify_token(
+        &self,
+        shown: &[u8],
+        source: IpAddr,
+    ) -> Result<VerifiedToken, Denied> {
         let odd = |what: &str| Denied::Unauthenticated(what.into());
         let keys = self.tokens.load();
         let keys = keys.as_ref().ok_or_else(|| odd("this node accepts no tokens"))?;

@@ -14,7 +14,7 @@ use arc_swap::ArcSwap;
 use duramen_metadata::cluster::{Flow, UserQuotas};
 use duramen_model::{Clock, SystemClock};
 use duramen_observe::metrics::catalogue as of;
-use duramen_observe::metrics::{Protocol, Snapshot, LabeledCounters};
+use duramen_observe::metrics::{LabeledCounters, Protocol, Snapshot};
 use parking_lot::Mutex;
 use slowed::ThrottledClients;
 use std::sync::Arc;
@@ -147,7 +147,8 @@ impl Quotas {
     /// Waits until the client may continue reading. A change of its quota can end the wait early.
     pub async fn until_readable(&self, client: Option<&AuthContext>) {
         let mut changes = self.0.changes.subscribe();
-        while let Some(ClientQuotaLimits { client, rate, .. }) = self.limits_for(client, Flow::Read) {
+        while let Some(ClientQuotaLimits { client, rate, .. }) = self.limits_for(client, Flow::Read)
+        {
             let over = self.0.usage.lock().throttle(client, rate, 0, 0, self.0.clock.monotonic());
             let Some(over) = over else { return };
             if tokio::time::timeout(over.retry_after, changes.changed()).await.is_err() {
@@ -187,7 +188,11 @@ impl Quotas {
         }
         let (client, protocol) = client?.quota_client()?;
         let rate = client.rate(&self.0.users.load(), flow);
-        (self.0.has_settings || rate.is_some()).then_some(ClientQuotaLimits { client, rate, protocol })
+        (self.0.has_settings || rate.is_some()).then_some(ClientQuotaLimits {
+            client,
+            rate,
+            protocol,
+        })
     }
 
     fn admit(&self, limited: ClientQuotaLimits, bytes: usize) -> Result<(), OverQuota> {

@@ -61,7 +61,7 @@ impl ThrottledClients {
             slowed.since = now;
         }
         slowed.per_second = over.per_second;
-slowed.until = now + over.retry_after + RECENT;
+        slowed.until = now + over.retry_after + RECENT;
         slowed.requests += 1;
     }
 

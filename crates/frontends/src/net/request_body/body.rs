@@ -70,7 +70,13 @@ impl RequestBudget {
         body: B,
         time: Duration,
     ) -> RequestBody<B> {
-        RequestBody::new((self, protocol), body, time, BodyFramingKind::Unframed, MessageSizeLimit::Other)
+        RequestBody::new(
+            (self, protocol),
+            body,
+            time,
+            BodyFramingKind::Unframed,
+            MessageSizeLimit::Other,
+        )
     }
 }
 
@@ -106,7 +112,9 @@ impl<B> RequestBody<B> {
         }
         let bytes = self.framing.longest;
         match self.message_max {
-            MessageSizeLimit::Set(bytes_max) | MessageSizeLimit::Fixed(bytes_max) if bytes > bytes_max => {
+            MessageSizeLimit::Set(bytes_max) | MessageSizeLimit::Fixed(bytes_max)
+                if bytes > bytes_max =>
+            {
                 let is_setting = self.message_max == MessageSizeLimit::Set(bytes_max);
                 return Err(BodyError::TooLarge { bytes, bytes_max, is_setting });
             }
@@ -159,7 +167,9 @@ where
                 Poll::Ready(Some(Err(error))) => {
                     return Poll::Ready(Some(Err(BodyError::Broken(error.into()))));
                 }
-                Poll::Ready(None) if this.shape != BodyFramingKind::Unframed && this.framing.arrived > 0 => {
+                Poll::Ready(None)
+                    if this.shape != BodyFramingKind::Unframed && this.framing.arrived > 0 =>
+                {
                     let missing = this.framing.missing();
                     this.framing = GrpcFrameTracker::default();
                     return Poll::Ready(Some(Err(BodyError::CutOff { missing })));
@@ -176,7 +186,8 @@ where
     }
 
     fn is_end_stream(&self) -> bool {
-        (self.shape == BodyFramingKind::Unframed || self.framing.arrived == 0) && self.body.is_end_stream()
+        (self.shape == BodyFramingKind::Unframed || self.framing.arrived == 0)
+            && self.body.is_end_stream()
     }
 
     fn size_hint(&self) -> SizeHint {

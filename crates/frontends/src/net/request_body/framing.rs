@@ -23,13 +23,13 @@ impl GrpcFrameTracker {
             if is_prefix {
                 self.prefix[self.arrived..self.arrived + part.len()].copy_from_slice(part);
             }
-            self.arrived = self.arrived + part.len();
-bytes = rest;
+            self.arrived += part.len();
+            bytes = rest;
             if self.arrived >= PREFIX_BYTES {
                 self.longest = self.longest.max(self.message_len() - PREFIX_BYTES);
                 if self.arrived == self.message_len() {
                     self.arrived = 0;
-is_complete = true;
+                    is_complete = true;
                 }
             }
         }

@@ -8,7 +8,7 @@ mod framing;
 pub use body::{MessageSizeLimit, RequestBody};
 
 use duramen_observe::metrics::catalogue as of;
-use duramen_observe::metrics::{Protocol, Snapshot, LabeledCounters};
+use duramen_observe::metrics::{LabeledCounters, Protocol, Snapshot};
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -155,7 +155,11 @@ impl RequestBudget {
     }
 
     /// Creates the tracker for the requests of a connection that does not use HTTP.
-    pub fn frame_limiter(&self, protocol: &'static Protocol, time: Duration) -> IncomingRequestLimiter {
+    pub fn frame_limiter(
+        &self,
+        protocol: &'static Protocol,
+        time: Duration,
+    ) -> IncomingRequestLimiter {
         IncomingRequestLimiter { budget: self.clone(), protocol, time, until: None, number: None }
     }
 

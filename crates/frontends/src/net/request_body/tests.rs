@@ -80,8 +80,13 @@ async fn bodies_are_passed_on_as_they_arrive_and_a_message_that_is_cut_off_is_an
     let cut_off = all.len() - 1;
     for piece in [1, 2, 7, 100, 4_999, 10_000] {
         let (sender, body) = pipe();
-        let mut call =
-            RequestBudget::new(AMPLE_BYTES).of_call(&MAIL, body, LONG, MessageSizeLimit::Other, true);
+        let mut call = RequestBudget::new(AMPLE_BYTES).of_call(
+            &MAIL,
+            body,
+            LONG,
+            MessageSizeLimit::Other,
+            true,
+        );
         let sent = all[..cut_off].to_vec();
         tokio::spawn(async move {
             for part in sent.chunks(piece) {
@@ -147,9 +152,10 @@ async fn a_request_that_does_not_come_is_given_up_and_a_stream_may_rest_between_
 
 #[tokio::test]
 async fn a_message_is_refused_by_what_it_says_of_its_length() {
-    for (bytes_max, word) in
-        [(MessageSizeLimit::Set(9), "rpc.message_bytes_max"), (MessageSizeLimit::Fixed(9), "this method")]
-    {
+    for (bytes_max, word) in [
+        (MessageSizeLimit::Set(9), "rpc.message_bytes_max"),
+        (MessageSizeLimit::Fixed(9), "this method"),
+    ] {
         let (sender, body) = pipe();
         let mut call = RequestBudget::new(AMPLE_BYTES).of_call(&MAIL, body, LONG, bytes_max, true);
         send(&sender, &message(9)).await;

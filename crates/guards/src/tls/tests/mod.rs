@@ -272,8 +272,9 @@ fn the_error_for_a_wrong_host_lists_the_hosts_of_the_certificate() {
     let (dir, authority) = directory();
     let tls = Tls::open(TlsFiles::in_dir(dir.path(), "node"), None).unwrap();
     let n2 = chain(&authority.issue(&node("n2"), NOW, 30).unwrap());
-    let trusts =
-        |host: &str| tls.now().verify_server(&n2, &host.to_owned().try_into().unwrap(), unix_time(NOW));
+    let trusts = |host: &str| {
+        tls.now().verify_server(&n2, &host.to_owned().try_into().unwrap(), unix_time(NOW))
+    };
     trusts("localhost").unwrap();
     assert_eq!(
         trusts("node2").unwrap_err(),

@@ -1,6 +1,6 @@
 //! The client side of a SCRAM exchange, for authenticating to Apache Kafka.
 
-use super::exchange::{field, check_length};
+use super::exchange::{check_length, field};
 use super::{ITERATIONS, Scram, ScramError};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;

@@ -108,7 +108,8 @@ impl ScramServerExchange {
     /// # Errors
     /// [`ScramError`].
     pub fn finish(&self, message: &str) -> Result<String, ScramError> {
-        let (signed, proof) = check_length(message)?.rsplit_once(",p=").ok_or(ScramError::Unreadable)?;
+        let (signed, proof) =
+            check_length(message)?.rsplit_once(",p=").ok_or(ScramError::Unreadable)?;
         let proof = STANDARD.decode(proof).map_err(|_| ScramError::Unreadable)?;
         let mut fields = signed.split(',');
         let binding = field(fields.next(), "c=")?;

@@ -6,7 +6,7 @@ mod client;
 mod exchange;
 
 pub use client::ScramClient;
-pub use exchange::{ClientFirstMessage, ScramServerExchange, ScramError};
+pub use exchange::{ClientFirstMessage, ScramError, ScramServerExchange};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;

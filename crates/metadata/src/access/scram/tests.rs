@@ -19,7 +19,8 @@ fn exchange(keys: &SaltedKeys, first: &str, last: &str) -> Result<String, ScramE
 #[test]
 fn the_example_of_the_rfc_is_reproduced() {
     let keys = keys(Scram::Sha256);
-    let (begun, answer) = ClientFirstMessage::read(FIRST).unwrap().challenge(keys.clone(), SERVER_NONCE);
+    let (begun, answer) =
+        ClientFirstMessage::read(FIRST).unwrap().challenge(keys.clone(), SERVER_NONCE);
     assert_eq!(answer, format!("r=rOprNGfwEbeRWgbNEkqO{SERVER_NONCE},s={SALT},i=4096"));
     assert_eq!(begun.finish(LAST).unwrap(), "v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=");
     assert!(keys.accept("pencil") && !keys.accept("pencil "));

@@ -28,7 +28,9 @@ fn rules_for_topics_and_for_the_cluster_do_not_reach_each_other() {
     ] {
         let (policy, evaluator) = evaluator(rules);
         for (object, expected) in [("orders", on_topic), (ANYONE, on_cluster)] {
-            for action in Action::ALL.into_iter().filter(|a| object == ANYONE || a.applies_to_topics()) {
+            for action in
+                Action::ALL.into_iter().filter(|a| object == ANYONE || a.applies_to_topics())
+            {
                 let is_permitted = evaluator.permits("a", action, object);
                 assert_eq!(is_permitted, expected.contains(&action), "{rules}: {action} {object}");
                 assert_eq!(is_permitted, policy.permits("a", action, object));

@@ -164,7 +164,11 @@ pub(super) fn read_set(text: &str) -> Result<Vec<Jwk>, TokenKeysError> {
     }
     // Report only the position, because serde's own message could quote a secret.
     let Set { keys } = serde_json::from_str(text).map_err(|error| {
-        keys_error(format!("no set of JSON Web Keys (line {}, column {})", error.line(), error.column()))
+        keys_error(format!(
+            "no set of JSON Web Keys (line {}, column {})",
+            error.line(),
+            error.column()
+        ))
     })?;
     if keys.is_empty() || keys.len() > KEYS_MAX {
         return Err(keys_error(format!("a set has 1 to {KEYS_MAX} keys")));

@@ -341,7 +341,9 @@ impl SigningKeys {
     pub fn generate(kind: KeyKind, kid: &str) -> Result<Self, TokenKeysError> {
         if !(1..=KID_CHARS_MAX).contains(&kid.chars().count()) || kid.chars().any(char::is_control)
         {
-            return Err(keys_error(format!("a key's name (kid) has 1 to {KID_CHARS_MAX} characters")));
+            return Err(keys_error(format!(
+                "a key's name (kid) has 1 to {KID_CHARS_MAX} characters"
+            )));
         }
         let mut seed = [0; 32];
         let filled = SystemRandom::new().fill(&mut seed);

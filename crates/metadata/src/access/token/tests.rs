@@ -43,7 +43,9 @@ fn keys_of_several_files_are_one_set_and_each_has_a_name_of_its_own() {
     }
     assert!(keys.verify(&token_of(&both, &terms), NOW).is_ok(), "the last one signs");
     let twice = vec![SigningKeys::read(&text).unwrap(), secret("old")];
-    assert!(SigningKeys::merge_sets(twice).is_err_and(|error| error.to_string().contains("\"old\"")));
+    assert!(
+        SigningKeys::merge_sets(twice).is_err_and(|error| error.to_string().contains("\"old\""))
+    );
     let many = (0..=KEYS_MAX).map(|number| secret(&number.to_string())).collect();
     assert!(SigningKeys::merge_sets(many).is_err());
     for kid in ["", "a\nb", &"x".repeat(65)] {

@@ -37,7 +37,7 @@ impl Catalogue {
         self.protocol = node.protocol_max;
         self.nodes.insert(first, node_of(node, NodeState::Active));
         self.last_topic = 1;
-self.last_incarnation = ReplicaId::FIRST.incarnation();
+        self.last_incarnation = ReplicaId::FIRST.incarnation();
         let replica = Replica { id: ReplicaId::FIRST, state: ReplicaState::Member };
         let topic = Topic {
             id: TopicId(1),

@@ -53,7 +53,8 @@ struct CatalogueHarness {
 
 impl CatalogueHarness {
     fn of(nodes: u32) -> Self {
-        let liveness = NodeLiveness { alive: BTreeSet::from([NodeId(1)]), ..NodeLiveness::default() };
+        let liveness =
+            NodeLiveness { alive: BTreeSet::from([NodeId(1)]), ..NodeLiveness::default() };
         let mut world = Self { catalogue: founded(), liveness, voters: BTreeMap::new() };
         for number in 2..=nodes {
             world.join(number, None);

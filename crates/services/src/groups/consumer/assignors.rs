@@ -40,7 +40,11 @@ impl Assignor {
     }
 
     /// Returns the target assignment of each member. `counts` has the number of partitions of each topic.
-    pub fn assign(self, readers: &[AssignorMember], counts: &BTreeMap<TopicId, u32>) -> Vec<TopicIdPartitionSet> {
+    pub fn assign(
+        self,
+        readers: &[AssignorMember],
+        counts: &BTreeMap<TopicId, u32>,
+    ) -> Vec<TopicIdPartitionSet> {
         let mut subscribers: BTreeMap<TopicId, Vec<usize>> = BTreeMap::new();
         for (number, reader) in readers.iter().enumerate() {
             reader.topics.iter().for_each(|id| subscribers.entry(*id).or_default().push(number));

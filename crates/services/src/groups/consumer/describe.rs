@@ -27,7 +27,9 @@ impl ConsumerGroupState {
         let list = &*self.list;
         let mut all: Vec<_> = self.members.values().map(|member| &member.subscription).collect();
         all.dedup();
-        let names = all.into_iter().flat_map(|one| one.existing_topic_names(list).into_iter().chain(&one.names));
+        let names = all
+            .into_iter()
+            .flat_map(|one| one.existing_topic_names(list).into_iter().chain(&one.names));
         names.cloned().collect()
     }
 
@@ -41,7 +43,8 @@ impl ConsumerGroupState {
             let reads = member.assigned.iter().chain(&member.revoking).chain(coming);
             let reads = by_topic(&reads.copied().collect(), list);
             let reads: Vec<_> = reads.into_iter().map(|(_, name, all)| (name, all)).collect();
-            let topics: Vec<_> = member.subscription.existing_topic_names(list).into_iter().cloned().collect();
+            let topics: Vec<_> =
+                member.subscription.existing_topic_names(list).into_iter().cloned().collect();
             DescribedMember {
                 member: id.clone(),
                 instance: member.instance.clone(),

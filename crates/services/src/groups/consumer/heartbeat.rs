@@ -7,9 +7,11 @@ use super::reconcile::HeartbeatEffect;
 use super::subscription::Subscription;
 use crate::groups::member::rebalance_timeout;
 use crate::groups::turn::GroupStep;
-use duramen_api::groups::assigned::{HeartbeatAssignment, ConsumerError, ConsumerHeartbeat, JOINS, LEAVES, PAUSES};
+use duramen_api::groups::assigned::{
+    ConsumerError, ConsumerHeartbeat, HeartbeatAssignment, JOINS, LEAVES, PAUSES,
+};
 use duramen_api::groups::{
-    GroupResponse, GroupError, LeavingMember, MEMBER_TEXT_BYTES_MAX, MEMBERS_MAX, Permissions,
+    GroupError, GroupResponse, LeavingMember, MEMBER_TEXT_BYTES_MAX, MEMBERS_MAX, Permissions,
 };
 use std::time::Duration;
 
@@ -65,7 +67,12 @@ impl ConsumerGroupState {
             self.leave(beat, turn);
             let member = beat.member.clone();
             let interval = Duration::ZERO;
-            return Ok(HeartbeatAssignment { member, epoch: beat.epoch, interval, partitions: None });
+            return Ok(HeartbeatAssignment {
+                member,
+                epoch: beat.epoch,
+                interval,
+                partitions: None,
+            });
         }
         if beat.newest_topic < self.newest_topic {
             return Err(GroupError::Loading.into());
@@ -107,7 +114,9 @@ impl ConsumerGroupState {
     /// Returns the id under which the group knows the sender, or `None` if the sender joins for the first time.
     fn sender(&self, beat: &ConsumerHeartbeat) -> Result<Option<String>, ConsumerError> {
         let member = self.members.get(&beat.member);
-        let is_same = |member: &ConsumerMemberState| beat.instance.is_none() || member.instance == beat.instance;
+        let is_same = |member: &ConsumerMemberState| {
+            beat.instance.is_none() || member.instance == beat.instance
+        };
         let Some(member) = member.filter(|member| is_same(member)) else {
             return match (self.member_of(beat.instance.as_deref()), beat.epoch) {
                 (_, JOINS) if member.is_some() => {
@@ -136,7 +145,13 @@ impl ConsumerGroupState {
 
     /// Adds a member. If it was already known under the id `before`, it owns no partitions now, and is assigned its
     /// previous ones again.
-    fn join(&mut self, id: &str, before: Option<&str>, beat: &ConsumerHeartbeat, turn: &mut GroupStep) {
+    fn join(
+        &mut self,
+        id: &str,
+        before: Option<&str>,
+        beat: &ConsumerHeartbeat,
+        turn: &mut GroupStep,
+    ) {
         let now = turn.now.monotonic;
         let mut member = before.and_then(|id| self.members.remove(id)).unwrap_or_else(|| {
             self.invalidate_targets(format!("member {id} joined"), now);
@@ -155,11 +170,11 @@ impl ConsumerGroupState {
         self.release(&mut member);
         member.assigned_in.clear();
         member.client = beat.client.clone();
-member.host = beat.host.clone();
+        member.host = beat.host.clone();
         member.is_paused = false;
-member.owner = None;
+        member.owner = None;
         member.heard_at = now;
-member.unconfirmed_until = now + CONFIRMATION_WAIT;
+        member.unconfirmed_until = now + CONFIRMATION_WAIT;
         self.schedule_timeout_check(member.removed_at(turn.options.session_timeout));
         self.members.insert(id.to_owned(), member);
     }
@@ -211,7 +226,13 @@ member.unconfirmed_until = now + CONFIRMATION_WAIT;
         if is_changed { HeartbeatEffect::Record } else { HeartbeatEffect::Nothing }
     }
 
-    fn heartbeat_response(&self, id: String, member: &ConsumerMemberState, beat: &ConsumerHeartbeat, turn: &GroupStep) -> HeartbeatAssignment {
+    fn heartbeat_response(
+        &self,
+        id: String,
+        member: &ConsumerMemberState,
+        beat: &ConsumerHeartbeat,
+        turn: &GroupStep,
+    ) -> HeartbeatAssignment {
         let is_settled = !self.is_outdated && member.is_settled();
         let longest = if is_settled { INTERVAL_MAX } else { UNSETTLED_INTERVAL_MAX };
         // After an error, clients send their full state, and expect the full assignment in return.

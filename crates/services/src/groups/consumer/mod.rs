@@ -34,7 +34,9 @@ use super::turn::GroupStep;
 use assignors::Assignor;
 use duramen_api::groups::MemberExit;
 use duramen_api::groups::assigned::{ConsumerError, TopicIdPartitionSet};
-use duramen_api::groups::{GroupError, GroupState, GroupMemberIdentity, CommittedOffset, TopicPartition};
+use duramen_api::groups::{
+    CommittedOffset, GroupError, GroupMemberIdentity, GroupState, TopicPartition,
+};
 use duramen_model::TopicId;
 use member::ConsumerMemberState;
 use std::collections::BTreeMap;
@@ -132,10 +134,10 @@ impl ConsumerGroupState {
             let gone: Vec<_> = gone.map(|(id, one)| (id.clone(), one.heard_at)).collect();
             for (id, heard_at) in gone {
                 let what = if heard_at + session <= now {
-"sent no heartbeat in time"
-} else {
-"did not release its partitions in time"
-};
+                    "sent no heartbeat in time"
+                } else {
+                    "did not release its partitions in time"
+                };
                 // A paused member was closed, and no successor with its instance id has come.
                 let was_closed = self.members.get(&id).is_some_and(|member| member.is_paused);
                 self.remove(&id, what, turn);
@@ -155,7 +157,8 @@ impl ConsumerGroupState {
 
     /// Marks the targets for recomputation. Must be called before the change that makes it necessary.
     fn invalidate_targets(&mut self, cause: String, now: Duration) {
-        let goes_on = self.is_outdated || !self.members.values().all(ConsumerMemberState::is_settled);
+        let goes_on =
+            self.is_outdated || !self.members.values().all(ConsumerMemberState::is_settled);
         self.cause = (cause, if goes_on { self.cause.1 } else { now });
         self.is_outdated = true;
     }

@@ -56,11 +56,9 @@ impl<'p> Translator<'p> {
         let mut folds = false;
         let mut outer = Vec::new();
         let mut out = String::new();
-        let push_atom = |out: &mut String, atom: &str, folds: bool| if folds {
-out.extend(["(?i:", atom, ")"])
-} else {
-out.push_str(atom)
-};
+        let push_atom = |out: &mut String, atom: &str, folds: bool| {
+            if folds { out.extend(["(?i:", atom, ")"]) } else { out.push_str(atom) }
+        };
         while !self.rest.is_empty() {
             if let Some(repetition) = self.repetition() {
                 self.eat("?");

@@ -45,7 +45,7 @@ impl ConsumerGroupState {
             return;
         }
         self.is_outdated = false;
-self.assigns_at = now + ASSIGN_INTERVAL;
+        self.assigns_at = now + ASSIGN_INTERVAL;
         let mut subscribed: Vec<_> =
             self.members.values().map(|m| &m.subscription.topics).collect();
         subscribed.dedup();
@@ -75,8 +75,9 @@ self.assigns_at = now + ASSIGN_INTERVAL;
         let mut members: Vec<_> = self.members.values_mut().zip(&expected).collect();
         // A member with an instance id keeps its range when it comes back with another member id.
         members.sort_by(|(a, _), (b, _)| a.instance.cmp(&b.instance));
-        let readers =
-            members.iter().map(|(member, topics)| AssignorMember { topics, assigned: &member.assigned });
+        let readers = members
+            .iter()
+            .map(|(member, topics)| AssignorMember { topics, assigned: &member.assigned });
         let targets = self.assignor.assign(&readers.collect::<Vec<_>>(), &counts);
         let mut is_changed = false;
         for ((member, _), target) in members.into_iter().zip(targets) {
@@ -104,7 +105,8 @@ self.assigns_at = now + ASSIGN_INTERVAL;
         if !member.revoking.iter().all(|at| is_owned(at) == Some(false) || is_deleted(at)) {
             return HeartbeatEffect::Nothing;
         }
-        let mut changed = if self.release(member) { HeartbeatEffect::Released } else { HeartbeatEffect::Nothing };
+        let mut changed =
+            if self.release(member) { HeartbeatEffect::Released } else { HeartbeatEffect::Nothing };
         if member.is_settled() {
             return changed;
         }

@@ -9,10 +9,10 @@ use crate::groups::stored::{UnreadableGroupRecord, group_key};
 use crate::groups::turn::GroupStep;
 use bytes::Bytes;
 use duramen_api::groups::assigned::{
-    HeartbeatAssignment, ConsumerResponse, ConsumerError, ConsumerRequest, ConsumerHeartbeat, JOINS,
+    ConsumerError, ConsumerHeartbeat, ConsumerRequest, ConsumerResponse, HeartbeatAssignment, JOINS,
 };
 use duramen_api::groups::{
-    GROUP_ID_BYTES_MAX, GROUPS_MAX, GroupResponse, GroupError, LeavingMember, Permissions,
+    GROUP_ID_BYTES_MAX, GROUPS_MAX, GroupError, GroupResponse, LeavingMember, Permissions,
 };
 use std::sync::Arc;
 use std::time::Duration;
@@ -70,7 +70,9 @@ impl Group {
                 self.consumers.iter().try_for_each(|all| all.check_epoch(&by))?;
                 Ok(ConsumerResponse::Checked)
             }
-            ConsumerRequest::Describe if self.has_no_state() => Err(GroupError::UnknownGroup.into()),
+            ConsumerRequest::Describe if self.has_no_state() => {
+                Err(GroupError::UnknownGroup.into())
+            }
             ConsumerRequest::Describe => {
                 let details = self.consumers.as_ref().map(|all| all.details());
                 Ok(ConsumerResponse::Described(Box::new((
@@ -94,8 +96,12 @@ impl Group {
                 let group = Arc::clone(&self.id);
                 let generation = self.generation;
                 let list = Arc::clone(&turn.topic_list);
-                let mut new =
-                    Box::new(ConsumerGroupState { group, list, generation, ..ConsumerGroupState::default() });
+                let mut new = Box::new(ConsumerGroupState {
+                    group,
+                    list,
+                    generation,
+                    ..ConsumerGroupState::default()
+                });
                 if beat.epoch == JOINS && !self.members.is_empty() {
                     client.map_or(Ok(()), |client| new.authorize_heartbeat(beat, client))?;
                     return Err(ConsumerError::Classic);
@@ -104,8 +110,8 @@ impl Group {
                 new.is_record_due = true;
                 self.promised.clear();
                 self.phase = RebalancePhase::Empty;
-self.sync_due = None;
-self.consumers = Some(new);
+                self.sync_due = None;
+                self.consumers = Some(new);
                 answer
             }
         };
@@ -153,7 +159,7 @@ self.consumers = Some(new);
         };
         consumers.is_record_due = false;
         self.generation = consumers.generation;
-self.stored_at = turn.now.wall;
+        self.stored_at = turn.now.wall;
         self.record = Some(stored::encode_group(consumers, self.stored_at));
         turn.change(group_key(&self.id), self.record.clone());
     }
@@ -177,14 +183,18 @@ self.stored_at = turn.now.wall;
     pub fn restore_consumers(&mut self, now: Duration) -> Result<bool, UnreadableGroupRecord> {
         let is_of_type = |record: &Bytes| record.first() == Some(&stored::GROUP_VERSION);
         let Some(record) = self.record.clone().filter(is_of_type) else {
-            return if self.member_records.is_empty() { Ok(false) } else { Err(UnreadableGroupRecord) };
+            return if self.member_records.is_empty() {
+                Ok(false)
+            } else {
+                Err(UnreadableGroupRecord)
+            };
         };
         let (mut all, stored_at) = stored::read_group(record)?;
         for (id, record) in &self.member_records {
             let mut member = stored::read_member(record.clone())?;
             member.target.clone_from(&member.assigned);
             member.heard_at = now;
-member.unconfirmed_until = now + CONFIRMATION_WAIT;
+            member.unconfirmed_until = now + CONFIRMATION_WAIT;
             member.release_due = now + member.rebalance_timeout;
             all.held.extend(member.assigned.iter().chain(&member.revoking));
             let newest = member.subscription.topics.last().map_or(0, |topic| topic.0);
@@ -194,10 +204,10 @@ member.unconfirmed_until = now + CONFIRMATION_WAIT;
         all.newest_topic = all.newest_topic.max(all.held.last().map_or(0, |(topic, _)| topic.0));
         all.members.values_mut().for_each(|member| member.newest_topic = all.newest_topic);
         all.group = Arc::clone(&self.id);
-all.cause.1 = now;
+        all.cause.1 = now;
         (all.is_outdated, all.checks_at) = (all.has_members(), all.has_members().then_some(now));
         self.generation = all.generation;
-self.stored_at = stored_at;
+        self.stored_at = stored_at;
         self.consumers = Some(Box::new(all));
         self.member_records.clear();
         Ok(true)

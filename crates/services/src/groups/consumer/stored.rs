@@ -26,12 +26,17 @@ pub(super) fn encode_group(consumers: &ConsumerGroupState, at: Timestamp) -> Byt
 }
 
 /// Decodes a group without its members, and the time at which it was stored.
-pub(super) fn read_group(value: Bytes) -> Result<(ConsumerGroupState, Timestamp), UnreadableGroupRecord> {
+pub(super) fn read_group(
+    value: Bytes,
+) -> Result<(ConsumerGroupState, Timestamp), UnreadableGroupRecord> {
     let mut reader = Reader::new(value, GROUP_VERSION)?;
     let generation = reader.0.try_get_i32()?;
     let at = Timestamp(reader.0.try_get_i64()?);
     let retired_epoch = reader.0.try_get_i32()?;
-    reader.end((ConsumerGroupState { generation, retired_epoch, ..ConsumerGroupState::default() }, at))
+    reader.end((
+        ConsumerGroupState { generation, retired_epoch, ..ConsumerGroupState::default() },
+        at,
+    ))
 }
 
 pub(super) fn encode_member(member: &ConsumerMemberState) -> Bytes {

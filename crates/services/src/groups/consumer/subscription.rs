@@ -112,7 +112,8 @@ impl ConsumerGroupState {
     pub(super) fn expected_topics(&mut self) -> Vec<Arc<Vec<TopicId>>> {
         let list = &*Arc::clone(&self.list);
         let newest = self.counts.0.last_key_value().map_or(0, |(topic, _)| topic.0);
-        let is_behind = |member: &ConsumerMemberState| !member.is_paused && member.newest_topic < newest;
+        let is_behind =
+            |member: &ConsumerMemberState| !member.is_paused && member.newest_topic < newest;
         let behind = self.members.values().filter(|member| is_behind(member));
         let patterns: BTreeSet<_> = behind.map(|it| it.subscription.pattern.clone()).collect();
         let matched = patterns.into_iter().map(|pattern| {

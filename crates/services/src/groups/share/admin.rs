@@ -1,7 +1,7 @@
 //! Administrative operations on a share group: describing it, changing its offsets and settings, and deleting it.
 
 use super::ShareGroupState;
-use super::deliveries::{PartitionDeliveryState, InFlightRange};
+use super::deliveries::{InFlightRange, PartitionDeliveryState};
 use super::members::ShareMemberState;
 use super::stored::{self, ShareRecordKind};
 use crate::groups::permission::check_all;
@@ -89,11 +89,14 @@ impl ShareGroupState {
                        known: &PartitionDeliveryState,
                        next: Option<u64>| {
             let ago = |at: Duration| turn.now.monotonic.saturating_sub(at);
-            let unsettled = known.runs.iter().map(|InFlightRange { offsets, count, lock, .. }| UnsettledRecordRange {
-                offsets: offsets.clone(),
-                deliveries: *count,
-                lock: lock.as_ref().map(|lock| (lock.by.member.clone(), ago(lock.since))),
-            });
+            let unsettled =
+                known.runs.iter().map(|InFlightRange { offsets, count, lock, .. }| {
+                    UnsettledRecordRange {
+                        offsets: offsets.clone(),
+                        deliveries: *count,
+                        lock: lock.as_ref().map(|lock| (lock.by.member.clone(), ago(lock.since))),
+                    }
+                });
             let at = TopicPartition { topic: known.topic.clone(), partition };
             all.entry(at.clone()).or_insert_with(|| SharePartition {
                 is_subscribed: subscribed.contains(&at.topic),
@@ -172,7 +175,8 @@ impl ShareGroupState {
             self.next_epoch(turn);
         }
         for (key, (topic, start)) in starts {
-            self.partitions.insert(key, PartitionDeliveryState::new(topic, start, turn.now.monotonic));
+            self.partitions
+                .insert(key, PartitionDeliveryState::new(topic, start, turn.now.monotonic));
             self.store_deliveries(key, turn);
         }
         Ok(())
@@ -199,7 +203,7 @@ impl ShareGroupState {
                     Some(stored::encode_settings(&settings)),
                 );
                 self.settings = settings;
-self.terms = terms;
+                self.terms = terms;
             }
             self.next_epoch(turn);
         }
@@ -270,7 +274,7 @@ self.terms = terms;
             let value = (!settings.0.is_empty()).then(|| stored::encode_settings(&settings));
             turn.change(stored::key(&self.id, ShareRecordKind::Settings), value);
             self.settings = settings;
-self.terms = terms;
+            self.terms = terms;
         }
         Ok(())
     }

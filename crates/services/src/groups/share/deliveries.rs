@@ -9,7 +9,10 @@
 //!    session ends        waiting ──────────────────────────┘
 //! ```
 
-use duramen_api::groups::share::{ShareAcknowledgement, AckError, ShareAckKind, AcquiredRecordRange, ShareFetchId, ShareOffsetRange, ShareGroupConfig};
+use duramen_api::groups::share::{
+    AckError, AcquiredRecordRange, ShareAckKind, ShareAcknowledgement, ShareFetchId,
+    ShareGroupConfig, ShareOffsetRange,
+};
 use duramen_model::TopicName;
 use std::sync::Arc;
 use std::time::Duration;
@@ -64,7 +67,11 @@ pub(super) struct DeliveryContext<'t> {
 
 impl DeliveryContext<'_> {
     fn lock(self, by: &Arc<ShareFetchId>) -> Option<AcquisitionLock> {
-        Some(AcquisitionLock { by: Arc::clone(by), since: self.now, until: self.now + self.terms.lock })
+        Some(AcquisitionLock {
+            by: Arc::clone(by),
+            since: self.now,
+            until: self.now + self.terms.lock,
+        })
     }
 }
 
@@ -158,11 +165,12 @@ impl PartitionDeliveryState {
 
     /// Drops waiting records that have reached the delivery limit, and merges adjacent runs with equal state.
     pub fn drop_exhausted_and_merge(&mut self, at: DeliveryContext<'_>) {
-        let is_spent = |run: &mut InFlightRange| run.lock.is_none() && run.count >= at.terms.deliveries_max;
+        let is_spent =
+            |run: &mut InFlightRange| run.lock.is_none() && run.count >= at.terms.deliveries_max;
         for run in self.runs.extract_if(.., is_spent) {
             self.dropped += run.len();
             self.dropped_at = Some(at.now);
-self.is_changed = true;
+            self.is_changed = true;
             match self.last_dropped.last_mut() {
                 Some(last) if last.end == run.offsets.start => last.end = run.offsets.end,
                 _ => self.last_dropped.push(run.offsets),
@@ -181,7 +189,11 @@ self.is_changed = true;
     }
 
     /// Releases the locks for which `is_ended` returns true.
-    pub fn release(&mut self, is_ended: impl Fn(&AcquisitionLock) -> bool, at: DeliveryContext<'_>) {
+    pub fn release(
+        &mut self,
+        is_ended: impl Fn(&AcquisitionLock) -> bool,
+        at: DeliveryContext<'_>,
+    ) {
         for run in &mut self.runs {
             self.is_changed |= run.lock.take_if(|lock| is_ended(lock)).is_some();
         }
@@ -190,7 +202,12 @@ self.is_changed = true;
 
     /// Releases the locks that a member holds from an earlier session. Clients do not acknowledge those records at a
     /// new leader, and a failed leader cannot close its sessions.
-    pub fn release_earlier_session(&mut self, term: u64, by: &ShareFetchId, at: DeliveryContext<'_>) {
+    pub fn release_earlier_session(
+        &mut self,
+        term: u64,
+        by: &ShareFetchId,
+        at: DeliveryContext<'_>,
+    ) {
         if term >= self.term {
             self.is_changed |= std::mem::replace(&mut self.term, term) < term;
             let is_earlier = |it: &ShareFetchId| it.session != by.session && it.stamp < by.stamp;
@@ -199,7 +216,12 @@ self.is_changed = true;
     }
 
     /// Applies all of these acknowledgements, or none. As in Kafka, offsets before the first unsettled one are ignored.
-    pub fn acknowledge(&mut self, acks: &[ShareAcknowledgement], by: &ShareFetchId, at: DeliveryContext<'_>) -> Result<(), AckError> {
+    pub fn acknowledge(
+        &mut self,
+        acks: &[ShareAcknowledgement],
+        by: &ShareFetchId,
+        at: DeliveryContext<'_>,
+    ) -> Result<(), AckError> {
         acks.iter().try_for_each(|ack| self.check(ack, by, at.terms))?;
         for ShareAcknowledgement(offsets, kind) in acks {
             let indexes = self.isolate(offsets);
@@ -212,7 +234,9 @@ self.is_changed = true;
                 ShareAckKind::Renew => {
                     locks.flatten().for_each(|lock| lock.until = at.now + at.terms.lock)
                 }
-                ShareAckKind::Gap | ShareAckKind::Accept | ShareAckKind::Reject => self.remove(offsets),
+                ShareAckKind::Gap | ShareAckKind::Accept | ShareAckKind::Reject => {
+                    self.remove(offsets)
+                }
             }
             self.active_at = at.now;
         }
@@ -220,7 +244,12 @@ self.is_changed = true;
         Ok(())
     }
 
-    fn check(&self, ShareAcknowledgement(offsets, kind): &ShareAcknowledgement, by: &ShareFetchId, terms: &ShareGroupConfig) -> Result<(), AckError> {
+    fn check(
+        &self,
+        ShareAcknowledgement(offsets, kind): &ShareAcknowledgement,
+        by: &ShareFetchId,
+        terms: &ShareGroupConfig,
+    ) -> Result<(), AckError> {
         if *kind == ShareAckKind::Renew && !terms.may_renew {
             return Err(AckError::MayNotRenew);
         }
@@ -248,7 +277,7 @@ self.is_changed = true;
         self.remove(hole);
         if hole.contains(&self.next) {
             self.next = hole.end;
-self.is_changed = true;
+            self.is_changed = true;
         }
     }
 
@@ -257,8 +286,8 @@ self.is_changed = true;
         let first = self.split(from);
         for run in self.runs[first..].iter_mut().filter(|run| run.is_of_request(by)) {
             run.count = run.count.saturating_sub(1);
-run.lock = None;
-self.is_changed = true;
+            run.lock = None;
+            self.is_changed = true;
             if run.count > 0 {
                 self.redelivered = self.redelivered.saturating_sub(run.len());
             }
@@ -303,11 +332,11 @@ self.is_changed = true;
                 self.split(start + taken);
                 let run = &mut self.runs[index];
                 self.redelivered += if run.count > 0 { taken } else { 0 };
-                run.count = run.count + 1;
-run.lock = at.lock(by);
-self.is_changed = true;
+                run.count += 1;
+                run.lock = at.lock(by);
+                self.is_changed = true;
                 *left = suspect_max.map_or(*left - taken, |_| 0);
-is_first = false;
+                is_first = false;
             }
             index += 1;
         }
@@ -322,7 +351,7 @@ is_first = false;
         if taken > 0 {
             let offsets = self.next..self.next + taken;
             self.next = offsets.end;
-self.is_changed = true;
+            self.is_changed = true;
             let own = self.runs.last().filter(|last| last.is_of_request(by));
             let lock = own.map_or_else(|| at.lock(by), |last| last.lock.clone());
             self.runs.push(InFlightRange::new(offsets, 1, lock));
@@ -335,7 +364,7 @@ self.is_changed = true;
         self.remove(&(end..u64::MAX));
         self.last_dropped.retain(|offsets| offsets.end <= end);
         self.next = self.next.min(end);
-self.term = 0;
+        self.term = 0;
         for run in &mut self.runs {
             // The delivery was interrupted by the end of the old cluster, so it must not count as the last attempt.
             run.count = run.count.saturating_sub(run.lock.take().is_some().into());

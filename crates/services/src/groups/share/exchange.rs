@@ -7,8 +7,9 @@ use crate::fold::RequestTicket;
 use crate::groups::GroupCoordinatorResponse;
 use crate::groups::turn::GroupStep;
 use duramen_api::groups::share::{
-    AckError, ShareOffsetReset, AckAndAcquireRequest, AckAndAcquireResponse, ShareFetchId, AvailableOffsets, PARTITIONS_MAX, PartitionAckAndAcquire,
-    PartitionAcquireOutcome, RelayedShareResponse, ShareWaitRequest,
+    AckAndAcquireRequest, AckAndAcquireResponse, AckError, AvailableOffsets, PARTITIONS_MAX,
+    PartitionAckAndAcquire, PartitionAcquireOutcome, RelayedShareResponse, ShareFetchId,
+    ShareOffsetReset, ShareWaitRequest,
 };
 use duramen_metadata::injected::{InjectedBug, is_injected};
 use duramen_model::TopicId;
@@ -30,12 +31,19 @@ pub(super) struct PendingShareFetch {
 
 impl PendingShareFetch {
     fn wake(self, turn: &mut GroupStep) {
-        turn.step.answers.push((self.ticket, GroupCoordinatorResponse::Relayed(Ok(RelayedShareResponse::Woken))));
+        turn.step.answers.push((
+            self.ticket,
+            GroupCoordinatorResponse::Relayed(Ok(RelayedShareResponse::Woken)),
+        ));
     }
 }
 
 impl ShareGroupState {
-    pub(super) fn acknowledge_and_acquire(&mut self, asked: AckAndAcquireRequest, turn: &mut GroupStep) -> AckAndAcquireResponse {
+    pub(super) fn acknowledge_and_acquire(
+        &mut self,
+        asked: AckAndAcquireRequest,
+        turn: &mut GroupStep,
+    ) -> AckAndAcquireResponse {
         let terms = self.terms;
         let by = Arc::new(asked.by);
         let at = DeliveryContext { terms: &terms, now: turn.now.monotonic };
@@ -59,7 +67,11 @@ impl ShareGroupState {
             let needs_begin = offer.is_some_and(|offer| !self.begin(&one, offer, turn));
             let Some(known) = self.partitions.get_mut(&key) else {
                 let acked = (!one.acks.is_empty()).then_some(Err(AckError::NotDelivered));
-                partitions.push(PartitionAcquireOutcome { acked, needs_begin, ..Default::default() });
+                partitions.push(PartitionAcquireOutcome {
+                    acked,
+                    needs_begin,
+                    ..Default::default()
+                });
                 continue;
             };
             known.release(|lock| lock.until <= at.now, at);
@@ -99,7 +111,12 @@ impl ShareGroupState {
     }
 
     /// Begins to read a partition, unless the group does so already. Returns false if that needs [`AvailableOffsets::begin`].
-    fn begin(&mut self, one: &PartitionAckAndAcquire, offer: AvailableOffsets, turn: &GroupStep) -> bool {
+    fn begin(
+        &mut self,
+        one: &PartitionAckAndAcquire,
+        offer: AvailableOffsets,
+        turn: &GroupStep,
+    ) -> bool {
         let key = (one.topic, one.partition);
         if self.partitions.contains_key(&key)
             || self.partitions.len() >= PARTITIONS_MAX
@@ -113,7 +130,8 @@ impl ShareGroupState {
             (ShareOffsetReset::Ago(_), Some(found)) => found,
             (ShareOffsetReset::Ago(_), None) => return false,
         };
-        self.partitions.insert(key, PartitionDeliveryState::new(one.name.clone(), next, turn.now.monotonic));
+        self.partitions
+            .insert(key, PartitionDeliveryState::new(one.name.clone(), next, turn.now.monotonic));
         true
     }
 
@@ -133,11 +151,18 @@ impl ShareGroupState {
 
     /// Responds as soon as records are available, or when the wait times out. A session has at most one waiter, because
     /// an earlier one has lost its caller.
-    pub(super) fn wait(&mut self, ticket: RequestTicket, wait: ShareWaitRequest, turn: &mut GroupStep) {
+    pub(super) fn wait(
+        &mut self,
+        ticket: RequestTicket,
+        wait: ShareWaitRequest,
+        turn: &mut GroupStep,
+    ) {
         let ShareWaitRequest { by, partitions, at_most } = wait;
         let names = self.members.get(&by.member).map(|member| &member.names);
         let ends = partitions.into_iter().map(|(topic, partition, end)| ((topic, partition), end));
-        let reads = |known: &&PartitionDeliveryState| names.is_some_and(|names| names.contains(&known.topic));
+        let reads = |known: &&PartitionDeliveryState| {
+            names.is_some_and(|names| names.contains(&known.topic))
+        };
         let ends = ends.filter(|(key, _)| self.partitions.get(key).filter(reads).is_some());
         let until = turn.now.monotonic + at_most.min(WAIT_MAX);
         let waiter = PendingShareFetch { ticket, until, ends: ends.collect() };

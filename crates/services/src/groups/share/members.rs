@@ -80,11 +80,16 @@ impl ShareGroupState {
             let exit = MemberExit::Left { poll_interval: POLL_INTERVAL_USUAL };
             self.remove_member(&beat.member, exit, turn);
             let interval = Duration::ZERO;
-            return Ok(HeartbeatAssignment { member: beat.member, epoch: LEAVES, interval, partitions: None });
+            return Ok(HeartbeatAssignment {
+                member: beat.member,
+                epoch: LEAVES,
+                interval,
+                partitions: None,
+            });
         }
         let is_subscribing = beat.names.is_some();
         member.client = beat.client;
-member.host = beat.host;
+        member.host = beat.host;
         member.rack = beat.rack.unwrap_or(member.rack);
         member.names = beat.names.map_or(member.names, BTreeSet::from_iter);
         let list = &turn.topic_list;
@@ -111,7 +116,10 @@ member.host = beat.host;
         }
         let epoch = member.epoch;
         let interval = self.terms.heartbeat;
-        self.members.insert(beat.member.clone(), ShareMemberState { heard_at: turn.now.monotonic, ..member });
+        self.members.insert(
+            beat.member.clone(),
+            ShareMemberState { heard_at: turn.now.monotonic, ..member },
+        );
         Ok(HeartbeatAssignment { member: beat.member, epoch, interval, partitions })
     }
 
@@ -119,7 +127,10 @@ member.host = beat.host;
     pub(super) fn next_epoch(&mut self, turn: &mut GroupStep) -> i32 {
         let epoch = self.epoch.map_or(1, |epoch| epoch.saturating_add(1));
         self.epoch = Some(epoch);
-        turn.change(stored::key(&self.id, ShareRecordKind::Group), Some(stored::encode_group(epoch)));
+        turn.change(
+            stored::key(&self.id, ShareRecordKind::Group),
+            Some(stored::encode_group(epoch)),
+        );
         epoch
     }
 

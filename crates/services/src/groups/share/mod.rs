@@ -27,7 +27,7 @@ use deliveries::PartitionDeliveryState;
 use duramen_api::groups::ListedGroup;
 use duramen_api::groups::MemberExit;
 use duramen_api::groups::assigned::GroupType;
-use duramen_api::groups::share::{ShareSettings, ShareGroupConfig};
+use duramen_api::groups::share::{ShareGroupConfig, ShareSettings};
 use duramen_model::{Offset, TopicId, TopicName};
 use exchange::PendingShareFetch;
 use members::ShareMemberState;
@@ -103,7 +103,8 @@ impl ShareGroupState {
 
     fn tick(&mut self, turn: &mut GroupStep) {
         self.reconcile(turn);
-        let is_over = |it: &ShareMemberState| it.heard_at + self.terms.session_timeout <= turn.now.monotonic;
+        let is_over =
+            |it: &ShareMemberState| it.heard_at + self.terms.session_timeout <= turn.now.monotonic;
         let silent = self.members.iter().filter(|(_, member)| is_over(member));
         for id in silent.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
             self.remove_member(&id, MemberExit::TimedOut, turn);
@@ -112,9 +113,15 @@ impl ShareGroupState {
     }
 
     /// Applies one of the group's records. A value of `None` removes that state.
-    fn apply(&mut self, part: ShareRecordKind<'_>, value: Option<&[u8]>) -> Result<(), UnreadableGroupRecord> {
+    fn apply(
+        &mut self,
+        part: ShareRecordKind<'_>,
+        value: Option<&[u8]>,
+    ) -> Result<(), UnreadableGroupRecord> {
         match (part, value) {
-            (ShareRecordKind::Group, value) => self.epoch = value.map(stored::read_group).transpose()?,
+            (ShareRecordKind::Group, value) => {
+                self.epoch = value.map(stored::read_group).transpose()?
+            }
             (ShareRecordKind::Member(id), Some(value)) => {
                 self.members.insert(id.into(), stored::read_member(value)?);
             }
@@ -122,7 +129,9 @@ impl ShareGroupState {
             (ShareRecordKind::Deliveries(topic, partition), Some(value)) => {
                 self.partitions.insert((topic, partition), stored::read_deliveries(value)?);
             }
-            (ShareRecordKind::Deliveries(topic, at), None) => drop(self.partitions.remove(&(topic, at))),
+            (ShareRecordKind::Deliveries(topic, at), None) => {
+                drop(self.partitions.remove(&(topic, at)))
+            }
             (ShareRecordKind::Settings, value) => {
                 let settings = value.map(stored::read_settings).transpose()?.unwrap_or_default();
                 self.terms = settings.to_config().map_err(|_| UnreadableGroupRecord)?;
@@ -135,7 +144,8 @@ impl ShareGroupState {
 
 impl ShareGroupTable {
     fn entry(&mut self, id: &str) -> &mut ShareGroupState {
-        let new = |id: &Arc<str>| ShareGroupState { id: Arc::clone(id), ..ShareGroupState::default() };
+        let new =
+            |id: &Arc<str>| ShareGroupState { id: Arc::clone(id), ..ShareGroupState::default() };
         self.all.entry(id.into()).or_insert_with_key(new)
     }
 
@@ -181,7 +191,11 @@ impl ShareGroupTable {
     }
 
     /// Restarts the timeout of every member and every lock at `now`.
-    pub fn restart_timeouts<'k>(&mut self, now: Duration, unreadable: impl Iterator<Item = &'k Bytes>) {
+    pub fn restart_timeouts<'k>(
+        &mut self,
+        now: Duration,
+        unreadable: impl Iterator<Item = &'k Bytes>,
+    ) {
         for (id, _) in unreadable.filter_map(|key| stored::read_key(key)) {
             self.entry(id).is_unreadable = true;
         }
@@ -192,7 +206,7 @@ impl ShareGroupTable {
                 known.active_at = now;
                 for lock in known.runs.iter_mut().filter_map(|run| run.lock.as_mut()) {
                     lock.since = now;
-lock.until = now + share.terms.lock;
+                    lock.until = now + share.terms.lock;
                 }
             }
         }
@@ -240,7 +254,8 @@ lock.until = now + share.terms.lock;
 
 /// The correction of a restored record: its new value, and the old and new `next` if the group was ahead of the
 /// partition's end.
-pub(super) type ShareRecordCorrection<'k> = (Option<Bytes>, Option<(&'k str, TopicName, u32, u64, Offset)>);
+pub(super) type ShareRecordCorrection<'k> =
+    (Option<Bytes>, Option<(&'k str, TopicName, u32, u64, Offset)>);
 
 /// Corrects a restored record: removes members, releases locks, and truncates deliveries at their partition's end.
 /// Returns `None` if the record needs no change.
@@ -266,7 +281,9 @@ pub(super) fn correct_restored_record<'k>(
 /// Returns the committed offset that is equivalent to a deliveries record.
 pub(super) fn stored_offset(key: &[u8], value: &[u8]) -> Option<super::StoredGroupOffset> {
     use duramen_api::groups::{CommittedOffset, TopicPartition};
-    let (group, ShareRecordKind::Deliveries(topic, partition)) = stored::read_key(key)? else { return None };
+    let (group, ShareRecordKind::Deliveries(topic, partition)) = stored::read_key(key)? else {
+        return None;
+    };
     let known = stored::read_deliveries(value).ok()?;
     let offset = known.runs.first().map_or(known.next, |run| run.offsets.start).cast_signed();
     Some(super::StoredGroupOffset {

@@ -5,10 +5,11 @@ use crate::fold::RequestTicket;
 use crate::groups::GroupCoordinatorState;
 use crate::groups::turn::GroupStep;
 use duramen_api::groups::share::{
-    RelayError, RelayedShareRequest, RelayedShareResponse, ShareGroupResponse, ShareError, ShareRequest,
+    RelayError, RelayedShareRequest, RelayedShareResponse, ShareError, ShareGroupResponse,
+    ShareRequest,
 };
 use duramen_api::groups::{
-    GROUP_ID_BYTES_MAX, GROUPS_MAX, GroupResponse, GroupError, GroupRequest, Permissions,
+    GROUP_ID_BYTES_MAX, GROUPS_MAX, GroupError, GroupRequest, GroupResponse, Permissions,
     RestoredGroupOffsets,
 };
 
@@ -61,9 +62,9 @@ impl GroupCoordinatorState {
                     share.set_start_offsets(starts, client, turn)?;
                     ShareGroupResponse::Done
                 }
-                ShareRequest::Forget(topics) => {
-                    ShareGroupResponse::Forgotten(share.delete_topic_offsets(&topics, client, turn)?)
-                }
+                ShareRequest::Forget(topics) => ShareGroupResponse::Forgotten(
+                    share.delete_topic_offsets(&topics, client, turn)?,
+                ),
             })
         })
     }
@@ -87,7 +88,9 @@ impl GroupCoordinatorState {
     ) -> Result<Option<RelayedShareResponse>, RelayError> {
         if let RelayedShareRequest::Configured(_) = request {
             let all = self.shares.all.values().filter(|share| !share.settings.0.is_empty());
-            return Ok(Some(RelayedShareResponse::Names(all.map(|it| it.id.to_string()).collect())));
+            return Ok(Some(RelayedShareResponse::Names(
+                all.map(|it| it.id.to_string()).collect(),
+            )));
         }
         let creates = matches!(request, RelayedShareRequest::Configure { .. });
         self.with_share(id, creates, turn, |share, turn| {
@@ -103,7 +106,9 @@ impl GroupCoordinatorState {
                 }
                 _ if share.epoch.is_none() => return Err(RelayError::UnknownGroup),
                 RelayedShareRequest::Exchange(asked) => {
-                    return Ok(Some(RelayedShareResponse::Exchanged(share.acknowledge_and_acquire(asked, turn))));
+                    return Ok(Some(RelayedShareResponse::Exchanged(
+                        share.acknowledge_and_acquire(asked, turn),
+                    )));
                 }
                 RelayedShareRequest::Wait(wait) => {
                     share.wait(ticket, wait, turn);

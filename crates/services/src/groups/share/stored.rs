@@ -1,6 +1,6 @@
 //! The stored records of share groups. `docs/formats/groups.md` specifies the byte layout.
 
-use super::deliveries::{PartitionDeliveryState, AcquisitionLock, InFlightRange};
+use super::deliveries::{AcquisitionLock, InFlightRange, PartitionDeliveryState};
 use super::members::ShareMemberState;
 use crate::groups::stored::{Reader, UnreadableGroupRecord, put, put_len};
 use bytes::{Buf, BufMut, Bytes};
@@ -160,13 +160,16 @@ pub(super) fn encode_deliveries(all: &PartitionDeliveryState) -> Bytes {
     value.into()
 }
 
-pub(super) fn read_deliveries(value: &[u8]) -> Result<PartitionDeliveryState, UnreadableGroupRecord> {
+pub(super) fn read_deliveries(
+    value: &[u8],
+) -> Result<PartitionDeliveryState, UnreadableGroupRecord> {
     let mut reader = reader(value)?;
-    let mut all = PartitionDeliveryState::new(name(&mut reader)?, reader.0.try_get_u64()?, Duration::ZERO);
+    let mut all =
+        PartitionDeliveryState::new(name(&mut reader)?, reader.0.try_get_u64()?, Duration::ZERO);
     all.term = reader.0.try_get_u64()?;
     (all.redelivered, all.dropped) = (reader.0.try_get_u64()?, reader.0.try_get_u64()?);
     all.last_dropped = list(&mut reader, offsets)?;
-all.is_changed = false;
+    all.is_changed = false;
     let members: Vec<String> = list(&mut reader, Reader::text)?;
     all.runs = list(&mut reader, |reader| {
         let offsets = offsets(reader)?;
@@ -188,8 +191,9 @@ all.is_changed = false;
 /// Decodes and re-encodes a share group's value, for fuzzing.
 pub fn reencode_share(value: &[u8]) -> Option<Bytes> {
     let of_deliveries = read_deliveries(value).map(|read| encode_deliveries(&read));
-    let of_settings =
-        |_| read_settings(value).inspect(|read| _ = read.to_config()).map(|it| encode_settings(&it));
+    let of_settings = |_| {
+        read_settings(value).inspect(|read| _ = read.to_config()).map(|it| encode_settings(&it))
+    };
     of_deliveries
         .or_else(|_| read_member(value).map(|read| encode_member(&read)))
         .or_else(of_settings)

@@ -1,7 +1,7 @@
 //! Clients of groups whose coordinator assigns the partitions.
 
 use super::world::*;
-use crate::groups::{GroupCoordinatorResponse, GroupCoordinatorRequest, TopicLookup};
+use crate::groups::{GroupCoordinatorRequest, GroupCoordinatorResponse, TopicLookup};
 use duramen_api::groups::assigned::*;
 use duramen_api::groups::{CallerPermissions, GroupMemberIdentity};
 use duramen_model::TopicName;
@@ -26,8 +26,12 @@ impl Consumer {
     pub fn new(id: &str) -> Self {
         let member = id.into();
         let rebalance_timeout = Some(seconds(60));
-        let join =
-            ConsumerHeartbeat { member, rebalance_timeout, names: names(&["t"]), ..Default::default() };
+        let join = ConsumerHeartbeat {
+            member,
+            rebalance_timeout,
+            names: names(&["t"]),
+            ..Default::default()
+        };
         Self { join, epoch: JOINS, owned: TopicIdPartitionSet::new(), by: None }
     }
 
@@ -39,7 +43,11 @@ impl Consumer {
 
     /// Returns a heartbeat with the client's full state.
     pub fn full(&self) -> ConsumerHeartbeat {
-        ConsumerHeartbeat { epoch: self.epoch, owned: Some(self.owned.clone()), ..self.join.clone() }
+        ConsumerHeartbeat {
+            epoch: self.epoch,
+            owned: Some(self.owned.clone()),
+            ..self.join.clone()
+        }
     }
 
     /// A heartbeat that reports no change.
@@ -63,7 +71,8 @@ impl Consumer {
             JOINS => self.full(),
             _ => ConsumerHeartbeat { owned: Some(self.owned.clone()), ..self.bare() },
         };
-        let HeartbeatAssignment { epoch, partitions, .. } = world.heartbeat(beat, &self.by).unwrap()?;
+        let HeartbeatAssignment { epoch, partitions, .. } =
+            world.heartbeat(beat, &self.by).unwrap()?;
         self.epoch = epoch;
         self.owned = partitions.unwrap_or_else(|| self.owned.clone());
         Ok(())
@@ -71,7 +80,7 @@ impl Consumer {
 
     pub fn stop(&mut self, epoch: i32, world: &mut GroupHarness) -> Result<(), ConsumerError> {
         self.epoch = epoch;
-self.owned = TopicIdPartitionSet::new();
+        self.owned = TopicIdPartitionSet::new();
         self.beat(world)
     }
 }
@@ -83,7 +92,11 @@ impl GroupHarness {
         request: ConsumerRequest,
         by: &CallerPermissions,
     ) -> Option<Result<ConsumerResponse, ConsumerError>> {
-        let ticket = self.send(GroupCoordinatorRequest::Consumer { group: "g".into(), request, by: by.clone() });
+        let ticket = self.send(GroupCoordinatorRequest::Consumer {
+            group: "g".into(),
+            request,
+            by: by.clone(),
+        });
         match self.any_answer(ticket)? {
             GroupCoordinatorResponse::Consumer(answer) => Some(answer),
             other => panic!("{other:?}"),

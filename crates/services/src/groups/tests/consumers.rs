@@ -62,12 +62,13 @@ fn members_that_are_silent_or_do_not_release_are_removed() {
 
 #[test]
 fn a_commit_is_judged_by_the_epoch_in_which_each_partition_was_assigned() {
-    let commit_all = |world: &mut GroupHarness, by: &Option<GroupMemberIdentity>, partitions: &[u32]| {
-        let position = CommittedOffset { offset: 1, leader_epoch: 0, text: String::new() };
-        let positions = partitions.iter().map(|at| (partition("t", *at), position.clone()));
-        let commit = CommitOffsets { by: by.clone(), positions: positions.collect() };
-        world.ask(GroupRequest::Commit(commit)).is_ok()
-    };
+    let commit_all =
+        |world: &mut GroupHarness, by: &Option<GroupMemberIdentity>, partitions: &[u32]| {
+            let position = CommittedOffset { offset: 1, leader_epoch: 0, text: String::new() };
+            let positions = partitions.iter().map(|at| (partition("t", *at), position.clone()));
+            let commit = CommitOffsets { by: by.clone(), positions: positions.collect() };
+            world.ask(GroupRequest::Commit(commit)).is_ok()
+        };
     for stores_epochs in [true, false] {
         let mut world = GroupHarness::new(1);
         let mut a = Consumer::new("a");
@@ -285,7 +286,11 @@ fn a_member_gets_only_topics_that_it_may_consume_and_strangers_cannot_disturb_it
             );
         }
         for request in [leave("a", None), commit(a.membership(), "u", 1)] {
-            let ticket = world.send(GroupCoordinatorRequest::Group { group: "g".into(), request, by: by("u") });
+            let ticket = world.send(GroupCoordinatorRequest::Group {
+                group: "g".into(),
+                request,
+                by: by("u"),
+            });
             assert_eq!(world.answer(ticket), Some(Err(denied.clone())));
         }
         world.change_coordinator();

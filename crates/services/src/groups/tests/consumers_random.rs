@@ -33,8 +33,11 @@ impl Client {
     fn beat(&mut self, is_lost: bool, world: &mut GroupHarness) {
         let consumer = &mut self.consumer;
         let owned = std::mem::take(&mut self.has_followed).then(|| consumer.owned.clone());
-        let beat =
-            if self.is_full { consumer.full() } else { ConsumerHeartbeat { owned, ..consumer.bare() } };
+        let beat = if self.is_full {
+            consumer.full()
+        } else {
+            ConsumerHeartbeat { owned, ..consumer.bare() }
+        };
         if beat.epoch > JOINS && self.late.is_none() {
             self.late = Some(ConsumerHeartbeat { owned: beat.owned.clone(), ..consumer.bare() });
         }
@@ -54,7 +57,7 @@ impl Client {
     fn follow(&mut self) {
         if let Some(told) = self.told.take() {
             self.consumer.owned = told;
-self.has_followed = true;
+            self.has_followed = true;
         }
     }
 }
@@ -74,7 +77,8 @@ impl ConsumerScenario {
             45..70 => client.follow(),
             70..76 => drop(client.late.take().and_then(|late| world.heartbeat(late, &None))),
             76..82 => {
-                world.fate = [NextStepOutcome::Lost, NextStepOutcome::Unanswered][chance.below(2) as usize];
+                world.fate =
+                    [NextStepOutcome::Lost, NextStepOutcome::Unanswered][chance.below(2) as usize];
                 client.beat(false, world);
                 world.load();
             }

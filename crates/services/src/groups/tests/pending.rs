@@ -1,7 +1,7 @@
 //! Tests of offsets committed within transactions.
 
 use super::world::*;
-use crate::groups::{GroupCoordinatorResponse, GroupCoordinatorRequest};
+use crate::groups::{GroupCoordinatorRequest, GroupCoordinatorResponse};
 use duramen_api::groups::*;
 use duramen_api::transactions::TxnOffsetsRequest;
 use duramen_model::batch::Marker;
@@ -9,7 +9,9 @@ use duramen_model::batch::Marker;
 /// Sends a request, and returns the number of pending offsets that the response lists.
 fn ask(world: &mut GroupHarness, request: TxnOffsetsRequest) -> Result<usize, GroupError> {
     let ticket = world.send(GroupCoordinatorRequest::Transactional("g".into(), request, None));
-    let Some(GroupCoordinatorResponse::Transactional(answer)) = world.any_answer(ticket) else { panic!() };
+    let Some(GroupCoordinatorResponse::Transactional(answer)) = world.any_answer(ticket) else {
+        panic!()
+    };
     answer.map(|pending| pending.len())
 }
 

@@ -40,7 +40,11 @@ fn ask(
     world.answer(ticket)
 }
 
-fn is_denied(world: &mut GroupHarness, topics: &'static [&'static str], request: GroupRequest) -> bool {
+fn is_denied(
+    world: &mut GroupHarness,
+    topics: &'static [&'static str],
+    request: GroupRequest,
+) -> bool {
     matches!(ask(world, topics, request), Some(Err(GroupError::Denied(_))))
 }
 

@@ -2,7 +2,7 @@
 
 use super::world::*;
 use crate::fold::Service;
-use crate::groups::{GroupCoordinatorResponse, Options, GroupCoordinatorRequest};
+use crate::groups::{GroupCoordinatorRequest, GroupCoordinatorResponse, Options};
 use bytes::Bytes;
 use duramen_api::groups::*;
 use std::time::Duration;
@@ -155,7 +155,8 @@ fn no_position_expires_while_a_members_subscription_cannot_be_read() {
 #[test]
 fn commits_that_break_a_limit_change_nothing() {
     let mut world = GroupHarness::new(1);
-    let position = |text: usize| CommittedOffset { offset: 1, leader_epoch: -1, text: "x".repeat(text) };
+    let position =
+        |text: usize| CommittedOffset { offset: 1, leader_epoch: -1, text: "x".repeat(text) };
     let commit = |positions| GroupRequest::Commit(CommitOffsets { by: None, positions });
     let long = vec![(partition("t", 0), position(1)), (partition("t", 1), position(4097))];
     assert_eq!(world.ask(commit(long)), Err(GroupError::PositionTextTooLong));
@@ -176,7 +177,9 @@ fn groups_are_listed_with_their_type_and_state() {
     let request = commit(None, "t", 1);
     world.send(GroupCoordinatorRequest::Group { group: "plain".into(), request, by: None });
     let ticket = world.send(GroupCoordinatorRequest::List);
-    let Some(GroupCoordinatorResponse::Groups(listed)) = world.any_answer(ticket) else { panic!("no list") };
+    let Some(GroupCoordinatorResponse::Groups(listed)) = world.any_answer(ticket) else {
+        panic!("no list")
+    };
     let listed: Vec<_> = listed.into_iter().map(|(group, _)| group).collect();
     let listed: Vec<_> = listed
         .iter()

@@ -2,7 +2,7 @@
 //! responses that the clients get must always be consistent.
 
 use super::world::*;
-use crate::fold::{Service, RequestTicket};
+use crate::fold::{RequestTicket, Service};
 use duramen_api::groups::*;
 use duramen_model::Chance;
 use std::collections::BTreeMap;
@@ -120,7 +120,7 @@ impl Client {
             (_, Err(GroupError::MemberIdRequired { member })) => self.member = member,
             (_, Err(GroupError::IllegalGeneration | GroupError::RebalanceInProgress)) => {
                 self.place = None;
-self.assigned = None;
+                self.assigned = None;
             }
             (_, Err(GroupError::UnknownMember | GroupError::FencedInstance)) => {
                 *self = Self { number: self.number, ..Self::default() };
@@ -169,7 +169,11 @@ fn run(seed: u64) -> u32 {
                 if event == 1 {
                     world.change_coordinator();
                 } else {
-                    world.fate = if event == 2 { NextStepOutcome::Unanswered } else { NextStepOutcome::Lost };
+                    world.fate = if event == 2 {
+                        NextStepOutcome::Unanswered
+                    } else {
+                        NextStepOutcome::Lost
+                    };
                     client.act(&mut world, &mut checker, &mut chance);
                     world.load();
                 }
@@ -189,7 +193,12 @@ fn run(seed: u64) -> u32 {
 }
 
 /// Checks that without further faults all clients reach the same generation, and every request gets a response.
-fn settle(world: &mut GroupHarness, clients: &mut [Client], checker: &mut Checker, chance: &mut Chance) {
+fn settle(
+    world: &mut GroupHarness,
+    clients: &mut [Client],
+    checker: &mut Checker,
+    chance: &mut Chance,
+) {
     for _ in 0..400 {
         for client in &mut *clients {
             // Only heartbeats from now on.

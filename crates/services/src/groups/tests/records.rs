@@ -51,9 +51,7 @@ fn damaged_records_are_errors_and_take_no_memory() {
         let value = value.clone().unwrap();
         for length in 0..value.len() {
             let cut = value.slice(..length);
-            assert!(
-                stored::read_group(cut.clone()).is_err() && stored::read_offset(&cut).is_err()
-            );
+            assert!(stored::read_group(cut.clone()).is_err() && stored::read_offset(&cut).is_err());
         }
         for _ in 0..20_000 {
             let mut bytes = value.to_vec();

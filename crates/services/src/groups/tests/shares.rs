@@ -3,12 +3,12 @@
 use super::permission::ConsumePermissions;
 use super::world::*;
 use crate::fold::RequestTicket;
-use crate::groups::{GroupCoordinatorResponse, GroupCoordinatorRequest, correction};
+use crate::groups::{GroupCoordinatorRequest, GroupCoordinatorResponse, correction};
 use duramen_api::ends::PartitionExtent;
 use duramen_api::groups::assigned::HeartbeatAssignment;
 use duramen_api::groups::share::ShareAckKind::{Accept, Gap, Reject, Release, Renew};
 use duramen_api::groups::share::*;
-use duramen_api::groups::{GroupResponse, GroupError, GroupRequest};
+use duramen_api::groups::{GroupError, GroupRequest, GroupResponse};
 use duramen_api::lag::{self, GroupDiagnosisKind, GroupPartitionProgress};
 use duramen_model::{Chance, Offset, Timestamp, TopicId, TopicName};
 use std::collections::BTreeMap;
@@ -35,7 +35,9 @@ impl ShareGroupFixture {
         let mut shared = Self { world: GroupHarness::new(1), end, stamp: 0 };
         let settings = [("share.auto.offset.reset", "earliest")].iter().chain(settings);
         let edits = settings.map(|(name, value)| ((*name).into(), Some((*value).into()))).collect();
-        shared.relay(RelayedShareRequest::Configure { edits, is_whole: false, is_trial: false }).unwrap();
+        shared
+            .relay(RelayedShareRequest::Configure { edits, is_whole: false, is_trial: false })
+            .unwrap();
         shared.beat("a", 0).unwrap();
         shared.beat("b", 0).unwrap();
         shared
@@ -43,7 +45,9 @@ impl ShareGroupFixture {
 
     fn ask(&mut self, request: ShareRequest) -> Result<ShareGroupResponse, ShareError> {
         let ticket = self.world.send(GroupCoordinatorRequest::Share("g".into(), request, None));
-        let Some(GroupCoordinatorResponse::Share(answer)) = self.world.any_answer(ticket) else { panic!() };
+        let Some(GroupCoordinatorResponse::Share(answer)) = self.world.any_answer(ticket) else {
+            panic!()
+        };
         answer
     }
 
@@ -51,27 +55,36 @@ impl ShareGroupFixture {
         let member = member.into();
         let names = (epoch == 0).then(|| vec![name("t")]);
         let beat = ShareHeartbeat { member, epoch, names, ..ShareHeartbeat::default() };
-        let ShareGroupResponse::Assigned(assigned) = self.ask(ShareRequest::Heartbeat(beat))? else {
+        let ShareGroupResponse::Assigned(assigned) = self.ask(ShareRequest::Heartbeat(beat))?
+        else {
             panic!()
         };
         Ok(assigned)
     }
 
     fn described(&mut self) -> ShareGroup {
-        let Ok(ShareGroupResponse::Described(group)) = self.ask(ShareRequest::Describe) else { panic!() };
+        let Ok(ShareGroupResponse::Described(group)) = self.ask(ShareRequest::Describe) else {
+            panic!()
+        };
         *group
     }
 
     fn relay(&mut self, request: RelayedShareRequest) -> Result<RelayedShareResponse, RelayError> {
         let ticket = self.world.send(GroupCoordinatorRequest::Relayed("g".into(), request));
-        let Some(GroupCoordinatorResponse::Relayed(answer)) = self.world.any_answer(ticket) else { panic!() };
+        let Some(GroupCoordinatorResponse::Relayed(answer)) = self.world.any_answer(ticket) else {
+            panic!()
+        };
         answer
     }
 
     /// Returns the identity of a member's next request, in its only session.
     fn by(&mut self, member: &str) -> ShareFetchId {
         self.stamp += 1;
-        ShareFetchId { member: member.into(), session: member.as_bytes()[0].into(), stamp: self.stamp }
+        ShareFetchId {
+            member: member.into(),
+            session: member.as_bytes()[0].into(),
+            stamp: self.stamp,
+        }
     }
 
     fn exchange(
@@ -89,8 +102,14 @@ impl ShareGroupFixture {
             readable_from: None,
         };
         let partitions = vec![PartitionAckAndAcquire { offer: one.offer.or(Some(offer)), ..one }];
-        let answer = self.relay(RelayedShareRequest::Exchange(AckAndAcquireRequest { by, records_max, partitions }));
-        let Ok(RelayedShareResponse::Exchanged(mut exchanged)) = answer else { panic!("{answer:?}") };
+        let answer = self.relay(RelayedShareRequest::Exchange(AckAndAcquireRequest {
+            by,
+            records_max,
+            partitions,
+        }));
+        let Ok(RelayedShareResponse::Exchanged(mut exchanged)) = answer else {
+            panic!("{answer:?}")
+        };
         exchanged.partitions.remove(0)
     }
 
@@ -101,13 +120,16 @@ impl ShareGroupFixture {
 
     fn ack(&mut self, member: &str, acks: &[ShareAcknowledgement]) -> Result<(), AckError> {
         let by = self.by(member);
-        self.exchange(by, 0, PartitionAckAndAcquire { acks: acks.into(), ..nothing() }).acked.unwrap()
+        self.exchange(by, 0, PartitionAckAndAcquire { acks: acks.into(), ..nothing() })
+            .acked
+            .unwrap()
     }
 
     fn wait(&mut self, member: &str) -> RequestTicket {
         let by = self.by(member);
         let partitions = vec![(TopicId(1), 0, self.end)];
-        let wait = RelayedShareRequest::Wait(ShareWaitRequest { by, partitions, at_most: seconds(1) });
+        let wait =
+            RelayedShareRequest::Wait(ShareWaitRequest { by, partitions, at_most: seconds(1) });
         self.world.send(GroupCoordinatorRequest::Relayed("g".into(), wait))
     }
 
@@ -127,7 +149,8 @@ impl ShareGroupFixture {
         let mut group = self.described();
         group.partitions.truncate(1);
         let extent = Some(extent);
-        let measured = [GroupPartitionProgress { extent, ..lag::share::progress_of(&group).remove(0) }];
+        let measured =
+            [GroupPartitionProgress { extent, ..lag::share::progress_of(&group).remove(0) }];
         lag::share::diagnose_share_group(&group, &measured)
             .into_iter()
             .map(|it| (it.kind, it.sentence))
@@ -164,15 +187,30 @@ fn each_kind_of_acknowledgement_has_its_effect_and_only_for_the_holder() {
     let mut it = ShareGroupFixture::new(9, &[]);
     assert_eq!(it.fetch("a", 5), [AcquiredRecordRange(0..5, 1)]);
     assert_eq!(it.ack("b", &[ShareAcknowledgement(0..1, Accept)]), Err(AckError::NotLocked));
-    assert_eq!(it.ack("a", &[ShareAcknowledgement(0..1, Accept), ShareAcknowledgement(4..6, Accept)]), Err(AckError::NotDelivered));
+    assert_eq!(
+        it.ack("a", &[ShareAcknowledgement(0..1, Accept), ShareAcknowledgement(4..6, Accept)]),
+        Err(AckError::NotDelivered)
+    );
     it.pass(20);
-    let acks = [ShareAcknowledgement(0..1, Release), ShareAcknowledgement(1..2, Accept), ShareAcknowledgement(2..3, Reject), ShareAcknowledgement(3..4, Renew)];
+    let acks = [
+        ShareAcknowledgement(0..1, Release),
+        ShareAcknowledgement(1..2, Accept),
+        ShareAcknowledgement(2..3, Reject),
+        ShareAcknowledgement(3..4, Renew),
+    ];
     assert_eq!(it.ack("a", &acks), Ok(()));
     assert_eq!(it.ack("a", &[ShareAcknowledgement(1..2, Accept)]), Err(AckError::NotLocked));
     assert_eq!(it.ack("a", &[ShareAcknowledgement(1..3, Gap)]), Ok(()));
     it.pass(10);
-    assert_eq!(it.fetch("b", 3), [AcquiredRecordRange(0..1, 2), AcquiredRecordRange(4..5, 2), AcquiredRecordRange(5..6, 1)]);
-    assert_eq!(it.ack("a", &[ShareAcknowledgement(4..5, Accept)]), Err(AckError::NotLocked), "its lock has ended");
+    assert_eq!(
+        it.fetch("b", 3),
+        [AcquiredRecordRange(0..1, 2), AcquiredRecordRange(4..5, 2), AcquiredRecordRange(5..6, 1)]
+    );
+    assert_eq!(
+        it.ack("a", &[ShareAcknowledgement(4..5, Accept)]),
+        Err(AckError::NotLocked),
+        "its lock has ended"
+    );
     assert_eq!(it.ack("a", &[ShareAcknowledgement(3..4, Accept)]), Ok(()));
     assert_eq!(it.described().partitions[0].lag(0..9), Some(6));
 }
@@ -182,10 +220,14 @@ fn a_request_that_comes_twice_or_late_changes_no_later_delivery() {
     let mut it = ShareGroupFixture::new(9, &[]);
     let first = it.by("a");
     for _ in 0..2 {
-        assert_eq!(it.exchange(first.clone(), 2, nothing()).acquired, [AcquiredRecordRange(0..2, 1)]);
+        assert_eq!(
+            it.exchange(first.clone(), 2, nothing()).acquired,
+            [AcquiredRecordRange(0..2, 1)]
+        );
     }
     let by = it.by("a");
-    let release = PartitionAckAndAcquire { acks: vec![ShareAcknowledgement(0..2, Release)], ..nothing() };
+    let release =
+        PartitionAckAndAcquire { acks: vec![ShareAcknowledgement(0..2, Release)], ..nothing() };
     assert_eq!(it.exchange(by.clone(), 0, release.clone()).acked, Some(Ok(())));
     assert_eq!(it.fetch("a", 2), [AcquiredRecordRange(0..2, 2)]);
     assert_eq!(it.exchange(by, 0, release).acked, Some(Err(AckError::NotLocked)));
@@ -198,11 +240,20 @@ fn a_request_that_comes_twice_or_late_changes_no_later_delivery() {
 #[test]
 fn a_members_locks_end_when_it_fetches_from_a_new_leader_but_not_from_a_deposed_one() {
     let mut it = ShareGroupFixture::new(9, &[]);
-    assert_eq!([it.fetch("a", 2), it.fetch("b", 2)], [[AcquiredRecordRange(0..2, 1)], [AcquiredRecordRange(2..4, 1)]]);
+    assert_eq!(
+        [it.fetch("a", 2), it.fetch("b", 2)],
+        [[AcquiredRecordRange(0..2, 1)], [AcquiredRecordRange(2..4, 1)]]
+    );
     for (term, expected) in [(3, AcquiredRecordRange(0..2, 2)), (2, AcquiredRecordRange(4..6, 1))] {
         let by = ShareFetchId { session: term, ..it.by("a") };
-        let offer =
-            Some(AvailableOffsets { term, start: 0, stable: 9, end: 9, begin: None, readable_from: None });
+        let offer = Some(AvailableOffsets {
+            term,
+            start: 0,
+            stable: 9,
+            end: 9,
+            begin: None,
+            readable_from: None,
+        });
         assert_eq!(
             it.exchange(by, 2, PartitionAckAndAcquire { offer, ..nothing() }).acquired,
             [expected]
@@ -214,7 +265,8 @@ fn a_members_locks_end_when_it_fetches_from_a_new_leader_but_not_from_a_deposed_
 #[test]
 fn locks_that_end_together_are_stored_in_several_appends() {
     let mut it = ShareGroupFixture::new(4_000, &[("share.partition.max.record.locks", "4000")]);
-    let every_other: Vec<_> = (0..2_000).map(|at| ShareAcknowledgement(2 * at..2 * at + 1, Release)).collect();
+    let every_other: Vec<_> =
+        (0..2_000).map(|at| ShareAcknowledgement(2 * at..2 * at + 1, Release)).collect();
     for partition in 0..60 {
         let by = it.by("a");
         let one = PartitionAckAndAcquire { partition, ..nothing() };
@@ -235,7 +287,10 @@ fn locks_that_end_together_are_stored_in_several_appends() {
 #[test]
 fn a_group_that_has_not_begun_is_not_called_fine_and_no_offsets_create_none() {
     let mut it = ShareGroupFixture::new(9, &[]);
-    assert_eq!(it.findings(), [(GroupDiagnosisKind::NoPosition, "no member has fetched from t/0 yet".into())]);
+    assert_eq!(
+        it.findings(),
+        [(GroupDiagnosisKind::NoPosition, "no member has fetched from t/0 yet".into())]
+    );
     it.world = GroupHarness::new(1);
     it.ask(ShareRequest::SetStarts(Vec::new())).unwrap();
     assert!(it.stored().is_empty());
@@ -279,10 +334,16 @@ fn holes_and_records_that_were_not_sent_do_not_count_as_deliveries() {
     let mut it = ShareGroupFixture::new(2_000_000, &[]);
     let by = it.by("a");
     it.exchange(by.clone(), 10, nothing());
-    let told =
-        PartitionAckAndAcquire { holes: vec![0..2, 8..1_000_000], unsent_from: Some(5), ..nothing() };
+    let told = PartitionAckAndAcquire {
+        holes: vec![0..2, 8..1_000_000],
+        unsent_from: Some(5),
+        ..nothing()
+    };
     assert_eq!(it.exchange(by, 0, told).acquired, [AcquiredRecordRange(2..5, 1)]);
-    assert_eq!(it.fetch("b", 4), [AcquiredRecordRange(5..8, 1), AcquiredRecordRange(1_000_000..1_000_001, 1)]);
+    assert_eq!(
+        it.fetch("b", 4),
+        [AcquiredRecordRange(5..8, 1), AcquiredRecordRange(1_000_000..1_000_001, 1)]
+    );
     let offer = Some(AvailableOffsets {
         term: 1,
         start: 1_500_000,
@@ -310,7 +371,8 @@ fn records_that_the_leader_cannot_read_yet_are_named_and_not_locked() {
             readable_from: Some(offset),
         };
         let by = it.by("a");
-        let outcome = it.exchange(by, 6, PartitionAckAndAcquire { offer: Some(offer), ..nothing() });
+        let outcome =
+            it.exchange(by, 6, PartitionAckAndAcquire { offer: Some(offer), ..nothing() });
         (outcome.acquired, outcome.next_delivery)
     };
     assert_eq!(fetch_from(&mut it, 5), (vec![], Some(0)));
@@ -340,16 +402,25 @@ fn a_failing_store_is_not_blamed_on_the_members() {
     let mut it = ShareGroupFixture::new(9, &[]);
     it.fetch("a", 0);
     it.pass(40);
-    let failing =
-        |before| PartitionExtent { unreadable_before: Some(Offset(before)), ..PartitionExtent::from_end_offset(Offset(9)) };
+    let failing = |before| PartitionExtent {
+        unreadable_before: Some(Offset(before)),
+        ..PartitionExtent::from_end_offset(Offset(9))
+    };
     let sentence = "its next records in t/0 are in the object store, which fails";
     assert_eq!(it.findings_in(failing(5)), [(GroupDiagnosisKind::StoreFailing, sentence.into())]);
-    assert_eq!(it.findings_in(failing(0))[0].0, GroupDiagnosisKind::Stuck, "its records are on the disk");
+    assert_eq!(
+        it.findings_in(failing(0))[0].0,
+        GroupDiagnosisKind::Stuck,
+        "its records are on the disk"
+    );
 }
 
 #[test]
 fn records_behind_an_open_transaction_are_not_called_settled() {
-    let extent = PartitionExtent { uncommitted_end: Some(Offset(7)), ..PartitionExtent::from_end_offset(Offset(0)) };
+    let extent = PartitionExtent {
+        uncommitted_end: Some(Offset(7)),
+        ..PartitionExtent::from_end_offset(Offset(0))
+    };
     for (level, expected) in [
         ("read_uncommitted", "its members work; 7 records to settle"),
         ("read_committed", "an open transaction in t/0; later ones wait for it to end"),
@@ -377,12 +448,15 @@ fn the_advice_for_a_group_without_members_names_a_topic_with_a_backlog() {
 
 #[test]
 fn a_stranger_cannot_add_its_topic_to_an_open_group() {
-    let ask = |it: &mut ShareGroupFixture, topics: &'static [&'static str], request: ShareRequest| {
-        let by = Some(Arc::new(ConsumePermissions(topics)) as _);
-        let ticket = it.world.send(GroupCoordinatorRequest::Share("g".into(), request, by));
-        let Some(GroupCoordinatorResponse::Share(answer)) = it.world.any_answer(ticket) else { panic!() };
-        answer.map(drop)
-    };
+    let ask =
+        |it: &mut ShareGroupFixture, topics: &'static [&'static str], request: ShareRequest| {
+            let by = Some(Arc::new(ConsumePermissions(topics)) as _);
+            let ticket = it.world.send(GroupCoordinatorRequest::Share("g".into(), request, by));
+            let Some(GroupCoordinatorResponse::Share(answer)) = it.world.any_answer(ticket) else {
+                panic!()
+            };
+            answer.map(drop)
+        };
     let join = |member: &str, topic| {
         let names = Some(vec![name(topic)]);
         ShareRequest::Heartbeat(ShareHeartbeat {
@@ -530,7 +604,9 @@ fn random_requests_and_failovers_agree_with_a_plain_model() {
             match chance.below(8) {
                 0 => it.world.change_coordinator(),
                 1 | 2 => {
-                    for AcquiredRecordRange(offsets, count) in it.fetch(member, 1 + chance.below(9) as u32) {
+                    for AcquiredRecordRange(offsets, count) in
+                        it.fetch(member, 1 + chance.below(9) as u32)
+                    {
                         for record in &mut model[offsets.start as usize..offsets.end as usize] {
                             assert_eq!(*record, (count - 1, None, false), "seed {seed}");
                             *record = (count, Some(member), false);
@@ -548,7 +624,7 @@ fn random_requests_and_failovers_agree_with_a_plain_model() {
                     assert_eq!(acked.is_ok(), holds, "seed {seed}: {acked:?}");
                     for record in model[live].iter_mut().filter(|_| holds) {
                         record.1 = None;
-record.2 = kind != Release || record.0 == 5;
+                        record.2 = kind != Release || record.0 == 5;
                     }
                 }
             }

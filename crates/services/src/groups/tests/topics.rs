@@ -46,7 +46,11 @@ fn positions_of_a_deleted_topic_are_removed_from_all_groups_in_steps() {
     for group in 0..2_500 {
         for topic in ["t", "u"] {
             let request = commit(None, topic, 1);
-            world.send(GroupCoordinatorRequest::Group { group: format!("g{group}"), request, by: None });
+            world.send(GroupCoordinatorRequest::Group {
+                group: format!("g{group}"),
+                request,
+                by: None,
+            });
         }
     }
     world.pass(seconds(1));

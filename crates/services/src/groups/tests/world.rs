@@ -1,8 +1,9 @@
 //! A test harness: a coordinator with its log, a manual clock, and clients that remember their requests.
 
-use crate::fold::{KeyChange, StepTime, Service, ServiceStep, RequestTicket};
+use crate::fold::{KeyChange, RequestTicket, Service, ServiceStep, StepTime};
 use crate::groups::{
-    GroupCoordinatorResponse, GroupCoordinatorState, ListedTopic, Options, GroupCoordinatorRequest, TopicList, TopicLookup, TopicsVersion,
+    GroupCoordinatorRequest, GroupCoordinatorResponse, GroupCoordinatorState, ListedTopic, Options,
+    TopicList, TopicLookup, TopicsVersion,
 };
 use bytes::Bytes;
 use duramen_api::groups::*;
@@ -110,8 +111,12 @@ impl GroupHarness {
         catalogue.create("t");
         catalogue.create("u");
         let catalogue = Arc::new(Mutex::new(catalogue));
-        let mut groups =
-            GroupCoordinatorState::new(Options::default(), Arc::clone(&catalogue) as _, seed, Arc::default());
+        let mut groups = GroupCoordinatorState::new(
+            Options::default(),
+            Arc::clone(&catalogue) as _,
+            seed,
+            Arc::default(),
+        );
         groups.lead(StepTime { monotonic: Duration::ZERO, wall: Timestamp(0) });
         let log = Vec::new();
         let waiting = BTreeSet::new();
@@ -200,7 +205,12 @@ impl GroupHarness {
     }
 
     fn without_groups(&self) -> GroupCoordinatorState {
-        GroupCoordinatorState::new(Options::default(), Arc::clone(&self.catalogue) as _, self.seed, Arc::default())
+        GroupCoordinatorState::new(
+            Options::default(),
+            Arc::clone(&self.catalogue) as _,
+            self.seed,
+            Arc::default(),
+        )
     }
 
     /// Creates a new coordinator from the log.
@@ -273,13 +283,18 @@ pub fn client(name: &str) -> JoinGroup {
 /// Returns the join request of a consumer of these topics, with the maximum session timeout.
 pub fn reader(topics: &[&str]) -> JoinGroup {
     let topics: Vec<_> = topics.iter().map(|topic| TopicName::new(topic).unwrap()).collect();
-    let protocols =
-        vec![AssignmentProtocol { name: "range".into(), metadata: consumer::subscription(&topics) }];
+    let protocols = vec![AssignmentProtocol {
+        name: "range".into(),
+        metadata: consumer::subscription(&topics),
+    }];
     JoinGroup { protocols, session_timeout: SESSION_TIMEOUT_MAX, ..client("a") }
 }
 
 pub fn protocol(name: &str, metadata: &str) -> AssignmentProtocol {
-    AssignmentProtocol { name: name.into(), metadata: Bytes::copy_from_slice(metadata.as_bytes()).into() }
+    AssignmentProtocol {
+        name: name.into(),
+        metadata: Bytes::copy_from_slice(metadata.as_bytes()).into(),
+    }
 }
 
 pub fn again(join: JoinGroup, joined: &JoinGroupOutcome) -> JoinGroup {
@@ -287,7 +302,11 @@ pub fn again(join: JoinGroup, joined: &JoinGroupOutcome) -> JoinGroup {
 }
 
 pub fn by(joined: &JoinGroupOutcome) -> GroupMemberIdentity {
-    GroupMemberIdentity { generation: joined.generation, member: joined.member.clone(), instance: None }
+    GroupMemberIdentity {
+        generation: joined.generation,
+        member: joined.member.clone(),
+        instance: None,
+    }
 }
 
 pub fn join(join: JoinGroup) -> GroupRequest {

@@ -3,7 +3,7 @@
 use super::world::*;
 use crate::queue::failures::truncate_middle;
 use crate::queue::stored::{MessageEventRecord, StoredMessage};
-use crate::queue::{QueueShardResponse, QueueShardRequest};
+use crate::queue::{QueueShardRequest, QueueShardResponse};
 use duramen_api::queue::*;
 use duramen_model::Chance;
 use prost::Message;
@@ -20,7 +20,10 @@ fn fail(world: &mut QueueShardHarness, errors: &[(MessageId, &str)], delay: Dura
     world.ask(QueueShardRequest::Settle(errors.iter().map(settle).collect()));
 }
 
-fn shown(world: &mut QueueShardHarness, id: MessageId) -> Result<(MessageStatus, String), QueueError> {
+fn shown(
+    world: &mut QueueShardHarness,
+    id: MessageId,
+) -> Result<(MessageStatus, String), QueueError> {
     match world.ask(QueueShardRequest::Show(MessageRef { id, queue: String::new() })) {
         QueueShardResponse::Shown(shown) => shown.map(|(leased, queue)| (leased.status, queue)),
         other => panic!("{other:?}"),
@@ -33,8 +36,14 @@ fn failure(world: &mut QueueShardHarness, id: MessageId) -> Option<(u32, String,
     Some((failure.attempts, failure.error, failure.is_dead))
 }
 
-fn sweep(world: &mut QueueShardHarness, id: MessageId, queue: &str, sweep: QueueSweepKind) -> Result<(), QueueError> {
-    match world.ask(QueueShardRequest::SweepMessage(MessageRef { id, queue: queue.into() }, sweep)) {
+fn sweep(
+    world: &mut QueueShardHarness,
+    id: MessageId,
+    queue: &str,
+    sweep: QueueSweepKind,
+) -> Result<(), QueueError> {
+    match world.ask(QueueShardRequest::SweepMessage(MessageRef { id, queue: queue.into() }, sweep))
+    {
         QueueShardResponse::MessageSwept(swept) => swept,
         other => panic!("{other:?}"),
     }
@@ -58,7 +67,8 @@ fn a_dead_letter_keeps_its_error_through_moves_in_the_log_and_leases_until_it_is
         world.work("other", 1);
     }
     world.change_leader();
-    let expected = DeliveryFailure { attempts: 1, error: "no such user".into(), time, is_dead: true };
+    let expected =
+        DeliveryFailure { attempts: 1, error: "no such user".into(), time, is_dead: true };
     assert_eq!(world.lease("q.dead", 1)[0].status.failure.as_deref(), Some(&expected));
     world.pass(seconds(31));
     assert_eq!(shown(&mut world, id).unwrap().0.failure.as_deref(), Some(&expected));
@@ -104,8 +114,9 @@ fn a_new_leader_knows_the_same_failures() {
                 _ => drop(sweep(&mut world, one, "", QueueSweepKind::Redrive)),
             }
             if round % 10 == 0 {
-                let all =
-                    |world: &mut QueueShardHarness| ids.iter().map(|id| shown(world, *id)).collect::<Vec<_>>();
+                let all = |world: &mut QueueShardHarness| {
+                    ids.iter().map(|id| shown(world, *id)).collect::<Vec<_>>()
+                };
                 let before = all(&mut world);
                 world.change_leader();
                 assert_eq!(all(&mut world), before, "seed {seed}, round {round}");
@@ -121,7 +132,11 @@ fn records_of_an_earlier_release_make_a_dead_letter_without_a_failure() {
     for change in world.log.values_mut() {
         let value = change.value.clone().unwrap();
         if change.key.is_empty() {
-            let note = MessageEventRecord { returned: 0, errors: Vec::new(), ..MessageEventRecord::decode(value).unwrap() };
+            let note = MessageEventRecord {
+                returned: 0,
+                errors: Vec::new(),
+                ..MessageEventRecord::decode(value).unwrap()
+            };
             change.value = Some(note.encode_to_vec().into());
         } else {
             assert!(StoredMessage::decode(value).unwrap().head.unwrap().failure.is_none());
@@ -140,13 +155,19 @@ fn one_message_is_sent_back_or_removed_and_no_other() {
         Err(QueueError::InOtherQueue { .. })
     ));
     assert_eq!(sweep(&mut world, back, "q.dead", QueueSweepKind::Redrive), Ok(()));
-    assert!(matches!(sweep(&mut world, back, "", QueueSweepKind::Redrive), Err(QueueError::NotNow(_))));
+    assert!(matches!(
+        sweep(&mut world, back, "", QueueSweepKind::Redrive),
+        Err(QueueError::NotNow(_))
+    ));
     assert_eq!(sweep(&mut world, gone, "", QueueSweepKind::Purge), Ok(()));
     world.change_leader();
     assert_eq!(shown(&mut world, gone), Err(QueueError::UnknownMessage(gone)));
     assert_eq!(shown(&mut world, back).unwrap().1, "q");
     assert_eq!(world.lease("q.dead", 9).iter().map(|dead| dead.id).collect::<Vec<_>>(), [stays]);
-    assert!(matches!(sweep(&mut world, stays, "", QueueSweepKind::Redrive), Err(QueueError::NotNow(_))));
+    assert!(matches!(
+        sweep(&mut world, stays, "", QueueSweepKind::Redrive),
+        Err(QueueError::NotNow(_))
+    ));
 }
 
 #[test]
@@ -157,13 +178,12 @@ fn a_list_continues_where_it_ended_and_skips_nothing_under_a_new_leader() {
     let ids: Vec<_> = world.enqueue(vec![delayed("q"); 5]).iter().map(|added| added.id).collect();
     let leased = world.add(message("q", "now"));
     world.lease("q", 1);
-    let list = |world: &mut QueueShardHarness, leased, from| match world.ask(QueueShardRequest::List(ListRequest {
-        queue: "q".into(),
-        leased,
-        limit: 3,
-        from,
-    })) {
-        QueueShardResponse::Listed(page, next) => (page.iter().map(|one| one.id).collect::<Vec<_>>(), next),
+    let list = |world: &mut QueueShardHarness, leased, from| match world
+        .ask(QueueShardRequest::List(ListRequest { queue: "q".into(), leased, limit: 3, from }))
+    {
+        QueueShardResponse::Listed(page, next) => {
+            (page.iter().map(|one| one.id).collect::<Vec<_>>(), next)
+        }
         other => panic!("{other:?}"),
     };
     assert_eq!(list(&mut world, true, ListCursor::default()), (vec![leased], None));

@@ -2,7 +2,7 @@
 
 use super::world::*;
 use crate::fold::Service;
-use crate::queue::{QueueShardResponse, QueueShardRequest, SweepCursor};
+use crate::queue::{QueueShardRequest, QueueShardResponse, SweepCursor};
 use duramen_api::queue::*;
 use std::time::Duration;
 
@@ -96,10 +96,10 @@ fn a_message_that_fails_too_often_waits_in_the_dead_letter_queue() {
         for _ in 0..2 {
             assert_eq!(world.lease("q", 1).len(), 1);
             if fails_by_silence {
-world.pass(seconds(31))
-} else {
-assert!(world.settle(id, SettleAction::Return(Duration::ZERO)))
-}
+                world.pass(seconds(31))
+            } else {
+                assert!(world.settle(id, SettleAction::Return(Duration::ZERO)))
+            }
             world.change_leader();
             world.pass(Duration::from_millis(1));
         }
@@ -137,13 +137,17 @@ fn a_worker_that_waits_gets_the_next_message_and_one_that_left_loses_none() {
     let mut world = QueueShardHarness::new();
     let [first, second] = [1, 1].map(|limit| world.begin(dequeue("q", limit, seconds(5))));
     world.add(message("q", "a"));
-    let Some(QueueShardResponse::Leased(leased)) = world.answers.remove(&first) else { panic!("no answer") };
+    let Some(QueueShardResponse::Leased(leased)) = world.answers.remove(&first) else {
+        panic!("no answer")
+    };
     assert_eq!(world.payload(&leased[0]), "a");
     // The first client has stopped waiting, so the next one gets the message, and the attempt does not count.
     let moment = world.moment();
     let step = world.shard.take_back(QueueShardResponse::Leased(leased), moment);
     world.store(step);
-    let Some(QueueShardResponse::Leased(leased)) = world.answers.remove(&second) else { panic!("no answer") };
+    let Some(QueueShardResponse::Leased(leased)) = world.answers.remove(&second) else {
+        panic!("no answer")
+    };
     assert_eq!((world.payload(&leased[0]).as_str(), leased[0].attempt), ("a", 1));
     let third = world.begin(dequeue("q", 1, seconds(5)));
     assert_eq!(world.answers.get(&third), None);
@@ -242,7 +246,11 @@ fn a_peek_shows_what_is_delivered_next_and_takes_no_turn() {
     let ids = world.enqueue(vec![of("a"), of("a"), of("a"), of("b"), of("c"), of("c")]);
     let expected = [0, 3, 4, 1, 5, 2].map(|number| ids[number].id);
     for limit in [1, 6, 4] {
-        let QueueShardResponse::Peeked(peeked) = world.ask(QueueShardRequest::Peek("q".into(), limit)) else { panic!() };
+        let QueueShardResponse::Peeked(peeked) =
+            world.ask(QueueShardRequest::Peek("q".into(), limit))
+        else {
+            panic!()
+        };
         assert_eq!(peeked.iter().map(|one| one.id).collect::<Vec<_>>(), expected[..limit]);
     }
     assert_eq!(world.lease("q", 9).iter().map(|one| one.id).collect::<Vec<_>>(), expected);
@@ -263,7 +271,8 @@ fn a_sweep_goes_in_steps_and_begins_again_with_another_leader() {
     let mut world = QueueShardHarness::new();
     world.enqueue(vec![message("q", "x"); 10_005]);
     let purge = |cursor| QueueShardRequest::Sweep("q".into(), QueueSweepKind::Purge, cursor);
-    let QueueShardResponse::Swept(10_000, Some(cursor)) = world.ask(purge(SweepCursor::default())) else {
+    let QueueShardResponse::Swept(10_000, Some(cursor)) = world.ask(purge(SweepCursor::default()))
+    else {
         panic!()
     };
     world.log.retain(|offset, _| (10_000..10_005).contains(&offset.0));

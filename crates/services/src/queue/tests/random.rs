@@ -2,7 +2,7 @@
 //! leased to two workers, and within each fairness key the best priority comes first.
 
 use super::world::*;
-use crate::fold::{Service, RequestTicket};
+use crate::fold::{RequestTicket, Service};
 use crate::queue::QueueShardResponse;
 use crate::queue::state::Message;
 use duramen_api::queue::*;
@@ -114,7 +114,7 @@ impl QueueScenario {
         if !is_done && is_held {
             let known = self.known.get_mut(&id).unwrap();
             known.is_leased = false;
-known.from = now + delay;
+            known.from = now + delay;
         }
         let had_effect = self.world.settle(id, verdict);
         assert!(had_effect || !is_held, "{id} {verdict:?}");

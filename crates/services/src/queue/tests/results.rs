@@ -1,18 +1,31 @@
 //! Tests of appending the results of finished messages to topics.
 
 use super::world::*;
-use crate::queue::{QueueShardResponse, ResultRejectionCause, OutgoingResult, OutboxProgress, RejectedResult, QueueShardRequest, ResultPartition};
+use crate::queue::{
+    OutboxProgress, OutgoingResult, QueueShardRequest, QueueShardResponse, RejectedResult,
+    ResultPartition, ResultRejectionCause,
+};
 use duramen_api::queue::*;
 use duramen_model::Payload;
 
 const TARGET: ResultPartition = (3, 1);
 
-fn result(id: MessageId, (topic, partition): ResultPartition, value: &Payload) -> SettleMessageRequest {
+fn result(
+    id: MessageId,
+    (topic, partition): ResultPartition,
+    value: &Payload,
+) -> SettleMessageRequest {
     let key = None;
     let value = Some(value.clone());
     let on_behalf_of = "ada".into();
     let produce = Some(JobResultRecord { topic, partition, key, value, on_behalf_of });
-    SettleMessageRequest { id, attempt: None, verdict: SettleAction::Done, produce, error: String::new() }
+    SettleMessageRequest {
+        id,
+        attempt: None,
+        verdict: SettleAction::Done,
+        produce,
+        error: String::new(),
+    }
 }
 
 fn payload(bytes: usize) -> Payload {
@@ -26,7 +39,10 @@ fn with_results(count: usize, bytes: usize) -> (QueueShardHarness, Vec<MessageId
     let ids: Vec<_> = (0..count).map(|_| world.add(message("q", "a"))).collect();
     for id in &ids {
         let twice = vec![result(*id, TARGET, &value); 2];
-        assert_eq!(world.ask(QueueShardRequest::Settle(twice)), QueueShardResponse::Settled(Ok(vec![true, false])));
+        assert_eq!(
+            world.ask(QueueShardRequest::Settle(twice)),
+            QueueShardResponse::Settled(Ok(vec![true, false]))
+        );
     }
     (world, ids)
 }
@@ -43,7 +59,12 @@ fn appended(world: &mut QueueShardHarness, results: &[OutgoingResult]) -> Vec<Ou
     advance(world, OutboxProgress { appended, is_upgraded: true, ..OutboxProgress::default() })
 }
 
-fn refused(world: &mut QueueShardHarness, result: &OutgoingResult, cause: ResultRejectionCause, is_upgraded: bool) -> Vec<OutgoingResult> {
+fn refused(
+    world: &mut QueueShardHarness,
+    result: &OutgoingResult,
+    cause: ResultRejectionCause,
+    is_upgraded: bool,
+) -> Vec<OutgoingResult> {
     let refused = Some(RejectedResult { id: result.id.xid, epoch: result.epoch, cause });
     advance(world, OutboxProgress { refused, is_upgraded, ..OutboxProgress::default() })
 }
@@ -90,10 +111,18 @@ fn results_behind_a_rejected_one_keep_their_numbers_until_the_partition_refuses_
     let first = appended(&mut world, &[]);
     let next = refused(&mut world, &first[0], ResultRejectionCause::Rejected, true);
     assert_eq!((next[0].id, numbers(&next)), (ids[1], vec![(0, 1), (0, 2)]));
-    assert_eq!(refused(&mut world, &first[0], ResultRejectionCause::OutOfSequence, true), next, "old news");
+    assert_eq!(
+        refused(&mut world, &first[0], ResultRejectionCause::OutOfSequence, true),
+        next,
+        "old news"
+    );
     let renumbered = refused(&mut world, &next[0], ResultRejectionCause::OutOfSequence, true);
     assert_eq!(numbers(&renumbered), [(1, 0), (1, 1)]);
-    assert_eq!(refused(&mut world, &next[0], ResultRejectionCause::OutOfSequence, true), renumbered, "old news");
+    assert_eq!(
+        refused(&mut world, &next[0], ResultRejectionCause::OutOfSequence, true),
+        renumbered,
+        "old news"
+    );
 }
 
 #[test]
@@ -105,7 +134,10 @@ fn another_producer_takes_over_from_one_that_is_fenced_or_has_used_all_epochs() 
         next = refused(&mut world, &next[0], ResultRejectionCause::OutOfSequence, true);
     }
     assert_eq!(next[0].producer(), (1, 0));
-    assert_eq!(refused(&mut world, &next[0], ResultRejectionCause::Fenced, true)[0].producer(), (2, 0));
+    assert_eq!(
+        refused(&mut world, &next[0], ResultRejectionCause::Fenced, true)[0].producer(),
+        (2, 0)
+    );
 }
 
 #[test]
@@ -132,12 +164,18 @@ fn a_full_backlog_refuses_results_and_nothing_else() {
     let (mut world, _) = with_results(RESULT_BYTES_MAX >> 22, 4 << 20);
     let [one, other] = [0; 2].map(|_| world.add(message("q", "a")));
     let request = QueueShardRequest::Settle(vec![result(one, (4, 0), &payload(1))]);
-    assert_eq!(world.ask(request.clone()), QueueShardResponse::Settled(Err(QueueError::ResultsFull)));
+    assert_eq!(
+        world.ask(request.clone()),
+        QueueShardResponse::Settled(Err(QueueError::ResultsFull))
+    );
     assert!(world.settle(other, SettleAction::Done));
     let next = appended(&mut world, &[]);
     appended(&mut world, &next[..1]);
     assert_eq!(world.ask(request), QueueShardResponse::Settled(Ok(vec![true])));
-    assert_eq!(world.ask(QueueShardRequest::Targets), QueueShardResponse::Targets(NUMBER, vec![TARGET, (4, 0)]));
+    assert_eq!(
+        world.ask(QueueShardRequest::Targets),
+        QueueShardResponse::Targets(NUMBER, vec![TARGET, (4, 0)])
+    );
 }
 
 #[test]
@@ -151,7 +189,12 @@ fn results_for_a_deleted_topic_are_removed_in_batches_and_never_stored_again() {
         assert_eq!((next[0].id, numbers(&next)), (ids[1_000], vec![(0, 1_000), (0, 1_001)]));
         world.change_leader();
         assert_eq!(appended(&mut world, &[]), next);
-        assert!(refused(&mut world, &next[0], ResultRejectionCause::Deleted, is_upgraded).is_empty());
-        assert_eq!(world.ask(QueueShardRequest::Targets), QueueShardResponse::Targets(NUMBER, vec![(4, 0)]));
+        assert!(
+            refused(&mut world, &next[0], ResultRejectionCause::Deleted, is_upgraded).is_empty()
+        );
+        assert_eq!(
+            world.ask(QueueShardRequest::Targets),
+            QueueShardResponse::Targets(NUMBER, vec![(4, 0)])
+        );
     }
 }

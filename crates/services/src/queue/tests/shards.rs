@@ -1,11 +1,16 @@
 //! Tests of a shard's behaviour as one of several in a namespace.
 
 use super::world::{QueueShardHarness, message, seconds};
-use crate::queue::{QueueShardResponse, QueueShardRequest};
+use crate::queue::{QueueShardRequest, QueueShardResponse};
 use duramen_api::queue::*;
 
 fn look(wait: u64) -> QueueShardRequest {
-    QueueShardRequest::Look(DeliveryPreviewRequest { queue: "q".into(), limit: 10, wait: seconds(wait), workers: 1 })
+    QueueShardRequest::Look(DeliveryPreviewRequest {
+        queue: "q".into(),
+        limit: 10,
+        wait: seconds(wait),
+        workers: 1,
+    })
 }
 
 #[test]
@@ -36,7 +41,11 @@ fn a_sealed_shard_refuses_nodes_that_are_behind_until_it_is_used_again() {
     };
     let id = world.add(message("q", "x"));
     world.lease("q", 1);
-    assert_eq!(world.ask(QueueShardRequest::Seal(2)), QueueShardResponse::Sealed(false), "the lease may end");
+    assert_eq!(
+        world.ask(QueueShardRequest::Seal(2)),
+        QueueShardResponse::Sealed(false),
+        "the lease may end"
+    );
     world.settle(id, SettleAction::Done);
     assert_eq!(world.ask(QueueShardRequest::Seal(2)), QueueShardResponse::Sealed(true));
     assert!(!accepts(&mut world, 1));

@@ -1,7 +1,9 @@
 //! A shard with its log, as the host runs it.
 
-use crate::fold::{KeyChange, LiveRecords, StepTime, Service, ServiceStep, RequestTicket};
-use crate::queue::{QueueShardResponse, ShardLeasedMessage, QueueShard, QueueShardRequest, SweepCursor};
+use crate::fold::{KeyChange, LiveRecords, RequestTicket, Service, ServiceStep, StepTime};
+use crate::queue::{
+    QueueShard, QueueShardRequest, QueueShardResponse, ShardLeasedMessage, SweepCursor,
+};
 use bytes::Bytes;
 use duramen_api::queue::*;
 use duramen_model::{Offset, Timestamp};
@@ -128,7 +130,8 @@ impl QueueShardHarness {
         attempt: Option<u16>,
         verdict: SettleAction,
     ) -> bool {
-        let settle = SettleMessageRequest { id, attempt, verdict, produce: None, error: String::new() };
+        let settle =
+            SettleMessageRequest { id, attempt, verdict, produce: None, error: String::new() };
         match self.ask(QueueShardRequest::Settle(vec![settle])) {
             QueueShardResponse::Settled(done) => done.unwrap()[0],
             other => panic!("{other:?}"),
@@ -137,7 +140,9 @@ impl QueueShardHarness {
 
     pub fn status(&mut self, queue: &str) -> Option<QueueStatus> {
         match self.ask(QueueShardRequest::Queues) {
-            QueueShardResponse::Queues(queues) => queues.into_iter().find(|status| status.queue == queue),
+            QueueShardResponse::Queues(queues) => {
+                queues.into_iter().find(|status| status.queue == queue)
+            }
             other => panic!("{other:?}"),
         }
     }
@@ -178,7 +183,12 @@ impl QueueShardHarness {
 }
 
 pub fn dequeue(queue: &str, limit: usize, wait: Duration) -> QueueShardRequest {
-    QueueShardRequest::Dequeue(LeaseMessagesRequest { queue: queue.into(), limit, wait, lease: LEASE_DEFAULT })
+    QueueShardRequest::Dequeue(LeaseMessagesRequest {
+        queue: queue.into(),
+        limit,
+        wait,
+        lease: LEASE_DEFAULT,
+    })
 }
 
 /// Returns a copy without the cached content, as if the message were only in the log.

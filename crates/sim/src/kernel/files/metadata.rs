@@ -34,7 +34,7 @@ pub(crate) fn fix_status(status: &mut libc::statx) {
     let libc::statx { stx_atime, stx_btime, stx_ctime, stx_mtime, .. } = status;
     for time in [stx_atime, stx_btime, stx_ctime, stx_mtime] {
         time.tv_sec = WALL_START.as_secs() as i64;
-time.tv_nsec = 0;
+        time.tv_nsec = 0;
     }
     if u32::from(status.stx_mode) & libc::S_IFMT == libc::S_IFDIR {
         status.stx_size = BLOCK_BYTES as u64;
@@ -46,13 +46,13 @@ time.tv_nsec = 0;
 pub(crate) fn fix_space(space: &mut libc::statfs) {
     let free = if super::is_full() { 0 } else { BLOCKS / 2 };
     space.f_type = libc::EXT4_SUPER_MAGIC;
-space.f_bsize = BLOCK_BYTES;
-space.f_frsize = BLOCK_BYTES;
+    space.f_bsize = BLOCK_BYTES;
+    space.f_frsize = BLOCK_BYTES;
     space.f_blocks = BLOCKS;
-space.f_bfree = free;
-space.f_bavail = free;
+    space.f_bfree = free;
+    space.f_bavail = free;
     space.f_files = BLOCKS;
-space.f_ffree = BLOCKS / 2;
+    space.f_ffree = BLOCKS / 2;
 }
 
 /// Sorts the result of one `getdents64` by name. One call returns a whole directory of up to 500 short names.

@@ -12,7 +12,7 @@ use super::chance::KernelRng;
 use super::{Kernel, error, fatal, threads, with};
 use crate::{Machine, boundary};
 use content::UnsyncedFileEdit;
-use disk::{Disk, DirectoryEntryKey, Inode};
+use disk::{DirectoryEntryKey, Disk, Inode};
 use std::collections::BTreeMap;
 use std::path::{Component, Path};
 use std::time::Duration;
@@ -97,7 +97,11 @@ impl SimulatedFileSystem {
         let Some(mut old) = self.unmount(machine) else { return };
         old.cut_power(cut, chance);
         let mut new = Disk::new();
-        expect_io_success(old.restore(Disk::TOP, machine.directory_name().as_ref(), (&mut new, Disk::TOP)));
+        expect_io_success(old.restore(
+            Disk::TOP,
+            machine.directory_name().as_ref(),
+            (&mut new, Disk::TOP),
+        ));
         self.disks.insert(machine, new);
     }
 
@@ -135,16 +139,26 @@ impl SimulatedFileSystem {
 
     /// Resolves a path to its directory entry, if the parent directory is on a machine's disk.
     fn entry(&self, name: DirRelativePath<'_>) -> Option<(Machine, DirectoryEntryKey)> {
-        let (machine, parent) = self.locate(DirRelativePath { path: name.path.parent()?, ..name })?;
+        let (machine, parent) =
+            self.locate(DirRelativePath { path: name.path.parent()?, ..name })?;
         Some((machine, (parent, name.path.file_name()?.to_owned())))
     }
 
-    fn create(&mut self, name: DirRelativePath<'_>, is_directory: bool) -> Option<(Machine, Inode)> {
+    fn create(
+        &mut self,
+        name: DirRelativePath<'_>,
+        is_directory: bool,
+    ) -> Option<(Machine, Inode)> {
         let (machine, entry) = self.entry(name)?;
         Some((machine, self.disks.get_mut(&machine)?.create(entry, is_directory)))
     }
 
-    fn change_name(&mut self, from: DirRelativePath<'_>, is_removed: bool, to: Option<DirRelativePath<'_>>) {
+    fn change_name(
+        &mut self,
+        from: DirRelativePath<'_>,
+        is_removed: bool,
+        to: Option<DirRelativePath<'_>>,
+    ) {
         let source = self.locate(from);
         let added = to.and_then(|to| self.entry(to));
         if to.is_some() && source.map(|it| it.0) != added.as_ref().map(|it| it.0) {
@@ -196,7 +210,9 @@ impl Kernel {
                 self.trace.record_bytes(&bytes);
                 files.edit(descriptor, UnsyncedFileEdit::Write { at, bytes });
             }
-            FileSystemChange::Resized { descriptor, length } => files.edit(descriptor, UnsyncedFileEdit::Resize(length)),
+            FileSystemChange::Resized { descriptor, length } => {
+                files.edit(descriptor, UnsyncedFileEdit::Resize(length))
+            }
             FileSystemChange::MadeDirectory(name) => drop(files.create(name, true)),
             FileSystemChange::Removed(name) => files.change_name(name, true, None),
             FileSystemChange::Renamed { from, to } => {
@@ -250,7 +266,9 @@ pub(crate) fn is_failing() -> bool {
 
 /// Whether the running thread's disk is full.
 pub(crate) fn is_full() -> bool {
-    with(|kernel| kernel.machine(kernel.threads.machine()).disk_trouble == Some(SimulatedDiskFault::Full))
+    with(|kernel| {
+        kernel.machine(kernel.threads.machine()).disk_trouble == Some(SimulatedDiskFault::Full)
+    })
 }
 
 pub(crate) fn before_rename() {

@@ -1,7 +1,7 @@
 //! Dispatches system calls on a simulated descriptor according to the socket's kind.
 
 use super::readiness::{await_events, retry};
-use super::{SocketKind, SocketId, UNBOUND};
+use super::{SocketId, SocketKind, UNBOUND};
 use crate::kernel::call::{AddressOut, Deadline, SocketCall};
 use crate::kernel::{Kernel, error, with};
 use libc::{SO_RCVTIMEO, SO_SNDTIMEO, SOL_SOCKET};
@@ -135,7 +135,9 @@ impl Kernel {
     fn send(&mut self, id: SocketId, bytes: &[u8], to: Option<SocketAddrV4>) -> i64 {
         match (self.net[id].kind, bytes.first_chunk()) {
             (SocketKind::Stream, _) => self.send_stream(id, bytes),
-            (SocketKind::Datagram, _) => self.send_datagram(id, bytes, to.unwrap_or(self.net[id].remote)),
+            (SocketKind::Datagram, _) => {
+                self.send_datagram(id, bytes, to.unwrap_or(self.net[id].remote))
+            }
             (SocketKind::Counter, Some(value)) => {
                 self.net[id].counter += u64::from_ne_bytes(*value);
                 self.notify(id);

@@ -1,6 +1,6 @@
 //! Simulated UDP. Datagrams can be reordered, and are lost at random, on a cut link, or when the receive queue is full.
 
-use super::{SocketKind, NetworkEvent, SocketId, UNBOUND, destination};
+use super::{NetworkEvent, SocketId, SocketKind, UNBOUND, destination};
 use crate::Machine;
 use crate::kernel::call::AddressOut;
 use crate::kernel::{Kernel, error};

@@ -1,6 +1,6 @@
 //! Delays one request between two machines, or its response, for as long as a test wants.
 
-use super::{SocketKind, SocketId};
+use super::{SocketId, SocketKind};
 use crate::kernel::Kernel;
 use crate::machine::{Machine, with_kernel_mut};
 
@@ -69,7 +69,11 @@ impl Kernel {
             MessageDelayState::Holding(_) | MessageDelayState::Ended => None,
         });
         let Some((at, part)) = wanted else { return };
-        let held = if part == DelayedDirection::Answer { receiver } else { self.replace_end(sender, receiver) };
+        let held = if part == DelayedDirection::Answer {
+            receiver
+        } else {
+            self.replace_end(sender, receiver)
+        };
         self.net[held].stream.is_held = true;
         self.net.delays[at] = MessageDelayState::Holding(held);
     }

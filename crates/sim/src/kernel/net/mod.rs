@@ -7,7 +7,7 @@ mod readiness;
 mod stream;
 
 pub(super) use calls::serve;
-pub use delay::{MessageDelay, DelayedDirection};
+pub use delay::{DelayedDirection, MessageDelay};
 pub(super) use readiness::poll;
 
 use super::threads::ThreadId;
@@ -128,7 +128,12 @@ impl Network {
     }
 
     /// The socket that receives connections or datagrams for this address.
-    fn bound_at(&self, machine: Machine, kind: SocketKind, address: SocketAddrV4) -> Option<SocketId> {
+    fn bound_at(
+        &self,
+        machine: Machine,
+        kind: SocketKind,
+        address: SocketAddrV4,
+    ) -> Option<SocketId> {
         let at = |host| self.bound.get(&(machine, kind, address.port(), host)).copied();
         at(*address.ip()).or_else(|| at(Ipv4Addr::UNSPECIFIED))
     }

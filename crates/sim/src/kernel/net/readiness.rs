@@ -1,6 +1,6 @@
 //! Waiting for sockets: in a blocking call, by `poll`, or by edge-triggered epoll.
 
-use super::{SocketKind, Socket, SocketId, is_simulated};
+use super::{Socket, SocketId, SocketKind, is_simulated};
 use crate::kernel::call::Deadline;
 use crate::kernel::{Kernel, error, fatal, threads, with};
 use std::time::Duration;
@@ -57,7 +57,12 @@ impl Kernel {
             if events & (libc::EPOLLET | libc::EPOLLONESHOT) != libc::EPOLLET {
                 fatal("only edge-triggered epoll is simulated");
             }
-            self.net[id].watches.push(EpollRegistration { epoll, descriptor, events, token: event.u64 });
+            self.net[id].watches.push(EpollRegistration {
+                epoll,
+                descriptor,
+                events,
+                token: event.u64,
+            });
             self.notify(id);
         }
         0

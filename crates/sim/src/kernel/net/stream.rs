@@ -1,7 +1,7 @@
 //! Simulated TCP, which loses no bytes. A cut link delays them, a kill closes the connection, and a power cut sends
 //! nothing to the peer.
 
-use super::{SocketKind, Network, NetworkEvent, SocketId, destination};
+use super::{Network, NetworkEvent, SocketId, SocketKind, destination};
 use crate::Machine;
 use crate::kernel::{Kernel, error};
 use std::collections::VecDeque;
@@ -73,7 +73,7 @@ impl Stream {
 impl Network {
     pub(super) fn link(&mut self, one: SocketId, other: SocketId) {
         self[one].stream.peer = Some(other);
-self[other].stream.peer = Some(one);
+        self[other].stream.peer = Some(one);
     }
 }
 
@@ -87,7 +87,7 @@ impl Kernel {
             local.set_port(self.net.ephemeral_port());
         }
         self.net[id].local = local;
-self.net[id].remote = to;
+        self.net[id].remote = to;
         self.queue_packet(id, Packet::Connect);
         error(libc::EINPROGRESS)
     }
@@ -178,7 +178,7 @@ self.net[id].remote = to;
         let stream = &mut self.net[id].stream;
         if !stream.is_broken {
             stream.is_broken = true;
-stream.error = errno;
+            stream.error = errno;
             stream.outbox.clear();
             self.notify(id);
         }
@@ -235,9 +235,9 @@ stream.error = errno;
         let options = self.net[listener].options.clone();
         let socket = &mut self.net[accepted];
         socket.local = remote;
-socket.remote = local;
-socket.references = 1;
-socket.options = options;
+        socket.remote = local;
+        socket.references = 1;
+        socket.options = options;
         self.net.link(id, accepted);
         self.net[listener].stream.backlog.get_or_insert_default().push_back(accepted);
         for changed in [listener, id, accepted] {
