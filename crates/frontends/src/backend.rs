@@ -42,7 +42,7 @@ pub struct Backend {
     pub observer: Option<Arc<dyn ObserveApi>>,
     /// Authenticates and authorizes requests.
     pub authenticator: Arc<Authenticator>,
-    /// Limits what each client appends and reads.
+    /// Enforces the quotas on how much each client appends and reads.
     pub quotas: Quotas,
     /// Counts requests and traces them.
     pub instruments: Instruments,
@@ -57,19 +57,20 @@ pub struct Backend {
 }
 
 impl Backend {
-    /// Creates the route to partitions. If `forward` is set, appends of at most `bytes_max` are forwarded to leaders on
-    /// other nodes.
+    /// Creates the router that sends requests to partitions. If `forward` is set, appends of at most `bytes_max` bytes
+    /// are forwarded to leaders on other nodes.
     pub(super) fn route(&self, forward: bool, bytes_max: usize) -> PartitionRouter {
         let forwarder = forward.then(|| Forwarder::new(bytes_max, self.links.clone()));
         PartitionRouter { topics: self.topics.clone(), forwarder, quotas: self.quotas.clone() }
     }
 
-    /// Creates the handler of requests by key.
+    /// Creates the handler of requests that get or put a record by its key.
     pub(super) fn keys(&self, route: PartitionRouter) -> KeyRequestHandler {
         KeyRequestHandler { route, links: self.links.clone(), clock: Arc::clone(&self.clock) }
     }
 
-    /// Creates the route to the work queue. If `forward` is set, requests are forwarded to leaders on other nodes.
+    /// Creates the router for work queue requests. If `forward` is set, requests are forwarded to leaders on other
+    /// nodes.
     pub(super) fn queue(
         &self,
         queue: Arc<dyn QueueApi>,

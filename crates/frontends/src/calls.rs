@@ -59,13 +59,13 @@ impl CallRecorder {
         OpenCall { begun: self.begin(head), calls: Some(Arc::clone(self)) }
     }
 
-    /// Begins a request.
+    /// Starts recording a request for metrics and tracing.
     pub fn begin(&self, CallLabels { method, trace }: CallLabels) -> Begun {
         self.instruments.begin(method, trace)
     }
 
-    /// Until the guard is dropped, messages that this thread sends are
-    /// attributed to this request. Do not hold it across an `await`.
+    /// Attributes the messages that this thread sends to `call`, until the returned guard is dropped. The guard must
+    /// not be held across an `await`.
     pub fn enter(&self, call: Call) -> ScopeGuard {
         enter_scope(WorkScope::of_call(self.frontend, call))
     }
@@ -85,7 +85,7 @@ impl CallRecorder {
 #[derive(Debug)]
 pub struct OpenCall {
     begun: Begun,
-    /// `None` once the request has finished.
+    /// The recorder to which the outcome is reported, or `None` once the request has finished.
     calls: Option<Arc<CallRecorder>>,
 }
 

@@ -134,7 +134,8 @@ impl KeyRequestHandler {
         keys: Vec<Bytes>,
     ) -> Result<Vec<pb::KeyState>, Refusal> {
         let topic = to_read.layout();
-        // A stale read has not compared the forwarding node's id with this node's catalogue.
+        // Prefer the topic id that the forwarding node sent, because a stale read has not compared that id with this
+        // node's catalogue yet.
         let id = by.topic_id.unwrap_or(topic.id);
         let found = partition_by_id(&self.route.topics, &asked.topic, id, partition)?;
         let (mut refusal, mut others) = match found {
@@ -338,8 +339,8 @@ fn merge(known: &mut pb::KeyState, mut other: pb::KeyState) {
     }
 }
 
-/// Converts another node's error. That node may not know the topic yet, or any more, so its "not found" must not reach
-/// the client.
+/// Converts another node's error. That node may not know the topic yet, or may no longer know it, so its `NOT_FOUND` is
+/// reported to the client as a temporary error.
 fn remote_rejection(error: CallError) -> Refusal {
     match error.code() {
         Some(Code::NotFound) => Refusal::unavailable(error.to_string()),

@@ -59,7 +59,7 @@ impl<V: Clone + Send + Sync + 'static> Cache<V> {
         self.0.invalidate(key).await;
     }
 
-    /// Deletes everything.
+    /// Deletes all entries from the cache.
     pub fn clear(&self) {
         self.0.invalidate_all();
     }

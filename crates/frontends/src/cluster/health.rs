@@ -6,7 +6,8 @@ use duramen_metadata::cluster::NodeState;
 use std::fmt;
 use std::time::Duration;
 
-/// How long a probe waits for the controller's majority. Clients probe the next node meanwhile.
+/// How long a health probe waits for a majority of the controller's group to confirm the leader. Clients probe the next
+/// node in the meantime.
 const CONFIRM_MAX: Duration = Duration::from_secs(1);
 
 /// Detects unhealthy nodes and replicas. It can be called from any thread, and never waits for an actor or a disk.
@@ -33,7 +34,8 @@ pub(crate) async fn check_fitness(view: &ClusterView, health: &dyn HealthApi) ->
     if state == Some(NodeState::Removed) {
         return pb::NodeFitness { removed: true, ..pb::NodeFitness::default() };
     }
-    // A partitioned node does not notice at once that it is cut off, so a majority must confirm.
+    // A node does not notice a network partition at once, so a majority of the controller's group must confirm the
+    // leader.
     let has_majority = control.leader().is_some()
         && matches!(tokio::time::timeout(CONFIRM_MAX, control.confirm()).await, Ok(Ok(())));
     let sick = health.problems().iter().any(|problem| problem.node == me.0);

@@ -92,7 +92,7 @@ pub async fn await_and_audit<E: From<ControlError> + Display>(
 pub struct ClusterView {
     /// The API for reading and changing the catalogue.
     pub control: Arc<dyn ControlApi>,
-    /// The leader of each group.
+    /// The known leader of each Raft group.
     pub leadership: Arc<Leadership>,
     /// The nodes that gossip sees.
     pub presence: PresenceBoard,
@@ -284,7 +284,8 @@ impl ClusterView {
             NodeState::Leaving => "leaving",
             NodeState::Removed => "removed",
         };
-        // A port that the system chose is not in the catalogue.
+        // If the node was configured with gossip port 0, the catalogue lacks the port that the operating system chose,
+        // so use the address that gossip reports.
         let chosen = self.presence.of(id).filter(|_| node.gossip_addr.ends_with(":0"));
         let gossip_addr = chosen.map_or_else(|| node.gossip_addr.clone(), |seen| seen.gossip_addr);
         let is_leaving = node.state == NodeState::Leaving;

@@ -63,7 +63,8 @@ enum LocalNameLookup {
     Absent,
     /// The client is not permitted to look up the name.
     Refused,
-    /// This node does not know all of the cluster's names yet. Another node may know this one.
+    /// This node has not learned all of the cluster's names yet, so it cannot tell whether the name exists. Another
+    /// node may know the name.
     Unsure,
     /// The name can only be resolved by another server.
     Elsewhere,
@@ -125,7 +126,7 @@ impl Resolver {
         usage.admit(QuotaClient::at(client), None, 0, now).is_ok()
     }
 
-    /// Returns the method under which queries for this name are counted.
+    /// Returns the index of the method label under which metrics count queries for `name`.
     fn method(&self, name: &Name) -> usize {
         PROTOCOL.method(match ZoneName::of(name) {
             _ if self.records.load().lookup(name).is_some() => "record",

@@ -49,7 +49,7 @@ impl SystemResolver {
         let permit = Arc::clone(&self.lookups).acquire_owned().await.map_err(|e| e.to_string())?;
         let (answer, answered) = oneshot::channel();
         let lookup = move || {
-            // The query may have stopped waiting.
+            // Sending fails if the DNS query has already timed out, which is harmless.
             let _ = answer.send((host.as_str(), 0).to_socket_addrs());
             drop(permit);
         };

@@ -103,7 +103,7 @@ impl ClusterZone {
         (is_list || records.len() > 0).then(|| records.collect())
     }
 
-    /// Whether there are names below this one, as `orders.v2.topic.duramen.` is below `v2.topic.duramen.`
+    /// Returns whether the zone has names below `asked`, as `orders.v2.topic.duramen.` is below `v2.topic.duramen.`
     pub fn is_branch(&self, asked: &ZoneName) -> bool {
         let is_below = |name: &str, branch: &str| {
             let mut ends = name.match_indices('.').map(|(at, _)| &name[at + 1..]);
@@ -120,7 +120,8 @@ impl ClusterZone {
         }
     }
 
-    /// Returns whether this node knows all names of this kind. It has to learn them after it starts.
+    /// Returns whether this node knows all names of the same kind as `asked`. A node that has just started may not have
+    /// learned them yet.
     pub fn is_complete(&self, asked: &ZoneName) -> bool {
         let is_known = match (asked, &self.directory) {
             (ZoneName::Service(name), Some(directory)) => directory.find(name).is_some(),

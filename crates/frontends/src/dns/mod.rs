@@ -25,7 +25,8 @@ pub use serve::{DnsFrontend, DnsLimits};
 
 use duramen_observe::metrics::Protocol;
 
-/// DNS over UDP and TCP. A query is counted under the source in which its first name is looked up.
+/// The metric labels of the DNS port. A query is counted under the source in which its first name is looked up: the
+/// record file, the cluster or the upstream server.
 pub static PROTOCOL: Protocol = Protocol {
     name: "dns",
     methods: &[

@@ -45,7 +45,7 @@ const ERROR_PAUSE: Duration = Duration::from_millis(100);
 pub struct DnsLimits {
     /// The maximum number of queries per second from each remote machine. Further ones are dropped.
     pub queries_per_second: u32,
-    /// How long open connections may take to finish after the drain began.
+    /// How long open connections may take to finish after graceful shutdown has begun.
     pub grace: Duration,
 }
 
@@ -62,7 +62,7 @@ pub struct DnsFrontend {
     pub records: Arc<ArcSwap<DnsRecordFile>>,
     /// The upstream server for all other names. If `None`, queries for them are refused.
     pub upstream: Option<SocketAddr>,
-    /// Whether queries from other machines are also forwarded upstream.
+    /// Whether queries from other machines, and not only from loopback clients, are forwarded to the upstream server.
     pub open_recursion: bool,
     /// The fault injection rules.
     pub faults: DnsFaults,

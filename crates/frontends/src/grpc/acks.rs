@@ -139,8 +139,8 @@ impl<D: ProduceStreamProtocol> AckStream<D> {
         }
     }
 
-    /// Returns the future that a request must wait for, if any. A request in a paused lane is rejected immediately, so
-    /// that a series of them waits only once.
+    /// Returns the future that a request must wait for before it is proposed, if any. A request whose lane is paused
+    /// after a rejection does not wait, so that a series of such requests causes only one wait.
     fn prepare(&mut self, request: &D::Request) -> Option<PrepareFuture> {
         let preparing = self.dialect.prepare(request)?;
         self.pauses

@@ -102,8 +102,8 @@ impl PartitionReadCursor {
         }
     }
 
-    /// Waits until a record or a hole at `next` is committed and the client's quota allows reading it. Returns `false`
-    /// if the permission must be checked again first.
+    /// Waits until the offset `next` is committed, whether or not it holds a record, and the client's quota allows
+    /// reading it. Returns `false` if the caller must first check the client's permission again.
     ///
     /// # Errors
     /// Fails if no more records will arrive, or if the node is shutting down.

@@ -53,11 +53,11 @@ const PASSED_ON: [&str; 5] = [
 ];
 /// The path prefix of the work queue's methods, all of which nodes forward.
 const QUEUE: &str = "/duramen.v1.Queue/";
-/// The work queue methods in which workers wait.
+/// The work queue methods in which a worker's call may stay open while it waits for messages.
 const OF_WORKERS: [&str; 3] = ["Dequeue", "DequeueStream", "GetOffer"];
 /// The services whose messages may be as large as a batch.
 const WITH_RECORDS: [&str; 3] = ["/duramen.v1.Log/", "/duramen.v1.Keys/", QUEUE];
-/// The method that probes call.
+/// The gRPC health check method, which health probes call.
 const PROBE: &str = "/grpc.health.v1.Health/Check";
 
 type GrpcRequestBody = ReauthorizeAtEnd<MapErr<RequestBody<DrainOnDrop>, fn(BodyError) -> Status>>;
@@ -105,14 +105,15 @@ pub struct GrpcDispatcher {
     call_limits: [ConnectionCalls; 3],
     /// The client of this connection.
     client: Option<ConnectedClient>,
-    /// Set on a connection that is reserved for other nodes.
+    /// The marker of a connection that is reserved for other nodes, or `None` on an ordinary connection.
     reserved: Option<ReservedForPeers>,
     /// Relays calls that are addressed to another node. `None` if the node has no cluster.
     relay: Option<Arc<CallRelay>>,
 }
 
-/// Marks a connection accepted beyond the client connection limit. It only serves other nodes or a single probe, so
-/// that clients cannot lock those out. The flag is set when a call arrives that is not for the peer service.
+/// Marks a connection that was accepted beyond the client connection limit. Such a connection only serves other nodes
+/// or a single health probe, so that clients cannot lock out nodes and probes. The flag is set when a call arrives that
+/// is not for the peer service.
 pub type ReservedForPeers = Arc<AtomicBool>;
 
 /// The client of a connection.
@@ -449,7 +450,7 @@ pub struct GrpcResponseFuture {
     client: Option<ConnectedClient>,
     /// Records the call when it responds. `None` for a produce stream, which records each request instead.
     open: Option<OpenCall>,
-    /// Held until the response has ended. `None` if the call was rejected.
+    /// The call's slot in the limit on open calls, held until the response has ended. `None` if the call was rejected.
     permit: Option<CallPermit>,
     used: Option<ConnectionCall>,
 }

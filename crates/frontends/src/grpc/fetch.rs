@@ -41,7 +41,7 @@ pub struct FetchContext {
     pub client: Option<ConnectedClient>,
     /// The client's permission, checked before each response.
     pub pass: StreamPass,
-    /// Limits what the client reads.
+    /// The quotas that limit how much the client reads.
     pub quotas: Quotas,
     /// The topic's id, sent with each response, or 0 if it is unknown.
     pub topic_id: u32,
@@ -54,7 +54,7 @@ pub struct GrpcFetchState {
     cursor: PartitionReadCursor,
     format: pb::FetchFormat,
     filter: Option<KeyFilter>,
-    /// Whether the client expects holes.
+    /// Whether the client can handle holes, which are offsets without a record.
     has_holes: bool,
     /// The offset at which a fetch without `follow` stops, which is the log's end when the fetch began.
     end: Option<Offset>,
@@ -143,7 +143,8 @@ impl GrpcFetchState {
             }
             self.cursor.next = Offset(response.next_offset);
             if response.records.is_empty() && response.batches.is_empty() && !self.has_holes {
-                // Reading through a long hole never waits, so yield to the other tasks on this thread.
+                // Reading through a long range of offsets without records never waits, so yield to the other tasks on
+                // this thread.
                 tokio::task::yield_now().await;
                 continue;
             }
@@ -214,8 +215,8 @@ impl GrpcFetchState {
         Ok(response)
     }
 
-    /// Reads stored batches. Also returns the number of records that are new to the client, which may be too low for a
-    /// batch with holes.
+    /// Reads stored batches. Also returns the number of records that are new to the client. That count may be too low
+    /// if a batch has gaps in its offsets.
     async fn read_batches(&self) -> Result<(pb::FetchResponse, u64), Refusal> {
         let from = self.cursor.next;
         let bytes_max = self.bytes_max.min(self.message.batches_bytes_max());

@@ -16,7 +16,7 @@ use tonic_health::server::{HealthReporter, HealthService};
 /// How often the health service checks the node's readiness.
 const INTERVAL: Duration = Duration::from_millis(500);
 
-/// Sets what the gRPC health service reports. Clones share it.
+/// A handle that sets the status that the gRPC health service reports. Clones share the status.
 #[derive(Debug, Clone, Default)]
 pub struct HealthSwitch(HealthReporter);
 

@@ -1,4 +1,5 @@
-//! Handles holes in a partition's offsets, for clients that expect none and for fetches that count back from the end.
+//! Handles holes, which are offsets without a record. Holes matter to clients that expect consecutive offsets, and to
+//! fetches that count records back from the end of a partition.
 
 use crate::refusal::Refusal;
 use duramen_api::partition::{Chunk, Partition, PartitionApi};
@@ -7,11 +8,11 @@ use std::ops::Range;
 
 /// The maximum number of records that are counted back from the end by reading them.
 const COUNTED_RECORDS_MAX: u64 = 10_000;
-/// The maximum number of bytes read while counting back.
+/// The maximum number of bytes that a fetch reads to count records back from the end of a partition.
 const COUNTED_BYTES_MAX: usize = 16 << 20;
-/// The maximum number of reads while counting back.
+/// The maximum number of reads that a fetch makes to count records back from the end of a partition.
 const COUNTING_READS_MAX: usize = 256;
-/// The size of each read while counting back, in bytes.
+/// The size of each read when a fetch counts records back from the end of a partition, in bytes.
 const COUNTING_READ_BYTES: usize = 256 << 10;
 
 /// Truncates a chunk that was read at `from` to the batches before its first hole.
@@ -67,7 +68,7 @@ pub async fn before_end(partition: &Partition, log: Range<Offset>, count: u64) -
     back(end, missing)
 }
 
-/// The remaining read budget for counting back.
+/// The bytes and reads that a fetch may still use to count records back from the end of a partition.
 struct BackwardScanBudget {
     bytes: usize,
     reads: usize,

@@ -1,4 +1,5 @@
-//! Closes connections without calls, because the port's connections are limited.
+//! Closes gRPC connections that have had no calls for a while, because the number of connections to the port is
+//! limited.
 
 use crate::net::connections::ConnectionSlot;
 use std::future::Future;
@@ -22,7 +23,7 @@ pub struct IdleConnectionTimer {
 /// The action to take on an idle connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum IdleAction {
-    /// Ask the client to close it (GOAWAY).
+    /// Send GOAWAY, which asks the client to close the connection.
     AskToClose,
     /// Close the connection, because the client has ignored the GOAWAY.
     Close,

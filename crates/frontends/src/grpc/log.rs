@@ -301,7 +301,7 @@ pub struct ProduceProposer {
     pub clock: Arc<dyn Clock>,
     /// The stream's client. Its invalid requests are recorded here, because the stream's status does not show them.
     pub client: Option<ConnectedClient>,
-    /// Another node forwarded the stream's requests.
+    /// Whether another node forwarded the stream's requests.
     pub is_forwarded: bool,
     /// Whether the client requested an audit log entry for each request.
     pub is_audited: bool,
@@ -310,8 +310,8 @@ pub struct ProduceProposer {
 }
 
 impl ProduceProposer {
-    /// Returns a future that catches up with the catalogue if the partition may be missing from it. This is skipped for
-    /// unauthorized clients, so that it reveals nothing to them.
+    /// Returns a future that waits for this node's catalogue to catch up, if the requested partition may be missing
+    /// from it. Unauthorized clients get no such future, so that the wait reveals nothing to them.
     fn catalogue_catch_up(
         &self,
         request: &pb::ProduceRequest,
@@ -379,7 +379,7 @@ impl ProduceStreamProtocol for ProduceProposer {
     }
 
     fn lane(&self, request: &pb::ProduceRequest) -> u64 {
-        // FNV-1a: names are short, and a client gains nothing from a collision.
+        // The hash is FNV-1a, because topic names are short and a client gains nothing from a collision.
         let mix = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3);
         let hash = request.topic.bytes().fold(0xcbf2_9ce4_8422_2325, mix);
         request.partition.to_be_bytes().into_iter().fold(hash, mix)

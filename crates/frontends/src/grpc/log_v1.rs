@@ -23,7 +23,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tonic::{Request, Response, Status, Streaming};
 
-/// A stream reads ahead up to this many records, or this many bytes.
+/// The maximum number of records, and below it of bytes, that a consume stream reads ahead.
 const READ_AHEAD_RECORDS: usize = 1024;
 const READ_AHEAD_BYTES: usize = 256 << 10;
 
@@ -63,12 +63,14 @@ fn propose(
     })
 }
 
-/// Converts a denial to the reference server's form. That server has a single log, which it calls `*`.
+/// Converts an authorization denial to the form that proglog's server uses. That server has a single log, which it
+/// calls `*`.
 fn denial_to_rejection(denied: Denied) -> Refusal {
     denied.of_the_book().into()
 }
 
-/// Converts a produce error. The reference server has a single error for everything that its followers reject.
+/// Converts a produce error for a `log.v1` client. Proglog's server has a single error for everything that its
+/// followers reject.
 fn produce_rejection(error: ProduceError) -> Refusal {
     match error {
         ProduceError::NotLeader { .. } => Refusal::log_v1_not_leader(),
@@ -219,7 +221,8 @@ impl ProduceStreamProtocol for LogV1ProduceStream {
     }
 }
 
-/// Reads indefinitely from an offset onward. Like the reference server, it waits if the offset is beyond the log's end.
+/// Reads records indefinitely from an offset onward. Like proglog's server, the reader waits if the offset is beyond
+/// the log's end.
 struct LogV1TailReader {
     cursor: PartitionReadCursor,
     ahead: VecDeque<(Offset, Record)>,
@@ -249,7 +252,8 @@ impl LogV1TailReader {
             if !self.ahead.is_empty() {
                 cursor.set_wait_reason(ReaderWait::Client);
             } else if page.next > next {
-                // Reading through a long hole never waits, so yield to the other tasks on this thread.
+                // Reading through a long range of offsets without records never waits, so yield to the other tasks on
+                // this thread.
                 tokio::task::yield_now().await;
             } else {
                 tokio::time::sleep(super::fetch::EMPTY_READ_PAUSE).await;

@@ -8,7 +8,7 @@ use duramen_observe::metrics::Protocol;
 use Action::{Admin, Alter, Consume, Create, Delete, Describe, Observe, Produce};
 use Needed::{Known, Node, Nothing, Topic, Whole};
 
-/// gRPC over HTTP/2. A method's spans are named after its path.
+/// The metric labels and span names of the gRPC methods. A method's spans are named after its path.
 pub static PROTOCOL: Protocol = Protocol {
     name: "grpc",
     methods: &[
@@ -146,7 +146,7 @@ const TABLE: &[(&str, Needed)] = &[
     ("/duramen.v1.Queue/ListNamespaces", Known),
     ("/duramen.v1.Queue/Enqueue", Topic(Produce)),
     ("/duramen.v1.Queue/Dequeue", Topic(Consume)),
-    // The ids name the namespaces, which the handler checks.
+    // The namespaces are encoded in the message ids, so the handler checks the permission for each of them.
     ("/duramen.v1.Queue/Settle", Known),
     ("/duramen.v1.Queue/DescribeQueues", Topic(Consume)),
     ("/duramen.v1.Queue/PeekQueue", Topic(Consume)),
@@ -163,7 +163,7 @@ const TABLE: &[(&str, Needed)] = &[
     // cluster.
     ("/duramen.v1.Transactions/ListTransactions", Known),
     ("/duramen.v1.Transactions/AbortTransaction", Known),
-    // The permissions depend on the request's subject.
+    // The required permissions depend on the schema subject that the request names.
     ("/duramen.v1.Schemas/Send", Known),
     ("/duramen.v1.Keys/GetKeys", Topic(Consume)),
     // A conditional put also requires `consume`.

@@ -5,10 +5,11 @@ use crate::refusal::Refusal;
 use std::collections::HashMap;
 use tokio::time::Instant;
 
-/// The maximum number of paused lanes in one stream. Lanes of nonexistent topics count too.
+/// The maximum number of lanes (partitions) that one produce stream may have paused. Lanes of nonexistent topics count
+/// too.
 const PAUSES_MAX: usize = 1024;
 
-/// The pauses of a stream, by lane. Requests in one lane must not overtake one another.
+/// The paused lanes of a produce stream. A lane identifies a partition, whose requests must not overtake one another.
 #[derive(Debug, Default)]
 pub struct LanePauses(HashMap<u64, LanePause>);
 
@@ -25,7 +26,8 @@ impl LanePause {
     }
 }
 
-/// The error when too many lanes are paused. Without another pause, later requests would overtake the rejected one.
+/// The error when a produce stream has too many paused partitions. The rejected request's partition cannot be paused,
+/// so later requests would overtake that request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TooManyPausedLanes;
 

@@ -36,7 +36,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 use tonic::{Extensions, Request, Response, Status, Streaming};
 
-/// How long a node may take to send its introduction.
+/// How long a connecting node may take to send its first frame, which identifies it.
 const INTRODUCTION_MAX: Duration = Duration::from_secs(10);
 /// The interval at which received frames are acknowledged to a peer. Acknowledging each frame would double the number
 /// of messages.
@@ -72,7 +72,7 @@ pub struct PeerServiceDeps {
     pub me: Arc<OnceLock<LocalIdentity>>,
     /// Delivers messages to replicas.
     pub inbox: Arc<dyn PeerMessageInbox>,
-    /// Learns from peers which replicas lead.
+    /// The known leaders of Raft groups, which are updated from the peers' frames.
     pub leadership: Arc<Leadership>,
     /// The members and their addresses.
     pub addresses: Arc<Addresses>,
@@ -119,7 +119,8 @@ impl PeerService {
         node.named(&self.parts.addresses.name_of(node).unwrap_or_default())
     }
 
-    /// Validates an introduction. Returns the sender's node id and this node's identity.
+    /// Validates the first frame of a peer's stream, in which the peer identifies itself. Returns the sender's node id
+    /// and this node's identity.
     fn admit(&self, said: &pb::Introduction) -> Result<(NodeId, &LocalIdentity), Status> {
         let me = self.local_identity()?;
         let node = NodeId(said.node);
@@ -260,8 +261,8 @@ fn check_name(extensions: &Extensions, name: Option<&str>) -> Result<(), Status>
     }
 }
 
-/// Returns the error for a removed node. No other failure of an exchange may use this code, because the peer interprets
-/// it as its removal from the cluster.
+/// Returns the error for a node that was removed from the cluster. No other failure of `Peer.Exchange` may use the code
+/// `NOT_FOUND`, because the peer interprets that code as its removal.
 fn removed_node_status(name: &str) -> Status {
     Status::not_found(format!(
         "{name} was removed from the cluster: start it on an empty directory to join again"
@@ -291,14 +292,14 @@ struct PeerFrameStream {
     from: NodeId,
     me: NodeId,
     taken: u64,
-    /// The frame count in the last notice.
+    /// The number of frames that this node has acknowledged to the peer so far.
     acknowledged: u64,
     due: Instant,
 }
 
 impl PeerFrameStream {
-    /// Receives frames until a notice is due, and returns the notice. Returns `None` when the peer has ended the
-    /// exchange.
+    /// Receives frames until an acknowledgement is due, and returns the acknowledgement. Returns `None` when the peer
+    /// has closed its stream.
     async fn next(&mut self) -> Result<Option<pb::PeerNotice>, Status> {
         loop {
             // A removed node receives no more catalogue records, so it learns of its removal from this error.
@@ -372,7 +373,8 @@ impl Peer for DrainablePeerService {
         info!(self.service.parts.logger, "a peer connected"; "peer" => %from,
             "peer_name" => self.service.parts.addresses.name_of(from),
             "from" => peer.map(|peer| peer.to_string()), "version" => sanitize_text(&said.version));
-        // The peer may have restarted, so reset its condition. If it is unhealthy, its next frame will say so.
+        // The peer may have restarted, so forget the health problems that it last reported. If it is still unhealthy,
+        // its next frame will say so.
         self.service.parts.leadership.conditions().learn(from, NodeCondition::default());
         let service = self.service.clone();
         let me = me.node;
@@ -398,7 +400,8 @@ impl Peer for DrainablePeerService {
         let extensions = request.extensions().clone();
         let asked = parse_join_request(request.into_inner())?;
         check_name(&extensions, Some(&asked.node.name))?;
-        // A founder that is killed before it has saved its membership must not leave members behind.
+        // Accept joins only once this node has saved its own membership. Otherwise a founding node that is killed
+        // before saving would leave other members behind.
         self.service.local_identity()?;
         let answer = self.service.parts.control.join_here(asked).await.map_err(Refusal::from)?;
         Ok(Response::new(match answer {

@@ -1,4 +1,4 @@
-//! Reads the condition that a peer reports about itself.
+//! Decodes the health report that a peer sends about its own disk, ports and replicas.
 
 use duramen_api::conditions::NodeCondition;
 use duramen_client::wire::pb::duramen::v1 as pb;
@@ -10,7 +10,8 @@ const PORTS_MAX: usize = 16;
 /// The maximum length of a port name.
 const PORT_NAME_BYTES_MAX: usize = 32;
 
-/// Converts a report. Port names are printed to terminals, so names that no node would send are dropped.
+/// Converts a peer's health report. Port names are printed to terminals, so names that are too long or not printable
+/// ASCII are dropped.
 pub(super) fn from_pb(report: pb::NodeCondition) -> NodeCondition {
     let is_name = |name: &String| {
         name.len() <= PORT_NAME_BYTES_MAX && name.bytes().all(|byte| byte.is_ascii_graphic())

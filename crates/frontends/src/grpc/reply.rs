@@ -1,4 +1,5 @@
-//! Rewrites a reply's status below tonic, whose `Code` is a closed set.
+//! Rewrites a response's status code in the HTTP layer, because tonic's `Code` can only represent the standard gRPC
+//! codes.
 //!
 //! Clients of `log.v1` expect status 404, which is not a gRPC code. A handler requests it through metadata that never
 //! leaves the process. This module then replaces `grpc-status`, either in the trailers or, for a reply without

@@ -65,8 +65,8 @@ const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(20);
 /// The interval between keepalive probes.
 const KEEPALIVE_PROBE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The number of connections beyond the limit that are reserved for other nodes, if the node has peers. Each peer uses
-/// one.
+/// The number of connections beyond the client limit that are reserved for other nodes, if the node has peers. Each
+/// peer uses a single connection.
 const PEER_CONNECTIONS: usize = 64;
 
 /// The maximum number of open calls from other nodes. Each node has a few per thread.
@@ -92,8 +92,9 @@ pub struct RpcLimits {
     pub connections_max: usize,
     /// The maximum number of concurrent calls on one connection.
     pub streams_max: u32,
-    /// The maximum number of calls on a connection that the client cancelled before the node handled them. Beyond it,
-    /// the connection is closed. A client may cancel all its calls at once, and begin others while the node is busy.
+    /// The maximum number of calls on a connection that the client cancelled before the node handled them. Beyond this
+    /// limit, the connection is closed. A legitimate client may cancel all its calls at once, and begin others while
+    /// the node is busy.
     pub cancelled_max: usize,
     /// The limit on open client calls across all connections.
     pub calls: CallLimit,
@@ -115,7 +116,7 @@ pub struct RpcLimits {
     pub idle_max: Duration,
     /// How long a connection may stay open after its certificates have been replaced.
     pub rotation_grace: Duration,
-    /// How long open calls may take to finish after the drain began.
+    /// How long open calls may take to finish after graceful shutdown has begun.
     pub grace: Duration,
 }
 
@@ -408,7 +409,7 @@ async fn wait_for_preface(
 }
 
 /// Returns the stream and connection flow control windows for clients, in bytes. A smaller stream window costs more
-/// window updates. If it were the whole connection window, one unread call would block the others.
+/// window updates. If the stream window were as large as the connection window, one unread call would block the others.
 fn windows_of_clients(connections_max: usize) -> [u32; 2] {
     let share = WINDOWS_IN_ALL / connections_max.max(1);
     let window = share.clamp(*CONNECTION_WINDOW.start(), *CONNECTION_WINDOW.end()) as u32;

@@ -33,7 +33,8 @@ pub(super) fn required_access(path: &str) -> Needed {
     }
 }
 
-/// Passes an authorized request on with its `AuthContext`, and responds to any other with the error.
+/// Passes an authorized request to the next handler with its `AuthContext`, and responds to an unauthorized request
+/// with the error.
 pub async fn admit(
     State(AuthMiddlewareState { authenticator, admin }): State<AuthMiddlewareState>,
     mut request: Request,

@@ -12,7 +12,7 @@ use http_body::Body as _;
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 use std::borrow::Cow;
 
-/// Reads the whole body.
+/// Reads a request's whole body, and returns it as UTF-8 without a byte-order mark.
 ///
 /// # Errors
 /// 413 if it is too large (before it is read, if its length is announced), 408 if it
@@ -22,7 +22,7 @@ pub async fn read(body: Body, limits: &HttpLimits) -> Result<Bytes, HttpError> {
     to_utf8_without_bom(read_raw(body, limits).await?)
 }
 
-/// Like [`read`], but for a binary body.
+/// Reads a request's whole body within the same limits as [`read`], but leaves its bytes unchanged.
 pub async fn read_raw(body: Body, limits: &HttpLimits) -> Result<Bytes, HttpError> {
     let bytes_max = limits.body_bytes_max;
     if body.size_hint().lower() > bytes_max as u64 {

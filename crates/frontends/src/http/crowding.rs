@@ -1,4 +1,5 @@
-//! Keeps a busy HTTP port usable. Probes get reserved connections, and waiting workers cannot occupy all the others.
+//! Keeps a busy HTTP port usable. Health probes get reserved connections, and queue workers that wait for messages
+//! cannot occupy all the other connections.
 
 use super::error::HttpError;
 use super::queue::{self, QueueFailure};
@@ -32,14 +33,15 @@ pub struct HttpOverloadLimiter {
 }
 
 impl HttpOverloadLimiter {
-    /// Creates the limiter. Workers may use their own connections plus three quarters of the shared ones.
+    /// Creates the limiter. Queue workers may use the connections reserved for them, plus three quarters of the shared
+    /// connections.
     pub fn new(limits: &HttpLimits, counters: Arc<ConnectionCounters>) -> Self {
         let shared = limits.connections_max - limits.connections_max / 4;
         Self { workers: Semaphore::new(limits.workers_max + shared), counters }
     }
 
-    /// Admits a request. A worker holds the returned permit while it waits. `is_kept` means that the connection is
-    /// beyond the limit.
+    /// Admits a request. A queue worker holds the returned permit while it waits for messages. `is_kept` means that the
+    /// connection was accepted beyond the connection limit, so it may only serve a probe.
     pub fn admit(
         &self,
         path: &str,

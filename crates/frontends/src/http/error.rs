@@ -93,7 +93,7 @@ pub fn without_quotes(error: &serde_json::Error) -> String {
 pub struct InvalidRequestReason(pub String);
 
 impl HttpError {
-    /// Whether the request itself is wrong, and did not just come at the wrong time.
+    /// Returns whether the request itself is invalid, as opposed to rejected for a temporary reason such as overload.
     fn is_invalid_request(&self) -> bool {
         self.status.is_client_error()
             && self.status != StatusCode::TOO_MANY_REQUESTS
@@ -154,8 +154,8 @@ impl From<Refusal> for HttpError {
             (_, Code::ResourceExhausted) => StatusCode::TOO_MANY_REQUESTS,
             (_, Code::Unavailable) => StatusCode::SERVICE_UNAVAILABLE,
             (_, Code::DeadlineExceeded) => StatusCode::GATEWAY_TIMEOUT,
-            // This includes unknown outcomes, because clients automatically retry after 503 and would store records
-            // twice.
+            // An append with an unknown outcome also gets status 500, because clients automatically retry after 503 and
+            // would store the records twice.
             _ => StatusCode::INTERNAL_SERVER_ERROR,
         };
         let code = refusal.reason.to_ascii_lowercase();
@@ -164,7 +164,7 @@ impl From<Refusal> for HttpError {
     }
 }
 
-/// Implements the conversion to `HttpError` for each error type, with the given `Noted` variant.
+/// Implements the conversion to `HttpError` for each error type, with the given `ErrorLogText` variant.
 macro_rules! refused {
     ($($error:ty: $noted:ident,)*) => {$(
         impl From<$error> for HttpError {

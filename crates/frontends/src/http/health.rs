@@ -41,7 +41,7 @@ pub async fn readyz(
         && query.is_some_and(|query| {
             query.split('&').any(|pair| pair.split('=').next() == Some("verbose"))
         });
-    // Without details a degraded node is simply ready.
+    // Without `verbose`, a degraded node is reported as ready.
     let word = if worst == Condition::NotReady { "not ready" } else { "ok" };
     let node = &app.backend.node.node_id;
     let text = if verbose { describe(&parts, worst, node) } else { format!("{word}\n") };

@@ -87,7 +87,8 @@ pub async fn get(
     let record = state.record.unwrap_or_default();
     let value = record.value.unwrap_or_default();
     let mut response = if is_unchanged {
-        // A 304 may state only the length that a 200 would have. Without this, HEAD would get 0.
+        // A 304 response may only state the length that a 200 response would have. Without an explicit header, a HEAD
+        // request would get the length 0.
         let length = [(header::CONTENT_LENGTH, value.len().to_string())];
         (StatusCode::NOT_MODIFIED, OF_VALUES, length).into_response()
     } else {
@@ -106,7 +107,7 @@ pub async fn get(
     Ok(response)
 }
 
-/// Serves PUT and DELETE.
+/// Writes a key's value for a PUT request, or deletes the key for a DELETE request.
 pub async fn write(
     State(app): State<Arc<HttpAppState>>,
     Extension(auth): Extension<AuthContext>,
@@ -114,7 +115,7 @@ pub async fn write(
     body: Body,
 ) -> Result<Response, HttpError> {
     let (topic, key) = decode_key_path(&uri);
-    // Check before reading the body. The write checks the permission again.
+    // Check the permission before reading the body. The write checks the permission again.
     auth.check(Action::Produce, &topic)?;
     if uri.query().is_some_and(|query| !query.is_empty()) {
         return Err(HttpError::invalid("a write has no query: write a ? in a key as %3F"));

@@ -37,7 +37,8 @@ struct LogV1ProduceBody {
 struct LogV1InputRecord {
     #[serde(alias = "Value", deserialize_with = "base64_or_null")]
     value: Vec<u8>,
-    /// The offset is validated as in the reference server and then ignored, because the server assigns offsets.
+    /// The offset that the client sent. As in proglog, it is validated and then ignored, because the server assigns
+    /// offsets.
     #[serde(alias = "Offset")]
     #[allow(dead_code, reason = "it is there to be checked")]
     offset: u64,
@@ -66,7 +67,7 @@ struct LogV1OutputRecord {
     offset: u64,
 }
 
-/// Serves `/`.
+/// Serves the path `/`, where POST appends a record and GET reads one.
 pub async fn handle(State(app): State<Arc<HttpAppState>>, request: Request) -> Response {
     if let Some(response) = super::schemas::root(&request) {
         return response;
@@ -87,7 +88,7 @@ pub async fn handle(State(app): State<Arc<HttpAppState>>, request: Request) -> R
         Ok(body) => body,
         Err(error) => return text(error.status, &error.message),
     };
-    // Checked again: the permission may be revoked while a slow client sends the body.
+    // Check the permission again, because it may have been revoked while a slow client sent the body.
     if let Err(denied) = auth.check(action, FIRST_TOPIC) {
         return denial_response(denied);
     }
@@ -153,8 +154,8 @@ async fn consume(
     Ok(json(&LogV1ConsumeResponse { record: LogV1OutputRecord { value, offset: offset.0 } }))
 }
 
-/// Returns the response for a failed append. The reference server uses one status for all failures, but the metrics
-/// record a more precise outcome.
+/// Returns the response for a failed append. Proglog's server uses one status for all failures, but the metrics record
+/// a more precise outcome.
 fn not_stored(error: RouteAppendError) -> Response {
     let mut response = text(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string());
     response.extensions_mut().insert(measured::outcome_of(HttpError::from(error).status));
@@ -185,12 +186,12 @@ fn bad_request(error: serde_json::Error) -> Response {
 
 fn base64_or_null<'de, D: Deserializer<'de>>(decoder: D) -> Result<Vec<u8>, D::Error> {
     let mut text: String = Option::deserialize(decoder)?.unwrap_or_default();
-    // The reference server's decoder skips line breaks within base64.
+    // Proglog's decoder skips line breaks within base64, so remove them for compatibility.
     text.retain(|character| !matches!(character, '\r' | '\n'));
     STANDARD.decode(text).map_err(serde::de::Error::custom)
 }
 
-/// Encodes a response as the reference server does, with a trailing newline and the content type that Go detects.
+/// Encodes a response as proglog's server does, with a trailing newline and the content type that Go detects.
 fn json(answer: &impl Serialize) -> Response {
     let mut body = serde_json::to_vec(answer).expect("numbers and strings can be encoded");
     body.push(b'\n');
@@ -208,7 +209,8 @@ fn denial_response(denied: Denied) -> Response {
     response
 }
 
-/// Returns a temporary error as on `/v1`, but in plain text. It must not be 404, because the record may exist.
+/// Returns a temporary error with the same status as on `/v1`, but in plain text. The status must not be 404, because
+/// the record may exist.
 fn temporary_error_response(error: impl Into<HttpError>) -> Response {
     let error = error.into();
     let after = error.retry_after_seconds();

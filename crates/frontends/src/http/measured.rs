@@ -1,4 +1,4 @@
-//! `/metrics`, and the metrics of each request to the HTTP port.
+//! Serves `/metrics`, and records the metrics of each request to the HTTP port.
 
 use super::serve::HttpAppState;
 use crate::calls::{CallLabels, CallRecorder};
@@ -9,7 +9,7 @@ use duramen_observe::metrics::{Outcome, Protocol, TEXT_CONTENT_TYPE};
 use http::{Method, StatusCode, header};
 use std::sync::Arc;
 
-/// HTTP/1.1 with JSON.
+/// The metric labels and span names of the HTTP port's routes.
 pub static PROTOCOL: Protocol = Protocol {
     name: "http",
     methods: &[
@@ -76,7 +76,8 @@ fn method_of(verb: &Method, path: &str) -> &'static str {
     }
 }
 
-/// Returns the outcome for a status. Some responses carry a more precise one.
+/// Returns the outcome that metrics record for an HTTP status. A response can carry a more precise outcome in its
+/// extensions.
 pub fn outcome_of(status: StatusCode) -> Outcome {
     match status {
         StatusCode::TOO_MANY_REQUESTS

@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::net::TcpListener;
 
 const CONNECTIONS_MAX: usize = 16;
-/// How long a connection may last. It serves one request.
+/// The maximum lifetime of a connection to the metrics port. Each connection serves one request.
 const CONNECTION_MAX: Duration = Duration::from_secs(5);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 

@@ -117,7 +117,7 @@ pub struct ReadRecordsQuery {
     max_records: Option<usize>,
     max_bytes: Option<usize>,
     wait_ms: Option<u64>,
-    /// `committed` or `linearizable`.
+    /// The read consistency, which is `committed` (the default) or `linearizable`.
     consistency: Option<String>,
 }
 
@@ -149,7 +149,7 @@ pub async fn append(
     app.route.topics.partition(&topic, number.unwrap_or_default())?;
     let limits = &app.limits;
     let body = body::read(body, limits).await?;
-    // Checked again: the permission may be revoked while a slow client sends the body.
+    // Check the permission again, because it may have been revoked while a slow client sent the body.
     auth.check(Action::Produce, &topic)?;
     let request: AppendRequestBody =
         serde_json::from_slice(&body).map_err(|error| HttpError::malformed(&error))?;
@@ -224,7 +224,7 @@ pub async fn read(
     let wait = Duration::from_millis(query.wait_ms.unwrap_or(0)).min(limits.request_deadline);
     let Page { records: found, next } = loop {
         wait_at_end(&app, partition, from, wait.saturating_sub(began.elapsed())).await;
-        // Checked again: the permission may have been revoked during the wait.
+        // Check the permission again, because it may have been revoked during the wait.
         auth.check(Action::Consume, &topic)?;
         let page = partition.read_page(from, records, bytes).await?;
         let is_hole = page.records.is_empty() && page.next > from;

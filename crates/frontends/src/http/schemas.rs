@@ -25,7 +25,7 @@ const ROOTS: [&str; 10] = [
     "v1/schemas",
 ];
 
-/// Whether a path is the registry's.
+/// Returns whether a path belongs to the schema registry.
 pub fn serves(path: &str) -> bool {
     let is_below = |root: &&str| {
         path.get(1..)?.strip_prefix(*root).map(|rest| rest.is_empty() || rest.starts_with('/'))
@@ -33,8 +33,8 @@ pub fn serves(path: &str) -> bool {
     ROOTS.iter().any(|root| is_below(root) == Some(true))
 }
 
-/// Responds to `GET /` from a registry client, which checks with it that the registry is up. The path belongs to
-/// proglog's API otherwise, so the request must have no body and name the registry's media type.
+/// Responds to `GET /` from a schema registry client, which uses that request to check that the registry is up. The
+/// path otherwise belongs to proglog's API, so the request must have no body and name the registry's media type.
 pub fn root(request: &Request) -> Option<Response> {
     let headers = request.headers();
     let mut media_types =
@@ -65,14 +65,14 @@ pub fn rejection(error: &HttpError) -> Response {
     response
 }
 
-/// A response with the registry's media type.
+/// Builds a response with the schema registry's media type.
 pub fn response(status: StatusCode, body: Bytes) -> Response {
     let headers =
         [(header::CONTENT_TYPE, CONTENT_TYPE), (header::X_CONTENT_TYPE_OPTIONS, "nosniff")];
     (status, headers, body).into_response()
 }
 
-/// The body of an error response.
+/// Builds the body of an error response in the schema registry's format.
 pub fn error_body(code: u32, message: &str) -> Bytes {
     json!({"error_code": code, "message": message}).to_string().into()
 }

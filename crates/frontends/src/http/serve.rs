@@ -46,7 +46,7 @@ use tower::{Service, ServiceExt, service_fn};
 /// this buffer is in addition to what the request budget counts.
 const READ_BYTES: usize = 64 << 10;
 
-/// A node's [`HttpLimits::header_read_max`].
+/// The value of [`HttpLimits::header_read_max`] that a node uses.
 pub const HEADER_READ_MAX: Duration = Duration::from_secs(30);
 
 /// Limits of the HTTP port.
@@ -70,9 +70,9 @@ pub struct HttpLimits {
     pub rotation_grace: Duration,
     /// The timeout of a request, including reading its body and any waiting.
     pub request_deadline: Duration,
-    /// How long open requests may take to finish after the drain began.
+    /// How long open requests may take to finish after graceful shutdown has begun.
     pub grace: Duration,
-    /// The names that browsers may use without TLS and access control.
+    /// The host names by which browsers may reach a node that has neither TLS nor access control.
     pub host_names: HostNames,
 }
 
@@ -234,7 +234,7 @@ fn router(app: HttpAppState, admin: Arc<dyn AdminRoutes>) -> Router {
 /// The request handler shared by all connections.
 struct HttpPortHandler {
     authenticator: Arc<Authenticator>,
-    /// `None` with TLS.
+    /// The host names by which browsers may reach the node, or `None` with TLS, which makes the check unnecessary.
     host_names: Option<HostNames>,
     crowding: HttpOverloadLimiter,
     web: Option<GrpcWeb>,
@@ -242,7 +242,8 @@ struct HttpPortHandler {
 }
 
 impl HttpPortHandler {
-    /// Handles a request if the port has room for it. `is_kept` means that its connection is beyond the limit.
+    /// Handles a request if the port has room for it. `is_kept` means that the connection was accepted beyond the
+    /// connection limit, so it may only serve a probe.
     async fn admit(
         self: Arc<Self>,
         client: ConnectedClient,

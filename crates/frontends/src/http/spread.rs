@@ -25,7 +25,8 @@ pub struct MultiPartitionAppend<'a> {
     pub topic: &'a str,
     /// Whether records are partitioned by key. If `false`, keys are ignored.
     pub by_key: bool,
-    /// As in [`crate::route::Route::append`].
+    /// The client on whose behalf records are forwarded to leaders on other nodes, or `None` if they must not be
+    /// forwarded.
     pub forward_for: Option<&'a str>,
     pub auth: &'a AuthContext,
     pub call: Call,
@@ -112,7 +113,8 @@ fn build_response(parts: &[PartitionAppendResult]) -> Response {
     let partitions: Vec<PartitionResultJson<'_>> =
         parts.iter().map(PartitionAppendResult::to_json).collect();
     let failed = parts.iter().filter_map(|part| Some((part, part.result.as_ref().err()?)));
-    // Prefer an unknown outcome, because every other error tells clients that nothing was stored.
+    // Report an error with an unknown outcome in preference to others, because every other error tells clients that
+    // nothing was stored.
     let Some((part, error)) = failed.min_by_key(|(_, error)| is_definite(error)) else {
         return Json(MultiAppendResponseBody { partitions }).into_response();
     };

@@ -29,13 +29,14 @@ pub struct Broker {
     pub rack: Option<String>,
 }
 
-/// One of `kafka.listeners`. Its clients get the addresses of all nodes' listeners with the same name.
+/// An additional listener from the setting `kafka.listeners`. For each node, its clients get the address of that node's
+/// listener with the same name.
 #[derive(Debug)]
 pub struct NamedListener {
     pub socket: Arc<BoundSocket>,
     /// The address that the socket is bound to.
     pub addr: SocketAddr,
-    /// See [`listener_label`].
+    /// The node label in which nodes announce this listener's address. See [`listener_label`].
     pub label: String,
     /// The address advertised for this node to the listener's clients. If `None`, they get the address they connected
     /// to.
@@ -67,7 +68,7 @@ pub struct ClientRoute {
     pub app: Arc<KafkaPortState>,
     /// The address that the client connected to.
     pub local: SocketAddr,
-    /// The named listener with that address, or `None` for `kafka.addr`.
+    /// The named listener that the client connected to, or `None` for the main address, `kafka.addr`.
     listener: Option<Arc<NamedListener>>,
     /// Whether the client is on this machine.
     pub is_here: bool,

@@ -31,8 +31,8 @@ pub fn outcome_of(code: i16) -> Outcome {
     }
 }
 
-/// Returns the code for a failed topic or partition lookup. Clients retry an unknown one, since it may have just been
-/// created.
+/// Returns the code for a failed topic or partition lookup. Clients retry when a topic or partition is unknown, since
+/// it may have just been created.
 pub fn topic_error_code(error: &TopicError) -> Code {
     match error {
         TopicError::Name(_) => Code::InvalidTopicException,
@@ -59,9 +59,10 @@ pub fn append_error_code(error: &AppendError) -> Code {
 fn produce_error_code(error: &ProduceError) -> Code {
     match error {
         ProduceError::Invalid { .. } => Code::InvalidRecord,
-        // Clients split the batch.
+        // This code makes clients split the batch.
         ProduceError::TooLarge { .. } => Code::MessageTooLarge,
-        // There was no room before the request timed out. Clients retry without refreshing their metadata.
+        // The partition stayed overloaded until the request timed out. This code makes clients retry without refreshing
+        // their metadata.
         ProduceError::Overloaded { .. } => Code::NotEnoughReplicas,
         ProduceError::Restarting { .. } | ProduceError::Stopped { .. } => Code::LeaderNotAvailable,
         ProduceError::Quarantined { .. } | ProduceError::DiskFull { .. } => Code::KafkaStorageError,
@@ -78,7 +79,8 @@ fn produce_error_code(error: &ProduceError) -> Code {
     }
 }
 
-/// Returns the code for a failed read. Consumers treat unexpected codes here as bugs.
+/// Returns the Kafka error code for a failed read. Consumers treat a code that they do not expect from a fetch as a
+/// bug.
 pub fn read_error_code(error: &ReadError) -> Code {
     match error {
         ReadError::OutOfRange { .. } => Code::OffsetOutOfRange,

@@ -7,12 +7,13 @@ use parking_lot::Mutex;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// How long requests wait for new partitions, counted from the first request that found them.
+/// How long `Metadata` requests wait for the first leaders of new partitions, counted from the first request that found
+/// those partitions.
 const WAIT_MAX: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// The period in which requests wait. All connections share it, so that a partition which never gets a leader delays
-/// them only once.
+/// The period in which `Metadata` requests wait for the first leaders of new partitions. All connections share the
+/// period, so that a partition which never gets a leader delays them only once.
 #[derive(Debug, Default)]
 pub struct FirstLeaderWait(Mutex<Option<WaitPeriod>>);
 

@@ -30,7 +30,8 @@ const READ_BYTES: usize = 4 << 10;
 const RESERVED_BYTES_MAX: usize = 256 << 10;
 /// How long a client may stall in the middle of a request while others wait for its memory.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
-/// How often to check for waiters once `SILENCE_MAX` has elapsed.
+/// How often a request that has been stalled for `SILENCE_MAX` checks whether other requests are waiting for its
+/// memory.
 const SILENCE_LOOK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// An error that ends reading from a connection.
@@ -109,7 +110,8 @@ impl<S: AsyncRead + Unpin> RequestFrameReader<S> {
         poll_fn(|cx| self.poll_next(cx)).await
     }
 
-    /// Whether anything has arrived that [`RequestFrameReader::next`] has yet to return, the connection's end included.
+    /// Returns whether any input has arrived that [`RequestFrameReader::next`] has yet to return. The end of the
+    /// connection counts as input.
     pub fn has_input(&mut self) -> bool {
         !self.buffer.is_empty() || {
             // Bypass tokio's cooperative budget, because a task that has exhausted it would see no input.
@@ -137,7 +139,8 @@ impl<S: AsyncRead + Unpin> RequestFrameReader<S> {
             if wanted > PREFIX_BYTES && self.buffer.len() >= wanted {
                 return Poll::Ready(Ok(Some(self.take(wanted))));
             }
-            // An unauthenticated client is charged to the budget even while its bytes arrive without a pause.
+            // Charge an unauthenticated client to the request budget here too, because a client that sends without a
+            // pause never makes the read wait.
             if is_large
                 && self.is_stranger
                 && let Poll::Ready(error) = self.arriving.poll(self.buffer.len(), cx)
@@ -330,7 +333,7 @@ impl ResponseFrame {
         Self { parts: [frame.freeze()].into(), outcome: Outcome::Ok }
     }
 
-    /// Sets the outcome.
+    /// Sets the outcome that metrics record for the response.
     #[must_use]
     pub fn with_outcome(self, outcome: Outcome) -> Self {
         Self { outcome, ..self }

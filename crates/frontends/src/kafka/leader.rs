@@ -65,7 +65,8 @@ pub async fn confirmed_end(
     time: Duration,
 ) -> Result<Offset, ConfirmLeadershipError> {
     let Some(term) = here.leads() else {
-        // Succeeds for a partition that is out of service and has no other replica.
+        // Without a term, the read index is still available for a partition that is out of service and has no other
+        // replica.
         let end = tokio::time::timeout(time, here.read_index()).await.ok().and_then(Result::ok);
         return end.filter(|_| !here.is_follower()).ok_or(ConfirmLeadershipError::NotLeader);
     };

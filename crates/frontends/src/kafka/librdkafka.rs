@@ -25,8 +25,9 @@ pub fn is_sender_of(request: &Request) -> bool {
         .is_some_and(|name| name.contains("rdkafka") || name.starts_with("confluent-kafka"))
 }
 
-/// Names a replica in place of each missing leader, if one is among the `listed` brokers. The partitions keep their
-/// error code, and have no leader epoch. Not for producers: with `acks=0` they would lose what they send there.
+/// Reports a replica as the leader of each leaderless partition, if a replica is among the `listed` brokers. The
+/// partitions keep their error code, and have no leader epoch. This must not be used for producers, which with `acks=0`
+/// would lose the records that they send to that replica.
 pub fn substitute_missing_leaders(topics: &mut [MetadataResponseTopic], listed: &BTreeSet<i32>) {
     for partition in topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
         if partition.leader_id.0 < 0 {

@@ -12,7 +12,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 pub const UNRESERVED_BYTES_MAX: usize = 64 << 10;
 /// The maximum size of an ordinary request, which is twice the default maximum of Kafka producers.
 const ORDINARY_BYTES_MAX: usize = 2 << 20;
-/// The size of the pool for ordinary requests, and the minimum size of the pool for larger ones.
+/// The size of the memory pool for ordinary requests, and the minimum size of the pool for larger requests, in bytes.
 const SHARE_BYTES_MIN: usize = 64 << 20;
 
 /// Reserved memory, which is free again when this is dropped.
@@ -65,7 +65,8 @@ impl RequestMemory {
         let bytes = u32::try_from(bytes).expect("the length of a request has 31 bits");
         Box::pin(async move {
             let free = Arc::clone(&share.free);
-            // This cannot overtake a waiter, because no permits are free while anyone waits.
+            // Acquiring without waiting cannot overtake a waiting request, because no permits are free while any
+            // request waits.
             if let Ok(reservation) = Arc::clone(&free).try_acquire_many_owned(bytes) {
                 return reservation;
             }

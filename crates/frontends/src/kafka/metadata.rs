@@ -80,7 +80,8 @@ pub async fn handle_metadata(
     if described.iter().any(lacks_leader) {
         session.send_elsewhere();
     }
-    // By default, librdkafka's producers and administrative clients allow the creation of topics, and its consumers do not.
+    // By default, librdkafka's producers and admin clients allow automatic topic creation and its consumers do not, so
+    // that flag identifies a consumer.
     if session.is_librdkafka && !session.has_produced && !asked.allow_auto_topic_creation {
         librdkafka::substitute_missing_leaders(
             &mut described,
@@ -102,7 +103,7 @@ pub async fn handle_metadata(
     Ok(response
         .with_brokers(brokers.collect())
         .with_cluster_id(Some(cluster_id.into()))
-        // Any node accepts changes of topics.
+        // Report this node as the controller, because any node accepts changes to topics.
         .with_controller_id(BrokerId(session.own_id()))
         .with_topics(described))
 }
@@ -126,7 +127,8 @@ impl KafkaSession {
         self.auth.permitted(&AuthContext::TOPIC_USES, all, |topic| topic.name.as_str())
     }
 
-    /// Whether the other nodes may go on without this one, because its disk has stalled.
+    /// Returns whether this node's disk has stalled in a cluster of several nodes, which may then continue without this
+    /// node.
     pub(super) fn is_disk_stalled(&self) -> bool {
         let topics = &self.app.topics;
         self.app.control.node().is_some_and(|me| topics.condition_of(me).is_disk_stalled)
@@ -185,7 +187,7 @@ impl KafkaSession {
             let is_seen = sees(&name)?;
             return topics.topic(&name).filter(|_| is_seen).ok_or(Code::UnknownTopicId);
         };
-        // The second check puts the denial into the audit log.
+        // `sees` does not audit, so `check` is called as well to record the denial in the audit log.
         if !sees(name)? && self.auth.check(Action::Describe, name).is_err() {
             return Err(Code::TopicAuthorizationFailed);
         }

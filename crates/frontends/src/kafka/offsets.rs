@@ -21,13 +21,14 @@ use kafka_protocol::messages::{
     OffsetForLeaderEpochResponse,
 };
 
-/// The special timestamps below request a position in the log rather than a time.
+/// The special timestamp that requests a partition's end offset. Like the other negative timestamps, it names a
+/// position in the log rather than a time.
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
 const NEWEST_TIME: i64 = -3;
-/// The first offset on the node's local disk.
+/// The special timestamp that requests the first offset on the node's local disk.
 const EARLIEST_LOCAL: i64 = -4;
-/// The last offset in the object store.
+/// The special timestamp that requests the last offset in the object store.
 const LATEST_TIERED: i64 = -5;
 /// The timestamp and offset returned when no record matches.
 const NONE: (i64, i64) = (-1, -1);
@@ -168,7 +169,7 @@ impl KafkaSession {
 
 /// Returns the last offset known to be in the object store, or `NONE` if the store has no record of the partition.
 fn latest_tiered(partition: &Partition) -> Result<(i64, i64), ReadError> {
-    // The start is known once the store was listed.
+    // The start offset is only known once the object store has been listed.
     let start = partition.known_start()?;
     let end = partition.tiering().map(|tiering| tiering.stored_end).filter(|end| *end > start);
     Ok(end.map_or(NONE, |end| (-1, end.0 as i64 - 1)))

@@ -16,7 +16,8 @@ fn bits<const N: usize>(operations: [(Operation, bool); N]) -> i32 {
 }
 
 impl KafkaSession {
-    /// Whether the client may change nothing, because access control is off and it is on another machine.
+    /// Returns whether the client may change nothing, because it is unauthenticated, is on another machine, and access
+    /// control is off.
     pub fn is_untrusted_remote(&self) -> bool {
         let is_unknown = self.auth.caller().proof == Proof::None && !self.route.is_here;
         is_unknown && !self.auth.is_judged() && !self.app.limits.anyone_may_act

@@ -21,7 +21,7 @@ const REJECTED_FOR: Duration = Duration::from_secs(60);
 /// producer on the connection can resume.
 const PIPELINES_MAX: usize = 16_384;
 
-/// The batches of each producer to each partition, on one connection. Clones share them.
+/// Tracks the idempotent batches of one connection, for each producer and partition. Clones share their state.
 #[derive(Debug, Clone, Default)]
 pub struct ProducerPipelines(Arc<Mutex<PipelineTable>>);
 

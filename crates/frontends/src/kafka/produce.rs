@@ -36,17 +36,18 @@ use tokio::time::{Instant, Sleep, sleep_until, timeout_at};
 
 /// The oldest version that uses the only record batch format that is stored.
 const VERSION_MIN: i16 = 3;
-/// From this version on, a response can include the current leader.
+/// The first version of `Produce` whose response can include the current leader.
 const NAMES_LEADER: i16 = 10;
-/// From this version on, the request adds its partitions to its transaction.
+/// The first version of `Produce` that implicitly adds its partitions to the producer's transaction.
 const ADDS_PARTITIONS: i16 = 12;
-/// The first version that names topics by id.
+/// The first version of `Produce` that identifies topics by id.
 const IDS_SINCE: i16 = 13;
-/// The client expects no response.
+/// The `acks` value of a client that expects no response.
 const ACKS_NONE: i16 = 0;
-/// The client expects its records on all replicas. Only then does its timeout count.
+/// The `acks` value of a client that expects its records on all replicas. The client's timeout only applies with this
+/// value.
 const ACKS_ALL: i16 = -1;
-/// The client expects its records on the leader.
+/// The `acks` value of a client that expects its records on the leader.
 const ACKS_LEADER: i16 = 1;
 
 /// A decoded `Produce` request.
@@ -66,7 +67,7 @@ struct PartitionProduceState {
     /// The batches, while they are still to be proposed.
     unsent: Option<Bytes>,
     proposed: Result<PendingAck, BatchRejection>,
-    /// Set for an idempotent batch.
+    /// The entry that tracks the batch while it is in flight, if the batch is idempotent.
     numbered: Option<InFlightIdempotentBatch>,
     kind: BatchProposalKind,
 }
@@ -143,7 +144,7 @@ async fn propose_all(
     }
     if let Some(id) = transactional_id {
         let adds = request.version >= ADDS_PARTITIONS;
-        // Boxed, so that the requests of other producers do not carry its state.
+        // Box the future, so that its state does not enlarge the futures of non-transactional requests.
         Box::pin(session.enlist_partitions(&id, &mut topics, adds, until)).await;
     }
     while let Some(pause) = session.propose_unsent(&mut topics, &mut throttle_ms)
@@ -371,7 +372,8 @@ impl KafkaSession {
         }
     }
 
-    /// librdkafka shows only the error's code, so the node tells the operator which setting is missing.
+    /// Logs a batch that was rejected for misplaced records. librdkafka shows only the error code, so the node tells
+    /// the operator which setting is missing.
     fn report_misplaced(&self, topic: &str, refusal: &BatchRejection) {
         let kind = duramen_api::partition::FaultKind::Misplaced;
         if let Some(log) = &self.app.invalid_requests
@@ -466,8 +468,8 @@ async fn build_response(
             if let Err(refusal) = &stored {
                 outcome = refusal.outcome();
                 if let (true, Ok(name)) = (refusal.is_misdirected, topic.name()) {
-                    // Older clients benefit from the wait too, because their next `Metadata` response then has the
-                    // leader.
+                    // Clients too old to read the leader from this response also benefit from waiting for the election,
+                    // because their next `Metadata` response then has the leader.
                     let found = timeout_at(until, redirects.leader(&route, name, index));
                     leader = Box::pin(found).await.ok().flatten();
                 }

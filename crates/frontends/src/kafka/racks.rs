@@ -18,7 +18,8 @@ const LAG_MAX: u64 = 32;
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The timeout for a follower's confirmation.
 const CONFIRM_MAX: Duration = Duration::from_secs(1);
-/// How long the leader serves a consumer that has come back from the replica that it was sent to.
+/// How long the leader serves a consumer itself after sending it to a replica in its rack, in case the consumer comes
+/// back.
 const RETURN_PAUSE: Duration = Duration::from_secs(30);
 /// The maximum number of partitions tracked per connection. When it is exceeded, all are forgotten.
 const REMEMBERED_MAX: usize = 16_384;
@@ -26,12 +27,12 @@ const REMEMBERED_MAX: usize = 16_384;
 /// A topic id, a partition, and whether this node is a follower.
 type RackCheckKey = (u32, u32, bool);
 
-/// The times of the next checks for the replicas that one connection reads.
+/// The times at which a connection next checks whether a replica in the consumer's rack can serve each partition.
 #[derive(Debug, Default)]
 pub struct RackCheckSchedule {
     due: HashMap<RackCheckKey, Instant>,
-    /// No follower serves before this time, because each further confirmation could take as long as the one that
-    /// failed.
+    /// The time until which this node serves the connection from none of its followers. It is set when a follower fails
+    /// to confirm that it is up to date, because each further confirmation could take as long as the failed one.
     behind_until: Option<Instant>,
 }
 
@@ -91,7 +92,7 @@ impl KafkaSession {
     ) -> Option<i32> {
         let number = partition as u32;
         let key = (self.app.topics.topic_id(topic, number), number, false);
-        // Nodes of older versions serve only as leaders.
+        // Nodes of older versions cannot serve fetches as followers.
         if !self.racks.is_due(key) || self.app.control.catalogue().protocol < USERS_SINCE {
             return None;
         }

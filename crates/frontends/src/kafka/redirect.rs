@@ -43,8 +43,8 @@ pub struct LeaderRedirects {
 }
 
 impl LeaderRedirects {
-    /// Creates redirects that never wait. They are for a response with records, whose permission would not be checked
-    /// again after a wait.
+    /// Creates redirects that never wait for an election. A response with records uses them, because the client's
+    /// permission for the records would not be checked again after a wait.
     pub fn without_wait() -> Self {
         Self { until: Some(Instant::now()), ..Self::default() }
     }

@@ -18,12 +18,12 @@ pub struct BatchRejection {
     /// The offending records. Clients report a different error for records that are not listed. If the list is empty,
     /// all records get `code`.
     pub faults: Vec<RecordFault>,
-    /// The client may write to the partition, but this node does not lead it.
+    /// Whether the client may write to the partition, but this node does not lead it.
     pub is_misdirected: bool,
 }
 
 impl BatchRejection {
-    /// The state of batches before their first attempt.
+    /// The placeholder result of batches that have not been proposed yet.
     pub const UNTRIED: Self = Self::new(Code::RequestTimedOut, String::new());
 
     pub const fn new(code: Code, message: String) -> Self {

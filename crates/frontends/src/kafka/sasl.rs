@@ -39,10 +39,11 @@ pub struct SaslState {
 /// The framing of SASL messages on a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 enum SaslFraming {
-    /// In `SaslAuthenticate` requests.
+    /// SASL messages are wrapped in `SaslAuthenticate` requests.
     #[default]
     Requests,
-    /// As raw tokens. No request is read until the sign-in is complete.
+    /// SASL messages are sent as raw tokens, without a request header. No request is read until authentication is
+    /// complete.
     RawTokens,
     /// The client has signed in with raw tokens, and cannot sign in again.
     RawCompleted,
@@ -130,7 +131,7 @@ pub fn mechanisms() -> Vec<&'static str> {
     Mechanism::ALL.map(Mechanism::name).into()
 }
 
-/// Agrees on the mechanism.
+/// Handles `SaslHandshake`, in which the client selects a SASL mechanism.
 pub async fn handshake(
     session: &mut KafkaSession,
     asked: SaslHandshakeRequest,
@@ -159,7 +160,7 @@ pub async fn handshake(
     response.with_error_code(OK)
 }
 
-/// Verifies the message in a request.
+/// Handles `SaslAuthenticate` by verifying the SASL message in the request.
 ///
 /// # Errors
 /// The node does not know the users yet.
@@ -250,7 +251,7 @@ impl KafkaSession {
         if (auth.is_user() || self.sasl.expects_raw_token())
             && let Some(signed_in) = self.sasl.signed_in.take()
         {
-            // The receiver lives as long as the connection.
+            // Sending cannot fail, because the receiver lives as long as the connection.
             let _ = signed_in.send(auth.clone());
         }
         let is_renewable = mechanism == Mechanism::OauthBearer;

@@ -54,7 +54,7 @@ pub struct KafkaFrontend {
     pub admin: AdminHandler,
     /// The API for reading and changing the catalogue.
     pub control: Arc<dyn ControlApi>,
-    /// Consumer groups.
+    /// The coordinator of consumer groups.
     pub groups: Arc<dyn GroupsApi>,
     /// Provides the end offsets of partitions. If `None`, the lag of share groups is unknown.
     pub ends: Option<Arc<dyn EndOffsetsApi>>,
@@ -237,8 +237,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> KafkaConnection<S> {
         }
     }
 
-    /// Verifies a raw SASL token. It is counted as a `SaslAuthenticate` request, and like that does not protect the
-    /// connection from eviction.
+    /// Verifies a raw SASL token. The token is counted as a `SaslAuthenticate` request and, like such a request, does
+    /// not protect the connection from eviction.
     async fn serve_raw_token(&mut self, token: Frame) -> Result<(), FrameError> {
         let found = KafkaApiSpec::find(ApiKey::SaslAuthenticate as i16);
         let method = found.map_or(KafkaApiSpec::ALL.len(), |(method, _)| method);
@@ -292,7 +292,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> KafkaConnection<S> {
         Ok(())
     }
 
-    /// Begins a request. While that has to wait, the responses to earlier requests are written.
+    /// Starts a request, and returns the future of its response. If starting has to wait, the responses to earlier
+    /// requests are written in the meantime.
     async fn begin(
         &mut self,
         begin: for<'s> fn(

@@ -54,7 +54,7 @@ pub struct KafkaLimits {
     pub write_max: Duration,
     /// How long a connection may stay open after its certificates have been replaced.
     pub rotation_grace: Duration,
-    /// How long open requests may take to finish after the drain began.
+    /// How long open requests may take to finish after graceful shutdown has begun.
     pub grace: Duration,
     /// The address advertised for this node. If `None`, clients get the address they connected to. May change while the
     /// node runs.
@@ -65,7 +65,8 @@ pub struct KafkaLimits {
     pub partitions: u32,
     /// The replication factor of an automatically created topic.
     pub replication_factor: u32,
-    /// Whether an older client's `EndTxn` needs a connection that was used in its transaction.
+    /// Whether an older client's `EndTxn` is rejected unless it arrives on a connection that was used during the
+    /// transaction.
     pub rejects_late_ends: bool,
     /// The default values of settings that a topic does not set.
     pub defaults: TopicDefaults,
@@ -91,7 +92,7 @@ pub struct KafkaPortState {
     pub control: Arc<dyn ControlApi>,
     /// Serves the administrative requests.
     pub admin: AdminHandler,
-    /// Consumer groups.
+    /// The coordinator of consumer groups.
     pub groups: Arc<dyn GroupsApi>,
     /// Provides the end offsets of partitions, for the lag of share groups.
     pub ends: Option<Arc<dyn EndOffsetsApi>>,
@@ -146,7 +147,7 @@ pub struct KafkaSession {
     pub is_librdkafka: bool,
     /// Whether the client has sent a `Produce` request.
     pub has_produced: bool,
-    /// The replica checks for a consumer that names its rack.
+    /// The schedule for checking whether a replica in the consumer's rack can serve it.
     pub racks: RackCheckSchedule,
     /// The connection's fetch session, or the partitions of its last fetch.
     pub fetch: ConnectionFetchCache,
@@ -190,7 +191,8 @@ impl KafkaSession {
         self.pause(self.app.quotas.throttle(Some(&self.auth), flow, 1, bytes))
     }
 
-    /// As [`KafkaSession::throttle`], for a partition that the client may be flooding.
+    /// Throttles the client as [`KafkaSession::throttle`] does, if it is flooding the given partition with appends.
+    /// Returns the throttle time in milliseconds.
     pub fn throttle_flood(&mut self, topic: &str, partition: u32, bytes: usize) -> i32 {
         let flood = self.app.quotas.floods().find(topic, partition);
         flood.map_or(0, |flood| self.pause(flood.count(&self.auth, bytes)))

@@ -97,7 +97,7 @@ macro_rules! typed {
 /// flexible version, the required permission, and the handler.
 macro_rules! apis {
     ($($key:ident $label:literal $versions:expr, $flexible:literal, $needed:expr => $serve:expr;)+) => {
-        /// Kafka's protocol.
+        /// The metric labels and span names of the Kafka requests.
         pub static PROTOCOL: Protocol = Protocol {
             name: "kafka",
             methods: &[$(($label, concat!("Kafka/", stringify!($key))),)+ ("other", "other")],
@@ -128,7 +128,7 @@ apis! {
     Metadata "metadata" (0, 13), 9, Known => typed!(try, metadata::handle_metadata);
     ApiVersions "api_versions" (0, 4), 3, Nothing
         => InTurn(|session, request, _| Box::pin(ready(versions::handle_api_versions(session, &request))));
-    // Never flexible.
+    // `SaslHandshake` has no flexible version, so its first flexible version is set beyond its newest one.
     SaslHandshake "sasl_handshake" (0, 1), 2, Nothing => typed!(sasl::handshake);
     SaslAuthenticate "sasl_authenticate" (0, 2), 2, Nothing => typed!(try, sasl::authenticate);
     DescribeUserScramCredentials "describe_user_scram_credentials" (0, 0), 0, Known
@@ -137,7 +137,7 @@ apis! {
         => InTurn(admin::dispatch_admin);
     InitProducerId "init_producer_id" (0, 5), 2, Known => typed!(producer_id::handle_init_producer_id);
     FindCoordinator "find_coordinator" (0, 4), 3, Known => typed!(transactions::find_coordinator);
-    // Later versions are for brokers only.
+    // Versions of `AddPartitionsToTxn` above 3 are only sent by brokers.
     AddPartitionsToTxn "add_partitions_to_txn" (0, 3), 3, Known
         => typed!(transactions::add_partitions);
     AddOffsetsToTxn "add_offsets_to_txn" (0, 4), 3, Known => typed!(transactions::add_group);

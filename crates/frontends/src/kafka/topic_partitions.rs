@@ -80,7 +80,7 @@ fn described(partition: MetadataResponsePartition) -> Partition {
         .with_replica_nodes(partition.replica_nodes)
         .with_isr_nodes(partition.isr_nodes)
         .with_offline_replicas(partition.offline_replicas)
-        // Java's client fails on a null.
+        // Send empty lists, because the Java client fails if these fields are null.
         .with_eligible_leader_replicas(Some(Vec::new()))
         .with_last_known_elr(Some(Vec::new()))
 }

@@ -94,7 +94,7 @@ impl KafkaPortState {
     pub fn name_and_number(&self, id: TopicUuid) -> Option<(Arc<str>, u32)> {
         let catalogue = self.control.catalogue();
         let table = self.ids.load();
-        // Another topic may have the name by now.
+        // A cached entry must be validated, because another topic may have taken the name since.
         let is_still = |(name, number): &(Arc<str>, u32)| {
             let listed = catalogue.topics.get(&**name).map(|topic| topic.id.0);
             listed.unwrap_or_else(|| self.topics.topic_id(name, 0)) == *number
@@ -124,7 +124,8 @@ impl KafkaSession {
         }
         self.auth.check(Action::Create, name).map_err(|denied| denial_error_code(&denied))?;
         let KafkaLimits { partitions, replication_factor, .. } = self.app.limits;
-        // Check before the command is appended to the controller's log.
+        // Reject a topic that is being restored or does not fit here, before the command is appended to the
+        // controller's log.
         let catalogue = self.app.control.catalogue_with_restoring();
         catalogue.check_not_restoring(&topic, RejectionKind::Exists).map_err(|_| unknown)?;
         catalogue.check_room(partitions).map_err(|no| control_error_code(&no.into()))?;

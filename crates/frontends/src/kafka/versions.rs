@@ -12,7 +12,7 @@ use kafka_protocol::messages::ApiVersionsResponse;
 use kafka_protocol::messages::api_versions_response::ApiVersion;
 use kafka_protocol::protocol::Encodable;
 
-/// The first version that lists features.
+/// The first version of `ApiVersions` whose response lists features.
 const FEATURES_SINCE: i16 = 3;
 
 /// Responds even if the request's message is malformed. For an unsupported version, the response uses version 0 and has

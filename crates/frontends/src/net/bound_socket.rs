@@ -28,7 +28,8 @@ impl BoundSocket {
         self.0.lock().is_none()
     }
 
-    /// Closes the original. Connections are refused as soon as the front end stops accepting them.
+    /// Closes the original socket. Connections are refused as soon as the front end stops accepting them on its
+    /// duplicate.
     pub fn close(&self) {
         *self.0.lock() = None;
     }

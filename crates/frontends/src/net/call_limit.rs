@@ -57,7 +57,7 @@ impl CallLimit {
         Self::with(calls_max, FEW)
     }
 
-    /// Creates a limit without the few calls that each connection may always open.
+    /// Creates a limit of `calls_max` open calls that no connection may exceed, not even for its first few calls.
     pub fn strict(calls_max: usize) -> Self {
         Self::with(calls_max, 0)
     }

@@ -132,7 +132,8 @@ impl Drop for OpenConnection {
 pub(super) enum ConnectionClass {
     /// A connection that any client may use.
     Ordinary,
-    /// A connection beyond the limit, for other nodes and probes only. The first call identifies them.
+    /// A connection beyond the limit, which only other nodes and health probes may use. Its first call shows whether it
+    /// is from one of them.
     Reserved,
 }
 
@@ -152,7 +153,8 @@ struct ConnectionTableEntry {
     slot: ConnectionSlot,
     connection: AbortHandle,
     class: ConnectionClass,
-    /// The lease of the connection's shard, unless that is the acceptor's own shard.
+    /// The lease on the runtime of the connection's shard thread, or `None` if the connection runs on the acceptor's
+    /// own thread.
     lease: Option<Arc<ShardRuntimeLease>>,
 }
 
@@ -234,7 +236,8 @@ impl ConnectionTable {
         self.evicted.take()
     }
 
-    /// Closes the connections on shards whose lease has ended. They stop counting as open even if their thread hangs.
+    /// Closes the connections on shard threads that no longer lend their runtime. The connections stop counting as open
+    /// even if their thread hangs.
     pub fn close_stranded(&mut self) {
         let is_stranded = |entry: &mut ConnectionTableEntry| {
             entry.lease.as_ref().is_some_and(|it| it.has_ended())

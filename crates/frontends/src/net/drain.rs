@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Waker};
 use tokio::sync::watch;
 
-/// Starts the drain; dropping it does so too.
+/// The switch that starts the drain, the graceful shutdown of connections. Dropping the switch also starts the drain.
 #[derive(Debug)]
 pub struct DrainSwitch {
     begun: Arc<AtomicBool>,
@@ -29,7 +29,7 @@ impl Drop for DrainSwitch {
     }
 }
 
-/// Shows connections and streams whether the drain has begun.
+/// A signal that tells connections and streams whether the drain, their graceful shutdown, has begun.
 #[derive(Debug, Clone)]
 pub struct Drain {
     /// A copy of the signal for the hot path. Reading it is a single load, whereas the channel would take a lock.
@@ -46,13 +46,13 @@ impl Drain {
         (DrainSwitch { begun: Arc::clone(&begun), signal: sender }, Self { begun, signal })
     }
 
-    /// True once the drain was announced.
+    /// Returns whether graceful shutdown has begun.
     #[must_use]
     pub fn has_begun(&self) -> bool {
         self.begun.load(Ordering::Acquire)
     }
 
-    /// Waits for the drain.
+    /// Waits until graceful shutdown begins.
     pub async fn begun(mut self) {
         // An error means that the switch was dropped, which starts the drain too.
         let _ = self.signal.wait_for(|begun| *begun).await;
@@ -69,9 +69,9 @@ impl Drain {
 /// once, and later polls cost one comparison.
 pub struct DrainPoller {
     signal: Drain,
-    /// `None` once the drain has begun.
+    /// The future that waits for the drain, or `None` once the drain has begun.
     begun: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
-    /// The waker that the future above holds.
+    /// The waker that is registered with the `begun` future.
     waker: Option<Waker>,
 }
 

@@ -15,7 +15,7 @@ use std::time::Duration;
 /// The maximum number of clients tracked per partition. A flooding client will be among the first to arrive.
 const CLIENTS_MAX: usize = 1024;
 
-/// The flooded partitions of a node.
+/// The partitions of a node that are flooded, meaning that they receive far more data than usual.
 #[derive(Debug, Default)]
 pub struct Floods(ArcSwap<Vec<Arc<Flood>>>);
 
@@ -36,7 +36,7 @@ struct FloodClientUsage {
 }
 
 impl Floods {
-    /// Returns a partition's flood, if it has one.
+    /// Returns the per-client counters of a partition, or `None` if the partition is not flooded.
     pub fn find(&self, topic: &str, partition: u32) -> Option<Arc<Flood>> {
         let is_it = |(name, number): &PartitionName| *number == partition && name.as_str() == topic;
         self.0.load().iter().find(|flood| is_it(&flood.partition)).cloned()
@@ -57,7 +57,7 @@ impl Floods {
         })
     }
 
-    /// Replaces all floods.
+    /// Replaces the set of flooded partitions.
     pub fn set(&self, floods: Vec<Arc<Flood>>) {
         self.0.store(Arc::new(floods));
     }

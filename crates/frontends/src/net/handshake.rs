@@ -156,7 +156,8 @@ impl TlsListener {
     /// Stops accepting, and waits until the thread has closed its socket.
     pub async fn close(self) {
         drop(self.let_in);
-        // The thread only drops its sender, so an error is the signal.
+        // The handshake thread never sends on this channel but drops the sender when it is done, so an error is the
+        // expected result.
         let _ = self.gone.await;
     }
 

@@ -64,9 +64,11 @@ fn is_served(mut addr: SocketAddr) -> bool {
 
 /// How long accepting pauses after an error such as "too many open files".
 const ACCEPT_ERROR_PAUSE: Duration = Duration::from_millis(100);
-/// The maximum number of accepted connections waiting for a shard to respond. Further ones stay in the backlog.
+/// The maximum number of accepted connections that are waiting to be assigned to a shard thread. Further connections
+/// stay in the listen backlog.
 const PLACING_MAX: usize = 16;
-/// How long the acceptor waits for other shards to release connections that it has closed. They may hang.
+/// How long the acceptor waits for other shard threads to release connections that it has closed. The wait is limited
+/// because those threads may hang.
 const RELEASE_MAX: Duration = Duration::from_millis(250);
 
 /// Counts the connections of a port. Shared with metrics and explanations.
@@ -185,11 +187,11 @@ pub struct Admitted {
     pub peer: SocketAddr,
     /// The client, as its certificate identifies it.
     pub caller: Caller,
-    /// Begins when the connection should close gracefully.
+    /// The signal that the connection should close gracefully.
     pub drain: Drain,
     /// Records the calls on the connection.
     pub slot: ConnectionSlot,
-    /// The connection is beyond the limit: only other nodes and probes may use it.
+    /// Whether the connection was accepted beyond the limit, so that only other nodes and health probes may use it.
     pub is_kept: bool,
 }
 
@@ -200,9 +202,10 @@ pub struct Listener {
     pub sockets: Vec<std::net::TcpListener>,
     /// How many connections may be open; see [`super::connections`].
     pub connections_max: usize,
-    /// The number of additional connections reserved for other nodes and probes. The first call identifies them.
+    /// The number of additional connections reserved for other nodes and health probes. A connection's first call shows
+    /// whether it is from one of them.
     pub kept: usize,
-    /// How long open connections may take to finish after the drain began.
+    /// How long open connections may take to finish after graceful shutdown has begun.
     pub grace: Duration,
     /// Counts the connections.
     pub counters: Arc<ConnectionCounters>,
@@ -210,7 +213,7 @@ pub struct Listener {
     pub clock: Arc<dyn Clock>,
     /// Logs refused and closed connections.
     pub logger: Logger,
-    /// Begins when the listener should stop.
+    /// The signal that the listener should stop.
     pub drain: Drain,
     /// The TLS configuration. If `None`, any client may connect, and nothing is encrypted.
     pub secured: Option<Arc<Secured>>,
@@ -407,7 +410,7 @@ impl Listener {
 struct ActiveConnections {
     connections: JoinSet<()>,
     table: ConnectionTable,
-    /// A connection was closed to make room.
+    /// Whether a connection was closed to make room for a new one.
     has_closed: bool,
 }
 

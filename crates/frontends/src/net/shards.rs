@@ -16,10 +16,10 @@ const ANSWER_MAX: Duration = Duration::from_millis(100);
 /// The shards of a node, shared by all its ports.
 pub struct ShardPool {
     home: Arc<ShardRuntimeLease>,
-    /// Shards 1 and up.
+    /// The shard threads other than shard 0, which runs the acceptors.
     others: Vec<PooledShard>,
     start: Box<dyn Fn(usize) + Send + Sync>,
-    /// Changes when a lease ends.
+    /// Notifies the listeners when a shard stops lending its runtime.
     ended: watch::Sender<()>,
     draws: AtomicU64,
 }
@@ -83,7 +83,7 @@ impl ShardPool {
             ..ShardRuntimeLease::default()
         });
         let shard = &self.others[number - 1];
-        // A thread that hangs cannot end its lease itself.
+        // End the shard's previous lease here, because a thread that hangs cannot end its lease itself.
         if let Some(earlier) = shard.lease.send_replace(Some(Arc::clone(&lease))) {
             self.end(&earlier);
         }
@@ -126,7 +126,7 @@ impl ShardPool {
         }
     }
 
-    /// Returns a receiver that is notified whenever a lease ends.
+    /// Returns a receiver that is notified whenever a shard stops lending its runtime.
     pub(super) fn watch_lease_ends(&self) -> watch::Receiver<()> {
         self.ended.subscribe()
     }

@@ -11,9 +11,10 @@ use std::time::Duration;
 
 /// The maximum number of failing sources that are tracked.
 pub const SOURCES_MAX: usize = 4096;
-/// The maximum number of names per source that have their own allowance.
+/// The maximum number of user names or tokens per source address whose failed attempts are limited separately.
 const NAMES_MAX: usize = 8;
-/// The size of an allowance: the burst of failures, and the number of attempts regained per second.
+/// The rate limit on failed authentication attempts: the size of a burst, and the number of attempts regained per
+/// second.
 const FAILURES: TokenBucketOptions = TokenBucketOptions { capacity: 20, refill_per_second: 1 };
 /// The part of an IPv6 address that identifies one customer's network: the upper half.
 const NETWORK: u128 = !0 << 64;
@@ -26,7 +27,7 @@ pub struct AuthFailureLimiter {
     forgotten: u64,
 }
 
-/// The allowances of one source.
+/// The token buckets that limit the failed authentication attempts of one source address.
 #[derive(Debug)]
 struct SourceFailureBuckets {
     names: Vec<(u64, TokenBucket)>,
@@ -42,14 +43,14 @@ pub(super) fn source(address: IpAddr) -> IpAddr {
 }
 
 impl SourceFailureBuckets {
-    /// Returns the allowance that applies to this name.
+    /// Returns the token bucket that limits failed attempts with this name.
     fn bucket_for(&mut self, name: Option<u64>) -> &mut TokenBucket {
         let own = self.names.iter_mut().find(|(known, _)| Some(*known) == name);
         own.map_or(&mut self.others, |(_, bucket)| bucket)
     }
 
     fn count(&mut self, name: Option<u64>, now: Duration) {
-        // A name is only dropped once its allowance is full again, so that nobody gains attempts.
+        // A name is only dropped once its token bucket is full again, so that dropping it gives nobody extra attempts.
         self.names.retain_mut(|(_, bucket)| used(bucket, now) > 0.0);
         let new = name.filter(|name| self.names.iter().all(|(known, _)| known != name));
         if let Some(name) = new.filter(|_| self.names.len() < NAMES_MAX) {

@@ -27,8 +27,8 @@ const REQUEST_KIB_MIN: u32 = 16;
 const OUTSTANDING_MAX: usize = 256;
 /// A connection without requests is closed after this time.
 const IDLE_MAX: Duration = Duration::from_secs(30);
-/// A connection is also closed if its node responds to pings but to no outstanding request for this long. Those
-/// requests hold capacity that requests to other leaders need.
+/// The time after which a connection is closed if its node responds to pings but to none of the outstanding requests.
+/// Those requests hold capacity that requests to other leaders need.
 const ANSWER_MAX: Duration = Duration::from_secs(60);
 /// The retry delay after a forwarding error.
 pub(crate) const RETRY_AFTER: Duration = Duration::from_millis(100);
@@ -115,7 +115,7 @@ impl Forwarder {
         // Each job holds a permit of the semaphore, which bounds this queue.
         let (jobs, queue) = mpsc::unbounded_channel();
         let address = leader.rpc_addr.clone();
-        // Cannot fail: the receiver still exists.
+        // Sending cannot fail, because the receiver was just created and still exists.
         let _ = jobs.send(job);
         tokio::spawn(run_stream(name(), address.clone(), queue, Arc::clone(&self.0)));
         streams.insert(leader.node, LeaderStream { address, jobs });

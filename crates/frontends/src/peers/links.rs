@@ -94,7 +94,8 @@ impl NodeLinks {
     /// of this node's certificate or `proof`. They are assumed to serve `streams_max` calls per connection, as this
     /// node does.
     pub fn new(tls: Option<ClientTls>, proof: PeerProof, streams_max: u32) -> Self {
-        // Half, because the other node counts a cancelled call a little longer.
+        // Use only half of the limit, because the other node keeps counting a cancelled call a little longer than this
+        // node does.
         let calls_per_connection = (streams_max / 2).clamp(1, CALLS_PER_CONNECTION_MAX) as usize;
         Self(Arc::new(Inner { channels: PerThread::default(), tls, proof, calls_per_connection }))
     }
@@ -133,7 +134,7 @@ impl NodeLinks {
             },
             Err(_) => timeout_message(time),
         };
-        // Other calls keep these connections open until they are over.
+        // Remove the node's connections from the pool. Other calls keep them open until those calls complete.
         self.0.channels.get().lock().remove(address);
         Err(CallError::Unanswered { address: address.into(), reason })
     }

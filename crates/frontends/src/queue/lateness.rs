@@ -10,13 +10,13 @@ use std::time::Duration;
 pub(super) const LATE_AFTER: Duration = Duration::from_millis(250);
 /// The timeout for a shard's response.
 pub(super) const ANSWER_MAX: Duration = Duration::from_secs(5);
-/// A request waits for a slow shard for this multiple of its last response time.
+/// The timeout for a slow shard's response, as a multiple of its last response time.
 const PATIENCE: u32 = 2;
-/// A slow shard's next turn comes after this multiple of its response time. A turn takes two round trips: the offer and
-/// the lease.
+/// The interval between dequeues that wait for a slow shard, as a multiple of its response time. Such a dequeue takes
+/// two round trips: one to query the shard's next messages, and one to lease them.
 const TURN_AFTER: u32 = 4;
-/// The maximum number of queues for which a slow shard's turns are tracked. Beyond it, its turn is due again in all of
-/// them.
+/// The maximum number of queues for which the next dequeue that waits for a slow shard is scheduled. Beyond it, the
+/// schedule is cleared, so the next dequeue of every queue waits for the shard.
 const TURNS_MAX: usize = 1024;
 /// A slow shard is forgotten if it is not queried for this long, as happens in a deleted namespace.
 const FORGET_AFTER: Duration = Duration::from_secs(600);
@@ -33,20 +33,20 @@ enum ShardDelayState {
         took: Duration,
         /// The time until which new messages go to other shards.
         avoided_until: Duration,
-        /// The time of the shard's next turn in each queue, so that an idle queue does not take turns from a busy one.
-        /// A missing entry means that the turn is due.
+        /// For each queue, the time at which a dequeue next waits for the shard. It is kept per queue so that an idle
+        /// queue does not take the turns of a busy one. A missing entry means that the next dequeue waits.
         turns: BTreeMap<String, Duration>,
     },
 }
 
-/// The shards that are late. Times are monotonic.
+/// Tracks the queue shards that respond late. All times are monotonic.
 #[derive(Debug, Default)]
 pub(super) struct SlowShardTracker(BTreeMap<NamespaceShardId, ShardDelayState>);
 
-/// The reason the shards are queried for their offers.
+/// The reason the shards of a queue are asked which messages they would deliver next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum OfferQueryPurpose {
-    /// A dequeue, which takes the turns that are due.
+    /// A dequeue, which waits for a slow shard only when that shard's turn has come.
     Dequeue,
     /// A peek, which waits for every slow shard and takes no turn, because it delivers nothing.
     Peek,
@@ -64,7 +64,7 @@ pub(super) struct ShardQueryPlan {
 }
 
 impl SlowShardTracker {
-    /// Plans a request to a queue.
+    /// Decides which shards a request to a queue queries, and which slow shards it waits for.
     pub fn plan(
         &mut self,
         purpose: OfferQueryPurpose,

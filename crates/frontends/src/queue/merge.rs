@@ -26,9 +26,10 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
-/// The duration of one watch of the shards. New shards and leaders are noticed when it expires.
+/// The maximum duration of one long poll that waits for a shard to have a message. New shards and leaders are noticed
+/// when the poll expires.
 const WATCH: Duration = Duration::from_secs(1);
-/// The pause before a failed shard is watched again.
+/// The pause before a shard is polled for messages again after a failure.
 const AGAIN_AFTER: Duration = Duration::from_millis(100);
 /// The maximum number of attempts after a request's wait has elapsed, when other workers took the offered messages.
 const OVERTAKEN_MAX: u32 = 3;
@@ -44,7 +45,7 @@ pub struct ShardMergeState {
     wait_lists: Mutex<HashMap<(u32, String), Weak<WaitList>>>,
 }
 
-/// The requests waiting on one queue. Each of them holds a reference, as does each watch.
+/// The requests waiting on one queue. Each request holds a reference, as does each task that polls a shard for them.
 #[derive(Debug, Default)]
 struct WaitList {
     first: tokio::sync::Mutex<()>,
@@ -126,7 +127,7 @@ impl QueueRouter {
         Ok(messages)
     }
 
-    /// Waits until a shard offers something.
+    /// Waits until a shard reports that it has messages to deliver.
     async fn wait_for_offer(
         &self,
         scope: &mut QueueRequestScope,

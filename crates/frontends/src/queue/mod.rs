@@ -118,7 +118,7 @@ impl QueueRouter {
         let mut found = self.queue.namespace(asked);
         if found.is_err() {
             client.pass.check_for(&client.on_behalf_of, action, asked)?;
-            // It may have been created through another node a moment ago.
+            // The namespace may have been created through another node a moment ago, so catch up with the catalogue.
             self.queue.catch_up().await?;
             found = self.queue.namespace(asked);
         }

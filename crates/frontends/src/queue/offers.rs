@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// A shard with its offer or error.
+/// A shard's number, with the messages that it would deliver next or the error of asking for them.
 type ShardOfferResult = (u32, Result<pb::ShardOffer, Refusal>);
 
 /// Applies a timeout to a request to one shard, so that an unresponsive shard does not block a request to several.
@@ -28,7 +28,7 @@ pub(super) async fn with_shard_timeout<T>(
 }
 
 impl QueueRouter {
-    /// Requests a shard's offer. The returned future may outlive the client's request.
+    /// Asks a shard which messages it would deliver next. The returned future may outlive the client's request.
     pub(super) fn offer_of(
         &self,
         scope: &QueueRequestScope,

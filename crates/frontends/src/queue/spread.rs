@@ -61,7 +61,8 @@ impl QueueRouter {
         }
         let mut full = None;
         for shard in shards {
-            // Only these two refusals prove that nothing was stored.
+            // Try the next shard only after `FAILED_PRECONDITION` or `RESOURCE_EXHAUSTED`, because only those errors
+            // prove that nothing was stored.
             match self.enqueue_at(scope, shard, messages.clone()).await {
                 Err(refusal) if refusal.code == Code::FailedPrecondition => {}
                 Err(refusal) if refusal.code == Code::ResourceExhausted => full = Some(refusal),
@@ -104,7 +105,7 @@ fn add(sum: &mut pb::QueueStatus, status: &pb::QueueStatus) {
     sum.ready += status.ready;
     sum.delayed += status.delayed;
     sum.leased += status.leased;
-    // Each worker waits at all shards.
+    // Each worker waits at all shards, so take the maximum instead of the sum.
     sum.waiting_workers = sum.waiting_workers.max(status.waiting_workers);
     sum.ready_for_ms = sum.ready_for_ms.max(status.ready_for_ms);
     sum.next_in_ms = sum.next_in_ms.into_iter().chain(status.next_in_ms).min();

@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tonic::{Status, Streaming};
 
-/// The pause after an empty dequeue. A leader that is shutting down returns those immediately.
+/// The pause after an empty dequeue, which a leader that is shutting down returns immediately.
 const AGAIN_AFTER: Duration = Duration::from_millis(20);
 
 type DequeueResponseSender = mpsc::Sender<Result<pb::DequeueResponse, Status>>;

@@ -88,7 +88,8 @@ pub(crate) fn produce_error(error: pb::Error) -> ProduceError {
         (Code::Unavailable, "QUARANTINED" | "") if retry_after_ms == 0 => {
             ProduceError::Quarantined { message }
         }
-        // This includes a topic that the leader does not know yet, or no longer knows.
+        // All remaining errors are retriable, including that of a topic that the leader does not know yet or no longer
+        // knows.
         _ => ProduceError::Restarting { message, retry_after },
     }
 }

@@ -33,13 +33,13 @@ use std::time::Duration;
 use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt};
 
-/// Another node leads the partition, or coordinates the group.
+/// The error reason when another node leads the partition or coordinates the group.
 const NOT_LEADER: &str = "NOT_LEADER";
 
 /// The retry delay for a group whose coordinator is starting.
 const COORDINATOR_RETRY_AFTER: Duration = Duration::from_millis(200);
 
-/// The client lacks the permission.
+/// The error reason when the client lacks a permission.
 const DENIED: &str = "DENIED";
 
 /// Converts a leader hint to its protobuf message.
@@ -87,23 +87,24 @@ impl Refusal {
         Self { detailed_reason: Some(reason), ..self }
     }
 
-    /// Adds the case of an error whose released type keeps it only in the message. `Forbidden` is never a candidate:
-    /// its text cannot be told from a missing permission for a name that contains `": "`.
+    /// Infers the detailed reason from the message, for an error whose released type has no field for it. `Forbidden`
+    /// is never a candidate, because its text cannot be distinguished from a missing permission for a name that
+    /// contains `": "`.
     fn infer_detailed_reason(self, candidates: &[DetailedReason]) -> Self {
         Self { detailed_reason: released_texts::recognise(&self.message, candidates), ..self }
     }
 
-    /// The request is invalid.
+    /// Creates the error for an invalid request.
     pub fn invalid(message: impl Into<String>) -> Self {
         Self::new(Code::InvalidArgument, "INVALID", message)
     }
 
-    /// The response is larger than the client accepts.
+    /// Creates the error for a response that is larger than the client accepts.
     pub fn message_too_large(message: impl Into<String>) -> Self {
         Self::new(Code::ResourceExhausted, "MESSAGE_TOO_LARGE", message)
     }
 
-    /// A client that expects a record at every offset has reached a hole.
+    /// Creates the error for a client that expects a record at every offset, and has reached an offset without one.
     pub fn hole(at: duramen_model::Offset) -> Self {
         let message = format!(
             "compaction or a transaction has left offsets without a record near {at}, which this \
@@ -112,17 +113,17 @@ impl Refusal {
         Self::new(Code::FailedPrecondition, "HOLE", message)
     }
 
-    /// The node is stopping.
+    /// Creates the error for a node that is shutting down.
     pub fn draining() -> Self {
         Self::new(Code::Unavailable, "STOPPING", "the node is stopping; try again later")
     }
 
-    /// The partition's replica has left this node, or was restarted.
+    /// Creates the error for a partition whose replica has left this node or was restarted.
     pub fn gone() -> Self {
         Self::new(Code::Unavailable, "STOPPED", "the partition has stopped; try again later")
     }
 
-    /// Too many partitions of one stream are paused.
+    /// Creates the error for a produce stream that has too many paused partitions.
     pub fn too_many_paused(max: usize) -> Self {
         let message = format!(
             "requests to {max} partitions of this stream are refused for now, and more are not kept \
@@ -131,37 +132,38 @@ impl Refusal {
         Self::new(Code::ResourceExhausted, "OVERLOADED", message)
     }
 
-    /// The deadline passed before a read completed.
+    /// Creates the error for a read that did not complete before its deadline.
     pub fn read_deadline() -> Self {
         Self::new(Code::DeadlineExceeded, "DEADLINE", "the deadline passed; nothing was changed")
     }
 
-    /// The deadline passed before a search for keys completed.
+    /// Creates the error for a search for keys that did not complete before its deadline.
     pub fn search_deadline() -> Self {
         let message = "the deadline passed before the search had ended, so it is not known whether the key exists: \
                        name its partition, or use a table (docs/keys.md)";
         Self::new(Code::DeadlineExceeded, "DEADLINE", message)
     }
 
-    /// The schema registry has not responded to a request, but may have executed it.
+    /// Creates the error for a request that the schema registry has not responded to, but may have executed.
     pub fn registry_silent() -> Self {
         let message = "the schema registry has not answered, and may have carried the request out: \
                        `duramen schema list` shows its state";
         Self { definite: false, ..Self::new(Code::DeadlineExceeded, "DEADLINE", message) }
     }
 
-    /// The deadline passed before an action started. The action is still carried out.
+    /// Creates the error for an action that did not start before its deadline. The action is still carried out.
     pub fn action_deadline() -> Self {
         let message = "the deadline passed before the action was under way; see `duramen ps`";
         Self { definite: false, ..Self::new(Code::DeadlineExceeded, "DEADLINE", message) }
     }
 
-    /// A change was made, but its effect was not seen in time.
+    /// Creates the error for a change that was made, but whose effect was not observed in time.
     pub fn effect_not_seen(message: String) -> Self {
         Self { definite: false, ..Self::new(Code::DeadlineExceeded, "DEADLINE", message) }
     }
 
-    /// Only clients on the node's own machine may act on it.
+    /// Creates the error for a remote client that attempts an action which only clients on the node's own machine may
+    /// take.
     pub fn stranger(peer: IpAddr) -> Self {
         let message = format!(
             "{peer} may read and not act: callers are not authenticated, so only those on the \
@@ -170,33 +172,34 @@ impl Refusal {
         Self::new(Code::PermissionDenied, "NOT_THIS_MACHINE", message)
     }
 
-    /// The `log.v1` form of the error that this node is not the leader.
+    /// Creates the `log.v1` form of the error that this node is not the leader.
     pub fn log_v1_not_leader() -> Self {
         Self::new(Code::Unknown, NOT_LEADER, "node is not the leader")
     }
 
-    /// Another node leads or coordinates, and the request is not forwarded. The message names that node.
+    /// Creates the error for a request that is not forwarded although another node is its leader or coordinator. The
+    /// message names that node.
     pub fn elsewhere(leader: LeaderHint, message: String) -> Self {
         Self { leader: Some(leader), ..Self::new(Code::Unavailable, NOT_LEADER, message) }
     }
 
-    /// The current state of the cluster does not allow the request.
+    /// Creates the error for a request that the current state of the cluster does not allow.
     pub fn not_now(message: impl Into<String>) -> Self {
         Self::new(Code::FailedPrecondition, "NOT_NOW", message)
     }
 
-    /// The requested object does not exist in the cluster.
+    /// Creates the error for an object that does not exist in the cluster.
     pub fn not_found(message: impl Into<String>) -> Self {
         Self::new(Code::NotFound, "NOT_FOUND", message)
     }
 
-    /// The request may succeed a little later.
+    /// Creates the error for a request that may succeed if it is retried a little later.
     pub fn unavailable(message: impl Into<String>) -> Self {
         let retry_after = Some(COORDINATOR_RETRY_AFTER);
         Self { retry_after, ..Self::new(Code::Unavailable, "UNAVAILABLE", message) }
     }
 
-    /// As [`Refusal::unavailable`], for a request that may have taken effect.
+    /// Creates a retriable error like [`Refusal::unavailable`], for a request that may have taken effect.
     pub fn interrupted(message: String) -> Self {
         Self { definite: false, ..Self::unavailable(message) }
     }
@@ -231,7 +234,7 @@ impl Refusal {
         let retry_after_ms = self
             .retry_after
             .map_or(0, |after| u32::try_from(after.as_millis()).unwrap_or(u32::MAX).max(1));
-        // Set even if the leader is unknown: it means that another node leads.
+        // Set the field even if the leader is unknown, because its presence tells the client that another node leads.
         let leader = (self.reason == NOT_LEADER)
             .then(|| self.leader.map_or_else(pb::Leader::default, to_pb));
         pb::Error {
@@ -296,7 +299,8 @@ impl From<ProduceError> for Refusal {
             ProduceError::Denied { .. } => (Code::PermissionDenied, DENIED),
             ProduceError::Sequence { .. } => (Code::FailedPrecondition, "SEQUENCE"),
             ProduceError::Stopped { .. } => (Code::Unavailable, "STOPPED"),
-            // This must not be `UNAVAILABLE`, because clients retry that automatically and would store records twice.
+            // An unknown outcome must not be reported as `UNAVAILABLE`, because clients retry that automatically and
+            // would store records twice.
             ProduceError::Unknown { .. } => (Code::Unknown, "OUTCOME_UNKNOWN"),
             ProduceError::Deadline => (Code::DeadlineExceeded, "DEADLINE"),
         };

@@ -1,4 +1,4 @@
-//! Calls for the compaction of another node's replicas, and for their cold files.
+//! Calls to another node for the compaction status of its replicas, and for their cold files.
 
 use crate::peers::RemoteNodeClient;
 use crate::peers::links::OWN;
@@ -9,7 +9,7 @@ use pb::peer_client::PeerClient;
 use prost::Message;
 use std::time::Duration;
 
-/// How long the node may take to report on its replicas.
+/// The timeout for another node's report on the compaction of its replicas.
 const REPORT_MAX: Duration = Duration::from_secs(2);
 /// The timeout for receiving a chunk of a cold file.
 const PART_MAX: Duration = Duration::from_secs(20);

@@ -15,7 +15,8 @@ use duramen_metadata::cluster::Catalogue;
 use duramen_model::{Timestamp, TopicId};
 use std::time::Duration;
 
-/// The errors that `Peer.Enlist` can return, numbered from 1. Any other error is sent as the first.
+/// The errors that `Peer.Enlist` can return, numbered from 1 on the wire. Any other error is sent as `Loading`, the
+/// first entry.
 const ERRORS: [Error; 11] = [
     Error::Loading,
     Error::NotCoordinator,

@@ -14,7 +14,7 @@ pub const TTL: u32 = 300;
 /// The parsed record file.
 #[derive(Debug, Default)]
 pub struct DnsRecordFile {
-    /// A blocked name has no records.
+    /// The records of each name. A name that the file declares with `BLOCK` has an empty list.
     by_name: HashMap<Name, Vec<Record>>,
     /// The ancestors of the names in the file.
     branches: HashSet<Name>,
@@ -85,7 +85,7 @@ impl DnsRecordFile {
         &self.warnings
     }
 
-    /// Whether the file has names below this one.
+    /// Returns whether the record file contains subdomains of `name`.
     pub fn is_branch(&self, name: &Name) -> bool {
         self.branches.contains(name)
     }

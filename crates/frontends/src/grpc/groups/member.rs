@@ -111,8 +111,8 @@ impl GrpcGroupMember {
             let member = self.id.clone();
             let reason = Some("its stream ended".to_owned());
             let leave = GroupRequest::Leave(vec![LeavingMember { member, instance: None, reason }]);
-            // A member leaves even if its permission was revoked. Before it has joined, its id is only the client's
-            // claim, so permissions are checked then.
+            // A member that has joined may leave even if its permission was revoked. Before it has joined, its member
+            // id is only the client's claim, so the coordinator must check the client's permissions.
             let by = caller_permissions(self.pass.auth()).filter(|_| self.generation == 0);
             // If this request fails, the group will notice the missing heartbeats.
             let _ = self.service.parts.groups.ask(&self.asked.group, leave, by).await;
@@ -166,7 +166,8 @@ impl GrpcGroupMember {
             catch_up_if_unknown(&self.service.topics, topic, 0).await.map_err(Refusal::from)?;
             match self.service.topics.partition(topic, 0) {
                 Ok(_) => self.topics.extend(TopicName::new(topic)),
-                // The topic existed when the member first joined.
+                // A client with a member id is rejoining, so the topic existed when it first joined and has since been
+                // deleted.
                 Err(error @ TopicError::UnknownTopic { .. }) if !asked.id.is_empty() => {
                     deleted = Some(error);
                 }
@@ -388,7 +389,8 @@ impl GrpcGroupMember {
         self.partition_counts(topics) != self.counted
     }
 
-    /// Commits the valid offsets, and reports the others to the client. Their topics may have been deleted.
+    /// Commits the valid offsets, and reports the invalid ones to the client. An offset can be invalid because its
+    /// topic was deleted.
     async fn commit(&mut self, commit: pb::Positions) -> Result<(), MemberExitReason> {
         let mut positions = Vec::new();
         let mut invalid = Vec::new();

@@ -46,7 +46,7 @@ pub struct GroupsServiceDeps {
     pub groups: Arc<dyn GroupsApi>,
     /// Provides the end offsets of partitions.
     pub ends: Arc<dyn EndOffsetsApi>,
-    /// The recent history of the groups.
+    /// The recent lag history of each consumer group.
     pub histories: Arc<dyn LagHistoryApi>,
 }
 
@@ -169,7 +169,8 @@ impl GroupsService {
         group: &str,
         auth: &AuthContext,
     ) -> Option<(DescribedGroup, Vec<GroupPartitionProgress>)> {
-        // A hint suffices here, because the coordinator confirms its leadership when the committed offsets are fetched.
+        // An unconfirmed description suffices here, because the coordinator confirms its leadership when the committed
+        // offsets are fetched next.
         let Ok(GroupResponse::Described(described)) = self.parts.groups.describe_hint(group).await
         else {
             return None;

@@ -16,7 +16,7 @@ use duramen_metadata::access::Action;
 use duramen_model::{NodeId, Timestamp};
 use std::ops::Range;
 
-/// The maximum number of unsettled record ranges listed for a partition.
+/// The maximum number of ranges of unacknowledged records that are listed for a share group's partition.
 const UNSETTLED_MAX: usize = 100;
 
 impl GroupsService {

@@ -27,7 +27,7 @@ pub const LIMIT_DEFAULT: u32 = 20;
 
 pub type QueueHttpResult = Result<Response, QueueFailure>;
 
-/// A request whose body has arrived.
+/// A work queue request with its complete body, its caller, and the router that will handle it.
 pub struct QueueCall {
     pub route: QueueRouter,
     pub client: QueueCaller,
@@ -53,7 +53,7 @@ impl FromRequest<Arc<HttpAppState>> for QueueCall {
     }
 }
 
-/// An error in the format of the queue's paths.
+/// An error that is sent in the JSON format of the work queue's HTTP API.
 pub struct QueueFailure(HttpError);
 
 impl<E: Into<HttpError>> From<E> for QueueFailure {
@@ -101,7 +101,8 @@ pub fn object<Q: DeserializeOwned>(body: &[u8]) -> Result<Q, HttpError> {
 /// The field names are read in a second pass, because `serde(flatten)` would decode their values and fail on some.
 pub fn parse_one<Q: DeserializeOwned>(body: &[u8]) -> Result<(Q, IgnoredFields), HttpError> {
     let request = parse(body)?;
-    // A request may be an array of its values, which has no names.
+    // A request may also be a JSON array of its field values. An array has no field names, so no field is reported as
+    // ignored.
     let fields = serde_json::from_slice(body).unwrap_or_default();
     Ok((request, IgnoredFields::among([fields], fields_of::<Q>())))
 }

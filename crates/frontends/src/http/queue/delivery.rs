@@ -6,7 +6,8 @@ use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::Payload;
 use serde::Serialize;
 
-/// The fields of a [`DeliveryJson`]. Workers may send one back as it is, to acknowledge it or to extend its lease.
+/// The field names of a [`DeliveryJson`]. A worker may send a delivered message back unchanged, to acknowledge it or to
+/// extend its lease.
 pub const FIELDS: [&str; 15] = [
     "id",
     "topic",

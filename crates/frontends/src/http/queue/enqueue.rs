@@ -1,4 +1,4 @@
-//! `POST /message/enqueue`: one message, or a list of them.
+//! Serves `POST /message/enqueue`, which adds one message or a list of messages to the work queue.
 
 use super::call::{self, IgnoredFields, NamespaceKey, QueueCall, QueueHttpResult, millis};
 use crate::http::error::HttpError;
@@ -81,7 +81,8 @@ pub async fn enqueue(QueueCall { route, mut client, body }: QueueCall) -> QueueH
     ))
 }
 
-/// Whether a body is a list of messages. An array of the values of one message begins with its namespace.
+/// Returns whether a body is a list of messages. A single message may also be an array, of its field values, but that
+/// array begins with a namespace rather than an object.
 fn is_list(body: &[u8]) -> bool {
     let rest = body.trim_ascii_start().strip_prefix(b"[");
     rest.is_some_and(|rest| matches!(rest.trim_ascii_start().first(), Some(b'{' | b']')))

@@ -1,4 +1,4 @@
-//! `/ns`, `/ns/resize` and `/ns/delete`.
+//! Serves `/ns`, `/ns/resize` and `/ns/delete`, which create, list, resize and delete the work queue's namespaces.
 
 use super::call::{self, NamespaceKey, QueueCall, QueueHttpResult, with_timeout};
 use axum::Json;

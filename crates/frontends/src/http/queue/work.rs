@@ -80,7 +80,8 @@ impl AckRequestBody {
         }
         let (verdict, error) = match (ack, release.unwrap_or_default()) {
             (true, false) => {
-                // This is not an error, because the work is done and earlier versions accept these fields too.
+                // `delaySeconds` and `error` are ignored rather than rejected in a positive acknowledgement, because
+                // the work is done and earlier versions accept these fields too.
                 ignored.0.extend(of_return.map(str::to_owned));
                 (Verdict::Done(true), None)
             }

@@ -24,10 +24,11 @@ use slog::{Logger, info};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// The maximum number of faults on a node. At the limit, a new fault replaces the oldest exhausted one.
+/// The maximum number of injected faults on a node. At the limit, a new fault replaces the oldest fault that can no
+/// longer fire.
 const FAULTS_MAX: usize = 64;
 
-/// The faults of a node. Clones share them.
+/// The faults that tests have injected into a node's Kafka port. Clones share the faults.
 #[derive(Debug, Clone, Default)]
 pub struct KafkaFaults(Option<Arc<KafkaFaultTable>>);
 

@@ -47,15 +47,17 @@ pub trait FaultTarget<R>: Sized {
     /// The kind of request that a fault must name.
     const KIND: RequestKind;
 
-    /// Whether a fault that is limited to this topic applies.
+    /// Returns whether the request includes the named topic, so that a fault limited to that topic applies.
     fn has_topic(&self, _name: &str) -> bool {
         false
     }
 
-    /// Returns the response with the injected error, and the part of the request that the error spares.
+    /// Returns the response with the injected error, and the remainder of the request, to which the error does not
+    /// apply.
     fn fail(self, code: Code, injected: &InjectedFaultEffects) -> (R, Option<Self>);
 
-    /// Joins the injected errors and the response to the spared part. A request without topics has no such part.
+    /// Merges the injected errors into the response to the remainder of the request. A request without topics has no
+    /// remainder.
     fn merge(errors: R, _response: R) -> R {
         errors
     }

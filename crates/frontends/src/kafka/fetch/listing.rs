@@ -16,7 +16,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The interval at which all partitions are read, because the rack checks depend on time rather than on changes.
+/// The interval at which a fetch reads all its partitions, even unchanged ones. The checks for fetching from a replica
+/// in the consumer's rack depend on time rather than on changes.
 const READ_ALL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The partitions of a fetch. Each keeps its slot, an index into `parts`, for as long as it is listed.
@@ -24,7 +25,7 @@ const READ_ALL_INTERVAL: Duration = Duration::from_secs(1);
 pub struct FetchedPartitions {
     parts: Vec<Option<FetchPartitionState>>,
     free: Vec<u32>,
-    /// The slot of each partition. Empty if the listing serves only one request.
+    /// The slot of each partition, by topic and partition index. Empty if the list serves only one request.
     slots: BTreeMap<TopicKey, BTreeMap<i32, u32>>,
     /// The slots that are due to be read. May contain duplicates and free slots.
     due: Vec<u32>,
@@ -47,7 +48,7 @@ pub struct FetchParams {
     pub is_near: bool,
 }
 
-/// One listed partition.
+/// The state of one partition in a fetch.
 #[derive(Debug)]
 pub struct FetchPartitionState {
     pub topic: TopicKey,
@@ -127,7 +128,7 @@ impl FetchPartitionState {
 }
 
 impl FetchedPartitions {
-    /// Creates a listing for a single request without a session.
+    /// Creates the partition list for a single request without a fetch session.
     pub fn for_one_request(topics: &[(TopicKey, Vec<PartitionFetchParams>)]) -> Self {
         let mut listing = Self::default();
         for (topic, partitions) in topics {
@@ -150,8 +151,8 @@ impl FetchedPartitions {
         self.parts.len()
     }
 
-    /// Replaces the listing with these partitions, in this order. Partitions whose parameters are unchanged do not
-    /// become due.
+    /// Replaces the listed partitions with those in `topics`, in the given order. A partition whose parameters are
+    /// unchanged is not marked to be read again.
     pub fn replace(&mut self, topics: &[(TopicKey, Vec<PartitionFetchParams>)]) {
         let first_rank = self.next_rank;
         self.upsert(topics, true);
@@ -214,7 +215,8 @@ impl FetchedPartitions {
         self.free.push(slot);
     }
 
-    /// Begins a request.
+    /// Begins a request. All partitions are marked to be read if the request's parameters have changed, or if
+    /// `READ_ALL_INTERVAL` has elapsed.
     pub fn begin(&mut self, terms: FetchParams, now: Instant) {
         let read_all_at = *self.read_all_at.get_or_insert(now + READ_ALL_INTERVAL);
         if self.terms != terms || now >= read_all_at {
@@ -224,14 +226,14 @@ impl FetchedPartitions {
         }
     }
 
-    /// Makes all partitions due if the access policy has changed.
+    /// Marks all partitions to be read again if the access policy has changed.
     pub fn check_policy(&mut self, generation: u64) {
         if std::mem::replace(&mut self.policy, generation) != generation {
             self.mark_all_due();
         }
     }
 
-    /// Makes all partitions due.
+    /// Marks all partitions to be read again.
     pub fn mark_all_due(&mut self) {
         self.due.clear();
         self.due.extend(0..self.parts.len() as u32);

@@ -76,7 +76,7 @@ pub async fn handle_fetch(
     let wait = asked.wait.min(session.app.limits.request_deadline);
     let wait = if injected.has_error() { Duration::ZERO } else { wait };
     session.read_until_ready(&mut fetch.listing, &mut progress, now, wait).await;
-    // Check again, because a fault may have been added while an idle consumer's request was waiting.
+    // Check for injected faults again, because one may have been added while an idle consumer's request was waiting.
     if session.app.faults.is_armed() && !injected.has_fired {
         injected = Box::pin(session.inject_fetch(&request, &fetch.listing)).await?;
     }

@@ -1,4 +1,4 @@
-//! Reads the partitions of a fetch that are due.
+//! Reads those partitions of a Kafka fetch that are new to it or have changed.
 
 use super::listing::{
     FetchParams, FetchPartitionOffsets, FetchPartitionState, FetchReadResult, FetchedPartitions,
@@ -52,7 +52,7 @@ impl FetchResponseProgress {
 }
 
 impl KafkaSession {
-    /// Continues reading the partitions that are due.
+    /// Reads the partitions that are marked to be read, each from where its previous read stopped.
     pub(super) async fn read_due(
         &mut self,
         listing: &mut FetchedPartitions,
@@ -184,7 +184,8 @@ async fn read_batches(
     let mut last_bytes = 0;
     found.has_more = false;
     loop {
-        // Read in this order, so that the reported stable offset never exceeds the high watermark.
+        // Read the stable offset before the high watermark, so that the reported stable offset never exceeds the high
+        // watermark.
         let stable = here.stable_offset();
         let written = here.high_watermark();
         let start = here.start_offset().0 as i64;
@@ -204,8 +205,8 @@ async fn read_batches(
         // The first batch of a response may have any size.
         let is_first = progress.bytes == 0;
         let room = progress.remaining_bytes().min(wanted.bytes_max.saturating_sub(found.bytes));
-        // A read that used most of the remaining room stopped at its limit, so the next batch would be read and not
-        // fit.
+        // If the previous read returned more bytes than now remain, it stopped at its limit. The next batch would then
+        // be read only to find that it does not fit, so stop here.
         if !is_first && (room == 0 || room < last_bytes) || empty_reads == EMPTY_READS_MAX {
             break;
         }
@@ -214,7 +215,8 @@ async fn read_batches(
             read => read.map_err(|error| read_error_code(&error))?,
         };
         let Some(chunk) = chunk else {
-            // The completed load counts as a change of the partition, and wakes the request.
+            // The records are being loaded in the background. The completed load counts as a change of the partition,
+            // and wakes the request.
             found.has_more = true;
             return Ok(());
         };

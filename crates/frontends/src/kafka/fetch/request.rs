@@ -11,11 +11,11 @@ use std::time::Duration;
 
 /// The maximum size of the records in one response, in bytes. A single larger batch is still sent.
 const ANSWER_BYTES_MAX: usize = 4 << 20;
-/// The first version that has sessions.
+/// The first version of `Fetch` that supports fetch sessions.
 pub const SESSIONS_SINCE: i16 = 7;
-/// The first version that has a rack.
+/// The first version of `Fetch` in which a consumer can name its rack.
 pub const RACK_SINCE: i16 = 11;
-/// The first version that names topics by id.
+/// The first version of `Fetch` that identifies topics by id.
 const IDS_SINCE: i16 = 13;
 
 /// The session id in requests and responses without a session.

@@ -61,7 +61,7 @@ struct FetchCacheCharge {
 #[derive(Debug, Default)]
 pub struct ConnectionFetchCache(Option<Arc<IdleFetchSlot>>);
 
-/// The partitions that a request works on.
+/// The state of a Kafka fetch: its partitions, and its fetch session if it has one.
 #[derive(Debug)]
 pub struct KafkaFetchState {
     pub listing: FetchedPartitions,
@@ -235,7 +235,7 @@ impl ConnectionFetchCache {
         if count < (if opens { 1 } else { KEPT_PARTITIONS_MIN }) || has_long_name(asked) {
             return KafkaFetchState::for_one_request(asked);
         }
-        // Drop a listing that would be mostly empty, to release its memory.
+        // Do not reuse the cached partition list if most of its slots would be empty, so that its memory is released.
         let old = old.filter(|(old, _)| old.listing.capacity() <= 2 * count);
         let (mut listing, charge) =
             old.map(|(old, _)| (old.listing, old.charge)).unwrap_or_default();

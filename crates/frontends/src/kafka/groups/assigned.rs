@@ -1,4 +1,5 @@
-//! The two requests of groups whose coordinator assigns the partitions (KIP-848).
+//! Handles `ConsumerGroupHeartbeat` and `ConsumerGroupDescribe`, the requests of consumer groups whose coordinator
+//! assigns the partitions (KIP-848).
 
 use super::{GroupRequestContext, OK, client_host, code, text};
 use crate::kafka::session::{KafkaPortState, KafkaSession};
@@ -18,7 +19,7 @@ use kafka_protocol::protocol::StrBytes;
 use std::time::Duration;
 use uuid::Uuid;
 
-/// The type of a member that uses this protocol.
+/// The member type that `ConsumerGroupDescribe` reports for a member that uses the KIP-848 protocol.
 const CONSUMER_MEMBER: i8 = 1;
 
 /// Handles a heartbeat with which a member joins, stays or leaves, and returns its assignment.
@@ -197,8 +198,8 @@ fn consumer_code(error: &ConsumerError) -> Code {
         ConsumerError::InvalidPattern(_) => Code::InvalidRegularExpression,
         ConsumerError::Full => code(&GroupError::GroupFull),
         ConsumerError::Classic | ConsumerError::Share => Code::GroupIdNotFound,
-        // This code is also used while the upgrade is unfinished, because clients show their own text for
-        // `UNSUPPORTED_VERSION`.
+        // `INVALID_REQUEST` is also used while the cluster's upgrade is unfinished, because for `UNSUPPORTED_VERSION`
+        // clients would show their own text instead of the node's message.
         _ => Code::InvalidRequest,
     }
 }

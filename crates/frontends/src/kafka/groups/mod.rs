@@ -33,15 +33,15 @@ const OK: i16 = 0;
 const NO_GENERATION: i32 = -1;
 /// The `FindCoordinator` key type of a group. Other key types are for transactions.
 pub(super) const KEY_OF_GROUP: i8 = 0;
-/// From this version on, members without an id get one before they join.
+/// The first version of `JoinGroup` in which a new member must obtain a member id before it joins.
 const JOIN_NEEDS_ID: i16 = 4;
-/// From this version on, a protocol can be null.
+/// The first version of `JoinGroup` whose response can have a null protocol name.
 const JOIN_HAS_TYPE: i16 = 7;
-/// From this version on, a leader can be asked to assign nothing.
+/// The first version of `JoinGroup` whose response can tell the group leader to skip the assignment.
 const JOIN_SKIPS_ASSIGNMENT: i16 = 9;
-/// From this version on, several members can leave at once.
+/// The first version of `LeaveGroup` in which several members can leave at once.
 const LEAVE_HAS_MEMBERS: i16 = 3;
-/// From this version on, one request can look up several coordinators.
+/// The first version of `FindCoordinator` that can look up several coordinators at once.
 pub(super) const FIND_HAS_KEYS: i16 = 4;
 
 /// The view of a connection that the group request handlers need.
@@ -56,9 +56,9 @@ pub trait GroupRequestContext {
     fn host(&self) -> String;
     /// Returns the broker id, host and port of a node, if the client can reach it.
     fn broker(&self, node: NodeId) -> Option<(i32, String, i32)>;
-    /// Notes that the current response names no leader or coordinator. If this node is cut off, it will never learn of
-    /// one, and clients only try another node when their connection closes. In that case the connection is closed after
-    /// the response.
+    /// Notes that the current response names no leader or coordinator. A node that is cut off from the cluster will
+    /// never learn of one, and clients only try another node when their connection closes. Such a node therefore closes
+    /// the connection after the response.
     fn send_elsewhere(&mut self);
     /// Returns the client's permissions, for the coordinator to check.
     fn asker(&self) -> CallerPermissions;

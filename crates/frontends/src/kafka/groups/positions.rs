@@ -28,11 +28,11 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// From this version on, an error applies to the whole response rather than to each partition.
+/// The first version of `OffsetFetch` in which an error applies to the whole response rather than to each partition.
 const FETCH_HAS_ERROR: i16 = 2;
-/// From this version on, one request can fetch the offsets of several groups.
+/// The first version of `OffsetFetch` that can fetch the offsets of several groups at once.
 const FETCH_HAS_GROUPS: i16 = 8;
-/// From this version on, a commit may come from a member that has an epoch.
+/// The first version of `OffsetCommit` that may come from a member with a member epoch (KIP-848).
 const COMMIT_HAS_EPOCH: i16 = 9;
 /// The value that tells clients that there is no committed offset.
 const NO_POSITION: CommittedOffset =

@@ -45,20 +45,21 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 /// The maximum size of a response in bytes, unless it has only one batch.
 const ANSWER_BYTES_MAX: usize = 16 << 20;
-/// The maximum number of exchanges after a fetch's wait has elapsed. They are needed for holes, and for a group that
-/// starts at a time.
+/// The maximum number of round trips to the share coordinator after a fetch's wait has elapsed. Extra round trips are
+/// needed to skip offsets without records, and to find the start of a group that begins at a timestamp.
 const LATE_EXCHANGES_MAX: u32 = 4;
-/// Reading locked records may take the lock duration divided by this value. After that, the locks are released.
+/// The divisor of the lock duration that gives the time allowed for reading locked records. After that time, the locks
+/// are released.
 const READ_SHARE_OF_LOCK: u32 = 3;
-/// Finding a group's time-based start may take the lock duration divided by this value, while records of other
-/// partitions are locked.
+/// The divisor of the lock duration that gives the time allowed for finding a group's time-based start offset, while
+/// records of other partitions are locked.
 const SEARCH_SHARE_OF_LOCK: u32 = 10;
 /// How long one fetch waits for the client's quota. Acknowledgements on the same connection wait behind it.
 const QUOTA_WAIT_MAX: Duration = Duration::from_millis(250);
 /// The longest throttle time in a response. Some clients hold their acknowledgements back for that time.
 const THROTTLE_MAX: Duration = Duration::from_millis(100);
 
-/// A request in progress.
+/// The state of a `ShareFetch` or `ShareAcknowledge` request in progress.
 struct ShareFetchState<'r> {
     group: &'r str,
     visit: ShareSessionRequest,
@@ -68,7 +69,7 @@ struct ShareFetchState<'r> {
     is_client_gone: bool,
 }
 
-/// A partition that this node leads, with the offer made to the coordinator.
+/// A partition that this node leads, with the available offsets that it reports to the share coordinator.
 pub struct LeaderPartitionOffer {
     pub part: usize,
     pub here: Partition,
@@ -179,8 +180,9 @@ impl KafkaSession {
         }
     }
 
-    /// Fetches, unless the client is over its quota. The pause for a quota delays only the connection's next locks.
-    /// Pausing the connection itself, as after other requests, would hold acknowledgements back until locks expire.
+    /// Fetches records, unless the client is over its quota. The quota only delays when the connection next acquires
+    /// records. Pausing the whole connection, as after other requests, would hold acknowledgements back until their
+    /// locks expire.
     async fn fetch_within_quota(
         &mut self,
         fetch: &mut ShareFetchState<'_>,
@@ -264,7 +266,8 @@ impl KafkaSession {
         ))
     }
 
-    /// Sends the pending state to the coordinator. Returns the outcome for each partition that had any.
+    /// Sends each partition's pending acknowledgements and available offsets to the share coordinator. Returns the
+    /// outcome for each partition that had something to send.
     async fn sync_with_coordinator(
         &self,
         fetch: &mut ShareFetchState<'_>,
@@ -355,7 +358,8 @@ impl KafkaSession {
         }
     }
 
-    /// Prepares an offer for the next exchange for each partition that this node leads.
+    /// Prepares the available offsets of each partition that this node leads, to be sent with the next request to the
+    /// share coordinator.
     async fn offers(&mut self, fetch: &mut ShareFetchState<'_>) -> Vec<LeaderPartitionOffer> {
         let mut led = Vec::new();
         for (index, part) in fetch.parts.iter_mut().enumerate().filter(|(_, it)| it.is_fetched) {
@@ -494,7 +498,8 @@ impl KafkaSession {
         has_holes
     }
 
-    /// Waits until another exchange is worthwhile. Returns `false` if the response must be sent now.
+    /// Waits until the share coordinator may have new records to lock. Returns `false` if the response must be sent
+    /// now.
     async fn wait_for_share_records(
         &mut self,
         fetch: &ShareFetchState<'_>,
@@ -502,7 +507,8 @@ impl KafkaSession {
         outcomes: &BTreeMap<usize, PartitionAcquireOutcome>,
         until: Instant,
     ) -> bool {
-        // The coordinator would end the wait at once for records that are still in the object store.
+        // Leave out partitions whose next records are still in the object store, because the coordinator would end the
+        // wait at once for them.
         let readable = led.iter().filter(|one| one.stored_offset(&fetch.parts).is_none());
         let partitions = readable.filter_map(|one| {
             let of = fetch.parts[one.part].pending.as_ref()?;
@@ -541,7 +547,8 @@ impl KafkaSession {
     }
 }
 
-/// Notes where the group continues in the offered partitions, and fails those where that offset cannot be loaded.
+/// Records the offset of the group's next delivery in each partition that this node leads, and fails the partitions
+/// where that offset cannot be loaded from the object store.
 fn note_next_deliveries(
     parts: &mut [ShareFetchPartition],
     led: &[LeaderPartitionOffer],

@@ -18,7 +18,7 @@ use kafka_protocol::protocol::StrBytes;
 use std::collections::{BTreeMap, BTreeSet};
 use uuid::Uuid;
 
-/// The first version that reports the lag.
+/// The first version of `DescribeShareGroupOffsets` that reports the lag.
 const LAG_SINCE: i16 = 1;
 /// The maximum number of partitions in one response.
 const SHOWN_MAX: usize = 100_000;

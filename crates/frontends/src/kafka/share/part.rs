@@ -11,7 +11,7 @@ use duramen_api::groups::share::{
 };
 use duramen_api::partition::ReadError;
 
-/// One partition of a request.
+/// The state of one partition in a `ShareFetch` or `ShareAcknowledge` request.
 #[derive(Debug)]
 pub struct ShareFetchPartition {
     pub place: TopicIdPartition,
@@ -22,17 +22,18 @@ pub struct ShareFetchPartition {
     pub acquired: Vec<AcquiredRecordRange>,
     /// The current leader, set if the client sent the request to the wrong node.
     pub leader: Option<CurrentLeader>,
-    /// The data to send in the next exchange, or `None` if the client may not access the partition.
+    /// The data for the next request to the share coordinator, or `None` if the client may not access the partition.
     pub pending: Option<PartitionAckAndAcquire>,
     pub is_fetched: bool,
     pub begin: Option<u64>,
     /// The last known offset at which the group continues in a tiered partition.
     pub next_delivery: Option<u64>,
-    /// An exchange got no response, so the request may hold locks on records that it does not send.
+    /// Whether a request to the share coordinator got no response, so that the fetch may hold locks on records that it
+    /// does not send.
     pub may_hold_unsent: bool,
 }
 
-/// A summary of what an exchange sent for one partition.
+/// A summary of what a request to the share coordinator contained for one partition.
 #[derive(Clone, Copy)]
 pub struct SentExchangeSummary {
     has_acks: bool,
@@ -49,7 +50,7 @@ impl SentExchangeSummary {
 }
 
 impl ShareFetchPartition {
-    /// Prepares the exchange that follows a read.
+    /// Records the result of a read, to be reported in the next request to the share coordinator.
     pub fn note_read(
         &mut self,
         found: &mut ShareReadResult,
@@ -95,7 +96,8 @@ impl ShareFetchPartition {
         }
     }
 
-    /// Returns the exchange that releases any locks the request may hold beyond the records that it sends.
+    /// Returns the coordinator request that releases any locks that the fetch may hold beyond the records that it
+    /// sends.
     pub fn unsent(&self) -> Option<PartitionAckAndAcquire> {
         if !self.may_hold_unsent {
             return None;
@@ -107,10 +109,10 @@ impl ShareFetchPartition {
         Some(PartitionAckAndAcquire { unsent_from: Some(sent_end), ..nothing })
     }
 
-    /// Records a failed exchange.
+    /// Records that a request to the share coordinator failed.
     pub fn fail(&mut self, error: &RelayError, sent: SentExchangeSummary) {
         self.may_hold_unsent |= sent.changes_locks && *error == RelayError::Unavailable;
-        // Clients treat unexpected codes here as bugs.
+        // Use only error codes that clients expect in these responses, because they treat any other code as a bug.
         let (of_acks, of_fetch) = match error {
             RelayError::Unavailable => (Code::RequestTimedOut, Code::NotLeaderOrFollower),
             RelayError::UnknownGroup => {

@@ -10,7 +10,8 @@ use duramen_model::batch::{self, BatchHeader};
 /// The size of the first read. Later reads are sized by the records seen so far.
 const READ_BYTES_MIN: usize = 32 << 10;
 const READ_BYTES_MAX: usize = 1 << 20;
-/// The maximum number of reads that follow a hole beyond the locked offsets, in order to skip it in one step.
+/// The maximum number of reads that follow a range of offsets without records beyond the locked offsets, in order to
+/// skip the whole range in one step.
 const HOLE_READS_MAX: u32 = 64;
 
 /// The used and maximum size of a response, in bytes.
@@ -29,14 +30,15 @@ pub struct ShareReadResult {
     /// The first offset that was not read or did not fit.
     pub unsent_from: Option<u64>,
     pub error: Option<ReadError>,
-    /// The read has stopped at records that are being loaded from the object store.
+    /// Whether the read stopped at records that are being loaded from the object store.
     pub is_loading: bool,
-    /// Offsets before this are in `batches` or `holes`, or not locked.
+    /// The next offset to read. Every earlier offset is in `batches` or `holes`, or is not locked.
     next: u64,
 }
 
 impl ShareReadResult {
-    /// Reads what is on the disk or in the cache. It does not wait for the object store, because the locks are expiring.
+    /// Reads the locked records that are on the disk or in the cache. The read does not wait for the object store,
+    /// because the locks could expire in the meantime.
     pub async fn read(
         here: &Partition,
         locked: &[AcquiredRecordRange],

@@ -5,7 +5,7 @@ use crate::kafka::topics::TopicUuid;
 use duramen_api::groups::share::{ShareAckKind, ShareAcknowledgement};
 use std::time::Duration;
 
-/// The first version with renewals, and with a choice of how records are counted.
+/// The first version of the share requests that supports lock renewals and a strict limit on the number of records.
 pub const RENEWS_SINCE: i16 = 2;
 const RECORD_LIMIT: i8 = 1;
 /// The acknowledgement types, indexed by their wire value.
@@ -31,7 +31,7 @@ pub struct ShareRequest {
     pub group: String,
     pub member: String,
     pub epoch: i32,
-    /// `None` in a `ShareAcknowledge`.
+    /// The limits of a `ShareFetch`, or `None` in a `ShareAcknowledge`.
     pub limits: Option<ShareFetchLimits>,
     pub renews: bool,
     pub partitions: Vec<(TopicIdPartition, PartitionAcks)>,
@@ -44,7 +44,7 @@ pub struct ShareFetchLimits {
     pub wait: Duration,
     pub bytes_max: usize,
     pub records_max: u32,
-    /// Whether `records_max` also holds within a batch.
+    /// Whether `records_max` is enforced even in the middle of a batch.
     pub is_strict: bool,
 }
 

@@ -58,7 +58,8 @@ fn write_partition(answer: &mut Writer, part: &ShareFetchPartition, is_fetch: bo
     let fetched = if is_fetch { write_outcome(answer, &part.fetched) } else { 0 };
     let acked = write_outcome(answer, part.acked.as_ref().unwrap_or(&Ok(())));
     let code = if fetched == 0 { acked } else { fetched };
-    // Clients only read the leader if this node is not the leader. Otherwise Kafka writes zeros.
+    // Clients only read the current leader field after `NOT_LEADER_OR_FOLLOWER`. In all other cases Kafka writes zeros
+    // there.
     match part.leader {
         Some(leader) => leader.write(answer),
         None if code == Code::NotLeaderOrFollower.code() => CurrentLeader::UNKNOWN.write(answer),

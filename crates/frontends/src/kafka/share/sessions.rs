@@ -17,18 +17,19 @@ pub const OPENS: i32 = 0;
 pub const CLOSES: i32 = -1;
 /// The maximum number of sessions on one node.
 const SESSIONS_MAX: usize = 10_000;
-/// The maximum total number of partitions in those sessions.
+/// The maximum total number of partitions in all share sessions of one node.
 const PLACES_MAX: usize = 1_000_000;
 /// The maximum number of requests per connection whose unsent records are waiting to be released. The locks of further
 /// requests are left to expire.
 const UNSENT_MAX: usize = 8;
 /// The maximum length of a group id or member id, in bytes.
 const NAME_BYTES_MAX: usize = 255;
-/// A stamp consists of a time in milliseconds, a counter and, in its lowest bits, the node id.
+/// The number of counter bits in a stamp, which identifies a share request. A stamp consists of a time in milliseconds,
+/// a counter and, in its lowest bits, the node id.
 const COUNTER_BITS: u32 = 10;
 const NODE_BITS: u32 = 10;
 
-/// The principal, the group and the member.
+/// The key of a share session: the principal, the group id and the member id.
 type ShareSessionKey = (Option<Arc<str>>, String, String);
 
 /// The share sessions of one node. Cheap to clone.
@@ -39,7 +40,7 @@ pub struct ShareSessions(Arc<Mutex<ShareSessionTable>>);
 struct ShareSessionTable {
     sessions: BTreeMap<ShareSessionKey, ShareSessionState>,
     places: usize,
-    /// The last stamp, without the node id.
+    /// The time and counter of the last request stamp that this node issued, without the node id.
     ticks: u64,
 }
 
@@ -79,7 +80,8 @@ pub struct ConnectionShareSessions {
     is_gone: Arc<Notify>,
     /// The connection locks no records before this time, because its client is over a quota.
     paused_until: Option<Instant>,
-    /// The exchanges that release unsent records, each with its group, oldest first.
+    /// The pending coordinator requests that release records which were locked but not sent, each with its group,
+    /// oldest first.
     unsent: VecDeque<(String, AckAndAcquireRequest)>,
 }
 

@@ -1,8 +1,9 @@
-//! Records that are only in the object store. They are loaded before they are locked: a lock counts as a delivery, and
+//! Loads records that are only in the object store, before a share fetch locks them. A lock counts as a delivery, and
 //! would expire while the store is slow or down.
 //!
-//! An offer for a tiered partition covers only the records on the leader's disk. The coordinator responds with the
-//! offset at which the group continues. Once the node has loaded that offset, its offers begin there.
+//! For a tiered partition, the leader at first offers the coordinator only the records on its disk. The coordinator
+//! responds with the offset at which the group continues. Once the node has loaded that offset, it offers the records
+//! from there on.
 
 use super::fetch::LeaderPartitionOffer;
 use super::part::ShareFetchPartition;
@@ -22,7 +23,8 @@ impl LeaderPartitionOffer {
     }
 }
 
-/// Starts the loads that are due, and extends the offers by the records that have arrived. Does not wait for the store.
+/// Starts loading the records that the group needs next from the object store, and adds the records that have arrived
+/// to the offsets offered to the coordinator. Does not wait for the store.
 pub async fn offer_loaded(led: &mut [LeaderPartitionOffer], parts: &[ShareFetchPartition]) {
     let mut loads = 0;
     for one in led {
@@ -44,7 +46,8 @@ pub async fn offer_loaded(led: &mut [LeaderPartitionOffer], parts: &[ShareFetchP
     }
 }
 
-/// Resolves when one of the loads that are due has succeeded or failed; never if there is none.
+/// Resolves when a load of the group's next records from the object store has succeeded or failed. Never resolves if no
+/// partition needs a load.
 pub async fn wait_for_any_load(led: &[LeaderPartitionOffer], parts: &[ShareFetchPartition]) {
     let mut loads = FuturesUnordered::new();
     for one in led {

@@ -11,7 +11,7 @@ use std::time::Duration;
 /// The minimum interval between log entries about rejected requests.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The state that all connections share for this check.
+/// The state that all connections share for rejecting delayed `EndTxn` requests.
 #[derive(Debug)]
 pub struct LateEndTxnCheck {
     /// The clock of this node's coordinators.

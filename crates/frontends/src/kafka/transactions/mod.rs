@@ -41,7 +41,7 @@ const KEY_OF_TRANSACTION: i8 = 1;
 /// respectively.
 const INIT_KNOWS_FENCED: i16 = 4;
 const KNOWS_FENCED: i16 = 2;
-/// From this version on, `EndTxn` raises the epoch.
+/// The first version of `EndTxn` that raises the producer's epoch.
 const END_RAISES_EPOCH: i16 = 5;
 /// The maximum number of producers tracked per connection. Beyond it the table is cleared, which costs each producer
 /// one extra request.
@@ -151,7 +151,7 @@ impl KafkaSession {
         Ok(Participant::Group(group.into()))
     }
 
-    /// Audits the attempt to use the id of another subject.
+    /// Records in the audit log that a client tried to use a transactional id that belongs to another principal.
     fn audit_rejection(&self, id: &str, error: TransactionError) {
         if error == TransactionError::NotOwner {
             let what = format!("{} {}", Action::Produce, Named::Transaction.object(id));
@@ -281,7 +281,7 @@ async fn until_elected(session: &KafkaSession, groups: &[StrBytes]) {
     let _ = tokio::time::timeout(ELECTION_MAX.min(limits.request_deadline), elected).await;
 }
 
-/// `InitProducerId` with a transactional id.
+/// Handles an `InitProducerId` request that has a transactional id.
 pub async fn init(
     session: &mut KafkaSession,
     id: &str,
@@ -353,7 +353,8 @@ pub async fn add_group(
     AddOffsetsToTxnResponse::default().with_error_code(code)
 }
 
-/// Commits or aborts. Success means that every participant has its marker on a majority.
+/// Commits or aborts a transaction. Success means that every participant has stored its marker on a majority of its
+/// replicas.
 pub async fn end(session: &mut KafkaSession, asked: EndTxnRequest) -> EndTxnResponse {
     let producer = ProducerIdAndEpoch { id: asked.producer_id.0, epoch: asked.producer_epoch };
     let number = session.producers.0.get(&producer.id).copied().unwrap_or(0);

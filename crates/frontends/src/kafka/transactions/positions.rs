@@ -11,7 +11,7 @@ use kafka_protocol::messages::txn_offset_commit_response::{
 };
 use kafka_protocol::messages::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
 
-/// From this version on, the request adds its group to the transaction.
+/// The first version of `TxnOffsetCommit` that implicitly adds its group to the transaction.
 const ADDS_GROUP: i16 = 5;
 
 /// Commits offsets in a transaction. Each offset that the client may not commit gets its own error, and the others are

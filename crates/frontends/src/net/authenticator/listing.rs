@@ -23,7 +23,8 @@ impl AuthContext {
                 Err(denied) => return Err(denied),
             }
         }
-        // A policy that cannot be used forbids everything, and the denial says why.
+        // A policy that cannot be used forbids everything. In that case return the denial, which explains the problem,
+        // instead of hiding the entry.
         forbidden.filter(|_| authenticator.gate.rejects_all().is_some()).map_or(Ok(false), Err)
     }
 

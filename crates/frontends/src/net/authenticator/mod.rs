@@ -39,7 +39,7 @@ use std::time::Duration;
 use tokens::TokenCache;
 use tokio::sync::Semaphore;
 
-/// Stands for a protocol in requests that this process made itself. Nothing is counted for it.
+/// The placeholder protocol of requests that this process made itself. No metrics are counted for it.
 static INTERNAL: Protocol = Protocol { name: "internal", methods: &[] };
 
 /// The permission that a method requires of its caller.
@@ -47,20 +47,20 @@ static INTERNAL: Protocol = Protocol { name: "internal", methods: &[] };
 pub enum Needed {
     /// No permission is required. This is for health checks.
     Nothing,
-    /// An authenticated caller.
+    /// The caller must be authenticated.
     Known,
-    /// Another node of the cluster.
+    /// The caller must be another node of the cluster.
     Node,
-    /// This permission on the cluster as a whole.
+    /// The caller needs this permission on the cluster as a whole.
     Whole(Action),
-    /// This permission on the topic that the request names. The method's handler checks it.
+    /// The caller needs this permission on the topic that the request names. The method's handler checks it.
     Topic(Action),
 }
 
 /// The credentials of a request, beside its connection's certificate. Each protocol carries them in its own way.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Credentials<'r> {
-    /// `Bearer TOKEN`.
+    /// The value of the `authorization` header, such as `Bearer TOKEN`.
     pub authorization: Option<&'r [u8]>,
     /// The result of [`Authenticator::check_basic`], for an authorization that [`is_basic`].
     pub password: Option<&'r PasswordVerdict>,
@@ -85,9 +85,11 @@ pub struct Authenticator {
     good: Mutex<TokenCache>,
     failures: Mutex<AuthFailureLimiter>,
     denials: Denials,
-    /// A semaphore without permits, which is closed when clients may proceed.
+    /// The semaphore on which clients wait while the node starts. It has no permits, and is closed when clients may
+    /// proceed.
     start: Semaphore,
-    /// The authenticator for `/metrics` while this one cannot confirm that its policy is current.
+    /// The authenticator with the last known policy, which serves `/metrics` while the node cannot confirm that its
+    /// policy is current.
     last_known: ArcSwapOption<Self>,
     logger: Logger,
 }
@@ -276,7 +278,7 @@ pub struct AuthContext {
     token: Option<(Timestamp, KeyFingerprint)>,
     /// The generation of the user whose password was verified.
     user: Option<u64>,
-    /// The caller is another node. It may forward requests of its clients.
+    /// Whether the caller is another node, which may forward its clients' requests.
     is_node: bool,
     /// Whether the connection has a client certificate, which then alone decides whether the caller is a node.
     is_secured: bool,
@@ -501,7 +503,7 @@ impl AuthContext {
         gate.map_or(Ok(()), |gate| gate.check(&caller, action, object))
     }
 
-    /// Like [`Gate::ground`], but returns an empty string if there is none.
+    /// Returns the result of [`Gate::ground`] for a subject's permission, or an empty string if there is no result.
     pub fn ground(&self, subject: &str, action: Action, object: &str) -> String {
         let gate = self.authenticator.as_ref().map(|authenticator| &authenticator.gate);
         gate.and_then(|gate| gate.ground(subject, action, object)).unwrap_or_default()

@@ -26,7 +26,7 @@ use tokio::sync::Semaphore;
 
 /// The maximum number of passwords waiting to be hashed.
 const WAITING_MAX: usize = 256;
-/// The retry delay when that queue is full.
+/// The retry delay when too many passwords are waiting to be hashed.
 const RETRY_AFTER: Duration = Duration::from_millis(250);
 /// The maximum number of connections whose last password is remembered.
 const CONNECTIONS_MAX: usize = 16_384;
@@ -209,8 +209,8 @@ impl VerifiedPasswordCache {
 }
 
 impl Authenticator {
-    /// Sets the users, or `None` if this node does not know the current ones. Open streams notice at the gate's next
-    /// change.
+    /// Sets the users, or `None` if this node does not know the current ones. Open streams notice the new users when
+    /// the access gate next signals a change.
     pub fn set_users(&self, users: Option<Arc<Users>>) {
         self.passwords.users.store(users);
     }
@@ -275,7 +275,8 @@ impl Authenticator {
         let users = self.passwords.current_users()?;
         let remembered = self.passwords.right.lock().user(&digest, &users);
         let user = remembered.or_else(|| {
-            // An unknown name takes as long as a known one.
+            // Hash the password even for an unknown user name, so that the response time does not reveal whether the
+            // user exists.
             let (keys, generation) = users.keys_of(&name, None);
             let is_right = keys.accept(password);
             let name = Arc::clone(&name);

@@ -139,7 +139,8 @@ impl AuthContext {
             if let Err(denied @ Denied::Unauthenticated(_)) = self.check_user() {
                 return denied;
             }
-            // This cannot fail: the sender lives in the gate, which is held here.
+            // Waiting for a change cannot fail, because the channel's sender lives in the access gate, which this
+            // function holds.
             let _ = changes.changed().await;
         }
     }

@@ -14,7 +14,7 @@ impl Authenticator {
         !self.start.is_closed()
     }
 
-    /// Releases clients permanently.
+    /// Lets the clients that were held back during startup proceed. Clients are never held back again.
     pub fn release_clients(&self) {
         self.start.close();
     }

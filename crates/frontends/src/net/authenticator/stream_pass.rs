@@ -69,7 +69,7 @@ impl StreamPass {
         is_client.then_some(&self.auth)
     }
 
-    /// As [`AuthContext::has`].
+    /// Checks the permission that a method requires, as [`AuthContext::has`] does.
     ///
     /// # Errors
     /// [`Denied`].
@@ -133,7 +133,8 @@ impl StreamPass {
             }
         };
         tokio::select! {
-            // This cannot fail: the sender lives in the gate, which is held here.
+            // Waiting for a change cannot fail, because the channel's sender lives in the access gate, which this value
+            // holds.
             _ = changes.changed() => {}
             () = over => {}
         }

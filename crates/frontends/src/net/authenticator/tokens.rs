@@ -9,10 +9,11 @@ use std::sync::Arc;
 /// How many verified tokens are cached, so that their signatures are not checked for each call.
 const TOKENS_MAX: usize = 4096;
 
-/// Tokens that were verified with these keys.
+/// A cache of the tokens that were verified with one set of keys.
 #[derive(Debug, Default)]
 pub(super) struct TokenCache {
-    /// Held so that no other keys can get the same address: keys are compared by pointer.
+    /// The keys that verified the cached tokens. They are compared by pointer, so this reference also prevents other
+    /// keys from being allocated at the same address.
     keys: Option<Arc<TokenKeys>>,
     proven: HashMap<Box<str>, VerifiedToken>,
 }

@@ -36,7 +36,7 @@ struct QuotasState {
     /// The setting `quota.bytes_per_second`.
     bytes_per_second: Option<u32>,
     users: ArcSwap<UserQuotas>,
-    /// Reports changes of `users`.
+    /// Notifies waiting readers when the users' quotas change.
     changes: watch::Sender<()>,
     usage: Mutex<QuotaUsage>,
     slowed: Mutex<ThrottledClients>,

@@ -29,20 +29,20 @@ pub struct QuotaLimits {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct UserRate {
     pub flow: Flow,
-    /// At least 1.
+    /// The rate in bytes per second, which is at least 1.
     pub per_second: u64,
 }
 
 /// A kind of quota.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Quota {
-    /// `quota.requests_per_second`.
+    /// The request rate from the setting `quota.requests_per_second`.
     Requests,
-    /// `quota.bytes_per_second`.
+    /// The byte rate from the setting `quota.bytes_per_second`.
     Bytes,
-    /// `duramen quota set --write-bytes`.
+    /// A user's write rate, set with `duramen quota set --write-bytes`.
     WriteBytes,
-    /// `duramen quota set --read-bytes`.
+    /// A user's read rate, set with `duramen quota set --read-bytes`.
     ReadBytes,
 }
 

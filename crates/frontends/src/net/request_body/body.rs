@@ -15,17 +15,17 @@ use tokio::time::Sleep;
 /// The maximum size of a gRPC message, in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MessageSizeLimit {
-    /// Limited by a setting.
+    /// A limit that comes from a setting.
     Set(usize),
-    /// Limited by the method.
+    /// A fixed limit of the gRPC method.
     Fixed(usize),
-    /// The message's decoder decides.
+    /// No limit is applied here, because the message's decoder enforces its own.
     Other,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum BodyFramingKind {
-    /// Any body: its bytes count until it is dropped.
+    /// A body without message framing. Its bytes count against the budget until it is dropped.
     Unframed,
     /// One gRPC message.
     Message,

@@ -33,7 +33,7 @@ pub enum BodyError {
          oldest: retry, or send less at once"
     )]
     OverBudget {
-        /// The budget.
+        /// The size of the memory budget, in bytes.
         bytes_max: usize,
     },
     /// A message is longer than this method accepts.
