@@ -503,7 +503,8 @@ impl AuthContext {
         gate.map_or(Ok(()), |gate| gate.check(&caller, action, object))
     }
 
-    /// Returns the result of [`Gate::ground`] for a subject's permission, or an empty string if there is no result.
+    /// Explains a decision that does not follow from the cluster's policy alone, as [`Gate::ground`] does. Returns an
+    /// empty string for any other decision.
     pub fn ground(&self, subject: &str, action: Action, object: &str) -> String {
         let gate = self.authenticator.as_ref().map(|authenticator| &authenticator.gate);
         gate.and_then(|gate| gate.ground(subject, action, object)).unwrap_or_default()
