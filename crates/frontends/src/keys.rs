@@ -262,7 +262,8 @@ impl KeyRequestHandler {
         let leader =
             self.route.topics.leader(&asked.topic, partition).filter(|it| !it.rpc_addr.is_empty());
         let may_forward = self.route.forwarder.is_some() && !by.is_forwarded && !asked.no_forward;
-        let Some(address) = leader.as_ref().filter(|_| may_forward).map(|it| &it.rpc_addr) else {
+        let target = if may_forward { leader.as_ref() } else { None };
+        let Some(address) = target.map(|it| &it.rpc_addr) else {
             return Err(self.route.not_leader(&asked.topic, partition, leader).into());
         };
         let send = |channel, request| async move {

@@ -286,7 +286,7 @@ impl ClusterView {
         };
         // If the node was configured with gossip port 0, the catalogue lacks the port that the operating system chose,
         // so use the address that gossip reports.
-        let chosen = self.presence.of(id).filter(|_| node.gossip_addr.ends_with(":0"));
+        let chosen = if node.gossip_addr.ends_with(":0") { self.presence.of(id) } else { None };
         let gossip_addr = chosen.map_or_else(|| node.gossip_addr.clone(), |seen| seen.gossip_addr);
         let is_leaving = node.state == NodeState::Leaving;
         pb::NodeStatus {

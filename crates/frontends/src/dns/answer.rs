@@ -275,7 +275,7 @@ impl Resolver {
 
     fn upstream_for(&self, client: IpAddr) -> Option<&UpstreamResolver> {
         let is_served = self.open_recursion || client.to_canonical().is_loopback();
-        self.upstream.as_ref().filter(|_| is_served)
+        if is_served { self.upstream.as_ref() } else { None }
     }
 
     /// Adds the records of a name that belongs to neither the record file nor the cluster. The glibc and Go resolvers
@@ -309,7 +309,8 @@ impl Resolver {
                 Err(_) => {}
             }
         }
-        let Some(upstream) = upstream.filter(|_| is_wanted) else {
+        let upstream = if is_wanted { upstream } else { None };
+        let Some(upstream) = upstream else {
             // A resolver that receives an alias can query another server for its target.
             return if has_alias { ResponseCode::NoError } else { ResponseCode::Refused };
         };
@@ -407,9 +408,11 @@ fn rotate(records: &mut [Record], turn: u64) {
 /// Returns a format error for an unparsable packet, provided that it has at least a query header.
 fn format_error_response(packet: &[u8]) -> Option<Vec<u8>> {
     let header = Header::read(&mut BinDecoder::new(packet)).ok()?.metadata;
-    let is_query = header.message_type == MessageType::Query;
+    if header.message_type != MessageType::Query {
+        return None;
+    }
     let answer = Message::error_msg(header.id, header.op_code, ResponseCode::FormErr);
-    answer.to_vec().ok().filter(|_| is_query)
+    answer.to_vec().ok()
 }
 
 /// Encodes a response. If it is too large, a truncated response is returned instead, and the client retries over TCP.

@@ -226,7 +226,8 @@ impl hyper::service::Service<http::Request<Incoming>> for GrpcDispatcher {
 
     fn call(&self, call: http::Request<Incoming>) -> Self::Future {
         let needed = methods::required_access(call.uri().path());
-        let header = basic_auth_header(call.headers()).filter(|_| needed != Needed::Nothing);
+        let header =
+            if needed == Needed::Nothing { None } else { basic_auth_header(call.headers()) };
         let password = header.zip(self.client.as_ref().map(|client| client.peer));
         // Calls from other nodes must not be held back, because they deliver the catalogue that clients are waiting
         // for.

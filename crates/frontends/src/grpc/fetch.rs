@@ -207,7 +207,9 @@ impl GrpcFetchState {
         }
         let mut response = self.empty_response();
         response.next_offset = page.next.min(end).0;
-        if let Some((first, _)) = page.records.first().filter(|_| !self.has_holes) {
+        if !self.has_holes
+            && let Some((first, _)) = page.records.first()
+        {
             response.base_offset = first.0;
         }
         let records = page.records.into_iter();

@@ -111,7 +111,9 @@ pub async fn get(
 pub async fn write(
     State(app): State<Arc<HttpAppState>>,
     Extension(auth): Extension<AuthContext>,
-    (method, uri, headers): (Method, Uri, HeaderMap),
+    method: Method,
+    uri: Uri,
+    headers: HeaderMap,
     body: Body,
 ) -> Result<Response, HttpError> {
     let (topic, key) = decode_key_path(&uri);

@@ -275,7 +275,7 @@ impl HttpPortHandler {
         {
             self.authenticator.until_released().await;
         }
-        let names = self.host_names.as_ref().filter(|_| self.authenticator.is_open());
+        let names = if self.authenticator.is_open() { self.host_names.as_ref() } else { None };
         let reply = if let Err(foreign) = origin::check(request.headers(), names) {
             foreign.into_response()
         } else if let Some(web) = self.web.as_ref().filter(|web| web.serves(&request)) {

@@ -69,7 +69,7 @@ pub async fn append(
     let in_turn = app.turn.fetch_add(1, Ordering::Relaxed) % partitions;
     let mut split: BTreeMap<u32, (Vec<usize>, Vec<Record>)> = BTreeMap::new();
     for (place, record) in records.into_iter().enumerate() {
-        let key = record.key.as_deref().filter(|_| by_key);
+        let key = if by_key { record.key.as_deref() } else { None };
         let partition = key.map_or(in_turn, |key| partition_of_key(key, partitions));
         let (places, records) = split.entry(partition).or_default();
         places.push(place);

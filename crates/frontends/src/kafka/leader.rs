@@ -68,7 +68,10 @@ pub async fn confirmed_end(
         // Without a term, the read index is still available for a partition that is out of service and has no other
         // replica.
         let end = tokio::time::timeout(time, here.read_index()).await.ok().and_then(Result::ok);
-        return end.filter(|_| !here.is_follower()).ok_or(ConfirmLeadershipError::NotLeader);
+        if here.is_follower() {
+            return Err(ConfirmLeadershipError::NotLeader);
+        }
+        return end.ok_or(ConfirmLeadershipError::NotLeader);
     };
     let end = tokio::time::timeout(time, confirm_leadership(here, term)).await;
     end.unwrap_or(Err(ConfirmLeadershipError::NotYet))

@@ -184,8 +184,10 @@ impl KafkaSession {
         };
         let Some(name) = name else {
             let name = self.app.name(id.into_bytes()).ok_or(Code::UnknownTopicId)?;
-            let is_seen = sees(&name)?;
-            return topics.topic(&name).filter(|_| is_seen).ok_or(Code::UnknownTopicId);
+            if !sees(&name)? {
+                return Err(Code::UnknownTopicId);
+            }
+            return topics.topic(&name).ok_or(Code::UnknownTopicId);
         };
         // `sees` does not audit, so `check` is called as well to record the denial in the audit log.
         if !sees(name)? && self.auth.check(Action::Describe, name).is_err() {

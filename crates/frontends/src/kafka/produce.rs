@@ -276,14 +276,18 @@ impl KafkaSession {
                 }
             }
         }
-        let Some(producer) = first.filter(|_| !waiting.is_empty()) else { return };
+        if waiting.is_empty() {
+            return;
+        }
+        let Some(producer) = first else { return };
         let enlisting = self.enlist(id, EnlistParticipants { producer, participants, adds });
         let late = |_| Err((Code::NotEnoughReplicas, TransactionError::Loading.to_string()));
         let enlisted = tokio::time::timeout_at(until, enlisting).await.unwrap_or_else(late);
         for (part, is_new) in waiting {
             match &enlisted {
                 Ok(number) => {
-                    part.kind = BatchProposalKind::Transactional(number.filter(|_| is_new))
+                    let number = if is_new { *number } else { None };
+                    part.kind = BatchProposalKind::Transactional(number);
                 }
                 Err((code, message)) => part.reject(BatchRejection::new(*code, message.clone())),
             }
@@ -303,14 +307,10 @@ impl KafkaSession {
                 let Some(batches) = part.unsent.take() else { continue };
                 let index = part.index;
                 let place = (topic_identifier(topic), part.index);
-                let may_resume = part.numbered.as_ref().is_some_and(|batch| batch.may_resume);
-                let facts = (&mut part.start, &mut part.sets_timestamps);
                 part.proposed = match overloaded.get(&place) {
                     // If a partition is listed twice, its later batches must not overtake the earlier ones.
                     Some(refusal) => Err(refusal.clone()),
-                    None => {
-                        self.try_propose(topic, index, &batches, (part.kind, may_resume), facts)
-                    }
+                    None => self.try_propose(topic, &batches, part),
                 };
                 match (&part.proposed, topic.name()) {
                     (Err(refusal), _) if refusal.room_after.is_some() => {
@@ -329,14 +329,14 @@ impl KafkaSession {
         overloaded.values().filter_map(|refusal| refusal.room_after).min()
     }
 
+    /// Proposes the batches for one partition, and records its start offset and timestamp type in `part`.
     fn try_propose(
         &mut self,
         topic: &RequestTopicRef,
-        index: i32,
         batches: &Bytes,
-        (kind, may_resume): (BatchProposalKind, bool),
-        (start, sets_timestamps): (&mut i64, &mut bool),
+        part: &mut PartitionProduceState,
     ) -> Result<PendingAck, BatchRejection> {
+        let may_resume = part.numbered.as_ref().is_some_and(|batch| batch.may_resume);
         let refusal = BatchRejection::new;
         let name = topic.name().map_err(|code| refusal(code, code.to_string()))?;
         self.pass.check(Action::Produce, name).map_err(|denied| match topic {
@@ -347,14 +347,14 @@ impl KafkaSession {
             }
         })?;
         let unknown = |_| refusal(Code::UnknownTopicOrPartition, "no such partition".into());
-        let partition = u32::try_from(index).map_err(unknown)?;
+        let partition = u32::try_from(part.index).map_err(unknown)?;
         let found = self.app.topics.partition(name, partition);
         match found.map_err(|error| refusal(topic_error_code(&error), error.to_string()))? {
             Found::Here(here) => {
-                *start = here.start_offset().0 as i64;
-                *sets_timestamps = here.sets_timestamps();
+                part.start = here.start_offset().0 as i64;
+                part.sets_timestamps = here.sets_timestamps();
                 let raw = batches.clone();
-                let append = match kind {
+                let append = match part.kind {
                     BatchProposalKind::Plain if may_resume => AppendRequest::Resumed(raw),
                     BatchProposalKind::Plain => AppendRequest::Batches(raw),
                     BatchProposalKind::Transactional(number) => {
@@ -477,7 +477,7 @@ async fn build_response(
             answer.i32(index);
             answer.i16(code);
             answer.i64(offset);
-            let appended = stored.as_ref().ok().filter(|_| sets_timestamps);
+            let appended = if sets_timestamps { stored.as_ref().ok() } else { None };
             answer.i64(appended.map_or(-1, |ack| ack.timestamp.0));
             if request.version >= 5 {
                 answer.i64(start);
@@ -492,7 +492,8 @@ async fn build_response(
                 }
                 answer.text(message);
             }
-            CurrentLeader::end(leader.filter(|_| request.version >= NAMES_LEADER), &mut answer, 0);
+            let leader = if request.version >= NAMES_LEADER { leader } else { None };
+            CurrentLeader::end(leader, &mut answer, 0);
         }
         answer.end_struct();
     }

@@ -87,7 +87,8 @@ impl KafkaSession {
     pub(super) fn preferred_read_replica(
         &mut self,
         topic: &str,
-        (partition, known_epoch): (i32, i32),
+        partition: i32,
+        known_epoch: i32,
         rack: &str,
     ) -> Option<i32> {
         let number = partition as u32;

@@ -12,9 +12,10 @@ const PRIVATE_SUFFIXES: [&str; 2] = [".localhost", ".node.duramen"];
 /// Returns whether a browser sent the request with a host name that could belong to a web site. `is_own` returns
 /// whether a lowercase name is known to be this server's.
 pub fn uses_foreign_name(headers: &HeaderMap, is_own: impl FnOnce(&str) -> bool) -> bool {
-    let Some(host) = headers.get(header::HOST).filter(|_| is_browser(headers)) else {
+    let Some(host) = headers.get(header::HOST) else { return false };
+    if !is_browser(headers) {
         return false;
-    };
+    }
     let Some(name) = host.to_str().ok().and_then(host_name) else { return true };
     let is_safe = !name.contains('.')
         || name.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()

@@ -161,7 +161,8 @@ struct ConnectionTableEntry {
 impl ConnectionTable {
     /// Allows `limit` connections, and `reserved` more for other nodes and probes.
     pub fn new(
-        (limit, reserved): (usize, usize),
+        limit: usize,
+        reserved: usize,
         counters: Arc<ConnectionCounters>,
         clock: Arc<dyn Clock>,
         logger: Logger,
@@ -290,7 +291,7 @@ mod tests {
             let clock = Arc::new(ManualClock::default());
             let counters = Arc::new(counters);
             let logger = Logger::root(slog::Discard, slog::o!());
-            let table = ConnectionTable::new((limit, 2), counters.clone(), clock.clone(), logger);
+            let table = ConnectionTable::new(limit, 2, counters.clone(), clock.clone(), logger);
             Self { table, counters, clock }
         }
 

@@ -248,7 +248,8 @@ impl Listener {
         let mut open = ActiveConnections {
             connections: JoinSet::new(),
             table: ConnectionTable::new(
-                (self.connections_max, self.kept),
+                self.connections_max,
+                self.kept,
                 Arc::clone(&self.counters),
                 Arc::clone(&self.clock),
                 self.logger.clone(),

@@ -53,7 +53,9 @@ impl SourceFailureBuckets {
         // A name is only dropped once its token bucket is full again, so that dropping it gives nobody extra attempts.
         self.names.retain_mut(|(_, bucket)| used(bucket, now) > 0.0);
         let new = name.filter(|name| self.names.iter().all(|(known, _)| known != name));
-        if let Some(name) = new.filter(|_| self.names.len() < NAMES_MAX) {
+        if let Some(name) = new
+            && self.names.len() < NAMES_MAX
+        {
             self.names.push((name, TokenBucket::new(FAILURES, now)));
         }
         self.bucket_for(name).allow(now);

@@ -87,7 +87,12 @@ impl QueueRouter {
                 .await?;
             // Report an unreachable shard only to callers that do not wait, which would otherwise conclude that the
             // queue is empty. A waiting worker only learns that nothing arrived in time.
-            away.filter(|_| order.is_empty() && request.wait_ms == 0).map_or(Ok(()), Err)?;
+            if order.is_empty()
+                && request.wait_ms == 0
+                && let Some(error) = away
+            {
+                return Err(error);
+            }
             let left = until.saturating_sub(self.clock.monotonic());
             if order.is_empty() {
                 order = tokio::select! {
@@ -118,7 +123,11 @@ impl QueueRouter {
     ) -> DequeueResult {
         let (order, away) =
             self.poll_shards(OfferQueryPurpose::Peek, scope, &request.queue, request.limit).await?;
-        away.filter(|_| order.is_empty()).map_or(Ok(()), Err)?;
+        if order.is_empty()
+            && let Some(error) = away
+        {
+            return Err(error);
+        }
         let peek = |shard, limit| -> BoxFuture<'_, DequeueResult> {
             Box::pin(self.peek_at(scope, shard, pb::PeekQueueRequest { limit, ..request.clone() }))
         };
@@ -213,7 +222,12 @@ async fn gather<'r>(
     let answers = join_all(taking).await;
     let failure = answers.iter().find_map(|answer| answer.as_ref().err().cloned());
     let messages = order.arrange(answers.into_iter().map(Result::unwrap_or_default).collect());
-    failure.filter(|_| messages.is_empty()).map_or(Ok(messages), Err)
+    if messages.is_empty()
+        && let Some(error) = failure
+    {
+        return Err(error);
+    }
+    Ok(messages)
 }
 
 /// Returns how many of the messages fit into one response. The first one always does.

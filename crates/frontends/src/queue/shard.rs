@@ -56,7 +56,8 @@ impl QueueRouter {
         let Some(leader) = self.queue.leader_elsewhere(&scope.namespace, shard) else {
             return Ok(None);
         };
-        match self.links.as_ref().filter(|_| scope.forwarded_to.is_none()) {
+        let links = if scope.forwarded_to.is_none() { self.links.as_ref() } else { None };
+        match links {
             Some(links) => {
                 // The leader may wait as long as this node would.
                 let time = 2 * self.wait_max;

@@ -151,7 +151,9 @@ impl Reader {
             )
         };
         let mut name = Name::from_str_relaxed(text).map_err(odd)?;
-        if let Some(origin) = self.origin.as_ref().filter(|_| !name.is_fqdn()) {
+        if !name.is_fqdn()
+            && let Some(origin) = &self.origin
+        {
             name = name.append_domain(origin).map_err(odd)?;
         }
         name.set_fqdn(true);

@@ -113,7 +113,7 @@ impl GrpcGroupMember {
             let leave = GroupRequest::Leave(vec![LeavingMember { member, instance: None, reason }]);
             // A member that has joined may leave even if its permission was revoked. Before it has joined, its member
             // id is only the client's claim, so the coordinator must check the client's permissions.
-            let by = caller_permissions(self.pass.auth()).filter(|_| self.generation == 0);
+            let by = if self.generation == 0 { caller_permissions(self.pass.auth()) } else { None };
             // If this request fails, the group will notice the missing heartbeats.
             let _ = self.service.parts.groups.ask(&self.asked.group, leave, by).await;
         }
@@ -174,7 +174,9 @@ impl GrpcGroupMember {
                 Err(error) => return Err(Refusal::from(error).into()),
             }
         }
-        if let Some(error) = deleted.filter(|_| self.topics.is_empty()) {
+        if self.topics.is_empty()
+            && let Some(error) = deleted
+        {
             return Err(Refusal::from(error).into());
         }
         self.id.clone_from(&asked.id);

@@ -139,7 +139,7 @@ fn partition(
         last_dropped: one.last_dropped.iter().map(range).collect(),
     };
     let plain = judged::partition(measured, wall);
-    let oldest_unread_ms = plain.oldest_unread_ms.filter(|_| lag > Some(0));
+    let oldest_unread_ms = if lag > Some(0) { plain.oldest_unread_ms } else { None };
     pb::GroupPartition {
         end: measured.extent.map(|extent| extent.end_for(terms.reads_committed).0),
         lag,

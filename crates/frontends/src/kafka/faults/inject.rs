@@ -19,7 +19,7 @@ pub struct InjectedFaultEffects {
 impl InjectedFaultEffects {
     /// Returns the error to report for a topic's partitions, if any.
     pub fn error_for(&self, topic: Option<&str>) -> Option<Code> {
-        self.error.filter(|_| self.topic.is_none() || self.topic.as_deref() == topic)
+        if self.topic.is_none() || self.topic.as_deref() == topic { self.error } else { None }
     }
 
     /// Returns the injected error, regardless of topic.

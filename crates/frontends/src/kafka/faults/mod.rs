@@ -109,7 +109,10 @@ impl KafkaFaults {
         client: &str,
         names: impl Fn(&str) -> bool,
     ) -> Option<KafkaFaultRule> {
-        let table = self.0.as_ref().filter(|_| self.is_armed())?;
+        if !self.is_armed() {
+            return None;
+        }
+        let table = self.0.as_ref()?;
         let mut faults = table.faults.lock();
         let fault = faults.iter_mut().find(|fault| fault.applies_to(kind, client, &names))?;
         fault.fired += 1;

@@ -61,7 +61,7 @@ impl KafkaSession {
         for slot in listing.take_due() {
             let Some((part, terms, changes)) = listing.partition_mut(slot) else { continue };
             progress.reads += 1;
-            let read = self.read_partition(part, (changes, slot), terms, progress);
+            let read = self.read_partition(part, changes, slot, terms, progress);
             let Err(mut code) = read.await else { continue };
             if let (Code::UnknownTopicOrPartition, TopicKey::Id(id)) = (code, &part.topic)
                 && self.app.name_and_number(*id).is_none()
@@ -91,7 +91,8 @@ impl KafkaSession {
     async fn read_partition(
         &mut self,
         part: &mut FetchPartitionState,
-        (changes, slot): (&Arc<ChangeSet>, u32),
+        changes: &Arc<ChangeSet>,
+        slot: u32,
         terms: &FetchParams,
         progress: &mut FetchResponseProgress,
     ) -> Result<(), Code> {
@@ -109,7 +110,7 @@ impl KafkaSession {
                 .ok_or(Code::UnknownTopicId)?,
         };
         if let (Some(rack), false, 0) = (&terms.rack, terms.is_near, part.found.bytes) {
-            part.found.nearer = self.preferred_read_replica(&name, (index, epoch), rack);
+            part.found.nearer = self.preferred_read_replica(&name, index, epoch, rack);
             if part.found.nearer.is_some() {
                 part.ends = FetchPartitionOffsets::UNKNOWN;
                 part.attached = None;

@@ -86,5 +86,6 @@ fn write_partition(
         answer.i32(part.found.nearer.unwrap_or(-1));
     }
     answer.blob(&part.found.batches);
-    CurrentLeader::end(part.found.leader.filter(|_| version >= NAMES_LEADER), answer, 1);
+    let leader = if version >= NAMES_LEADER { part.found.leader } else { None };
+    CurrentLeader::end(leader, answer, 1);
 }

@@ -13,7 +13,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use tokio::time::Instant;
 
-fn encoded(version: i16, (id, epoch): (i32, i32), listed: Range<i32>, gone: Range<i32>) -> Bytes {
+fn encoded(version: i16, id: i32, epoch: i32, listed: Range<i32>, gone: Range<i32>) -> Bytes {
     let mut topic = FetchTopic::default();
     let mut forgotten = ForgottenTopic::default();
     if version < 13 {
@@ -32,7 +32,8 @@ fn encoded(version: i16, (id, epoch): (i32, i32), listed: Range<i32>, gone: Rang
 }
 
 fn request(session: (i32, i32), listed: Range<i32>) -> FetchRequest {
-    FetchRequest::read(Reader::new(encoded(11, session, listed, 0..0), false), 11).unwrap()
+    FetchRequest::read(Reader::new(encoded(11, session.0, session.1, listed, 0..0), false), 11)
+        .unwrap()
 }
 
 /// Runs a request, and returns the session id of its response.
@@ -57,7 +58,7 @@ fn requests_are_read_in_every_version_and_damaged_ones_do_not_panic() {
         let session = (below(1 << 30), below(9) - 1);
         let listed = 0..below(5);
         let gone = 3..below(8);
-        let bytes = encoded(version, session, listed.clone(), gone.clone());
+        let bytes = encoded(version, session.0, session.1, listed.clone(), gone.clone());
         let read = |bytes| FetchRequest::read(Reader::new(bytes, version >= 12), version);
         let asked = read(bytes.clone()).unwrap();
         assert_eq!((asked.session_id, asked.session_epoch), session, "seed {seed}");

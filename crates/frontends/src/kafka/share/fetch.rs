@@ -126,8 +126,7 @@ impl KafkaSession {
         let node = self.app.control.node();
         let now = self.app.late_ends.clock.wall();
         let principal = self.auth.caller().subject.clone();
-        let visit =
-            self.shares.begin_request(principal, &asked, (node.unwrap_or(NodeId(0)), now))?;
+        let visit = self.shares.begin_request(principal, &asked, node.unwrap_or(NodeId(0)), now)?;
         let parts = self.share_partition_states(&mut asked, &visit);
         let mut fetch = ShareFetchState {
             group: &asked.group,
@@ -233,7 +232,10 @@ impl KafkaSession {
                     None
                 }
             };
-            let fetched = found.as_ref().err().filter(|_| is_fetched).cloned().map_or(Ok(()), Err);
+            let fetched = match &found {
+                Err(error) if is_fetched => Err(error.clone()),
+                _ => Ok(()),
+            };
             ShareFetchPartition {
                 place,
                 fetched,
@@ -388,8 +390,10 @@ impl KafkaSession {
         check_leads(&here, NO_EPOCH)?;
         // The replica may belong to an earlier or a later topic of this name.
         let number = self.app.topics.topic_id(of.name.as_str(), of.partition);
-        let term =
-            here.leads().filter(|_| number == of.topic.0).ok_or(Code::NotLeaderOrFollower)?.0;
+        if number != of.topic.0 {
+            return Err(Code::NotLeaderOrFollower);
+        }
+        let term = here.leads().ok_or(Code::NotLeaderOrFollower)?.0;
         // Subscribe before reading the offsets, so that any later change wakes the request.
         let mut changes = here.watch();
         changes.mark_unchanged();

@@ -112,11 +112,11 @@ impl KafkaSession {
                 shown.push(one);
             }
         }
-        let mut extents = match self.app.ends.as_ref().filter(|_| with_lag) {
-            Some(ends) => {
+        let mut extents = match &self.app.ends {
+            Some(ends) if with_lag => {
                 ends.extents(shown.iter().map(|it| (it.at.clone(), None)).collect()).await
             }
-            None => Vec::new(),
+            _ => Vec::new(),
         };
         extents.resize(shown.len(), None);
         let starts = shown.into_iter().zip(extents).filter_map(|(one, extent)| {
@@ -158,8 +158,11 @@ impl KafkaSession {
 
     /// Returns a topic's id, or the nil id if the topic does not exist or must stay hidden.
     fn uuid_of(&self, topic: &str, is_shown: bool) -> Uuid {
+        if !is_shown {
+            return Uuid::nil();
+        }
         let catalogue = self.app.control.catalogue();
-        let known = catalogue.topics.get(topic).filter(|_| is_shown);
+        let known = catalogue.topics.get(topic);
         known.map_or(Uuid::nil(), |topic| Uuid::from_bytes(self.app.id_of(topic.id.0)))
     }
 

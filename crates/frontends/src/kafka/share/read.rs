@@ -79,8 +79,9 @@ impl ShareReadResult {
                 }
             }
         }
-        found.unsent_from =
-            found.unsent_from.filter(|_| found.first_unread_range(locked).is_some());
+        if found.first_unread_range(locked).is_none() {
+            found.unsent_from = None;
+        }
         found
     }
 

@@ -109,7 +109,7 @@ fn read_acks(
         let kinds = message.blob()?;
         message.skip_tagged_fields()?;
         acks = acks.and_then(|mut all| {
-            add(&mut all, (first, last), &kinds.unwrap_or_default(), renews, room).map(|()| all)
+            add(&mut all, first, last, &kinds.unwrap_or_default(), renews, room).map(|()| all)
         });
     }
     Ok(acks)
@@ -118,7 +118,8 @@ fn read_acks(
 /// Adds a batch of acknowledgements: one kind for all its offsets, or one for each.
 fn add(
     acks: &mut Vec<ShareAcknowledgement>,
-    (first, last): (i64, i64),
+    first: i64,
+    last: i64,
     kinds: &[u8],
     renews: bool,
     room: &mut usize,
@@ -152,7 +153,7 @@ mod tests {
     fn read(batch: (i64, i64), kinds: &[u8], renews: bool) -> PartitionAcks {
         let mut acks = vec![ShareAcknowledgement(0..2, ShareAckKind::Accept)];
         let mut room = ACKS_MAX;
-        add(&mut acks, batch, kinds, renews, &mut room).map(|()| acks.split_off(1))
+        add(&mut acks, batch.0, batch.1, kinds, renews, &mut room).map(|()| acks.split_off(1))
     }
 
     #[test]

@@ -150,7 +150,8 @@ impl ConnectionShareSessions {
         &mut self,
         principal: Option<Arc<str>>,
         asked: &ShareRequest,
-        (node, now): (NodeId, Timestamp),
+        node: NodeId,
+        now: Timestamp,
     ) -> Result<ShareSessionRequest, KafkaError> {
         if [&asked.group, &asked.member].iter().any(|it| !(1..=NAME_BYTES_MAX).contains(&it.len()))
         {
@@ -278,8 +279,7 @@ mod tests {
             partitions: vec![(([0; 16], epoch), Ok(Vec::new()))],
             ..ShareRequest::default()
         };
-        on.begin_request(Some(principal.into()), &asked, (NodeId(1), Timestamp(7)))
-            .map_err(|no| no.0)
+        on.begin_request(Some(principal.into()), &asked, NodeId(1), Timestamp(7)).map_err(|no| no.0)
     }
 
     #[test]

@@ -82,9 +82,10 @@ impl KafkaSession {
             Ok(_) => return Err(Code::NotLeaderOrFollower),
             Err(_) => return Err(Code::UnknownTopicOrPartition),
         };
-        let is_open = here.has_open_transaction(producer_id, marker.producer_epoch);
-        let TransactionDescription { id, number, .. } =
-            found.filter(|_| is_open).ok_or(Code::InvalidTxnState)?;
+        if !here.has_open_transaction(producer_id, marker.producer_epoch) {
+            return Err(Code::InvalidTxnState);
+        }
+        let TransactionDescription { id, number, .. } = found.ok_or(Code::InvalidTxnState)?;
         let aborted: Result<(), TransactionError> = async {
             self.transactions()?.abort(&id, Some(number), CoordinatorScope::Cluster).await
         }

@@ -29,8 +29,10 @@ impl KafkaSession {
         producer: ProducerIdAndEpoch,
     ) -> Result<Option<Participant>, Code> {
         let found = u32::try_from(index).ok().map(|index| self.app.topics.partition(topic, index));
-        let may = self.auth.may(Action::Produce, topic);
-        let Some(Ok(Found::Here(here))) = found.filter(|_| may) else { return Ok(None) };
+        if !self.auth.may(Action::Produce, topic) {
+            return Ok(None);
+        }
+        let Some(Ok(Found::Here(here))) = found else { return Ok(None) };
         // Anybody who reads the topic can learn the producer id, and only the coordinator knows who owns it.
         let is_accepted = !self.auth.is_judged() || self.producers.0.contains_key(&producer.id);
         if is_accepted && here.has_open_transaction(producer.id, producer.epoch) {

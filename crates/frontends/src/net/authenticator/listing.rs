@@ -25,7 +25,12 @@ impl AuthContext {
         }
         // A policy that cannot be used forbids everything. In that case return the denial, which explains the problem,
         // instead of hiding the entry.
-        forbidden.filter(|_| authenticator.gate.rejects_all().is_some()).map_or(Ok(false), Err)
+        if let Some(denied) = forbidden
+            && authenticator.gate.rejects_all().is_some()
+        {
+            return Err(denied);
+        }
+        Ok(false)
     }
 
     /// Returns whether the caller may see a topic, which it may if it can use the topic in any way.

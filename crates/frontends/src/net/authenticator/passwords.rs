@@ -278,9 +278,11 @@ impl Authenticator {
             // Hash the password even for an unknown user name, so that the response time does not reveal whether the
             // user exists.
             let (keys, generation) = users.keys_of(&name, None);
-            let is_right = keys.accept(password);
+            if !keys.accept(password) {
+                return None;
+            }
             let name = Arc::clone(&name);
-            generation.filter(|_| is_right).map(|generation| VerifiedUser { name, generation })
+            generation.map(|generation| VerifiedUser { name, generation })
         });
         let user = user.ok_or_else(|| self.record_failure(peer, Some(&name), ScramError::Wrong))?;
         self.passwords.right.lock().insert(peer, digest, &user, &users);

@@ -60,7 +60,7 @@ impl RequestBudget {
         is_stream: bool,
     ) -> RequestBody<B> {
         let shape = if is_stream { BodyFramingKind::Messages } else { BodyFramingKind::Message };
-        RequestBody::new((self, protocol), body, time, shape, message_max)
+        RequestBody::new(self, protocol, body, time, shape, message_max)
     }
 
     /// Wraps the body of an HTTP/1 request.
@@ -71,7 +71,8 @@ impl RequestBudget {
         time: Duration,
     ) -> RequestBody<B> {
         RequestBody::new(
-            (self, protocol),
+            self,
+            protocol,
             body,
             time,
             BodyFramingKind::Unframed,
@@ -82,7 +83,8 @@ impl RequestBudget {
 
 impl<B> RequestBody<B> {
     fn new(
-        (budget, protocol): (&RequestBudget, &'static Protocol),
+        budget: &RequestBudget,
+        protocol: &'static Protocol,
         body: B,
         time: Duration,
         shape: BodyFramingKind,

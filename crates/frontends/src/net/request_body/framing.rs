@@ -74,7 +74,8 @@ mod tests {
             let mut all: Vec<u8> = sizes.iter().flat_map(|bytes| message(*bytes)).collect();
             let whole = all.len();
             all.extend(&message(40)[..rest]);
-            let (mut framing, mut at) = (GrpcFrameTracker::default(), 0);
+            let mut framing = GrpcFrameTracker::default();
+            let mut at = 0;
             for cut in cuts.iter().cycle() {
                 if at == all.len() {
                     break;
