@@ -1,5 +1,5 @@
-//! Lists the files of the web console, which are compiled into the program. `runbooks.md` is a link to the manual's
-//! page; `cargo package` copies the file.
+//! Lists the files of the web console, which are compiled into the program. `runbooks.md` is a symbolic link to the
+//! manual's page, which `cargo package` replaces with a copy.
 
 use std::error::Error;
 use std::path::PathBuf;

@@ -13,7 +13,8 @@ pub trait BackupApi: Send + Sync + fmt::Debug {
     /// Returns the age of the state captured by the last backup, or `None` if this node knows of no backup.
     fn age_ms(&self) -> Option<u64>;
 
-    /// Reads the next batches of a partition as of the backup's cut, starting at `request.from`.
+    /// Reads the next batches of a partition, from `request.from` up to the end offset that the backup has chosen (its
+    /// cut).
     fn read<'a>(
         &'a self,
         request: &'a pb::ReadCutRequest,
@@ -22,7 +23,7 @@ pub trait BackupApi: Send + Sync + fmt::Debug {
 
 /// A node that retains its records for the duration of one backup.
 pub trait BackupHoldHandle: Send {
-    /// Performs one step of the backup. An error releases the hold.
+    /// Performs one step of the backup. After an error, the node no longer retains records for this backup.
     fn step(&mut self, step: pb::HoldRequest) -> BoxFuture<'_, Result<pb::HoldResponse, Refusal>>;
 }
 

@@ -48,7 +48,7 @@ pub fn alerts(observer: &dyn ObserveApi) -> pb::AlertsResponse {
     pb::AlertsResponse { alerts }
 }
 
-/// Converts the status of a plugin.
+/// Converts the status of a plugin to protobuf.
 pub fn plugin(status: PluginStatus) -> pb::PluginStatus {
     let PluginStatus { name, address, pid, accepted, rejected, unavailable } = status;
     let state = match (&address, pid) {
@@ -59,7 +59,7 @@ pub fn plugin(status: PluginStatus) -> pb::PluginStatus {
     pb::PluginStatus { name, state: state.into(), address, pid, accepted, rejected, unavailable }
 }
 
-/// Converts the supervision tree of a node.
+/// Converts the supervision tree of a node to protobuf.
 pub fn tree(report: TreeReport, shards: &ShardsReport, node: &NodeInfo) -> pb::TreeResponse {
     let place = |part: PartReport| component_to_pb(shards.actors.get(&part.path).copied(), part);
     pb::TreeResponse {
@@ -160,7 +160,7 @@ pub fn subject(asked: Option<pb::explain_request::Subject>) -> Subject {
     }
 }
 
-/// Converts an explanation, including the related ones in `also`.
+/// Converts an explanation to protobuf, including the related explanations in `also`.
 pub fn explanation(found: Explanation) -> pb::Explanation {
     pb::Explanation {
         subject: found.subject,
@@ -173,7 +173,6 @@ pub fn explanation(found: Explanation) -> pb::Explanation {
     }
 }
 
-/// Converts the result of an action on an actor.
 pub fn action_result_to_pb(acted: Acted) -> pb::CommandResponse {
     let affected = acted.affected.into_iter();
     pb::CommandResponse {
@@ -185,12 +184,12 @@ pub fn action_result_to_pb(acted: Acted) -> pb::CommandResponse {
     }
 }
 
-/// Converts the current log levels.
+/// Converts the current log levels to protobuf.
 pub fn log_levels(levels: LogLevels) -> pb::LogLevels {
     pb::LogLevels { spec: levels.spec, before: levels.before, dropped: levels.dropped }
 }
 
-/// Converts the faults that are injected into DNS responses.
+/// Converts the faults that are injected into DNS responses to protobuf.
 pub fn dns_faults(faults: &DnsFaults) -> pb::DnsFaults {
     let shown = |DnsFaultRule { name, kind, share }: &DnsFaultRule| {
         let (fault, delay_ms) = match kind {

@@ -40,7 +40,7 @@ pub struct ObserveService {
     pub observer: Arc<dyn ObserveApi>,
     pub node: Arc<NodeInfo>,
     pub clock: Arc<dyn Clock>,
-    /// How long an action may take to start.
+    /// The maximum time that a request waits for an operator's action, such as a restart, to start.
     pub wait_max: Duration,
     pub drain: Drain,
     /// The faults injected into DNS responses, or `None` if the node has no DNS port.

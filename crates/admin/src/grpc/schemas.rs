@@ -1,4 +1,4 @@
-//! `duramen.v1.Schemas`: the schema registry, for clients that know only this port, and for other nodes.
+//! `duramen.v1.Schemas`: the schema registry, for clients that know only the gRPC port, and for other nodes.
 
 use super::AdminService;
 use crate::schemas::{self, SchemaRegistry};

@@ -64,7 +64,7 @@ impl pb::transactions_server::Transactions for TransactionsService {
         let auth = AuthContext::of(request.extensions());
         let pb::ListTransactionsRequest { id, states, producer_ids, coordinator } =
             request.into_inner();
-        // An abort begins by looking up its transaction.
+        // A client looks up a transaction before aborting it, so permission to abort also allows a lookup by id.
         let may_abort = id.is_some() && auth.may(Action::Admin, ANYONE);
         let action = if may_abort { Action::Admin } else { Action::Describe };
         let scope = scope(&auth, coordinator.is_some(), action)?;

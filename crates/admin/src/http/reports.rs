@@ -15,7 +15,7 @@ pub enum NodeReportKind {
     Settings,
     /// The list of crash reports.
     Crashes,
-    /// The crash report of this name.
+    /// The crash report with the given name.
     Crash(String),
     /// The addresses of registered services.
     Services,

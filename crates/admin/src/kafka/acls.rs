@@ -268,7 +268,7 @@ pub async fn delete(session: &mut KafkaSession, asked: DeleteAclsRequest) -> Del
 mod tests {
     use super::*;
 
-    /// Tries all combinations of fields, most of which are invalid.
+    /// Tests all combinations of an ACL's fields, most of which are invalid.
     #[test]
     fn what_is_accepted_is_described_back_unchanged_also_after_a_way_through_text() {
         let names = ["a", "*", "a*", "a*b", "", "a b", " a", "a,b", "a;b", "a:b", "a\n", "_audit"];

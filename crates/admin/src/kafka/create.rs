@@ -102,8 +102,8 @@ impl RequestedTopicLayout {
     }
 }
 
-/// Returns the explicit replica assignment, or `None` if the cluster has only one node. A single node thus avoids a
-/// command that requires a finished upgrade.
+/// Returns the explicit replica assignment, or `None` if the cluster has only one node. Commands with an assignment
+/// require a finished upgrade, and a single node does not need them.
 fn assignment_if_multi_node(
     nodes: Option<Vec<Vec<NodeId>>>,
     catalogue: &Catalogue,

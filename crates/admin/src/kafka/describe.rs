@@ -41,7 +41,7 @@ const SUBTRACT: i8 = 3;
 const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
 
-/// Calls `look` with the settings of a topic.
+/// Calls the given function with the settings of a topic.
 fn with_configs<R>(
     session: &KafkaSession,
     topic: &str,
@@ -57,7 +57,7 @@ fn with_configs<R>(
     Ok(look(TopicConfigs { stored, replicas, defaults, protocol }))
 }
 
-/// All settings of a topic.
+/// Returns all settings of a topic.
 pub fn configs_of(
     session: &KafkaSession,
     topic: &str,
@@ -90,7 +90,7 @@ async fn configs_of_resource(
     }
 }
 
-/// The names of the resources of one kind.
+/// Returns the names of all config resources of the type `kind`.
 async fn resources(session: &KafkaSession, kind: i8) -> Result<Vec<String>, Code> {
     match kind {
         TOPIC => {
@@ -135,7 +135,7 @@ async fn alter(
     changed.map_err(|error| (control_error_code(&error), error.to_string()))
 }
 
-/// Shows the settings of topics, groups and nodes.
+/// Describes the settings of topics, groups and nodes.
 pub async fn describe_configs(
     session: &mut KafkaSession,
     asked: DescribeConfigsRequest,
@@ -149,7 +149,7 @@ pub async fn describe_configs(
     }
     let results = asked.resources.into_iter().zip(all).map(|(resource, found)| {
         let found = found.map_err(|refusal| match (refusal.0, &current) {
-            // Tools that manage topics would conclude from this error that the topic was deleted.
+            // A stale catalogue must not report an unknown topic: management tools would conclude that it was deleted.
             (Code::UnknownTopicOrPartition, Err((_, why))) => {
                 (Code::NotLeaderOrFollower, why.clone())
             }
@@ -224,7 +224,7 @@ pub async fn list_config_resources(
     response
 }
 
-/// Changes individual settings.
+/// Serves `IncrementalAlterConfigs`, which changes only the settings that the request names.
 pub async fn incremental_alter_configs(
     session: &mut KafkaSession,
     asked: IncrementalAlterConfigsRequest,

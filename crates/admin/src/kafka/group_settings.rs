@@ -34,7 +34,7 @@ async fn group_settings(
     }
 }
 
-/// All settings of a group, which need not exist.
+/// Returns all settings of a group. The group does not have to exist.
 pub async fn configs_of_group(
     session: &KafkaSession,
     group: &str,

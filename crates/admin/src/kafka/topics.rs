@@ -96,7 +96,8 @@ async fn delete_one(
             return Err((Code::InvalidRequest, "give the topic's name or its id".into()));
         }
         None => {
-            // Topic ids are predictable, and an authorization error would reveal the topic's name.
+            // Treat a topic that the client may not see as unknown. Topic ids are predictable, and an authorization
+            // error would reveal the topic's name.
             let uses = [Action::Delete, Action::Describe];
             let name = session.app.name(asked.topic_id.into_bytes());
             let name = name.filter(|name| session.auth.permits(&uses, name) != Ok(false));

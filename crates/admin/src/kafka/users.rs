@@ -59,7 +59,7 @@ fn check_may_manage_users(session: &KafkaSession) -> Result<(), KafkaError> {
     })
 }
 
-/// Lists the mechanisms and iterations of the named users, or of all.
+/// Lists the SCRAM mechanisms and iteration counts of the named users, or of all users if the request names none.
 pub async fn describe(
     session: &mut KafkaSession,
     asked: DescribeUserScramCredentialsRequest,
@@ -113,7 +113,7 @@ fn descriptions(
     results.collect()
 }
 
-/// Removes and sets keys. The changes for each user are applied atomically.
+/// Removes and sets SCRAM credentials. The changes for each user are applied atomically.
 pub async fn alter(
     session: &mut KafkaSession,
     asked: AlterUserScramCredentialsRequest,

@@ -1,4 +1,4 @@
-//! The compatibility level and the mode, either of one subject or global.
+//! Reads and changes the schema registry's compatibility level and mode, for one subject or globally.
 
 use super::error::RegistryApiError;
 use super::register::is_blank;
@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
 use std::sync::Arc;
 
-/// Parses the name of a level or mode, ignoring case.
+/// Parses the name of a compatibility level or a mode, ignoring case.
 fn parse_variant_name<T: DeserializeOwned>(name: Option<Value>) -> Option<T> {
     serde_json::from_value(name?.as_str()?.to_ascii_uppercase().into()).ok()
 }

@@ -70,7 +70,7 @@ impl RegistryRequestContext<'_> {
     ) -> RegistryResult<Vec<RegistryEdit>> {
         self.check_writable(subject)?;
         let is_permanent = self.request.query.permanent;
-        // Whether a version that is not removed here still has the schema.
+        // Returns whether the schema `id` is still used by a version that this request does not remove.
         let stays = |id: u32| {
             self.registry.uses(id).any(|(other, number)| {
                 !(other == subject && versions.contains_key(&number))

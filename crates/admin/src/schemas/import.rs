@@ -57,7 +57,7 @@ impl RegistryRequestContext<'_> {
                 )))
             }
             Some(version) if !version.deleted || candidate.is_deleted => Ok(response.into()),
-            // The version is new, or it was soft-deleted only here.
+            // The version is new, or is soft-deleted in this registry but not in the source registry.
             _ => {
                 let counter = self.registry.counter();
                 let counter = SchemaIdCounter { last_id: counter.last_id.max(id), ..counter };

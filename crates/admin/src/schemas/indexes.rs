@@ -52,8 +52,8 @@ pub fn would_lose_ambiguity(copy: &StoredSchema, here: &StoredSchema) -> bool {
 pub const AMBIGUITY_CONFLICT: &str = "an earlier release gave it to two spellings of a map, so its records \
     may count nested messages differently than those of the same schema here";
 
-/// Returns whether `requested` needs its own id although it is a spelling of `stored`, whose parsed form is `known`.
-/// Users move away from an ambiguous id by declaring the nested messages before the maps.
+/// Returns whether `requested` needs its own id although it is equivalent to `stored`, whose parsed form is `known`.
+/// This lets users replace an id with ambiguous message indexes, by declaring the nested messages before the maps.
 pub fn avoids_ambiguous_id(requested: &Schema, stored: &StoredSchema, known: &Schema) -> bool {
     is_ambiguous(stored, known) && !requested.has_message_after_map()
 }

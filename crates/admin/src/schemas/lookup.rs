@@ -1,4 +1,5 @@
-//! Finds the version of a subject that has a request's schema, in any spelling.
+//! Finds the version of a subject that has a request's schema. Equivalent texts of one schema are called spellings, and
+//! any of them matches.
 //!
 //! Stored digests never change, and every release computes the same ones. They serve as an index. Whether two
 //! spellings are the same schema is decided by [`Schema::lookup_form`], which is not stored.
@@ -17,7 +18,8 @@ use std::collections::BTreeSet;
 pub enum SearchResult {
     Found(i32, SubjectVersion),
     Absent,
-    /// The budget ran out at this version. This version and older ones were compared only by their digests.
+    /// The search exhausted its work budget at the given version. That version and older ones were compared only by
+    /// their digests.
     GaveUpAt(i32),
 }
 
@@ -55,7 +57,7 @@ impl RegistryRequestContext<'_> {
         self.request.query.normalize || self.registry.normalize(subject) == Some(true)
     }
 
-    /// Returns whether the candidate may share the id of `stored`.
+    /// Returns whether the request's schema is equivalent to `stored`, and may therefore share its id.
     pub fn is_same_schema(
         &self,
         stored: &StoredSchema,
@@ -77,7 +79,7 @@ impl RegistryRequestContext<'_> {
             .is_ok_and(|known| known.lookup_form(false) == schema.lookup_form(false))
     }
 
-    /// Returns the ids that the candidate has in any subject.
+    /// Returns the ids under which the request's schema is already registered, in any subject.
     pub fn ids_of(&self, candidate: &CandidateSchema) -> BTreeSet<u32> {
         let budget = &mut SchemaWorkBudget::default();
         let mut ids = BTreeSet::new();
@@ -91,7 +93,8 @@ impl RegistryRequestContext<'_> {
         ids
     }
 
-    /// Checks the rules for new schemas, unless the candidate has an id already, as after an import.
+    /// Applies the stricter validation for new schemas, unless the request's schema already has an id, as after an
+    /// import.
     pub fn check_if_new(&self, subject: &str, candidate: &CandidateSchema) -> RegistryResult<()> {
         let Some(Err(error)) = candidate.parsed().map(Schema::check_new) else { return Ok(()) };
         let is_known = !self.ids_of(candidate).is_empty()
@@ -99,8 +102,8 @@ impl RegistryRequestContext<'_> {
         if is_known { Ok(()) } else { Err(error.into()) }
     }
 
-    /// Finds the latest version with the candidate's digest, or else the latest with another spelling of it. This
-    /// order keeps the ids of spellings that an earlier release registered as separate versions.
+    /// Finds the latest version with the digest of the request's schema, or else the latest version with an equivalent
+    /// text. With this order, equivalent texts that an earlier release registered as separate versions keep their ids.
     pub fn search(
         &self,
         subject: &str,
@@ -120,7 +123,7 @@ impl RegistryRequestContext<'_> {
         if let Some((number, version)) = same {
             return SearchResult::Found(number, version);
         }
-        // An import keeps schemas separate if its source registry did.
+        // An import must not merge equivalent schemas to which the source registry gave different ids.
         if candidate.id.is_some() {
             return SearchResult::Absent;
         }
@@ -148,8 +151,9 @@ impl RegistryRequestContext<'_> {
         SearchResult::Absent
     }
 
-    /// Finds the latest version whose id an earlier release gave to both spellings of a map. Lookups fall back to it,
-    /// because producers that may not register schemas have been using that id.
+    /// Finds the latest version with the same normal form whose id has ambiguous Protobuf message indexes, because an
+    /// earlier release assigned it. Lookups fall back to this version, because producers that may not register schemas
+    /// have been using its id.
     pub fn search_ambiguous(
         &self,
         subject: &str,
@@ -169,7 +173,7 @@ impl RegistryRequestContext<'_> {
     }
 }
 
-/// Returns whether `requested` can be another spelling of `stored`, judging by their formats and references.
+/// Returns whether `requested` could be equivalent to `stored`, judging only by their formats and references.
 fn may_be_respelled(stored: &SchemaDefinition, requested: &SchemaDefinition) -> bool {
     let has_same_references =
         BTreeSet::from_iter(&stored.references) == BTreeSet::from_iter(&requested.references);
@@ -179,7 +183,7 @@ fn may_be_respelled(stored: &SchemaDefinition, requested: &SchemaDefinition) -> 
             has_same_references || requested.references.is_empty()
         }
         (SchemaFormat::Protobuf, SchemaFormat::Protobuf) => has_same_references,
-        // The digest of a JSON Schema covers all of its spellings.
+        // Equivalent JSON Schemas always have the same digest, so there is nothing more to compare.
         _ => false,
     }
 }

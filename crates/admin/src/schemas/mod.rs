@@ -1,6 +1,6 @@
 //! The schema registry: Confluent's HTTP API, served on both the HTTP and the gRPC port. Start with `serve`. Any node
-//! forwards a request to the registry's leader, where a `Work` executes it against a snapshot, on a thread that serves
-//! no connections.
+//! forwards a request to the registry's leader, where a `RegistryRequestContext` executes it against a snapshot, on a
+//! thread that serves no connections.
 
 mod config;
 mod decode;
@@ -60,7 +60,8 @@ pub struct SchemaRegistry {
     parsers: Arc<Semaphore>,
     decoders: Arc<Semaphore>,
     readers: Arc<Semaphore>,
-    /// Held by a request that changes the registry, so that its second attempt meets no concurrent change.
+    /// Serializes requests that change the registry, so that a request that is retried after a conflict meets no
+    /// further concurrent change.
     writer: Mutex<()>,
 }
 

@@ -46,7 +46,7 @@ struct SchemaRequestBody {
     ambiguous_indexes: bool,
 }
 
-/// A request's schema.
+/// The schema that a request carries, before it is registered.
 pub struct CandidateSchema {
     /// The parsed schema. This is an error only for a schema that is being imported, or that an import has stored.
     pub schema: RegistryResult<Schema>,
@@ -63,7 +63,7 @@ impl CandidateSchema {
         self.schema.as_ref().ok()
     }
 
-    /// Returns the schema, or why it could not be parsed.
+    /// Returns the parsed schema, or the parse error.
     fn require_parsed(&self) -> RegistryResult<&Schema> {
         self.schema.as_ref().map_err(RegistryApiError::clone)
     }
@@ -283,7 +283,7 @@ impl RegistryRequestContext<'_> {
         };
         // Serializers register the schemas that they import, even if they may only read them.
         let existing = self.search(subject, &candidate, false).version();
-        // In this case, fall through to the import, which rejects the schema.
+        // If the existing id lacks the imported schema's ambiguous indexes, continue to the import, which rejects it.
         let loses_ambiguity = candidate
             .id
             .and_then(|id| self.registry.schema(id))

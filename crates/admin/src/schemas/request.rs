@@ -229,7 +229,7 @@ impl Query {
                 percent_decode_str(&value.replace('+', " ")).decode_utf8_lossy().into_owned();
             let wrong =
                 || RegistryApiError::unsupported(422, &format!("the parameter {name}={value}"));
-            // Python's client writes `True`.
+            // Ignore case, because the Python client sends `True`.
             let flag = || value.to_ascii_lowercase().parse::<bool>().map_err(|_| wrong());
             let count =
                 || value.parse::<i64>().map(|it| usize::try_from(it).ok()).map_err(|_| wrong());
@@ -277,7 +277,7 @@ impl Query {
         Ok(query)
     }
 
-    /// Whether a version or subject is listed.
+    /// Returns whether this query lists a version or subject that is, or is not, soft-deleted.
     pub fn shows(&self, is_deleted: bool) -> bool {
         if self.deleted_only { is_deleted } else { self.deleted || !is_deleted }
     }

@@ -30,7 +30,7 @@ struct RestorePlan<'r> {
     versions: BTreeMap<BackupVersionKey, &'r BackupVersion>,
     /// The registry before the request.
     before: &'r Registry,
-    /// The ids that earlier restores skipped for the backup's cluster.
+    /// The schema ids that earlier restores reserved for the backup's cluster.
     reservations: Vec<RangeInclusive<u32>>,
     /// The registry with `edits` applied.
     after: Registry,
@@ -122,7 +122,7 @@ impl<'r> RestorePlan<'r> {
         Ok(())
     }
 
-    /// Binds the id to the backup's schema, or returns the reason why that is not possible.
+    /// Stores the backup's schema under its original id, or returns the reason why that is not possible.
     fn add_schema(&mut self, version: &BackupVersion) -> Result<(), String> {
         let id = version.id;
         if let Some(here) = self.after.schema(id) {
@@ -162,7 +162,7 @@ impl<'r> RestorePlan<'r> {
         Ok(())
     }
 
-    /// Returns a reference that names the same schema here as `reference` does in the backup.
+    /// Translates a reference in the backup to one that names the same schema in this registry.
     fn translate(&self, reference: &SchemaReference) -> Result<SchemaReference, String> {
         let key = (reference.subject.clone(), reference.version);
         let in_backup = self.versions.get(&key);
@@ -189,8 +189,8 @@ impl<'r> RestorePlan<'r> {
         })
     }
 
-    /// Returns whether `id` refers to the backup's schema here. Comparing digests is not enough, because they cover
-    /// only the names of references.
+    /// Returns whether `id` in this registry has the same schema as the backup's `version`. Comparing digests is not
+    /// enough, because they cover only the names of references.
     fn is_same_schema(&self, id: u32, version: &BackupVersion) -> bool {
         let Some(StoredSchema { definition: here, .. }) = self.after.schema(id) else {
             return false;
@@ -259,8 +259,9 @@ impl<'r> RestorePlan<'r> {
         Ok(number)
     }
 
-    /// Returns whether the subject's latest version came from the backup's cluster, and `version` is an older one. A
-    /// large subject arrives in several requests. In the backup's own cluster, a missing version was deleted on purpose.
+    /// Returns whether the subject's latest version came from the backup's cluster, and `version` is older. That
+    /// happens because a large subject is restored in several requests. Always `false` in the backup's own cluster,
+    /// where a missing version was deleted on purpose.
     fn precedes_latest(&self, subject: &str, version: &BackupVersion) -> bool {
         let Some((number, latest)) = self.before.versions(subject).rfind(|(_, it)| !it.deleted)
         else {
@@ -272,7 +273,8 @@ impl<'r> RestorePlan<'r> {
             && in_backup.is_some_and(|it| it.id == latest.id)
     }
 
-    /// Skips all ids of the backup, so that its other topics can be restored later.
+    /// Raises the id counter above all schema ids of the backup and reserves them, so that the backup's other topics
+    /// can be restored later.
     fn raise_counter(&mut self) {
         let counter = self.before.counter();
         let last_id = self.request.last_id;

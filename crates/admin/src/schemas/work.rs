@@ -8,12 +8,12 @@ use duramen_frontends::net::authenticator::AuthContext;
 use duramen_schemas::{Schema, SchemaDefinition, SchemaFormat, SchemaReference, SchemaWorkBudget};
 use serde_json::{Value, json};
 
-/// The maximum total number of versions and configurations. This limit and the next two exist because every node keeps
-/// the registry in memory.
+/// The maximum total number of versions and configurations. The registry's size is limited because every node keeps it
+/// in memory.
 const ENTRIES_MAX: usize = 100_000;
 pub const VERSIONS_MAX: usize = 10_000;
 const BYTES_MAX: usize = 256 << 20;
-/// The number of parsed bytes that count as one step of the budget.
+/// The number of parsed schema bytes that count as one step of a request's work budget.
 const BYTES_PER_STEP: usize = 8;
 
 pub struct RegistryRequestContext<'w> {
@@ -78,12 +78,12 @@ impl RegistryRequestContext<'_> {
         self.registry.schema(id).ok_or_else(|| RegistryApiError::no_schema(id))
     }
 
-    /// The versions of a subject that are not deleted.
+    /// Returns the versions of a subject that are not soft-deleted.
     pub fn live(&self, subject: &str) -> impl DoubleEndedIterator<Item = (i32, SubjectVersion)> {
         self.registry.versions(subject).filter(|(_, version)| !version.deleted)
     }
 
-    /// Whether any version with this schema is not deleted.
+    /// Returns whether the schema `id` is used by a version that is not soft-deleted.
     pub fn is_live(&self, id: u32) -> bool {
         self.registry.uses(id).any(|(subject, number)| !self.is_deleted(subject, number))
     }

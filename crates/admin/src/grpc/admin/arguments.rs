@@ -108,8 +108,8 @@ pub(super) fn new_policy(text: &str) -> Result<Policy, Refusal> {
     Ok(policy)
 }
 
-/// Tests whether a subject may use a group or a transactional id. The ACLs of other subjects matter too, because they
-/// reserve the name.
+/// Tests whether a subject may use a group or a transactional id. The ACLs of other subjects matter too, because an ACL
+/// that names a group or id reserves that name.
 pub(super) fn test_resource_access(
     auth: &AuthContext,
     policy: &Policy,

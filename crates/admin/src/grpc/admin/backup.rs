@@ -19,22 +19,23 @@ use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
-/// A hold expires if its client neither sends a step nor reads a response for this long.
+/// The idle timeout of a backup's `Hold` call. The node stops retaining records for the backup if the client neither
+/// sends a step nor reads a response for this long.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 /// The description of a backup in the audit log.
 const ACT: &str = "back up all records, rules and users";
 
-/// Serves backups and restores.
+/// The node components that serve backups and restores.
 #[derive(Debug, Clone)]
 pub struct BackupBackends {
     pub api: Arc<dyn BackupApi>,
     pub restores: Arc<dyn RestoreApi>,
-    /// Releases holds when the port closes. Set by the port.
+    /// The port's shutdown signal, which cancels the running `Hold` calls. The port sets this field.
     pub drain: Option<Drain>,
 }
 
 impl AdminService {
-    /// Returns this service, configured to release its holds when `drain` begins.
+    /// Returns this service, configured to cancel the `Hold` calls of backups when `drain` begins.
     pub(in crate::grpc) fn with_drain(mut self, drain: &Drain) -> Self {
         if let Some(backups) = &mut self.backups {
             backups.drain = Some(drain.clone());
@@ -87,7 +88,8 @@ pub(super) async fn hold(
             Ok(backup) => call.auth.acted(ACT.into(), format!("stored as {backup}")),
             Err(refusal) => {
                 call.auth.acted(ACT.into(), format!("not finished: {}", refusal.message()));
-                // If the client is not reading and the channel is full, it only sees the end of the stream.
+                // If the client is not reading and the channel is full, the client sees the stream end without this
+                // error.
                 let _ = call.answers.try_send(Err(refusal.into()));
             }
         }
@@ -104,7 +106,7 @@ struct HoldCall {
 }
 
 impl HoldCall {
-    /// Responds to each step until the final one, and returns the name of the backup.
+    /// Responds to each step of a backup until the final step, and returns the name of the backup.
     async fn serve(&mut self) -> Result<String, Refusal> {
         let silent = || Refusal::unavailable("the client was silent for a minute");
         let gone = || Refusal::unavailable("the client has ended the call");

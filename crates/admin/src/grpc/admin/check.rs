@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use tonic::Request;
 
-/// The name that selects the controller's log, unless a topic has this name.
+/// The name by which a client selects the controller's log for a check, unless a topic has the same name.
 const CONTROLLER: &str = "controller";
 
 impl AdminService {
@@ -71,7 +71,7 @@ impl AdminService {
     }
 }
 
-/// Returns the range of raw group ids that the client's topic and partition select.
+/// Returns the range of raw Raft group ids that the client's topic and partition select.
 fn groups_of(
     catalogue: &Catalogue,
     topic: &str,

@@ -41,7 +41,7 @@ impl AdminService {
                  choose another node, or run `duramen explain node` there"
             )));
         }
-        // The catalogue must prefer this replica too, or leadership would be handed back.
+        // Make the target the preferred leader in the catalogue, or leadership would move back to the old one.
         self.change(by, Command::PreferLeader { group: group.raw(), replica: to }).await?;
         // This request only speeds up the transfer. If it is rejected or lost, or this node has no replica, the leader
         // hands over to the preferred replica by itself.
@@ -64,7 +64,7 @@ impl AdminService {
         Ok(to.node())
     }
 
-    /// Returns the first member that is not the leader and is eligible to lead.
+    /// Returns the first replica of a partition that is not the leader and is eligible to lead.
     fn any_successor(
         &self,
         catalogue: &Catalogue,

@@ -52,7 +52,7 @@ pub struct AdminService {
     pub view: ClusterView,
     /// Detects unhealthy nodes and replicas.
     pub health: Arc<dyn HealthApi>,
-    /// Acts on the groups that have a replica on this node.
+    /// Controls the Raft groups that have a replica on this node, for example to transfer leadership.
     pub acts: Arc<dyn ReplicaControl>,
     /// Whether clients on other machines may make changes without authentication (the setting `insecure_listen`).
     pub anyone_may_act: bool,
@@ -107,7 +107,7 @@ impl AdminService {
         checked.map_err(|rejection| ControlError::Rejected(rejection).into())
     }
 
-    /// The state of access control.
+    /// Returns whether access control is on, and the current policy.
     fn access(&self, auth: &AuthContext) -> pb::AccessState {
         let catalogue = self.view.control.catalogue();
         let access = &catalogue.access;
@@ -239,8 +239,8 @@ impl pb::admin_server::Admin for AdminService {
     ) -> GrpcResult<pb::TopicCompaction> {
         let (by, asked) = split_request(request);
         let name = topic_name(&asked.name)?;
-        // A client that may start compaction runs already gets this report from that call, and needs it to wait for the
-        // runs to complete.
+        // Permission to alter the topic is enough: `CompactTopic` returns the same report, and its callers poll this
+        // method to wait for their compaction runs.
         if !by.auth.may(Action::Alter, name.as_str()) {
             by.auth.check(Action::Describe, name.as_str()).map_err(Refusal::from)?;
         }

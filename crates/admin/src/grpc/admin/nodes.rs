@@ -19,7 +19,8 @@ impl AdminService {
         empty: Option<NodeId>,
     ) -> Result<(NodeId, String), Refusal> {
         let asked = check_text_length(asked, "node")?;
-        // With an incomplete catalogue, `n3` could be mistaken for id 3 although another node has that name.
+        // Wait for the complete catalogue. Otherwise `n3` could be taken for node id 3 although another node has that
+        // name.
         let catalogue = self.view.whole_catalogue().await?;
         let found = match (asked.is_empty(), empty) {
             (true, Some(node)) => {
@@ -39,7 +40,7 @@ impl AdminService {
         }
     }
 
-    /// The names of the groups that would lose their majority without `node`.
+    /// Returns the names of the Raft groups that would lose their majority without `node`.
     pub(super) fn groups_losing_majority(&self, node: NodeId) -> Vec<String> {
         let catalogue = self.view.control.catalogue();
         let alive = self.view.alive(&catalogue);

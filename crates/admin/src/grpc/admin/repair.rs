@@ -13,7 +13,7 @@ use duramen_model::{GroupId, NodeId, ReplicaId};
 use std::time::Duration;
 use tonic::Request;
 
-/// The maximum number of polls for an intact replica to catch up. Polls are `LOOK_INTERVAL` apart.
+/// The maximum number of polls while a repair waits for an intact replica to catch up.
 const LOOKS_MAX: u32 = 10;
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 /// The advice given when there is no intact replica to copy from.

@@ -87,7 +87,7 @@ impl ReplicaControl for TransferRecorder {
     }
 }
 
-/// The nodes without a connection to this one.
+/// The nodes to which the node under test has no connection.
 #[derive(Debug, Default)]
 struct UnreachableNodeSet(Mutex<BTreeSet<NodeId>>);
 
@@ -321,7 +321,7 @@ async fn n3_is_the_node_of_that_name_and_number_3_only_where_no_node_was_ever_ca
     let again = cluster.service.leave_node(leave("n3")).await.unwrap_err();
     assert_eq!(again.code(), Code::NotFound, "it is gone, and number 3 is another: {again}");
     assert_eq!(cluster.control.catalogue().nodes[&NodeId(3)].state, NodeState::Active);
-    // No node was ever called n1.
+    // No node was ever named `n1`, so the argument is taken as node id 1.
     assert_eq!(cluster.service.leave_node(leave("n1")).await.unwrap().into_inner().node, 1);
 }
 

@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep};
 
 /// The maximum time that the response for a new topic waits for its partitions to elect leaders.
 const LEADERS_MAX: Duration = Duration::from_secs(20);
-/// The interval between polls for those leaders.
+/// The interval between polls for the leaders of a new topic's partitions.
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 
 impl AdminService {

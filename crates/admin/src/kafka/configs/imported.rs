@@ -17,7 +17,7 @@ const OF_BROKERS: [&str; 6] = [
 ];
 
 const TOMBSTONE_RETENTION: &str = "delete.retention.ms";
-/// A hundred years, the longest time that a node accepts elsewhere.
+/// The value that stands for "forever": 100 years, the longest duration that a node accepts in other settings.
 const FOREVER_MS: &str = "3153600000000";
 
 /// A setting as `DescribeConfigs` reports it: name, value, and the code of its source.
@@ -64,7 +64,7 @@ pub fn imported_settings(
             left_out.push(name.to_owned());
         }
     }
-    // The policy comes first, because it decides which other values are valid.
+    // Apply `cleanup.policy` first, because it decides which values of other settings are valid.
     carried.sort_by_key(|(name, _)| *name != CLEANUP_POLICY);
     let mut edits = Vec::new();
     let mut settings = TopicSettings::default();

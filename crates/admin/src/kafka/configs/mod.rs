@@ -30,7 +30,7 @@ const SOURCE_DEFAULT: i8 = 5;
 /// being mistaken for a compacted topic by any version.
 const UNLIMITED_BYTES: (&str, &str) = ("retention_bytes", "1073741824GiB");
 
-/// One setting as clients see it.
+/// A setting as it is reported to Kafka clients.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KafkaConfigEntry {
     pub name: &'static str,
@@ -45,7 +45,7 @@ pub struct KafkaConfigEntry {
 }
 
 impl KafkaConfigEntry {
-    /// Returns Kafka's config source code: the topic or a default.
+    /// Returns Kafka's `ConfigSource` code, which says whether the value is set on the topic or is a default.
     pub fn source(&self) -> i8 {
         if self.is_own { SOURCE_TOPIC } else { SOURCE_DEFAULT }
     }
@@ -75,9 +75,9 @@ pub enum ConfigEdit<'v> {
     Subtract(&'v str),
 }
 
-/// Changes, each with the name of its setting.
+/// A list of setting names, each with the change to apply.
 pub type ConfigEdits<'v> = [(&'v str, ConfigEdit<'v>)];
-/// Values, keyed by Kafka's setting names.
+/// Setting values, keyed by Kafka's setting names.
 type KafkaConfigValues = BTreeMap<&'static str, String>;
 
 /// The settings of one topic, with the context needed to interpret them.
@@ -129,8 +129,8 @@ impl TopicConfigs<'_> {
         let is_shown = |name: &str, value: &str| {
             shown.iter().any(|config| config.name == name && config.value == value)
         };
-        // Settings without effect are exempt, so that applications that set them at startup keep working during an
-        // upgrade.
+        // During an upgrade, fail if a requested value cannot be stored yet. Settings without effect are exempt, so
+        // that applications that set them at startup keep working.
         let mut needed = wanted.iter().filter(|(name, _)| is_named(name) && !has_no_effect(name));
         let lost = needed.find(|(name, value)| !is_shown(name, value));
         if let Some((name, value)) = lost {
@@ -139,7 +139,8 @@ impl TopicConfigs<'_> {
         let before = &self.stored.0;
         let removed = before.keys().filter(|key| !after.0.contains_key(*key));
         let mut changes: BTreeMap<_, _> = removed.map(|key| (key.clone(), String::new())).collect();
-        // A named setting is sent even if it seems unchanged, because this node's catalogue may be behind.
+        // Send each setting that the request names even if it seems unchanged, because this node's catalogue may be
+        // stale.
         let is_sent = |key: &str| edits.iter().any(|(name, _)| key_of(name) == key);
         let set = after.0.into_iter();
         changes.extend(set.filter(|(key, value)| before.get(key) != Some(value) || is_sent(key)));
@@ -280,13 +281,13 @@ impl TopicConfigs<'_> {
     }
 }
 
-/// The names of all settings that Kafka's clients see.
+/// Returns the names of all topic settings that Kafka clients see.
 fn names() -> impl Iterator<Item = &'static str> {
     let renamed = RENAMED.into_iter().map(|(name, _)| name);
     renamed.chain([CLEANUP_POLICY, DURABILITY]).chain(kafka_settings().map(|(name, _)| name))
 }
 
-/// The catalogue's key for a setting.
+/// Returns the key under which the catalogue stores a Kafka setting.
 fn key_of(name: &str) -> &str {
     if name == CLEANUP_POLICY { CLEANUP } else { native_setting_name(name).unwrap_or(name) }
 }

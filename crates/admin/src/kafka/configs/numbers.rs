@@ -5,13 +5,13 @@ use super::{TopicDefaults, key_of};
 use duramen_metadata::cluster::{TopicSettings, UNLIMITED};
 use std::time::Duration;
 
-/// Units, the largest first, and how many milliseconds or bytes each has.
+/// Unit suffixes with their size in milliseconds or bytes, largest first.
 type UnitTable = [(&'static str, u64); 5];
 const AGES: UnitTable =
     [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1000), ("ms", 1)];
 const SIZES: UnitTable =
     [("TiB", 1 << 40), ("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10), ("B", 1)];
-/// The longest time that a node accepts: 100 years.
+/// The longest duration that a node accepts in a setting: 100 years.
 const AGE_MS_MAX: u64 = 36_500 * 86_400_000;
 const SEGMENT_BYTES_MAX: u64 = 64 << 30;
 /// The value that means "unlimited" in Kafka.

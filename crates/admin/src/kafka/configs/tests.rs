@@ -18,7 +18,7 @@ fn name() -> TopicName {
     TopicName::new("t").unwrap()
 }
 
-/// `a=1 b+x c-y d`: sets a, appends to b, subtracts from c, and resets d.
+/// Parses a compact list of edits: `a=1 b+x c-y d` sets a, appends to b, subtracts from c, and resets d.
 fn edits(text: &str) -> Vec<(&str, ConfigEdit<'_>)> {
     let edits = text.split_whitespace().map(|word| match word.find(['=', '+', '-']) {
         Some(at) => match (&word[..at], &word[at..=at], &word[at + 1..]) {

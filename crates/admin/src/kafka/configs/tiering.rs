@@ -6,7 +6,7 @@ use duramen_metadata::cluster::{
     LOCAL_RENAMED, LOCAL_RETENTION, NO_STORE, REMOTE_STORAGE, TopicSettings, UNLIMITED,
 };
 
-/// Kafka's number for "as long as the topic's retention".
+/// The value of Kafka's `local.retention.*` settings that means "the same as the topic's total retention".
 const AS_RETENTION: i64 = -2;
 
 /// Returns whether `name` is one of Kafka's three tiered storage settings.

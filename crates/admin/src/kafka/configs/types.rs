@@ -2,7 +2,7 @@
 
 use ConfigType::{Boolean, Double, Int, List, Long, Text};
 
-/// The type of a setting's value, with its number in the protocol.
+/// The type of a setting's value. The discriminant is the type's code in the Kafka protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ConfigType {
     Boolean = 1,
@@ -55,7 +55,7 @@ const SETTINGS: [(&str, ConfigType, Option<&str>); 39] = [
     ("unclean.leader.election.enable", Boolean, Some("unclean.leader.election.enable")),
 ];
 
-/// The type of a topic's setting, and the broker's setting that is its default.
+/// Returns the type of a topic setting, and the name of the broker setting that supplies its default.
 pub fn type_and_default(name: &str) -> (ConfigType, Option<&'static str>) {
     let found = SETTINGS.iter().find(|(known, ..)| *known == name);
     found.map_or((Text, None), |(_, kind, default)| (*kind, *default))

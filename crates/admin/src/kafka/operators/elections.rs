@@ -14,13 +14,13 @@ use kafka_protocol::protocol::StrBytes;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// The types of elections.
+/// Kafka's codes for the election types.
 const PREFERRED: i8 = 0;
 const UNCLEAN_TYPE: i8 = 1;
 /// The maximum time to wait for new leaders. It is shorter than the request timeout of clients.
 const WAIT_MAX: Duration = Duration::from_secs(15);
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);
-/// The first version with an error for the whole request.
+/// The first version of `ElectLeaders` whose response has a top-level error code.
 const ERROR_SINCE: i16 = 1;
 
 type ElectionFailure = (Code, &'static str);

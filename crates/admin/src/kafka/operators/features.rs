@@ -3,7 +3,7 @@
 use duramen_frontends::kafka::admin::{Code, KafkaSession, code_and_text};
 use kafka_protocol::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
 
-/// Rejects every change.
+/// Rejects every request to change a feature flag.
 pub async fn update_features(
     session: &mut KafkaSession,
     _: UpdateFeaturesRequest,

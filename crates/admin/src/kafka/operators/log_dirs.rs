@@ -7,9 +7,10 @@ use kafka_protocol::messages::describe_log_dirs_response::{
 use kafka_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse, TopicName};
 use std::collections::BTreeSet;
 
-/// The first version with an error code. In earlier versions, clients treat a response without directories as a denial.
+/// The first version of `DescribeLogDirs` with an error code. In earlier versions, clients treat a response without
+/// directories as a denial.
 const ERROR_SINCE: i16 = 3;
-/// The first version with the size of the disk.
+/// The first version of `DescribeLogDirs` that reports the size of the disk.
 const DISK_SINCE: i16 = 4;
 
 /// Returns the total size of a directory's file system and the space available to this process, in bytes. Returns

@@ -11,7 +11,7 @@ use kafka_protocol::messages::describe_quorum_response::{
 use kafka_protocol::messages::{BrokerId, DescribeQuorumRequest, DescribeQuorumResponse};
 
 const TOPIC: &str = "__cluster_metadata";
-/// The first version with error messages and node addresses.
+/// The first version of `DescribeQuorum` with error messages and node addresses.
 const NODES_SINCE: i16 = 2;
 const UNKNOWN: i64 = -1;
 
@@ -43,7 +43,7 @@ async fn quorum(
     let end = status.high_watermark.0 as i64;
     let now = SystemClock::new().wall();
     let state = |replica: &ReplicaId| {
-        // The lag counts entries, which mostly hold one record.
+        // The offset is an estimate: the lag counts Raft entries, most of which hold one record.
         let progress = status.replicas.iter().find(|known| known.replica == *replica);
         let behind = progress.map_or(UNKNOWN, |known| (end - known.lag as i64).max(0));
         // For followers, only the progress is known, not the time at which they made it.
@@ -76,7 +76,7 @@ fn to_quorum_node(node: &NodeAt) -> Node {
     described.with_listeners(listener.into_iter().collect())
 }
 
-/// Describes the leader, the voters and the learners.
+/// Describes the leader, the voters and the learners of the controller's Raft group.
 pub async fn describe_quorum(
     session: &mut KafkaSession,
     asked: DescribeQuorumRequest,

@@ -33,7 +33,7 @@ fn invalid(message: &str) -> KafkaError {
     (Code::InvalidRequest, message.into())
 }
 
-/// Shows the quotas that match the filter.
+/// Returns the quotas that match the request's filter.
 pub async fn describe_quotas(
     session: &mut KafkaSession,
     asked: DescribeClientQuotasRequest,
@@ -103,7 +103,7 @@ fn entries(
     entries.collect()
 }
 
-/// Sets and removes rates. The changes for each user are applied atomically.
+/// Sets and removes users' byte rate quotas. The changes for each user are applied atomically.
 pub async fn alter_quotas(
     session: &mut KafkaSession,
     asked: AlterClientQuotasRequest,

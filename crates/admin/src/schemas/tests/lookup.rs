@@ -22,7 +22,7 @@ fn written_out() -> Value {
 }
 
 impl RegistryFixture {
-    /// Adds a version as a release has stored it.
+    /// Adds a version directly, with the digest that an earlier release stored for it.
     fn load(&mut self, subject: &str, number: i32, id: u32, mut body: Value, digest: &str) {
         body["digest"] = digest.into();
         let stored: StoredSchema = serde_json::from_value(body).unwrap();
@@ -102,7 +102,8 @@ fn a_name_with_a_hyphen_can_be_imported_and_found_but_not_registered_anew() {
     assert_eq!(api.register("c", &record("größe")), Ok(8));
 }
 
-/// Subjects, versions and digests as the last release stored them. It made two versions of the two spellings of `Trip`.
+/// Returns subjects, versions and digests as the last release stored them. That release registered the two equivalent
+/// texts of `Trip` as separate versions.
 fn released() -> [(&'static str, i32, Value, &'static str); 4] {
     [
         ("place", 1, json!({"schema": PLACE}), "Vr/THatYvSztBzqlAZuCgdcrjTlaFDrjuG4RF2u9oiI="),
@@ -135,7 +136,8 @@ fn what_a_release_stored_keeps_its_ids() {
     }
 }
 
-/// In a cluster of mixed versions, a node of the last release finds schemas only by these digests.
+/// The digests must not change, because in a mixed-version cluster a node of the last release finds schemas only by
+/// digest.
 #[test]
 fn new_schemas_get_the_digests_of_the_last_release() {
     let mut api = RegistryFixture::default();

@@ -1,4 +1,4 @@
-//! Confluent's API on a registry in memory.
+//! Tests of Confluent's API against an in-memory registry.
 
 mod lookup;
 mod protobuf;
@@ -17,7 +17,8 @@ struct RegistryFixture {
     restores: u64,
 }
 
-/// A body with an Avro record of these fields of type int. `?` after a name gives it a default.
+/// Returns a request body with an Avro record that has the named `int` fields. A `?` after a name gives the field a
+/// default.
 fn record(fields: &str) -> Value {
     let field = |name: &str| match name.strip_suffix('?') {
         Some(name) => json!({"name": name, "type": "int", "default": 0}),

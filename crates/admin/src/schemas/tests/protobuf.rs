@@ -1,4 +1,5 @@
-//! Which spellings of a Protobuf schema share an id, and which message their records name.
+//! Tests which equivalent texts of a Protobuf schema share an id, and which message the indexes in their records
+//! select.
 
 use super::RegistryFixture;
 use base64::Engine;
@@ -14,7 +15,7 @@ const MAP: &str = "map<string, string> tags = 1;";
 const SPELLED_MAP: &str = "repeated TagsEntry tags = 1; \
     message TagsEntry { option map_entry = true; string key = 1; string value = 2; }";
 const NESTED: &str = "message Paid { int64 paid = 1; } message Refunded { int64 refunded = 1; }";
-/// The digest that f550718c stores for `MAP` or `SPELLED_MAP` followed by `NESTED`.
+/// The digest that the release built from commit f550718c stores for `MAP` or `SPELLED_MAP` followed by `NESTED`.
 const RELEASED_DIGEST: &str = "1yW6H/ZCwokHqYexbQaYbM5M1Rr7Lka1j1xJxKYMVo4=";
 
 /// A request body whose schema is one message with these declarations.
