@@ -15,7 +15,7 @@ use std::fmt;
 use std::sync::Arc;
 use tokio::sync::watch;
 
-// Names in earlier releases.
+// Aliases that keep the type names of earlier releases working.
 #[doc(hidden)]
 pub use MemberState as Standing;
 #[doc(hidden)]
@@ -68,7 +68,8 @@ pub enum MemberState {
 pub struct Addresses {
     control: Arc<dyn ControlApi>,
     presence: PresenceBoard,
-    /// Used only for nodes that the catalogue does not know.
+    /// The addresses learnt at the join or in the previous run. They are used only for nodes that the catalogue does
+    /// not know.
     listed: Mutex<BTreeMap<NodeId, NodeLocation>>,
 }
 
@@ -156,7 +157,7 @@ impl Addresses {
     }
 }
 
-/// See [`Addresses::changes`].
+/// A subscription to changes of the members' addresses, created by [`Addresses::changes`].
 #[derive(Debug)]
 pub struct AddressChanges {
     catalogue: watch::Receiver<Arc<Catalogue>>,

@@ -46,7 +46,7 @@ pub enum AppendError {
         /// A message that names the producer and says what it should do.
         why: String,
     },
-    /// A case for which the released error has a variant.
+    /// Any other failure, represented by the released error type.
     #[error(transparent)]
     Other(ProduceError),
 }

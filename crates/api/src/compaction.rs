@@ -12,15 +12,15 @@ pub enum CompactionState {
     /// No record is newer than the last compaction run.
     #[default]
     Clean,
-    /// The newer records are in the open segment.
+    /// The records that are not compacted yet are all in the open segment.
     OpenSegment,
-    /// The newer records are too few for `min.cleanable.dirty.ratio`.
+    /// Too few records are uncompacted to reach `min.cleanable.dirty.ratio`.
     DirtyRatio,
-    /// The newer records are younger than `min.compaction.lag.ms`.
+    /// The uncompacted records are younger than `min.compaction.lag.ms`.
     MinLag,
-    /// The newer records follow the first record of an open transaction.
+    /// The uncompacted records follow the first record of an open transaction.
     Transaction,
-    /// A follower still needs the newer records.
+    /// A follower still needs to replicate the uncompacted records.
     Follower,
     /// A compaction run is due and is waiting in the queue.
     Queued,
@@ -32,9 +32,9 @@ pub enum CompactionState {
     DiskFull,
     /// A file fails its checksum.
     Damaged,
-    /// The last compaction run or copy failed for another reason.
+    /// The last compaction run or copy failed for a reason other than a full disk or a damaged file.
     Failed,
-    /// Tombstones are old enough to expire, but wait for another replica.
+    /// Tombstones are old enough to expire, but are kept until another replica allows their removal.
     Tombstones,
 }
 
@@ -89,7 +89,7 @@ pub struct CompactionStatus {
     /// The time at which the last compaction run completed.
     pub last_pass: Option<Timestamp>,
     pub last_pass_took: Duration,
-    /// The progress of the current compaction run or copy.
+    /// The number of bytes that the current compaction run or copy has processed.
     pub done_bytes: u64,
     pub total_bytes: u64,
     /// Whether a compaction run that a client requested has yet to complete.

@@ -41,7 +41,7 @@ pub enum Handicap {
     None,
     /// The node keeps its current leaderships, but does not regain any.
     Probation,
-    /// See [`NodeCondition::is_disk_slow`].
+    /// The node's disk is slow; see [`NodeCondition::is_disk_slow`].
     SlowDisk,
     /// Kafka clients cannot reach the partitions that the node leads.
     KafkaPort,
@@ -65,7 +65,7 @@ impl NodeCondition {
         }
     }
 
-    /// Whether the node gives up its leaderships to nodes with a lesser handicap.
+    /// Returns whether the node must hand its leaderships over to healthier nodes.
     pub fn must_hand_over(&self) -> bool {
         self.handicap() > Handicap::Probation
     }
@@ -80,7 +80,7 @@ impl NodeCondition {
         self.can_store(group) && self.handicap() < Handicap::KafkaPort
     }
 
-    /// Returns why the node should not lead `group`, as a clause about the node.
+    /// Returns the reason why the node should not lead `group`, as a phrase such as "its disk is full".
     pub fn why_not_leader(&self, group: GroupId) -> Option<&'static str> {
         self.why_not_successor_of(&Self::default(), group)
     }
@@ -111,7 +111,7 @@ impl NodeCondition {
 #[derive(Debug, Default)]
 pub struct NodeConditions {
     own: watch::Sender<Arc<NodeCondition>>,
-    /// A copy of a field of `own`, which replicas read for each message.
+    /// A lock-free copy of this node's `is_disk_stalled`, which replicas read for each message.
     is_own_disk_stalled: AtomicBool,
     /// Whether a node in `unwell` has a full disk. Leaders read it for each proposal.
     is_any_disk_full: AtomicBool,

@@ -18,7 +18,7 @@ const CATALOGUE_WAIT_MAX: Duration = Duration::from_secs(2);
 /// The reason why leadership could not be confirmed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ConfirmLeadershipError {
-    /// The replica does not lead in that term.
+    /// The replica is not the leader in the requested term.
     NotLeader,
     /// The replica has not stepped down, but no majority has responded yet.
     NotYet,
@@ -73,7 +73,7 @@ pub async fn catch_up_if_unknown(
     Ok(())
 }
 
-/// Whether a confirmation of the catalogue succeeds in time.
+/// Returns whether the controller confirms within `CATALOGUE_WAIT_MAX` that this node's catalogue is up to date.
 pub async fn is_confirmed(confirming: Answering<()>) -> bool {
     matches!(tokio::time::timeout(CATALOGUE_WAIT_MAX, confirming).await, Ok(Ok(())))
 }

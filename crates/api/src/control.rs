@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
-// The name in earlier releases.
+// An alias that keeps the type name of earlier releases working.
 #[doc(hidden)]
 pub use NodeJoinRequest as JoinAsked;
 
@@ -126,7 +126,7 @@ pub trait ControlApi: Send + Sync + fmt::Debug {
 pub enum Answered<T> {
     /// The response from this node.
     Here(T),
-    /// This node does not lead the controller. The caller should retry at this address.
+    /// This node does not lead the controller. The caller should retry at the given address.
     AskAt(String),
 }
 
@@ -156,7 +156,7 @@ pub struct Joining {
     pub asks: Vec<String>,
     /// The monotonic time at which the attempt began.
     pub since: Duration,
-    /// The most recent response.
+    /// The most recent response to a join request.
     pub answer: String,
 }
 

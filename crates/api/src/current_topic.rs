@@ -1,4 +1,5 @@
-//! Resolves a topic's name for responses that claim an absence, a current value or a met condition.
+//! Resolves a topic's name for responses that must not be stale: that something does not exist, that a value is
+//! current, or that a write's condition holds.
 //!
 //! A node's catalogue can be out of date, and a name can belong to a new topic after a deletion. Confirming a
 //! partition's leader does not reveal that, because the only replica of a deleted topic confirms itself. Such
@@ -10,7 +11,7 @@ use super::topics::{Found, TopicError, Topics};
 use duramen_metadata::injected::{InjectedBug, is_injected};
 use duramen_model::TopicName;
 
-/// Proof that a name belonged to this topic at some moment after the request arrived.
+/// Proof that a topic name referred to this topic at some moment after the request arrived.
 #[derive(Debug, Clone, Copy)]
 pub struct CurrentTopic(KeyedTopic);
 
@@ -80,7 +81,8 @@ impl CurrentTopic {
     /// # Errors
     /// [`ResolveError`].
     pub async fn forwarded(topics: &Topics, name: &str, id: u32) -> Result<Self, ResolveError> {
-        // A table keeps its number of partitions. Other topics can grow, or become tables.
+        // The local entry of a table cannot be stale, because its partition count never changes. Other topics can gain
+        // partitions or become tables.
         if let Some(table) = topics.keyed(name).filter(|known| known.id == id && known.is_table) {
             return Ok(Self(table));
         }
@@ -125,7 +127,7 @@ fn look_up_keyed_topic(topics: &Topics, name: &str) -> Result<KeyedTopic, TopicE
     match topics.keyed(name) {
         Some(topic) => Ok(topic),
         None => {
-            // This error lists the existing topics, if the catalogue is complete.
+            // Look the partition up for its error, which lists the existing topics if the catalogue is complete.
             topics.partition(name, 0)?;
             Err(TopicError::NotKnownYet { topic: name.into() })
         }
@@ -142,7 +144,7 @@ pub fn partition_by_id(
     id: u32,
     partition: u32,
 ) -> Result<Found, ResolveError> {
-    // Replicas start and stop on another thread, so the id is checked on both sides of the lookup.
+    // Replicas start and stop on another thread, so the topic id is checked both before and after the lookup.
     let has_other_replica = || ![0, id].contains(&topics.topic_id(name, partition));
     let had_other_replica = has_other_replica();
     let found = topics.partition(name, partition);

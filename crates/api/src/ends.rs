@@ -9,7 +9,7 @@ use std::pin::Pin;
 /// The maximum number of records that one request reads to get their timestamps.
 pub const TIMES_MAX: usize = 100;
 
-// The name in earlier releases.
+// An alias that keeps the type name of earlier releases working.
 #[doc(hidden)]
 pub use EndOffsetsFuture as Ending;
 

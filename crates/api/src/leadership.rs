@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 use tokio::sync::watch;
 
-// Names in earlier releases.
+// Aliases that keep the type names of earlier releases working.
 #[doc(hidden)]
 pub use ElectionPermit as Standing;
 #[doc(hidden)]
@@ -29,15 +29,17 @@ pub const ELECTION_WAIT_MAX: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub struct Leadership {
     known: Mutex<BTreeMap<GroupId, KnownLeader>>,
-    /// The groups whose replicas hear no leader, with the monotonic time at which that began. Locked after `known`.
+    /// The groups whose replicas have no contact with a leader, with the monotonic time at which they lost it. Lock
+    /// order: after `known`.
     leaderless: Mutex<BTreeMap<GroupId, Duration>>,
     /// The groups whose term has increased without a leader, with the time of the increase. Locked after `known`.
     elections: Mutex<BTreeMap<GroupId, Duration>>,
     clock: Arc<dyn Clock>,
-    /// Counts changes.
+    /// A counter that increases at each change of the table, to wake subscribers.
     changes: watch::Sender<u64>,
     standing: Arc<AtomicUsize>,
-    /// The monotonic time until which the node counts as starved, in milliseconds.
+    /// The monotonic time in milliseconds until which the node counts as starved of CPU, because one of its timers
+    /// fired late.
     starved_until_ms: AtomicU64,
     names: Names,
     conditions: NodeConditions,
@@ -136,7 +138,7 @@ impl Leadership {
         self.starved_until_ms.fetch_max(until.as_millis() as u64, Ordering::Relaxed);
     }
 
-    /// See [`Leadership::note_starved`].
+    /// Returns whether a timer of this node recently fired late; see [`Leadership::note_starved`].
     pub fn is_starved(&self) -> bool {
         (self.clock.monotonic().as_millis() as u64) < self.starved_until_ms.load(Ordering::Relaxed)
     }
@@ -153,8 +155,8 @@ impl Leadership {
         (before < STANDING_MAX || group == GroupId::CONTROLLER).then_some(standing)
     }
 
-    /// Records the leader of a group. Reports of older terms are ignored. So
-    /// is a report without a leader, if the leader of that term is known.
+    /// Records the leader of a group. Ignores reports from older terms, and reports without a leader if the leader of
+    /// that term is already known.
     pub fn learn(&self, group: GroupId, term: Term, leader: Option<ReplicaId>) {
         self.put(group, KnownLeader { term, leader, led_here: None });
         // A replica that has lost contact with its leader counts as leaderless, although requests are still sent to
@@ -213,7 +215,7 @@ impl Leadership {
         }
     }
 
-    /// Forgets a group that is gone.
+    /// Removes a group that no longer exists from the table.
     pub fn forget(&self, group: GroupId) {
         self.lock_leaders().remove(&group);
         self.elections.lock().remove(&group);

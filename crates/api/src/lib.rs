@@ -45,6 +45,6 @@ pub mod tiering;
 pub mod topics;
 pub mod transactions;
 
-// Released types name this path.
+// This alias remains because released types refer to the module as `coordinator`.
 #[doc(hidden)]
 pub use transactions as coordinator;

@@ -14,7 +14,7 @@ use std::future::Future;
 use std::pin::Pin;
 use std::time::Duration;
 
-// Names in earlier releases.
+// Aliases that keep the type names of earlier releases working.
 #[doc(hidden)]
 pub use CurrentMessage as InHand;
 #[doc(hidden)]
@@ -35,13 +35,13 @@ pub trait ObserveApi: fmt::Debug + Send + Sync + 'static {
         ShardsReport::default()
     }
 
-    /// Opens a tap.
+    /// Opens a tap, which streams a copy of the actor messages that match `filter`.
     ///
     /// # Errors
     /// When nothing matches its pattern, or the limit of taps is reached.
     fn tap(&self, filter: TapFilter) -> Result<OpenTap, ObserveError>;
 
-    /// Explains why something waits.
+    /// Explains what a node, partition or actor is waiting for.
     ///
     /// # Errors
     /// When the subject does not exist.
@@ -83,11 +83,11 @@ pub trait ObserveApi: fmt::Debug + Send + Sync + 'static {
 /// The disk use and the throughput of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Usage {
-    /// `None` before the first measurement, and for a file system without a limit.
+    /// The disk's size and free space. `None` before the first measurement, and for a file system without a limit.
     pub disk: Option<DiskUsage>,
     /// The cumulative number of records appended to user partitions while this node led them.
     pub appended_records: u64,
-    /// The stored size of those records.
+    /// The stored size of the records that `appended_records` counts, in bytes.
     pub appended_bytes: u64,
 }
 
@@ -103,7 +103,7 @@ pub struct DiskUsage {
 pub enum Action {
     /// Restarts the component and the components that depend on it.
     Restart,
-    /// Takes the component's fault domain out of service.
+    /// Takes the component's fault domain, the actors that restart together with it, out of service.
     Quarantine,
     /// Brings the component's fault domain back into service.
     Release,
@@ -134,7 +134,7 @@ pub struct Acted {
     pub next: String,
 }
 
-/// A tap that was opened.
+/// A newly opened tap on actor messages, with warnings about its filter.
 #[derive(Debug)]
 pub struct OpenTap {
     /// The tap that delivers the messages.
@@ -150,26 +150,27 @@ pub struct LogLevels {
     pub spec: String,
     /// The specification before the change. It equals `spec` if nothing was changed.
     pub before: String,
-    /// Lines dropped since the node started.
+    /// The number of log lines dropped since the node started.
     pub dropped: u64,
 }
 
 /// Controls which log lines are written.
 pub trait LogLevelControl: Send + Sync + 'static {
-    /// Returns the current specification.
+    /// Returns the current log level specification.
     fn spec(&self) -> String;
     /// Replaces the current specification.
     ///
     /// # Errors
     /// Returns a message that says why the specification is invalid.
     fn set_spec(&self, spec: &str) -> Result<(), String>;
-    /// Lines dropped since the node started.
+    /// Returns the number of log lines dropped since the node started.
     fn dropped(&self) -> u64;
 }
 
 /// Explains why a node's components are waiting.
 pub trait Explainer: Send + Sync + 'static {
-    /// The explanation; `None` if the subject does not exist. An actor is given by its full path.
+    /// Returns the explanation for a subject, or `None` if the subject does not exist. An actor is given by its full
+    /// path.
     fn explain(&self, subject: &Subject) -> Option<Explanation>;
 
     /// The shard threads, and which actors run on them.

@@ -63,8 +63,8 @@ pub trait PartitionApi: Clone + Send + Sync + Unpin + 'static {
         Err(unsupported())
     }
 
-    /// Appends like the four methods above, but returns an error that distinguishes more cases. Front ends use this
-    /// method.
+    /// Appends like the other `propose_` methods for records, but returns an error that distinguishes more cases. Front
+    /// ends use this method.
     ///
     /// # Errors
     /// Fails in the same cases as `propose_records`.
@@ -107,8 +107,8 @@ pub trait PartitionApi: Clone + Send + Sync + Unpin + 'static {
         std::future::ready(Ok(Vec::new()))
     }
 
-    /// Checks that the log can be read. Until then its bounds are unknown, and the methods below return the bounds of
-    /// an empty log.
+    /// Checks that the log can be read. While it cannot, its bounds are unknown, and the methods that return offsets
+    /// report an empty log.
     ///
     /// # Errors
     /// [`ReadError::Unavailable`], with the reason and when to retry.
@@ -151,8 +151,8 @@ pub trait PartitionApi: Clone + Send + Sync + Unpin + 'static {
         self.high_watermark()
     }
 
-    /// Follows the high watermark. The channel survives restarts of the
-    /// partition's actors, and closes only when the partition is removed.
+    /// Subscribes to the high watermark. The channel survives restarts of the partition's actors, and closes only when
+    /// the partition is removed.
     fn watch(&self) -> watch::Receiver<Offset>;
 
     /// Reads whole stored batches with [`Isolation::Committed`], starting with the batch that contains `from`. Returns
@@ -258,11 +258,11 @@ pub trait PartitionApi: Clone + Send + Sync + Unpin + 'static {
         Vec::new()
     }
 
-    /// The term in which this replica leads; `None` while it does not. Cheap.
+    /// Returns the term in which this replica is the leader, or `None` if it is not the leader. The call is cheap.
     fn leads(&self) -> Option<Term>;
 
-    /// Allows the log to be shortened up to this committed offset, because nothing before it
-    /// is read any more. Only for a log without retention of its own.
+    /// Allows the log to delete the records before this committed offset, because the caller no longer reads them. Use
+    /// it only for a log without retention limits.
     fn release_before(&self, _offset: Offset) {}
 
     /// Reports why the service on this partition could not read or store its state. `None` reports that the service has
@@ -292,7 +292,7 @@ pub struct Ack {
 /// An acknowledgement, or an error together with the records that caused it.
 pub type AckOrFaults = Result<Ack, (ProduceError, Vec<RecordFault>)>;
 
-/// As [`AckOrFaults`], with the error that a node uses internally.
+/// Like [`AckOrFaults`], but with the node's internal error type.
 #[doc(hidden)]
 pub type AppendOutcome = Result<Ack, (AppendError, Vec<RecordFault>)>;
 
@@ -311,7 +311,7 @@ impl AckSender {
         self.fail(error.into(), faults);
     }
 
-    /// As [`AckSender::reject`], with the error that a node uses internally.
+    /// Like [`AckSender::reject`], but takes the node's internal error type.
     #[doc(hidden)]
     pub fn fail(self, error: AppendError, faults: Vec<RecordFault>) {
         let _ = self.0.send(Err((error, faults)));
@@ -335,13 +335,13 @@ impl PendingAck {
         self.poll_outcome(cx).map_err(|(error, faults)| (error.into(), faults))
     }
 
-    /// Waits as the future does, but returns the error that a node uses internally.
+    /// Waits for the acknowledgement like the `Future` implementation, but returns the node's internal error type.
     #[doc(hidden)]
     pub async fn outcome(mut self) -> Result<Ack, AppendError> {
         std::future::poll_fn(|cx| self.poll_outcome(cx)).await.map_err(|(error, _)| error)
     }
 
-    /// As [`PendingAck::poll_with_faults`], with the error that a node uses internally.
+    /// Like [`PendingAck::poll_with_faults`], but returns the node's internal error type.
     #[doc(hidden)]
     pub fn poll_outcome(&mut self, cx: &mut Context<'_>) -> Poll<AppendOutcome> {
         Pin::new(&mut self.0).poll(cx).map(|received| {
@@ -388,9 +388,9 @@ pub enum PartitionState {
     Recovering,
     /// The partition's actors are restarting after a failure.
     Restarting,
-    /// Accepts no writes until an operator releases it; committed data can be read.
+    /// The partition accepts no writes until an operator releases it. Committed data can still be read.
     Quarantined,
-    /// Stopped normally.
+    /// The partition has stopped normally.
     Stopped,
 }
 
@@ -455,13 +455,13 @@ pub enum ReplicaRole {
     /// The replica has no role yet, because it is recovering.
     #[default]
     Starting,
-    /// Accepts appends.
+    /// The replica leads its group and accepts appends.
     Leader,
-    /// Follows a leader.
+    /// The replica follows a leader and votes in elections.
     Follower,
-    /// Asks for votes.
+    /// The replica is requesting votes in an election.
     Candidate,
-    /// Follows a leader and does not vote.
+    /// The replica follows a leader, but does not vote.
     Learner,
 }
 
@@ -500,6 +500,6 @@ pub struct LeaderHint {
     pub node: NodeId,
     /// The address of that node for clients; empty if it is not known.
     pub rpc_addr: String,
-    /// The term in which it leads.
+    /// The leader's term.
     pub term: Term,
 }

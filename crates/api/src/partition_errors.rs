@@ -171,7 +171,7 @@ pub enum ReadError {
         /// The delay before the caller should retry.
         retry_after: Duration,
     },
-    /// This node has no replica.
+    /// This node has no replica of the partition.
     #[error("{message}")]
     Elsewhere {
         /// A message that names the nodes that have a replica.
@@ -180,7 +180,7 @@ pub enum ReadError {
     /// The disk could not be read.
     #[error("{message}")]
     Io {
-        /// The error.
+        /// A description of the I/O error.
         message: String,
     },
 }

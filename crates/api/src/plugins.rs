@@ -51,7 +51,7 @@ pub enum PluginError {
     /// The plugin is not running, is too slow, or returned an error.
     #[error("{THE_PLUGIN}{name} failed: {reason}")]
     Failed {
-        /// The plugin.
+        /// The name of the plugin that failed.
         name: String,
         /// A description of what happened.
         reason: String,

@@ -22,7 +22,8 @@ pub enum Seen {
     Left,
 }
 
-/// The version of a node's report about itself. A later start of the node wins, then a later change.
+/// The version of a node's gossip report about itself. Versions are ordered first by the node's start, and then by the
+/// changes since that start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct ReportVersion {
     /// A number that increases at each start of the node.
@@ -32,7 +33,7 @@ pub struct ReportVersion {
 }
 
 impl ReportVersion {
-    /// Whether `incoming` replaces this version. An equal version does.
+    /// Returns whether `incoming` replaces this version, which is the case if it is newer or equal.
     pub fn yields_to(self, incoming: Self) -> bool {
         incoming >= self
     }
@@ -75,7 +76,7 @@ pub fn presence_checksum(presence: &Presence) -> u32 {
     let mut sum = 0;
     let there = presence.values().filter(|present| present.seen <= Seen::Suspect);
     for Present { uuid, told: claim, .. } in there {
-        // The length marks where one uuid ends and the next begins.
+        // Include the UUID's length, so that the boundary between two UUIDs is unambiguous.
         let parts = [uuid.len() as u64, claim.generation, claim.version];
         sum = crc32c::crc32c_append(sum, uuid.as_bytes());
         sum = parts.iter().fold(sum, |sum, part| crc32c::crc32c_append(sum, &part.to_le_bytes()));
@@ -118,7 +119,7 @@ impl fmt::Display for Duplicate {
     }
 }
 
-/// Publishes the presence to its readers.
+/// Publishes gossip's view of the cluster's nodes to its subscribers.
 #[derive(Debug, Clone)]
 pub struct PresenceBoard(Arc<watch::Sender<Arc<Presence>>>, watch::Sender<Vec<Duplicate>>);
 
@@ -129,7 +130,7 @@ impl Default for PresenceBoard {
 }
 
 impl PresenceBoard {
-    /// Publishes what gossip knows now. Wakes readers only if it differs.
+    /// Publishes gossip's current view of the nodes. Subscribers are woken only if the view has changed.
     pub fn tell(&self, presence: Presence) {
         self.0.send_if_modified(|known| {
             let is_news = **known != presence;
@@ -140,22 +141,22 @@ impl PresenceBoard {
         });
     }
 
-    /// Returns the current presence.
+    /// Returns gossip's current view of the nodes.
     pub fn now(&self) -> Arc<Presence> {
         self.0.borrow().clone()
     }
 
-    /// Follows the presence as it changes.
+    /// Subscribes to changes of gossip's view of the nodes.
     pub fn watch(&self) -> watch::Receiver<Arc<Presence>> {
         self.0.subscribe()
     }
 
-    /// Publishes which nodes run twice.
+    /// Publishes the nodes that are running twice, once on a copy of the data directory.
     pub fn set_duplicates(&self, duplicates: Vec<Duplicate>) {
         self.1.send_replace(duplicates);
     }
 
-    /// The nodes that run twice.
+    /// Returns the nodes that are running twice, once on a copy of the data directory.
     pub fn duplicates(&self) -> Vec<Duplicate> {
         self.1.borrow().clone()
     }

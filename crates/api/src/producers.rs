@@ -13,9 +13,9 @@ pub struct ProducerState {
     pub last_sequence: i32,
     /// The timestamp of the producer's last batch or marker.
     pub last_timestamp: Timestamp,
-    /// The number of its last marker; 0 if there is none.
+    /// The transaction number in the producer's last marker, or 0 if there is none.
     pub last_marker: u32,
-    /// The first offset of its open transaction.
+    /// The first offset of the producer's open transaction, if it has one.
     pub open_from: Option<Offset>,
 }
 
@@ -32,7 +32,7 @@ pub enum TransactionFault {
 }
 
 impl TransactionFault {
-    /// Returns the released prefix of the error's message.
+    /// Returns the prefix of the error message. Released versions recognise the error by this prefix.
     pub(crate) const fn prefix(self) -> &'static str {
         match self {
             Self::NotEnlisted => released_texts::NOT_ENLISTED,

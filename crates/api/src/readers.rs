@@ -79,7 +79,7 @@ impl Readers {
     /// reader could see: a change of the partition's offsets, role or state, or the completion of a load.
     pub fn changed(&self) {
         let mut watching = self.watching.lock();
-        // Unlike `clear`, this keeps the map's memory.
+        // Pop the entries one by one, because `clear` would free the map's memory.
         while let Some((_, (changes, slot))) = watching.pop_first() {
             changes.mark(slot);
         }

@@ -7,9 +7,9 @@ use tokio::sync::watch;
 /// The isolation level of a read, which decides which transactional records are visible.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Isolation {
-    /// Up to the stable offset, without markers and aborted batches.
+    /// Reads up to the stable offset, and skips transaction markers and aborted batches.
     Committed,
-    /// Up to the stable offset, with markers and without aborted batches: Kafka's `read_committed`.
+    /// Reads up to the stable offset, and skips aborted batches but not markers, like Kafka's `read_committed`.
     CommittedWithMarkers,
     /// Everything up to the high watermark, as with Kafka's `read_uncommitted`.
     Everything,

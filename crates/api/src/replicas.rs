@@ -6,7 +6,7 @@ use duramen_model::{CommitNotice, GroupId, PeerMessage, ReplicaId};
 use std::collections::BTreeMap;
 use std::fmt;
 
-// The name in earlier releases.
+// An alias that keeps the type name of earlier releases working.
 #[doc(hidden)]
 pub use ReplicaControl as GroupActs;
 

@@ -6,7 +6,7 @@ use duramen_model::Offset;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum TieringState {
-    /// Nothing is wrong.
+    /// The replica has no problem with the object store.
     Working,
     /// The replica has not listed the objects yet.
     Listing,
@@ -60,7 +60,7 @@ pub struct TieringStatus {
 }
 
 impl TieringStatus {
-    /// A status in which all numbers are zero.
+    /// Creates a status in which all offsets and byte counts are zero.
     pub const fn new(state: TieringState, reason: String) -> Self {
         Self {
             state,

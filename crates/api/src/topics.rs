@@ -15,7 +15,7 @@ const NAMED_MAX: usize = 5;
 
 /// The topics of a node, as front ends hold them. Cheap to clone.
 ///
-/// It is not generic, so the front ends are compiled once, in their own crates.
+/// The type is not generic, so that the front ends are compiled once, in their own crates.
 #[derive(Clone)]
 pub struct Topics(Arc<dyn TopicsApi>);
 
@@ -132,10 +132,11 @@ pub trait TopicsApi: Send + Sync + 'static {
     /// Whether the cluster view is at least as new as the start of this node.
     fn is_current(&self) -> bool;
 
-    /// Whether the partition is missing from a catalogue that may be behind. Called for every request.
+    /// Returns whether this node's catalogue lacks the partition and may be stale. Called for every request.
     fn may_lack(&self, topic: &str, partition: u32) -> bool;
 
-    /// As [`ControlApi::confirm`](super::control::ControlApi::confirm).
+    /// Waits until this node's catalogue is up to date, like
+    /// [`ControlApi::confirm`](super::control::ControlApi::confirm).
     fn confirm_catalogue(&self) -> super::control::Answering<()>;
 }
 
@@ -214,7 +215,7 @@ pub struct ClusterView {
     pub controller_leader: Option<NodeId>,
 }
 
-/// A topic.
+/// A topic and its partitions, as this node knows them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TopicView {
     pub name: String,
@@ -224,7 +225,7 @@ pub struct TopicView {
     pub partitions: Vec<PartitionView>,
 }
 
-/// A partition.
+/// The leader and the replicas of a partition, as this node knows them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PartitionView {
     /// The partition index.
@@ -257,7 +258,7 @@ pub enum TopicError {
     /// There is no such topic.
     #[error("{NO_TOPIC} {topic:?}{}", known_topics(known))]
     UnknownTopic {
-        /// The requested name, which has passed the allow-list.
+        /// The requested name, which is a valid topic name.
         topic: String,
         /// Some of the existing topics; none while access control is on.
         known: Vec<String>,
@@ -267,7 +268,7 @@ pub enum TopicError {
         "this node does not know a topic {topic:?}, nor yet all topics of its cluster: ask again"
     )]
     NotKnownYet {
-        /// The requested name, which has passed the allow-list.
+        /// The requested name, which is a valid topic name.
         topic: String,
     },
     /// The topic has no such partition.

@@ -51,7 +51,7 @@ pub trait TransactionsApi: Send + Sync + fmt::Debug {
         by: TransactionCaller,
     ) -> TransactionFuture<u32>;
 
-    /// Stores a marker in participants that this node leads.
+    /// Writes a transaction marker to the participants that this node leads.
     fn mark_here(&self, marker: Marker, participants: Vec<Participant>) -> WriteMarkersFuture;
 
     /// Lists the transactional ids that match `filter`, in order.
@@ -124,7 +124,7 @@ pub enum TransactionRequest {
     Abort(Option<u32>),
 }
 
-/// Participants of a producer's transaction.
+/// A request to add participants to a producer's transaction, or to verify that they were added.
 #[derive(Debug, Clone)]
 pub struct EnlistParticipants {
     pub producer: ProducerIdAndEpoch,
@@ -160,7 +160,7 @@ pub enum EndTransactionGuard {
 /// The response to a [`TransactionRequest`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TransactionGrant {
-    /// The id's producer from now on.
+    /// The producer that owns the transactional id from now on.
     pub producer: ProducerIdAndEpoch,
     /// The number of the open transaction, or of the last one.
     pub number: u32,
@@ -212,7 +212,7 @@ pub struct TransactionFilter {
     pub producers: Vec<i64>,
     /// The maximum number of ids to list.
     pub limit: Option<usize>,
-    /// Only the ids on this partition of the internal topic.
+    /// Selects only the ids that this partition of the internal topic coordinates.
     pub coordinator: Option<u32>,
 }
 

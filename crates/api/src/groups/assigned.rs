@@ -45,7 +45,7 @@ pub enum GroupType {
 }
 
 impl GroupType {
-    /// The name that Kafka's tools show.
+    /// Returns the name that Kafka's tools show for this group type.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -145,9 +145,9 @@ pub struct ConsumerGroup {
 pub struct ConsumerMember {
     pub epoch: i32,
     pub rack: Option<String>,
-    /// See [`Heartbeat::names`].
+    /// The topics that the member subscribes to by name.
     pub names: Vec<TopicName>,
-    /// See [`Heartbeat::pattern`].
+    /// The pattern with which the member subscribes to topics, or an empty string if there is none.
     pub pattern: String,
     /// The partitions that the member may read now.
     pub assigned: Vec<TopicPartitions>,
@@ -178,7 +178,7 @@ pub enum ConsumerError {
     UnknownAssignor,
     #[error("the pattern is not a regular expression in RE2's syntax, or is too complex: {0}")]
     InvalidPattern(String),
-    /// The heartbeat breaks this rule of the protocol.
+    /// The heartbeat violates the protocol in the way that the string describes.
     #[error("the heartbeat is not valid: {0}")]
     Invalid(&'static str),
     #[error(

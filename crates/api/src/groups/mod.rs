@@ -21,7 +21,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-// The name in earlier releases.
+// An alias that keeps the type name of earlier releases working.
 #[doc(hidden)]
 pub use CallerPermissions as Asker;
 
@@ -171,7 +171,8 @@ pub trait Permissions: Send + Sync + fmt::Debug {
         Ok(())
     }
 
-    /// Whether an ACL lets the client join this group. False for an open group, which no ACL names.
+    /// Returns whether an ACL explicitly lets the client join this group. Returns `false` for a group that no ACL
+    /// names, although such a group is open to all clients.
     fn is_granted_group(&self, _group: &str) -> bool {
         false
     }
@@ -225,7 +226,7 @@ pub struct GroupMemberIdentity {
 pub struct JoinGroup {
     /// The id that the coordinator gave to the member; empty if none yet.
     pub member: String,
-    /// See [`GroupMemberIdentity::instance`].
+    /// The static member's `group.instance.id`; see [`GroupMemberIdentity::instance`].
     pub instance: Option<String>,
     /// The client id.
     pub client: String,
@@ -242,7 +243,7 @@ pub struct JoinGroup {
     /// Whether a new member first only receives an id, and must repeat the request with that id to join. This prevents
     /// a client that stops waiting from leaving a member behind.
     pub needs_id_first: bool,
-    /// The client understands [`Joined::skips_assignment`].
+    /// Whether the client understands `JoinGroupOutcome::skips_assignment`.
     pub may_skip_assignment: bool,
     /// The reason for joining, as given by the client.
     pub reason: Option<String>,
@@ -260,7 +261,7 @@ pub struct AssignmentProtocol {
 /// A request for a member's assignment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SyncGroup {
-    /// The member.
+    /// The member that sends the request.
     pub by: GroupMemberIdentity,
     /// The protocol type that the client expects, if it sent one.
     pub protocol_type: Option<String>,
@@ -275,7 +276,7 @@ pub struct SyncGroup {
 pub struct LeavingMember {
     /// The member id. It may be empty if `instance` is set.
     pub member: String,
-    /// See [`GroupMemberIdentity::instance`].
+    /// The static member's `group.instance.id`; see [`GroupMemberIdentity::instance`].
     pub instance: Option<String>,
     /// The reason for leaving, as given by the client.
     pub reason: Option<String>,
@@ -347,7 +348,7 @@ pub enum GroupResponse {
 pub struct JoinGroupOutcome {
     /// The member's id.
     pub member: String,
-    /// The generation.
+    /// The generation that the member has joined.
     pub generation: i32,
     /// The group's protocol type.
     pub protocol_type: String,
@@ -367,7 +368,7 @@ pub struct JoinGroupOutcome {
 pub struct JoinedMember {
     /// The member's id.
     pub member: String,
-    /// See [`GroupMemberIdentity::instance`].
+    /// The static member's `group.instance.id`; see [`GroupMemberIdentity::instance`].
     pub instance: Option<String>,
     /// The member's metadata for the chosen protocol.
     pub metadata: Payload,
@@ -398,7 +399,7 @@ pub enum GroupState {
 }
 
 impl GroupState {
-    /// The name that Kafka's tools show.
+    /// Returns the name that Kafka's tools show for this state.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -410,7 +411,7 @@ impl GroupState {
     }
 }
 
-/// A group in a list.
+/// The summary of a group in a listing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListedGroup {
     /// The group id.
@@ -444,7 +445,7 @@ pub struct DescribedGroup {
     pub protocol_type: String,
     /// The group's assignment protocol.
     pub protocol: String,
-    /// The generation.
+    /// The group's current generation.
     pub generation: i32,
     /// The reason for the last rebalance, as far as this coordinator knows.
     pub rebalanced_because: String,
@@ -460,7 +461,7 @@ pub struct DescribedGroup {
 pub struct DescribedMember {
     /// The member's id.
     pub member: String,
-    /// See [`GroupMemberIdentity::instance`].
+    /// The static member's `group.instance.id`; see [`GroupMemberIdentity::instance`].
     pub instance: Option<String>,
     /// The client id.
     pub client: String,
@@ -504,10 +505,10 @@ pub enum GroupError {
     /// The member has been assigned an id, and must rejoin with it.
     #[error("join again with the member id {member}")]
     MemberIdRequired {
-        /// The id.
+        /// The member id that the coordinator assigned.
         member: String,
     },
-    /// Too many members, or too much metadata.
+    /// The group has too many members, or too much member metadata.
     #[error(
         "the group is full: it may have {MEMBERS_MAX} members, and {GROUP_BYTES_MAX} bytes of \
          metadata and of assignments"
@@ -553,7 +554,7 @@ pub enum GroupError {
     /// The coordinator is not ready.
     #[error("the group's coordinator is still starting or busy: ask again in a moment")]
     Loading,
-    /// The client may not use the group, for this reason.
+    /// The client may not use the group. The string gives the reason.
     #[error("{0}")]
     Denied(String),
     /// This node does not know the client's permissions, for the given reason.

@@ -208,7 +208,7 @@ struct GroupDiagnosisInput<'a> {
     wall: Timestamp,
 }
 
-/// The combined figures of the members that have the same trend.
+/// The combined partitions and rates of the members whose lag has the same trend.
 #[derive(Default)]
 struct MemberLagTrend<'a> {
     partitions: Vec<&'a GroupPartitionProgress>,
@@ -393,7 +393,7 @@ impl<'a> GroupDiagnosisInput<'a> {
         let mut members = BTreeMap::new();
         let is_memberless = self.is_read_without_members();
         for one in self.partitions.iter().filter(|one| one.member.is_some() || is_memberless) {
-            // No member is to blame for records that the node cannot read.
+            // Skip partitions that wait for the object store, because their lag is not the member's fault.
             if let Some(trail) = self.samples_of(one)
                 && !one.waits_for_store()
             {
@@ -420,7 +420,8 @@ impl<'a> GroupDiagnosisInput<'a> {
             if own.iter().any(|(one, trail)| one.has_unread() && !trail.keeps_up(self.now)) {
                 let (partitions, trails): (Vec<&GroupPartitionProgress>, Vec<&OffsetSampleSeries>) =
                     own.into_iter().unzip();
-                // Rates from a time without a backlog say nothing about records that wait now.
+                // Use the trend only if the member recently had a backlog. Rates from an idle period say nothing about
+                // the records that are waiting now.
                 let trend = trend(&trails).filter(|_| is_busy);
                 let (kind, pace) = trend
                     .unwrap_or((GroupDiagnosisKind::Observing, ReadAndArrivalRates::default()));

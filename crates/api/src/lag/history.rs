@@ -25,7 +25,7 @@ pub(super) const REBALANCES_KEPT: Duration = Duration::from_secs(180);
 /// The recent observations of a group.
 #[derive(Debug, Clone, Default)]
 pub struct GroupLagHistory {
-    /// The node has no room for this group's history.
+    /// Whether the group is not sampled, because the node has too many groups.
     pub(super) is_skipped: bool,
     generation: Option<i32>,
     /// The time of each sample that found a new generation, and the number of generations since the previous sample.
@@ -51,7 +51,8 @@ pub(super) struct OffsetSampleSeries {
     member: Option<String>,
     /// The time since which records have been waiting for this member without a commit.
     waits: Option<Duration>,
-    /// Like `waits`, but only for the records that arrived during that wait.
+    /// The time since which newly arrived records have been waiting without a commit. Unlike `waits`, this ignores an
+    /// earlier backlog.
     new_wait: Option<Duration>,
     /// The typical time that records have recently waited for a commit.
     usual_wait: Duration,
@@ -91,7 +92,8 @@ impl GroupLagHistory {
         }
         self.rebalances.retain(|(at, _)| now.saturating_sub(*at) <= REBALANCES_KEPT);
         let mut before = std::mem::take(&mut self.trails);
-        // Members of a classic group cannot commit while it waits for one of them.
+        // Skip the sample during a long rebalance, because the members of a classic group cannot commit while it waits
+        // for a member.
         let is_paused = group.state != GroupState::Stable;
         if is_paused && group.rebalances_for.is_some_and(|since| since >= REBALANCE_USUAL) {
             return;
@@ -141,7 +143,7 @@ impl OffsetSampleSeries {
         (self.usual_wait * PATIENCE_FACTOR).clamp(PATIENCE_MIN, PATIENCE_MAX)
     }
 
-    /// Whether a commit should have come by now.
+    /// Returns whether records have waited for a commit much longer than is usual for this member.
     pub fn is_overdue(&self, now: Duration) -> bool {
         self.waited(now) >= self.overdue_threshold()
     }

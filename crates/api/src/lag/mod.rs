@@ -1,4 +1,5 @@
-//! Measures how far a consumer group lags behind, and diagnoses why. Start reading at `Progress` in `progress.rs`.
+//! Measures how far a consumer group lags behind, and diagnoses why. Start reading at `GroupPartitionProgress` in
+//! `progress.rs`.
 //!
 //! ```text
 //! group, positions ─▶ Progress of each partition ─▶ History (the last two minutes) ─▶ Finding
@@ -32,6 +33,6 @@ pub trait LagHistoryApi: Send + Sync + fmt::Debug {
     /// The history of a group, which is empty if the node has not seen it yet.
     fn history(&self, group: &str) -> GroupLagHistory;
 
-    /// Returns the time of the clock that histories use, and the wall-clock time.
+    /// Returns the monotonic time that samples are taken with, and the wall-clock time.
     fn now(&self) -> (Duration, Timestamp);
 }

@@ -16,7 +16,8 @@ pub(super) struct ReadAndArrivalRates {
     pub arriving: f64,
 }
 
-/// The trend in the partitions of one member; `None` if too few of its commits were seen.
+/// Returns whether a member is falling behind or catching up in its partitions, with the measured rates. Returns `None`
+/// if too few of its commits were observed.
 pub(super) fn trend(
     trails: &[&OffsetSampleSeries],
 ) -> Option<(GroupDiagnosisKind, ReadAndArrivalRates)> {
@@ -39,7 +40,7 @@ pub(super) fn trend(
             read: rate(last.read, from.read),
             arriving: rate(last.end, from.end),
         };
-        // A commit is observed up to one sampling interval late.
+        // The rate has a margin of error, because a commit is observed up to one sampling interval late.
         let error = pace.read * LOOK_INTERVAL.as_secs_f64() / span;
         if pace.arriving > pace.read + error {
             return Some((GroupDiagnosisKind::FallingBehind, pace));
@@ -51,7 +52,8 @@ pub(super) fn trend(
     Some((GroupDiagnosisKind::Behind, pace))
 }
 
-/// Sums the committed offsets and the end offsets of each sample that all trails have. Returns the newest sum first.
+/// Sums the committed offsets and the end offsets across partitions, for each sampling time that all series cover.
+/// Returns the newest sum first.
 fn sums(trails: &[&OffsetSampleSeries]) -> Vec<OffsetSample> {
     let shared = trails.iter().map(|trail| trail.looks.len()).min().unwrap_or(0);
     let mut sums = vec![OffsetSample { at: Duration::ZERO, read: 0, end: 0 }; shared];

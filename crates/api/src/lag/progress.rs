@@ -11,8 +11,8 @@ use std::time::Duration;
 const UNTOUCHED_MAX: usize = 1_000;
 /// A lag of up to this many offsets may well consist only of transaction markers.
 const MARKERS_USUAL: u64 = 4;
-/// The maximum number of partitions with such a small lag that one measurement checks, in addition to those with the
-/// most unread records.
+/// The maximum number of partitions with a lag of at most `MARKERS_USUAL` that one measurement checks, in addition to
+/// those with the most unread records.
 const NEAR_END_MAX: usize = 4 * TIMES_MAX;
 
 /// A group's progress in one partition.

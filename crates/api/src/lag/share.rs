@@ -152,7 +152,7 @@ impl<'a> ShareDiagnosisInput<'a> {
         found.extend(self.unfetched());
         let (mut standing, count) = self.waiting(|one| one.is_subscribed);
         standing.retain(|one| one.has_leader() && !one.waits_for_store());
-        // Busy members work through one partition while the others wait.
+        // Use the shortest idle time, because busy members work through one partition while the others wait.
         let idle = self.all.iter().filter(|(one, _)| standing.iter().any(|it| it.at == one.at));
         let since = idle.map(|(one, _)| one.idle_for).min();
         if since > Some(STUCK_MIN.max(self.group.terms.lock)) {

@@ -243,7 +243,7 @@ fn a_name_in_advice_is_one_word() {
     assert_eq!(quoted("a'; rm x"), r"'a'\''; rm x'");
 }
 
-/// Partitions whose last record is at this offset, with one marker after it.
+/// A test double whose partitions have their last record at the given offset, followed by one transaction marker.
 #[derive(Debug)]
 struct EndsWithMarker(u64);
 

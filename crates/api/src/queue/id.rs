@@ -61,7 +61,7 @@ impl fmt::Display for MessageId {
     }
 }
 
-/// The text is not the id of a message.
+/// The error for a string that is not a valid message id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("not the id of a message: give it as the answer to its enqueueing has it")]
 pub struct InvalidId;

@@ -16,7 +16,7 @@ use std::fmt;
 use std::pin::Pin;
 use std::time::Duration;
 
-// The name in earlier releases.
+// An alias that keeps the type name of earlier releases working.
 #[doc(hidden)]
 pub use DeliveryPreviewRequest as Look;
 
@@ -96,7 +96,7 @@ pub trait QueueApi: Send + Sync + fmt::Debug {
     /// Returns the id and the partition count of a topic to which results can be appended.
     fn target(&self, topic: &str) -> Option<(u32, u32)>;
 
-    /// Records, for alerting, whether a shard was late with its offer. `now` is monotonic time.
+    /// Records, for alerting, whether a shard was late with its delivery preview. `now` is monotonic time.
     fn note_lateness(&self, namespace: &Namespace, shard: u32, is_late: bool, now: Duration);
 
     /// Returns the leader of a shard, if it is another node.
@@ -108,7 +108,7 @@ pub trait QueueApi: Send + Sync + fmt::Debug {
         leader.node.named_at("", &leader.rpc_addr)
     }
 
-    /// Returns an offer of the messages that a shard would deliver next. Waits while there are none.
+    /// Returns a preview of the messages that a shard would deliver next. Waits while there are none.
     fn offer(
         &self,
         namespace: &Namespace,
@@ -179,7 +179,7 @@ pub trait QueueApi: Send + Sync + fmt::Debug {
     ) -> QueueFuture<(Vec<Delivery>, Option<ListCursor>)>;
 }
 
-/// A namespace.
+/// A set of queues that share one internal topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Namespace {
     /// The namespace's id.
@@ -193,7 +193,7 @@ pub struct Namespace {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct NewMessage {
     pub queue: String,
-    /// Lower numbers are delivered first.
+    /// The message's priority. Lower numbers are delivered first.
     pub priority: i32,
     /// The payload for the worker.
     pub payload: Payload,
@@ -238,12 +238,12 @@ pub struct LeaseMessagesRequest {
     pub lease: Duration,
 }
 
-/// A request for an [`ShardDeliveryPreview`].
+/// A request for a [`ShardDeliveryPreview`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DeliveryPreviewRequest {
     /// The queue to inspect.
     pub queue: String,
-    /// The maximum number of messages to offer.
+    /// The maximum number of messages in the preview.
     pub limit: usize,
     /// The maximum time to wait while no message is ready.
     pub wait: Duration,
@@ -295,7 +295,7 @@ pub struct DeliveryFailure {
     pub is_dead: bool,
 }
 
-/// Names one message.
+/// A reference to one message, optionally restricted to a queue.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MessageRef {
     pub id: MessageId,
@@ -325,7 +325,7 @@ pub struct ListCursor {
 /// A worker's request to settle a leased message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SettleMessageRequest {
-    /// The message.
+    /// The id of the leased message.
     pub id: MessageId,
     /// The attempt number that the worker received, or `None` to match any attempt. If the message has been redelivered
     /// since, only [`SettleAction::Done`] takes effect.
@@ -344,7 +344,7 @@ pub struct SettleMessageRequest {
 pub struct JobResultRecord {
     /// The topic's id.
     pub topic: u32,
-    /// The partition.
+    /// The index of the partition to append to.
     pub partition: u32,
     /// The record's key.
     pub key: Option<Payload>,
@@ -354,7 +354,7 @@ pub struct JobResultRecord {
     pub on_behalf_of: String,
 }
 
-/// See [`SettleMessageRequest`].
+/// The action that a worker applies to a leased message, in a [`SettleMessageRequest`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SettleAction {
     /// The work is done, and the message is removed.
@@ -367,7 +367,7 @@ pub enum SettleAction {
     Release,
 }
 
-/// See [`QueueApi::sweep`].
+/// The action that [`QueueApi::sweep`] applies to the messages of a queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum QueueSweepKind {
     /// Removes the messages.
@@ -376,7 +376,7 @@ pub enum QueueSweepKind {
     Redrive,
 }
 
-/// A queue that is not empty.
+/// The message counts and waiting times of a queue that is not empty.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct QueueStatus {
     /// The queue's name.

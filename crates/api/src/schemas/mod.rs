@@ -43,6 +43,6 @@ pub enum SchemasError {
     NoLeader,
     /// The edits may or may not be stored.
     Unknown,
-    /// The registry cannot be created, for this reason.
+    /// The registry cannot be created at the moment. The string gives the reason.
     NotNow(String),
 }

@@ -48,7 +48,7 @@ pub enum Mode {
 pub struct Config {
     /// The compatibility level.
     pub level: Option<CompatibilityLevel>,
-    /// The mode.
+    /// The mode, which decides which changes are accepted. `None` inherits the default.
     pub mode: Option<Mode>,
     /// Whether requests are treated as if they had `normalize=true`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -85,9 +85,9 @@ pub struct Registry {
     configs: BTreeMap<Arc<str>, Config>,
     counter: SchemaIdCounter,
     by_digest: BTreeSet<(Arc<str>, u32)>,
-    /// Each id with the subjects and versions that have it.
+    /// An index from each schema id to the subject versions that use it.
     uses: BTreeSet<(u32, Arc<str>, i32)>,
-    /// Each subject and version with the ids that refer to it.
+    /// An index from each subject version to the ids of the schemas that reference it.
     referrers: BTreeSet<(Arc<str>, i32, u32)>,
     bytes: usize,
 }
@@ -184,13 +184,13 @@ impl Registry {
             .map(|(_, id)| *id)
     }
 
-    /// The subjects and versions that have an id.
+    /// Returns the subjects and version numbers that use the schema `id`.
     pub fn uses(&self, id: u32) -> impl Iterator<Item = (&Arc<str>, i32)> {
         let all = self.uses.range((id, GLOBAL.into(), i32::MIN)..);
         all.take_while(move |(own, ..)| *own == id).map(|(_, subject, number)| (subject, *number))
     }
 
-    /// The ids that refer to a version.
+    /// Returns the ids of the schemas that reference a version of a subject.
     pub fn referrers(&self, subject: &str, number: i32) -> impl Iterator<Item = u32> + use<'_> {
         self.referrers
             .range((subject.into(), number, 0)..=(subject.into(), number, u32::MAX))
@@ -202,7 +202,7 @@ impl Registry {
         self.configs.get(subject).copied().unwrap_or_default()
     }
 
-    /// The names that have a configuration.
+    /// Returns the names under which a configuration is stored.
     pub(super) fn configured_names(&self) -> impl Iterator<Item = &str> {
         self.configs.keys().map(|name| &**name)
     }
@@ -223,7 +223,7 @@ impl Registry {
         self.config(subject).mode.filter(|_| global != Mode::ReadOnlyOverride).unwrap_or(global)
     }
 
-    /// The counter of ids.
+    /// Returns the state of the schema id allocator.
     pub fn counter(&self) -> SchemaIdCounter {
         self.counter
     }

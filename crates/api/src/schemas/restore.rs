@@ -16,13 +16,13 @@ const RESERVATION_PREFIX: &str = ":.reserved:";
 /// A request to add the versions of a backup to the registry, keeping their ids. It is safe to retry.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct RestoreRequest {
-    /// The cluster of the backup.
+    /// The id of the cluster from which the backup was taken.
     pub cluster_id: String,
     /// Whether the backup was taken from the cluster that receives the request.
     pub is_same_cluster: bool,
     /// The highest id that the backup's registry had allocated.
     pub last_id: u32,
-    /// Reports what would happen, and stores nothing.
+    /// Whether to only report what would happen, without storing anything.
     pub is_dry_run: bool,
     /// The versions, ordered so that each comes after the versions that it references.
     pub versions: Vec<BackupVersion>,

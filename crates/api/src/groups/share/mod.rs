@@ -50,7 +50,7 @@ pub enum ShareRequest {
     Forget(Vec<TopicName>),
 }
 
-/// A member's heartbeat; the fields are those of [`super::assigned::Heartbeat`].
+/// A share group member's heartbeat. The fields have the same meaning as in `ConsumerHeartbeat`.
 #[derive(Debug, Clone, Default)]
 pub struct ShareHeartbeat {
     pub member: String,
@@ -176,7 +176,7 @@ pub enum ShareError {
     OtherType,
     #[error("the member's epoch is not the current one: join again")]
     FencedEpoch,
-    /// The request breaks this rule.
+    /// The request violates the protocol in the way that the string describes.
     #[error("the request is not valid: {0}")]
     Invalid(&'static str),
     #[error(

@@ -10,7 +10,7 @@ use std::ops::Range;
 use std::pin::Pin;
 use std::time::Duration;
 
-/// A pending response to a `Relayed` request.
+/// A pending response to a `RelayedShareRequest`.
 pub type ShareRelayFuture =
     Pin<Box<dyn Future<Output = Result<RelayedShareResponse, RelayError>> + Send>>;
 pub type ShareOffsetRange = Range<u64>;
@@ -37,7 +37,7 @@ pub enum RelayedShareRequest {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShareFetchId {
     pub member: String,
-    /// The stamp of the request that opened the member's session on the relaying node.
+    /// The id of the member's session on the relaying node, which is the `stamp` of the request that opened it.
     pub session: u64,
     /// A number that is unique among all requests in the cluster and increases on each node. An acknowledgement settles
     /// only records that an earlier request locked, so a late or duplicate acknowledgement cannot settle a later
@@ -55,7 +55,7 @@ pub struct AckAndAcquireRequest {
     pub partitions: Vec<PartitionAckAndAcquire>,
 }
 
-/// One partition of an [`Exchange`]. Its fields are applied in declaration order.
+/// The part of an `AckAndAcquireRequest` for one partition. The coordinator applies its fields in declaration order.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PartitionAckAndAcquire {
     pub name: TopicName,
@@ -70,7 +70,8 @@ pub struct PartitionAckAndAcquire {
     /// Records that this request locked at or after this offset were not sent, and do not count as delivered.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unsent_from: Option<u64>,
-    /// The remainder of a batch. Those of its records that were never delivered are locked too.
+    /// The remaining offsets of a partly acquired batch. The records among them that were never delivered are locked
+    /// too.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rest_of_batch: Option<ShareOffsetRange>,
     /// The offsets that the partition holds. If this is `None`, no further records are locked.
@@ -79,7 +80,7 @@ pub struct PartitionAckAndAcquire {
 }
 
 impl PartitionAckAndAcquire {
-    /// Creates an exchange that changes nothing.
+    /// Creates an entry that acknowledges and acquires nothing.
     pub fn new(name: TopicName, topic: TopicId, partition: u32) -> Self {
         let acks = Vec::new();
         let holes = Vec::new();
@@ -99,7 +100,7 @@ pub struct AvailableOffsets {
     /// The stable offset, at which `read_committed` readers stop.
     pub stable: u64,
     pub end: u64,
-    /// The offset for [`super::Begin::Ago`], once the coordinator has asked for it.
+    /// The start offset for `ShareOffsetReset::Ago`. It is sent only after the coordinator has requested it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub begin: Option<u64>,
     /// Set if the partition has records that are only in the object store. The leader can read at this offset without
@@ -132,7 +133,7 @@ pub enum ShareAckKind {
     Renew,
 }
 
-/// Waits until one of these partitions may have a record to deliver.
+/// A request to wait until one of the given partitions may have a record to deliver.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShareWaitRequest {
     pub by: ShareFetchId,
@@ -141,7 +142,7 @@ pub struct ShareWaitRequest {
     pub at_most: Duration,
 }
 
-/// The response to a [`RelayedShareRequest`] request.
+/// The response to a [`RelayedShareRequest`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RelayedShareResponse {
     Exchanged(AckAndAcquireResponse),
@@ -173,7 +174,8 @@ pub struct PartitionAcquireOutcome {
     /// Whether the partition has reached its limit of unsettled records.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_full: bool,
-    /// The first offset that is left to deliver. Only reported for an offer with [`AvailableOffsets::readable_from`].
+    /// The first offset that is left to deliver. It is reported only if the request had
+    /// [`AvailableOffsets::readable_from`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next_delivery: Option<u64>,
 }
@@ -198,7 +200,7 @@ pub enum AckError {
     TooMany,
 }
 
-/// The reason why a [`RelayedShareRequest`] request failed.
+/// The reason why a [`RelayedShareRequest`] failed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum RelayError {
     /// The coordinator is unreachable. The request may have taken effect.
