@@ -164,7 +164,8 @@ async fn unconfirmed_node_notes(
     let known =
         about.request_cluster(async |cluster| cluster.any().await?.metadata(Vec::new()).await);
     let nodes = known.await?.nodes;
-    // The only node of a cluster has already responded, possibly at an address other than the one it advertises.
+    // Do not poll a single-node cluster: its node has already responded, and may be unreachable at the address that it
+    // advertises.
     let asked = nodes.iter().filter(|_| nodes.len() > 1).map(|node| async move {
         let why =
             match timeout(CONFIRM_MAX, until_enforced(about, &node.rpc_addr, generation)).await {

@@ -79,7 +79,7 @@ impl DnsFaultKindArgs {
     }
 }
 
-/// Changes or lists the rules, and prints them.
+/// Changes or lists the node's injected DNS faults, and prints them.
 pub fn run(args: DnsArgs) -> Result<(), Failure> {
     let DnsCommand::Fault(verb) = args.verb;
     let (added, clears, NodeCommonArgs { shape, node }) = match verb {

@@ -56,7 +56,7 @@ pub fn block_on<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, 
         .enable_all()
         .build()
         .map_err(|error| Failure::io("cannot start the runtime", &error))?;
-    // Boxed, so that the commands share the machine code of `block_on`.
+    // Box the future, so that the runtime's `block_on` is compiled once rather than for each command.
     let outcome = runtime.block_on(Box::pin(work) as Pin<Box<dyn Future<Output = _>>>);
     // A blocking read of standard input may still be in progress; do not wait for it.
     runtime.shutdown_background();

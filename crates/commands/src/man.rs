@@ -5,7 +5,7 @@ use std::path::Path;
 
 /// Writes a page for each command.
 pub fn run(directory: &Path, command: clap::Command) -> Result<(), Failure> {
-    // `whatis` and `apropos` show `about` on one line.
+    // Replace the long description with a short one, because `whatis` and `apropos` show it on one line.
     let description = command.get_about().cloned().unwrap_or_default();
     let command = command.about("A durable commit log in one binary").long_about(description);
     let written = std::fs::create_dir_all(directory)

@@ -33,7 +33,7 @@ pub struct TopArgs {
     node: NodeAddress,
 }
 
-/// A shorter interval would mostly measure `top` itself.
+/// The minimum refresh interval. A shorter interval would mostly measure `top` itself.
 const INTERVAL_MIN: Duration = Duration::from_millis(50);
 
 fn interval(text: &str) -> Result<Duration, String> {

@@ -76,7 +76,7 @@ async fn list(
 }
 
 async fn find(about: &ClusterCommonArgs, id: String) -> Result<Transaction, Failure> {
-    // When all states are listed explicitly, an unknown id yields an empty list.
+    // Name all states explicitly, so that an unknown id yields an empty list rather than an error.
     let states = TransactionPhase::ALL.map(|phase| phase.name().to_owned()).into();
     let request = ListTransactionsRequest { id: Some(id.clone()), states, ..Default::default() };
     list(about, request).await?.transactions.pop().ok_or_else(|| {

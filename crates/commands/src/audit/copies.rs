@@ -49,7 +49,7 @@ pub(super) struct AuditLineAuthor {
 #[derive(Debug, Default)]
 struct NodeAuditChain {
     first: u64,
-    /// The `mark` of each line's hash, starting at line `first` and without gaps.
+    /// The fingerprint of each line's hash, starting at line `first` and without gaps.
     marks: Vec<u64>,
     last_hash: String,
 }
@@ -275,8 +275,8 @@ impl AuditLogCopies {
         Ok(text)
     }
 
-    /// Compares a node's own lines (number, [`mark`]) with the copies.
-    /// Returns the node that copied them, and how many lines are equal.
+    /// Compares a node's own lines, given as line numbers and hash fingerprints, with the copies. Returns the node that
+    /// copied them, and how many lines are equal.
     ///
     /// # Errors
     /// Fails if a line differs from its copy, if no node copied any of the lines, or if the copies continue past the

@@ -218,7 +218,8 @@ fn backtrace(frames: &[Frame]) -> String {
     if frames.is_empty() {
         return String::new();
     }
-    // Inlined functions have short names, and functions of other crates may have duramen's names inside theirs.
+    // Check both the path and the start of the name: inlined functions have no crate prefix, and other crates' generic
+    // functions may contain duramen's names.
     let is_ours = |frame: &&Frame| {
         let lies_in = |places: &[&str]| places.iter().any(|place| frame.at.contains(place));
         let name = frame.function.trim_start_matches('<');

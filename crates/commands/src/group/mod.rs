@@ -211,7 +211,7 @@ fn explanation(group: GroupDescription) -> Explanation {
         explained(reason, found.sentence, found.since_ms, found.advice)
     });
     let mut all: Vec<_> = findings.collect();
-    // A coordinator of an older release reports only `troubles`, not `findings`.
+    // A coordinator of an older release leaves `findings` empty, and reports its diagnoses in `troubles`.
     if all.is_empty() {
         let troubles = group.troubles.into_iter();
         all.extend(troubles.map(|it| explained(it.reason, it.sentence, it.since_ms, it.advice)));

@@ -9,7 +9,7 @@ pub const DATA_BYTES_MAX: usize = 32 << 10;
 const TEXT_BYTES_MAX: usize = 8 << 10;
 /// The maximum number of list entries in one page.
 pub const ENTRIES_MAX: usize = 100;
-/// The maximum number of notes that name a truncated value.
+/// The maximum number of truncated values for which a tool's response has individual notes.
 const CUTS_NAMED_MAX: usize = 8;
 
 pub struct ToolResponse {

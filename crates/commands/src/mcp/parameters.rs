@@ -12,7 +12,7 @@ const EXACT_MAX: f64 = (1u64 << 53) as f64;
 
 pub enum ToolParameterKind {
     Text,
-    /// A list of strings, each with at most this many characters.
+    /// A list of strings. The field is the maximum number of characters in each string.
     Texts(usize),
     /// An integer within these inclusive bounds.
     Number(u32, u32),
@@ -70,7 +70,8 @@ impl ToolParameterKind {
             Self::Text => return as_text(value),
             Self::Texts(_) => match value {
                 Value::Array(texts) => return texts.into_iter().map(as_text).collect(),
-                // This is either a single string or a list that was JSON-encoded twice, so it is not converted.
+                // A string that starts with a bracket is ambiguous: it may be a single item, or a list that was
+                // JSON-encoded twice. Leave it unconverted.
                 _ if word.is_some_and(|word| word.starts_with('[')) => None,
                 _ => return vec![as_text(value)].into(),
             },

@@ -106,7 +106,8 @@ impl SubcommandLauncher {
         };
         let errors = tokio::spawn(async move {
             let mut kept = Vec::new();
-            // A pipe only fails if the command has exited, and then its exit code gives the reason.
+            // Pipe errors are ignored: a pipe only fails if the command has exited, and then its exit code gives the
+            // reason.
             let write = async move { stdin.write_all(line.input.as_bytes()).await };
             let read = async {
                 (&mut stderr).take(ERROR_BYTES_MAX).read_to_end(&mut kept).await?;

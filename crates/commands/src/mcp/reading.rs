@@ -1,4 +1,4 @@
-//! The read-only tools.
+//! The read-only MCP tools, which are always enabled.
 
 use super::answer::ENTRIES_MAX;
 use super::parameters::ToolParameterKind::{Flag, Number, OneOf, Text};

@@ -17,8 +17,8 @@ const LIMIT_DEFAULT: usize = 20;
 /// The time after which a search returns what it has found so far, together with a cursor to continue from.
 const SEARCH_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// The point at which a call continues: either `PARTITION:OFFSET`, or `PARTITION`, which starts at the position given
-/// by `from`.
+/// The point at which a `read_records` call continues: either `PARTITION:OFFSET`, or `PARTITION`, which starts at the
+/// position given by the `from` argument.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Cursor {
     partition: usize,

@@ -101,7 +101,7 @@ impl Server {
         let arguments = match &params["arguments"] {
             Value::Object(arguments) => Some(arguments.clone()),
             Value::Null => Some(Map::new()),
-            // Some clients pass on the model's text without parsing it.
+            // Some MCP clients send the arguments as the language model's unparsed JSON text.
             Value::String(text) if text.is_empty() => Some(Map::new()),
             Value::String(text) => serde_json::from_str(text).ok(),
             _ => None,

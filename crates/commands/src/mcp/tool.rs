@@ -33,10 +33,10 @@ pub enum ToolImplementation {
 #[derive(Clone, Copy)]
 pub enum ToolOutputKind {
     Object,
-    /// An array, or one object per line. Either becomes a list with this name.
+    /// The command prints a JSON array, or one object per line. Either becomes a list under the given field name.
     List(&'static str),
-    /// An object that is valid even if the command exits with an error, because the cluster is not healthy or the key
-    /// does not exist.
+    /// The command prints a JSON object that is valid even if it exits with an error, as it does when the cluster is
+    /// not healthy or a key does not exist.
     Verdict,
     /// An object with a list of topics, or a single topic. Each list of partitions is replaced by its length.
     Topics,

@@ -13,7 +13,8 @@ use duramen_client::{Admin, ClientError, ClusterClient};
 use duramen_ops::settings::ByteSize;
 use tonic::Code;
 
-/// The maximum number of replicas that are all listed. A larger table leaves out those without known damage.
+/// The maximum number of replicas for which the table shows every row. With more replicas, it omits those without known
+/// damage.
 const ROWS_MAX: usize = 30;
 
 #[derive(Debug, Args)]

@@ -53,7 +53,7 @@ struct RepairedReplica {
 /// A partition whose repair has not completed yet.
 #[derive(Debug)]
 struct PendingPartitionRepair {
-    /// The high watermark that all its replicas must reach.
+    /// The high watermark that all replicas of the partition must reach.
     goal: u64,
     /// The node and incarnation of the replica being replaced, or `None` if the change began before this command.
     replaced: Option<(u32, u32)>,
@@ -146,8 +146,8 @@ impl RepairTracker {
         }
     }
 
-    /// Takes the next step for one partition. Only replicas on `node` are repaired, unless it is 0. Fails if the step
-    /// should be retried.
+    /// Takes the next repair step for one partition. Only replicas on `node` are repaired, or those on any node if
+    /// `node` is 0. Fails if the step should be retried.
     async fn advance(
         &mut self,
         replicas: &ReplicaCheckClient,

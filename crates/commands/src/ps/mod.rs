@@ -122,7 +122,7 @@ pub fn format_current_message(place: &Place) -> String {
 
 /// Appends the details that go below the table: each actor's resources, its quarantine reason and its last exit.
 pub fn append_details(text: &mut String, places: &[Place]) {
-    // All actors of a fault domain have the same reason, so show it only for the topmost one.
+    // Actors that were quarantined together have the same reason, so show it only for the topmost actor.
     let mut listed: Vec<(&str, &str)> = Vec::new();
     for place in places.iter().filter(|place| !place.reason.is_empty()) {
         let of_one_above =

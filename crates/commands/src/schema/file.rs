@@ -50,7 +50,7 @@ impl SchemaFile {
                 Box::new(std::fs::File::open(&self.file)?)
             };
             let mut bytes = Vec::new();
-            // A file in UTF-16 takes twice as many bytes.
+            // Read up to twice the schema size limit, because a file in UTF-16 takes twice as many bytes.
             input.take(2 * SCHEMA_BYTES_MAX as u64 + 4).read_to_end(&mut bytes)?;
             text_of(bytes)
         };
@@ -86,7 +86,7 @@ impl SchemaFile {
 /// Guesses a schema's format from its file name and content. The name alone is not enough, because Avro is often kept
 /// in `.json` files too.
 fn format_of(file: &str, text: &str) -> Option<SchemaFormat> {
-    // Both Avro and Protobuf may begin with a comment.
+    // Strip comments first, because both Avro and Protobuf files may begin with one.
     let text = &*without_comments(text);
     match file.rsplit('.').next().map(str::to_ascii_lowercase).as_deref() {
         Some("avsc") => return Some(SchemaFormat::Avro),

@@ -338,7 +338,8 @@ impl RegistryClient {
         match response.status {
             // The releases of duramen that gave out ambiguous ids reject the parameter with this status.
             422 => Ok(true),
-            // Other registries assign a separate id to each way of counting. Most of them ignore the parameter.
+            // Other registries assign a separate id to each numbering of message indexes, so their ids are never
+            // ambiguous. Most of them ignore the parameter.
             400 | 404 => Ok(false),
             _ => Ok(response.parse::<Value>()??["ambiguousIndexes"] == true),
         }

@@ -114,7 +114,7 @@ impl NodeAddress {
         self.reached.get().cloned().unwrap_or_else(|| addresses(&self.addr).swap_remove(0))
     }
 
-    /// Returns the addresses after the one that was reached, if there are any.
+    /// Returns the addresses that follow the connected node's address in the list, or `None` if there are none.
     pub fn remaining(&self) -> Option<Self> {
         let reached = self.reached.get()?;
         let given = addresses(&self.addr).into_iter();

@@ -34,7 +34,7 @@ impl ClusterCommonArgs {
         block_on(self.request_admin(question))
     }
 
-    /// Like `ask`, but also returns the node names, for a response that contains node ids.
+    /// Like `request_blocking`, but also returns the node names, for a response that contains node ids.
     pub(crate) fn request_blocking_with_names<T>(
         &self,
         question: impl AsyncFnOnce(&mut Admin) -> Result<T, ClientError>,
@@ -51,7 +51,7 @@ impl ClusterCommonArgs {
         self.request_cluster(async |cluster| question(&mut cluster.admin().await?).await).await
     }
 
-    /// Like `asked`, but passes the cluster client, for requests that only certain nodes can serve.
+    /// Like `request_admin`, but passes the cluster client, for requests that only certain nodes can serve.
     pub(crate) async fn request_cluster<T>(
         &self,
         question: impl AsyncFnOnce(&ClusterClient) -> Result<T, ClientError>,

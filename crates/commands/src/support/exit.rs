@@ -15,27 +15,27 @@ use tonic::Code;
 /// The class of a failure, which determines the exit code. Success is 0, and clap exits with 2 on a usage error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FailureClass {
-    /// 1: a general failure at run time.
+    /// Exit code 1: a general failure at run time.
     Runtime,
-    /// 64: the input is invalid.
+    /// Exit code 64: the input is invalid.
     BadInput,
-    /// 65: the condition of a write does not hold.
+    /// Exit code 65: the condition of a write does not hold.
     Conflict,
-    /// 66: a key does not exist.
+    /// Exit code 66: a key does not exist.
     NoSuchKey,
-    /// 69: the node cannot be reached, or a port is in use.
+    /// Exit code 69: the node cannot be reached, or a port is in use.
     Unavailable,
-    /// 73: the data directory is in use, or a file cannot be created.
+    /// Exit code 73: the data directory is in use, or a file cannot be created.
     CannotCreate,
-    /// 74: reading or writing failed.
+    /// Exit code 74: reading or writing failed.
     Io,
-    /// 75: a temporary failure, so a retry may succeed.
+    /// Exit code 75: a temporary failure, so a retry may succeed.
     Temporary,
-    /// 77: permission was denied.
+    /// Exit code 77: permission was denied.
     Permission,
-    /// 78: the configuration is invalid, or does not match the stored data.
+    /// Exit code 78: the configuration is invalid, or does not match the stored data.
     Config,
-    /// 130 or 143: a signal stopped the command before it completed.
+    /// Exit code 130 or 143: a signal stopped the command before it completed.
     Signal(StopSignal),
 }
 

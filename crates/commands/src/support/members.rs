@@ -14,7 +14,8 @@ use tonic::Code;
 
 /// The timeout of a request sent directly to a member.
 const DIRECT_MAX: Duration = Duration::from_secs(3);
-/// The timeout of a relayed request. It exceeds the relaying node's own timeout, so that this node's error can arrive.
+/// The timeout of a relayed request. It exceeds the relaying node's own timeout, so that the relaying node's error
+/// arrives first.
 const RELAYED_MAX: Duration = Duration::from_secs(5);
 
 /// A member of a cluster.

@@ -30,7 +30,7 @@ impl DetectedProtocol {
     fn from_response_prefix(answer: [u8; 5]) -> Option<Self> {
         match answer {
             [b'H', b'T', b'T', b'P', b'/'] => Some(Self::Http),
-            // A SETTINGS frame, which always comes first. Real ones are shorter than 256 bytes.
+            // An HTTP/2 server always sends a SETTINGS frame first, which in practice is shorter than 256 bytes.
             [0, 0, _, 4, 0] => Some(Self::Grpc),
             _ => None,
         }

@@ -13,7 +13,7 @@ use jiff::Zoned;
     time::WAYS
 )]
 pub struct NotAPosition {
-    /// The given text.
+    /// The text that could not be parsed.
     pub text: String,
 }
 

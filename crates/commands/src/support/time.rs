@@ -10,8 +10,8 @@ use jiff::{Span, ToSpan, Zoned};
 pub const WAYS: &str = "2026-12-18, '2026-12-18 22:00', 2026-12-18T22:00Z, 22:00 (the most recent \
                         one), yesterday, 10min or 2h (ago), seconds or milliseconds since 1970";
 
-/// Numbers below this are seconds since 1970 (up to the year 5138), others milliseconds (from March
-/// 1973 on).
+/// The boundary between the two units of a numeric timestamp. Smaller numbers are seconds since 1970 (up to the year
+/// 5138), and larger ones are milliseconds (from March 1973 on).
 const SECONDS_BELOW: u64 = 100_000_000_000;
 
 /// Returns the current time in this machine's time zone.
@@ -22,7 +22,7 @@ pub fn now(clock: &dyn Clock) -> Zoned {
 
 /// Parses a time. Without a zone it is in the zone of `now`.
 pub fn parse(text: &str, now: &Zoned) -> Option<Timestamp> {
-    // Eight digits are a date if they can be one, not seconds since 1970.
+    // Try eight digits as a date such as 20261218 first, before treating them as seconds since 1970.
     let compact = text.parse::<Date>().ok().filter(|_| text.len() == 8);
     if let Some(date) = compact {
         let midnight = date.to_zoned(now.time_zone().clone()).ok()?;
@@ -49,7 +49,7 @@ pub fn parse(text: &str, now: &Zoned) -> Option<Timestamp> {
             } else if let Ok(time) = text.parse::<DateTime>() {
                 time.to_zoned(now.time_zone().clone()).ok()?
             } else {
-                // Such as 10min, 3 days or 2h ago: always before now.
+                // A span such as `10min`, `3 days` or `2h ago` always means a time in the past.
                 now.checked_sub(text.parse::<Span>().ok()?.abs()).ok()?
             }
         }

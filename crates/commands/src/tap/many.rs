@@ -118,7 +118,8 @@ async fn open(
     Ok((name.unwrap_or_else(|| address.to_owned()), tapped))
 }
 
-/// Taps several nodes until enough was printed, all taps have ended, or the reader has gone.
+/// Taps several nodes until the requested number of messages is printed, all taps have closed, or standard output is
+/// closed.
 pub fn tap(args: &TapArgs, addresses: &[String], request: &TapRequest) -> Result<(), Failure> {
     let options = args.secure.options()?;
     block_on(async {
@@ -183,7 +184,7 @@ async fn forward_responses(
     }
 }
 
-/// Prints the messages of all taps in one order.
+/// Merges the messages of all taps by time, and prints them.
 async fn print(mut page: MergedTapWriter, mut responses: Responses) -> Result<(), Failure> {
     let mut merge = TapMerger::new(page.names.len());
     let mut dropped = vec![0; page.names.len()];
@@ -249,7 +250,7 @@ pub fn from_logs(args: &TapArgs) -> Result<(), Failure> {
                     let path = args.from_log[source].display();
                     Failure::io(format!("cannot read {path}"), &error)
                 })?;
-                // Skips other lines, and a last one that is cut off.
+                // Skip lines that are not actor messages, and a truncated last line.
                 if let Some(envelope) = parse_log_line(&line).filter(&wanted) {
                     merge.push(source, envelope, Duration::ZERO);
                 }
@@ -267,7 +268,7 @@ fn stem(path: &Path) -> String {
     path.file_stem().unwrap_or_default().to_string_lossy().into_owned()
 }
 
-/// A message from a line of a node's log.
+/// Parses an actor message from a line of a node's JSON log.
 fn parse_log_line(line: &str) -> Option<Envelope> {
     let line: Value = serde_json::from_str(line).ok()?;
     let text = |key: &str| line[key].as_str().map(str::to_owned);

@@ -17,7 +17,7 @@ pub const RECEIVED: &str = "Carried";
 /// The name of the actor message that sends to a peer.
 pub const SENT: &str = "Carry";
 
-/// Merges messages of several sources, each in its own order.
+/// Merges the tapped messages of several nodes into one stream, keeping each node's order.
 #[derive(Debug, Default)]
 pub struct TapMerger {
     /// One queue per source, holding each message with its local arrival time.
@@ -63,7 +63,8 @@ impl TapMerger {
         }
         heads.sort_unstable();
         let ready = heads.iter().find(|(_, source)| !self.is_early(&self.sources[*source][0].0));
-        // If the record of a send was lost, every head can appear early. Fall back to timestamp order.
+        // If a tap dropped a send, the first message of every queue can appear to precede its send. Fall back to
+        // timestamp order in that case.
         let (_, source) = *ready.or(heads.first())?;
         let (envelope, arrived) = self.sources[source].front()?;
         let awaits_sender = self.has_senders && self.lacks_sending(envelope);
@@ -75,12 +76,12 @@ impl TapMerger {
         Some((source, envelope))
     }
 
-    /// Returns whether this is a receipt whose send is still queued.
+    /// Returns whether `envelope` is the receipt of a peer message whose send is still queued.
     fn is_early(&self, envelope: &Envelope) -> bool {
         self.lacks_sending(envelope) && self.to_be_sent.contains_key(&envelope.shown)
     }
 
-    /// Returns whether this is a receipt whose send has not been returned yet.
+    /// Returns whether `envelope` is the receipt of a peer message whose send `next` has not returned yet.
     fn lacks_sending(&self, envelope: &Envelope) -> bool {
         envelope.message == RECEIVED && !self.sent.contains_key(&envelope.shown)
     }

@@ -81,7 +81,7 @@ pub struct TapArgs {
     from_log: Vec<PathBuf>,
 }
 
-/// Taps until enough was printed, or the reader has gone.
+/// Taps messages until the requested number is printed, or standard output is closed.
 pub fn run(args: &TapArgs) -> Result<(), Failure> {
     if args.count == Some(0) {
         return Ok(());
@@ -98,7 +98,7 @@ pub fn run(args: &TapArgs) -> Result<(), Failure> {
         queue_len: 0,
     };
     if args.sequence {
-        // A diagram needs the fast messages of a slow request too.
+        // Turn the node's duration filter off, because a diagram needs the fast messages of a slow request too.
         request.slower_than_us = 0;
         request.queue_len = SEQUENCE_QUEUE;
     }

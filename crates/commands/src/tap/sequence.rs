@@ -26,7 +26,7 @@ enum MissingTapMessage {
     Answering,
 }
 
-/// Gathers messages until those of one request are complete.
+/// Collects tapped messages until it has all messages of one request, and then draws them as a sequence diagram.
 #[derive(Debug)]
 pub struct SequenceDiagramBuilder {
     slower_than_ns: u64,
@@ -41,7 +41,7 @@ pub struct SequenceDiagramBuilder {
 }
 
 impl SequenceDiagramBuilder {
-    /// Creates a sequencer that draws the first request to take at least `slower_than`.
+    /// Creates a builder that draws the first request to take at least `slower_than`.
     pub fn new(slower_than: Duration) -> Self {
         Self {
             slower_than_ns: u64::try_from(slower_than.as_nanos()).unwrap_or(u64::MAX),
@@ -240,7 +240,7 @@ fn format_payload_size(step: &Envelope) -> String {
     }
 }
 
-/// Short names of paths, in the order of their first appearance.
+/// Pairs of an actor's path and its short name in the diagram, in order of first appearance.
 #[derive(Debug, Default)]
 struct ActorShortNames(Vec<(String, String)>);
 

@@ -162,7 +162,7 @@ fn expired(files: &TlsFiles, loaded: &Credentials, now: Timestamp) -> Vec<String
 
 pub fn verify(args: &VerifyArgs) -> Result<(), Failure> {
     let dir = &args.dir;
-    // A node accepts connections, and opens connections to other nodes.
+    // Check a node's certificate as both server and client, because a node also opens connections to other nodes.
     let mut holders =
         vec![("node", &[Side::Server, Side::Client][..]), ("client", &[Side::Client])];
     holders.retain(|(stem, _)| dir.join(format!("{stem}.pem")).exists());

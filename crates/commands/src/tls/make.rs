@@ -122,7 +122,7 @@ pub(super) fn node(args: NodeArgs) -> Result<(), Failure> {
     issue_into(&made, &to, "node", &wanted)?;
     warn_of_long_validity(made.days);
     let to = to.display();
-    // Only `cluster init` puts the gossip key beside the CA.
+    // A gossip key beside the CA means that `cluster init` created the directory, so the nodes have a `node.toml`.
     let start = if made.dir.join("gossip.key").exists() {
         format!(
             "For a new node, copy another node's node.toml into that directory, and change the name \

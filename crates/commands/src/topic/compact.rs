@@ -17,7 +17,7 @@ use tonic::Code;
 
 /// The states that mean that the last compaction run failed.
 const FAILED: [&str; 3] = ["disk_full", "damaged", "failed"];
-/// The states that need no explanation.
+/// The compaction states for which no reason is printed below the table.
 const PLAIN: [&str; 3] = ["clean", "queued", "running"];
 /// The maximum number of reasons printed below the table.
 const REASONS_MAX: usize = 10;

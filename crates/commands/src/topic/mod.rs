@@ -334,7 +334,7 @@ fn would_end_compact(about: &ClusterCommonArgs, name: &str, changes: &[(String, 
     if !sets("retention_") || sets(cluster::CLEANUP) {
         return false;
     }
-    // A client may be permitted to alter a topic that it may not describe.
+    // Ignore a failed lookup, because a client may be permitted to alter a topic that it may not describe.
     let request = DescribeTopicRequest { name: name.into() };
     let before = about.request_blocking(async |admin| admin.describe_topic(request).await);
     before.is_ok_and(|topic| settings_of(&topic).looks_compacted())

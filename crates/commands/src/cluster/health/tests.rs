@@ -1,4 +1,4 @@
-//! Tests of the health verdict, using hand-written cluster states.
+//! Tests of the health summary, using hand-written cluster states.
 
 use super::verdict::{ClusterHealthSummary, members_to_query};
 use crate::support::members::{Member, MemberReply};

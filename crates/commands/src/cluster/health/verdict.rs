@@ -1,4 +1,4 @@
-//! Merges what the members of a cluster report into one verdict, with one line for each cause.
+//! Merges the reports of a cluster's members into one health summary, with one line for each cause.
 
 use super::tolerance::{FailureTolerance, UnavailableReplicas};
 use crate::Failure;
@@ -9,7 +9,7 @@ use duramen_model::released_texts::health::{HAS_QUARANTINED_REPLICAS, NOT_THERE,
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
-/// The cause of the only problem that a node cannot detect in itself.
+/// The cause that is reported for a node that lags behind. It is the only problem that a node cannot detect in itself.
 const BEHIND: &str = "behind";
 
 /// The health of a cluster, as it is printed.
@@ -17,7 +17,7 @@ const BEHIND: &str = "behind";
 pub struct ClusterHealthSummary {
     pub troubles: Vec<String>,
     pub notes: Vec<String>,
-    /// `None` if no member has responded.
+    /// The cluster's failure tolerance, or `None` if no member has responded.
     pub tolerance: Option<FailureTolerance>,
 }
 
@@ -96,7 +96,7 @@ impl MemberHealthReports {
 }
 
 impl ClusterHealthSummary {
-    /// Builds the verdict from the status of one node and the replies of the [`members_to_query`].
+    /// Builds the summary from the status of one node and the replies of the [`members_to_query`].
     pub fn of_cluster(
         first: &pb::ClusterStatus,
         replies: &[(Member, MemberReply<pb::ClusterStatus>)],
@@ -140,7 +140,7 @@ impl ClusterHealthSummary {
         Self { troubles, notes, tolerance }
     }
 
-    /// Builds the verdict for the case that no node returned a status.
+    /// Builds the summary for the case that no node returned a status.
     pub fn of_failure(failure: Failure) -> Self {
         let cause = failure.cause.map(|cause| format!(": {cause}")).unwrap_or_default();
         Self { troubles: vec![format!("{}{cause}", failure.error)], ..Self::default() }

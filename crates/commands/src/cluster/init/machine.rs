@@ -81,7 +81,7 @@ impl PlannedNode {
         let name = &other.name;
         let lack_common_family = self.has_only(IpAddr::is_ipv4) && other.has_only(IpAddr::is_ipv6)
             || self.has_only(IpAddr::is_ipv6) && other.has_only(IpAddr::is_ipv4);
-        // Some file systems ignore case, and each node has a directory.
+        // Names must differ by more than case, because each node gets a directory and some file systems ignore case.
         Some(if self.name.eq_ignore_ascii_case(name) {
             format!("another node is called {name} too")
         } else if self.host == other.host {

@@ -25,10 +25,10 @@ const ADMIN_DIR: &str = "admin";
 /// The name of the client that has all permissions.
 const ADMIN: &str = "root";
 const DAY_MS: i64 = 86_400_000;
-/// The maximum gap between the expiry times of two nodes' certificates. If nobody renews them, one node fails first,
-/// and a weekend passes before the cluster loses its majority.
+/// The maximum gap between the expiry times of two nodes' certificates. Expiry is staggered so that, if nobody renews
+/// them, one node fails first, and a weekend passes before the cluster loses its majority.
 const EXPIRY_GAP_MS_MAX: i64 = 3 * DAY_MS;
-/// All expiry gaps together take at most the validity period divided by this number.
+/// The nodes' certificates expire within a span of at most the validity period divided by this number.
 const EXPIRY_SPREAD_DIVISOR: i64 = 10;
 
 #[derive(Debug, Args)]

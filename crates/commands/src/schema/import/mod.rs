@@ -90,7 +90,8 @@ impl Writer<'_> {
     }
 
     fn register(&mut self, key: &VersionKey, version: &SourceVersion) -> Result<(), Failure> {
-        // The reference would resolve to whatever schema has that version here.
+        // Reject a version that references a rejected one. Its reference would otherwise resolve to whatever schema has
+        // that version number in this cluster.
         if let Some((subject, number)) =
             version.referenced().find(|key| self.rejected_versions.contains(key))
         {
@@ -116,7 +117,7 @@ impl Writer<'_> {
         Ok(())
     }
 
-    /// Soft-deletes a version that an earlier import copied while it was not deleted.
+    /// Soft-deletes a version that was deleted in the source after an earlier import had copied it.
     fn delete(&mut self, key: &VersionKey) -> Result<(), Failure> {
         let (subject, number) = key;
         let target = format!("/subjects/{}/versions/{number}", escaped(subject));
@@ -128,7 +129,8 @@ impl Writer<'_> {
     }
 
     fn set_level(&mut self, path: &str, level: &str, is_repeated: bool) -> Result<(), Failure> {
-        // The level may have been changed here since the first import.
+        // On a repeated import, keep the cluster's compatibility level, which may have been changed since the first
+        // import.
         if is_repeated
             && let Some(config) = self.own.get_optional::<Value>(path)?
             && let Some(kept) = config["compatibilityLevel"].as_str()

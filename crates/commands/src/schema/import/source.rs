@@ -53,13 +53,13 @@ pub struct SourceVersion {
 }
 
 impl SourceVersion {
-    /// Returns the versions that this one refers to.
+    /// Returns the subject versions that this schema references.
     pub fn referenced(&self) -> impl Iterator<Item = VersionKey> {
         self.references.iter().flatten().map(|it| (it.subject.clone(), it.version))
     }
 }
 
-/// The content of the source.
+/// The schemas and settings that were read from the source registry.
 #[derive(Default)]
 pub struct Snapshot {
     pub versions: BTreeMap<VersionKey, SourceVersion>,
@@ -122,7 +122,7 @@ struct Reader<'r> {
     snapshot: Snapshot,
     /// The subjects whose lists of versions were read.
     subjects: BTreeSet<String>,
-    /// The ids that are known to exist. The next two fields hold the ids still to be probed and those already probed.
+    /// The schema ids that are known to exist in the source registry.
     ids: BTreeSet<u32>,
     pending_ids: BTreeSet<u32>,
     probed_ids: BTreeSet<u32>,
@@ -152,7 +152,7 @@ impl Reader<'_> {
             let target = format!("{path}&offset={offset}");
             let mut next = self.source.get_optional(&format!("{target}&limit={PAGE_ENTRIES}"))?;
             if next.is_none() {
-                // The source may reject a limit above its own.
+                // Retry without `limit`, because the source may reject a limit above its own maximum.
                 next = self.source.get_optional(&target)?;
             }
             let Some(next) = next else { return Ok(PaginatedList { entries, is_complete: false }) };
@@ -265,7 +265,8 @@ impl Reader<'_> {
             return Ok(());
         }
         if !subjects.is_complete || self.snapshot.versions.len() > listed_versions {
-            // A list may be truncated, and a missing subject may only use ids that other subjects use too.
+            // Look up the subjects of every id. The subject list may be truncated, and probing does not find a missing
+            // subject whose ids are all shared with other subjects.
             for id in self.ids.clone() {
                 self.follow_uses(id)?;
             }
