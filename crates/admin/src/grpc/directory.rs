@@ -13,7 +13,8 @@ use tonic::{Response, Status};
 /// Runs a service directory request if the client is authorized. Other nodes also forward their HTTP clients' requests
 /// here.
 pub async fn run_if_authorized<T>(
-    (auth, metadata): (&AuthContext, &MetadataMap),
+    auth: &AuthContext,
+    metadata: &MetadataMap,
     action: Action,
     wait_max: Duration,
     answer: impl Future<Output = Result<T, Refusal>>,

@@ -60,7 +60,8 @@ fn nodes_of(brokers: &[BrokerId]) -> Result<Vec<NodeId>, KafkaError> {
 impl RequestedTopicLayout {
     fn from_counts(
         asked: &CreatableTopic,
-        (partitions, replicas): (u32, u32),
+        default_partitions: u32,
+        default_replicas: u32,
     ) -> Result<Self, KafkaError> {
         let or_default = |count: i32, default: u32| match count {
             DEFAULT => Some(default),
@@ -73,9 +74,9 @@ impl RequestedTopicLayout {
             )
         };
         let factor = i32::from(asked.replication_factor);
-        let replicas = or_default(factor, replicas)
+        let replicas = or_default(factor, default_replicas)
             .ok_or_else(|| wrong(Code::InvalidReplicationFactor, "replicas", factor))?;
-        let partitions = or_default(asked.num_partitions, partitions)
+        let partitions = or_default(asked.num_partitions, default_partitions)
             .ok_or_else(|| wrong(Code::InvalidPartitions, "partitions", asked.num_partitions))?;
         check_replication(replicas).map_err(|no| (Code::InvalidReplicationFactor, no.message))?;
         Ok(Self { partitions, replicas, nodes: None })
@@ -108,7 +109,8 @@ fn assignment_if_multi_node(
     nodes: Option<Vec<Vec<NodeId>>>,
     catalogue: &Catalogue,
 ) -> Option<Vec<Vec<NodeId>>> {
-    nodes.filter(|_| catalogue.active_nodes().nth(1).is_some())
+    let is_multi_node = catalogue.active_nodes().nth(1).is_some();
+    if is_multi_node { nodes } else { None }
 }
 
 async fn until_current_within(
@@ -135,7 +137,7 @@ async fn create_one(
         return Err((Code::TopicAlreadyExists, format!("the topic {name} exists already")));
     }
     let RequestedTopicLayout { partitions, replicas, nodes } = if asked.assignments.is_empty() {
-        RequestedTopicLayout::from_counts(asked, (limits.partitions, limits.replication_factor))?
+        RequestedTopicLayout::from_counts(asked, limits.partitions, limits.replication_factor)?
     } else {
         RequestedTopicLayout::from_assignments(asked, &catalogue)?
     };
@@ -235,7 +237,7 @@ fn describe_new(
     is_trial: bool,
 ) -> CreatableTopicResult {
     let catalogue = session.app.control.catalogue();
-    let topic = catalogue.topics.get(name).filter(|_| !is_trial);
+    let topic = if is_trial { None } else { catalogue.topics.get(name) };
     let id = topic.map_or(Uuid::nil(), |topic| Uuid::from_bytes(session.app.id_of(topic.id.0)));
     let answer = CreatableTopicResult::default().with_topic_id(id);
     if session.auth.permits(&[Action::Describe], name) != Ok(true) {

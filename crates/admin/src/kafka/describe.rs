@@ -113,10 +113,11 @@ async fn alter(
     kind: i8,
     name: &str,
     edits: &ConfigEdits<'_>,
-    (is_whole, is_trial): (bool, bool),
+    is_whole: bool,
+    is_trial: bool,
 ) -> Result<(), KafkaError> {
     if kind == GROUP {
-        return alter_group(session, name, edits, (is_whole, is_trial)).await;
+        return alter_group(session, name, edits, is_whole, is_trial).await;
     }
     if kind != TOPIC {
         let message = "a node's settings are in its own configuration: duramen config show";
@@ -179,13 +180,15 @@ fn config_to_result(
     with_synonyms: bool,
 ) -> DescribeConfigsResourceResult {
     let of_group = (kind == GROUP && config.is_own).then_some(SOURCE_GROUP);
-    let synonyms = config.synonyms().filter(|_| with_synonyms).map(|(name, value, source)| {
-        DescribeConfigsSynonym::default()
-            .with_name(StrBytes::from_static_str(name))
-            .with_value(Some(value.to_owned().into()))
-            .with_source(of_group.unwrap_or(source))
-    });
-    let synonyms = synonyms.collect();
+    let mut synonyms = Vec::new();
+    if with_synonyms {
+        synonyms.extend(config.synonyms().map(|(name, value, source)| {
+            DescribeConfigsSynonym::default()
+                .with_name(StrBytes::from_static_str(name))
+                .with_value(Some(value.to_owned().into()))
+                .with_source(of_group.unwrap_or(source))
+        }));
+    }
     DescribeConfigsResourceResult::default()
         .with_name(StrBytes::from_static_str(config.name))
         .with_config_source(of_group.unwrap_or(config.source()))
@@ -245,7 +248,7 @@ pub async fn incremental_alter_configs(
         });
         let edits: Option<Vec<_>> = edits.collect();
         let altered = match edits {
-            Some(edits) => alter(session, kind, name, &edits, (false, asked.validate_only)).await,
+            Some(edits) => alter(session, kind, name, &edits, false, asked.validate_only).await,
             None => Err((Code::InvalidRequest, "an operation is unknown, or has no value".into())),
         };
         let (code, message) = code_and_text(&altered);
@@ -272,7 +275,7 @@ pub async fn alter_configs(
         let edits =
             resource.configs.iter().map(|c| (&*c.name, ConfigEdit::Set(c.value.as_deref())));
         let edits: Vec<_> = edits.collect();
-        let altered = alter(session, kind, name, &edits, (true, asked.validate_only)).await;
+        let altered = alter(session, kind, name, &edits, true, asked.validate_only).await;
         let (code, message) = code_and_text(&altered);
         responses.push(
             alter_configs_response::AlterConfigsResourceResponse::default()

@@ -61,7 +61,8 @@ pub async fn alter_group(
     session: &KafkaSession,
     group: &str,
     edits: &ConfigEdits<'_>,
-    (is_whole, is_trial): (bool, bool),
+    is_whole: bool,
+    is_trial: bool,
 ) -> Result<(), KafkaError> {
     if session.is_untrusted_remote() {
         let why = "settings can be changed from the node's own machine, or with a certificate";

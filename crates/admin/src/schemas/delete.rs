@@ -89,12 +89,12 @@ impl RegistryRequestContext<'_> {
             let hidden = (!is_permanent).then_some(SubjectVersion { deleted: true, ..*version });
             edits.push(RegistryEdit::Version(Arc::clone(subject), *number, hidden));
         }
-        let ids = BTreeSet::from_iter(
-            versions.values().map(|version| version.id).filter(|_| is_permanent),
-        );
-        edits.extend(
-            ids.into_iter().filter(|id| !stays(*id)).map(|id| RegistryEdit::Schema(id, None)),
-        );
+        if is_permanent {
+            let ids = BTreeSet::from_iter(versions.values().map(|version| version.id));
+            edits.extend(
+                ids.into_iter().filter(|id| !stays(*id)).map(|id| RegistryEdit::Schema(id, None)),
+            );
+        }
         Ok(edits)
     }
 }

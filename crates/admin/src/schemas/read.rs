@@ -32,7 +32,8 @@ impl RegistryRequestContext<'_> {
     pub fn version_to_json(
         &self,
         subject: &str,
-        (number, version): (i32, SubjectVersion),
+        number: i32,
+        version: SubjectVersion,
         budget: &mut SchemaWorkBudget,
     ) -> RegistryResult<Value> {
         let mut shown = self.definition(version.id, budget)?;
@@ -111,18 +112,19 @@ impl RegistryRequestContext<'_> {
         let query = &self.request.query;
         let budget = &mut SchemaWorkBudget::default();
         let all = self.visible()?.into_iter().flat_map(|subject| {
-            let latest = self.listed_versions(subject).next_back().filter(|_| query.latest_only);
+            let latest =
+                if query.latest_only { self.listed_versions(subject).next_back() } else { None };
             let versions =
                 self.listed_versions(subject).take(if query.latest_only { 0 } else { usize::MAX });
             versions.chain(latest).map(move |version| (subject, version))
         });
         let mut bytes = 0;
-        let show = |(subject, version): (&SubjectName, (i32, SubjectVersion))| {
-            bytes += self.stored(version.1.id)?.bytes();
+        let show = |(subject, (number, version)): (&SubjectName, (i32, SubjectVersion))| {
+            bytes += self.stored(version.id)?.bytes();
             if bytes > ANSWER_BYTES_MAX {
                 Err(response_too_large())
             } else {
-                self.version_to_json(subject, version, budget)
+                self.version_to_json(subject, number, version, budget)
             }
         };
         query.page(all).take(LISTED_MAX).map(show).collect()
@@ -157,7 +159,8 @@ impl RegistryRequestContext<'_> {
     pub fn version(&self, subject: &str, which: VersionSelector) -> RegistryResult<Value> {
         let found = self.find(subject, which, self.request.query.deleted);
         self.check_may_read_version(subject, found.as_ref().map_or(0, |(number, _)| *number))?;
-        self.version_to_json(subject, found?, &mut SchemaWorkBudget::default())
+        let (number, version) = found?;
+        self.version_to_json(subject, number, version, &mut SchemaWorkBudget::default())
     }
 
     pub fn referrers(&self, subject: &str, which: VersionSelector) -> RegistryResult<Value> {

@@ -192,7 +192,8 @@ impl RegistryRequestContext<'_> {
             search = SearchResult::Found(number, version);
         }
         self.check_may_read_version(subject, search.version().map_or(0, |(number, _)| number))?;
-        self.version_to_json(subject, search.into_result()?, budget)
+        let (number, version) = search.into_result()?;
+        self.version_to_json(subject, number, version, budget)
     }
 
     pub fn check_compatibility(
@@ -238,10 +239,11 @@ impl RegistryRequestContext<'_> {
     ) -> RegistryResult<Vec<String>> {
         self.check_if_new(subject, new)?;
         let level = self.registry.level(subject);
+        if !level.is_backward() && !level.is_forward() {
+            return Ok(Vec::new());
+        }
         let mut found = Vec::new();
-        for (number, version) in
-            earlier.iter().filter(|_| level.is_backward() || level.is_forward())
-        {
+        for (number, version) in earlier {
             let stored = self.stored(version.id)?;
             if found.len() >= OBSTACLES_MAX || self.is_same_schema(stored, new, budget) {
                 continue;
@@ -295,8 +297,8 @@ impl RegistryRequestContext<'_> {
         self.check(if candidate.id.is_some() { Action::Admin } else { Action::Produce }, subject)?;
         self.check_writable(subject)?;
         let last = self.registry.versions(subject).next_back().map_or(0, |(number, _)| number);
-        let next =
-            last.checked_add(1).filter(|_| self.registry.versions(subject).count() < VERSIONS_MAX);
+        let has_room = self.registry.versions(subject).count() < VERSIONS_MAX;
+        let next = if has_room { last.checked_add(1) } else { None };
         let full = || {
             RegistryApiError::not_permitted(format!(
                 "a subject has at most {VERSIONS_MAX} versions"

@@ -115,7 +115,8 @@ pub(super) fn test_resource_access(
     policy: &Policy,
     subject: &str,
     action: Action,
-    (named, name): (Named, &str),
+    named: Named,
+    name: &str,
 ) -> Result<pb::TestAccessResponse, Refusal> {
     let judged = match auth.would_named(subject, action, (named, name)) {
         Err(denied @ Denied::NotKnownYet { .. }) => return Err(denied.into()),
@@ -134,7 +135,10 @@ pub(super) fn test_resource_access(
 /// Refuses to enable a policy that would lock out the requesting client. The catalogue itself rejects a policy that
 /// grants admin to nobody.
 pub(super) fn check_not_locked_out(auth: &AuthContext, policy: &Policy) -> Result<(), Refusal> {
-    let Some(by) = auth.on_behalf().filter(|_| policy.has_admin()) else { return Ok(()) };
+    let Some(by) = auth.on_behalf() else { return Ok(()) };
+    if !policy.has_admin() {
+        return Ok(());
+    }
     match by.subject.as_deref() {
         Some(subject) if policy.permits(subject, Action::Admin, ANYONE) => Ok(()),
         Some(_) => Err(Refusal::not_now(format!(

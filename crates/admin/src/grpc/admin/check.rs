@@ -116,9 +116,10 @@ fn replica_check_rows(
     }
     let active = catalogue.active_nodes().count() as u32;
     for (group, name, topic, placement) in catalogue.partitions() {
-        let Some((_, number)) = group.partition().filter(|_| groups.contains(&group.raw())) else {
+        if !groups.contains(&group.raw()) {
             continue;
-        };
+        }
+        let Some((_, number)) = group.partition() else { continue };
         let name = format!("{name}/{number}");
         let replicas_wanted = topic.replication_factor.min(active);
         for replica in &placement.replicas {

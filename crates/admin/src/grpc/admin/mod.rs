@@ -435,10 +435,10 @@ impl pb::admin_server::Admin for AdminService {
             check_text_length(object, "object")?
         };
         let catalogue = self.view.whole_catalogue().await.map_err(Refusal::from)?;
-        if let Some(named) = Named::split(&object) {
+        if let Some((named, name)) = Named::split(&object) {
             let policy = &catalogue.access.policy;
             return Ok(Response::new(test_resource_access(
-                &by.auth, policy, &subject, action, named,
+                &by.auth, policy, &subject, action, named, name,
             )?));
         }
         let speaking = catalogue.access.policy.speaking(&subject, action, &object);
@@ -503,8 +503,7 @@ impl pb::admin_server::Admin for AdminService {
     ) -> GrpcResult<pb::RegisterServiceResponse> {
         let (AdminCaller { auth, metadata }, asked) = self.split_mutating_request(request)?;
         let answer = services::register(self.directory.as_deref(), asked);
-        directory::run_if_authorized((&auth, &metadata), Action::Produce, self.wait_max, answer)
-            .await
+        directory::run_if_authorized(&auth, &metadata, Action::Produce, self.wait_max, answer).await
     }
 
     async fn deregister_service(
@@ -513,8 +512,7 @@ impl pb::admin_server::Admin for AdminService {
     ) -> GrpcResult<pb::ServiceRegistrations> {
         let (AdminCaller { auth, metadata }, asked) = self.split_mutating_request(request)?;
         let answer = services::deregister(self.directory.as_deref(), asked);
-        directory::run_if_authorized((&auth, &metadata), Action::Produce, self.wait_max, answer)
-            .await
+        directory::run_if_authorized(&auth, &metadata, Action::Produce, self.wait_max, answer).await
     }
 
     async fn list_services(
@@ -523,7 +521,7 @@ impl pb::admin_server::Admin for AdminService {
     ) -> GrpcResult<pb::ServiceRegistrations> {
         let (AdminCaller { auth, metadata }, asked) = self.split_mutating_request(request)?;
         let answer = services::list(self.directory.as_deref(), asked);
-        directory::run_if_authorized((&auth, &metadata), Action::Describe, self.wait_max, answer)
+        directory::run_if_authorized(&auth, &metadata, Action::Describe, self.wait_max, answer)
             .await
     }
 }

@@ -72,7 +72,7 @@ pub async fn elect_leaders(
         denied => denied,
     };
     if let Err((code, message)) = allowed {
-        return rejection_response(asked, (code, message.into()), session.version);
+        return rejection_response(asked, code, message.into(), session.version);
     }
     let catalogue = session.app.control.catalogue();
     let topics = &session.app.topics;
@@ -139,7 +139,8 @@ pub async fn elect_leaders(
 
 fn rejection_response(
     asked: ElectLeadersRequest,
-    (code, message): (Code, StrBytes),
+    code: Code,
+    message: StrBytes,
     version: i16,
 ) -> ElectLeadersResponse {
     let failed = |partition| {

@@ -54,9 +54,10 @@ pub async fn describe_log_dirs(
         .with_log_dir(path.clone().into())
         .with_topics(topics.collect());
     if session.version >= DISK_SINCE
-        && let Some(bytes) = disk_bytes(path.clone()).await
+        && let Some((total_bytes, usable_bytes)) = disk_bytes(path.clone()).await
     {
-        (directory.total_bytes, directory.usable_bytes) = bytes;
+        directory.total_bytes = total_bytes;
+        directory.usable_bytes = usable_bytes;
     }
     DescribeLogDirsResponse::default().with_results(vec![directory])
 }

@@ -41,8 +41,15 @@ pub async fn list_reassignments(
     asked: ListPartitionReassignmentsRequest,
 ) -> ListPartitionReassignmentsResponse {
     let allowed = session.may_describe_cluster();
+    let (code, message) = code_and_text(&allowed);
+    let response = ListPartitionReassignmentsResponse::default()
+        .with_error_code(code)
+        .with_error_message(message);
+    if allowed.is_err() {
+        return response;
+    }
     let catalogue = session.app.control.catalogue();
-    let topics = catalogue.topics.iter().filter(|_| allowed.is_ok()).filter_map(|(name, topic)| {
+    let topics = catalogue.topics.iter().filter_map(|(name, topic)| {
         let is_asked = |moving: &OngoingPartitionReassignment| {
             asked.topics.as_ref().is_none_or(|topics| {
                 let mut named = topics.iter().filter(|named| &**named.name == name.as_str());
@@ -56,11 +63,7 @@ pub async fn list_reassignments(
             topic.with_name(TopicName(name.to_string().into()))
         })
     });
-    let (code, message) = code_and_text(&allowed);
-    ListPartitionReassignmentsResponse::default()
-        .with_error_code(code)
-        .with_error_message(message)
-        .with_topics(topics.collect())
+    response.with_topics(topics.collect())
 }
 
 /// Rejects every requested reassignment.
