@@ -422,7 +422,7 @@ impl<'a> GroupDiagnosisInput<'a> {
                     own.into_iter().unzip();
                 // Use the trend only if the member recently had a backlog. Rates from an idle period say nothing about
                 // the records that are waiting now.
-                let trend = trend(&trails).filter(|_| is_busy);
+                let trend = if is_busy { trend(&trails) } else { None };
                 let (kind, pace) = trend
                     .unwrap_or((GroupDiagnosisKind::Observing, ReadAndArrivalRates::default()));
                 let left = unread(partitions.iter().copied()).unwrap_or(0) as f64;

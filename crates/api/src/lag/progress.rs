@@ -92,7 +92,10 @@ impl GroupPartitionProgress {
 
     /// Returns the first unread record, if there is one and the partition's leader is reachable.
     fn first_unread(&self) -> Option<(TopicPartition, Offset)> {
-        let next = self.next().filter(|_| self.has_unread() && self.has_leader())?;
+        if !self.has_unread() || !self.has_leader() {
+            return None;
+        }
+        let next = self.next()?;
         Some((self.at.clone(), Offset(next)))
     }
 }
@@ -130,10 +133,12 @@ pub fn progress_of(
             entry(&mut all, at).position = Some(position.offset);
         }
     }
-    for member in group.members.iter().filter(|_| group.protocol_type == consumer::PROTOCOL_TYPE) {
-        topics.extend(consumer::topics(&member.metadata));
-        for at in consumer::partitions(&member.assignment) {
-            entry(&mut all, at).member = Some(member.member.clone());
+    if group.protocol_type == consumer::PROTOCOL_TYPE {
+        for member in &group.members {
+            topics.extend(consumer::topics(&member.metadata));
+            for at in consumer::partitions(&member.assignment) {
+                entry(&mut all, at).member = Some(member.member.clone());
+            }
         }
     }
     topics.extend(all.keys().map(|at| at.topic.clone()));

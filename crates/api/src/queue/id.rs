@@ -99,7 +99,8 @@ mod tests {
         #[test]
         fn an_id_survives_as_text_and_sorts_by_time(a: (u32, [u8; 12]), b: [u8; 12]) {
             let id = |xid| MessageId { shard: a.0, xid: Xid(xid) };
-            let (first, second) = (id(a.1), id(b));
+            let first = id(a.1);
+            let second = id(b);
             prop_assert_eq!(first.to_string().parse(), Ok(first));
             prop_assert_eq!(first.cmp(&second), first.to_string().cmp(&second.to_string()));
         }

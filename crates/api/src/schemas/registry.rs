@@ -220,7 +220,10 @@ impl Registry {
     /// Returns the effective mode of a subject.
     pub fn mode(&self, subject: &str) -> Mode {
         let global = self.config(GLOBAL).mode.unwrap_or_default();
-        self.config(subject).mode.filter(|_| global != Mode::ReadOnlyOverride).unwrap_or(global)
+        if global == Mode::ReadOnlyOverride {
+            return global;
+        }
+        self.config(subject).mode.unwrap_or(global)
     }
 
     /// Returns the state of the schema id allocator.

@@ -165,8 +165,10 @@ fn iso_duration(text: &str) -> Option<Duration> {
         for (unit, factor) in units {
             let Some((number, after)) = rest.split_once(*unit) else { continue };
             let is_digit = |c: char| c.is_ascii_digit() || c == '.' && *unit == 'S';
-            seconds +=
-                factor * number.parse::<f64>().ok().filter(|_| number.chars().all(is_digit))?;
+            if !number.chars().all(is_digit) {
+                return None;
+            }
+            seconds += factor * number.parse::<f64>().ok()?;
             rest = after;
         }
         if !rest.is_empty() {
