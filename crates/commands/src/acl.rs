@@ -166,7 +166,10 @@ async fn unconfirmed_node_notes(
     let nodes = known.await?.nodes;
     // Do not poll a single-node cluster: its node has already responded, and may be unreachable at the address that it
     // advertises.
-    let asked = nodes.iter().filter(|_| nodes.len() > 1).map(|node| async move {
+    if nodes.len() <= 1 {
+        return Ok(Vec::new());
+    }
+    let asked = nodes.iter().map(|node| async move {
         let why =
             match timeout(CONFIRM_MAX, until_enforced(about, &node.rpc_addr, generation)).await {
                 Ok(enforced) => enforced.err()?.error,

@@ -187,14 +187,14 @@ fn surplus(status: &ClusterStatus, names: &[String]) -> Result<Vec<NodeStatus>, 
     let is_fit = |node: &NodeStatus| node.state == "active" && node.presence == "alive";
     let unfit =
         names.iter().find(|name| !kept.iter().any(|node| node.name == **name && is_fit(node)));
-    match unfit.filter(|_| !surplus.is_empty()) {
-        None => Ok(surplus),
-        Some(name) => {
-            let error = format!("no node leaves: {name:?} is not an active node that is alive");
-            Err(Failure::new(FailureClass::BadInput, error)
-                .advice("`duramen node list` shows the name and state of each node"))
-        }
+    if !surplus.is_empty()
+        && let Some(name) = unfit
+    {
+        let error = format!("no node leaves: {name:?} is not an active node that is alive");
+        return Err(Failure::new(FailureClass::BadInput, error)
+            .advice("`duramen node list` shows the name and state of each node"));
     }
+    Ok(surplus)
 }
 
 fn as_text(done: &NodeActionResponse) -> String {

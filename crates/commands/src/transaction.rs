@@ -53,8 +53,9 @@ pub fn run(args: TransactionArgs) -> Result<(), Failure> {
     block_on(async {
         match args.verb {
             TransactionCommand::List { all, about } => {
-                let states = TransactionPhase::UNFINISHED.iter().filter(|_| !all);
-                let states = states.map(|phase| phase.name().to_owned()).collect();
+                let phases: &[TransactionPhase] =
+                    if all { &[] } else { &TransactionPhase::UNFINISHED };
+                let states = phases.iter().map(|phase| phase.name().to_owned()).collect();
                 let request = ListTransactionsRequest { states, ..Default::default() };
                 about.shape.print(&list(&about, request).await?, |listed| table(listed, all))
             }

@@ -208,8 +208,10 @@ impl AuditLogCopies {
     /// Returns the name of a writer. Returns `None` for a writer from before a restore, because its id now belongs to
     /// another node.
     pub fn name(&self, writer: &AuditLineAuthor) -> Option<&str> {
-        let number =
-            NodeNameMap::number_in(&writer.label).filter(|_| writer.restores == self.restores)?;
+        if writer.restores != self.restores {
+            return None;
+        }
+        let number = NodeNameMap::number_in(&writer.label)?;
         self.names.get(number)
     }
 

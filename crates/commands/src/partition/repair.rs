@@ -240,7 +240,9 @@ impl RepairTracker {
             let is_copied = partition.iter().all(|one| one.state != "leaving")
                 && partition.len() >= partition[0].replicas_wanted as usize;
             total += partition.iter().map(size).max().unwrap_or(0);
-            done += partition.iter().map(size).min().filter(|_| is_copied).unwrap_or(0);
+            if is_copied {
+                done += partition.iter().map(size).min().unwrap_or(0);
+            }
             for one in partition {
                 // Replicas that have caught up keep growing under load, which does not count as progress.
                 let is_copying = one.state == "joining" || one.high_watermark < pending.goal;

@@ -143,7 +143,9 @@ pub fn append_details(text: &mut String, places: &[Place]) {
             write!(text, "\n{}: {}\n", place.path, one_line(content)).expect("text");
         }
         let exit = place.last_exit.as_ref().filter(|exit| *exit != ENDED_IN_ORDER);
-        if let Some(exit) = exit.filter(|_| place.restarts > 0) {
+        if place.restarts > 0
+            && let Some(exit) = exit
+        {
             write!(text, "\n{}: last exit: {}\n", place.path, one_line(exit)).expect("text");
         }
         if let Some(ms) = place.again_in_ms {

@@ -36,7 +36,10 @@ pub fn parse(text: &str, now: &Zoned) -> Result<Position, NotAPosition> {
         None => (text, |offset| Position::Offset(Offset(offset))),
     };
     let only_digits = digits.bytes().all(|byte| byte.is_ascii_digit());
-    digits.parse().ok().filter(|_| only_digits).map(position).ok_or_else(not)
+    if !only_digits {
+        return Err(not());
+    }
+    digits.parse().ok().map(position).ok_or_else(not)
 }
 
 #[cfg(test)]

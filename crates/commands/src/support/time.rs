@@ -23,8 +23,9 @@ pub fn now(clock: &dyn Clock) -> Zoned {
 /// Parses a time. Without a zone it is in the zone of `now`.
 pub fn parse(text: &str, now: &Zoned) -> Option<Timestamp> {
     // Try eight digits as a date such as 20261218 first, before treating them as seconds since 1970.
-    let compact = text.parse::<Date>().ok().filter(|_| text.len() == 8);
-    if let Some(date) = compact {
+    if text.len() == 8
+        && let Ok(date) = text.parse::<Date>()
+    {
         let midnight = date.to_zoned(now.time_zone().clone()).ok()?;
         return Some(Timestamp(midnight.timestamp().as_millisecond()));
     }
@@ -77,7 +78,7 @@ pub fn parse_end(text: &str, from: Option<Timestamp>, now: &Zoned) -> Option<Tim
 fn clock_time(text: &str) -> Option<Time> {
     let is_clock = text.contains(':') && text.bytes().all(|b| b.is_ascii_digit() || b == b':');
     let padded = if text.find(':') == Some(1) { format!("0{text}") } else { text.to_owned() };
-    padded.parse().ok().filter(|_| is_clock)
+    if is_clock { padded.parse().ok() } else { None }
 }
 
 /// Returns the most recent occurrence of this time of day.

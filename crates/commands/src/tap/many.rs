@@ -88,11 +88,10 @@ impl MergedTapWriter {
 /// Formats a message between replicas as a line of a Mermaid sequence diagram. For example, `Vote(1/0 n2#4->n3#7 term
 /// 5, last 8/4)` becomes an arrow from n2 to n3.
 fn arrow(envelope: &Envelope) -> Option<String> {
-    let (kind, rest) = envelope
-        .shown
-        .strip_suffix(')')
-        .filter(|_| envelope.message == RECEIVED)?
-        .split_once('(')?;
+    if envelope.message != RECEIVED {
+        return None;
+    }
+    let (kind, rest) = envelope.shown.strip_suffix(')')?.split_once('(')?;
     let (group, rest) = rest.split_once(' ')?;
     let (ends, rest) = rest.split_once(' ')?;
     let (from, to) = ends.split_once("->")?;

@@ -112,7 +112,7 @@ fn take_one(counts: &mut HashMap<String, usize>, message: &str) {
 fn messages_sent(envelope: &Envelope) -> impl Iterator<Item = &str> {
     let is_sent = envelope.message == SENT;
     let inner = envelope.shown.strip_prefix("Carry(").and_then(|rest| rest.strip_suffix(')'));
-    let inner = inner.filter(|_| is_sent).unwrap_or_default();
+    let inner = if is_sent { inner.unwrap_or_default() } else { "" };
     // Each message ends with its only closing parenthesis.
     inner.split_inclusive(')').map(|one| one.trim_start_matches(", ")).filter(|m| m.ends_with(')'))
 }
