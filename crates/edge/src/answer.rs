@@ -34,15 +34,15 @@ const OF_THE_ORIGIN: [HeaderName; 3] = [RANGE, IF_MATCH, IF_UNMODIFIED_SINCE];
 /// The source of a response, as reported in the `X-Cache` header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CacheStatus {
-    /// From memory.
+    /// The response was served from the cache.
     Hit,
-    /// From the origin.
+    /// The response was fetched from the origin.
     Miss,
-    /// From memory, although it is stale.
+    /// The response was served from the cache, although it is stale.
     Stale,
-    /// From memory, after the origin confirmed that the response is still valid.
+    /// The response was served from the cache, after the origin confirmed that it is still valid.
     Revalidated,
-    /// From the origin, for a request that bypasses the cache.
+    /// The response came from the origin, because the request bypassed the cache.
     Bypass,
 }
 

@@ -52,7 +52,7 @@ impl EdgeCache {
         }
         let error = match asking {
             Err(error) => error,
-            // The response to the concurrent request cannot be reused for this one.
+            // The response to the concurrent request cannot be reused, so this request needs its own fetch.
             Ok(_) => match self.fetch_from_origin(asked).await {
                 Ok((response, _)) => return response,
                 Err(error) => Arc::new(error),
@@ -74,7 +74,7 @@ impl EdgeCache {
         rewrite_location(&mut head.headers, &asked.head, self.origin.address());
         let is_refused = matches!(head.status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN);
         if is_refused && matches!(asked.head.method, Method::GET | Method::HEAD) {
-            // Like a purge, this also invalidates responses that are still in flight.
+            // Like a purge, incrementing the counter also invalidates responses that are still in flight.
             self.purge_counter(&asked.url).fetch_add(1, Ordering::SeqCst);
             self.remove(asked).await;
         }
@@ -126,8 +126,8 @@ impl EdgeCache {
         let confirmed = confirmed.map(|known| (known.expand_not_modified(&mut head), known.hits()));
         let admitted = CachedResponse::admit(asked, &head, sent, received);
         let is_outdated = match admitted {
-            // A successful response may still break off in its body. That is a failure, so the old response stays for
-            // now.
+            // A successful response can still fail while its body is being read, so the old response stays cached until
+            // then.
             Some(_) => !head.status.is_success(),
             None => CachedResponse::admit(&asked.plain(), &head, sent, received).is_none(),
         };
@@ -174,7 +174,7 @@ impl EdgeCache {
         let variants = variants.evict_to_fit(self.url_bytes_max, self.now());
         let is_empty = variants.all().next().is_none();
         self.stored.insert(&asked.url, Arc::new(variants)).await;
-        // The insertion may have brought back what was purged meanwhile.
+        // A concurrent purge may have been undone by the insertion, so check the purge counter again.
         if is_empty || purges_now() != before {
             self.stored.delete(&asked.url).await;
         }
@@ -226,7 +226,7 @@ impl EdgeCache {
     }
 }
 
-/// The errors for which `stale-if-error` is meant (RFC 5861).
+/// Returns whether the status is one of the errors that `stale-if-error` covers (RFC 5861).
 fn is_failure(status: StatusCode) -> bool {
     matches!(status.as_u16(), 500 | 502..=504)
 }

@@ -23,15 +23,15 @@ const OF_THE_NAME: [&str; 8] = [
     "x-forwarded-ssl",
 ];
 
-/// Everything that a request tells the origin about the public address. Requests share cached responses only if their
-/// public names are equal.
+/// The address under which a client sees the site (host, protocol, port and prefix), as the forwarding headers report
+/// it to the origin. Requests share cached responses only if their public names are equal.
 #[derive(Debug, PartialEq, Eq, Hash)]
 pub struct PublicName(Vec<u8>);
 
 impl PublicName {
     /// Returns the public name of a request that has passed through [`add_forwarding_headers`].
     pub fn of(headers: &HeaderMap) -> Self {
-        // A header's value contains neither a line feed nor a zero byte.
+        // Line feeds and zero bytes are safe separators, because a header value contains neither.
         let mut text = Vec::new();
         for name in OF_THE_NAME {
             for line in headers.get_all(name) {
@@ -53,7 +53,7 @@ impl PublicName {
         Self(text)
     }
 
-    /// The host, as printable ASCII.
+    /// Returns the host, as printable ASCII.
     pub fn host(&self) -> String {
         let host = self.0.split(|byte| matches!(byte, b'\n' | 0)).next();
         host.unwrap_or_default().escape_ascii().to_string()
@@ -86,7 +86,8 @@ pub fn add_forwarding_headers(asked: &mut Parts, peer: IpAddr) {
     asked.headers.entry(X_FORWARDED_PROTO).or_insert(HeaderValue::from_static("http"));
 }
 
-/// Puts the public name in place of the origin's address in `Location`, for origins that only read `Host`.
+/// Replaces the origin's address in `Location` with the address that the client requested. This is needed for origins
+/// that build redirects from `Host` alone.
 pub fn rewrite_location(answer: &mut HeaderMap, asked: &Parts, origin: &Uri) {
     let location = answer.get(LOCATION).and_then(|old| public_location(old, asked, origin));
     if let Some(location) = location {
@@ -114,7 +115,8 @@ fn public_location(location: &HeaderValue, asked: &Parts, origin: &Uri) -> Optio
         || server.scheme_str()?.as_bytes().eq_ignore_ascii_case(protocol))
         && server.host()?.eq_ignore_ascii_case(origin.host()?)
         && port(&server) == port(origin);
-    // A redirect to the same path changes only the name. Rewriting it would create a redirect loop.
+    // If a redirect keeps the path, it changes only the host or protocol. Rewriting such a redirect would create a
+    // loop.
     let is_same_url = matches!(asked.method, Method::GET | Method::HEAD)
         && asked.uri.path_and_query().is_some_and(|asked| asked.as_str().as_bytes() == path);
     if !is_origin || is_same_url {
@@ -134,14 +136,16 @@ fn resembles_forwarding_header(name: &HeaderName) -> bool {
     }
 }
 
-/// Whether a part of `Forwarded` only names a client or a proxy, however leniently the origin reads it.
+/// Returns whether a parameter of `Forwarded` only identifies a client or a proxy, however leniently the origin parses
+/// it.
 fn names_a_machine(pair: &[u8]) -> bool {
     let mut parts = pair.split(|byte| *byte == b'=');
     let key = parts.next().unwrap_or_default().trim_ascii();
     (key.eq_ignore_ascii_case(b"for") || key.eq_ignore_ascii_case(b"by")) && parts.count() == 1
 }
 
-/// Adds an entry to a list. The result is one line, because many servers read only one.
+/// Appends an entry to a comma-separated header. The result is a single header line, because many servers read only
+/// one.
 fn append(headers: &mut HeaderMap, name: HeaderName, entry: &str) {
     let mut list: Vec<&[u8]> = headers.get_all(&name).iter().map(HeaderValue::as_bytes).collect();
     list.push(entry.as_bytes());

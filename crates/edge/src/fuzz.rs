@@ -14,7 +14,7 @@ pub fn forward(request: &mut Parts, peer: IpAddr) -> (impl Debug + Eq + use<>, S
     (name, host)
 }
 
-/// The origin's `Location` as the client gets it, for a request that has passed [`forward`].
+/// Returns the origin's `Location` as the client would receive it, for a request that has passed through [`forward`].
 pub fn redirect(location: HeaderValue, request: &Parts, origin: &Uri) -> HeaderValue {
     let mut answer = HeaderMap::from_iter([(LOCATION, location)]);
     rewrite_location(&mut answer, request, origin);

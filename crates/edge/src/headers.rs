@@ -32,7 +32,8 @@ pub fn remove_hop_by_hop(headers: &mut HeaderMap) {
     HOP_BY_HOP.iter().for_each(|name| drop(headers.remove(*name)));
 }
 
-/// Rewrites what [`directive`] and `CachePolicy` would misread: directives in capitals, and values that are not ASCII.
+/// Rewrites the parts of `Cache-Control` that [`directive`] and `CachePolicy` would misread: upper-case directives, and
+/// values that are not ASCII.
 pub fn normalise(headers: &mut HeaderMap) {
     if let http::header::Entry::Occupied(mut entry) = headers.entry(CACHE_CONTROL) {
         for value in entry.iter_mut() {

@@ -1,5 +1,5 @@
 //! An HTTP cache in front of one origin. GET and HEAD requests are served from memory as far as RFC 9111 permits;
-//! everything else passes through. Start with `Edge`, and then follow a request through these files:
+//! everything else passes through. Start with `EdgeCache`, and then follow a request through these files:
 //!
 //! ```text
 //! serve.rs      connections
@@ -77,9 +77,9 @@ impl fmt::Debug for EdgeCache {
 /// A human-readable summary of a cached response.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct CacheEntrySummary {
-    /// Path and query.
+    /// The path and query of the request.
     pub url: String,
-    /// The public name under which the response was requested. Older edges do not list it.
+    /// The host under which the client requested the response. Older versions of the edge omit this field.
     #[serde(default)]
     pub host: String,
     /// The length of the body.

@@ -17,7 +17,7 @@ use std::time::Duration;
 /// The maximum number of client connections. At the limit, an idle connection is closed to make room, or the new one is
 /// refused.
 const CONNECTIONS_MAX: usize = 4096;
-/// The read buffer of a connection, which also limits the head of a request (unit: bytes).
+/// The size of a connection's read buffer in bytes, which also limits the size of a request's head.
 const READ_BYTES: usize = 64 << 10;
 /// The maximum time for a client to send a request's head, which is also the idle timeout between requests.
 const HEAD_MAX: Duration = Duration::from_secs(30);

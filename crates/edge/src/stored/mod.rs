@@ -1,8 +1,8 @@
 //! A cached response, and the RFC 9111 rules that apply to it. This module does no I/O, and takes the time as an
 //! argument.
 //!
-//! Only [`CachedResponse::admit`] creates a cached response, and only [`CachedResponse::permits`] decides whether it may be served
-//! without contacting the origin.
+//! Only [`CachedResponse::admit`] creates a cached response, and only [`CachedResponse::permits`] decides whether it
+//! may be served without contacting the origin.
 
 use super::answer::{CacheStatus, full};
 use super::forwarded::PublicName;
@@ -107,8 +107,8 @@ impl CachedResponse {
         headers.remove(AGE);
         let sets_cookie = headers.remove(SET_COOKIE).is_some();
         let says = |name| directive(&headers, name).is_some();
-        // See RFC 9111, 3.5. This is checked here because `CachePolicy` would also treat a repeated directive as such a
-        // permission.
+        // A response to a request with `Authorization` may be shared only if a directive permits it (RFC 9111, 3.5).
+        // `CachePolicy` cannot do this check, because it would also treat a repeated directive as a permission.
         let ignores_login = says("public") || says("s-maxage") || says("must-revalidate");
         if sets_cookie && !says("public") || request.contains_key(AUTHORIZATION) && !ignores_login {
             return None;
@@ -215,8 +215,8 @@ impl CachedResponse {
         tag.into_iter().chain(date.map(|date| (IF_MODIFIED_SINCE, date.clone())))
     }
 
-    /// Expands the origin's 304 reply to [`CachedResponse::conditions`] into a full response for the client, and returns the
-    /// cached body.
+    /// Expands the origin's 304 reply to [`CachedResponse::conditions`] into a full response for the client, and
+    /// returns the cached body.
     pub fn expand_not_modified(&self, confirmation: &mut response::Parts) -> Bytes {
         let mut new = std::mem::replace(&mut confirmation.headers, self.headers.clone());
         OF_THE_BODY.iter().for_each(|name| drop(new.remove(name)));
