@@ -15,7 +15,7 @@ pub enum Proof {
     Token,
 }
 
-/// The caller of a request. Travels in the request's extensions.
+/// The authenticated caller of a request. The value is stored in the request's extensions.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 pub struct Caller {
     /// The authenticated name, or `None` for an anonymous caller.

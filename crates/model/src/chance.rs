@@ -13,7 +13,7 @@ impl Chance {
         Self(seed)
     }
 
-    /// The next number.
+    /// Returns the next random number.
     pub const fn next_u64(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(Self::STEP);
         let mut mixed = self.0;
@@ -22,7 +22,7 @@ impl Chance {
         mixed ^ (mixed >> 31)
     }
 
-    /// The next number in `0.0..1.0`.
+    /// Returns a random number in `0.0..1.0`.
     pub fn fraction(&mut self) -> f64 {
         (self.next_u64() >> 11) as f64 / (1u64 << 53) as f64
     }
@@ -32,7 +32,7 @@ impl Chance {
         self.next_u64() & 1 == 1
     }
 
-    /// The next number below `bound`; 0 where the bound is 0.
+    /// Returns a random number below `bound`, or 0 if `bound` is 0.
     pub fn below(&mut self, bound: u64) -> u64 {
         self.next_u64().checked_rem(bound).unwrap_or(0)
     }

@@ -28,7 +28,7 @@ impl fmt::Display for Timestamp {
 
 /// A source of time. It is injected everywhere, so that state machines can run under simulated time.
 pub trait Clock: Send + Sync + fmt::Debug + 'static {
-    /// Time since an arbitrary moment before the first call; never goes back.
+    /// Returns the time since an arbitrary moment before the first call. The value never decreases.
     fn monotonic(&self) -> Duration;
     /// Returns the wall-clock time. It may jump, so it is never used for decisions about waiting, leases or
     /// acknowledgements.
@@ -42,7 +42,7 @@ pub struct SystemClock {
 }
 
 impl SystemClock {
-    /// A clock whose monotonic time starts now.
+    /// Creates a clock whose monotonic time starts now.
     #[allow(clippy::disallowed_methods, reason = "the one place that reads the machine's clocks")]
     pub fn new() -> Self {
         Self { origin: Instant::now() }
@@ -78,12 +78,12 @@ pub struct ManualClock {
 }
 
 impl ManualClock {
-    /// A clock at monotonic zero and the given wall time.
+    /// Creates a clock with the monotonic time zero and the given wall-clock time.
     pub fn at(wall: Timestamp) -> Self {
         Self { monotonic_us: AtomicU64::new(0), wall_ms: AtomicI64::new(wall.0) }
     }
 
-    /// Advances both clocks.
+    /// Advances both the monotonic and the wall-clock time.
     pub fn advance(&self, by: Duration) {
         let micros = u64::try_from(by.as_micros()).unwrap_or(u64::MAX);
         self.monotonic_us.fetch_add(micros, Ordering::SeqCst);

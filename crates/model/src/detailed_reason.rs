@@ -76,7 +76,7 @@ impl DetailedReason {
     /// The key of the code in the metadata of `google.rpc.ErrorInfo`.
     pub const METADATA_KEY: &str = "detailed_reason";
 
-    /// Returns `None` for a code that only a newer node knows.
+    /// Returns the reason with this code, or `None` for a code that only a newer node knows.
     pub fn from_code(code: &str) -> Option<Self> {
         Self::ALL.iter().copied().find(|reason| reason.code() == code)
     }

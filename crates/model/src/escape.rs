@@ -1,14 +1,14 @@
-//! Escapes text from outside before it is shown, so that no character moves a cursor,
-//! changes a colour or reverses the direction of writing.
+//! Escapes untrusted text before it is displayed, so that no character moves the cursor, changes a colour or reverses
+//! the direction of writing.
 
 use std::borrow::Cow;
 
-/// Escapes all such characters, including line breaks, so that the text fits on one line.
+/// Escapes control characters, bidirectional overrides and line breaks, so that the text fits on one line.
 pub fn one_line(text: &str) -> Cow<'_, str> {
     escaped(text, |_| false)
 }
 
-/// As [`one_line`], but keeps line breaks.
+/// Like [`one_line`], but keeps line breaks.
 pub fn lines(text: &str) -> Cow<'_, str> {
     escaped(text, |c| c == '\n')
 }

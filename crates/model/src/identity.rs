@@ -22,8 +22,8 @@ impl NodeId {
         format!("n{}", self.0)
     }
 
-    /// Formats the node like `n3 (node 2)`, for all human-readable text. If the name is empty, the result is just `node
-    /// 2`.
+    /// Formats the node like `n3 (node 2)`, for all human-readable text. If the name is empty, only the id is shown, as
+    /// in `node 2`.
     pub fn named(self, name: &str) -> String {
         self.named_at(name, "")
     }
@@ -39,7 +39,7 @@ impl NodeId {
     }
 }
 
-/// A node with everything that may identify it in a command.
+/// The id, name and UUID of a node, any of which can identify it in a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct NodeNames<'a> {
     /// The node's id.
@@ -64,11 +64,11 @@ pub enum NodeNotFound {
          {asked}; name the one that is meant by its uuid, which `duramen node list --json` shows"
     )]
     Ambiguous {
-        /// The text.
+        /// The text that was given to identify a node.
         asked: String,
-        /// The name of the node with that id.
+        /// The name of the node whose id equals the text.
         numbered: String,
-        /// The id of the node with that name.
+        /// The id of the node whose name equals the text.
         named: NodeId,
     },
 }
@@ -137,7 +137,7 @@ impl ReplicaId {
     /// The first replica of a group that began with one node.
     pub const FIRST: Self = Self::new(NodeId(1), 1);
 
-    /// The replica with this incarnation on this node.
+    /// Creates the id of the replica with the given node and incarnation.
     ///
     /// # Panics
     /// Panics if the node id or the incarnation is 0, because both start at 1.
@@ -196,7 +196,7 @@ impl GroupId {
     /// Partition 0 of the topic that every cluster begins with.
     pub const LOG: Self = Self::partition_of(TopicId(1), 0);
 
-    /// The group of a topic's partition.
+    /// Returns the id of the Raft group of a topic's partition.
     ///
     /// # Panics
     /// Panics if the topic id is 0, because topic ids start at 1.
@@ -215,7 +215,7 @@ impl GroupId {
         self.0
     }
 
-    /// Topic and partition; `None` for the controller's group.
+    /// Returns the group's topic and partition, or `None` for the controller's group.
     pub const fn partition(self) -> Option<(TopicId, u32)> {
         if self.0 == 0 { None } else { Some((TopicId((self.0 >> 32) as u32), self.0 as u32)) }
     }
@@ -279,10 +279,10 @@ mod tests {
             ("n1", 3),
             ("u2", 2),
             ("n2", 2),
-            ("n9", 11), // it was removed, and number 9 has nothing to do with it
+            ("n9", 11), // The node named n9 was removed, and is unrelated to id 9.
             ("9", 9),
             ("n6", 6),
-            ("11", 12), // number 11 is gone
+            ("11", 12), // The node with id 11 is no longer a member.
         ] {
             assert_eq!(find(asked), Ok(number), "{asked}");
         }

@@ -1,10 +1,10 @@
-//! Assigns keys to partitions as Kafka's Java client does, so that records with the same key stay
-//! together, whichever of the two sends them. librdkafka's default is another hash.
+//! Assigns keys to partitions as Kafka's Java client does, so that a key maps to the same partition whether duramen's
+//! client or the Java client sends it. librdkafka uses a different hash by default.
 
-/// The partition of a key among `partitions` (at least 1).
+/// Returns the partition for `key` in a topic with `partitions` partitions.
 ///
 /// # Panics
-/// If `partitions` is 0.
+/// Panics if `partitions` is 0.
 pub fn partition_of_key(key: &[u8], partitions: u32) -> u32 {
     (murmur2(key) & 0x7fff_ffff) % partitions
 }
@@ -32,7 +32,7 @@ mod tests {
 
     #[test]
     fn keys_are_hashed_as_kafka_hashes_them() {
-        // From Kafka's own UtilsTest.
+        // The expected hashes come from Kafka's own `UtilsTest`.
         for (key, hash) in [
             ("21", -973_932_308),
             ("foobar", -790_332_482),

@@ -42,34 +42,36 @@ pub use unsyncable::{offers_no_directory_sync, sync_all, sync_data};
 
 use std::fmt;
 
-// The name in earlier releases.
+// `Seldom` is the name of `LogThrottle` in earlier releases.
 #[doc(hidden)]
 pub use LogThrottle as Seldom;
 
-/// The newest protocol that this program speaks with other nodes. It covers
-/// the catalogue's records and the messages between replicas.
+/// The newest cluster protocol version that this program supports. The version covers the catalogue's records and the
+/// messages between replicas.
 pub const PROTOCOL: u32 = 15;
-/// The first protocol with cold files: compaction and fixed-length topics.
+/// The first cluster protocol version with cold files, which compacted and fixed-length topics need.
 pub const COLD_FILES_SINCE: u32 = 8;
-/// The first protocol with users, ACLs for groups and transactional ids, and Kafka's new group protocol.
+/// The first cluster protocol version with users, ACLs for groups and transactional ids, and Kafka's new group
+/// protocol.
 pub const USERS_SINCE: u32 = 9;
-/// The first protocol with transactions.
+/// The first cluster protocol version with transactions.
 pub const TRANSACTIONS_SINCE: u32 = 10;
-/// The first protocol with topics whose old records move to an object store.
+/// The first cluster protocol version with topics whose old records move to an object store.
 pub const TIERING_SINCE: u32 = 11;
-/// The first protocol in which a group stores the epoch in which a member was given each partition.
+/// The first cluster protocol version in which a consumer group stores the epoch in which a member was assigned each
+/// partition.
 pub const ASSIGNMENT_EPOCHS_SINCE: u32 = 12;
-/// The first protocol with a schema registry.
+/// The first cluster protocol version with a schema registry.
 pub const SCHEMAS_SINCE: u32 = 13;
-/// The first protocol with share groups.
+/// The first cluster protocol version with share groups.
 pub const SHARE_GROUPS_SINCE: u32 = 13;
-/// The first protocol with tables.
+/// The first cluster protocol version with tables.
 pub const TABLES_SINCE: u32 = 14;
-/// The first protocol with quotas for users.
+/// The first cluster protocol version with quotas for users.
 pub const QUOTAS_SINCE: u32 = 14;
-/// The first protocol in which topics can be restored into the running cluster.
+/// The first cluster protocol version in which topics can be restored into the running cluster.
 pub const RESTORES_SINCE: u32 = 15;
-/// The oldest protocol that this program still speaks with other nodes.
+/// The oldest cluster protocol version that this program still supports.
 pub const PROTOCOL_MIN: u32 = 1;
 
 macro_rules! counter {
@@ -121,11 +123,11 @@ counter!(
 /// The durability that a record has when it is acknowledged, ordered from weakest to strongest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Durability {
-    /// Handed to the operating system: survives a crash of the process, not of the machine.
+    /// The record was written to the operating system. It survives a crash of the process, but not of the machine.
     Os,
     /// Like [`Durability::Os`], but also synced at an interval.
     Interval,
-    /// On stable storage. The default.
+    /// The record is on stable storage. This is the default.
     Fsync,
 }
 

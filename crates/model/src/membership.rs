@@ -3,7 +3,7 @@
 use super::ReplicaId;
 use std::collections::BTreeSet;
 
-/// The members of a group, also during a joint change.
+/// The members of a Raft group, including the previous voters during a joint consensus change.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Membership {
     /// The replicas that vote and count towards commits.
@@ -24,7 +24,7 @@ impl Membership {
         Self::of([voter])
     }
 
-    /// A group of these voters.
+    /// Creates a group with the given voters and no learners.
     pub fn of(voters: impl IntoIterator<Item = ReplicaId>) -> Self {
         Self { voters: voters.into_iter().collect(), ..Self::default() }
     }
@@ -56,7 +56,8 @@ impl Membership {
         self.voters.len() == 1 && self.voters.contains(&replica) && self.outgoing.is_empty()
     }
 
-    /// Whether the voters that `counts` accepts are a majority; during a change, of the old voters too.
+    /// Returns whether the voters that `counts` accepts form a majority. During a joint change, they must also form a
+    /// majority of the outgoing voters.
     #[doc(hidden)]
     pub fn has_majority(&self, counts: impl Fn(ReplicaId) -> bool) -> bool {
         [&self.voters, &self.outgoing].into_iter().all(|voters| {
@@ -65,7 +66,7 @@ impl Membership {
         })
     }
 
-    /// All members, each once.
+    /// Returns all voters and learners.
     pub fn members(&self) -> BTreeSet<ReplicaId> {
         let sets = [&self.voters, &self.outgoing, &self.learners, &self.learners_next];
         sets.into_iter().flatten().copied().collect()

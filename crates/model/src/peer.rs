@@ -1,5 +1,5 @@
-//! Messages between the replicas of a Raft group, as plain data. The raft module makes
-//! and handles them; the connections between nodes carry them.
+//! Messages between the replicas of a Raft group, as plain data. The `raft` module creates and handles them, and the
+//! connections between nodes carry them.
 
 use super::{GroupId, RaftIndex, ReplicaId, Term};
 use bytes::Bytes;
@@ -39,10 +39,10 @@ pub enum PeerKind {
     Quiesce,
 }
 
-/// One message of one group.
+/// A Raft message from one replica of a group to another.
 #[derive(Clone, PartialEq, Eq)]
 pub struct PeerMessage {
-    /// The group of both replicas.
+    /// The Raft group to which the sender and the receiver belong.
     pub group: GroupId,
     /// The message type.
     pub kind: PeerKind,
@@ -50,7 +50,7 @@ pub struct PeerMessage {
     pub from: ReplicaId,
     /// The receiver.
     pub to: ReplicaId,
-    /// The sender's term; 0 where the protocol leaves it open (read index, transfer).
+    /// The sender's term, or 0 for read index and leadership transfer requests, which need no term.
     pub term: Term,
     /// The term of the entry at `index`.
     pub log_term: Term,
@@ -69,18 +69,19 @@ pub struct PeerMessage {
     pub request_snapshot: RaftIndex,
     /// The sender's priority in an election.
     pub priority: i64,
-    /// Identifies a read, and is echoed in its response, or identifies a leadership transfer.
+    /// An opaque value that identifies a leadership transfer or a read index request. A read's response echoes the
+    /// value.
     pub context: Bytes,
     /// Contiguous entries after `index`.
     pub entries: Vec<PeerEntry>,
-    /// With [`PeerKind::Snapshot`]: where the log begins now.
+    /// The new start of the log, in a [`PeerKind::Snapshot`] message.
     pub snapshot: Option<PeerSnapshot>,
 }
 
 /// A leader's notice to a follower of what is committed. It needs no response, and does not count as a heartbeat.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct CommitNotice {
-    /// The group of both replicas.
+    /// The Raft group to which the leader and the follower belong.
     pub group: GroupId,
     /// The leader.
     pub from: ReplicaId,
@@ -122,11 +123,11 @@ pub struct PeerEntry {
 /// The content of an entry.
 #[derive(Clone, PartialEq, Eq)]
 pub enum PeerPayload {
-    /// Record batches in Kafka's layout, one group after another.
+    /// Record batches in Kafka's format. Each element holds one or more consecutive batches.
     Data(Vec<Bytes>),
     /// Internal bytes of the raft module; empty for the no-op of an election.
     Internal(Bytes),
-    /// Not loaded yet from the sender's log. Never leaves a node.
+    /// A placeholder for content that has not been loaded from the sender's log yet. It is never sent to another node.
     Stored,
 }
 
@@ -134,11 +135,11 @@ pub enum PeerPayload {
 /// after it are replicated as usual.
 #[derive(Clone, PartialEq, Eq)]
 pub struct PeerSnapshot {
-    /// The last entry that the log no longer has.
+    /// The index of the last entry that the leader's log no longer has.
     pub index: RaftIndex,
-    /// The term of that entry.
+    /// The term of the entry at `index`.
     pub term: Term,
-    /// The group's members at that entry, as the raft module encodes them.
+    /// The group's members as of the entry at `index`, in the encoding of the `raft` module.
     pub membership: Bytes,
     /// The offset of the first record that the log still has, and the state of producers,
     /// as the log encodes them. Filled in by the sender's log; empty until then.
@@ -146,7 +147,7 @@ pub struct PeerSnapshot {
 }
 
 impl PeerPayload {
-    /// The size of the content; 0 where it is not loaded.
+    /// Returns the size of the content in bytes, or 0 if it has not been loaded.
     pub fn len_bytes(&self) -> u64 {
         match self {
             Self::Data(groups) => groups.iter().map(|group| group.len() as u64).sum(),
@@ -157,7 +158,7 @@ impl PeerPayload {
 }
 
 impl PeerMessage {
-    /// An empty message.
+    /// Creates a message without entries, in which all other fields are zero or empty.
     pub fn new(group: GroupId, kind: PeerKind, from: ReplicaId, to: ReplicaId, term: Term) -> Self {
         Self {
             group,

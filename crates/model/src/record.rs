@@ -44,7 +44,7 @@ impl std::ops::Deref for Payload {
 /// A named value that travels with a record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Header {
-    /// The name; need not be unique within a record.
+    /// The header's name, which need not be unique within a record.
     pub key: String,
     /// The value; `None` is Kafka's null, which is not the empty value.
     pub value: Option<Payload>,
@@ -53,9 +53,9 @@ pub struct Header {
 /// A record that a user appends and reads. It does not include an offset, which the log assigns.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Record {
-    /// Groups records for compaction and partitioning; `None` where there is no key.
+    /// The key, which is used for compaction and partitioning, or `None` if the record has no key.
     pub key: Option<Payload>,
-    /// The content; `None` marks a deletion in a compacted topic.
+    /// The value. In a compacted topic, `None` is a tombstone.
     pub value: Option<Payload>,
     /// Headers in the order given.
     pub headers: Vec<Header>,

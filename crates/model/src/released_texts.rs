@@ -32,7 +32,8 @@ pub const WAS_DELETED: &str = " was deleted";
 pub const THE_TOKEN: &str = "the token";
 /// A fragment of the errors for a rejected password.
 pub const THE_PASSWORD: &str = "the password";
-/// The text after the client's name in a denial by the policy. A later `": "` means that no ACL would help.
+/// The text after the client's name in an access denial. If the rest of the message contains `": "`, no ACL could grant
+/// the request.
 pub const NOT_PERMITTED: &str = " not permitted to ";
 /// The prefix of the error that denies a group member all of its subscribed topics.
 pub const SUBSCRIPTION_DENIED: &str = "the subscription is denied: ";
@@ -99,8 +100,8 @@ pub fn recognise(message: &str, candidates: &[DetailedReason]) -> Option<Detaile
     candidates.iter().copied().find(|reason| has_released_text(message, *reason))
 }
 
-/// Keeps a reason in a message, for a released type that has no field for it. A message that has the reason's released
-/// text stays as it is; any other gets the code as a suffix.
+/// Embeds a reason in a message, for released error types that have no field for the reason. If the message already
+/// contains the reason's released text, it is returned unchanged. Otherwise the reason's code is appended.
 pub fn mark(message: &str, reason: DetailedReason) -> String {
     if indicates(message, reason) {
         message.to_owned()
@@ -109,8 +110,9 @@ pub fn mark(message: &str, reason: DetailedReason) -> String {
     }
 }
 
-/// Whether a message has the released text of this reason. Nodes use this and not [`indicates`], because a message may
-/// end with words of a client or a plugin that look like a mark.
+/// Returns whether a message contains the released text of this reason. Nodes call this function instead of
+/// [`indicates`], because a message may end with text from a client or a plugin that looks like an appended reason
+/// code.
 pub fn has_released_text(message: &str, reason: DetailedReason) -> bool {
     let denied_request = || message.split_once(NOT_PERMITTED).map(|(_, request)| request);
     match reason {

@@ -27,7 +27,7 @@ impl fmt::Display for SchemaFormat {
     }
 }
 
-/// Another schema that a schema uses.
+/// A reference from one schema to another schema in the registry.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct SchemaReference {
     /// The name that the referring schema uses: a type's full name, an imported file, or the target of `$ref`.
@@ -67,9 +67,9 @@ pub enum CompatibilityLevel {
     Forward,
     /// All earlier versions can read data written with the new version.
     ForwardTransitive,
-    /// Backward and forward.
+    /// The new version is both backward and forward compatible with the latest version.
     Full,
-    /// Backward and forward, with all versions.
+    /// The new version is both backward and forward compatible with all earlier versions.
     FullTransitive,
 }
 

@@ -24,7 +24,7 @@ pub fn strip_bom(bytes: &[u8]) -> Result<Cow<'_, [u8]>> {
     text.map(|text| Cow::Owned(text.into_bytes())).map_err(|_| odd())
 }
 
-/// The text of a file, without a byte-order mark.
+/// Decodes a file's bytes as text, and strips any byte-order mark.
 ///
 /// # Errors
 /// Fails if the bytes are neither UTF-8 nor UTF-16 with a mark.

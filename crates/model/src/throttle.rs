@@ -7,17 +7,18 @@ use std::time::Duration;
 pub struct LogThrottle(Option<Duration>);
 
 impl LogThrottle {
-    /// Whether the last report is at least `every` ago, or there was none.
+    /// Returns whether the message may be logged again, because `every` has passed since the last report or there was
+    /// none.
     pub fn is_due(&self, now: Duration, every: Duration) -> bool {
         self.0.is_none_or(|last| now.saturating_sub(last) >= every)
     }
 
-    /// Records a report.
+    /// Records that the message was logged at `now`.
     pub fn record_report(&mut self, now: Duration) {
         self.0 = Some(now);
     }
 
-    /// Whether a report is due; if so, records it.
+    /// Returns whether the message may be logged again, and if so, records that it was logged at `now`.
     pub fn try_report(&mut self, now: Duration, every: Duration) -> bool {
         let is_due = self.is_due(now, every);
         if is_due {

@@ -1,5 +1,5 @@
-//! Names of topics: they become directories, paths of actors and labels of metrics, so they are
-//! checked against an allow-list before anything else looks at them.
+//! Topic names. They are used in directory names, actor paths and metric labels, so their characters are checked
+//! against an allow-list before any other use.
 
 use std::borrow::Borrow;
 use std::fmt;
@@ -10,7 +10,7 @@ const NAME_BYTES_MAX: usize = 249;
 /// The topic that every node has from its first start.
 pub const FIRST_TOPIC: &str = "log";
 
-/// A checked name: 1 to 249 of the characters `A-Z a-z 0-9 . _ -`, neither `.` nor `..`.
+/// A validated topic name: 1 to 249 of the characters `A-Z a-z 0-9 . _ -`, and neither `.` nor `..`.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct TopicName(Arc<str>);
@@ -24,7 +24,7 @@ pub struct TopicName(Arc<str>);
 pub struct TopicNameError;
 
 impl TopicName {
-    /// Checks a name.
+    /// Validates a topic name.
     ///
     /// # Errors
     /// Fails if the name is not a valid topic name.
@@ -37,7 +37,7 @@ impl TopicName {
         Ok(Self(name.into()))
     }
 
-    /// The name.
+    /// Returns the name as a string slice.
     pub fn as_str(&self) -> &str {
         &self.0
     }

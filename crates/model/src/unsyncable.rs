@@ -23,7 +23,7 @@ pub fn sync_all(file: &File) -> io::Result<()> {
     or_fsync(file.sync_all(), file)
 }
 
-/// Like [`File::sync_data`], but with the same fallback to `fsync`.
+/// Like [`File::sync_data`], but falls back to `fsync` on file systems that lack macOS's `F_FULLFSYNC`.
 ///
 /// # Errors
 /// The sync has failed.

@@ -23,7 +23,7 @@ pub struct BatchBuilder {
     is_transactional: bool,
 }
 
-/// An idempotent producer, and the sequence of the next batch's first record.
+/// The id and epoch of an idempotent producer, and the sequence number of the next batch's first record.
 #[derive(Debug, Clone, Copy)]
 struct BatchProducerState {
     id: i64,
@@ -38,7 +38,7 @@ impl Default for BatchBuilder {
 }
 
 impl BatchBuilder {
-    /// An empty builder without compression and with the default limits.
+    /// Creates an empty builder without compression and with the default limits.
     pub fn new() -> Self {
         Self {
             buffer: BytesMut::new(),
@@ -52,14 +52,15 @@ impl BatchBuilder {
         }
     }
 
-    /// Compresses each batch from the next [`BatchBuilder::finish`] on, if that makes it smaller.
+    /// Sets the compression codec, starting with the next [`BatchBuilder::finish`]. A batch is compressed only if that
+    /// makes it smaller.
     #[must_use]
     pub fn with_compression(self, compression: Compression) -> Self {
         Self { compression, ..self }
     }
 
-    /// Names an idempotent producer in each batch from the next [`BatchBuilder::finish`]
-    /// on. Sequences start at `first_sequence` and continue from batch to batch.
+    /// Sets the idempotent producer of the batches, starting with the next [`BatchBuilder::finish`]. Sequence numbers
+    /// start at `first_sequence` and continue from batch to batch.
     ///
     /// # Panics
     /// Panics if an argument is negative, because negative values mean "no producer".
@@ -69,7 +70,7 @@ impl BatchBuilder {
         Self { producer: Some(BatchProducerState { id, epoch, sequence: first_sequence }), ..self }
     }
 
-    /// Makes each batch from the next [`BatchBuilder::finish`] on a part of its producer's transaction.
+    /// Marks the batches as part of their producer's transaction, starting with the next [`BatchBuilder::finish`].
     ///
     /// # Panics
     /// Panics if no producer has been set.
@@ -80,7 +81,7 @@ impl BatchBuilder {
         Self { is_transactional: true, ..self }
     }
 
-    /// Sets the limits.
+    /// Sets the size limits for records and batches.
     #[must_use]
     pub fn with_limits(self, limits: BatchLimits) -> Self {
         Self { limits, ..self }
@@ -171,12 +172,12 @@ impl BatchBuilder {
         self.record_count == 0
     }
 
-    /// The size of the batch if it were finished now, before compression.
+    /// Returns the size that the batch would have if it were finished now, before compression.
     pub fn estimated_bytes(&self) -> usize {
         self.buffer.len()
     }
 
-    /// Returns the batch, with base offset 0, and starts the next. `None` when no record was added.
+    /// Returns the current batch with base offset 0, and starts a new batch. Returns `None` if no record was added.
     pub fn finish(&mut self) -> Option<ValidBatches> {
         if self.is_empty() {
             return None;
@@ -193,7 +194,7 @@ impl BatchBuilder {
             base_offset: Offset(0),
             length_bytes: batch.len(),
             leader_epoch: 0,
-            crc: 0, // sealed below
+            crc: 0, // `seal` computes the CRC below.
             attributes: u16::from(compression.id()) | flags,
             last_offset_delta: self.record_count - 1,
             base_timestamp: self.base_timestamp,
@@ -209,8 +210,8 @@ impl BatchBuilder {
         Some(ValidBatches::of_built(Bytes::from(batch), &header))
     }
 
-    /// Checks the limits and reserves space for a record of `body_bytes` and its
-    /// length; before the first record also for the batch header.
+    /// Checks the limits, and reserves space for a record of `body_bytes` and its length prefix. For the first record,
+    /// also reserves space for the batch header.
     fn reserve_record(&mut self, body_bytes: usize) -> Result<(), BatchError> {
         let record_bytes_max = self.limits.record_bytes_max;
         let bytes_max = self.limits.batch_bytes_max.min(self.limits.decompressed_bytes_max);

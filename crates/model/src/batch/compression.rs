@@ -12,19 +12,20 @@ pub enum Compression {
     /// No compression.
     #[default]
     None,
-    /// RFC 1952.
+    /// The gzip format (RFC 1952).
     Gzip,
-    /// Snappy in xerial's framing; raw snappy is read too.
+    /// Snappy in the framing of xerial's snappy-java. Raw snappy is also accepted when reading.
     Snappy,
     /// The LZ4 frame format with independent blocks.
     Lz4,
-    /// RFC 8878.
+    /// The Zstandard format (RFC 8878).
     Zstd,
 }
 
 /// The header of xerial's snappy stream: the magic, version 1, and minimum compatible version 1.
 const XERIAL_HEADER: [u8; 16] = *b"\x82SNAPPY\0\0\0\0\x01\0\0\0\x01";
-/// Only the magic identifies this framing: writers differ in the version fields.
+/// The length of the magic in xerial's header. Only the magic identifies the framing, because writers differ in the
+/// version fields.
 const XERIAL_MAGIC_BYTES: usize = 8;
 /// The decompressed size up to which the buffer grows incrementally. Most batches are smaller.
 const SMALL_BYTES: u64 = 1 << 20;
@@ -32,7 +33,7 @@ const SMALL_BYTES: u64 = 1 << 20;
 const XERIAL_BLOCK_BYTES: usize = 32 * 1024;
 
 impl Compression {
-    /// All kinds, in the order of their ids.
+    /// All codecs, in the order of their ids.
     pub const ALL: [Self; 5] = [Self::None, Self::Gzip, Self::Snappy, Self::Lz4, Self::Zstd];
 
     /// The name used in configuration and on the command line.
@@ -46,7 +47,7 @@ impl Compression {
         }
     }
 
-    /// The value of the attribute bits.
+    /// Returns the codec's id, as stored in a batch's attribute bits.
     pub const fn id(self) -> u8 {
         match self {
             Self::None => 0,
@@ -151,7 +152,7 @@ impl Compression {
         }
     }
 
-    /// Converts a decoder's error.
+    /// Converts an I/O error from the codec into a `BatchError`.
     pub(super) fn damaged(self, error: io::Error) -> BatchError {
         error.downcast().unwrap_or_else(|_| self.undecompressable())
     }
@@ -161,11 +162,11 @@ impl Compression {
     }
 }
 
-/// A batch's records while they are decompressed.
+/// The records of a batch, either fully decompressed or as a stream.
 pub(super) enum DecompressedRecords<'p> {
     /// All records, decompressed.
     Whole(Bytes),
-    /// Records to read from a decoder. The caller enforces the limit.
+    /// A decoder that yields the records incrementally. The caller must enforce the limit on the decompressed size.
     Parts(Box<dyn Read + 'p>),
 }
 
@@ -195,7 +196,8 @@ pub(super) const fn too_large(decompressed_bytes_max: usize) -> BatchError {
     BatchError::DecompressedTooLarge { decompressed_bytes_max }
 }
 
-/// Checks for the end mark: this decoder accepts frames without it, Kafka's own reader does not.
+/// Returns whether an LZ4 frame has its end mark. `lz4_flex` accepts frames without the mark, but Kafka's own reader
+/// does not.
 fn ends_as_lz4_frame(packed: &[u8]) -> bool {
     const END_MARK: [u8; 4] = [0; 4];
     let has_checksum = packed.get(4).is_some_and(|flags| flags & 0b100 != 0);

@@ -1,14 +1,14 @@
-//! Parses the framing of uncompressed records. Validation and decoding share it, so
-//! that every accepted record can be read.
+//! Parses the framing of uncompressed records. Validation and decoding use the same parser, so that every accepted
+//! record can be read.
 
 use super::{BatchError, BatchHeader, HEADERS_MAX, TOO_MANY_HEADERS, varint};
 use crate::Timestamp;
 use std::ops::Range;
 
-/// The smallest record: length, attributes, two deltas, key, value, header count.
+/// The size of the smallest record: one byte each for the length, attributes, two deltas, key, value and header count.
 const RECORD_BYTES_MIN: usize = 7;
 
-/// The positions of one record's parts.
+/// The byte positions of a record's key, value and headers within its batch.
 #[derive(Debug)]
 pub(super) struct RecordSpan {
     /// The record's offset relative to the batch's base offset.
@@ -32,7 +32,7 @@ pub(super) struct RecordCursor {
     next_delta: u32,
     last_delta: u32,
     base_timestamp: Timestamp,
-    /// The latest timestamp among the records walked so far.
+    /// The latest timestamp among the records parsed so far.
     newest: Timestamp,
     record_bytes_max: usize,
 }
@@ -58,7 +58,7 @@ impl RecordCursor {
         self.record == self.record_count
     }
 
-    /// The latest timestamp among the records walked so far.
+    /// Returns the latest timestamp among the records parsed so far.
     pub(super) fn newest(&self) -> Timestamp {
         self.newest
     }
@@ -68,8 +68,8 @@ impl RecordCursor {
         self.record
     }
 
-    /// Returns whether [`RecordCursor::next`] has enough input for the next record, because the record is complete or its
-    /// length is already invalid.
+    /// Returns whether [`RecordCursor::next`] has enough input for the next record, because the record is complete or
+    /// its length is already invalid.
     pub(super) fn has_next_record(&self, records: &[u8]) -> bool {
         let mut at = self.position;
         if self.is_done() || records.len() - at < RECORD_BYTES_MIN {
@@ -80,7 +80,7 @@ impl RecordCursor {
             .map_or(true, |length| length <= records.len() - at || length > self.record_bytes_max)
     }
 
-    /// The length that the next record states, which is what the limit for records applies to.
+    /// Returns the value of the next record's length prefix. The record size limit applies to this length.
     pub(super) fn stated_length(&self, records: &[u8]) -> Option<usize> {
         let mut at = self.position;
         usize::try_from(varint::read_i32(records, &mut at)?).ok()
@@ -129,13 +129,13 @@ impl RecordCursor {
         Err(BatchError::MalformedRecord { record: self.record, problem })
     }
 
-    /// Walks the record whose body is `bytes[at..]`.
+    /// Parses the record whose body is `bytes[at..]`.
     fn parse_body(&self, bytes: &[u8], mut at: usize) -> Result<RecordSpan, &'static str> {
         at += 1; // The attributes of a record are unused.
         let delta = varint::read_i64(bytes, &mut at).ok_or("bad timestamp delta")?;
         let timestamp = self.base_timestamp.0.checked_add(delta).ok_or("timestamp out of range")?;
         let delta = varint::read_i32(bytes, &mut at).ok_or("bad offset delta")?;
-        // The records after this one need an offset each.
+        // Each remaining record needs an offset of its own, which bounds this record's offset delta.
         let highest = self.last_delta.checked_sub(self.record_count - self.record - 1);
         let offset_delta = u32::try_from(delta)
             .ok()

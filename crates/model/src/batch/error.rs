@@ -54,7 +54,7 @@ pub enum BatchError {
     BatchTooLarge {
         /// The size of the batch, including its header.
         batch_bytes: usize,
-        /// The limit.
+        /// The maximum size of a batch, in bytes.
         batch_bytes_max: usize,
     },
     /// A record exceeds [`super::BatchLimits::record_bytes_max`].
@@ -62,13 +62,14 @@ pub enum BatchError {
     RecordTooLarge {
         /// The size of the record, including its framing.
         record_bytes: usize,
-        /// The limit.
+        /// The maximum size of a record, in bytes.
         record_bytes_max: usize,
     },
     /// The decompressed data exceeds [`super::BatchLimits::decompressed_bytes_max`].
     #[error("batch decompresses to more than {decompressed_bytes_max} bytes")]
     DecompressedTooLarge {
-        /// The limit that was left for this batch.
+        /// The number of decompressed bytes that this batch was allowed, after subtracting earlier batches of the same
+        /// call.
         decompressed_bytes_max: usize,
     },
     /// A snappy block, which can only be decompressed as a whole, is larger than the limit.
@@ -89,10 +90,10 @@ pub enum BatchError {
     /// A control, transactional or otherwise special batch, which clients may not append.
     #[error("batch has attributes {attributes:#06x}; only the compression bits may be set")]
     UnsupportedAttributes {
-        /// All 16 bits.
+        /// All 16 attribute bits of the batch.
         attributes: u16,
     },
-    /// The compressed part is damaged.
+    /// The compressed records are corrupt.
     #[error("batch does not decompress as {compression}")]
     Undecompressable {
         /// The codec named in the batch's attributes.
@@ -112,8 +113,8 @@ pub enum BatchError {
 }
 
 impl BatchError {
-    /// Returns who must handle the error, which is always the caller, because batches are a caller's input here. For a
-    /// corrupt batch read from disk, the log reports an error of its own.
+    /// Returns how the error must be handled. It is always reported to the caller, because the batches are the caller's
+    /// input. For a corrupt batch read from disk, the log reports an error of its own.
     pub const fn disposition(&self) -> Disposition {
         match self {
             Self::Truncated { .. }

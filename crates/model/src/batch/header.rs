@@ -32,7 +32,7 @@ pub struct BatchHeader {
     pub base_timestamp: Timestamp,
     /// The latest timestamp in the batch, as its header states it; see [`BatchHeader::newest`].
     pub max_timestamp: Timestamp,
-    /// The idempotent producer, or -1.
+    /// The id of the idempotent producer, or -1 if there is none.
     pub producer_id: i64,
     /// The producer's epoch, or -1.
     pub producer_epoch: i16,
@@ -46,8 +46,8 @@ impl BatchHeader {
     /// Reads a header. The slice may end after the header: `length_bytes` may exceed it.
     ///
     /// # Errors
-    /// When there are fewer than [`HEADER_BYTES`] bytes, the magic differs, or a
-    /// length, count or offset is impossible.
+    /// Fails if there are fewer than [`HEADER_BYTES`] bytes, if the magic is not 2, or if a length, count or offset is
+    /// impossible.
     pub fn parse(bytes: &[u8]) -> Result<Self, BatchError> {
         let Some(header) = bytes.first_chunk::<HEADER_BYTES>() else {
             let have_bytes = bytes.len();
@@ -89,7 +89,7 @@ impl BatchHeader {
         Compression::from_id((self.attributes & COMPRESSION_BITS) as u8)
     }
 
-    /// The offset that follows the last record's.
+    /// Returns the offset after the batch's last record.
     pub const fn next_offset(&self) -> Offset {
         self.base_offset.plus(self.last_offset_delta as u64 + 1)
     }
@@ -103,17 +103,17 @@ impl BatchHeader {
         self.max_timestamp.max(self.base_timestamp)
     }
 
-    /// True when the header names an idempotent producer, with epoch and sequence.
+    /// Returns whether the header has an idempotent producer's id, epoch and sequence number.
     pub(super) const fn has_producer(&self) -> bool {
         self.producer_id >= 0 && self.producer_epoch >= 0 && self.base_sequence >= 0
     }
 
-    /// True when the broker set one timestamp for all records: the maximum.
+    /// Returns whether the batch uses Kafka's `LogAppendTime`, in which case `max_timestamp` applies to all records.
     pub(super) const fn is_log_append_time(&self) -> bool {
         self.attributes & LOG_APPEND_TIME_BIT != 0
     }
 
-    /// True for the records of a transaction, and for its marker.
+    /// Returns whether the batch is part of a transaction. Commit and abort markers count as transactional too.
     pub const fn is_transactional(&self) -> bool {
         self.attributes & TRANSACTIONAL_BIT != 0
     }
@@ -124,7 +124,8 @@ impl BatchHeader {
         self.attributes & CONTROL_BIT != 0
     }
 
-    /// True when a bit is set that no stored batch has: delete horizon, or undefined.
+    /// Returns whether the attributes include the delete horizon bit or an undefined bit. No stored batch has those
+    /// bits.
     pub(super) const fn has_special_attributes(&self) -> bool {
         self.attributes
             & !(COMPRESSION_BITS | LOG_APPEND_TIME_BIT | TRANSACTIONAL_BIT | CONTROL_BIT)
@@ -151,30 +152,30 @@ impl BatchHeader {
     }
 }
 
-/// Sets base offset and leader epoch of the batch that begins at `prefix[0]`. The
-/// batch's CRC covers neither, so it stays valid.
+/// Sets the base offset and the leader epoch of the batch that begins at `prefix[0]`. The batch's CRC covers neither
+/// field, so it stays valid.
 ///
 /// # Panics
-/// When `prefix` is shorter than 16 bytes.
+/// Panics if `prefix` is shorter than 16 bytes.
 pub fn stamp(prefix: &mut [u8], base: Offset, epoch: u32) {
     prefix[0..8].copy_from_slice(&base.0.to_be_bytes());
     prefix[12..16].copy_from_slice(&epoch.to_be_bytes());
 }
 
-/// Sets the latest timestamp of a whole batch, and the CRC that covers it.
+/// Sets the maximum timestamp of a complete batch, and recomputes its CRC.
 pub(super) fn set_max_timestamp(batch: &mut [u8], newest: Timestamp) {
     batch[35..43].copy_from_slice(&newest.0.to_be_bytes());
     seal(batch);
 }
 
-/// Gives all records of a whole batch one timestamp, without touching them.
+/// Marks a complete batch as `LogAppendTime` with the timestamp `now`. Only the header changes.
 pub(super) fn set_append_time(batch: &mut [u8], now: Timestamp) {
     batch[22] |= LOG_APPEND_TIME_BIT as u8;
     set_max_timestamp(batch, now);
 }
 
-/// Checks the first batch in `batch` against its own CRC: for bytes read back from disk
-/// or received. Bytes after the batch are ignored.
+/// Verifies the CRC of the first batch in `batch`, for data that was read from disk or received over the network. Bytes
+/// after that batch are ignored.
 ///
 /// # Errors
 /// Returns the errors of [`BatchHeader::parse`], [`BatchError::Truncated`] if the batch is incomplete, or
@@ -197,12 +198,13 @@ pub(super) fn seal(batch: &mut [u8]) {
     batch[17..21].copy_from_slice(&crc.to_be_bytes());
 }
 
-/// Splits consecutive batches, by their headers alone. Ends after the first error.
+/// Returns an iterator that splits `bytes` into batches, reading only their headers. The iterator stops after the first
+/// error.
 pub fn batches(bytes: &Bytes) -> Batches {
     Batches { rest: bytes.clone() }
 }
 
-/// See [`batches`].
+/// An iterator over consecutive batches, created by [`batches`].
 #[derive(Debug, Clone)]
 pub struct Batches {
     rest: Bytes,

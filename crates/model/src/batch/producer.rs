@@ -1,4 +1,5 @@
-//! The idempotent producers that batches name: the header fields that distinguish a retry from a new batch.
+//! Reads the producer id, epoch and sequence number from batch headers. These fields distinguish an idempotent
+//! producer's retry from a new batch.
 
 use super::{BatchHeader, Batches, batches};
 use crate::Timestamp;
@@ -44,13 +45,13 @@ pub const fn sequence_after(sequence: i32, count: u32) -> i32 {
     ((sequence as u32 as u64 + count as u64) & i32::MAX as u64) as i32
 }
 
-/// The batches that name an idempotent producer, in order. `checked` holds valid batches: a
-/// [`super::ValidBatches`], or the payload of a stored data entry. Reads only the headers.
+/// Returns the producer metadata of each batch from an idempotent producer, in order. Only the headers are read.
+/// `checked` must hold valid batches: a [`super::ValidBatches`], or the payload of a stored data entry.
 pub fn producers_of(checked: &Bytes) -> BatchProducerIter {
     BatchProducerIter { batches: batches(checked), passed: 0 }
 }
 
-/// See [`producers_of`].
+/// An iterator over the producer metadata of batches, created by [`producers_of`].
 #[derive(Debug, Clone)]
 pub struct BatchProducerIter {
     batches: Batches,

@@ -13,7 +13,7 @@ pub fn records(bytes: Bytes, limits: BatchLimits) -> Records {
     Records { batches: batches(&bytes), open: None, limits, failed: false }
 }
 
-/// See [`records`].
+/// An iterator over the records of consecutive batches, created by [`records`].
 #[derive(Debug)]
 pub struct Records {
     batches: Batches,

@@ -6,7 +6,7 @@ use super::{BatchError, BatchLimits, HEADER_BYTES, ValidBatches, batches, verify
 use crate::{Record, Timestamp};
 use bytes::Bytes;
 
-/// The parts of one record.
+/// A summary of a record: whether it has a key and headers, and the length of its value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RecordShape {
     /// Whether the record has a non-null key.
@@ -18,7 +18,7 @@ pub struct RecordShape {
 }
 
 impl RecordShape {
-    /// The shape of a decoded record.
+    /// Returns the shape of a decoded record.
     pub fn of(record: &Record) -> Self {
         Self {
             has_key: record.key.is_some(),
@@ -63,10 +63,10 @@ pub fn each_shape(
 }
 
 impl ValidBatches {
-    /// The first record whose shape is not accepted.
+    /// Returns the shape of the first record that `accepts` rejects, or `None` if it accepts all records.
     ///
     /// # Errors
-    /// A batch is over the limits.
+    /// Fails if a batch exceeds `limits`.
     #[doc(hidden)]
     pub fn find_misshapen(
         &self,

@@ -16,7 +16,7 @@ pub struct UnpackedBatch {
     records: Bytes,
 }
 
-/// One record of an [`UnpackedBatch`] batch.
+/// One record of an [`UnpackedBatch`], borrowed from the batch's bytes.
 pub struct RawRecord<'b> {
     /// The record's offset.
     pub offset: Offset,
@@ -30,7 +30,7 @@ pub struct RawRecord<'b> {
     pub has_headers: bool,
     /// The whole encoded record, including its length prefix.
     bytes: &'b [u8],
-    /// The end of `bytes`: key, value and headers.
+    /// The suffix of `bytes` that holds the key, the value and the headers.
     content: &'b [u8],
 }
 
@@ -38,14 +38,14 @@ impl UnpackedBatch {
     /// Decompresses `batch`, which `header` was parsed from. Uncompressed records are not copied.
     ///
     /// # Errors
-    /// When the records cannot be decompressed.
+    /// Fails if the records cannot be decompressed.
     pub fn new(header: &BatchHeader, batch: &Bytes) -> Result<Self, BatchError> {
         let packed = batch.slice(HEADER_BYTES..);
         let records = header.compression()?.decompress(&packed, DECOMPRESSED_BYTES_MAX)?;
         Ok(Self { header: *header, records })
     }
 
-    /// True when the timestamps are those of the append, not the producer's.
+    /// Returns whether the batch uses Kafka's `LogAppendTime` instead of the producer's timestamps.
     pub fn has_append_time(&self) -> bool {
         self.header.is_log_append_time()
     }
@@ -97,8 +97,9 @@ impl UnpackedBatch {
         Ok(header.record_count)
     }
 
-    /// The records from `from` on, as a batch that begins at the first of them; `None` if there is none. It keeps its
-    /// codec, flags and producer, and each record its offset, time and sequence number.
+    /// Returns a new batch with the records from offset `from` on, or `None` if there are none. The new batch begins at
+    /// its first record, and keeps the codec, flags and producer. Each record keeps its offset, timestamp and sequence
+    /// number.
     ///
     /// # Errors
     /// Returns the same errors as [`UnpackedBatch::each`].

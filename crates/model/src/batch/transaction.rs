@@ -15,7 +15,7 @@ const RECORD: [u8; 17] = [32, 0, 0, 0, 8, 0, 0, 0, 0, 12, 0, 0, 0, 0, 0, 0, 0];
 const OUTCOME_AT: usize = 8;
 const NUMBER_AT: usize = 12;
 
-/// The end of a transaction in one partition.
+/// A transaction marker: the control batch that commits or aborts a transaction in one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Marker {
     /// The producer's id; 0 or more.
@@ -25,7 +25,7 @@ pub struct Marker {
     /// The transaction's number, which increases with each transaction of the producer. It ranges from 1 to the largest
     /// `i32`.
     pub number: u32,
-    /// False for an abort.
+    /// Whether the transaction commits. If not, it aborts.
     pub is_commit: bool,
 }
 
@@ -36,7 +36,7 @@ pub struct OpenTransaction {
     pub producer_id: i64,
     /// The producer epoch of the transaction's batches.
     pub epoch: i16,
-    /// Readers of committed records stop before this offset.
+    /// The offset of the transaction's first record. Consumers with `read_committed` stop before it.
     pub first_offset: Offset,
     /// The time at which the replica first saw the transaction. The records' own timestamps can be arbitrary.
     pub since: Timestamp,
@@ -53,12 +53,12 @@ pub enum BatchKind {
     Marker {
         /// The transaction's number.
         number: u32,
-        /// False for an abort.
+        /// Whether the transaction commits. If not, it aborts.
         is_commit: bool,
     },
 }
 
-/// A batch that changes what a partition knows of its producer.
+/// A batch that updates a partition's state for the batch's producer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ProducerBatch {
     /// The batch's producer, sequence number and relative offset.
@@ -68,7 +68,7 @@ pub struct ProducerBatch {
 }
 
 impl Marker {
-    /// The marker as a batch with base offset 0. `None` if a field is out of its range.
+    /// Encodes the marker as a batch with base offset 0. Returns `None` if a field is out of range.
     pub fn to_batch(self, now: Timestamp) -> Option<ValidBatches> {
         if self.producer_id < 0 || self.epoch < 0 || !is_number(self.number) {
             return None;
@@ -77,7 +77,7 @@ impl Marker {
             base_offset: Offset(0),
             length_bytes: HEADER_BYTES + RECORD.len(),
             leader_epoch: 0,
-            crc: 0, // sealed below
+            crc: 0, // `seal` computes the CRC below.
             attributes: TRANSACTIONAL_BIT | CONTROL_BIT,
             last_offset_delta: 0,
             base_timestamp: now,
@@ -99,7 +99,8 @@ impl Marker {
         Some(ValidBatches::of_built(batch.freeze(), &header))
     }
 
-    /// Reads a whole batch. `None` unless it is a marker exactly as [`Marker::to_batch`] writes it.
+    /// Parses a complete batch as a marker. Returns `None` unless the batch is exactly as [`Marker::to_batch`] writes
+    /// it.
     pub fn of(header: &BatchHeader, batch: &[u8]) -> Option<Self> {
         let mut record: [u8; RECORD.len()] = batch.get(HEADER_BYTES..)?.try_into().ok()?;
         let number = u32::from_be_bytes(*record[NUMBER_AT..].first_chunk()?);

@@ -24,14 +24,14 @@ pub struct ValidBatches {
     batch_count: u32,
     record_count: u32,
     max_timestamp: Timestamp,
-    /// Whether any batch names an idempotent producer. It is cached to make the check free.
+    /// Whether any batch is from an idempotent producer. The flag is cached to avoid scanning the batches.
     has_producers: bool,
-    /// True when a batch is transactional or a marker.
+    /// Whether any batch is transactional or a transaction marker.
     has_transactions: bool,
 }
 
-/// Checks a client's batches and keeps them as they were sent. Only a wrong latest
-/// timestamp is corrected, as Kafka's brokers do: retention by age relies on it.
+/// Validates a client's batches, and keeps them as they were sent. Only a wrong maximum timestamp is corrected, as
+/// Kafka's brokers do, because time-based retention relies on it.
 ///
 /// For each batch, this checks the magic, the lengths and the CRC. It checks that there is at least one record, that
 /// the record count matches the header, that offsets are dense, and that each record's size and framing are valid. Only
@@ -42,8 +42,8 @@ pub struct ValidBatches {
 /// Returns the first defect found, in which case no batch is accepted.
 ///
 /// # Cost
-/// One CRC and one walk over the framing. Allocates only for compressed batches, or to
-/// correct shared bytes. May take milliseconds for large compressed batches.
+/// Validation computes one CRC and parses the framing once. It allocates only to decompress, or to correct a timestamp
+/// in shared bytes. Large compressed batches may take milliseconds.
 pub fn validate(bytes: Bytes, limits: &BatchLimits) -> Result<ValidBatches, BatchError> {
     validate_as(bytes, limits, false)
 }
@@ -148,12 +148,12 @@ impl ValidBatches {
         Self { bytes, batch_count: 1, record_count, max_timestamp, has_producers, has_transactions }
     }
 
-    /// The batches, one after another.
+    /// Returns the bytes of all batches, concatenated.
     pub fn bytes(&self) -> &Bytes {
         &self.bytes
     }
 
-    /// The bytes, without the guarantee that they are valid.
+    /// Returns the raw bytes of the batches, giving up the type's guarantee that they are valid.
     pub fn into_bytes(self) -> Bytes {
         self.bytes
     }
@@ -178,12 +178,13 @@ impl ValidBatches {
         self.max_timestamp
     }
 
-    /// Each batch with its header, in order.
+    /// Returns each batch with its header, in order.
     pub fn batches(&self) -> impl Iterator<Item = (BatchHeader, Bytes)> + use<> {
         batches(&self.bytes).map(|batch| batch.expect("the batches were split before"))
     }
 
-    /// The batches that name an idempotent producer, in order. Costs nothing when none does.
+    /// Returns the producer metadata of each batch from an idempotent producer, in order. If there is no such batch,
+    /// nothing is scanned.
     pub fn producers(&self) -> impl Iterator<Item = BatchFacts> + use<> {
         self.has_producers.then(|| producers_of(&self.bytes)).into_iter().flatten()
     }
@@ -195,14 +196,14 @@ impl ValidBatches {
         has_any.then(|| producer_batches(&self.bytes)).into_iter().flatten()
     }
 
-    /// True when a batch is transactional or a marker.
+    /// Returns whether any batch is transactional or a transaction marker.
     #[doc(hidden)]
     pub fn has_transactions(&self) -> bool {
         self.has_transactions
     }
 
-    /// Assigns the records offsets from `base` on, and all batches the epoch. Works in
-    /// place, or on a copy if the bytes are shared.
+    /// Assigns consecutive offsets from `base` on, and sets the leader epoch of every batch. The bytes are modified in
+    /// place, or copied if they are shared.
     #[must_use]
     pub fn stamped(self, base: Offset, epoch: u32) -> Self {
         let mut bytes = BytesMut::from(self.bytes);
@@ -232,8 +233,8 @@ impl ValidBatches {
         Self { bytes: bytes.freeze(), max_timestamp: now, ..self }
     }
 
-    /// Concatenates the batches of several requests; no copy when there is only one.
-    /// `None` when there is none, or there are more than 2^32 - 1 records.
+    /// Concatenates the batches of several requests. A single element is returned without a copy. Returns `None` if
+    /// `all` is empty, or if it has more than 2^32 - 1 records.
     pub fn join(all: Vec<Self>) -> Option<Self> {
         if all.len() <= 1 {
             return all.into_iter().next();
@@ -275,7 +276,7 @@ impl fmt::Debug for ValidBatches {
     }
 }
 
-/// The checks of a batch that do not need its records.
+/// Runs the checks of a batch that do not require parsing its records.
 fn check_whole(
     header: &BatchHeader,
     batch: &Bytes,
@@ -295,7 +296,7 @@ fn check_whole(
         header.has_producer() || !header.is_transactional()
     };
     if header.has_special_attributes() || !fits_its_bits {
-        // Unknown compressions (5 to 7) use allowed bits: they are rejected below.
+        // Unknown codec ids (5 to 7) pass this check, and are rejected by the next one.
         return Err(BatchError::UnsupportedAttributes { attributes: header.attributes });
     }
     header.compression()?;

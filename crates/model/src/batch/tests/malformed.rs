@@ -30,7 +30,7 @@ fn every_truncation_is_an_error_and_no_panic() {
             assert!(matches!(cut, Err(BatchError::Truncated { .. })), "{kind}, {end}: {cut:?}");
             assert!(verify_crc(&batch[..end]).is_err());
             assert!(read(batch.slice(..end)).is_err());
-            // Cut within the records, but with a header that agrees.
+            // Also truncate the records while adjusting the header's length to match.
             if end >= HEADER_BYTES {
                 let mut agreed = batch[..end].to_vec();
                 agreed[8..12].copy_from_slice(&(end as u32 - 12).to_be_bytes());
@@ -138,7 +138,7 @@ fn batch_and_record_limits_are_kept() {
 
 #[test]
 fn decompression_bombs_are_refused() {
-    // A record of 4 MiB that compresses to some KiB: alone, and as a pair that is too large together.
+    // A 4 MiB record compresses to a few KiB. Test one such batch, and then two that exceed the limit only together.
     let bomb = [Record::of_value(vec![0u8; 4 << 20], Timestamp(0))];
     for kind in Compression::ALL.into_iter().filter(|kind| *kind != Compression::None) {
         let one = build(&bomb, kind);

@@ -1,4 +1,4 @@
-//! Tests of the whole module; some parts also have tests of their own.
+//! Tests of the `batch` module as a whole. Some submodules also have tests of their own.
 
 mod interop;
 mod malformed;
@@ -12,7 +12,7 @@ use crate::{Header, Offset, Payload, Record, Timestamp};
 use bytes::{Bytes, BytesMut};
 use proptest::prelude::*;
 
-/// Records of all shapes: parts null or empty, timestamps negative and months apart.
+/// Generates arbitrary records, including null or empty fields, and timestamps that are negative or months apart.
 fn any_record() -> impl Strategy<Value = Record> {
     let part = || proptest::option::of(proptest::collection::vec(any::<u8>(), 0..40));
     let header = ("[a-zé]{0,6}", part());
@@ -37,7 +37,7 @@ fn any_compression() -> impl Strategy<Value = Compression> {
     proptest::sample::select(&Compression::ALL[..])
 }
 
-/// Records that every compression makes smaller.
+/// Returns records that every codec can compress.
 fn repetitive(count: usize) -> Vec<Record> {
     (0..count)
         .map(|n| Record {

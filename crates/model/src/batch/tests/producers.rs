@@ -1,4 +1,4 @@
-//! The producers that batches name, and the batches that a follower receives from its leader.
+//! Tests of the producer fields in batches, and of the batches that a follower receives from its leader.
 
 use super::*;
 
@@ -43,7 +43,7 @@ fn a_producer_without_epoch_or_sequence_is_refused() {
         let batch = resealed(batch);
         let refused = check(&batch);
         assert!(matches!(refused, Err(BatchError::BadHeader { .. })), "{refused:?}");
-        // In an older log, such a batch has no producer.
+        // If an older log contains a batch with these invalid fields, it is treated as having no producer.
         assert_eq!(producers_of(&Bytes::from(batch)).count(), 0);
     }
 }
