@@ -11,8 +11,8 @@ const KEPT_BYTES_MAX: usize = 1 << 20;
 /// Returns the schema id of a key or value, or `None` if it is not in the wire format.
 pub fn schema_id(bytes: &[u8]) -> Option<u32> {
     let [MAGIC, id @ ..] = *bytes.first_chunk::<5>()? else { return None };
-    // No registry assigns ids outside this range. Small 8-byte integers, which are common as keys, look like records
-    // with id 0.
+    // No registry assigns ids outside 1 to `i32::MAX`. The check matters because small 8-byte integers, which are
+    // common as keys, look like the wire format with id 0.
     Some(u32::from_be_bytes(id)).filter(|id| (1..=i32::MAX as u32).contains(id))
 }
 

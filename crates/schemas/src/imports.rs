@@ -4,7 +4,7 @@ use crate::limits::{IMPORTS_BYTES_MAX, IMPORTS_MAX};
 use crate::{Error, SchemaDefinition, SchemaReference};
 use std::collections::BTreeSet;
 
-/// A schema, under the name by which another one refers to it.
+/// A referenced schema's text, with the name under which the referring schema uses it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Import {
     pub name: String,

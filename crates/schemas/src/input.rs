@@ -51,8 +51,8 @@ impl Schema {
         self.encode(id, line.trim().as_bytes()).or_else(|error| as_string().map_err(|_| error))
     }
 
-    /// Returns whether a record that is this string needs its quotes on a line: without them it would be split,
-    /// skipped, or read by [`Schema::encode_line`] as something else.
+    /// Returns whether a string record must be quoted when it is printed as a line. That is the case if the bare text
+    /// would be split, skipped, or read by [`Schema::encode_line`] as a different value.
     pub fn needs_quotes(&self, text: &str) -> bool {
         if text.trim().is_empty()
             || text.contains(['\n', '\r', '\0'])
@@ -67,8 +67,9 @@ impl Schema {
         meant.is_ok() && self.encode_line(1, text.as_bytes()) != meant
     }
 
-    /// Like [`Schema::encode`], for an object that has a string for each cell of a row. A cell stays a string if its
-    /// field takes that string. Otherwise it is read as JSON, and an empty one as null or as a missing field.
+    /// Like [`Schema::encode`], but for a CSV row, given as a JSON object with a string for each cell. A cell stays a
+    /// string if its field accepts that string. Otherwise the cell is parsed as JSON, and an empty cell becomes null or
+    /// a missing field.
     ///
     /// # Errors
     /// The row does not fit the schema; the error names the field.

@@ -89,7 +89,8 @@ impl Schema {
         }
     }
 
-    /// Checks the rules that hold only for a new schema. One that another registry has accepted need not follow them.
+    /// Runs the extra checks for a newly registered schema. A schema that another registry has already accepted need
+    /// not pass them.
     ///
     /// # Errors
     /// An Avro name has a character that Avro's Java library rejects.
@@ -133,16 +134,16 @@ impl Schema {
         matches!(&self.parsed, ParsedSchemaBody::Protobuf(schema) if schema.has_message_after_map())
     }
 
-    /// Declares that the schema's id may also have been given to clients that give each map a message index. Records
-    /// whose indexes then fit two messages are reported, and not decoded or encoded.
+    /// Declares that this schema's id may also be used by clients that count map entries in Protobuf message indexes.
+    /// If a record's indexes could then mean two different messages, encoding and decoding report an error.
     pub fn mark_indexes_ambiguous(&mut self) {
         if let ParsedSchemaBody::Protobuf(schema) = &mut self.parsed {
             schema.mark_indexes_ambiguous();
         }
     }
 
-    /// Returns the text with `map<K, V>` fields in place of spelled-out map entries, as Confluent's `normalize=true`
-    /// stores it. `None` means that this would change no message index.
+    /// Returns the Protobuf source with `map<K, V>` fields in place of explicit map entry messages, as Confluent's
+    /// `normalize=true` stores it. Returns `None` if the replacement would change no message index.
     pub fn text_without_map_entries(&self) -> Option<&str> {
         let ParsedSchemaBody::Protobuf(schema) = &self.parsed else { return None };
         schema.has_message_after_spelled_entry().then_some(&self.canonical)

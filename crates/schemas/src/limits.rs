@@ -20,7 +20,8 @@ pub const STACK_BYTES: usize = 32 << 20;
 /// The maximum number of incompatibilities that one comparison reports.
 pub const OBSTACLES_MAX: usize = 10;
 const STEPS_MAX: u64 = 5_000_000;
-/// The budget for searching for another spelling of a schema. This is enough to parse 8 MB.
+/// The work budget, in steps, for searching a subject's versions for an equivalent schema with different text. It is
+/// enough to parse 8 MB.
 const SEARCH_STEPS_MAX: u64 = 1_000_000;
 
 /// The remaining work that one request or record may cause, in steps. A step is roughly one visited field.
@@ -34,7 +35,7 @@ impl Default for SchemaWorkBudget {
 }
 
 impl SchemaWorkBudget {
-    /// Returns the budget for searching a subject's versions for another spelling of a schema.
+    /// Returns the budget for searching a subject's versions for an equivalent schema with different text.
     pub fn for_search() -> Self {
         Self(SEARCH_STEPS_MAX)
     }

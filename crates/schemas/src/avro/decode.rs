@@ -21,7 +21,7 @@ const LIBRARY_DEPTH_MAX: usize = 3 * (DEPTH_MAX + 1);
 
 impl AvroSchema {
     pub fn decode(&self, mut body: &[u8]) -> Result<String, Error> {
-        // These limits are global, and only the first call in a process sets them.
+        // The limits of `apache-avro` are global, and only the first call in a process sets them.
         max_allocation_bytes(MEMORY_BYTES_MAX);
         max_decode_recursion_depth(LIBRARY_DEPTH_MAX);
         let reader = GenericDatumReader::builder(&self.structure).build().map_err(Error::new)?;
@@ -40,11 +40,13 @@ impl AvroSchema {
     }
 }
 
-/// Writes JSON text directly, because whether a union names its branch depends on the text of the branch's value.
+/// Prints an Avro value as JSON. It writes text directly, because whether a union value must be wrapped in its branch's
+/// name depends on the printed text of that value.
 struct Printer<'s> {
     schema: &'s AvroSchema,
     output: Vec<u8>,
-    /// Limits the trial encodings. Once it is used up, every potentially ambiguous branch is named.
+    /// The budget for test-encoding union values to find out whether they are ambiguous. Once it is used up, every
+    /// potentially ambiguous value is wrapped in its branch's name.
     budget: SchemaWorkBudget,
 }
 

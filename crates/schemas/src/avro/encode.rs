@@ -71,8 +71,8 @@ impl AvroSchema {
             .write_value(of, value, 0)
     }
 
-    /// Returns whether `json`, the bare value of the branch at `position`, would be encoded as something else. Returns
-    /// true if the budget is too small to find out.
+    /// Returns whether `json`, a value of the union's branch at `position` without the `{"NAME": …}` wrapper, would be
+    /// encoded as a different branch or value. Returns true if the budget is too small to find out.
     pub(super) fn is_misread(
         &self,
         union: &Union,
@@ -122,7 +122,7 @@ impl Writer<'_> {
         Ok(())
     }
 
-    /// `depth` counts the records, arrays and maps around the value.
+    /// Encodes `value` as the type `id`. `depth` is the number of records, arrays and maps that enclose the value.
     fn write_value(&mut self, id: TypeId, value: &Value, depth: usize) -> Result<(), Error> {
         let of = &self.types[id];
         self.budget.spend(1)?;
@@ -295,7 +295,8 @@ impl Writer<'_> {
         }
     }
 
-    /// Writes the branch that an object with one key names, or else the first candidate that fits.
+    /// Encodes a union value. If the value is an object whose only key names a branch, that branch is tried first.
+    /// Otherwise the first branch that fits is used.
     fn first_fitting_branch(
         &mut self,
         union: &Union,
@@ -317,7 +318,7 @@ impl Writer<'_> {
             self.budget.spend(narrowed.len() / 4)?;
         }
         for &position in candidates.iter() {
-            // Skipping an enum is far cheaper than formatting its error.
+            // Skip an enum that lacks the symbol, because that is far cheaper than trying it and formatting the error.
             if let AvroTypeKind::Enum { symbols, .. } = &types[union.branches[position]].kind
                 && candidates.len() > 1
                 && !symbols.iter().any(|symbol| value == symbol)

@@ -12,8 +12,8 @@ use serde_json::{Map, Value};
 const DIGITS_MAX: usize = 1_000;
 const NANOS_PER_DAY: i128 = 86_400_000_000_000;
 const NANOS_PER_SECOND: i128 = 1_000_000_000;
-/// Instants are computed as civil times in UTC: `jiff::Timestamp` ends a day before 9999-12-31, which databases use
-/// for "no end".
+/// The Unix epoch as a civil time in UTC. `jiff::Timestamp` is not used, because its range ends a day before
+/// 9999-12-31, which databases use to mean "no end".
 const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
 
 /// An Avro logical type. The time variants hold the length of their unit in nanoseconds.
@@ -21,7 +21,8 @@ const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
 pub enum AvroLogicalType {
     Decimal {
         precision: usize,
-        /// The specification has no negative scale, but Kafka Connect writes one for columns such as `NUMBER(5, -2)`.
+        /// The number of decimal places. The specification forbids a negative scale, but Kafka Connect writes one for
+        /// columns such as `NUMBER(5, -2)`.
         scale: isize,
     },
     Date,

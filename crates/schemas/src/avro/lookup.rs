@@ -1,6 +1,6 @@
-//! The form in which lookups compare Avro schemas. It holds what Avro's Java library keeps of a schema, because Java's
-//! serializer sends what that library prints. It does not show where a type was defined, so a schema with references
-//! equals the one that has them written out.
+//! The form in which Avro schemas are compared when a client looks up a schema in the registry. The form holds only the
+//! details that Avro's Java library preserves, because the Java serializer sends the schema as that library prints it.
+//! It omits where a type was defined, so a schema with references equals the same schema with the references inlined.
 
 use super::{AvroSchema, AvroTypeKind, Field, Type, TypeId};
 use crate::text;

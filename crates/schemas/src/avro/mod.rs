@@ -1,4 +1,4 @@
-//! Avro support. Start with `parse`, which builds an `Avro`.
+//! Avro support. Start with `parse`, which builds an `AvroSchema`.
 //!
 //! `apache-avro` gets only the bare structure of a schema, which it validates and uses for decoding. Names, aliases,
 //! defaults and logical types are handled here, because the library copies a type for each alias, and rejects names and
@@ -25,7 +25,7 @@ use union::{JsonKind, SymbolIndex, Union};
 /// The maximum number of field copies in `apache-avro`, which copies each field once for every enclosing record.
 const COPIES_MAX: u64 = 500_000;
 
-/// The position of a type in its [`Avro`].
+/// The index of a type in `AvroSchema::types`.
 type TypeId = usize;
 
 #[derive(Debug)]
@@ -140,13 +140,13 @@ fn check_name(name: &str) -> Result<(), Error> {
     )))
 }
 
-/// A name without its namespace.
+/// Returns a name without its namespace.
 fn unqualified(name: &str) -> &str {
     name.rsplit('.').next().unwrap_or(name)
 }
 
-/// Reduces a schema to its structure, with generated names, because Confluent's registry serves stored schemas with
-/// arbitrary names.
+/// Reduces a schema to the bare structure that `apache-avro` needs. Names are replaced with generated ones, because
+/// schemas stored in Confluent's registry can have names that the library rejects.
 struct SchemaReducer<'t> {
     types: &'t [Type],
     defined: BTreeSet<TypeId>,

@@ -30,7 +30,7 @@ struct NamespaceScope<'n> {
 }
 
 impl Parser {
-    /// Parses a schema, which may use the types of earlier ones.
+    /// Parses a schema, which may use the types of schemas that this parser has parsed before.
     pub fn schema(&mut self, source: &str) -> Result<(TypeId, Value), Error> {
         let mut value = text::value_of(source.as_bytes())?;
         Ok((self.parse_type(&mut value, NamespaceScope { namespace: "", depth: 0 })?, value))

@@ -6,7 +6,8 @@ use serde_json::Value;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-/// The number of enums that can be skipped for about the cost of searching the branches for one enum.
+/// The cost of looking up one enum among a union's branches, expressed as the number of enums that could be skipped in
+/// the same time.
 const ENUMS_PER_SEARCH: usize = 8;
 
 /// Maps each symbol to the schema's enums that contain it. One index serves all unions, which may share large enums.
@@ -168,7 +169,8 @@ impl Union {
     }
 }
 
-/// Branches are tried by rank, and then by position. Types that store a value exactly as it is written come first.
+/// Returns the priority of a type as a union branch. Branches are tried by ascending rank, and then by position. Types
+/// that store a value exactly as it is written come first.
 fn rank(of: &Type) -> u8 {
     match of.kind {
         AvroTypeKind::String | AvroTypeKind::Int | AvroTypeKind::Long => 0,

@@ -10,7 +10,8 @@ use crate::Error;
 use crate::limits::{DEPTH_MAX, SchemaWorkBudget, deeper};
 use std::collections::BTreeSet;
 
-/// The claim that a reader rule accepts all values of a writer rule that have one of `types`.
+/// The claim that a subschema of the reader accepts all values that a subschema of the writer permits, as far as they
+/// have one of `types`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct CompatibilityClaim {
     reads: SubschemaId,
@@ -32,7 +33,7 @@ impl CompatibilityClaim {
 }
 
 struct Comparison<'s> {
-    /// The reader and the writer.
+    /// The reader's schema and the writer's schema, in that order.
     schemas: [&'s CompiledJsonSchema; 2],
     /// The claims that are proven or being proven. They are assumed to hold, because schemas may be recursive.
     assumed: BTreeSet<CompatibilityClaim>,
@@ -58,7 +59,7 @@ impl CompiledJsonSchema {
         Comparison { schemas: [self, writer], assumed, trail, budget, depth: 0 }.prove(claim)
     }
 
-    /// Follows rules that only refer to another one.
+    /// Follows subschemas that consist only of a reference, and returns the subschema at the end of the chain.
     fn target(&self, mut id: SubschemaId) -> SubschemaId {
         for _ in 0..DEPTH_MAX {
             match self.all[id].all_of[..] {
@@ -176,7 +177,7 @@ impl<'s> Comparison<'s> {
         })
     }
 
-    /// Proves a claim by proving every assertion of the reader's rule.
+    /// Proves a claim by proving every assertion of the reader's subschema.
     fn prove_by_reader(&mut self, claim: CompatibilityClaim) -> ProofResult {
         let (reads, wrote) = self.rules(claim);
         self.keywords(claim)?;
@@ -206,7 +207,8 @@ impl<'s> Comparison<'s> {
         self.compare_other_keywords(claim)
     }
 
-    /// For each type, one of the reader's branches must accept the values.
+    /// Proves that, for each JSON type in the claim, one of the reader's branches accepts all of the writer's values of
+    /// that type.
     fn some_branch(&mut self, wanted: &[SubschemaId], claim: CompatibilityClaim) -> ProofResult {
         let (reader, _) = self.sides(claim);
         'types: for types in (0..7).map(|bit| claim.types & (1 << bit)).filter(|types| *types != 0)
@@ -243,7 +245,7 @@ impl<'s> Comparison<'s> {
         for (key @ (keyword, _), id) in &reads.others {
             let both =
                 claim.nested_claim(*id, *wrote.others.get(key).ok_or_else(|| changed(keyword))?);
-            // The `unevaluated` keywords depend on all other keywords, so the whole rules must be equivalent.
+            // The `unevaluated` keywords depend on all other keywords, so the whole subschemas must be equivalent.
             let whole = keyword.starts_with("unevaluated").then(|| claim.reversed());
             let shown =
                 [both, both.reversed()].into_iter().chain(whole).try_for_each(|it| self.prove(it));
@@ -312,7 +314,8 @@ impl<'s> Comparison<'s> {
         for name in BTreeSet::from_iter(reads.properties.keys().chain(wrote.properties.keys())) {
             let written = wrote.of_property(name, self.budget)?;
             for read in reads.of_property(name, self.budget)? {
-                // The writer's values fit all of its rules for the property, so any of them is enough.
+                // A written value satisfies all of the writer's subschemas for the property, so a proof from any one of
+                // them is enough.
                 let mut shown = attempt(self.prove(claim.nested_claim(read, written[0])))?;
                 for other in &written[1..] {
                     if shown.is_err()
@@ -329,7 +332,7 @@ impl<'s> Comparison<'s> {
             rule.pattern_properties.iter().find(|it| it.0 == *pattern).map(|it| it.1)
         };
         for (pattern, read) in &reads.pattern_properties {
-            // Without the same pattern, any of the writer's rules may apply.
+            // If the writer lacks this pattern, any of its `patternProperties` or its `additionalProperties` may apply.
             let any =
                 wrote.pattern_properties.iter().map(|it| it.1).chain([wrote.additional_properties]);
             let written = same(wrote, pattern).map_or_else(|| any.collect(), |id| vec![id]);

@@ -1,15 +1,15 @@
-//! Finds the target of `$ref` in a schema and its references. Nothing is fetched.
+//! Resolves `$ref` targets within a schema and its registered references. Remote URLs are never fetched.
 
 use crate::Error;
 use percent_encoding::percent_decode_str;
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-/// A subschema.
+/// A subschema, together with the base against which its references are resolved.
 #[derive(Clone, Copy)]
 pub struct SubschemaRef<'d> {
     pub value: &'d Value,
-    /// The schema to which `#` refers here.
+    /// The schema to which `#` refers within this subschema.
     pub base: &'d Value,
 }
 
@@ -24,7 +24,8 @@ pub struct SchemaDocuments<'d> {
     locations: BTreeMap<*const Value, &'d str>,
     /// Anchors indexed by [`SubschemaScope::resource`], as the specification defines them.
     anchors: BTreeMap<(*const Value, &'d str), &'d Value>,
-    /// Anchors indexed by [`SubschemaRef::base`], for generated schemas whose ids are not meant to start a new resource.
+    /// Anchors indexed by [`SubschemaRef::base`], for generated schemas whose ids are not meant to start a new
+    /// resource.
     anchors_by_base: BTreeMap<(*const Value, &'d str), &'d Value>,
     /// The scope of each subschema that has a `$ref`.
     scopes: BTreeMap<*const Value, SubschemaScope<'d>>,
@@ -35,7 +36,7 @@ pub struct SchemaDocuments<'d> {
 struct SubschemaScope<'d> {
     /// The nearest schema with an `$id`, or else the document.
     resource: &'d Value,
-    /// The nearest `$schema`.
+    /// The `$schema` of the nearest enclosing schema that has one, which names the JSON Schema draft.
     draft: Option<&'d str>,
 }
 
@@ -46,7 +47,7 @@ enum JsonValueRole {
     Schema,
     /// An object of schemas, whose keys are not keywords.
     SchemasByName,
-    /// An instance, in which `$id` and `$anchor` mean nothing.
+    /// Literal data, such as the value of `const`, in which `$id` and `$anchor` have no special meaning.
     Data,
 }
 
@@ -100,7 +101,7 @@ fn id_of(value: &Value) -> Option<&str> {
 }
 
 impl<'d> SubschemaRef<'d> {
-    /// A subschema within this one.
+    /// Returns the reference for `value`, a subschema nested in `self`.
     pub fn inner(self, value: &'d Value) -> Self {
         let is_own = value["$id"].as_str().is_some_and(|id| !id.starts_with(['#', '/']));
         // Schema generators give each property an id, but still use `#` to mean the whole file.

@@ -1,5 +1,5 @@
-//! JSON Schema support, for drafts 4 to 2020-12. Start with `parse`, which compiles a schema into `Rules`. `format` is
-//! treated as an annotation, and is not validated.
+//! JSON Schema support, for drafts 4 to 2020-12. Start with `parse`, which compiles a schema into a
+//! `CompiledJsonSchema`. `format` is treated as an annotation, and is not validated.
 
 mod compare;
 mod documents;
@@ -15,13 +15,13 @@ use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::OnceLock;
 
-/// The position of a rule in its [`CompiledJsonSchema`].
+/// The index of a subschema in its [`CompiledJsonSchema`].
 type SubschemaId = usize;
-/// The rules of `true` and `false`.
+/// The ids of the boolean schemas: `true` accepts anything, and `false` accepts nothing.
 const ANYTHING: SubschemaId = 0;
 const NOTHING: SubschemaId = 1;
 
-/// A set of JSON's types. Numbers are integers or fractions.
+/// A set of JSON types, as a bit mask. Integers and fractional numbers have separate bits.
 type JsonTypeSet = u8;
 const NULL: JsonTypeSet = 1;
 const BOOLEAN: JsonTypeSet = 2;
@@ -42,8 +42,8 @@ const TYPE_NAMES: [(&str, JsonTypeSet); 7] = [
     ("object", OBJECT),
 ];
 
-/// The budget steps and size limit in bytes for compiling a pattern: first for an ordinary pattern, then for one that
-/// repeats a Unicode class hundreds of times.
+/// The cost in budget steps and the size limit in bytes of each attempt to compile a regular expression. The first
+/// attempt is enough for ordinary patterns. The second is for patterns that repeat a Unicode class hundreds of times.
 const PATTERN_COSTS: [(usize, usize); 2] = [(10_000, 1 << 20), (400_000, 16 << 20)];
 
 /// A schema and all its subschemas.
@@ -60,7 +60,7 @@ pub struct CompiledJsonSchema {
 struct CompiledSubschema {
     /// The types that the subschema rejects.
     excluded: JsonTypeSet,
-    /// `enum` and `const`.
+    /// The values that `enum` and `const` permit.
     values: Option<Vec<Value>>,
     /// The keywords that have a number, such as `minimum` and `maxLength`.
     bounds: BTreeMap<&'static str, f64>,
@@ -107,7 +107,7 @@ impl LazyRegex {
     fn matches(&self, text: &str, budget: &mut SchemaWorkBudget) -> Result<bool, Error> {
         budget.spend(1 + text.len() / 4)?;
         let compiled = self.compiled.get_or_init(|| {
-            // In ECMA-262 these classes are ASCII-only, which also keeps the compiled pattern small.
+            // In ECMA-262, `\d` and `\w` match only ASCII. Spelling them out also keeps the compiled pattern small.
             let ascii = self
                 .text
                 .replace(r"\\", r"\x5c")
@@ -131,8 +131,8 @@ impl CompiledSubschema {
         ALL_TYPES & !self.excluded
     }
 
-    /// Returns the branch lists of `oneOf` and `anyOf`, if the rule has these keywords. A value must match a branch of
-    /// each list.
+    /// Returns the branch lists of `oneOf` and `anyOf`, if the subschema has these keywords. A value must match a
+    /// branch of each list.
     fn alternatives(&self) -> impl Iterator<Item = &[SubschemaId]> {
         [&self.one_of[..], &self.any_of[..]].into_iter().filter(|branches| !branches.is_empty())
     }
@@ -141,7 +141,7 @@ impl CompiledSubschema {
         self.others.get(&(keyword, String::new())).copied()
     }
 
-    /// Returns the rules that apply to a property's value. The result is never empty.
+    /// Returns the subschemas that apply to a property's value. The result is never empty.
     fn of_property(
         &self,
         name: &str,

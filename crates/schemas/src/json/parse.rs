@@ -1,4 +1,4 @@
-//! Turns the keywords of a JSON Schema into rules. Unknown keywords are annotations.
+//! Compiles the keywords of a JSON Schema into `CompiledSubschema`s. Unknown keywords are treated as annotations.
 
 use super::documents::{SchemaDocuments, SubschemaRef};
 use super::validate::is_equal;
@@ -210,7 +210,8 @@ impl<'d> Parser<'d> {
     }
 }
 
-/// Returns the keywords for the first items of an array, and for all others.
+/// Returns the names of the keywords that describe an array's leading items and its remaining items. The names differ
+/// between drafts.
 fn item_keywords(value: &Value) -> (&'static str, &'static str) {
     if value["items"].is_array() { ("items", "additionalItems") } else { ("prefixItems", "items") }
 }
@@ -235,7 +236,7 @@ fn scalars(value: &Value, rule: &mut CompiledSubschema) -> Result<(), Error> {
         rule.bounds
             .extend(typed((value, keyword), "a number", Value::as_f64)?.map(|it| (keyword, it)));
     }
-    // In draft 4 these are flags.
+    // In draft 4, `exclusiveMinimum` and `exclusiveMaximum` are booleans that modify `minimum` and `maximum`.
     for (flag, keyword) in [("exclusiveMinimum", "minimum"), ("exclusiveMaximum", "maximum")] {
         if value[flag] == true
             && let Some(bound) = rule.bounds.remove(keyword)

@@ -20,8 +20,9 @@ impl CompiledJsonSchema {
         }
     }
 
-    /// Returns the types that a rule is meant for. One with `properties` and no `type` accepts any string too, but a
-    /// line of text is then a mistake and not a record.
+    /// Returns the JSON types that a subschema is meant for, which may be fewer than it accepts. For example, a
+    /// subschema with `properties` and no `type` also accepts any string, but a line of plain text is then a mistake
+    /// rather than a record.
     fn intended_types(
         &self,
         id: SubschemaId,

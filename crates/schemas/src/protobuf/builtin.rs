@@ -1,6 +1,7 @@
 //! The files below `google/type/` and `confluent/`, which serializers import without a reference.
 
-/// Each file is a line with `==` and its name, and then its declarations. Its folder is its package.
+/// The built-in `.proto` files, concatenated. Each file starts with a line that has `==` and its path, followed by its
+/// declarations. The file's folder determines its package.
 const FILES: &str = include_str!("builtin.txt");
 
 pub fn source(name: &str) -> Option<String> {

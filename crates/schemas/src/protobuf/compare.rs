@@ -8,7 +8,7 @@ use crate::limits::{OBSTACLES_MAX, SchemaWorkBudget};
 use prost_reflect::{Cardinality, FieldDescriptor, Kind, MessageDescriptor};
 use std::collections::BTreeSet;
 
-/// The reader's message, if it has one, and the writer's message that it must read.
+/// A pair of messages to compare: the reader's message, or `None` if the reader lacks it, and the writer's message.
 type MessagePair = (Option<MessageDescriptor>, MessageDescriptor);
 
 impl ProtobufSchema {

@@ -11,11 +11,11 @@ use std::collections::BTreeSet;
 /// The rule for which map entries occupy a message index.
 #[derive(Debug, Clone, Copy)]
 pub enum MapEntryIndexing {
-    /// Only the entries that the text spells out. This is Confluent's rule.
+    /// Only map entries that the source declares as explicit messages take an index. This is Confluent's rule.
     Text,
-    /// All entries, as in Python's serializer.
+    /// All map entries take an index, as in Confluent's Python serializer.
     AllEntries,
-    /// No entries, as in JavaScript's serializer.
+    /// No map entry takes an index, as in the JavaScript serializer.
     NoEntries,
 }
 
@@ -101,8 +101,8 @@ impl MessageIndexes {
         self.nested(counting) != self.nested(MapEntryIndexing::Text)
     }
 
-    /// Reorders the file's `FileDescriptorProto` so that each message is at its index: the entries that take none
-    /// come last.
+    /// Reorders the nested messages in the file's `FileDescriptorProto`, so that each message's position equals its
+    /// message index. The implicit entries of `map<K, V>` fields have no index, and are moved to the end.
     pub fn reorder(&self, descriptor: &mut DynamicMessage) {
         let Some(Value::List(messages)) = descriptor.get_field_by_name_mut("message_type") else {
             return;

@@ -11,13 +11,15 @@ const VALUE_NUMBER: i32 = 2;
 
 /// Returns the full names of the entries that the parser added for `map<K, V>` fields.
 ///
-/// `file` must be parsed but not compiled: the option of a spelled-out entry is still uninterpreted then.
+/// `file` must be parsed but not yet compiled. At that stage, the `map_entry` option of an explicitly declared entry is
+/// still uninterpreted, which distinguishes it from an implicit entry.
 pub fn implicit(file: &FileDescriptorProto) -> BTreeSet<String> {
     let entries = messages(file).into_iter().filter(|(_, message)| has_resolved_option(message));
     entries.map(|(name, _)| name).collect()
 }
 
-/// Rejects entries without a valid key and value. The compiler accepts those, and `prost-reflect` panics at them.
+/// Rejects map entries that lack a valid key or value. The compiler accepts such entries, but `prost-reflect` panics on
+/// them.
 pub fn check(file: &FileDescriptorProto) -> Result<(), Error> {
     for (name, message) in messages(file) {
         if !has_resolved_option(message) && !has_uninterpreted_option(message) {

@@ -94,13 +94,14 @@ fn compile(root: File, imports: &[Import]) -> Result<FileDescriptor, Error> {
     for Import { name, text } in imports {
         nesting::check(text).map_err(|error| error.of_reference(name))?;
     }
-    // The compiler itself can panic at an invalid map entry, if an option has such a map.
+    // Check map entries before compiling, because the compiler panics if an option uses a map with an invalid entry.
     map_entries::check(root.file_descriptor_proto())?;
     let sources = imports.iter().map(|import| (import.name.clone(), import.text.clone())).collect();
     let mut compiler = protox::Compiler::with_file_resolver(ProtoSourceFiles { root, sources });
     compiler.open_file(ROOT).map_err(convert_compiler_error)?;
     let pool = compiler.descriptor_pool();
-    // A file that defines `MessageOptions` itself can set the option under another name.
+    // Check again after compiling, because a file that defines `MessageOptions` itself can set `map_entry` under
+    // another name.
     pool.file_descriptor_protos().try_for_each(map_entries::check)?;
     pool.get_file_by_name(ROOT).ok_or_else(|| Error::new("it is empty"))
 }
@@ -168,8 +169,8 @@ impl ProtobufSchema {
         let whole = self.file.encode_to_vec();
         let lean = reflected(&whole).map(|mut descriptor| {
             descriptor.clear_field_by_name("source_code_info");
-            // Clients that count all entries have always received an ambiguous id's descriptor in the compiler's order,
-            // so that order must be kept.
+            // If the schema's id is ambiguous, clients that count all map entries have always received the messages in
+            // the compiler's order, so that order must be kept.
             if !self.is_ambiguous {
                 self.indexes.reorder(&mut descriptor);
             }
@@ -189,7 +190,7 @@ impl ProtobufSchema {
         all
     }
 
-    /// The name of a type without the file's package.
+    /// Returns the name of a type without the file's package.
     fn relative<'n>(&self, full_name: &'n str) -> &'n str {
         let inside = full_name.strip_prefix(self.file.package_name());
         inside.and_then(|rest| rest.strip_prefix('.')).unwrap_or(full_name)

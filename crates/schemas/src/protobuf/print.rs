@@ -11,11 +11,12 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 /// The order in which fields and other declarations are printed.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum DeclarationOrder {
-    /// As in the schema.
+    /// The order of the declarations in the schema.
     Declared,
-    /// As Confluent prints them: plain fields, then oneofs, then nested messages.
+    /// The order in which Confluent prints a message: plain fields, then oneofs, then nested messages.
     OneofsLast,
-    /// As Confluent normalizes them: fields, enum values and ranges are also sorted by number.
+    /// The order of Confluent's normalized form: like `OneofsLast`, but fields, enum values and ranges are also sorted
+    /// by number.
     Sorted,
 }
 
@@ -28,12 +29,14 @@ struct Printer {
     spelled_entries: BTreeSet<String>,
 }
 
-/// Prints the normal form whose hash is stored, which must stay as released. Every map is a `map<K, V>` field in it.
+/// Prints the normal form whose hash the registry stores, so the output must never change between releases. Every map
+/// is printed as a `map<K, V>` field.
 pub fn canonical(file: &FileDescriptor) -> String {
     print(file, DeclarationOrder::Declared, BTreeSet::new())
 }
 
-/// Prints a descriptor as source in which each message keeps its index: map entries before a message are spelled out.
+/// Prints a descriptor as source in which each message keeps its message index. To that end, map entries that precede a
+/// nested message are printed as explicit messages.
 pub fn source(file: &FileDescriptor) -> String {
     let mut spelled_entries = BTreeSet::new();
     let mut parents = Vec::from_iter(file.messages());
@@ -51,7 +54,7 @@ pub fn source(file: &FileDescriptor) -> String {
     print(file, DeclarationOrder::Declared, spelled_entries)
 }
 
-/// Prints a text that is only compared. It does not show the indexes of nested messages.
+/// Prints a text that is used only to compare schemas. The text does not preserve the indexes of nested messages.
 pub fn for_comparison(file: &FileDescriptor, order: DeclarationOrder) -> String {
     print(file, order, BTreeSet::new())
 }
@@ -174,8 +177,8 @@ impl Printer {
         }
     }
 
-    /// Prints the nested messages that precede the one which `field` declares implicitly, as a `map<K, V>` field or a
-    /// group does.
+    /// If `field` implicitly declares a nested message, as a `map<K, V>` field or a group does, prints the nested
+    /// messages that must precede that message.
     fn nested_before(
         &mut self,
         field: &FieldDescriptor,
@@ -188,7 +191,8 @@ impl Printer {
             && let Some(position) = nested.iter().position(|message| *message == own)
         {
             nested.remove(position);
-            // A group's message is printed with its field, so a map cannot bring it forward.
+            // A group's message is printed together with its field, so it cannot be printed early for the sake of a
+            // map.
             let can_precede =
                 |it: &&MessageDescriptor| field.is_group() || !groups.contains(it.full_name());
             let count = nested.iter().take(position).take_while(can_precede).count();
@@ -355,7 +359,7 @@ fn number_and_options(
     format!("= {}{}", proto.number(), bracketed(all.collect()))
 }
 
-/// Each option as `name = value`.
+/// Formats each option as `name = value`.
 fn assignments(options: &DynamicMessage) -> Vec<String> {
     entries(options, |name| format!("({name})"), " = ")
 }

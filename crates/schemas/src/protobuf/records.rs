@@ -13,7 +13,7 @@ use serde::{Serialize, Serializer};
 /// byte.
 const RECORD_BYTES_MAX: usize = 1 << 20;
 
-/// A message that a record's indexes name, and the bytes after them.
+/// A message type that a record's message indexes may refer to, and the record's bytes after the indexes.
 type CandidateMessage<'b> = (MessageDescriptor, &'b [u8]);
 
 struct JsonSerializableMessage(DynamicMessage);
@@ -35,13 +35,15 @@ impl ProtobufSchema {
         if let Some(readings) = self.ambiguous_candidates(body) {
             return decode_ambiguous(readings);
         }
-        // Indexes that name no message by Confluent's rule come from a client that counts differently.
+        // If the indexes name no message by Confluent's rule, they come from a client that counts map entries
+        // differently.
         let countings =
             [MapEntryIndexing::Text, MapEntryIndexing::AllEntries, MapEntryIndexing::NoEntries];
         let named = countings.into_iter().find_map(|counting| self.indexes.read(body, counting));
         let (message, bytes) = match named {
             Some(reading) => reading,
-            // The registry client of KafkaJS writes no indexes. Its first tag reads as four or more levels.
+            // The registry client of KafkaJS writes no message indexes. The first field tag of its records reads as a
+            // path of four or more levels.
             None => (self.file.messages().next().ok_or_else(no_message)?, body),
         };
         to_json(DynamicMessage::decode(message, bytes).map_err(Error::new)?)
@@ -71,7 +73,7 @@ impl ProtobufSchema {
         self.indexes.write(chosen, output);
         message.encode(output).map_err(Error::new)?;
         if let Some(readings) = self.ambiguous_candidates(&output[start..]) {
-            // Write nothing that cannot be read back.
+            // Reject a record whose ambiguous message indexes would make it impossible to decode.
             decode_ambiguous(readings)?;
         }
         Ok(())
@@ -100,7 +102,8 @@ fn to_json(message: DynamicMessage) -> Result<String, Error> {
     if floats::name_non_finite(&mut json, &shown.0) { text::line(&json) } else { Ok(line) }
 }
 
-/// Decodes a record if only one of two messages can hold it, or if both give the same JSON.
+/// Decodes a record whose indexes can mean two message types. Succeeds only if the record fits just one of them, or if
+/// both yield the same JSON.
 fn decode_ambiguous(readings: [CandidateMessage<'_>; 2]) -> Result<String, Error> {
     let decoded = readings.each_ref().map(|(descriptor, bytes)| {
         let message = DynamicMessage::decode(descriptor.clone(), *bytes).ok()?;

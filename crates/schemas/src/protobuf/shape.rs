@@ -7,7 +7,8 @@ use serde_json::{Map, Value};
 
 impl ProtobufSchema {
     pub fn top_level(&self) -> TopLevelTypes {
-        // Well-known types such as `StringValue` and `ListValue` have forms of their own.
+        // Well-known types such as `StringValue` and `ListValue` are written in JSON as strings or arrays, not as
+        // objects.
         let is_well_known = self.file.package_name() == "google.protobuf";
         TopLevelTypes { strings: is_well_known, arrays: is_well_known, objects: true }
     }

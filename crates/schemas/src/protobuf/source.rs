@@ -1,4 +1,4 @@
-//! Parses Protobuf source, also where `protox` rejects valid syntax.
+//! Parses Protobuf source, with a workaround for valid syntax that `protox` rejects.
 
 use protox::file::File;
 use regex::{Captures, Regex};
@@ -14,8 +14,9 @@ static EXTENSION_NUMBER_WITH_OPTIONS: LazyLock<Regex> = LazyLock::new(|| {
     Regex::new(pattern).expect("the pattern is valid")
 });
 
-/// Parses a file. `protox` accepts options after a range of extensions, but not after a single number, which
-/// `google/protobuf/descriptor.proto` has. Such a number is given to it as a range, on the same line.
+/// Parses a file. `protox` accepts options after a range of extensions, but not after a single extension number, as in
+/// `google/protobuf/descriptor.proto`. If parsing fails, such numbers are therefore rewritten as ranges, without
+/// changing line numbers.
 pub fn parse(name: &str, source: &str) -> Result<File, protox::Error> {
     File::from_source(name, source).or_else(|_| {
         let as_range = |found: &Captures<'_>| match found.name("number") {

@@ -1,4 +1,4 @@
-//! Avro's records, names and spellings.
+//! Tests of Avro records, names and equivalent schema texts.
 
 use super::{obstacles, schema, with_imports};
 use crate::SchemaFormat::Avro;
@@ -129,7 +129,8 @@ fn only_records_arrays_and_maps_count_as_levels() {
     thread.spawn(check).unwrap().join().unwrap();
 }
 
-/// Looking at every branch for every item would use up the budget, and so name branches or fail.
+/// If every item visited every branch, the work budget would run out. The decoder would then wrap values in branch
+/// names, or the encoder would fail.
 #[test]
 fn the_items_of_a_large_union_do_not_visit_all_branches() {
     let branches = (0..8_000).map(|n| format!("{{'type':'fixed','name':'F{n}','size':1}},"));

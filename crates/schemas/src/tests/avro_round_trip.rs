@@ -21,7 +21,7 @@ const LOGICAL_TYPES: [(&str, &str); 9] = [
     ("long", "local-timestamp-micros"),
     ("string", "uuid"),
 ];
-/// Strings, keys of maps, names of fields and symbols.
+/// The words used for strings, map keys, field names and enum symbols.
 const WORDS: [&str; 18] = [
     "",
     "null",
@@ -227,7 +227,7 @@ fn encoding_what_was_decoded_gives_the_same_values_and_branches() {
                 Ok(&datum),
                 "seed {seed}: {json}\n{source}"
             );
-            // The line that `consume --decode` prints.
+            // Also encode the line that `consume --decode` would print.
             let bare =
                 serde_json::from_str::<String>(&json).ok().filter(|it| !schema.needs_quotes(it));
             bare_lines += u64::from(bare.is_some());

@@ -1,4 +1,4 @@
-//! Lines with bare strings, and rows of CSV.
+//! Tests of encoding lines with unquoted strings, and CSV rows.
 
 use super::schema;
 use crate::SchemaFormat::{Avro, Json, Protobuf};

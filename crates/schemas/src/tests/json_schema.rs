@@ -52,7 +52,7 @@ fn an_anchor_belongs_to_the_nearest_schema_with_an_id() {
         format!(
             "{{'$ref':'#x','$defs':{{'a':{{'const':{{'$anchor':'x','type':'string'}}}},'enum':{number}}}}}"
         ),
-        // Generators give ids to properties, and still mean the whole file.
+        // Schema generators give ids to properties, but their references are still relative to the whole file.
         format!("{{'allOf':[{{'$id':'/properties/a','$ref':'#x'}}],'$defs':{{'a':{number}}}}}"),
     ] {
         assert_validates(&short, "1", "'a'");

@@ -74,7 +74,7 @@ fn chains_of_references_end() {
 }
 
 fn comparisons_that_would_not_end_are_obstacles() {
-    // Each level doubles the ways to fail.
+    // Each nesting level doubles the number of branches that the comparison must try.
     let ladder = |last: &str| {
         let step = |n| {
             format!(

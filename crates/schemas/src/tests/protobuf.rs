@@ -1,4 +1,4 @@
-//! Protobuf's message indexes, map entries and spellings.
+//! Tests of Protobuf message indexes, map entries and equivalent schema texts.
 
 use super::{schema, with_imports};
 use crate::Schema;
@@ -193,7 +193,7 @@ fn an_invalid_map_entry_is_rejected() {
     assert!(error.starts_with("the map entry M.TagsEntry needs"), "{error}");
 }
 
-/// `google/protobuf/descriptor.proto` has such statements.
+/// `google/protobuf/descriptor.proto` has options on single extension numbers.
 #[test]
 fn a_single_extension_number_can_have_options() {
     let numbers = "syntax = 'proto2'; // it's a comment
@@ -226,7 +226,7 @@ fn extreme_floats_are_decoded_and_encoded() {
     assert!(error.contains("out of range"), "{error}");
 }
 
-/// Hashes of these texts are stored, so they can never change.
+/// The registry stores hashes of normal forms, so the expected texts must never change.
 #[test]
 fn the_normal_form_is_the_released_one() {
     let rich = Schema::parse(Protobuf, super::parsing::RICH, &[]).unwrap();
