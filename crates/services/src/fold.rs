@@ -12,8 +12,8 @@ use std::time::Duration;
 /// The maximum ratio of log length to live keys. A queue that is consumed in order has one removal record for each live
 /// message, so with a ratio of 2 nearly every message would be rewritten.
 const LOG_PER_LIVE: u64 = 4;
-/// The number of records by which the log may exceed that ratio. Beyond that, the oldest live records are appended
-/// again.
+/// The number of records by which the log may exceed `LOG_PER_LIVE` times the live keys. Beyond that, the oldest live
+/// records are appended again.
 const LOG_SLACK: u64 = 1_000;
 
 /// The new state of one key; `None` removes the key. It becomes one record.
@@ -57,8 +57,8 @@ pub trait Service: Send + Sync + 'static {
     /// Applies a committed record. Called with the log's records in order, never while this replica leads.
     fn apply(&mut self, key: &[u8], value: Option<&[u8]>);
 
-    /// Returns the current state of a key, encoded as for a [`KeyChange`], or `None` if there is no such key. `stored` is
-    /// the value of the key's newest record.
+    /// Returns the current state of a key, encoded as for a [`KeyChange`], or `None` if there is no such key. `stored`
+    /// is the value of the key's newest record.
     fn encoded(&self, key: &[u8], stored: &Bytes) -> Option<Bytes>;
 
     /// Called when this replica becomes the leader and has applied all previously committed records. State that is not
@@ -80,7 +80,7 @@ pub trait Service: Send + Sync + 'static {
     /// Performs the work that is due at `now`.
     fn tick(&mut self, now: StepTime) -> ServiceStep<Self::Answer>;
 
-    /// Returns a request's name and subject for taps, or `None` for a request that only polls.
+    /// Returns a request's name and subject for `duramen tap`, or `None` for a request that only polls.
     fn describe(_request: &Self::Request) -> Option<(&'static str, &str)> {
         Some(("Request", ""))
     }
@@ -91,13 +91,13 @@ pub trait Service: Send + Sync + 'static {
         false
     }
 
-    /// Takes back a response whose client has stopped waiting for it.
+    /// Undoes the effects of a response that could not be delivered, because its client stopped waiting.
     fn take_back(&mut self, _answer: Self::Answer, _now: StepTime) -> ServiceStep<Self::Answer> {
         ServiceStep::default()
     }
 }
 
-/// The time of a step.
+/// The monotonic and wall-clock time at which a request or timer is handled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StepTime {
     /// Monotonic time of this node, for sessions and timeouts.
@@ -142,7 +142,7 @@ impl<K: Eq + Hash + for<'a> From<&'a [u8]>> LiveRecords<K> {
         Self { places, first, by_key, hasher, next: start }
     }
 
-    /// The offset of the next record.
+    /// Returns the offset of the next record.
     pub fn next(&self) -> Offset {
         self.next
     }
@@ -197,7 +197,8 @@ impl<K: Eq + Hash + for<'a> From<&'a [u8]>> LiveRecords<K> {
             let hash_of = |at: &u32| hasher.hash_one(&places[at.wrapping_sub(*first) as usize].key);
             by_key.shrink_to(2 * by_key.len(), hash_of);
         }
-        // This is rare: the leader normally rewrites the oldest records before so many outdated entries accumulate.
+        // This compaction of `places` is rare, because the leader normally rewrites the oldest records before so many
+        // outdated entries accumulate.
         if places.len() as u64 > by_key.len() as u64 * LOG_PER_LIVE + 2 * LOG_SLACK {
             places.retain(|place| place.offset != OUTDATED);
             *first = 0;

@@ -83,8 +83,9 @@ impl<S: Service> ServiceHandle<S> {
         answered.await.map_err(|_| ServiceUnavailable::NotLeader)
     }
 
-    /// Like [`ServiceHandle::request`], but an immediate response needs no leadership confirmation, so a deposed leader may
-    /// return a stale one. This is meant for metrics, whose polling would otherwise wake the partition's Raft group.
+    /// Like [`ServiceHandle::request`], but an immediate response needs no leadership confirmation, so a deposed leader
+    /// may return a stale one. This is meant for metrics, whose polling would otherwise wake the partition's Raft
+    /// group.
     ///
     /// # Errors
     /// [`ServiceUnavailable`].
@@ -192,7 +193,8 @@ struct ServiceReplica<S: Service> {
     committed: watch::Receiver<Offset>,
     clock: Arc<dyn Clock>,
     recording: ServiceRecorder,
-    /// The receipt of the round whose responses are not sent yet, if that round stored anything.
+    /// The recorder's receipt for the current round, if the round stored anything and its responses have not been sent
+    /// yet.
     round: Option<Receipt>,
 }
 
@@ -333,7 +335,7 @@ impl<S: Service> ServiceReplica<S> {
             }
             let now = self.now();
             let is_due = self.service.next_tick().is_some_and(|due| due <= now.monotonic);
-            // After a full round, the timers get a separate round.
+            // If this round has reached its size limit, the timers run in a separate round.
             let is_tick_deferred = is_due && bytes >= ROUND_BYTES_MAX;
             if is_due && !is_tick_deferred {
                 round.add(self.service.tick(now));
@@ -512,7 +514,7 @@ impl ServiceRecorder {
     }
 
     /// # Panics
-    /// If a test injected a panic.
+    /// Panics if a test has injected a panic for this message.
     fn begin(
         &self,
         stamp: &Stamp,

@@ -1,5 +1,5 @@
-//! The schema registry's storage as a replicated service. The front ends decide what to change, and `Schemas` stores it
-//! in the format of `docs/formats/schemas.md`.
+//! The schema registry's storage as a replicated service. The front ends decide what to change, and
+//! `SchemaStoreService` stores it in the format of `docs/formats/schemas.md`.
 
 use super::fold::{KeyChange, RequestTicket, Service, ServiceStep, StepTime};
 use bytes::Bytes;
@@ -104,7 +104,7 @@ fn change_of(edit: &RegistryEdit) -> KeyChange {
     KeyChange { key: key.into(), value }
 }
 
-/// Reads a record of the registry's topic. `None` for a record that this version does not know.
+/// Decodes a record of the registry's topic. Returns `None` for a record that this version does not know.
 pub fn edit_of(key: &[u8], value: Option<&[u8]>) -> Option<RegistryEdit> {
     fn read<T: DeserializeOwned>(value: Option<&[u8]>) -> Option<Option<T>> {
         value.map(serde_json::from_slice).transpose().ok()

@@ -34,14 +34,15 @@ pub(super) struct Group {
     pub members: BTreeMap<String, ClassicMemberState>,
     /// The time at which `record` was written.
     pub stored_at: Timestamp,
-    /// The newest record, which holds all of the fields above.
+    /// The group's newest stored record, which encodes its generation, protocol, leader and members.
     pub record: Option<Bytes>,
-    /// Set if the coordinator assigns the partitions. `members` is empty then.
+    /// The group's KIP-848 state, if it uses that protocol. In that case `members` is empty.
     pub consumers: Option<Box<ConsumerGroupState>>,
     /// The stored records of KIP-848 members by member id, kept until this replica becomes the leader.
     pub member_records: BTreeMap<String, Bytes>,
     pub positions: BTreeMap<TopicPartition, CommittedOffsetEntry>,
-    /// The catalogue version that the committed offsets were last checked against, and whether it was confirmed.
+    /// The catalogue version that the committed offsets were last checked against, and whether the controller had
+    /// confirmed that the catalogue was current.
     pub reconciled: Option<(TopicsVersion, bool)>,
     pub phase: RebalancePhase,
     /// The ids given to members that have not joined yet, with their monotonic expiry times.
@@ -69,7 +70,8 @@ pub(super) enum RebalancePhase {
     Preparing {
         /// The monotonic time at which the phase began.
         since: Duration,
-        /// If the group was empty, the time until which it waits for further members, and no longer.
+        /// If the group was empty, the end of the initial rebalance delay, during which the group waits for further
+        /// members.
         gathers_until: Option<Duration>,
     },
     /// The leader is assigning partitions.
@@ -150,7 +152,7 @@ impl Group {
         if by.generation == self.generation { Ok(()) } else { Err(GroupError::IllegalGeneration) }
     }
 
-    /// The id of the member with this instance id.
+    /// Returns the id of the member with the given instance id.
     pub fn member_of(&self, instance: Option<&str>) -> Option<&String> {
         let mut members = self.members.iter();
         members
@@ -268,7 +270,7 @@ impl Group {
         self.after_removal(cause, turn);
     }
 
-    /// When [`Group::tick`] is next needed.
+    /// Returns the time at which [`Group::tick`] is next needed.
     pub fn next_due(&self) -> Option<Duration> {
         if self.is_unreadable {
             return None;

@@ -46,7 +46,7 @@ impl Group {
         Ok(None)
     }
 
-    /// Whether the group has room for the member, and a protocol in common with it.
+    /// Checks that the group has room for the joining member, and that they share an assignment protocol.
     fn check_can_join(&self, join: &JoinGroup) -> Result<(), GroupError> {
         let others = self.members.iter().filter(|(id, member)| {
             **id != join.member && (join.instance.is_none() || member.instance != join.instance)

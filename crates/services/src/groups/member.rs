@@ -20,7 +20,8 @@ pub(super) struct ClassicMemberState {
     pub protocols: Vec<AssignmentProtocol>,
     /// The subscription parsed from `protocols`. Meaningful only in a group of consumers.
     pub subscription: Subscription,
-    /// The client that the member joined as. `None` if it joined at an earlier coordinator, or without access control.
+    /// The authenticated client that sent the member's join request. `None` if the member joined at an earlier
+    /// coordinator, or if access control is off.
     pub owner: Option<MemberPrincipal>,
     pub assignment: Payload,
     /// The monotonic time at which the session expires unless it is renewed.
@@ -36,7 +37,7 @@ pub(super) struct ClassicMemberState {
 pub(super) struct Subscription {
     /// The topic names, sorted and deduplicated.
     pub topics: Vec<TopicName>,
-    /// False if some of the metadata cannot be read: the member may read further topics.
+    /// Whether all of the member's metadata could be parsed. If not, the member may read topics that are not listed.
     pub is_whole: bool,
 }
 

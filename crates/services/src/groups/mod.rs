@@ -1,5 +1,6 @@
-//! The group coordinator: a pure state machine on one partition of an internal topic. Start with `Groups`. KIP-848
-//! groups are in `consumer/`, and share groups in `share/`. The rest of this page describes classic groups.
+//! The group coordinator: a pure state machine on one partition of an internal topic. Start with
+//! `GroupCoordinatorState`. KIP-848 groups are in `consumer/`, and share groups in `share/`. The rest of this page
+//! describes classic groups.
 //!
 //! The coordinator stores committed offsets and, once per rebalance, a group's generation, members and assignments
 //! (`stored.rs`). Heartbeats and pending requests exist only in memory, so a new coordinator gives every stored member
@@ -94,9 +95,9 @@ pub enum GroupCoordinatorRequest {
     Share(String, ShareRequest, CallerPermissions),
     /// A request that any node relays to the named share group.
     Relayed(String, RelayedShareRequest),
-    /// A transaction's request to the named group.
+    /// A request to the named group about offsets that are committed within a transaction.
     Transactional(String, TxnOffsetsRequest, CallerPermissions),
-    /// Restores committed offsets into the named group. The response is an [`Answer::Group`].
+    /// Restores committed offsets into the named group. The response is a [`GroupCoordinatorResponse::Group`].
     Restore(String, RestoredGroupOffsets),
     /// Lists all groups of this partition.
     List,
@@ -104,22 +105,22 @@ pub enum GroupCoordinatorRequest {
     CleanUp,
 }
 
-/// The response to a [`Request`].
+/// The response to a [`GroupCoordinatorRequest`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum GroupCoordinatorResponse {
-    /// The response to [`Request::Group`].
+    /// The response to [`GroupCoordinatorRequest::Group`].
     Group(Result<GroupResponse, GroupError>),
-    /// The response to [`Request::Consumer`].
+    /// The response to [`GroupCoordinatorRequest::Consumer`].
     Consumer(Result<ConsumerResponse, ConsumerError>),
-    /// The response to [`Request::Share`].
+    /// The response to [`GroupCoordinatorRequest::Share`].
     Share(Result<ShareGroupResponse, ShareError>),
-    /// The response to [`Request::Relayed`].
+    /// The response to [`GroupCoordinatorRequest::Relayed`].
     Relayed(Result<RelayedShareResponse, RelayError>),
-    /// The response to [`Request::Transactional`].
+    /// The response to [`GroupCoordinatorRequest::Transactional`].
     Transactional(Result<Vec<TopicPartition>, GroupError>),
-    /// The response to [`Request::List`].
+    /// The response to [`GroupCoordinatorRequest::List`].
     Groups(Vec<(ListedGroup, GroupType)>),
-    /// The response to [`Request::CleanUp`]: the cleanup has begun.
+    /// The response to [`GroupCoordinatorRequest::CleanUp`]: the cleanup has begun.
     CleaningUp,
 }
 
@@ -130,7 +131,8 @@ pub struct GroupCoordinatorState {
     topics: Arc<dyn TopicLookup>,
     /// A snapshot of `topics`, created once a group needs it.
     topic_list: Option<Arc<TopicList>>,
-    /// Whether a [`Request::CleanUp`] has arrived since this replica became the leader.
+    /// Whether a [`GroupCoordinatorRequest::CleanUp`] has arrived since this replica became the leader, which confirms
+    /// that this node's catalogue is current.
     are_topics_confirmed: bool,
     chance: Chance,
     groups: BTreeMap<Arc<str>, Group>,
@@ -484,8 +486,8 @@ impl Service for GroupCoordinatorState {
         self.finish(turn)
     }
 
-    /// Idle members of share groups fetch twice a second, and a response without records makes no claim that needs
-    /// confirmation.
+    /// Exempts share group responses without records or acknowledgements from leadership confirmation. Idle members
+    /// fetch twice a second, and such a response makes no claim that could be stale.
     fn is_hint(answer: &GroupCoordinatorResponse) -> bool {
         match answer {
             GroupCoordinatorResponse::Relayed(Ok(RelayedShareResponse::Woken)) => true,

@@ -1,4 +1,4 @@
-//! The names of the coordinator's requests in taps.
+//! The names under which `duramen tap` shows the coordinator's requests.
 
 use super::GroupCoordinatorRequest;
 use duramen_api::groups::GroupRequest;
@@ -7,7 +7,8 @@ use duramen_api::groups::share::ShareRequest;
 use duramen_api::transactions::TxnOffsetsRequest;
 
 impl GroupCoordinatorRequest {
-    /// See [`Service::describe`](crate::fold::Service::describe).
+    /// Returns the request's name and group for `duramen tap`. See
+    /// [`Service::describe`](crate::fold::Service::describe).
     pub(super) fn describe(&self) -> Option<(&'static str, &str)> {
         Some(match self {
             Self::Group { group, request, .. } => (name_of(request), group),

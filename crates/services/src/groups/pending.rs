@@ -18,17 +18,17 @@ use duramen_model::{Timestamp, TopicName};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// The first key byte of these records.
+/// The first byte of the key of a record with pending transactional offsets.
 pub(super) const KIND: u8 = 3;
 const VERSION: u8 = 1;
-/// The maximum number of these records in one partition of the internal topic. Beyond that, commits from new producers
-/// are rejected.
+/// The maximum number of pending-offset records in one partition of the internal topic. Beyond that, commits from new
+/// producers are rejected.
 const RECORDS_MAX: usize = 200_000;
-/// How long the number of a producer's last marker is kept.
+/// The time for which the transaction number of a producer's last marker is kept, in milliseconds.
 const ENDED_KEPT_MS: i64 = 60 * 60 * 1_000;
-/// The interval between scans for expired marker numbers.
+/// The interval between scans that remove the expired entries of ended transactions.
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(10 * 60);
-/// The maximum number of expired marker numbers that one step removes.
+/// The maximum number of expired entries of ended transactions that one step removes.
 const EXPIRED_MAX: usize = 1_000;
 
 /// A group and a producer id.
@@ -76,7 +76,7 @@ impl PendingTransactionOffsets {
         Some(())
     }
 
-    /// Returns the encoded value for `key`, if it is a key of this kind.
+    /// Returns the encoded value for `key`, if it is the key of a pending-offset record.
     pub fn encoded(&self, key: &[u8]) -> Option<Bytes> {
         self.value(&read_key(key)?)
     }
@@ -179,7 +179,7 @@ impl PendingTransactionOffsets {
         (!self.ended.is_empty()).then_some(self.expiry_due)
     }
 
-    /// Removes a batch of expired marker numbers, if a scan is due.
+    /// Removes a batch of expired entries of ended transactions, if a scan is due.
     pub fn tick(&mut self, turn: &mut GroupStep) {
         if turn.now.monotonic < self.expiry_due {
             return;
@@ -270,13 +270,15 @@ impl GroupCoordinatorState {
         // A producer that names no member is fenced by its transactional id alone.
         if commit.by.is_some() {
             match group.check_committer(&commit, turn) {
-                // The member's generation is current. The partition's next owner waits for the marker.
+                // A rebalance is no obstacle: the member's generation is current, and the partition's next owner waits
+                // for the transaction marker.
                 Ok(()) | Err(GroupError::RebalanceInProgress) => {}
                 Err(error) => return Err(error),
             }
         }
         if pending.has_ended(&key, number) {
-            // The client retries, and then learns the transaction's outcome from the transaction coordinator.
+            // Return a retriable error. The client retries, and then learns the transaction's outcome from the
+            // transaction coordinator.
             return Err(GroupError::Loading);
         }
         let open = pending.open.get(&key).filter(|(open, _)| *open == number);

@@ -11,7 +11,7 @@ use duramen_api::groups::{GroupError, GroupRequest, JoinGroup, Permissions};
 use duramen_model::TopicName;
 use std::collections::BTreeSet;
 
-/// The client that a member joined as. It is not stored.
+/// The authenticated client that sent a member's join request. It is kept only in memory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct MemberPrincipal {
     name: String,
@@ -70,7 +70,7 @@ impl Group {
         all.into_iter().try_for_each(|(owner, subscribed)| match owner {
             Some(owner) if owner.name != client.name() => check_all(&owner.reads, client),
             Some(_) => check_own(subscribed, client),
-            // The member joined at an earlier coordinator.
+            // The member joined at an earlier coordinator, so its client is unknown.
             None => check_one(subscribed, client),
         })
     }
@@ -100,7 +100,8 @@ fn authorize_join(
     Ok(MemberPrincipal { name: client.name().to_owned(), reads })
 }
 
-/// Checks that the client may consume all these topics; if there are none, any topic.
+/// Checks that the client may consume all of `topics`. If `topics` is empty, the client must be permitted to consume
+/// some topic.
 pub(super) fn check_all<'t>(
     topics: impl IntoIterator<Item = &'t TopicName>,
     client: &dyn Permissions,
@@ -119,7 +120,8 @@ pub(super) fn check_own(topics: &[TopicName], client: &dyn Permissions) -> Resul
     if topics.is_empty() { checked } else { checked.map_err(GroupError::for_subscription) }
 }
 
-/// Checks that the client may consume one of these topics; if there are none, any topic.
+/// Checks that the client may consume at least one of `topics`. If `topics` is empty, the client must be permitted to
+/// consume some topic.
 pub(super) fn check_one(topics: &[TopicName], client: &dyn Permissions) -> Result<(), GroupError> {
     for topic in topics {
         if client.may_consume(topic)? {

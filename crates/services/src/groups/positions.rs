@@ -74,7 +74,8 @@ impl Group {
         Ok(())
     }
 
-    /// Checks the member that commits, in a group of either type. A commit without one needs a group without members.
+    /// Checks that the sender of a commit is a current member, in a classic or KIP-848 group. A commit that names no
+    /// member is accepted only if the group has no members.
     pub fn check_committer(
         &mut self,
         commit: &CommitOffsets,
@@ -117,7 +118,7 @@ impl Group {
         Ok(GroupResponse::Done)
     }
 
-    /// The topics that members read; `None` if that is not known.
+    /// Returns the topics that members read, or `None` if their subscriptions are not fully known.
     pub fn topics_read(&self) -> Option<BTreeSet<TopicName>> {
         if let Some(consumers) = &self.consumers {
             return Some(consumers.subscribed_topics());

@@ -12,7 +12,7 @@ use duramen_api::groups::{
 };
 use duramen_model::{Timestamp, TopicId};
 
-/// The partition of the internal topic that has a group's records.
+/// Returns the partition of the internal topic that holds a group's records.
 pub fn partition_of_group(group: &str, partitions: u32) -> u32 {
     crc32c::crc32c(group.as_bytes()) % partitions
 }

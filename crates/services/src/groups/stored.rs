@@ -137,7 +137,7 @@ pub(super) fn encode_group(group: &Group) -> Bytes {
     value.into()
 }
 
-/// Decodes a record written by [`group`]. All other fields of the group get their default values.
+/// Decodes a record written by [`encode_group`]. Fields that are not stored get their default values.
 pub(super) fn read_group(value: Bytes) -> Result<Group, UnreadableGroupRecord> {
     let mut reader = Reader::new(value, VERSION)?;
     let mut group = Group {

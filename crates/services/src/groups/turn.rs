@@ -41,7 +41,7 @@ pub(super) struct GroupStep {
     pub now: StepTime,
     pub options: Options,
     pub topics: Arc<dyn TopicLookup>,
-    /// A snapshot of `topics`. Empty until the coordinator has to assign partitions.
+    /// A snapshot of the cluster's topics. It is empty until the coordinator has to assign partitions.
     pub topic_list: Arc<TopicList>,
     /// Whether `topics` includes all topics that earlier coordinators knew.
     pub are_topics_confirmed: bool,

@@ -10,7 +10,8 @@ use duramen_api::queue::{ATTEMPTS_DEFAULT, NewMessage, Xid};
 use prost::Message;
 use std::time::Duration;
 
-/// The key of the seal record. No message has such an id before the year 2106.
+/// The key of the record that seals a retired shard against new messages. No message has such an id before the year
+/// 2106.
 pub(super) const SEAL: &[u8; 12] = &[0xff; 12];
 /// The space reserved for a message's id and numeric fields, in bytes.
 const HEAD_BYTES: usize = 96;
@@ -55,7 +56,7 @@ pub(super) fn removal(id: Xid) -> KeyChange {
     KeyChange { key: Bytes::copy_from_slice(&id.0), value: None }
 }
 
-/// Stores a note that `event` happened to these messages, if there are any.
+/// Stores a record that `event` happened to the messages in `ids`, unless `ids` is empty.
 pub(super) fn store_event(
     event: MessageEventKind,
     at: i64,
@@ -75,7 +76,7 @@ pub(super) fn store_event(
     );
 }
 
-/// Stores a note about these messages, if there are any.
+/// Stores an event record for the messages in `ids`, unless `ids` is empty.
 pub(super) fn store_note(
     note: MessageEventRecord,
     ids: impl IntoIterator<Item = Xid>,

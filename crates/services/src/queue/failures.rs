@@ -5,7 +5,7 @@ use duramen_api::queue::{DeliveryFailure, ERROR_BYTES_MAX, LEASE_ENDED};
 use duramen_model::Timestamp;
 use std::collections::HashMap;
 
-/// The maximum total size of the errors in one request, in bytes, so that their note fits into a record.
+/// The maximum total size of the error texts in one request, in bytes, so that they fit into one event record.
 const REQUEST_ERRORS_MAX: usize = 1 << 20;
 /// The memory for a shard's errors, in bytes, beyond which new errors are truncated to [`SHORT_BYTES`].
 const SHARD_ERRORS_MAX: usize = 256 << 20;

@@ -18,7 +18,7 @@ pub(super) struct FairnessLane {
     position: Option<u64>,
 }
 
-/// An entry of a lane's heap, in 12 bytes.
+/// An entry in a lane's heap of ready messages. It is packed into 12 bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(C, packed(4))]
 pub(super) struct LaneHeapEntry {

@@ -64,9 +64,9 @@ pub struct QueueShard {
     messages: ShardMessages,
     /// The waiting dequeue requests, each with its message limit and lease duration.
     polls: PendingLongPolls<(usize, Duration)>,
-    /// The waiting offer requests, each with its message limit and number of workers.
+    /// The waiting delivery preview requests, each with its message limit and number of workers.
     looks: PendingLongPolls<(usize, usize)>,
-    /// See [`Request::Seal`].
+    /// The generation before which the shard rejects new messages. See [`QueueShardRequest::Seal`].
     sealed: u64,
     recent: RecentMessageCache,
     outbox: Outbox,
@@ -169,7 +169,7 @@ impl QueueShard {
         Ok(enqueued)
     }
 
-    /// Leases messages of a queue, and stores a note about the leases.
+    /// Leases messages of a queue, and stores an event record for the leases.
     fn lease(
         &mut self,
         queue: &str,
@@ -279,7 +279,8 @@ impl QueueShard {
             match event {
                 MessageEventKind::Unknown => {}
                 MessageEventKind::Leased => {
-                    // The previous lease has expired, and may have been the last attempt.
+                    // If the message is still leased, that earlier lease has expired, and may have been its last
+                    // attempt.
                     if self.messages.get(at).state == State::Leased {
                         self.messages.end_lease(at);
                     }

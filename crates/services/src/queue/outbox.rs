@@ -28,7 +28,8 @@ const DROPPED_MAX: usize = 1_000;
 const NUMBERS: [u8; 4] = [0xff; 4];
 /// The number of sequence numbers, after which they wrap to 0.
 const SEQUENCES: u64 = 1 << 31;
-/// The number of epochs of one producer. After that, another producer takes over.
+/// The number of epochs that one producer id can have. When they are used up, the shard switches to another producer
+/// id.
 const EPOCHS: u32 = 1 << 15;
 /// The approximate memory of a result, excluding its key, value and client name, in bytes.
 const OVERHEAD_BYTES: usize = 256;
@@ -64,13 +65,13 @@ impl OutgoingResult {
 /// The outcome of the results that were sent to a partition.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct OutboxProgress {
-    /// The partition.
+    /// The partition that the results were sent to.
     pub target: ResultPartition,
     /// The messages whose results the partition has stored.
     pub appended: Vec<Xid>,
-    /// The partition's refusal of the first pending result, if it refused it.
+    /// The first pending result, if the partition rejected it.
     pub refused: Option<RejectedResult>,
-    /// Whether all nodes can read an epoch that begins at a number other than 0.
+    /// Whether all nodes can read sequence records in which an epoch begins at a result number other than 0.
     pub is_upgraded: bool,
 }
 
@@ -81,11 +82,11 @@ pub struct RejectedResult {
     pub id: Xid,
     /// The epoch in which the result was sent.
     pub epoch: u32,
-    /// The reason for the refusal.
+    /// The reason for the rejection.
     pub cause: ResultRejectionCause,
 }
 
-/// The reason why a result is [`RejectedResult`].
+/// The reason why a partition rejected a result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ResultRejectionCause {
     /// The result will never be accepted, and is dropped.

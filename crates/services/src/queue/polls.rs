@@ -4,7 +4,7 @@ use crate::fold::RequestTicket;
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
-/// A waiting request.
+/// A long-polling request that waits for a message.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct LongPoll<A> {
     pub ticket: RequestTicket,
@@ -25,7 +25,7 @@ impl<A: Copy> PendingLongPolls<A> {
         self.ends.insert((poll.until, poll.ticket), queue.into());
     }
 
-    /// The request that has waited longest.
+    /// Returns the request that has waited longest on `queue`.
     pub fn first(&self, queue: &str) -> Option<LongPoll<A>> {
         self.by_queue.get(queue)?.first_key_value().map(|(_, poll)| *poll)
     }

@@ -7,7 +7,8 @@ use std::collections::VecDeque;
 
 /// The capacity of the cache, in bytes.
 const BYTES_MAX: usize = 8 << 20;
-/// `order` may keep the ids of removed messages: at most this many, plus one for each cached message.
+/// The number of ids of removed messages that the eviction order may retain, in addition to one for each cached
+/// message.
 const GONE_MAX: usize = 1_000;
 
 #[derive(Debug, Default)]
@@ -30,7 +31,7 @@ impl RecentMessageCache {
         }
     }
 
-    /// Removes a message.
+    /// Removes a message from the cache, and returns it.
     pub fn take(&mut self, id: Xid) -> Option<Bytes> {
         let message = self.messages.remove(&id)?;
         self.bytes -= message.len();

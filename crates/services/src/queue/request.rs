@@ -14,19 +14,20 @@ use prost::Message;
 /// A request to a shard.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum QueueShardRequest {
-    /// Adds messages. The number is a generation of the namespace's shards in which this shard accepts messages. The
-    /// response is [`QueueShardResponse::Enqueued`].
+    /// Adds messages. The number is a generation of the namespace's shard layout in which this shard accepts messages.
+    /// The response is [`QueueShardResponse::Enqueued`].
     Enqueue(Vec<NewMessage>, u64),
     /// If the shard is empty, makes it refuse messages of earlier generations from now on. A node with a stale
     /// catalogue then cannot store a message in a shard that no worker polls any more. The response is
     /// [`QueueShardResponse::Sealed`].
     Seal(u64),
-    /// Reports what a queue would deliver next. The response is [`QueueShardResponse::Offered`], sent at the latest when the wait
-    /// times out.
+    /// Reports what a queue would deliver next. The response is [`QueueShardResponse::Offered`], sent at the latest
+    /// when the wait times out.
     Look(DeliveryPreviewRequest),
     /// Leases messages. The response is [`QueueShardResponse::Leased`], sent at the latest when the wait times out.
     Dequeue(LeaseMessagesRequest),
-    /// Applies workers' verdicts on leased messages. The response is [`QueueShardResponse::Settled`].
+    /// Finishes, returns, releases or extends leased messages for workers. The response is
+    /// [`QueueShardResponse::Settled`].
     Settle(Vec<SettleMessageRequest>),
     /// Releases messages that were leased but could not be delivered. The response is [`QueueShardResponse::Noted`].
     Undelivered(Vec<Xid>),
@@ -51,11 +52,11 @@ pub enum QueueShardRequest {
 /// The response to a [`QueueShardRequest`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum QueueShardResponse {
-    /// One entry for each message.
+    /// The outcome for each enqueued message.
     Enqueued(Result<Vec<EnqueueOutcome>, QueueError>),
     /// The leased messages. Empty if none became ready in time.
     Leased(Vec<ShardLeasedMessage>),
-    /// Whether each verdict had any effect.
+    /// For each settle request, whether it had any effect.
     Settled(Result<Vec<bool>, QueueError>),
     /// The queues that are not empty.
     Queues(Vec<QueueStatus>),
@@ -63,7 +64,7 @@ pub enum QueueShardResponse {
     Targets(u32, Vec<ResultPartition>),
     /// The next results to append to the partition, in order.
     Outgoing(Vec<OutgoingResult>),
-    /// Whether the shard was empty.
+    /// Whether the shard was empty, and is therefore sealed now.
     Sealed(bool),
     /// The ranks of the messages that would be delivered next.
     Offered(ShardDeliveryPreview),
@@ -115,7 +116,8 @@ impl ShardLeasedMessage {
 }
 
 impl QueueShardRequest {
-    /// See [`Service::describe`](crate::fold::Service::describe).
+    /// Returns the request's name and queue for `duramen tap`. See
+    /// [`Service::describe`](crate::fold::Service::describe).
     pub(super) fn describe(&self) -> Option<(&'static str, &str)> {
         Some(match self {
             Self::Enqueue(..) => ("Enqueue", ""),

@@ -1,4 +1,4 @@
-//! Applies workers' verdicts on leased messages: finishing, returning or releasing them, or extending their lease.
+//! Settles leased messages at a worker's request: finishes, returns or releases them, or extends their lease.
 
 use super::changes::{removal, store_event, store_note};
 use super::failures::truncate_middle;
@@ -93,8 +93,8 @@ impl QueueShard {
         );
     }
 
-    /// Puts a message back as `note` describes, where `index` is the message's position in the note. Both leaders and
-    /// followers use this function.
+    /// Requeues a message that a worker has returned, as the event record `note` describes. `index` is the message's
+    /// position in that record. Both leaders and followers use this function.
     pub(super) fn return_message(&mut self, at: u32, note: &MessageEventRecord, index: usize) {
         let error = note.errors.get(index).map_or("", String::as_str);
         self.messages.fail(at, StoredFailure::returned(note.returned, error));
@@ -132,7 +132,7 @@ impl QueueShard {
     }
 }
 
-/// The note for returned messages, without their ids and their new time.
+/// Returns the event record for messages that workers have returned. The caller fills in their ids and their new time.
 fn return_note(now: i64, mut errors: Vec<String>) -> MessageEventRecord {
     if errors.iter().all(String::is_empty) {
         errors.clear();

@@ -3,7 +3,8 @@
 /// The bytes that a delivery adds to the stored message: its id as text, its attempt, its lease expiry, and framing.
 const DELIVERY_BYTES: usize = 64;
 
-/// The size of a delivery in one byte: three bits of mantissa and five of exponent, rounded up.
+/// The size of a delivered message, rounded up and encoded in one byte with three bits of mantissa and five of
+/// exponent.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct CompactMessageSize(u8);
 

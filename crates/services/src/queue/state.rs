@@ -22,8 +22,8 @@ use std::iter::from_fn;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// The waiting time that equals one priority level, in microseconds. A message overtakes those of the next better
-/// priority that are this much younger.
+/// The waiting time that equals one priority level, in microseconds. A message overtakes messages of the next better
+/// priority that became ready at least this much later.
 pub(super) const AGEING: i64 = 60_000_000;
 
 /// The number of stale entries allowed in a lane's heap, in addition to one for each message.
@@ -31,14 +31,16 @@ const STALE_MAX: usize = 1_000;
 /// The maximum number of timers, and of a queue's lanes, that a status report scans, so that it stays fast.
 const LOOKED_AT_MAX: usize = 10_000;
 
-/// A message. All times are in microseconds since 1970.
+/// The in-memory state of a message, without its content. All times are in microseconds since 1970.
 #[derive(Debug)]
 pub(super) struct Message {
     pub id: Xid,
     lane: u32,
-    /// As in [`DeliveryHeader::at`].
+    /// The time at which the message became or becomes ready, or at which its lease expires, as in
+    /// [`DeliveryHeader::at`].
     pub at: i64,
-    /// The expiry time in milliseconds, little-endian, or 0 for never. It has six bytes so that a message takes 40.
+    /// The expiry time in milliseconds, little-endian, or 0 for never. The field has only six bytes, so that a
+    /// `Message` fits into 40 bytes.
     expires_ms: [u8; 6],
     priority: i32,
     pub attempts: u16,
@@ -83,7 +85,7 @@ impl Message {
     }
 }
 
-/// A queue.
+/// A named queue within a shard, with its fairness lanes and its message counts by state.
 #[derive(Debug)]
 struct Queue {
     name: Arc<str>,
@@ -183,8 +185,8 @@ impl ShardMessages {
         *attempts = if counts { attempts.saturating_add(1) } else { attempts.saturating_sub(1) };
     }
 
-    /// Records why a delivery failed, before [`ShardMessages::requeue_or_dead_letter`]. A dead letter keeps its failure, unless a worker
-    /// of the dead-letter queue gives another error.
+    /// Records why a delivery failed. Must be called before [`ShardMessages::requeue_or_dead_letter`]. A dead letter
+    /// keeps its failure, unless a worker of the dead-letter queue reports another error.
     pub fn fail(&mut self, at: u32, failure: StoredFailure) {
         let message = self.get(at);
         let attempts = u32::from(message.attempts);
@@ -267,7 +269,7 @@ impl ShardMessages {
         leased
     }
 
-    /// Returns the messages that [`ShardMessages::lease`] would take. No lane loses its turn.
+    /// Returns the messages that [`ShardMessages::lease`] would take, without advancing the lanes' round-robin order.
     pub fn peek(&mut self, queue: &str, limit: usize, now: i64) -> Vec<u32> {
         let Some(queue) = self.by_name.get(queue) else { return Vec::new() };
         let mut turns = self.queues[*queue as usize].turns.iter();
@@ -292,7 +294,7 @@ impl ShardMessages {
         taken.into_iter().map(|(_, next)| next.at).collect()
     }
 
-    /// Returns what a queue would deliver next. No lane loses its turn.
+    /// Returns what a queue would deliver next, without advancing the lanes' round-robin order.
     pub fn offer(&mut self, queue: &str, limit: usize, now: i64) -> ShardDeliveryPreview {
         let mut offer = ShardDeliveryPreview::default();
         let Some(queue) = self.by_name.get(queue) else { return offer };
@@ -334,7 +336,7 @@ impl ShardMessages {
         self.timers.first().map(|(due, _)| *due)
     }
 
-    /// The name of a message's queue.
+    /// Returns the name of a message's queue.
     pub fn queue_of(&self, at: u32) -> Arc<str> {
         let lane = &self.lanes[self.messages[at as usize].lane as usize];
         Arc::clone(&self.queues[lane.queue as usize].name)
@@ -362,7 +364,7 @@ impl ShardMessages {
         self.timers.range(first..).copied()
     }
 
-    /// The current state of a message, for its record.
+    /// Builds the header for a message's record from its current in-memory state.
     pub fn head(&self, at: u32, enqueued: i64) -> DeliveryHeader {
         let message = &self.messages[at as usize];
         let lane = &self.lanes[message.lane as usize];
@@ -381,7 +383,7 @@ impl ShardMessages {
         }
     }
 
-    /// Each queue with the numbers of messages that are ready, delayed and leased.
+    /// Returns each queue's name with its numbers of ready, delayed and leased messages.
     pub fn queues(&self) -> impl Iterator<Item = (&Arc<str>, [usize; 3])> {
         self.queues.iter().map(|(_, queue)| (&queue.name, queue.counts))
     }
@@ -415,7 +417,7 @@ impl ShardMessages {
         self.messages.capacity()
     }
 
-    /// How many messages of a queue are in this state.
+    /// Returns the number of a queue's messages that are in `state`.
     pub fn count(&self, queue: &str, state: State) -> usize {
         self.by_name
             .get(queue)

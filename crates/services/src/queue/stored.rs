@@ -1,11 +1,11 @@
 //! The stored records of a shard, which `docs/formats/queue.md` specifies. Each message is one record, with its id as
-//! the key. Later events are stored as notes, which have no key and amend the preceding messages.
+//! the key. Later events are stored as event records ("notes"), which have no key and amend the preceding messages.
 
 use bytes::Bytes;
 use duramen_api::queue::Xid;
 use prost::Message;
 
-/// A message.
+/// The stored record of a message, or of the result that replaces it.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct StoredMessage {
     #[prost(message, optional, tag = "1")]
@@ -21,7 +21,7 @@ pub(super) struct StoredMessage {
     pub result: Option<StoredResult>,
 }
 
-/// A message without the fields that only workers need.
+/// A partial view of a `StoredMessage`, which skips the payload and the other fields that only workers need.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct StoredMessageSummary {
     #[prost(message, optional, tag = "1")]
@@ -109,11 +109,11 @@ pub(super) struct StoredFailure {
 /// The state of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
 pub(super) enum StoredState {
-    /// Waiting for a worker.
+    /// The message is waiting for a worker.
     Ready = 0,
-    /// Waiting for its delay to elapse.
+    /// The message is waiting for its delay to elapse.
     Delayed = 1,
-    /// Waiting for the worker that has leased it.
+    /// A worker has leased the message.
     Leased = 2,
 }
 
@@ -135,7 +135,7 @@ pub(super) struct MessageEventRecord {
     /// clock.
     #[prost(bool, tag = "5")]
     pub is_ready: bool,
-    /// The time at which the messages were returned, or 0 if an earlier release wrote the note.
+    /// The time at which the messages were returned, or 0 if an earlier release wrote the record.
     #[prost(int64, tag = "6")]
     pub returned: i64,
     /// The errors with which the messages were returned: either one for each message, or none at all.
@@ -146,22 +146,22 @@ pub(super) struct MessageEventRecord {
 /// The event of a [`MessageEventRecord`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
 pub(super) enum MessageEventKind {
-    /// Written by a newer release.
+    /// An event that only a newer release knows.
     Unknown = 0,
-    /// Leased to a worker.
+    /// The messages were leased to a worker.
     Leased = 1,
     /// The lease was extended.
     Extended = 2,
-    /// Returned by a worker.
+    /// A worker returned the messages.
     Returned = 3,
-    /// Not delivered after all: the attempt does not count.
+    /// The messages were leased but not delivered, so the attempt does not count.
     Undelivered = 4,
-    /// Sent back from a dead-letter queue.
+    /// The messages were moved back from a dead-letter queue.
     Redriven = 5,
 }
 
 impl MessageEventRecord {
-    /// The messages, each with its new time.
+    /// Returns the id of each message with its new time.
     pub fn messages(&self) -> impl Iterator<Item = (Xid, i64)> {
         self.ids.chunks_exact(size_of::<Xid>()).map(Xid::from).zip(self.at..)
     }

@@ -10,7 +10,7 @@ use duramen_model::released_texts::{HAS_LEASED_MESSAGE, MESSAGE};
 /// The maximum number of slab indexes that one step scans. The messages of all queues are interleaved.
 const STEP_PLACES_MAX: usize = 200_000;
 
-/// The point at which a sweep continues. The default is the beginning.
+/// The point at which a purge or redrive continues. The default is the beginning.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct SweepCursor {
     /// The leader that issued the cursor, because each leader stores the messages at different indexes.
@@ -34,7 +34,8 @@ impl QueueShard {
         is_empty
     }
 
-    /// Performs one step of a sweep. The response has the number of affected messages, and the cursor to continue from.
+    /// Performs one step of a purge or redrive. The response has the number of affected messages, and the cursor to
+    /// continue from.
     pub(super) fn sweep(
         &mut self,
         queue: &str,

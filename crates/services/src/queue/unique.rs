@@ -18,7 +18,7 @@ pub(super) struct UniqueKeys {
 }
 
 impl UniqueKeys {
-    /// A message that has this key in this queue.
+    /// Returns the slab index of a message in `queue` that has the unique key `key`.
     pub fn find(&self, queue: &str, key: &str) -> Option<u32> {
         if key.is_empty() || self.first.is_empty() {
             return None;
@@ -26,7 +26,7 @@ impl UniqueKeys {
         self.first.get(&(queue.into(), key.into())).copied()
     }
 
-    /// The key of a message; empty if it has none.
+    /// Returns the unique key of a message, or an empty string if it has none.
     pub fn of(&self, at: u32) -> &str {
         self.by_message.get(&at).map_or("", |key| &key.1)
     }

@@ -29,7 +29,7 @@ pub(super) struct TransactionalIdState {
     /// The client's producer before its epoch was raised. Until the client opens a transaction, it may not know about
     /// the new epoch.
     pub previous: Option<ProducerIdAndEpoch>,
-    /// The producer in the markers of the open or last transaction.
+    /// The producer id and epoch that the markers of the open or last transaction carry.
     pub marked_as: ProducerIdAndEpoch,
     /// The number of the open or last transaction, counted for each producer id.
     pub number: u32,
@@ -106,7 +106,8 @@ impl TransactionalIdState {
     ) -> TransactionEffectResult {
         match current {
             _ if is_new => {}
-            // Nobody has used the raised epoch: this is a retry, or the producer recovers from a timeout.
+            // The client still has the previous epoch, and the new one is unused. Either this is a retry, or the
+            // producer is recovering from a timeout.
             Some(_) if current == self.previous => return Ok(TransactionEffect::Repeated),
             Some(current) if current != self.producer => return Err(TransactionError::Fenced),
             _ if self.phase.is_ending() => return Ok(TransactionEffect::Blocked),
@@ -166,7 +167,8 @@ impl TransactionalIdState {
             TransactionPhase::Empty | TransactionPhase::Open => None,
         };
         if Some(producer) == self.previous {
-            // A client that gets no new epoch must learn from the abort that its epoch has been fenced.
+            // If the abort's response would carry no new epoch, the abort must fail, so that the client learns that its
+            // epoch was fenced.
             let may_repeat = is_commit || guard == EndTransactionGuard::NewEpoch;
             return match outcome {
                 Some(true) if !is_commit => Err(TransactionError::NotOpen),

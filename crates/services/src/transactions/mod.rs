@@ -1,5 +1,5 @@
 //! The transaction coordinator: a pure state machine on one partition of an internal topic, with one record for each
-//! transactional id (`stored.rs`). Start with `Transactions`; the state transitions are in `entry.rs`.
+//! transactional id (`stored.rs`). Start with `TransactionCoordinatorState`; the state transitions are in `entry.rs`.
 //!
 //! ```text
 //!              enlist         commit                  all markers are committed
@@ -37,7 +37,8 @@ use std::time::Duration;
 /// The service name that marks the internal topic of transactions.
 pub const SERVICE: &str = duramen_metadata::cluster::TRANSACTIONS_SERVICE;
 
-/// Replaces [`IDLE_MAX`] while more than half of [`IDS_MAX`] are in use.
+/// The idle time after which a transactional id expires while more than half of [`IDS_MAX`] ids are in use. It replaces
+/// [`IDLE_MAX`] then.
 const CROWDED_IDLE_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 /// The interval between scans for expired ids.
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(10 * 60);
@@ -63,7 +64,7 @@ pub enum TransactionCoordinatorRequest {
     Poll,
 }
 
-/// The response to a [`Request`].
+/// The response to a [`TransactionCoordinatorRequest`].
 #[derive(Debug)]
 pub enum TransactionCoordinatorResponse {
     /// The response for the client. It may be sent once the markers, if any, are delivered.
@@ -73,11 +74,11 @@ pub enum TransactionCoordinatorResponse {
     Refused(TransactionError),
     Listed(Vec<TransactionDescription>),
     Polled(Vec<MarkerDelivery>, TransactionStats),
-    /// The response to [`Request::Marked`].
+    /// The response to [`TransactionCoordinatorRequest::Marked`].
     Noted,
 }
 
-/// The markers of one transaction.
+/// A transaction's marker, and the participants to which it must be delivered.
 #[derive(Debug, Clone)]
 pub struct MarkerDelivery {
     pub id: Arc<str>,
@@ -98,10 +99,10 @@ pub struct TransactionStats {
 #[derive(Debug, Default)]
 pub struct TransactionOutcomeCounters {
     pub committed: Counter,
-    /// Aborted by their producer, or by an operator.
+    /// The transactions that their producer or an operator aborted.
     pub aborted: Counter,
     pub timed_out: Counter,
-    /// Aborted for a new producer.
+    /// The transactions that were aborted because a new producer took over the transactional id.
     pub fenced: Counter,
 }
 
@@ -169,7 +170,7 @@ impl TransactionCoordinatorState {
                 TransactionPhase::Aborting => self.outcomes.aborted.add(1),
                 _ => {}
             }
-            // Further participants do not move the deadline.
+            // Adding participants to an open transaction does not extend its timeout.
             let keeps_timer = was_open && entry.phase == TransactionPhase::Open;
             changes.push(entry.change(&id, now.wall));
             if !keeps_timer {
@@ -296,8 +297,8 @@ impl Service for TransactionCoordinatorState {
     type Answer = TransactionCoordinatorResponse;
     type Key = Box<[u8]>;
 
-    /// Omits the transactional id, because taps need only the permission `observe`, which does not allow listing
-    /// transactions.
+    /// Omits the transactional id, because `duramen tap` needs only the permission `observe`, which does not allow
+    /// listing transactions.
     fn describe(request: &TransactionCoordinatorRequest) -> Option<(&'static str, &str)> {
         let name = match request {
             TransactionCoordinatorRequest::Id(_, TransactionRequest::Init { .. }, _) => {
@@ -400,7 +401,8 @@ impl Service for TransactionCoordinatorState {
         ServiceStep { changes, answers: Vec::new() }
     }
 
-    /// Markers are delivered only for committed decisions, which remain valid regardless of who leads.
+    /// Exempts responses that only drive marker delivery from leadership confirmation. Markers are delivered only for
+    /// committed decisions, which remain valid regardless of who leads.
     fn is_hint(answer: &TransactionCoordinatorResponse) -> bool {
         matches!(
             answer,

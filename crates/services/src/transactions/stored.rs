@@ -7,7 +7,7 @@ use duramen_api::transactions::{Participant, ProducerIdAndEpoch, TransactionPhas
 use duramen_model::{Timestamp, TopicId};
 use std::time::Duration;
 
-/// The only kind of key.
+/// The first byte of every key. It marks the record of a transactional id, which is the only kind of record.
 const ID: u8 = 1;
 const VERSION: u8 = 1;
 const PARTITION: u8 = 1;

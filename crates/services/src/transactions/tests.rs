@@ -85,7 +85,7 @@ impl TransactionHarness {
         self.ask_as("a", request, &TransactionCaller::default())
     }
 
-    /// A new producer with an open transaction.
+    /// Initializes a new producer, opens a transaction, and returns the producer.
     fn begin(&mut self) -> ProducerIdAndEpoch {
         let producer = self.ask(init(None)).unwrap().producer;
         self.ask(enlist(producer, 0, true)).unwrap();
@@ -121,7 +121,7 @@ impl TransactionHarness {
         self.service.entries.get_mut("a").unwrap()
     }
 
-    /// The epoch, number and outcome of each marker.
+    /// Returns the epoch, transaction number and outcome of each delivered marker.
     fn markers(&self) -> Vec<(i16, u32, bool)> {
         self.delivered.iter().map(|(one, _)| (one.epoch, one.number, one.is_commit)).collect()
     }
@@ -398,7 +398,7 @@ impl Client {
         seen: &mut History,
     ) {
         let Some(producer) = self.producer else {
-            // Each new producer fences the other client, which should get some work done.
+            // Initialize a producer only rarely, because that fences the other client, which should get some work done.
             let answer = (chance.below(8) == 0).then(|| ask_unreliably(world, chance, init(None)));
             self.producer = answer.flatten().map(|granted| granted.unwrap().producer);
             return;

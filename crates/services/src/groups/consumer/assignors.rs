@@ -9,7 +9,7 @@ const ROUNDS_MAX: usize = 10;
 
 type Partition = (TopicId, u32);
 
-/// A way to assign partitions.
+/// A server-side partition assignment strategy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) enum Assignor {
     /// Gives each member about the same number of partitions, and preserves existing assignments as far as possible.
@@ -79,7 +79,7 @@ fn range(readers: usize, topics: Vec<TopicSubscribers>) -> Vec<TopicIdPartitionS
 /// The partitions of all topics that have the same subscribers. Any of the subscribers can take any of the partitions.
 #[derive(Default)]
 struct PartitionPool {
-    /// The partitions of each member. The last one in a list is given away first.
+    /// The partitions of each member, by member index. Balancing moves partitions from the end of a list first.
     taken: BTreeMap<usize, Vec<Partition>>,
     free: Vec<Partition>,
 }
@@ -106,7 +106,8 @@ fn uniform(readers: &[AssignorMember], topics: Vec<TopicSubscribers>) -> Vec<Top
         }
     }
     for taken in pools.values_mut().flat_map(|pool| pool.taken.values_mut()) {
-        // With this order, a member gives away some partitions of each topic, rather than all of one topic.
+        // Sort by partition first, so that a member gives away some partitions of each topic, rather than all of one
+        // topic.
         taken.sort_unstable_by_key(|&(topic, partition)| (partition, topic));
     }
     for ((_, subscribers), pool) in &mut pools {

@@ -22,7 +22,7 @@ impl ConsumerGroupState {
         }
     }
 
-    /// The topics that members subscribe to.
+    /// Returns the topics that members subscribe to.
     pub fn subscribed_topics(&self) -> BTreeSet<TopicName> {
         let list = &*self.list;
         let mut all: Vec<_> = self.members.values().map(|member| &member.subscription).collect();

@@ -95,7 +95,8 @@ impl ConsumerGroupState {
         if member.owner.is_none() {
             member.owner = client.map(|client| client.name().to_owned());
         }
-        // A heartbeat with the previous epoch is delayed, or its sender missed a response. It gets that response again.
+        // A heartbeat with the previous epoch was delayed, or its sender missed a response. In that case the assignment
+        // is left unchanged, so that the last response is repeated.
         if beat.epoch == JOINS || beat.epoch == member.epoch {
             changed = changed.max(self.reconcile(&mut member, beat.owned.as_ref(), turn));
         }
@@ -137,7 +138,7 @@ impl ConsumerGroupState {
         Ok(Some(beat.member.clone()))
     }
 
-    /// The member with this instance id.
+    /// Returns the member with the given instance id, and its member id.
     fn member_of(&self, instance: Option<&str>) -> Option<(&String, &ConsumerMemberState)> {
         let instance = instance?;
         self.members.iter().find(|(_, member)| member.instance.as_deref() == Some(instance))
@@ -191,7 +192,7 @@ impl ConsumerGroupState {
         let kept = member.assignor.filter(|_| beat.epoch != JOINS);
         let assignor = beat.assignor.as_deref().and_then(Assignor::named).or(kept);
         let is_resolved = subscription.is_some();
-        // The target may contain a new topic that the member turns out not to be authorized for.
+        // The member's target may include a new topic that the member turns out not to be authorized for.
         let has_other_topics = subscription.as_ref().is_some_and(|new| {
             new.topics != member.subscription.topics
                 || !member.target.iter().all(|at| new.has(at.0))

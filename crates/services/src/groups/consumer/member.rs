@@ -25,8 +25,8 @@ pub(super) struct ConsumerMemberState {
     pub epoch: i32,
     /// The epoch that the member still uses if the last response was lost.
     pub previous_epoch: i32,
-    /// The epoch since which the member has lost no partition. Commits with this or a later epoch cannot overwrite
-    /// another member's.
+    /// The earliest epoch with which the member may commit offsets. The member has lost no partition since then, so
+    /// such commits cannot overwrite those of another member.
     pub commits_from: i32,
     /// Whether the member's client has stopped, and a replacement with the same instance id is expected.
     pub is_paused: bool,
@@ -49,7 +49,8 @@ pub(super) struct ConsumerMemberState {
     pub release_due: Duration,
     /// The monotonic time before which no partition is revoked from the member; see [`CONFIRMATION_WAIT`].
     pub unconfirmed_until: Duration,
-    /// The stamp of the topic list against which the subscription was last resolved, and the monotonic time of that.
+    /// The fingerprint of the topic list against which the subscription was last resolved, and the monotonic time of
+    /// that resolution.
     pub resolved: Option<(TopicListFingerprint, Duration)>,
     /// The id of the newest topic that the subscription has been checked against.
     pub newest_topic: u32,

@@ -44,7 +44,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use subscription::PatternMatchCache;
 
-/// The minimum interval between target computations, so that members that join together cost only one.
+/// The minimum interval between computations of target assignments, so that members that join together trigger only one
+/// computation.
 const ASSIGN_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The members of a KIP-848 group and their assignments.
@@ -68,8 +69,8 @@ pub(super) struct ConsumerGroupState {
     is_outdated: bool,
     /// The earliest monotonic time at which the targets may be recomputed.
     assigns_at: Duration,
-    /// The partition counts that the targets were computed for, and the stamp of the topic list that they were last
-    /// checked against.
+    /// The partition counts that the target assignments were computed for, and the fingerprint of the topic list that
+    /// they were last checked against.
     counts: (BTreeMap<TopicId, u32>, topic_list::TopicListFingerprint),
     /// The id of the newest topic that any member knows of.
     newest_topic: u32,
@@ -95,7 +96,8 @@ impl ConsumerGroupState {
         if is_valid { Ok(()) } else { Err(ConsumerError::StaleEpoch) }
     }
 
-    /// As [`ConsumerGroupState::check_epoch`], but an older epoch is valid for partitions that the member has held since then.
+    /// Like [`ConsumerGroupState::check_epoch`], but also accepts an older epoch if the member has held all the
+    /// partitions since that epoch.
     pub fn check_commit(
         &self,
         by: &GroupMemberIdentity,
@@ -120,7 +122,7 @@ impl ConsumerGroupState {
         }
     }
 
-    /// When [`ConsumerGroupState::tick`] is next needed.
+    /// Returns the time at which [`ConsumerGroupState::tick`] is next needed.
     pub fn next_due(&self) -> Option<Duration> {
         self.checks_at.into_iter().chain(self.is_outdated.then_some(self.assigns_at)).min()
     }
@@ -138,7 +140,7 @@ impl ConsumerGroupState {
                 } else {
                     "did not release its partitions in time"
                 };
-                // A paused member was closed, and no successor with its instance id has come.
+                // A paused member was a static member whose client closed cleanly, and that no new client has replaced.
                 let was_closed = self.members.get(&id).is_some_and(|member| member.is_paused);
                 self.remove(&id, what, turn);
                 if !was_closed {

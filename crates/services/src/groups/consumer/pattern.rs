@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 /// The maximum size of a compiled pattern in bytes, which also bounds the time of a match.
 const COMPILED_BYTES_MAX: usize = 256 << 10;
-/// Stands for every character outside ASCII.
+/// The byte that represents every non-ASCII character in a translated pattern.
 const OTHER: &str = r"\xff";
 
 /// Compiles a pattern that matches whole names.
@@ -27,7 +27,7 @@ pub fn compile_pattern(pattern: &str) -> Result<Regex, ConsumerError> {
         let mut builder = RegexBuilder::new(pattern);
         let built = builder.unicode(false).size_limit(COMPILED_BYTES_MAX).build();
         built.map_err(|error| {
-            // The lines before the last one repeat the pattern.
+            // Keep only the error's last line, because the earlier lines repeat the pattern.
             let text = error.to_string();
             let why = text.lines().last().unwrap_or_default().trim_start_matches("error: ");
             ConsumerError::InvalidPattern(why.to_owned())
@@ -52,7 +52,7 @@ struct Translator<'p> {
 
 impl<'p> Translator<'p> {
     fn translate(mut self) -> Option<String> {
-        // Whether case is ignored, here and around each open group.
+        // `folds` is whether case is currently ignored, and `outer` saves that flag for each open group.
         let mut folds = false;
         let mut outer = Vec::new();
         let mut out = String::new();
@@ -91,7 +91,8 @@ impl<'p> Translator<'p> {
     /// Parses a repetition operator. A brace that does not begin a valid count is a literal character.
     fn repetition(&mut self) -> Option<&'p str> {
         if self.eat("?") {
-            // After another repetition and flags, `?` would be read as "lazy".
+            // Emit `{0,1}`, because once flags are dropped, a `?` may follow another repetition and would be read as
+            // "lazy".
             return Some("{0,1}");
         }
         if !self.rest.starts_with('{') {
@@ -245,7 +246,7 @@ fn is_name(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
 }
 
-/// The ASCII characters of a general category or a script, as the items of a class.
+/// Returns the ASCII characters of a Unicode general category or script, formatted as the items of a character class.
 fn unicode_class(name: &str) -> Option<String> {
     // The `regex` crate has no class of surrogates.
     if name == "Cs" {

@@ -31,7 +31,8 @@ impl ConsumerGroupState {
         let list = Arc::clone(&self.list);
         let now = turn.now.monotonic;
         if list.newest() < self.newest_topic {
-            // An earlier coordinator knew topics that this node would mistake for deleted ones.
+            // Wait for the catalogue to catch up. An earlier coordinator knew newer topics, which this node would
+            // mistake for deleted ones.
             self.assigns_at = now + ASSIGN_INTERVAL;
             return;
         }

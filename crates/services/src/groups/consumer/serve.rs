@@ -172,7 +172,7 @@ impl Group {
         };
     }
 
-    /// The current record of a member.
+    /// Returns the current encoded record of a KIP-848 member.
     pub fn member_record(&self, id: &str) -> Option<Bytes> {
         let member = self.consumers.as_ref().and_then(|consumers| consumers.members.get(id));
         member.map(stored::encode_member).or_else(|| self.member_records.get(id).cloned())

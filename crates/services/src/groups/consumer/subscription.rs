@@ -48,7 +48,7 @@ impl Subscription {
         self.topics.binary_search(&topic).is_ok()
     }
 
-    /// The names of `topics`, without those that were deleted.
+    /// Returns the names of the subscribed topics, without those that were deleted.
     pub fn existing_topic_names<'l>(&self, list: &'l TopicList) -> Vec<&'l TopicName> {
         self.topics.iter().filter_map(|id| Some(&list.get(*id)?.name)).collect()
     }
@@ -136,7 +136,7 @@ impl ConsumerGroupState {
         expected.collect()
     }
 
-    /// The topics that a pattern matches; some may have been deleted.
+    /// Returns the ids of the topics that a pattern matches. Some of those topics may have been deleted.
     fn matching(&mut self, pattern: &str, list: &TopicList) -> Result<Vec<TopicId>, ConsumerError> {
         if pattern.is_empty() {
             return Ok(Vec::new());

@@ -21,7 +21,7 @@ pub struct ListedTopic {
     pub is_namespace: bool,
 }
 
-/// The topics of one catalogue.
+/// The cluster's topics as of one version of the catalogue, indexed by id and by name.
 #[derive(Debug, Default)]
 pub struct TopicList {
     source: Weak<Catalogue>,

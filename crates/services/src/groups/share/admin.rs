@@ -127,9 +127,9 @@ impl ShareGroupState {
         all.into_iter().cloned().collect()
     }
 
-    /// Checks that the client may use these topics in the group. Changing or deleting a group takes the permission for
-    /// all its topics, so whoever adds one could lock the owner out. Unless an ACL grants the group to the client, it
-    /// must therefore be permitted to consume all topics that the group has already.
+    /// Checks that the client may add these topics to the group. Changing or deleting a group requires permission for
+    /// all of its topics, so a client that adds a topic could lock the group's owner out. Unless an ACL grants the
+    /// group to the client, the client must therefore be permitted to consume all topics that the group already has.
     pub(super) fn check_new_topics<'t>(
         &self,
         topics: impl IntoIterator<Item = &'t TopicName>,

@@ -45,7 +45,7 @@ pub(super) struct InFlightRange {
     pub offsets: ShareOffsetRange,
     pub count: u16,
     pub lock: Option<AcquisitionLock>,
-    /// The number of records in the run's first delivery. Not stored, so a new coordinator does not know it.
+    /// The number of records in the range's first delivery. It is not stored, so a new coordinator does not know it.
     pub first_delivery_len: Option<u64>,
 }
 
@@ -88,9 +88,9 @@ impl InFlightRange {
         self.lock.as_ref().is_some_and(|lock| *lock.by == *by)
     }
 
-    /// Returns how many of these waiting records one fetch may take, if they have failed so often that one of them may
-    /// be the cause. As in Kafka, the size of their first delivery is halved with each attempt, and the last attempt
-    /// delivers a single record.
+    /// Returns the maximum number of this range's records that one fetch may take, if their delivery has failed so
+    /// often that one of them may be a poison record. As in Kafka, the size of the first delivery is halved with each
+    /// attempt, and the last attempt delivers a single record.
     fn suspect_max(&self, terms: &ShareGroupConfig) -> Option<u64> {
         let attempts = self.count.checked_sub(terms.deliveries_max.div_ceil(2).max(2))?;
         let is_last = self.count + 1 >= terms.deliveries_max;
@@ -115,7 +115,7 @@ impl PartitionDeliveryState {
         }
     }
 
-    /// How many more records may be unsettled.
+    /// Returns the number of further records that may be in flight before the group's lock limit is reached.
     pub fn remaining_capacity(&self, terms: &ShareGroupConfig) -> u64 {
         u64::from(terms.locks_max).saturating_sub(self.runs.iter().map(InFlightRange::len).sum())
     }
@@ -140,8 +140,8 @@ impl PartitionDeliveryState {
         self.runs.iter().filter_map(|run| Some(run.lock.as_ref()?.until)).min()
     }
 
-    /// Splits the run that contains `offset`, if any, so that a run begins there. Returns the index of the first run at
-    /// or after `offset`.
+    /// Splits the in-flight range that contains `offset`, if any, so that a range begins there. Returns the index of
+    /// the first range at or after `offset`.
     fn split(&mut self, offset: u64) -> usize {
         let index = self.runs.partition_point(|run| run.offsets.end <= offset);
         let Some(run) = self.runs.get_mut(index).filter(|run| run.offsets.start < offset) else {
@@ -153,7 +153,7 @@ impl PartitionDeliveryState {
         index + 1
     }
 
-    /// Splits runs at the bounds of `offsets`, and returns the indexes of the runs within them.
+    /// Splits in-flight ranges at the bounds of `offsets`, and returns the indexes of the ranges within those bounds.
     fn isolate(&mut self, offsets: &ShareOffsetRange) -> std::ops::Range<usize> {
         self.split(offsets.start)..self.split(offsets.end.max(offsets.start))
     }
@@ -163,7 +163,7 @@ impl PartitionDeliveryState {
         self.is_changed |= self.runs.drain(indexes).len() > 0;
     }
 
-    /// Drops waiting records that have reached the delivery limit, and merges adjacent runs with equal state.
+    /// Drops waiting records that have reached the delivery limit, and merges adjacent ranges with equal state.
     pub fn drop_exhausted_and_merge(&mut self, at: DeliveryContext<'_>) {
         let is_spent =
             |run: &mut InFlightRange| run.lock.is_none() && run.count >= at.terms.deliveries_max;
@@ -366,7 +366,7 @@ impl PartitionDeliveryState {
         self.next = self.next.min(end);
         self.term = 0;
         for run in &mut self.runs {
-            // The delivery was interrupted by the end of the old cluster, so it must not count as the last attempt.
+            // The restore interrupted this delivery, so it must not count as the last attempt.
             run.count = run.count.saturating_sub(run.lock.take().is_some().into());
         }
     }

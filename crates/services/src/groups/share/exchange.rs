@@ -55,7 +55,8 @@ impl ShareGroupState {
         let mut left = wanted;
         let mut partitions = Vec::with_capacity(asked.partitions.len());
         for one in asked.partitions {
-            // Unsent records are taken back even if the step is full, because their locks did fit into one step.
+            // Once the step has reached its size limit, only unsent records are still released. That is safe, because
+            // their locks fitted into one step.
             if turn.is_full() && one.unsent_from.is_none() {
                 let acked = (!one.acks.is_empty()).then_some(Err(AckError::TooMany));
                 partitions.push(PartitionAcquireOutcome { acked, ..Default::default() });
@@ -110,7 +111,8 @@ impl ShareGroupState {
         AckAndAcquireResponse { terms, partitions }
     }
 
-    /// Begins to read a partition, unless the group does so already. Returns false if that needs [`AvailableOffsets::begin`].
+    /// Creates the group's delivery state for a partition, unless it exists already. Returns false if the start offset
+    /// depends on [`AvailableOffsets::begin`], which the request lacks.
     fn begin(
         &mut self,
         one: &PartitionAckAndAcquire,

@@ -103,7 +103,7 @@ impl ShareGroupState {
         if beat.epoch == JOINS || assigned != member.assigned {
             member.epoch = self.next_epoch(turn);
         }
-        // An older epoch means that a response was lost.
+        // If the heartbeat has an older epoch, the member missed a response, so send the assignment again.
         let partitions = (is_subscribing || beat.epoch != member.epoch).then(|| all.collect());
         member.assigned = assigned;
         if self.members.get(&beat.member) != Some(&member) {

@@ -65,8 +65,8 @@ struct ShareGroupState {
     is_unreadable: bool,
 }
 
-/// Returns whether a topic is known to be deleted. A newer topic is not: an earlier coordinator or a partition's leader
-/// may know topics that this node has not learned of yet.
+/// Returns whether a topic is known to be deleted. A topic that is newer than this node's catalogue does not count as
+/// deleted, because an earlier coordinator or a partition's leader may have learned of it first.
 fn is_deleted(topic: TopicId, name: &TopicName, turn: &GroupStep) -> bool {
     let newest = turn.topics.version().newest;
     topic <= newest && turn.topics.number(name) != Some(topic)

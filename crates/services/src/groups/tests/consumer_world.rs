@@ -1,4 +1,4 @@
-//! Clients of groups whose coordinator assigns the partitions.
+//! Simulated clients for tests of KIP-848 consumer groups.
 
 use super::world::*;
 use crate::groups::{GroupCoordinatorRequest, GroupCoordinatorResponse, TopicLookup};

@@ -1,4 +1,4 @@
-//! Groups whose coordinator assigns the partitions.
+//! Tests of KIP-848 consumer groups.
 
 use super::consumer_world::*;
 use super::world::*;
@@ -11,7 +11,8 @@ use duramen_model::{Chance, TopicId, TopicName};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// `a` reads all four partitions of `t`, and has been told to release two for `b`.
+/// Returns a group in which `a` was assigned all four partitions of `t`, and has been told to release two of them for
+/// `b`.
 fn revoking() -> (GroupHarness, Consumer, Consumer) {
     let mut world = GroupHarness::new(1);
     let mut a = Consumer::new("a");
@@ -246,7 +247,7 @@ fn positions_of_subscribed_topics_stay_and_the_others_expire() {
     assert_eq!(world.ask(GroupRequest::Describe), Err(GroupError::UnknownGroup));
 }
 
-/// A client that may consume the topic that has its name.
+/// The permissions of a client that may consume only the topic with the same name as the client.
 #[derive(Debug)]
 struct SingleTopicPermissions(&'static str);
 

@@ -1,4 +1,4 @@
-//! Joining, rebalancing, leaving.
+//! Tests of joining, rebalancing and leaving classic groups.
 
 use super::world::*;
 use duramen_api::groups::*;

@@ -6,7 +6,7 @@ use duramen_api::groups::*;
 use duramen_model::TopicName;
 use std::sync::Arc;
 
-/// A client that may consume these topics. Its name is the first of them.
+/// The permissions of a client that may consume the listed topics. The client is named after the first topic.
 #[derive(Debug)]
 pub struct ConsumePermissions(pub &'static [&'static str]);
 

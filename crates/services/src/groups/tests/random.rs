@@ -11,7 +11,7 @@ use std::time::Duration;
 const CLIENTS: usize = 6;
 const PARTITIONS: u32 = 4;
 
-/// A consumer. Those with an even number have an instance id.
+/// A simulated consumer. Clients with an even number are static members.
 #[derive(Default)]
 struct Client {
     number: usize,
@@ -201,7 +201,7 @@ fn settle(
 ) {
     for _ in 0..400 {
         for client in &mut *clients {
-            // Only heartbeats from now on.
+            // A client that has its assignment sends only heartbeats from now on.
             if let (Some(place), Some(_), None) = (&client.place, &client.assigned, &client.asked) {
                 let request = GroupRequest::Heartbeat(client.by(place));
                 client.asked = Some((world.begin(request.clone()), request));

@@ -1,4 +1,4 @@
-//! Share groups: locks, counts, limits, and what survives the coordinator.
+//! Tests of share groups: locks, delivery counts, limits, and coordinator failover.
 
 use super::permission::ConsumePermissions;
 use super::world::*;

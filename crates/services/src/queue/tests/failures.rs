@@ -1,4 +1,4 @@
-//! Errors of failed deliveries, requests about one message, and lists.
+//! Tests of delivery failures, of requests about a single message, and of listings.
 
 use super::world::*;
 use crate::queue::failures::truncate_middle;

@@ -206,7 +206,7 @@ fn a_unique_key_is_taken_again_after_a_redrive() {
         });
         assert_ne!(ids[0], ids[1], "a dead letter does not hold the key");
         if changes_leader {
-            // Enough for the dead letters to be moved within the log.
+            // Write enough records that the dead letters' records are rewritten at the end of the log.
             world.enqueue(vec![message("other", "x"); 2_000]);
             world.work("other", 2_000);
             world.change_leader();
