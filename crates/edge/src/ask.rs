@@ -122,8 +122,13 @@ impl EdgeCache {
                 false,
             ));
         }
-        let confirmed = known.filter(|_| head.status == StatusCode::NOT_MODIFIED);
-        let confirmed = confirmed.map(|known| (known.expand_not_modified(&mut head), known.hits()));
+        let confirmed = if let Some(known) = known
+            && head.status == StatusCode::NOT_MODIFIED
+        {
+            Some((known.expand_not_modified(&mut head), known.hits()))
+        } else {
+            None
+        };
         let admitted = CachedResponse::admit(asked, &head, sent, received);
         let is_outdated = match admitted {
             // A successful response can still fail while its body is being read, so the old response stays cached until
@@ -170,7 +175,8 @@ impl EdgeCache {
         let before = purges_now();
         let variants = self.stored.get(&asked.url).await.unwrap_or_default();
         // Discard the new response if it may predate a purge.
-        let variants = variants.with_replacement(asked, new.filter(|_| before == purges));
+        let new = if before == purges { new } else { None };
+        let variants = variants.with_replacement(asked, new);
         let variants = variants.evict_to_fit(self.url_bytes_max, self.now());
         let is_empty = variants.all().next().is_none();
         self.stored.insert(&asked.url, Arc::new(variants)).await;

@@ -211,7 +211,7 @@ impl CachedResponse {
     /// Returns the conditional request headers that revalidate this response.
     pub fn conditions(&self) -> impl Iterator<Item = (HeaderName, HeaderValue)> {
         let tag = self.headers.get(ETAG).map(|tag| (IF_NONE_MATCH, tag.clone()));
-        let date = self.headers.get(LAST_MODIFIED).filter(|_| !self.may_be_personal);
+        let date = if self.may_be_personal { None } else { self.headers.get(LAST_MODIFIED) };
         tag.into_iter().chain(date.map(|date| (IF_MODIFIED_SINCE, date.clone())))
     }
 
@@ -221,7 +221,9 @@ impl CachedResponse {
         let mut new = std::mem::replace(&mut confirmation.headers, self.headers.clone());
         OF_THE_BODY.iter().for_each(|name| drop(new.remove(name)));
         // The cached body still depends on the original `Vary` headers, even if the 304 names only others.
-        if let Some(named) = varies_by(&new).filter(|_| new.contains_key(VARY)) {
+        if new.contains_key(VARY)
+            && let Some(named) = varies_by(&new)
+        {
             for (name, _) in self.selecting.iter().filter(|(name, _)| !named.contains(name)) {
                 new.append(VARY, name.clone().into());
             }
