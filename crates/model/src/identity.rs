@@ -87,8 +87,11 @@ pub fn find_node<'a>(
     }
     let by_number = |digits: &str| {
         let is_number = !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit());
-        let number = digits.parse().ok().filter(|_| is_number).map(NodeId);
-        nodes.clone().find(|node| Some(node.id) == number)
+        if !is_number {
+            return None;
+        }
+        let number = NodeId(digits.parse().ok()?);
+        nodes.clone().find(|node| node.id == number)
     };
     let named = nodes.clone().find(|node| node.is_member && node.name == asked);
     let numbered = by_number(asked);

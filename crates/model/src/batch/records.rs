@@ -54,17 +54,17 @@ impl Records {
             }
             match self.batches.next() {
                 None => return Ok(None),
-                Some(batch) => self.open = Some(OpenBatch::new(batch?, &self.limits)?),
+                Some(batch) => {
+                    let (header, batch) = batch?;
+                    self.open = Some(OpenBatch::new(header, &batch, &self.limits)?);
+                }
             }
         }
     }
 }
 
 impl OpenBatch {
-    fn new(
-        (header, batch): (BatchHeader, Bytes),
-        limits: &BatchLimits,
-    ) -> Result<Self, BatchError> {
+    fn new(header: BatchHeader, batch: &Bytes, limits: &BatchLimits) -> Result<Self, BatchError> {
         let packed = batch.slice(HEADER_BYTES..);
         let records = header.compression()?.decompress(&packed, limits.decompressed_bytes_max)?;
         let cursor = RecordCursor::new(&header, limits.record_bytes_max);
