@@ -28,8 +28,8 @@ impl AvroSchema {
         let open = vec![(self.root, writer.root, None)];
         let mut comparison = Comparison { reader: self, writer, open, budget, found };
         let mut seen = BTreeSet::new();
-        while let Some(pair) =
-            comparison.open.pop().filter(|_| comparison.found.len() < OBSTACLES_MAX)
+        while comparison.found.len() < OBSTACLES_MAX
+            && let Some(pair) = comparison.open.pop()
         {
             comparison.budget.spend(1)?;
             if seen.insert((pair.0, pair.1)) {

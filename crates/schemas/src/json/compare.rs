@@ -223,13 +223,13 @@ impl<'s> Comparison<'s> {
                     Err(_) => {}
                 }
             }
-            let none = || {
-                Error::new(format!(
-                    "no branch of the reader accepts the writer's {}",
-                    type_names(types)
-                ))
-            };
-            return Err(obstacles.pop().filter(|_| obstacles.is_empty()).unwrap_or_else(none));
+            if obstacles.len() == 1 {
+                return Err(obstacles.remove(0));
+            }
+            return Err(Error::new(format!(
+                "no branch of the reader accepts the writer's {}",
+                type_names(types)
+            )));
         }
         Ok(())
     }

@@ -69,7 +69,8 @@ fn expected(keyword: &str, what: &str) -> Error {
 
 /// Returns the value of a keyword if it is present, or an error if it has the wrong type.
 fn typed<'v, T>(
-    (value, keyword): (&'v Value, &str),
+    value: &'v Value,
+    keyword: &str,
     what: &str,
     read: impl FnOnce(&'v Value) -> Option<T>,
 ) -> Result<Option<T>, Error> {
@@ -81,9 +82,10 @@ fn strings(value: &Value) -> Option<Vec<String>> {
 }
 
 fn entries<'v>(
-    at: (&'v Value, &str),
+    value: &'v Value,
+    keyword: &str,
 ) -> Result<impl Iterator<Item = (&'v String, &'v Value)> + use<'v>, Error> {
-    Ok(typed(at, "an object", Value::as_object)?.into_iter().flat_map(Map::iter))
+    Ok(typed(value, keyword, "an object", Value::as_object)?.into_iter().flat_map(Map::iter))
 }
 
 impl<'d> Parser<'d> {
@@ -115,14 +117,14 @@ impl<'d> Parser<'d> {
     }
 
     fn list(&mut self, place: SubschemaRef<'d>, keyword: &str) -> Result<Vec<SubschemaId>, Error> {
-        let all = typed((place.value, keyword), "an array of schemas", Value::as_array)?;
+        let all = typed(place.value, keyword, "an array of schemas", Value::as_array)?;
         all.into_iter().flatten().map(|value| self.id_of(place.inner(value))).collect()
     }
 
     fn rule(&mut self, place: SubschemaRef<'d>) -> Result<CompiledSubschema, Error> {
         let mut rule = CompiledSubschema::default();
         let value = place.value;
-        if let Some(reference) = typed((value, "$ref"), "a string", Value::as_str)? {
+        if let Some(reference) = typed(value, "$ref", "a string", Value::as_str)? {
             rule.all_of.push(self.id_of(self.documents.resolve(place, reference)?)?);
             if !self.documents.applies_ref_siblings(place) {
                 return Ok(rule);
@@ -137,7 +139,8 @@ impl<'d> Parser<'d> {
         self.arrays(place, &mut rule)?;
         self.objects(place, &mut rule)?;
         rule.all_of.extend(self.list(place, "allOf")?);
-        (rule.any_of, rule.one_of) = (self.list(place, "anyOf")?, self.list(place, "oneOf")?);
+        rule.any_of = self.list(place, "anyOf")?;
+        rule.one_of = self.list(place, "oneOf")?;
         rule.not = self.one(place, "not")?;
         let is_alone = ["$ref", "allOf", "anyOf", "oneOf", "if", "dependentSchemas", "contains"]
             .iter()
@@ -164,7 +167,7 @@ impl<'d> Parser<'d> {
         rule.prefix_items = self.list(place, first)?;
         rule.items = self.one(place, rest)?.unwrap_or(ANYTHING);
         rule.is_unique =
-            typed((place.value, "uniqueItems"), "a boolean", Value::as_bool)? == Some(true);
+            typed(place.value, "uniqueItems", "a boolean", Value::as_bool)? == Some(true);
         Ok(())
     }
 
@@ -175,23 +178,23 @@ impl<'d> Parser<'d> {
     ) -> Result<(), Error> {
         let value = place.value;
         let outer = self.property;
-        for (name, schema) in entries((value, "properties"))? {
+        for (name, schema) in entries(value, "properties")? {
             self.property = name;
             let id = self.id_of(place.inner(schema)).map_err(|error| error.within(name))?;
             rule.properties.insert(name.clone(), id);
             rule.defaulted.extend(schema.get("default").map(|_| name.clone()));
         }
         self.property = outer;
-        for (pattern, schema) in entries((value, "patternProperties"))? {
+        for (pattern, schema) in entries(value, "patternProperties")? {
             rule.pattern_properties
                 .push((LazyRegex::new(pattern), self.id_of(place.inner(schema))?));
         }
         rule.additional_properties = self.one(place, "additionalProperties")?.unwrap_or(ANYTHING);
         rule.required.extend(
-            typed((value, "required"), "an array of strings", strings)?.into_iter().flatten(),
+            typed(value, "required", "an array of strings", strings)?.into_iter().flatten(),
         );
         for keyword in ["dependencies", "dependentRequired", "dependentSchemas"] {
-            for (name, needs) in entries((value, keyword))? {
+            for (name, needs) in entries(value, keyword)? {
                 match strings(needs) {
                     Some(all) if name.len() * all.len() > crate::limits::SCHEMA_BYTES_MAX / 16 => {
                         return Err(Error::limit(format!("\"{keyword}\" is too large")));
@@ -217,24 +220,23 @@ fn item_keywords(value: &Value) -> (&'static str, &'static str) {
 }
 
 fn scalars(value: &Value, rule: &mut CompiledSubschema) -> Result<(), Error> {
-    let types =
-        typed((value, "type"), "one or more of JSON's types, such as \"string\"", |given| {
-            let names = given.as_array().map_or(std::slice::from_ref(given), Vec::as_slice);
-            let of =
-                |name: &Value| TYPE_NAMES.iter().find(|(known, _)| name == known).map(|(_, of)| of);
-            names.iter().try_fold(0, |all, name| Some(all | of(name)?))
-        })?;
+    let types = typed(value, "type", "one or more of JSON's types, such as \"string\"", |given| {
+        let names = given.as_array().map_or(std::slice::from_ref(given), Vec::as_slice);
+        let of =
+            |name: &Value| TYPE_NAMES.iter().find(|(known, _)| name == known).map(|(_, of)| of);
+        names.iter().try_fold(0, |all, name| Some(all | of(name)?))
+    })?;
     rule.excluded = ALL_TYPES & !types.unwrap_or(ALL_TYPES);
-    rule.values = typed((value, "enum"), "an array", Value::as_array)?.cloned();
+    rule.values = typed(value, "enum", "an array", Value::as_array)?.cloned();
     if let Some(only) = value.get("const") {
         let is_listed =
             rule.values.as_ref().is_none_or(|values| values.iter().any(|it| is_equal(it, only)));
         rule.values = Some(Vec::from_iter(is_listed.then(|| only.clone())));
     }
-    rule.pattern = typed((value, "pattern"), "a string", Value::as_str)?.map(LazyRegex::new);
+    rule.pattern = typed(value, "pattern", "a string", Value::as_str)?.map(LazyRegex::new);
     for keyword in BOUNDS.into_iter().filter(|keyword| !value[keyword].is_boolean()) {
         rule.bounds
-            .extend(typed((value, keyword), "a number", Value::as_f64)?.map(|it| (keyword, it)));
+            .extend(typed(value, keyword, "a number", Value::as_f64)?.map(|it| (keyword, it)));
     }
     // In draft 4, `exclusiveMinimum` and `exclusiveMaximum` are booleans that modify `minimum` and `maximum`.
     for (flag, keyword) in [("exclusiveMinimum", "minimum"), ("exclusiveMaximum", "maximum")] {

@@ -129,12 +129,12 @@ impl CompiledJsonSchema {
             rule.other(branch).map(|id| self.validate(id, value, budget, depth)).transpose()?;
         }
         let unchecked = if value.is_array() { "unevaluatedItems" } else { "unevaluatedProperties" };
-        match rule.other(unchecked).filter(|_| value.is_array() || value.is_object()) {
-            Some(_) => {
-                Err(Error::limit(format!("{unchecked} beside other subschemas cannot be checked")))
-            }
-            None => Ok(()),
+        if (value.is_array() || value.is_object()) && rule.other(unchecked).is_some() {
+            return Err(Error::limit(format!(
+                "{unchecked} beside other subschemas cannot be checked"
+            )));
         }
+        Ok(())
     }
 
     fn validate_items(

@@ -60,10 +60,16 @@ fn after<'t>(text: &'t [u8], end: &[u8]) -> &'t [u8] {
 fn after_comment(mut text: &[u8]) -> &[u8] {
     let mut open = 1;
     while open > 0 {
-        (open, text) = match text {
-            [b'*', b'/', rest @ ..] => (open - 1, rest),
-            [b'/', b'*', rest @ ..] => (open + 1, rest),
-            [_, rest @ ..] => (open, rest),
+        text = match text {
+            [b'*', b'/', rest @ ..] => {
+                open -= 1;
+                rest
+            }
+            [b'/', b'*', rest @ ..] => {
+                open += 1;
+                rest
+            }
+            [_, rest @ ..] => rest,
             [] => break,
         };
     }

@@ -132,12 +132,12 @@ fn no_message() -> Error {
 
 fn check_required(message: &DynamicMessage) -> Result<(), Error> {
     for field in message.descriptor().fields() {
-        let checked = match message.has_field(&field) {
-            true => check_parts(&message.get_field(&field)),
-            false if field.cardinality() == Cardinality::Required => {
-                Err(Error::new("it is required"))
-            }
-            false => Ok(()),
+        let checked = if message.has_field(&field) {
+            check_parts(&message.get_field(&field))
+        } else if field.cardinality() == Cardinality::Required {
+            Err(Error::new("it is required"))
+        } else {
+            Ok(())
         };
         checked.map_err(|error| error.within(field.name()))?;
     }
