@@ -349,7 +349,7 @@ impl Service for GroupCoordinatorState {
             }
             (Err(_), _) => false,
         };
-        if let Some(value) = value.filter(|_| !is_read) {
+        if !is_read && let Some(value) = value {
             self.unreadable.insert(Bytes::copy_from_slice(key), Bytes::copy_from_slice(value));
         }
         if self.groups.get(id).is_some_and(Group::has_no_state) {

@@ -60,8 +60,11 @@ impl Group {
         members: impl IntoIterator<Item = &'m ClassicMemberState>,
         client: &dyn Permissions,
     ) -> Result<(), GroupError> {
-        let members = members.into_iter().filter(|_| self.protocol_type == PROTOCOL_TYPE);
-        let mut all: Vec<_> = members.map(|one| (&one.owner, &one.subscription.topics)).collect();
+        if self.protocol_type != PROTOCOL_TYPE {
+            return client.check_consume(None);
+        }
+        let mut all: Vec<_> =
+            members.into_iter().map(|one| (&one.owner, &one.subscription.topics)).collect();
         if all.is_empty() {
             return client.check_consume(None);
         }
@@ -77,8 +80,10 @@ impl Group {
 
     /// Returns the topics that members subscribe to, as far as their metadata can be parsed.
     pub fn subscribed_topics(&self) -> BTreeSet<&TopicName> {
-        let members = self.members.values().filter(|_| self.protocol_type == PROTOCOL_TYPE);
-        members.flat_map(|member| &member.subscription.topics).collect()
+        if self.protocol_type != PROTOCOL_TYPE {
+            return BTreeSet::new();
+        }
+        self.members.values().flat_map(|member| &member.subscription.topics).collect()
     }
 }
 

@@ -130,10 +130,12 @@ impl Group {
     }
 
     fn check_empty(&self) -> Result<(), GroupError> {
-        match self.has_members() {
-            _ if self.has_no_state() => Err(GroupError::UnknownGroup),
-            true => Err(GroupError::NonEmptyGroup),
-            false => Ok(()),
+        if self.has_no_state() {
+            Err(GroupError::UnknownGroup)
+        } else if self.has_members() {
+            Err(GroupError::NonEmptyGroup)
+        } else {
+            Ok(())
         }
     }
 
@@ -145,7 +147,7 @@ impl Group {
         let oldest = Timestamp(turn.now.wall.0.saturating_sub(retention));
         if self.has_members() {
             let is_stable = self.phase == RebalancePhase::Stable || self.consumers.is_some();
-            if let Some(read) = self.topics_read().filter(|_| is_stable) {
+            if is_stable && let Some(read) = self.topics_read() {
                 // In a record without a topic id, the time may be that of the last change rather than the last commit.
                 let is_old =
                     |known: &CommittedOffsetEntry| known.stores_topic && known.at <= oldest;

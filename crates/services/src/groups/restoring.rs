@@ -62,25 +62,25 @@ impl GroupCoordinatorState {
             return Err(GroupError::Loading);
         }
         let is_consumer_group = self.groups.contains_key(id) || self.pending.has(id);
-        match restored.is_share {
-            true if !self.shares.has(id) && is_consumer_group => {
-                Err(GroupError::InconsistentProtocol)
+        if restored.is_share {
+            if !self.shares.has(id) && is_consumer_group {
+                return Err(GroupError::InconsistentProtocol);
             }
-            true => self.restore_share(id, restored, turn),
-            false if self.shares.has(id) => Err(GroupError::InconsistentProtocol),
-            false if id.is_empty() || id.len() > GROUP_ID_BYTES_MAX => {
-                Err(GroupError::InvalidGroupId)
-            }
-            false if self.groups.len() >= GROUPS_MAX && !self.groups.contains_key(id) => {
-                Err(GroupError::TooManyGroups)
-            }
-            false => {
-                let group = self.groups.entry(id.into()).or_insert_with(|| Group::new(id));
-                let outcome = group.restore_offsets(restored, turn);
-                self.reschedule_group(id);
-                outcome
-            }
+            return self.restore_share(id, restored, turn);
         }
+        if self.shares.has(id) {
+            return Err(GroupError::InconsistentProtocol);
+        }
+        if id.is_empty() || id.len() > GROUP_ID_BYTES_MAX {
+            return Err(GroupError::InvalidGroupId);
+        }
+        if self.groups.len() >= GROUPS_MAX && !self.groups.contains_key(id) {
+            return Err(GroupError::TooManyGroups);
+        }
+        let group = self.groups.entry(id.into()).or_insert_with(|| Group::new(id));
+        let outcome = group.restore_offsets(restored, turn);
+        self.reschedule_group(id);
+        outcome
     }
 }
 

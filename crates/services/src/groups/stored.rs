@@ -86,7 +86,7 @@ pub(super) fn read_key(key: &[u8]) -> Result<GroupRecordKey, UnreadableGroupReco
 
 pub(super) fn encode_offset(committed: &CommittedOffsetEntry) -> Bytes {
     let CommittedOffsetEntry { position, at, topic, stores_topic } = committed;
-    let topic = topic.filter(|_| *stores_topic);
+    let topic = if *stores_topic { *topic } else { None };
     let mut value = Vec::with_capacity(29 + position.text.len());
     value.put_u8(if topic.is_some() { NUMBERED } else { VERSION });
     value.put_i64(position.offset);

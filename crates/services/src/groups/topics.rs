@@ -56,8 +56,10 @@ impl Group {
             },
             turn,
         );
-        for (at, committed) in self.positions.iter_mut().filter(|_| is_confirmed) {
-            committed.topic = committed.topic.or_else(|| topics.number(&at.topic));
+        if is_confirmed {
+            for (at, committed) in &mut self.positions {
+                committed.topic = committed.topic.or_else(|| topics.number(&at.topic));
+            }
         }
     }
 

@@ -173,7 +173,8 @@ impl QueueShard {
     fn lease(
         &mut self,
         queue: &str,
-        (limit, lease): (usize, Duration),
+        limit: usize,
+        lease: Duration,
         now: i64,
         step: &mut ServiceStep<QueueShardResponse>,
     ) -> Vec<ShardLeasedMessage> {
@@ -204,7 +205,8 @@ impl QueueShard {
         step: &mut ServiceStep<QueueShardResponse>,
     ) {
         while let Some(poll) = self.polls.first(queue) {
-            let leased = self.lease(queue, poll.asked, now, step);
+            let (limit, lease) = poll.asked;
+            let leased = self.lease(queue, limit, lease, now, step);
             if leased.is_empty() {
                 return;
             }
@@ -394,7 +396,7 @@ impl Service for QueueShard {
                 QueueShardResponse::Offered(offer)
             }
             QueueShardRequest::Dequeue(LeaseMessagesRequest { queue, limit, wait, lease }) => {
-                let leased = self.lease(&queue, (limit, lease), now, &mut step);
+                let leased = self.lease(&queue, limit, lease, now, &mut step);
                 if leased.is_empty() && !wait.is_zero() {
                     let until = moment.monotonic + wait;
                     self.polls.add(&queue, LongPoll { ticket, asked: (limit, lease), until });
@@ -426,10 +428,10 @@ impl Service for QueueShard {
             QueueShardRequest::Show(message) => self.show(&message),
             QueueShardRequest::List(list) => self.list(&list),
             QueueShardRequest::SweepMessage(message, sweep) => QueueShardResponse::MessageSwept(
-                self.sweep_message((&message, sweep), now, &mut step),
+                self.sweep_message(&message, sweep, now, &mut step),
             ),
             QueueShardRequest::Sweep(queue, sweep, cursor) => {
-                self.sweep(&queue, (sweep, cursor), now, &mut step)
+                self.sweep(&queue, sweep, cursor, now, &mut step)
             }
         };
         step.answers.push((ticket, answer));

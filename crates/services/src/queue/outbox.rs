@@ -230,7 +230,10 @@ impl Outbox {
         let Some(RejectedResult { id, epoch, cause }) = progress.refused else { return };
         // Another leader may have made progress since, and the results that it sent must keep their sequence numbers.
         let first = self.waiting(target).next().filter(|(first, _)| *first == id);
-        let Some((_, first)) = first.filter(|_| epoch == numbers.epoch) else { return };
+        let Some((_, first)) = first else { return };
+        if epoch != numbers.epoch {
+            return;
+        }
         let first = first.number;
         if cause == ResultRejectionCause::Rejected {
             self.remove(id);

@@ -31,7 +31,8 @@ mod tests {
         #[test]
         fn a_size_is_rounded_up_by_an_eighth_at_most(bits in 0..30usize, low: u32) {
             let stored = low as usize % (1 << bits);
-            let (exact, rounded) = (stored + DELIVERY_BYTES, CompactMessageSize::of(stored).bytes());
+            let exact = stored + DELIVERY_BYTES;
+            let rounded = CompactMessageSize::of(stored).bytes();
             assert!((exact..=exact + exact / 8).contains(&rounded), "{exact} {rounded}");
         }
     }

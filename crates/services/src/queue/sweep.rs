@@ -39,7 +39,8 @@ impl QueueShard {
     pub(super) fn sweep(
         &mut self,
         queue: &str,
-        (sweep, cursor): (QueueSweepKind, SweepCursor),
+        sweep: QueueSweepKind,
+        cursor: SweepCursor,
         now: i64,
         step: &mut ServiceStep<QueueShardResponse>,
     ) -> QueueShardResponse {
@@ -69,7 +70,8 @@ impl QueueShard {
     /// Removes one message, or redrives one dead letter.
     pub(super) fn sweep_message(
         &mut self,
-        (message, sweep): (&MessageRef, QueueSweepKind),
+        message: &MessageRef,
+        sweep: QueueSweepKind,
         now: i64,
         step: &mut ServiceStep<QueueShardResponse>,
     ) -> Result<(), QueueError> {

@@ -243,10 +243,12 @@ impl TransactionalIdState {
     pub fn finish(&mut self, marker: Marker) -> bool {
         let is_its = self.marker() == Some(marker);
         if is_its {
-            self.phase = match marker.is_commit {
-                true => TransactionPhase::Committed,
-                false if self.is_replaced => TransactionPhase::Empty,
-                false => TransactionPhase::Aborted,
+            self.phase = if marker.is_commit {
+                TransactionPhase::Committed
+            } else if self.is_replaced {
+                TransactionPhase::Empty
+            } else {
+                TransactionPhase::Aborted
             };
             self.is_replaced = false;
             self.participants.clear();
@@ -256,10 +258,13 @@ impl TransactionalIdState {
 
     fn check_producer(&self, producer: ProducerIdAndEpoch) -> Result<(), TransactionError> {
         let known = [Some(self.producer), self.previous, Some(self.marked_as)];
-        match known.iter().flatten().any(|known| known.id == producer.id) {
-            true if producer == self.producer || is_injected(InjectedBug::IgnoreEpochs) => Ok(()),
-            true => Err(TransactionError::Fenced),
-            false => Err(TransactionError::UnknownProducer),
+        if !known.iter().flatten().any(|known| known.id == producer.id) {
+            return Err(TransactionError::UnknownProducer);
+        }
+        if producer == self.producer || is_injected(InjectedBug::IgnoreEpochs) {
+            Ok(())
+        } else {
+            Err(TransactionError::Fenced)
         }
     }
 

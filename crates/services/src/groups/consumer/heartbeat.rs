@@ -189,7 +189,7 @@ impl ConsumerGroupState {
         turn: &GroupStep,
     ) -> HeartbeatEffect {
         let Some(member) = self.members.get(id) else { return HeartbeatEffect::Nothing };
-        let kept = member.assignor.filter(|_| beat.epoch != JOINS);
+        let kept = if beat.epoch == JOINS { None } else { member.assignor };
         let assignor = beat.assignor.as_deref().and_then(Assignor::named).or(kept);
         let is_resolved = subscription.is_some();
         // The member's target may include a new topic that the member turns out not to be authorized for.

@@ -193,8 +193,10 @@ impl<'p> Translator<'p> {
         match self.next()? {
             'x' => {
                 let hex = if self.eat("{") { self.until("}")? } else { self.take(2)? };
-                let number = u32::from_str_radix(hex, 16).ok().filter(|_| !hex.starts_with('+'));
-                number.filter(|number| *number <= u32::from(char::MAX))
+                if hex.starts_with('+') {
+                    return None;
+                }
+                u32::from_str_radix(hex, 16).ok().filter(|number| *number <= u32::from(char::MAX))
             }
             'a' => Some(7),
             't' => Some(9),
@@ -220,15 +222,15 @@ impl<'p> Translator<'p> {
     }
 
     fn take(&mut self, bytes: usize) -> Option<&'p str> {
-        let taken;
-        (taken, self.rest) = self.rest.split_at_checked(bytes)?;
+        let (taken, rest) = self.rest.split_at_checked(bytes)?;
+        self.rest = rest;
         Some(taken)
     }
 
     /// Returns the text before `end`, and advances past `end`.
     fn until(&mut self, end: &str) -> Option<&'p str> {
-        let before;
-        (before, self.rest) = self.rest.split_once(end)?;
+        let (before, rest) = self.rest.split_once(end)?;
+        self.rest = rest;
         Some(before)
     }
 }

@@ -205,7 +205,8 @@ impl Group {
         all.members.values_mut().for_each(|member| member.newest_topic = all.newest_topic);
         all.group = Arc::clone(&self.id);
         all.cause.1 = now;
-        (all.is_outdated, all.checks_at) = (all.has_members(), all.has_members().then_some(now));
+        all.is_outdated = all.has_members();
+        all.checks_at = all.has_members().then_some(now);
         self.generation = all.generation;
         self.stored_at = stored_at;
         self.consumers = Some(Box::new(all));

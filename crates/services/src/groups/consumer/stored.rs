@@ -66,8 +66,10 @@ pub(super) fn encode_member(member: &ConsumerMemberState) -> Bytes {
             value.put_u32(*partition);
         }
     }
-    for at in member.assigned.union(&member.revoking).filter(|_| member.stores_epochs) {
-        value.put_i32(member.assigned_in.get(at).copied().unwrap_or(member.commits_from));
+    if member.stores_epochs {
+        for at in member.assigned.union(&member.revoking) {
+            value.put_i32(member.assigned_in.get(at).copied().unwrap_or(member.commits_from));
+        }
     }
     value.into()
 }
@@ -103,7 +105,8 @@ pub(super) fn read_member(value: Bytes) -> Result<ConsumerMemberState, Unreadabl
         topics.push(TopicId(reader.0.try_get_u32()?));
     }
     member.subscription = Subscription::new(names, pattern, Arc::new(topics));
-    (member.assigned, member.revoking) = (partitions(&mut reader)?, partitions(&mut reader)?);
+    member.assigned = partitions(&mut reader)?;
+    member.revoking = partitions(&mut reader)?;
     for at in member.assigned.union(&member.revoking) {
         let epoch = if stores_epochs { reader.0.try_get_i32()? } else { member.commits_from };
         member.assigned_in.insert(*at, epoch);

@@ -75,7 +75,7 @@ impl ConsumerGroupState {
         if beat.names.is_none() && beat.pattern.is_none() && member.is_some_and(is_current) {
             return Ok(None);
         }
-        let known = member.filter(|_| beat.epoch > 0).map(|member| &member.subscription);
+        let known = if beat.epoch > 0 { member.map(|member| &member.subscription) } else { None };
         let mut names =
             beat.names.as_ref().or(known.map(|it| &it.names)).cloned().unwrap_or_default();
         let pattern =
@@ -123,7 +123,10 @@ impl ConsumerGroupState {
         let matched: BTreeMap<_, _> = matched.collect();
         let expected = self.members.values().map(|member| {
             let Subscription { names, pattern, topics, .. } = &member.subscription;
-            let Some(matched) = matched.get(pattern).filter(|_| is_behind(member)) else {
+            if !is_behind(member) {
+                return Arc::clone(topics);
+            }
+            let Some(matched) = matched.get(pattern) else {
                 return Arc::clone(topics);
             };
             let new = list.after(member.newest_topic).filter(|topic| {

@@ -259,7 +259,8 @@ impl ShareGroupState {
     pub(super) fn configure(
         &mut self,
         edits: Vec<(String, Option<String>)>,
-        (is_whole, is_trial): (bool, bool),
+        is_whole: bool,
+        is_trial: bool,
         turn: &mut GroupStep,
     ) -> Result<(), RelayError> {
         let mut settings = if is_whole { Default::default() } else { self.settings.clone() };

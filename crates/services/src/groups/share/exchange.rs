@@ -64,7 +64,7 @@ impl ShareGroupState {
             }
             let key = (one.topic, one.partition);
             let reads = self.members.get(&by.member).is_some_and(|it| it.names.contains(&one.name));
-            let offer = one.offer.filter(|_| reads);
+            let offer = if reads { one.offer } else { None };
             let needs_begin = offer.is_some_and(|offer| !self.begin(&one, offer, turn));
             let Some(known) = self.partitions.get_mut(&key) else {
                 let acked = (!one.acks.is_empty()).then_some(Err(AckError::NotDelivered));
@@ -192,7 +192,10 @@ impl ShareGroupState {
         let due =
             self.partitions.iter().filter(|(_, it)| it.next_due().is_some_and(|at| at <= now));
         for key in due.map(|(key, _)| *key).collect::<Vec<_>>() {
-            let Some(known) = self.partitions.get_mut(&key).filter(|_| !turn.is_full()) else {
+            if turn.is_full() {
+                break;
+            }
+            let Some(known) = self.partitions.get_mut(&key) else {
                 break;
             };
             known.release(|lock| lock.until <= now, DeliveryContext { terms: &terms, now });

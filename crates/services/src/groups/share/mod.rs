@@ -224,7 +224,7 @@ impl ShareGroupTable {
     /// Sets the group's timer, or drops the group if nothing is left of it.
     fn reschedule_group(&mut self, id: &str) {
         let Some(share) = self.all.get_mut(id) else { return };
-        let due = share.next_due().filter(|_| !share.has_no_state());
+        let due = if share.has_no_state() { None } else { share.next_due() };
         if due != share.wakes {
             if let Some(before) = std::mem::replace(&mut share.wakes, due) {
                 self.timers.remove(&(before, Arc::clone(&share.id)));
@@ -242,8 +242,11 @@ impl ShareGroupTable {
 
     pub fn tick(&mut self, turn: &mut GroupStep) {
         for _ in 0..super::TICKED_MAX {
+            if turn.is_full() {
+                break;
+            }
             let due = self.timers.first().filter(|(due, _)| *due <= turn.now.monotonic);
-            let Some(id) = due.filter(|_| !turn.is_full()).map(|it| Arc::clone(&it.1)) else {
+            let Some(id) = due.map(|(_, id)| Arc::clone(id)) else {
                 break;
             };
             self.entry(&id).tick(turn);

@@ -102,7 +102,7 @@ impl GroupCoordinatorState {
                     )));
                 }
                 RelayedShareRequest::Configure { edits, is_whole, is_trial } => {
-                    share.configure(edits, (is_whole, is_trial), turn)?;
+                    share.configure(edits, is_whole, is_trial, turn)?;
                 }
                 _ if share.epoch.is_none() => return Err(RelayError::UnknownGroup),
                 RelayedShareRequest::Exchange(asked) => {

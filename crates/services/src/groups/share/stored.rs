@@ -167,7 +167,8 @@ pub(super) fn read_deliveries(
     let mut all =
         PartitionDeliveryState::new(name(&mut reader)?, reader.0.try_get_u64()?, Duration::ZERO);
     all.term = reader.0.try_get_u64()?;
-    (all.redelivered, all.dropped) = (reader.0.try_get_u64()?, reader.0.try_get_u64()?);
+    all.redelivered = reader.0.try_get_u64()?;
+    all.dropped = reader.0.try_get_u64()?;
     all.last_dropped = list(&mut reader, offsets)?;
     all.is_changed = false;
     let members: Vec<String> = list(&mut reader, Reader::text)?;

@@ -41,7 +41,8 @@ impl Client {
         if beat.epoch > JOINS && self.late.is_none() {
             self.late = Some(ConsumerHeartbeat { owned: beat.owned.clone(), ..consumer.bare() });
         }
-        let answer = world.heartbeat(beat, &None).filter(|_| !is_lost);
+        let answer = world.heartbeat(beat, &None);
+        let answer = if is_lost { None } else { answer };
         self.is_full = !matches!(answer, Some(Ok(_)));
         match answer {
             Some(Ok(assigned)) => {

@@ -63,8 +63,11 @@ impl Client {
                 let text = format!("{} {}", checker.plan, &member.member[..1]);
                 (member.member.clone(), text.into_bytes().into())
             };
-            let assignments = place.members.iter().filter(|_| !place.skips_assignment).map(plan);
-            let assignments = assignments.collect();
+            let assignments = if place.skips_assignment {
+                Vec::new()
+            } else {
+                place.members.iter().map(plan).collect()
+            };
             let protocol_type = None;
             let protocol = None;
             let by = self.by(place);

@@ -622,9 +622,11 @@ fn random_requests_and_failovers_agree_with_a_plain_model() {
                     let holds = model[live.clone()].iter().all(|record| record.1 == Some(member));
                     let acked = it.ack(member, &[ShareAcknowledgement(first..end, kind)]);
                     assert_eq!(acked.is_ok(), holds, "seed {seed}: {acked:?}");
-                    for record in model[live].iter_mut().filter(|_| holds) {
-                        record.1 = None;
-                        record.2 = kind != Release || record.0 == 5;
+                    if holds {
+                        for record in &mut model[live] {
+                            record.1 = None;
+                            record.2 = kind != Release || record.0 == 5;
+                        }
                     }
                 }
             }
