@@ -35,11 +35,11 @@ declare! {
     IgnoreEpochs = "ignore-epochs",
     /// `OffsetFetch` ignores `require_stable`.
     IgnoreRequireStable = "ignore-require-stable",
-    /// The journal writes its rounds, but does not sync them.
+    /// The journal writes entries, but does not sync them.
     JournalNotSynced = "journal-not-synced",
-    /// A backup takes its cut while commits go on.
+    /// A backup collects the end offsets of partitions without pausing transaction commits.
     CutWithoutPause = "cut-without-pause",
-    /// A backup cuts topics before groups and queues.
+    /// A backup collects the end offsets of topics before those of groups and queues.
     CutTopicsFirst = "cut-topics-first",
     /// A follower acknowledges entries that it has not synced.
     FollowerNotSynced = "follower-not-synced",
@@ -65,7 +65,7 @@ declare! {
     SettleUnknownShards = "settle-unknown-shards",
     /// A restored registry continues with the next schema id after those in its backup.
     ReuseSchemaIds = "reuse-schema-ids",
-    /// A registry stores changes although it has changed since they were checked.
+    /// A schema registry stores a change although the registry was modified after the change was validated.
     IgnoreSchemaConflicts = "ignore-schema-conflicts",
     /// A share group's coordinator confirms an acknowledgement immediately, but stores it only with its next change.
     AckBeforeCommit = "ack-before-commit",

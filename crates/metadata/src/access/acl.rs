@@ -165,7 +165,8 @@ impl<'r> KafkaAcl<'r> {
             (Cluster, Op::Alter) => &[Admin],
             (Resource::Named(Group), Op::All) => &[Consume, Delete, Describe],
             (Resource::Named(Transaction), Op::All) => &[Produce, Describe],
-            // Every client may be an idempotent producer, and no client can change these settings.
+            // These operations grant no action: every client may be an idempotent producer, and no client can change
+            // the settings of the cluster or of a group.
             (Cluster, Op::AlterConfigs | Op::IdempotentWrite)
             | (Resource::Named(Group), Op::DescribeConfigs | Op::AlterConfigs) => &[],
             _ => return None,

@@ -48,7 +48,7 @@ impl Action {
         !matches!(self, Self::Observe | Self::Admin | Self::Peer)
     }
 
-    /// The name in policies.
+    /// Returns the action's name, as it is written in a policy.
     pub fn name(self) -> &'static str {
         match self {
             Self::Produce => "produce",

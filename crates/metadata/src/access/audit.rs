@@ -24,7 +24,7 @@ pub struct AuditNote {
     pub outcome: String,
 }
 
-/// The numbers of stored and lost events.
+/// The numbers of audit events that were stored and that were lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct AuditCounts {
     /// The number of stored lines.
@@ -39,7 +39,7 @@ pub trait AuditSink: Send + Sync + std::fmt::Debug {
     /// Records an event.
     fn note(&self, note: AuditNote);
 
-    /// The counts so far.
+    /// Returns how many audit events have been stored and lost so far.
     fn counts(&self) -> AuditCounts;
 }
 
@@ -65,7 +65,7 @@ pub struct AuditEntry {
     pub outcome: String,
     /// The number of occurrences. Repeats within a short time share one line.
     pub times: u64,
-    /// The hash of the line before it.
+    /// The hash of the previous line of the audit log.
     pub previous: String,
 }
 
@@ -96,7 +96,7 @@ pub enum AuditChainError {
     Broken,
 }
 
-/// The end of a chain.
+/// The current end of the audit log's hash chain, to which the next line is linked.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AuditHashChain {
     /// The number of the last line, or 0 if there is none.
@@ -132,7 +132,7 @@ impl AuditHashChain {
 /// `None`, earlier lines are unknown and a new chain starts here.
 ///
 /// # Errors
-/// [`AuditChainError`].
+/// Returns an [`AuditChainError`] if the line is unreadable, was changed, or does not continue the chain.
 pub fn verify_line(
     chain: &mut Option<AuditHashChain>,
     line: &str,

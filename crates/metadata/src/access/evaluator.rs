@@ -42,7 +42,7 @@ pub struct BrokenPolicy(pub String);
 pub enum Evaluator {
     /// The cluster's own policy.
     Own(Index),
-    /// An operator's files.
+    /// A policy from casbin model and policy files that an operator supplied.
     Files(Files),
 }
 
@@ -192,8 +192,8 @@ impl Evaluator {
         }
     }
 
-    /// Returns whether the policy permits this use of a group or a transactional id. An operator's files restrict
-    /// neither.
+    /// Returns whether the policy permits the subject to perform `action` on a group or a transactional id. A policy
+    /// from casbin files always permits that.
     pub fn permits_named(&self, subject: &str, action: Action, named: Named, name: &str) -> bool {
         let Self::Own(index) = self else { return true };
         let roles = index.roles.get(subject).map(Vec::as_slice).unwrap_or_default();
@@ -223,7 +223,8 @@ impl Evaluator {
         allowing.any(|rule| rule.kind == named && matches(&rule.pattern, name))
     }
 
-    /// Returns the object of one of the subject's rules for which the subject has this permission, if there is any.
+    /// Returns some object on which the subject may perform `action`, if there is any. Only the objects of the rules
+    /// that apply to the subject are considered.
     pub fn some_object(&self, subject: &str, action: Action) -> Option<&str> {
         let Self::Own(index) = self else { return None };
         let mut objects = index.rules_of(subject).map(|(object, ..)| object.as_str());
@@ -237,7 +238,7 @@ impl Evaluator {
 }
 
 impl Index {
-    /// The rules for the subject, for its roles, and for everybody.
+    /// Returns the rules that apply to a subject: its own, those of its roles, and those for everybody.
     fn rules_of<'i>(
         &'i self,
         subject: &str,

@@ -184,7 +184,7 @@ impl Default for Gate {
 }
 
 impl Gate {
-    /// A gate with these policies.
+    /// Creates a gate that enforces `policies`.
     pub fn new(policies: Policies) -> Self {
         let state = AuthorizerState { is_open: policies.are_off(), policies };
         let generation = AtomicU64::new(0);
@@ -208,17 +208,17 @@ impl Gate {
         self.0.generation.load(Ordering::Acquire)
     }
 
-    /// The generation of the cluster's policy in force here.
+    /// Returns the generation of the cluster's policy that is in force on this node.
     pub fn in_force(&self) -> u64 {
         self.0.state.load().policies.generation
     }
 
-    /// Reports each new [`Gate::generation`].
+    /// Returns a receiver that is notified of each new [`Gate::generation`].
     pub fn watch(&self) -> watch::Receiver<u64> {
         self.0.changes.subscribe()
     }
 
-    /// Waits until this generation of the cluster's policy, or a newer one, is in force here.
+    /// Waits until the cluster's policy is in force on this node at `generation` or newer.
     pub async fn until(&self, generation: u64) {
         let mut changes = self.watch();
         let is_in_force = |_: &u64| {
@@ -226,7 +226,7 @@ impl Gate {
             policies.generation >= generation
                 && !matches!(policies.cluster, PolicyState::Unknown(_))
         };
-        // This cannot fail, because `self` owns the sender.
+        // The wait cannot fail, because `self` owns the channel's sender.
         let _ = changes.wait_for(is_in_force).await;
     }
 
@@ -265,7 +265,8 @@ impl Gate {
         if is_any { format!("{decides}; to access.admins all is permitted") } else { decides }
     }
 
-    /// Explains a decision that does not follow from the rules of the cluster's policy alone.
+    /// Returns an explanation if something other than the rules of the cluster's policy decides the request, such as
+    /// `access.admins` or this node's policy files.
     pub fn ground(&self, subject: &str, action: Action, object: &str) -> Option<String> {
         let state = self.0.state.load();
         let policies = &state.policies;
@@ -301,7 +302,7 @@ impl Gate {
     /// Checks that the caller may perform `action` on `object`.
     ///
     /// # Errors
-    /// [`Denied`].
+    /// Returns [`Denied`] if the request is not permitted, or if this node cannot decide yet.
     pub fn check(&self, caller: &Caller, action: Action, object: &str) -> Result<(), Denied> {
         let state = self.0.state.load();
         let judged = required_permission(action, object);
@@ -320,10 +321,10 @@ impl Gate {
         if is_permitted { Ok(()) } else { Err(state.denied(caller, action, object)) }
     }
 
-    /// Checks whether the caller may use a group or a transactional id in this way.
+    /// Checks that the caller may perform `action` on a group or a transactional id.
     ///
     /// # Errors
-    /// [`Denied`].
+    /// Returns [`Denied`] if the request is not permitted, or if this node cannot decide yet.
     pub fn check_named(
         &self,
         caller: &Caller,
@@ -458,7 +459,7 @@ impl DecisionCache {
     /// Like [`Gate::check`], but uses the cache.
     ///
     /// # Errors
-    /// [`Denied`].
+    /// Returns [`Denied`] if the request is not permitted, or if this node cannot decide yet.
     pub fn check(&mut self, caller: &Caller, action: Action, object: &str) -> Result<(), Denied> {
         let generation = self.gate.generation();
         if self.generation != generation {

@@ -30,7 +30,7 @@ pub use token::{
     VerifiedToken, is_token, new_token,
 };
 
-// `duramen::node` was released with these names.
+// These aliases keep the names under which `duramen::node` released the types.
 #[doc(hidden)]
 pub use {Evaluator as Judge, Policies as Laws, PolicyState as Law};
 

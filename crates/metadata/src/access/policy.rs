@@ -23,12 +23,12 @@ pub(super) const TOPIC_BYTES_MAX: usize = 249;
 #[serde(rename_all = "lowercase")]
 pub enum Effect {
     Allow,
-    /// Denies, whatever other rules allow.
+    /// The rule denies the request, even if other rules allow it.
     Deny,
 }
 
 impl Effect {
-    /// The name in policies.
+    /// Returns the effect's name, as it is written in a policy.
     pub fn name(self) -> &'static str {
         match self {
             Self::Allow => "allow",
@@ -56,13 +56,13 @@ pub struct Rule {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Membership {
-    /// A name, never a role.
+    /// The name of the subject that gets the role. A role cannot be given to another role.
     pub subject: String,
-    /// `role:NAME`.
+    /// The role, written as `role:NAME`.
     pub role: String,
 }
 
-/// Rules and roles.
+/// An access policy: the ACL rules, and the roles that subjects have.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Policy {
@@ -142,7 +142,7 @@ impl Rule {
     /// Checks that the rule is valid.
     ///
     /// # Errors
-    /// [`PolicyError`], for its author.
+    /// Returns a [`PolicyError`] that tells the rule's author what is invalid.
     pub fn check(&self) -> Result<(), PolicyError> {
         if self.subject != ANYONE && !is_subject(&self.subject) && !is_role(&self.subject) {
             return Err(invalid_subject_error(&self.subject));
@@ -163,7 +163,7 @@ impl Rule {
     /// apply are harmless.
     ///
     /// # Errors
-    /// [`PolicyError`], for its author.
+    /// Returns a [`PolicyError`] that tells the rule's author why the rule would never apply.
     pub fn check_applies(&self) -> Result<(), PolicyError> {
         if self.object == AUDIT_TOPIC {
             return Err(PolicyError(format!(
@@ -187,7 +187,7 @@ impl Membership {
     /// Checks that the membership is valid.
     ///
     /// # Errors
-    /// [`PolicyError`], for its author.
+    /// Returns a [`PolicyError`] if the subject or the role is invalid.
     pub fn check(&self) -> Result<(), PolicyError> {
         if self.subject.starts_with(ROLE_PREFIX) || self.subject == ANYONE {
             return Err(PolicyError(format!(

@@ -26,7 +26,7 @@ pub enum AccessChange {
     Remove(Policy),
     /// Replaces the policy.
     Load(Policy),
-    /// Turns the policy on or off.
+    /// Turns enforcement of the access policy on or off.
     Switch {
         /// Whether the policy should be in force.
         on: bool,
@@ -54,8 +54,8 @@ impl AccessChange {
 pub struct OnBehalf {
     /// The authenticated name, if any.
     pub subject: Option<String>,
-    /// Whether the policy applies even while it is not in force, because the node that received the request enforces
-    /// it.
+    /// Whether the command is authorized against the policy even while access control is off for the cluster. This is
+    /// set if the node that received the request enforces the policy regardless.
     #[serde(default)]
     pub always: bool,
 }

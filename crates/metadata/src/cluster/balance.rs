@@ -16,13 +16,13 @@ pub const BALANCE_AFTER: Duration = Duration::from_secs(5 * 60);
 const MARGIN_MIN: usize = 2;
 /// The margin as a percentage of the larger count, which applies if it exceeds `MARGIN_MIN`.
 const MARGIN_PERCENT: usize = 10;
-/// The services whose leaders are the coordinators of clients.
+/// The internal services whose partition leaders act as group coordinators and transaction coordinators.
 const COORDINATORS: [&str; 2] = ["groups", "transactions"];
 
 /// The extent to which the cluster is currently being balanced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub enum BalanceScope {
-    /// Only repairs are planned.
+    /// Nothing is balanced. The planner only repairs partitions.
     #[default]
     Nothing,
     /// Leaders are balanced, which copies no records.
@@ -61,7 +61,7 @@ impl From<BalanceScope> for BalanceParameters {
 #[derive(Debug, Default)]
 pub struct Balancer {
     scope: BalanceScope,
-    /// `None` before the first update.
+    /// The sets of nodes as of the last update, or `None` before the first update.
     nodes: Option<BalancerNodeSets>,
     /// The time since which each scope has had an imbalance beyond the margin.
     uneven_since: BTreeMap<BalanceScope, Duration>,
@@ -69,7 +69,8 @@ pub struct Balancer {
 
 #[derive(Debug)]
 struct BalancerNodeSets {
-    /// The nodes that have been alive at some point, and have therefore been offered their share.
+    /// The nodes that have been alive at some point, so that balancing has already offered them their share of
+    /// replicas.
     known: BTreeSet<NodeId>,
     /// The nodes that were able to lead at the last update.
     fit: BTreeSet<NodeId>,
@@ -81,8 +82,8 @@ impl Balancer {
         self.due(now) > self.scope
     }
 
-    /// Returns the scope to balance now. Call this after each change of the arguments, and whenever it [is
-    /// due](Self::is_due).
+    /// Returns how much of the cluster should be balanced now. Call this whenever the catalogue or the nodes' liveness
+    /// changes, and whenever balancing [is due](Self::is_due).
     pub fn update(
         &mut self,
         catalogue: &Catalogue,
@@ -129,7 +130,8 @@ impl Balancer {
         let fit: BTreeSet<_> = fit.map(|(id, _)| id).collect();
         let takers = plan.eligible_nodes();
         let before = self.nodes.take().unwrap_or_else(|| {
-            // The last leader of the controller may have stopped in the middle of its work.
+            // The controller's previous leader may have stopped in the middle of balancing. A node therefore counts as
+            // having its share only if it has replicas and no replica is moving.
             let all = plan.catalogue.nodes.keys().copied();
             let is_quiet = plan.has_no_replica_moves();
             let known = all.filter(|node| is_quiet && plan.loads.replicas(*node) > 0);
@@ -145,7 +147,7 @@ impl Balancer {
     }
 }
 
-/// Returns how far other nodes may fall below a node with the given count.
+/// A function that takes a node's number of leaders or replicas, and returns how many fewer another node may have.
 type ImbalanceTolerance = fn(usize) -> usize;
 
 fn margin(most: usize) -> usize {
@@ -156,7 +158,7 @@ fn even(_: usize) -> usize {
     1
 }
 
-/// The order in which partitions move.
+/// The cost class of moving a partition. Partitions in an earlier class are moved first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum MoveCostClass {
     Idle,
@@ -168,7 +170,7 @@ enum MoveCostClass {
 }
 
 impl BalanceParameters {
-    /// The class of a partition, and its size.
+    /// Returns the cost of moving a partition: its cost class, and its size in bytes.
     fn cost(&self, group: GroupId, topic: &Topic) -> (MoveCostClass, u64) {
         let usage = self.usage.get(&group);
         let class = match topic.internal() {
@@ -199,8 +201,8 @@ impl PlacementPlanner<'_> {
         replicas.all(|replica| replica.state == ReplicaState::Member)
     }
 
-    /// Moves one leadership if a node leads too many more partitions than
-    /// another one that can take over from it, directly or through other nodes.
+    /// Returns a command that transfers one leadership, if some node leads too many partitions compared with a node
+    /// that can take over from it, directly or through a chain of transfers.
     fn balance_leaders(
         &self,
         balance: &BalanceParameters,
@@ -289,7 +291,8 @@ impl PlacementPlanner<'_> {
         let load = |node: &NodeId| self.loads.replicas(*node);
         let mut by_load: Vec<NodeId> = self.eligible_nodes().into_iter().collect();
         by_load.sort_by_key(load);
-        // A node that is alone in its rack may be the most loaded one, and unable to give anything away.
+        // Consider every node as a source, because the most loaded node may be alone in its rack, and thus unable to
+        // give up a replica.
         let moves = by_load.iter().rev().filter_map(|most| {
             let is_lighter = |least: &&NodeId| load(least) + tolerance(load(most)) < load(most);
             let mut lighter = by_load.iter().take_while(is_lighter);

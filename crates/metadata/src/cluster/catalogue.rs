@@ -27,7 +27,7 @@ pub struct Catalogue {
     /// The members of the controller's own group, as its leader last reported them.
     #[serde(default)]
     pub controller: GroupMembers,
-    /// Access control.
+    /// The cluster's access policy, and whether it is enforced.
     #[serde(default)]
     pub access: Access,
 }
@@ -43,7 +43,7 @@ pub struct GroupMembers {
     pub learners: Vec<ReplicaId>,
 }
 
-/// A node.
+/// A node of the cluster, as the catalogue records it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Node {
     /// The UUID of the node's data directory.
@@ -78,7 +78,7 @@ pub enum NodeState {
     Removed,
 }
 
-/// A topic.
+/// A topic's settings and partitions, as the catalogue records them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Topic {
     /// The topic's id.
@@ -89,7 +89,7 @@ pub struct Topic {
     pub settings: TopicSettings,
     /// The partitions, by index.
     pub partitions: Vec<Placement>,
-    /// Set once a namespace of the work queue was resized; see [`Topic::shards`].
+    /// The shard counts, if this topic stores a work queue namespace that has been resized; see [`Topic::shards`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resized: Option<Shards>,
 }
@@ -134,10 +134,10 @@ fn is_start(offset: &Offset) -> bool {
     *offset == Offset(0)
 }
 
-/// A replica that a partition is to have.
+/// A replica in a partition's desired placement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Replica {
-    /// The replica.
+    /// The replica's id.
     pub id: ReplicaId,
     /// The replica's state.
     pub state: ReplicaState,
@@ -154,7 +154,7 @@ pub enum ReplicaState {
     Leaving,
 }
 
-/// A replica that a node is to hold.
+/// A replica that the catalogue assigns to a node, with its topic and partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Hosted<'c> {
     /// The topic's name.
@@ -175,7 +175,7 @@ impl Catalogue {
         self.topics.iter().find(|(_, topic)| topic.id == number).map(|(name, _)| name)
     }
 
-    /// The replicas that a node is to hold.
+    /// Returns the replicas that are assigned to `node`.
     pub fn hosted_by(&self, node: NodeId) -> impl Iterator<Item = Hosted<'_>> {
         self.topics.iter().flat_map(move |(name, topic)| {
             (0u32..).zip(&topic.partitions).flat_map(move |(partition, placement)| {
@@ -199,12 +199,12 @@ impl Catalogue {
         topic.partitions.get(partition as usize)
     }
 
-    /// Whether the cluster exists: the first command founds it.
+    /// Returns whether the cluster has been bootstrapped, which the first command in the controller's log does.
     pub fn is_founded(&self) -> bool {
         !self.cluster_id.is_empty()
     }
 
-    /// All partitions with their topics, by group.
+    /// Returns all partitions, each with its Raft group id, its topic and its placement.
     pub fn partitions(&self) -> impl Iterator<Item = (GroupId, &TopicName, &Topic, &Placement)> {
         self.topics.iter().flat_map(|(name, topic)| {
             (0u32..).zip(&topic.partitions).map(move |(number, placement)| {
@@ -236,7 +236,7 @@ impl Catalogue {
     /// Finds a node by a name that a user has typed; see [`find_node`].
     ///
     /// # Errors
-    /// [`NodeNotFound`].
+    /// Returns [`NodeNotFound`] if the text does not identify a node.
     pub fn find_node(&self, asked: &str) -> Result<(NodeId, &Node), NodeNotFound> {
         let nodes = self.nodes.iter().map(|(id, node)| NodeNames {
             id: *id,
@@ -256,13 +256,13 @@ impl Catalogue {
         (spoken > self.protocol).then_some(spoken)
     }
 
-    /// A member that does not speak this protocol yet.
+    /// Returns a cluster member that does not support `protocol` yet, if there is one.
     pub fn node_behind(&self, protocol: u32) -> Option<(NodeId, &Node)> {
         let members = self.nodes.iter().filter(|(_, node)| node.state != NodeState::Removed);
         members.map(|(id, node)| (*id, node)).find(|(_, node)| node.protocol_max < protocol)
     }
 
-    /// The nodes that take replicas.
+    /// Returns the nodes that accept new replicas.
     pub fn active_nodes(&self) -> impl Iterator<Item = (NodeId, &Node)> {
         let active = self.nodes.iter().filter(|(_, node)| node.state == NodeState::Active);
         active.map(|(id, node)| (*id, node))
@@ -270,17 +270,17 @@ impl Catalogue {
 }
 
 impl Placement {
-    /// The replicas that are to stay, in order of preference.
+    /// Returns the replicas that are not being removed, in order of leader preference.
     pub fn staying(&self) -> impl Iterator<Item = &Replica> {
         self.replicas.iter().filter(|replica| replica.state != ReplicaState::Leaving)
     }
 
-    /// The replicas that the group is to have, without those that are leaving.
+    /// Returns the ids of the group's desired replicas, excluding replicas that are being removed.
     pub fn wanted(&self) -> Vec<ReplicaId> {
         self.staying().map(|replica| replica.id).collect()
     }
 
-    /// The replica on a node.
+    /// Returns the partition's replica on `node`, if there is one.
     pub fn on(&self, node: NodeId) -> Option<&Replica> {
         self.replicas.iter().find(|replica| replica.id.node() == node)
     }

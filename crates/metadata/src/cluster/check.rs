@@ -36,7 +36,7 @@ pub(super) enum TopicSettingKind {
     Integer,
     /// An integer that is not negative.
     Count,
-    /// The length of a value.
+    /// The length of a record's value, in bytes.
     Length,
     Ratio,
     /// A version of Kafka.
@@ -168,31 +168,31 @@ pub fn check_replication_factor(factor: u32) -> Result<(), Rejection> {
     )))
 }
 
-/// The settings of a node's section `log` that users may give a topic.
+/// Returns the names of the settings in a node's `log` section that users may override for a topic.
 pub fn topic_setting_names() -> Vec<&'static str> {
     SETTINGS.iter().map(|(name, ..)| *name).filter(|name| *name != INTERNAL).collect()
 }
 
-/// Whether a cluster with the newest protocol stores this value for a topic's setting.
+/// Returns whether a cluster with the newest protocol version accepts `value` for the topic setting `name`.
 pub fn is_storable(name: &str, value: &str) -> bool {
     check_topic_settings(&TopicSettings([(name.into(), value.into())].into()), false, PROTOCOL)
         .is_ok()
 }
 
 impl TopicSettings {
-    /// The value of a setting that is a size, in bytes.
+    /// Parses the setting `name` as a size in bytes.
     pub fn bytes(&self, name: &str) -> Option<u64> {
         parse_quantity(self.0.get(name)?, &SIZE_UNITS)
     }
 
-    /// The value of a setting that is a time.
+    /// Parses the setting `name` as a duration.
     pub fn duration(&self, name: &str) -> Option<Duration> {
         parse_quantity(self.0.get(name)?, &AGE_UNITS).map(Duration::from_nanos)
     }
 }
 
-/// Checks the settings of a topic in a cluster that speaks
-/// `protocol`. With `may_remove` an empty value removes a key.
+/// Validates a topic's settings for a cluster whose protocol version is `protocol`. If `may_remove` is set, an empty
+/// value is accepted as a request to remove the key.
 ///
 /// # Errors
 /// Rejects the first setting that is unknown, invalid, or too new for `protocol`.

@@ -48,7 +48,7 @@ pub enum Command {
         /// The settings to change. An empty value removes a key.
         settings: TopicSettings,
     },
-    /// Creates a topic on the nodes that a client has named.
+    /// Creates a topic with an explicit replica assignment from the client.
     CreateTopicOn {
         name: TopicName,
         /// The nodes of each partition, the preferred leader first.
@@ -56,7 +56,7 @@ pub enum Command {
         /// The settings that override the nodes' own settings.
         settings: TopicSettings,
     },
-    /// Adds partitions on the nodes that a client has named.
+    /// Adds partitions with an explicit replica assignment from the client.
     AddPartitionsOn {
         name: TopicName,
         /// The total number of partitions after the change.
@@ -76,7 +76,7 @@ pub enum Command {
         /// The first offset to keep, by partition.
         before: BTreeMap<u32, Offset>,
     },
-    /// Adds shards to a namespace of the work queue, or drains its last ones.
+    /// Changes the number of shards of a work queue namespace. Shrinking drains the highest-numbered shards.
     ResizeNamespace {
         /// The name of the namespace's topic.
         name: TopicName,
@@ -93,26 +93,26 @@ pub enum Command {
     },
     /// Adds a replica of a partition on a node.
     AddReplica {
-        /// The partition, by [`GroupId::raw`].
+        /// The id of the partition's Raft group, as returned by [`GroupId::raw`].
         group: u64,
         node: NodeId,
     },
     /// Removes a replica.
     DropReplica {
-        /// The partition, by [`GroupId::raw`].
+        /// The id of the partition's Raft group, as returned by [`GroupId::raw`].
         group: u64,
         replica: ReplicaId,
     },
     /// Makes a replica the preferred leader of its partition.
     PreferLeader {
-        /// The partition, by [`GroupId::raw`].
+        /// The id of the partition's Raft group, as returned by [`GroupId::raw`].
         group: u64,
         replica: ReplicaId,
     },
     /// A leader's report of its group's members. Joining replicas that vote become
     /// members. Leaving replicas that are gone are removed from the catalogue.
     GroupIs {
-        /// The group, by [`GroupId::raw`].
+        /// The id of the Raft group, as returned by [`GroupId::raw`].
         group: u64,
         /// The leader's term: older reports are ignored.
         term: Term,
@@ -127,12 +127,12 @@ pub enum Command {
     },
     /// Makes a node hand over its replicas, after which it is removed.
     Leave {
-        /// The node.
+        /// The id of the node that leaves.
         node: NodeId,
     },
     /// Removes a node from the cluster.
     Remove {
-        /// The node.
+        /// The id of the node to remove.
         node: NodeId,
     },
     /// Switches the cluster to a newer protocol, which all members speak.
@@ -244,7 +244,8 @@ impl Command {
         }
     }
 
-    /// The first protocol that knows this command. Older nodes stop at a record that they cannot read.
+    /// Returns the first protocol version that supports this command. An older node would stop applying the
+    /// controller's log at a record that it cannot read.
     pub fn since(&self) -> u32 {
         match self {
             Self::CreateTopicOn { .. } | Self::AddPartitionsOn { .. } => NAMED_NODES_SINCE,
@@ -260,7 +261,7 @@ impl Command {
         }
     }
 
-    /// The group that a command is about.
+    /// Returns the Raft group that this command affects, if it affects a single group.
     pub fn group(&self) -> Option<GroupId> {
         match self {
             Self::AddReplica { group, .. }

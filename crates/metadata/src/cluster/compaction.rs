@@ -72,7 +72,8 @@ impl TopicSettings {
             && !(self.is_tiered() && of_tiering)
     }
 
-    /// The settings that a replica of the topic starts from, in a cluster that speaks `protocol`.
+    /// Returns the settings with which a replica of this topic starts, in a cluster whose protocol version is
+    /// `protocol`.
     #[must_use]
     pub fn for_replica(&self, protocol: u32) -> Self {
         let mut settings = self.clone();
@@ -132,8 +133,8 @@ impl TopicSettings {
         }
     }
 
-    /// Rewrites a `compact` that had no effect so far, so that it does not start to take effect. Kafka clients read the
-    /// same value as before.
+    /// Replaces `compact`, which older protocol versions stored without effect, by `keep` in the `cleanup` setting, so
+    /// that an upgrade does not start compaction. Kafka clients read the same value as before.
     pub(super) fn keep_uncompacted(&mut self) {
         if let Some(cleanup) = self.0.get_mut(CLEANUP) {
             *cleanup = cleanup.replace(CLEANUP_COMPACT, CLEANUP_KEEP);

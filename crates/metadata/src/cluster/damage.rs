@@ -1,4 +1,4 @@
-//! The label by which a node names its damaged replicas, so that others lead their groups.
+//! The node label that lists a node's damaged replicas, so that the planner moves leadership to other replicas.
 //!
 //! Only the planner reads the label. It needs no new protocol version, because an older controller leader simply
 //! ignores it.

@@ -27,7 +27,7 @@ pub fn is_hidden_setting(name: &str) -> bool {
     kind_of(name).is_some()
 }
 
-/// The type of a key, and the first protocol that accepts it.
+/// Returns the type of the hidden setting `name`, and the first protocol version that accepts it.
 pub(super) fn kind_of(name: &str) -> Option<(TopicSettingKind, u32)> {
     match name {
         STORE_MARKER => Some((TopicSettingKind::Service, STORE_MARKER_SINCE)),
@@ -61,7 +61,8 @@ impl TopicSettings {
 }
 
 impl Catalogue {
-    /// The id of the marker that the cluster's object store has; `None` until a node has stored one.
+    /// Returns the id of the marker object that identifies the cluster's object store, or `None` until a node has
+    /// stored a marker.
     pub fn store_marker(&self) -> Option<&str> {
         self.topics.get(FIRST_TOPIC)?.settings.0.get(STORE_MARKER).map(String::as_str)
     }
@@ -75,7 +76,8 @@ impl Catalogue {
 }
 
 impl Command {
-    /// Records the id of the store's marker, unless the catalogue has one.
+    /// Returns a command that records the id of the object store's marker. The command has no effect if the catalogue
+    /// already has an id.
     pub fn keep_store_marker(id: &str) -> Self {
         Self::AlterTopic {
             name: TopicName::new(FIRST_TOPIC).expect("a valid name"),

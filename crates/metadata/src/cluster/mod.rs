@@ -58,7 +58,7 @@ pub use topic_settings::{
 };
 pub use users::{SEED_BYTES, USERS_MAX, User, UserChange, Users, check_user_name};
 
-// Names in earlier releases.
+// These aliases keep the names that the types had in earlier releases.
 #[doc(hidden)]
 pub use GroupReport as GroupNews;
 #[doc(hidden)]

@@ -207,7 +207,7 @@ impl<'a> PlacementPlanner<'a> {
         all > 0 && alive >= majority(all)
     }
 
-    /// Nodes that can be given a replica now.
+    /// Returns the nodes that can be given a replica now, which are those that are active and alive.
     pub fn eligible_nodes(&self) -> BTreeSet<NodeId> {
         let active = self.catalogue.active_nodes().map(|(id, _)| id);
         active.filter(|id| self.is_alive(*id)).collect()
@@ -272,7 +272,8 @@ impl<'a> PlacementPlanner<'a> {
         {
             return Some(Command::PreferLeader { group: raw, replica });
         }
-        // Wait until any surplus replica is dropped. If that is the only fast replica, it must hand over to a slow one.
+        // Move leadership off a slow or damaged replica only after any surplus replica has been dropped. If the surplus
+        // replica is the only fast one, it must hand leadership to a slow replica before it leaves.
         let handicap = self.leader_penalty(group, first.id);
         if handicap > 0
             && has <= factor
@@ -281,7 +282,7 @@ impl<'a> PlacementPlanner<'a> {
         {
             return Some(Command::PreferLeader { group: raw, replica });
         }
-        // One at a time: a leaving replica must be gone before the next one leaves.
+        // Remove one replica at a time: a leaving replica must be gone before the next one leaves.
         if placement.replicas.iter().any(|replica| replica.state == ReplicaState::Leaving) {
             return None;
         }
@@ -324,8 +325,8 @@ impl<'a> PlacementPlanner<'a> {
         2 * u8::from(self.catalogue.is_damaged(group, replica)) + u8::from(is_slow)
     }
 
-    /// Returns the best next leader. Among the members with the lowest handicap, this is the one whose node leads the
-    /// fewest partitions.
+    /// Returns the best next leader. Among the members with the lowest leader penalty, this is the replica whose node
+    /// leads the fewest partitions.
     fn successor(
         &self,
         group: GroupId,
@@ -337,7 +338,7 @@ impl<'a> PlacementPlanner<'a> {
             .min_by_key(|id| (self.leader_penalty(group, *id), self.loads.leaders(id.node()), *id))
     }
 
-    /// A replica on a leaving node that is no longer needed there.
+    /// Returns a replica on a leaving node that can be dropped, because enough other replicas are able to lead.
     fn leaving_replica<'p>(
         &self,
         placement: &'p Placement,
@@ -350,7 +351,7 @@ impl<'a> PlacementPlanner<'a> {
         if is_covered { there.next() } else { None }
     }
 
-    /// The surplus replica that is needed least.
+    /// Chooses the replica to drop when a partition has more replicas than its replication factor.
     fn surplus_replica<'p>(&self, placement: &'p Placement) -> Option<&'p Replica> {
         placement.staying().max_by_key(|replica| {
             let node = replica.id.node();

@@ -97,7 +97,7 @@ impl QuotaChange {
     /// Runs the validations that do not depend on the current quotas.
     ///
     /// # Errors
-    /// [`Rejection`].
+    /// Returns a [`Rejection`] if the user name is invalid or a rate is zero.
     pub fn check(&self) -> Result<(), Rejection> {
         if !self.user().is_none_or(is_subject) {
             return Err(Rejection::invalid(
@@ -151,7 +151,7 @@ impl UserQuotas {
         user.map_or(self.default, |user| self.by_name.get(user).copied().unwrap_or_default())
     }
 
-    /// The rate that applies to a user.
+    /// Returns the rate limit that applies to a user: the user's own rate, or else the default rate.
     pub fn rate(&self, user: &str, flow: Flow) -> Option<u64> {
         self.stored(Some(user)).of(flow).or(self.default.of(flow))
     }
@@ -282,7 +282,7 @@ mod tests {
         assert_eq!(rejection(&mut first, set, None), None);
         let second = replay(QUOTAS_SINCE, first.users());
         assert_eq!(second.users().quotas().rate("ada", Flow::Write), Some(5));
-        // Older nodes could not read the field.
+        // A snapshot without quotas must omit the `quotas` field, because older nodes cannot read it.
         let delete = QuotaChange::Delete { user: Some("ada".into()) };
         assert_eq!(rejection(&mut first, delete, None), None);
         let written = snapshot(QUOTAS_SINCE, first.users());

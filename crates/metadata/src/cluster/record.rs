@@ -17,7 +17,7 @@ const ON_BEHALF_SINCE: u32 = 3;
 
 /// The format version of the records that this program writes.
 const FORMAT: u32 = 1;
-/// Larger records are not parsed.
+/// The maximum size of a record. Larger records are not parsed.
 const BYTES_MAX: usize = 32 << 20;
 /// The maximum number of nodes that a command may list as absent.
 const ABSENT_MAX: usize = 1_000;
@@ -44,7 +44,7 @@ pub enum CatalogueRecord {
         /// The client that requested the change.
         by: Option<OnBehalf>,
     },
-    /// The whole catalogue, so that earlier records are not needed.
+    /// A snapshot of the whole catalogue, which makes earlier records unnecessary.
     Snapshot {
         /// The catalogue before this record.
         catalogue: Catalogue,
@@ -62,7 +62,7 @@ pub enum CatalogueRecord {
 pub struct ForwardedCommandResponse {
     /// The offset of the command in the controller's log.
     pub offset: Offset,
-    /// The catalogue's result.
+    /// The result of applying the command to the catalogue.
     pub outcome: Result<Outcome, Rejection>,
 }
 
@@ -78,7 +78,7 @@ pub enum RecordError {
         /// The record's format version.
         theirs: u32,
     },
-    /// The version is known, but the content is not.
+    /// The record has a known format version, but its content is not understood.
     #[error(
         "a record of {bytes} bytes holds nothing that protocol {PROTOCOL} knows ({reason}): upgrade \
          this node (it applies nothing until then)"
@@ -240,7 +240,7 @@ impl ForwardedCommandResponse {
         json(self)
     }
 
-    /// Reads what [`ForwardedCommandResponse::encode`] wrote; `None` for anything else.
+    /// Decodes the output of [`ForwardedCommandResponse::encode`]. Returns `None` for any other bytes.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         serde_json::from_slice(bytes).ok().filter(|_| bytes.len() <= BYTES_MAX)
     }

@@ -15,7 +15,7 @@ const SNAPSHOT_BYTES: u64 = 1 << 20;
 /// Folds records into a catalogue, in the order of their offsets.
 #[derive(Debug, Clone)]
 pub struct CatalogueReplay {
-    /// `None` until the first snapshot, if the log does not start at offset 0.
+    /// The catalogue built so far. If the log does not start at offset 0, this is `None` until the first snapshot.
     catalogue: Option<Catalogue>,
     users: Users,
     next: Offset,
@@ -28,7 +28,7 @@ pub struct CatalogueReplay {
 /// The effect of applying a record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ReplayOutcome {
-    /// A command, with the catalogue's result.
+    /// The record was a command, and this is the result of applying it.
     Applied(Result<Outcome, Rejection>),
     /// The record changed nothing.
     Passed,
@@ -85,12 +85,13 @@ impl CatalogueReplay {
         }
     }
 
-    /// The catalogue before [`CatalogueReplay::next`]; `None` until it is known.
+    /// Returns the catalogue built from the records before [`CatalogueReplay::next`], or `None` if it is not known yet.
     pub fn catalogue(&self) -> Option<&Catalogue> {
         self.catalogue.as_ref()
     }
 
-    /// The users before [`CatalogueReplay::next`], once the catalogue is known.
+    /// Returns the users as of the records before [`CatalogueReplay::next`]. They are complete only once the catalogue
+    /// is known.
     pub fn users(&self) -> &Users {
         &self.users
     }
@@ -174,7 +175,7 @@ impl CatalogueReplay {
         Ok(folded)
     }
 
-    /// A snapshot of the catalogue, if it is time to write one.
+    /// Returns a snapshot record if enough commands have been applied since the last snapshot.
     pub fn snapshot_due(&self) -> Option<CatalogueRecord> {
         let catalogue = self.catalogue.as_ref()?;
         let is_due = self.commands >= SNAPSHOT_COMMANDS || self.bytes >= SNAPSHOT_BYTES;

@@ -41,10 +41,10 @@ pub enum RestoreStep {
         replication_factor: u32,
         /// The topic's settings from the backup.
         settings: TopicSettings,
-        /// The first term of its partitions, above all leader epochs in their records.
+        /// The initial Raft term of the topic's partitions, which is higher than all leader epochs in their records.
         term: Term,
     },
-    /// A node has all files of a partition, and gets its first replica.
+    /// Creates a partition's first replica, on a node that has all of the partition's files.
     Fill {
         topic: TopicId,
         partition: u32,
@@ -52,7 +52,7 @@ pub enum RestoreStep {
         /// Records before this offset were deleted.
         start: Offset,
     },
-    /// Shows these topics to clients, all at once.
+    /// Makes the restored topics visible to clients, all at once.
     Finish { topics: Vec<TopicId> },
 }
 
@@ -76,7 +76,7 @@ fn restore_abandoned() -> Rejection {
 }
 
 impl Catalogue {
-    /// The hidden topics, each with its origin.
+    /// Returns the topics that are hidden while they are being restored, each with the name of its backup.
     pub fn restoring(&self) -> impl Iterator<Item = (&TopicName, &Topic, &str)> {
         let topics = self.topics.iter();
         topics.filter_map(|(name, topic)| Some((name, topic, topic.settings.restoring()?)))
@@ -90,14 +90,15 @@ impl Catalogue {
         Some(visible)
     }
 
-    /// Whether a majority of the replicas that a partition is to have has its records.
+    /// Returns whether a majority of the partition's desired replicas have its records.
     pub fn is_replicated(&self, topic: &Topic, placement: &Placement) -> bool {
         let wanted = self.active_nodes().count().min(topic.replication_factor as usize);
         placement.replicas.iter().filter(|it| it.state == ReplicaState::Member).count() > wanted / 2
     }
 
-    /// Whether a partition has all its replicas, or a majority and one on each node that runs. With only a majority it
-    /// would stop at the next failure, so clients should not get it earlier.
+    /// Returns whether a restored partition has all its replicas, or has a majority and a replica on every running
+    /// node. With only a majority, the partition would become unavailable at the next failure, so clients should not
+    /// see it earlier.
     pub fn has_all_replicas(
         &self,
         topic: &Topic,
@@ -197,7 +198,8 @@ impl Catalogue {
         Ok(())
     }
 
-    /// Hidden partitions that have no majority without this node lose all replicas, and are filled again.
+    /// Removes all replicas of each restoring partition that would have no majority without `node`, so that the restore
+    /// fills the partition again.
     pub(super) fn unfill_without(&mut self, node: NodeId) {
         let hidden = self.topics.values_mut().filter(|it| it.settings.restoring().is_some());
         for placement in hidden.flat_map(|topic| &mut topic.partitions) {

@@ -28,7 +28,7 @@ pub struct Shards {
 }
 
 impl Topic {
-    /// The shards of the namespace that this topic stores.
+    /// Returns the shard counts of the work queue namespace that this topic stores.
     pub fn shards(&self) -> Shards {
         let all = self.partitions.len() as u32;
         self.resized.unwrap_or(Shards { keyed: all, active: all, used: all, generation: 0 })
@@ -88,7 +88,7 @@ impl Shards {
         Ok(())
     }
 
-    /// The last shard, if it is draining.
+    /// Returns the highest-numbered shard in use if it is draining. That shard is the next to be retired.
     pub fn next_to_retire(&self) -> Option<u32> {
         (self.active..self.used).next_back()
     }

@@ -9,10 +9,10 @@ pub const LOCAL_RETENTION: &str = "local_retention";
 pub const LOCAL_RETENTION_BYTES: &str = "local_retention_bytes";
 /// Kafka's setting that enables tiering. In duramen, only `local_retention` and `local_retention_bytes` have an effect.
 pub const REMOTE_STORAGE: &str = "remote.storage.enable";
-/// Kafka's names for the two limits, and ours.
+/// Kafka's names for the two local retention limits, each paired with duramen's name.
 pub const LOCAL_RENAMED: [(&str, &str); 2] =
     [("local.retention.ms", LOCAL_RETENTION), ("local.retention.bytes", LOCAL_RETENTION_BYTES)];
-/// The message with which a node that has no object store rejects these settings.
+/// The error message with which a node that has no object store rejects tiering settings.
 pub const NO_STORE: &str = "this node has no object store for old records: give every node the same \
                             store.url, and start it again (docs/topics.md)";
 const COPY_DISABLE: &str = "remote.log.copy.disable";

@@ -10,15 +10,15 @@ use super::tables::KEY_INDEX;
 use super::tiering::{LOCAL_RETENTION, LOCAL_RETENTION_BYTES};
 use duramen_model::{COLD_FILES_SINCE, TABLES_SINCE, TIERING_SINCE};
 
-/// The first protocol with these settings.
+/// The first protocol version that accepts `cleanup` and the topic settings that keep Kafka's names.
 pub const CLEANUP_SINCE: u32 = 7;
 /// The setting that decides how old records are removed. It corresponds to Kafka's `cleanup.policy`.
 pub const CLEANUP: &str = "cleanup";
 /// The value of [`CLEANUP`] for Kafka's empty list of policies.
 pub const CLEANUP_NONE: &str = "none";
-/// The value of [`CLEANUP`] for a topic that [looked compacted](TopicSettings::looks_compacted) when its retention was
-/// changed, or whose `compact` is from before [`COLD_FILES_SINCE`]. It is not compacted, and Kafka's clients still read
-/// `compact`.
+/// The value of [`CLEANUP`] for a topic that Kafka clients see as `compact`, but that is not compacted. A topic gets
+/// this value if it [looked compacted](TopicSettings::looks_compacted) when its retention was changed, or if its
+/// `compact` was stored before [`COLD_FILES_SINCE`].
 pub const CLEANUP_KEEP: &str = "keep";
 pub(super) const CLEANUP_DELETE: &str = "delete";
 const CLEANUPS: &[&str] = &[
@@ -49,7 +49,7 @@ const TIMESTAMP_TYPE: &str = "message.timestamp.type";
 const APPEND_TIME: &str = "LogAppendTime";
 const BEFORE_MAX: &str = "message.timestamp.before.max.ms";
 const AFTER_MAX: &str = "message.timestamp.after.max.ms";
-/// The setting that provided the default for the two limits above, before Kafka 4.
+/// The setting that provided the default for `BEFORE_MAX` and `AFTER_MAX` before Kafka 4.
 const DIFFERENCE_MAX: &str = "message.timestamp.difference.max.ms";
 /// The settings from which [`RecordRules`] are derived.
 pub(super) const WITH_EFFECT: [&str; 5] =
@@ -61,8 +61,8 @@ const FLAG: TopicSettingKind = TopicSettingKind::OneOf(&["true", "false"]);
 const CODECS: TopicSettingKind =
     TopicSettingKind::OneOf(&["producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"]);
 
-/// The other settings of a topic in Kafka 4.3, and three of earlier versions, with their defaults. Those without a
-/// default depend on the node, or are shown only where they are set.
+/// The topic settings of Kafka 4.3 that are stored only under Kafka's names, and three settings of earlier versions,
+/// each with its type and default. A setting without a default depends on the node, or is shown only where it is set.
 const KAFKA: [(&str, TopicSettingKind, Option<&str>); 33] = [
     ("compression.gzip.level", TopicSettingKind::Integer, Some("-1")),
     ("compression.lz4.level", TopicSettingKind::Integer, Some("9")),
@@ -112,11 +112,11 @@ pub struct RecordRules {
     pub after_ms_max: Option<u64>,
     /// Whether every record needs a key.
     pub needs_key: bool,
-    /// The length of every value. Such records have neither key nor headers.
+    /// The fixed length of every value, if the topic has one. Fixed-length records have neither key nor headers.
     pub value_bytes: Option<u32>,
 }
 
-/// The settings that are stored under Kafka's names alone, with their defaults.
+/// Returns the settings that are stored only under Kafka's names, each with its default.
 pub fn kafka_settings() -> impl Iterator<Item = (&'static str, Option<&'static str>)> {
     KAFKA.iter().map(|(name, _, default)| (*name, *default))
 }
@@ -136,7 +136,7 @@ pub fn is_topic_only(name: &str) -> bool {
     kind_of(name, COLD_FILES_SINCE).is_some() || name == MAY_COMPACT || name == RESTORING
 }
 
-/// The type of a setting in a cluster that speaks `protocol`, and the first protocol that accepts the setting.
+/// Returns the type of a setting under the protocol version `protocol`, and the first version that accepts the setting.
 pub(super) fn kind_of(name: &str, protocol: u32) -> Option<(TopicSettingKind, u32)> {
     let kind = match name {
         RECORD_BYTES => return Some((TopicSettingKind::Length, COLD_FILES_SINCE)),

@@ -31,7 +31,7 @@ pub struct Users {
     quotas: UserQuotas,
 }
 
-/// A user.
+/// The stored credentials of a user who authenticates with a password.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct User {
@@ -75,7 +75,7 @@ impl fmt::Display for UserChange {
 /// Checks the name of a user. HTTP's Basic scheme cannot carry a colon in it.
 ///
 /// # Errors
-/// [`Rejection`].
+/// Returns a [`Rejection`] if the name contains a colon, or is not a valid subject for an ACL.
 pub fn check_user_name(name: &str) -> Result<(), Rejection> {
     if is_subject(name) && !name.contains(':') {
         return Ok(());

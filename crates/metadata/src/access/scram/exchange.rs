@@ -6,7 +6,7 @@ use base64::engine::general_purpose::STANDARD;
 use duramen_model::released_texts::THE_PASSWORD;
 use std::fmt;
 
-/// Longer messages are rejected.
+/// The maximum size of a SCRAM message. Longer messages are rejected.
 const MESSAGE_BYTES_MAX: usize = 4 << 10;
 
 /// The reason why an exchange failed. The error never quotes the messages.
@@ -62,7 +62,8 @@ impl<'m> ClientFirstMessage<'m> {
     /// Reads `n,[a=NAME],n=NAME,r=NONCE[,EXTENSIONS]`.
     ///
     /// # Errors
-    /// [`ScramError`].
+    /// Returns a [`ScramError`] if the message is malformed, requires an unsupported feature, or names another
+    /// identity.
     pub fn read(message: &'m str) -> Result<Self, ScramError> {
         let mut parts = check_length(message)?.splitn(3, ',');
         let (Some(binding), Some(identity), Some(bare)) =
@@ -106,7 +107,7 @@ impl ScramServerExchange {
     /// Verifies `c=BINDING,r=NONCE[,EXTENSIONS],p=PROOF`, and returns the server's last message.
     ///
     /// # Errors
-    /// [`ScramError`].
+    /// Returns a [`ScramError`] if the message is malformed, belongs to another exchange, or has a wrong proof.
     pub fn finish(&self, message: &str) -> Result<String, ScramError> {
         let (signed, proof) =
             check_length(message)?.rsplit_once(",p=").ok_or(ScramError::Unreadable)?;

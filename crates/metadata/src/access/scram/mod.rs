@@ -18,8 +18,8 @@ use std::ops::RangeInclusive;
 
 /// The range of iteration counts that Kafka and its clients accept.
 const ITERATIONS: RangeInclusive<u32> = 4096..=16384;
-/// The iteration count of keys derived here. Kafka's tools use the same count, so the decoy keys for unknown users also
-/// resemble keys from those tools.
+/// The iteration count with which this module derives keys. Kafka's tools use the same count, so the decoy keys for
+/// unknown users also resemble keys from those tools.
 const ITERATIONS_DEFAULT: u32 = 4096;
 /// The length of newly generated salts.
 pub const SALT_BYTES: usize = 26;

@@ -66,7 +66,7 @@ impl Jwk {
         format!("{:?}", kid.chars().take(KID_CHARS_MAX).collect::<String>())
     }
 
-    /// The algorithm and the key that verify signatures.
+    /// Returns the algorithm and the key bytes with which signatures are verified.
     pub fn verification_key(&self) -> Result<(Algorithm, Vec<u8>), TokenKeysError> {
         let odd = |what: &str| keys_error(format!("key {} {what}", self.name()));
         match self.algorithm() {

@@ -23,7 +23,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Longer tokens are rejected.
+/// The maximum size of a token. Longer tokens are rejected.
 const TOKEN_BYTES_MAX: usize = 4 << 10;
 
 /// The issuer and the audience that tokens must name.
@@ -56,7 +56,7 @@ pub struct VerifiedToken {
     pub key: KeyFingerprint,
 }
 
-/// Identifies a key in every set that holds it.
+/// A hash that identifies a token key independently of the key set that contains it.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct KeyFingerprint([u8; 32]);
 
@@ -153,7 +153,7 @@ impl fmt::Debug for TokenKeys {
     }
 }
 
-/// The claims of a token that is issued here.
+/// The claims of a token that duramen itself issues.
 #[derive(Serialize)]
 struct Claims {
     sub: String,
@@ -241,7 +241,7 @@ impl TokenKeys {
         Ok(own)
     }
 
-    /// Keys of the set that are not used, each with the reason.
+    /// Returns a message for each key of the set that is not used, with the reason.
     pub fn left_out(&self) -> &[String] {
         &self.left_out
     }
@@ -330,7 +330,7 @@ impl TokenKeys {
     }
 }
 
-/// Keys that sign tokens. Never printed.
+/// The keys that sign tokens. They are secret, and are never printed.
 pub struct SigningKeys(Vec<Jwk>);
 
 impl SigningKeys {
@@ -382,7 +382,7 @@ impl SigningKeys {
     /// Reads the output of [`SigningKeys::text`], or the keys of another issuer. Keys of other kinds are ignored.
     ///
     /// # Errors
-    /// [`TokenKeysError`].
+    /// Returns a [`TokenKeysError`] if the text is not a key set, or has no key of a supported kind.
     pub fn read(text: &str) -> Result<Self, TokenKeysError> {
         let mut keys = read_set(text)?;
         keys.retain(|jwk| jwk.algorithm().is_some());
@@ -409,13 +409,13 @@ impl SigningKeys {
         }
     }
 
-    /// The whole set with its secrets, for the issuer only.
+    /// Serializes the whole key set, including its private keys. Only the issuer of tokens should get this text.
     pub fn text(&self) -> String {
         let set = JwkSet { keys: self.0.clone() };
         serde_json::to_string_pretty(&set).expect("texts only")
     }
 
-    /// The set for nodes: public keys and shared secrets.
+    /// Serializes the keys that nodes need to verify tokens: public keys and shared secrets.
     pub fn for_nodes(&self) -> String {
         let keys = self.0.iter().cloned().map(|jwk| Jwk { d: None, ..jwk }).collect();
         serde_json::to_string_pretty(&JwkSet { keys }).expect("texts only")

@@ -1,4 +1,5 @@
-//! Applies the commands that create partitions on nodes that a client has named.
+//! Applies the commands that create partitions with an explicit replica assignment, in which the client lists the
+//! nodes.
 
 use super::topics::unknown_topic;
 use super::{ApplyResult, ids_exhausted};

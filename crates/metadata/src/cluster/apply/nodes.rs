@@ -1,4 +1,4 @@
-//! Applies the commands that found a cluster, change its nodes, and raise its protocol.
+//! Applies the commands that bootstrap a cluster, change its nodes, and raise its protocol version.
 
 use super::{ApplyResult, foreign, not_found, not_now};
 use crate::cluster::catalogue::{

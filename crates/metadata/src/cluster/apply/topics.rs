@@ -11,7 +11,7 @@ use duramen_model::released_texts::NO_TOPIC;
 use duramen_model::{FIRST_TOPIC, NodeId, Offset, ReplicaId, TopicId, TopicName};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The first protocol in which the replicas of a new partition start their group together.
+/// The first protocol version in which all replicas of a new partition are voters from the start.
 const TOGETHER_SINCE: u32 = 2;
 
 impl Catalogue {

@@ -3,7 +3,7 @@
 use super::*;
 use std::time::Duration;
 
-/// A controller's leader, and the time that it sees.
+/// A simulated leader of the controller, with its own clock.
 struct Controller {
     world: CatalogueHarness,
     balancer: Balancer,

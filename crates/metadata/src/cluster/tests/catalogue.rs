@@ -99,7 +99,7 @@ fn topics_are_bounded_and_their_settings_known() {
         ("durability", "maybe"),
         ("segment_bytes_max", ""),
         ("retention_bytes", "1.MiB"),
-        // Nodes could not read these.
+        // Nodes could not parse the following values.
         ("retention_bytes", "1.5B"),
         ("retention_age", "4294967295d"),
     ];

@@ -65,7 +65,7 @@ fn a_right_counts_until_the_record_that_takes_it() {
     assert_eq!(kind(log.fold(create("a-2", 1, 1), by("alice"))), Some(RejectionKind::Denied));
     let topics = &log.replay.catalogue().unwrap().topics;
     assert_eq!(topics.keys().map(|name| name.as_str()).collect::<Vec<_>>(), ["a-1", "log"]);
-    // Another reader of the same records decides the same.
+    // Another node that replays the same records builds the same catalogue.
     let mut other = CatalogueReplay::from(Offset(0));
     for record in &log.records {
         other.apply_record(other.next(), record).unwrap();
@@ -117,7 +117,7 @@ fn each_command_of_a_client_needs_its_right_and_what_nodes_do_needs_none() {
     ];
     for (command, action, object) in clients {
         assert_eq!(command.needs(), Some((action, object)), "{command:?}");
-        // All other permissions do not help.
+        // The command is denied even if the client has every permission except the required one.
         let others = Action::ALL.into_iter().filter(|other| *other != action);
         let mut log = Log::new();
         let rules: String = others.map(|other| format!("p, mallory, *, {other}\n")).collect();
