@@ -9,7 +9,7 @@ use std::time::Duration;
 /// The timeout for all lookups together.
 const LOOKUP_MAX: Duration = Duration::from_secs(2);
 
-/// The addresses of host names. A name that could not be resolved has none, or no entry.
+/// The resolved addresses of each host name. A name that could not be resolved has an empty list, or no entry.
 pub type HostAddresses = BTreeMap<String, Vec<IpAddr>>;
 
 /// Resolves these names concurrently. Blocks for at most two seconds.

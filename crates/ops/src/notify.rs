@@ -28,7 +28,7 @@ impl Notifier {
 
     /// Reports that a reload has begun. [`Notifier::ready`] completes it.
     pub fn reloading(&self) {
-        // Without the time of its start, the manager treats a reload as failed.
+        // The service manager treats a reload as failed unless the notification includes the reload's start time.
         match NotifyState::monotonic_usec_now() {
             Ok(now) => self.send(&[NotifyState::Reloading, now]),
             Err(error) => warn!(self.logger, "no time for a reload notice"; "error" => %error),
@@ -62,7 +62,8 @@ impl Notifier {
     /// supervisor, so that a hung node is not reported as healthy. Returns at once if the manager expects no notices.
     pub async fn feed_watchdog(&self, mut round_trip: impl AsyncFnMut() -> bool) {
         let Some(interval) = self.watchdog_interval() else { return };
-        // A third of the interval, so that two notices may be late before the manager acts.
+        // Notify at a third of the watchdog interval, so that two notifications may be late before the service manager
+        // acts.
         let mut ticks = tokio::time::interval(interval / 3);
         loop {
             ticks.tick().await;
@@ -79,7 +80,7 @@ impl Notifier {
         let abstract_name = socket.as_ref().and_then(|name| name.as_bytes().strip_prefix(b"@"));
         let sent = match abstract_name {
             Some(name) => send_to_abstract(name, notices),
-            // `false` keeps the variable, as the next notice needs it too.
+            // Passing `false` keeps `NOTIFY_SOCKET` in the environment, because the next notification needs it too.
             None => sd_notify::notify(false, notices),
         };
         if let Err(error) = sent {

@@ -33,7 +33,7 @@ pub fn finish_or_abandon(write: impl FnOnce() + Send + 'static, progress: impl F
 
 /// Prints a process's last message to standard error, unless that is blocked.
 pub fn print_last_error(message: String) {
-    // There is nowhere to report an error of standard error.
+    // A failed write to standard error is ignored, because there is nowhere to report it.
     finish_or_abandon(move || drop(writeln!(io::stderr(), "{message}")), || 0);
 }
 

@@ -48,7 +48,7 @@ impl fmt::Display for StopSignal {
 pub async fn wait_for_stop_signal() -> StopSignal {
     static WATCHDOG: Once = Once::new();
     WATCHDOG.call_once(|| {
-        // Without the thread, the command still handles signals itself.
+        // If the watchdog thread cannot be spawned, the command still handles signals itself.
         let _ = std::thread::Builder::new().name("duramen-signals".into()).spawn(exit_after_signal);
     });
     next_stop_signal().await

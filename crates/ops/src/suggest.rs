@@ -1,6 +1,7 @@
 //! Suggests a known name for a misspelt one.
 
-/// The longest text for which a similar name is searched: the time grows with the square of its length.
+/// The maximum length of a text for which a suggestion is computed, because the cost grows quadratically with the
+/// length.
 const TEXT_BYTES_MAX: usize = 256;
 
 /// The candidate that is most similar to `text`, ignoring case, if its

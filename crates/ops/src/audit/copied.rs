@@ -7,8 +7,8 @@ use std::path::Path;
 /// The file that holds the number of the last copied line.
 const COPIED: &str = "copied";
 
-/// The number of the last copied line. Without a valid file it is
-/// 0, and all lines are copied: copying a line twice does no harm.
+/// Returns the number of the last audit log line that was copied to the topic. Returns 0 if the progress file is
+/// missing or invalid. All lines are then copied again, which is harmless.
 #[allow(clippy::disallowed_methods, reason = "the edge where it is kept what was copied")]
 pub fn last_copied_line(directory: &Path) -> u64 {
     let text = fs::read_to_string(directory.join(COPIED)).ok();

@@ -45,7 +45,7 @@ const SHARE_MAX: u32 = 20;
 const SHARE_WINDOW_MS: i64 = 1_000;
 /// The text that replaces the request in the line for a source that exceeded its share.
 const BEYOND_SHARE: &str = "more than its share of lines: what it asked for is only counted";
-/// Repeats within this time become one line.
+/// The time during which repeats of an audit event are merged into one line.
 const FOLD: Duration = Duration::from_millis(100);
 /// The idle time after which the writer thread exits.
 const IDLE: Duration = Duration::from_secs(2);
@@ -94,7 +94,7 @@ impl PendingAuditEvents {
             *since = now;
             *given = HashMap::new();
         }
-        // Limits the size of the table: further sources get no line of their own.
+        // Bound the size of the table of sources. Once it is full, new sources get no line of their own.
         let source = (note.subject.clone(), note.peer.clone());
         if given.len() >= NOTES_MAX && !given.contains_key(&source) {
             return false;
@@ -106,7 +106,7 @@ impl PendingAuditEvents {
 }
 
 impl AuditLog {
-    /// The audit log of this data directory. No file is created before the first note.
+    /// Creates the audit log of a data directory. No file is created before the first event.
     pub fn new(data_dir: &Path, clock: Arc<dyn Clock>, logger: Logger) -> Self {
         Self::with_limits(data_dir, clock, logger, (FILE_BYTES_MAX, FILES_MAX))
     }
@@ -138,7 +138,7 @@ impl AuditLog {
         Self(Arc::new(shared))
     }
 
-    /// The directory of its files.
+    /// Returns the directory that contains the audit log's files.
     pub fn directory(&self) -> &Path {
         &self.0.directory
     }
@@ -148,7 +148,7 @@ impl AuditLog {
         self.0.stored.subscribe()
     }
 
-    /// Reads the lines after the one with this number.
+    /// Returns a reader for the lines that follow line number `after`.
     pub fn tail(&self, after: u64) -> AuditTail {
         AuditTail { directory: self.0.directory.clone(), after, at: None }
     }
@@ -244,7 +244,7 @@ impl AuditWriterState {
                 return;
             }
             drop(waiting);
-            // Waits for repeats.
+            // Wait briefly, so that repeats of an event are merged into one line.
             std::thread::sleep(FOLD);
             let (notes, lost) = {
                 let mut waiting = self.lock_pending();
@@ -262,7 +262,8 @@ impl AuditWriterState {
             };
             match &appended {
                 Ok(()) => waiting.lost -= lost,
-                // The next note starts a new thread. Once the disk works again, a line reports how many were lost.
+                // The next event starts a new writer thread. Once the disk works again, a line reports how many events
+                // were lost.
                 Err(_) => {
                     waiting.lost += times;
                     waiting.is_writing = false;

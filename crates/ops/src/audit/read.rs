@@ -7,7 +7,7 @@ use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 
-/// The longest line: five texts, in which each byte may be escaped as six.
+/// The maximum length of an audit log line. A line has five text fields, in which escaping may expand each byte to six.
 const LINE_BYTES_MAX: usize = 64 << 10;
 
 /// Follows an audit log from file to file while lines are written.
@@ -20,8 +20,8 @@ pub struct AuditTail {
 }
 
 impl AuditTail {
-    /// The next lines with their numbers, about `bytes_max` bytes in total; empty if
-    /// there are no more yet. Invalid lines are skipped: verification finds them.
+    /// Returns the next lines with their numbers, about `bytes_max` bytes in total, or an empty list if there are no
+    /// more yet. Invalid lines are skipped, because verifying the log reports them.
     ///
     /// # Errors
     /// A file cannot be read.
@@ -114,8 +114,8 @@ pub fn end(directory: &Path) -> io::Result<u64> {
     verify_line(&mut None, &line).map(|entry| entry.number).map_err(io::Error::other)
 }
 
-/// Whether the files reached their limit, so that older ones may have
-/// been removed. If not, the first line must be the first of the log.
+/// Returns whether the audit log has reached its maximum number of files, so that rotation may have removed older
+/// files. Otherwise, the oldest file must begin with line number 1.
 #[allow(clippy::disallowed_methods, reason = "the edge where the audit log is read")]
 fn may_have_removed_files(all: &[PathBuf], (file_bytes_max, files_max): (u64, usize)) -> bool {
     let closed = all.iter().filter(|path| !path.ends_with(CURRENT)).count();
@@ -135,17 +135,18 @@ pub fn files(directory: &Path) -> io::Result<Vec<PathBuf>> {
             found.push(path);
         }
     }
-    // Closed files by number, then `current`.
+    // Sorting by name orders the closed files by line number, and puts `current.jsonl` last.
     found.sort_unstable();
     Ok(found)
 }
 
-/// Reads all lines, and checks that each follows the one before. The first must
-/// be the first of the log, unless old files may have been removed. Returns the
-/// end of the chain, as a chain does not show whether later lines are missing.
+/// Reads all lines of an audit log, and checks that each continues the hash chain. The log must begin with line number
+/// 1, unless rotation may have removed old files. Returns the end of the chain, because the chain alone cannot show
+/// whether later lines are missing.
 ///
 /// # Errors
-/// A file cannot be read, or a line does not follow the one before: the file, the line's number and the reason.
+/// Fails if a file cannot be read, or a line does not continue the chain. The error holds the file, the line's number
+/// and the reason.
 pub fn read(
     directory: &Path,
     each: impl FnMut(AuditEntry),

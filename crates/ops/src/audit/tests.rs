@@ -101,11 +101,11 @@ fn the_oldest_files_go_and_what_is_left_is_a_chain() {
         read_kept(&place, (1, files_max), |entry| numbers.push(entry.number)).map(|_| numbers)
     };
     assert_eq!(kept(3), Ok(vec![4, 5, 6]));
-    // With fewer files than the limit, none was removed because of it.
+    // With fewer files than the limit, rotation cannot have removed any, so the missing first lines are an error.
     let (file, line, what) = kept(4).unwrap_err();
     assert_eq!((file, line), (place.join(closed_name(4)), 1));
     assert!(what.contains("it is number 4"), "{what}");
-    // No file was removed either if the first file is not full.
+    // Rotation cannot have removed a file either if the oldest file is below the size limit.
     let size = fs::metadata(place.join(closed_name(4))).unwrap().len();
     assert!(read_kept(&place, (size, 3), |_| {}).is_ok());
     assert!(read_kept(&place, (size + 1, 3), |_| {}).is_err());

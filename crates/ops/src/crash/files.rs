@@ -225,7 +225,7 @@ impl CrashReportHeader {
     }
 
     fn is_complete(&self) -> bool {
-        // The last field of the head.
+        // `suppressed` is the last field of the header, so all other fields have been read before it.
         self.suppressed.is_some()
     }
 }
@@ -336,8 +336,8 @@ pub(super) fn write(
     Ok(name)
 }
 
-/// The next number for reports of this time. All paths share the numbers, so
-/// that names sort in the order of the reports even within a millisecond.
+/// Returns the next sequence number for reports with this timestamp. All actor paths share the sequence, so that file
+/// names sort in the order of the reports even within a millisecond.
 fn next_number(directory: &Path, time: &str) -> Result<usize, CrashFileError> {
     let found = report_files(directory)?;
     let numbers = found.iter().filter_map(|(name, _)| {

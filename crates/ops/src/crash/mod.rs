@@ -54,12 +54,13 @@ pub struct CrashStore {
     bytes_max: u64,
     config: BTreeMap<&'static str, String>,
     logger: Logger,
-    /// A reference to itself, for the thread that writes.
+    /// A weak reference to this store, which is handed to the writer thread.
     me: Weak<Self>,
     state: Mutex<CrashStoreState>,
 }
 
-// Released versions implement these traits. They hold because a panic leaves the locks usable.
+// `CrashStore` implemented the unwind safety traits in released versions, so it must keep them. They are sound because
+// a panic leaves its locks usable.
 impl std::panic::RefUnwindSafe for CrashStore {}
 impl std::panic::UnwindSafe for CrashStore {}
 
@@ -112,7 +113,7 @@ const BUILD: CrashBuildInfo = CrashBuildInfo {
 };
 
 impl CrashStore {
-    /// A store in the data directory of these settings. Nothing is created before the first crash.
+    /// Creates a store in the configured data directory. No file is created before the first crash.
     pub fn new(settings: &Settings, logger: Logger) -> Arc<Self> {
         let config = FIELDS.iter().map(|field| (field.key, field.show_redacted(settings)));
         Arc::new_cyclic(|me| Self {
@@ -131,7 +132,7 @@ impl CrashStore {
         &self.directory
     }
 
-    /// The counts so far.
+    /// Returns how many reports were written, suppressed, dropped or failed since the start.
     pub fn counts(&self) -> CrashCounts {
         self.state().counts
     }

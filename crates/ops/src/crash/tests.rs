@@ -1,4 +1,4 @@
-//! Tests that crash reports are few, complete, and written nowhere else.
+//! Tests that crash reports are limited in number, are complete, and stay within their directory.
 
 #![allow(clippy::disallowed_methods, reason = "tests look at the files themselves")]
 
@@ -159,7 +159,7 @@ struct BlockingBacktrace(Mutex<std::sync::mpsc::Receiver<()>>);
 
 impl std::fmt::Display for BlockingBacktrace {
     fn fmt(&self, _: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        // Dropping the sender releases it too.
+        // Dropping the sender also unblocks the formatting.
         let _ = self.0.lock().recv();
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! The cluster that a data directory belongs to. A node needs it before it reaches any other node.
+//! Stores which cluster a data directory belongs to. A node must know that before it contacts any other node.
 
 use super::{DataDir, DataDirError, MEMBER_VERSION, read_small, sync_directory, write_atomically};
 use duramen_model::{NodeId, TopicName};
@@ -28,7 +28,7 @@ pub struct MirrorOf {
     pub topic_id: u32,
 }
 
-/// The cluster that a directory belongs to.
+/// Reads the cluster id and the node id from a data directory's `CLUSTER` file, if there is one.
 pub(super) fn read_cluster_identity(path: &Path) -> Result<Option<Cluster>, DataDirError> {
     let file = path.join(CLUSTER);
     let text = read_small(&file).map_err(|source| DataDirError::at(file.clone(), source))?;
@@ -39,7 +39,7 @@ pub(super) fn read_cluster_identity(path: &Path) -> Result<Option<Cluster>, Data
     cluster.map(Some).ok_or(DataDirError::Damaged { file, holds: "a cluster and a node's number" })
 }
 
-/// The topic that a directory mirrors.
+/// Reads the mirrored topic from a data directory's `MIRROR` file, if there is one.
 pub(super) fn read_mirrored_topic(path: &Path) -> Result<Option<MirrorOf>, DataDirError> {
     let file = path.join(MIRROR);
     let text = read_small(&file).map_err(|source| DataDirError::at(file.clone(), source))?;

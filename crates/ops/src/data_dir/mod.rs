@@ -87,7 +87,8 @@ impl Drop for DataDirLock {
     }
 }
 
-// Released versions implement this trait. It holds because a panic leaves the locks usable.
+// `DataDir` implemented this trait in released versions, so it must keep it. It is sound because a panic leaves its
+// locks usable.
 impl std::panic::RefUnwindSafe for DataDir {}
 
 /// The content of `ports.json`: where a running node listens.
@@ -103,7 +104,7 @@ impl DataDir {
     /// Opens the directory, or creates it, and locks it. Blocks.
     ///
     /// # Errors
-    /// [`DataDirError`]; an existing directory is not changed then.
+    /// Returns a [`DataDirError`] if the directory cannot be used. An existing directory is then left unchanged.
     pub fn open(path: &Path) -> Result<Self, DataDirError> {
         create_with_parents(path, OWN_MODE)?;
         let known = check(path)?;
@@ -112,7 +113,8 @@ impl DataDir {
         let known = if known { true } else { check(path)? };
         let node_id = node_id(path)?;
         if known {
-            // A node that was killed may not have synced the name of a file that this one relies on.
+            // A previous process may have been killed before it synced the directory entry of a file that this process
+            // relies on.
             sync_directory(path).map_err(|source| DataDirError::at(path.to_owned(), source))?;
         } else {
             write_version(path, MEMBER_VERSION)?;
@@ -127,7 +129,7 @@ impl DataDir {
             version: Mutex::default(),
             _lock: lock,
         };
-        // A node that was killed leaves the file behind, and the ports in it are not ours.
+        // A node that was killed leaves `ports.json` behind, and the ports in it do not belong to this process.
         data_dir.remove_ports();
         Ok(data_dir)
     }
@@ -177,7 +179,8 @@ impl DataDir {
         let ports = PortsFile { pid, node_id, addresses };
         let mut text = serde_json::to_vec_pretty(&ports).expect("addresses are plain values");
         text.push(b'\n');
-        // Not synced: the file means nothing after a power cut, and clients wait for it.
+        // The write is not synced, because `ports.json` is meaningless after a power cut, and clients are waiting for
+        // it to appear.
         write_unsynced(&self.path, PORTS, &text)
             .map_err(|source| DataDirError::at(self.path.join(PORTS), source))
     }
@@ -235,7 +238,8 @@ pub fn inspect_ignoring_lock(path: &Path) -> Result<Option<Cluster>, DataDirErro
     Ok(known)
 }
 
-/// The cluster and the replicas that a directory records, whether a node runs on it or not. Blocks.
+/// Reads the cluster membership and the replicas that a data directory records, even while a node is running on it.
+/// Blocks.
 pub fn read_cluster_and_replicas(path: &Path) -> Result<(Option<Cluster>, Replicas), DataDirError> {
     let known = cluster::read_cluster_identity(path)?;
     let replicas = replicas::read_assigned_replicas(path, known.as_ref())?;
@@ -365,7 +369,7 @@ fn stored_node_id(path: &Path) -> Result<Option<String>, DataDirError> {
     let Some(text) = text else { return Ok(None) };
     match uuid::Uuid::parse_str(text.trim()) {
         Ok(id) => Ok(Some(id.to_string())),
-        // The id is never replaced by a new one: other nodes may know this node by the old one.
+        // A damaged node id is never replaced, because other nodes may know this node by that id.
         Err(_) => Err(DataDirError::Damaged { file, holds: "a node id (a UUID)" }),
     }
 }
@@ -402,7 +406,7 @@ pub(crate) fn write_unsynced(directory: &Path, name: &str, bytes: &[u8]) -> io::
     fs::rename(&new, directory.join(name))
 }
 
-/// Writes a file atomically: after a power cut, either the old or the new one is there.
+/// Writes a file atomically and durably. After a power cut, the file has either its old or its new content.
 #[allow(clippy::disallowed_methods, reason = "the edge that owns the data directory")]
 pub fn write_atomically(directory: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
     let new = directory.join(format!("{name}.new"));

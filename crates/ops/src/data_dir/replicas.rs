@@ -20,8 +20,8 @@ const APPENDED_SINCE: u32 = 3;
 /// The file is rewritten when its appended changes are larger than both its list and this size.
 const CHANGES_BYTES_MIN: u64 = 64 << 10;
 
-/// A replica assigned to the node. It is recorded after its directory
-/// is marked as its own, and before anything else is written there.
+/// A replica assigned to the node. The record is written after the replica's directory has been marked as belonging to
+/// that replica, and before anything else is written there.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplicaRecord {
     /// The replica's Raft group.
@@ -34,15 +34,15 @@ pub struct ReplicaRecord {
     /// The initial voters of the group, for a replica that has not voted yet.
     #[serde(default)]
     pub founders: Vec<ReplicaId>,
-    /// The settings that differ from the node's own.
+    /// The topic's settings that override the node's own settings.
     pub settings: BTreeMap<String, String>,
 }
 
 /// All replicas assigned to the node.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Replicas {
-    /// The newest incarnation that the cluster had assigned when this was written. A replica that is not
-    /// newer and not listed here was dropped: an old catalogue that still lists it must not create it again.
+    /// The highest replica incarnation that the cluster had assigned when the list was written. An unlisted replica
+    /// with this incarnation or a lower one was dropped, and must not be created again from an outdated catalogue.
     pub seen_incarnation: u32,
     pub replicas: Vec<ReplicaRecord>,
 }
@@ -188,7 +188,8 @@ impl DataDir {
         let mut file = self.replica_file.lock();
         let line = serde_json::to_vec(&change).expect("names and numbers");
         let may_append = *self.version.lock() >= APPENDED_SINCE;
-        // After a failed append the file is rewritten: a second sync of the same file would prove nothing.
+        // After a failed append, the whole file is rewritten, because a second sync of the same file would not prove
+        // that the data is durable.
         if let Some(ReplicaFileSize { bytes, bytes_max }) = file.end.take()
             && may_append
             && let grown = bytes + line.len() as u64 + 1
@@ -206,7 +207,7 @@ impl DataDir {
         self.write_replicas(&mut file, next.into_list())
     }
 
-    /// Writes the file unchanged, or an empty one if there is none.
+    /// Rewrites `replicas.json` with its current content, or creates it with an empty list if it is missing.
     pub(super) fn rewrite_replicas(&self) -> Result<(), DataDirError> {
         let mut file = self.replica_file.lock();
         self.write_replicas(&mut file, self.replicas()?)

@@ -9,7 +9,8 @@ use std::fmt::{self, Write};
 /// The key for the path of the actor that wrote a line. The
 /// patterns of a [`super::LevelSpec`] are matched against it.
 pub const ACTOR_KEY: &str = "actor";
-/// The key for the name of the message that was being handled: the last step that a pattern can match.
+/// The key for the name of the message that was being handled. Level patterns match that name as the last segment of
+/// the actor's path.
 pub const MESSAGE_KEY: &str = "message";
 /// The key for the message's id.
 pub const ID_KEY: &str = "id";
@@ -95,8 +96,8 @@ impl Serializer for LineFields {
     }
 }
 
-/// The fields that a line gets from its thread, unless it has them itself. A
-/// line that names a message gets none, as it may be about another message.
+/// The fields that a log line inherits from its thread, unless it sets them itself. A line that names an actor message
+/// inherits none, because it may be about a message other than the one being handled.
 pub struct InheritedFields<'a> {
     /// The context of the line's thread.
     pub scope: &'a WorkScope,

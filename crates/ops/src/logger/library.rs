@@ -117,7 +117,7 @@ impl Subscriber for TracingBridge {
     fn exit(&self, _: &Id) {}
 }
 
-/// An event, as a log line.
+/// The fields of a `tracing` event, collected for a log line.
 #[derive(Default)]
 struct EventFields {
     actor: String,

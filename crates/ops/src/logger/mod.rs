@@ -89,7 +89,7 @@ fn writer_thread<D>(drain: D) -> (AsyncCore, AsyncGuard)
 where
     D: Drain<Ok = ()> + Send + 'static,
 {
-    // There is nowhere to report an error of standard error.
+    // A failed write to standard error is ignored, because there is nowhere to report it.
     AsyncCore::custom(drain.ignore_res())
         .chan_size(LINES_WAITING_MAX)
         .thread_name("duramen-logger".into())
@@ -118,7 +118,7 @@ impl<W: Write> Write for CountingWriter<W> {
 /// logger's thread. Later lines are lost.
 pub struct LoggerHandle {
     shared: Arc<LoggerState>,
-    /// Dropping it blocks until all waiting lines are written.
+    /// The writer thread's guard. Dropping it blocks until all queued lines are written.
     guard: Option<AsyncGuard>,
     writes: Arc<AtomicU64>,
 }
@@ -202,7 +202,8 @@ impl MessageFilter for LogControl {
 impl LoggerState {
     fn set_spec(&self, spec: LevelSpec) {
         let most_detailed = spec.most_detailed().as_usize();
-        // Otherwise, two concurrent calls could leave the spec of one with the level of the other.
+        // Without the lock, two concurrent calls could store the spec of one call with the most detailed level of the
+        // other.
         let setting = self.setting.lock();
         self.spec.store(Arc::new(spec));
         self.most_detailed.store(most_detailed, Ordering::Release);
@@ -219,7 +220,8 @@ struct LoggerState {
     spec: ArcSwap<LevelSpec>,
     /// Held while the spec and its most detailed level change together.
     setting: AssertUnwindSafe<Mutex<()>>,
-    /// The spec's most detailed level, as a number. A line beyond it costs only this check.
+    /// The spec's most detailed level, as a number. A more detailed line is discarded after comparing with this value
+    /// alone.
     most_detailed: AtomicUsize,
     /// Informs the recorders that the spec has changed.
     attention: Arc<Attention>,
@@ -231,7 +233,7 @@ struct LoggerState {
 /// Filters lines on the caller's thread, then passes them on.
 struct FilteringDrain {
     shared: Arc<LoggerState>,
-    /// A line carries the time when it was logged, not when it is written.
+    /// The clock that timestamps each line when it is logged, rather than when the writer thread writes it.
     clock: AssertUnwindSafe<Arc<dyn Clock>>,
     core: AsyncCore,
     /// Dropped lines that were not reported yet.

@@ -8,10 +8,10 @@ use std::str::FromStr;
 
 /// A specification of log levels, such as `info,partitions/*/log:trace,http:off`.
 ///
-/// Patterns are those of [`Pattern`]: they match a whole path or the end of one, and
-/// everything below it. The message that is being handled counts as the last step of the path:
-/// `*/Append:debug` applies to all lines written while an `Append` is handled. A pattern that
-/// contains `*` or `/` and has no level means `trace`. The last matching pattern wins.
+/// Patterns are those of [`Pattern`]: they match a whole path or the end of one, and everything below it. The message
+/// that is being handled counts as the last segment of the path: `*/Append:debug` applies to all lines written while an
+/// `Append` is handled. A pattern that contains `*` or `/` and has no level means `trace`. The last matching pattern
+/// wins.
 ///
 /// Lines of libraries have paths below `library`. They are limited to warnings unless a pattern begins
 /// with `library`, so that asking for more detail of a node does not include that of all libraries.
@@ -33,7 +33,7 @@ impl LevelDirective {
     }
 }
 
-/// The first step of the paths of libraries.
+/// The first segment of the actor paths under which libraries log.
 pub const LIBRARY: &str = "library";
 /// The level of libraries that no pattern names.
 const LIBRARY_LEVEL: FilterLevel = FilterLevel::Warning;

@@ -33,9 +33,10 @@ pub struct Field {
 /// When a change of a setting applies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Applies {
-    /// After a restart.
+    /// The change takes effect after the node restarts.
     AfterRestart,
-    /// After a restart. If only the content of the named files changes, at once.
+    /// A changed value takes effect after a restart, but new content in the files that the setting names takes effect
+    /// at once.
     OnFileChange,
     /// When the node receives SIGHUP: `cli/serve/reload.rs` applies it.
     OnSighup,
@@ -47,7 +48,7 @@ impl Field {
         format!("DURAMEN_{}", self.key.to_ascii_uppercase().replace('.', "_"))
     }
 
-    /// The section in a TOML file (empty for the top) and the name there.
+    /// Returns the setting's TOML section, which is empty for top-level settings, and its name within that section.
     pub fn section_and_name(&self) -> (&'static str, &'static str) {
         self.key.split_once('.').unwrap_or(("", self.key))
     }
@@ -66,7 +67,7 @@ impl Field {
                 let parts = text.split(',').filter(|part| !part.is_empty());
                 toml::Value::Array(parts.map(|part| part.into()).collect()).to_string()
             }
-            // An optional number that is missing.
+            // An unset optional number is written as the string `none`.
             TomlKind::Integer if text == "none" => toml::Value::String(text).to_string(),
             TomlKind::Integer | TomlKind::Number | TomlKind::Boolean => text,
         }

@@ -31,7 +31,7 @@ pub enum FileValue {
     Boolean(bool),
     /// A list of strings.
     List(Vec<String>),
-    /// Anything else, by the name of its type.
+    /// A value of a type that no setting accepts, with the name of that type.
     Other(&'static str),
 }
 
@@ -61,7 +61,7 @@ fn from_toml(text: &str) -> Result<Vec<FileEntry>, (usize, String)> {
     })?;
     let mut found = Vec::new();
     flatten_toml("", table.get_ref(), &line_of, &mut found);
-    // By line, so that errors are reported in the order of the file.
+    // Sort the entries by line, so that errors are reported in the order of the file.
     found.sort_by_key(|entry| entry.line);
     Ok(found)
 }

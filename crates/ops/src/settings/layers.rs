@@ -1,4 +1,5 @@
-//! The four layers that a setting may come from, and which of them applies to each key.
+//! Merges the four layers that a setting may come from: defaults, the configuration file, environment variables and
+//! flags.
 //!
 //! [`SettingSources::gather`] reads the environment and the file. The rest works on what it returns.
 
@@ -20,7 +21,7 @@ pub const CLIENTS_VARIABLE: &str = "DURAMEN_ADDR";
 /// The variable with the address on which a node serves gRPC.
 /// Without [`CLIENTS_VARIABLE`], client commands connect there too.
 pub const SERVERS_VARIABLE: &str = "DURAMEN_RPC_ADDR";
-/// Variables with the same prefix that only client commands use.
+/// The `DURAMEN_` variables that only client commands use, and that a node therefore ignores.
 const CLIENT_VARIABLES: [&str; 8] = [
     CLIENTS_VARIABLE,
     "DURAMEN_TOKEN",
@@ -35,7 +36,7 @@ const CLIENT_VARIABLES: [&str; 8] = [
 /// intentional and nobody reads warnings in those nodes' logs. Unlike a new flag, it does not keep an earlier release
 /// from starting.
 const STRICT_VARIABLE: &str = "DURAMEN_REJECT_UNKNOWN_VARIABLES";
-/// The variable of `tls.dir`. Client commands find their own certificates by it too.
+/// The environment variable for `tls.dir`. Client commands also use it to find their own certificates.
 const TLS_DIR_VARIABLE: &str = "DURAMEN_TLS_DIR";
 /// The placeholder for the configuration file's directory, at the beginning of a path in that file.
 const CONFIG_DIR: &str = "{config_dir}";
@@ -81,7 +82,7 @@ impl fmt::Display for Origin {
 pub struct SettingFlag {
     /// The flag with its dashes.
     pub name: &'static str,
-    /// The key it sets.
+    /// The key of the setting that the flag sets.
     pub key: &'static str,
     /// The value as text.
     pub value: String,
@@ -117,7 +118,7 @@ impl Loaded {
         self.origins.get(key).cloned().unwrap_or(Origin::Default)
     }
 
-    /// Takes the value of a setting, and its origin, from a newer configuration.
+    /// Copies the value of one setting, and its origin, from a newer configuration.
     pub fn take_over(&mut self, field: &Field, newer: &Self) {
         (field.set)(&mut self.settings, &(field.show)(&newer.settings));
         self.origins.insert(field.key, newer.origin(field.key));
@@ -162,7 +163,7 @@ impl SettingSources {
     /// The node's data directory, for commands that only read it. Errors in other settings do not matter to them.
     ///
     /// # Errors
-    /// This setting is invalid, or a file that may contain it has an error.
+    /// Fails if `data_dir` is invalid, or if the configuration file has an error and may be the source of `data_dir`.
     pub fn data_dir(&self) -> Result<PathBuf, SettingsError> {
         let SettingsMerger { settings, origins, mut faults, .. } = self.apply_layers();
         let of_file = matches!(origins.get("data_dir"), None | Some(Origin::File { .. }));
@@ -181,7 +182,7 @@ impl SettingSources {
     /// Applies the layers to the defaults, and checks the result.
     ///
     /// # Errors
-    /// All errors in the settings, at once.
+    /// Returns all errors in the settings at once.
     pub fn merge_and_validate(&self) -> Result<Loaded, SettingsError> {
         self.apply_layers().finish(self.file.as_ref().map(|(path, _)| path.clone()))
     }
@@ -290,7 +291,8 @@ impl SettingsMerger {
     }
 
     fn apply_variable(&mut self, variable: &str, value: &str) {
-        // `duramen queue work` describes a message to its command in `DURAMEN_MESSAGE_*`.
+        // `duramen queue work` passes a message's metadata to its command in `DURAMEN_MESSAGE_*` variables, which are
+        // not settings.
         let is_of_clients =
             CLIENT_VARIABLES.contains(&variable) || variable.starts_with("DURAMEN_MESSAGE_");
         let is_no_setting = is_of_clients || [CONFIG_VARIABLE, STRICT_VARIABLE].contains(&variable);
@@ -353,7 +355,7 @@ impl SettingsMerger {
             (TomlKind::Integer, FileValue::Text(text)) if text == "none" => {
                 self.apply_value(field, &text, origin);
             }
-            // A comma within a part would split it in two.
+            // The list is passed on as comma-separated text, so an element that contains a comma would be split in two.
             (TomlKind::List, FileValue::List(parts)) if !parts.iter().any(|p| p.contains(',')) => {
                 self.apply_value(field, &parts.join(","), origin);
             }
@@ -406,7 +408,7 @@ fn resolve_relative_to(file: &Path, relative: &Path) -> PathBuf {
     directory.components().chain(relative.components()).collect()
 }
 
-/// Removes user and password, as the error that rejects an address with a password must not show it.
+/// Redacts the user and password in an address, because the error that rejects such an address must not show them.
 fn without_user(text: &str) -> String {
     match (text.split_once("://"), text.rsplit_once('@')) {
         (Some((scheme, _)), Some((_, host))) => format!("{scheme}://(not shown)@{host}"),

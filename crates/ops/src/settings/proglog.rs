@@ -18,7 +18,7 @@ const SAME: [(&str, &str); 13] = [
     ("peer-tls-key-file", "tls.peer_key_file"),
     ("peer-tls-ca-file", "tls.peer_ca_file"),
     ("acl-model-file", "access.model_file"),
-    // The spelling that proglog actually reads.
+    // proglog itself reads this misspelt key, so accept it too.
     ("acl-mode-file", "access.model_file"),
     ("acl-policy-file", "access.policy_file"),
 ];
@@ -61,7 +61,8 @@ pub fn translate_keys(
                     "{}: bootstrap is true and there are addresses to join: the node joins them",
                     origin()
                 )),
-                // Without addresses to join, an empty directory founds a cluster anyway.
+                // `bootstrap` needs no translation: without addresses to join, a node with an empty directory starts a
+                // new cluster anyway.
                 FileValue::Boolean(_) => {}
                 _ => faults.push(SettingProblem::WrongKind {
                     origin: origin(),

@@ -187,7 +187,7 @@ fn check_access(settings: &Settings, broken: &mut Vec<(&'static str, String)>) {
         };
         broken.push((key, format!("goes together with {other}: set both, or neither")));
     }
-    // Without this error, the operator would wrongly believe that the name has access.
+    // Reject an invalid name in `access.admins`, or the operator would wrongly believe that it grants access.
     if let Some(nobody) = access.admins.iter().find(|subject| !is_subject(subject)) {
         let needed = format!(
             "{nobody:?} is no name that anybody proves: name each subject by itself, without * and \

@@ -402,7 +402,7 @@ fn the_books_access_files_are_read_under_both_of_its_spellings() {
     }
     let none = yaml("acl-model-file: \"\"\nacl-policy-file: \"\"\n").merge_and_validate().unwrap();
     assert_eq!(none.settings.access, AccessSettings::default());
-    // One of the two files alone would protect nothing, but look as if it did.
+    // A casbin model without a policy, or the reverse, would protect nothing but look as if it did.
     for half in ["acl-model-file: /etc/model.conf\n", "acl-policy-file: /etc/policy.csv\n"] {
         assert!(faults(&yaml(half)).contains("goes together with"), "{half}");
     }

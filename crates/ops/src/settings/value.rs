@@ -22,11 +22,12 @@ pub enum TomlKind {
     Number,
     /// `true` or `false`.
     Boolean,
-    /// A list of strings; as one text, separated by commas.
+    /// A list of strings. Its text form separates the elements with commas.
     List,
 }
 
-/// A type that a setting can have: read from text, shown as text that reads back the same.
+/// A type that a setting can have. Its values are parsed from text, and formatted as text that parses back to the same
+/// value.
 pub trait SettingValue: Sized {
     /// The value's type in a TOML file.
     const TOML: TomlKind = TomlKind::Text;
@@ -93,7 +94,7 @@ const TIME_UNITS: [(&str, u64); 7] = [
 ];
 
 impl ByteSize {
-    /// This many mebibytes.
+    /// Creates a size of `count` mebibytes.
     pub const fn mib(count: u64) -> Self {
         Self(count << 20)
     }
@@ -152,7 +153,7 @@ fn split_number(text: &str) -> Option<(u64, &str, &str)> {
     Some((whole.parse().ok()?, fraction, unit))
 }
 
-/// `whole.fraction` times `unit`, if that is a whole number and fits.
+/// Returns `whole.fraction` times `unit`, or `None` if the product is not an integer or overflows.
 fn scale(whole: u64, fraction: &str, unit: u64) -> Option<u64> {
     let below_one = if fraction.is_empty() {
         0
@@ -318,7 +319,7 @@ impl SettingValue for String {
     }
 }
 
-/// Names; as one text, separated by commas.
+/// A list of names, whose text form separates them with commas.
 impl SettingValue for Vec<String> {
     const TOML: TomlKind = TomlKind::List;
     const EXPECTED: &'static str = "a list of names";

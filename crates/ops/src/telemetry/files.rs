@@ -21,7 +21,7 @@ struct SizeLimitedFile {
 }
 
 impl TelemetryFiles {
-    /// Creates both files, with new names.
+    /// Creates a metrics file and a traces file in `directory`, each with a new, unique name.
     pub fn create(directory: &Path) -> io::Result<Self> {
         std::fs::create_dir_all(directory)?;
         let create = |prefix| -> io::Result<SizeLimitedFile> {

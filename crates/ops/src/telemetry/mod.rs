@@ -38,13 +38,13 @@ const EXPORT_MAX: Duration = Duration::from_secs(5);
 /// The export destinations, and the name of this instance.
 #[derive(Debug, Clone)]
 pub struct TelemetryOptions {
-    /// A collector, `http://host:port`.
+    /// The address of an OTLP collector, as `http://host:port`.
     pub otlp_endpoint: Option<String>,
     /// A directory for debug files; created if it does not exist.
     pub debug_dir: Option<PathBuf>,
     /// Time between two exports of all metrics.
     pub metrics_interval: Duration,
-    /// `service.instance.id`.
+    /// The value of the OpenTelemetry resource attribute `service.instance.id`.
     pub instance: String,
 }
 
@@ -85,10 +85,11 @@ pub struct Telemetry {
 }
 
 impl Telemetry {
-    /// Starts the thread.
+    /// Starts the exporter thread.
     ///
     /// # Errors
-    /// [`TelemetryError`]. A collector that cannot be reached is no error, as it may start later.
+    /// Returns a [`TelemetryError`] if the debug files or the thread cannot be created. An unreachable collector is not
+    /// an error, because it may start later.
     pub fn start(
         options: &TelemetryOptions,
         counts: Arc<Metrics>,
@@ -152,7 +153,7 @@ impl Drop for Telemetry {
     }
 }
 
-/// The queue to the thread.
+/// The queue through which spans reach the exporter thread.
 struct SpanQueue {
     spans: mpsc::Sender<SpanRecord>,
     counts: Arc<Metrics>,

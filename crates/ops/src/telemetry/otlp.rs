@@ -18,7 +18,7 @@ use duramen_observe::{Attribute, SpanKind, SpanRecord};
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// `STATUS_CODE_ERROR`.
+/// The OTLP span status code `STATUS_CODE_ERROR`.
 const ERROR: i32 = 2;
 
 /// An error in an export to a collector.

@@ -5,7 +5,7 @@ fn read(name: &str) -> Option<String> {
     std::fs::read_to_string(format!("/proc/self/{name}")).ok()
 }
 
-/// The resources that a process uses; `None` if a value cannot be read.
+/// The resources that a process uses. A field is `None` if its value cannot be read.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
 pub struct ProcessUsage {
     /// Memory in RAM.
@@ -22,7 +22,7 @@ pub fn usage() -> ProcessUsage {
     ProcessUsage {
         resident_bytes: resident_bytes(),
         cpu_seconds: read("stat").and_then(|text| cpu_seconds(&text)),
-        // The listing itself has one file open.
+        // Do not count the descriptor that is open only to list `/proc/self/fd`.
         open_fds: fds.map(|fds| (fds.count() as u64).saturating_sub(1)),
     }
 }
