@@ -22,7 +22,7 @@ impl Call {
 /// A span in a distributed trace (W3C Trace Context, `traceparent`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TraceContext {
-    /// The trace. Never 0.
+    /// The trace id, which is never 0.
     pub trace_id: u128,
     /// The parent of the spans that follow. Never 0.
     pub span_id: u64,

@@ -25,7 +25,7 @@ pub trait CrashSink: Send + Sync + fmt::Debug + 'static {
     /// that were suppressed since the last report. Otherwise counts the crash and returns `None`.
     fn admit(&self, path: &str, event: CrashEvent, now: Duration) -> Option<u64>;
 
-    /// Takes a report after [`CrashSink::admit`].
+    /// Accepts a crash report that [`CrashSink::admit`] has allowed.
     fn take(&self, report: CrashReport);
 
     /// Like [`CrashSink::take`], with the number of the shard that the actor ran on, if any.
@@ -73,7 +73,7 @@ pub struct CrashReport {
     pub exits: Vec<PastExit>,
     /// The last messages of the actor, its workers and its fault domain, in this order.
     pub recorders: Vec<RecorderDump>,
-    /// Recorders that did not fit.
+    /// The number of flight recorders that were omitted to limit the report's size.
     pub recorders_left_out: usize,
 }
 
@@ -104,18 +104,18 @@ impl CrashReason {
     }
 }
 
-/// A message whose handler had begun.
+/// The message that an actor was handling when it crashed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub struct InHand {
     /// The message's name.
     pub message: &'static str,
     /// The message's id.
     pub id: u64,
-    /// When its handler began.
+    /// The monotonic time at which the message's handler began.
     pub since_ns: u64,
 }
 
-/// An earlier exit.
+/// An earlier exit of an actor, as listed in a crash report.
 #[derive(Debug, Clone, Serialize)]
 pub struct PastExit {
     /// The wall-clock time of the exit.
@@ -133,7 +133,7 @@ pub struct PastExit {
     pub text: String,
 }
 
-/// The content of one recorder.
+/// A copy of one actor's flight recorder, for a crash report.
 #[derive(Debug, Clone)]
 pub struct RecorderDump {
     /// The actor's path.

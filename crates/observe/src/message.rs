@@ -50,18 +50,18 @@ impl MessageId {
 pub struct Stamp {
     /// The message's id.
     pub id: MessageId,
-    /// The message that the sender was handling when it sent this one.
+    /// The id of the message that the sender was handling when it sent this message.
     pub cause: MessageId,
     /// The sending actor.
     pub sender: PathId,
     /// The client request that the message belongs to.
     pub call: Call,
-    /// When it was sent (monotonic time).
+    /// The monotonic time at which the message was sent.
     pub sent_at: Duration,
 }
 
 impl Stamp {
-    /// The stamp of a message that the calling thread sends now.
+    /// Creates the stamp for a message that the calling thread is sending now.
     pub fn now(clock: &dyn Clock) -> Self {
         let scope = current();
         Self {

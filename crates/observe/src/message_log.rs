@@ -1,4 +1,4 @@
-//! Logs the messages of actors in batches, on a thread that starts with the first one. With thousands of
+//! Logs the messages of actors in batches, on a thread that starts when the first message is logged. With thousands of
 //! lines a second, waking the logger for each line would cost the actors more than the lines themselves.
 
 use super::{Entry, TappedMessage};

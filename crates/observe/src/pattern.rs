@@ -2,9 +2,9 @@
 
 use std::fmt;
 
-/// A pattern covers every path in which it matches consecutive steps: `partitions/*` covers
-/// `node/partitions/log/0/raft`. Within a step `*` matches any characters. A step that is only `*` matches one or
-/// more steps, because the name of a partition (`log/0`) has two. `**` matches any number of steps, even none.
+/// A pattern over actor paths. It covers every path in which it matches consecutive segments: `partitions/*` covers
+/// `node/partitions/log/0/raft`. Within a segment, `*` matches any characters. A segment that is only `*` matches one
+/// or more segments, because the name of a partition (`log/0`) has two. `**` matches any number of segments, even none.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Pattern {
     text: Box<str>,
@@ -13,18 +13,19 @@ pub struct Pattern {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum PatternSegment {
-    /// `**`
+    /// The wildcard `**`, which matches any number of path segments, even none.
     Any,
-    /// `*`
+    /// The wildcard `*`, which matches one or more path segments.
     Some,
     One(Box<str>),
 }
 
-/// The most steps of a pattern: a `u64` has a bit for each, and one for the end.
+/// The maximum number of segments in a pattern. The matcher's `u64` state needs a bit for each segment, and one for the
+/// end.
 const STEPS_MAX: usize = 63;
 
 impl Pattern {
-    /// Parses a pattern; `None` if it is empty or has more than 63 steps.
+    /// Parses a pattern. Returns `None` if it is empty or has more than 63 segments.
     pub fn new(text: &str) -> Option<Self> {
         let text = text.trim_matches('/');
         let step = |step: &str| match step {
@@ -43,22 +44,22 @@ impl Pattern {
     }
 
     /// Returns whether the pattern covers this message of the actor at `path`. The message's name counts as the last
-    /// step of the path. If the name is empty, only the path is matched.
+    /// segment of the path. If the name is empty, only the path is matched.
     pub fn covers_message(&self, path: &str, message: &str) -> bool {
         let message = (!message.is_empty()).then_some(message);
         self.covers_steps(path.split('/').chain(message))
     }
 
-    /// Returns whether the pattern's first step is `name`.
+    /// Returns whether the pattern's first segment is `name`.
     pub fn begins_with(&self, name: &str) -> bool {
         matches!(self.steps.first(), Some(PatternSegment::One(step)) if **step == *name)
     }
 
-    /// Tracks all possible matches at once, like an NFA: bit n is set while the first n steps of the pattern have
+    /// Tracks all possible matches at once, like an NFA: bit n is set while the first n segments of the pattern have
     /// matched. No pattern can therefore cause backtracking.
     fn covers_steps<'a>(&self, path: impl Iterator<Item = &'a str>) -> bool {
         let end = 1_u64 << self.steps.len();
-        // A match can begin at every step of the path.
+        // A match can begin at every segment of the path.
         let begin = self.past_any(1);
         let mut reached = begin;
         for name in path {
@@ -87,7 +88,7 @@ impl Pattern {
         reached & end != 0
     }
 
-    /// Adds the states that are reachable without consuming a step of the path, because `**` may match nothing.
+    /// Adds the states that are reachable without consuming a segment of the path, because `**` may match nothing.
     fn past_any(&self, mut reached: u64) -> u64 {
         for (at, step) in self.steps.iter().enumerate() {
             if *step == PatternSegment::Any {
@@ -104,7 +105,8 @@ impl fmt::Display for Pattern {
     }
 }
 
-/// Whether one step matches; `*` matches any characters. Linear in time: only the last `*` is retried.
+/// Returns whether one path segment matches a pattern segment, in which `*` matches any characters. On a mismatch, only
+/// the last `*` is retried.
 fn step_matches(pattern: &[u8], name: &[u8]) -> bool {
     let mut p = 0;
     let mut n = 0;
@@ -162,7 +164,7 @@ mod tests {
         ] {
             assert_eq!(Pattern::new(pattern).unwrap().covers(log), matches, "{pattern}");
         }
-        // The topic's name `log` is a step too, and everything below it is covered.
+        // The topic's name `log` is a path segment too, and everything below it is covered.
         assert!(Pattern::new("partitions/**/log").unwrap().covers("node/partitions/log/0/raft"));
     }
 

@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-/// The result of a message.
+/// The outcome of an actor's handler for one message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Outcome {
     /// The handler is running.
@@ -29,7 +29,7 @@ pub enum Outcome {
 }
 
 impl Outcome {
-    /// The name in logs, taps and reports.
+    /// Returns the outcome's name in logs, taps and crash reports.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Handling => "handling",
@@ -45,14 +45,14 @@ impl Outcome {
 pub enum Answer {
     /// The request succeeded.
     Ok,
-    /// Nothing was done.
+    /// The request was refused, and had no effect.
     Refused,
     /// It is unknown whether the request took effect.
     Unknown,
 }
 
 impl Answer {
-    /// The name in logs, taps and reports.
+    /// Returns the outcome's name in logs, taps and crash reports.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Ok => "ok",
@@ -67,7 +67,7 @@ impl Answer {
 pub struct Entry {
     /// The message's id.
     pub id: MessageId,
-    /// The message that the sender was handling when it sent this one.
+    /// The id of the message that the sender was handling when it sent this message.
     pub cause: MessageId,
     /// The sending actor.
     pub sender: PathId,
@@ -160,7 +160,7 @@ pub struct KindStats {
 /// The current work of an actor, and its statistics.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Reading {
-    /// Messages in its mailbox.
+    /// The number of messages waiting in the actor's mailbox.
     pub mailbox: u64,
     /// Messages handled since the recorder was created.
     pub handled: u64,
@@ -190,7 +190,7 @@ pub struct Recorder {
 }
 
 impl Recorder {
-    /// A recorder that keeps the last `entries_max` messages of the actor at `path`.
+    /// Creates a recorder that keeps the last `entries_max` messages of the actor at `path`.
     pub fn new(path: &str, clock: Arc<dyn Clock>, hub: Arc<Hub>, entries_max: usize) -> Arc<Self> {
         let path = PathId::of(path);
         Arc::new(Self {

@@ -6,7 +6,8 @@ use super::{MessageId, PathId};
 
 /// The window over which messages per second are counted.
 const RATE_WINDOW_NS: u64 = 1_000_000_000;
-/// The slowest message is the slowest of the current window and the one before.
+/// The length of the windows in which the slowest message is tracked. A recorder reports the slowest message of the
+/// current and the previous window.
 const SLOWEST_WINDOW_NS: u64 = 60_000_000_000;
 
 #[derive(Debug)]
@@ -119,7 +120,7 @@ impl RecorderState {
 
     pub fn keep(&mut self, entry: PackedEntry, entries_max: usize) -> usize {
         if self.ring.len() != entries_max && self.next > 0 || self.ring.len() > entries_max {
-            // The limit has changed.
+            // The ring's size limit has changed, so reorder the entries oldest first and drop those that no longer fit.
             self.ring.rotate_left(self.next);
             self.ring.drain(..self.ring.len().saturating_sub(entries_max));
             self.ring.shrink_to(entries_max);

@@ -9,23 +9,23 @@ use std::cell::Cell;
 pub struct WorkScope {
     /// The actor that is working.
     pub actor: PathId,
-    /// The message that it is handling.
+    /// The id of the message that the actor is handling.
     pub message: MessageId,
     /// The name of the message; empty if there is none.
     pub name: &'static str,
     /// The message's slot in the recorder of `actor`.
     pub(super) slot: u32,
-    /// The client's request that this is done for.
+    /// The client request on whose behalf the work is done.
     pub call: Call,
 }
 
 impl WorkScope {
-    /// Work of an actor outside of any message: its start, its timers, its futures.
+    /// Returns the scope for an actor's work outside any message, such as its start, its timers and its futures.
     pub fn of_actor(actor: PathId) -> Self {
         Self { actor, ..Self::default() }
     }
 
-    /// Work for a client's request, outside of any message.
+    /// Returns the scope for work on a client's request outside any message.
     pub fn of_call(actor: PathId, call: Call) -> Self {
         Self { actor, call, ..Self::default() }
     }
@@ -55,11 +55,11 @@ pub fn enter(scope: WorkScope) -> ScopeGuard {
     ScopeGuard { before: CURRENT.replace(scope), _here: std::marker::PhantomData }
 }
 
-/// See [`enter`].
+/// A guard that restores the thread's previous scope when it is dropped; see [`enter`].
 #[derive(Debug)]
 pub struct ScopeGuard {
     before: WorkScope,
-    /// Keeps the guard on its thread.
+    /// Makes the guard `!Send`, because it must be dropped on the thread whose scope it restores.
     _here: std::marker::PhantomData<*const ()>,
 }
 

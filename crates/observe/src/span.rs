@@ -13,16 +13,16 @@ use std::time::Duration;
 /// The role of a span in a call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SpanKind {
-    /// The caller.
+    /// The span covers the client's side of a call.
     Client,
-    /// The called side.
+    /// The span covers the server's side of a call.
     Server,
     /// Work within a node.
     Internal,
 }
 
 impl SpanKind {
-    /// The name in debug files.
+    /// Returns the kind's name in telemetry debug files.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Client => "client",
@@ -35,7 +35,7 @@ impl SpanKind {
 /// The value of an attribute.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Attribute {
-    /// Text. Never a user's bytes.
+    /// A text value, which never contains user data.
     Text(Cow<'static, str>),
     /// A number.
     Number(i64),
@@ -59,11 +59,11 @@ const EPOCH_SLACK_NS: u64 = 50_000_000;
 /// A span that has ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SpanRecord {
-    /// The operation.
+    /// The name of the traced operation.
     pub name: &'static str,
     /// The role of the span.
     pub kind: SpanKind,
-    /// The trace to which it belongs.
+    /// The id of the trace that the span belongs to.
     pub trace_id: u128,
     /// The span's id.
     pub span_id: u64,
@@ -75,7 +75,7 @@ pub struct SpanRecord {
     pub end_ns: u64,
     /// The span's attributes.
     pub attributes: Vec<(&'static str, Attribute)>,
-    /// The error, if it failed.
+    /// The error message, if the traced operation failed.
     pub error: Option<Cow<'static, str>>,
 }
 
@@ -88,9 +88,10 @@ pub trait SpanSink: Send + Sync + 'static {
 /// A request that a front end is handling.
 #[derive(Debug, Clone, Copy)]
 pub struct Begun {
-    /// Stamped on all messages for this request. If the request is sampled, it contains the request's own span.
+    /// The context that is stamped on all messages for this request. If the request is sampled, the context contains
+    /// the request's own span.
     pub call: Call,
-    /// The index of its method in its protocol.
+    /// The index of the request's method in its protocol's list of methods.
     method: usize,
     /// The id of the caller's span, or 0 if there is none.
     parent_id: u64,
@@ -100,7 +101,8 @@ pub struct Begun {
 /// Decides which requests are sampled, and makes their spans.
 pub struct Tracer {
     sink: Option<Arc<dyn SpanSink>>,
-    /// Without a trace context, a request is sampled if the lower half of its new trace id is at most this.
+    /// The sampling threshold. A request without a trace context is sampled if the lower half of its new trace id does
+    /// not exceed this value.
     threshold: Option<u64>,
     ids: AtomicU64,
     clock: Arc<dyn Clock>,
@@ -115,8 +117,8 @@ impl Tracer {
         Self { sink: None, threshold: None, ids: AtomicU64::new(0), clock, epoch_ns }
     }
 
-    /// A tracer that samples this share (0 to 1) of requests without a trace
-    /// context. `seed` keeps its ids apart from those of other processes.
+    /// Creates a tracer that samples the fraction `ratio` (0 to 1) of the requests that have no trace context. `seed`
+    /// keeps the tracer's ids distinct from those of other processes.
     pub fn new(sink: Arc<dyn SpanSink>, ratio: f64, seed: u64, clock: Arc<dyn Clock>) -> Self {
         #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "a share")]
         let threshold = (ratio > 0.0).then_some((ratio.min(1.0) * u64::MAX as f64) as u64);
@@ -124,7 +126,7 @@ impl Tracer {
         Self { sink: Some(sink), threshold, ids: AtomicU64::new(seed), clock, epoch_ns }
     }
 
-    /// Whether anything can be recorded.
+    /// Returns whether the tracer has a sink, and can therefore record spans.
     pub fn is_on(&self) -> bool {
         self.sink.is_some()
     }
@@ -141,8 +143,8 @@ impl Tracer {
         Chance::new(seed).next_u64().max(1)
     }
 
-    /// The context of a new span below `incoming`, or of the first span of a
-    /// new trace, with the id of its parent. `None` if the span is not sampled.
+    /// Returns the context of a new child span of `incoming`, or of the root span of a new trace, together with the
+    /// parent span's id. Returns `None` if the span is not sampled.
     fn new_context(&self, incoming: Option<TraceContext>) -> Option<(TraceContext, u64)> {
         self.sink.as_ref()?;
         let (trace_id, parent_id) = match incoming {
@@ -159,7 +161,7 @@ impl Tracer {
         Some((TraceContext { trace_id, span_id: self.new_id(), sampled: true }, parent_id))
     }
 
-    /// Begins a request that came with this context.
+    /// Starts tracing a request. `incoming` is the trace context that the client sent, if any.
     pub fn begin(&self, method: usize, incoming: Option<TraceContext>) -> Begun {
         let context = self.new_context(incoming);
         let (trace, parent_id) = context.unzip();
@@ -167,7 +169,7 @@ impl Tracer {
         Begun { call: Call::begin(trace), method, parent_id, at: self.now() }
     }
 
-    /// The context of a new span below `above`, to be recorded later.
+    /// Returns the context for a new child span of `above`. The caller records the span later.
     #[must_use]
     pub fn below(&self, above: TraceContext) -> TraceContext {
         TraceContext { span_id: self.new_id(), ..above }
@@ -199,7 +201,7 @@ impl Tracer {
         self.submit(name, SpanKind::Client, place, 0, span, attributes, error);
     }
 
-    /// The context of the first span of a new trace; `None` if it is not sampled.
+    /// Returns the context for the root span of a new trace, or `None` if the trace is not sampled.
     pub fn root(&self) -> Option<TraceContext> {
         self.new_context(None).map(|(context, _)| context)
     }
@@ -272,7 +274,7 @@ impl Default for Instruments {
 }
 
 impl Instruments {
-    /// Begins a request that came with this context.
+    /// Starts measuring and tracing a request. `incoming` is the trace context that the client sent, if any.
     pub fn begin(&self, method: usize, incoming: Option<TraceContext>) -> Begun {
         self.tracer.begin(method, incoming)
     }

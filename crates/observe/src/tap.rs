@@ -16,8 +16,8 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 use tokio::sync::mpsc;
 
-/// An epoch that changes whenever the interest of taps or the log changes. An interest that was cached in an older
-/// epoch is stale.
+/// An epoch counter that advances whenever taps or the log change which messages they want. Recorders cache that
+/// selection, and recompute it when the epoch has advanced.
 #[derive(Debug, Default)]
 pub struct Attention(AtomicU64);
 
@@ -48,8 +48,8 @@ pub struct TappedMessage {
     pub path: Arc<str>,
     /// The recorder's entry for the message.
     pub entry: Entry,
-    /// The message's `Debug` output. It is only the message's size if no reader other than taps for slow messages wants
-    /// it, and is empty for a response.
+    /// The message's `Debug` output. If only taps for slow messages want the message, this text just gives its size.
+    /// For a response, the text is empty.
     pub shown: String,
 }
 
@@ -209,14 +209,14 @@ pub struct Hub {
     /// The logging thread, which is started for the first logged message.
     message_log: OnceLock<io::Result<MessageLog>>,
     recorders: Mutex<BTreeMap<Arc<str>, Weak<Recorder>>>,
-    /// The limit for each recorder at the current number of recorders.
+    /// The maximum number of messages that each recorder keeps, given the current number of recorders.
     entries_each: AtomicUsize,
     taps: Mutex<Vec<TapSender>>,
     taps_opened: AtomicU64,
     dropped: AtomicU64,
 }
 
-/// The most taps that can be open: each needs a bit of [`TapInterest::taps`].
+/// The maximum number of open taps. Each tap needs a bit of [`TapInterest::taps`].
 const TAPS_MAX: usize = u16::BITS as usize;
 
 /// The limit of open taps is reached.
@@ -227,7 +227,8 @@ pub struct TooManyTaps {
 }
 
 impl Hub {
-    /// A hub that logs what the filter wants. Without a filter it logs all messages if the logger's level permits.
+    /// Creates a hub that logs the messages that `filter` selects. Without a filter, the hub logs all messages if the
+    /// logger's level permits.
     pub fn new(
         logger: Logger,
         filter: Option<Arc<dyn MessageFilter>>,
@@ -252,7 +253,7 @@ impl Hub {
     /// Opens a tap.
     ///
     /// # Errors
-    /// When too many are open.
+    /// Fails if the maximum number of taps is already open.
     pub fn tap(self: &Arc<Self>, filter: TapFilter) -> Result<Tap, TooManyTaps> {
         let (sender, queue) = mpsc::channel(filter.queue_len.max(1));
         let counts = Arc::<TapCounters>::default();
@@ -338,9 +339,9 @@ impl Hub {
         TapInterest { log, taps: wanting.fold(0, |taps, tap| taps | tap.bit) }
     }
 
-    /// Lets the taps that sample choose whether they want this message. Returns the remaining
-    /// interest, and whether the message's `Debug` output is needed. Taps for slow messages
-    /// choose later, when the duration is known. No `Debug` output is made for them alone.
+    /// Applies each tap's sampling rate to a message. Returns the taps that still want the message, and whether its
+    /// `Debug` output is needed. Taps for slow messages are sampled later, when the duration is known, and do not by
+    /// themselves cause `Debug` output to be rendered.
     pub(super) fn apply_sampling(&self, interest: TapInterest) -> (TapInterest, bool) {
         let mut taps = 0;
         let mut is_shown = interest.log;
@@ -357,7 +358,7 @@ impl Hub {
         (TapInterest { taps, ..interest }, is_shown)
     }
 
-    /// Removes the log from an interest if the log has reached its limit for now.
+    /// Applies the log's rate limit. Returns `interest` with its `log` flag cleared if the limit has been reached.
     pub(super) fn admit(&self, interest: TapInterest, now_ns: u64) -> TapInterest {
         if !interest.log {
             return interest;

@@ -270,7 +270,7 @@ fn messages_beyond_the_rate_are_counted_and_not_logged() {
     logged.until_messages(20);
     assert_eq!(logged.count(Level::Warning), 1);
     assert_eq!(raft.reading().handled, 30, "all are recorded");
-    // The burst is over: no later message would report it.
+    // The burst is over, so no later message would trigger the warning about unlogged messages.
     hub.tell_of_unlogged();
     assert_eq!((logged.count(Level::Warning), hub.unlogged()), (2, 10));
     hub.tell_of_unlogged();

@@ -37,7 +37,7 @@ pub enum Wait {
 }
 
 impl Wait {
-    /// The name in reports.
+    /// Returns the wait state's name in reports.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Work => "work",

@@ -65,7 +65,7 @@ impl Alerts {
         }
     }
 
-    /// Returns the culprits by kind of alert. `None` is this node.
+    /// Returns the culprits of the active alerts, by alert kind. A culprit of `None` stands for this node.
     fn culprits(&self) -> BTreeMap<&'static str, BTreeSet<Option<Culprit>>> {
         let mut by_kind: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
         for cause in self.active.keys() {
@@ -117,7 +117,8 @@ mod tests {
     use duramen_model::Timestamp;
     use std::time::Duration;
 
-    /// Returns the labels of all series at the node alder, once these symptoms have lasted.
+    /// Returns the labels of all series on a node named `alder`, after the given symptoms have persisted long enough to
+    /// raise alerts.
     fn series(found: Vec<(&'static Kind, Part)>) -> Vec<String> {
         let symptom = |(kind, part)| Symptom { kind, part, sentence: "".into(), advice: "".into() };
         let found: Vec<Symptom> = found.into_iter().map(symptom).collect();

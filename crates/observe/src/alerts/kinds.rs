@@ -66,7 +66,7 @@ kinds! {
     SLOW_DISK = "slow_disk", Page, "a-disk-is-slow", 0;
     /// Replicas on another node are behind.
     LAGGING_FOLLOWER = "lagging_follower", Warning, "a-node-is-lost", 0;
-    /// A partition receives far more than usual.
+    /// A partition receives far more records or bytes than usual.
     FLOOD = "flood", Warning, "a-client-is-noisy", 0;
     /// A partition has restarted.
     RESTARTS = "restarts", Warning, "a-part-is-out-of-service", 0;

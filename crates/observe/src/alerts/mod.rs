@@ -42,13 +42,13 @@ pub type PartitionName = (TopicName, u32);
 pub enum Cause {
     /// This node's disk is slow.
     SlowDisk,
-    /// Replicas on this other node are behind.
+    /// The followers on the given node are lagging behind their leaders.
     LaggingFollower(NodeId),
-    /// A partition receives far more than usual.
+    /// A partition receives far more records or bytes than usual.
     Flood(PartitionName),
     /// A partition has restarted.
     Restarts(PartitionName),
-    /// A partition rejects or fails requests, and nothing else explains that.
+    /// A partition rejects or fails requests, and none of the other causes explains the errors.
     Errors(PartitionName),
 }
 
@@ -65,7 +65,7 @@ impl Cause {
     }
 }
 
-/// An unusual quantity of one partition.
+/// A deviation of one partition's measurement from its learned baseline.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Finding {
     /// The cause that the deviation indicates.
@@ -104,7 +104,8 @@ pub struct Alerts {
 }
 
 impl Alerts {
-    /// Applies all findings of a round. Returns the alerts that were raised or resolved as a result.
+    /// Updates the alerts from all findings of one measurement round. Returns the alerts that were raised or resolved
+    /// as a result.
     pub fn update(&mut self, mut findings: Vec<Finding>, now: Timestamp) -> Vec<Alert> {
         let excess = |finding: &Finding| finding.departure.value / finding.departure.threshold;
         findings.sort_by(|a, b| a.cause.cmp(&b.cause).then(excess(b).total_cmp(&excess(a))));

@@ -1,4 +1,5 @@
-//! Derives signals from the counters of one replica, and reports their deviations as findings.
+//! Computes rates and latencies from the counters of one replica, and reports their deviations from the baseline as
+//! findings.
 
 use super::signal::{Quantity, RollingBaseline};
 use super::{Cause, Finding, PartitionName};
@@ -20,7 +21,7 @@ pub struct ReplicaCounterSample {
     pub records: u64,
     /// Bytes appended.
     pub bytes: u64,
-    /// Flushes.
+    /// The number of flushes.
     pub flushes: u64,
     /// The total time spent in flushes.
     pub flush_time: Duration,
@@ -28,7 +29,7 @@ pub struct ReplicaCounterSample {
     pub flushing_for: Duration,
     /// Requests that were rejected or have failed.
     pub errors: u64,
-    /// Restarts.
+    /// The number of times that the replica has restarted.
     pub restarts: u64,
     /// The index of the last entry, if the replica is the leader.
     pub leads_up_to: Option<RaftIndex>,
@@ -41,7 +42,7 @@ pub struct ReplicaCounterSample {
 pub struct PartitionBaselines {
     name: PartitionName,
     last: (Duration, ReplicaCounterSample),
-    /// The leader's last entry in earlier rounds, and when it was first seen.
+    /// The leader's last log index at earlier measurements, each with the time at which it was first seen.
     ends: VecDeque<(RaftIndex, Duration)>,
     lags: BTreeMap<NodeId, RollingBaseline>,
     flush_time: RollingBaseline,
@@ -88,7 +89,8 @@ impl PartitionBaselines {
         found.extend(self.flush_time.observe(flush_time).map(|d| (Cause::SlowDisk, d)));
         let flood =
             self.records.observe(rate(|s| s.records)).or(self.bytes.observe(rate(|s| s.bytes)));
-        // Followers learn the rates for when they lead. A follower that receives much may only be catching up.
+        // A follower learns the baseline rates too, in case it becomes the leader. A high rate at a follower may only
+        // mean that it is catching up, so the baseline is reset instead of raising an alert.
         if flood.is_some() && sample.leads_up_to.is_none() {
             self.records = RollingBaseline::new(Quantity::Records);
             self.bytes = RollingBaseline::new(Quantity::Bytes);

@@ -48,7 +48,8 @@ pub struct ServiceAlerts {
 }
 
 impl ServiceAlerts {
-    /// Applies all conditions of a round. Returns the alerts that were raised or resolved as a result.
+    /// Updates the alerts from all conditions that currently hold. Returns the alerts that were raised or resolved as a
+    /// result.
     pub fn update(&mut self, conditions: Vec<Condition>, now: Timestamp) -> Vec<ServiceAlert> {
         let mut before = std::mem::take(&mut self.active);
         let mut changed = Vec::new();

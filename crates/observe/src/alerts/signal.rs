@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 const HISTORY_LEN: usize = 128;
 /// The number of new values after which the threshold is recomputed.
 const LEARNING_LEN: usize = 8;
-/// The number of consecutive calm rounds that ends a departure.
+/// The number of consecutive measurements near the baseline after which a deviation is considered over.
 const CALM_ROUNDS: u32 = 15;
 /// The number of rounds after which a departure becomes the new baseline, for quantities that allow that.
 const NEW_NORMAL_ROUNDS: u32 = 900;
@@ -74,7 +74,7 @@ pub struct Departure {
     pub is_current: bool,
     /// The median of the baseline.
     pub usual: f32,
-    /// Values above this are unusual.
+    /// The threshold above which a value counts as unusual.
     pub threshold: f32,
 }
 
@@ -85,7 +85,8 @@ pub(super) struct RollingBaseline {
     learned: usize,
     /// A bit for each of the last eight values: whether it was unusual.
     unusual: u8,
-    /// During a departure, its total number of rounds and the number of consecutive calm rounds at its end.
+    /// The counters of an ongoing deviation: its total number of measurements, and the number of consecutive recent
+    /// measurements near the baseline.
     rounds: Option<(u32, u32)>,
 }
 

@@ -7,12 +7,12 @@ use std::time::Duration;
 const PERIOD: Duration = Duration::from_secs(300);
 /// The free space below which the disk counts as full, because appends are refused before the last byte is used.
 const USABLE_BYTES_MIN: u64 = 1 << 20;
-/// The short trend spans half an hour.
+/// The number of sampling periods in the short-term trend, which spans half an hour.
 const RECENT_PERIODS: usize = 6;
-/// The long trend spans up to six hours.
+/// The maximum number of sampling periods in the long-term trend, which spans up to six hours.
 const PERIODS_MAX: usize = 73;
 
-/// The space that appends may use, over time.
+/// The recent history of the disk space that is available for appends.
 #[derive(Debug, Clone, Default)]
 pub struct SpaceTrend {
     /// The start time and the maximum usable bytes of each period, newest last.

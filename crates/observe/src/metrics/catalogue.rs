@@ -16,7 +16,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// The name in the exposition.
+    /// Returns the type's name in the Prometheus exposition format.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Counter => "counter",
@@ -35,7 +35,7 @@ pub struct Family {
     pub kind: Kind,
     /// The unit in UCUM notation, as OTLP requires.
     pub unit: &'static str,
-    /// The labels of its series.
+    /// The names of the metric's labels.
     pub labels: &'static [&'static str],
     /// The help text.
     pub help: &'static str,

@@ -45,7 +45,7 @@ impl RefusedFor {
         Self::Stopped,
     ];
 
-    /// The label's value.
+    /// Returns the value of the metric's `reason` label.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Messages => "messages",
@@ -69,7 +69,7 @@ pub enum GossipRefused {
     Unreadable,
     /// The message is readable, but no node sends such a message.
     Message,
-    /// Too many connections are open: this one was closed for a newer one, or refused.
+    /// The connection was refused, or closed in favour of a newer connection, because too many are open.
     Crowded,
     /// The message took too long to arrive.
     Late,
@@ -92,7 +92,7 @@ impl GossipRefused {
         Self::Answer,
     ];
 
-    /// The label's value.
+    /// Returns the value of the metric's `reason` label.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Rate => "rate",
@@ -154,8 +154,8 @@ impl LogMetrics {
         (count, Duration::from_nanos(ns))
     }
 
-    /// Adds the metrics of a log, or the sums of several logs, to a snapshot.
-    /// Histograms without values, about 60 lines, are left out unless `all` is set.
+    /// Adds the metrics of a log, or the sums of several logs, to a snapshot. Empty histograms would take about 60
+    /// lines of output, so they are omitted unless `all` is set.
     pub fn read(logs: &[&Self], snapshot: &mut Snapshot, place: [&str; 2], all: bool) {
         for (family, of) in [
             (&of::APPENDED_RECORDS, (|log| &log.appended_records) as fn(&Self) -> &Counter),

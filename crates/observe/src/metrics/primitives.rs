@@ -3,7 +3,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Counts up from the start of the node.
+/// A counter that starts at zero when the node starts, and only increases.
 #[derive(Debug, Default)]
 pub struct Counter(AtomicU64);
 
@@ -18,7 +18,7 @@ impl Counter {
         self.0.fetch_add(count, Ordering::Relaxed);
     }
 
-    /// The count so far.
+    /// Returns the counter's current value.
     pub fn get(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }

@@ -1,5 +1,5 @@
-//! The protocols of clients. Each front end declares its own as a `static`, with all its methods, and registers it
-//! with [`super::Metrics::protocol`].
+//! Request metrics for each client protocol. Each front end declares its protocol as a `static`, with all its methods,
+//! and registers it with [`super::Metrics::protocol`].
 
 use super::catalogue::{self as of, Family};
 use super::primitives::{Counter, Histogram};
@@ -7,7 +7,7 @@ use super::snapshot::Snapshot;
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
 
-/// A protocol of clients.
+/// The name and the methods of a client protocol, as they appear in metrics and spans.
 #[derive(Debug)]
 pub struct Protocol {
     /// The value of the label `protocol`; in spans, of `rpc.system`.
@@ -49,7 +49,7 @@ impl Outcome {
     pub const ALL: [Self; 5] =
         [Self::Ok, Self::Invalid, Self::Refused, Self::Failed, Self::Cancelled];
 
-    /// The label's value.
+    /// Returns the value of the metric's `outcome` label.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Ok => "ok",
@@ -130,7 +130,7 @@ impl LabeledCounters {
         *self.counts().entry([family.name, protocol.name, label]).or_default() += 1;
     }
 
-    /// The count so far.
+    /// Returns the current count for this metric, protocol and label.
     pub fn get(&self, family: &'static Family, protocol: &Protocol, label: &'static str) -> u64 {
         self.counts().get(&[family.name, protocol.name, label]).copied().unwrap_or(0)
     }

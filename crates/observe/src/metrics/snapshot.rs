@@ -23,7 +23,7 @@ pub enum Value {
 pub struct Sample {
     /// The metric.
     pub family: &'static Family,
-    /// One value for each of its labels.
+    /// The series' label values, one for each label of the metric.
     pub labels: Vec<String>,
     pub value: Value,
 }
@@ -34,7 +34,7 @@ pub struct Snapshot {
 }
 
 impl Snapshot {
-    /// Adds a number.
+    /// Adds a series of a counter or a gauge with the given value.
     pub fn number(&mut self, family: &'static Family, labels: &[&str], value: f64) {
         assert_ne!(family.kind, Kind::Histogram, "{} is no number", family.name);
         self.add(family, labels, Value::Number(value));
@@ -62,7 +62,8 @@ impl Snapshot {
         self.samples.push(Sample { family, labels, value });
     }
 
-    /// Every metric that has series, with its series, in the order of the catalogue.
+    /// Returns every metric that has at least one series, together with its series, in the order of the metrics
+    /// catalogue.
     pub fn families(&self) -> impl Iterator<Item = (&'static Family, Vec<&Sample>)> {
         CATALOGUE.iter().filter_map(|family| {
             let of_it = |sample: &&Sample| std::ptr::eq(sample.family, *family);
