@@ -44,8 +44,8 @@ impl<A: Child> fmt::Debug for ActorEnv<A> {
 }
 
 impl<A: Child> ActorEnv<A> {
-    /// Returns the generation of this instance, starting at 1. The generation fences the writers that the instance
-    /// starts.
+    /// Returns the generation of this actor instance, which starts at 1 and increases with each restart. Disk writers
+    /// that the instance starts use it to fence off the writers of earlier instances.
     pub fn generation(&self) -> u64 {
         self.generation
     }
@@ -55,7 +55,7 @@ impl<A: Child> ActorEnv<A> {
         self.me.path()
     }
 
-    /// Returns a reference to the actor itself, for sending completions.
+    /// Returns a reference to the actor itself, through which background work can report its completion.
     pub fn me(&self) -> &ActorRef<A> {
         &self.me
     }

@@ -1,5 +1,5 @@
-//! Errors for callers and operators. They tell a caller whether its message may have had an effect. After [`Refused`],
-//! it had none.
+//! The errors that callers of actors and operators of the tree get. They tell a caller whether its message may have had
+//! an effect. A message that is rejected with [`Refused`] had no effect.
 
 use super::ActorPath;
 use duramen_model::{Disposition, Timestamp};
@@ -27,7 +27,7 @@ impl fmt::Display for Load {
     }
 }
 
-/// The message was not delivered and had no effect. The caller may retry where that helps.
+/// The reason why a message was not delivered. The message had no effect, so the caller may safely retry it.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Refused {
     /// The actor is restarting.

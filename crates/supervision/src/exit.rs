@@ -37,7 +37,7 @@ pub enum ExitReason {
         /// The time since the actor last made progress.
         silent_for: Duration,
     },
-    /// The actor's thread was abandoned because of another actor.
+    /// The actor's thread was abandoned because another actor on that thread hung.
     Abandoned,
 }
 

@@ -143,8 +143,8 @@ impl Drop for FenceGuard<'_> {
     fn drop(&mut self) {
         let mut state = self.fence.state.lock();
         state.held -= 1;
-        // Only a newer generation can be waiting. The check saves a system call, which notifying makes even without
-        // waiters.
+        // Only a newer generation can be waiting for the guards to be released. Skip the notification otherwise,
+        // because it may cost a system call even without waiters.
         if state.held == 0 && state.current != state.holder {
             self.fence.released.notify_all();
         }

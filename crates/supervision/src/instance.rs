@@ -51,10 +51,10 @@ pub(super) enum InstanceControl {
     Inject(Fault),
 }
 
-/// The state of an instance that both the instance and the tree write to.
+/// The state of an actor instance that both the instance and the supervision tree write to.
 pub(super) struct InstanceState {
     pub(super) account: Arc<InFlightAccount>,
-    // Both fields are boxed because they stay empty until the instance exits.
+    // `reason` and `last` are boxed to save memory, because they stay empty until the instance exits.
     reason: Mutex<Option<Box<ExitReason>>>,
     last: Mutex<Option<Box<FinalInstanceStats>>>,
 }
@@ -131,7 +131,7 @@ pub(super) struct InstanceHandle {
 
 /// A type-erased child that the tree can start.
 pub(super) trait ChildRunner: Send {
-    /// Starts an instance; its exit is sent to the inbox.
+    /// Starts an instance of the child. The instance's exit is reported to `inbox`.
     fn start(&self, id: u64, generation: u64, inbox: &Inbox, logger: &Logger) -> InstanceHandle;
     /// Makes an instance unreachable.
     fn retract(&self, generation: u64);
@@ -139,7 +139,7 @@ pub(super) trait ChildRunner: Send {
 
 type Factory<A> = dyn Fn(&mut Context<A>, ActorEnv<A>) -> A + Send + Sync;
 
-/// The `Runner` for actors of type `A`.
+/// The `ChildRunner` for actors of type `A`.
 pub(super) struct TypedRunner<A: Child> {
     pub(super) slot: Arc<Slot<A>>,
     pub(super) mailbox_len_max: usize,
@@ -243,7 +243,7 @@ impl<A: Child> InstanceInit<A> {
     /// Runs the instance. `self` is boxed and consumed first because a task reserves space for its arguments until it
     /// completes.
     async fn run(self: Box<Self>) {
-        // With `if let`, each actor's task would reserve space for two instances.
+        // Use `let ... else` rather than `if let`, with which each actor's task would reserve space for two instances.
         let Some(instance) = self.begin() else { return };
         instance.await;
     }
@@ -356,12 +356,13 @@ fn apply<A: Child>(
 
 /// The future that drives an actor. It completes once the actor has been dropped.
 struct Instance<A: Child> {
-    /// Boxed because the instance is moved, which would otherwise take the actor's size twice.
+    /// The actor with its context. It is boxed because the instance is moved, so its task would otherwise reserve space
+    /// for the actor twice.
     actor: Option<Box<ContextFut<A, Context<A>>>>,
     killed: Option<oneshot::Receiver<()>>,
     progress: Arc<ProgressCounters>,
     begun: bool,
-    /// This must be the last field, so that it is dropped last.
+    /// The guard that reports the exit. It must be the last field, so that it is dropped after the actor.
     exit_guard: ExitGuard<A>,
 }
 

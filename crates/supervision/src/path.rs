@@ -8,7 +8,7 @@ use std::sync::Arc;
 pub struct ActorPath(Arc<str>);
 
 impl ActorPath {
-    /// The path of a root.
+    /// Returns the path of a root supervisor with this name.
     pub fn root(name: &str) -> Self {
         Self(name.into())
     }
@@ -47,7 +47,7 @@ impl fmt::Debug for ActorPath {
     }
 }
 
-/// Lets a logger share the path with its actor.
+/// Lets a path be used as a `slog` value, so that a logger shares the path with its actor instead of copying it.
 impl slog::Value for ActorPath {
     fn serialize(
         &self,

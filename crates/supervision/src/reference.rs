@@ -53,7 +53,8 @@ impl<A: Child> ActorRef<A> {
         })
     }
 
-    /// Acquires a permit and creates both ends of a reply channel. The `Reply` goes into the message.
+    /// Acquires a permit and creates both ends of a reply channel. The caller sends the `Reply` inside its message, and
+    /// awaits the `Pending`.
     ///
     /// # Errors
     /// See [`ActorRef::admit`].

@@ -82,7 +82,8 @@ impl<R> Future for Pending<R> {
         if let Poll::Ready(answer) = Pin::new(&mut self.answered).poll(cx) {
             return Poll::Ready(answer.map_err(|_| AskError::Died { path: self.path.clone() }));
         }
-        // Register first, then check: `InFlightAccount::end` does it in the opposite order.
+        // Register the waker before checking the flag. `InFlightAccount::end` sets the flag before it takes the wakers,
+        // so no wake-up is lost.
         self.key = Some(self.account.wait(self.key, cx.waker()));
         if self.account.has_ended() {
             return Poll::Ready(Err(AskError::Died { path: self.path.clone() }));

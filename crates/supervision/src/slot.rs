@@ -1,7 +1,7 @@
-//! An actor's slot, which outlives its restarts. It holds the state that callers see, and the current instance's
-//! address and account of requests in progress.
+//! An actor's slot, which outlives its restarts. It holds the state that callers see, the current instance's address,
+//! and that instance's counters of requests in progress.
 //!
-//! The account belongs to an instance rather than to the actor. An abandoned thread keeps its mailbox forever, and the
+//! The counters belong to an instance rather than to the actor. An abandoned thread keeps its mailbox forever, and the
 //! messages in it must not count against the next instance.
 
 use super::env::Child;
@@ -33,7 +33,7 @@ pub(super) fn run_as(instance_id: u64) -> RunningGuard {
     RunningGuard { before: RUNNING.replace(instance_id) }
 }
 
-/// See [`run_as`].
+/// A guard that restores the thread's previous instance id when it is dropped; see [`run_as`].
 pub(super) struct RunningGuard {
     before: u64,
 }
@@ -44,10 +44,10 @@ impl Drop for RunningGuard {
     }
 }
 
-/// Requests in progress at one instance of an actor, and the waiting callers.
+/// The counters of the requests in progress at one instance of an actor, and the callers that wait for their replies.
 #[derive(Default)]
 pub(super) struct InFlightAccount {
-    /// An id that is unique within the process.
+    /// The id of the actor instance, which is unique within the process.
     instance_id: u64,
     messages: AtomicUsize,
     bytes: AtomicUsize,
@@ -134,7 +134,7 @@ impl InFlightAccount {
     }
 }
 
-/// See [`InFlightAccount::inject_load`].
+/// A guard that removes simulated load when it is dropped; see [`InFlightAccount::inject_load`].
 pub(super) struct InjectedLoad {
     account: Arc<InFlightAccount>,
     messages: usize,
@@ -218,19 +218,19 @@ pub(super) struct Lifecycle {
     pub(super) state: State,
     pub(super) generation: u64,
     pub(super) restarts: u64,
-    /// Boxed because most actors have never exited.
+    /// The reason for the most recent exit. It is boxed because most actors have never exited.
     pub(super) last_exit: Option<Box<ExitReason>>,
     pub(super) started_at: Option<Duration>,
 }
 
-/// The untyped part of a slot.
+/// The part of an actor's slot that does not depend on the actor's type. Supervisors have only this part.
 pub(super) struct SlotState {
     pub(super) path: ActorPath,
     pub(super) clock: Arc<dyn Clock>,
     /// The number of the actor's shard. Unset for supervisors and for actors on the control thread.
     pub(super) shard: OnceLock<u32>,
     hub: Arc<Hub>,
-    /// Created lazily, because supervisors receive no messages and need no recorder.
+    /// The actor's flight recorder. It is created lazily, because supervisors receive no messages and need no recorder.
     recorder: OnceLock<Arc<Recorder>>,
     lifecycle: Mutex<Lifecycle>,
     refused: AtomicU64,
@@ -337,8 +337,8 @@ impl<A: Child> Slot<A> {
             Some(known) if known.generation > generation => Some(Arc::clone(known)),
             _ => Some(Arc::clone(&live)),
         });
-        // The tree abandons an instance by ending its account and then retracting it. Whichever side runs last, the
-        // instance ends up unreachable.
+        // The tree abandons an instance by marking its `InFlightAccount` as ended and then retracting the instance.
+        // Checking that flag after publishing leaves an abandoned instance unreachable, whichever thread runs last.
         if account.has_ended() {
             self.retract(generation);
         } else if self.live.load().as_ref().is_some_and(|live| live.generation == generation) {

@@ -67,7 +67,8 @@ impl Backoff {
 pub struct Admission {
     /// The maximum number of admitted requests that await a reply.
     pub messages_max: usize,
-    /// The maximum total size of those requests. An idle actor admits one request of any size.
+    /// The maximum total size in bytes of the admitted requests that await a reply. An idle actor admits one request of
+    /// any size.
     pub bytes_max: usize,
 }
 

@@ -8,11 +8,11 @@ use std::time::Duration;
 /// The state of an actor or a supervisor.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum State {
-    /// Not running yet.
+    /// The actor or supervisor is not running yet.
     Starting,
-    /// Running.
+    /// The actor or supervisor is running.
     Running,
-    /// Stopping.
+    /// The actor or supervisor is stopping.
     Stopping,
     /// Waiting for a restart.
     Restarting {
@@ -78,7 +78,7 @@ pub struct TreeStatus {
 }
 
 impl TreeStatus {
-    /// Finds a path at or below this one.
+    /// Finds the status of the actor or supervisor at `path` within this subtree.
     pub fn find(&self, path: &ActorPath) -> Option<&Self> {
         if self.path == *path {
             return Some(self);
@@ -131,7 +131,7 @@ pub enum EventKind {
 /// An event in the tree.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Event {
-    /// The actor or supervisor.
+    /// The path of the actor or supervisor that the event concerns.
     pub path: ActorPath,
     /// The generation of the actor or supervisor.
     pub generation: u64,

@@ -76,7 +76,7 @@ impl Supervisor {
     /// Adds a supervisor below this one.
     ///
     /// # Panics
-    /// When the name is taken. See [`Supervisor::try_supervisor`].
+    /// Panics if this supervisor already has a child with that name. See [`Supervisor::try_supervisor`].
     pub fn supervisor(&self, spec: SupervisorSpec) -> Self {
         self.try_supervisor(spec).expect("names below one supervisor differ")
     }
@@ -84,7 +84,7 @@ impl Supervisor {
     /// Adds a supervisor below this one.
     ///
     /// # Errors
-    /// When the name is taken.
+    /// Fails if this supervisor already has a child with that name.
     pub fn try_supervisor(&self, spec: SupervisorSpec) -> Result<Self, TreeError> {
         let path = self.path.child(&spec.name);
         let parent = Some(self.id);
@@ -105,7 +105,7 @@ impl Supervisor {
     /// counts as a crash. It must not block longer than the child's `hang_after`.
     ///
     /// # Panics
-    /// When the name is taken. See [`Supervisor::try_child`].
+    /// Panics if this supervisor already has a child with that name. See [`Supervisor::try_child`].
     pub fn child<A: Child>(
         &self,
         spec: ChildSpec,
@@ -118,7 +118,7 @@ impl Supervisor {
     /// Adds an actor like [`Supervisor::child`], but returns an error instead of panicking.
     ///
     /// # Errors
-    /// When the name is taken.
+    /// Fails if this supervisor already has a child with that name.
     pub fn try_child<A: Child>(
         &self,
         spec: ChildSpec,

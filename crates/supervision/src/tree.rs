@@ -29,13 +29,13 @@ pub(super) enum TreePhase {
 pub(super) struct SharedTreeState {
     pub(super) environment: Environment,
     pub(super) inbox: Inbox,
-    /// Taken by the tree when it starts.
+    /// The receiving end of the tree's input channel, until the tree takes it at its start.
     pub(super) unread: Mutex<Option<mpsc::UnboundedReceiver<TreeInput>>>,
     pub(super) registry: Mutex<Registry>,
     pub(super) events: broadcast::Sender<Event>,
     pub(super) tally: Mutex<Tally>,
     pub(super) stage: watch::Sender<TreePhase>,
-    /// Held by the watchdog's thread.
+    /// A weak reference that stays alive while the watchdog thread runs, for leak checks.
     pub(super) watchdog: Mutex<Weak<AtomicU64>>,
     ids: AtomicU64,
 }
@@ -50,7 +50,7 @@ pub(super) struct Registry {
 pub(super) struct TreeMember {
     parent: Option<u64>,
     kind: Kind,
-    /// Whether its children are quarantined together.
+    /// Whether this member is a supervisor whose children are quarantined together.
     is_one_domain: bool,
     slot_state: Arc<SlotState>,
 }
@@ -111,7 +111,7 @@ impl SharedTreeState {
 
     pub(super) fn emit(&self, path: &ActorPath, generation: u64, kind: EventKind) {
         let at = self.environment.clock.monotonic();
-        // There are usually no subscribers.
+        // The send fails if there are no subscribers, which is the usual case.
         drop(self.events.send(Event { path: path.clone(), generation, at, kind }));
     }
 
@@ -234,7 +234,7 @@ impl TreeHandle {
     /// Stops the actor or supervisor at `path`, waits for it to exit, and removes it.
     ///
     /// # Errors
-    /// When there is nothing at this path, or it is the root.
+    /// Fails if there is nothing at this path, or if the path is the root.
     pub async fn remove(&self, path: &ActorPath) -> Result<(), TreeError> {
         self.command(path, |id, done| Command::Remove { id, done }).await
     }
@@ -242,7 +242,7 @@ impl TreeHandle {
     /// Injects a fault into an actor, within its own task.
     ///
     /// # Errors
-    /// When there is no live actor at this path.
+    /// Fails if there is no live actor at this path.
     pub async fn inject(&self, path: &ActorPath, fault: Fault) -> Result<(), TreeError> {
         self.command(path, |id, done| Command::Inject { id, fault, done }).await
     }
@@ -251,7 +251,7 @@ impl TreeHandle {
     /// Returns once the restart has begun.
     ///
     /// # Errors
-    /// When there is nothing at this path, or it is quarantined or stopping.
+    /// Fails if there is nothing at this path, or if the actor or supervisor is quarantined or stopping.
     pub async fn restart(&self, path: &ActorPath) -> Result<(), TreeError> {
         self.command(path, |id, done| Command::Restart { id, done }).await
     }
@@ -259,7 +259,7 @@ impl TreeHandle {
     /// Quarantines the fault domain of `path`, which stops it and rejects its callers from now on.
     ///
     /// # Errors
-    /// When there is nothing at this path.
+    /// Fails if there is nothing at this path.
     pub async fn quarantine(
         &self,
         path: &ActorPath,
@@ -272,7 +272,7 @@ impl TreeHandle {
     /// Releases the fault domain of this path from quarantine.
     ///
     /// # Errors
-    /// When there is nothing at this path, or it is not quarantined.
+    /// Fails if there is nothing at this path, or if its fault domain is not quarantined.
     pub async fn release(&self, path: &ActorPath) -> Result<(), TreeError> {
         self.command(path, |id, done| Command::Release { id, done }).await
     }

@@ -88,7 +88,7 @@ pub(super) struct InstanceWatchdog {
 }
 
 impl InstanceWatchdog {
-    /// Creates a watch. `id` staggers the pings of idle actors across checks.
+    /// Creates the watchdog for one instance. `id` staggers the pings of idle actors across checks.
     pub(super) fn new(hang_after: Duration, id: u64) -> Self {
         Self {
             hang_after,
@@ -133,7 +133,7 @@ impl InstanceWatchdog {
         } else if !reading.in_poll && reading.polls > self.polls_when_asked {
             WatchdogDecision::Stuck(answer.0)
         } else {
-            // Other actors keep the thread busy. If one of them hangs, its own watch detects that.
+            // Other actors keep the thread busy. If one of them hangs, that actor's own watchdog detects the hang.
             WatchdogDecision::Wait
         }
     }
@@ -161,7 +161,7 @@ pub(super) const CONTROL_BEAT: Duration = Duration::from_secs(1);
 /// control thread and only a process manager can help.
 pub(super) struct ControlThreadWatchdog {
     beats: Arc<AtomicU64>,
-    /// Stops the thread when dropped.
+    /// The sender whose drop stops the watchdog thread.
     _end: SyncSender<()>,
 }
 
@@ -202,7 +202,8 @@ mod tests {
     const WELL: ProgressSnapshot =
         ProgressSnapshot { answered: 0, finished: 0, polls: 10, in_poll: false, thread_polls: 50 };
 
-    /// Checks the same reading until there is a verdict, at the watch's own interval.
+    /// Passes the same progress snapshot to a watchdog at each check interval, and returns the decision that follows
+    /// the hang timeout.
     fn judge(reading: ProgressSnapshot) -> WatchdogDecision {
         let mut watch = InstanceWatchdog::new(SILENT, 0);
         assert_eq!(watch.check(WELL, Duration::ZERO), WatchdogDecision::Ping(1));

@@ -21,9 +21,9 @@ struct ChildTotals {
     known: BTreeMap<ChildId, ChildContribution>,
     /// Children whose entry in `known` may be outdated.
     touched: Vec<ChildId>,
-    /// Children whose view may have changed since the last [`Children::take_changed`].
+    /// The children whose visible state may have changed since the last [`Children::take_changed`].
     changed: BTreeSet<ChildId>,
-    /// The `Setting` that was passed to the last call of `take_changed`.
+    /// The supervisor state that was passed to the last call of `take_changed`.
     setting: Option<ChildViewInputs>,
     /// The children that are waiting to start, ordered by start time.
     due: BTreeSet<(Duration, ChildId)>,
@@ -39,7 +39,7 @@ struct ChildContribution {
     is_active: bool,
     /// Whether stopping the child would change its state.
     is_up: bool,
-    /// Whether this child keeps the supervisor from being up.
+    /// Whether this child has yet to start, and so keeps the supervisor from reporting that it is up.
     is_unsettled: bool,
     due: Option<Duration>,
 }
@@ -116,8 +116,8 @@ impl Children {
         self.records.range_mut(first..).map(|(child, record)| (*child, &mut **record))
     }
 
-    /// Returns the children whose view may have changed. Returns all of them if changes are not tracked or `setting`
-    /// has changed.
+    /// Returns the children whose visible state may have changed since the last call. Returns all children if changes
+    /// are not tracked, or if the supervisor state in `setting` has changed.
     pub fn take_changed(&mut self, setting: ChildViewInputs) -> ChangedChildren {
         let Some(sums) = self.sums() else { return ChangedChildren::All };
         let changed = std::mem::take(&mut sums.changed);
@@ -142,7 +142,7 @@ impl Children {
         (until <= now).then_some(child)
     }
 
-    /// Updates the sums and returns them.
+    /// Brings the totals up to date and returns them, or `None` if totals are not tracked.
     fn sums(&mut self) -> Option<&mut ChildTotals> {
         let sums = self.sums.as_mut()?;
         for child in std::mem::take(&mut sums.touched) {

@@ -12,14 +12,14 @@ pub type ChildId = u64;
 pub enum SupervisorDecision {
     /// Start a child.
     Start {
-        /// The child.
+        /// The child to start.
         child: ChildId,
-        /// Its new generation.
+        /// The generation of the child's new instance.
         generation: u64,
     },
     /// Stop a child, and call [`super::Policy::exited`] once it has exited.
     Stop {
-        /// The child.
+        /// The child to stop.
         child: ChildId,
     },
     /// Call [`super::Policy::wake`] when a crashed child's backoff expires.
@@ -49,7 +49,7 @@ pub enum SupervisorDecision {
     },
     /// A child that was marked for removal has exited.
     Removed {
-        /// The child.
+        /// The child that was removed.
         child: ChildId,
     },
 }
@@ -63,7 +63,7 @@ pub enum VisibleChildState {
     Running,
     /// The child is stopping and will not be restarted.
     Stopping,
-    /// Waiting for a restart, at `until` at the earliest.
+    /// The child is waiting for a restart, which happens at `until` at the earliest.
     Restarting {
         /// The earliest restart time, on the monotonic clock.
         until: Duration,

@@ -28,7 +28,7 @@ use goal::{AfterStopAction, GroupRestart, SupervisorGoal};
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// One supervisor's state.
+/// The state of one supervisor's restart policy.
 #[derive(Debug)]
 pub struct Policy {
     strategy: Strategy,
@@ -44,7 +44,7 @@ pub struct Policy {
     out: Vec<SupervisorDecision>,
 }
 
-/// The supervisor state that the views of all children depend on.
+/// The part of a supervisor's state on which the visible states of all its children depend.
 #[derive(Debug, Clone, Copy, PartialEq)]
 struct ChildViewInputs {
     goal: std::mem::Discriminant<SupervisorGoal>,
@@ -413,8 +413,8 @@ impl Policy {
             AfterStopAction::Escalate { child, reason } => {
                 self.out.push(SupervisorDecision::Escalate { child, reason });
             }
-            // The parent sees a quarantined supervisor as up, because it responds, if only with rejections. Report that
-            // now: the parent is waiting for it, and there may be no later event.
+            // A quarantined supervisor counts as up for its parent, because it responds, if only with rejections.
+            // Report `Up` now: the parent is waiting for that, and there may be no later event.
             AfterStopAction::Quarantine => {
                 self.goal = SupervisorGoal::Up;
                 self.advance_startup(now);
@@ -491,8 +491,8 @@ impl Policy {
             if ripe && record.quarantine.is_none() {
                 self.out.push(record.begin(child));
             }
-            // An independent child waits for the one before it only at its
-            // first start. Later, a slow child must not keep the others down.
+            // An independent child waits for the previous child only during the first start. After that, a slow child
+            // must not keep the others down.
             if record.state == ChildPhase::Starting && (dependent || record.fresh) {
                 return;
             }
@@ -501,7 +501,7 @@ impl Policy {
 
     fn is_settled(&mut self) -> bool {
         let counted = self.children.are_unsettled().map(|are_unsettled| !are_unsettled);
-        // Tests go on to verify the totals against the children.
+        // In test builds, do not return early, so that the cached totals are verified against the children.
         if let (Some(is_settled), false) = (counted, cfg!(test)) {
             return is_settled;
         }

@@ -184,8 +184,8 @@ impl SupervisorModel {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 1_000, ..ProptestConfig::default() })]
 
-    /// No sequence leads to two instances of a child, an out-of-order start, too many restarts, or a forgotten child.
-    /// `World` makes these checks.
+    /// No sequence of events leads to two instances of a child, an out-of-order start, too many restarts, or a
+    /// forgotten child. `SupervisorModel` makes these checks.
     #[test]
     fn no_sequence_of_events_breaks_an_invariant(
         moves in moves(),

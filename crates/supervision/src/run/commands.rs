@@ -184,7 +184,7 @@ impl Tree {
         if !released {
             return Err(self.release_error(id));
         }
-        // The root has no supervisor that publishes its state.
+        // The root has no parent that would publish its state, so set the state here.
         if supervisor == self.root && child.is_none() {
             self.nodes[self.root].slot_state.lifecycle().state = State::Running;
         }

@@ -1,4 +1,4 @@
-//! Carries out decisions, and handles their results.
+//! Carries out the decisions of the supervisors' restart policies, and handles the resulting starts and exits.
 
 use super::*;
 use std::sync::atomic::Ordering;
@@ -199,7 +199,8 @@ impl Tree {
         }
         slog::error!(self.shared.environment.logger, "a hung thread is given up and replaced";
             "shard" => shard.name(), "actors" => there.len(), "because" => %reason);
-        // Report the oldest first, so that the exits of later actors in the same group do not count as crashes.
+        // Report the exits of the oldest actors first, so that the exits of later actors in the same restart group do
+        // not count as crashes.
         there.sort_unstable();
         for (id, generation) in there {
             self.emit(id, EventKind::Abandoned);
@@ -266,7 +267,7 @@ impl Tree {
             "actor" => %node.slot_state.path, "because" => %reason);
         match node.parent {
             Some(parent) => drop(self.stale.insert((parent, id))),
-            // The root has no supervisor that publishes its state.
+            // The root has no parent that would publish its state, so set the state here.
             None => {
                 let reason = reason.clone();
                 node.slot_state.lifecycle().state = State::Quarantined { reason, since };

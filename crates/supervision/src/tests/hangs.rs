@@ -169,7 +169,8 @@ fn an_actor_that_waits_on_itself_is_aborted_and_its_thread_kept() {
     });
 }
 
-/// Advances a manual clock by ten times `hang_after`, one watchdog check at a time.
+/// The test advances a manual clock by ten times `hang_after`, one watchdog check at a time, and no actor may count as
+/// hung.
 #[test]
 fn an_idle_or_busy_actor_is_not_taken_for_a_hung_one() {
     on_system(async {

@@ -65,7 +65,7 @@ enum Ask {
     Panic(Reply<u64>),
     PanicLater(Reply<u64>),
     Block(ThreadBlocker, Reply<u64>),
-    /// Waits for itself forever.
+    /// Makes the actor wait for itself forever.
     Deadlock,
     Fail(&'static str, Disposition),
     /// Sends to another actor after blocking: an abandoned thread must not succeed.
