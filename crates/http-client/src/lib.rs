@@ -1,5 +1,5 @@
-//! An HTTP or HTTPS client for a single server that is not a duramen node: the origin of an edge, or another schema
-//! registry. Start with `Origin`. This crate is internal to duramen.
+//! An HTTP or HTTPS client for a single server that is not a duramen node: the origin server behind an edge cache, or
+//! another schema registry. Start with `OriginClient`. This crate is internal to duramen.
 
 use bytes::Bytes;
 use http::header::{CONTENT_LENGTH, HOST, HeaderValue, TRANSFER_ENCODING};
