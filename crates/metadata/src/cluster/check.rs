@@ -233,7 +233,7 @@ pub fn check_topic_settings(
 
 /// Returns a description of the expected values if `value` is not valid for `kind`.
 fn expected_instead(kind: TopicSettingKind, value: &str) -> Option<String> {
-    let integer = value.parse::<i64>().ok().filter(|_| is_text(value));
+    let integer = if is_text(value) { value.parse::<i64>().ok() } else { None };
     let (is_sound, expected) = match kind {
         TopicSettingKind::Size => {
             (parse_quantity(value, &SIZE_UNITS).is_some(), "a size, as 64MiB")
@@ -289,5 +289,8 @@ fn parse_quantity(text: &str, units: &[(&str, u64)]) -> Option<u64> {
     };
     let denominator = 10_u128.pow(fraction.len() as u32);
     let total = (u128::from(whole) * denominator + u128::from(parts)) * each;
-    u64::try_from(total / denominator).ok().filter(|_| total.is_multiple_of(denominator))
+    if !total.is_multiple_of(denominator) {
+        return None;
+    }
+    u64::try_from(total / denominator).ok()
 }

@@ -149,7 +149,8 @@ impl CatalogueRecord {
         by: Option<OnBehalf>,
         protocol: u32,
     ) -> Self {
-        Self::Command { command, absent, by: by.filter(|_| protocol >= ON_BEHALF_SINCE) }
+        let by = if protocol >= ON_BEHALF_SINCE { by } else { None };
+        Self::Command { command, absent, by }
     }
 
     /// Encodes the record.
@@ -242,6 +243,9 @@ impl ForwardedCommandResponse {
 
     /// Decodes the output of [`ForwardedCommandResponse::encode`]. Returns `None` for any other bytes.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
-        serde_json::from_slice(bytes).ok().filter(|_| bytes.len() <= BYTES_MAX)
+        if bytes.len() > BYTES_MAX {
+            return None;
+        }
+        serde_json::from_slice(bytes).ok()
     }
 }

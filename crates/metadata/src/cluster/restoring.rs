@@ -84,7 +84,9 @@ impl Catalogue {
 
     /// Returns the catalogue as clients and backups see it, or `None` if no topic is hidden.
     pub fn without_restoring(&self) -> Option<Self> {
-        self.restoring().next().filter(|_| !is_injected(InjectedBug::ShowRestoringTopics))?;
+        if self.restoring().next().is_none() || is_injected(InjectedBug::ShowRestoringTopics) {
+            return None;
+        }
         let mut visible = self.clone();
         visible.topics.retain(|_, topic| topic.settings.restoring().is_none());
         Some(visible)
@@ -131,11 +133,10 @@ impl Catalogue {
     pub(super) fn restore(&mut self, step: &RestoreStep) -> Result<Outcome, Rejection> {
         match step {
             RestoreStep::Begin { name, origin, partitions, replication_factor, settings, term } => {
-                let shape = (*partitions, *replication_factor);
-                self.begin_restore((name, origin), shape, settings, *term)
+                self.begin_restore(name, origin, *partitions, *replication_factor, settings, *term)
             }
             RestoreStep::Fill { topic, partition, node, start } => {
-                self.fill((*topic, *partition), *node, *start)
+                self.fill(*topic, *partition, *node, *start)
             }
             RestoreStep::Finish { topics } => self.finish_restore(topics),
         }
@@ -144,8 +145,10 @@ impl Catalogue {
 
     fn begin_restore(
         &mut self,
-        (name, origin): (&TopicName, &str),
-        (partitions, replication_factor): (u32, u32),
+        name: &TopicName,
+        origin: &str,
+        partitions: u32,
+        replication_factor: u32,
         settings: &TopicSettings,
         term: Term,
     ) -> Result<(), Rejection> {
@@ -162,7 +165,7 @@ impl Catalogue {
         }
         let mut settings = settings.clone();
         settings.0.retain(|key, _| key != STORE_MARKER && key != TABLE_PARTITIONS);
-        let mut topic = self.new_topic(name, (partitions, replication_factor), &settings)?;
+        let mut topic = self.new_topic(name, partitions, replication_factor, &settings)?;
         // Unlike for a new topic, take the settings unchanged, so that they keep their original meaning.
         topic.settings = settings.with_partitions(partitions);
         topic.settings.0.insert(RESTORING.into(), origin.into());
@@ -174,7 +177,8 @@ impl Catalogue {
 
     fn fill(
         &mut self,
-        (topic, partition): (TopicId, u32),
+        topic: TopicId,
+        partition: u32,
         node: NodeId,
         start: Offset,
     ) -> Result<(), Rejection> {

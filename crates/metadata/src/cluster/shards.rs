@@ -49,7 +49,7 @@ impl Catalogue {
         let Shards { keyed, used, generation, .. } = topic.shards();
         topic.shards().check_resize(name, active)?;
         let partitions = active.max(topic.partitions.len() as u32);
-        self.alter_topic(name, (Some(partitions), None), &TopicSettings::default(), absent)?;
+        self.alter_topic(name, Some(partitions), None, &TopicSettings::default(), absent)?;
         if let Some(topic) = self.topics.get_mut(name) {
             let used = used.max(active);
             let generation = generation.saturating_add(1);

@@ -60,10 +60,10 @@ impl Catalogue {
             Command::Found { .. } => unreachable!("answered above"),
             Command::Register(node) => self.register(node),
             Command::CreateTopic { name, partitions, replication_factor, settings } => {
-                self.create_topic(name, (*partitions, *replication_factor), settings, absent)
+                self.create_topic(name, *partitions, *replication_factor, settings, absent)
             }
             Command::AlterTopic { name, partitions, replication_factor, settings } => {
-                self.alter_topic(name, (*partitions, *replication_factor), settings, absent)
+                self.alter_topic(name, *partitions, *replication_factor, settings, absent)
             }
             Command::CreateTopicOn { name, nodes, settings } => {
                 self.create_topic_on(name, nodes, settings, absent)

@@ -19,7 +19,7 @@ impl Catalogue {
         absent: &[NodeId],
     ) -> ApplyResult {
         let factor = nodes.first().map_or(0, Vec::len) as u32;
-        let topic = self.new_topic(name, (nodes.len() as u32, factor), settings)?;
+        let topic = self.new_topic(name, nodes.len() as u32, factor, settings)?;
         self.check_named(nodes, factor as usize, absent)?;
         let partitions = self.place_on(nodes)?;
         self.last_topic = topic.id.0;

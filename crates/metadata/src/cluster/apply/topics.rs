@@ -18,11 +18,12 @@ impl Catalogue {
     pub(super) fn create_topic(
         &mut self,
         name: &TopicName,
-        (partitions, replication_factor): (u32, u32),
+        partitions: u32,
+        replication_factor: u32,
         settings: &TopicSettings,
         absent: &[NodeId],
     ) -> ApplyResult {
-        let topic = self.new_topic(name, (partitions, replication_factor), settings)?;
+        let topic = self.new_topic(name, partitions, replication_factor, settings)?;
         let placed = self.place(&topic, partitions, absent)?;
         self.last_topic = topic.id.0;
         self.topics.insert(name.clone(), Topic { partitions: placed, ..topic });
@@ -33,7 +34,8 @@ impl Catalogue {
     pub(in crate::cluster) fn new_topic(
         &self,
         name: &TopicName,
-        (partitions, replication_factor): (u32, u32),
+        partitions: u32,
+        replication_factor: u32,
         settings: &TopicSettings,
     ) -> Result<Topic, Rejection> {
         if self.topics.contains_key(name) {
@@ -60,7 +62,8 @@ impl Catalogue {
     pub(in crate::cluster) fn alter_topic(
         &mut self,
         name: &TopicName,
-        (partitions, replication_factor): (Option<u32>, Option<u32>),
+        partitions: Option<u32>,
+        replication_factor: Option<u32>,
         settings: &TopicSettings,
         absent: &[NodeId],
     ) -> ApplyResult {
