@@ -6,6 +6,7 @@ use super::{Call, TraceContext};
 use duramen_model::{Chance, Clock, ManualClock};
 use std::borrow::Cow;
 use std::fmt;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -185,7 +186,7 @@ impl Tracer {
         attributes: Vec<(&'static str, Attribute)>,
         error: Option<Cow<'static, str>>,
     ) {
-        self.submit(name, SpanKind::Internal, place, parent_id, (from, to), attributes, error);
+        self.submit(name, SpanKind::Internal, place, parent_id, from..to, attributes, error);
     }
 
     /// Records the span of a whole command that sends requests to nodes.
@@ -197,7 +198,7 @@ impl Tracer {
         attributes: Vec<(&'static str, Attribute)>,
         error: Option<Cow<'static, str>>,
     ) {
-        let span = (from, self.now());
+        let span = from..self.now();
         self.submit(name, SpanKind::Client, place, 0, span, attributes, error);
     }
 
@@ -213,15 +214,15 @@ impl Tracer {
         kind: SpanKind,
         TraceContext { trace_id, span_id, .. }: TraceContext,
         parent_id: u64,
-        (from, to): (Duration, Duration),
+        time: Range<Duration>,
         attributes: Vec<(&'static str, Attribute)>,
         error: Option<Cow<'static, str>>,
     ) {
         let Some(sink) = &self.sink else { return };
         let epoch_ns = self.epoch_ns();
         let wall = |at: Duration| epoch_ns.saturating_add(nanos(at));
-        let start_ns = wall(from);
-        let end_ns = wall(to);
+        let start_ns = wall(time.start);
+        let end_ns = wall(time.end);
         sink.submit(SpanRecord {
             name,
             kind,
@@ -301,7 +302,7 @@ impl Instruments {
             ("duramen.outcome", outcome.name().into()),
         ];
         let error = (outcome != Outcome::Ok).then(|| Cow::Owned(why()));
-        self.tracer.submit(name, SpanKind::Server, place, parent_id, (at, now), attributes, error);
+        self.tracer.submit(name, SpanKind::Server, place, parent_id, at..now, attributes, error);
     }
 }
 

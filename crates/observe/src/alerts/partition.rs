@@ -105,8 +105,10 @@ impl PartitionBaselines {
                 self.lags.entry(*node).or_insert_with(|| RollingBaseline::new(Quantity::Lag));
             found.extend(signal.observe(Some(lag)).map(|d| (Cause::LaggingFollower(*node), d)));
         }
-        let errors = self.errors.observe(rate(|s| s.errors)).filter(|_| found.is_empty());
-        found.extend(errors.map(|d| (Cause::Errors(name()), d)));
+        let errors = self.errors.observe(rate(|s| s.errors));
+        if found.is_empty() {
+            found.extend(errors.map(|d| (Cause::Errors(name()), d)));
+        }
         self.last = (now, sample);
         let finding = |(cause, departure)| Finding { cause, partition: name(), departure };
         found.into_iter().map(finding).collect()

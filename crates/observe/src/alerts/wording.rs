@@ -45,7 +45,9 @@ impl Alert {
         if self.partitions > 1 {
             sentence += &format!("; {} partitions are affected", self.partitions);
         }
-        if let Some(client) = self.client.as_ref().filter(|_| quantity != Quantity::Lag) {
+        if quantity != Quantity::Lag
+            && let Some(client) = &self.client
+        {
             sentence += &format!("; the busiest client is {client}");
         }
         sentence
