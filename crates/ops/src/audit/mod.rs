@@ -108,14 +108,15 @@ impl PendingAuditEvents {
 impl AuditLog {
     /// Creates the audit log of a data directory. No file is created before the first event.
     pub fn new(data_dir: &Path, clock: Arc<dyn Clock>, logger: Logger) -> Self {
-        Self::with_limits(data_dir, clock, logger, (FILE_BYTES_MAX, FILES_MAX))
+        Self::with_limits(data_dir, clock, logger, FILE_BYTES_MAX, FILES_MAX)
     }
 
     fn with_limits(
         data_dir: &Path,
         clock: Arc<dyn Clock>,
         logger: Logger,
-        (file_bytes_max, files_max): (u64, usize),
+        file_bytes_max: u64,
+        files_max: usize,
     ) -> Self {
         let directory = data_dir.join(DIRECTORY);
         let waiting = Mutex::default();

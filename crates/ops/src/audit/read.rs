@@ -44,8 +44,8 @@ impl AuditTail {
             if whole == 0 {
                 // If the file was closed meanwhile, the log continues in the next one.
                 let is_over = !*is_current || self.closed_at(self.after);
-                self.at = self.at.take().filter(|_| !is_over);
                 if is_over {
+                    self.at = None;
                     continue;
                 }
                 break;
@@ -117,7 +117,7 @@ pub fn end(directory: &Path) -> io::Result<u64> {
 /// Returns whether the audit log has reached its maximum number of files, so that rotation may have removed older
 /// files. Otherwise, the oldest file must begin with line number 1.
 #[allow(clippy::disallowed_methods, reason = "the edge where the audit log is read")]
-fn may_have_removed_files(all: &[PathBuf], (file_bytes_max, files_max): (u64, usize)) -> bool {
+fn may_have_removed_files(all: &[PathBuf], file_bytes_max: u64, files_max: usize) -> bool {
     let closed = all.iter().filter(|path| !path.ends_with(CURRENT)).count();
     let first = all.first().and_then(|path| fs::metadata(path).ok());
     closed >= files_max && first.is_some_and(|first| first.len() >= file_bytes_max)
@@ -163,7 +163,9 @@ pub(super) fn read_kept(
 ) -> Result<AuditHashChain, (PathBuf, usize, String)> {
     let odd = |path: &Path, line: usize, what: String| (path.to_owned(), line, what);
     let all = files(directory).map_err(|error| odd(directory, 0, error.to_string()))?;
-    let mut chain = (!may_have_removed_files(&all, limits)).then(AuditHashChain::default);
+    let (file_bytes_max, files_max) = limits;
+    let mut chain =
+        (!may_have_removed_files(&all, file_bytes_max, files_max)).then(AuditHashChain::default);
     for (place, path) in all.iter().enumerate() {
         let file = File::open(path).map_err(|error| odd(path, 0, error.to_string()))?;
         let mut file = BufReader::new(file);

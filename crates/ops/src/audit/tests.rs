@@ -45,7 +45,7 @@ fn notes_outlive_the_node_and_a_flood_is_folded() {
 /// An audit log that closes its file after each write.
 fn turning(directory: &Path, files_max: usize) -> AuditLog {
     let logger = Logger::root(slog::Discard, o!());
-    AuditLog::with_limits(directory, Arc::new(SystemClock::new()), logger, (1, files_max))
+    AuditLog::with_limits(directory, Arc::new(SystemClock::new()), logger, 1, files_max)
 }
 
 fn numbers(place: &Path) -> Result<Vec<u64>, (PathBuf, usize, String)> {

@@ -89,7 +89,9 @@ fn check_addresses(settings: &Settings, broken: &mut Vec<(&'static str, String)>
             _ => (!tls.is_on()).then(|| reachable_from_outside(addr)),
         };
         broken.extend(exposed.map(|needed| (key, needed)));
-        if let Some(other) = taken.insert(addr, key).filter(|_| addr.port() != 0) {
+        if let Some(other) = taken.insert(addr, key)
+            && addr.port() != 0
+        {
             let other = if other == key { "the address of two listeners" } else { other };
             broken.push((key, format!("{other} is the same; each needs a port of its own")));
         }
