@@ -228,7 +228,8 @@ mod tests {
             calls in prop::collection::vec((0..3u8, 1..6u64), 0..60),
         ) {
             let fence = Fence::new();
-            let (mut current, mut inside) = (0, Vec::<(u64, FenceGuard<'_>)>::new());
+            let mut current = 0;
+            let mut inside = Vec::<(u64, FenceGuard<'_>)>::new();
             for (call, generation) in calls {
                 match call {
                     0 => {

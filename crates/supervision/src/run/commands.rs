@@ -8,7 +8,7 @@ impl Tree {
         match command {
             Command::AddSupervisor { id, parent, spec, slot_state, is_vital } => {
                 self.add_supervisor(id, parent, &spec, slot_state);
-                if let Some(parent) = parent.filter(|_| is_vital) {
+                if is_vital && let Some(parent) = parent {
                     self.decide(parent, |policy, now| policy.make_vital(id, now));
                 }
             }

@@ -109,7 +109,9 @@ impl Tree {
             return self.arm(grace, Timer::Overdue { id, generation, aborted: true });
         }
         match handle.thread.clone() {
-            Some(thread) => self.abandon(thread, id, ExitReason::Hung { silent_for: grace * 2 }),
+            Some((shard, thread)) => {
+                self.abandon(&shard, thread, id, ExitReason::Hung { silent_for: grace * 2 })
+            }
             None => {
                 slog::warn!(self.shared.environment.logger,
                     "an actor of the control thread does not end";
@@ -140,8 +142,8 @@ impl Tree {
                 drop(handle.control.unbounded_send(InstanceControl::Ping(number)))
             }
             WatchdogDecision::Hung(silent_for) if handle.thread.is_some() => {
-                let thread = handle.thread.clone().expect("just seen");
-                return self.abandon(thread, id, ExitReason::Hung { silent_for });
+                let (shard, thread) = handle.thread.clone().expect("just seen");
+                return self.abandon(&shard, thread, id, ExitReason::Hung { silent_for });
             }
             WatchdogDecision::Stuck(silent_for) | WatchdogDecision::Hung(silent_for) => {
                 handle.state.set_reason(ExitReason::Hung { silent_for });
@@ -158,24 +160,22 @@ impl Tree {
 
     /// Returns the actor that the given thread is currently polling. If the thread hangs, that actor is the cause, even
     /// if the hang was first detected on another actor.
-    fn blocking_actor(&self, (shard, thread): &(Arc<Shard>, u64)) -> Option<u64> {
+    fn blocking_actor(&self, shard: &Arc<Shard>, thread: u64) -> Option<u64> {
         let is_blocking = |node: &TreeNode| {
             let TreeNodeKind::Actor { instance: Some((handle, _)), .. } = &node.body else {
                 return false;
             };
             let on_it = handle.thread.as_ref();
-            on_it.is_some_and(|(other, at)| Arc::ptr_eq(other, shard) && at == thread)
+            on_it.is_some_and(|(other, at)| Arc::ptr_eq(other, shard) && *at == thread)
                 && handle.progress.in_poll.load(Ordering::Acquire)
         };
         self.nodes.iter().find(|(_, node)| is_blocking(node)).map(|(id, _)| id)
     }
 
     /// Abandons a thread with all actors on it.
-    fn abandon(&mut self, (shard, thread): (Arc<Shard>, u64), noticed: u64, reason: ExitReason) {
+    fn abandon(&mut self, shard: &Arc<Shard>, thread: u64, noticed: u64, reason: ExitReason) {
         shard.abandon(thread);
-        let hung = (shard, thread);
-        let culprit = self.blocking_actor(&hung).unwrap_or(noticed);
-        let (shard, thread) = hung;
+        let culprit = self.blocking_actor(shard, thread).unwrap_or(noticed);
         let mut there: Vec<(u64, u64)> = Vec::new();
         for (id, node) in self.nodes.iter_mut() {
             let TreeNodeKind::Actor { runner, instance: Some((handle, _)), .. } = &mut node.body
@@ -183,7 +183,7 @@ impl Tree {
                 continue;
             };
             let on_it = handle.thread.as_ref();
-            if !on_it.is_some_and(|(other, at)| Arc::ptr_eq(other, &shard) && *at == thread) {
+            if !on_it.is_some_and(|(other, at)| Arc::ptr_eq(other, shard) && *at == thread) {
                 continue;
             }
             // From here on the actor can neither send nor receive, and no caller waits for it.

@@ -258,7 +258,8 @@ impl Wake for StateAtWake {
 }
 
 async fn state_at_answer(
-    (tree, actor): (&TreeHandle, &ActorPath),
+    tree: &TreeHandle,
+    actor: &ActorPath,
     command: impl Future<Output = Result<(), TreeError>>,
 ) -> State {
     let (seen, mut states) = mpsc::unbounded_channel();
@@ -279,14 +280,14 @@ fn the_states_show_an_operators_command_when_it_is_answered() {
         let mut watched = WatchedTree::start(&root).await;
         let tree = watched.tree.clone();
         let path = domain.path();
-        let of = (&tree, actor.path());
 
-        let state = state_at_answer(of, tree.restart(path)).await;
+        let state = state_at_answer(&tree, actor.path(), tree.restart(path)).await;
         assert!(matches!(state, State::Restarting { .. }), "{state:?}");
         watched.started(&actor, 2).await;
-        let state = state_at_answer(of, tree.quarantine(path, "under repair")).await;
+        let state =
+            state_at_answer(&tree, actor.path(), tree.quarantine(path, "under repair")).await;
         assert!(matches!(state, State::Quarantined { .. }), "{state:?}");
-        let state = state_at_answer(of, tree.release(path)).await;
+        let state = state_at_answer(&tree, actor.path(), tree.release(path)).await;
         assert!(!matches!(state, State::Quarantined { .. }), "{state:?}");
         tree.shutdown().await.unwrap();
     });
