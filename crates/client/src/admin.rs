@@ -15,8 +15,8 @@ use tonic_health::pb::health_client::HealthClient;
 /// The interval between checks of whether all partitions of a new topic have a leader.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// The client of `duramen.v1.Admin`. It shares the connection of
-/// the client that it was made from. Any node accepts these calls.
+/// A client for the gRPC service `duramen.v1.Admin`, whose calls every node accepts. It shares the connection of the
+/// `Client` that created it.
 #[derive(Debug, Clone)]
 pub struct Admin {
     pub(crate) client: Client,

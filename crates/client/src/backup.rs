@@ -7,13 +7,14 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
-/// An open `Admin.Hold` call. Dropping it releases the hold.
+/// An open `Admin.Hold` call, which makes a node retain its records during a backup. Dropping this value closes the
+/// call, and the node may delete records again.
 #[derive(Debug)]
 pub struct Hold {
     address: String,
     steps: mpsc::Sender<pb::HoldRequest>,
     answers: Streaming<pb::HoldResponse>,
-    /// The number of steps whose response has not been read yet.
+    /// The number of requests sent on this call whose response has not been read yet.
     unanswered: usize,
 }
 
@@ -31,7 +32,8 @@ impl Admin {
         Ok(Hold { address, steps, answers, unanswered: 0 })
     }
 
-    /// Reads a partition as it was at a cut. The first batch has no record before the requested offset.
+    /// Reads a partition up to a backup's cut, the end offset that the backup recorded for it. The first batch has no
+    /// record before the requested offset.
     ///
     /// # Errors
     /// The node refused the request, or cannot be reached.
@@ -48,7 +50,8 @@ impl Admin {
 }
 
 impl Hold {
-    /// Sends a step and returns its response. If the future is dropped, the next call skips the abandoned response.
+    /// Sends a request on the open call and returns its response. If the future is dropped, the next call of this
+    /// method skips the abandoned response.
     ///
     /// # Errors
     /// The hold has ended.

@@ -22,7 +22,7 @@ pub struct Bearer {
 pub(super) type AuthChannel = InterceptedService<Channel, Bearer>;
 
 impl Bearer {
-    /// Wraps a token; `None` if it is not a valid header value.
+    /// Creates credentials from a bearer token. Returns `None` if the token is not a valid header value.
     pub fn new(token: &str) -> Option<Self> {
         Self::of_header(&format!("Bearer {}", token.trim()))
     }
@@ -52,7 +52,7 @@ impl fmt::Debug for Bearer {
     }
 }
 
-/// Does not show the password.
+/// Formats the request without its password.
 impl fmt::Debug for SetUserRequest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("SetUserRequest").field("name", &self.name).finish_non_exhaustive()

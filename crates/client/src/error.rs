@@ -45,9 +45,9 @@ pub enum ClientError {
         if *.definite { "" } else { "; whether it is stored is unknown" }
     )]
     Deadline {
-        /// The time allowed.
+        /// The timeout that expired.
         after: Duration,
-        /// True: nothing was stored. False: the outcome is unknown.
+        /// Whether it is certain that nothing was stored. If false, the outcome is unknown.
         definite: bool,
         /// The last error before the deadline, if known.
         source: Option<Box<dyn Error + Send + Sync>>,
@@ -69,7 +69,7 @@ pub struct Refusal {
     pub message: String,
     /// The delay after which a retry may succeed, if the node gave one.
     pub retry_after: Option<Duration>,
-    /// True: nothing of the request was or will be stored. False: the outcome is unknown.
+    /// Whether it is certain that nothing of the request was or will be stored. If false, the outcome is unknown.
     pub definite: bool,
     /// The leader, if the request must go to another node.
     pub leader: Option<LeaderHint>,
@@ -111,8 +111,8 @@ impl Refusal {
         !self.definite && matches!(self.code, Code::Unknown | Code::DeadlineExceeded)
     }
 
-    /// Returns whether the node may have started to process the request. Error messages call that "failed" instead of
-    /// "refused".
+    /// Returns whether the node may have started to process the request. The error message then says "failed" instead
+    /// of "refused".
     #[doc(hidden)]
     pub fn may_be_interrupted(&self) -> bool {
         !self.definite && self.code == Code::Unavailable
@@ -155,7 +155,8 @@ impl ClientError {
             address: address.clone(),
             term: number(leader_keys::TERM),
         });
-        // Unless the node says so itself, only refusals that precede any append are definite.
+        // If the node does not state whether the outcome is definite, only the status codes that are returned before
+        // any append count as definite.
         let definite = said.map_or(
             matches!(
                 status.code(),
@@ -163,7 +164,7 @@ impl ClientError {
             ),
             |said| said == "true",
         );
-        // The released `Refusal` has no field for the detailed reason, so its message has to keep it.
+        // `Refusal` is public API and has no field for the detailed reason, so the reason is encoded in its message.
         let reason =
             word(DetailedReason::METADATA_KEY).and_then(|code| DetailedReason::from_code(code));
         let message = match reason {
@@ -231,7 +232,7 @@ impl ClientError {
     }
 }
 
-/// This classification is only valid for read-only calls and idempotent appends.
+/// Classifies errors for retries. The classification is only valid for read-only calls and idempotent appends.
 impl Classify for ClientError {
     fn class(&self) -> ErrorClass {
         match self {

@@ -16,7 +16,7 @@ pub enum Position {
     Start,
     /// The offset after the newest readable record.
     End,
-    /// This offset.
+    /// The record at the given offset.
     Offset(Offset),
     /// This many records before the end, or the start if there are fewer.
     BeforeEnd(u64),
@@ -87,7 +87,7 @@ pub struct Chunks {
     topic_id: u32,
 }
 
-/// A resolved position: the offset and the topic.
+/// The offset that a start position was resolved to, with the id of the topic that it belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct ResolvedPosition {
     pub offset: Offset,

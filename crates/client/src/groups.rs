@@ -9,7 +9,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 
-/// The client of `duramen.v1.Groups`. It shares the connection of the client that it was made from.
+/// A client for the gRPC service `duramen.v1.Groups`. It shares the connection of the `Client` that created it.
 #[derive(Debug, Clone)]
 pub struct Groups {
     client: Client,

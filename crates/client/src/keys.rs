@@ -9,7 +9,7 @@ use pb::keys_client::KeysClient;
 /// The maximum number of keys in one request.
 pub const KEYS_MAX: usize = 1000;
 
-/// The client of `duramen.v1.Keys`. It shares the connection of the client that it was made from.
+/// A client for the gRPC service `duramen.v1.Keys`. It shares the connection of the `Client` that created it.
 #[derive(Debug, Clone)]
 pub struct Keys {
     client: Client,

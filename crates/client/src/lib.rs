@@ -132,7 +132,7 @@ pub struct Client {
     grpc: LogClient<AuthChannel>,
     /// The trace context sent with each request.
     traceparent: Option<AsciiMetadataValue>,
-    /// The member to which the node relays each request.
+    /// The id of the cluster member to which the connected node relays each request, if any.
     relay_to: Option<u32>,
 }
 
@@ -192,8 +192,8 @@ impl Client {
         self
     }
 
-    /// Makes the node relay further requests to the member with this id. Nodes relay only a few methods, and nodes of
-    /// earlier releases respond themselves.
+    /// Makes the connected node relay further requests to the cluster member with this id. Only a few methods are
+    /// relayed, and nodes of earlier releases serve the request themselves instead.
     #[doc(hidden)]
     #[must_use]
     pub fn through(mut self, member: u32) -> Self {

@@ -6,7 +6,7 @@ use crate::wire::pb::duramen::v1 as pb;
 use pb::observe_client::ObserveClient;
 use tonic::Streaming;
 
-/// The client of `duramen.v1.Observe`. It shares the connection of the client that it was made from.
+/// A client for the gRPC service `duramen.v1.Observe`. It shares the connection of the `Client` that created it.
 #[derive(Debug, Clone)]
 pub struct Observer {
     client: Client,
@@ -45,7 +45,7 @@ impl Observer {
         self.client.unwrap_response(answered)
     }
 
-    /// Opens a tap.
+    /// Opens a tap, a live stream of the messages that the matching actors exchange.
     ///
     /// # Errors
     /// Nothing matches the pattern, the limit of taps is reached, or the node cannot be reached.
@@ -57,7 +57,7 @@ impl Observer {
         })
     }
 
-    /// Requests an explanation of why the subject is waiting.
+    /// Asks the node to explain what `subject` is currently waiting for.
     ///
     /// # Errors
     /// The subject does not exist, or the node cannot be reached.

@@ -10,10 +10,11 @@ use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
-/// The maximum number of credit grants that wait to be sent.
+/// The maximum number of queued flow-control messages, each of which allows the node to deliver more messages on a
+/// dequeue stream.
 const GRANTS_MAX: usize = 64;
 
-/// The work queue at one node. It shares the connection of the client that it was made from.
+/// A client for the work queue on one node. It shares the connection of the `Client` that created it.
 #[derive(Debug, Clone)]
 pub struct Queue {
     client: Client,

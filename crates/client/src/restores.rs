@@ -6,7 +6,7 @@ use super::{Client, ClientError};
 use crate::wire::pb::duramen::v1 as pb;
 use pb::restores_client::RestoresClient;
 
-/// The client of `duramen.v1.Restores`. It shares the connection of the client that it was made from.
+/// A client for the gRPC service `duramen.v1.Restores`. It shares the connection of the `Client` that created it.
 #[derive(Debug, Clone)]
 pub struct Restores {
     client: Client,
@@ -24,13 +24,13 @@ impl Client {
 calls! { Restores:
     /// Lists the nodes, and reports the progress of the topics.
     describe_restore(DescribeRestoreRequest) -> RestoreState;
-    /// Creates a hidden topic.
+    /// Creates the topic to restore into, which stays hidden from clients until the restore is finished.
     begin_restore(BeginRestoreRequest) -> RestoreStepDone;
     /// Starts a partition on this node, or reports which files it still lacks.
     fill_partition(FillPartitionRequest) -> FillPartitionResponse;
     /// Uploads a part of a file.
     upload_part(UploadPartRequest) -> RestoreStepDone;
-    /// Stores a group's committed offsets for a hidden topic.
+    /// Stores a group's committed offsets for a topic that is being restored.
     restore_positions(RestorePositionsRequest) -> RestoreStepDone;
     /// Makes the restored topics visible to clients.
     finish_restore(FinishRestoreRequest) -> RestoreStepDone;

@@ -6,7 +6,7 @@ use super::{Client, ClientError};
 use crate::wire::pb::duramen::v1 as pb;
 use pb::transactions_client::TransactionsClient;
 
-/// The client of `duramen.v1.Transactions`. It shares the connection of the client that it was made from.
+/// A client for the gRPC service `duramen.v1.Transactions`. It shares the connection of the `Client` that created it.
 #[derive(Debug, Clone)]
 pub struct Transactions {
     client: Client,
@@ -25,6 +25,6 @@ impl Client {
 calls! { Transactions:
     /// Lists transactional ids.
     list_transactions(ListTransactionsRequest) -> TransactionList;
-    /// Aborts the open transaction of an id.
+    /// Aborts the open transaction of a transactional id.
     abort_transaction(AbortTransactionRequest) -> AbortTransactionResponse;
 }

@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tonic::Code;
 
-/// The time that a node has to respond before the next one is probed as well.
+/// The time that a node has to respond to a probe before the next node is probed as well.
 const HEAD_START: Duration = Duration::from_millis(500);
 /// The timeout of a probe, including the time to connect.
 const PROBE_MAX: Duration = Duration::from_secs(3);
@@ -23,7 +23,7 @@ enum NodeHealthRank {
     Sick,
     WithoutMajority,
     SickWithoutMajority,
-    /// The node rejects the client's credentials. That error is reported if no node ranks higher.
+    /// The node rejects the client's credentials. The caller sees this rejection only if no other node ranks higher.
     Denies,
     /// The node was removed from its cluster, or has not joined one yet.
     Outside,
@@ -85,8 +85,8 @@ impl ClusterClient {
             .first()
             .filter(|(rank, _)| *rank != NodeHealthRank::Silent)
             .map(|(_, place)| *place);
-        // Drop the other connections: later requests prefer connected nodes, and a hung node may have accepted its
-        // connection.
+        // Drop the connections to the nodes that were not chosen. Later requests prefer connected nodes, and a hung
+        // node may have accepted its connection.
         for (place, address) in addresses.iter().enumerate().take(started) {
             if Some(place) != best {
                 self.drop_connection(address);

@@ -20,10 +20,10 @@ use tonic::Code;
 pub(super) const OPEN_MAX: Duration = Duration::from_secs(5);
 /// The timeout of the liveness probe that is sent after `OPEN_MAX` has passed.
 const PROBE_MAX: Duration = Duration::from_secs(1);
-/// The maximum time spent requesting the latest log end. Without a leader it is unknown, and one replica's end is used
-/// instead.
+/// The maximum time spent requesting the latest log end, which only a leader knows. After this time, the client uses
+/// the log end of any one replica instead.
 const NEWEST_MAX: Duration = Duration::from_secs(2);
-/// The maximum time to retry on replicas that lack records which were read or located on another replica.
+/// The maximum time to retry an out-of-range read when another replica has already shown that the offset exists.
 const LAG_MAX: Duration = Duration::from_secs(5);
 /// A replica whose stream stayed open for this long counts as healthy, even if it sent no record.
 const STEADY_MIN: Duration = Duration::from_secs(1);
@@ -36,16 +36,16 @@ const OLD_NEWS_MAX: u32 = 3;
 pub struct ClusterChunks {
     cluster: ClusterClient,
     target: Target,
-    /// The fetch options. Their position is replaced by an offset as soon as it is resolved.
+    /// The fetch options. Their start position is replaced by an offset as soon as that offset is known.
     options: FetchOptions,
     /// The topic id, or 0 if it is not known yet.
     topic_id: u32,
-    /// The read starts at the end or counts back from it, and only a leader knows the end for certain.
+    /// Whether the read starts at the log end or counts back from it. Only a leader knows the log end for certain.
     is_near_end: bool,
-    /// A replica has confirmed that the next offset exists.
+    /// Whether a replica has confirmed that the next offset to read exists.
     is_located: bool,
     selection: Selection,
-    /// The read was opened successfully.
+    /// Whether the read was opened successfully at least once.
     has_begun: bool,
     /// The maximum time to keep retrying without a response.
     patience: Duration,
@@ -56,8 +56,8 @@ pub struct ClusterChunks {
     /// The number of consecutive attempts that returned no chunk. `since` is the time of the first one.
     fruitless: u32,
     since: Duration,
-    /// The latest of those failures that was caused by the object store. It is more informative than the error of an
-    /// unreachable node.
+    /// The latest error from the object store during the current series of failed attempts. It is reported in
+    /// preference to the less informative error of an unreachable node.
     of_store: Option<Refusal>,
     /// The round-robin counter that selects the next follower. Each read has its own, so that it tries every follower.
     turn: usize,
@@ -163,7 +163,8 @@ impl ClusterChunks {
         Ok(Some(located.offset))
     }
 
-    /// Resolves a position among all records acknowledged so far; `None` if no node can do so in time.
+    /// Resolves a start position to an offset, counting all records acknowledged so far. Returns `None` if no node can
+    /// resolve it in time.
     async fn locate_newest(&mut self, position: Position) -> Option<ResolvedPosition> {
         let time = NEWEST_MAX.min(self.patience / 2);
         let pauses = self.cluster.0.options.pauses;
@@ -187,7 +188,7 @@ impl ClusterChunks {
         located
     }
 
-    /// Resolves a position on any reachable replica.
+    /// Resolves a start position to an offset on any reachable replica.
     async fn locate_as(
         &mut self,
         position: Position,
@@ -286,7 +287,7 @@ impl ClusterChunks {
         let address = self.chunks.take().map(|(address, _)| address).unwrap_or_default();
         self.cluster.drop_connection(&address);
         if self.cluster.now().saturating_sub(self.opened) >= STEADY_MIN {
-            // The replica had no new records, which is not a failure.
+            // The stream stayed open for a while, so the replica was healthy and merely had no new records.
             self.fruitless = 0;
         }
         address
@@ -324,7 +325,7 @@ impl ClusterChunks {
             }
             options.records_max = options.records_max.map(|most| most.saturating_sub(self.read));
             if self.next.is_some() && options.records_max == Some(0) {
-                // The read is complete, but zero would mean no limit.
+                // All requested records have been read, but a limit of zero would mean no limit.
                 options.records_max = Some(1);
             }
             match self.try_open(options).await {
@@ -374,7 +375,8 @@ impl ClusterChunks {
         }
     }
 
-    /// Records whether a node accepted this client or was lost, and passes its response through.
+    /// Records whether the node at `address` accepted this client or lost the connection, and returns the response
+    /// unchanged.
     fn record_node_outcome<T>(
         &self,
         address: &str,
@@ -404,7 +406,8 @@ impl ClusterChunks {
         let has_others = self.cluster.routes().replicas(&self.target).len() > 1;
         let may_pass = match &error {
             ClientError::Refused(refusal) => self.is_retriable(refusal, has_others, waited),
-            // Without another replica, only an open read that follows the log is retried. Others fail immediately.
+            // If there is no other replica, only an open read that follows the log is retried. All other reads fail
+            // immediately.
             ClientError::Unavailable { .. } | ClientError::Lost { .. } => {
                 has_others || self.is_under_way()
             }
@@ -439,7 +442,7 @@ impl ClusterChunks {
     fn is_retriable(&self, refusal: &Refusal, has_others: bool, waited: Duration) -> bool {
         let may_be_old_news = self.fruitless <= OLD_NEWS_MAX;
         match refusal.code {
-            // Another replica had these records; this one lags behind.
+            // Another replica had these records, so the responding replica is lagging behind.
             Code::OutOfRange if self.is_located => waited < LAG_MAX,
             // A follower may lag behind or be new. The leader's response is final.
             Code::OutOfRange => has_others && may_be_old_news,

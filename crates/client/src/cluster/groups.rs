@@ -74,7 +74,7 @@ impl ClusterClient {
             _ => {}
         }
         list.groups.sort_by(|a, b| a.group.cmp(&b.group));
-        // A group that moved meanwhile was listed by two nodes.
+        // A group that changed its coordinator during the listing may have been reported by two nodes.
         list.groups.dedup_by(|a, b| a.group == b.group);
         (Ok(list), retry_after)
     }
@@ -219,7 +219,7 @@ impl NodeFinder {
             let pause = pause.max(error.retry_after().unwrap_or_default());
             tokio::time::sleep(pause.min(self.patience.saturating_sub(waited))).await;
         }
-        // Other errors, such as an exceeded quota, are no reason to switch nodes.
+        // Switch nodes only if this node is unavailable, not after errors such as an exceeded quota.
         let is_unavailable = error.code().is_none_or(|code| code == Code::Unavailable);
         if self.address.is_none() && is_unavailable {
             self.address = Box::pin(self.cluster.choose_node(self.failures as usize)).await;

@@ -13,8 +13,8 @@ use std::time::Duration;
 
 /// The time after which a write without a response is retried. A node waits up to 5 s for an index or a transaction.
 const WRITE_MAX: Duration = Duration::from_secs(7);
-/// The maximum time that a stale read retries rejections. It must not wait for a majority, so this is just enough to
-/// reach another replica.
+/// The maximum time that a stale read is retried after a rejection. A stale read must not wait for a majority, so the
+/// limit is just long enough to reach another replica.
 const STALE_RETRY_MAX: Duration = Duration::from_secs(2);
 
 /// A client for reading and writing a topic by key. Clones share the connections.
@@ -74,7 +74,7 @@ pub enum Written {
     },
 }
 
-/// The limits of one call, which apply within its overall timeout.
+/// The retry limits of one read or write by key, which apply within the call's overall timeout.
 #[derive(Debug, Clone, Copy)]
 struct RetryLimits {
     /// The timeout of a single attempt.

@@ -1,5 +1,5 @@
-//! Sends the batches of one partition over a stream to its leader. When the stream ends, the lane opens a new stream to
-//! the next leader. [`Window`] tracks the state of the batches; this module does the I/O.
+//! A lane is the task that sends the batches of one partition over a stream to its leader. When the stream ends, the
+//! lane opens a new stream to the next leader. [`Window`] tracks the state of the batches; this module does the I/O.
 
 use super::producer::{Delivered, ProducerOptions, QuotaListener};
 use super::window::Window;
@@ -18,14 +18,14 @@ const HINTS_MAX: u32 = 3;
 
 type Reply = oneshot::Sender<Result<Delivered, ClientError>>;
 
-/// A batch submitted to a lane.
+/// A batch that a producer has passed to the task that sends to its partition.
 #[derive(Debug)]
 pub struct Submitted {
-    /// One whole batch.
+    /// The bytes of exactly one encoded record batch.
     pub batch: Bytes,
     /// The number of records in the batch.
     pub records: u32,
-    /// Receives the outcome.
+    /// The channel on which the batch's outcome is reported.
     pub reply: Reply,
 }
 
@@ -44,16 +44,17 @@ pub struct Lane {
     cluster: ClusterClient,
     target: Target,
     options: ProducerOptions,
-    /// Set if pauses for a quota do not count towards deadlines.
+    /// The callback for quota rejections. If it is set, pauses for a quota do not count towards the deadlines of
+    /// batches.
     quota_listener: Option<QuotaListener>,
     incoming: mpsc::Receiver<Submitted>,
     window: Window<Reply>,
     chance: Chance,
-    /// No more batches will be submitted.
+    /// Whether the producer has closed its channel, so that no more batches will be submitted.
     is_closed: bool,
-    /// A batch failed, and later ones must not be stored.
+    /// Whether a batch has failed with `stop_at_failure` set, so that later batches must not be stored.
     is_stopped: bool,
-    /// On the current stream, a batch was stored although an older one was refused.
+    /// Whether a batch was stored on the current stream although an older batch was refused.
     is_overtaken: bool,
     /// The number of consecutive streams on which nothing was stored.
     fruitless: u32,
@@ -163,7 +164,8 @@ impl Lane {
         self.drive_stream(sink.no_forward(no_forward), acks, client.address()).await
     }
 
-    /// Sends batches and reads responses until the stream ends or no batch is left. After a refusal, it only reads.
+    /// Sends batches and reads responses until the stream ends or no batch is left. After a batch is refused, nothing
+    /// more is sent on this stream.
     async fn drive_stream(
         &mut self,
         sink: ProducerSink,
@@ -177,7 +179,7 @@ impl Lane {
                 && let Some(batch) = self.window.send()
             {
                 if open.send(batch).await.is_err() {
-                    // The response stream reports the reason.
+                    // Sending fails if the stream has ended. The response stream then reports the reason.
                     sink = None;
                 }
             }
@@ -278,7 +280,7 @@ impl Lane {
         }
         self.last_error = Some(duramen_model::with_causes(&error));
         if self.time_remaining().is_some_and(|left| left.is_zero()) {
-            // If every attempt fails immediately, the deadline never passes during a wait, so check it here.
+            // If every attempt fails immediately, no wait ever times out, so the deadline must be checked here too.
             return self.handle_stream_end(asked, ProduceStreamEnd::Expired);
         }
         match &error {
@@ -289,7 +291,8 @@ impl Lane {
                 if is_news && self.fruitless <= HINTS_MAX { Duration::ZERO } else { pause }
             }
             ClientError::Refused(refusal) => {
-                // The node refused although it names itself as the leader: other nodes may know better.
+                // The node is unavailable, or refused although it names itself as the leader. Forget the cached leader,
+                // because other nodes may know a newer one.
                 if refusal.code == Code::Unavailable || refusal.leader.is_some() {
                     self.cluster.forget_leader(&self.target);
                 }
@@ -315,7 +318,7 @@ impl Lane {
                     && self.cluster.routes().replicas(&self.target).len() > 1
             }
             ClientError::Refused(refusal) if !refusal.definite => true,
-            // Other nodes may accept this client.
+            // This node rejected the TLS connection, but other nodes may accept this client.
             error if error.turned_away().is_some() => self.options.follow_leader,
             error => error.class() == ErrorClass::Retryable,
         };

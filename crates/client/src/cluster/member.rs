@@ -13,8 +13,8 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tonic::Streaming;
 
-/// The maximum number of queued requests. It can be small, because a client commits occasionally and waits for the
-/// response.
+/// The maximum number of requests that wait to be sent to the coordinator. The limit can be small, because a client
+/// commits only occasionally and waits for the response.
 const REQUESTS_WAITING_MAX: usize = 16;
 /// The timeout for leaving a group.
 const LEAVE_MAX: Duration = Duration::from_secs(5);
@@ -25,14 +25,14 @@ pub enum GroupEvent {
     /// The member must read these partitions, each from its committed offset (`None` if the group has not committed
     /// one). This may repeat an earlier assignment.
     Assigned(Vec<(Target, Option<Offset>)>),
-    /// Stop reading, commit, and call [`GroupMember::release`].
+    /// The member's partitions are being revoked. It must stop reading, commit, and call [`GroupMember::release`].
     Revoked,
     /// The response to a commit. An error explains why some or all of the offsets were not stored.
     Committed(Result<(), String>),
 }
 
-/// A member of a consumer group, which outlasts a change of the coordinator.
-/// The member leaves its group when this is dropped.
+/// A member of a consumer group, which keeps its membership when the coordinator changes. Dropping this value leaves
+/// the group.
 #[derive(Debug)]
 pub struct GroupMember {
     finder: NodeFinder,
@@ -146,7 +146,7 @@ impl GroupMember {
         let Some(GroupMemberStream { requests, mut events, .. }) = self.stream else { return };
         drop(requests);
         let ended = async { while let Ok(Some(_)) = events.message().await {} };
-        // If this times out, closing the connection also removes the member.
+        // A timeout can be ignored, because closing the connection also removes the member from the group.
         let _ = tokio::time::timeout(LEAVE_MAX, ended).await;
     }
 }
@@ -154,7 +154,7 @@ impl GroupMember {
 async fn open(finder: NodeFinder, asked: JoinAs) -> Result<GroupMemberStream, ClientError> {
     let client = finder.client().await?;
     let (requests, to_node) = mpsc::channel(REQUESTS_WAITING_MAX);
-    // Cannot fail: the channel is empty, and its receiver exists.
+    // Sending the first request cannot fail, because the channel is empty and its receiver exists.
     let first = pb::MemberRequest { request: Some(Request::Member(asked)) };
     let _ = requests.try_send(first);
     let address = client.address().to_owned();

@@ -53,7 +53,7 @@ struct ClusterClientState {
     seeds: Vec<String>,
     /// Whether the client probes its seeds for a node that can serve. Only set if there are several seeds.
     chooses_node: bool,
-    /// The seed that was chosen last.
+    /// The seed address that the latest probe found best, which is tried first.
     preferred: Mutex<Option<String>>,
     options: ClusterOptions,
     clock: Arc<dyn Clock>,
@@ -97,7 +97,7 @@ struct NodeConnectionState {
     client: Option<Client>,
     /// The permanent TLS failure of the last contact with the node, if there was one.
     turned_away: Option<TlsRejection>,
-    /// The time at which a connection to the node was last dropped.
+    /// The time at which the client last dropped its connection to this node.
     lost_at: Option<Duration>,
 }
 
@@ -165,7 +165,7 @@ impl ClusterClient {
         ClusterProducer::new(self.clone(), topic, options)
     }
 
-    /// Reads whole batches, from the followers in turn if there are any.
+    /// Starts reading whole batches from a partition. Reads go to the followers in round-robin order, if there are any.
     ///
     /// # Errors
     /// The read was refused permanently, or no node responded within `patience`.
@@ -242,9 +242,9 @@ impl ClusterClient {
     async fn any_from(&self, turn: usize) -> Result<Client, ClientError> {
         let mut addresses = self.addresses();
         {
-            // Connected nodes come first, because they respond immediately, while a lost node may cost a timeout. Nodes
-            // that reject this client come last, because they accept connections but do not respond. A hung node
-            // accepts connections too, so the most recently lost node comes after the other lost ones.
+            // Connected nodes come first, because they respond immediately, while connecting to a lost node may cost a
+            // timeout. Nodes that reject this client come last, because they accept connections but do not respond. A
+            // hung node also accepts connections, so among the lost nodes the most recently lost is tried last.
             let nodes = self.nodes();
             let is_connected =
                 |address: &String| nodes.get(address).is_some_and(|node| node.client.is_some());
@@ -333,7 +333,8 @@ impl ClusterClient {
             Ok(Ok(mut metadata)) => {
                 self.record_accepted(&address);
                 if let [alone] = &mut metadata.nodes[..] {
-                    // Behind a forwarded port, the node's own address may be unreachable from here.
+                    // Keep the address that reached a single node. Behind a forwarded port, its advertised address may
+                    // be unreachable from the client.
                     alone.rpc_addr = address;
                 }
                 let is_whole = !metadata.incomplete;
@@ -386,7 +387,7 @@ impl ClusterClient {
         [self.given_addresses(), learned].concat()
     }
 
-    /// Remembers a permanent TLS failure, if the error is one.
+    /// Records a permanent TLS failure for the node that `error` names. Other errors are ignored.
     fn record_tls_rejection(&self, error: &ClientError) {
         if let ClientError::Unavailable { address, .. } | ClientError::Lost { address, .. } = error
             && let Some(turned_away) = error.turned_away()

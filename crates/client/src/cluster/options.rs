@@ -11,8 +11,8 @@ use std::time::Duration;
 pub struct ClusterOptions {
     /// The options for the connection to each node.
     pub client: ClientOptions,
-    /// The options of each node's circuit breaker. The breaker stays open for less time than by default, because a node
-    /// that comes back may be the only one that can serve a request.
+    /// The options of each node's circuit breaker. The breaker stays open for a shorter time than a default breaker,
+    /// because a restarted node may be the only node that can serve a request.
     pub breaker: BreakerOptions,
     /// The backoff between retries. Deadlines limit the number of retries; `retries_max` is ignored.
     pub pauses: RetryPolicy,
@@ -27,7 +27,7 @@ pub struct BreakerListener(pub(super) Arc<OnBreakerChange>);
 type OnBreakerChange = dyn Fn(&str, BreakerState, BreakerState) + Send + Sync;
 
 impl BreakerListener {
-    /// Wraps a function.
+    /// Creates a listener from a callback.
     pub fn by(listener: impl Fn(&str, BreakerState, BreakerState) + Send + Sync + 'static) -> Self {
         Self(Arc::new(listener))
     }

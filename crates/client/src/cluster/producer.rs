@@ -22,7 +22,7 @@ const OUTSTANDING_NUMBERED_MAX: usize = 5;
 #[derive(Debug, Clone)]
 pub struct ProducerOptions {
     /// Whether batches carry sequence numbers, so that unacknowledged batches can be resent and are still stored once.
-    /// Without them, the caller must determine the outcome of such batches. Default: true.
+    /// Without sequence numbers, the caller must find out whether an unacknowledged batch was stored. Default: true.
     pub idempotent: bool,
     /// The maximum number of in-flight batches per partition. It is capped at 5 for an idempotent producer.
     pub outstanding_max: usize,
@@ -73,7 +73,7 @@ pub struct Delivered {
     pub ack: Ack,
 }
 
-/// Resolves to the outcome of a batch. Dropping it does not cancel the batch.
+/// A future that resolves to the outcome of a submitted batch. Dropping the future does not cancel the batch.
 #[derive(Debug)]
 pub struct Receipt(oneshot::Receiver<Result<Delivered, ClientError>>);
 
@@ -85,7 +85,7 @@ impl Future for Receipt {
     }
 }
 
-/// A callback for each quota rejection that a producer waits out.
+/// A callback that is invoked whenever a producer pauses because it has exceeded its quota.
 #[derive(Clone)]
 pub(super) struct QuotaListener(pub Arc<dyn Fn(&Refusal) + Send + Sync>);
 
@@ -95,8 +95,8 @@ impl fmt::Debug for QuotaListener {
     }
 }
 
-/// Appends to the partitions of a topic: each batch once and in order, even if leaders change.
-/// Submitted batches are still sent after it is dropped, as long as the runtime lives.
+/// A producer that appends to the partitions of a topic. Each batch is stored once and in order, even if leaders
+/// change. Submitted batches are still sent after the producer is dropped, as long as the runtime lives.
 #[derive(Debug)]
 pub struct ClusterProducer {
     cluster: ClusterClient,
@@ -157,7 +157,7 @@ impl ClusterProducer {
                 match self.cluster.partitions_within(&self.topic, self.options.deadline).await {
                     Ok(count) => duramen_model::partition_of_key(bytes, count.unwrap_or(1).max(1)),
                     Err(error) => {
-                        // This cannot fail, because the receiver is still in scope.
+                        // Sending cannot fail, because the receiver is still in scope.
                         let _ = reply.send(Err(error));
                         return Ok(Receipt(receipt));
                     }
@@ -168,7 +168,7 @@ impl ClusterProducer {
                 self.turn % self.partitions().await
             }
         };
-        // A lane only exits when its runtime shuts down, and the receipt reports that.
+        // A partition's sending task only exits when its runtime shuts down, and the receipt then reports the error.
         let _ended = self.lane(partition).send(Submitted { batch, records, reply }).await;
         Ok(Receipt(receipt))
     }

@@ -99,7 +99,8 @@ impl Routes {
     /// Returns the number of partitions of a topic, if it is known.
     pub fn partitions(&self, topic: &str) -> Option<u32> {
         let known = self.topics.get(topic)?;
-        // A hint names the leader of one partition, and says nothing about the others.
+        // A leader hint covers only one partition, so the count is known only once a metadata response has listed the
+        // topic's replicas.
         let is_whole = known.values().any(|route| !route.replicas.is_empty());
         let last = known.keys().next_back().filter(|_| is_whole)?;
         Some(last + 1)

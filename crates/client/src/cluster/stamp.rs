@@ -6,7 +6,7 @@ use bytes::BytesMut;
 const HEADER_BYTES: usize = 61;
 /// The byte position at which the range covered by the CRC starts.
 const COVERED_FROM: usize = 21;
-/// The bytes that the length field does not count.
+/// The number of bytes at the start of a batch that its length field does not count.
 const LENGTH_BASE_BYTES: usize = 12;
 
 /// The bytes are not one whole record batch of version 2.

@@ -46,9 +46,9 @@ impl<R> UnackedBatch<R> {
 /// A batch that was given up, and whose failure must be reported.
 #[derive(Debug, PartialEq, Eq)]
 pub struct GivenUp<R> {
-    /// Reports the outcome.
+    /// The channel on which the batch's outcome is reported.
     pub reply: R,
-    /// Whether the batch may be stored nevertheless.
+    /// Whether the batch may have been stored although it was given up.
     pub is_unknown: bool,
 }
 
@@ -157,9 +157,9 @@ impl<R> Window<R> {
         }
     }
 
-    /// Gives up the oldest batch, and all others that may already be stored: without the oldest, the
-    /// server cannot confirm them. The rest continue under a new producer id, because the server still
-    /// expects the sequence numbers that were given up. Returns the batches given up, oldest first.
+    /// Gives up the oldest batch, and all other batches that may already be stored, because the server cannot confirm
+    /// those without the oldest batch. The remaining batches get a new producer id, because the server still expects
+    /// the abandoned sequence numbers under the old id. Returns the batches that were given up, oldest first.
     pub fn give_up(&mut self, producer: i64) -> Vec<GivenUp<R>> {
         let mut given_up = Vec::new();
         let mut kept = Vec::new();

@@ -21,13 +21,13 @@ const WAIT: Duration = Duration::from_secs(10);
 const PATIENCE: Duration = Duration::from_secs(60);
 /// The time that a stopping worker waits for an in-flight dequeue response, in order to release its messages.
 const LAST_ANSWER_MAX: Duration = Duration::from_millis(500);
-/// The minimum timeout of a settle request. The timeout is otherwise a quarter of the lease, which leaves time to try
-/// another node.
+/// The minimum timeout of a request that completes, returns or extends a leased message. Above this minimum, the
+/// timeout is a quarter of the lease, which leaves time to try another node.
 const SETTLE_WAIT_MIN: Duration = Duration::from_secs(2);
 /// The maximum redelivery delay of a failed message. The delay starts at one second and doubles with each attempt.
 const DELAY_MAX: Duration = Duration::from_secs(5 * 60);
-/// The maximum number of characters of an error that are sent. The node keeps fewer, and a request must not fail
-/// because of its size.
+/// The maximum number of characters of a handler's error that are sent to the node. The node stores even fewer, and a
+/// long error must not make the request too large.
 const ERROR_CHARS_MAX: usize = 16 << 10;
 
 /// A message to work on.
@@ -43,7 +43,7 @@ pub struct Job {
     pub payload: Bytes,
     /// The metadata that the producer sent with the payload.
     pub metadata: Bytes,
-    /// The W3C trace context of its producer; may be empty.
+    /// The W3C trace context of the message's producer. It may be empty.
     pub traceparent: String,
 }
 
@@ -101,8 +101,8 @@ impl Worker {
         self
     }
 
-    /// Sets the lease duration, after which another worker gets the message if this one disappears. The lease is
-    /// extended while the handler runs.
+    /// Sets the lease duration. If this worker disappears, another worker gets its message once the lease expires. The
+    /// lease is extended while the handler runs.
     #[must_use]
     pub fn lease(mut self, lease: Duration) -> Self {
         self.source.lease = lease.max(Duration::from_secs(1));
@@ -164,7 +164,7 @@ impl Worker {
         let Self { source, mut stop } = self;
         let mut working = JoinSet::new();
         let mut finder = NodeFinder::new(source.cluster.clone(), PATIENCE);
-        // No request begins after the stop.
+        // Check the shutdown signal first, so that no dequeue request is sent after it has fired.
         while poll_fn(|context| Poll::Ready(stop.as_mut().poll(context).is_pending())).await {
             let busy = working.len();
             let concurrency = source.concurrency as usize;
@@ -247,7 +247,7 @@ struct LeasedMessage {
 }
 
 impl LeasedMessage {
-    /// Works on the message, keeps its lease meanwhile, and settles it.
+    /// Runs the handler's future for this message, extends the lease meanwhile, and reports the outcome to the queue.
     #[allow(clippy::disallowed_methods, reason = "one job, whose panic is reported")]
     async fn work<E: Send + 'static>(
         self,

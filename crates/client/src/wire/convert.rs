@@ -7,7 +7,7 @@ use duramen_model::{Durability, Header, Offset, Payload, Record, Timestamp};
 /// The metadata key for the largest message that a client accepts (unit: bytes).
 pub const MESSAGE_BYTES_MAX_KEY: &str = "duramen-message-bytes-max";
 
-/// With this metadata key, of any value, a client asks the node to record its appends in the audit log.
+/// The metadata key with which a client asks the node to record its appends in the audit log. The value is ignored.
 pub const AUDIT_KEY: &str = "duramen-audit";
 
 /// The metadata key for the id of the member to which a node must relay a call.

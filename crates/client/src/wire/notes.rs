@@ -1,5 +1,5 @@
-//! Advisory notes for the operator of a cluster, which do not make it unhealthy. They are derived from the rest of a
-//! cluster status, so the command line can add them to the status from an older node.
+//! Advisory notes for the operator, about conditions that do not make a cluster unhealthy. The notes are derived from
+//! the other fields of a cluster status, so the command line can also add them to a status from an older node.
 
 use super::pb::duramen::v1 as pb;
 use duramen_model::released_texts::health::{
@@ -62,8 +62,8 @@ pub fn is_internal(topic: &pb::TopicDescription) -> bool {
     topic.settings.as_ref().is_some_and(|settings| settings.values.contains_key("internal"))
 }
 
-/// Returns a warning if any of the topics, each given with its replication factor, has two replicas. Such a topic
-/// survives the loss of a broker in Kafka, but not of a node here.
+/// Returns a warning if any of the topics, each given with its replication factor, has two replicas. In Kafka such a
+/// topic survives the loss of a broker, but in duramen it does not, because a partition needs a majority.
 pub fn two_replicas_warning<'t>(
     topics: impl IntoIterator<Item = (&'t str, u32)>,
 ) -> Option<String> {

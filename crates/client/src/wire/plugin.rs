@@ -20,7 +20,7 @@ pub struct PluginConnection(PluginClient<Channel>);
 pub enum Verdict {
     /// Store the records unchanged.
     Accepted,
-    /// Store these records instead. Their number and timestamps match the original ones.
+    /// The plugin replaced the records with these. Their count and timestamps match those of the original records.
     Changed(Vec<Record>),
     /// Reject all records, for this reason.
     Rejected(String),

@@ -17,7 +17,7 @@ const AHEAD: usize = 32 << 10;
 pub struct ReadAhead {
     tcp: TcpStream,
     ahead: BytesMut,
-    /// The last read filled its buffer, so there may be more.
+    /// Whether the last read filled its buffer, in which case more data is likely to be waiting.
     is_more: bool,
 }
 
@@ -109,7 +109,7 @@ mod tests {
     async fn what_is_read_is_what_was_sent_however_much_is_taken_at_a_time() {
         for count in [0, 1, 4095, 4096, 4097, AHEAD, 300_000] {
             for room in [1, 100, 4096, 100_000] {
-                // One byte at a time is too slow for large amounts.
+                // Reading one byte at a time is too slow for the larger sizes.
                 if room == 1 && count > AHEAD {
                     continue;
                 }
@@ -135,7 +135,7 @@ mod tests {
         }
     }
 
-    /// Each message is sent whole, and the next one only after it was read.
+    /// The test sends each message in one write, and waits until it has been read before sending the next.
     #[tokio::test]
     async fn a_connection_in_lock_step_holds_no_room() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

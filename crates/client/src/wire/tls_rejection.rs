@@ -32,13 +32,13 @@ impl TlsRejection {
         }
     }
 
-    /// Whether the node rejected this client, not the other way round.
+    /// Returns whether the node rejected this client, as opposed to the client rejecting the node.
     pub fn is_the_nodes_word(&self) -> bool {
         matches!(self, Self::Shown(why) if is_told_by_other(why))
     }
 
-    /// Makes the text of a read error name the TLS failure, as HTTP/2 keeps only the text. `NoTls` is
-    /// left out: in an open connection both ends speak TLS, so the bytes were corrupted on the way.
+    /// Rewrites a read error so that its text names the TLS failure, because the HTTP/2 layer keeps only the text.
+    /// `NoTls` is not reported: both ends of an open connection use TLS, so invalid bytes mean corruption in transit.
     pub fn told(error: io::Error) -> io::Error {
         match Self::found_in(&error) {
             Some(found @ Self::Shown(_)) => io::Error::new(error.kind(), found),
@@ -74,7 +74,7 @@ impl TlsRejection {
         Self::of_io(error.downcast_ref()?)
     }
 
-    /// The error that an I/O error wraps is not among its sources, so it is checked here.
+    /// Looks for a TLS failure inside an I/O error, whose `source` method skips the error that it wraps.
     fn of_io(error: &io::Error) -> Option<Self> {
         let inner = error.get_ref()?;
         if let Some(found) = inner.downcast_ref::<Self>() {

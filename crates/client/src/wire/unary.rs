@@ -131,7 +131,7 @@ type MethodFuture<'a, M> = Pin<Box<dyn Future<Output = Result<Response<M>, Statu
 
 type HandlerFuture = BoxFuture<Response<OutgoingMessage>, Status>;
 
-/// One method of a service, which takes the bytes of its request.
+/// A type-erased handler for one gRPC method, which takes the undecoded bytes of a request.
 pub struct Handler(Box<dyn Fn(Request<Bytes>) -> HandlerFuture + Send>);
 
 impl Handler {
@@ -252,7 +252,7 @@ mod tests {
     async fn a_typed_client_is_understood_and_a_malformed_request_is_rejected() {
         assert_eq!(call_typed(hello()).await.unwrap().get_ref().text, "hello world");
 
-        // A number in field 1, where `DoRequest` has strings.
+        // This request has a number in field 1, where `DoRequest` expects strings.
         let status = call_typed(7_u64).await.unwrap_err();
         assert_eq!(status.code(), Code::Internal);
         assert!(status.message().contains("DoRequest.arguments"), "{status}");

@@ -21,7 +21,7 @@ type ScriptedResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + 
 pub enum Fault {
     /// No fault.
     None,
-    /// Another node leads from now on, this append included.
+    /// The given node becomes the leader just before this append is handled.
     Lead(u32),
     /// The batch is stored, and the stream ends without a response.
     StoreAndEnd,
@@ -42,7 +42,7 @@ pub struct State {
     pub election: Option<(u32, u32)>,
     /// Each batch with its first offset.
     pub stored: Vec<(Bytes, u64)>,
-    /// By producer: the next expected sequence number, and the offsets by sequence number.
+    /// For each producer id, the next expected sequence number and the offset stored for each earlier sequence number.
     producers: BTreeMap<i64, (i32, BTreeMap<i32, u64>)>,
     pub duplicates: u32,
     /// The nodes that received a stream of appends.
@@ -57,9 +57,9 @@ pub struct State {
     pub lag: usize,
     /// The topic id, which is 0 unless a test sets it.
     pub topic_id: u32,
-    /// The topic is deleted.
+    /// Whether the topic has been deleted.
     pub is_deleted: bool,
-    /// Ends the streams of readers that wait at the end, with an error after which they retry.
+    /// A signal that ends the streams of readers waiting at the log end with a retriable error.
     pub stopping: Arc<tokio::sync::Notify>,
     /// The number of describe calls for a new topic that still show no leader.
     pub looks_until_led: u32,

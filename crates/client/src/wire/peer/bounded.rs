@@ -10,7 +10,7 @@ use tonic::Status;
 use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder};
 use tonic_prost::{ProstCodec, ProstEncoder};
 
-/// The maximum size in bytes of an introduction, the first frame of an exchange.
+/// The maximum size in bytes of the first frame on a stream between nodes, in which the sender introduces itself.
 const INTRODUCTION_BYTES_MAX: usize = 16 << 10;
 /// The maximum size in bytes of a request to join the cluster.
 const JOIN_BYTES_MAX: usize = 256 << 10;
@@ -24,7 +24,8 @@ const COLD_BYTES_MAX: usize = 4 << 10;
 const TRANSACTION_BYTES_MAX: usize = 1 << 20;
 /// The maximum number of participants in a transaction request, which is as many as a Kafka request can name.
 const PARTICIPANTS_MAX: usize = 32_768;
-/// The maximum size in bytes of a share group request. It fits all the group's partitions with the longest names.
+/// The maximum size in bytes of a share group request. The limit leaves room for all of a group's partitions, even with
+/// the longest names.
 const SHARE_BYTES_MAX: usize = 8 << 20;
 /// The maximum size in bytes of a notice about received frames.
 const NOTICE_BYTES_MAX: usize = 1 << 10;
@@ -115,7 +116,7 @@ fn fields<'b>(
 }
 
 impl Bounded for pb::PeerFrame {
-    /// The numbers below are the field numbers in `peer.proto`.
+    /// Checks the frame's size and element counts. The numbers in the patterns are the field numbers in `peer.proto`.
     fn check(bytes: &[u8], first: bool) -> Result<(), Unbounded> {
         at_most(bytes, if first { INTRODUCTION_BYTES_MAX } else { FRAME_BYTES_MAX })?;
         let mut messages = 0;
@@ -280,7 +281,7 @@ impl<U: Bounded> Decoder for BoundedDecoder<U> {
     fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<U>, Status> {
         let invalid = |why: String| Status::invalid_argument(format!("a node sent {why}"));
         let is_first = std::mem::take(&mut self.is_first);
-        // A view of the received bytes, which the decoded message then shares.
+        // This copies nothing: the decoded message shares the received bytes.
         let bytes = bytes::Buf::copy_to_bytes(buffer, bytes::Buf::remaining(buffer));
         U::check(&bytes, is_first).map_err(|why| invalid(why.to_string()))?;
         U::decode(bytes).map(Some).map_err(|_| invalid(Unbounded::Unreadable.to_string()))

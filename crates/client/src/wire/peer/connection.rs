@@ -26,7 +26,7 @@ pub struct PeerClient {
     proof: PeerProof,
 }
 
-/// The notices that a node sends back while it receives frames.
+/// The stream of acknowledgements in which another node reports how many frames it has received.
 #[derive(Debug)]
 pub struct Notices {
     address: String,
@@ -37,9 +37,9 @@ pub struct Notices {
 /// The reason that a node refused [`PeerClient::join`] or [`PeerClient::change`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Denial {
-    /// The subject exists already.
+    /// The item that the request would create already exists.
     Exists,
-    /// The subject does not exist.
+    /// The item that the request names does not exist.
     NotFound,
     /// The request is invalid.
     Invalid,
@@ -136,8 +136,8 @@ impl PeerClient {
         Ok(call_with_timeout(self.timeout, &self.address, call).await?.into_inner())
     }
 
-    /// Introduces this node, then sends `frames` as they come. Resolves once the
-    /// other node has accepted the introduction. The exchange ends with `frames`.
+    /// Opens a stream to the other node, introduces this node, and then sends `frames` as they arrive. Returns once the
+    /// other node has accepted the introduction. The stream ends when `frames` is closed.
     ///
     /// # Errors
     /// The other node rejects this node, or does not respond.

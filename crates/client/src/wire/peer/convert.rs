@@ -13,7 +13,7 @@ pub const MESSAGE_BYTES_MAX: u64 = 64 << 20;
 pub const FRAME_BYTES_MAX: usize = (64 << 20) + (4 << 20);
 /// The maximum number of entries in one message.
 pub const ENTRIES_MAX: usize = 65_536;
-/// The maximum size in bytes of a context, which identifies a read or a leadership transfer.
+/// The maximum size in bytes of a Raft message's `context` field, which identifies a read or a leadership transfer.
 const CONTEXT_BYTES_MAX: usize = 4096;
 /// The maximum encoding overhead of a message, in bytes.
 const FRAMING_BYTES: u64 = 192;
@@ -186,13 +186,13 @@ pub fn message_from_pb(message: pb::GroupMessage) -> Result<PeerMessage, PeerWir
     Ok(message)
 }
 
-/// Converts a notice to send it.
+/// Converts a commit notice to protobuf.
 pub fn commit_to_pb(notice: CommitNotice) -> pb::CommitNotice {
     let CommitNotice { group, from, to, term: Term(term), commit: RaftIndex(commit) } = notice;
     pb::CommitNotice { group: group.raw(), from: from.raw(), to: to.raw(), term, commit }
 }
 
-/// Checks and converts a received notice.
+/// Validates a received commit notice and converts it from protobuf.
 ///
 /// # Errors
 /// The group id or a replica id is invalid.

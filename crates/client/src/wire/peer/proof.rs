@@ -10,7 +10,7 @@ use tonic::metadata::AsciiMetadataValue;
 
 /// The key of the proof in a call's metadata.
 const HEADER: &str = "duramen-peer-proof";
-/// The message that the proof signs. No other use of the key signs this message.
+/// The fixed message whose HMAC a node sends as its proof. The gossip key signs this message for no other purpose.
 const PURPOSE: &[u8] = b"duramen.v1 peer";
 
 /// A proof that a node knows the gossip key.
@@ -18,7 +18,7 @@ const PURPOSE: &[u8] = b"duramen.v1 peer";
 #[derive(Clone, Default)]
 pub struct PeerProof(Option<(hmac::Key, AsciiMetadataValue)>);
 
-/// Does not show the proof.
+/// Formats the value without revealing the HMAC.
 impl fmt::Debug for PeerProof {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("PeerProof").field(&self.0.is_some()).finish()
@@ -40,7 +40,7 @@ impl PeerProof {
         Self(tag.parse().ok().map(|tag| (key, tag)))
     }
 
-    /// Whether there is a key.
+    /// Returns whether this proof was made from a key, unlike the default proof.
     pub fn is_set(&self) -> bool {
         self.0.is_some()
     }
@@ -59,7 +59,7 @@ impl PeerProof {
         headers.get(HEADER).map(HeaderValue::as_bytes)
     }
 
-    /// Whether a proof was made from the same secret.
+    /// Returns whether the proof that another node sent was made from this node's gossip key.
     pub fn accepts(&self, shown: Option<&[u8]>) -> bool {
         let (Some((key, _)), Some(shown)) = (&self.0, shown) else { return false };
         let tag = STANDARD_NO_PAD.decode(shown);
