@@ -57,7 +57,8 @@ pub struct BreakerOpen {
 /// A state change, as the old and the new state.
 pub type Transition = (BreakerState, BreakerState);
 
-/// An admitted call. Its result counts only in the state in which it began.
+/// A token for a call that the breaker admitted. The call's result is ignored if the breaker has changed state in the
+/// meantime.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Admission {
     since_transition: u64,
@@ -166,7 +167,7 @@ impl CircuitBreaker {
 
 type StateChangeCallback = Box<dyn Fn(BreakerState, BreakerState) + Send + Sync>;
 
-/// A circuit breaker with a clock. Clones share it.
+/// A thread-safe circuit breaker that reads the time from a clock. Clones share the same state.
 #[derive(Clone)]
 pub struct Breaker(Arc<BreakerInner>);
 

@@ -4,7 +4,7 @@ use std::error::Error;
 use std::fmt;
 use std::time::Duration;
 
-/// Whether the same call may succeed later.
+/// Whether retrying a failed call may succeed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ErrorClass {
     /// A retry may succeed.
@@ -13,9 +13,9 @@ pub enum ErrorClass {
     Permanent,
 }
 
-/// An error that knows its class.
+/// An error that can tell whether it is retryable or permanent.
 pub trait Classify {
-    /// Whether the same call may succeed later.
+    /// Returns whether retrying the failed call may succeed.
     fn class(&self) -> ErrorClass;
 
     /// Returns the minimum delay before a retry, if known.
@@ -24,10 +24,10 @@ pub trait Classify {
     }
 }
 
-/// An error that was given a class.
+/// A wrapper that marks an error as retryable or permanent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Marked<E> {
-    /// The class.
+    /// Whether the error is retryable or permanent.
     pub class: ErrorClass,
     /// The error.
     pub error: E,

@@ -28,7 +28,7 @@ pub enum GuardedError<E> {
 impl<E: Classify> Classify for GuardedError<E> {
     fn class(&self) -> ErrorClass {
         match self {
-            // Not retried: the purpose of an open breaker is to let calls fail at once.
+            // Neither error is retried. The purpose of an open breaker is to let calls fail at once.
             Self::Open(_) | Self::Deadline { .. } => ErrorClass::Permanent,
             Self::Failed(error) => error.class(),
         }

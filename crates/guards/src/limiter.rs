@@ -5,7 +5,7 @@ use duramen_model::Clock;
 use parking_lot::{Mutex, MutexGuard};
 use std::sync::Arc;
 
-/// A token bucket with a clock. Clones share it.
+/// A rate limiter: a token bucket that reads the time from a clock. Clones share the same bucket.
 #[derive(Debug, Clone)]
 pub struct Limiter(Arc<LimiterInner>);
 

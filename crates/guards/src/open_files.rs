@@ -12,7 +12,7 @@ use std::time::Duration;
 
 /// Client connections must leave one in `KEPT_SHARE` descriptors of the limit free.
 const KEPT_SHARE: usize = 8;
-/// The lower bound of that reserve. `KEPT_MAX` is the upper bound.
+/// The minimum number of file descriptors that client connections must leave free. `KEPT_MAX` is the maximum.
 const KEPT_MIN: usize = 16;
 const KEPT_MAX: usize = 512;
 /// The maximum age of the cached count of open files. Before Linux 6.2, counting many open files takes milliseconds.
@@ -35,14 +35,15 @@ pub enum FileClaim {
     /// A gRPC connection in the slots reserved for other nodes, because replication must work while clients are
     /// refused.
     Node,
-    /// An HTTP connection. Any gRPC connection can claim to be a node's, and probes must still work then.
+    /// An HTTP connection. It has its own reserve, because any gRPC connection can claim to come from a node, and
+    /// health probes must still work then.
     Probe,
     /// A log that is about to be opened.
     Log,
 }
 
-/// Decides whether the process may open another file, and reserves the last ones for logs.
-/// Shared; callable from any thread.
+/// Decides whether the process may open another file, and reserves the last file descriptors for logs. It can be shared
+/// between threads.
 pub struct OpenFiles {
     count: fn() -> Option<Usage>,
     known: Mutex<Option<(Duration, Usage)>>,
@@ -51,10 +52,11 @@ pub struct OpenFiles {
     opening: AtomicUsize,
 }
 
-// Released versions implement this trait. It holds because a panic leaves the locks usable.
+// Released versions implement `RefUnwindSafe`, so it must stay. It holds because a panic does not poison the locks.
 impl std::panic::RefUnwindSafe for OpenFiles {}
 
-/// A log that is being opened. Until this is dropped its files count as open, even if they are not yet.
+/// A guard for a log that is being opened. Until the guard is dropped, the log's files count as open, even before they
+/// are opened.
 #[derive(Debug)]
 pub struct OpeningLog<'a>(&'a AtomicUsize);
 
@@ -108,7 +110,7 @@ impl OpenFiles {
 }
 
 impl Default for OpenFiles {
-    /// Refuses nothing.
+    /// Creates a budget that admits every file.
     fn default() -> Self {
         Self::new(|| None)
     }
@@ -125,7 +127,8 @@ impl FileClaim {
     fn files(self) -> usize {
         match self {
             Self::Client | Self::Node | Self::Probe => 1,
-            // The segment, its index, and one more for the files that are read while the log is opened.
+            // A log needs its segment, the segment's index, and one more descriptor for the files that are read while
+            // it is opened.
             Self::Log => 3,
         }
     }

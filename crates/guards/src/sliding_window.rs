@@ -48,7 +48,7 @@ impl SlidingWindow {
         while self.calls.front().is_some_and(|oldest| *oldest + self.window <= now) {
             self.calls.pop_front();
         }
-        // With reserved calls there can be more than the limit.
+        // Calls that reserved a future slot are queued too, so the queue can be longer than the limit.
         match self.calls.len().checked_sub(self.calls_max) {
             Some(last) => (self.calls[last] + self.window).saturating_sub(now),
             None => Duration::ZERO,

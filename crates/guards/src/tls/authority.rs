@@ -71,7 +71,7 @@ pub struct Issued {
     pub key: String,
 }
 
-/// Does not show the key.
+/// Formats the value without the private key.
 impl fmt::Debug for Issued {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Issued({} bytes)", self.certificate.len())
@@ -305,7 +305,7 @@ impl Authority {
 struct ExistingRevocationLists {
     /// The entries of this CA's lists: serial numbers, and when they were revoked.
     revoked: BTreeMap<Vec<u8>, Timestamp>,
-    /// The highest number of this CA's lists.
+    /// The highest CRL number among this CA's revocation lists.
     number: u128,
     /// The newest list of each other CA, with its number, by the name of the CA.
     others: BTreeMap<String, (u128, CertificateRevocationListDer<'static>)>,

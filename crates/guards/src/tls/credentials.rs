@@ -38,7 +38,7 @@ pub struct Credentials {
     identity: Identity,
 }
 
-/// The only cryptography provider.
+/// Returns the process-wide cryptography provider, which is based on `ring`.
 pub(super) fn provider() -> Arc<CryptoProvider> {
     static PROVIDER: OnceLock<Arc<CryptoProvider>> = OnceLock::new();
     Arc::clone(PROVIDER.get_or_init(|| Arc::new(ring::default_provider())))
@@ -149,7 +149,7 @@ impl Credentials {
         let identity = Identity::of(&chain[0]).map_err(|error| TlsError::content(cert.0, error))?;
         let private =
             PrivateKeyDer::from_pem_slice(&normalize_pem(key.0, key.1)?).map_err(|_| {
-                // The error must not quote the text, because it may still be a key.
+                // The error must not quote the file, because its text may contain a private key.
                 TlsError::content(key.0, "it does not hold a private key in PEM without a password")
             })?;
         if let Some(reason) = unfit(&chain[0]) {
@@ -174,7 +174,7 @@ impl Credentials {
         };
         let read = Self { roots: Arc::new(roots), authorities, own: Arc::new(own), crls, identity };
         if let Some((file, _)) = crl {
-            // Building a verifier parses the lists.
+            // Build a verifier now, because that parses the revocation lists and reveals invalid ones.
             read.client_verifier(false).map_err(|error| TlsError::content(file, error))?;
         }
         Ok(read)
@@ -199,7 +199,7 @@ impl Credentials {
             crls: revocation::newest_first(crls),
             identity: self.identity.clone(),
         };
-        // Building a verifier parses the lists.
+        // Build a verifier now, because that parses the revocation lists and reveals invalid ones.
         let verifier = credentials.client_verifier(false);
         verifier.map_err(|error| TlsError::content(files.crl_or_ca(), error))?;
         Ok(credentials)
@@ -228,16 +228,16 @@ impl Credentials {
         !self.crls.is_empty()
     }
 
-    /// Checks that each revocation list of `before` is still there, or a newer one of the
-    /// same CA. A list may be removed together with its CA. The CA file does not name
-    /// intermediate CAs: their lists may be removed when all CAs in the file are new.
+    /// Checks that each revocation list in `before` is still present, or has been replaced by a newer list of the same
+    /// CA. A list may be removed together with its CA. Intermediate CAs are not named in the CA file, so their lists
+    /// may only be removed when all CAs in that file are new.
     ///
     /// # Errors
     /// Returns a description of the list that is missing or older.
     pub(super) fn check_crls_retained(&self, before: &Self) -> Result<(), String> {
         let numbers = |of: &Self| {
             let lists = of.crls.iter().rev().filter_map(|list| revoked_in(list).ok());
-            // Reversed, so that the first and newest list of each CA wins.
+            // The lists are iterated oldest first, so that the newest list of each CA ends up in the map.
             lists.map(|list| (list.issuer, list.number)).collect::<BTreeMap<_, _>>()
         };
         let roots = revocation::subjects(&self.authorities);
@@ -303,7 +303,7 @@ impl Credentials {
                     .err(),
             ),
             Side::Server => {
-                // A wildcard is checked with one of its hosts.
+                // Check a wildcard name by substituting a host name that it matches.
                 let hosts = names.iter().map(|name| match name.strip_prefix("*.") {
                     Some(domain) => format!("any.{domain}"),
                     None => name.clone(),
@@ -404,7 +404,7 @@ impl Credentials {
     }
 }
 
-/// Does not show the key.
+/// Formats the credentials without the private key.
 impl fmt::Debug for Credentials {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Credentials({:?})", self.identity)
@@ -465,9 +465,9 @@ impl ClientTls {
         self.config.load_full()
     }
 
-    /// Resolves, with the reason, when the certificate of a connected server is no longer
-    /// accepted: it expires, or this node's files change and it is revoked or its CA no longer
-    /// trusted. Never resolves if the files are not read again. Keeps its own copy of `shown`.
+    /// Returns a future that resolves to the reason once a connected server's certificate is no longer accepted. That
+    /// happens when the certificate expires, or when this node's reloaded files revoke it or no longer trust its CA.
+    /// The future never resolves for a configuration whose files are not reloaded. It keeps its own copy of `shown`.
     pub fn no_more(
         &self,
         name: ServerName<'static>,
@@ -499,7 +499,8 @@ impl ClientTls {
         }
     }
 
-    /// Checks that the certificate is that of the expected server. rustls has verified it for CA and host.
+    /// Checks that the presented certificate belongs to the expected server. rustls has already verified its CA and
+    /// host name.
     ///
     /// # Errors
     /// Returns a description of the mismatch.

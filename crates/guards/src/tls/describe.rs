@@ -89,7 +89,7 @@ impl fmt::Display for ExpiredAuthority {
 /// one.
 pub fn unfit(certificate: &CertificateDer<'_>) -> Option<String> {
     let (_, read) = X509Certificate::from_der(certificate).ok()?;
-    // A self-signed certificate of version 1 can still be that of a CA.
+    // Self-signed X.509 version 1 certificates are allowed, because they can still serve as a CA.
     let is_unfit = read.version() == X509Version::V1 && read.subject() != read.issuer();
     is_unfit.then(|| format!("it is {VERSION_1}"))
 }

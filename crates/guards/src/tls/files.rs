@@ -38,7 +38,7 @@ impl TlsError {
     }
 }
 
-/// The files of a node or a client.
+/// The paths of the certificate, key, CA and revocation files of a node or a client.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TlsFiles {
     /// The trusted CAs, one or several.
@@ -49,7 +49,7 @@ pub struct TlsFiles {
     pub key: PathBuf,
     /// The revocation lists, if any.
     pub crl: Option<PathBuf>,
-    /// Whether the revocation lists must exist. Otherwise they take effect once they do.
+    /// Whether the file of revocation lists must exist. If false, the lists take effect once the file appears.
     pub crl_required: bool,
 }
 

@@ -1,8 +1,8 @@
 //! The owner of a certificate.
 //!
-//! A client's name is the URI `duramen://NAME` among the alternative names. `duramen://peer/NODENAME` makes it
-//! the certificate of a node. It then permits what nodes do among each other, and nothing that clients do
-//! unless it also has a client's name. A certificate with neither URI belongs to the client of its common name.
+//! A client is named by the URI `duramen://NAME` among a certificate's subject alternative names, and a node by
+//! `duramen://peer/NODENAME`. A node's certificate permits calls between nodes, but no client requests unless it also
+//! names a client. A certificate with neither URI identifies the client by its common name.
 
 use duramen_model::{Caller, Proof};
 use rustls::pki_types::CertificateDer;

@@ -20,7 +20,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use tokio::sync::watch;
 
-/// The credentials of a node from one change of its files to the next.
+/// One version of a node's TLS credentials and configurations. It is replaced whenever the certificate files change.
 pub struct Generation {
     served: Credentials,
     dialed: Option<Credentials>,
@@ -66,7 +66,7 @@ impl Generation {
         self.server("http/1.1")
     }
 
-    /// The credentials for clients.
+    /// Returns the credentials for connections that the node accepts.
     pub fn served(&self) -> &Credentials {
         &self.served
     }
@@ -150,8 +150,8 @@ pub struct Faults {
     pub keys: Vec<String>,
 }
 
-/// The certificates of a running node, read again when their files change.
-/// Shared; callable from any thread.
+/// The certificates of a running node, which are reloaded when their files change. This type can be shared between
+/// threads.
 pub struct Tls {
     files: NodeFiles,
     /// The files' metadata at the last load attempt, even if that failed.
@@ -187,7 +187,7 @@ impl Tls {
     /// A file cannot be used. The error names the file and the reason.
     #[doc(hidden)]
     pub fn open_node(files: NodeFiles) -> Result<Arc<Self>, TlsError> {
-        // Taken before the files are read, so that a change in the meantime is noticed.
+        // Record the files' metadata before reading them, so that a change in between is detected at the next reload.
         let stamps = files.stamps();
         let generation = Arc::new(files.load()?);
         let client = Arc::new(ArcSwap::new(Arc::clone(&generation.client)));
@@ -270,8 +270,8 @@ impl Tls {
         Ok(Reloaded::Changed)
     }
 
-    /// Like [`Tls::reload`], for a node. The node keeps its certificate and CAs if others would reject it with the new
-    /// ones, but always applies new revocations. `peers` is `None` for a single node.
+    /// Like [`Tls::reload`], but keeps the current certificate and CAs if other nodes would reject this node with the
+    /// new files. New revocations are always applied. `peers` is `None` for a single node.
     ///
     /// # Errors
     /// The files were not applied, or only in part. The error is reported once for each change.

@@ -1,7 +1,7 @@
 //! Reads the TLS files of a node, and decides how much of a change it may apply.
 //!
-//! A node never switches to a certificate or to CAs with which it knows that it would be rejected. It never drops a
-//! revocation that is in force, and applies new ones even while it rejects the other files.
+//! A node never switches to a certificate or to CAs if it knows that other nodes would then reject it. A node never
+//! drops an active revocation, and applies new revocations even while it rejects changes to the other files.
 
 use super::credentials::{Credentials, Side, unix_time};
 use super::describe::certificates_in;
@@ -39,7 +39,7 @@ pub struct PeerIdentity {
 /// The metadata of all files that are watched.
 pub(super) type WatchedFileStamps = Vec<Option<FileStamp>>;
 
-/// The set of files to reload. The others keep their current contents.
+/// The subset of TLS files to reload. For all other files, the contents that were loaded earlier stay in use.
 #[derive(Debug, Clone, Copy)]
 enum ReloadScope {
     Everything,
@@ -86,9 +86,9 @@ impl NodeFiles {
         with_more_lists(files, credentials, second)
     }
 
-    /// Adds the saved revocation lists that the current ones do not supersede. If a CA's list was overwritten by an
-    /// older one, or by that of another CA, only the saved copy keeps a restart from undoing its revocations. Removing
-    /// all lists does undo them.
+    /// Adds the revocation lists saved in the node's last run, unless current lists supersede them. If a CA's list was
+    /// overwritten by an older list, or by another CA's list, the saved copy prevents a restart from undoing the
+    /// revocations. If no current list exists at all, the saved lists are not restored.
     fn restore_saved_lists(
         &self,
         files: &TlsFiles,
@@ -111,8 +111,8 @@ impl NodeFiles {
     ) -> TlsReloadOutcome {
         let lists_only = self.reread(in_force, ReloadScope::Lists).ok();
         let lists_only = lists_only.map(|(generation, _)| generation);
-        // A check that already fails with the old files is no reason to keep them. That includes the revocation of the
-        // old certificate.
+        // Find the checks that already fail with the old files, for example because the old certificate was revoked.
+        // Failing the same check is no reason to reject the new files.
         let failing =
             self.peer_rejection_reasons(lists_only.as_ref().unwrap_or(in_force), now, peers);
         let attempt = |scope| -> Result<(Generation, Option<TlsError>), TlsError> {
@@ -226,8 +226,8 @@ fn keep_lists_in_force(
     let lost = revocation::not_superseded(in_force.crls(), read.crls());
     let mut known = revocation::subjects(read.authorities());
     known.extend(revocation::issuers(read.crls()));
-    // The list of a CA that was removed earlier is no longer needed. It cannot be told apart from that of an
-    // intermediate CA, so it is kept without reporting a problem.
+    // The revocation list of a CA that was removed earlier is no longer needed. Such a list cannot be told apart from
+    // an intermediate CA's list, so it is kept without reporting a problem.
     let is_harmless = read.has_crl() && revocation::issuers(&lost).is_disjoint(&known);
     let problem = (!is_harmless).then(|| lost_list(files, &what));
     Ok((with_more_lists(files, read, lost)?, problem))

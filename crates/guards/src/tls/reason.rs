@@ -25,7 +25,8 @@ pub fn in_words(error: &Error) -> String {
             PeerIncompatible::Tls12NotOffered
             | PeerIncompatible::Tls12NotOfferedOrEnabled
             | PeerIncompatible::SupportedVersionsExtensionRequired
-            // TLS 1.2 and 1.3 have this extension; older versions do not.
+            // Clients of TLS 1.2 and 1.3 send the signature algorithms extension, so its absence means an older
+            // version.
             | PeerIncompatible::SignatureAlgorithmsExtensionRequired
             | PeerIncompatible::ServerDoesNotSupportTls12Or13,
         ) => "it speaks neither TLS 1.3 nor 1.2".into(),
@@ -90,7 +91,7 @@ fn certificate(reason: &CertificateError) -> String {
         C::InvalidPurpose | C::InvalidPurposeContext { .. } => {
             "its certificate is not for this side of a connection (extended key usage)".into()
         }
-        // Compared by its text: rustls does not export the type.
+        // The error is matched by its text, because rustls does not export its type.
         C::Other(inner) if inner.to_string() == "UnsupportedCertVersion" => {
             format!("its certificate is {VERSION_1}")
         }
@@ -98,7 +99,8 @@ fn certificate(reason: &CertificateError) -> String {
     }
 }
 
-/// Describes a certificate without extensions, as `openssl x509 -req` makes them, and what to do.
+/// The error text for an X.509 version 1 certificate, which `openssl x509 -req` creates unless it is given extensions.
+/// The text includes the remedy.
 pub(super) const VERSION_1: &str = "of X.509 version 1, which is rejected: sign it again with `openssl x509 -req -extfile FILE …`, \
      where FILE has the line extendedKeyUsage=clientAuth (of a node: clientAuth,serverAuth, and \
      subjectAltName=…)";
@@ -114,7 +116,8 @@ fn host(presented: &str) -> Option<&str> {
 const REFUSES: &str = "it refuses the connection";
 const ENDED: &str = "it ended the handshake";
 
-/// Whether a description by [`in_words`] is of an error that the peer reported. HTTP/2 keeps only the text.
+/// Returns whether a description from [`in_words`] is of an error that the peer reported. The check uses the text,
+/// because the HTTP/2 layer keeps nothing else of the error.
 pub fn is_told_by_other(words: &str) -> bool {
     words.starts_with(REFUSES) || words.starts_with(ENDED)
 }

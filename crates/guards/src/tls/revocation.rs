@@ -33,13 +33,14 @@ pub(super) fn newest_first(mut crls: Vec<Crl>) -> Vec<Crl> {
     crls
 }
 
-/// Returns whether a trusted CA has no list, such as a new CA that has not revoked anything. Its certificates are then
-/// accepted. If every CA has a list, a certificate that no list covers is rejected.
+/// Returns whether a trusted CA has no revocation list, such as a new CA that has not revoked anything. In that case,
+/// certificates that no list covers are accepted. If every CA has a list, they are rejected.
 pub(super) fn has_unlisted_ca(authorities: &[CertificateDer<'_>], crls: &[Crl]) -> bool {
     !subjects(authorities).is_subset(&issuers(crls))
 }
 
-/// The lists of `earlier` for which `current` has none of the same CA that is at least as new.
+/// Returns the revocation lists in `earlier` that are not superseded. A list is superseded if `current` has a list from
+/// the same CA that is at least as new.
 pub(super) fn not_superseded(earlier: &[Crl], current: &[Crl]) -> Vec<Crl> {
     let is_superseded = |old: &Crl| {
         current.iter().any(|new| issuer(new) == issuer(old) && number(new) >= number(old))

@@ -79,7 +79,7 @@ fn ambiguous_names_identify_no_owner() {
 
 #[allow(clippy::disallowed_methods, reason = "a test writes the files of certificates")]
 fn write(dir: &Path, name: &str, text: &str) {
-    // Renamed, so that readers never see half a file.
+    // Write to a temporary file and rename it, so that readers never see a partial file.
     let aside = dir.join("aside");
     std::fs::write(&aside, text).unwrap();
     std::fs::rename(aside, dir.join(name)).unwrap();
