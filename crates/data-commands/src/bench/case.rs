@@ -48,7 +48,8 @@ pub enum BenchLoadKind {
     Tail,
     /// Clients that connect, send one request and disconnect, `at_once` at a time.
     Visits { at_once: usize },
-    /// One lock-step producer, while bursts of other clients connect, start a handshake and disconnect.
+    /// One producer that waits for each acknowledgement, while bursts of other clients connect, start a handshake and
+    /// disconnect.
     Beside,
     /// Producers that send at a fixed rate, and a consumer.
     Steady(SteadyLoadOptions),
@@ -103,7 +104,7 @@ impl BenchCase {
         let sizes = size.map_or_else(|| vec![100, 1024], |size| vec![size as usize]);
         let mut cases = Vec::new();
         for mode in modes {
-            // These modes vary something other than the record size.
+            // The leader-cost and connect modes use a single record size, because they vary something else.
             let one_size = matches!(mode, Mode::LeaderCost | Mode::Connect);
             let sizes = if one_size { &[100][..] } else { &sizes };
             for bytes in sizes {

@@ -73,7 +73,8 @@ impl Cluster {
     }
 }
 
-/// Returns whether this description comes from the leader, and all replicas are active and up to date.
+/// Returns whether a partition's description comes from its leader, and shows `count` replicas that are all active and
+/// up to date.
 fn is_complete(seen: &pb::Partition, count: usize) -> bool {
     let has_all = |replica: &pb::ReplicaProgress| {
         replica.role == "voter" && replica.active && replica.lag == 0

@@ -19,7 +19,7 @@ use std::time::Duration;
 /// The interval at which the nodes' threads are counted during a load.
 const COUNT_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The settings that all rows share.
+/// The settings that all benchmark cases share.
 #[derive(Debug)]
 pub struct BenchSettings {
     pub window: MeasurementWindow,
@@ -37,7 +37,7 @@ pub struct ProcessResourceUsage {
     pub bytes_per_record: Option<f64>,
     pub records_per_flush: Option<f64>,
     bytes_per_flush: Option<f64>,
-    /// Syncs of the whole disk, those of other nodes and programs included.
+    /// The number of disk syncs per record, counted for the whole disk, including other nodes and programs.
     pub disk_syncs_per_record: Option<f64>,
     /// The highest number of threads observed.
     pub threads: Option<u64>,
@@ -50,7 +50,7 @@ pub struct LoadMeasurement {
     pub spent: Vec<ProcessResourceUsage>,
 }
 
-/// The results of one run of one row.
+/// The results of one run of one benchmark case.
 #[derive(Debug)]
 pub struct BenchRunResult {
     pub node: LoadSample,
@@ -93,8 +93,8 @@ pub async fn run(
     Ok(run)
 }
 
-/// Like `run`, but also runs the case against the secured nodes. The order rotates with `turn`, because each load
-/// changes the state of the disk for the next.
+/// Like `run`, but also runs the case against the secured nodes. The order of the nodes rotates with `turn`, because
+/// each load changes the state of the disk for the next load.
 pub async fn run_with_secured_nodes(
     case: &BenchCase,
     plan: &BenchSettings,
@@ -229,7 +229,8 @@ async fn connect_lock_step_producers(
     }
 }
 
-/// Runs any load other than a catch-up. `producers` are the connections of lock-step producers.
+/// Runs any load that writes or connects, which is every load except catch-up reads. `producers` holds the connections
+/// of lock-step producers.
 async fn produce(
     case: &BenchCase,
     plan: &BenchSettings,
@@ -283,7 +284,8 @@ async fn measure_echo_baseline(
                 ..Default::default()
             };
             let mut sample = load::read(&echo.reach, request).await?;
-            // The echo server has no records, so count as many as the same bytes held on the node.
+            // The echo server sends bytes without records, so use the record count that the node returned for the same
+            // number of bytes.
             sample.records = node.records;
             Ok(Some(sample))
         }
@@ -295,7 +297,7 @@ async fn measure_echo_baseline(
     }
 }
 
-/// The offsets of the records that a catch-up reads.
+/// The range of offsets that the catch-up consumer reads.
 struct CatchUpRange {
     from: u64,
     records: u64,
@@ -325,7 +327,7 @@ impl CatchUpRange {
     }
 }
 
-/// Writes the records for a catch-up, in batches small enough to fit whole into a message of the row's size.
+/// Writes the records that the catch-up consumer will read, in batches small enough to fit into one fetch response.
 async fn fill(
     case: &BenchCase,
     plan: &BenchSettings,

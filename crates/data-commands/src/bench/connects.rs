@@ -16,7 +16,7 @@ use tokio::task::JoinSet;
 
 /// The number of connections in a burst, which is half of the concurrent handshakes that a port allows.
 pub const CROWD: u32 = 256;
-/// The interval between bursts.
+/// The interval between two bursts of connections.
 pub const CROWD_EVERY: Duration = Duration::from_millis(200);
 
 /// Connects, sends one request and disconnects.
@@ -77,7 +77,7 @@ async fn capture_handshake(reach: &ServerAccess) -> Result<Vec<u8>, BenchError> 
     said.map_err(BenchError::io(odd))
 }
 
-/// Sends the captured bytes, reads the first byte of the response, and disconnects.
+/// Connects, sends the captured start of a handshake, reads the first byte of the response, and disconnects.
 async fn replay_handshake(addr: &str, greeting: &[u8]) -> Result<(), BenchError> {
     let lost = || BenchError::io(format!("{addr} does not answer a greeting"));
     let mut stream = TcpStream::connect(addr).await.map_err(lost())?;

@@ -98,7 +98,7 @@ pub async fn serve() -> Result<(), BenchError> {
     written.map_err(BenchError::io("the echo server cannot report its address"))?;
     let incoming = tokio_stream::wrappers::TcpListenerStream::new(listener).map(|accepted| {
         accepted.inspect(|stream| {
-            // A failure here only makes the baseline slower.
+            // A failure to set `TCP_NODELAY` only makes the baseline slower.
             let _ = stream.set_nodelay(true);
         })
     });

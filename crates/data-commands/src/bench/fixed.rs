@@ -13,12 +13,13 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 const TOPIC: &str = "measured";
-/// The number of random reads with the files in the page cache. `COLD_READS` is the number without.
+/// The number of random reads with the files in the page cache. `COLD_READS` is the number of reads after the files are
+/// evicted.
 const WARM_READS: u32 = 5000;
 const COLD_READS: u32 = 200;
 /// The maximum time for a new topic to elect its leader.
 const LEADER_MAX: Duration = Duration::from_secs(20);
-/// The interval at which the conversion of segments is polled.
+/// The interval between checks of whether all segments have been converted to fixed-length rows.
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Arguments of `duramen bench fixed`.

@@ -1,5 +1,5 @@
-//! Nodes with security enabled: fresh certificates, a token, and a policy of the maximum size in which the ACL that
-//! permits the benchmark is found late.
+//! Benchmark nodes with security enabled. They use fresh certificates, a token, and an access policy of the maximum
+//! size, in which the ACL that permits the benchmark is among the last to be checked.
 
 use super::BenchError;
 use super::process::{BenchServer, ExtraNodeOptions, READY_MAX, ServerAccess, connect, empty_home};
@@ -51,7 +51,7 @@ pub struct SecuredBenchNodes {
     _secrets: TempDir,
 }
 
-/// The benchmark's name as a client.
+/// The client name under which the benchmark authenticates.
 const CLIENT: &str = "bench-client";
 const NODE: &str = "bench";
 const ROLES: usize = 20;
@@ -142,7 +142,8 @@ fn policy() -> Policy {
     };
     let mut policy = Policy::default();
     policy.rules.insert(rule("*".into(), "secret-*".into(), "*", Effect::Deny));
-    // This ACL is needed to switch access control on. Access to records still depends on the prefix ACL alone.
+    // The benchmark needs this admin ACL to switch access control on. Its access to records still depends only on the
+    // prefix ACL of the last role.
     policy.rules.insert(rule(CLIENT.into(), "*".into(), "admin", Effect::Allow));
     for team in 0..ROLES {
         let role = format!("role:team-{team:02}");
@@ -168,8 +169,8 @@ fn policy() -> Policy {
     policy
 }
 
-/// Enforces the policy, and checks that other topics are denied. A node that permitted everything would show no
-/// overhead.
+/// Switches access control on, and checks that requests for other topics are denied. Without that check, a node that
+/// permits everything would appear to have no overhead.
 async fn enforce_policy(reach: &ServerAccess) -> Result<(), BenchError> {
     let clock = SystemClock::new();
     for change in [Change::Load(policy().to_string()), Change::Switch(true)] {

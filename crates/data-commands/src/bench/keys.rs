@@ -155,7 +155,7 @@ async fn append_until_indexed(client: &Client) -> Result<[f64; 3], BenchError> {
     let mut appends = 0.0;
     let mut slowest = Duration::ZERO;
     let began = clock.monotonic();
-    // Conditional writes are rejected until the replica has the setting.
+    // The replica rejects conditional writes until it has applied the `key_index` setting, so retry them.
     let stored = async |request: pb::PutKeyRequest| match client.keys().put_key(request).await {
         Err(ClientError::Refused(it))
             if it.retry_after.is_some() || it.code == tonic::Code::Unavailable =>

@@ -116,7 +116,7 @@ pub fn require_ack(
     }
 }
 
-/// Connects producers in lock step before the load, so that connecting is not measured.
+/// Opens the connections of the lock-step producers before the load starts, so that connecting is not measured.
 pub async fn connect_producers(
     reach: &ServerAccess,
     connections: usize,
@@ -170,7 +170,7 @@ async fn lock_step_stream(
     let mut now = clock.monotonic();
     while now < stop {
         let began = now;
-        // If the stream is closed, the missing acknowledgement shows it.
+        // A send error can be ignored, because a closed stream also makes the acknowledgement fail.
         let _ = sender.send(request.clone()).await;
         require_ack(acks.message().await?)?;
         now = clock.monotonic();
@@ -201,9 +201,9 @@ async fn lock_step_unary(
 /// The condition that stops a batch producer.
 #[derive(Debug, Clone, Copy)]
 pub enum ProducerStopCondition {
-    /// After the window.
+    /// Stop when the measurement window is over.
     Time(MeasurementWindow),
-    /// After this many batches.
+    /// Stop after this many batches.
     Batches(u64),
 }
 
@@ -242,7 +242,7 @@ pub async fn pipe(
         let Some(began) = sent.pop_front() else { break };
         require_ack(acks.message().await?)?;
         now = clock.monotonic();
-        // Records acknowledged after the window count as sent, but not towards the rate.
+        // Records acknowledged after the measurement window count towards the total, but not towards the rate.
         if now <= stop {
             sample.count(batch_records as u64, began, now, warm);
             if began >= warm {
@@ -257,7 +257,7 @@ pub async fn pipe(
     Ok(sample)
 }
 
-/// Reads a fetch to its end.
+/// Sends a fetch request, and measures reading all its responses.
 pub async fn read(
     reach: &ServerAccess,
     request: pb::FetchRequest,

@@ -54,7 +54,7 @@ pub struct ServerAccess {
     pub token: Bearer,
 }
 
-/// Additional arguments for a node, and the credentials that they make necessary.
+/// Additional command-line arguments for a node, and the credentials that a client needs for a node started with them.
 #[derive(Debug, Clone, Default)]
 pub struct ExtraNodeOptions {
     pub arguments: Vec<OsString>,
@@ -228,7 +228,7 @@ impl BenchServer {
         self.home.as_ref().map_or(0, |home| blocks_below(&home.path().join("data")))
     }
 
-    /// Removes the files of its data directory from the page cache.
+    /// Evicts the files in the node's data directory from the page cache.
     pub fn evict_files(&self) -> Result<(), BenchError> {
         let evicted = self.home.as_ref().map_or(Ok(()), |home| evict_below(home.path()));
         evicted.map_err(BenchError::io("cannot remove the node's files from the page cache"))
@@ -253,7 +253,7 @@ impl BenchServer {
 
     fn end(&mut self) {
         if let Some(mut child) = self.child.take() {
-            // Both calls fail only if the process has already exited.
+            // Killing and waiting fail only if the process has already exited.
             let _ = child.kill();
             let _ = child.wait();
         }
@@ -319,7 +319,7 @@ fn serve(
 
 #[allow(clippy::disallowed_methods, reason = "a benchmark's own files, not the log's")]
 fn remove_stale(ports: &Path) {
-    // A killed node leaves its ports file behind; there may be none.
+    // A killed node leaves its ports file behind. The error is ignored, because the file may not exist.
     let _ = std::fs::remove_file(ports);
 }
 

@@ -85,7 +85,7 @@ pub async fn run(args: QueueArgs) -> Result<(), BenchError> {
     drop(target);
     let waiting = match args.waiting {
         0 => None,
-        // Use a new node, because the messages would reuse the first node's freed memory and hide their cost.
+        // Use a new node. On the first node, the backlog would reuse freed memory, which would hide its cost.
         _ => Some(measure_backlog(start(&args).await?, &args).await?),
     };
     if args.json {

@@ -7,7 +7,7 @@ use super::guarded::BenchSecurityMode;
 use super::load::LoadSample;
 use serde_json::{Value, json};
 
-/// All runs of one row.
+/// One row of the report: a benchmark case and the results of all its runs.
 #[derive(Debug)]
 pub struct Row {
     pub case: BenchCase,
@@ -148,8 +148,8 @@ impl Row {
         })
     }
 
-    /// Returns how much the latency of a single outstanding record exceeds one echo round trip plus one flush of a
-    /// zeroed file.
+    /// Returns the node's latency overhead for a single producer: its median latency, minus one round trip to the echo
+    /// server and one flush of a zeroed file.
     fn latency_over_baselines_us(&self) -> Option<MedianAndRange> {
         let BenchLoadKind::LockStep { connections: 1, .. } = self.case.load else { return None };
         self.figure(|run| {
@@ -225,7 +225,7 @@ fn latency_us(sample: &LoadSample, quantile: f64) -> Option<f64> {
     (!latency.is_empty()).then(|| latency.value_at_quantile(quantile) as f64 / 1e3)
 }
 
-/// The clients that connected during a load, if any.
+/// Returns the number of clients that connected during a load, or `None` if there were none.
 fn connection_count(sample: &LoadSample) -> Option<f64> {
     (sample.visits > 0).then_some(sample.visits as f64)
 }

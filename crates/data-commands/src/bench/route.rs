@@ -26,7 +26,7 @@ impl BenchTopicRoute {
         Self { topic: case.topic(), nodes: vec![server.clone()], leaders }
     }
 
-    /// Creates the row's topic if it is missing, and waits until each partition has a leader.
+    /// Creates the case's topic if it is missing, and waits until each partition has a leader.
     pub async fn find(nodes: &[&BenchServer], case: &BenchCase) -> Result<Self, BenchError> {
         let mut route = Self::to(&nodes[0].reach, case);
         if case.partitions == 1 {
@@ -57,7 +57,7 @@ impl BenchTopicRoute {
         let request = pb::CreateTopicRequest {
             name: self.topic.clone(),
             partitions: self.leaders.len() as u32,
-            // 0 is the node's default.
+            // A replication factor of 0 selects the node's default.
             replication_factor: if self.nodes.len() > 1 { self.nodes.len() as u32 } else { 0 },
             settings: None,
         };

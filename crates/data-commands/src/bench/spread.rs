@@ -119,7 +119,7 @@ impl Producer {
                 if unary {
                     self.streams[node].client.produce_once(request).await?;
                 } else {
-                    // If the stream is closed, the missing acknowledgement shows it.
+                    // A send error can be ignored, because a closed stream also makes the acknowledgement fail.
                     let _ = self.streams[node].requests.send(request).await;
                 }
             }

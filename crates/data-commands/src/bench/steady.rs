@@ -27,8 +27,9 @@ const ARRIVAL_MAX: Duration = Duration::from_secs(60);
 const LOOK_INTERVAL: Duration = Duration::from_millis(5);
 /// The maximum number of concurrent calls, which is safely below the default of `rpc.calls_max`.
 const CALLS_MAX: usize = 900;
-/// The number of fetches per connection. The first value applies up to `CALLS_MAX` calls, and is below the default of
-/// `rpc.streams_max`. The second is what a node still allows beyond `rpc.calls_max`.
+/// The number of fetches per connection. The first value applies while the load needs at most `CALLS_MAX` calls in
+/// total, and is below the default of `rpc.streams_max`. The second value applies to larger loads: it is the number of
+/// calls per connection that a node still allows beyond `rpc.calls_max`.
 const FETCHES_EACH: (usize, usize) = (100, 8);
 
 /// The parameters of a steady load.
@@ -164,7 +165,7 @@ async fn send(
             let topic = route.topic.clone();
             let partition = index as u32;
             let request = pb::ProduceRequest { topic, partition, records, ..Default::default() };
-            // If the stream is closed, the missing acknowledgement shows it.
+            // A send error can be ignored, because the task that reads the acknowledgements reports a closed stream.
             let _ = senders[index].send(request).await;
         }
     }

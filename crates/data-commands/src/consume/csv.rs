@@ -6,8 +6,8 @@ use duramen_model::escape;
 /// The header row.
 pub const HEADER: &str = "partition,offset,timestamp,key,value,headers\n";
 
-/// Other characters that can start a new cell. A spreadsheet that expects semicolons or tabs ignores our quotes, and
-/// splits at each of these.
+/// The characters besides the comma that can start a new cell. A spreadsheet that expects semicolons or tabs ignores
+/// the CSV quotes, and splits the text at each of these characters.
 const OTHER_SEPARATORS: [char; 4] = [';', '\t', '\r', '\n'];
 
 /// Writes one cell. Null is written as nothing, and an empty string as `""`.
@@ -17,7 +17,8 @@ pub fn push_cell(output: &mut Vec<u8>, bytes: Option<&[u8]>, for_terminal: bool)
     push_escaped(&mut escaped, bytes, |c| match c {
         '\t' => false,
         _ if for_terminal => escape::needs_escaping(c),
-        // Some spreadsheets drop control characters, and would find a formula behind them.
+        // Escape control characters, because some spreadsheets drop them and would then evaluate a formula that
+        // follows.
         _ => c.is_control() && !matches!(c, '\r' | '\n'),
     });
     let text = String::from_utf8_lossy(&escaped);

@@ -22,7 +22,8 @@ pub struct RegistryRecordDecoder {
     clock: SystemClock,
     /// The time of the last failure to fetch a schema.
     failed_at: Option<Duration>,
-    /// The error that is reused while the registry is unavailable, so that further ids do not wait for it.
+    /// The error from an unavailable registry. It is returned for further schema ids too, so that each of them does not
+    /// wait for the registry again.
     outage: Option<Error>,
     noted: BTreeSet<(&'static str, Option<u32>)>,
 }
@@ -36,7 +37,7 @@ impl RegistryRecordDecoder {
     }
 
     /// Decodes a record's key and value in place. A decoded string loses its quotes. A field that cannot be decoded is
-    /// left unchanged, and the first such failure for each schema id is noted.
+    /// left unchanged, and a note is printed for the first failure with each schema id.
     pub fn apply(
         &mut self,
         record: &mut Record,
@@ -56,7 +57,7 @@ impl RegistryRecordDecoder {
                     return decoded;
                 }
                 Some(DecodedPayload { id, json: Err(error) }) => (Some(*id), format!("schema {id}: {error}")),
-                // Keys are often plain text.
+                // Keys are often plain text, so a key without a schema id needs no note.
                 None if part == "key" => return None,
                 None => (None, "it does not begin with a schema's id".into()),
             };

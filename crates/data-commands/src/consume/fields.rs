@@ -4,7 +4,8 @@ use super::csv::push_cell;
 use crate::input::values_at;
 use duramen_model::Offset;
 
-/// The fields that `--columns` names, and which notes about them have been printed.
+/// Writes the JSON fields that `--columns` names as CSV rows, and remembers which notes about missing fields have been
+/// returned.
 #[derive(Debug)]
 pub struct JsonColumnWriter {
     paths: Vec<String>,
@@ -24,7 +25,8 @@ impl JsonColumnWriter {
         header
     }
 
-    /// Writes the row for a value. Returns notes for the user, each kind only once.
+    /// Writes the CSV row for a record's value. Returns notes for the user about missing fields or non-JSON values,
+    /// each only the first time that it applies.
     pub fn write(
         &mut self,
         output: &mut Vec<u8>,

@@ -294,8 +294,8 @@ fn push_row(output: &mut Vec<u8>, place: RecordPosition, record: &Record, for_te
     output.push(b'\n');
 }
 
-/// Escapes the characters from `start` on that JSON permits but a terminal would interpret. They occur only inside
-/// strings, so the meaning of the JSON does not change.
+/// Escapes the characters in `output[start..]` that JSON permits but a terminal would interpret. These characters occur
+/// only inside strings, so the meaning of the JSON does not change.
 pub fn escape_json(output: &mut Vec<u8>, start: usize) {
     let json = output.split_off(start);
     for c in String::from_utf8_lossy(&json).chars() {

@@ -21,9 +21,11 @@ use tonic::Code;
 
 /// The maximum time to retry while no node is reachable.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// The interval at which offsets are committed. If the command is killed, about this much is read again.
+/// The interval at which offsets are committed. If the command is killed, the records of about one interval are read
+/// again.
 const COMMIT_INTERVAL: Duration = Duration::from_secs(1);
-/// The maximum time that partitions which are ready wait for the others to resolve their initial offset.
+/// The maximum time that reading a partition is delayed until all other assigned partitions have resolved their initial
+/// offsets.
 const PLACING_MAX: Duration = Duration::from_secs(5);
 /// The maximum time, on exit, for printing the last records and committing their offsets.
 const LAST_COMMIT_MAX: Duration = Duration::from_secs(5);
@@ -122,7 +124,8 @@ impl<'r> GroupReader<'r> {
         let unplaced = partitions.iter().filter(|(_, stored)| stored.is_none()).count();
         let unplaced = watch::Sender::new(unplaced);
         for (count, (at, stored)) in (1..).zip(partitions) {
-            // After a lost connection, more may have been printed than was committed.
+            // After a lost connection, the printed offset may be ahead of the committed offset, so continue from the
+            // larger one.
             let next = stored.max(self.printed.borrow().get(&at.partition).copied());
             let reading = self.reading;
             let client = cluster.clone();
@@ -186,7 +189,7 @@ impl<'r> GroupReader<'r> {
     }
 
     fn handle_commit_result(&mut self, outcome: Result<(), String>) {
-        // If the commit failed, the next one includes its offsets again.
+        // If the commit failed, `stored` stays unchanged, so the next commit includes the same offsets again.
         if let (Some(sent), Ok(())) = (self.sent.take(), outcome) {
             self.stored.extend(sent);
         }

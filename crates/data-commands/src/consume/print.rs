@@ -51,22 +51,23 @@ pub struct Printer<W> {
     pub wanted: Option<u64>,
     /// The progress display.
     pub progress: Progress,
-    /// If set, each piece is flushed and its next offset is then published here.
+    /// The channel on which progress is published for a consumer group. If it is set, the output is flushed after each
+    /// chunk, and the chunk's next offset is then published.
     pub printed: Option<PrintedOffsets>,
 }
 
-/// Whether more pieces are wanted.
+/// Whether the printer wants more chunks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PrinterDemand {
-    /// The printer wants more pieces.
+    /// The printer wants more chunks.
     More,
     /// Enough records were printed, or the reader of the output has gone away.
     Enough,
 }
 
 impl<W: Write> Printer<W> {
-    /// Prints pieces until there are no more, or no more are wanted. Flushes whenever no further piece is waiting. This
-    /// method blocks.
+    /// Prints chunks until the channel is closed or no more records are wanted. Flushes the output whenever no further
+    /// chunk is waiting. This method blocks.
     pub fn run(mut self, mut pieces: mpsc::Receiver<ChunkToPrint>) -> Result<(), Failure> {
         let outcome = self.run_through(&mut pieces);
         self.progress.end();
@@ -100,7 +101,7 @@ impl<W: Write> Printer<W> {
         }
     }
 
-    /// Prints one piece.
+    /// Prints the selected records of one chunk.
     ///
     /// # Errors
     /// Fails if a batch has a wrong checksum or offset. None of that batch's records are printed.
@@ -119,7 +120,8 @@ impl<W: Write> Printer<W> {
                 let what = format!("its base offset is {}", header.base_offset);
                 return Err(damaged(next, what));
             }
-            // The node checked sizes when it stored the batches, by its own limits.
+            // Use the limits for stored batches, because the node already applied its own size limits when it stored
+            // them.
             for record in records(batch, BatchLimits::STORED) {
                 let (offset, mut record) =
                     record.map_err(|error| damaged(next, error.to_string()))?;
@@ -231,7 +233,7 @@ mod tests {
         Chunk { base: Offset(base), next: Offset(next), high_watermark: Offset(next), batches }
     }
 
-    /// Returns a piece of partition 0 that covers all records of a chunk.
+    /// Wraps a chunk of partition 0 so that all its records are printed.
     fn everything(chunk: Chunk) -> ChunkToPrint {
         ChunkToPrint { partition: 0, first: Offset(0), end: Offset(u64::MAX), chunk }
     }

@@ -183,7 +183,8 @@ impl<'a> ConsumeSession<'a> {
                     let now = self.cluster.partitions_now(self.topic).await.unwrap_or(0);
                     let now = now.min(FOLLOWED_MAX as u32);
                     partitions.extend(count as u32..now);
-                    // All records of a new partition were added after this command began.
+                    // Read new partitions from the start, because all their records were added after this command
+                    // began.
                     position = Position::Start;
                 }
             }
@@ -301,7 +302,7 @@ async fn count(cluster: &ClusterClient, topic: &str) -> Result<u32, Failure> {
     if let Some(count) = cluster.partitions(topic).await {
         return Ok(count);
     }
-    // Either the topic does not exist, or a new node does not know it yet: a read shows which.
+    // Either the topic does not exist, or a new node does not know it yet. Resolving an offset fails in the first case.
     cluster.offset_of(&Target::topic(topic), Position::Start, PATIENCE).await?;
     let described = async {
         loop {

@@ -22,7 +22,8 @@ use text::{InputLineSplitter, Line};
 
 /// The maximum size of a line or a row, which exceeds that of any record.
 const ROW_BYTES_MAX: usize = 16 << 20;
-/// The maximum size of an exported record, in which an escaped byte can take six bytes.
+/// The maximum size of a line with an exported record. It is larger than the limit for rows, because JSON escaping can
+/// turn one byte into six.
 const EXPORTED_BYTES_MAX: usize = 64 << 20;
 
 /// The format of an input file.
@@ -173,7 +174,8 @@ impl Reader {
                 (Parser::Records { from_line: options.from_line }, EXPORTED_BYTES_MAX)
             }
         };
-        // MySQL escapes a value's LF, but not its CR.
+        // MySQL escapes a line feed inside a value but not a carriage return, so a lone carriage return must not end
+        // the line.
         let is_cr_text = options.escapes == Some(Escapes::Mysql);
         Self { lines: InputLineSplitter::new(options.encoding, line_bytes_max, is_cr_text), parser }
     }

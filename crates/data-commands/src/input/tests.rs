@@ -335,7 +335,7 @@ proptest! {
         }
         let options = Options { separator: Some(separator.as_bytes()[0]), ..by("a") };
         prop_assert_eq!(&read(Format::Csv, &options, &file).records, &expected);
-        // Without the flag, the reader must return either the same records, or no records and an error.
+        // Without `--separator`, the reader must return either the same records, or no records and an error.
         let found = read(Format::Csv, &by("a"), &file);
         prop_assert!(found.records == expected || (found.records.is_empty() && !found.error.is_empty()));
     }

@@ -80,7 +80,7 @@ pub fn run(mut args: GetArgs) -> Result<(), Failure> {
     })?;
     let missing = args.keys.iter().zip(&found).filter(|(_, entry)| entry.is_none());
     let missing: Vec<_> = missing.map(|(key, _)| format!("{key:?}")).collect();
-    // Decoding needs a deep stack.
+    // Format the records on a separate thread, because decoding needs a large stack.
     let printed = std::thread::scope(|scope| {
         let printer = std::thread::Builder::new().stack_size(STACK_BYTES);
         let printer = printer.spawn_scoped(scope, || format_entries(&args, found, decoding));
@@ -102,7 +102,8 @@ pub fn run(mut args: GetArgs) -> Result<(), Failure> {
     if has_key_schema {
         return Err(failure.cause(schema_hint::cause(&args.topic)).advice(how_to_read));
     }
-    // The key's schema may be in another registry, or under another subject.
+    // With `--decode`, give the hint even though no key schema was found: it may be in another registry, or under
+    // another subject.
     Err(if args.decode { failure.advice(how_to_read) } else { failure })
 }
 

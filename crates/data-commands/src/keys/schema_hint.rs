@@ -11,7 +11,7 @@ const REGISTRY_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// Whether the cluster's registry has a key schema for the topic. False if the registry does not respond in time.
 pub async fn has_key_schema(cluster: &ClusterClient, topic: &str) -> bool {
-    // The request by key has succeeded, so the name is valid and needs no escaping.
+    // A request for this topic has already succeeded, so its name is valid and needs no escaping in the URL.
     let target = format!("/subjects/{topic}-key/versions");
     let request = pb::SchemaRequest { method: "GET".into(), target, ..Default::default() };
     let lookup = async { cluster.any().await?.schemas(request).await };

@@ -1,4 +1,5 @@
-//! Tracks the outcome of every run that was sent, in input order. This module does no I/O.
+//! Tracks the outcome of every run (the batches for a range of input lines) that was sent, in input order. This module
+//! does no I/O.
 //!
 //! Invariant: the totals cover a prefix of the input in which every line is acknowledged, so the user can resume after
 //! its last line.
@@ -28,7 +29,7 @@ pub struct ProduceTotals {
     pub durability: Option<Durability>,
 }
 
-/// The size of a run that was sent, kept until its outcome is known.
+/// The record count and line numbers of batches that were sent together, kept until their outcome is known.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct InFlightRun {
     records: u64,
@@ -47,7 +48,7 @@ pub struct ProduceTracker {
     failure: Option<FailedRun>,
 }
 
-/// The first run that failed.
+/// The error of the first group of batches that could not be stored.
 #[derive(Debug)]
 pub struct FailedRun {
     pub error: ClientError,
@@ -98,7 +99,8 @@ impl ProduceTracker {
         let delivered = match delivered {
             Ok(delivered) => delivered,
             Err(error) => {
-                // If some batches of this run were stored, they follow a gap, so the run's records still count as open.
+                // If some of these batches were stored, the stored records have a gap, so all of them still count as
+                // unconfirmed.
                 if error.is_definite() && !is_stored {
                     self.open_records -= sent.records;
                 }

@@ -310,7 +310,7 @@ async fn resolve_spread(
                  {topic}` creates it"
             )))
         }
-        // If no node knows the topic, the error for the first batch explains it best.
+        // If no node knows the topic, continue anyway: the error for the first batch explains the problem best.
         (Some(_), known) => {
             Ok(known.and_then(|partitions| spread(partitions, PartitionStrategy::Turn)))
         }
@@ -346,7 +346,7 @@ fn open(
         let lines: Box<dyn Read + Send> = Box::new(io::stdin());
         if io::stdin().is_terminal() {
             eprintln!("a line is a record; end with Ctrl-D");
-            // A progress line would overwrite what is typed.
+            // Show no progress line, because it would overwrite what the user types.
             return Ok((input(lines), Progress::none()));
         }
         return Ok((input(lines), Progress::begin(None)));

@@ -87,7 +87,7 @@ pub fn with_resume_advice(
         advice.push(format!("see which of them are stored: duramen consume {}{which}", args.topic));
     }
     if is_input_bad {
-        // The advice on fixing the line goes before the advice on resuming.
+        // The advice on fixing the bad input line goes before the advice on resuming.
         advice.extend(failure.advice.clone());
     }
     let line = totals.last_line + 1;

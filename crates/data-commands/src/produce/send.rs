@@ -1,4 +1,4 @@
-//! Sends runs of batches to the cluster, and records their outcome in the ledger.
+//! Sends encoded batches to the cluster, and records their outcome in a `ProduceTracker`.
 
 use super::encode::EncodedRun;
 use super::ledger::{FailedRun, InFlightRun, ProduceTracker};
@@ -12,7 +12,7 @@ use futures_util::stream::FuturesOrdered;
 use tokio::sync::mpsc;
 use tonic::Code;
 
-/// The maximum number of runs awaiting their outcome, which is more than the partitions can have in flight.
+/// The maximum number of groups of batches that await their outcome. It exceeds what the partitions can have in flight.
 const UNSETTLED_MAX: usize = 1024;
 
 /// The batches to send.
@@ -25,14 +25,14 @@ pub struct ProduceCommandState {
     pub partition: Option<u32>,
     /// Whether the input could not be read to its end or converted to records.
     pub is_input_bad: bool,
-    /// The outcome of each run.
+    /// The record of which input lines have been acknowledged.
     pub ledger: ProduceTracker,
     /// The progress display.
     pub progress: Progress,
 }
 
 impl ProduceCommandState {
-    /// Sends everything. The ledger shows what was acknowledged, whatever the outcome.
+    /// Sends all batches. Afterwards `ledger` shows what was acknowledged, even if this method fails.
     pub async fn run(
         &mut self,
         producer: &mut ClusterProducer,
@@ -116,8 +116,8 @@ impl ProduceCommandState {
     }
 }
 
-/// Returns whether the node rejected a record as too large. Its limit can be lower than the one that the encoder
-/// checks.
+/// Returns whether the node rejected a record as too large. The node's limit can be lower than the limit that the
+/// encoder checks.
 fn is_too_large(error: &ClientError) -> bool {
     error.code() == Some(Code::InvalidArgument) && error.has_reason(DetailedReason::RecordTooLarge)
 }

@@ -90,7 +90,7 @@ fn list(
         request.limit = u32::try_from(left + 1).map_or(PAGE_MAX, |wanted| wanted.min(PAGE_MAX));
         let mut page =
             send_idempotent(about, async |queue| queue.list_messages(request.clone()).await)?;
-        // A message is listed again if its lease was extended in the meantime.
+        // Skip duplicates: a message appears on a later page again if its lease was extended in the meantime.
         page.messages.retain(|message| seen.insert(message.id.clone()));
         let (wanted, more) = page.messages.split_at(left.min(page.messages.len()));
         if print_with_details(about, wanted)? < wanted.len() {

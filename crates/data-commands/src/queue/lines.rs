@@ -57,7 +57,7 @@ struct LineEnqueuer {
     template: pb::QueueMessage,
     /// The number of lines that the node has acknowledged.
     lines: u64,
-    /// The number of acknowledged lines that were added, because their unique key was not in use.
+    /// The number of acknowledged lines that were added to the queue, which excludes duplicates of a unique key.
     added: u64,
     /// Whether a request was sent and has not succeeded.
     is_sending: bool,

@@ -242,7 +242,7 @@ fn build_settlement(id: String, attempt: u32, verdict: Verdict) -> pb::SettledMe
     pb::SettledMessage { id, attempt, verdict: Some(verdict), ..Default::default() }
 }
 
-/// Settles each of the messages with the verdict in `template`.
+/// Acknowledges or returns each of the messages, as the verdict in `template` specifies.
 fn settle(
     about: &ClusterCommonArgs,
     ids: Vec<String>,

@@ -46,14 +46,16 @@ pub fn below_comments<'h>(
     &head[comments..]
 }
 
-/// Returns how many of the `marked` lines are comments. The remaining ones have the same shape as the rows in `body`.
+/// Returns how many of the leading lines that begin with `#` are comments. The other such lines have the same shape as
+/// the rows in `body`, and count as the header or as data.
 fn count(
     marked: &LeadingLines,
     body: &LeadingLines,
     options: &Options,
     sink: &mut impl Sink,
 ) -> usize {
-    // If two separators fit, the file is rejected in any case.
+    // Separator detection fails if two separators fit. The error can be ignored here, because the file is rejected for
+    // it later.
     let found = options.separator.or_else(|| separator(body, options).ok());
     let Some(separator) = found else { return marked.len() };
     let dialect = Dialect::new(separator, options);

@@ -7,7 +7,8 @@ use crate::input::{InputError, Options, Sink};
 
 const APOSTROPHES_QUOTE: &str = "if apostrophes enclose the cells of this file, give --quote \"'\"";
 
-/// The ambiguities that may still be reported. Each is reported only for the first row that shows it.
+/// Detects CSV rows that could be parsed in more than one way. Each kind of ambiguity is reported only for the first
+/// row that shows it.
 pub struct CsvAmbiguityDetector {
     is_quote_given: bool,
     are_escapes_given: bool,

@@ -21,11 +21,12 @@ pub struct Layout {
     pub dialect: Dialect,
     /// The name of each column. An unnamed column must have no values.
     pub names: Vec<String>,
-    /// The first line after the header, and not before `--from-line`.
+    /// The number of the first line to import, which is after the header and not before `--from-line`.
     pub first_line: u64,
     /// Whether spaces around cells are removed.
     pub trims: bool,
-    /// The number of cells that all of the first rows have in common, but at least the number of names.
+    /// The maximum number of cells in a row. This is the number of column names, or the cell count of the first rows if
+    /// they all have the same, larger count.
     pub width: usize,
     pub key_column: Option<usize>,
     pub has_quoted_header: bool,

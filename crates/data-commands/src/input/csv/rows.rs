@@ -52,8 +52,8 @@ pub struct CsvRowParser {
     pub line: u64,
     /// The row's last line so far.
     pub last_line: u64,
-    /// For a row that spans several lines, the minimum and maximum number of cells per line if quotes were ordinary
-    /// characters.
+    /// For a row that spans several lines, the minimum and maximum number of cells that its lines would have if quotes
+    /// were ordinary characters.
     pub line_cells: Option<(usize, usize)>,
     /// Whether a line of the row has a backslash.
     pub has_backslash: bool,

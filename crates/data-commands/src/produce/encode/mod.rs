@@ -32,7 +32,7 @@ use writer::BatchRunWriter;
 const PIECE_BYTES: usize = 256 << 10;
 /// The maximum number of pieces that have been read but not yet split.
 const PIECES_WAITING_MAX: usize = 4;
-/// The maximum number of runs waiting to be sent.
+/// The maximum number of encoded runs, each a group of consecutive input lines, that wait to be sent.
 const BATCHES_WAITING_MAX: usize = 2;
 /// The time for which the input may be idle before the rows buffered for header detection are released.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
@@ -95,7 +95,7 @@ pub enum PartitionStrategy {
     Record,
 }
 
-/// A run of lines, ready to send.
+/// A run of consecutive input lines, encoded as at most one batch per partition and ready to send.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EncodedRun {
     /// The batches as they are stored, each with its partition if records are spread.
@@ -110,7 +110,7 @@ pub struct EncodedRun {
     pub last_line: u64,
 }
 
-/// The largest line of a run, which may exceed a node's limit.
+/// The largest input line in a group of batches. It is named in the error if a node rejects a record as too large.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct LargestLine {
     /// The line number, counted from 1.
@@ -146,7 +146,8 @@ pub fn start(
             if encoder.flush(&mut send).is_err() {
                 return;
             }
-            // If the receiver is gone, another failure has already been reported.
+            // A send error can be ignored, because the receiver is only dropped after another failure has been
+            // reported.
             let _ = batches.blocking_send(Err(failure));
         }
     })?;
@@ -179,7 +180,7 @@ fn read(mut input: Box<dyn Read + Send>, pieces: &SyncSender<io::Result<Vec<u8>>
 /// The reason why encoding stops early.
 enum EncodeAbort {
     Failed(Failure),
-    /// The receiver is gone.
+    /// The receiver of the encoded batches was dropped.
     Unwanted,
 }
 
@@ -228,7 +229,7 @@ impl From<InputError> for EncodeAbort {
 /// Finds the records in the input, and encodes them.
 struct Encoder {
     splitter: LineSplitter,
-    /// The file reader, which replaces `splitter` unless the input is plain lines.
+    /// The parser for CSV or JSON input. If it is `None`, the input is plain lines, which `splitter` splits.
     reader: Option<Box<Reader>>,
     output: RecordOutput,
 }
@@ -239,7 +240,7 @@ struct RecordOutput {
     options: EncodeOptions,
 }
 
-/// The sink for the records that a reader finds in one piece.
+/// The sink that encodes the records which the file parser finds in one piece of input.
 struct FileSink<'s> {
     output: &'s mut RecordOutput,
     now: Timestamp,

@@ -1,4 +1,5 @@
-//! Collects records into one batch per partition, and emits the batches in runs.
+//! Collects records into one batch per partition. The batches are emitted together as a run, which covers consecutive
+//! input lines.
 
 use super::{
     EmitRunFn, EncodeAbort, EncodeOptions, EncodedRun, LargestLine, PartitionSpread,
@@ -11,7 +12,7 @@ use duramen_model::Timestamp;
 use duramen_model::batch::{BatchBuilder, BatchError, HEADER_BYTES};
 use std::collections::BTreeMap;
 
-/// The maximum size of a run's records, summed over all its batches.
+/// The maximum total size of the records that are buffered in the batches of all partitions.
 const RUN_BYTES_MAX: usize = 16 << 20;
 
 pub struct BatchRunWriter {
@@ -20,10 +21,10 @@ pub struct BatchRunWriter {
     options: EncodeOptions,
     records: u64,
     run_bytes: usize,
-    /// The number of input bytes that the next run accounts for.
+    /// The number of input bytes consumed since batches were last emitted.
     pub input_bytes: u64,
     largest: LargestLine,
-    /// The last line of the last record.
+    /// The input line on which the most recently added record ends.
     pub last_line: u64,
     /// The next partition for round-robin.
     turn: u32,

@@ -18,7 +18,7 @@ use tokio::signal::unix::{SignalKind, signal};
 /// The interval at which a terminating process group is polled, since no event signals that it is empty.
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 
-/// The worker's connection to its guard.
+/// The worker's connection to its guard, a second process that kills the running commands if the worker dies.
 pub struct GuardProcess {
     pipe: Arc<PipeWriter>,
     children: ChildReaper,
@@ -31,7 +31,7 @@ pub struct ProcessGroup {
 }
 
 impl GuardProcess {
-    /// Starts the guard.
+    /// Starts the guard process.
     pub fn start() -> io::Result<Self> {
         let (reader, writer) = io::pipe()?;
         let mut command = Command::new(std::env::current_exe()?);
@@ -86,11 +86,11 @@ fn send(mut pipe: &PipeWriter, number: i32) -> io::Result<()> {
     pipe.write_all(&number.to_ne_bytes())
 }
 
-/// Runs the guard, blocking until its worker has exited.
+/// Runs as the guard process: blocks until the worker has exited, and then kills the commands that are still running.
 pub fn run() -> Result<(), Failure> {
     block_on(async {
-        // Catch and ignore these signals, so that `killall duramen` does not stop the guard while its worker is
-        // finishing commands.
+        // Catch and ignore termination signals, so that `killall duramen` does not stop the guard process while its
+        // worker is finishing commands.
         let kinds = [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()];
         let _caught = kinds.map(signal);
         let mut groups = BTreeSet::new();

@@ -26,8 +26,8 @@ use tokio::sync::watch;
 
 /// The maximum number of concurrent commands. Each uses three file descriptors, out of the usual limit of 1,024.
 const CONCURRENCY_MAX: i64 = 256;
-/// The maximum time to spend returning the messages of killed commands. Any that remain come back when their leases
-/// expire.
+/// The maximum time to spend returning the messages of killed commands to the queue. Messages that are not returned in
+/// time are redelivered when their leases expire.
 const LAST_SETTLE_MAX: Duration = Duration::from_secs(2);
 
 /// Arguments of `duramen queue work`.
@@ -230,7 +230,7 @@ fn check_executable(name: &OsStr) -> io::Result<()> {
     if name.as_encoded_bytes().contains(&b'/') {
         return usable(Path::new(name));
     }
-    // Without PATH, the system has a default of its own.
+    // If `PATH` is not set, the system searches a default path, so the program cannot be checked here.
     let Some(path) = std::env::var_os("PATH") else { return Ok(()) };
     let is_here = |directory: PathBuf| usable(&directory.join(name)).is_ok();
     if std::env::split_paths(&path).any(is_here) {

@@ -20,7 +20,7 @@ use tokio::process::{ChildStderr, ChildStdin};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-/// Time between SIGTERM and SIGKILL at the time limit.
+/// The time between SIGTERM and SIGKILL when a command exceeds its time limit.
 const STOP_GRACE: Duration = Duration::from_secs(5);
 /// The number of trailing bytes of standard error to keep. Together with the exit status, they fit the 1,024 bytes that
 /// a node stores.
@@ -29,13 +29,13 @@ const TAIL_BYTES_MAX: usize = 900;
 const VARIABLE_BYTES_MAX: usize = 64 << 10;
 /// The number of bytes of standard error read at once.
 const PIECE_BYTES: usize = 64 << 10;
-/// The pause after which standard error is no longer read once the command has exited. A process that has left the
-/// command's group may keep the pipe open. `LATE_PIECES_MAX` also limits the number of such reads, to enough for the
-/// largest pipe buffer.
+/// The maximum time to wait for more standard error output after the command has exited. The timeout is needed because
+/// a process that left the command's group may keep the pipe open. `LATE_PIECES_MAX` also limits the number of reads
+/// after the exit, to enough for the largest pipe buffer.
 const LATE_PAUSE_MAX: Duration = Duration::from_millis(200);
 const LATE_PIECES_MAX: usize = 17;
-/// The timeout for checking standard output. If it reports no readiness for this long, it is full, and so still has a
-/// reader.
+/// The timeout for checking whether standard output is closed. A pipe that is neither writable nor closed after this
+/// time is full, and so still has a reader.
 const OUTPUT_CHECK_MAX: Duration = Duration::from_millis(100);
 
 /// The program that is run for each message.
@@ -110,7 +110,7 @@ impl JobCommandFailure {
     /// Returns the error text that is stored with the message.
     pub fn text(&self) -> String {
         let tail = String::from_utf8_lossy(&self.tail);
-        // Truncation may have split a character.
+        // Keeping only the last bytes may have split a character at the start, so drop its remains.
         match tail.trim_start_matches(char::REPLACEMENT_CHARACTER).trim() {
             "" => self.status.clone(),
             tail => format!("{}: {tail}", self.status),
@@ -159,7 +159,7 @@ impl RunningJobCommand {
 
 async fn feed(stdin: Option<ChildStdin>, payload: &[u8]) -> std::convert::Infallible {
     if let Some(mut stdin) = stdin {
-        // A command need not read its input.
+        // A write error can be ignored, because a command need not read its input.
         let _ = stdin.write_all(payload).await;
     }
     pending().await
@@ -225,14 +225,15 @@ async fn forward_stderr(
 /// Whether standard output, which the commands share, has lost its reader.
 pub async fn is_output_closed() -> bool {
     let output = io::stdout().as_fd().try_clone_to_owned();
-    // Files cannot be watched, and have no reader to lose.
+    // Registering fails for a regular file, which has no reader that could go away.
     let watched = output.and_then(pipe::Sender::from_owned_fd_unchecked);
     let Ok(output) = watched else { return false };
     let state = timeout(OUTPUT_CHECK_MAX, output.ready(Interest::WRITABLE)).await;
     matches!(state, Ok(Ok(state)) if state.is_write_closed())
 }
 
-/// Writes on another thread, so that leases are extended and signals handled while the reader is slow.
+/// Writes to standard error on another thread, so that leases are still extended and signals handled while the reader
+/// is slow.
 pub async fn write_stderr(bytes: Vec<u8>) {
     let _ = tokio::task::spawn_blocking(move || io::stderr().write_all(&bytes)).await;
 }
