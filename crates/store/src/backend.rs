@@ -9,7 +9,8 @@ use std::sync::Arc;
 
 #[async_trait]
 pub(crate) trait Backend: Send + Sync {
-    /// Creates the store itself, for the kinds of store where that is duramen's job.
+    /// Creates the store itself, such as its directory. The default does nothing, for stores that their owner must
+    /// create.
     async fn create(&self) -> Result<(), BackendError> {
         Ok(())
     }

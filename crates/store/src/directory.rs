@@ -170,7 +170,8 @@ impl UploadFile {
         // The name is random because processes on several machines may share the directory.
         let path = root.join(format!("{UPLOADS}/{:016x}", RandomState::new().hash_one(0)));
         let file = File::options().write(true).create_new(true).mode(0o600).open(&path)?;
-        // On a file system without locks, `UPLOAD_IDLE_MAX` alone applies.
+        // A failure to lock is ignored. On a file system without locks, an upload counts as abandoned only after
+        // `UPLOAD_IDLE_MAX`.
         let _ = file.try_lock();
         Ok(Self { file, path })
     }
@@ -212,7 +213,7 @@ fn remove_abandoned_uploads(root: &Path) {
         let Ok(metadata) = entry.metadata() else { continue };
         let idle = metadata.modified().ok().and_then(|time| time.elapsed().ok());
         let open = || File::options().write(true).open(entry.path());
-        // An empty file may be about to be locked.
+        // An empty file is not treated as unlocked, because its creator may be just about to lock it.
         let is_unlocked = metadata.len() > 0 && open().is_ok_and(|file| file.try_lock().is_ok());
         if is_unlocked || idle.is_some_and(|idle| idle > UPLOAD_IDLE_MAX) {
             let _ = fs::remove_file(entry.path());
@@ -294,7 +295,7 @@ fn read_folder(root: &Path, prefix: &str, objects: &mut Vec<Object>) -> io::Resu
     Ok(folders)
 }
 
-/// Returns whether a link leads to a folder that a listing has passed on its way to the link.
+/// Returns whether a symbolic link points back to a folder that contains it, so that following the link would loop.
 fn is_link_cycle(link: &Path) -> bool {
     let Ok(target) = link.canonicalize() else { return true };
     let mut passed = link.ancestors().skip(1).filter_map(|folder| folder.canonicalize().ok());
@@ -349,7 +350,7 @@ mod tests {
 
     #[test]
     fn a_file_system_without_a_sync_of_folders_is_excused_and_a_denial_names_no_keys() {
-        // Syncing a pipe fails with the same error as syncing a folder on such a file system.
+        // Syncing a pipe fails with the same error as syncing a folder on a file system that does not support that.
         let pipe = File::from(std::os::fd::OwnedFd::from(io::pipe().unwrap().0));
         assert!(pipe.sync_all().is_err() && sync_folder(&pipe).is_ok());
         let denied = classify_io_error(Path::new("."), &ErrorKind::PermissionDenied.into());

@@ -100,7 +100,7 @@ pub(crate) enum StoreErrorKind {
     Forbidden,
     /// A transient failure. The S3 backend retries the request.
     Unavailable,
-    /// An immediate retry would get the same response.
+    /// The store rejected the request, and an immediate retry would get the same response.
     Rejected,
     /// The server demands a checksum header in uploads, or cannot handle one.
     ChecksumHeader,
@@ -137,7 +137,7 @@ impl BackendError {
         Self { reason: reword(&self.reason), ..self }
     }
 
-    /// Recovers a `Cause` of this crate that `object_store` has wrapped in its own error.
+    /// Recovers a `BackendError` that `object_store` has wrapped in its own error type.
     pub fn from_wrapped(error: &object_store::Error) -> Option<Self> {
         sources(error).find_map(|error| error.downcast_ref::<Self>()).cloned()
     }
@@ -175,7 +175,8 @@ impl From<BackendError> for HttpError {
 }
 
 impl From<object_store::Error> for BackendError {
-    /// A failed request carries the transport's cause. Any other error means that the response was malformed.
+    /// Recovers the transport's error from a failed request. Any other error of `object_store` means that the response
+    /// was malformed.
     fn from(error: object_store::Error) -> Self {
         Self::from_wrapped(&error)
             .unwrap_or_else(|| Self::invalid(format!("unexpected answer: {error}")))

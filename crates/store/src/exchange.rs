@@ -115,7 +115,8 @@ fn validate_response(
             return Ok(answer.map(|_| page.into()));
         }
         Method::GET => {
-            // duramen stores no markup, but someone else may have overwritten an object.
+            // duramen stores no HTML or XML, so such a body is probably a proxy's page. It counts as the object only
+            // with S3's headers, since someone else may have overwritten the object.
             let is_markup = answer.body().trim_ascii_start().starts_with(b"<")
                 || header(&answer, "content-type").is_some_and(|it| it.starts_with("text/html"));
             let is_object = if is_markup {

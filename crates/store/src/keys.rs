@@ -176,7 +176,8 @@ impl HttpService for CredentialHttpService {
             return Err(credential_rejection(&answer).into());
         }
         let answer = answer.map(|body| Bytes::copy_from_slice(body.trim_ascii()));
-        // These responses of the metadata address end up in the next request's header or URL.
+        // The metadata service's token and role name end up in the next request's header or URL, so validate their
+        // characters.
         let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"+=,.@_-/".contains(byte);
         if is_word && !answer.body().iter().all(is_plain) {
             return Err(unexpected_response(&answer, "a token or the name of a role").into());

@@ -9,7 +9,7 @@ use std::str::FromStr;
 const KEY_BYTES_MAX: usize = 1024;
 const BUCKET_BYTES_MAX: usize = 255;
 
-/// A directory or a prefix in a bucket. It cannot contain a password.
+/// The location of a store: a directory, or a prefix in a bucket. A location never contains a password.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Location(pub(crate) LocationKind);
 
@@ -63,7 +63,7 @@ fn parse_location_kind(text: &str) -> Result<LocationKind, &'static str> {
         return Err(FORMS);
     }
     match text.split_once("://") {
-        // Otherwise a missing slash would put a backup into a local directory named `s3:`.
+        // Reject a mistyped URL. Otherwise a missing slash would put a backup into a local directory named `s3:`.
         None if text.to_ascii_lowercase().starts_with("s3:") || text.starts_with("file:") => {
             Err(FORMS)
         }
@@ -81,7 +81,7 @@ fn parse_location_kind(text: &str) -> Result<LocationKind, &'static str> {
 }
 
 fn parse_bucket(text: &str) -> Result<LocationKind, &'static str> {
-    // A secret key may contain slashes, so the whole text is searched.
+    // Search the whole text for credentials, not only the bucket's name, because a secret key may contain slashes.
     if text.contains(['@', '?', '#']) {
         return Err("it cannot contain keys or options (@, ? or #); \
             set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY");

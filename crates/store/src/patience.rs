@@ -11,11 +11,12 @@ use tokio::time::{Instant, sleep};
 
 /// The idle timeout of the first attempt. It is doubled after an attempt has timed out.
 const SILENCE: Duration = Duration::from_secs(30);
-/// The retry budgets of a node and of a command. A node has its own retry schedule on top of this.
+/// The time for which a node retries a failed request. It is short because a node has its own retry schedule on top of
+/// this. `COMMAND_SPAN` is the time for a command.
 const NODE_SPAN: Duration = Duration::from_secs(3);
 const COMMAND_SPAN: Duration = Duration::from_secs(5 * 60);
-/// The limits while a user waits for a first result: the total time of all attempts, and the idle timeout of the first
-/// attempt.
+/// The maximum total time of all attempts while a user waits for a first result. `PROMPT_SILENCE` is the idle timeout
+/// of the first attempt in that case.
 const PROMPT_MAX: Duration = Duration::from_secs(25);
 const PROMPT_SILENCE: Duration = Duration::from_secs(10);
 /// The minimum time that must be left to start an attempt. A shorter attempt could time out and hide the real cause of

@@ -65,7 +65,8 @@ impl BucketBackend {
             .with_virtual_hosted_style_request(options.virtual_hosted)
             // Not every server supports bulk deletion.
             .with_disable_bulk_delete(true)
-            // The retries of `object_store` are limited by count, and reuse a signature that ages.
+            // Disable the retries of `object_store`, because they are limited by count rather than time, and reuse a
+            // signature that can expire.
             .with_retry(RetryConfig { max_retries: 0, ..RetryConfig::default() });
         let keys = credential_provider(options, variables, builder.clone(), &transport)?;
         let keeps_versions = Arc::new(AtomicBool::new(false));
@@ -159,12 +160,13 @@ impl Backend for BucketBackend {
         Ok(self.read(key, range).await?.0)
     }
 
-    /// Uses GET, because the response to HEAD does not say whether the object or the bucket is missing, nor that the
-    /// object is archived.
+    /// Returns an object's size. This uses GET rather than HEAD, because a response to HEAD says neither whether the
+    /// object or the bucket is missing, nor that the object is archived.
     async fn size(&self, key: &str) -> Result<u64, BackendError> {
         match self.read(key, Some(0..1)).await {
             Ok((_, size)) => Ok(size),
-            // An empty object has no first byte, and servers differ in how they say so.
+            // The ranged read fails for an empty object, with an error that differs between servers, so read the whole
+            // object instead.
             Err(cause)
                 if matches!(cause.kind, StoreErrorKind::TooShort | StoreErrorKind::Invalid) =>
             {
@@ -200,8 +202,8 @@ impl Backend for BucketBackend {
     }
 }
 
-/// Uploads an object with a single PUT. The last request of a multipart upload could not be retried after a lost
-/// response.
+/// Uploads an object with a single PUT. Multipart uploads are not used, because their last request cannot be retried
+/// after a lost response.
 struct ObjectWriter {
     bucket: Arc<BucketBackend>,
     key: String,

@@ -94,7 +94,8 @@ impl ServerCertVerifier for CaFileVerifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
         match self.webpki.verify_server_cert(own, intermediates, name, ocsp, now) {
-            // webpki reports this error only after it has checked the validity period.
+            // Accept a trusted certificate that is marked as a CA. Its validity period needs no further check, because
+            // webpki reports this error only after checking that.
             Err(rustls::Error::InvalidCertificate(error))
                 if is_ca(&error) && self.certificates.iter().any(|it| it[..] == own[..]) =>
             {
@@ -103,7 +104,7 @@ impl ServerCertVerifier for CaFileVerifier {
                 }
                 Ok(ServerCertVerified::assertion())
             }
-            // webpki checks the name last.
+            // webpki checks the host name last, so this error means that all other checks have passed.
             Err(rustls::Error::InvalidCertificate(
                 CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
             )) if !self.checks_name => Ok(ServerCertVerified::assertion()),
@@ -134,7 +135,8 @@ impl ServerCertVerifier for CaFileVerifier {
     }
 }
 
-/// rustls has no variant for this error of webpki.
+/// Returns whether webpki rejected a server's certificate because it is a CA. The text is matched, because rustls has
+/// no variant for this error.
 fn is_ca(error: &CertificateError) -> bool {
     matches!(error, CertificateError::Other(other) if format!("{other:?}").contains("CaUsedAsEndEntity"))
 }
@@ -143,7 +145,7 @@ fn is_ca(error: &CertificateError) -> bool {
 /// words "the certificate".
 pub fn outdated_certificate(error: &CertificateError) -> Option<&'static str> {
     match error {
-        // rustls has no variant for this error of webpki.
+        // The error is matched by its text, because rustls has no variant for it.
         CertificateError::Other(other) if other.to_string() == "UnsupportedCertVersion" => Some(
             "is of X.509 version 1, or its chain has one that is; only version 3 can be verified",
         ),
@@ -163,7 +165,7 @@ pub(crate) fn permanent_tls_failure(
     mut error: &(dyn Error + 'static),
 ) -> Option<BackendError> {
     use CertificateError as Wrong;
-    // `source` skips the error that an `io::Error` wraps.
+    // Unwrap I/O errors by hand, because `source` skips the error that an `io::Error` wraps.
     while let Some(inner) = error.downcast_ref::<io::Error>().and_then(io::Error::get_ref) {
         error = inner;
     }

@@ -24,13 +24,14 @@ use std::{fmt, io};
 use tokio::time::{Instant, timeout, timeout_at};
 
 const CONNECT_MAX: Duration = Duration::from_secs(5);
-/// The slowest upload rate that is assumed. Sent data may still wait in buffers, so the idle timeout grows by one
-/// second for each such number of bytes, up to twice its normal value.
+/// The slowest upload rate that is assumed. Sent data may still wait in buffers, so a request's idle timeout is
+/// extended by the time that its body takes at this rate, up to twice the normal timeout.
 const SENT_BYTES_PER_SECOND_MIN: u64 = 64 << 10;
 /// The size of the pieces in which a body is sent. Progress on each piece distinguishes a slow connection from a
 /// stalled one.
 const PIECE_BYTES: usize = 64 << 10;
-/// Amazon closes idle connections after about 20 seconds.
+/// The time after which an idle connection is closed. It is below the roughly 20 seconds after which Amazon closes idle
+/// connections.
 const IDLE_MAX: Duration = Duration::from_secs(15);
 const IDLE_CONNECTIONS_MAX: usize = 16;
 
