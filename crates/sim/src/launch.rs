@@ -10,13 +10,14 @@ use std::path::Path;
 use std::process::{Command, ExitStatus, Stdio};
 use tempfile::TempDir;
 
-/// Tells [`simulate`] which seeds to run: `7` or `1-10`. With `off`, tests run on the real kernel.
+/// The environment variable that tells [`simulate`] which seeds to run, such as `7` or `1-10`. With `off`, tests run on
+/// the real kernel.
 pub const SEEDS_VARIABLE: &str = "DURAMEN_SIM_SEEDS";
-/// The seed of a launched process.
+/// The environment variable that passes the seed to a launched process.
 const SEED_VARIABLE: &str = "DURAMEN_SIM_PROCESS_SEED";
-/// Whether a launched process writes [`TRACE_FILE`].
+/// The environment variable that tells a launched process whether to write [`TRACE_FILE`].
 const TRACE_VARIABLE: &str = "DURAMEN_SIM_PROCESS_TRACE";
-/// The index of the allowed processor that a launched process uses.
+/// The environment variable that tells a launched process which of its allowed processors to use, by index.
 const PROCESSOR_VARIABLE: &str = "DURAMEN_SIM_PROCESS_PROCESSOR";
 /// The file in a run's directory that gets one line for each system call if the run is traced.
 pub const TRACE_FILE: &str = "trace";
@@ -53,7 +54,7 @@ pub fn simulate(test: impl FnOnce() + Send + 'static) {
     }
 }
 
-/// Reads `7` or `1-10`.
+/// Parses a seed such as `7`, or an inclusive range of seeds such as `1-10`.
 pub fn parse_seeds(text: &str) -> Option<RangeInclusive<u64>> {
     let (first, last) = text.split_once('-').unwrap_or((text, text));
     Some(first.parse().ok()?..=last.parse().ok()?).filter(|seeds| !seeds.is_empty())
@@ -108,13 +109,13 @@ impl SeedLauncher {
     /// Prepares to run this program with these arguments. The program must call [`enter`] if there is a
     /// [`launched_seed`].
     pub fn new(seed: u64, arguments: impl IntoIterator<Item = impl AsRef<OsStr>>) -> Self {
-        // This link stays valid when a build replaces the program's file.
+        // `/proc/self/exe` stays valid even if a build replaces the program's file.
         let mut command = Command::new("/proc/self/exe");
         command.args(arguments).env_clear().stdin(Stdio::null());
         command.env(SEED_VARIABLE, seed.to_string()).env("TZ", "UTC0");
         command.env("TMPDIR", Path::new(kernel::files::ROOT).join("tmp"));
-        // Always set these variables, so that using them does not change the heap layout: parking_lot's fairness
-        // depends on addresses.
+        // Always set these variables, so that giving them other values does not change the heap layout. The layout
+        // matters because parking_lot's fairness depends on addresses.
         command.env(TRACE_VARIABLE, "0").env(PROCESSOR_VARIABLE, "any");
         // Use one malloc arena, because creating more reads files in `/proc` while holding the allocator's lock.
         command.env("MALLOC_ARENA_MAX", "1");

@@ -10,8 +10,8 @@ use std::time::Duration;
 
 /// A machine with threads, an address, a wall clock and a disk. A thread belongs to the machine of its creator.
 ///
-/// All machines share the process's statics and heap. A killed thread keeps its locks for ever, so never touch what a
-/// killed machine has used.
+/// All machines share the process's statics and heap. A killed thread never releases its locks, so a test must not
+/// touch any object that a killed machine has used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Machine(u8);
 

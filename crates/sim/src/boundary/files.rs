@@ -32,7 +32,7 @@ pub(super) unsafe fn serve(number: i64, arguments: Arguments) -> Option<i64> {
         libc::SYS_fsync | libc::SYS_fdatasync => return Some(files::sync(a as c_int)),
         // SAFETY: the program has passed a buffer of this length.
         libc::SYS_getcwd => return Some(metadata::working_directory(unsafe { slice_mut(a, b) })),
-        // Callers fall back to reads and writes.
+        // These calls are reported as unsupported, so that callers fall back to reads and writes, which are recorded.
         libc::SYS_copy_file_range | libc::SYS_sendfile => return Some(error(libc::ENOSYS)),
         libc::SYS_fadvise64 | libc::SYS_sync_file_range => return Some(0),
         libc::SYS_fallocate if b as c_int == 0 => {
@@ -42,7 +42,8 @@ pub(super) unsafe fn serve(number: i64, arguments: Arguments) -> Option<i64> {
         libc::SYS_preadv2 if flags as c_int != 0 && files::is_cache_miss() => {
             return Some(error(libc::EAGAIN));
         }
-        // The contents of the real page cache, and whether it can be bypassed, differ between runs and machines.
+        // Clear the flags, because the contents of the real page cache, and whether it can be bypassed, differ between
+        // runs and machines.
         libc::SYS_preadv2 => arguments[5] = 0,
         libc::SYS_fcntl if b as c_int == libc::F_SETFL => {
             arguments[2] &= !i64::from(libc::O_DIRECT)
@@ -53,7 +54,8 @@ pub(super) unsafe fn serve(number: i64, arguments: Arguments) -> Option<i64> {
         _ if path_arguments(number).is_empty() && !ON_DESCRIPTORS.contains(&number) => return None,
         _ => {}
     }
-    // SAFETY: the program's own call, with paths that are as valid as its own.
+    // SAFETY: these are the program's own arguments, and the translated paths are valid for as long as the original
+    // paths.
     let result = unsafe { real_syscall(number, arguments) };
     if result >= 0 {
         // SAFETY: the call has succeeded with these arguments.
@@ -91,7 +93,7 @@ unsafe fn disk_error(number: i64, [a, b, c, d, ..]: Arguments) -> Option<i32> {
 }
 
 fn length_of(descriptor: i64) -> i64 {
-    // SAFETY: no pointers but to the local `stat`, for which zeros are valid.
+    // SAFETY: the only pointer is to the local `stat`, for which all zeros are a valid value.
     unsafe {
         let mut status: libc::stat = std::mem::zeroed();
         real_syscall(libc::SYS_fstat, [descriptor, (&raw mut status) as i64, 0, 0, 0, 0]);
@@ -149,7 +151,7 @@ fn path_arguments(number: i64) -> &'static [usize] {
 
 /// Translates a path for the real kernel. Returns `None` if the path is hidden.
 unsafe fn real_path(pointer: i64) -> Option<i64> {
-    // The standard library probes `statx` with null.
+    // Pass a null path through, because the standard library uses it to probe for `statx` support.
     if pointer == 0 {
         return Some(0);
     }

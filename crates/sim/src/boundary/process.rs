@@ -3,8 +3,8 @@
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
-/// The CPU time limit. It stops a loop without system calls, which never yields, and does not depend on the machine's
-/// load.
+/// The CPU time limit of a simulation. It stops a loop that makes no system calls and therefore never yields. Unlike a
+/// wall-clock limit, it does not depend on the machine's load.
 const PROCESSOR_SECONDS_MAX: u64 = 600;
 /// The wall-clock limit, which stops a process that is blocked forever in the real kernel.
 const REAL_SECONDS_MAX: u32 = 3600;

@@ -14,7 +14,8 @@ const DESTRUCTOR_ROUNDS: usize = 4;
 
 type ThreadStartRoutine = extern "C" fn(*mut c_void) -> *mut c_void;
 
-/// Calls libc's own definition. It takes no lock, since the caller may be the child of a `fork`.
+/// Calls libc's original definition of an overridden function. The lookup takes no lock, because the caller may be the
+/// child of a `fork`.
 macro_rules! original {
     ($name:literal, fn($($argument:ident),*) -> $result:ty) => {{
         static FOUND: AtomicPtr<c_void> = AtomicPtr::new(std::ptr::null_mut());
@@ -32,7 +33,7 @@ macro_rules! original {
 #[unsafe(no_mangle)]
 unsafe extern "C" fn clock_gettime(clock: c_int, out: *mut libc::timespec) -> c_int {
     if !IS_SIMULATED.get() {
-        // SAFETY: the same signature, and the caller's arguments.
+        // SAFETY: libc's function has the same signature, and gets the caller's arguments unchanged.
         return unsafe { original!(c"clock_gettime", fn(clock, out) -> c_int) };
     }
     let is_wall = matches!(clock, libc::CLOCK_REALTIME | libc::CLOCK_REALTIME_COARSE);
@@ -47,7 +48,7 @@ unsafe extern "C" fn clock_gettime(clock: c_int, out: *mut libc::timespec) -> c_
 #[unsafe(no_mangle)]
 unsafe extern "C" fn getrandom(out: *mut c_void, length: usize, flags: c_uint) -> isize {
     if !IS_SIMULATED.get() {
-        // SAFETY: the same signature, and the caller's arguments.
+        // SAFETY: libc's function has the same signature, and gets the caller's arguments unchanged.
         return unsafe { original!(c"getrandom", fn(out, length, flags) -> isize) };
     }
     // SAFETY: the caller passes a buffer of this length.
@@ -80,7 +81,8 @@ unsafe extern "C" fn pthread_create(
     body: ThreadStartRoutine,
     argument: *mut c_void,
 ) -> c_int {
-    // SAFETY: the same signature. Both uses pass a body with the argument that it expects.
+    // SAFETY: libc's function has the same signature. Both uses of this closure pass a start routine together with the
+    // argument that it expects.
     let create = |out: *mut pthread_t, body: ThreadStartRoutine, argument: *mut c_void| unsafe {
         original!(c"pthread_create", fn(out, attributes, body, argument) -> c_int)
     };
@@ -102,7 +104,7 @@ unsafe extern "C" fn pthread_create(
 #[unsafe(no_mangle)]
 unsafe extern "C" fn pthread_join(thread: pthread_t, result: *mut *mut c_void) -> c_int {
     if !IS_SIMULATED.get() {
-        // SAFETY: the same signature, and the caller's arguments.
+        // SAFETY: libc's function has the same signature, and gets the caller's arguments unchanged.
         return unsafe { original!(c"pthread_join", fn(thread, result) -> c_int) };
     }
     unobserved(|| {
@@ -116,7 +118,8 @@ unsafe extern "C" fn pthread_join(thread: pthread_t, result: *mut *mut c_void) -
 
 #[unsafe(no_mangle)]
 unsafe extern "C" fn pthread_detach(thread: pthread_t) -> c_int {
-    // SAFETY: the same signature, and the caller's argument. Every simulated thread is joined by `reap`.
+    // SAFETY: libc's function has the same signature, and gets the caller's argument unchanged. Simulated threads are
+    // not detached, because `reap` joins each of them.
     if IS_SIMULATED.get() {
         0
     } else {
@@ -126,7 +129,8 @@ unsafe extern "C" fn pthread_detach(thread: pthread_t) -> c_int {
 
 /// Waits until a thread that has exited in the simulation has really terminated, and frees its stack.
 pub(crate) fn reap(thread: RealThread) {
-    // SAFETY: the thread was never detached, and the scheduler hands it out once. The caller is unobserved.
+    // SAFETY: the thread was never detached, and the scheduler hands it out only once. The caller runs inside
+    // `unobserved`, so this is the real `pthread_join`.
     unsafe { pthread_join(thread.0, std::ptr::null_mut()) };
 }
 

@@ -44,8 +44,9 @@ pub(super) fn real_call_address() -> u64 {
     duramen_sim_syscall_return as *const () as u64
 }
 
-/// Closes the file of a real descriptor whose owner has been killed. The descriptor number stays in use, as a copy of
-/// standard input, because a cache that all machines share may still close it and must not hit another file.
+/// Closes the file behind a real descriptor whose machine has been killed. The descriptor number stays allocated, as a
+/// copy of standard input, because a cache shared by all machines may close that number later and must not close an
+/// unrelated file.
 pub(crate) fn close(descriptor: i32) {
     // SAFETY: the call has no pointers, and the owner never runs again.
     unsafe { real_syscall(libc::SYS_dup2, [0, descriptor.into(), 0, 0, 0, 0]) };

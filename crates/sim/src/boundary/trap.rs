@@ -1,7 +1,8 @@
 //! A seccomp filter turns system calls into the signal `SIGSYS`, whose handler simulates them.
 //!
-//! The signal is synchronous: it interrupts a thread only at its own system call. So the handler may allocate and lock,
-//! unless the call was made under that same lock. The allocator's calls therefore pass the filter.
+//! The signal is synchronous: it interrupts a thread only at that thread's own system call. The handler may therefore
+//! allocate and take locks, unless the interrupted call was made while holding the same lock. For that reason, the
+//! allocator's system calls bypass the filter.
 
 use super::syscall::{Arguments, real_call_address, real_syscall};
 use super::{IS_SIMULATED, decode, files, unobserved};
@@ -103,7 +104,7 @@ unsafe fn simulate_syscall(number: i64, arguments: Arguments) -> i64 {
             // references exist.
             match unsafe { decode::decode_call(number, arguments) } {
                 Some(call) => Some(kernel::serve(call)),
-                // SAFETY: as above.
+                // SAFETY: the caller guarantees that the arguments are valid.
                 None => unsafe { files::serve(number, arguments) },
             }
         })

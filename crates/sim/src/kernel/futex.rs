@@ -5,7 +5,7 @@ use super::threads::{self, ThreadId};
 use super::{Kernel, error, with};
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// The waiting threads with the addresses of their words, oldest first.
+/// The threads that wait on a futex, each with the address of its futex word, oldest first.
 #[derive(Default)]
 pub(super) struct Futexes(Vec<(usize, ThreadId)>);
 

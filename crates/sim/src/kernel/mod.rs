@@ -123,7 +123,7 @@ pub(crate) fn system_call(number: i64, answer: impl FnOnce() -> Option<i64>) -> 
     threads::maybe_interrupt();
     let result =
         answer().unwrap_or_else(|| fatal(&format!("system call {number} is not simulated")));
-    // The numbers of real descriptors depend on those that the process has inherited.
+    // Leave real descriptor numbers out of the trace, because they depend on which descriptors the process inherited.
     let is_descriptor = matches!(number, libc::SYS_open | libc::SYS_openat | libc::SYS_fcntl);
     let traced = if is_descriptor { result.min(0) } else { result };
     with(|kernel| {

@@ -1,4 +1,4 @@
-//! The scheduler. Only one thread runs at a time; each of the others is blocked at its own gate in the real kernel.
+//! The scheduler. Only one thread runs at a time. Every other thread is blocked on its own real futex, called its gate.
 
 use super::call::Deadline;
 use super::time::{EventKey, TimelineEvent};
@@ -12,7 +12,7 @@ const CALL: Duration = Duration::from_micros(2);
 /// The maximum lateness of a timer, which matches Linux's default timer slack.
 const TIMER_SLACK: Duration = Duration::from_micros(50);
 
-/// Threads are numbered in the order of their creation.
+/// The id of a simulated thread. Ids are assigned in the order in which threads are created.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct ThreadId(pub(crate) usize);
 
@@ -70,7 +70,7 @@ impl ThreadScheduler {
     }
 
     fn add(&mut self, machine: Machine) -> ThreadId {
-        // The gate is leaked, because a killed thread waits at it until the process exits.
+        // The thread's `SchedulerGate` is leaked, because a killed thread keeps waiting on it until the process exits.
         let gate = Box::leak(Box::default());
         let state = ThreadRunState::Runnable;
         self.all.push(Thread {
@@ -113,7 +113,8 @@ impl Kernel {
         }
     }
 
-    /// Chooses the thread that runs next, and lets time pass until there is one. Returns its gate.
+    /// Chooses the next thread to run, advancing simulated time until a thread is runnable. Returns the gate on which
+    /// that thread waits.
     fn choose(&mut self) -> &'static SchedulerGate {
         loop {
             while let Some(event) = self.timeline.take_due() {

@@ -36,7 +36,7 @@ pub struct SimulatedTiming {
 }
 
 impl Default for SimulatedTiming {
-    /// A healthy machine with little load.
+    /// Returns the timing of a healthy machine with little load.
     fn default() -> Self {
         Self {
             latency_max: Duration::from_micros(200),

@@ -13,7 +13,7 @@ pub(super) enum UnsyncedFileEdit {
 
 #[derive(Debug, Default)]
 pub(super) struct SimulatedFileContent {
-    /// The medium holds these bytes, and then zeros up to `length`.
+    /// The durable contents of the file. If `length` is larger, the rest of the file consists of zeros.
     pub(super) bytes: Vec<u8>,
     pub(super) length: usize,
     pub(super) unsynced: Vec<UnsyncedFileEdit>,

@@ -88,8 +88,8 @@ impl Disk {
         if let Some(content) = &mut self.contents[inode.0] {
             return content.sync();
         }
-        // A rename from another directory becomes durable in both directories, together with the earlier changes in the
-        // other one.
+        // Syncing a directory makes a rename between two directories durable in both of them, together with all earlier
+        // changes in the other directory.
         let mut directories = vec![inode];
         let mut covered = Vec::new();
         for at in (0..self.unsynced_names.len()).rev() {

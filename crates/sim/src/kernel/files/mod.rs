@@ -20,7 +20,7 @@ use std::time::Duration;
 /// The name of the working directory inside a simulation. Its real name differs from run to run.
 pub(crate) const ROOT: &str = "/simulation";
 const CACHE_MISS_ONE_IN: u32 = 10;
-/// How often a sync on a stalled disk checks whether the disk has returned.
+/// The interval at which a blocked sync checks whether its stalled disk has recovered.
 const STALL_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The effect of a power cut on unsynced changes.
@@ -92,7 +92,7 @@ impl SimulatedFileSystem {
         self.mount(machine);
     }
 
-    /// Replaces the machine's real files by those that survive.
+    /// Simulates a power cut by replacing the machine's real files with the state that survives on its disk.
     pub(crate) fn cut_power(&mut self, machine: Machine, cut: PowerCut, chance: &mut KernelRng) {
         let Some(mut old) = self.unmount(machine) else { return };
         old.cut_power(cut, chance);
@@ -236,8 +236,8 @@ impl Kernel {
     }
 }
 
-/// Simulates a sync. Time passes before and after the changes become durable, so that the power can fail on either
-/// side.
+/// Simulates a sync. Time passes both before and after the changes become durable, so that a power cut can happen at
+/// either point.
 pub(crate) fn sync(descriptor: i32) -> i64 {
     let (before, after) = with(|kernel| {
         kernel.count_disk_step();

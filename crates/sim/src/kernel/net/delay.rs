@@ -4,12 +4,13 @@ use super::{SocketId, SocketKind};
 use crate::kernel::Kernel;
 use crate::machine::{Machine, with_kernel_mut};
 
-/// The half of an exchange that a [`MessageDelay`] holds back.
+/// Selects whether a [`MessageDelay`] holds back the request or the response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DelayedDirection {
-    /// The matching write itself. The sender's connection is reset, but the receiver does not notice that.
+    /// Holds back the matching write itself. The sender's connection is reset, but the receiver does not notice the
+    /// reset.
     Request,
-    /// Everything that the receiver writes to that connection afterwards.
+    /// Holds back everything that the receiver writes to the connection after the matching write.
     Answer,
 }
 

@@ -19,7 +19,8 @@ use std::net::{Ipv4Addr, SocketAddrV4};
 use std::ops::{Index, IndexMut, Range};
 use std::time::Duration;
 
-/// Simulated descriptors lie above all real ones, and are never reused.
+/// The first simulated descriptor number. Simulated descriptors are higher than all real descriptors, and are never
+/// reused.
 const FIRST_DESCRIPTOR: i32 = 1 << 24;
 const EPHEMERAL_PORTS: Range<u16> = 33_000..61_000;
 const LATENCY_MIN: Duration = Duration::from_micros(20);
@@ -33,7 +34,7 @@ pub(crate) fn is_simulated(descriptor: i32) -> bool {
 pub(super) struct SocketId(usize);
 
 pub(super) enum NetworkEvent {
-    /// The first packet that a stream has sent is due.
+    /// The oldest in-flight packet of this stream is due for delivery.
     Deliver(SocketId),
     /// A stream sends a keep-alive probe. The number counts the earlier probes that got no reply.
     Probe(SocketId, i32),
@@ -48,7 +49,8 @@ enum SocketKind {
     Counter,
 }
 
-/// The object behind a simulated descriptor. Each kind leaves the fields of the other kinds empty.
+/// The object behind a simulated descriptor: a TCP or UDP socket, an epoll instance or an eventfd. Fields that do not
+/// apply to its kind stay empty.
 pub(super) struct Socket {
     kind: SocketKind,
     machine: Machine,

@@ -43,7 +43,8 @@ impl Kernel {
         }
     }
 
-    /// Adds, changes or removes a watch.
+    /// Implements `epoll_ctl`: registers or updates a descriptor in an epoll instance, or removes it if `event` is
+    /// `None`.
     pub(super) fn watch(
         &mut self,
         epoll: SocketId,
@@ -132,7 +133,7 @@ pub(in crate::kernel) fn poll(entries: &mut [libc::pollfd], deadline: Deadline) 
     let sockets: Option<Vec<SocketId>> =
         with(|kernel| entries.iter().map(|entry| kernel.net.socket_of(entry.fd)).collect());
     let Some(sockets) = sockets else { return error(libc::EBADF) };
-    // The flags of `poll` have the values of epoll's.
+    // The event flags of `poll` have the same values as those of epoll, so they need no conversion.
     let attempt = |kernel: &mut Kernel| {
         for (entry, id) in entries.iter_mut().zip(&sockets) {
             entry.revents =

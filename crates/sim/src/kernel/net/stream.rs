@@ -198,7 +198,7 @@ impl Kernel {
         let peer = self.net[id].stream.peer;
         let far = destination(near, self.net[id].remote).unwrap_or(near);
         let far = peer.map_or(far, |peer| self.net[peer].machine);
-        // A handshake needs both directions.
+        // A connection that is not established yet needs the link to work in both directions for its handshake.
         let is_open = self.reaches(near, far) && (peer.is_some() || self.reaches(far, near));
         let is_open = is_open && !self.net[id].stream.is_held;
         while let Some(&(at, _)) = self.net[id].stream.outbox.front() {
