@@ -29,8 +29,11 @@ impl Bearer {
 
     /// Signs in as a user; `None` if the name has a colon. Without TLS, others on the network can read the password.
     pub fn password(name: &str, password: &str) -> Option<Self> {
+        if name.contains(':') {
+            return None;
+        }
         let encoded = STANDARD.encode(format!("{name}:{password}"));
-        Self::of_header(&format!("Basic {encoded}")).filter(|_| !name.contains(':'))
+        Self::of_header(&format!("Basic {encoded}"))
     }
 
     /// Returns these credentials with a flag that makes the node record this client's appends in its audit log.

@@ -29,10 +29,12 @@ impl ClusterClient {
         let since = self.now();
         loop {
             let (listed, retry_after) = self.groups_now().await;
-            match retry_after.filter(|_| self.now().saturating_sub(since) < LOADING_MAX) {
+            match retry_after {
                 // Query all nodes again, because groups may have moved to a node that has already responded.
-                Some(pause) => tokio::time::sleep(pause).await,
-                None => return listed,
+                Some(pause) if self.now().saturating_sub(since) < LOADING_MAX => {
+                    tokio::time::sleep(pause).await
+                }
+                _ => return listed,
             }
         }
     }

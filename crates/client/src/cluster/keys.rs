@@ -91,7 +91,10 @@ impl Entry {
 
     fn of(state: pb::KeyState) -> Option<Self> {
         let pb::KeyState { found, record, partition, version, other_partitions } = state;
-        let record = record.filter(|_| found)?;
+        if !found {
+            return None;
+        }
+        let record = record?;
         let offset = Offset(record.offset);
         let record = crate::wire::convert::record_from_duramen(record, Timestamp(0));
         Some(Self { record, partition, offset, version, other_partitions })

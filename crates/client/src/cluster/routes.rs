@@ -102,7 +102,10 @@ impl Routes {
         // A leader hint covers only one partition, so the count is known only once a metadata response has listed the
         // topic's replicas.
         let is_whole = known.values().any(|route| !route.replicas.is_empty());
-        let last = known.keys().next_back().filter(|_| is_whole)?;
+        if !is_whole {
+            return None;
+        }
+        let last = known.keys().next_back()?;
         Some(last + 1)
     }
 
@@ -116,7 +119,10 @@ impl Routes {
     }
 
     fn address(&self, node: u32) -> Option<&String> {
-        self.nodes.get(&node).filter(|_| node != 0)
+        if node == 0 {
+            return None;
+        }
+        self.nodes.get(&node)
     }
 }
 

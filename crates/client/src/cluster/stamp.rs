@@ -25,7 +25,10 @@ pub fn sequences(batch: &[u8]) -> Result<u32, NotABatch> {
     let header = batch.first_chunk::<HEADER_BYTES>().ok_or(not)?;
     let number = |at: usize| i32::from_be_bytes(header[at..at + 4].try_into().expect("four bytes"));
     let is_whole = usize::try_from(number(8)).is_ok_and(|l| l + LENGTH_BASE_BYTES == batch.len());
-    let last = u32::try_from(number(23)).ok().filter(|_| header[16] == 2 && is_whole);
+    if header[16] != 2 || !is_whole {
+        return Err(not);
+    }
+    let last = u32::try_from(number(23)).ok();
     last.and_then(|last| last.checked_add(1)).ok_or(not)
 }
 

@@ -125,8 +125,8 @@ impl<R> Window<R> {
 
     /// Records that the oldest in-flight batch was refused.
     pub fn refused(&mut self, refusal: Refusal) {
-        if let Some(pending) =
-            self.batches.get_mut(self.refused).filter(|_| self.sent > self.refused)
+        if self.is_waiting()
+            && let Some(pending) = self.batches.get_mut(self.refused)
         {
             pending.is_open = false;
             pending.is_maybe_stored |= !refusal.definite;
@@ -268,7 +268,8 @@ mod tests {
             // The producer and sequence number under which a server may
             // have each batch. A definite refusal removes the entry.
             let mut names: std::collections::HashMap<u32, (i64, i32)> = Default::default();
-            let (mut pushed, mut generation) = (0u32, 0);
+            let mut pushed = 0u32;
+            let mut generation = 0;
             let mut on_stream: VecDeque<u32> = VecDeque::new();
             for step in steps {
                 match step {
