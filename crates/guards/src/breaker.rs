@@ -359,14 +359,16 @@ mod tests {
             let mut breaker = CircuitBreaker::new(BreakerOptions {
                 failures_max: 3, open_for: Duration::from_secs(10), successes_to_close: 2,
             });
-            let (mut now, mut opened_at, mut calls) = (Duration::ZERO, None, Vec::new());
+            let mut now = Duration::ZERO;
+            let mut opened_at = None;
+            let mut calls = Vec::new();
             let mut trials = 0;
             for step in steps {
                 let before = breaker.state();
                 let turn = match step {
                     Step::Begin => {
                         let (admitted, turn) = breaker.admit(now);
-                        if let Some(at) = opened_at.filter(|_| before == Open) {
+                        if before == Open && let Some(at) = opened_at {
                             prop_assert_eq!(admitted.is_ok(), now >= at + Duration::from_secs(10));
                         }
                         if let Ok(call) = admitted {

@@ -72,10 +72,14 @@ pub async fn retry<T, E: Classify>(
         let result = call().await;
         attempts += 1;
         let again = match &result {
-            Err(error) if error.class() == ErrorClass::Retryable => Some(error.retry_after()),
+            Err(error)
+                if error.class() == ErrorClass::Retryable && attempts <= policy.retries_max =>
+            {
+                Some(error.retry_after())
+            }
             _ => None,
         };
-        let Some(asked) = again.filter(|_| attempts <= policy.retries_max) else {
+        let Some(asked) = again else {
             let elapsed = clock.monotonic().saturating_sub(began);
             return Outcome { result, attempts, elapsed };
         };

@@ -79,7 +79,9 @@ mod tests {
         ) {
             let window = Duration::from_nanos(window);
             let mut limiter = SlidingWindow::new(calls_max, window);
-            let (mut now, mut let_through, mut refused) = (Duration::ZERO, Vec::new(), 0);
+            let mut now = Duration::ZERO;
+            let mut let_through = Vec::new();
+            let mut refused = 0;
             for step in steps {
                 now += Duration::from_nanos(step);
                 if limiter.allow(now) {

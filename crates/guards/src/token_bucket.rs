@@ -123,7 +123,8 @@ mod tests {
         ) {
             let options = TokenBucketOptions { capacity, refill_per_second };
             let mut bucket = TokenBucket::new(options, Duration::ZERO);
-            let (mut now, mut given) = (Duration::ZERO, 0u128);
+            let mut now = Duration::ZERO;
+            let mut given = 0u128;
             for step in steps {
                 now += Duration::from_nanos(step);
                 let wait = bucket.wait(now);
