@@ -98,7 +98,8 @@ pub async fn run(
 pub async fn run_with_secured_nodes(
     case: &BenchCase,
     plan: &BenchSettings,
-    (plain, echo): (&BenchServer, Option<&BenchServer>),
+    plain: &BenchServer,
+    echo: Option<&BenchServer>,
     guarded: &SecuredBenchNodes,
     turn: usize,
 ) -> Result<BenchRunResult, BenchError> {

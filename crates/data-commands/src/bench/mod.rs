@@ -290,8 +290,15 @@ async fn run_loads(loads: BenchLoadArgs, reached: ClientOptions) -> Result<(), B
                 None => compare::run(&row.case, &plan, &target, echo.as_ref()).await?,
                 Some(guarded) => {
                     let turn = run as usize;
-                    let plain = (&target, echo.as_ref());
-                    compare::run_with_secured_nodes(&row.case, &plan, plain, guarded, turn).await?
+                    compare::run_with_secured_nodes(
+                        &row.case,
+                        &plan,
+                        &target,
+                        echo.as_ref(),
+                        guarded,
+                        turn,
+                    )
+                    .await?
                 }
             });
             if let (Some(cluster), Some(run)) = (&cluster, row.runs.last_mut()) {

@@ -60,7 +60,7 @@ pub async fn run(
         readers.spawn(consume(fetch, Arc::clone(&sample), clock.clone(), window.warmup));
     }
     let loading = async {
-        let sent = send(route, &senders, (steady.rate, record_bytes), window, &clock).await;
+        let sent = send(route, &senders, steady.rate, record_bytes, window, &clock).await;
         let deadline = clock.monotonic() + ARRIVAL_MAX;
         while sample.lock().records_in_all < sent && clock.monotonic() < deadline {
             tokio::time::sleep(LOOK_INTERVAL).await;
@@ -140,7 +140,8 @@ async fn fetches(
 async fn send(
     route: &BenchTopicRoute,
     senders: &[mpsc::Sender<pb::ProduceRequest>],
-    (rate, record_bytes): (u32, usize),
+    rate: u32,
+    record_bytes: usize,
     window: MeasurementWindow,
     clock: &SystemClock,
 ) -> u64 {

@@ -41,7 +41,8 @@ impl RegistryRecordDecoder {
     pub fn apply(
         &mut self,
         record: &mut Record,
-        (partition, offset): (u32, Offset),
+        partition: u32,
+        offset: Offset,
         progress: &Progress,
     ) -> DecodedKeyAndValue {
         if self.failed_at.take_if(|at| self.clock.monotonic() > *at + ASK_AGAIN_AFTER).is_some() {

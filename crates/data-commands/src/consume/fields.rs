@@ -30,7 +30,8 @@ impl JsonColumnWriter {
     pub fn write(
         &mut self,
         output: &mut Vec<u8>,
-        (partition, offset): (u32, Offset),
+        partition: u32,
+        offset: Offset,
         value: Option<&[u8]>,
         for_terminal: bool,
     ) -> Vec<String> {

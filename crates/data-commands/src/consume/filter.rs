@@ -23,8 +23,11 @@ impl Filter {
     /// Returns the selection that nodes apply before they send records. `decodes` means that keys are compared after
     /// decoding.
     pub fn selection(&self, decodes: bool) -> Selection {
-        let keys = self.keys.iter().filter(|_| self.keys.len() <= KEYS_MAX);
-        let keys = keys.map(|key| key.as_bytes().to_vec().into()).collect();
+        let keys = if self.keys.len() <= KEYS_MAX {
+            self.keys.iter().map(|key| key.as_bytes().to_vec().into()).collect()
+        } else {
+            Vec::new()
+        };
         Selection { keys, has_encoded_keys: decodes, ..Selection::default() }
     }
 

@@ -185,7 +185,7 @@ impl Format {
                 push_bytes(output, bytes_of(&record.value), for_terminal && *self == Self::Text);
                 output.push(b'\n');
             }
-            Self::Json => write_json(output, place, (record, &[None, None]), for_terminal),
+            Self::Json => write_json(output, place, record, &[None, None], for_terminal),
             Self::Csv => push_row(output, place, record, for_terminal),
             Self::Template(pieces) => {
                 for piece in pieces {
@@ -243,7 +243,8 @@ fn bytes_of(payload: &Option<Payload>) -> &[u8] {
 pub fn write_json(
     output: &mut Vec<u8>,
     place: RecordPosition,
-    (record, decoded): (&Record, &DecodedKeyAndValue),
+    record: &Record,
+    decoded: &DecodedKeyAndValue,
     for_terminal: bool,
 ) {
     let mut line = JsonRecord::of(place, record);

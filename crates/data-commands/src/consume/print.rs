@@ -132,7 +132,7 @@ impl<W: Write> Printer<W> {
                     unprinted.get_or_insert(offset);
                     break;
                 }
-                let decoded = self.decode(&mut record, (partition, offset));
+                let decoded = self.decode(&mut record, partition, offset);
                 if !self.filter.accepts(&record) {
                     continue;
                 }
@@ -143,7 +143,7 @@ impl<W: Write> Printer<W> {
                 {
                     decoding.quote_value(&mut record, &decoded);
                 }
-                self.write(&mut text, (partition, offset), &record, &decoded);
+                self.write(&mut text, partition, offset, &record, &decoded);
                 printed += 1;
                 if text.len() >= PIECE_BYTES {
                     if !check_write(self.output.write_all(&text))? {
@@ -162,7 +162,7 @@ impl<W: Write> Printer<W> {
         }
         self.progress.advance(printed, bytes);
         let mut is_read = check_write(self.output.write_all(&text))?;
-        if let Some(report) = self.printed.as_ref().filter(|_| is_read) {
+        if is_read && let Some(report) = &self.printed {
             is_read = check_write(self.output.flush())?;
             if is_read {
                 let next = unprinted.unwrap_or(chunk.next);
@@ -176,26 +176,34 @@ impl<W: Write> Printer<W> {
         })
     }
 
-    fn decode(&mut self, record: &mut Record, place: (u32, Offset)) -> DecodedKeyAndValue {
-        self.decoding.as_mut().map_or([None, None], |it| it.apply(record, place, &self.progress))
+    fn decode(
+        &mut self,
+        record: &mut Record,
+        partition: u32,
+        offset: Offset,
+    ) -> DecodedKeyAndValue {
+        self.decoding
+            .as_mut()
+            .map_or([None, None], |it| it.apply(record, partition, offset, &self.progress))
     }
 
     fn write(
         &mut self,
         text: &mut Vec<u8>,
-        (partition, offset): (u32, Offset),
+        partition: u32,
+        offset: Offset,
         record: &Record,
         decoded: &DecodedKeyAndValue,
     ) {
         let Some(fields) = &mut self.fields else {
             let place = RecordPosition { partition: Some(partition), offset };
             return match self.format {
-                Format::Json => write_json(text, place, (record, decoded), self.for_terminal),
+                Format::Json => write_json(text, place, record, decoded, self.for_terminal),
                 _ => self.format.write(text, place, record, self.for_terminal),
             };
         };
         for note in
-            fields.write(text, (partition, offset), record.value.as_deref(), self.for_terminal)
+            fields.write(text, partition, offset, record.value.as_deref(), self.for_terminal)
         {
             self.progress.note(&note);
         }

@@ -306,7 +306,8 @@ proptest! {
         is_quoted: bool,
     ) {
         let (escapes, quote) = if is_quoted { (Escapes::Spark, "\"") } else { (Escapes::Mysql, "") };
-        let (mut file, mut expected) = (String::from("a\tb\n"), Vec::new());
+        let mut file = String::from("a\tb\n");
+        let mut expected = Vec::new();
         for cell in &cells {
             let mut written = cell.replace('\\', "\\\\").replace('"', "\\\"");
             if !is_quoted {
@@ -315,7 +316,8 @@ proptest! {
             file += &format!("k\t{quote}{written}{quote}\n");
             expected.push(format!("k {}", serde_json::json!({"a": "k", "b": cell})));
         }
-        let (escapes, quote) = (Some(escapes), Some(Quote::Character(b'"')));
+        let escapes = Some(escapes);
+        let quote = Some(Quote::Character(b'"'));
         let options = Options { separator: Some(b'\t'), escapes, quote, ..by("a") };
         prop_assert_eq!(read(Format::Csv, &options, &file).records, expected);
     }

@@ -126,9 +126,9 @@ fn format_entries(
         let place = RecordPosition { partition: Some(partition), offset };
         let decoded = decoding
             .as_mut()
-            .map_or([None, None], |it| it.apply(&mut record, (partition, offset), &notes));
+            .map_or([None, None], |it| it.apply(&mut record, partition, offset, &notes));
         if args.format == Format::Json {
-            write_json(&mut text, place, (&record, &decoded), for_terminal);
+            write_json(&mut text, place, &record, &decoded, for_terminal);
             text.truncate(text.len() - "}\n".len());
             let more =
                 json!({"found": true, "version": version, "other_partitions": other_partitions});

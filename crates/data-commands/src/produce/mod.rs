@@ -215,7 +215,7 @@ pub fn run(mut args: ProduceArgs) -> Result<(), Failure> {
         // Connect before reading, so that nothing is consumed from a pipe if no node is reachable.
         let traced = CommandSpan::begin(&clock);
         let traceparent = traced.as_ref().map(CommandSpan::traceparent);
-        let outcome = send(&args, (input, schemas), &mut sending, traceparent).await;
+        let outcome = send(&args, input, schemas, &mut sending, traceparent).await;
         if let Some(traced) = traced {
             let records = sending.ledger.totals().records;
             let attributes = vec![("duramen.records", records.into())];
@@ -243,7 +243,8 @@ pub fn run(mut args: ProduceArgs) -> Result<(), Failure> {
 
 async fn send(
     args: &ProduceArgs,
-    (input, schemas): (RecordSource, KeyValueSchemas),
+    input: RecordSource,
+    schemas: KeyValueSchemas,
     sending: &mut ProduceCommandState,
     traceparent: Option<String>,
 ) -> Result<(), Failure> {

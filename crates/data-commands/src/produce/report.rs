@@ -3,6 +3,7 @@
 use super::ProduceArgs;
 use super::ledger::ProduceTotals;
 use duramen_commands::Failure;
+use duramen_model::Offset;
 use duramen_ops::settings::ByteSize;
 use serde_json::json;
 use std::time::Duration;
@@ -34,13 +35,16 @@ pub fn as_sentence(totals: ProduceTotals, elapsed: Duration) -> String {
 }
 
 pub fn as_json(topic: &str, totals: ProduceTotals, elapsed: Duration, complete: bool) -> String {
+    let offset_in_one_partition = |offset: Option<Offset>| {
+        if totals.is_spread { None } else { offset.map(|offset| offset.0) }
+    };
     let object = json!({
         "topic": topic,
         "complete": complete,
         "records": totals.records,
         "bytes": totals.input_bytes,
-        "first_offset": totals.first.filter(|_| !totals.is_spread).map(|offset| offset.0),
-        "last_offset": totals.last.filter(|_| !totals.is_spread).map(|offset| offset.0),
+        "first_offset": offset_in_one_partition(totals.first),
+        "last_offset": offset_in_one_partition(totals.last),
         "durability": totals.durability.map(|durability| durability.name()),
         "elapsed_seconds": elapsed.as_secs_f64(),
         "records_per_second": per_second(totals.records, elapsed),
@@ -113,7 +117,7 @@ pub fn with_resume_advice(
 mod tests {
     use super::*;
     use duramen_commands::FailureClass;
-    use duramen_model::{Durability, Offset};
+    use duramen_model::Durability;
 
     fn totals() -> ProduceTotals {
         ProduceTotals {

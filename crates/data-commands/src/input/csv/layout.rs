@@ -272,7 +272,8 @@ pub fn is_numeric(text: &str) -> bool {
 pub fn column_of(name: &str, names: &[String]) -> Option<usize> {
     let lower = name.to_lowercase();
     let mut alike = (0..names.len()).filter(|column| names[*column].to_lowercase() == lower);
-    let only = alike.next().filter(|_| alike.next().is_none());
+    let first = alike.next();
+    let only = if alike.next().is_none() { first } else { None };
     names.iter().position(|other| other == name).or(only)
 }
 

@@ -178,7 +178,7 @@ impl CsvRowParser {
     /// continues on the next line.
     fn read(&mut self, cell: Cell, rest: &mut &[u8]) -> Result<Option<u8>, InputError> {
         let Dialect { separator, quote, escapes } = self.dialect;
-        let quote = quote.filter(|_| cell.is_quoted);
+        let quote = if cell.is_quoted { quote } else { None };
         let ends = quote.map_or([separator, b'\n'], |quote| [quote; 2]);
         let has_escapes = escapes == Escapes::Mysql || escapes == Escapes::Spark && cell.is_quoted;
         let is_special = |byte: &u8| ends.contains(byte) || has_escapes && *byte == b'\\';
