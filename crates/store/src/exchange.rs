@@ -42,11 +42,10 @@ impl BucketHttpService {
                 return validate_response(&request, answer);
             }
             // Amazon sends redirects during the first hours of a new bucket.
-            match header(&answer, "location")
-                .filter(|_| matches!(answer.status().as_u16(), 307 | 308))
-            {
-                Some(location) => self.redirect(&mut request, location).await?,
-                None => return Err(rejection(&answer)),
+            let is_redirect = matches!(answer.status().as_u16(), 307 | 308);
+            match header(&answer, "location") {
+                Some(location) if is_redirect => self.redirect(&mut request, location).await?,
+                _ => return Err(rejection(&answer)),
             }
         }
         let cause = BackendError::new(

@@ -50,6 +50,7 @@ impl StoreOptions {
     #[must_use]
     pub fn or(self, fallback: Self) -> Self {
         let has_key = self.access_key_id.is_some() || self.secret_access_key.is_some();
+        let fallback_token = if has_key { None } else { fallback.session_token };
         Self {
             endpoint: self.endpoint.or(fallback.endpoint),
             region: self.region.or(fallback.region),
@@ -57,7 +58,7 @@ impl StoreOptions {
             ca_file: self.ca_file.or(fallback.ca_file),
             access_key_id: self.access_key_id.or(fallback.access_key_id),
             secret_access_key: self.secret_access_key.or(fallback.secret_access_key),
-            session_token: self.session_token.or(fallback.session_token.filter(|_| !has_key)),
+            session_token: self.session_token.or(fallback_token),
             cloud_role: self.cloud_role || fallback.cloud_role,
         }
     }
