@@ -164,7 +164,7 @@ impl SimulatedFileSystem {
         if to.is_some() && source.map(|it| it.0) != added.as_ref().map(|it| it.0) {
             fatal(&format!("moving {} to another disk is not simulated", from.path.display()));
         }
-        let removed = self.entry(from).filter(|_| is_removed);
+        let removed = if is_removed { self.entry(from) } else { None };
         if let Some((machine, inode)) = source
             && let Some(disk) = self.disks.get_mut(&machine)
         {

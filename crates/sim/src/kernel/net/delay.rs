@@ -83,7 +83,8 @@ impl Kernel {
     fn replace_end(&mut self, sender: SocketId, receiver: SocketId) -> SocketId {
         let other = self.net.add(SocketKind::Stream, self.net[sender].machine);
         self.net[other].stream = std::mem::take(&mut self.net[sender].stream);
-        (self.net[other].references, self.net[other].remote) = (1, self.net[sender].remote);
+        self.net[other].references = 1;
+        self.net[other].remote = self.net[sender].remote;
         self.net.link(other, receiver);
         self.break_stream(sender, libc::ECONNRESET);
         other

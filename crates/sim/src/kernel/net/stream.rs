@@ -124,7 +124,7 @@ impl Kernel {
             };
         }
         let count = (&*stream.inbox.make_contiguous()).read(buffer).unwrap_or_default();
-        if let Some(peer) = stream.peer.filter(|_| !is_peek) {
+        if !is_peek && let Some(peer) = stream.peer {
             stream.inbox.drain(..count);
             let was_full = self.net[peer].stream.unread_bytes == WINDOW_BYTES;
             self.net[peer].stream.unread_bytes -= count;
@@ -260,8 +260,10 @@ impl Kernel {
 
     pub(super) fn probe(&mut self, id: SocketId, unanswered: i32) {
         let socket = &self.net[id];
-        let is_open = socket.references > 0 && !socket.stream.is_broken;
-        let Some(peer) = socket.stream.peer.filter(|_| is_open) else { return };
+        if socket.references == 0 || socket.stream.is_broken {
+            return;
+        }
+        let Some(peer) = socket.stream.peer else { return };
         let option =
             |name, default| *socket.options.get(&(libc::IPPROTO_TCP, name)).unwrap_or(&default);
         let near = socket.machine;
