@@ -347,8 +347,8 @@ impl Log {
         Ok(())
     }
 
-    /// True when an entry needs a new segment. A segment without records accepts any
-    /// entry: the new one would begin at the same offset, and have the same name.
+    /// Whether an entry needs a new segment. A segment without records accepts any entry, because a new segment would
+    /// begin at the same offset and have the same name.
     fn is_full_for(&self, frame_bytes: u64, records: u64, extent: SegmentExtent) -> bool {
         let relative_end = extent.next.0 + records - self.active.segment.base.0;
         // Only entries with records close a segment early. Otherwise an election could leave the log without any
@@ -453,7 +453,8 @@ impl Log {
         }
         if let Err(source) = outcome {
             if is_full(&source) && !is_injected(InjectedBug::LeaveHalfAWrite) {
-                // The remains of this write must not be found after later, shorter frames.
+                // The file is truncated, so that recovery does not find the remains of this write after later, shorter
+                // frames.
                 segment
                     .store
                     .set_len(position)

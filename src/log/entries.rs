@@ -151,14 +151,15 @@ fn read_run(
     let count = index.fit(number, most, bytes_max, extent.bytes);
     let begin = index.get(number).position_bytes;
     let end = match count {
-        // One entry that may exceed `bytes_max`, or a wrong index: the frame's header decides.
+        // The first entry may exceed `bytes_max`, or the index may be wrong, so the entry's size is taken from its
+        // frame header.
         0 | 1 => return Ok(vec![read_one(segment, first)?]),
         count => index.end_of(number + count - 1, extent.bytes),
     };
     let Some(length) = end.checked_sub(begin).filter(|_| end <= extent.bytes) else {
         return Ok(vec![read_one(segment, first)?]);
     };
-    // Not a reused `Buffer`: entries wait in queues, and would keep all of its memory.
+    // A pooled read buffer is not used here, because entries wait in queues and would keep all of its memory alive.
     let mut bytes = vec![0; length as usize];
     segment
         .store

@@ -10,7 +10,7 @@ use std::fmt;
 pub struct Entry {
     /// The term of the leader that proposed it; stamped into its batches as leader epoch.
     pub term: Term,
-    /// Its position in the Raft log; entries are contiguous.
+    /// The entry's position in the Raft log. Entries are contiguous.
     pub index: RaftIndex,
     /// The entry's content.
     pub payload: EntryPayload,
@@ -155,7 +155,7 @@ pub struct Recovered {
 pub struct ResetTo {
     /// The last entry that the snapshot covers; the next one appended follows it.
     pub index: RaftIndex,
-    /// The term of that entry.
+    /// The term of the last entry that the snapshot covers.
     pub term: Term,
     /// The offset of the next record: the log's start.
     pub offset: Offset,
@@ -166,7 +166,7 @@ pub struct ResetTo {
 pub struct Removed {
     /// The number of segments that were removed.
     pub segments: u32,
-    /// The total size of their files.
+    /// The total size of the removed segments' files.
     pub bytes: u64,
     /// The log's start afterwards.
     pub log_start: Offset,
@@ -184,7 +184,7 @@ pub enum ReadMode {
     /// From memory only: [`ReadOutcome::NeedsBlocking`] when the read would wait for
     /// the device. For threads that must not block.
     Cached,
-    /// Waits. For the blocking pool.
+    /// The read may wait for the device. Use this mode on the blocking pool.
     Blocking,
 }
 
@@ -223,9 +223,9 @@ impl fmt::Debug for Chunk {
 pub struct StoredEntry {
     /// The entry's term.
     pub term: Term,
-    /// Its position in the Raft log.
+    /// The entry's position in the Raft log.
     pub index: RaftIndex,
-    /// The offset of its first record.
+    /// The offset of the entry's first record.
     pub base: Offset,
     /// The number of records in the entry.
     pub records: u32,

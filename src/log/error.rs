@@ -80,8 +80,8 @@ impl LogError {
     /// compiles.
     pub fn disposition(&self) -> Disposition {
         match self {
-            // The shortage is temporary, and recovery finds the log's state. After a failed sync the state would stay
-            // unknown.
+            // A lack of file descriptors is temporary, and recovery determines the log's state, so the actor restarts.
+            // This does not apply to a failed sync, after which the state would stay unknown.
             Self::WriteFailed { .. } if self.is_out_of_files() => Disposition::RebuildActor,
             Self::OffsetOutOfRange { .. }
             | Self::IndexOutOfRange { .. }

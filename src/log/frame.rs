@@ -20,7 +20,7 @@ pub const VERSION: u8 = 1;
 /// more than one more part of the vectored write.
 const COPY_BELOW_BYTES: usize = 4096;
 
-/// What a frame holds.
+/// The kind of payload that a frame holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FrameKind {
     /// Whole record batches.
@@ -48,8 +48,8 @@ pub struct FrameHeader {
     pub base: Offset,
     /// The number of records in the payload.
     pub records: u32,
-    /// The log that wrote it: a number chosen when the log was created. When a record
-    /// contains another log, this number distinguishes that log's frames from this one's.
+    /// The id of the log that wrote the frame, chosen when the log was created. If a record contains the bytes of
+    /// another log, the id distinguishes that log's frames from real frames.
     pub identity: u32,
     /// The highest entry that the writer knew to be synced when it wrote this frame.
     pub durable: RaftIndex,
@@ -127,7 +127,7 @@ impl FrameHeader {
         if !reserved_clear || header.version == 0 || header.durable >= header.index {
             return Err(FrameFault::NotAHeader);
         }
-        // Also keeps `next_offset` and the following index from overflowing.
+        // This range check also keeps `next_offset` and the following index from overflowing.
         if header.base.0 > i64::MAX as u64 || header.index.0 > i64::MAX as u64 {
             return Err(FrameFault::NotAHeader);
         }

@@ -8,7 +8,7 @@ use super::zeros;
 
 /// The maximum number of bytes that one step writes, so that it stays short.
 const STEP_BYTES_MAX: u64 = 1 << 20;
-/// Smaller segments are not worth a spare.
+/// The minimum segment size for which a spare segment file is prepared.
 const SPARE_FROM_BYTES: u64 = 4 << 20;
 
 impl Log {
@@ -42,7 +42,7 @@ impl Log {
     /// Frees the memory of the indexes and the encoder's buffers, for a log that will not be used for a while.
     pub fn rest(&mut self) {
         for segment in self.view.segments.load().iter() {
-            // This is optional: if it fails, the pages stay in memory.
+            // The error is ignored, because the only consequence is that the index pages stay in memory.
             let _ = segment.index.rest();
         }
         self.encoder.rest();

@@ -59,11 +59,12 @@ pub(super) struct SegmentIndex {
     pub path: PathBuf,
     file: Arc<dyn DiskFile>,
     map: ArcSwap<Box<dyn Map>>,
-    /// Never locked during a disk call.
+    /// The entries that are not in the file yet. The lock is never held during a disk call.
     held: Mutex<BufferedIndexEntries>,
-    /// The published entries below this one are in the file.
+    /// The number of the first buffered entry. All published entries below it are in the file.
     written: AtomicU64,
-    /// False once the segment was truncated: earlier readers may still look beyond the new end.
+    /// Whether sealing may shrink the file. It is false once the segment was truncated, because earlier readers may
+    /// still read beyond the new end.
     may_trim: bool,
 }
 
@@ -82,7 +83,8 @@ impl SegmentIndex {
         Ok(Self { path, file, map, held, written, may_trim: true })
     }
 
-    /// The same file for a truncated segment: earlier readers may still look beyond the new end.
+    /// Reopens the index for a truncated segment. The file is not shrunk, because earlier readers may still read beyond
+    /// the new end.
     pub fn reopened(&self) -> io::Result<Self> {
         let held = Mutex::new(self.held.lock().clone());
         let written = self.written().into();
@@ -138,7 +140,7 @@ impl SegmentIndex {
         Ok(())
     }
 
-    /// The published entries below this one are in the file.
+    /// Returns the entry number below which all published entries are in the file.
     pub fn written(&self) -> u64 {
         self.written.load(Ordering::Acquire)
     }
@@ -173,7 +175,8 @@ impl SegmentIndex {
         self.map.load().rest()
     }
 
-    /// Truncates the file to its entries, unless readers may still look beyond them: then the next start does it.
+    /// Flushes and syncs the index, and truncates the file to `count` entries. If readers may still read beyond them,
+    /// the truncation is left to the next start.
     pub fn seal(&self, count: u64) -> io::Result<()> {
         self.flush()?;
         if self.may_trim {

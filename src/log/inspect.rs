@@ -19,19 +19,19 @@ pub use super::scan::Tail;
 /// The report on one store file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoreReport {
-    /// The file.
+    /// The path of the store file.
     pub path: PathBuf,
-    /// The offset at which it begins, according to its name.
+    /// The store's base offset, according to its file name.
     pub base: Offset,
-    /// Its length.
+    /// The length of the file in bytes.
     pub file_bytes: u64,
     /// The end of the intact frames. It is the first bad position if `tail` is not [`Tail::End`].
     pub end_bytes: u64,
     /// The number of intact frames.
     pub frames: u64,
-    /// The number of record batches in those frames.
+    /// The number of record batches in the intact frames.
     pub batches: u64,
-    /// The number of records in those frames.
+    /// The number of records in the intact frames.
     pub records: u64,
     /// The first and the last Raft entry, when there is any.
     pub entries: Option<(RaftIndex, RaftIndex)>,
@@ -154,14 +154,14 @@ fn mark_rejected_store(
 /// One frame as found on disk.
 #[derive(Debug, Clone)]
 pub struct DumpedFrame {
-    /// The file that it is in.
+    /// The path of the file that holds the frame.
     pub path: PathBuf,
-    /// Its position in the file.
+    /// The frame's position in the file.
     pub position_bytes: u64,
-    /// Its header.
+    /// The frame's header.
     pub header: FrameHeader,
-    /// Its record batches, for [`super::batch::batches`] and [`super::batch::records`]; the bytes
-    /// themselves when it is internal.
+    /// The frame's record batches, for [`super::batch::batches`] and [`super::batch::records`], or the raw bytes of an
+    /// internal frame.
     pub payload: Bytes,
 }
 

@@ -17,7 +17,7 @@ use std::sync::Arc;
 pub struct Local {
     /// The log.
     pub log: Arc<LogView>,
-    /// The cold files before it.
+    /// The cold files with the records before the log's start.
     pub cold: Arc<ColdView>,
 }
 
@@ -105,7 +105,7 @@ impl LocalRecordReader<'_> {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct LiveRecordReader<'l> {
     pub log: &'l LogView,
-    /// Empty until the log has been recovered once.
+    /// The cold files, which are `None` until the log's first recovery.
     pub cold: &'l ArcSwapOption<ColdStore>,
 }
 

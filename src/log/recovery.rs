@@ -191,7 +191,7 @@ impl Recovery<'_> {
             let bytes = read(facts, position, to)?;
             match file.write_at(&[&bytes], position) {
                 Ok(()) => position += bytes.len() as u64,
-                // Only a copy-on-write file system needs free space for this.
+                // An overwrite runs out of space only on a copy-on-write file system.
                 Err(error) if is_full(&error) => is_room_left = false,
                 Err(error) => return Err(write_failed("write", path, error)),
             }
@@ -227,7 +227,7 @@ impl Recovery<'_> {
         let store = &facts.store;
         let bytes = facts.extent.bytes;
         if !is_active && facts.rebuilt.is_some() {
-            // Trim the zeros written ahead: a crash prevented that before.
+            // Trim the zeros that were written ahead, because a crash interrupted the sealing of this segment.
             roll::ignore_disk_full(store.1.set_len(bytes))
                 .map_err(|source| write_failed("trim", &store.0, source))?;
         }

@@ -23,9 +23,9 @@ pub(super) struct FrameScanStart {
     /// The index of the first entry; `None` when it is unknown.
     pub index: Option<RaftIndex>,
     pub next: Offset,
-    /// The term of the entry before.
+    /// The term of the entry before the scan's start.
     pub term: Term,
-    /// Entries up to this are known to have been synced.
+    /// The last entry that is known to have been synced.
     pub durable: RaftIndex,
     /// The log's identity, where it is known; else that of the first frame is taken.
     pub identity: Option<u32>,
@@ -49,7 +49,7 @@ pub enum Tail {
     End,
     /// Remains of a write that was never known to be durable.
     Torn { reason: String },
-    /// Bytes that were durable once.
+    /// Damage in bytes that had already been synced.
     Corrupt { reason: String },
     /// A frame of a newer program.
     UnknownVersion { found: u8 },

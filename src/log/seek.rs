@@ -119,9 +119,9 @@ pub(super) fn times_of<'s>(
     Ok(times)
 }
 
-/// Whether a stored index is at least as new as the segment's first batch. The file does not name its segment, and that
-/// of an earlier one would make retention delete records too soon. True if the batch is unreadable or damaged, because
-/// the index then cannot be rebuilt either.
+/// Whether a stored time index is at least as new as the segment's first batch. A time index file does not name its
+/// segment, and the file of an earlier segment would make retention delete records too soon. Also returns true if the
+/// batch is unreadable or damaged, because the index then cannot be rebuilt either.
 fn covers_first_batch(times: &TimeIndex, segment: &Segment) -> bool {
     let Ok(Some((_, position, header))) = segment.walk(|_, _, header| header.records > 0) else {
         return true;
@@ -131,7 +131,8 @@ fn covers_first_batch(times: &TimeIndex, segment: &Segment) -> bool {
     if !first.is_ok_and(|first| first.newest() > newest) {
         return true;
     }
-    // The batch's header was read without its checksum.
+    // The batch header was read without verifying its checksum, so the frame is verified before the header overrules
+    // the index.
     let mut bytes = vec![0; header.frame_bytes as usize];
     segment.store.read_at(&mut bytes, position).is_err() || frame::verify(&bytes).is_err()
 }

@@ -38,7 +38,7 @@ impl SpareSegmentFile {
         Ok(!self.synced)
     }
 
-    /// True when it can serve as a segment.
+    /// Whether the spare file is zeroed and synced, so that a new segment can use it.
     pub fn is_ready(&self) -> bool {
         self.synced && self.zeroed_bytes > 0
     }

@@ -44,7 +44,8 @@ pub(super) struct LogRecoveryPlan {
     pub checkpoint: Option<Checkpoint>,
     pub log_start: Offset,
     pub previous_term: Term,
-    /// Empty only for a new log or an interrupted reset; the last one is active.
+    /// The segments in order, of which the last is active. The list is empty only for a new log or an interrupted
+    /// reset.
     pub segments: Vec<SegmentInspection>,
     /// The active segment's frames after the last known sync: they are written again.
     pub unsynced: Option<(u64, u64)>,
@@ -142,7 +143,8 @@ impl LogDirectoryInspector<'_> {
             .filter(|(_, base)| bases.binary_search(base).is_err())
             .map(|(part, base)| part.path(self.directory, *base))
             .collect();
-        // The producer table and the cold list of a reset that did not happen.
+        // A producer table and a list of cold files that were saved for a reset are leftovers unless that reset has
+        // begun.
         let is_reset = checkpoint.is_some_and(|found| found.begins_anew);
         let ahead = [producers::AHEAD, super::cold::AHEAD].into_iter().filter(|_| !is_reset);
         let scraps = [spare::NAME, "checkpoint.tmp"].into_iter().chain(ahead);

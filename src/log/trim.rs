@@ -167,14 +167,15 @@ impl Log {
         // A segment that is closed in order to be removed may use the reserve.
         let frees = is_unneeded || is_beyond || self.is_active_expired();
         if self.space.is_short() {
-            // The new segment would keep all the space of the spare.
+            // The spare file is dropped when space is short, because the new segment would otherwise keep all of its
+            // space.
             let dropped = self.drop_spare();
             self.poison_unless_full(dropped)?;
         }
         let priority = if frees { Priority::Freeing } else { Priority::Records };
         let rolled = self.with_priority(priority, Self::roll);
         match rolled {
-            // The segments that are removed next make room for a retry.
+            // A full disk is not an error here, because the segments that are removed next make room for a retry.
             Err(error) if error.is_disk_full() => Ok(()),
             outcome => self.poison_unless_full(outcome),
         }
@@ -320,7 +321,7 @@ impl Log {
         let behind = segments.partition_point(|segment| segment.first_index <= next);
         let mut place = behind - 1;
         if segments[place].first_index == next && place > 0 {
-            place -= 1; // cut the whole segment; write to the previous
+            place -= 1; // the whole segment is removed, so the previous segment becomes active
         }
         let kept = &segments[place];
         let extent = self.extent_up_to(kept, index)?;
@@ -354,7 +355,7 @@ impl Log {
         // The kept segment grows again, so its time file must not survive a crash while the segment is sealed anew.
         // The loop below syncs the directory if the segment was sealed.
         self.remove_time_file(kept)?;
-        // Newest first, each durable before the next: no crash leaves a gap.
+        // Segments are removed newest first, and each removal is synced before the next, so that no crash leaves a gap.
         for later in segments[place + 1..].iter().rev() {
             Segment::remove_files(self.disk.as_ref(), &self.directory, later.base)
                 .map_err(|source| write_failed("removal", &later.path, source))?;
@@ -434,8 +435,8 @@ impl Log {
     }
 }
 
-/// The positions at which to cut a segment, one after another, down to `extent`. A crash may damage
-/// all that a cut removes: so none of these frames may claim that another of them was durable.
+/// Returns the lengths to which a segment is truncated, one after another, down to `extent`. A crash may damage all
+/// frames that one step removes, so no frame of a step may claim that another frame of that step was durable.
 fn truncation_steps(segment: &Segment, extent: SegmentExtent) -> Vec<u64> {
     let mut steps = Vec::new();
     let mut claimed = RaftIndex(0);

@@ -40,7 +40,7 @@ struct SegmentReadRange {
     first: u64,
     position: u64,
     bytes: usize,
-    /// True when found by walking headers: then a fault means damage, not a bad index.
+    /// Whether the range was found by walking the frame headers. If so, an invalid frame means damage, not a bad index.
     walked: bool,
 }
 
@@ -160,7 +160,8 @@ impl LogView {
         read: impl FnOnce(&Segment) -> Result<ReadOutcome, LogError>,
     ) -> Result<ReadOutcome, LogError> {
         let segments = self.segments.load();
-        // Take the end from the same list: a segment created meanwhile is not in it.
+        // The end offset is taken from the loaded list of segments, because a segment created meanwhile is not in that
+        // list.
         let start = self.start();
         let next = segments.last().map_or(start, |segment| segment.extent().next);
         if from < start || from > next {

@@ -28,7 +28,7 @@ pub struct ColdStore {
     pub(super) directory: PathBuf,
     pub(super) space: Arc<SpaceAccount>,
     view: ArcSwap<ColdView>,
-    /// Held while names in the directory change. Readers never take it.
+    /// A lock that is held while file names in the directory change. Readers never take it.
     pub(super) changing: Mutex<()>,
 }
 
@@ -123,7 +123,7 @@ impl ColdStore {
         if generation != old.generation || is_overtaken {
             return Ok(false);
         }
-        // A file with a listed name has the same bytes as the listed one.
+        // A new file is not needed if a file of its name is already listed, because equal names mean equal bytes.
         let added = added.filter(|added| !old.list.files.contains(&added.file));
         if let Some(added) = &added {
             self.rename_into_place(&added.temporary.path, &added.file)?;

@@ -9,7 +9,7 @@ pub(super) const ENTRY_BYTES: usize = 24;
 /// A run of whole batches under one checksum.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ColdBlockEntry {
-    /// The offset after its last record.
+    /// The offset after the block's last record.
     pub next: Offset,
     pub newest: Timestamp,
     /// The block's position in the file. It is not stored, because blocks are contiguous.

@@ -57,7 +57,7 @@ pub(in crate::log) struct UnlistedColdFile {
 /// The writer of a cold file. It accepts either batches or rows, in the order of their offsets.
 pub(in crate::log) struct ColdFileWriter {
     temporary: TemporaryColdFile,
-    /// Created by the first write.
+    /// The open file, which is created by the first write.
     handle: Option<Arc<dyn DiskFile>>,
     shape: ColdWriterLimits,
     space: Arc<SpaceAccount>,
@@ -132,7 +132,8 @@ impl ColdFileWriter {
         offset == self.next && self.rows.map_or(self.records == 0, is_alike)
     }
 
-    /// Adds a row, in memory: see [`ColdFileWriter::takes_row`] and [`ColdFileWriter::write_if_due`].
+    /// Adds a row to the write buffer. Check [`ColdFileWriter::takes_row`] before, and call
+    /// [`ColdFileWriter::write_if_due`] afterwards.
     pub fn push_row(&mut self, timestamp: Timestamp, value: &[u8], has_append_time: bool) {
         let rows = self.rows.unwrap_or_else(|| {
             let one =

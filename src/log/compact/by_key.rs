@@ -29,7 +29,7 @@ pub(super) struct KeyCompactionRound {
 enum BatchCompactionOutcome {
     Copied,
     Dropped,
-    /// Replaced by the batch in the caller's buffer.
+    /// The batch was replaced by a rebuilt batch in the caller's buffer.
     Rebuilt,
 }
 
@@ -202,7 +202,8 @@ impl KeyCompactionRound {
             }
         }
         let mut keeps = |record: &RawRecord<'_>| {
-            // A batch may begin before the start, and its rebuilt form must not end there.
+            // Records below `self.done` are dropped. A batch may begin before the start of the range, and its rebuilt
+            // form must not end before that start.
             record.offset >= self.done
                 && if is_dirty { self.map.stays(record.offset) } else { self.keeps_clean(record) }
         };

@@ -106,7 +106,7 @@ impl KeyMap {
     }
 
     fn store(&mut self, group: &[KeyMapSlot]) {
-        // These loads do not depend on each other, so their cache misses overlap.
+        // Prefetch the slots. The loads do not depend on each other, so their cache misses overlap.
         black_box(group.iter().fold(0, |all, slot| all | self.slots[self.home_slot(slot)][4]));
         for slot in group {
             let place = self.find_slot(&slot[..4]);

@@ -18,7 +18,7 @@ pub struct Pass {
     cold: Arc<ColdStore>,
     rules: Rules,
     until: Offset,
-    /// No tombstone from this offset on expires.
+    /// The offset from which all tombstones are kept.
     kept_from: Offset,
     /// The generation and the list that the next step must find.
     expected: Option<(u64, ColdList)>,

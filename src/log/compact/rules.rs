@@ -13,7 +13,7 @@ pub enum Mode {
         /// The length of each value.
         record_bytes: u32,
     },
-    /// Keeps all other records.
+    /// Keeps all records except those of aborted transactions.
     DropAborted,
 }
 

@@ -101,7 +101,8 @@ impl Disk for RealDisk {
 
     fn free_bytes(&self, path: &Path) -> io::Result<u64> {
         let status = rustix::fs::statvfs(path)?;
-        // An unlimited tmpfs, or FUSE without `statfs`. Only a failed write shows that it is full.
+        // The file system reports no size, as an unlimited tmpfs or FUSE without `statfs` does. Only a failed write
+        // shows that it is full.
         if status.f_blocks == 0 {
             return Ok(u64::MAX);
         }

@@ -26,7 +26,7 @@ pub(super) struct JournalEntryLocation {
     pub index: RaftIndex,
 }
 
-/// A listed file.
+/// An open journal file that the `JOURNAL` list names.
 #[derive(Debug, Clone)]
 pub(super) struct OpenJournalFile {
     pub listed: JournalListEntry,

@@ -12,12 +12,12 @@ const VERSION: u32 = 1;
 /// The value stored instead of the length of a file that is still being written.
 const OPEN: u64 = u64::MAX;
 
-/// One use of a file.
+/// An entry of the `JOURNAL` list, which describes one use of a reusable journal file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct JournalListEntry {
     /// The number in the file's name.
     pub slot: usize,
-    /// A value that distinguishes the rounds of this use from those of earlier ones.
+    /// A value that distinguishes the rounds of the file's current use from those of its earlier uses.
     pub salt: u64,
     /// The end of the file's synced rounds, or `None` if the last round may be torn.
     pub end_bytes: Option<u64>,

@@ -59,13 +59,14 @@ impl Log {
         let before = self.last_index();
         if let Some((copies, has_staged)) = journal.copies_after(key, before)? {
             self.replay(&copies, key, cuts, &mut recovered.terms)?;
-            // A round of the log's previous writer may still be under way, with entries that the log has lost.
+            // Copies that the log's previous writer staged are invalidated, because their round may still be in
+            // progress and hold entries that the log has lost.
             if has_staged {
                 cuts += 1;
                 self.write_cuts(cuts)?;
             }
         }
-        // Recovery has synced all that it found.
+        // The journal's copies are no longer needed, because recovery has synced all entries that it found.
         journal.release(key);
         self.member =
             Some(JournalMembership { journal: Arc::clone(journal), key, cuts, staged: None });
@@ -136,7 +137,7 @@ impl Log {
     #[doc(hidden)]
     pub fn release_copies(&mut self) -> Result<(), LogError> {
         let _synced = self.sync()?;
-        // This also releases copies that the log's previous writer staged.
+        // The explicit release also covers copies that the log's previous writer staged.
         self.member.iter().for_each(|member| member.journal.release(member.key));
         Ok(())
     }

@@ -23,7 +23,7 @@ use std::path::{Path, PathBuf};
 
 /// The maximum number of journal files.
 const FILES_MAX: usize = 4;
-/// The folder of these files in the data directory.
+/// The folder in the data directory that holds the journal files.
 const FOLDER: &str = "journal";
 
 /// Identifies a log in the journal. The log's own identity would not do, because an empty log picks a new one after a
@@ -49,7 +49,8 @@ pub struct JournalOptions {
     /// The maximum total size of the files. With 0 the journal accepts no new copies, but existing ones are still
     /// replayed.
     pub bytes_max: u64,
-    /// A file is added only if the free space is at least this plus twice `bytes_max`.
+    /// The free-space reserve. A journal file is added only if the free space is at least the reserve plus twice
+    /// `bytes_max`.
     pub reserve_free_bytes: u64,
     /// A random number, which keeps users' records from looking like rounds.
     pub seed: u64,

@@ -7,7 +7,7 @@ use bytes::{Buf, BufMut, Bytes};
 use crc32c::crc32c;
 use duramen_model::{RaftIndex, Term};
 
-/// A round begins at a multiple of this, so that writing it touches no sector of the round before.
+/// The alignment of rounds in a file, which ensures that writing a round touches no sector of the previous round.
 pub(super) const ALIGN_BYTES: u64 = 512;
 pub(super) const HEADER_BYTES: usize = 28;
 /// The size of a copy's header, which precedes its payload.
@@ -96,7 +96,7 @@ impl<'a> JournalEntryCopy<'a> {
         let index = header.get_u64();
         let payload = rest.get(..header.get_u32() as usize)?;
         let kind = header.get_u8();
-        // Frames cannot hold larger numbers.
+        // A frame cannot hold a term or an index above `i64::MAX`.
         (term.max(index) <= i64::MAX as u64).then_some(())?;
         let term = Term(term);
         let index = RaftIndex(index);

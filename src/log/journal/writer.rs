@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-/// A round has at most this many bytes, and at most half of a file.
+/// The maximum size of a round in bytes. A round is also limited to half of a file.
 const ROUND_BYTES_MAX: u64 = 4 << 20;
 /// A new file grows by this many zeros at a time, so that most syncs change no metadata.
 const ZERO_STEP_BYTES: u64 = 1 << 20;
@@ -52,7 +52,7 @@ impl std::fmt::Display for JournalTrouble {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct JournalStatus {
     pub syncs: u64,
-    /// The appends that these syncs covered.
+    /// The number of appends that the journal's syncs have covered.
     pub appends: u64,
     pub written_bytes: u64,
     pub reused_files: u64,
@@ -114,7 +114,7 @@ pub struct Journal {
     space: Arc<SpaceAccount>,
     is_allowed: AtomicBool,
     files_begun: AtomicU64,
-    /// This lock is taken before `state`.
+    /// The state of the thread that writes a round. This lock must be taken before `state`.
     pub(super) writing: Mutex<JournalWriterState>,
     pub(super) state: Mutex<JournalSharedState>,
 }

@@ -18,12 +18,12 @@ pub enum Verdict {
     New,
     /// The batch is already stored. Respond as if it had been stored now.
     Duplicate {
-        /// The offset of its first record.
+        /// The offset of the stored batch's first record.
         base_offset: Offset,
     },
     /// The batch is rejected because an earlier batch is missing, or because it is too old to be remembered.
     OutOfOrder {
-        /// The sequence that its first record must have.
+        /// The sequence number that the producer's next batch must start with.
         expected: i32,
     },
     /// The batch is permanently rejected because the producer has a later epoch.

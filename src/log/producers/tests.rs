@@ -100,7 +100,7 @@ fn the_producer_unused_for_longest_is_forgotten_and_refused() {
 enum ProducerTestAction {
     /// The next batch of a producer, with this many records.
     Send(i64, u32),
-    /// The last batch, or this many before it, again.
+    /// Resends a producer's last batch, or the batch this many before it.
     Retry(i64, usize),
     /// A batch that skips this many records.
     Skip(i64, i32),
@@ -149,7 +149,8 @@ fn take(step: &ProducerTestAction, partition: &mut ModelPartition, clients: &mut
         }
         ProducerTestAction::Retry(id, back) => {
             let client = &clients[id as usize];
-            // Not the first batch: after the wrap-around its sequence may be the next one again.
+            // The first batch is never retried, because after the wrap-around its sequence may be the expected next
+            // sequence again.
             let Some(place @ 1..) = client.sent.len().checked_sub(back + 1) else { return };
             let (batch, base_offset) = client.sent[place];
             let wanted = if back < BATCHES_KEPT {
@@ -261,7 +262,7 @@ fn a_changed_byte_of_a_snapshot_is_refused() {
 fn a_table_that_says_what_cannot_be_is_refused() {
     let right = some_table().encode();
     assert!(ProducerTable::decode(&right).is_ok());
-    // limit, count, order of ids, number of batches, offset after the end
+    // The bytes corrupt, in turn: the limit, the count, the order of ids, the number of batches, and an offset.
     for (at, value) in [(3, 0), (15, 200), (23, 99), (26, 6), (42, 255)] {
         let mut wrong = right.to_vec();
         wrong[at] = value;

@@ -14,7 +14,8 @@ pub(super) const MARKER_KEPT_MS: i64 = 3_600_000;
 /// The maximum number of producers that are kept for their last marker. This limit ensures that the table fits into a
 /// snapshot.
 pub(super) const MARKERS_MAX: usize = 50_000;
-/// `since` of a transaction that was opened after the last [`ProducerTable::stamp_open_transactions`].
+/// The placeholder start time of a transaction that was opened after the last
+/// [`ProducerTable::stamp_open_transactions`].
 const UNDATED: Timestamp = Timestamp(i64::MIN);
 
 /// The state of a producer that has used transactions.
@@ -40,11 +41,12 @@ pub(super) struct PartitionTransactionTable {
 /// A producer's transaction state in one partition.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct TransactionState {
-    /// Batches of earlier epochs are fenced. `None` if it has used no transactions here.
+    /// The producer's highest transactional epoch, below which batches are fenced. `None` if the producer has used no
+    /// transactions in this partition.
     pub epoch: Option<i16>,
-    /// The number of its last marker; 0 if there is none.
+    /// The number of the producer's last marker, or 0 if there is none.
     pub last_marker: u32,
-    /// The epoch of its open transaction.
+    /// The epoch of the producer's open transaction, if it has one.
     pub open_epoch: Option<i16>,
 }
 

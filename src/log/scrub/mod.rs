@@ -28,18 +28,18 @@ const STEP_BYTES: usize = 1 << 20;
 /// The files of one replica.
 #[derive(Debug, Clone)]
 pub struct Files {
-    /// Its segments.
+    /// The replica's log segments.
     pub log: Arc<LogView>,
-    /// Its cold files.
+    /// The replica's cold files.
     pub cold: Option<Arc<ColdStore>>,
 }
 
 /// A store or a cold file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Listed {
-    /// Its name in the replica's directory.
+    /// The file's name in the replica's directory.
     pub name: String,
-    /// The offsets that it covers.
+    /// The offsets that the file covers.
     pub offsets: Range<Offset>,
     /// The number of bytes that a check reads.
     pub bytes: u64,

@@ -63,7 +63,7 @@ impl BallastFile {
             return false;
         }
         let rest_bytes = bytes.saturating_sub(STEP_BYTES).max(kept_bytes);
-        // The caller reports its own error, which is the full disk.
+        // Errors are ignored here, because the caller reports its own disk-full error.
         let Ok(file) = self.disk.open(&self.path) else { return false };
         if file.set_len(rest_bytes).is_err() {
             return false;
@@ -95,7 +95,7 @@ impl BallastFile {
         if self.bytes() > self.wanted_bytes {
             return file.set_len(self.wanted_bytes);
         }
-        // A failed call may have taken some of the blocks.
+        // The old length is restored after a failure, because the call may have allocated some of the blocks.
         file.allocate(self.wanted_bytes).or_else(|error| file.set_len(self.bytes()).and(Err(error)))
     }
 }

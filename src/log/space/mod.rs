@@ -55,7 +55,7 @@ pub struct SpaceAccount {
     directory: PathBuf,
     reserve_bytes: u64,
     ballast: Option<BallastFile>,
-    /// Never locked during a disk call.
+    /// The claims and the last measurement. The lock is never held during a disk call.
     ledger: Mutex<DiskSpaceLedger>,
 }
 
@@ -67,7 +67,7 @@ struct DiskSpaceLedger {
     measurement: Option<FreeSpaceMeasurement>,
     /// Whether the next claim must measure the free space again.
     is_stale: bool,
-    /// Records were refused, and too little has been freed since for appends to resume.
+    /// Whether records were rejected, and too little space has been freed since for appends to resume.
     is_refusing: bool,
 }
 
@@ -295,7 +295,7 @@ impl SpaceAccount {
                 reserve_bytes: floor_bytes,
             });
         }
-        // Even the smallest write may begin a block.
+        // One block is added to each claim, because even the smallest write may allocate a new block.
         let bytes = needed_bytes + BLOCK_BYTES;
         ledger.claimed_bytes += bytes;
         Ok(SpaceClaim { account: Arc::clone(self), bytes })

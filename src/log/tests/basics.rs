@@ -313,7 +313,7 @@ fn a_time_is_found_across_segments_also_when_times_go_back() {
     drop(log);
     let (log, _) = open(&disk, &small()).unwrap();
     check(&log);
-    // Without its files the time index is rebuilt from the batches.
+    // Without the `.time` files, the time indexes are rebuilt from the batches.
     use crate::log::disk::Disk;
     for name in disk.list(directory()).unwrap() {
         if name.ends_with(".time") {

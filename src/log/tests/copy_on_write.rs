@@ -31,7 +31,7 @@ fn a_full_copy_on_write_disk_refuses_appends_and_never_ends_the_process() {
         for _ in 0..=spare {
             log.append(&[model.propose(2, 300)]).unwrap();
         }
-        // Another program takes the rest.
+        // Simulate another program that takes the rest of the disk.
         disk.set_capacity(disk.used_bytes() + spare * 4096);
         let error = fill(&mut log, &mut model);
         assert!(matches!(error, LogError::DiskFull { .. }), "{spare} blocks left: {error}");
@@ -67,7 +67,7 @@ fn a_log_opens_for_reading_on_a_full_copy_on_write_disk_after_every_kind_of_cras
             model.term += 1;
             log.append(&[model.propose(2, 300)]).unwrap();
             model.durable = log.sync().unwrap().upto().0;
-            // Its indexes are complete again: no read has to walk the headers.
+            // The log's indexes are complete again, so no read has to walk the frame headers.
             let reads = disk.calls(DiskCall::Read);
             log.view().read(Offset(1), Offset(2), 1, crate::log::ReadMode::Blocking).unwrap();
             assert!(disk.calls(DiskCall::Read) - reads <= 2, "{mode:?}, {seed}");

@@ -64,9 +64,9 @@ fn frame_places(store: &[u8]) -> Vec<usize> {
 /// The content after the last byte that reached the disk.
 #[derive(Clone, Copy)]
 enum TrailingFileContent {
-    /// The file's end.
+    /// The file ends at the tear.
     Nothing,
-    /// Zeros: the length reached the disk before the bytes.
+    /// Zeros follow the tear, because the file's length reached the disk before its bytes.
     Zeros,
 }
 
@@ -317,7 +317,7 @@ fn mixed_blocks(files: &Files, name: &str, blocks: usize) -> Vec<(usize, String,
     all
 }
 
-/// Tries all these changes on a log as a crash leaves it. Fails at the first wrong outcome.
+/// Tries every change of `mixed_blocks` on a log as a crash leaves it. Fails at the first wrong outcome.
 fn mix_all(files: &Files, model: &Model, options: &LogOptions) -> Result<(), String> {
     let name = store(0);
     let places = frame_places(&files[&name]);

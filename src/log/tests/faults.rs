@@ -162,7 +162,7 @@ fn an_acknowledgement_in_spite_of_a_failed_sync_is_caught() {
     log.append(&[model.propose(1, 10)]).unwrap();
     disk.fail(Fault::every(DiskCall::Sync));
     let _ = log.sync().unwrap_err();
-    model.durable = model.last(); // the lie
+    model.durable = model.last(); // acknowledge although the sync failed
     let disk = disk.crash(1, CrashMode::Lost);
     let (log, recovered) = open(&disk, &small()).unwrap();
     assert!(model.check_recovered(&log, &recovered).is_err());
@@ -311,7 +311,7 @@ fn retention_makes_room_though_the_disk_is_too_full_to_close_the_aged_segment() 
     assert_eq!(bases(&log), [newest], "the active one was not closed");
     model.start = (newest.0, newest.0);
     model.check(&log).unwrap();
-    // Now there is room to close it, and it has expired as well.
+    // Now there is room to close the active segment, which has expired as well.
     assert_eq!(log.retain(Offset(u64::MAX)).unwrap().segments, 1);
     log.append(&[model.propose(1, 100)]).unwrap();
     let _ = log.sync().unwrap();

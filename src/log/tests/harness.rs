@@ -118,7 +118,7 @@ pub fn read_all(
 pub struct Remembered {
     pub term: u64,
     pub base: u64,
-    /// None for an internal entry.
+    /// The values of the entry's records, or `None` for an internal entry.
     pub values: Option<Vec<Vec<u8>>>,
 }
 

@@ -353,7 +353,7 @@ fn power_cut_after_an_unsynced_truncation() -> Result<JournalTestMachine, String
     machine.take(JournalTestAction::Checkpoint(0)).unwrap();
     let kept_bytes = machine.log(0).unwrap().view().size_bytes();
     machine.take(JournalTestAction::Alone(0)).unwrap();
-    // All steps of a truncation but the last sync.
+    // Perform all steps of a truncation except its final sync.
     machine.logs.remove(&0).unwrap().count_cut().unwrap();
     let store = directory(0).join("00000000000000000000.store");
     machine.disk.open(&store).unwrap().set_len(kept_bytes).unwrap();
@@ -446,7 +446,7 @@ fn a_busy_journal_erases_its_files_too() {
         machine.take(JournalTestAction::Round(&[0])).unwrap();
         assert!(has_copy(&machine, machine.values));
         machine.take(JournalTestAction::Look(second)).unwrap();
-        // Each second has one value.
+        // One value is written per second, so a value's number gives its age.
         let old = machine.values.saturating_sub(AGE_MAX.as_secs() + 1);
         assert!(!has_copy(&machine, old), "at {second} s");
     }

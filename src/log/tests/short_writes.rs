@@ -15,7 +15,7 @@ use std::sync::Arc;
 /// The fate of the remaining bytes after a short write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum ShortWriteRemainder {
-    /// They are written, by the loop that the real disk uses.
+    /// The remaining bytes are written by the retry loop that the real disk uses.
     Written,
     /// The injected bug: a short write is taken for a complete one.
     Forgotten,

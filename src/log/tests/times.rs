@@ -137,7 +137,7 @@ fn a_crash_does_not_bring_back_the_time_file_from_before_a_truncation() {
     log.append(&[1, 2, 3].map(|index| record_at(index, NOW))).unwrap();
     let _ = log.sync().unwrap();
     log.checkpoint().unwrap();
-    // As the operating system does by itself after a while.
+    // Sync the time index file, as the operating system does by itself after a while.
     let path = SegmentFileKind::Time.path(directory(), Offset(0));
     disk.open(&path).unwrap().sync_data().unwrap();
     log.truncate_after(RaftIndex(1)).unwrap();

@@ -28,9 +28,9 @@ pub const SECTOR_BYTES: u64 = 512;
 /// The effect of a crash on unsynced changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CrashMode {
-    /// All of them survive, as when only the process dies.
+    /// All unsynced changes survive, as when only the process dies.
     Clean,
-    /// None of them survives.
+    /// No unsynced change survives.
     Lost,
     /// Each sector, length and name survives or not, depending on the seed.
     Torn,

@@ -208,7 +208,7 @@ fn every_kind_of_call_can_be_made_to_fail() {
             (MapSync, map.sync()),
             (SyncDir, disk.sync_dir(Path::new("/data"))),
             (Rename, disk.rename(path, Path::new("/data/renamed"))),
-            // The rename went through unless it is what fails.
+            // The file has its new name, unless the rename is the call that was made to fail.
             (Remove, disk.remove(if call == Rename { path } else { Path::new("/data/renamed") })),
         ];
         for (of, result) in results {

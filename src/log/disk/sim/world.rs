@@ -164,7 +164,7 @@ pub(super) struct SimFileSystem {
     pub(super) crashed: bool,
     pub(super) operations: Option<Vec<Operation>>,
     pub(super) cold: bool,
-    /// Each write takes new pages, even where some were allocated.
+    /// Whether each write takes new pages, even where pages were already allocated.
     pub(super) copy_on_write: bool,
 }
 
