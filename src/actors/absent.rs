@@ -27,8 +27,7 @@ impl Actor for ReplicaPlaceholderActor {
     type Context = Context<Self>;
 
     fn started(&mut self, context: &mut Self::Context) {
-        // The failure is deferred until the actor counts as started, because its siblings wait for that before they
-        // start.
+        // The failure is deferred until the actor counts as started, because its siblings do not start before then.
         context.run_later(Duration::ZERO, |actor, context| {
             actor.env.fail(actor.reason.clone(), Disposition::Quarantine);
             context.stop();

@@ -140,10 +140,11 @@ impl CompactorActor {
     }
 
     fn start_next(&mut self, fence: OwnedMutexGuard<()>, context: &Context<Self>) {
-        // A pass whose log has ended gets a thread too, and ends at once. It may hold the last references to the files
-        // of a deleted partition, and closing those can block.
+        // A compaction run whose log actor has stopped still gets a thread, and returns at once. The run may hold the
+        // last references to the files of a deleted partition, and closing those files can block.
         let Some(request) = self.queue.pop_front() else { return };
-        // The thread gets the request only once it exists, so that the reply is still here if it cannot be started.
+        // The request is sent only after the thread has been spawned, so that a failure to spawn can still be reported
+        // through the request's reply.
         let (sender, receiver) = sync_channel::<CompactionThread>(1);
         let started = std::thread::Builder::new().name("duramen-compact".into()).spawn(move || {
             if let Ok(pass) = receiver.recv() {
@@ -162,7 +163,8 @@ impl CompactorActor {
             shared: Arc::clone(&self.shared),
             recorder: Arc::clone(&self.recorder),
         };
-        // This does not block, because the channel has room, and it cannot fail, because the thread waits for it.
+        // The send does not block, because the channel has room, and cannot fail, because the new thread is waiting to
+        // receive.
         let _ = sender.send(pass);
     }
 }
@@ -172,7 +174,7 @@ impl Actor for CompactorActor {
 }
 
 impl Drop for CompactorActor {
-    /// Cancels the running pass, whose thread still sends the reply, and drops the replies of the queued ones.
+    /// Cancels the active compaction run, whose thread still sends its reply, and drops the replies of the queued runs.
     fn drop(&mut self) {
         if let Some(cancel) = &self.last_cancel {
             cancel.store(true, Ordering::SeqCst);

@@ -20,7 +20,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Restart policy: always; it holds no state that matters.
+/// Returns the housekeeping actor's restart policy: always restart, because it holds no state that matters.
 pub fn spec() -> ChildSpec {
     ChildSpec { restart: Restart::Permanent, ..ChildSpec::new("housekeeping") }
 }
@@ -32,9 +32,9 @@ pub struct WatchedPartition {
     pub log: ActorRef<LogActor>,
     /// The partition, whose readers are watched.
     pub handle: PartitionHandle,
-    /// Whether its records expire by age, so that it has work without new writes.
+    /// Whether the partition's records expire by age, so that retention has work even without new writes.
     pub has_age_limit: bool,
-    /// Whether it exceeds its size limit, and could free space without new writes.
+    /// Whether the partition exceeds its size limit, so that retention could free space even without new writes.
     pub has_excess: bool,
 }
 
@@ -155,7 +155,7 @@ impl HousekeepingActor {
                 || may_be_new && (now.closed > 0 || cold.view().is_some())
                 || now.bytes >= before.bytes + GROWN_BYTES
                 || has_unneeded;
-            // Deleting records changes the catalogue, not the log.
+            // A request to delete records changes only the catalogue, so the log's flush count does not reveal it.
             let has_deleted = has_unneeded && (is_short || now.unneeded != before.unneeded);
             if is_due || has_deleted || is_changed && has_work {
                 due.push((log.clone(), now));

@@ -25,14 +25,14 @@ pub fn spec() -> ChildSpec {
 /// Looks up the actors of the given logs.
 pub type FindLogs = Arc<dyn Fn(&[LogKey]) -> Vec<ActorRef<LogActor>> + Send + Sync>;
 
-/// Sent after a round that failed, or after which `logs` must sync their segments.
+/// Notifies the journal actor that a sync round has failed, or that `logs` must now sync their segments.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct SyncsDue {
     pub logs: Vec<LogKey>,
 }
 
-/// A round has panicked on a thread of the pool. That counts as a crash of this actor.
+/// Reports that a journal sync round has panicked on a pool thread. The panic counts as a crash of the journal actor.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct RoundPanicked {

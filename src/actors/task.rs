@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// Restart policy: always. It holds no state, so a restart costs nothing.
+/// Returns a task actor's restart policy: always restart. The actor holds no state, so a restart costs nothing.
 pub fn spec(name: &'static str, drain: Duration) -> ChildSpec {
     ChildSpec {
         restart: Restart::Permanent,

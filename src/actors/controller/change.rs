@@ -62,7 +62,7 @@ pub struct ControllerDependencies {
 
 struct ControllerHandleState {
     parts: ControllerDependencies,
-    /// This node's id and its replica of group 0, once that exists.
+    /// This node's id and its replica of the controller's Raft group, once the replica exists.
     replica: watch::Sender<Option<(NodeId, PartitionHandle)>>,
     /// The catalogue including the topics that are being restored. Clients see `catalogue`, which omits them.
     with_restoring: watch::Sender<Arc<Catalogue>>,
@@ -113,7 +113,7 @@ impl ControllerHandle {
         }))
     }
 
-    /// Sets the node's id and its replica of group 0.
+    /// Sets the node's id and its replica of the controller's Raft group.
     pub fn open(&self, node: NodeId, group: PartitionHandle) {
         self.0.replica.send_replace(Some((node, group)));
     }
@@ -153,7 +153,7 @@ impl ControllerHandle {
         &self.0.parts
     }
 
-    /// Waits for this node's replica of group 0.
+    /// Waits for this node's replica of the controller's Raft group.
     pub(super) async fn group(&self) -> PartitionHandle {
         let mut replica = self.0.replica.subscribe();
         // The channel stays open, because `self` holds the sender.
@@ -162,7 +162,7 @@ impl ControllerHandle {
         known.expect("waited for it").1
     }
 
-    /// Whether this node leads group 0.
+    /// Whether this node is the controller's leader.
     pub fn is_leader(&self) -> bool {
         let known = self.0.parts.leadership.of(GroupId::CONTROLLER);
         known.is_some_and(|known| known.led_here.is_some())

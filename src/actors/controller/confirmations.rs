@@ -1,5 +1,5 @@
-//! Lets concurrent requests share confirmations of the catalogue. Every read of a table needs one, and each costs a
-//! round trip to a majority.
+//! Lets concurrent requests share a confirmation that this node's catalogue is up to date. Every read of a table needs
+//! a confirmation, and each confirmation costs a round trip to a majority.
 
 use duramen_api::control::{Answering, ControlError};
 use futures_util::FutureExt;

@@ -1,4 +1,4 @@
-//! Reads the committed records of group 0 in order, and publishes the resulting catalogue.
+//! Reads the committed records of the controller's Raft group in order, and publishes the resulting catalogue.
 
 use super::change::ControllerHandle;
 use crate::partition::handle::PartitionHandle;
@@ -15,8 +15,8 @@ const BYTES_MAX: usize = 1 << 20;
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 /// The polling interval while waiting for log recovery.
 const RECOVERED_LOOK: Duration = Duration::from_millis(1);
-/// The number of records after which a snapshot is proposed again, if another record took the offset that it was made
-/// for.
+/// The number of records after which a catalogue snapshot is proposed again. A snapshot is made for one particular
+/// offset, so it must be repeated if another record takes that offset.
 const SNAPSHOT_AGAIN_AFTER: u64 = 100;
 
 /// Applies committed records to the catalogue. Returns only if a record cannot be replayed.

@@ -37,8 +37,8 @@ pub trait FormationHost: Send + Sync + fmt::Debug {
     /// Stores the members' addresses from the response to the join request.
     fn meet(&self, members: &[(NodeId, String, String)]);
 
-    /// Starts this node's replica of group 0, or returns it if it is already running. A replica with existing files
-    /// resumes from them, regardless of `formation`.
+    /// Starts this node's replica of the controller's Raft group, or returns the replica if it is already running. A
+    /// replica with existing files resumes from them, regardless of `formation`.
     fn plant(&self, me: ReplicaId, formation: ControllerStartMode) -> PartitionHandle;
 
     /// Returns the changes to make to a newly founded cluster before other nodes can join it. They are repeated after a
@@ -48,14 +48,14 @@ pub trait FormationHost: Send + Sync + fmt::Debug {
     }
 }
 
-/// The way in which a replica of group 0 starts.
+/// The way in which a replica of the controller's Raft group starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ControllerStartMode {
-    /// As the only voter of a new cluster.
+    /// The replica starts as the only voter of a new cluster.
     Found,
-    /// Without a vote, until the group's leader adds it as a member.
+    /// The replica starts without a vote, and waits for the group's leader to add it as a member.
     Join,
-    /// From its files.
+    /// The replica resumes from its existing files.
     Known,
 }
 
@@ -106,7 +106,7 @@ impl FormationOptions {
 /// An error that permanently prevents a node from becoming a member.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum FormationError {
-    /// The replica of group 0 in this directory belongs to a cluster that another node founded.
+    /// The controller replica in this data directory belongs to a cluster that another node founded.
     #[error(
         "the directory holds the catalogue of cluster {cluster_id}, of which this node is not the \
          founder: start it with --join, or with an empty --data-dir"
@@ -169,7 +169,8 @@ impl FormationTask {
         let handle = self.host.plant(me, ControllerStartMode::Found);
         self.control.open(me.node(), handle);
         let mut backoff = self.options.backoff();
-        // After a crash between founding the cluster and saving that, the cluster is already in the catalogue.
+        // If the node crashed after founding the cluster but before saving its membership, the catalogue is already
+        // founded.
         while !self.control.catalogue().is_founded() {
             let cluster_id = self.options.cluster_id.clone();
             let node = self.options.me.clone();
@@ -391,7 +392,7 @@ fn next_to_join<'a>(earlier: &'a [String], presence: &Presence) -> Option<&'a St
 }
 
 enum NodeEntryStatus {
-    /// The entry is up to date, or not known yet.
+    /// The node's catalogue entry is up to date, or the catalogue has no entry for the node yet.
     Matches,
     Differs,
     Removed,

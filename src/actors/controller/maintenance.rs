@@ -62,7 +62,7 @@ pub(super) async fn run(
     logger: Logger,
     options: MaintenanceOptions,
 ) {
-    // There is nothing to do before this node has a replica of group 0.
+    // Maintenance has nothing to do until this node has a replica of the controller's Raft group.
     let _ = control.group().await;
     let mut leaders = control.dependencies().leadership.changes();
     let mut presence = control.dependencies().presence.watch();
@@ -98,12 +98,13 @@ pub(super) async fn run(
 struct Maintenance {
     control: ControllerHandle,
     logger: Logger,
-    /// The members that gossip does not see, each with the time since when, on this node's monotonic clock.
+    /// The members that gossip does not see, each with the monotonic time at which it was first missed.
     silent: BTreeMap<NodeId, Duration>,
     upgrade: UpgradeWait,
-    /// The members that were last set for group 0, with the group's term at that time.
+    /// The desired members that were last set for the controller's Raft group, with the group's term at that time.
     desired: Option<(Term, Vec<ReplicaId>)>,
-    /// The state for which the last plan had no steps. While it stays the same, there is nothing to plan.
+    /// The catalogue and node liveness for which the last plan had no steps. Planning is skipped while both are
+    /// unchanged.
     settled: Option<(Arc<Catalogue>, NodeLiveness)>,
     balancer: Balancer,
     balance: BalanceParameters,
@@ -249,7 +250,7 @@ impl Maintenance {
         sight
     }
 
-    /// Sets the desired members of group 0 whenever they or the group's term change.
+    /// Sets the desired members of the controller's Raft group whenever they or the group's term change.
     fn set_members(&mut self, catalogue: &Catalogue) {
         let known = self.control.dependencies().leadership.of(GroupId::CONTROLLER);
         let Some(term) = known.map(|known| known.term) else { return };

@@ -1,5 +1,5 @@
-//! The controller: builds the catalogue from the records of group 0. On the node
-//! that leads this group it also proposes the changes that the cluster needs.
+//! The controller: builds the catalogue from the records of the controller's Raft group (group 0). On the node that
+//! leads this group, it also proposes the changes that the cluster needs.
 //!
 //! Other components use it through [`ControllerHandle`], which stays valid across restarts of the actor, and serves the last
 //! applied catalogue.
@@ -29,8 +29,9 @@ use duramen_supervision::{ActorEnv, Backoff, ChildSpec, Restart};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Restart policy: always. All its state is in the log of group 0, which it reads again from the
-/// beginning. A record that cannot be read takes it out of service, and the catalogue stays as it is.
+/// Returns the catalogue actor's restart policy: always restart. All of the actor's state is in the controller's log,
+/// which it replays from the beginning. An unreadable record takes the actor out of service, and the catalogue stays as
+/// it is.
 pub fn spec() -> ChildSpec {
     ChildSpec {
         restart: Restart::Permanent,
@@ -79,7 +80,8 @@ impl Actor for ControllerActor {
     }
 }
 
-/// Restart policy of [`FormationActor`]: always. It can request all of its state again.
+/// Returns the restart policy of [`FormationActor`]: always restart, because the actor can request all of its state
+/// again.
 pub fn formation_spec() -> ChildSpec {
     ChildSpec { restart: Restart::Permanent, ..ChildSpec::new("formation") }
 }

@@ -49,7 +49,7 @@ impl ControllerHandle {
                 // A rejected command changes nothing, so there is nothing to wait for.
                 Ok(Ok(ForwardedCommandResponse { outcome: Err(no), .. })) => return Err(no.into()),
                 Ok(Ok(answer)) => {
-                    // Neither Kafka's responses nor gRPC's can carry a warning.
+                    // The warning is logged here, because neither Kafka's responses nor gRPC's can carry a warning.
                     if let Some(warning) = two_replicas_warning(replication_set_by(&record)) {
                         warn!(self.dependencies().logger, "a topic has two replicas"; "advice" => warning);
                     }
@@ -82,7 +82,7 @@ impl ControllerHandle {
     async fn wait_until_applied(&self, end: Offset) -> bool {
         let mut condition = self.dependencies().leadership.conditions().watch_own();
         let stalled = async {
-            // This never fails, because `self` keeps the sender alive.
+            // The wait never fails, because `self` keeps the sender alive.
             let _ = condition.wait_for(|condition| condition.is_disk_stalled).await;
         };
         tokio::select! {

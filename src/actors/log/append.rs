@@ -22,7 +22,7 @@ use std::time::Duration;
 /// The minimum interval between log messages about slow flushes.
 const LOG_INTERVAL: Duration = Duration::from_secs(1);
 
-/// An append that is not reported yet.
+/// An append whose result has not been reported to the raft actor yet.
 pub(super) struct UnreportedAppend {
     number: u64,
     measured: FlushMeasurement,
@@ -65,7 +65,8 @@ impl OpenLog {
                     AppendResult { durability: self.config.durability, entries: Vec::new() };
                 return self.report(append, Ok(nothing));
             }
-            // The log has been reset already, and a refusal would imply that the old log is intact.
+            // The log has already been reset, so the error is fatal: rejecting the append would imply that the old log
+            // is intact.
             Err(error) if reset_to == Some(self.log.last_index()) => return Err(error.into()),
             Err(error) => return self.report(append, Err(error)),
         };
@@ -91,7 +92,7 @@ impl OpenLog {
         self.finish(append, appended, receipt)
     }
 
-    /// Reports the append that has waited for a round. Blocks only if that round has failed.
+    /// Reports the append that was waiting for a journal sync round. Blocks only if that round has failed.
     pub fn finish_staged(&mut self) -> Result<(), LogWorkerFailure> {
         let Some(StagedAppend(append, appended)) = self.staged.take() else { return Ok(()) };
         let fence = self.fence.clone();
@@ -104,7 +105,7 @@ impl OpenLog {
         self.staged.as_ref().map_or(0, |StagedAppend(_, appended)| appended.bytes)
     }
 
-    /// Writes the hard state, the install and the entries. Returns `None` if there are no entries.
+    /// Writes the hard state, installs the snapshot and appends the entries. Returns `None` if there are no entries.
     fn write(
         &mut self,
         hard_state: Option<&HardState>,
@@ -154,7 +155,7 @@ impl OpenLog {
         self.report(append, outcome)
     }
 
-    /// Reports the outcome to the raft actor. Must be called inside the fence.
+    /// Reports the outcome of an append to the raft actor. The caller must have entered the log's write fence.
     fn report(
         &self,
         UnreportedAppend { number, measured, counted }: UnreportedAppend,

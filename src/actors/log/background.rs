@@ -14,7 +14,8 @@ pub(super) const STALL: Duration = Duration::from_millis(50);
 const REMEMBERED: Duration = Duration::from_secs(60);
 /// The number of non-overlapping slow flushes within `REMEMBERED` at which they are no longer outliers.
 const REPEATED_MIN: usize = 3;
-/// Work is blamed for a flush if it ran for at least the flush's duration divided by this value.
+/// Background work is blamed for a slow flush if it overlapped the flush for at least the flush's duration divided by
+/// this value.
 const OVERLAP_DIVISOR: u32 = 4;
 
 /// A kind of background work. If several kinds ran during a flush, the one listed first is blamed, because the later

@@ -21,8 +21,9 @@ use std::sync::Arc;
 pub(crate) struct LogConfig {
     /// The log's options. In a tiered replica, the retention limits are the local ones.
     pub options: LogOptions,
-    /// Replaces the frame limit of `options` once the log is open. Replicas learn of a new segment size at different
-    /// times, so only the leader's raft actor may reject an entry for it: every log must store what was proposed.
+    /// The frame size limit that replaces the limit in `options` once the log is open. Replicas learn of a new segment
+    /// size at different times, so only the leader's raft actor may reject an entry as too large; every log must store
+    /// what was proposed.
     pub frame_bytes_max: u64,
     pub durability: Durability,
     /// The size at which new segments are rolled early in order to enforce `retention_bytes`.
@@ -31,7 +32,7 @@ pub(crate) struct LogConfig {
     /// aborted transactions.
     pub rules: Rules,
     pub policy: HistoryPolicy,
-    /// `None` if the topic is not tiered.
+    /// The tiering configuration, or `None` if the topic is not tiered.
     pub tier: Option<Arc<TierConfig>>,
 }
 
@@ -73,12 +74,12 @@ impl LogConfig {
 }
 
 impl LogPlan {
-    /// The newest version. The log may not have adopted it yet.
+    /// Returns the newest version of the log's configuration, which the log may not have adopted yet.
     pub(crate) fn config(&self) -> Arc<LogConfig> {
         self.config_cell().load_full()
     }
 
-    /// Stores a new version. The log actor adopts it with its next append or housekeeping.
+    /// Stores a new version of the configuration. The log actor adopts it with its next append or housekeeping run.
     pub(crate) fn set_config(&self, config: LogConfig) {
         let has_passes = config.policy.has_passes;
         self.config_cell().store(Arc::new(config));
@@ -121,10 +122,11 @@ impl LogActor {
 }
 
 impl OpenLog {
-    /// Switches to another version. Works on a full disk too.
+    /// Switches the log to another version of its configuration. This also works on a full disk.
     pub(super) fn configure(&mut self, config: Arc<LogConfig>) -> Result<(), LogWorkerFailure> {
         if config.durability != self.config.durability {
-            // The journal can vouch for an entry only if all entries before it are durable.
+            // A copy in the journal makes an entry durable only if all earlier entries are durable, so the segment is
+            // synced first.
             self.sync_segment()?;
         }
         let fence = self.fence.clone();

@@ -7,23 +7,24 @@ use super::plan::LogPlan;
 pub struct SizeLimitExcess {
     /// The total size of the replica's segments and cold files.
     pub size_bytes: u64,
-    /// The lower of the two limits.
+    /// The lower of `retention_bytes` and `local_retention_bytes`.
     pub limit_bytes: u64,
     /// Whether the lower limit is `local_retention_bytes`.
     pub is_local_limit: bool,
     pub open_bytes: u64,
     /// The size at which the open segment is closed.
     pub open_bytes_max: u64,
-    /// Whether the open segment is closed immediately instead, so that it can be uploaded to the store.
+    /// Whether the open segment is closed before it is full, so that it can be uploaded to the object store.
     pub closes_for_store: bool,
     /// Whether new segments are closed at a fraction of `retention_bytes`.
     pub rolls_early: bool,
-    /// The size of the oldest cold file, if it stays because less than the limit would remain without it.
+    /// The size of the oldest cold file, if retention keeps that file because removing it would leave less than the
+    /// limit.
     pub kept_file_bytes: Option<u64>,
 }
 
 impl LogPlan {
-    /// Returns `None` while the replica is within its limits, or is not recovered yet.
+    /// Returns how far the replica exceeds its size limit, or `None` if it is within the limit or is not recovered yet.
     pub(crate) fn excess(&self) -> Option<SizeLimitExcess> {
         let config = self.config();
         let limit_bytes = config.options.retention_bytes_max?;

@@ -60,7 +60,7 @@ impl OpenLog {
         Ok(())
     }
 
-    /// Notes an append of records.
+    /// Marks the log as recently written, and chooses what it does when it next becomes idle.
     pub fn mark_used(&mut self) {
         // Prepared blocks make a sync of the segment quick. A log that uses the journal seldom syncs.
         let step = if self.log.needs_journal() { IdleStep::Rest } else { IdleStep::Prepare };

@@ -32,7 +32,7 @@ pub(crate) enum LogJob {
     RunRetention(Option<(RaftIndex, ProducerTable)>, HousekeepingPlan),
     /// Add the file that a compaction run has written to the list of cold files.
     SwitchCold(WrittenFile),
-    /// Copy a leader's cold files, on this runtime.
+    /// Copy the leader's cold files, using the given tokio runtime.
     CopyCold(Box<ColdCopyTask>, Handle),
 }
 
@@ -44,7 +44,7 @@ pub(crate) enum Report {
     Recovered(Box<LogReady>, Arc<HistorySession>),
     /// Housekeeping is done.
     RetentionDone(RetentionDone, HousekeepingOutcome),
-    /// A compaction run has written a file, and waits until it is listed.
+    /// A compaction run has written a file, and waits for the file to be added to the list of cold files.
     ColdFileWritten(WrittenFile),
     /// The log has failed and cannot continue.
     Failed {
@@ -93,7 +93,7 @@ impl LogJob {
         }
     }
 
-    /// Whether it appends records.
+    /// Whether the job appends records.
     pub fn has_records(&self) -> bool {
         let is_data = |entry: &Entry| matches!(entry.payload, EntryPayload::Data(_));
         matches!(self, Self::Append(append) if append.entries.iter().any(is_data))
@@ -112,11 +112,11 @@ impl LogJob {
 pub(super) struct QueuedJob {
     stamp: Stamp,
     job: LogJob,
-    /// Counts the job as waiting.
+    /// A guard that counts the job as queued in the mailbox statistics.
     posted: QueuedMessageGuard,
     /// The deadline of a `Wait` job.
     pub not_before: Option<Instant>,
-    /// Counts an append among those that could use the journal.
+    /// A guard that includes an append in the node's count of pending appends that could use the journal.
     pub counted: Option<CounterGuard>,
 }
 
@@ -160,7 +160,7 @@ impl QueuedJob {
         matches!(self.job, LogJob::Append(_) | LogJob::Wait(_))
     }
 
-    /// Whether it is of the same kind as `job`.
+    /// Whether this queued job is of the same kind as `job`.
     pub fn is_same_kind(&self, job: &LogJob) -> bool {
         self.job.name() == job.name()
     }

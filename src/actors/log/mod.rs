@@ -93,7 +93,7 @@ pub struct Append {
     pub number: u64,
     /// The new hard state, which is written first.
     pub hard_state: Option<HardState>,
-    /// Resets the log before the entries are written.
+    /// A snapshot that resets the log before the entries are written.
     pub install: Option<Box<SnapshotInstall>>,
     /// Contiguous entries. If the log already has the first index, it is truncated there first.
     pub entries: Vec<Entry>,
@@ -106,9 +106,9 @@ pub struct Append {
 pub struct SnapshotInstall {
     /// The new start of the log.
     pub start: ResetTo,
-    /// The state of idempotent producers at that point, or later.
+    /// The state of idempotent producers at the log's new start, or later.
     pub producers: ProducerTable,
-    /// The cold files with the records before that point. They are in the log's directory already.
+    /// The cold files with the records before the log's new start. They are already in the log's directory.
     pub cold: ColdList,
     /// Whether a copy of other cold files is still running. Set by the log actor.
     pub is_copying: bool,
@@ -130,21 +130,21 @@ pub struct AwaitSpace {
     pub needed_bytes: u64,
 }
 
-/// From the journal actor: sync the segment, so that the journal can reuse a file.
+/// A request from the journal actor to sync the segment, so that the journal can reuse a file.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(crate) struct SyncSegment;
 
-/// Housekeeping: adopt new settings, apply retention, write a checkpoint.
+/// A request to run housekeeping: adopt new settings, apply retention and write a checkpoint.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct RunRetention;
 
-/// From the raft actor: the state to save before retention removes anything.
+/// A message from the raft actor with the state to save before retention removes anything.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct SaveAndRetain {
-    /// The state of idempotent producers up to this entry; `None` if the saved one is recent enough.
+    /// The producer table and the last entry that it covers, or `None` if the saved table is recent enough.
     pub producers: Option<(RaftIndex, ProducerTable)>,
     pub followers: FollowerTracker,
 }
@@ -160,7 +160,8 @@ pub struct LogActor {
     ready: Option<Box<LogReady>>,
     /// Housekeeping is in progress.
     is_retaining: bool,
-    /// Housekeeping was requested again meanwhile, perhaps for a change that the current run does not see.
+    /// Whether housekeeping was requested again during the current run, which may have missed the change behind the
+    /// request.
     is_retention_due: bool,
     /// The timer for reconsidering a requested compaction run that cannot start yet.
     request_poll: Option<SpawnHandle>,

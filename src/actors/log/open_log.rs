@@ -27,9 +27,10 @@ use slog::{info, warn};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The maximum time that a new incarnation waits for the writes of its predecessor.
+/// The maximum time that a restarted log actor waits for the writes of its previous incarnation to finish.
 const FENCE_WAIT: Duration = Duration::from_secs(5);
-/// The extra free space needed to resume a log that may use the whole reserve.
+/// The extra free space required before appends resume after a full disk, for a log that may use the whole disk
+/// reserve.
 const FREEING_RESUME_BYTES: u64 = 64 << 10;
 
 /// An open log and its state.
@@ -47,7 +48,8 @@ pub(crate) struct OpenLog {
     pub dirty_since: Option<Duration>,
     /// Set while the disk is full: the free bytes that appends need, and the time at which the wait began.
     pub awaiting_space: Option<(u64, Duration)>,
-    /// Set from an append of records until the log has been idle for a while.
+    /// The log's next idle step and the guard that counts it as in use. Set from an append of records until the log has
+    /// been idle for a while.
     pub(super) in_use: Option<(IdleStep, CounterGuard)>,
     /// Throttles log messages about slow flushes.
     pub last_slow_logged: LogThrottle,
@@ -144,7 +146,8 @@ impl OpenLog {
         let Self { fence, mut log, plan, _open, .. } = *self;
         let close = || -> Result<(), LogWorkerFailure> {
             let _fenced = fence.enter()?;
-            // Thousands of first checkpoints would fill the reserve, and recovery works without them.
+            // Closing writes a checkpoint, so it is skipped when space is short: the first checkpoints of thousands of
+            // logs would fill the disk reserve, and recovery works without them.
             let has_room = log.space().has_room(Priority::Upkeep);
             let closed = if has_room { log.close() } else { log.sync().map(drop) };
             Ok(closed?)
@@ -216,8 +219,7 @@ impl OpenLog {
         self.plan.published.flush_wait().set(wait, &*self.plan.clock);
     }
 
-    /// Executes a job. `is_overtaken` means that the next job is an append, which makes the reply to a wait
-    /// unnecessary.
+    /// Executes a job. `is_overtaken` means that an append is queued next, in which case a `Wait` job needs no reply.
     fn execute_job(
         &mut self,
         mut queued: QueuedJob,
@@ -237,7 +239,8 @@ impl OpenLog {
             LogJob::Wait(_) => self.worker.reports.to_raft(WaitOver),
             LogJob::Sync => self.sync_segment()?,
             LogJob::AwaitSpace { needed_bytes } => {
-                // Wait for more room than was refused, or the next append would find the disk full again.
+                // Wait for more space than the rejected append needed, or the next append would find the disk full
+                // again.
                 let free_bytes = match self.plan.shared.priority {
                     Priority::Freeing => needed_bytes + FREEING_RESUME_BYTES,
                     _ => self.plan.options.reserve_free_bytes + needed_bytes.max(RESUME_BYTES),

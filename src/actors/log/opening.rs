@@ -34,13 +34,13 @@ pub(super) fn start(
     let worker = Worker { plan, first_config: config, env: env.clone(), reports, recorder };
     let opening = OpenLogTask { at_work, worker, jobs, fence: None, shortage: None };
     if let Err(error) = io_pool.submit(IoTask::Open(Box::new(opening))) {
-        // A handler that panics counts as a crash, with backoff: threads may be available later.
+        // The panic crashes the actor, which restarts with backoff. By then a thread may be available.
         panic!("cannot start a thread that opens the log: {error}");
     }
     sender
 }
 
-/// A log that should be opened.
+/// A pool task that opens a log.
 pub(super) struct OpenLogTask {
     at_work: CounterGuard,
     worker: Worker,
@@ -52,7 +52,7 @@ pub(super) struct OpenLogTask {
 }
 
 impl OpenLogTask {
-    /// Whether it is opened before other logs.
+    /// Whether this log is opened before other logs.
     pub fn is_urgent(&self) -> bool {
         self.worker.plan.is_urgent
     }
@@ -69,7 +69,7 @@ impl OpenLogTask {
             return None;
         }
         let plan = Arc::clone(&self.worker.plan);
-        // Each attempt may scan a whole segment.
+        // Check the free space before retrying, because each attempt to open the log may scan a whole segment.
         if let Some(ResourceShortage::Space(bytes)) = self.shortage
             && plan.disk.free_bytes(&plan.directory).is_ok_and(|free| free < bytes.max(1))
         {

@@ -42,7 +42,7 @@ pub struct LogPlan {
     pub metrics: Arc<LogMetrics>,
     /// The threads that open the log and do its jobs.
     pub io_pool: Arc<IoPool>,
-    /// Whether it is opened before other logs that wait.
+    /// Whether this log is opened before other logs that are waiting to be opened.
     pub is_urgent: bool,
     /// The state shared by all incarnations of the log. It starts out empty.
     pub shared: SharedLogState,
@@ -66,7 +66,7 @@ pub struct SharedLogState {
     pub(super) journal_key: Option<LogKey>,
     /// The resources for handling old records, which all replicas on the node share.
     pub(crate) history: Arc<HistoryContext>,
-    /// See [`LogPlan::config`].
+    /// The newest version of the log's configuration. See [`LogPlan::config`].
     pub(crate) config: OnceLock<ArcSwap<LogConfig>>,
 }
 

@@ -51,7 +51,7 @@ impl IoTask {
     }
 }
 
-/// A thread's place in the pool.
+/// A worker thread's handle to the pool, through which it declares that it may block.
 pub(super) struct PoolSlot<'a> {
     pool: &'a Arc<IoPool>,
     counted: RunningEpoch,
@@ -63,7 +63,7 @@ impl PoolSlot<'_> {
         if self.counted.is_running() {
             let mut state = self.pool.state.lock();
             let action = state.may_block(&mut self.counted, timers::now());
-            // This cannot fail, because the pool has at least the current thread.
+            // The action cannot fail, because the pool has at least the current thread.
             let _ = self.pool.act(state, action);
         }
     }
@@ -125,7 +125,7 @@ impl IoPool {
         self.state.lock().threads()
     }
 
-    /// Queues a task. Each log has one of each rank at most, which bounds the queue.
+    /// Queues a task. Each log has at most one queued task per priority, which bounds the queue.
     ///
     /// # Errors
     /// No thread runs, and none can be started. The task waits for the next attempt.
@@ -146,7 +146,7 @@ impl IoPool {
     pub(super) fn alarm(self: &Arc<Self>) {
         let mut state = self.state.lock();
         let action = state.alarm(timers::now());
-        // A failure sets the next alarm.
+        // The error is ignored, because a failure to spawn a thread sets another alarm.
         let _ = self.act(state, action);
     }
 
@@ -214,7 +214,7 @@ impl IoPool {
         loop {
             let mut now = timers::now();
             if let Some((work, action)) = state.next(counted, std::thread::current, now) {
-                // This cannot fail, because the pool has at least the current thread.
+                // The action cannot fail, because the pool has at least the current thread.
                 let _ = self.act(state, action);
                 return Some(work);
             }

@@ -26,14 +26,14 @@ pub(super) struct LogJobSender {
 pub(super) struct LogJobQueue {
     state: Mutex<LogJobQueueState>,
     io_pool: Arc<IoPool>,
-    /// Whether the pool does its jobs before those of other logs.
+    /// Whether the pool runs this log's jobs before those of other logs.
     pub is_urgent: bool,
 }
 
 #[derive(Default)]
 struct LogJobQueueState {
     jobs: VecDeque<QueuedJob>,
-    /// The actor is gone.
+    /// Whether the log actor has stopped.
     is_over: bool,
     /// The log, while it is neither with a thread nor in a round of the journal.
     parked: Option<Box<OpenLog>>,
@@ -51,7 +51,7 @@ struct LogJobQueueState {
     reason = "it is never stored, and a box would cost each append an allocation"
 )]
 pub(super) enum NextLogStep {
-    /// A job, and whether an append follows it, which makes the reply to a wait unnecessary.
+    /// The next job, and whether an append follows it, in which case a `Wait` job needs no reply.
     Job(QueuedJob, bool),
     Nothing,
     /// The actor is gone, and all its jobs are done.
@@ -105,12 +105,12 @@ impl LogJobQueue {
         }
     }
 
-    /// True when the actor is gone.
+    /// Whether the log actor has stopped.
     pub fn is_closed(&self) -> bool {
         self.state.lock().is_over
     }
 
-    /// Resumes the parked log, unless a task of another rank has already done all its work.
+    /// Resumes the parked log, unless a task of another priority has already done all of the log's work.
     pub fn run(self: Arc<Self>, rank: IoTaskPriority, slot: &mut PoolSlot<'_>) {
         let mut state = self.state.lock();
         state.is_called[usize::from(rank == IoTaskPriority::Other)] = false;
@@ -121,7 +121,7 @@ impl LogJobQueue {
                 drop(state);
                 parked.resume(&self, is_idle, slot);
             }
-            // This cannot fail, because the pool has at least the current thread.
+            // Scheduling cannot fail, because the pool has at least the current thread.
             None => _ = self.schedule(state, false),
         }
     }
@@ -134,7 +134,7 @@ impl LogJobQueue {
         }
         state.parked = Some(log);
         state.idle_until = idle.map(|idle| timers::now() + idle);
-        // This cannot fail, because the pool has at least the current thread.
+        // Scheduling cannot fail, because the pool has at least the current thread.
         let _ = self.schedule(state, false);
     }
 
@@ -143,7 +143,7 @@ impl LogJobQueue {
         let mut state = self.state.lock();
         state.alarm_at.take_if(|earliest| *earliest == at);
         let is_due = state.jobs.is_empty() && state.idle_until.is_some_and(|until| until <= at);
-        // The pool retries by itself.
+        // The error is ignored, because the pool itself retries spawning a thread.
         let _ = self.schedule(state, is_due);
     }
 
@@ -205,7 +205,7 @@ impl LogJobSender {
         // If the log has failed, the job is lost, but then the failure report stops this actor.
         state.jobs.push_back(queued);
         if let Err(error) = self.queue.schedule(state, false) {
-            // A handler that panics counts as a crash, with backoff: threads may be available later.
+            // The panic crashes the actor, which restarts with backoff. By then a thread may be available.
             panic!("cannot start a thread for the log: {error}");
         }
     }

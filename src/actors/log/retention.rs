@@ -96,7 +96,7 @@ impl OpenLog {
         let removed = self.unless_fatal(retained, "retention removed nothing")?;
         // The log may start later now.
         self.plan.published.readers().changed();
-        // Segments that cold files cover are not lost to readers.
+        // Removed segments are not reported if there are cold files, because readers still find the records there.
         let removed = removed.filter(|_| self.cold.store.view().is_empty());
         if let Some(unjudged) = removed.map(|removed| removed.unjudged).filter(|count| *count > 0) {
             warn!(self.plan.logger, "the age of segments cannot be read"; "segments" => unjudged);

@@ -36,7 +36,7 @@ pub(super) struct JournalRounds {
     /// The number of queued or running appends, across all logs, that could use the journal.
     appends: Arc<AtomicUsize>,
     stay: AtomicU32,
-    /// A round has panicked. No append uses the journal until its actor has started again.
+    /// Whether a sync round has panicked. If so, no append uses the journal until the journal actor has restarted.
     has_panicked: AtomicBool,
 }
 
@@ -55,7 +55,7 @@ impl JournalRounds {
         CounterGuard::increment(&self.appends)
     }
 
-    /// Whether a counted append should use the journal. A single busy partition never does.
+    /// Whether an append should use the journal. A partition that is the only busy one never uses it.
     pub fn is_worthwhile(&self) -> bool {
         if self.has_panicked.load(Ordering::Relaxed) {
             return false;
@@ -82,7 +82,7 @@ impl JournalRounds {
         let files = journal.files_begun();
         let due = match duramen_supervision::contain(|| journal.sync()) {
             Ok(due) => due,
-            // No log is covered, so each syncs its own segment.
+            // The round has made no append durable, so each log syncs its own segment.
             Err(exit) => return self.report_panic(exit, logs),
         };
         if journal.files_begun() != files {
@@ -110,7 +110,7 @@ impl JournalRounds {
 pub(super) struct JournalRoundWaiter {
     pub log: Box<OpenLog>,
     pub queue: Arc<LogJobQueue>,
-    /// Dropped after the log.
+    /// A guard that counts a thread as working on the log. It must be dropped after `log`.
     pub at_work: CounterGuard,
 }
 

@@ -52,7 +52,8 @@ pub(super) fn recover_producers(
         }
     }
     match damage {
-        // The entry may have opened or aborted a transaction, whose records would then be read as committed.
+        // The damaged entry may have opened or aborted a transaction. Without the entry, that transaction's records
+        // would be read as committed.
         Some(error) if has_transactions => {
             let reason =
                 format!("the outcome of transactions cannot be read: {}", with_causes(&error));

@@ -21,7 +21,7 @@ const ROUND_LOGS_ENOUGH: usize = 256;
 /// The order in which tasks are done.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum IoTaskPriority {
-    /// The whole cluster waits for the controller's log.
+    /// Work for the controller's log, which comes first because the whole cluster waits for it.
     Controller,
     /// A raft actor is waiting for the task. This lets open partitions elect leaders while others are still being
     /// opened.
@@ -30,7 +30,8 @@ pub(super) enum IoTaskPriority {
     Other,
 }
 
-/// `T` is a task, `L` a log that waits for a round, and `W` what wakes a thread.
+/// The scheduling state of the I/O pool. `T` is a task, `L` is a log that waits for a journal round, and `W` is a
+/// handle that wakes a thread.
 pub(super) struct Scheduler<T, L, W> {
     /// One queue per [`IoTaskPriority`], with each task's arrival time.
     tasks: [VecDeque<(Instant, T)>; 3],
@@ -46,7 +47,8 @@ pub(super) struct Scheduler<T, L, W> {
     idle: Vec<W>,
     /// The number of threads that are awake and expected to take a task soon.
     running: usize,
-    /// Incremented when the running threads have taken too long, and are no longer counted.
+    /// A counter that is incremented when the running threads have taken too long. Threads of earlier epochs no longer
+    /// count as running.
     epoch: u64,
     has_alarm: bool,
 }

@@ -10,7 +10,7 @@ enum ThreadActivity {
     Task(u32),
     Round(Vec<u32>),
     Asleep(Instant),
-    /// In a call to the disk that never returns.
+    /// The thread is in a disk call that never returns.
     Hung,
 }
 
@@ -47,7 +47,7 @@ impl PoolModel {
 
     fn act(&mut self, action: SchedulerAction<usize>) {
         match action {
-            // A woken thread finds out by itself.
+            // A sleeping thread notices its wakeup in its own next step, so the model has nothing to do here.
             SchedulerAction::Nothing | SchedulerAction::Wake(_) => {}
             SchedulerAction::Start(_) if self.fault(5) => {
                 let next = self.pool.on_spawn_failed(self.now);

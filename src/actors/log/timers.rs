@@ -11,7 +11,8 @@ use std::time::{Duration, Instant};
 /// The time after which the thread exits if no alarm is set.
 const LINGER: Duration = Duration::from_millis(250);
 
-/// Returns the real time. These waits affect no decisions, and must expire even if a test has stopped the node's clock.
+/// Returns the real time. The pool's timers affect no decisions, and must expire even if a test has stopped the node's
+/// clock.
 #[allow(clippy::disallowed_methods, reason = "threads wait in real time")]
 pub(super) fn now() -> Instant {
     Instant::now()
@@ -42,7 +43,7 @@ struct LogTimerState {
 }
 
 impl Timers {
-    /// Sets an alarm. If no thread can be started, the next call tries again.
+    /// Sets an alarm. If the timer thread cannot be started, the next call retries.
     pub fn set(self: &Arc<Self>, at: Instant, alarm: AlarmTarget) {
         let mut state = self.state.lock();
         state.count += 1;

@@ -13,7 +13,7 @@ pub const BYTES_MAX: usize = 160;
 /// A node that has announced itself.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DiscoveredNode {
-    /// The identity of its data directory.
+    /// The identity of the node's data directory.
     pub uuid: String,
     pub gossip_addr: SocketAddr,
 }

@@ -156,12 +156,12 @@ impl MergeDelegate for Callbacks {
 /// A node as gossip knows it.
 #[derive(Debug, Clone)]
 pub struct GossipMember {
-    /// The identity of its data directory.
+    /// The identity of the node's data directory.
     pub uuid: String,
     pub gossip_addr: SocketAddr,
-    /// Its report about itself, encoded.
+    /// The node's encoded gossip metadata.
     pub meta: Vec<u8>,
-    /// Whether it is reachable.
+    /// Whether the node is reachable.
     pub is_alive: bool,
 }
 

@@ -12,7 +12,7 @@ const TEXT_BYTES_MAX: usize = 255;
 /// A node's report about itself. Unknown fields are skipped, because a newer node may report more.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct GossipMetadata {
-    /// Its cluster; empty if it is not a member of one.
+    /// The id of the node's cluster, or an empty string if the node is not a member of a cluster.
     #[prost(string, tag = "1")]
     pub cluster_id: String,
     /// The node's id, or 0 if it is not a member of a cluster.
@@ -23,19 +23,19 @@ pub struct GossipMetadata {
     /// The address at which clients and other nodes reach the node.
     #[prost(string, tag = "4")]
     pub rpc_addr: String,
-    /// The newest protocol that it speaks.
+    /// The newest cluster protocol that the node supports.
     #[prost(uint32, tag = "5")]
     pub protocol_max: u32,
-    /// Increases at each start of the node.
+    /// A number that increases at each start of the node.
     #[prost(uint64, tag = "6")]
     pub generation: u64,
-    /// Increases at each change within a generation.
+    /// A number that increases each time the metadata changes within a generation.
     #[prost(uint64, tag = "7")]
     pub version: u64,
     /// Whether the node is about to leave, so that its exit does not count as a failure.
     #[prost(bool, tag = "8")]
     pub leaves: bool,
-    /// Its labels, for example `rack`.
+    /// The node's labels, for example `rack`.
     #[prost(btree_map = "string, string", tag = "9")]
     pub labels: BTreeMap<String, String>,
 }
@@ -97,7 +97,7 @@ impl GossipMetadata {
         };
         let meta: Self =
             prost::Message::decode(rest).map_err(|_| GossipMetadataError::Unreadable)?;
-        // These texts reach the terminals, logs and data directories of other nodes.
+        // The strings are validated because they end up in the terminals, logs and data directories of other nodes.
         let is_sound =
             |text: &str| text.len() <= TEXT_BYTES_MAX && text.bytes().all(|b| b.is_ascii_graphic());
         let texts = [

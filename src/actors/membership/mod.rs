@@ -43,7 +43,8 @@ use tokio::sync::watch;
 const BEGIN_AFTER: Duration = Duration::from_millis(20);
 const FOUND_MAX: usize = 8;
 
-/// Restart policy: always, with growing backoff. It holds no state that matters.
+/// Returns the gossip actor's restart policy: always restart, with growing backoff. The actor holds no state that
+/// matters.
 pub fn spec() -> ChildSpec {
     ChildSpec {
         restart: Restart::Permanent,

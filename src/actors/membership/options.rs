@@ -37,7 +37,7 @@ pub struct MembershipOptions {
     pub panics: fn() -> u64,
 }
 
-/// Omits the key.
+/// The `Debug` output omits the gossip key.
 impl std::fmt::Debug for MembershipOptions {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Self { addr, join, key, .. } = self;
@@ -49,14 +49,14 @@ impl std::fmt::Debug for MembershipOptions {
 /// the catalogue.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LocalNodeInfo {
-    /// The identity of its data directory.
+    /// The identity of the node's data directory.
     pub uuid: String,
     pub name: String,
     /// The address at which clients and other nodes reach the node.
     pub rpc_addr: String,
-    /// The newest protocol that it speaks.
+    /// The newest cluster protocol that the node supports.
     pub protocol_max: u32,
-    /// Its labels, for example `rack`.
+    /// The node's labels, for example `rack`.
     pub labels: BTreeMap<String, String>,
     /// The cluster id and node id from the data directory. Used until the node has the catalogue.
     pub known: Option<(String, NodeId)>,

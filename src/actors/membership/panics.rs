@@ -25,7 +25,8 @@ pub fn install_counting_hook() {
     });
 }
 
-/// Excludes this module, because the supervisor sees its panics.
+/// Whether a source file belongs to the memberlist crate. duramen's own gossip code does not count, because the
+/// supervisor already sees its panics.
 fn is_memberlist(file: &str) -> bool {
     file.contains("/memberlist-")
 }

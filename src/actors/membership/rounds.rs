@@ -37,7 +37,7 @@ impl MulticastSocket {
 
     /// Receives the next packet, without validating it. Cancel safe.
     pub async fn receive(&self) -> Packet<SocketAddr, Instant> {
-        // One byte more, so that the gate notices a packet that is too long.
+        // The buffer is one byte longer than the limit, so that the gossip filter notices a packet that is too long.
         let mut buffer = [0; PACKET_BYTES_MAX + 1];
         loop {
             if let Ok((len, from)) = self.socket.recv_from(&mut buffer).await {

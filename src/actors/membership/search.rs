@@ -80,7 +80,8 @@ impl MembershipActor {
         let mut wanted: BTreeSet<String> = members.map(|node| node.gossip_addr.clone()).collect();
         wanted.extend(found.map(|found| found.gossip_addr.to_string()));
         let is_alone = self.is_alone.load(Ordering::Acquire);
-        // New nodes that have found only each other are no closer to their cluster.
+        // Keep trying the join addresses until a cluster member is seen, because new nodes may have found only each
+        // other.
         let sees_member = presence.values().any(|p| p.seen == Seen::Alive && p.node.is_some());
         if is_alone || !sees_member {
             let is_seen =

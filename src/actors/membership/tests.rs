@@ -20,7 +20,7 @@ use std::sync::atomic::AtomicU64;
 use std::thread::JoinHandle;
 use tokio::sync::oneshot;
 
-/// Generous, because the machine may be busy.
+/// The timeout of a test's waits. It is generous, because the machine may be busy.
 const DEADLINE: Duration = Duration::from_secs(90);
 
 /// The log messages of a node, without their fields.

@@ -1,5 +1,5 @@
-//! Wraps memberlist's UDP and TCP transport with the gate. A packet is passed on once it has been checked, and a
-//! connection once its only message has arrived completely.
+//! Wraps memberlist's UDP and TCP transport with the gossip filter. A packet is passed on once it has been checked, and
+//! a connection once its only message has arrived completely.
 //!
 //! Reading is limited in bytes, time and connections. At the limit the oldest connection is closed. That
 //! harms no real node: it sends its message within milliseconds, however many other connections are idle.
@@ -28,7 +28,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::Instant;
 
-/// The capacity of each packet queue, before and after the gate.
+/// The capacity of each packet queue, before and after the gossip filter.
 const PACKETS_WAITING_MAX: usize = 64;
 /// How many bytes are read at a time.
 const READ_BYTES: usize = 8 << 10;
@@ -39,7 +39,7 @@ type Inner = NetTransport<GossipNodeId, Resolver, Layer, TokioRuntime>;
 type InnerStream = TcpStream<TokioRuntime>;
 type GossipTransportError = NetTransportError<Resolver>;
 
-/// The options of the gated transport: the sockets to open, and the gate.
+/// The options of the filtered transport: the sockets to open, and the gossip filter.
 pub struct FilteredTransportOptions {
     net: NetTransportOptions<GossipNodeId, Resolver, Layer>,
     rounds: Option<SocketAddr>,
@@ -202,7 +202,8 @@ impl Transport for FilteredTransport {
         self.inner.blocked_address(addr)
     }
 
-    /// An incoming connection was read before it was passed on. One that this node opened is read now.
+    /// Reads the message of a connection that this node opened. The message of an incoming connection was already read
+    /// before memberlist got the connection.
     async fn read(
         &self,
         _: &SocketAddr,

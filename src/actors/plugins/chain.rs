@@ -15,8 +15,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// After a failure, requests that wait or arrive within this time do not call the plugin. So they do not each wait for
-/// a plugin that hangs, and do not overtake the request that its producer will send again.
+/// The time after a plugin failure during which queued and new requests do not call the plugin. This keeps each of them
+/// from waiting for a hung plugin, and from overtaking the failed request, which its producer will retry.
 pub(super) const PAUSE: Duration = Duration::from_millis(100);
 /// The time for which `explain` reports a failure, unless a call succeeds in the meantime.
 const FAILURE_RECENT: Duration = Duration::from_secs(60);
@@ -48,7 +48,7 @@ pub struct Chain {
 pub struct Failure {
     at: Instant,
     error: PluginError,
-    /// Whether it begins a [`PAUSE`].
+    /// Whether this failure starts a [`PAUSE`].
     pauses: bool,
 }
 
@@ -100,7 +100,7 @@ impl Chain {
             .map_err(invalid)
     }
 
-    /// Returns whether a plugin has changed the records.
+    /// Runs the records through all plugins, and returns whether any plugin changed them.
     async fn transform(
         &self,
         records: &mut Vec<Record>,
@@ -148,7 +148,8 @@ impl Chain {
         match &verdict {
             Ok(_) => self.failures().remove(name),
             Err(error) => {
-                // An error about one request must not let those of other producers pass unchecked.
+                // If unavailable plugins are skipped, only a timeout starts a pause. Otherwise an error in one request
+                // would let other producers' requests pass unchecked.
                 let pauses = !self.skips || began.elapsed() >= self.deadline;
                 self.failures().insert(
                     name.into(),

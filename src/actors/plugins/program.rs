@@ -114,7 +114,8 @@ impl PluginProgram {
             child.wait().await
         };
         let _ = timeout(STOP_GRACE, rest).await;
-        // Reasons are kept in crash reports. Once a plugin has seen records, its output may contain them.
+        // The last line of output is included only if the plugin never started. Failure reasons are kept in crash
+        // reports, and the output of a running plugin may contain records.
         ended.map_err(|reason| match last_line.filter(|_| !has_started) {
             Some(line) => format!("{reason}; its last line: {line}"),
             None => reason,
@@ -123,7 +124,7 @@ impl PluginProgram {
 
     fn spawn(&self) -> Result<Child, String> {
         let (program, arguments) = self.command.split_first().ok_or("the command is empty")?;
-        // The node's own variables can hold its secrets.
+        // The node's `DURAMEN_` environment variables are not passed on, because they can hold secrets.
         let variables = std::env::vars_os()
             .filter(|(name, _)| !name.as_encoded_bytes().starts_with(b"DURAMEN_"));
         let mut command = Command::new(program);

@@ -67,7 +67,7 @@ impl PluginQueue {
         !self.replacement.load().as_deref().unwrap_or(&self.chain).names.is_empty()
     }
 
-    /// See [`Chain::trouble`].
+    /// Describes a recent plugin failure, if there was one. See [`Chain::trouble`].
     pub(crate) fn recent_failure(&self) -> Option<String> {
         self.replacement.load().as_deref().unwrap_or(&self.chain).trouble()
     }
@@ -100,7 +100,8 @@ impl PluginQueue {
         let mut requests = early_requests.unwrap_or_else(|| self.open());
         let mut refused: Option<(Instant, ProduceError)> = None;
         while let Some(Request { body, arrived, answer, _bytes }) = requests.recv().await {
-            // These requests must not overtake one that the partition refused, and that its producer will retry.
+            // Requests that were already queued must not overtake a request that the partition rejected, because its
+            // producer will retry it.
             if let Some((_, error)) = refused.as_ref().filter(|(until, _)| arrived < *until) {
                 answer.send(Err(error.clone()));
                 continue;

@@ -13,7 +13,8 @@ const ELECTION_SLOWDOWN: u64 = 4;
 const HAND_OVER_ELECTIONS: u64 = 2;
 
 impl RaftActor {
-    /// Whether the state of the disk allows this tick to reach the state machine.
+    /// Whether the current tick is passed to the Raft state machine. A non-leader with a full disk ticks more slowly,
+    /// so that other replicas win elections.
     pub(super) fn ticks_with_full_disk(&self) -> bool {
         if self.full.is_none() {
             return true;
@@ -81,7 +82,8 @@ pub(super) fn admit_while_full(mut message: PeerMessage) -> Option<PeerMessage> 
     let count = message.entries.iter().take_while(is_needed).count();
     message.entries.truncate(count);
     let is_committed = message.entries.last()?.index <= message.commit;
-    // The others have committed without this replica, so it can wait for room.
+    // The other replicas have committed these entries without this replica, so it can wait for free space before
+    // storing them.
     if is_committed && message.entries.iter().any(has_client_records) {
         return None;
     }

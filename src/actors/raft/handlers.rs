@@ -45,7 +45,7 @@ impl RaftActor {
             let full = ProduceError::DiskFull { message };
             return self.propose_while_full(&full, context);
         }
-        // Nobody knows when files will be closed or removed, so the request is rejected at once instead of waiting.
+        // The log may wait indefinitely for file descriptors or disk space, so the request is rejected at once.
         if self.raft.is_none()
             && let Phase::Unopened { reason } = &*self.plan.published.phase()
         {
@@ -187,7 +187,8 @@ impl RaftActor {
         let Some(reason) = self.full.take() else { return };
         self.plan.published.set_space_wait(None);
         info!(self.env.logger(), "the disk has room again"; "was" => reason);
-        // Makes `publish_role` publish everything again, also that the partition serves.
+        // Clearing the cached role makes `publish_role` publish everything again, including that the partition is
+        // serving.
         self.published_role = PublishedRole::default();
         let result = if self.needs_rebuild { self.rebuild_raft() } else { Ok(()) };
         self.publish_role();
@@ -215,7 +216,7 @@ impl actix::Handler<RetentionDone> for RaftActor {
             self.sequences.mark_unsaved();
         }
         self.after_retention();
-        // Otherwise thousands of replicas that are hardly used would each keep memory for entries.
+        // Free spare capacity, or thousands of rarely used replicas would each keep memory for entries.
         self.persisted_entries.shrink_to_fit();
         self.tail.borrow_mut().shrink();
     }

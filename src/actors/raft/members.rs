@@ -127,7 +127,8 @@ impl actix::Handler<PeerLost> for RaftActor {
     fn handle(&mut self, PeerLost { node }: PeerLost, context: &mut Self::Context) {
         self.successor = self.successor.filter(|(successor, _)| successor.node() != node);
         let candidates = self.candidates(node);
-        // When a node with hundreds of leaders is lost, hundreds of replicas would stand here at once.
+        // Standing for election requires a permit. Otherwise hundreds of replicas on this node would stand at once when
+        // a node with hundreds of leaders is lost.
         let at_once = candidates.first() == Some(&self.plan.me) && self.request_election_permit();
         let Some(raft) = &mut self.raft else { return };
         if raft.leader().is_some_and(|leader| leader.node() == node) {

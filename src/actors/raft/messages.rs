@@ -59,7 +59,8 @@ pub(crate) struct ProposeIf {
 pub(crate) struct Precondition {
     pub key: KeyHash,
     pub condition: Condition,
-    /// Notified if the condition is not met. Dropped if the response goes through the [`Propose`] instead.
+    /// The channel that is notified if the condition is not met. It is dropped if the response goes through the
+    /// [`Propose`] instead.
     pub unmet: oneshot::Sender<UnmetPrecondition>,
 }
 
@@ -71,7 +72,7 @@ pub(crate) struct UnmetPrecondition {
     pub term: Term,
 }
 
-/// From a table's task: its index has changed.
+/// A notification from a table's indexing task that the key index has changed.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(crate) struct IndexChanged;

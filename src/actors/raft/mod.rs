@@ -86,7 +86,7 @@ struct PersistedEntry {
 pub(crate) struct InFlightAppend {
     number: u64,
     hard_state: Option<Box<HardState>>,
-    /// Set if it resets the log: the entry after which the log starts.
+    /// If the append resets the log, the index of the entry after which the log then starts.
     pub(crate) installed: Option<RaftIndex>,
 }
 
@@ -219,10 +219,10 @@ impl RaftActor {
             return Ok(());
         }
         if raft.is_handing_over() {
-            return Ok(()); // a leader is elected soon, or this one continues
+            return Ok(()); // a new leader is elected soon, or this replica remains the leader
         }
         if self.proposals.is_next_idempotent() && !self.sequences.is_complete() {
-            return Ok(()); // until an entry of its own term is committed
+            return Ok(()); // wait until this leader has committed an entry of its own term
         }
         if self.waits_for_index() {
             return Ok(());
@@ -236,7 +236,7 @@ impl RaftActor {
                 }
                 return Ok(());
             }
-            // The log forgets a wait that an append overtakes.
+            // The log sends no reply to a `WaitAwhile` that an append overtakes, so the wait is cleared here.
             FlushDecision::Go => (self.wait_asked, self.waited) = (false, false),
         }
         self.wake();
@@ -404,7 +404,8 @@ impl RaftActor {
             self.last_persisted = last;
         }
         if let Some(index) = installed {
-            // No step reports a snapshot's entries as committed, and no further entry may follow.
+            // The state machine never reports a snapshot's entries as committed, and there may be no later entry to
+            // commit, so the committed index is advanced here.
             self.applied = self.applied.max(index);
             self.plan.published.set_committed_index(self.applied);
             self.respond_to_reads();
@@ -461,7 +462,8 @@ impl RaftActor {
         self.plan.published.set_phase(Phase::Full { reason: reason.clone() });
         self.full = Some(reason);
         self.send_to_log(AwaitSpace { needed_bytes });
-        // With other members, one of them can lead, and this replica goes on as a follower without the entries.
+        // If the group has other members, one of them can lead, and this replica continues as a follower without the
+        // rejected entries.
         self.needs_rebuild = self.is_alone();
         if self.needs_rebuild { Ok(()) } else { self.rebuild_raft() }
     }

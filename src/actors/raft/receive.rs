@@ -8,7 +8,7 @@ use duramen_model::{PeerKind, PeerMessage, PeerPayload};
 use slog::warn;
 
 impl RaftActor {
-    /// Handles a message of a peer. An invalid one has no effect.
+    /// Handles a Raft message from a peer. An invalid message has no effect.
     pub(super) fn receive(&mut self, message: PeerMessage) {
         if message.kind == PeerKind::Quiesce {
             return self.quiesce(&message);
@@ -24,7 +24,7 @@ impl RaftActor {
         }
         match message.snapshot.as_ref().map(|snapshot| self.admits_snapshot(&message, snapshot)) {
             Some(Ok(true)) | None => {}
-            Some(Ok(false)) => return, // the leader sends it again
+            Some(Ok(false)) => return, // the leader sends the snapshot again
             Some(Err(reason)) => return self.log_unusable(&message, &reason),
         }
         if let Err(reason) = self.stage(&message) {

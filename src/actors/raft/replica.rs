@@ -95,14 +95,16 @@ impl RaftActor {
             self.plan.leadership.leads_here(group, term, me, Arc::clone(&members));
         } else {
             if was_leader {
-                // `learn` does not forget a leader within its term.
+                // `Leadership::learn` never forgets a leader within a term, so this replica's leadership is withdrawn
+                // explicitly.
                 self.plan.leadership.leads_no_more(group, me);
             }
             self.plan.leadership.learn(group, term, leader);
         }
         self.publish_progress();
         self.publish_left_behind();
-        // Do this last, because clients that get the error immediately look for the next leader.
+        // Outstanding proposals are failed last, because clients that get the error immediately look up the next
+        // leader.
         if was_leader && role != Role::Leader {
             self.step_down(leader);
         }

@@ -39,7 +39,7 @@ impl RaftActor {
         }
     }
 
-    /// Announces the commit index to followers, unless an entry is about to do that.
+    /// Announces the commit index to followers, unless an upcoming entry will carry it anyway.
     pub(super) fn announce_commits(&mut self) {
         if let Some(raft) = self.raft.as_mut().filter(|_| self.proposals.is_idle()) {
             raft.announce_commits(|notice| self.plan.post.announce(notice));
@@ -59,7 +59,8 @@ impl RaftActor {
     fn attach_payloads(&self, mut message: PeerMessage) -> Option<Outgoing> {
         if let Some(snapshot) = &mut message.snapshot {
             let view = self.view.as_ref()?;
-            // Retention may have removed this entry since. Then the leader makes another snapshot.
+            // Retention may have removed the snapshot's entry in the meantime. The message is then dropped, and the
+            // leader makes another snapshot.
             let offset = view.end_of(snapshot.index)?;
             let state = snapshot_state(offset, self.sequences.committed());
             snapshot.state = self.with_cold_files(state, offset);

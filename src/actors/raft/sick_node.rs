@@ -16,10 +16,11 @@ use std::sync::Arc;
 /// The interval between attempts to transfer leadership, in election timeouts. A failed attempt pauses writes for one
 /// election timeout.
 const ATTEMPT_ELECTIONS: u64 = 2;
-/// After this many attempts a leader with a stalled disk resigns. Its successor may lack entries that it cannot read.
+/// The number of transfer attempts after which a leader with a stalled disk resigns. A transfer may never succeed,
+/// because the successor may lack entries that the leader cannot read.
 const ATTEMPTS_MAX: u32 = 3;
-/// The maximum number of entries that a successor may lack while the leader still works. Writes pause until it has
-/// them.
+/// The maximum number of entries that a successor may lack, unless the leader's disk has stalled. Writes pause until
+/// the successor has caught up.
 const SUCCESSOR_LAG_MAX: u64 = 64;
 
 /// The attempts of a sick leader to hand over.
@@ -53,7 +54,8 @@ struct UnhealthyLeaderGroup<'a> {
 impl UnhealthyLeaderGroup<'_> {
     /// Returns the voter that should lead instead; `None` if the group would work no better with another leader.
     fn successor(&self) -> Option<ReplicaId> {
-        // When all disks stall, the nodes notice it at slightly different times. All are delayed by then.
+        // Peers with delayed disks do not count as working. When all disks stall, the nodes notice it at slightly
+        // different times, but all disks are already reported as delayed by then.
         let working = || {
             self.peers.iter().filter(|peer| self.can_write(peer) && !peer.condition.is_disk_delayed)
         };
@@ -225,7 +227,7 @@ mod tests {
         PeerHealth { progress, condition: Arc::new(condition) }
     }
 
-    /// Node 1 leads a group on the nodes from 1 to `voters`.
+    /// Returns the successor that node 1 chooses as the leader of a group on the nodes from 1 to `voters`.
     fn successor(voters: u32, condition: &NodeCondition, peers: Vec<PeerHealth>) -> Option<u32> {
         successor_in(GroupId::LOG, voters, condition, peers)
     }

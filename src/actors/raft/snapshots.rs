@@ -37,7 +37,8 @@ impl RaftActor {
     ) -> Result<bool, String> {
         let (_, _, list) = decode(snapshot.state.clone())?;
         let Some(raft) = self.raft.as_ref().filter(|_| !list.is_empty()) else { return Ok(true) };
-        // The state machine responds to these snapshots without installing them.
+        // The state machine responds to an outdated or already covered snapshot without installing it, so its cold
+        // files are not needed.
         if message.term < raft.term()
             || snapshot.index < raft.commit()
             || raft.terms().term(snapshot.index) == Some(snapshot.term)

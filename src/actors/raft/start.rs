@@ -53,7 +53,8 @@ impl RaftActor {
         if raft.membership().is_alone(*me) {
             raft.campaign()?;
         }
-        // The engine ignores a campaign while a committed change of the members is not applied.
+        // The Raft library ignores a campaign while a committed membership change is unapplied, so the campaign is
+        // repeated at the next tick.
         if raft.role() != Role::Leader && (begins || raft.membership().is_alone(*me)) {
             raft.campaign_at_next_tick();
         }

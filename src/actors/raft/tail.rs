@@ -11,7 +11,7 @@ use std::fmt;
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// Contiguous entries. None is dropped before it is in the log.
+/// A cache of the newest contiguous Raft entries. No entry is evicted before it has been written to the log.
 #[derive(Debug)]
 pub struct TailCache {
     entries: VecDeque<TailEntry>,
@@ -40,7 +40,7 @@ impl TailCache {
     pub fn push(&mut self, index: RaftIndex, term: Term, payload: EntryPayload) {
         self.truncate_from(index);
         if self.entries.back().is_some_and(|last| last.index.next() != index) {
-            self.clear(); // a log that was reset begins elsewhere
+            self.clear(); // after a log reset, the new entry does not follow the cached entries
         }
         let bytes = payload.len_bytes();
         self.bytes += bytes;
@@ -91,7 +91,7 @@ impl TailCache {
             return false;
         };
         if newest.term != entry.term {
-            return false; // replaced since: the receiver will refuse the message as a whole
+            return false; // the entry was replaced, so the receiver will reject the whole message
         }
         entry.payload = to_peer(&newest.payload);
         true

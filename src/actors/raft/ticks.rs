@@ -132,7 +132,7 @@ impl RaftActor {
         let is_away = |replica: ReplicaId| !self.plan.post.reaches(replica.node());
         let is_there = |replica| replica == self.plan.me || !is_away(replica);
         let is_idle = raft.is_idle_without(is_away)
-            // Only a leader that ticks steps down.
+            // A leader without a reachable majority must keep ticking, because only ticks make it step down.
             && (raft.membership().has_majority(is_there) || is_injected(InjectedBug::QuietWithoutMajority))
             && self.proposals.is_idle()
             && self.reads.is_empty()
@@ -152,7 +152,7 @@ impl RaftActor {
             return; // a follower that gets no message keeps ticking, and would wake the rest
         }
         if self.next_step().is_some() {
-            return; // a step became possible since the last check, and only ticks execute it
+            return; // a membership change or transfer became possible, and only ticks execute it
         }
         let group = self.plan.group;
         let me = self.plan.me;
@@ -169,8 +169,8 @@ impl RaftActor {
         self.send(messages);
     }
 
-    /// The leader reports that the group is idle. A follower that does not agree
-    /// goes on ticking, and wakes the leader when it misses the heartbeats.
+    /// Handles the leader's notice that the group is idle, and stops ticking if this replica agrees. A follower that
+    /// disagrees keeps ticking, and wakes the leader when it misses the heartbeats.
     pub(super) fn quiesce(&mut self, message: &PeerMessage) {
         let Some(raft) = &self.raft else { return };
         let agrees = raft.leader() == Some(message.from)

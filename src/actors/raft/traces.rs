@@ -10,7 +10,7 @@ use std::time::Duration;
 /// The maximum number of requests that get a span for the same flush.
 const TRACES_PER_FLUSH_MAX: usize = 16;
 
-/// A sampled proposal that waits.
+/// The `queue` span of a sampled proposal that is waiting to become part of an entry.
 #[derive(Debug, Clone, Copy)]
 pub struct QueueSpan {
     /// The front end's span.
@@ -18,7 +18,7 @@ pub struct QueueSpan {
     since: Duration,
 }
 
-/// A sampled proposal that is part of an entry.
+/// The `append` span of a sampled proposal that is part of an entry.
 #[derive(Debug, Clone, Copy)]
 pub struct AppendSpan {
     request: TraceContext,

@@ -7,16 +7,16 @@ use duramen_model::RaftIndex;
 
 #[derive(Debug, Default)]
 pub struct BufferedWrites {
-    /// The newest step that is included.
+    /// The number of the newest state machine step whose writes are buffered.
     pub number: u64,
     /// The newest hard state, written first. Boxed because it is rarely set.
     pub hard_state: Option<Box<HardState>>,
-    /// Resets the log before the entries are written.
+    /// A snapshot that resets the log before the entries are written.
     pub install: Option<Box<SnapshotInstall>>,
-    /// Contiguous. If the log already has the first index, it is truncated there first.
+    /// Contiguous entries to append. If the log already has the first entry's index, it is truncated there first.
     pub entries: Vec<Entry>,
-    /// The highest commit index that the hard state may carry. It is written first, and after a crash the log may
-    /// still have other entries above this index.
+    /// The highest commit index that the hard state may carry. The hard state is written before the entries, so after a
+    /// crash the log may still have old entries above this index.
     commit_max: Option<RaftIndex>,
 }
 

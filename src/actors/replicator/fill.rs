@@ -11,7 +11,7 @@ use tokio::task::JoinHandle;
 #[derive(Debug)]
 pub(super) struct DequeuedMessage {
     pub outgoing: Outgoing,
-    /// The bytes that it is counted with in the outbox.
+    /// The number of bytes for which the message counts against the outbox's limit.
     pub counted_bytes: u64,
 }
 
@@ -37,8 +37,8 @@ pub(super) struct PayloadLoader {
 struct PayloadReadTask {
     group: GroupId,
     counted_bytes: u64,
-    /// The connection that this read was for is lost. The next read still waits for it, so that a hung disk does not
-    /// fill the blocking pool.
+    /// Whether the connection that this read was started for has been lost. The next read still waits for this read, so
+    /// that a hung disk does not fill the blocking pool.
     is_stale: bool,
     task: JoinHandle<Result<DequeuedMessage, String>>,
 }

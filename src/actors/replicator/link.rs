@@ -128,7 +128,7 @@ impl ReconnectBackoff {
 }
 
 impl PeerLink {
-    /// Runs until it is dropped.
+    /// Keeps a connection to the peer open, reconnecting after each loss. Runs until the future is dropped.
     pub async fn run(self) {
         let parts = Arc::clone(&self.parts);
         let mut filling = PayloadLoader::default();

@@ -143,11 +143,11 @@ impl fmt::Debug for Carry {
 
 pub struct ReplicatorActor {
     env: ActorEnv<Self>,
-    /// The node that it sends to.
+    /// The node to which this replicator sends messages.
     peer: NodeId,
     parts: Arc<PeersParts>,
     outbox: Arc<Outbox>,
-    /// The last reason reported for a missing connection; `None` while there is one, and at the start.
+    /// The last reason reported for a missing connection. It is `None` at the start and while connected.
     lost: Option<String>,
 }
 

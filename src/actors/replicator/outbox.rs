@@ -44,9 +44,10 @@ pub struct Outbox {
 
 #[derive(Debug, Default)]
 struct OutboxState {
-    /// There is a connection, or one is being made. Otherwise messages are refused, as they would be sent too late.
+    /// Whether a connection exists or is being established. Otherwise messages are rejected, because they would be sent
+    /// too late.
     open: bool,
-    /// The peer has accepted the connection.
+    /// Whether the peer has accepted the connection.
     connected: bool,
     queue: VecDeque<Outgoing>,
     /// The newest commit notice of each group. They must be sent by `commits_due`.
@@ -54,7 +55,8 @@ struct OutboxState {
     commits_due: Option<Instant>,
     /// All messages that are not sent yet: before the queue, in it, and in the connection.
     load: OutboxUsage,
-    /// Grows each time the outbox is emptied. A reservation from an earlier era no longer counts.
+    /// A counter that is incremented each time the outbox is closed and emptied. A reservation made before that no
+    /// longer counts.
     era: u64,
 }
 
@@ -98,7 +100,8 @@ impl Drop for OutboxReservation {
     }
 }
 
-/// Heartbeats may be dropped, because the next one follows soon.
+/// Whether the message is a heartbeat or a heartbeat response. A full outbox may drop those, because the next heartbeat
+/// follows soon.
 fn is_heartbeat(outgoing: &Outgoing) -> bool {
     matches!(outgoing.message.kind, PeerKind::Heartbeat | PeerKind::HeartbeatAnswer)
 }
@@ -198,7 +201,8 @@ impl Outbox {
                 .iter()
                 .map(OutboxUsage::of)
                 .fold(OutboxUsage::default(), OutboxUsage::plus);
-            // These messages now take the room that is released below.
+            // The messages are counted here, because dropping the reservation below releases the space that was
+            // reserved for them.
             waiting.load = waiting.load.plus(load);
             waiting.queue.extend(messages);
         } else {
@@ -263,7 +267,7 @@ impl Outbox {
         self.lock_state().connected
     }
 
-    /// Whether it accepts messages.
+    /// Whether the outbox accepts messages.
     pub fn is_open(&self) -> bool {
         self.lock_state().open
     }

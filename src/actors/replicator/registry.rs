@@ -77,12 +77,12 @@ impl Peers {
         self.peers.read().keys().copied().collect()
     }
 
-    /// See [`Connections::reaches`].
+    /// Whether there is an accepted connection to the node. See [`Connections::reaches`].
     pub fn reaches(&self, node: NodeId) -> bool {
         self.of(node).is_some_and(|peer| peer.outbox.is_connected())
     }
 
-    /// See [`Connections::misses`].
+    /// Whether the node has a replicator but no accepted connection. See [`Connections::misses`].
     pub fn misses(&self, node: NodeId) -> bool {
         self.of(node).is_some_and(|peer| !peer.outbox.is_connected())
     }
@@ -159,7 +159,8 @@ impl Peers {
     }
 }
 
-/// Whether messages of this kind flow all the time. The others stay in the replicator's recorder for a while.
+/// Whether messages of this kind are sent constantly. Only the rarer kinds always pass through the replicator's
+/// mailbox, whose recorder keeps them for a while.
 fn is_frequent(kind: PeerKind) -> bool {
     use PeerKind::{
         Append, AppendAnswer, Heartbeat, HeartbeatAnswer, Quiesce, ReadIndex, ReadIndexAnswer,

@@ -16,7 +16,8 @@ const UPKEEP_MAX: usize = 8;
 pub(crate) struct StoreAccess {
     pub cache: TieredObjectCache,
     pub activities: ActiveStoreRequests,
-    /// Set after the partitions are built, because the actor needs their registry, and before any actor runs.
+    /// The tiering actor. It is set before any actor runs, but after the partitions are built, because the actor needs
+    /// their registry.
     actor: OnceLock<ActorRef<TieringActor>>,
     upkeep: Arc<Semaphore>,
     uploads: Arc<Semaphore>,

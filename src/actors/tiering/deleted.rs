@@ -51,7 +51,8 @@ impl TieringContext {
     }
 }
 
-/// Returns the number of topics removed. A stale catalogue is safe, because topic ids are never reused.
+/// Deletes the objects of topics that were deleted long enough ago, and returns the number of such topics. A stale
+/// catalogue is safe, because topic ids are never reused.
 async fn sweep(
     store: &Store,
     cluster: &str,
@@ -74,7 +75,7 @@ async fn sweep(
         }
         let objects = request(LONG_REQUEST_MAX, Box::pin(store.list(&topic))).await?;
         if since.is_some() {
-            // The mark sorts after the partitions, so it goes last.
+            // The deletion mark sorts after the partitions' objects, so it is deleted last.
             for object in &objects {
                 request(REQUEST_MAX, Box::pin(store.delete(&object.key))).await?;
             }

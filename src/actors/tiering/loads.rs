@@ -68,7 +68,7 @@ impl TieringContext {
             report(&published, &load, &outcome);
         }
         let outcome = outcome.map_err(|failure| match failure {
-            // This includes a missing object: the next listing shows whether retention has removed it.
+            // A missing object is retriable too, because the next listing shows whether retention has removed it.
             ObjectLoadError::Store(why) => TieredReplica::retriable_error(&why),
             ObjectLoadError::Damage(message) => ReadError::Corrupt { message },
         });

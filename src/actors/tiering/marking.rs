@@ -20,7 +20,7 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 /// The backoff between checks of a store that cannot be used.
 const RETRIES: RetryPolicy = RetryPolicy::doubling(LOOK_INTERVAL, Duration::from_secs(16));
 
-/// The id that this node proposes for the marker. Locked while it does so.
+/// The id that this node proposes for the store's marker. The lock is held while the proposal is in progress.
 #[derive(Debug)]
 pub(crate) struct ProposedMarkerId(tokio::sync::Mutex<String>);
 
@@ -87,7 +87,8 @@ impl TieringContext {
 
     async fn check_usable(&self, cluster: &str) -> Result<(), String> {
         self.check_store(cluster).await?;
-        // A bucket may keep each version of an object, or forbid its deletion.
+        // Only a directory is probed with a write, because a bucket may keep each version of an object or forbid its
+        // deletion.
         if self.is_directory {
             let key = format!("{cluster}/probe-{}", self.control.node().map_or(0, |node| node.0));
             request(REQUEST_MAX, Box::pin(self.store.put(&key, Bytes::new()))).await?;
@@ -127,7 +128,8 @@ impl TieringContext {
         if id == *own {
             info!(self.logger, "the object store is marked as this cluster's"; "marker" => &id);
         } else {
-            // A leftover marker does no harm.
+            // Another node's marker won. A failure to delete this node's marker is ignored, because a leftover marker
+            // does no harm.
             let _ = request(REQUEST_MAX, Box::pin(marker.delete(&self.store))).await;
         }
         Ok(id)

@@ -30,7 +30,8 @@ use std::task::Poll;
 use std::time::Duration;
 use tokio::sync::{OnceCell, Semaphore};
 
-/// The limit for requests in progress. Each replica has at most one, and only during its turn.
+/// The maximum number of store requests in progress. Each replica has at most one, and only while it holds a store
+/// permit.
 const REQUESTS_MAX: usize = 1 << 16;
 /// The limit for concurrent uploads, each of which holds its object in memory.
 const UPLOADS_MAX: usize = 2;
@@ -76,16 +77,17 @@ pub(crate) struct TieringActor {
 /// The state that the futures of one incarnation share.
 struct TieringActorState {
     tiering: TieringContext,
-    /// Set once requests may be made. `None` inside means that the node is stopping.
+    /// The cluster id, which is set once store requests may be made. An inner `None` means that the node is stopping.
     cluster_id: OnceCell<Option<String>>,
-    /// Limits concurrent uploads. The replicas' turns do so too, but a log actor that stops gives up its turn while its
-    /// upload continues.
+    /// Limits concurrent uploads. The replicas' store permits do so too, but a log actor that stops releases its permit
+    /// while its upload continues.
     uploads: Semaphore,
 }
 
 impl TieringActor {
     pub fn new(env: ActorEnv<Self>, tiering: TieringContext) -> Self {
-        // An abandoned thread still holds the entries of its requests.
+        // The list of active requests is cleared, because an abandoned thread of the previous incarnation still holds
+        // entries in it.
         tiering.access.activities.clear();
         let state = TieringActorState {
             tiering,
@@ -147,8 +149,9 @@ impl Handler<CallStore> for TieringActor {
         let work = async move {
             let activity = state.tiering.access.activities.begin(description);
             let mut execution = pin!(state.execute(request, &replica));
-            // This is the fence. A replica stops waiting before it sends its next request, so a request that it has
-            // given up makes no further call to the store, even if an abandoned thread wakes up again.
+            // The request is polled only while its replica awaits the reply. A replica stops waiting before it sends
+            // its next request, so an abandoned request makes no further call to the store, even if a hung thread wakes
+            // up again.
             let response = poll_fn(|task_context| {
                 if reply.is_awaited() {
                     execution.as_mut().poll(task_context)

@@ -52,7 +52,7 @@ impl StoreRequestExecutor<'_> {
             StoreRequest::Confirm => {
                 ObjectStoreResponse::Confirmed(self.has_current_settings().await)
             }
-            // A backup may have begun since these were decided.
+            // A backup may have begun since the replica decided to remove records.
             StoreRequest::StartAt(_) | StoreRequest::Delete(_)
                 if self.conflicts_with_backup(&asked) =>
             {
@@ -139,7 +139,8 @@ impl StoreRequestExecutor<'_> {
     }
 
     async fn upload(&self, offsets: Range<Offset>) -> Result<ObjectStoreResponse, String> {
-        // Take this before reading the log, so that it has the outcome of all transactions below its stable offset.
+        // The aborted transactions are read before the log, so that they cover all transactions below the stable
+        // offset.
         let aborted = self.published.settled().aborted;
         let Some(local) = self.published.local() else {
             return Ok(ObjectStoreResponse::Unanswered);

@@ -25,14 +25,15 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// Keeps other programs' gossip apart, even without a key.
+/// The label on every gossip message. It separates duramen's gossip from that of other programs, even without a key.
 pub const LABEL: &str = "duramen";
 /// A node's identity, of at most 64 bytes. With longer ids, memberlist would build packets that cannot hold them.
 pub type GossipNodeId = NodeId<64>;
 
 /// The maximum number of nodes that gossip tracks. Beyond that, only members in the catalogue are admitted.
 const NODES_MAX: usize = 1024;
-/// memberlist fills packets up to 1400 bytes; label, checksum and encryption come on top.
+/// The maximum size of a packet. memberlist fills packets up to 1400 bytes, and the label, checksum and encryption add
+/// to that.
 pub const PACKET_BYTES_MAX: usize = 2048;
 /// The highest incarnation accepted in a suspect or dead message. A refutation adds one, so a larger value is an
 /// attempt to cause an overflow.
@@ -52,11 +53,11 @@ const REQUESTERS_MAX: usize = 1024;
 /// How a message arrived.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum GossipChannel {
-    /// By UDP.
+    /// The message arrived as a UDP packet.
     Packet,
-    /// By multicast, which carries only news about nodes and gets no response.
+    /// The message arrived by multicast, which carries only updates about nodes and gets no response.
     Round,
-    /// By TCP.
+    /// The message arrived over a TCP connection.
     Stream,
 }
 
@@ -92,7 +93,7 @@ struct GossipFilterState {
 pub struct TooManyNodes;
 
 impl GossipFilter {
-    /// Creates the gate for one run of gossip.
+    /// Creates the filter for one gossip instance.
     pub fn new(
         options: &MembershipOptions,
         catalogue: watch::Receiver<Arc<Catalogue>>,
@@ -192,7 +193,7 @@ impl GossipFilter {
         if state.requesters.len() >= REQUESTERS_MAX && !state.requesters.contains_key(&from) {
             state.requesters.clear();
         }
-        // Replaces what was left from earlier requests, so that it does not add up.
+        // The sender's response budget is replaced, not increased, so that it cannot accumulate over several requests.
         state.requesters.insert(from, len * ANSWER_TIMES_MAX);
     }
 
@@ -320,7 +321,7 @@ impl From<FrameError> for GossipRefused {
 }
 
 impl GossipFilter {
-    /// Like [`frame::len`], with this gate's size limit.
+    /// Like [`frame::len`], with this filter's size limit.
     ///
     /// # Errors
     /// Fails if the message is not a duramen gossip message, or is too long.

@@ -1,4 +1,4 @@
-//! Tests of what the gate accepts and refuses, with messages as memberlist encodes them.
+//! Tests of which messages the gossip filter accepts and rejects. The messages are encoded by memberlist.
 
 use super::*;
 use duramen_metadata::cluster::Node as Member;
@@ -143,7 +143,8 @@ async fn what_no_node_says_stays_outside() {
     assert_eq!(judged(&gate, everything(7), GossipChannel::Packet).await, refused);
     let user = GossipMessage::user_data(Bytes::from_static(b"x"));
     assert_eq!(judged(&gate, user, GossipChannel::Packet).await, refused);
-    // A node refutes the highest accusation that is accepted with one more, which must be accepted too.
+    // A node refutes an accusation by adding one to its incarnation, so the refutation of the highest accepted
+    // accusation must be accepted too.
     assert_eq!(judged(&gate, dead(ACCUSED_MAX), GossipChannel::Packet).await, Ok(()));
     assert_eq!(judged(&gate, alive(ACCUSED_MAX + 1), GossipChannel::Packet).await, Ok(()));
 }

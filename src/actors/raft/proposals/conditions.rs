@@ -38,12 +38,14 @@ impl Proposals {
         for (pending, precondition) in std::mem::take(&mut self.conditional) {
             let Precondition { key, condition, .. } = precondition;
             let is_over = bytes > 0 && bytes + pending.bytes > entry_bytes_max;
-            // The key's state is known again when the entry is committed.
+            // A write is deferred if the entry is full or already writes its key. The key's state is known again once
+            // the entry is committed.
             if is_over || written.contains(&key) {
                 self.conditional.push_back((pending, precondition));
                 continue;
             }
-            // A retried write would conflict with its own first attempt.
+            // The condition of a write that is already stored is not checked, because a retry would conflict with its
+            // own first attempt.
             if !is_stored(&pending, sequences) {
                 let found = look_up(key);
                 if !matches!(found, Some(KeyLookupResult::Known(current)) if condition.holds(current))

@@ -83,11 +83,11 @@ pub(crate) struct InFlightProposal {
     answer: AckSender,
     pub receipt: Receipt,
     pub traced: Option<AppendSpan>,
-    /// Offset of its first record within the entry.
+    /// The offset of the proposal's first record, relative to the start of the entry.
     relative: u32,
     records: u32,
     timestamp: Timestamp,
-    /// Set for an idempotent batch, which its producer may send again.
+    /// The producer information of an idempotent batch, used to recognise a retry of the batch.
     numbered: Option<ProducerBatch>,
     _permit: Permit,
 }
@@ -184,7 +184,7 @@ impl Proposals {
         self.gather.wait_max()
     }
 
-    /// Whether to make an entry now.
+    /// Decides whether to build an entry from the pending proposals now, or to wait for more.
     pub fn decide(&mut self, waited: bool) -> FlushDecision {
         let unanswered = self.in_flight.iter().map(|entry| entry.requesters.len()).sum();
         let waiting = self.pending.len() + self.conditional.len();
@@ -347,7 +347,7 @@ impl Proposals {
             | ProposalBody::Resumed(whole)
             | ProposalBody::Transactional(whole, _)
             | ProposalBody::Marker(whole) => whole.len_bytes(),
-            // `pending.bytes` is only an estimate for these.
+            // `pending.bytes` is only an estimate for individual records, so they are encoded to get their exact size.
             ProposalBody::Records(records) => {
                 let mut builder = BatchBuilder::new().with_limits(options.limits);
                 let mut batches = Vec::new();
@@ -364,7 +364,7 @@ impl Proposals {
         })
     }
 
-    /// Records the index that the entry got.
+    /// Records a proposed entry's Raft index and the requests that wait for it to be committed.
     pub(super) fn add_in_flight(&mut self, index: RaftIndex, requesters: Vec<InFlightProposal>) {
         self.in_flight.push_back(InFlightEntry { index, requesters });
     }
