@@ -69,8 +69,8 @@ impl PayloadPlaceholder {
 pub enum RaftEntryContent {
     /// A payload that the caller keeps. A leader finds it by the order of proposals, a follower by index and term.
     Data(PayloadPlaceholder),
-    /// Bytes of this module, empty for the no-op of an election. They
-    /// are written unchanged, and come back from other replicas.
+    /// Bytes that the raft module encoded itself, which are empty for the no-op of an election. They are written and
+    /// replicated unchanged.
     Internal(Bytes),
 }
 
@@ -78,7 +78,7 @@ pub enum RaftEntryContent {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NewEntry {
     pub term: Term,
-    /// Its index in the Raft log. If the log has an entry there, that one and all later ones are removed first.
+    /// The entry's index in the Raft log. If the log already has that index, it is truncated there first.
     pub index: RaftIndex,
     /// The entry's content.
     pub content: RaftEntryContent,

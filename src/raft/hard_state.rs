@@ -8,7 +8,7 @@ use duramen_model::{Disposition, RaftIndex, ReplicaId, Term};
 
 /// The name of the hard state file in the partition's directory.
 pub const HARD_STATE_FILE: &str = "vote";
-/// The first bytes of that file.
+/// The magic bytes at the start of the hard state file.
 pub const HARD_STATE_MAGIC: [u8; 4] = *b"DVOT";
 /// The version of the layout that [`HardState::encode`] writes.
 pub const HARD_STATE_VERSION: u32 = 2;
@@ -22,7 +22,7 @@ const CHANGE_BYTES_MAX: usize = 1024;
 pub struct HardState {
     /// The newest term seen.
     pub term: Term,
-    /// The replica that got this replica's vote in that term.
+    /// The replica that got this replica's vote in the current term.
     pub vote: Option<ReplicaId>,
     /// A lower bound of the commit index. It is written with other changes, never alone.
     pub commit: RaftIndex,
@@ -51,7 +51,7 @@ pub enum HardStateError {
     /// The bytes are too short, too long or invalid.
     #[error("a vote file of {len_bytes} bytes is not whole")]
     Torn { len_bytes: usize },
-    /// A newer version of the program wrote it.
+    /// The file was written by a newer version of duramen.
     #[error(
         "a vote file of layout {version}; this program knows 1 to {HARD_STATE_VERSION}: start the \
          newer program that wrote it"
@@ -63,7 +63,8 @@ pub enum HardStateError {
 }
 
 impl HardStateError {
-    /// A replica that cannot read its vote must not vote.
+    /// Returns how the supervisor treats the error. The replica is quarantined, because it must not vote if it cannot
+    /// read its earlier vote.
     pub fn disposition(&self) -> Disposition {
         Disposition::Quarantine
     }

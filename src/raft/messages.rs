@@ -27,7 +27,7 @@ pub enum InvalidPeerMessage {
     /// The sender of a response, or the receiver of a snapshot, is not a member.
     #[error("it answers, and is no member of the group here")]
     Stranger,
-    /// Fields that this kind does not have, or that are out of their bounds.
+    /// A field is set that this kind of message does not have, or a field is out of bounds.
     #[error("a field is out of its bounds for this kind of message")]
     Field,
     /// Entries with gaps, or with terms that decrease or exceed the message's term.
@@ -139,7 +139,8 @@ fn check_fields(message: &PeerMessage) -> Result<(), InvalidPeerMessage> {
         && (!message.reject || is_response(*kind));
     let in_the_past = match kind {
         PeerKind::PreVote | PeerKind::Vote => log_term <= term,
-        // No entry has term 0. The engine reports it beyond its log, where such an append would match.
+        // No entry has term 0. The Raft library reports term 0 for indexes beyond its log, where an append with that
+        // previous term would wrongly match.
         PeerKind::Append => log_term <= term && (*log_term == Term(0)) == (index.0 == 0),
         _ => true,
     };

@@ -9,7 +9,7 @@ const HELD_MAX: usize = 4096;
 
 #[derive(Debug, Default)]
 pub(super) struct RaftMessageOutbox {
-    /// The step taken last.
+    /// The number of the state machine's latest step.
     step: u64,
     /// The newest step that writes anything.
     written: u64,
@@ -49,7 +49,7 @@ impl RaftMessageOutbox {
             self.free.push(message);
         }
         if self.held.is_empty() {
-            self.held = VecDeque::new(); // idle groups hold no memory for it
+            self.held = VecDeque::new(); // free the queue's memory, so that idle groups hold none
         }
     }
 

@@ -41,7 +41,8 @@ pub struct PartitionRaft {
     pub(super) storage: Storage,
     pub(super) config: RaftConfig,
     pub(super) outbox: RaftMessageOutbox,
-    /// Whether the vote file lists changes as pending that no longer are. If so, it is rewritten before anything else.
+    /// Whether the vote file lists membership changes that are no longer pending. If so, the file is rewritten before
+    /// anything else.
     pub(super) rewrite: bool,
     /// The newest step that replaces entries, or the whole log. Persistence reports of earlier steps do not reach the
     /// engine, which could mistake the replaced entries for the new ones.
@@ -174,7 +175,7 @@ impl PartitionRaft {
                 let to = message.context.as_ref().try_into().map(u64::from_be_bytes);
                 let to = to.ok().and_then(ReplicaId::from_raw);
                 let to = to.ok_or(fault(InvalidPeerMessage::Field))?;
-                // A follower does not forward it: the sender retries.
+                // Only a leader acts on a transfer request. A follower does not forward it, because the sender retries.
                 if leads {
                     self.transfer(to);
                 }

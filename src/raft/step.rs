@@ -47,7 +47,8 @@ impl PartitionRaft {
         if votes || changes || effects.membership_changed || std::mem::take(&mut self.rewrite) {
             let mut hard = self.storage.0.borrow().hard.clone();
             if effects.install.is_some() {
-                // Until the new start is durable the old log is in use, and may differ above this index.
+                // The old commit index is written, because the old log stays in use until the reset is durable, and may
+                // differ above that index.
                 hard.commit = commit_before;
             }
             effects.hard_state = Some(hard);
@@ -156,7 +157,8 @@ impl PartitionRaft {
         }
         self.engine.advance_apply_to(last.index);
         if changed && self.role() == Role::Leader && !self.membership().is_voter(self.config.me) {
-            // The engine would go on to lead a group without being a member, and panic.
+            // A leader that is no longer a voter resigns. The Raft library would otherwise keep leading without being a
+            // member, and panic.
             self.resign();
         }
         changed
@@ -168,7 +170,8 @@ impl PartitionRaft {
             let converted = messages::to_peer(self.config.group, self.config.me, message);
             let Some(mut message) = converted else { continue };
             let state = self.storage.0.borrow();
-            // The engine does not measure entries that are not written yet: the message may need a split.
+            // An append message may have to be split, because the Raft library does not measure entries that are not
+            // written yet.
             while let [first, .., last] = &message.entries[..] {
                 let low = first.index;
                 let high = last.index.next();

@@ -21,7 +21,7 @@ pub(super) struct LeaderFailureSuspicion {
     order: Vec<ReplicaId>,
     /// The number of replicas that come before this one.
     ahead: usize,
-    /// The ticks until the suspicion expires. Without a majority, early elections are useless.
+    /// The ticks until the suspicion expires. It expires because early elections are useless without a majority.
     left: usize,
 }
 

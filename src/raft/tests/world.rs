@@ -15,7 +15,7 @@ pub enum InjectedRaftBug {
     EarlyReports,
     /// The vote is left out of the vote file.
     ForgottenVotes,
-    /// Each replica starts with other first voters.
+    /// Each replica starts with a different list of initial voters.
     OwnFounders,
 }
 
@@ -27,7 +27,7 @@ struct SimulatedRaftReplica {
     proposed: BTreeMap<u64, PeerPayload>,
     applied: u64,
     starts: u64,
-    /// The highest term in its messages (except pre-votes).
+    /// The highest term in the replica's messages, not counting pre-votes.
     spoke: u64,
     reads: BTreeMap<u64, u64>,
 }
