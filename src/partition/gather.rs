@@ -12,7 +12,7 @@ use std::time::Duration;
 pub struct GatherOptions {
     /// Flush once this share of the recent peak of outstanding proposals is pending (0 to 1; 0: never wait).
     pub fraction: f32,
-    /// Wait no longer than this.
+    /// The maximum time to wait for more proposals.
     pub wait_max: Duration,
     /// The number of pending bytes at which a flush starts without waiting.
     pub bytes_enough: usize,
@@ -27,7 +27,7 @@ impl Default for GatherOptions {
 /// The decision about the pending proposals.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FlushDecision {
-    /// Make an entry of them.
+    /// Build an entry from the pending proposals now.
     Go,
     /// Decide again when another proposal arrives, or after `wait_max`.
     Wait,
@@ -37,7 +37,8 @@ pub enum FlushDecision {
 #[derive(Debug)]
 pub struct FlushBatchingPolicy {
     options: GatherOptions,
-    /// A decaying peak. A float, because an integer below 32 would never decay by a 32nd.
+    /// The decaying peak of outstanding proposals. It is a float, because an integer below 32 would never decay by a
+    /// 32nd.
     peak: f32,
 }
 

@@ -36,12 +36,12 @@ pub enum Phase {
         /// A description of the missing space.
         reason: String,
     },
-    /// Its log is not open yet: the process has too many files open, or the disk has no room for the recovery.
+    /// The log is not open yet, because the process has too many files open or the disk has no room for recovery.
     Unopened {
         /// The human-readable cause, with advice.
         reason: String,
     },
-    /// Down for this reason. The supervisor decides what comes next.
+    /// The partition is down for the given reason. The supervisor decides whether it restarts.
     Down { reason: String },
 }
 

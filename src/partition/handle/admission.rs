@@ -49,7 +49,8 @@ impl PartitionHandle {
     }
 
     fn rejection_error(&self, refused: Refused) -> ProduceError {
-        // These actors stop for good, but others will serve the partition, so the producer should retry.
+        // A replaced replica's actors stop permanently, but other actors will serve the partition, so the producer
+        // should retry.
         let is_replaced = self.inner.published.readers().gone() == Some(Gone::Replaced);
         let refused = match refused {
             Refused::Stopped { path } if is_replaced => {

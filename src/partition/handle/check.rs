@@ -48,7 +48,8 @@ pub(super) fn check_batches(
     Ok(whole)
 }
 
-/// A request becomes one entry, so the limit for one batch holds for all its batches together.
+/// Checks the total size of a request. A request becomes one entry, so the limit for one batch applies to all of its
+/// batches together.
 pub(crate) fn check_request(limits: &BatchLimits, batch_bytes: usize) -> Result<(), ProduceError> {
     let batch_bytes_max = limits.batch_bytes_max;
     if batch_bytes > batch_bytes_max {

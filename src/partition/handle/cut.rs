@@ -1,4 +1,4 @@
-//! Reads a partition as it was at the cut of a backup.
+//! Reads a partition as it was at a backup's cut, the consistent set of end offsets that the backup covers.
 
 use super::PartitionHandle;
 use crate::transactions::isolation::filter_visible_batches;

@@ -19,7 +19,7 @@ impl PartitionHandle {
                 return Ok(page.records);
             }
             from = page.next;
-            // Batches in the page cache are read without a wait, and others share this thread.
+            // Yield to the other tasks on this thread, because reads from the page cache never suspend.
             tokio::task::yield_now().await;
         }
     }

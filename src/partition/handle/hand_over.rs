@@ -6,7 +6,8 @@ use duramen_api::partition::PartitionApi;
 use duramen_model::ReplicaId;
 
 impl PartitionHandle {
-    /// Hands over if this replica leads and the other one has all entries: appends pause until it has.
+    /// Transfers leadership to `to` if this replica leads and `to` has all entries. A transfer to a lagging replica
+    /// would pause appends until it has caught up.
     pub(crate) fn hand_over(&self, to: ReplicaId) {
         let progress = self.describe().replicas;
         if progress.iter().any(|known| known.replica == to && known.lag == 0) {

@@ -211,7 +211,8 @@ impl PartitionHandle {
             inner.plugins.get().filter(|_| !matches!(body, ProposalBody::Marker(_)))
         {
             let pushed = plugins.push(body, bytes).unwrap_or_else(|| {
-                // The actors of a partition stop together, and the raft actor's refusal says why.
+                // The plugin actor is not running. A partition's actors stop together, so the raft actor's rejection
+                // gives the reason.
                 drop(self.admit(bytes)?);
                 let message = "the partition is starting; nothing was stored".into();
                 Err(ProduceError::Restarting { message, retry_after: RETRY_AFTER })
@@ -540,7 +541,8 @@ impl PartitionApi for PartitionHandle {
             role: replica.role,
             leader: replica.leader,
             replicas: replica.progress.clone(),
-            // The source has at least the records that are here, even if its last report is older.
+            // A mirror's source has at least the records that this replica has, even if the source's last report is
+            // older.
             source_end: published.source_end().map(|end| end.max(published.high_watermark())),
         }
     }

@@ -10,8 +10,8 @@ use std::time::Duration;
 
 /// The time for which readers of a damaged leader are told to retry. Most clients treat the error for damage as fatal.
 const HAND_OVER_PATIENCE: Duration = Duration::from_secs(20);
-/// The time without readers hitting damage after which a new series begins, so that the next reader is told to retry
-/// again.
+/// The time without readers hitting damage after which the retry period starts over, so that the next reader is told to
+/// retry again.
 const DAMAGE_SERIES_GAP: Duration = Duration::from_secs(3600);
 
 impl PartitionHandle {
@@ -34,7 +34,8 @@ impl PartitionHandle {
     pub(crate) fn start_in(&self, view: &LogView) -> Offset {
         let published = &self.inner.published;
         let start = match published.tier() {
-            // This is too low until the objects are listed. Reads there fail, but not with "out of range".
+            // The start offset is too low until the store's objects are listed. Reads there fail, but not with "out of
+            // range".
             Some(tier) => tier.start().unwrap_or_default().min(published.high_watermark()),
             None => self.local_start(view),
         };

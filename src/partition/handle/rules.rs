@@ -28,7 +28,7 @@ impl PartitionHandle {
         self.inner.expires_by_age.store(expires_by_age, Ordering::Relaxed);
     }
 
-    /// `None` if the topic has no rules of its own.
+    /// Returns the topic's rules for records, or `None` if it has none.
     pub(super) fn rules(&self) -> Option<RecordRules> {
         self.inner.rules.load().as_deref().copied()
     }
@@ -49,8 +49,8 @@ impl PartitionHandle {
         self.inner.published.table().map(|table| table.placement).filter(|it| it.partitions > 1)
     }
 
-    /// Returns the records that exceed the node's size limit or, with `apply_record_rules`, break a rule of the topic. The result
-    /// is empty if the batches are damaged or too large as a whole.
+    /// Returns the records that exceed the node's size limit or, if `by_rules` is set, break a rule of the topic. The
+    /// result is empty if the batches are damaged or too large as a whole.
     pub(super) fn find_invalid_records(&self, raw: &Bytes, by_rules: bool) -> Vec<RecordFault> {
         let rules =
             if by_rules { self.rules().unwrap_or_default() } else { RecordRules::default() };
@@ -88,7 +88,8 @@ impl PartitionHandle {
         faults
     }
 
-    /// The segment that a timestamp keeps from expiring, if there is one.
+    /// Returns the offsets and newest timestamp of the first segment that a far-future timestamp keeps from expiring,
+    /// if any.
     pub(super) fn future_timestamp(&self) -> Option<(Range<Offset>, Timestamp)> {
         let view =
             self.view().ok().filter(|_| self.inner.expires_by_age.load(Ordering::Relaxed))?;

@@ -106,7 +106,8 @@ async fn step(
     partition: &PartitionHandle,
     generation: u64,
 ) -> Result<IndexCatchUpStatus, ReadError> {
-    // Check this after the generation was read, so that a snapshot that begins later discards the records read here.
+    // The check must follow the read of the index's generation, so that a snapshot that begins later discards the
+    // records read here.
     partition.check_whole_history()?;
     let settled = partition.published().settled();
     let start = partition.start_offset();

@@ -83,7 +83,7 @@ pub struct KeyIndex {
     /// The keys below the stable offset, spread over `MAPS` maps. Empty until the first key is added.
     stable: Vec<HashMap<KeyHash, Offset>>,
     stable_end: Offset,
-    /// The newest record of each key. Those below `stable_end` no longer count.
+    /// The newest record of each key in the unstable section. Records below `stable_end` are ignored.
     unstable: HashMap<KeyHash, KeyedRecord>,
     unstable_end: Offset,
 }

@@ -99,7 +99,7 @@ pub struct Table {
     changes: watch::Sender<()>,
     /// Wakes the indexing task when the index is discarded.
     discarded: Notify,
-    /// The raft actor waits for the next change.
+    /// Whether the raft actor is waiting for the next change of the index.
     is_awaited: AtomicBool,
 }
 
@@ -137,8 +137,8 @@ impl Table {
             .then(|| indexed.index.end_of(KeyIndexSection::Unstable))
     }
 
-    /// Compaction must stay below this offset. If it removed a record that the index has, and then the key's
-    /// tombstone, the key would stay in the index.
+    /// Returns the offset below which compaction must stay. If compaction removed an indexed record and then the key's
+    /// unread tombstone, the key would stay in the index forever.
     pub(crate) fn compactable(&self) -> Offset {
         let indexed = self.indexed.read();
         match indexed.state {

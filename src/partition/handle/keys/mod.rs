@@ -18,7 +18,7 @@ use std::time::Duration;
 const WAIT_MAX: Duration = Duration::from_secs(5);
 /// The maximum number of lookups of a key whose record compaction keeps removing before it can be read.
 const ATTEMPTS_MAX: usize = 4;
-/// Larger batches, and compressed ones, are decoded on the blocking pool.
+/// The maximum size of batches that are decoded inline. Larger or compressed batches are decoded on the blocking pool.
 const INLINE_BYTES_MAX: usize = 32 << 10;
 
 impl PartitionHandle {
@@ -119,7 +119,8 @@ impl PartitionHandle {
         self.run_decoder(chunk, find).await
     }
 
-    /// Fails while this replica lacks records that have replaced ones which compaction has removed.
+    /// Fails while this replica's history is incomplete: compaction has removed records, and the replica cannot yet
+    /// read the newer records that replaced them.
     pub(crate) fn check_whole_history(&self) -> Result<(), ReadError> {
         self.readable()?;
         let history = self.inner.published.history();

@@ -122,7 +122,7 @@ impl BackwardKeySearch<'_> {
             for (newest, hit) in self.newest.iter_mut().zip(hits.await?) {
                 *newest = hit.max(*newest);
             }
-            // Batches in the page cache are read without a wait, and others share this thread.
+            // Yield to the other tasks on this thread, because reads from the page cache never suspend.
             tokio::task::yield_now().await;
         }
         Ok(())
@@ -136,7 +136,7 @@ fn find_newest_hits(
     offsets: Range<Offset>,
 ) -> Result<Vec<Option<KeySearchHit>>, BatchError> {
     let mut newest = vec![None; places.len()];
-    // Comparing is several times as fast as hashing.
+    // A single key is compared directly, which is several times as fast as a hash lookup.
     let only = places.keys().next().filter(|_| places.len() == 1);
     let place_of = |key: &[u8]| match only {
         Some(only) => (key == only).then_some(0),
