@@ -36,7 +36,7 @@ pub enum CopyOutcome {
     /// All these files are here, and synced.
     Copied(Arc<ColdCopySource>),
     Cancelled,
-    /// The other node did not send a part, for the given reason.
+    /// The other node did not send a part of a file, for the given reason.
     Unsent(String),
     Failed(CompactionFailure),
 }

@@ -22,12 +22,12 @@ pub enum Event {
     /// The topic's settings have changed.
     SettingsChanged {
         policy: HistoryPolicy,
-        /// `None` if the topic is not tiered.
+        /// The tiering settings, or `None` if the topic is not tiered.
         tier: Option<TierSettings>,
         /// Whether compaction would now keep or remove different records than before.
         has_new_rules: bool,
     },
-    /// The replica became tiered while its log was open. `floor`: see [`Event::Opened`].
+    /// The replica became tiered while its log was open. `floor` has the same meaning as in [`Event::Opened`].
     TieringBegan {
         floor: Option<Offset>,
     },
@@ -41,7 +41,7 @@ pub enum Event {
     Resetting,
     /// The log has been reset, and the snapshot's cold files are listed.
     Reset,
-    /// A reader cannot serve a cold file. The reason names it.
+    /// A reader has found a damaged cold file. The text describes the damage and names the file.
     ColdFileDamaged(String),
     /// The catalogue lists these replicas.
     ReplicasAre(Vec<ReplicaId>),
@@ -112,7 +112,7 @@ pub enum Command {
         may_upload: bool,
     },
     Store(StoreRequest),
-    /// Release the permit.
+    /// Release the replica's permit for requests to the object store.
     EndTurn,
     /// Wake the readers that wait for the store, or at the partition's start.
     WakeReaders,
@@ -128,29 +128,29 @@ pub struct HistoryInputs<'f> {
     pub wall: Timestamp,
     /// Real time, which paces requests to the store even if a test has stopped the node's clock.
     pub instant: Instant,
-    /// A backup is reading. Meanwhile no record is removed or compacted. Otherwise a key could lose its old value
-    /// before the backup's end offset, while its new value lies after it.
+    /// Whether a backup is reading. No record is removed or compacted meanwhile, or a key could lose its old value
+    /// before the backup's end offset while its new value lies after it.
     pub is_held: bool,
     /// The names of the other nodes, for status messages.
     pub names: &'f Names,
-    /// The node may write cold files, and has caught up with the catalogue. Until then, a replica may be running with
-    /// outdated settings.
+    /// Whether the node may write cold files and has caught up with the catalogue. Until then, a replica may be running
+    /// with outdated settings.
     pub is_current: bool,
-    /// The replica has got confirmed settings since the node started or was last cut off. Otherwise the
-    /// cluster may have raised the retention, or turned compaction on or off.
+    /// Whether the replica has received confirmed settings since the node started or was last cut off. If not, the
+    /// cluster may have raised the retention limits, or turned compaction on or off.
     pub has_current_settings: bool,
     /// The number of times that clients have requested compaction.
     pub requests: u64,
-    /// The log has too many aborted transactions.
+    /// Whether the log has too many aborted transactions.
     pub wants_purge: bool,
     pub cold: &'f ColdList,
-    /// `None` until the log was recovered once.
+    /// The records on the replica's disk, or `None` before the log's first recovery.
     pub local: Option<&'f dyn LocalRecords>,
-    /// No transaction before this offset is open.
+    /// The stable offset: no transaction before it is open.
     pub stable: Offset,
-    /// A table's index has read the records before this offset. Without an index it is the largest offset.
+    /// The offset up to which a table's key index has read the records, or the largest offset if there is no index.
     pub compactable: Offset,
-    /// A client has deleted the records before this offset.
+    /// The offset before which a client has deleted all records.
     pub deleted: Offset,
     /// The term in which the replica leads.
     pub led: Option<Term>,

@@ -8,22 +8,23 @@
 use duramen_model::{Offset, ReplicaId};
 use std::time::Duration;
 
-/// The timeout for the response. After it, the replica continues and keeps all tombstones.
+/// The time that a replica waits for the tombstone expiry limit. After it, the replica continues and keeps all
+/// tombstones.
 const ANSWER_WAIT: Duration = Duration::from_secs(5);
-/// The maximum age of a response that is still used.
+/// The maximum age at which a received tombstone expiry limit is still used.
 const ANSWER_AGE_MAX: Duration = Duration::from_secs(30);
 
 /// The limit that the other replicas place on tombstone expiry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TombstoneExpiryLimit {
-    /// No tombstone from this offset on expires.
+    /// The offset from which all tombstones are kept.
     pub kept_from: Offset,
     /// The human-readable reason, which completes "tombstones stay because".
     pub reason: String,
 }
 
 impl TombstoneExpiryLimit {
-    /// No tombstone expires.
+    /// Returns a limit under which no tombstone expires.
     pub fn not_yet(reason: impl Into<String>) -> Self {
         Self { kept_from: Offset(0), reason: reason.into() }
     }
@@ -35,7 +36,8 @@ pub struct TombstoneExpiryState {
     asked_at: Option<Duration>,
     answer: Option<(TombstoneExpiryLimit, Duration)>,
     replicas: Vec<ReplicaId>,
-    /// The last time that a replica was seen to leave the partition. Until then it may have served deleted keys.
+    /// The last time that a replica was seen to leave the partition. That replica may have served deleted keys until
+    /// then.
     left_at: Option<Duration>,
 }
 

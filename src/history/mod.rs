@@ -59,8 +59,8 @@ pub struct HistoryStateMachine {
     request: CompactionRequestState,
     /// The number of client requests for compaction that have been accepted.
     requests_taken: u64,
-    /// The leader's files that this replica needs. Meanwhile its own list stays unchanged, because it may name some of
-    /// them.
+    /// The leader's cold files that this replica needs to copy. While this is set, the replica's own list of cold files
+    /// stays unchanged, because it may name some of those files.
     wanted: Option<PendingColdCopy>,
     is_copying: bool,
     /// The earliest time to retry after a failure.
@@ -71,7 +71,8 @@ pub struct HistoryStateMachine {
     /// The damage that a reader found in a cold file. The text names the file.
     damage: Option<String>,
     wants_reminder: bool,
-    /// The last housekeeping run did not apply the retention limits: see [`HistoryInputs::has_current_settings`].
+    /// Whether the last housekeeping run skipped the retention limits because the settings may be outdated. See
+    /// [`HistoryInputs::has_current_settings`].
     awaits_settings: bool,
     expiry: TombstoneExpiryState,
     tier: Option<TierState>,

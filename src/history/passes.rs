@@ -12,8 +12,8 @@ use std::time::Duration;
 
 /// The pause after a compaction run that changed nothing.
 const PAUSE: Duration = Duration::from_secs(10);
-/// The pause after the compactor has rejected a pass. It is short, because another try costs little, and because copies
-/// of cold files wait for it too.
+/// The pause after the compactor has rejected a compaction run. It is short, because a retry costs little, and because
+/// copies of cold files are delayed by the pause too.
 const RETRY_AFTER_REJECTION: Duration = Duration::from_secs(2);
 
 /// The steps of one housekeeping run, which the open log executes in this order.
@@ -21,7 +21,7 @@ const RETRY_AFTER_REJECTION: Duration = Duration::from_secs(2);
 pub struct HousekeepingPlan {
     /// Remove all cold files that are not listed.
     pub discards_copies: bool,
-    /// `None` while a backup reads.
+    /// The constraints on removing old records, or `None` if nothing may be removed because a backup is reading.
     pub removal: Option<RemovalConstraints>,
     /// Close the open segment, for a client's request.
     pub closes_segment: bool,
@@ -33,9 +33,9 @@ pub struct HousekeepingPlan {
 pub struct RemovalConstraints {
     /// The list of cold files must stay as it is.
     pub keeps_list: bool,
-    /// A compaction run is queued or active. Retention would then leave a gap behind the files that the run writes. It
-    /// also removes no cold file meanwhile, or the run of a busy topic might never finish. A queued run counts because
-    /// it may begin during housekeeping.
+    /// Whether a compaction run is queued or active. Retention by segment would then leave a gap behind the files that
+    /// the run writes. No cold file is removed meanwhile either, or the run of a busy topic might never finish. A
+    /// queued run counts because it may begin during housekeeping.
     pub is_passing: bool,
     /// Whether records are removed because of their age or the partition's size. Records that a client has deleted, or
     /// that a service has released, are removed in any case.
@@ -47,7 +47,7 @@ pub struct RemovalConstraints {
 /// The parameters for measuring the compaction backlog.
 #[derive(Debug, Clone, Copy)]
 pub struct BacklogMeasurementPlan {
-    /// No tombstone from this offset on expires.
+    /// The offset from which all tombstones are kept.
     pub kept_from: Offset,
     /// The follower that is furthest behind, and its last entry.
     pub follower: Option<(NodeId, RaftIndex)>,
@@ -74,7 +74,8 @@ pub struct BacklogMeasurement {
     pub stable: Offset,
     pub committed: Offset,
     pub log_end: Offset,
-    /// The follower of [`BacklogMeasurementPlan`], and where its log ends; `None` for one that needs the cold files.
+    /// The follower of [`BacklogMeasurementPlan`] and the end offset of its log. The offset is `None` if the follower
+    /// needs the cold files.
     pub follower: Option<(NodeId, Option<Offset>)>,
 }
 
@@ -89,7 +90,7 @@ pub enum CompactionRunOutcome {
         has_changed: bool,
     },
     Failed(CompactionFailure),
-    /// The compactor ended while the pass was queued.
+    /// The compactor stopped while the compaction run was queued.
     Dropped,
     /// The compactor is out of service.
     Rejected(CompactionFailure),
@@ -136,7 +137,8 @@ impl HistoryStateMachine {
             return (plan, commands);
         }
         plan.discards_copies = self.forget_stale_copies(facts.now);
-        // A tiered replica removes only copies of what the store has.
+        // A tiered replica need not wait for current settings, because it removes only local copies of records that are
+        // in the object store.
         self.awaits_settings = !facts.has_current_settings && self.tier.is_none();
         plan.removal = Some(RemovalConstraints {
             applies_limits: !self.awaits_settings,
@@ -203,7 +205,8 @@ impl HistoryStateMachine {
             return None;
         }
         let Some(measuring) = self.resolve_tombstone_limit(facts, out) else {
-            // The response triggers another housekeeping run.
+            // The other replicas have not yet reported which tombstones may expire. Their response triggers another
+            // housekeeping run.
             self.wants_reminder = true;
             return None;
         };

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
 
-/// Records in a segment, and in an object.
+/// The number of records in a segment, and in an object.
 const SEGMENT: u64 = 10;
 
 struct FakeLocalRecords {

@@ -24,7 +24,7 @@ pub(super) async fn run_compaction(
                 "no pass can run: {refused}"
             )))
         }
-        // The pass has not begun: one that has always gets a reply from its thread.
+        // The compaction run has not begun, because a run that has begun always gets a reply from its thread.
         Err(_) => CompactionRunOutcome::Dropped,
     }
 }

@@ -36,10 +36,11 @@ pub(crate) struct HistoryContext {
     pub compactor: Option<Compactor>,
     pub holds: BackupHoldCounter,
     pub names: Names,
-    /// Weak, because the cluster's components hold the replicas, which hold this context.
+    /// The node's cluster. The reference is weak, because the cluster's components hold the replicas, which hold this
+    /// context.
     peers: OnceLock<Weak<dyn ColdPeers>>,
     is_allowed: AtomicBool,
-    /// The node has started or was cut off, and its replicas have not got confirmed settings since.
+    /// Whether the replicas still lack confirmed settings since the node started or was cut off.
     awaits_settings: AtomicBool,
     settings_awaited: Notify,
     /// Notified when a replica asks which of its tombstones may expire.

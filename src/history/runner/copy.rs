@@ -119,7 +119,8 @@ impl ColdCopyTask {
         }
         let finished = self.blocking(move |_| incoming.finish()).await;
         if matches!(finished, Err(ColdCopyInterruption::Failed(LogError::Corrupt { .. }))) {
-            // Tell the sender, which does not check what it sends. If it misses this, the next attempt tells it again.
+            // Tell the sender that the file arrived damaged, because it does not verify what it sends. If this request
+            // is lost, the next attempt repeats it.
             let _ = read(ColdCopySource::ARRIVED_DAMAGED).await;
         }
         finished
@@ -135,7 +136,7 @@ impl ColdCopyTask {
         }
         let session = Arc::clone(&self.session);
         let done = tokio::task::spawn_blocking(move || {
-            // This value remains after a panic, which stops the log.
+            // `Unwanted` remains the result if the work panics, which stops the log.
             let mut done = Err(ColdCopyInterruption::Unwanted);
             session.worker.run(|| {
                 if let Some(_inside) = session.enter() {

@@ -21,7 +21,7 @@ impl OpenLog {
         match change.map_or(Ok(false), |change| self.cold.store.switch(change, start)) {
             Err(error) if error.disposition() != Disposition::TellCaller => Err(error.into()),
             outcome => {
-                // The compaction run stops waiting when the log actor stops.
+                // The send may fail, because the compaction run stops waiting when the log actor stops.
                 let _ = written.answer.send(outcome);
                 Ok(())
             }
@@ -95,7 +95,8 @@ impl OpenLog {
     ) -> Result<(), LogError> {
         let store = &self.cold.store;
         let state = self.cold.published();
-        // A copy for another snapshot removes files that it does not need. The leader sends a snapshot again.
+        // The reset is rejected if files are missing or a copy is running, because a copy for another snapshot removes
+        // the files that it does not need. The leader then sends a snapshot again.
         if is_copying || !store.missing(list)?.is_empty() {
             let file = self.plan.directory.display().to_string();
             let source = std::io::Error::other("the snapshot's cold files are not all here");

@@ -55,7 +55,8 @@ impl Handler<HistoryEvent> for LogActor {
     type Result = ();
 
     fn handle(&mut self, HistoryEvent(event): HistoryEvent, context: &mut Self::Context) {
-        // An offer can be ignored, because the leader resends its snapshot.
+        // A snapshot offer is ignored while cold files are not allowed. That is safe, because the leader resends its
+        // snapshot.
         if !matches!(event, Event::Offered(_)) || self.plan.shared.history.peers().is_some() {
             self.step(event, context);
         }
@@ -66,7 +67,7 @@ impl Handler<HistoryEvent> for LogActor {
 pub(crate) struct HistoryRunner {
     state: Arc<HistoryStateMachine>,
     me: Arc<ActorRef<LogActor>>,
-    /// Set once the log is open.
+    /// The session for compaction runs and copies, which is set once the log is open.
     session: Option<Arc<HistorySession>>,
     /// The cancel flag of the compaction run or the copy. At most one of them is active.
     cancel: Option<Arc<AtomicBool>>,
@@ -123,7 +124,7 @@ impl LogActor {
         if resets {
             self.step(Event::Resetting, context);
         }
-        // The append may close a segment, or be the first entry of a new leader.
+        // Tiering checks for work soon, because the append may close a segment or be the first entry of a new leader.
         if self.history.look.is_some() {
             self.schedule_check(TierState::LOOK_SOON, context);
         }
@@ -138,7 +139,7 @@ impl LogActor {
         // Dropping `written` tells the compaction run that the file is not listed.
         if self.history.state.may_list() {
             self.send(LogJob::SwitchCold(written));
-            // Saves the table of producers, and releases the segments that the file covers.
+            // Housekeeping saves the producer table, and releases the segments that the new cold file covers.
             self.run_retention();
         }
     }
@@ -168,7 +169,8 @@ impl LogActor {
             stable: settled.stable,
             compactable: published.compactable(),
             deleted: published.deleted_before(),
-            // The leadership that an earlier raft actor published outlives that actor.
+            // The published leadership is ignored while the replica is recovering or down, because it outlives the raft
+            // actor that published it.
             led: published.leads().filter(|_| {
                 !matches!(*published.phase(), Phase::Recovering { .. } | Phase::Down { .. })
             }),
@@ -217,9 +219,10 @@ impl LogActor {
         else {
             return self.end_compaction(context);
         };
-        // Take this before the run reads the log. It has the outcome of all transactions below `until`.
+        // The aborted transactions are read before the run reads the log. They cover all transactions below `until`.
         let aborted = self.plan.published.settled().aborted;
-        // An index may have started since the run was decided.
+        // A table's key index may have started since the run was decided, and must still see the tombstones that it has
+        // not read.
         let kept_from = kept_from.min(self.plan.published.compactable());
         let rules = self.config.rules.clone();
         let partition = self.partition_name().to_owned();
@@ -274,11 +277,13 @@ impl LogActor {
     fn cancel(&self) {
         let Some(cancel) = &self.history.cancel else { return };
         cancel.store(true, Ordering::SeqCst);
-        // A copy must not wait for the compaction runs of other partitions.
+        // A queued compaction run is cancelled at once, so that a copy of cold files need not wait for the runs of
+        // other partitions.
         if !self.history.state.is_copying()
             && let Some(compactor) = self.compactor()
         {
-            // A compactor that rejects this has dropped its queue, or will cancel the run when its turn comes.
+            // The error is ignored: a compactor that rejects the message has dropped its queue, or will cancel the run
+            // when it is dequeued.
             let _ = compactor.tell(CancelPass { cancel: Arc::clone(cancel) });
         }
     }

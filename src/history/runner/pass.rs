@@ -18,8 +18,8 @@ use std::sync::mpsc::{RecvTimeoutError, SyncSender, sync_channel};
 use std::time::Duration;
 use std::{fmt, io};
 
-/// The interval at which a compaction run that waits for its job checks whether the log actor has stopped. A hung
-/// thread would never drop the job.
+/// The interval at which a compaction run checks whether the log actor has stopped, while it waits for its file to be
+/// listed. Polling is needed because a hung log thread would never drop the request.
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A change to the list of cold files. The compaction run waits until it is listed, or until this value is dropped.
@@ -43,7 +43,7 @@ pub(crate) struct CompactionRunTask {
     pub rules: Rules,
     /// The offset up to which the run reads the log. No transaction before it is open.
     pub until: Offset,
-    /// No tombstone from this offset on expires.
+    /// The offset from which all tombstones are kept.
     pub kept_from: Offset,
     pub aborted: Aborted,
 }

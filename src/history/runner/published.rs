@@ -19,7 +19,7 @@ use std::sync::{Arc, Weak};
 pub(crate) struct PublishedHistory {
     store: ArcSwapOption<ColdStore>,
     has_passes: AtomicBool,
-    /// The log is being reset, so its start and the list may not fit together.
+    /// Whether the log is being reset, during which its start offset and the list of cold files may be inconsistent.
     is_installing: AtomicBool,
     /// The number of times that clients have requested compaction. A log that is down sees the request at its first
     /// housekeeping run.

@@ -17,7 +17,7 @@ pub(crate) struct HistorySession {
     pub(super) worker: Worker,
     fence: FenceToken,
     pub store: Arc<ColdStore>,
-    /// See [`Event::Opened`].
+    /// The offset below which a tiered replica had no records when it became tiered. See [`Event::Opened`].
     pub(super) floor: Option<Offset>,
 }
 
@@ -42,8 +42,8 @@ impl HistorySession {
         Ok(Arc::new(Self { worker: worker.clone(), fence: fence.clone(), store, floor }))
     }
 
-    /// Whether a backup is reading. The state machine checked this when it decided, but work checks again before it
-    /// removes anything.
+    /// Whether a backup is reading. The state machine checks this before it starts work, and the work checks again
+    /// before it removes anything.
     pub fn is_held(&self) -> bool {
         self.node().holds.is_held()
     }
@@ -75,7 +75,8 @@ impl HistorySession {
     /// Permits writing to the replica's directory, or returns `None` if this incarnation has stopped. The log counts as
     /// open meanwhile, so that the directory is neither deleted nor given to a replica with another fence.
     pub(super) fn enter(&self) -> Option<(FenceGuard<'_>, CounterGuard)> {
-        // Count first, because the log is closed only after its actor has stopped.
+        // The log is counted as open before the check for a stopped actor, because the log is closed only after its
+        // actor has stopped.
         let open = self.worker.plan.count_open();
         let fenced = self.fence.enter().ok().filter(|_| !self.has_stopped())?;
         Some((fenced, open))
@@ -89,8 +90,8 @@ impl HistorySession {
     }
 }
 
-/// Loads the floor of a tiered replica, or saves `local_start` as the floor if it has none yet. A failure does not stop
-/// the replica, because tiering may be the only way to free its full disk.
+/// Loads the offset at which a replica's tiering began, or saves `local_start` as that offset if none is saved yet. A
+/// failure does not stop the replica, because tiering may be the only way to free its full disk.
 fn load_floor(plan: &LogPlan, local_start: Offset) -> Option<Offset> {
     plan.published.tier()?;
     let disk = &*plan.disk;
