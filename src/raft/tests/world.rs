@@ -133,7 +133,7 @@ impl SimulatedRaftGroup {
         node.starts += 1;
         let founders = match bug {
             InjectedRaftBug::OwnFounders if node.disk.hard.is_none() => vec![id],
-            _ if founders.len() == 1 && id != founders[0] => Vec::new(), // in its log
+            _ if founders.len() == 1 && id != founders[0] => Vec::new(), // founder is in the log
             _ => founders,
         };
         let terms = node.disk.terms();
