@@ -157,7 +157,7 @@ impl ColdList {
         let times = &mut self.tombstone_times;
         times.extend(tombstones_at.map(|at| (offset, at)));
         if times.len() > TOMBSTONE_TIMES_MAX {
-            // The two closest pairs are merged. The tombstones of the removed pair take the next pair's time, so they
+            // The pair whose neighbours are closest in time is removed. Its tombstones take the next pair's time, so they
             // expire later, never earlier.
             let span = |at: &usize| times[at + 1].1.0.abs_diff(times[at - 1].1.0);
             let closest = (1..times.len() - 1).min_by_key(span).expect("there are more than two");
