@@ -507,7 +507,8 @@ impl Log {
             index.sync().map_err(|source| sync_failed(&index.path, source))?;
         }
         let relative_end = self.durable.next.0.saturating_sub(segment.base.0);
-        let times = segment.times().filter(|_| same).map(|times| times.encode(relative_end));
+        let times =
+            if same { segment.times().map(|times| times.encode(relative_end)) } else { None };
         let checkpoint = Checkpoint {
             mark: self.durable,
             log_start: self.log_start(),

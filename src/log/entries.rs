@@ -156,9 +156,10 @@ fn read_run(
         0 | 1 => return Ok(vec![read_one(segment, first)?]),
         count => index.end_of(number + count - 1, extent.bytes),
     };
-    let Some(length) = end.checked_sub(begin).filter(|_| end <= extent.bytes) else {
+    if end < begin || end > extent.bytes {
         return Ok(vec![read_one(segment, first)?]);
-    };
+    }
+    let length = end - begin;
     // A pooled read buffer is not used here, because entries wait in queues and would keep all of its memory alive.
     let mut bytes = vec![0; length as usize];
     segment

@@ -146,9 +146,11 @@ impl LogDirectoryInspector<'_> {
         // A producer table and a list of cold files that were saved for a reset are leftovers unless that reset has
         // begun.
         let is_reset = checkpoint.is_some_and(|found| found.begins_anew);
-        let ahead = [producers::AHEAD, super::cold::AHEAD].into_iter().filter(|_| !is_reset);
-        let scraps = [spare::NAME, "checkpoint.tmp"].into_iter().chain(ahead);
-        let present = scraps.filter(|scrap| names.iter().any(|name| name == scrap));
+        let mut scraps = vec![spare::NAME, "checkpoint.tmp"];
+        if !is_reset {
+            scraps.extend([producers::AHEAD, super::cold::AHEAD]);
+        }
+        let present = scraps.into_iter().filter(|scrap| names.iter().any(|name| name == scrap));
         leftovers.extend(present.map(|scrap| self.directory.join(scrap)));
         Ok((bases, leftovers))
     }

@@ -125,7 +125,8 @@ impl Incoming {
         let disk = self.store.disk.as_ref();
         let count = bytes.len() as u64;
         let end = self.position_bytes + count;
-        let Some(handle) = self.handle.as_ref().filter(|_| end <= self.file.bytes) else {
+        let handle = if end <= self.file.bytes { self.handle.as_ref() } else { None };
+        let Some(handle) = handle else {
             return Err(corrupt(&self.path, self.file.bytes, "more was sent than the file has"));
         };
         let _claim = self.store.space.claim_above(count, reserve_bytes)?;

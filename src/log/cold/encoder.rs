@@ -58,7 +58,7 @@ impl ColdEncoder {
             let header = BatchHeader::parse(batches)
                 .map_err(|source| LogError::Undecodable { offset: self.next, source })?;
             let follows = header.base_offset >= self.next && header.next_offset().0 <= NUMBER_MAX;
-            let split = batches.split_at_checked(header.length_bytes).filter(|_| follows);
+            let split = if follows { batches.split_at_checked(header.length_bytes) } else { None };
             let Some((batch, rest)) = split else {
                 let file = format!("the cold file from offset {}", self.base);
                 let reason = format!("the batch after offset {} does not follow it", self.next);

@@ -131,7 +131,9 @@ impl ColdStore {
         let priority = if added.is_none() { Priority::Freeing } else { Priority::Records };
         let written =
             self.space.using_ballast(priority, || list.write(disk, &self.directory.join(NAME)));
-        if let Some(added) = added.filter(|_| written.as_ref().is_err_and(LogError::is_disk_full)) {
+        if let Some(added) = added
+            && written.as_ref().is_err_and(LogError::is_disk_full)
+        {
             remove(disk, &self.directory.join(added.file.name()))?;
         }
         written?;

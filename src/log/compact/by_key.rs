@@ -40,7 +40,8 @@ impl KeyCompactionRound {
         source: &mut CompactionBatchScanner<'_>,
         list: &ColdList,
         rules: &Rules,
-        (until, kept_from): (Offset, Offset),
+        until: Offset,
+        kept_from: Offset,
         now: Timestamp,
     ) -> Result<Self, CompactionStopReason> {
         let from = list.compacted;

@@ -171,7 +171,9 @@ impl Pass {
         mut list: ColdList,
         now: Timestamp,
     ) -> Result<NextColdList, CompactionStopReason> {
-        if let Some(age) = self.rules.retention_age_max.filter(|_| self.expected.is_none()) {
+        if let Some(age) = self.rules.retention_age_max
+            && self.expected.is_none()
+        {
             // Do not move the start past a hole. A consumer positioned there has missed nothing, and must not be reset.
             let mut start = list.start;
             source.scan(list.start..self.until, &mut |header, _| {
@@ -192,8 +194,14 @@ impl Pass {
                     let to_read =
                         list.size_bytes() + 2 * source.records.log_bytes(list.end..self.until);
                     source.progress.total_bytes = source.progress.done_bytes + to_read;
-                    let bounds = (self.until, self.kept_from);
-                    let round = KeyCompactionRound::begin(source, &list, &self.rules, bounds, now)?;
+                    let round = KeyCompactionRound::begin(
+                        source,
+                        &list,
+                        &self.rules,
+                        self.until,
+                        self.kept_from,
+                        now,
+                    )?;
                     if round.is_idle() {
                         self.until = list.compacted;
                     }

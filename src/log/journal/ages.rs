@@ -45,8 +45,8 @@ impl JournalFileAges {
     }
 
     pub fn erased(&mut self, slots: u8) {
-        self.written = self.written & !slots;
-        self.expired = self.expired & !slots;
+        self.written &= !slots;
+        self.expired &= !slots;
         slots_in(slots).for_each(|slot| self.since[slot] = None);
     }
 }

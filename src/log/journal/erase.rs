@@ -69,7 +69,9 @@ impl Journal {
         }
         kept.retain(|file| going & 1 << file.listed.slot == 0);
         let mut listed = kept.clone();
-        if let Some(current) = listed.last_mut().filter(|_| writing.current.is_some()) {
+        if writing.current.is_some()
+            && let Some(current) = listed.last_mut()
+        {
             current.listed.end_bytes = None;
         }
         // Write the list even if none of these files is known to be listed, because an earlier write of the list may

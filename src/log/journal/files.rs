@@ -128,7 +128,8 @@ impl<'a> Reader<'a> {
 
     /// Returns `count` bytes from `at`, or fewer at the end of the file.
     fn bytes(&mut self, at: u64, count: usize) -> Result<&[u8], LogError> {
-        let (at, end) = (at.min(self.len_bytes), (at + count as u64).min(self.len_bytes));
+        let end = (at + count as u64).min(self.len_bytes);
+        let at = at.min(self.len_bytes);
         if at < self.piece_at || end > self.piece_at + self.piece.len() as u64 {
             self.piece.resize(((at + READ_BYTES).clamp(end, self.len_bytes) - at) as usize, 0);
             self.piece_at = at;

@@ -48,7 +48,7 @@ impl JournalFilePins {
             self.by_due.insert((due_at_bytes, key));
             JournalFilePin { slots: 0, due_at_bytes, last }
         });
-        pin.slots = pin.slots | slots;
+        pin.slots |= slots;
         pin.last = pin.last.max(last);
         self.check();
     }

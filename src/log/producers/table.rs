@@ -131,9 +131,11 @@ impl ProducerTable {
                 && kept.last_sequence == batch.last_sequence()
         };
         let stored = producer.kept.iter().rev().find(is_same);
-        match stored.filter(|_| batch.epoch == producer.epoch) {
-            Some(kept) => Verdict::Duplicate { base_offset: kept.base_offset },
-            None => Verdict::OutOfOrder { expected },
+        match stored {
+            Some(kept) if batch.epoch == producer.epoch => {
+                Verdict::Duplicate { base_offset: kept.base_offset }
+            }
+            _ => Verdict::OutOfOrder { expected },
         }
     }
 

@@ -225,7 +225,8 @@ impl ProducerTable {
             let marks = transactors.get(&id);
             let epoch = sender.map(|one| one.epoch).max(marks.map(|one| one.epoch)).unwrap_or(0);
             let newest = sender.and_then(|one| one.kept.back());
-            let sequence = newest.filter(|_| sender.is_some_and(|one| one.epoch == epoch));
+            let is_current_epoch = sender.is_some_and(|one| one.epoch == epoch);
+            let sequence = if is_current_epoch { newest } else { None };
             let time = newest.map(|one| one.max_timestamp).max(marks.map(|one| one.marked_at));
             let last_marker = marks.map_or(0, |one| one.last_marker);
             each(

@@ -146,9 +146,10 @@ impl SegmentCheck {
             self.has_invalid_times() && seek::times_of(&**disk, &self.segment, directory).is_ok();
         self.segment.has_new_times.fetch_or(self.has_new_times, Ordering::Relaxed);
         self.segment.suspect.fetch_or(self.has_wrong_index, Ordering::Relaxed);
-        match self.has_wrong_index {
-            true if self.is_current() => Verdict::IndexDamaged,
-            _ => Verdict::Intact,
+        if self.has_wrong_index && self.is_current() {
+            Verdict::IndexDamaged
+        } else {
+            Verdict::Intact
         }
     }
 }
