@@ -276,7 +276,8 @@ impl Maintenance {
             let (_, known) = &led[led.binary_search_by_key(&group, |(group, _)| *group).ok()?];
             changed_group_report(
                 catalogue,
-                (group, placement),
+                group,
+                placement,
                 known.term,
                 known.led_here.as_deref()?,
             )
@@ -312,7 +313,8 @@ impl UpgradeWait {
 /// placement.
 fn changed_group_report(
     catalogue: &Catalogue,
-    (group, placement): (GroupId, Option<&Placement>),
+    group: GroupId,
+    placement: Option<&Placement>,
     term: Term,
     members: &Membership,
 ) -> Option<GroupReport> {
@@ -360,9 +362,10 @@ mod tests {
             ..grown.clone()
         };
         let catalogue = Catalogue::default();
-        for group in [(GroupId::LOG, Some(&placement)), (GroupId::CONTROLLER, None)] {
-            let voters =
-                |members| Some(changed_group_report(&catalogue, group, Term(1), members)?.voters);
+        for (group, known) in [(GroupId::LOG, Some(&placement)), (GroupId::CONTROLLER, None)] {
+            let voters = |members| {
+                Some(changed_group_report(&catalogue, group, known, Term(1), members)?.voters)
+            };
             assert_eq!(voters(&joint), None);
             assert_eq!(voters(&grown), Some(ids.clone()));
         }

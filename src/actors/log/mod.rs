@@ -201,7 +201,8 @@ impl LogActor {
     /// that they publish.
     pub(crate) fn run_retention(&mut self) {
         let raft = self.raft.load();
-        let raft = raft.as_ref().filter(|_| !self.is_retaining && self.history.is_open());
+        let may_start = !self.is_retaining && self.history.is_open();
+        let raft = if may_start { raft.as_ref() } else { None };
         self.is_retention_due = raft.is_none();
         if let Some(raft) = raft {
             self.is_retaining = true;

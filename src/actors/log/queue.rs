@@ -83,7 +83,10 @@ pub(super) fn channel(
 impl LogJobQueueState {
     /// Returns the deadline of a pending wait that no other job has overtaken.
     fn waits_until(&self) -> Option<Instant> {
-        let only = self.jobs.front().filter(|_| self.jobs.len() == 1 && !self.is_over)?;
+        if self.jobs.len() != 1 || self.is_over {
+            return None;
+        }
+        let only = self.jobs.front()?;
         only.not_before.filter(|until| *until > timers::now())
     }
 

@@ -38,9 +38,12 @@ impl OpenLog {
             self.unless_fatal(discarded, "copies of cold files stay on disk")?;
         }
         let mut done = HousekeepingOutcome::default();
-        match plan.removal.filter(|_| !self.cold.is_held()) {
-            Some(removal) => done.wanted = self.remove_old(removal)?,
-            None => done.is_held = true,
+        if let Some(removal) = plan.removal
+            && !self.cold.is_held()
+        {
+            done.wanted = self.remove_old(removal)?;
+        } else {
+            done.is_held = true;
         }
         if self.log.needs_journal() {
             // A checkpoint covers only what is synced in the segment.
@@ -97,7 +100,7 @@ impl OpenLog {
         // The log may start later now.
         self.plan.published.readers().changed();
         // Removed segments are not reported if there are cold files, because readers still find the records there.
-        let removed = removed.filter(|_| self.cold.store.view().is_empty());
+        let removed = if self.cold.store.view().is_empty() { removed } else { None };
         if let Some(unjudged) = removed.map(|removed| removed.unjudged).filter(|count| *count > 0) {
             warn!(self.plan.logger, "the age of segments cannot be read"; "segments" => unjudged);
         }

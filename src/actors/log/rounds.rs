@@ -89,7 +89,9 @@ impl JournalRounds {
             background.note(Work::JournalFile, timers::now() - began, Duration::ZERO);
         }
         let is_lost = logs.iter().any(|waiting| !waiting.log.log.is_covered());
-        if let Some(host) = host.as_ref().filter(|_| is_lost || !due.is_empty()) {
+        if let Some(host) = &host
+            && (is_lost || !due.is_empty())
+        {
             host.actor.complete(SyncsDue { logs: due });
         }
     }

@@ -224,7 +224,8 @@ impl<T, L, W> Scheduler<T, L, W> {
     /// Returns the arrival time of the oldest work that a thread could take.
     fn waiting_since(&self) -> Option<Instant> {
         let oldest = self.tasks.iter().filter_map(|tasks| Some(tasks.front()?.0));
-        oldest.chain(self.round_since.filter(|_| !self.is_round_running)).min()
+        let round_since = if self.is_round_running { None } else { self.round_since };
+        oldest.chain(round_since).min()
     }
 
     fn take(&mut self, now: Instant) -> Option<PoolWorkItem<T, L>> {
@@ -269,9 +270,13 @@ impl<T, L, W> Scheduler<T, L, W> {
     }
 
     fn set_alarm(&mut self, now: Instant) -> SchedulerAction<W> {
-        match self.waiting_since().filter(|_| !std::mem::replace(&mut self.has_alarm, true)) {
-            Some(since) => SchedulerAction::Alarm((since + WAIT_MAX).max(now + WAIT_MAX / 2)),
-            None => SchedulerAction::Nothing,
+        if let Some(since) = self.waiting_since()
+            && !self.has_alarm
+        {
+            self.has_alarm = true;
+            SchedulerAction::Alarm((since + WAIT_MAX).max(now + WAIT_MAX / 2))
+        } else {
+            SchedulerAction::Nothing
         }
     }
 

@@ -174,8 +174,10 @@ impl MembershipActor {
         // the catalogue may end before its own entry.
         let known = self.me.known.clone().filter(|(_, node)| !catalogue.nodes.contains_key(node));
         let mut new = self.own_meta.clone();
-        (new.cluster_id, new.node) =
-            mine.or(known).map_or_else(Default::default, |(cluster, number)| (cluster, number.0));
+        let (cluster_id, node) =
+            mine.or(known).map_or((String::new(), 0), |(cluster, number)| (cluster, number.0));
+        new.cluster_id = cluster_id;
+        new.node = node;
         if heard > new.generation {
             new.generation = heard + 1;
             new.version = 0;

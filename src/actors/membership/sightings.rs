@@ -17,8 +17,10 @@ impl MembershipActor {
     /// Reads which nodes gossip sees, and their reports.
     pub(super) fn poll_members(&mut self, context: &mut Context<Self>) {
         // Skip this while leaving, because the other nodes then appear to be leaving too.
-        let gossip = self.gossip.clone().filter(|_| self.ending == LeavePhase::Not);
-        let Some(gossip) = gossip else { return };
+        if self.ending != LeavePhase::Not {
+            return;
+        }
+        let Some(gossip) = self.gossip.clone() else { return };
         let surveying = async move { gossip.known_members().await };
         context.spawn(surveying.into_actor(self).map(|sightings, actor, context| {
             actor.update_presence(sightings);

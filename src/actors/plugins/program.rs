@@ -116,9 +116,9 @@ impl PluginProgram {
         let _ = timeout(STOP_GRACE, rest).await;
         // The last line of output is included only if the plugin never started. Failure reasons are kept in crash
         // reports, and the output of a running plugin may contain records.
-        ended.map_err(|reason| match last_line.filter(|_| !has_started) {
-            Some(line) => format!("{reason}; its last line: {line}"),
-            None => reason,
+        ended.map_err(|reason| match last_line {
+            Some(line) if !has_started => format!("{reason}; its last line: {line}"),
+            _ => reason,
         })
     }
 

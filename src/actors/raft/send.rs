@@ -41,7 +41,9 @@ impl RaftActor {
 
     /// Announces the commit index to followers, unless an upcoming entry will carry it anyway.
     pub(super) fn announce_commits(&mut self) {
-        if let Some(raft) = self.raft.as_mut().filter(|_| self.proposals.is_idle()) {
+        if let Some(raft) = &mut self.raft
+            && self.proposals.is_idle()
+        {
             raft.announce_commits(|notice| self.plan.post.announce(notice));
         }
     }

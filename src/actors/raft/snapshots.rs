@@ -36,7 +36,10 @@ impl RaftActor {
         snapshot: &PeerSnapshot,
     ) -> Result<bool, String> {
         let (_, _, list) = decode(snapshot.state.clone())?;
-        let Some(raft) = self.raft.as_ref().filter(|_| !list.is_empty()) else { return Ok(true) };
+        if list.is_empty() {
+            return Ok(true);
+        }
+        let Some(raft) = &self.raft else { return Ok(true) };
         // The state machine responds to an outdated or already covered snapshot without installing it, so its cold
         // files are not needed.
         if message.term < raft.term()

@@ -11,11 +11,11 @@ impl RaftActor {
     /// Whether the next entry must wait for a commit or for the index. Other proposals wait too, or they would keep
     /// the index behind for ever.
     pub(super) fn waits_for_index(&self) -> bool {
-        let published = &self.plan.published;
-        let Some(table) = published.table().filter(|_| self.proposals.conditional_count() > 0)
-        else {
+        if self.proposals.conditional_count() == 0 {
             return false;
-        };
+        }
+        let published = &self.plan.published;
+        let Some(table) = published.table() else { return false };
         table
             .await_end()
             .is_some_and(|end| end < published.high_watermark() || !self.is_all_committed())
@@ -29,12 +29,12 @@ impl RaftActor {
     }
 
     pub(super) fn evaluate_conditions(&mut self) {
-        let Some(raft) = self.raft.as_ref().filter(|_| self.proposals.conditional_count() > 0)
-        else {
+        if self.proposals.conditional_count() == 0 {
             return;
-        };
+        }
+        let Some(raft) = &self.raft else { return };
         let published = &self.plan.published;
-        let table = published.table().filter(|_| self.is_all_committed());
+        let table = if self.is_all_committed() { published.table() } else { None };
         let end = published.high_watermark();
         let start = published.deleted_before();
         let look_up = |key| table?.look_up(key, end, start);
