@@ -67,7 +67,9 @@ impl PartitionRaft {
         for (id, progress) in raft.prs().iter().filter(|(id, _)| **id != raft.id) {
             let commit = progress.matched.min(raft.raft_log.committed);
             let announced = &mut self.followers.of(raft.term, *id).commit;
-            if let Some(to) = ReplicaId::from_raw(*id).filter(|_| *announced < commit) {
+            if let Some(to) = ReplicaId::from_raw(*id)
+                && *announced < commit
+            {
                 *announced = commit;
                 let group = self.config.group;
                 let from = self.config.me;
@@ -104,7 +106,10 @@ impl PartitionRaft {
         messages.retain(|message| {
             let is_plain =
                 message.get_msg_type() == MessageType::MsgHeartbeat && message.context.is_empty();
-            let Some(progress) = members.get(message.to).filter(|_| is_plain) else { return true };
+            if !is_plain {
+                return true;
+            }
+            let Some(progress) = members.get(message.to) else { return true };
             let follower = self.followers.of(message.term, message.to);
             let before = std::mem::replace(&mut follower.matched, progress.matched);
             let is_flowing = std::mem::take(&mut follower.has_entries) && before < progress.matched;

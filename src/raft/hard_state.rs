@@ -156,7 +156,7 @@ impl HardState {
             _ => return Err(HardStateError::Version { version }),
         };
         let torn = HardStateError::Torn { len_bytes: bytes.len() };
-        read.filter(|_| reader.is_empty()).ok_or(torn)
+        if reader.is_empty() { read.ok_or(torn) } else { Err(torn) }
     }
 
     fn read_first_layout(reader: &mut &[u8], me: ReplicaId) -> Option<Self> {
@@ -231,7 +231,8 @@ mod tests {
         #[test]
         fn what_is_written_is_read(term: u64, node in 0..5u32, commit: u64, index in 0..8u64) {
             let vote = (node > 0).then(|| replica(node));
-            let (term, commit) = (Term(term), RaftIndex(commit));
+            let term = Term(term);
+            let commit = RaftIndex(commit);
             let state = HardState { term, vote, commit, membership_index: RaftIndex(index), ..state() };
             let read = HardState::decode(HARD_STATE_VERSION, replica(1), &state.encode());
             prop_assert_eq!(read, Ok(state));

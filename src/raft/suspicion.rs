@@ -83,9 +83,10 @@ impl PartitionRaft {
     /// otherwise both would pass the pre-vote, and neither would get a majority. A candidate that lacks entries of this
     /// replica cannot win, so this replica then starts an election at once.
     pub(super) fn campaigns_instead_of(&mut self, asking: &PeerMessage) -> bool {
-        let Some(suspicion) = self.suspicion().filter(|_| asking.kind == PeerKind::PreVote) else {
+        if asking.kind != PeerKind::PreVote {
             return false;
-        };
+        }
+        let Some(suspicion) = self.suspicion() else { return false };
         let turn = suspicion.order.iter().position(|one| *one == asking.from);
         let is_before = turn.is_some_and(|turn| suspicion.ahead < turn);
         let log = &self.engine.raft.raft_log;

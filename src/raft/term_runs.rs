@@ -148,7 +148,8 @@ mod tests {
             let mut list: Vec<(u64, u64)> = vec![(0, 0)]; // (index, term), the one before first included
             let mut term = 0;
             for step in steps {
-                let (first, last) = (list[0].0 + 1, list[list.len() - 1].0);
+                let first = list[0].0 + 1;
+                let last = list[list.len() - 1].0;
                 match step {
                     TermLogOperation::Push { grow } => {
                         term += grow;

@@ -46,8 +46,8 @@ impl SimulatedRaftDisk {
         match write {
             SimulatedRaftWrite::Hard(mut hard) => {
                 if bug == InjectedRaftBug::ForgottenVotes {
-                    let known = self.hard.as_ref().map_or((Term(0), None), |h| (h.term, h.vote));
-                    (hard.term, hard.vote) = known;
+                    hard.term = self.hard.as_ref().map_or(Term(0), |known| known.term);
+                    hard.vote = self.hard.as_ref().and_then(|known| known.vote);
                 }
                 self.hard = Some(hard);
             }

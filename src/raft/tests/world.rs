@@ -471,9 +471,11 @@ impl SimulatedRaftGroup {
         (0..late).for_each(|_| self.propose(dead));
         self.crash(dead);
         let left: Vec<ReplicaId> = self.nodes.keys().copied().filter(|id| *id != dead).collect();
-        for id in left.iter().filter(|_| is_noticed) {
-            self.node(*id).raft.as_mut().expect("runs").suspect_leader(left.clone(), true);
-            self.carry_out(*id);
+        if is_noticed {
+            for id in &left {
+                self.node(*id).raft.as_mut().expect("runs").suspect_leader(left.clone(), true);
+                self.carry_out(*id);
+            }
         }
         for ticks in 0..100 {
             for _ in 0..4 {
