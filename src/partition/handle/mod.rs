@@ -207,8 +207,8 @@ impl PartitionHandle {
     ) -> Result<PendingAck, AppendError> {
         let inner = &*self.inner;
         self.check_writable()?;
-        if let Some(plugins) =
-            inner.plugins.get().filter(|_| !matches!(body, ProposalBody::Marker(_)))
+        if let Some(plugins) = inner.plugins.get()
+            && !matches!(body, ProposalBody::Marker(_))
         {
             let pushed = plugins.push(body, bytes).unwrap_or_else(|| {
                 // The plugin actor is not running. A partition's actors stop together, so the raft actor's rejection
@@ -503,7 +503,8 @@ impl PartitionApi for PartitionHandle {
 
     fn leads(&self) -> Option<Term> {
         // The published role outlives the actor that published it.
-        self.inner.published.leads().filter(|_| self.inner.raft.state() == State::Running)
+        let term = self.inner.published.leads()?;
+        (self.inner.raft.state() == State::Running).then_some(term)
     }
 
     fn service_failed(&self, reason: Option<&str>) {

@@ -64,7 +64,9 @@ impl PartitionHandle {
             } else {
                 broken_rule(&rules, shape, time, now)
             };
-            if let Some(kind) = kind.filter(|_| faults.len() < RECORD_FAULTS_MAX) {
+            if let Some(kind) = kind
+                && faults.len() < RECORD_FAULTS_MAX
+            {
                 faults.push(RecordFault::new(index, kind));
             }
             index += 1;
@@ -74,7 +76,7 @@ impl PartitionHandle {
         if !is_whole {
             return Vec::new();
         }
-        if let Some(placement) = self.placement().filter(|_| by_rules) {
+        if by_rules && let Some(placement) = self.placement() {
             let misplaced = find_misplaced_keys(placement, raw).unwrap_or_default();
             faults.extend(
                 misplaced
@@ -91,8 +93,10 @@ impl PartitionHandle {
     /// Returns the offsets and newest timestamp of the first segment that a far-future timestamp keeps from expiring,
     /// if any.
     pub(super) fn future_timestamp(&self) -> Option<(Range<Offset>, Timestamp)> {
-        let view =
-            self.view().ok().filter(|_| self.inner.expires_by_age.load(Ordering::Relaxed))?;
+        let view = self.view().ok()?;
+        if !self.inner.expires_by_age.load(Ordering::Relaxed) {
+            return None;
+        }
         let ahead = Timestamp(self.inner.clock.wall().0.saturating_add(AHEAD_MS_MAX));
         view.first_segment_after(ahead, self.start_in(&view))
     }
@@ -196,9 +200,11 @@ fn find_misplaced_keys(
         let (header, bytes) = one?;
         UnpackedBatch::new(&header, &bytes)?.each(&mut |record| {
             let other = record.key.and_then(|key| placement.elsewhere(key));
-            found.extend(
-                other.filter(|_| found.len() < RECORD_FAULTS_MAX).map(|other| (index, other)),
-            );
+            if let Some(other) = other
+                && found.len() < RECORD_FAULTS_MAX
+            {
+                found.push((index, other));
+            }
             index += 1;
         })?;
     }
@@ -211,12 +217,14 @@ fn broken_rule(
     time: Timestamp,
     now: Timestamp,
 ) -> Option<FaultKind> {
-    match fits(rules, shape) {
-        false if rules.value_bytes.is_some() => Some(FaultKind::NotFixedLength),
-        false => Some(FaultKind::NoKey),
-        true if rules.is_append_time => None,
-        true => exceeded_limit(rules, time, now).map(|_| FaultKind::Timestamp),
+    if !fits(rules, shape) {
+        let is_fixed_length = rules.value_bytes.is_some();
+        return Some(if is_fixed_length { FaultKind::NotFixedLength } else { FaultKind::NoKey });
     }
+    if rules.is_append_time {
+        return None;
+    }
+    exceeded_limit(rules, time, now).map(|_| FaultKind::Timestamp)
 }
 
 /// Whether a record has the parts that the topic demands, and no others.

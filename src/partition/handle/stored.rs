@@ -28,7 +28,9 @@ impl PartitionHandle {
         // Each round continues at a later offset, or follows a move of the log's start beyond `at`.
         loop {
             self.check_range(&view, at, until)?;
-            if let Some(tier) = self.tier_for(at).filter(|_| at < until) {
+            if let Some(tier) = self.tier_for(at)
+                && at < until
+            {
                 return Box::pin(self.read_tiered(tier, at, until, max_bytes)).await;
             }
             let outcome = match self.read_local(&view, at, until, max_bytes).await? {

@@ -121,7 +121,7 @@ async fn step(
     let mut end = from;
     if from < settled.high_watermark {
         let step = TaskStep::begin("IndexKeys", || format!("IndexKeys({part:?}, from {from})"));
-        let read = read(table, partition, generation, (part, isolation), from).await;
+        let read = read(table, partition, generation, part, isolation, from).await;
         step.end(read.is_ok());
         end = read?;
     } else if table.indexed.read().index.end_of(KeyIndexSection::Stable) < start {
@@ -148,7 +148,8 @@ async fn read(
     table: &Arc<Table>,
     partition: &PartitionHandle,
     generation: u64,
-    (part, isolation): (KeyIndexSection, Isolation),
+    part: KeyIndexSection,
+    isolation: Isolation,
     from: Offset,
 ) -> Result<Offset, ReadError> {
     let chunk = partition.read_advancing(from, READ_BYTES, isolation).await?;

@@ -49,12 +49,16 @@ pub fn keyed_records(batches: &Bytes, from: Offset) -> Result<Vec<KeyedRecord>, 
             continue;
         }
         UnpackedBatch::new(&header, &bytes)?.each(&mut |record| {
-            all.extend(record.key.filter(|_| record.offset >= from).map(|key| KeyedRecord {
-                key: KeyHash::of(key),
-                offset: record.offset,
-                is_tombstone: record.value.is_none(),
-                is_transactional: header.is_transactional(),
-            }));
+            if let Some(key) = record.key
+                && record.offset >= from
+            {
+                all.push(KeyedRecord {
+                    key: KeyHash::of(key),
+                    offset: record.offset,
+                    is_tombstone: record.value.is_none(),
+                    is_transactional: header.is_transactional(),
+                });
+            }
         })?;
     }
     Ok(all)

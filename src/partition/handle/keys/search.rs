@@ -91,8 +91,10 @@ impl BackwardKeySearch<'_> {
     async fn search_newly_stable(&mut self, mut from: Offset) -> Result<(), ReadError> {
         loop {
             let published = self.partition.published();
-            let local = published.local().filter(|_| published.history().is_in_use());
-            let Some(local) = local else { return Ok(()) };
+            let Some(local) = published.local() else { return Ok(()) };
+            if !published.history().is_in_use() {
+                return Ok(());
+            }
             let end = local.closed_end().min(self.partition.stable_offset());
             if from >= end {
                 return Ok(());
@@ -137,7 +139,7 @@ fn find_newest_hits(
 ) -> Result<Vec<Option<KeySearchHit>>, BatchError> {
     let mut newest = vec![None; places.len()];
     // A single key is compared directly, which is several times as fast as a hash lookup.
-    let only = places.keys().next().filter(|_| places.len() == 1);
+    let only = if places.len() == 1 { places.keys().next() } else { None };
     let place_of = |key: &[u8]| match only {
         Some(only) => (key == only).then_some(0),
         None => places.get(key).copied(),
@@ -148,8 +150,8 @@ fn find_newest_hits(
             continue;
         }
         UnpackedBatch::new(&header, &bytes)?.each(&mut |record| {
-            if let Some(place) =
-                record.key.and_then(place_of).filter(|_| offsets.contains(&record.offset))
+            if let Some(place) = record.key.and_then(place_of)
+                && offsets.contains(&record.offset)
             {
                 newest[place] = Some(KeySearchHit {
                     offset: record.offset,
