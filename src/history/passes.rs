@@ -213,12 +213,13 @@ impl HistoryStateMachine {
         if !(self.policy.has_passes || facts.wants_purge) {
             // Compaction may have been turned off after a client requested it.
             self.request = CompactionRequestState::None;
-            self.record_wait_reason(not_compacted(), measuring.held);
+            let (state, reason) = not_compacted();
+            self.record_wait_reason(state, reason, measuring.held);
             return None;
         }
         if !facts.is_current || !facts.has_current_settings {
             let reason = "passes wait until the node has caught up with its cluster's catalogue";
-            self.record_wait_reason((State::Queued, reason.into()), measuring.held);
+            self.record_wait_reason(State::Queued, reason.into(), measuring.held);
             return None;
         }
         let follower =
@@ -267,7 +268,7 @@ impl HistoryStateMachine {
         match decided.and_then(|measured| self.decide(&measured, facts)) {
             Ok((until, _)) if until > facts.compactable => {
                 let reason = "passes wait until the index of keys has read the closed segments";
-                self.record_wait_reason((State::Queued, reason.into()), held);
+                self.record_wait_reason(State::Queued, reason.into(), held);
             }
             Ok((until, is_requested)) => {
                 self.pass = Some(CompactionRunState { is_requested, is_cancelled: false });
@@ -276,7 +277,7 @@ impl HistoryStateMachine {
                 self.end_request();
                 out.push(Command::Pass { until, kept_from });
             }
-            Err(why) => self.record_wait_reason(why, held),
+            Err((state, reason)) => self.record_wait_reason(state, reason, held),
         }
     }
 
@@ -302,7 +303,7 @@ impl HistoryStateMachine {
             Some((_, Some(end))) => end,
             None => it.committed,
         };
-        let held_by = it.follower.filter(|_| needed < it.stable).map(|(node, _)| node);
+        let held_by = if needed < it.stable { it.follower.map(|(node, _)| node) } else { None };
         // The end of the log may have been truncated since the request.
         if matches!(self.request, CompactionRequestState::Upto(end) if end.min(it.log_end) <= it.committed.min(needed))
         {
@@ -324,7 +325,7 @@ impl HistoryStateMachine {
     }
 
     /// Records why compaction is waiting, and why tombstones stay if other replicas hold them back.
-    fn record_wait_reason(&mut self, (state, reason): (State, String), held: Option<String>) {
+    fn record_wait_reason(&mut self, state: State, reason: String, held: Option<String>) {
         let is_soon = matches!(state, State::Follower | State::Transaction | State::Queued);
         self.wants_reminder = is_soon || self.policy.has_short_times;
         match (state, held) {

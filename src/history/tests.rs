@@ -204,14 +204,16 @@ impl HistorySimulation {
     }
 
     fn pass_outcome(&mut self) -> CompactionRunOutcome {
-        match self.history.may_list() {
-            true if self.fault(5) => match self.chance.below(3) {
-                0 => CompactionRunOutcome::Failed(Self::trouble()),
-                1 => CompactionRunOutcome::Rejected(Self::trouble()),
-                _ => CompactionRunOutcome::Dropped,
-            },
-            true => CompactionRunOutcome::Finished { took: Duration::ZERO, has_changed: true },
-            false => CompactionRunOutcome::Abandoned { has_changed: false },
+        if !self.history.may_list() {
+            return CompactionRunOutcome::Abandoned { has_changed: false };
+        }
+        if !self.fault(5) {
+            return CompactionRunOutcome::Finished { took: Duration::ZERO, has_changed: true };
+        }
+        match self.chance.below(3) {
+            0 => CompactionRunOutcome::Failed(Self::trouble()),
+            1 => CompactionRunOutcome::Rejected(Self::trouble()),
+            _ => CompactionRunOutcome::Dropped,
         }
     }
 

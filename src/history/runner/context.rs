@@ -91,7 +91,8 @@ impl HistoryContext {
 
     /// The node's cluster; `None` while the node may not write cold files.
     pub(super) fn peers(&self) -> Option<Arc<dyn ColdPeers>> {
-        self.peers.get().filter(|_| self.is_allowed.load(Ordering::Acquire))?.upgrade()
+        let peers = self.peers.get()?;
+        if self.is_allowed.load(Ordering::Acquire) { peers.upgrade() } else { None }
     }
 }
 

@@ -12,10 +12,10 @@ use crate::history::{
 };
 use crate::log::cold::ColdList;
 use crate::log::compact::Progress;
-use crate::partition::published::Phase;
+use crate::partition::published::{Phase, Published};
 use crate::tiering::{StoreRequest, TierState, TieringLogEvent};
 use actix::prelude::*;
-use duramen_model::Offset;
+use duramen_model::{Offset, Term};
 use duramen_observe::Mail;
 use duramen_supervision::{ActorEnv, ActorRef, receives};
 use slog::{error, info, warn};
@@ -169,11 +169,7 @@ impl LogActor {
             stable: settled.stable,
             compactable: published.compactable(),
             deleted: published.deleted_before(),
-            // The published leadership is ignored while the replica is recovering or down, because it outlives the raft
-            // actor that published it.
-            led: published.leads().filter(|_| {
-                !matches!(*published.phase(), Phase::Recovering { .. } | Phase::Down { .. })
-            }),
+            led: active_leader_term(published),
         };
         let HistoryRunner { state, me, .. } = &mut self.history;
         let decided = decide(Arc::make_mut(state), &facts);
@@ -346,4 +342,12 @@ impl LogActor {
                 "partition" => partition, "log_start" => start.0),
         }
     }
+}
+
+/// Returns the term in which the replica leads. The published leadership is ignored while the replica is recovering or
+/// down, because it outlives the raft actor that published it.
+fn active_leader_term(published: &Published) -> Option<Term> {
+    let term = published.leads()?;
+    let is_down = matches!(*published.phase(), Phase::Recovering { .. } | Phase::Down { .. });
+    if is_down { None } else { Some(term) }
 }

@@ -32,7 +32,8 @@ impl OpenLog {
         let published = &self.plan.published;
         let is_needed = self.config.policy.has_passes
             || is_released && published.wants_purge(&published.settled());
-        match plan.measure.filter(|_| is_needed).map(|measure| self.measure(measure)) {
+        let measure = if is_needed { plan.measure } else { None };
+        match measure.map(|measure| self.measure(measure)) {
             None => {}
             Some(Ok(measured)) => done.measured = Some(Box::new(measured)),
             Some(Err(error)) if self.log.is_poisoned() => return Err(error),
@@ -61,7 +62,7 @@ impl OpenLog {
         let measure = || {
             let backlog = Backlog::measure(&log, &cold, &config.rules, bound, now)?;
             let may_expire = due.is_some_and(|due| due <= kept_from);
-            let tombstones_since = backlog.tombstones_since.filter(|_| may_expire);
+            let tombstones_since = if may_expire { backlog.tombstones_since } else { None };
             Ok::<_, LogError>(Backlog { tombstones_since, ..backlog })
         };
         let mut backlog = measure()?;

@@ -78,7 +78,10 @@ impl HistorySession {
         // The log is counted as open before the check for a stopped actor, because the log is closed only after its
         // actor has stopped.
         let open = self.worker.plan.count_open();
-        let fenced = self.fence.enter().ok().filter(|_| !self.has_stopped())?;
+        let fenced = self.fence.enter().ok()?;
+        if self.has_stopped() {
+            return None;
+        }
         Some((fenced, open))
     }
 
