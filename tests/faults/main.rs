@@ -2,26 +2,26 @@
 //!
 //!     cargo test --test faults                       only the tests of the checkers
 //!     cargo test --test faults -- --gate             the subset that gates each change
-//!     cargo test --release --test faults -- --full   all rungs at their full counts
-//!     cargo test --test faults -- C4 --episodes 30 --seed 7
+//!     cargo test --release --test faults -- --full   all scenarios at their full counts
+//!     cargo test --test faults -- isolate-leader --episodes 30 --seed 7
 //!
 //! A failing run prints its seed and keeps the nodes' logs and directories.
 
 #![allow(clippy::disallowed_methods, reason = "drives processes in real time, on real files")]
-#![allow(clippy::unwrap_used, reason = "a rung that cannot go on has failed")]
+#![allow(clippy::unwrap_used, reason = "a scenario that cannot go on has failed")]
 
 #[path = "../harness/arguments.rs"]
 mod arguments;
 mod checker;
 mod cluster;
+mod kill_leader;
 mod load;
 mod power;
 #[allow(dead_code, reason = "shared with other test programs")]
 #[path = "../harness/process.rs"]
 mod process;
 mod read;
-mod rungs;
-mod show;
+mod scenarios;
 #[path = "../harness/skip.rs"]
 mod skip;
 mod stage;
@@ -30,7 +30,7 @@ use checker::percentile;
 use cluster::{Cluster, Net};
 use duramen::testing::Chance;
 use load::{Gap, Load};
-use rungs::{NODES, Needs, RUNGS, Rung};
+use scenarios::{NODES, Needs, SCENARIOS, Scenario};
 use stage::{Stage, TOPIC};
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -41,16 +41,16 @@ use std::time::{Duration, Instant};
 const PARTITIONS: u32 = 3;
 const PRODUCERS: u32 = 6;
 const LOGS_ARE_WELL: &str = "lost 0, doubled 0, out of order 0, stale reads 0, replicas alike";
-const SHOW: &str = "S1";
-/// Kills of the show: two minutes in a full run, fewer in the subset that gates each change.
-const SHOW_FULL: u32 = 24;
-const SHOW_GATE: u32 = 4;
-const POWER: &str = "P1";
-const POWER_FULL: u32 = 100;
+const KILL_LEADER: &str = "kill-leader";
+/// How many leaders `kill-leader` kills. A full run takes two minutes; `--gate` is shorter.
+const KILL_LEADER_FULL: u32 = 24;
+const KILL_LEADER_GATE: u32 = 4;
+const POWER_CUT: &str = "power-cut";
+const POWER_CUT_FULL: u32 = 100;
 
 #[derive(Debug, Default)]
 struct Wishes {
-    rungs: Vec<String>,
+    scenarios: Vec<String>,
     episodes: Option<u32>,
     seed: Option<u64>,
     gate: bool,
@@ -70,20 +70,23 @@ fn wishes() -> Result<Wishes, String> {
             "--seed" => wishes.seed = Some(number()?),
             "--gate" => wishes.gate = true,
             "--full" => wishes.full = true,
-            name if known().contains(&name) => wishes.rungs.push(name.into()),
+            name if known().contains(&name) => wishes.scenarios.push(name.into()),
             other => {
                 let known = known();
-                return Err(format!("{other:?} is neither an option nor a rung; rungs: {known:?}"));
+                return Err(format!(
+                    "{other:?} is neither an option nor a scenario; scenarios: {known:?}"
+                ));
             }
         }
     }
     Ok(wishes)
 }
 
-/// All rungs. The show and the power cuts are not in `RUNGS`.
+/// Returns the names of all scenarios. `kill-leader` and `power-cut` set up their own clusters,
+/// so they are not in `SCENARIOS`.
 fn known() -> Vec<&'static str> {
-    let rungs = RUNGS.iter().map(|rung| rung.name);
-    std::iter::once(SHOW).chain(rungs).chain([POWER]).collect()
+    let scenarios = SCENARIOS.iter().map(|scenario| scenario.name);
+    std::iter::once(KILL_LEADER).chain(scenarios).chain([POWER_CUT]).collect()
 }
 
 fn main() -> ExitCode {
@@ -97,7 +100,7 @@ fn main() -> ExitCode {
     checker::prove();
     if arguments::own().next().is_none() {
         println!(
-            "the checkers work; `-- --gate`, `-- --full` or the name of a rung injects faults"
+            "the checkers work; `-- --gate`, `-- --full` or the name of a scenario injects faults"
         );
         return ExitCode::SUCCESS;
     }
@@ -107,33 +110,37 @@ fn main() -> ExitCode {
         since.as_nanos() as u64
     });
     let mut failed = Vec::new();
-    let is_named = |name: &str| wishes.rungs.iter().any(|rung| rung == name);
-    if is_named(SHOW) || wishes.rungs.is_empty() {
-        let kills = wishes.episodes.unwrap_or(if wishes.full { SHOW_FULL } else { SHOW_GATE });
-        if !std::thread::spawn(move || show(kills)).join().unwrap_or(false) {
-            failed.push(SHOW);
+    let is_named = |name: &str| wishes.scenarios.iter().any(|scenario| scenario == name);
+    if is_named(KILL_LEADER) || wishes.scenarios.is_empty() {
+        let kills = wishes.episodes.unwrap_or(if wishes.full {
+            KILL_LEADER_FULL
+        } else {
+            KILL_LEADER_GATE
+        });
+        if !std::thread::spawn(move || kill_leaders(kills)).join().unwrap_or(false) {
+            failed.push(KILL_LEADER);
         }
     }
-    for rung in &RUNGS {
-        if !wishes.rungs.is_empty() && !is_named(rung.name) {
+    for scenario in &SCENARIOS {
+        if !wishes.scenarios.is_empty() && !is_named(scenario.name) {
             continue;
         }
-        if let Some(missing) = rung.needs.missing() {
-            skip::skip(rung.name, &missing);
+        if let Some(missing) = scenario.needs.missing() {
+            skip::skip(scenario.name, &missing);
             continue;
         }
-        let count = if wishes.full { rung.full } else { rung.gate };
+        let count = if wishes.full { scenario.full } else { scenario.gate };
         let count = wishes.episodes.unwrap_or(count);
-        // On its own thread: a panic fails this rung only, and its nodes are killed.
-        let played = std::thread::spawn(move || play(rung, count, seed)).join();
+        // On its own thread: a panic fails this scenario only, and its nodes are killed.
+        let played = std::thread::spawn(move || play(scenario, count, seed)).join();
         if !played.unwrap_or(false) {
-            failed.push(rung.name);
+            failed.push(scenario.name);
         }
     }
-    if is_named(POWER) || wishes.rungs.is_empty() {
-        let cuts = wishes.episodes.unwrap_or(if wishes.full { POWER_FULL } else { 1 });
+    if is_named(POWER_CUT) || wishes.scenarios.is_empty() {
+        let cuts = wishes.episodes.unwrap_or(if wishes.full { POWER_CUT_FULL } else { 1 });
         if !std::thread::spawn(move || cut_power(cuts, seed)).join().unwrap_or(false) {
-            failed.push(POWER);
+            failed.push(POWER_CUT);
         }
     }
     println!("all of it in {:.0?}", begun.elapsed());
@@ -146,13 +153,13 @@ fn main() -> ExitCode {
 
 fn cut_power(count: u32, seed: u64) -> bool {
     if let Some(missing) = power::missing() {
-        skip::skip(POWER, &missing);
+        skip::skip(POWER_CUT, &missing);
         return true;
     }
     println!(
-        "{POWER}: power cuts of a node with 100 busy partitions ({count} episodes, seed {seed})"
+        "{POWER_CUT}: power cuts of a node with 100 busy partitions ({count} episodes, seed {seed})"
     );
-    let Some((directory, _lock)) = directory_of(POWER) else { return false };
+    let Some((directory, _lock)) = directory_of(POWER_CUT) else { return false };
     verdict(&power::play(&directory, count, seed), &directory, "lost 0, doubled 0, out of order 0")
 }
 
@@ -166,15 +173,15 @@ fn is_verbose() -> bool {
     std::env::var_os("DURAMEN_FAULTS_VERBOSE").is_some()
 }
 
-/// An empty directory, and the lock that keeps other runs of the rung out of it.
-fn directory_of(rung: &str) -> Option<(PathBuf, File)> {
-    let directory = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(format!("faults-{rung}"));
+/// An empty directory, and the lock that keeps other runs of the scenario out of it.
+fn directory_of(scenario: &str) -> Option<(PathBuf, File)> {
+    let directory = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(format!("faults-{scenario}"));
     let lock = File::create(directory.with_extension("lock")).expect("a lock file");
     if lock.try_lock().is_err() {
         let path = directory.display();
         println!(
-            "{rung}: another run of it is under way in {path}: wait for its end, or give this one a \
-             directory of its own with CARGO_TARGET_DIR"
+            "{scenario}: another run of it is under way in {path}: wait for its end, or give this \
+             one a directory of its own with CARGO_TARGET_DIR"
         );
         return None;
     }
@@ -199,18 +206,18 @@ fn verdict(wrong: &[String], directory: &Path, all_well: &str) -> bool {
     wrong.is_empty()
 }
 
-fn show(kills: u32) -> bool {
-    println!("{SHOW}: a real file through `duramen produce` under kill -9 ({kills} kills)");
-    let Some((directory, _lock)) = directory_of(SHOW) else { return false };
-    let wrong = show::play(&directory, kills, &[]).err().unwrap_or_default();
+fn kill_leaders(kills: u32) -> bool {
+    println!("{KILL_LEADER}: a real file through `duramen produce` under kill -9 ({kills} kills)");
+    let Some((directory, _lock)) = directory_of(KILL_LEADER) else { return false };
+    let wrong = kill_leader::play(&directory, kills, &[]).err().unwrap_or_default();
     verdict(&wrong, &directory, LOGS_ARE_WELL)
 }
 
-/// Starts a rung's cluster and its load.
-fn under_load(rung: &Rung, directory: &Path) -> Stage {
-    let net = if rung.needs == Needs::Namespaces { Net::Namespaces } else { Net::Loopback };
+/// Starts a scenario's cluster and its load.
+fn under_load(scenario: &Scenario, directory: &Path) -> Stage {
+    let net = if scenario.needs == Needs::Namespaces { Net::Namespaces } else { Net::Loopback };
     let mut cluster = Cluster::new(directory, NODES, net, &[]);
-    if rung.needs == Needs::Released {
+    if scenario.needs == Needs::Released {
         cluster.exe = cluster::released().expect("looked for already");
     }
     let partitions = PARTITIONS;
@@ -237,18 +244,18 @@ fn under_load(rung: &Rung, directory: &Path) -> Stage {
     stage
 }
 
-/// Runs a rung's episodes; true if all checks pass.
-fn play(rung: &Rung, count: u32, seed: u64) -> bool {
-    println!("{}: {} ({count} episodes, seed {seed})", rung.name, rung.about);
-    let Some((directory, _lock)) = directory_of(rung.name) else { return false };
-    let mut stage = under_load(rung, &directory);
+/// Runs a scenario's episodes; true if all checks pass.
+fn play(scenario: &Scenario, count: u32, seed: u64) -> bool {
+    println!("{}: {} ({count} episodes, seed {seed})", scenario.name, scenario.about);
+    let Some((directory, _lock)) = directory_of(scenario.name) else { return false };
+    let mut stage = under_load(scenario, &directory);
     let mut chance = Chance::new(seed);
     let begun = Instant::now();
     let mut gaps: BTreeMap<&str, Vec<u64>> = BTreeMap::new();
     for number in 0..count {
         stage.load.as_ref().expect("under load").longest_gap();
         let began = Instant::now();
-        let what = (rung.episode)(&mut stage, &mut chance, number);
+        let what = (scenario.episode)(&mut stage, &mut chance, number);
         let gap = stage.load.as_ref().expect("under load").longest_gap();
         gaps.entry(what).or_default().push(gap.length.as_millis() as u64);
         tell_gap(&format!("episode {number}: {what}"), gap, began);

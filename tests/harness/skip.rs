@@ -2,7 +2,7 @@
 
 /// The tests that may be skipped even then, each with its reason.
 const PERMITTED: [(&str, &str); 1] = [(
-    "C16",
+    "rolling-upgrade",
     "it needs the program of a release, which `.ci/check upgrade` builds before it runs this test",
 )];
 

@@ -1,5 +1,5 @@
-//! A node under attack: rung D1 of the ladder. Hostile clients mutate over a corpus of valid
-//! conversations and play scripted attacks, while a healthy client goes on with its work.
+//! A node under attack. Hostile clients mutate a corpus of valid conversations
+//! and play scripted attacks, while a healthy client goes on with its work.
 //!
 //!     cargo test --test hostile                                    only the test of the verdict
 //!     cargo test --test hostile -- --gate                          each listener for a quarter of a minute

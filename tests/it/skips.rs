@@ -29,11 +29,11 @@ fn a_missing_strace_is_a_skip_but_fails_in_ci() {
 #[test]
 fn a_listed_test_may_be_skipped_in_ci() {
     if std::env::var_os("SKIPS_FAIL").is_some() {
-        return skip("C16", "no released program");
+        return skip("rolling-upgrade", "no released program");
     }
     let (has_passed, text) =
         run_without_programs("skips::a_listed_test_may_be_skipped_in_ci", true);
-    assert!(has_passed && text.contains("C16: skipped: no released program"), "{text}");
+    assert!(has_passed && text.contains("rolling-upgrade: skipped: no released program"), "{text}");
 }
 
 #[test]

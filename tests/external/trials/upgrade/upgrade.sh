@@ -18,7 +18,7 @@ copy_jars tests/external/kafka-clients/java "$tools/kafka-clients/java"
 
 upgrade_from() { # RELEASED-PROGRAM
   echo "from $1"
-  DURAMEN_RELEASED=$1 DURAMEN_FAULTS_EXE=$duramen cargo test --locked --release --test faults -- C16
+  DURAMEN_RELEASED=$1 DURAMEN_FAULTS_EXE=$duramen cargo test --locked --release --test faults -- rolling-upgrade
   DURAMEN_RELEASED=$1 PYTHONPATH=tests/external/kafka-clients:tests/external/trials \
     timeout 1200 python -u -m upgrade "$1" "$duramen"
 }

@@ -1,5 +1,5 @@
-//! The rungs of the ladder for clusters. Each is a nemesis: it defines what an episode
-//! does to a cluster under load. The checks afterwards are the same for all (checker.rs).
+//! Fault scenarios for a cluster of three nodes. Each scenario defines what one episode does to the
+//! cluster under load. The checks afterwards are the same for all (checker.rs).
 
 use crate::cluster::{RELEASED, exe, namespaces_missing, released};
 use crate::stage::Stage;
@@ -9,7 +9,7 @@ use std::time::Duration;
 /// Each node holds all partitions.
 pub const NODES: usize = 3;
 
-/// What the machine must allow for a rung.
+/// What the machine must allow for a scenario.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Needs {
     Nothing,
@@ -31,8 +31,8 @@ impl Needs {
     }
 }
 
-/// One rung.
-pub struct Rung {
+/// A fault that is injected once per episode. Its name selects it on the command line.
+pub struct Scenario {
     pub name: &'static str,
     pub about: &'static str,
     /// Episodes of a full run, and of the subset that gates each change.
@@ -43,25 +43,25 @@ pub struct Rung {
     pub episode: fn(&mut Stage, &mut Chance, u32) -> &'static str,
 }
 
-pub const RUNGS: [Rung; 3] = [
-    Rung {
-        name: "C1",
+pub const SCENARIOS: [Scenario; 3] = [
+    Scenario {
+        name: "kill-nodes",
         about: "kill -9 of the leader, a follower, a minority, the majority, all",
         full: 200,
         gate: 5,
         needs: Needs::Nothing,
         episode: kill,
     },
-    Rung {
-        name: "C4",
+    Scenario {
+        name: "isolate-leader",
         about: "a leader is cut off from the other nodes",
         full: 50,
         gate: 1,
         needs: Needs::Namespaces,
         episode: isolate,
     },
-    Rung {
-        name: "C16",
+    Scenario {
+        name: "rolling-upgrade",
         about: "an upgrade node by node from a released version, one node going back meanwhile",
         full: 1,
         gate: 1,

@@ -1,5 +1,5 @@
-//! Show 1: `duramen produce` writes a real file to six partitions with three replicas,
-//! while leaders are killed. Every replica must then hold the file unchanged.
+//! The `kill-leader` scenario: `duramen produce` writes a real file to six partitions with three
+//! replicas, while leaders are killed. Every replica must then hold the file unchanged.
 
 use crate::checker;
 use crate::cluster::{Cluster, Net};
@@ -90,7 +90,7 @@ fn real_file(bytes: usize) -> Vec<u8> {
     file
 }
 
-/// Runs the show; the error lists what is wrong.
+/// Runs the scenario; the error lists what is wrong.
 pub fn play(directory: &Path, kills: u32, flags: &[&str]) -> Result<(), Vec<String>> {
     let mut cluster = Cluster::new(directory, 3, Net::Loopback, flags);
     let begun = Instant::now();
